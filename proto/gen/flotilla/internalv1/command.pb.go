@@ -22,17 +22,16 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Command is one mutation in the Raft log. A log entry holds many, of many
-// tenants, each applied as a transaction of its own.
+// Command is one mutation in the Raft log. A log entry batches commands from many tenants, and each
+// is applied as a separate transaction.
 type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace's number, never used again for another; 0 for a command of
-	// the shard itself.
+	// The namespace ID, which is never reused. 0 for a shard-level command.
 	NamespaceId uint64 `protobuf:"varint,1,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
 	// The ownership epoch under which it was routed.
 	Epoch uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// What to do. The public requests are used as they are, with `namespace`
-	// cleared: they only ever grow, so old log entries stay readable.
+	// The operation. Public request messages are stored as is, with `namespace` cleared. They only
+	// ever gain fields, so old log entries stay readable.
 	//
 	// Types that are valid to be assigned to Operation:
 	//
@@ -53,40 +52,38 @@ type Command struct {
 	//	*Command_SetMark
 	//	*Command_HashRows
 	Operation isCommand_Operation `protobuf_oneof:"operation"`
-	// How much the namespace may hold: number of keys, and bytes of their newest
-	// versions; 0 is no bound. What would pass it is refused, unless it lessens what
-	// is over it.
+	// The namespace's quotas for keys and live bytes. 0 means unlimited. A command that would exceed
+	// a quota is rejected, unless it reduces the excess.
 	KeysMax uint64 `protobuf:"varint,13,opt,name=keys_max,json=keysMax,proto3" json:"keys_max,omitempty"`
 	// See keys_max.
 	StoredBytesMax uint64 `protobuf:"varint,14,opt,name=stored_bytes_max,json=storedBytesMax,proto3" json:"stored_bytes_max,omitempty"`
-	// Which keys the caller may write, in a command that attaches keys to leases or ends
-	// one; absent if that is every key of the namespace. A lease with other keys is left
-	// alone.
+	// The keys that the caller may write, for commands that attach keys to a lease or revoke one.
+	// Unset means all keys. A lease with other keys attached cannot be modified.
 	Writable *KeyPrefixes `protobuf:"bytes,17,opt,name=writable,proto3" json:"writable,omitempty"`
-	// The request stands in the command as its caller has sent it, but for the namespace,
-	// and has a request id: a kept answer is for who sends the same again, and another
-	// request with that id is refused.
+	// True if the request has a request ID and is unmodified apart from the namespace. A stored
+	// response is then returned only for an identical request, and a different request with that ID
+	// is rejected.
 	Compared bool `protobuf:"varint,18,opt,name=compared,proto3" json:"compared,omitempty"`
-	// The feature level that the operations inside the request need, such as those of a
-	// transaction; 0 if the fields above tell all. Replicas that do not know one would refuse
-	// what others apply.
+	// The feature level required by nested operations, such as those in a transaction. 0 if the other
+	// fields determine it. Without it, older replicas would reject a command that newer replicas
+	// apply.
 	Level uint32 `protobuf:"varint,19,opt,name=level,proto3" json:"level,omitempty"`
-	// What the caller may touch of what procedures have on leases, such as locks, in a command
-	// that attaches something to leases or ends one: one for each procedure of which that is
-	// not everything. A lease with something else is left alone.
+	// Like `writable`, but for procedure objects on a lease, such as locks. There is one entry for
+	// each procedure to which the caller has restricted access.
 	Touchable []*ProcedureNames `protobuf:"bytes,21,rep,name=touchable,proto3" json:"touchable,omitempty"`
-	// How many messages a queue may hold, in a command that may send some; 0 is no bound.
+	// The message limit per queue, for commands that can send messages. 0 means unlimited.
 	MessagesMax uint64 `protobuf:"varint,22,opt,name=messages_max,json=messagesMax,proto3" json:"messages_max,omitempty"`
-	// What identifies the request as its caller has sent it, if the one in the command says more: a node
-	// has filled in what another time or another node fills in differently. It is compared instead.
+	// A fingerprint of the original request, set if a node filled in fields that could differ on a
+	// retry. It is compared instead of the request.
 	Asked []byte `protobuf:"bytes,23,opt,name=asked,proto3" json:"asked,omitempty"`
-	// Whoever has sent the request is to get the answer that was kept for it. If there is none it is
-	// refused: what it asks for was allowed then, and is not any more.
+	// If true, returns the stored response, or rejects the command if there is none. Used for retries
+	// of a request that is no longer allowed.
 	OnlyKept bool `protobuf:"varint,24,opt,name=only_kept,json=onlyKept,proto3" json:"only_kept,omitempty"`
-	// For how many seconds the revisions stay readable that the namespace has until the next command;
-	// 0 is an hour, and less is that too.
+	// How long the revisions written until the next command stay readable, in seconds. The default
+	// and minimum is one hour.
 	HistorySeconds uint64 `protobuf:"varint,25,opt,name=history_seconds,json=historySeconds,proto3" json:"history_seconds,omitempty"`
-	// Which queues the caller may send to, in a command that may have schedules send; absent if that is every one.
+	// The queues that the caller may send to, for commands that can trigger schedules. Unset means
+	// all queues.
 	Sendable      *KeyPrefixes `protobuf:"bytes,27,opt,name=sendable,proto3" json:"sendable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -389,18 +386,17 @@ type Command_Compact struct {
 }
 
 type Command_PurgeSlice struct {
-	// Reclaim a slice of what compaction dropped; proposed by the leader.
+	// Reclaim a batch of compacted revisions. Proposed by the leader.
 	PurgeSlice *PurgeSlice `protobuf:"bytes,7,opt,name=purge_slice,json=purgeSlice,proto3,oneof"`
 }
 
 type Command_CompactAged struct {
-	// Compact the namespaces that wrote before a moment; proposed by the
-	// leader.
+	// Compact history older than a given time. Proposed by the leader.
 	CompactAged *CompactAged `protobuf:"bytes,8,opt,name=compact_aged,json=compactAged,proto3,oneof"`
 }
 
 type Command_GrantLease struct {
-	// Begin a lease.
+	// Grant a lease.
 	GrantLease *GrantLease `protobuf:"bytes,9,opt,name=grant_lease,json=grantLease,proto3,oneof"`
 }
 
@@ -410,12 +406,12 @@ type Command_KeepAlive struct {
 }
 
 type Command_RevokeLease struct {
-	// End a lease.
+	// Revoke a lease.
 	RevokeLease *v1.RevokeLeaseRequest `protobuf:"bytes,11,opt,name=revoke_lease,json=revokeLease,proto3,oneof"`
 }
 
 type Command_ExpireLeases struct {
-	// End leases whose time is over; proposed by the leader.
+	// Expire leases. Proposed by the leader.
 	ExpireLeases *ExpireLeases `protobuf:"bytes,12,opt,name=expire_leases,json=expireLeases,proto3,oneof"`
 }
 
@@ -425,7 +421,7 @@ type Command_DropNamespaceSlice struct {
 }
 
 type Command_RaiseLevel struct {
-	// Come to a feature level; proposed by the leader.
+	// Raise the feature level. Proposed by the leader.
 	RaiseLevel *RaiseLevel `protobuf:"bytes,16,opt,name=raise_level,json=raiseLevel,proto3,oneof"`
 }
 
@@ -435,12 +431,12 @@ type Command_Call struct {
 }
 
 type Command_MoveNamespace struct {
-	// Take a part in moving the namespace to another shard, or from one.
+	// Run one step of a move between shards.
 	MoveNamespace *MoveNamespace `protobuf:"bytes,26,opt,name=move_namespace,json=moveNamespace,proto3,oneof"`
 }
 
 type Command_SetMark struct {
-	// Notes from now on which namespaces change, for the next backup.
+	// Start tracking changed namespaces for the next backup.
 	SetMark *SetMark `protobuf:"bytes,28,opt,name=set_mark,json=setMark,proto3,oneof"`
 }
 
@@ -481,12 +477,12 @@ func (*Command_SetMark) isCommand_Operation() {}
 
 func (*Command_HashRows) isCommand_Operation() {}
 
-// ProcedureNames is names of one procedure.
+// ProcedureNames is a set of names within a procedure.
 type ProcedureNames struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of the procedure.
 	Procedure uint32 `protobuf:"varint,1,opt,name=procedure,proto3" json:"procedure,omitempty"`
-	// What the names begin with.
+	// The name prefixes.
 	Names         *KeyPrefixes `protobuf:"bytes,2,opt,name=names,proto3" json:"names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -536,19 +532,18 @@ func (x *ProcedureNames) GetNames() *KeyPrefixes {
 	return nil
 }
 
-// Call is an operation of a procedure: one that the table of operations has.
+// Call invokes a procedure operation from the operation table.
 type Call struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its number in the table.
 	Operation uint32 `protobuf:"varint,1,opt,name=operation,proto3" json:"operation,omitempty"`
-	// The request as its caller has sent it, without what stands in fields of its own here, and
-	// without `namespace`.
+	// The encoded request, without `namespace` and the fields that Call stores separately.
 	Request []byte `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
-	// The request's id.
+	// The request's ID.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The request's fence.
 	Fence *v1.Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
-	// Command.sendable, in a call that reads.
+	// Like Command.sendable, for reads.
 	Sendable      *KeyPrefixes `protobuf:"bytes,5,opt,name=sendable,proto3" json:"sendable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -619,12 +614,13 @@ func (x *Call) GetSendable() *KeyPrefixes {
 	return nil
 }
 
-// CallAnswer is the answer to a call.
+// CallAnswer is the response to a Call.
 type CallAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The answer, which the table tells the type of.
+	// The encoded response. The operation table defines its type.
 	Answer []byte `protobuf:"bytes,1,opt,name=answer,proto3" json:"answer,omitempty"`
-	// Whoever waits can have it, and it is too large to be brought unasked: read it.
+	// True if a wait has completed, but its response is too large to push and must be fetched with a
+	// read.
 	Withheld bool `protobuf:"varint,2,opt,name=withheld,proto3" json:"withheld,omitempty"`
 	// The number of existing rows that a read visited, for billing. Never set for a command.
 	RowsVisited   uint64 `protobuf:"varint,3,opt,name=rows_visited,json=rowsVisited,proto3" json:"rows_visited,omitempty"`
@@ -683,10 +679,10 @@ func (x *CallAnswer) GetRowsVisited() uint64 {
 	return 0
 }
 
-// KeyPrefixes is the keys that begin with one of them; with none it is no key.
+// KeyPrefixes matches keys that have any of the prefixes. An empty list matches nothing.
 type KeyPrefixes struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In byte order; none begins with another.
+	// Sorted in byte order. No entry is a prefix of another.
 	Prefixes      [][]byte `protobuf:"bytes,1,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -729,16 +725,15 @@ func (x *KeyPrefixes) GetPrefixes() [][]byte {
 	return nil
 }
 
-// DropNamespaceSlice removes what is left of a namespace that the catalog has not
-// any more: with the first slice its keys, its history and its counters, at once,
-// then its leases and other rows of the shard. Its epoch is greater than any before;
-// no other command of the namespace is applied after it, and nothing of it is read.
+// DropNamespaceSlice removes the data of a namespace that is no longer in the catalog. The first
+// slice removes all keys, history and counters. Leases and other shard-level rows follow. Its epoch
+// is higher than all earlier epochs, so later commands and reads for the namespace are rejected.
 type DropNamespaceSlice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most this many rows of the shard are looked at.
+	// The maximum number of shard-level rows to visit.
 	RowsMax uint32 `protobuf:"varint,1,opt,name=rows_max,json=rowsMax,proto3" json:"rows_max,omitempty"`
-	// The namespace lives on on another shard, and may come back: its timers are removed too. Its epoch
-	// is the one under which it left, or a greater one.
+	// True if the namespace has moved to another shard. It may return, so its timers are also
+	// removed. The epoch is at least the epoch at which it left.
 	Moved         bool `protobuf:"varint,2,opt,name=moved,proto3" json:"moved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -788,13 +783,13 @@ func (x *DropNamespaceSlice) GetMoved() bool {
 	return false
 }
 
-// DropNamespaceSliceResponse says whether to go on.
+// DropNamespaceSliceResponse is the result of DropNamespaceSlice.
 type DropNamespaceSliceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number of the shard's rows removed. Those of keys and history are not counted:
-	// they go without being looked at.
+	// The number of shard-level rows removed. Keys and history are deleted by range, and are not
+	// counted.
 	Rows uint64 `protobuf:"varint,1,opt,name=rows,proto3" json:"rows,omitempty"`
-	// There is more of it.
+	// True if more work remains.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -844,11 +839,10 @@ func (x *DropNamespaceSliceResponse) GetMore() bool {
 	return false
 }
 
-// RaiseLevel has the shard do from now on what a feature level brought, once every
-// node knows it.
+// RaiseLevel enables a feature level on the shard, once every node supports it.
 type RaiseLevel struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The level. A lower one than the shard's changes nothing.
+	// The new level. A level below the current level is ignored.
 	Level         uint32 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -891,10 +885,10 @@ func (x *RaiseLevel) GetLevel() uint32 {
 	return 0
 }
 
-// RaiseLevelResponse says where the shard is.
+// RaiseLevelResponse is the result of RaiseLevel.
 type RaiseLevelResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its level.
+	// The level.
 	Level         uint32 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -937,15 +931,15 @@ func (x *RaiseLevelResponse) GetLevel() uint32 {
 	return 0
 }
 
-// GrantLease begins a lease. Its answer is a flotilla.v1.GrantLeaseResponse.
+// GrantLease creates a lease. It returns a flotilla.v1.GrantLeaseResponse.
 type GrantLease struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What was asked for; its id is set, by the gateway if not by the caller, unless `id`
-	// is.
+	// The request. Unless `id` is set below, it contains a lease ID chosen by the caller or the
+	// gateway.
 	Request *v1.GrantLeaseRequest `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
-	// How many leases the namespace may have with it.
+	// The namespace's lease limit.
 	LeasesMax uint64 `protobuf:"varint,2,opt,name=leases_max,json=leasesMax,proto3" json:"leases_max,omitempty"`
-	// The id that the gateway has chosen, in a command whose request is compared.
+	// The lease ID chosen by the gateway, if Command.compared is set.
 	Id            int64 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1002,15 +996,16 @@ func (x *GrantLease) GetId() int64 {
 	return 0
 }
 
-// ExpireLeases ends leases whose deadline the shard's clock has reached, the
-// earliest first, each with its keys in one revision of its namespace.
+// ExpireLeases removes leases that have expired on the shard clock, earliest first. Each lease's
+// keys are deleted in one revision.
 type ExpireLeases struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most this many leases; 0 only moves the shard's clock.
+	// The maximum number of leases to expire. 0 only advances the shard clock.
 	LeasesMax uint32 `protobuf:"varint,1,opt,name=leases_max,json=leasesMax,proto3" json:"leases_max,omitempty"`
-	// No more leases once so many keys were deleted.
+	// Stop after this many keys have been deleted.
 	KeysMax uint32 `protobuf:"varint,2,opt,name=keys_max,json=keysMax,proto3" json:"keys_max,omitempty"`
-	// What holds now for namespaces whose schedules may be due. All others go by what came with their last call.
+	// The current limits of namespaces whose schedules may be due. Other namespaces use the limits
+	// from their latest call.
 	Terms         []*NamespaceTerms `protobuf:"bytes,3,rep,name=terms,proto3" json:"terms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1067,10 +1062,10 @@ func (x *ExpireLeases) GetTerms() []*NamespaceTerms {
 	return nil
 }
 
-// NamespaceTerms is what holds for a namespace when nobody asks.
+// NamespaceTerms contains the limits for a namespace's background work.
 type NamespaceTerms struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number.
+	// The namespace ID.
 	NamespaceId uint64 `protobuf:"varint,1,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
 	// See Command.keys_max.
 	KeysMax uint64 `protobuf:"varint,2,opt,name=keys_max,json=keysMax,proto3" json:"keys_max,omitempty"`
@@ -1078,12 +1073,12 @@ type NamespaceTerms struct {
 	StoredBytesMax uint64 `protobuf:"varint,3,opt,name=stored_bytes_max,json=storedBytesMax,proto3" json:"stored_bytes_max,omitempty"`
 	// See Command.messages_max.
 	MessagesMax uint64 `protobuf:"varint,4,opt,name=messages_max,json=messagesMax,proto3" json:"messages_max,omitempty"`
-	// How many of its timers that are due this command looks at. The others have their turn in a later one.
+	// The maximum number of due timers to process. The rest wait for a later command.
 	Turns uint32 `protobuf:"varint,5,opt,name=turns,proto3" json:"turns,omitempty"`
 	// How many of its schedules may run.
 	Runs uint32 `protobuf:"varint,6,opt,name=runs,proto3" json:"runs,omitempty"`
-	// After how many milliseconds the first of the others looks again whether it may, and how long after it each further
-	// one.
+	// The retry delay for the first deferred schedule, and the interval between the others, in
+	// milliseconds.
 	LaterMs       uint32 `protobuf:"varint,7,opt,name=later_ms,json=laterMs,proto3" json:"later_ms,omitempty"`
 	ApartMs       uint32 `protobuf:"varint,8,opt,name=apart_ms,json=apartMs,proto3" json:"apart_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1176,16 +1171,16 @@ func (x *NamespaceTerms) GetApartMs() uint32 {
 	return 0
 }
 
-// ExpireLeasesResponse says whether to go on.
+// ExpireLeasesResponse is the result of ExpireLeases.
 type ExpireLeasesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number of leases ended.
+	// The number of leases expired.
 	Leases uint64 `protobuf:"varint,1,opt,name=leases,proto3" json:"leases,omitempty"`
 	// Number of keys deleted.
 	Keys uint64 `protobuf:"varint,2,opt,name=keys,proto3" json:"keys,omitempty"`
-	// There are more.
+	// True if more work remains.
 	More bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
-	// What schedules have sent. It is not stored.
+	// The messages sent by schedules. Not stored.
 	Sent          []*NamespaceSent `protobuf:"bytes,4,rep,name=sent,proto3" json:"sent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1249,12 +1244,12 @@ func (x *ExpireLeasesResponse) GetSent() []*NamespaceSent {
 	return nil
 }
 
-// NamespaceSent is messages that schedules of a namespace have sent.
+// NamespaceSent describes the messages sent by a namespace's schedules.
 type NamespaceSent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number.
+	// The namespace ID.
 	NamespaceId uint64 `protobuf:"varint,1,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
-	// The bytes of each message, with the name of its queue.
+	// The size of each message, including its queue name.
 	Bytes         []uint64 `protobuf:"varint,2,rep,packed,name=bytes,proto3" json:"bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1304,8 +1299,7 @@ func (x *NamespaceSent) GetBytes() []uint64 {
 	return nil
 }
 
-// PurgeSlice removes dropped revisions of the shard's namespaces that have
-// purging to do.
+// PurgeSlice removes a batch of compacted revisions from the shard's namespaces.
 type PurgeSlice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most this many history events are visited.
@@ -1361,14 +1355,14 @@ func (x *PurgeSlice) GetAfterNamespaceId() uint64 {
 	return 0
 }
 
-// PurgeSliceResponse says whether to go on.
+// PurgeSliceResponse is the result of PurgeSlice.
 type PurgeSliceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of versions removed.
 	Purged uint64 `protobuf:"varint,1,opt,name=purged,proto3" json:"purged,omitempty"`
 	// There is more to purge in this shard.
 	More bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
-	// The last namespace that had its turn; 0 if none had.
+	// The last namespace processed, or 0 for none.
 	LastNamespaceId uint64 `protobuf:"varint,3,opt,name=last_namespace_id,json=lastNamespaceId,proto3" json:"last_namespace_id,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1425,10 +1419,10 @@ func (x *PurgeSliceResponse) GetLastNamespaceId() uint64 {
 	return 0
 }
 
-// CompactAged compacts namespaces to the revision that they had at a moment.
+// CompactAged compacts namespaces to their revision at a given time.
 type CompactAged struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The moment, in milliseconds since 1970.
+	// The time, in Unix milliseconds.
 	BeforeMs uint64 `protobuf:"varint,1,opt,name=before_ms,json=beforeMs,proto3" json:"before_ms,omitempty"`
 	// At most this many namespaces.
 	NamespacesMax uint32 `protobuf:"varint,2,opt,name=namespaces_max,json=namespacesMax,proto3" json:"namespaces_max,omitempty"`
@@ -1480,12 +1474,12 @@ func (x *CompactAged) GetNamespacesMax() uint32 {
 	return 0
 }
 
-// CompactAgedResponse says whether to go on.
+// CompactAgedResponse is the result of CompactAged.
 type CompactAgedResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of namespaces compacted.
 	Compacted uint64 `protobuf:"varint,1,opt,name=compacted,proto3" json:"compacted,omitempty"`
-	// There are more.
+	// True if more work remains.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -29,15 +29,15 @@ type ConfigState struct {
 	Newest uint64 `protobuf:"varint,1,opt,name=newest,proto3" json:"newest,omitempty"`
 	// See newest.
 	Oldest uint64 `protobuf:"varint,2,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	// The version that is served to callers whom no rollout reaches, and its serial; 0 if there is none.
+	// The version served to clients outside a rollout, and its serial. 0 if there is none.
 	Current uint64 `protobuf:"varint,3,opt,name=current,proto3" json:"current,omitempty"`
 	// See current.
 	CurrentSerial uint64 `protobuf:"varint,4,opt,name=current_serial,json=currentSerial,proto3" json:"current_serial,omitempty"`
-	// The size of all versions from the oldest on.
+	// The total size of all retained versions.
 	Bytes uint64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// The serial of the schema; 0 if there is none.
 	SchemaSerial uint64 `protobuf:"varint,6,opt,name=schema_serial,json=schemaSerial,proto3" json:"schema_serial,omitempty"`
-	// The rollout under way, if there is one.
+	// The active rollout, if any.
 	Rollout *ConfigRollout `protobuf:"bytes,7,opt,name=rollout,proto3" json:"rollout,omitempty"`
 	// The version that was served before the current one; 0 if there was none.
 	Former        uint64 `protobuf:"varint,8,opt,name=former,proto3" json:"former,omitempty"`
@@ -131,14 +131,15 @@ func (x *ConfigState) GetFormer() uint64 {
 	return 0
 }
 
-// ConfigRollout is a rollout under way.
+// ConfigRollout is an active rollout.
 type ConfigRollout struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Whom it reaches.
+	// The targeted clients.
 	Rollout *v1.Rollout `protobuf:"bytes,1,opt,name=rollout,proto3" json:"rollout,omitempty"`
 	// The serial of its version.
 	Serial uint64 `protobuf:"varint,2,opt,name=serial,proto3" json:"serial,omitempty"`
-	// Decides who is reached first. A rollout has that of the one it replaces.
+	// Determines which clients are included first. A rollout inherits the seed of the rollout that it
+	// replaces.
 	Seed          uint64 `protobuf:"varint,3,opt,name=seed,proto3" json:"seed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -195,7 +196,7 @@ func (x *ConfigRollout) GetSeed() uint64 {
 	return 0
 }
 
-// ConfigBody is what a version says.
+// ConfigBody is the content of a version.
 type ConfigBody struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// See flotilla.v1.ConfigDocument.

@@ -21,12 +21,12 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// InspectRequest asks a node about itself, for an operator.
+// InspectRequest requests a node's diagnostics for an operator.
 type InspectRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node that is meant: another one may have its address by now.
+	// The intended node, in case another node has taken over its address.
 	NodeId string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// For how long it profiles its use of the processors; 0 is not at all.
+	// The duration of the CPU profile. Use 0 to skip it.
 	ProfileSeconds uint32 `protobuf:"varint,2,opt,name=profile_seconds,json=profileSeconds,proto3" json:"profile_seconds,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -76,7 +76,7 @@ func (x *InspectRequest) GetProfileSeconds() uint32 {
 	return 0
 }
 
-// InspectResponse is what it tells.
+// InspectResponse is the response from Inspect.
 type InspectResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Contents by file name.

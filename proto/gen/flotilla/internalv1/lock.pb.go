@@ -21,28 +21,27 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// LockLine is the row of a lock or an election that somebody holds. Its claims are linked, in
-// the order in which they came: first those that hold it, then those that wait. Fencing tokens
-// name them, and 0 is none.
+// LockLine is the row of a held lock or election. Its claims form a linked list in arrival order,
+// with holders before waiters. Links are fencing tokens, and 0 means none.
 type LockLine struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How many can hold it at a time, if it is counted; else 0.
+	// The number of permits if the lock is a semaphore, and 0 otherwise.
 	Permits uint32 `protobuf:"varint,1,opt,name=permits,proto3" json:"permits,omitempty"`
-	// It is an election.
+	// True for an election.
 	Election bool `protobuf:"varint,2,opt,name=election,proto3" json:"election,omitempty"`
-	// How many hold it.
+	// The number of holders.
 	Holders uint32 `protobuf:"varint,3,opt,name=holders,proto3" json:"holders,omitempty"`
-	// How many wait for it.
+	// The number of waiters.
 	Waiters uint32 `protobuf:"varint,4,opt,name=waiters,proto3" json:"waiters,omitempty"`
-	// The one that holds it shares it with nobody.
+	// True if the lock is held exclusively.
 	Alone bool `protobuf:"varint,5,opt,name=alone,proto3" json:"alone,omitempty"`
 	// The first claim.
 	First uint64 `protobuf:"varint,6,opt,name=first,proto3" json:"first,omitempty"`
-	// The first one that waits.
+	// The first waiter.
 	Next uint64 `protobuf:"varint,7,opt,name=next,proto3" json:"next,omitempty"`
 	// The last claim.
 	Last uint64 `protobuf:"varint,8,opt,name=last,proto3" json:"last,omitempty"`
-	// Of an election: see flotilla.v1.LeaderResponse.
+	// For an election, see flotilla.v1.LeaderResponse.
 	Version       uint64 `protobuf:"varint,9,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -141,24 +140,24 @@ func (x *LockLine) GetVersion() uint64 {
 	return 0
 }
 
-// LockClaim is the row of one who holds a lock, or waits for it.
+// LockClaim is the row of a holder or waiter.
 type LockClaim struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The lease that it hangs on.
+	// The lease that the claim is attached to.
 	Lease int64 `protobuf:"varint,1,opt,name=lease,proto3" json:"lease,omitempty"`
-	// It holds the lock.
+	// True for a holder.
 	Holds bool `protobuf:"varint,2,opt,name=holds,proto3" json:"holds,omitempty"`
-	// It shares the lock with others that do.
+	// True for a shared (read) lock.
 	Shared bool `protobuf:"varint,3,opt,name=shared,proto3" json:"shared,omitempty"`
-	// Since when it holds the lock, or waits, in milliseconds since 1970.
+	// When the claim acquired the lock or started waiting, in Unix milliseconds.
 	SinceMs uint64 `protobuf:"varint,4,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
-	// Of a candidate: what all are told of it when it leads.
+	// For a candidate, the value to publish as leader.
 	Value []byte `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
-	// The claim before this one.
+	// The previous claim.
 	Before uint64 `protobuf:"varint,6,opt,name=before,proto3" json:"before,omitempty"`
-	// The claim behind this one.
+	// The next claim.
 	Behind uint64 `protobuf:"varint,7,opt,name=behind,proto3" json:"behind,omitempty"`
-	// While it waits for so long only: when it lapses, by the shard's clock; else 0.
+	// The wait deadline on the shard clock, or 0 for none.
 	LapsesMs      uint64 `protobuf:"varint,8,opt,name=lapses_ms,json=lapsesMs,proto3" json:"lapses_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

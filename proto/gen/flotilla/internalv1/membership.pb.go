@@ -21,21 +21,21 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Memory is what a replica knows of its past. One whose data directory was put back to an
-// older copy has forgotten whom it voted for and what it acknowledged.
+// Memory describes whether a replica's Raft state can be trusted. If its data directory was
+// restored from an older copy, it has lost votes and acknowledged entries.
 type Memory int32
 
 const (
-	// It knows all.
+	// The state is complete.
 	Memory_MEMORY_UNSPECIFIED Memory = 0
-	// Its node does not know yet, and asks the others.
+	// The node is still checking with its peers.
 	Memory_MEMORY_UNSURE Memory = 1
-	// The directory is a copy, but the replica takes part: nobody who could be asked knows
-	// more, or too few do.
+	// The directory is a copy, but the replica participates because too few reachable peers have
+	// newer state.
 	Memory_MEMORY_COPIED Memory = 2
 	// The directory is an older copy, and the replica waits.
 	Memory_MEMORY_OLDER Memory = 3
-	// The directory is an older copy, and another replica is to take this one's place.
+	// The directory is an older copy, and the replica will be replaced.
 	Memory_MEMORY_REPLACED Memory = 4
 )
 
@@ -84,16 +84,16 @@ func (Memory) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{0}
 }
 
-// HelloRequest asks who is there.
+// HelloRequest identifies the calling node.
 type HelloRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The caller's cluster; empty before its first join.
 	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// The caller; empty before its first join.
 	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// The caller's process.
+	// The caller's boot ID.
 	BootId string `protobuf:"bytes,3,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
-	// What the caller says of itself: where it is reached now.
+	// The caller's own record, with its current addresses.
 	Node          *NodeRecord `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -157,33 +157,31 @@ func (x *HelloRequest) GetNode() *NodeRecord {
 	return nil
 }
 
-// HelloResponse is who is there.
+// HelloResponse identifies the responding node.
 type HelloResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its cluster.
+	// The cluster.
 	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// Its id.
+	// The ID.
 	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Its process.
+	// The node's boot ID.
 	BootId string `protobuf:"bytes,3,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
-	// Its wall clock when it answered, in microseconds since 1970: the caller
-	// tells from it how far the clocks are apart.
+	// The node's wall-clock time in Unix microseconds, used to measure clock skew.
 	TimeUs uint64 `protobuf:"varint,4,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"`
-	// The cluster's feature level; a node that knows less must not join.
+	// The cluster's feature level. A node that does not support it must not join.
 	Level uint32 `protobuf:"varint,5,opt,name=level,proto3" json:"level,omitempty"`
-	// What it knows of the cluster.
+	// The node's view of the cluster.
 	Directory *Directory `protobuf:"bytes,6,opt,name=directory,proto3" json:"directory,omitempty"`
-	// What it says of itself: where it is reached now, which the catalog may not
-	// know yet.
+	// The node's own record, with its current addresses. It may be newer than the catalog.
 	Node *NodeRecord `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
-	// By shard id, what its replicas know of what they promised, until the cluster has
-	// taken the node in. A node of an earlier version does not say.
+	// Whether each replica's Raft state can be trusted, by shard ID. Set until the cluster has
+	// admitted the node. Older versions omit it.
 	Memory map[uint64]Memory `protobuf:"bytes,8,rep,name=memory,proto3" json:"memory,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value,enum=flotilla.internal.v1.Memory"`
-	// By node id, what others have said of themselves that the catalog does not know yet:
-	// nodes that all come back under other addresses find each other by it.
+	// Records received from other nodes that are not in the catalog yet, by node ID. They let nodes
+	// find each other after all addresses have changed.
 	Seen map[string]*NodeRecord `protobuf:"bytes,9,rep,name=seen,proto3" json:"seen,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The shards of which it has had replicas, by its own files: what it knows of the cluster
-	// may be older.
+	// The shards that the node has hosted according to its own files, which may be newer than its
+	// directory.
 	Shards        []uint64 `protobuf:"varint,10,rep,packed,name=shards,proto3" json:"shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -289,13 +287,13 @@ func (x *HelloResponse) GetShards() []uint64 {
 	return nil
 }
 
-// Directory is where nodes and shards are, as a node knows it. Each node keeps a
-// copy on its disk, to find the others while there is no catalog.
+// Directory is a node's view of where nodes and shards are. Each node persists it to find its peers
+// while the catalog is unavailable.
 type Directory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By node id.
+	// By node ID.
 	Nodes map[string]*NodeRecord `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// By shard id.
+	// By shard ID.
 	Placements map[uint64]*PlacementRecord `protobuf:"bytes,2,rep,name=placements,proto3" json:"placements,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The revision of the system namespace that it was read at.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -363,7 +361,7 @@ func (x *Directory) GetCluster() *ClusterRecord {
 	return nil
 }
 
-// GatherRequest asks a node whether it waits for a cluster to be made.
+// GatherRequest asks whether a node is waiting to bootstrap a cluster.
 type GatherRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -400,15 +398,15 @@ func (*GatherRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{3}
 }
 
-// GatherResponse says that the node's data directory is empty, and that it belongs to no cluster.
+// GatherResponse indicates that the node has an empty data directory and no cluster.
 type GatherResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Its process.
+	// The node's boot ID.
 	BootId string `protobuf:"bytes,2,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
-	// The processes with which it would make a cluster, its own included, in the order of their
-	// nodes' names. The first one is to make it. None while it waits for some.
+	// The boot IDs of the founding nodes, including this node, sorted by node name. The first
+	// bootstraps the cluster. Empty until all have been found.
 	Founders      []string `protobuf:"bytes,3,rep,name=founders,proto3" json:"founders,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -465,7 +463,7 @@ func (x *GatherResponse) GetFounders() []string {
 	return nil
 }
 
-// LoadRequest asks for all that is measured.
+// LoadRequest is the request for Load.
 type LoadRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -502,25 +500,26 @@ func (*LoadRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{5}
 }
 
-// LoadResponse is a node's load. Rates are by the second, smoothed over about a minute.
+// LoadResponse describes a node's load. Rates are per second, averaged over about a minute.
 type LoadResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Who answers.
+	// The responding node.
 	NodeId string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Which part of the processors that it may use it does use, from 0 to 1.
+	// CPU utilization from 0 to 1, relative to the available CPUs and averaged over about a minute.
 	Processor float64 `protobuf:"fixed64,2,opt,name=processor,proto3" json:"processor,omitempty"`
-	// What the process has in memory, and how much it may have; 0 if that is not known.
+	// The process's memory usage and limit, or 0 if unknown.
 	MemoryBytes      uint64 `protobuf:"varint,3,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	MemoryLimitBytes uint64 `protobuf:"varint,4,opt,name=memory_limit_bytes,json=memoryLimitBytes,proto3" json:"memory_limit_bytes,omitempty"`
-	// What the data directory takes, what its disk has free, and how much of that is to stay free.
+	// The size of the data directory, the free disk space, and the part of that space that is
+	// reserved.
 	DataBytes        uint64 `protobuf:"varint,5,opt,name=data_bytes,json=dataBytes,proto3" json:"data_bytes,omitempty"`
 	DiskFreeBytes    uint64 `protobuf:"varint,6,opt,name=disk_free_bytes,json=diskFreeBytes,proto3" json:"disk_free_bytes,omitempty"`
 	DiskReserveBytes uint64 `protobuf:"varint,7,opt,name=disk_reserve_bytes,json=diskReserveBytes,proto3" json:"disk_reserve_bytes,omitempty"`
-	// By shard; none of a node without replicas.
+	// The node's replicas, if any, sorted by shard.
 	Replicas []*ReplicaLoad `protobuf:"bytes,8,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	// Damage to its store and the state of the repair; empty if there is none.
 	Damage string `protobuf:"bytes,9,opt,name=damage,proto3" json:"damage,omitempty"`
-	// When a scrub last found its files intact, in milliseconds since 1970; 0 if none has since it started.
+	// When a scrub last found its files intact, in Unix milliseconds; 0 if none has since it started.
 	ScrubbedMs uint64 `protobuf:"varint,10,opt,name=scrubbed_ms,json=scrubbedMs,proto3" json:"scrubbed_ms,omitempty"`
 	// It still runs on the damaged store, and so accepts neither replicas nor leadership.
 	StoreDamaged  bool `protobuf:"varint,11,opt,name=store_damaged,json=storeDamaged,proto3" json:"store_damaged,omitempty"`
@@ -635,27 +634,27 @@ func (x *LoadResponse) GetStoreDamaged() bool {
 	return false
 }
 
-// ReplicaLoad is what a replica has to do, and what it has.
+// ReplicaLoad describes a replica's load and progress.
 type ReplicaLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its shard.
+	// The shard.
 	Shard uint64 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// Its id.
+	// The ID.
 	Replica uint64 `protobuf:"varint,2,opt,name=replica,proto3" json:"replica,omitempty"`
-	// It leads the shard, as far as it knows.
+	// True if the replica believes that it is the leader.
 	Leads bool `protobuf:"varint,3,opt,name=leads,proto3" json:"leads,omitempty"`
-	// Commands that it applies, and queries that it is asked for, a second.
+	// Commands applied and queries received per second.
 	Writes float64 `protobuf:"fixed64,4,opt,name=writes,proto3" json:"writes,omitempty"`
 	Reads  float64 `protobuf:"fixed64,5,opt,name=reads,proto3" json:"reads,omitempty"`
-	// Bytes of log entries that it applies a second.
+	// Log bytes applied per second.
 	AppliedBytes float64 `protobuf:"fixed64,6,opt,name=applied_bytes,json=appliedBytes,proto3" json:"applied_bytes,omitempty"`
-	// For which part of the time it applies entries, from 0 to 1.
+	// The fraction of time spent applying entries, from 0 to 1.
 	Applying float64 `protobuf:"fixed64,7,opt,name=applying,proto3" json:"applying,omitempty"`
-	// The last entry that it has applied.
+	// The index of the last applied log entry.
 	AppliedIndex uint64 `protobuf:"varint,8,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	// What its state takes on disk, as an estimate; 0 if that is not known.
+	// The estimated size on disk, or 0 if unknown.
 	DiskBytes uint64 `protobuf:"varint,9,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
-	// The namespaces that have the most writes, the first ones first.
+	// The namespaces with the most writes, busiest first.
 	Busiest       []*NamespaceLoad `protobuf:"bytes,10,rep,name=busiest,proto3" json:"busiest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -761,12 +760,12 @@ func (x *ReplicaLoad) GetBusiest() []*NamespaceLoad {
 	return nil
 }
 
-// NamespaceLoad is what a namespace has to do.
+// NamespaceLoad describes a namespace's load.
 type NamespaceLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number.
+	// The namespace ID.
 	NamespaceId uint64 `protobuf:"varint,1,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
-	// Commands a second.
+	// Commands per second.
 	Writes        float64 `protobuf:"fixed64,2,opt,name=writes,proto3" json:"writes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -862,14 +861,14 @@ func (x *ShortenLogRequest) GetShard() uint64 {
 	return 0
 }
 
-// ShortenLogResponse is what came of it.
+// ShortenLogResponse is the response from ShortenLog.
 type ShortenLogResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The replica.
 	Replica uint64 `protobuf:"varint,1,opt,name=replica,proto3" json:"replica,omitempty"`
 	// The last entry whose effects are on disk.
 	DurableIndex uint64 `protobuf:"varint,2,opt,name=durable_index,json=durableIndex,proto3" json:"durable_index,omitempty"`
-	// How many entries the log has given up.
+	// The number of entries removed from the log. Some entries are kept for lagging replicas.
 	Dropped       uint64 `protobuf:"varint,3,opt,name=dropped,proto3" json:"dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

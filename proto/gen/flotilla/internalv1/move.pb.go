@@ -21,27 +21,27 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// MoveStep is what a shard does for a move.
+// MoveStep is a step in a move between shards.
 type MoveStep int32
 
 const (
-	// Nothing.
+	// Not set.
 	MoveStep_MOVE_STEP_UNSPECIFIED MoveStep = 0
-	// The shard that has the namespace notes from now on what changes.
+	// The source starts tracking changes.
 	MoveStep_MOVE_STEP_FOLLOW MoveStep = 1
-	// It takes no more commands for it, and shows nothing of it.
+	// The source stops serving commands and reads.
 	MoveStep_MOVE_STEP_LEAVE MoveStep = 2
-	// It serves it as before, and notes nothing any more: the move is given up.
+	// The source aborts the move: it resumes serving and stops tracking changes.
 	MoveStep_MOVE_STEP_STAY MoveStep = 3
-	// The shard that gets the namespace takes a part of it.
+	// The destination stores a part of the namespace.
 	MoveStep_MOVE_STEP_RECEIVE MoveStep = 4
-	// It has all of it, and serves it from now on.
+	// The destination has all parts and starts serving.
 	MoveStep_MOVE_STEP_ARRIVE MoveStep = 5
-	// It takes some of the namespace's timers over.
+	// The destination takes over a batch of the namespace's timers.
 	MoveStep_MOVE_STEP_SETTLE MoveStep = 6
-	// Not part of a move: the namespace goes to sleep where it is. It takes feature level 9.
+	// Not part of a move: puts the namespace to sleep. Requires feature level 9.
 	MoveStep_MOVE_STEP_SLEEP MoveStep = 7
-	// It wakes up.
+	// Not part of a move: wakes the namespace.
 	MoveStep_MOVE_STEP_WAKE MoveStep = 8
 	// Not part of a move: a rewound copy invalidates whatever is stale in the namespace that it replaces. Requires feature level 10.
 	MoveStep_MOVE_STEP_RECONCILE MoveStep = 9
@@ -102,30 +102,30 @@ func (MoveStep) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{0}
 }
 
-// MoveNamespace is a part of moving a namespace from one shard to another. Each shard gets its own
-// steps, in the order of MoveStep, and may get each of them twice.
+// MoveNamespace is one step of moving a namespace between shards. Each shard receives its steps in
+// MoveStep order. Steps may be repeated.
 type MoveNamespace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What to do.
+	// The step to perform.
 	Step MoveStep `protobuf:"varint,1,opt,name=step,proto3,enum=flotilla.internal.v1.MoveStep" json:"step,omitempty"`
-	// RECEIVE: where the exports until now have come to, as the shard's last answer told; empty at the
-	// beginning. Rows that do not follow from there are left out.
+	// RECEIVE: the export cursor from the shard's previous response, or empty at the start. Rows that
+	// do not continue from this cursor are ignored.
 	From []byte `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	// RECEIVE and ARRIVE: rows of the namespace.
 	Rows []*MovedRow `protobuf:"bytes,3,rep,name=rows,proto3" json:"rows,omitempty"`
-	// RECEIVE: kept answers to its requests, each with its key.
+	// RECEIVE: the namespace's stored responses, each with its hash key.
 	Answers []*RequestAnswer `protobuf:"bytes,4,rep,name=answers,proto3" json:"answers,omitempty"`
-	// RECEIVE: where the exports have come to with these rows.
+	// RECEIVE: the export cursor after these rows.
 	To []byte `protobuf:"bytes,5,opt,name=to,proto3" json:"to,omitempty"`
 	// ARRIVE: its counters, as exported.
 	State *NamespaceState `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`
-	// SETTLE: how many rows to look at, at most.
+	// SETTLE: the maximum number of rows to visit.
 	RowsMax uint32 `protobuf:"varint,7,opt,name=rows_max,json=rowsMax,proto3" json:"rows_max,omitempty"`
 	// STAY: the backup that ends.
 	Backup uint64 `protobuf:"varint,8,opt,name=backup,proto3" json:"backup,omitempty"`
-	// FOLLOW: for a backup, which has the leases as they are when it ends. So their changes are not noted.
+	// FOLLOW: do not track lease changes. Backups use this, because they read all leases at the end.
 	WithoutLeases bool `protobuf:"varint,9,opt,name=without_leases,json=withoutLeases,proto3" json:"without_leases,omitempty"`
-	// SLEEP and WAKE: the number of the sleep, so that a step that comes late does nothing.
+	// SLEEP and WAKE: the sleep's sequence number, so that delayed steps are ignored.
 	Sleep uint64 `protobuf:"varint,10,opt,name=sleep,proto3" json:"sleep,omitempty"`
 	// RECONCILE: the rows in which the replaced namespace differs, as that namespace has them.
 	Issued        []*IssuedRow `protobuf:"bytes,11,rep,name=issued,proto3" json:"issued,omitempty"`
@@ -295,16 +295,16 @@ func (x *IssuedRow) GetNumbers() []uint64 {
 	return nil
 }
 
-// MoveNamespaceResponse says how far a shard has come.
+// MoveNamespaceResponse reports a shard's progress.
 type MoveNamespaceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// RECEIVE, and ARRIVE if parts are missing: where the exports have come to.
+	// RECEIVE, and ARRIVE if parts are missing: the export cursor.
 	To []byte `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
-	// STAY and SETTLE: there is more to do, the step is to be taken again.
+	// STAY and SETTLE: more work remains, so repeat the step.
 	More bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
-	// RECEIVE and ARRIVE: the shard has all of it, and serves it.
+	// RECEIVE and ARRIVE: the shard has the whole namespace and is serving it.
 	Arrived bool `protobuf:"varint,3,opt,name=arrived,proto3" json:"arrived,omitempty"`
-	// The shard takes no part in moves yet: the step is to be taken again.
+	// The shard does not support moves yet, so retry the step.
 	NotYet bool `protobuf:"varint,4,opt,name=not_yet,json=notYet,proto3" json:"not_yet,omitempty"`
 	// LEAVE: the counters that the namespace had.
 	State *NamespaceState `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
@@ -391,15 +391,15 @@ type MovedRow struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of its table.
 	Table uint32 `protobuf:"varint,1,opt,name=table,proto3" json:"table,omitempty"`
-	// Its key. Of a version or an event it is the user's.
+	// The row key. For a version or event, this is the user's key.
 	Key []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// Of a version, or an event.
+	// The revision of a version or event.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The place of an event among those of its revision.
+	// An event's index within its revision.
 	Sub uint32 `protobuf:"varint,4,opt,name=sub,proto3" json:"sub,omitempty"`
-	// Its value; none of an event.
+	// The value. Empty for an event.
 	Value []byte `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
-	// There is no such row any more.
+	// True if the row was deleted.
 	Removed       bool `protobuf:"varint,6,opt,name=removed,proto3" json:"removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -477,22 +477,24 @@ func (x *MovedRow) GetRemoved() bool {
 	return false
 }
 
-// ExportNamespace asks for a part of a namespace that is followed, or has left.
+// ExportNamespace reads a part of a namespace in the FOLLOWED or LEFT stage.
 type ExportNamespace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Where the exports until now have come to; empty at the beginning.
+	// The export cursor, or empty at the start.
 	From []byte `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
-	// The answer may have about so many bytes.
+	// The approximate size limit for the response.
 	BytesMax uint32 `protobuf:"varint,2,opt,name=bytes_max,json=bytesMax,proto3" json:"bytes_max,omitempty"`
-	// It is for a backup: the first part with which nothing is left has the leases and the counters too, although
-	// the namespace is served. All parts until then are what it had at that moment. Kept answers are left out.
+	// True for a backup. The first part that catches up also includes the leases and counters, even
+	// though the namespace is still served. The parts then form a consistent snapshot. Stored
+	// responses are omitted.
 	Whole bool `protobuf:"varint,3,opt,name=whole,proto3" json:"whole,omitempty"`
-	// The epoch under which the exports began; with another one they would not go on. 0 is any.
+	// The epoch at which the export started. It cannot continue under a different epoch. 0 matches
+	// any.
 	Epoch uint64 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// The first part: what was written to keys up to this revision is left out, if all that came after it is there
-	// still.
+	// For the first part: omit key writes up to this revision, provided that all later history is
+	// still available.
 	Since uint64 `protobuf:"varint,5,opt,name=since,proto3" json:"since,omitempty"`
-	// The backup that had this revision, which must be one that the namespace knows.
+	// The backup that `since` comes from. It must be in NamespaceState.backups.
 	SinceBackup uint64 `protobuf:"varint,6,opt,name=since_backup,json=sinceBackup,proto3" json:"since_backup,omitempty"`
 	// List the issued rows instead, beginning with the key in `from`. With an epoch of 0 the namespace must be served.
 	// Requires feature level 10.
@@ -596,18 +598,18 @@ type ExportNamespaceResponse struct {
 	Rows []*MovedRow `protobuf:"bytes,1,rep,name=rows,proto3" json:"rows,omitempty"`
 	// See MoveNamespace.
 	Answers []*RequestAnswer `protobuf:"bytes,2,rep,name=answers,proto3" json:"answers,omitempty"`
-	// Where the exports have come to.
+	// The cursor for the next part.
 	To []byte `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
-	// There is more already.
+	// True if more data is available now.
 	More bool `protobuf:"varint,4,opt,name=more,proto3" json:"more,omitempty"`
-	// The last part has the counters: the namespace has left, or the export is whole.
+	// The counters, set in the last part if the namespace has left or `whole` was requested.
 	State *NamespaceState `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
-	// How much of the first pass is done, in keys, and how many there are.
+	// The number of keys exported by the first pass so far, and the total.
 	KeysDone uint64 `protobuf:"varint,6,opt,name=keys_done,json=keysDone,proto3" json:"keys_done,omitempty"`
 	Keys     uint64 `protobuf:"varint,7,opt,name=keys,proto3" json:"keys,omitempty"`
-	// The first part: what `since` asks for is left out.
+	// Set in the first part if the export is incremental, as requested by `since`.
 	GoesOn bool `protobuf:"varint,8,opt,name=goes_on,json=goesOn,proto3" json:"goes_on,omitempty"`
-	// The first pass is over: what comes now has changed since.
+	// True once the first pass is complete. Later parts contain only changes.
 	Copied bool `protobuf:"varint,9,opt,name=copied,proto3" json:"copied,omitempty"`
 	// The issued rows, ordered by key. `to` is where the next page begins, and is empty after the last page.
 	Issued        []*IssuedRow `protobuf:"bytes,10,rep,name=issued,proto3" json:"issued,omitempty"`
@@ -715,17 +717,18 @@ func (x *ExportNamespaceResponse) GetIssued() []*IssuedRow {
 	return nil
 }
 
-// ExportPlace is how far the exports of a namespace have come.
+// ExportPlace is an export cursor.
 type ExportPlace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The table of the first pass, and the last row that was exported of it; table 0 once that is over.
+	// The first pass's current table and last exported row. The table is 0 once that pass is
+	// complete.
 	Table uint32 `protobuf:"varint,1,opt,name=table,proto3" json:"table,omitempty"`
 	Row   []byte `protobuf:"bytes,2,opt,name=row,proto3" json:"row,omitempty"`
 	// The first revision whose events the first pass may have missed.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The next change to look at that the shard has noted.
+	// The next tracked change to export.
 	Change uint64 `protobuf:"varint,4,opt,name=change,proto3" json:"change,omitempty"`
-	// The next log entry whose kept answers are to be looked at.
+	// The next log entry whose stored responses need to be exported.
 	Entry uint64 `protobuf:"varint,5,opt,name=entry,proto3" json:"entry,omitempty"`
 	// Keys that the first pass has exported.
 	Keys          uint64 `protobuf:"varint,6,opt,name=keys,proto3" json:"keys,omitempty"`
@@ -805,19 +808,20 @@ func (x *ExportPlace) GetKeys() uint64 {
 	return 0
 }
 
-// BackupState is what the last part of a backup has besides rows.
+// BackupState is the metadata in the last part of a backup.
 type BackupState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The counters of the namespace.
 	State *NamespaceState `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
-	// When it had them, in milliseconds since 1970.
+	// The time of the backup, in Unix milliseconds.
 	TimeMs uint64 `protobuf:"varint,2,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
-	// The feature level of the cluster then: one that has not come to it does not know all that may be there.
+	// The source cluster's feature level. A cluster at a lower level may not understand all of the
+	// data.
 	Level uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
-	// The cluster that it is from, and the namespace's number there.
+	// The source cluster, and the namespace's ID in it.
 	ClusterId   string `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	NamespaceId uint64 `protobuf:"varint,5,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
-	// What the namespace calls the backup.
+	// The backup's ID in NamespaceState.backups.
 	Id            uint64 `protobuf:"varint,6,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

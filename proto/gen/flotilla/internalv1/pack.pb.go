@@ -21,12 +21,14 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Mark is the beginning of a backup of the whole cluster. Shards and the catalog note under its number what changes from then on.
+// Mark is the starting point of a cluster backup. Shards and the catalog record later changes under
+// its number.
 type Mark struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Marks are counted from 1.
+	// The sequence number, starting at 1.
 	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	// Chance. It tells the mark from one of the same number that was set before a part of the cluster was lost.
+	// A random value that distinguishes marks if a number is reused after part of the cluster was
+	// lost.
 	Token         uint64 `protobuf:"fixed64,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -76,12 +78,12 @@ func (x *Mark) GetToken() uint64 {
 	return 0
 }
 
-// MarksRecord is the last marks of the cluster.
+// MarksRecord contains the cluster's recent marks.
 type MarksRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The number of the newest one.
+	// The number of the newest mark.
 	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	// Their tokens, the newest last.
+	// The marks' tokens, oldest first.
 	Tokens        []uint64 `protobuf:"fixed64,2,rep,packed,name=tokens,proto3" json:"tokens,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -131,14 +133,14 @@ func (x *MarksRecord) GetTokens() []uint64 {
 	return nil
 }
 
-// ClusterMark is a mark as backups keep it.
+// ClusterMark is a mark as stored in a backup.
 type ClusterMark struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The mark of the catalog.
 	Mark *Mark `protobuf:"bytes,1,opt,name=mark,proto3" json:"mark,omitempty"`
 	// The last mark that each shard is known to have.
 	Shards map[uint64]*Mark `protobuf:"bytes,2,rep,name=shards,proto3" json:"shards,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The shards that did not answer.
+	// The shards that did not respond.
 	Unreached []uint64 `protobuf:"varint,3,rep,packed,name=unreached,proto3" json:"unreached,omitempty"`
 	// Tenants from this number on were created after the mark; 0 if not all tenants had numbers.
 	NextTenantNumber uint64 `protobuf:"varint,4,opt,name=next_tenant_number,json=nextTenantNumber,proto3" json:"next_tenant_number,omitempty"`
@@ -213,12 +215,12 @@ func (x *ClusterMark) GetNextNamespaceId() uint64 {
 	return 0
 }
 
-// SetMark has a shard note under a mark which namespaces change.
+// SetMark makes a shard track changed namespaces under a new mark.
 type SetMark struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The new mark.
 	Mark *Mark `protobuf:"bytes,1,opt,name=mark,proto3" json:"mark,omitempty"`
-	// An earlier one to ask about.
+	// An earlier mark to check.
 	Since         *Mark `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -268,10 +270,10 @@ func (x *SetMark) GetSince() *Mark {
 	return nil
 }
 
-// SetMarkResponse says that the mark is set.
+// SetMarkResponse is the result of SetMark.
 type SetMarkResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The shard can list all that has changed since the earlier mark.
+	// True if all changes since the earlier mark can be listed.
 	Known         bool `protobuf:"varint,1,opt,name=known,proto3" json:"known,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -319,7 +321,7 @@ type ChangedRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The mark's number.
 	Since uint64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
-	// Where the page before has ended.
+	// The `to` of the previous page.
 	From          []byte `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -372,9 +374,9 @@ func (x *ChangedRequest) GetFrom() []byte {
 // ChangedResponse is a page of the namespaces that have changed.
 type ChangedResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Their numbers.
+	// The namespace IDs.
 	NamespaceIds []uint64 `protobuf:"varint,1,rep,packed,name=namespace_ids,json=namespaceIds,proto3" json:"namespace_ids,omitempty"`
-	// Where to go on; empty at the end.
+	// The cursor for the next page. Empty on the last page.
 	To            []byte `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -424,14 +426,14 @@ func (x *ChangedResponse) GetTo() []byte {
 	return nil
 }
 
-// ChangedPlace is how far a listing of what has changed in the cluster has come.
+// ChangedPlace is a cursor for listing the cluster's changes.
 type ChangedPlace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// It is at this shard, or at the next one that there is.
+	// The listing continues at the first shard with at least this ID.
 	ShardId uint64 `protobuf:"varint,1,opt,name=shard_id,json=shardId,proto3" json:"shard_id,omitempty"`
-	// It has the shards behind it.
+	// True if all shards are done, and the listing has reached the catalog.
 	Catalog bool `protobuf:"varint,2,opt,name=catalog,proto3" json:"catalog,omitempty"`
-	// Where it goes on there.
+	// The cursor within the shard or catalog.
 	From          []byte `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -488,7 +490,7 @@ func (x *ChangedPlace) GetFrom() []byte {
 	return nil
 }
 
-// IndexRecord is a record of the index of namespaces, or of that of tenants.
+// IndexRecord is an entry in the namespace index or tenant index.
 type IndexRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// TENANT/NAMESPACE, or TENANT.
@@ -534,12 +536,12 @@ func (x *IndexRecord) GetName() string {
 	return ""
 }
 
-// ExportSmall asks a shard for all rows of some namespaces, as of one moment.
+// ExportSmall reads all rows of several namespaces from one snapshot of a shard.
 type ExportSmall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Their numbers.
+	// The namespace IDs.
 	NamespaceIds []uint64 `protobuf:"varint,1,rep,packed,name=namespace_ids,json=namespaceIds,proto3" json:"namespace_ids,omitempty"`
-	// The epochs that they were found under, in the same order.
+	// The namespaces' routing epochs, in the same order.
 	Epochs        []uint64 `protobuf:"varint,2,rep,packed,name=epochs,proto3" json:"epochs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -589,10 +591,10 @@ func (x *ExportSmall) GetEpochs() []uint64 {
 	return nil
 }
 
-// ExportSmallResponse has the first of the namespaces that were asked for: at least one, and as many as fit.
+// ExportSmallResponse contains as many of the requested namespaces as fit, and at least one.
 type ExportSmallResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of the request.
+	// The results, in request order.
 	Namespaces    []*SmallNamespace `protobuf:"bytes,1,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -635,14 +637,14 @@ func (x *ExportSmallResponse) GetNamespaces() []*SmallNamespace {
 	return nil
 }
 
-// SmallNamespace is all of a namespace.
+// SmallNamespace is the full content of a namespace.
 type SmallNamespace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its counters; absent if it is too large, or moves.
+	// The counters. Unset if the namespace is too large or is moving.
 	State *NamespaceState `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
-	// Its rows, each a MovedRow after its length.
+	// The rows, as length-prefixed MovedRow messages.
 	Rows []byte `protobuf:"bytes,2,opt,name=rows,proto3" json:"rows,omitempty"`
-	// Those of its rows once more that are of ages.
+	// A copy of the rows that belong to the age table.
 	Ages          []*MovedRow `protobuf:"bytes,3,rep,name=ages,proto3" json:"ages,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -699,16 +701,16 @@ func (x *SmallNamespace) GetAges() []*MovedRow {
 	return nil
 }
 
-// StoredTotalsRequest asks a shard how much some namespaces stored in all of some hours.
+// StoredTotalsRequest requests the total storage usage of several namespaces over a range of hours.
 type StoredTotalsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Their numbers.
+	// The namespace IDs.
 	NamespaceIds []uint64 `protobuf:"varint,1,rep,packed,name=namespace_ids,json=namespaceIds,proto3" json:"namespace_ids,omitempty"`
-	// The first hour, counted since 1970.
+	// The first hour, in hours since the Unix epoch.
 	StartHour uint64 `protobuf:"varint,2,opt,name=start_hour,json=startHour,proto3" json:"start_hour,omitempty"`
-	// The hour after the last.
+	// The end hour (exclusive).
 	EndHour uint64 `protobuf:"varint,3,opt,name=end_hour,json=endHour,proto3" json:"end_hour,omitempty"`
-	// As in StoredUsageRequest.
+	// See StoredUsageRequest.
 	NowMs         uint64 `protobuf:"varint,4,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -772,12 +774,12 @@ func (x *StoredTotalsRequest) GetNowMs() uint64 {
 	return 0
 }
 
-// StoredTotalsResponse is how much they stored.
+// StoredTotalsResponse contains the storage usage per namespace.
 type StoredTotalsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Bytes times seconds, in the order of the request.
+	// The usage in byte-seconds, in request order.
 	ByteSeconds []uint64 `protobuf:"varint,1,rep,packed,name=byte_seconds,json=byteSeconds,proto3" json:"byte_seconds,omitempty"`
-	// The numbers of those that the shard does not have any more.
+	// The IDs of the namespaces that are no longer on this shard.
 	Gone          []uint64 `protobuf:"varint,2,rep,packed,name=gone,proto3" json:"gone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

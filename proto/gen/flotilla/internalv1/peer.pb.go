@@ -22,12 +22,12 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// PeerErrorKind is which error a PeerError is. The list is closed: what is new is a
-// refusal, which says all of itself.
+// PeerErrorKind is the type of a PeerError. Do not add kinds: new errors use the self-describing
+// refusal.Error.
 type PeerErrorKind int32
 
 const (
-	// One that is not in the list: a fault of the answering node.
+	// Any other error, which is an internal error on the responding node.
 	PeerErrorKind_PEER_ERROR_KIND_UNSPECIFIED PeerErrorKind = 0
 	// mvcc.ErrKeyNotFound.
 	PeerErrorKind_PEER_ERROR_KIND_KEY_NOT_FOUND PeerErrorKind = 1
@@ -192,12 +192,12 @@ func (PeerErrorKind) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{0}
 }
 
-// AwaitRequest begins and ends waits.
+// AwaitRequest is the request for Await.
 type AwaitRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// To begin.
+	// The waits to start.
 	Waits []*PeerWait `protobuf:"bytes,1,rep,name=waits,proto3" json:"waits,omitempty"`
-	// To end; those that have their answer are left alone.
+	// The waits to cancel. Completed waits are ignored.
 	CancelIds     []uint64 `protobuf:"varint,2,rep,packed,name=cancel_ids,json=cancelIds,proto3" json:"cancel_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -247,23 +247,23 @@ func (x *AwaitRequest) GetCancelIds() []uint64 {
 	return nil
 }
 
-// PeerWait is a question whose answer may come late.
+// PeerWait is a forwarded blocking query.
 type PeerWait struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Chosen by the caller, and repeated in the answer; not used twice on a stream.
+	// An ID chosen by the caller and echoed in responses. It is never reused on a stream.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The shard.
 	ShardId uint64 `protobuf:"varint,2,opt,name=shard_id,json=shardId,proto3" json:"shard_id,omitempty"`
-	// Whose it is.
+	// The tenant.
 	Tenant string `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The namespace.
 	NamespaceId uint64 `protobuf:"varint,4,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
-	// A waiting operation of a procedure.
+	// The blocking procedure operation.
 	Call *Call `protobuf:"bytes,5,opt,name=call,proto3" json:"call,omitempty"`
-	// The span that asks, as the header `traceparent` of W3C Trace Context says it; empty if nobody
-	// traces it.
+	// The calling span, as a W3C `traceparent` value. Empty if the call is not traced.
 	TraceParent string `protobuf:"bytes,6,opt,name=trace_parent,json=traceParent,proto3" json:"trace_parent,omitempty"`
-	// For how long it has waited already, at former leaders, in milliseconds: that is its place in line.
+	// The time already spent waiting on previous leaders, in milliseconds. It determines the position
+	// in the wait queue.
 	WaitedMs      uint64 `protobuf:"varint,7,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -348,10 +348,10 @@ func (x *PeerWait) GetWaitedMs() uint64 {
 	return 0
 }
 
-// AwaitResponse is answers that have come.
+// AwaitResponse is the response from Await.
 type AwaitResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// To calls, or errors.
+	// The call responses or errors.
 	Answers       []*PeerAnswer `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -394,8 +394,7 @@ func (x *AwaitResponse) GetAnswers() []*PeerAnswer {
 	return nil
 }
 
-// ExchangeRequest is operations to begin, in this order; with none it asks for a
-// sign of life.
+// ExchangeRequest contains operations to start, in order. An empty request is a heartbeat.
 type ExchangeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The operations.
@@ -441,29 +440,27 @@ func (x *ExchangeRequest) GetOperations() []*PeerOperation {
 	return nil
 }
 
-// PeerOperation is one operation on a shard: a command, or queries that share a
-// state.
+// PeerOperation is an operation on a shard: a command, or queries that read the same snapshot.
 type PeerOperation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Chosen by the caller, and repeated in the answers; not used twice on a
-	// stream.
+	// An ID chosen by the caller and echoed in responses. It is never reused on a stream.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The shard.
 	ShardId uint64 `protobuf:"varint,2,opt,name=shard_id,json=shardId,proto3" json:"shard_id,omitempty"`
-	// In whose line it waits.
+	// The tenant, for fair queuing.
 	Tenant string `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// How long it may wait in line, in milliseconds from when it was sent.
+	// The maximum queuing time, in milliseconds from when the operation was sent.
 	TimeoutMs uint64 `protobuf:"varint,4,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
-	// The encoded Command, which only the shard's leader takes; empty for queries.
+	// The encoded Command, which only the leader accepts. Empty for queries.
 	Command []byte `protobuf:"bytes,5,opt,name=command,proto3" json:"command,omitempty"`
-	// The command is let in when the disk is nearly full.
+	// If true, the command is admitted even when the disk is nearly full.
 	FreesSpace bool `protobuf:"varint,6,opt,name=frees_space,json=freesSpace,proto3" json:"frees_space,omitempty"`
 	// The queries.
 	Queries *PeerQueries `protobuf:"bytes,7,opt,name=queries,proto3" json:"queries,omitempty"`
-	// The tenant's share of a busy shard, as a multiple of others'; 0 is not said.
+	// The tenant's relative share of a busy shard, or 0 if unspecified.
 	Weight uint32 `protobuf:"varint,8,opt,name=weight,proto3" json:"weight,omitempty"`
-	// The spans that ask, as in PeerWait: queries of several callers may be one operation. Those that
-	// nobody traces have none.
+	// The spans of the traced callers, as in PeerWait. One operation can combine queries from several
+	// callers.
 	TraceParents  []string `protobuf:"bytes,9,rep,name=trace_parents,json=traceParents,proto3" json:"trace_parents,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -562,13 +559,12 @@ func (x *PeerOperation) GetTraceParents() []string {
 	return nil
 }
 
-// PeerQueries are queries that share a state of their shard.
+// PeerQueries contains queries that read the same snapshot of a shard.
 type PeerQueries struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The replica answers from its state as it is, which may lag.
+	// If true, reads the replica's local state, which may be stale.
 	Serializable bool `protobuf:"varint,1,opt,name=serializable,proto3" json:"serializable,omitempty"`
-	// Once the answers have so many bytes, the queries that are left are answered
-	// as unread, and may be asked again.
+	// Once the responses reach this size, the remaining queries return `unread` and can be resent.
 	AnswerBytesMax uint64 `protobuf:"varint,2,opt,name=answer_bytes_max,json=answerBytesMax,proto3" json:"answer_bytes_max,omitempty"`
 	// The queries.
 	Queries       []*PeerQuery `protobuf:"bytes,3,rep,name=queries,proto3" json:"queries,omitempty"`
@@ -632,13 +628,13 @@ type PeerQuery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace.
 	NamespaceId uint64 `protobuf:"varint,1,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
-	// The most keys in the answer of a range; 0 is no bound.
+	// The maximum number of keys in a range response. 0 means unlimited.
 	KeysMax uint64 `protobuf:"varint,2,opt,name=keys_max,json=keysMax,proto3" json:"keys_max,omitempty"`
-	// The most bytes of keys and values in the answer of a range; 0 is no bound.
+	// The maximum size of the keys and values in a range response. 0 means unlimited.
 	BytesMax uint64 `protobuf:"varint,3,opt,name=bytes_max,json=bytesMax,proto3" json:"bytes_max,omitempty"`
-	// The epoch of the route by which it comes; 0 is any.
+	// The epoch that was used to route the query. 0 matches any.
 	Epoch uint64 `protobuf:"varint,15,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// What is asked; `namespace` is empty in it.
+	// The request, with `namespace` cleared.
 	//
 	// Types that are valid to be assigned to Request:
 	//
@@ -877,7 +873,7 @@ type PeerQuery_Range struct {
 }
 
 type PeerQuery_Txn struct {
-	// A transaction that writes nothing.
+	// A read-only transaction.
 	Txn *v1.TxnRequest `protobuf:"bytes,6,opt,name=txn,proto3,oneof"`
 }
 
@@ -902,7 +898,7 @@ type PeerQuery_LeaseTtls struct {
 }
 
 type PeerQuery_StoredUsage struct {
-	// What it stored, hour by hour.
+	// A namespace's hourly storage usage.
 	StoredUsage *StoredUsageRequest `protobuf:"bytes,11,opt,name=stored_usage,json=storedUsage,proto3,oneof"`
 }
 
@@ -912,12 +908,12 @@ type PeerQuery_History struct {
 }
 
 type PeerQuery_Call struct {
-	// A reading operation of a procedure.
+	// A read-only procedure operation.
 	Call *Call `protobuf:"bytes,13,opt,name=call,proto3,oneof"`
 }
 
 type PeerQuery_ExportNamespace struct {
-	// A part of a namespace that moves.
+	// A part of a moving namespace.
 	ExportNamespace *ExportNamespace `protobuf:"bytes,14,opt,name=export_namespace,json=exportNamespace,proto3,oneof"`
 }
 
@@ -932,7 +928,7 @@ type PeerQuery_ExportSmall struct {
 }
 
 type PeerQuery_StoredTotals struct {
-	// What many namespaces stored.
+	// The storage usage of several namespaces.
 	StoredTotals *StoredTotalsRequest `protobuf:"bytes,32,opt,name=stored_totals,json=storedTotals,proto3,oneof"`
 }
 
@@ -971,13 +967,13 @@ func (*PeerQuery_StoredTotals) isPeerQuery_Request() {}
 
 func (*PeerQuery_RowHash) isPeerQuery_Request() {}
 
-// HistoryRequest asks a replica that is current for its history at an index that the
-// asking one knows too.
+// HistoryRequest asks an up-to-date replica for its history hash at an index that both replicas
+// know.
 type HistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The asking replica knows its history from this applied index,
+	// The first applied index for which the caller knows its history.
 	FromIndex uint64 `protobuf:"varint,1,opt,name=from_index,json=fromIndex,proto3" json:"from_index,omitempty"`
-	// to this one.
+	// The last such index.
 	ToIndex       uint64 `protobuf:"varint,2,opt,name=to_index,json=toIndex,proto3" json:"to_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1034,7 +1030,7 @@ type HistoryResponse struct {
 	AppliedIndex uint64 `protobuf:"varint,1,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
 	// The greatest index that both know, 0 if there is none.
 	Index uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
-	// The history at it.
+	// The history hash at that index.
 	History uint64 `protobuf:"varint,3,opt,name=history,proto3" json:"history,omitempty"`
 	// The proposer of the entry at to_index, 0 if it is not known. It is known for far older entries than the history.
 	Proposer      uint64 `protobuf:"fixed64,4,opt,name=proposer,proto3" json:"proposer,omitempty"`
@@ -1100,8 +1096,7 @@ func (x *HistoryResponse) GetProposer() uint64 {
 	return 0
 }
 
-// NamespaceStateRequest asks for the counters of a namespace. The answer is a
-// NamespaceState.
+// NamespaceStateRequest requests a namespace's counters. It returns a NamespaceState.
 type NamespaceStateRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1138,7 +1133,7 @@ func (*NamespaceStateRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{9}
 }
 
-// LeaseTTLsRequest asks for all leases of a namespace at one state.
+// LeaseTTLsRequest requests a snapshot of all leases in a namespace.
 type LeaseTTLsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1175,12 +1170,12 @@ func (*LeaseTTLsRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{10}
 }
 
-// LeaseTTLsResponse is all leases of a namespace.
+// LeaseTTLsResponse lists all leases in a namespace.
 type LeaseTTLsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace's revision: the keys at that revision have no other leases.
+	// The namespace's revision. The list includes every lease that keys refer to at this revision.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Their ids, ascending.
+	// The lease IDs, in ascending order.
 	Ids []int64 `protobuf:"varint,2,rep,packed,name=ids,proto3" json:"ids,omitempty"`
 	// The TTL that each was granted, in seconds.
 	TtlSeconds    []int64 `protobuf:"varint,3,rep,packed,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
@@ -1239,20 +1234,18 @@ func (x *LeaseTTLsResponse) GetTtlSeconds() []int64 {
 	return nil
 }
 
-// StoredUsageRequest asks how much a namespace stored in the hours from start_hour
-// on and before end_hour, counted since 1970; at most 10,000 of them. They are kept
-// for 400 days.
+// StoredUsageRequest requests a namespace's storage usage for up to 10,000 hours, counted from the
+// Unix epoch. Usage is retained for 400 days.
 type StoredUsageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The first hour.
 	StartHour uint64 `protobuf:"varint,1,opt,name=start_hour,json=startHour,proto3" json:"start_hour,omitempty"`
-	// The hour after the last.
+	// The end hour (exclusive).
 	EndHour uint64 `protobuf:"varint,2,opt,name=end_hour,json=endHour,proto3" json:"end_hour,omitempty"`
-	// How late it is, in milliseconds since 1970: the present hour is answered until
-	// then, and later ones are not. 0 is the shard's time, which stands still while
-	// nothing is written to it.
+	// The current time in Unix milliseconds, up to which usage is reported. Defaults to the shard's
+	// time, which advances only with writes.
 	NowMs uint64 `protobuf:"varint,3,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`
-	// Asks for runs in place of hours. Earlier versions answer with hours all the same.
+	// If true, requests `runs` instead of `hours`. Older versions ignore it.
 	Runs          bool `protobuf:"varint,4,opt,name=runs,proto3" json:"runs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1316,12 +1309,12 @@ func (x *StoredUsageRequest) GetRuns() bool {
 	return false
 }
 
-// StoredUsageResponse is the hours in which the namespace held anything.
+// StoredUsageResponse lists the hours with nonzero storage usage.
 type StoredUsageResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In their order.
+	// The hours, in chronological order.
 	Hours []*StoredUsageHour `protobuf:"bytes,1,rep,name=hours,proto3" json:"hours,omitempty"`
-	// The same, if runs were asked for.
+	// The same data in run-length encoding, if requested.
 	Runs          []*StoredRun `protobuf:"bytes,2,rep,name=runs,proto3" json:"runs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1374,9 +1367,9 @@ func (x *StoredUsageResponse) GetRuns() []*StoredRun {
 // StoredUsageHour is how much a namespace stored in an hour.
 type StoredUsageHour struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The hour, counted since 1970.
+	// The hour, counted from the Unix epoch.
 	Hour uint64 `protobuf:"varint,1,opt,name=hour,proto3" json:"hour,omitempty"`
-	// The bytes that it held (see NamespaceState.live_bytes), times the seconds that it did.
+	// The storage usage during one hour, in byte-seconds. See NamespaceState.live_bytes.
 	ByteSeconds   uint64 `protobuf:"varint,2,opt,name=byte_seconds,json=byteSeconds,proto3" json:"byte_seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1426,14 +1419,13 @@ func (x *StoredUsageHour) GetByteSeconds() uint64 {
 	return 0
 }
 
-// ExchangeResponse is answers that are ready.
+// ExchangeResponse is the response from Exchange.
 type ExchangeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In any order. None answer a request without operations, which asks for a sign
-	// of life.
+	// The responses, in any order. Empty in reply to a heartbeat.
 	Answers []*PeerAnswer `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
-	// The node is about to stop: what was written is answered, and nothing more is
-	// to be written.
+	// True if the node is shutting down. It will respond to operations already sent, but the caller
+	// must not send more.
 	Closing       bool `protobuf:"varint,2,opt,name=closing,proto3" json:"closing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1483,14 +1475,14 @@ func (x *ExchangeResponse) GetClosing() bool {
 	return false
 }
 
-// PeerAnswer is the answer to a command, or to one of an operation's queries.
+// PeerAnswer is the response to a command, or to one query of an operation.
 type PeerAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The operation.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Which of its queries, from 0.
+	// The zero-based index of the query.
 	Query uint32 `protobuf:"varint,2,opt,name=query,proto3" json:"query,omitempty"`
-	// The answer.
+	// The response.
 	//
 	// Types that are valid to be assigned to Answer:
 	//
@@ -1835,7 +1827,7 @@ type isPeerAnswer_Answer interface {
 }
 
 type PeerAnswer_Error struct {
-	// Why it was refused, or what failed.
+	// The error.
 	Error *PeerError `protobuf:"bytes,3,opt,name=error,proto3,oneof"`
 }
 
@@ -1845,47 +1837,47 @@ type PeerAnswer_Unread struct {
 }
 
 type PeerAnswer_Get struct {
-	// To a get.
+	// The response to `get`.
 	Get *v1.GetResponse `protobuf:"bytes,5,opt,name=get,proto3,oneof"`
 }
 
 type PeerAnswer_Put struct {
-	// To a put.
+	// The response to `put`.
 	Put *v1.PutResponse `protobuf:"bytes,6,opt,name=put,proto3,oneof"`
 }
 
 type PeerAnswer_Range struct {
-	// To a range.
+	// The response to `range`.
 	Range *v1.RangeResponse `protobuf:"bytes,7,opt,name=range,proto3,oneof"`
 }
 
 type PeerAnswer_Delete struct {
-	// To a delete.
+	// The response to `delete`.
 	Delete *v1.DeleteResponse `protobuf:"bytes,8,opt,name=delete,proto3,oneof"`
 }
 
 type PeerAnswer_Txn struct {
-	// To a transaction.
+	// The response to `txn`.
 	Txn *v1.TxnResponse `protobuf:"bytes,9,opt,name=txn,proto3,oneof"`
 }
 
 type PeerAnswer_Compact struct {
-	// To a compaction.
+	// The response to `compact`.
 	Compact *v1.CompactResponse `protobuf:"bytes,10,opt,name=compact,proto3,oneof"`
 }
 
 type PeerAnswer_GrantLease struct {
-	// To the grant of a lease.
+	// The response to `grant_lease`.
 	GrantLease *v1.GrantLeaseResponse `protobuf:"bytes,11,opt,name=grant_lease,json=grantLease,proto3,oneof"`
 }
 
 type PeerAnswer_KeepAlive struct {
-	// To the renewal of leases.
+	// The response to `keep_alive`.
 	KeepAlive *v1.KeepAliveResponse `protobuf:"bytes,12,opt,name=keep_alive,json=keepAlive,proto3,oneof"`
 }
 
 type PeerAnswer_RevokeLease struct {
-	// To the end of a lease.
+	// The response to `revoke_lease`.
 	RevokeLease *v1.RevokeLeaseResponse `protobuf:"bytes,13,opt,name=revoke_lease,json=revokeLease,proto3,oneof"`
 }
 
@@ -1910,17 +1902,17 @@ type PeerAnswer_LeaseTtls struct {
 }
 
 type PeerAnswer_Failed struct {
-	// Why the queries that have no answer yet get none.
+	// An error that applies to all of the operation's remaining queries.
 	Failed *PeerError `protobuf:"bytes,18,opt,name=failed,proto3,oneof"`
 }
 
 type PeerAnswer_DropNamespaceSlice struct {
-	// To the removal of a slice of a namespace.
+	// The response to `drop_namespace_slice`.
 	DropNamespaceSlice *DropNamespaceSliceResponse `protobuf:"bytes,19,opt,name=drop_namespace_slice,json=dropNamespaceSlice,proto3,oneof"`
 }
 
 type PeerAnswer_StoredUsage struct {
-	// What a namespace stored.
+	// A namespace's hourly storage usage.
 	StoredUsage *StoredUsageResponse `protobuf:"bytes,20,opt,name=stored_usage,json=storedUsage,proto3,oneof"`
 }
 
@@ -1930,17 +1922,17 @@ type PeerAnswer_History struct {
 }
 
 type PeerAnswer_Call struct {
-	// To an operation of a procedure.
+	// The response to `call`.
 	Call *CallAnswer `protobuf:"bytes,22,opt,name=call,proto3,oneof"`
 }
 
 type PeerAnswer_ExportNamespace struct {
-	// A part of a namespace that moves.
+	// A part of a moving namespace.
 	ExportNamespace *ExportNamespaceResponse `protobuf:"bytes,23,opt,name=export_namespace,json=exportNamespace,proto3,oneof"`
 }
 
 type PeerAnswer_MoveNamespace struct {
-	// How far a move has come.
+	// The progress of a move.
 	MoveNamespace *MoveNamespaceResponse `protobuf:"bytes,24,opt,name=move_namespace,json=moveNamespace,proto3,oneof"`
 }
 
@@ -1955,12 +1947,12 @@ type PeerAnswer_ExportSmall struct {
 }
 
 type PeerAnswer_StoredTotals struct {
-	// What many namespaces stored.
+	// The storage usage of several namespaces.
 	StoredTotals *StoredTotalsResponse `protobuf:"bytes,32,opt,name=stored_totals,json=storedTotals,proto3,oneof"`
 }
 
 type PeerAnswer_SetMark struct {
-	// To a mark.
+	// The response to `set_mark`.
 	SetMark *SetMarkResponse `protobuf:"bytes,33,opt,name=set_mark,json=setMark,proto3,oneof"`
 }
 
@@ -2030,31 +2022,31 @@ func (*PeerAnswer_HashRows) isPeerAnswer_Answer() {}
 
 func (*PeerAnswer_RowHash) isPeerAnswer_Answer() {}
 
-// PeerError is an error of a shard such that the node that gets it can tell its
-// caller the same as the node that made it.
+// PeerError encodes a shard error, so that a forwarding node can return the same error as the
+// originating node.
 type PeerError struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Which error it is.
+	// The kind of error.
 	Kind PeerErrorKind `protobuf:"varint,1,opt,name=kind,proto3,enum=flotilla.internal.v1.PeerErrorKind" json:"kind,omitempty"`
-	// What it says of itself; for logs if the kind is not known.
+	// The error message, which is logged if the kind is unknown.
 	Text string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
-	// A limit, field or queue that it names.
+	// The limit, field or queue that the error refers to.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// A revision, epoch, size, limit or level that it names.
+	// The revision, epoch, size, limit or level that the error refers to.
 	Value uint64 `protobuf:"varint,4,opt,name=value,proto3" json:"value,omitempty"`
-	// The largest value that would do.
+	// The maximum allowed value.
 	Max uint64 `protobuf:"varint,5,opt,name=max,proto3" json:"max,omitempty"`
 	// The shard.
 	ShardId uint64 `protobuf:"varint,6,opt,name=shard_id,json=shardId,proto3" json:"shard_id,omitempty"`
 	// The node that leads the shard.
 	NodeId string `protobuf:"bytes,7,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// When to try again at the earliest, in microseconds.
+	// The minimum retry delay, in microseconds.
 	RetryAfterUs uint64 `protobuf:"varint,8,opt,name=retry_after_us,json=retryAfterUs,proto3" json:"retry_after_us,omitempty"`
-	// What callers are told of a refusal.
+	// The client-facing form of a refusal.Error.
 	Refusal *v1.Error `protobuf:"bytes,9,opt,name=refusal,proto3" json:"refusal,omitempty"`
-	// The status that plain HTTP has for a refusal; 0 is that of its code.
+	// The plain HTTP status of a refusal.Error. If 0, it is derived from the code.
 	HttpStatus uint32 `protobuf:"varint,10,opt,name=http_status,json=httpStatus,proto3" json:"http_status,omitempty"`
-	// Whether the refusal is the state's own answer.
+	// True if the state machine rejected the request.
 	ByState       bool `protobuf:"varint,11,opt,name=by_state,json=byState,proto3" json:"by_state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2167,10 +2159,10 @@ func (x *PeerError) GetByState() bool {
 	return false
 }
 
-// WatchRequest is one request on a stream of watches. The first one opens it.
+// WatchRequest is a request on a watch stream. The first request must be `open`.
 type WatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One must be set.
+	// Required.
 	//
 	// Types that are valid to be assigned to Request:
 	//
@@ -2271,27 +2263,27 @@ type isWatchRequest_Request interface {
 }
 
 type WatchRequest_Open struct {
-	// Says whose watches they are.
+	// Identifies the tenant.
 	Open *WatchOpen `protobuf:"bytes,1,opt,name=open,proto3,oneof"`
 }
 
 type WatchRequest_Begin struct {
-	// Begins a watch.
+	// Starts a watch.
 	Begin *WatchBegin `protobuf:"bytes,2,opt,name=begin,proto3,oneof"`
 }
 
 type WatchRequest_CancelId struct {
-	// Ends a watch.
+	// Cancels a watch.
 	CancelId int64 `protobuf:"varint,3,opt,name=cancel_id,json=cancelId,proto3,oneof"`
 }
 
 type WatchRequest_ProgressId struct {
-	// Asks how far a watch came.
+	// Requests a progress notification for one watch.
 	ProgressId int64 `protobuf:"varint,4,opt,name=progress_id,json=progressId,proto3,oneof"`
 }
 
 type WatchRequest_ProgressAll struct {
-	// Asks for one answer for all watches of the stream.
+	// Requests a progress notification for the whole stream.
 	ProgressAll bool `protobuf:"varint,5,opt,name=progress_all,json=progressAll,proto3,oneof"`
 }
 
@@ -2305,17 +2297,16 @@ func (*WatchRequest_ProgressId) isWatchRequest_Request() {}
 
 func (*WatchRequest_ProgressAll) isWatchRequest_Request() {}
 
-// WatchOpen says whose watches they are.
+// WatchOpen identifies the stream's tenant and limits.
 type WatchOpen struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// How many watches the tenant may have on the answering node; 0 is any number.
+	// The tenant's watch limit on the serving node. 0 means unlimited.
 	WatchesMax uint64 `protobuf:"varint,2,opt,name=watches_max,json=watchesMax,proto3" json:"watches_max,omitempty"`
-	// On how many streams these may be; 0 is any number.
+	// The tenant's watch stream limit on the serving node. 0 means unlimited.
 	StreamsMax uint64 `protobuf:"varint,3,opt,name=streams_max,json=streamsMax,proto3" json:"streams_max,omitempty"`
-	// After how long without an answer a watch that asked for it is told how far it
-	// came, in milliseconds; 0 is the default.
+	// The idle time before a progress notification, in milliseconds. 0 selects the default.
 	ProgressIntervalMs uint64 `protobuf:"varint,4,opt,name=progress_interval_ms,json=progressIntervalMs,proto3" json:"progress_interval_ms,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -2379,32 +2370,32 @@ func (x *WatchOpen) GetProgressIntervalMs() uint64 {
 	return 0
 }
 
-// WatchBegin begins a watch.
+// WatchBegin starts a watch.
 type WatchBegin struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The shard.
 	ShardId uint64 `protobuf:"varint,1,opt,name=shard_id,json=shardId,proto3" json:"shard_id,omitempty"`
 	// The namespace.
 	NamespaceId uint64 `protobuf:"varint,2,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
-	// What the answers call it; none of the stream's other watches has it.
+	// The watch ID, which is unique within the stream.
 	WatchId int64 `protobuf:"varint,3,opt,name=watch_id,json=watchId,proto3" json:"watch_id,omitempty"`
-	// The keys: those from start on.
+	// The start of the key range (inclusive).
 	Start []byte `protobuf:"bytes,4,opt,name=start,proto3" json:"start,omitempty"`
-	// And before end; empty is no bound.
+	// The end of the key range (exclusive). Empty means unbounded.
 	End []byte `protobuf:"bytes,5,opt,name=end,proto3" json:"end,omitempty"`
-	// First revision to show; 0 shows what changes from now on.
+	// The first revision to deliver. 0 starts with the next change.
 	From uint64 `protobuf:"varint,6,opt,name=from,proto3" json:"from,omitempty"`
-	// Fill prev_kv of the events.
+	// If true, events include `prev_kv`.
 	PrevKv bool `protobuf:"varint,7,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
-	// Leave out writes.
+	// If true, omits put events.
 	NoPut bool `protobuf:"varint,8,opt,name=no_put,json=noPut,proto3" json:"no_put,omitempty"`
-	// Leave out deletions.
+	// If true, omits delete events.
 	NoDelete bool `protobuf:"varint,9,opt,name=no_delete,json=noDelete,proto3" json:"no_delete,omitempty"`
-	// Split the events of one revision over several answers when they are many.
+	// If true, a large revision can be split across several responses.
 	Fragment bool `protobuf:"varint,10,opt,name=fragment,proto3" json:"fragment,omitempty"`
-	// Tell the revision from time to time while nothing happens.
+	// If true, sends periodic progress notifications while the watch is idle.
 	Progress bool `protobuf:"varint,11,opt,name=progress,proto3" json:"progress,omitempty"`
-	// Its caller has seen everything before from.
+	// True if the client has seen every event before `from`.
 	Resumes       bool `protobuf:"varint,12,opt,name=resumes,proto3" json:"resumes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2524,10 +2515,10 @@ func (x *WatchBegin) GetResumes() bool {
 	return false
 }
 
-// WatchResponse is answers of watches.
+// WatchResponse is the response from Watch.
 type WatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In their order for each watch.
+	// The responses, in order for each watch.
 	Answers       []*WatchAnswer `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2570,12 +2561,12 @@ func (x *WatchResponse) GetAnswers() []*WatchAnswer {
 	return nil
 }
 
-// WatchAnswer is one answer of a watch: see watch.Answer in package shards/watch.
+// WatchAnswer is one response of a watch. See watch.Answer in shards/watch.
 type WatchAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The watch.
+	// The watch ID.
 	WatchId int64 `protobuf:"varint,1,opt,name=watch_id,json=watchId,proto3" json:"watch_id,omitempty"`
-	// It is progress of all watches of the stream.
+	// True for a progress notification for the whole stream.
 	All bool `protobuf:"varint,2,opt,name=all,proto3" json:"all,omitempty"`
 	// The watch has begun.
 	Created bool `protobuf:"varint,3,opt,name=created,proto3" json:"created,omitempty"`
@@ -2583,9 +2574,9 @@ type WatchAnswer struct {
 	Canceled bool `protobuf:"varint,4,opt,name=canceled,proto3" json:"canceled,omitempty"`
 	// Why it ended.
 	Error *PeerError `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
-	// Where to begin again.
+	// The revision to resume from.
 	Resume uint64 `protobuf:"varint,6,opt,name=resume,proto3" json:"resume,omitempty"`
-	// All events up to this revision were given.
+	// All events up to this revision have been sent.
 	Revision uint64 `protobuf:"varint,7,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The newest revision that the replica has.
 	Latest uint64 `protobuf:"varint,8,opt,name=latest,proto3" json:"latest,omitempty"`
@@ -2593,7 +2584,7 @@ type WatchAnswer struct {
 	Fragment bool `protobuf:"varint,9,opt,name=fragment,proto3" json:"fragment,omitempty"`
 	// The changes.
 	Events []*v1.Event `protobuf:"bytes,10,rep,name=events,proto3" json:"events,omitempty"`
-	// The watch asked for the versions before its events.
+	// If true, events include `prev_kv`.
 	PrevKv        bool `protobuf:"varint,11,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

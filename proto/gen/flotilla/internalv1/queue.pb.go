@@ -25,46 +25,46 @@ const (
 // QueueState is the row of a queue.
 type QueueState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Absent if nobody set any.
+	// The settings, if any.
 	Settings *v1.QueueSettings `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
-	// Tells the rows of its messages from those of before it was purged.
+	// A generation number that separates current message rows from those written before a purge.
 	Life uint64 `protobuf:"varint,2,opt,name=life,proto3" json:"life,omitempty"`
-	// Messages that wait, that are under way, and whose time has not come.
+	// The numbers of ready, in-flight and delayed messages.
 	Ready uint64 `protobuf:"varint,3,opt,name=ready,proto3" json:"ready,omitempty"`
 	// See ready.
 	InFlight uint64 `protobuf:"varint,4,opt,name=in_flight,json=inFlight,proto3" json:"in_flight,omitempty"`
 	// See ready.
 	Delayed uint64 `protobuf:"varint,5,opt,name=delayed,proto3" json:"delayed,omitempty"`
-	// The lines of lanes that can be served.
+	// The rings of lanes that are ready to be served.
 	Rings []*QueueRing `protobuf:"bytes,6,rep,name=rings,proto3" json:"rings,omitempty"`
-	// When the first of those that are delayed is due, by the shard's clock; else 0.
+	// When the next delayed message is due on the shard clock, or 0 for none.
 	DelayedWakeMs uint64 `protobuf:"varint,7,opt,name=delayed_wake_ms,json=delayedWakeMs,proto3" json:"delayed_wake_ms,omitempty"`
-	// The ids that keep messages out, in their order, and when the first one is to be forgotten.
+	// The head and tail of the list of deduplication IDs, oldest first.
 	DedupFirst string `protobuf:"bytes,8,opt,name=dedup_first,json=dedupFirst,proto3" json:"dedup_first,omitempty"`
 	// See dedup_first.
 	DedupLast string `protobuf:"bytes,9,opt,name=dedup_last,json=dedupLast,proto3" json:"dedup_last,omitempty"`
-	// When it is looked whether the queue can be forgotten; 0 if that is not planned.
+	// When to check whether the idle queue can be removed, or 0 if no check is scheduled.
 	IdleWakeMs uint64 `protobuf:"varint,10,opt,name=idle_wake_ms,json=idleWakeMs,proto3" json:"idle_wake_ms,omitempty"`
-	// When something was done with it last, by the shard's clock.
+	// When the queue was last used, on the shard clock.
 	UsedMs uint64 `protobuf:"varint,11,opt,name=used_ms,json=usedMs,proto3" json:"used_ms,omitempty"`
-	// Lanes that have stopped.
+	// The number of stopped lanes.
 	Stopped uint64 `protobuf:"varint,12,opt,name=stopped,proto3" json:"stopped,omitempty"`
-	// What has happened.
+	// The cumulative counters.
 	Counts *v1.QueueCounts `protobuf:"bytes,13,opt,name=counts,proto3" json:"counts,omitempty"`
-	// When the first of those is due that wait for a moment of the calendar, since 1970; else 0.
+	// When the next message with a wall-clock delay is due, in Unix milliseconds, or 0 for none.
 	MomentWakeMs uint64 `protobuf:"varint,14,opt,name=moment_wake_ms,json=momentWakeMs,proto3" json:"moment_wake_ms,omitempty"`
-	// The latest moment of the calendar that a message waits for, or has, in a queue that is first in, first out.
+	// For a FIFO queue, the latest wall-clock due time of any message so far.
 	LastMomentMs uint64 `protobuf:"varint,15,opt,name=last_moment_ms,json=lastMomentMs,proto3" json:"last_moment_ms,omitempty"`
-	// What its limits leave; absent if it has none.
+	// The remaining capacity under the queue's limits. Unset if it has no limits.
 	Room *QueueRoom `protobuf:"bytes,16,opt,name=room,proto3" json:"room,omitempty"`
-	// The priorities that messages have had since the queue was empty, as bits, beside one that says that they are known. It is
-	// kept while groups have limits.
+	// A bit mask of the priorities used since the queue was last empty, plus a bit that marks the
+	// mask as valid. Maintained only while group limits are set.
 	Priorities uint32 `protobuf:"varint,17,opt,name=priorities,proto3" json:"priorities,omitempty"`
-	// Its messages under way were counted anew, or are counted rightly from its beginning on.
+	// True if the in-flight count is known to be correct, either since creation or after a recount.
 	Recounted bool `protobuf:"varint,18,opt,name=recounted,proto3" json:"recounted,omitempty"`
-	// Changes with its settings and notes; 0 while its life says as much.
+	// Changes with the settings and notes. If 0, `life` serves as the version.
 	Version uint64 `protobuf:"varint,19,opt,name=version,proto3" json:"version,omitempty"`
-	// There is a row of notes.
+	// True if the queue has a notes row.
 	Noted         bool `protobuf:"varint,20,opt,name=noted,proto3" json:"noted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -240,14 +240,14 @@ func (x *QueueState) GetNoted() bool {
 	return false
 }
 
-// QueueRoom is what limits leave of a queue, or is the row of a group's rate.
+// QueueRoom is the limiter state of a queue, or the row of a group's rate limiter.
 type QueueRoom struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How many messages could be received when this was written.
 	Left uint64 `protobuf:"varint,1,opt,name=left,proto3" json:"left,omitempty"`
-	// When its rate has all deliveries again that it allows at once, by the shard's clock in nanoseconds.
+	// When the rate limiter's full burst is available again, in nanoseconds on the shard clock.
 	FullNs uint64 `protobuf:"varint,2,opt,name=full_ns,json=fullNs,proto3" json:"full_ns,omitempty"`
-	// When it is looked at, by the shard's clock; 0 if that is not planned.
+	// When the timer fires on the shard clock, or 0 if none is set.
 	WakeMs        uint64 `protobuf:"varint,3,opt,name=wake_ms,json=wakeMs,proto3" json:"wake_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -304,13 +304,12 @@ func (x *QueueRoom) GetWakeMs() uint64 {
 	return 0
 }
 
-// QueueRing is the lanes of one priority that have about as many messages under way, in the order
-// in which they are served.
+// QueueRing lists the lanes with the same priority and a similar in-flight count, in serving order.
 type QueueRing struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The priority.
 	Priority uint32 `protobuf:"varint,1,opt,name=priority,proto3" json:"priority,omitempty"`
-	// The number of bits of an eighth of the messages under way.
+	// The bit length of (in-flight count / 8).
 	Load uint32 `protobuf:"varint,2,opt,name=load,proto3" json:"load,omitempty"`
 	// The groups of the first and the last lane.
 	First string `protobuf:"bytes,3,opt,name=first,proto3" json:"first,omitempty"`
@@ -378,21 +377,22 @@ func (x *QueueRing) GetLast() string {
 	return ""
 }
 
-// QueueLane is the row of a group's messages of one priority that are not delayed. They lie in
-// two rows of places: new ones, and those that came back, which are served first.
+// QueueLane is the row for a group's non-delayed messages of one priority. It has two sequences of
+// positions: one for new messages, and one for returned messages, which are served first.
 type QueueLane struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The first place that waits, and the one behind the last.
+	// The positions [first, end) of new messages.
 	First uint64 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
 	// See first.
 	End uint64 `protobuf:"varint,2,opt,name=end,proto3" json:"end,omitempty"`
-	// The same of those that came back.
+	// The positions [back_first, back_end) of returned messages.
 	BackFirst uint64 `protobuf:"varint,3,opt,name=back_first,json=backFirst,proto3" json:"back_first,omitempty"`
 	// See back_first.
 	BackEnd uint64 `protobuf:"varint,4,opt,name=back_end,json=backEnd,proto3" json:"back_end,omitempty"`
-	// Messages under way.
+	// The number of in-flight messages.
 	InFlight uint64 `protobuf:"varint,5,opt,name=in_flight,json=inFlight,proto3" json:"in_flight,omitempty"`
-	// It stands in the ring of this load, between the lanes of these groups.
+	// True if the lane is in the ring for `load`, between the lanes of the groups `before` and
+	// `behind`.
 	Listed bool `protobuf:"varint,6,opt,name=listed,proto3" json:"listed,omitempty"`
 	// See listed.
 	Load uint32 `protobuf:"varint,7,opt,name=load,proto3" json:"load,omitempty"`
@@ -400,26 +400,26 @@ type QueueLane struct {
 	Before string `protobuf:"bytes,8,opt,name=before,proto3" json:"before,omitempty"`
 	// See listed.
 	Behind string `protobuf:"bytes,9,opt,name=behind,proto3" json:"behind,omitempty"`
-	// It has stopped at its first message.
+	// True if the lane is stopped at its first message.
 	Stopped bool `protobuf:"varint,10,opt,name=stopped,proto3" json:"stopped,omitempty"`
-	// When it may be served again, by the clock that held_by_calendar says; 0 is now.
+	// When the lane can be served again, or 0 for now. held_by_calendar selects the clock.
 	HeldUntilMs uint64 `protobuf:"varint,11,opt,name=held_until_ms,json=heldUntilMs,proto3" json:"held_until_ms,omitempty"`
-	// When its first message has been there for too long, by the shard's clock; 0 is never.
+	// When the first message's retention ends on the shard clock, or 0 for never.
 	ExpiresMs uint64 `protobuf:"varint,12,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
-	// Until when the message is kept that came last.
+	// When the retention of the most recently added message ends.
 	LastKeptMs uint64 `protobuf:"varint,13,opt,name=last_kept_ms,json=lastKeptMs,proto3" json:"last_kept_ms,omitempty"`
-	// Some are kept for less time than those before them.
+	// True if some messages expire before messages that are ahead of them.
 	Mixed bool `protobuf:"varint,14,opt,name=mixed,proto3" json:"mixed,omitempty"`
-	// held_until_ms is since 1970, and not by the shard's clock.
+	// True if held_until_ms is Unix time instead of shard clock time.
 	HeldByCalendar bool `protobuf:"varint,15,opt,name=held_by_calendar,json=heldByCalendar,proto3" json:"held_by_calendar,omitempty"`
-	// When it is served again at the latest, by the shard's clock, if it is held by the calendar.
+	// With held_by_calendar, an upper bound for the hold on the shard clock.
 	HeldLatestMs uint64 `protobuf:"varint,16,opt,name=held_latest_ms,json=heldLatestMs,proto3" json:"held_latest_ms,omitempty"`
-	// How many of those that wait are QueueMessage.taken_out.
+	// The number of waiting messages with QueueMessage.taken_out set.
 	TakenOut uint64 `protobuf:"varint,17,opt,name=taken_out,json=takenOut,proto3" json:"taken_out,omitempty"`
 	// The QueueDelivered.turn of each message in flight, sorted, if the lane is FIFO and a run was received with
 	// ReceiveMessagesRequest.sqs_rules. Otherwise empty.
 	Turns []uint64 `protobuf:"varint,18,rep,packed,name=turns,proto3" json:"turns,omitempty"`
-	// When the first waiting message was sent, in milliseconds since 1970; 0 if it was taken out. Absent if unknown.
+	// When the first waiting message was sent, in Unix milliseconds; 0 if it was taken out. Absent if unknown.
 	HeadSentMs    *uint64 `protobuf:"varint,19,opt,name=head_sent_ms,json=headSentMs,proto3,oneof" json:"head_sent_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -591,26 +591,27 @@ func (x *QueueLane) GetHeadSentMs() uint64 {
 // QueueMessage is the row of a message.
 type QueueMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The message as those see it who receive it, without a receipt. Its deliveries are those that
-	// came to nothing.
+	// The message as consumers see it, without a receipt. Its delivery count includes only failed
+	// deliveries.
 	Message *v1.Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
-	// Until when it is kept, by the shard's clock; 0 is for good.
+	// When retention ends on the shard clock, or 0 for never.
 	KeptUntilMs uint64 `protobuf:"varint,2,opt,name=kept_until_ms,json=keptUntilMs,proto3" json:"kept_until_ms,omitempty"`
-	// Who is woken when the message is gone, or a dead letter: the name of a timer, behind the number
-	// of its procedure.
+	// The timer to fire when the message is deleted or dead-lettered: a procedure number followed by
+	// a timer name.
 	Owner []byte `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
-	// For how long it is kept from when it is due, while it waits for a moment of the calendar.
+	// During a wall-clock delay, the retention period that starts when the message is due.
 	KeptForMs uint64 `protobuf:"varint,4,opt,name=kept_for_ms,json=keptForMs,proto3" json:"kept_for_ms,omitempty"`
-	// When it is received at the latest, by the shard's clock, while it waits for a moment of the calendar; 0 goes by that alone.
+	// During a wall-clock delay, an upper bound for the due time on the shard clock, or 0 for none.
 	LatestMs uint64 `protobuf:"varint,5,opt,name=latest_ms,json=latestMs,proto3" json:"latest_ms,omitempty"`
-	// The key that it keeps others out with, and until when.
+	// The unique key, and how long it blocks duplicates.
 	UniqueKey string `protobuf:"bytes,6,opt,name=unique_key,json=uniqueKey,proto3" json:"unique_key,omitempty"`
 	// See unique_key.
 	UniqueUntil v1.UniqueUntil `protobuf:"varint,7,opt,name=unique_until,json=uniqueUntil,proto3,enum=flotilla.v1.UniqueUntil" json:"unique_until,omitempty"`
-	// It is none any more: what is left of one that was taken out from between others, until its turn comes.
+	// True for a tombstone, which holds the position of a message removed from the middle of a lane
+	// until it reaches the head.
 	TakenOut bool `protobuf:"varint,8,opt,name=taken_out,json=takenOut,proto3" json:"taken_out,omitempty"`
-	// Orders those that came back to a queue that is first in, first out: one more than its place when it was first
-	// received in a run; 0 comes before all others.
+	// The sort key for returned messages in a FIFO queue: the message's position when it was first
+	// received in a run, plus one. 0 sorts first.
 	Turn uint64 `protobuf:"varint,9,opt,name=turn,proto3" json:"turn,omitempty"`
 	// It has used up its deliveries. It becomes a dead letter once the rest of its run is settled, or, if it was
 	// received with ReceiveMessagesRequest.sqs_rules, when a receive reaches it.
@@ -719,14 +720,14 @@ func (x *QueueMessage) GetSpent() bool {
 	return false
 }
 
-// QueueDelivery is the row of messages that somebody received at once.
+// QueueDelivery is the row for messages that were received together.
 type QueueDelivery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Those that are still under way.
+	// The messages that are still in flight.
 	Messages []*QueueDelivered `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
-	// The lease that they hang on; 0 is none.
+	// The lease that the messages are attached to, or 0 for none.
 	Lease int64 `protobuf:"varint,2,opt,name=lease,proto3" json:"lease,omitempty"`
-	// When the row is looked at, by the shard's clock.
+	// When the timer fires on the shard clock, or 0 if none is set.
 	WakeMs        uint64 `protobuf:"varint,3,opt,name=wake_ms,json=wakeMs,proto3" json:"wake_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -783,26 +784,26 @@ func (x *QueueDelivery) GetWakeMs() uint64 {
 	return 0
 }
 
-// QueueDelivered is one message under way.
+// QueueDelivered is an in-flight message.
 type QueueDelivered struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number among those that were delivered at once.
+	// The message's index within the delivery.
 	Number uint32 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	// Its lane, and its place there.
+	// The message's lane and position.
 	Priority uint32 `protobuf:"varint,2,opt,name=priority,proto3" json:"priority,omitempty"`
 	// See priority.
 	Group string `protobuf:"bytes,3,opt,name=group,proto3" json:"group,omitempty"`
 	// See priority.
 	Place uint64 `protobuf:"varint,4,opt,name=place,proto3" json:"place,omitempty"`
-	// When its time is over, by the shard's clock.
+	// When the visibility timeout expires, on the shard clock.
 	DueMs uint64 `protobuf:"varint,5,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
-	// The message has an owner, or keeps others out until it is gone.
+	// True if the message has an owner, or holds a unique key until it is deleted.
 	Owned bool `protobuf:"varint,6,opt,name=owned,proto3" json:"owned,omitempty"`
-	// What its receipt ends in.
+	// The check value at the end of the receipt.
 	Check uint32 `protobuf:"varint,7,opt,name=check,proto3" json:"check,omitempty"`
 	// It was received with ReceiveMessagesRequest.runs.
 	InRun bool `protobuf:"varint,8,opt,name=in_run,json=inRun,proto3" json:"in_run,omitempty"`
-	// When it was delivered, in milliseconds since 1970, if the message is to remember that.
+	// The delivery time in Unix milliseconds, if it needs to be recorded in the message.
 	DatedMs uint64 `protobuf:"varint,9,opt,name=dated_ms,json=datedMs,proto3" json:"dated_ms,omitempty"`
 	// It was received with ReceiveMessagesRequest.sqs_rules.
 	SqsRules bool `protobuf:"varint,10,opt,name=sqs_rules,json=sqsRules,proto3" json:"sqs_rules,omitempty"`
@@ -919,14 +920,14 @@ func (x *QueueDelivered) GetTurn() uint64 {
 	return 0
 }
 
-// QueueDedup is the row of an id that keeps messages out, or of a unique key, which has the message alone.
+// QueueDedup is the row of a deduplication ID or a unique key. A unique key uses only message_id.
 type QueueDedup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The message that has it.
+	// The original message.
 	MessageId uint64 `protobuf:"varint,1,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
-	// Until when, by the shard's clock.
+	// The expiration time, on the shard clock.
 	UntilMs uint64 `protobuf:"varint,2,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
-	// The one that came next.
+	// The next ID in the list.
 	Behind        string `protobuf:"bytes,3,opt,name=behind,proto3" json:"behind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -21,12 +21,12 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// TakeRequest is what a gateway tells and asks.
+// TakeRequest reports a gateway's usage and requests more tokens.
 type TakeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The gateway.
 	NodeId string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// One for each tenant that is active there, up to 1,000.
+	// One entry per active tenant, up to 1,000.
 	Asks          []*QuotaAsk `protobuf:"bytes,2,rep,name=asks,proto3" json:"asks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -76,18 +76,18 @@ func (x *TakeRequest) GetAsks() []*QuotaAsk {
 	return nil
 }
 
-// QuotaAsk is about one tenant.
+// QuotaAsk is the request for one tenant.
 type QuotaAsk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Chosen by the gateway whenever its totals begin at 0.
+	// An ID that the gateway chooses whenever its totals restart at 0.
 	Lease uint64 `protobuf:"varint,2,opt,name=lease,proto3" json:"lease,omitempty"`
-	// Its requests; absent if they have no limit.
+	// The request rate. Unset if unlimited.
 	Requests *RateAsk `protobuf:"bytes,3,opt,name=requests,proto3" json:"requests,omitempty"`
-	// Its bytes; absent if they have no limit.
+	// The byte rate. Unset if unlimited.
 	Bytes *RateAsk `protobuf:"bytes,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// The tenant's number: one that has its name later owes nothing of what it owed.
+	// The tenant's number, so that a later tenant with the same name does not inherit its debt.
 	TenantNumber  uint64 `protobuf:"varint,5,opt,name=tenant_number,json=tenantNumber,proto3" json:"tenant_number,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -158,23 +158,22 @@ func (x *QuotaAsk) GetTenantNumber() uint64 {
 	return 0
 }
 
-// RateAsk is about one rate. Tokens are told in thousandths.
+// RateAsk is the request for one token bucket. Amounts are in thousandths of a token.
 type RateAsk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Tokens that come in a second, as the gateway knows the limits.
+	// The refill rate, according to the gateway's view of the limits.
 	PerSecond uint64 `protobuf:"varint,1,opt,name=per_second,json=perSecond,proto3" json:"per_second,omitempty"`
-	// Tokens that gather at most.
+	// The bucket's capacity.
 	Burst uint64 `protobuf:"varint,2,opt,name=burst,proto3" json:"burst,omitempty"`
-	// What was spent, in all.
+	// The total spent.
 	Spent uint64 `protobuf:"varint,3,opt,name=spent,proto3" json:"spent,omitempty"`
-	// What was granted, in all, as far as the gateway knows.
+	// The total granted, as known to the gateway.
 	Granted uint64 `protobuf:"varint,4,opt,name=granted,proto3" json:"granted,omitempty"`
-	// What of it the gateway granted itself, while it could ask nobody, in all.
+	// The part of `granted` that the gateway granted itself while the home node was unreachable.
 	Self uint64 `protobuf:"varint,5,opt,name=self,proto3" json:"self,omitempty"`
-	// What it would like to have in hand; 0 gives back what it has.
+	// The desired local balance. 0 returns the unused tokens.
 	Want uint64 `protobuf:"varint,6,opt,name=want,proto3" json:"want,omitempty"`
-	// How many tokens there were as far as the gateway knows, for a home that has just
-	// become one; absent if it does not know.
+	// The bucket's last known level, which initializes a new home node. Unset if unknown.
 	Level         *int64 `protobuf:"zigzag64,7,opt,name=level,proto3,oneof" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -259,10 +258,10 @@ func (x *RateAsk) GetLevel() int64 {
 	return 0
 }
 
-// TakeResponse answers each ask, in their order.
+// TakeResponse is the response from Take.
 type TakeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The answers.
+	// One grant per tenant, in request order.
 	Grants        []*QuotaGrant `protobuf:"bytes,1,rep,name=grants,proto3" json:"grants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -305,7 +304,7 @@ func (x *TakeResponse) GetGrants() []*QuotaGrant {
 	return nil
 }
 
-// QuotaGrant answers one ask.
+// QuotaGrant is the response to a QuotaAsk.
 type QuotaGrant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The requests.
@@ -360,12 +359,12 @@ func (x *QuotaGrant) GetBytes() *RateGrant {
 	return nil
 }
 
-// RateGrant is what a gateway may spend.
+// RateGrant is a gateway's token allowance.
 type RateGrant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In all, in thousandths of a token.
+	// The total granted, in thousandths of a token.
 	Granted uint64 `protobuf:"varint,1,opt,name=granted,proto3" json:"granted,omitempty"`
-	// How many tokens are left at the home, in thousandths; less than 0 is debt.
+	// The bucket's level on the home node, in thousandths of a token. Negative values are debt.
 	Level         int64 `protobuf:"zigzag64,2,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

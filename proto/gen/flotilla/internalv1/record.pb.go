@@ -23,19 +23,19 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// NamespaceMoveStage is what a shard does with a namespace that moves.
+// NamespaceMoveStage is the stage of a move on one shard.
 type NamespaceMoveStage int32
 
 const (
-	// Nothing.
+	// Not set.
 	NamespaceMoveStage_NAMESPACE_MOVE_STAGE_UNSPECIFIED NamespaceMoveStage = 0
-	// The shard serves it, and notes what changes.
+	// The shard serves the namespace and tracks its changes.
 	NamespaceMoveStage_NAMESPACE_MOVE_STAGE_FOLLOWED NamespaceMoveStage = 1
-	// Another one serves it, or will.
+	// Another shard serves the namespace, or is about to.
 	NamespaceMoveStage_NAMESPACE_MOVE_STAGE_LEFT NamespaceMoveStage = 2
-	// The shard does not have all of it yet.
+	// The shard is still receiving the namespace.
 	NamespaceMoveStage_NAMESPACE_MOVE_STAGE_COMING NamespaceMoveStage = 3
-	// The shard serves it, and has yet to take over some of its timers.
+	// The shard serves the namespace, but has not taken over all of its timers.
 	NamespaceMoveStage_NAMESPACE_MOVE_STAGE_SETTLING NamespaceMoveStage = 4
 )
 
@@ -84,17 +84,17 @@ func (NamespaceMoveStage) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{0}
 }
 
-// TenantState is what becomes of a tenant.
+// TenantState is a tenant's lifecycle state.
 type TenantState int32
 
 const (
-	// As active.
+	// The same as TENANT_STATE_ACTIVE.
 	TenantState_TENANT_STATE_UNSPECIFIED TenantState = 0
-	// Its credentials are let in.
+	// The tenant's credentials are accepted.
 	TenantState_TENANT_STATE_ACTIVE TenantState = 1
-	// An operator has suspended it: its credentials are refused, its data stays.
+	// The tenant's credentials are rejected, but its data is kept.
 	TenantState_TENANT_STATE_SUSPENDED TenantState = 2
-	// It is deleted: as suspended, until its data is removed.
+	// The tenant is suspended, and its data will be purged.
 	TenantState_TENANT_STATE_DELETING TenantState = 3
 )
 
@@ -141,17 +141,18 @@ func (TenantState) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{1}
 }
 
-// DepartureStage is how far a move to another cluster has come.
+// DepartureStage is the stage of a move to another cluster.
 type DepartureStage int32
 
 const (
-	// It is not such a move.
+	// Not a move to another cluster.
 	DepartureStage_DEPARTURE_STAGE_UNSPECIFIED DepartureStage = 0
 	// The namespace is copied while it is served.
 	DepartureStage_DEPARTURE_STAGE_COPYING DepartureStage = 1
-	// Its callers wait while the rest is copied.
+	// Requests are paused while the remaining data is copied.
 	DepartureStage_DEPARTURE_STAGE_PAUSED DepartureStage = 2
-	// The other cluster may serve it, so this one never gives the move up by itself.
+	// The destination may be serving the namespace, so this cluster never aborts the move
+	// automatically.
 	DepartureStage_DEPARTURE_STAGE_COMMITTED DepartureStage = 3
 )
 
@@ -198,17 +199,17 @@ func (DepartureStage) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{2}
 }
 
-// NamespaceMoveState is how far a move has come.
+// NamespaceMoveState is the state of a move.
 type NamespaceMoveState int32
 
 const (
-	// Not said.
+	// Not set.
 	NamespaceMoveState_NAMESPACE_MOVE_STATE_UNSPECIFIED NamespaceMoveState = 0
-	// It is copied, and served where it was.
+	// The source serves the namespace while it is copied.
 	NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING NamespaceMoveState = 1
-	// It has moved, and is to be removed where it was.
+	// The namespace has moved, and the source needs cleanup.
 	NamespaceMoveState_NAMESPACE_MOVE_STATE_MOVED NamespaceMoveState = 2
-	// It stays, and what was copied is to be removed.
+	// The move was aborted, and the destination needs cleanup.
 	NamespaceMoveState_NAMESPACE_MOVE_STATE_GIVEN_UP NamespaceMoveState = 3
 )
 
@@ -255,21 +256,21 @@ func (NamespaceMoveState) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{3}
 }
 
-// NodeState is what becomes of a node.
+// NodeState is a node's lifecycle state.
 type NodeState int32
 
 const (
-	// Not said.
+	// Not set.
 	NodeState_NODE_STATE_UNSPECIFIED NodeState = 0
-	// It may get replicas and lead shards.
+	// The node can receive replicas and lead shards.
 	NodeState_NODE_STATE_ACTIVE NodeState = 1
-	// It is about to stop for a while: it leads nothing and gets no replicas, and
-	// keeps those it has.
+	// The node is about to stop temporarily. It keeps its replicas, but gets no new replicas and
+	// leads no shards.
 	NodeState_NODE_STATE_DRAINING NodeState = 2
-	// It is gone for good: its replicas are replaced.
+	// The node was permanently removed, and its replicas are replaced.
 	NodeState_NODE_STATE_REMOVED NodeState = 3
-	// Its disk is nearly full: it leads nothing and gets no replicas until there is
-	// room, and keeps those it has.
+	// The node's disk is nearly full. It keeps its replicas, but gets no new replicas and leads no
+	// shards until space is freed.
 	NodeState_NODE_STATE_FULL NodeState = 4
 )
 
@@ -318,20 +319,20 @@ func (NodeState) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{4}
 }
 
-// ReplicaState is how far a replica is in its life. Each step is taken by one
-// party alone: placement decides (P), the node that leads the shard changes the
-// Raft group (L), the replica's own node runs it (N).
+// ReplicaState is a replica's lifecycle state. Each transition has a single actor: placement
+// decides (P), the shard's leader changes the Raft group (L), and the replica's own node runs the
+// replica (N).
 //
 //	P: FIRST                       N: starts it as the only member -> VOTER
 //	P: ADDING   L: adds it as a non-voting member -> CATCHING_UP
-//	            N: starts it, and once it has what was committed -> CAUGHT_UP
+//	            N: starts it and waits for the committed entries -> CAUGHT_UP
 //	P: PROMOTING                   L: makes it a voter -> VOTER
-//	P, or N if its log is lost: REMOVING   L: removes it from the group; the entry goes
-//	                               N: drops what it has of replicas that have no entry
+//	P, or N if its log is lost: REMOVING   L: removes it from the group and deletes its record
+//	                               N: deletes the data of replicas without a record
 type ReplicaState int32
 
 const (
-	// Not said.
+	// Not set.
 	ReplicaState_REPLICA_STATE_UNSPECIFIED ReplicaState = 0
 	// The first member of a new shard.
 	ReplicaState_REPLICA_STATE_FIRST ReplicaState = 1
@@ -339,7 +340,7 @@ const (
 	ReplicaState_REPLICA_STATE_ADDING ReplicaState = 2
 	// A non-voting member that is behind.
 	ReplicaState_REPLICA_STATE_CATCHING_UP ReplicaState = 3
-	// A non-voting member that is not.
+	// A non-voting member that has caught up.
 	ReplicaState_REPLICA_STATE_CAUGHT_UP ReplicaState = 4
 	// To be made a voter.
 	ReplicaState_REPLICA_STATE_PROMOTING ReplicaState = 5
@@ -400,32 +401,31 @@ func (ReplicaState) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{5}
 }
 
-// ShardState is the row of a shard itself, written with every log entry.
+// ShardState is a shard's metadata row, written with every log entry.
 type ShardState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Index of the last applied log entry.
 	AppliedIndex uint64 `protobuf:"varint,1,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	// The machine's time, in milliseconds since 1970; it never goes backwards.
+	// The machine's time, in Unix milliseconds; it never goes backwards.
 	TimeMs uint64 `protobuf:"varint,2,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
 	// Version of the stored format.
 	Format uint32 `protobuf:"varint,3,opt,name=format,proto3" json:"format,omitempty"`
-	// The shard's clock, in milliseconds for which the shard has been served: it
-	// moves with the monotonic clocks of nodes, and never goes backwards.
+	// The shard clock: the number of milliseconds for which the shard has been running. It follows
+	// the nodes' monotonic clocks and never goes backward.
 	ClockMs uint64 `protobuf:"varint,4,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"`
-	// The feature level that it has come to, 0 for the first one. What a level brought
-	// is done without being asked for only from then on, or replicas on older nodes
-	// would differ.
+	// The shard's feature level, or 0 for the first level. Automatic behavior is gated on it, so that
+	// replicas on older nodes do not diverge.
 	Level uint32 `protobuf:"varint,5,opt,name=level,proto3" json:"level,omitempty"`
-	// Since when the bytes that its namespaces hold are accounted for, in
-	// milliseconds since 1970; 0 while they are not.
+	// When storage accounting started, in Unix milliseconds. 0 if it has not started.
 	AccountedFromMs uint64 `protobuf:"varint,6,opt,name=accounted_from_ms,json=accountedFromMs,proto3" json:"accounted_from_ms,omitempty"`
-	// What tells its history from any other: see machine.History. 0 while it is not kept.
+	// A hash that identifies the shard's history, or 0 if not maintained. See machine.History.
 	History uint64 `protobuf:"varint,7,opt,name=history,proto3" json:"history,omitempty"`
-	// How many of its namespaces are moving, from it or to it.
+	// The number of namespaces moving to or from the shard.
 	Moving uint32 `protobuf:"varint,8,opt,name=moving,proto3" json:"moving,omitempty"`
-	// Whether any of them has ever moved, from it or to it: else their clocks are the shard's.
+	// True if any namespace has ever moved to or from the shard. Otherwise, all namespace clocks
+	// equal the shard clock.
 	Moved bool `protobuf:"varint,9,opt,name=moved,proto3" json:"moved,omitempty"`
-	// The number of the newest mark; 0 if it has none, and notes no changes.
+	// The number of the newest mark. If 0, changes are not tracked.
 	Mark uint64 `protobuf:"varint,12,opt,name=mark,proto3" json:"mark,omitempty"`
 	// The proposer of the last applied entry: see machine.ProposerAt.
 	Proposer uint64 `protobuf:"fixed64,13,opt,name=proposer,proto3" json:"proposer,omitempty"`
@@ -558,73 +558,72 @@ func (x *ShardState) GetFormerProposers() uint32 {
 	return 0
 }
 
-// NamespaceState is the row of a namespace on its shard. A namespace without
-// one is empty, at the revision at which it begins.
+// NamespaceState is a namespace's metadata row. A namespace without this row is empty and at its
+// initial revision.
 type NamespaceState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Epoch of the ownership.
+	// The ownership epoch.
 	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Revision of the last write.
 	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The oldest readable revision; 0 while nothing was compacted.
+	// The oldest readable revision, or 0 before the first compaction.
 	CompactRevision uint64 `protobuf:"varint,3,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	// History events at or below this revision are purged.
 	PurgedRevision uint64 `protobuf:"varint,4,opt,name=purged_revision,json=purgedRevision,proto3" json:"purged_revision,omitempty"`
-	// Number of keys, and of rows that its procedures have, such as locks that are held.
+	// The number of keys and procedure rows, such as held locks.
 	Keys uint64 `protobuf:"varint,5,opt,name=keys,proto3" json:"keys,omitempty"`
-	// Bytes of the newest versions, keys and values, and of those rows.
+	// The size of the latest keys and values, plus the procedure rows.
 	LiveBytes uint64 `protobuf:"varint,6,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`
-	// The latest age bucket in which it wrote (see CompactAged).
+	// The age bucket of the latest write. See CompactAged.
 	AgeBucket uint64 `protobuf:"varint,7,opt,name=age_bucket,json=ageBucket,proto3" json:"age_bucket,omitempty"`
 	// Number of leases.
 	Leases uint64 `protobuf:"varint,8,opt,name=leases,proto3" json:"leases,omitempty"`
-	// The bytes that it held, times the milliseconds that it held them, within the
-	// hour of accounted_ms until then.
+	// The storage usage in byte-milliseconds, from the start of the hour until accounted_ms.
 	ByteMs uint64 `protobuf:"varint,9,opt,name=byte_ms,json=byteMs,proto3" json:"byte_ms,omitempty"`
-	// Until when byte_ms counts, in milliseconds since 1970: when live_bytes changed
-	// last; 0 while it has not since the shard's accounted_from_ms.
+	// When live_bytes last changed, in Unix milliseconds. 0 if it has not changed since the shard's
+	// accounted_from_ms.
 	AccountedMs uint64 `protobuf:"varint,10,opt,name=accounted_ms,json=accountedMs,proto3" json:"accounted_ms,omitempty"`
-	// The namespace was dropped: only its epoch and which answers are forgotten is kept.
+	// Set if the namespace was dropped. Only its epoch and response eviction position are kept.
 	Drop *NamespaceDrop `protobuf:"bytes,11,opt,name=drop,proto3" json:"drop,omitempty"`
-	// The answers to its requests in the log entries before this one are forgotten, also
-	// those that are still stored; 0 while none had to make room.
+	// Stored responses from log entries before this index count as evicted, even if they are still on
+	// disk. 0 if none were evicted.
 	AnswersForgottenIndex uint64 `protobuf:"varint,12,opt,name=answers_forgotten_index,json=answersForgottenIndex,proto3" json:"answers_forgotten_index,omitempty"`
-	// So are as many of those in this entry, the first ones.
+	// The number of leading responses in that entry that are also evicted.
 	AnswersForgotten uint64 `protobuf:"varint,13,opt,name=answers_forgotten,json=answersForgotten,proto3" json:"answers_forgotten,omitempty"`
-	// The greatest fencing token that was given out.
+	// The highest fencing token issued.
 	FencingToken uint64 `protobuf:"varint,14,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
-	// The limits that the last call of a procedure, or transaction, came with, for what is done when nobody asks.
+	// The limits from the latest procedure call or transaction, used for background work.
 	KeysMax uint64 `protobuf:"varint,15,opt,name=keys_max,json=keysMax,proto3" json:"keys_max,omitempty"`
 	// See keys_max.
 	StoredBytesMax uint64 `protobuf:"varint,16,opt,name=stored_bytes_max,json=storedBytesMax,proto3" json:"stored_bytes_max,omitempty"`
 	// See keys_max.
 	MessagesMax uint64 `protobuf:"varint,17,opt,name=messages_max,json=messagesMax,proto3" json:"messages_max,omitempty"`
-	// From which revision on deletions are known that were purged: see DeletedKeys; 0 while none is.
+	// The first revision for which DeletedKeys records purged deletions, or 0 for none.
 	DeletionsFrom uint64 `protobuf:"varint,18,opt,name=deletions_from,json=deletionsFrom,proto3" json:"deletions_from,omitempty"`
-	// For how long the revisions stay readable that it had in age_bucket and after: see
-	// Command.history_seconds.
+	// The history retention for revisions in age_bucket and later. See Command.history_seconds.
 	HistorySeconds uint64 `protobuf:"varint,19,opt,name=history_seconds,json=historySeconds,proto3" json:"history_seconds,omitempty"`
-	// The node that leads the shard, as the replica knows it that answers another node; empty if it
-	// knows none. It is never stored, and nodes of older versions do not tell it.
+	// The shard's leader according to the responding replica, or empty if unknown. Set only in
+	// responses to peers, and never stored. Older versions omit it.
 	Leader *string `protobuf:"bytes,20,opt,name=leader,proto3,oneof" json:"leader,omitempty"`
-	// What a move between shards makes of it here; absent while there is none.
+	// The state of a move between shards, if one is in progress.
 	Move *NamespaceMove `protobuf:"bytes,21,opt,name=move,proto3" json:"move,omitempty"`
-	// By how many milliseconds its clock is ahead of the shard's. Each shard has its own, and that of a
-	// namespace goes on as it was when it moves.
+	// The offset of the namespace's clock from the shard clock, in milliseconds. It keeps the
+	// namespace's clock continuous across moves.
 	ClockAheadMs int64 `protobuf:"zigzag64,22,opt,name=clock_ahead_ms,json=clockAheadMs,proto3" json:"clock_ahead_ms,omitempty"`
-	// The namespace was restored from a backup, which had this revision; 0 if it was not.
+	// The revision of the backup that the namespace was restored from, or 0 if it was not restored.
 	BackupRevision uint64 `protobuf:"varint,23,opt,name=backup_revision,json=backupRevision,proto3" json:"backup_revision,omitempty"`
-	// The revision at which it began anew then, above all that there can have been since the backup.
+	// The first revision after the restore, which is above any revision possible since the backup.
 	RestoredRevision uint64 `protobuf:"varint,24,opt,name=restored_revision,json=restoredRevision,proto3" json:"restored_revision,omitempty"`
-	// When its revision was raised last, in milliseconds since 1970.
+	// When the revision last increased, in Unix milliseconds.
 	WroteMs uint64 `protobuf:"varint,25,opt,name=wrote_ms,json=wroteMs,proto3" json:"wrote_ms,omitempty"`
-	// When that was noted last in a row of ages.
+	// When a write was last recorded in the age table.
 	MarkedMs uint64 `protobuf:"varint,26,opt,name=marked_ms,json=markedMs,proto3" json:"marked_ms,omitempty"`
-	// The last backups that were ended. Another one may go on with them: the state is not that of an older copy.
+	// The IDs of recently finished backups. An incremental backup can build on these, because they
+	// prove that this state is not an older copy.
 	Backups []uint64 `protobuf:"varint,27,rep,packed,name=backups,proto3" json:"backups,omitempty"`
-	// It sleeps: its leases do not end, and are not in memory.
+	// True while the namespace sleeps. Its leases do not expire and are not kept in memory.
 	Asleep bool `protobuf:"varint,30,opt,name=asleep,proto3" json:"asleep,omitempty"`
-	// The number of the last sleep that has begun, or ended.
+	// The sequence number of the latest sleep to start or end.
 	Sleeps uint64 `protobuf:"varint,31,opt,name=sleeps,proto3" json:"sleeps,omitempty"`
 	// The number of the mark that the shard had when the namespace last changed.
 	ChangedIn     uint64 `protobuf:"varint,32,opt,name=changed_in,json=changedIn,proto3" json:"changed_in,omitempty"`
@@ -872,18 +871,18 @@ func (x *NamespaceState) GetChangedIn() uint64 {
 	return 0
 }
 
-// NamespaceMove is how far a namespace has come that moves from the shard, or to it.
+// NamespaceMove is the progress of a move to or from this shard.
 type NamespaceMove struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What the shard does with it.
+	// The current stage.
 	Stage NamespaceMoveStage `protobuf:"varint,1,opt,name=stage,proto3,enum=flotilla.internal.v1.NamespaceMoveStage" json:"stage,omitempty"`
-	// FOLLOWED: how many changes were noted.
+	// FOLLOWED: the number of tracked changes.
 	Changes uint64 `protobuf:"varint,2,opt,name=changes,proto3" json:"changes,omitempty"`
-	// LEFT: when that was, by its clock.
+	// LEFT: the time of departure, on the namespace's clock.
 	ClockMs uint64 `protobuf:"varint,3,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"`
-	// COMING: where the exports have come to. LEFT: how far its timers are put to rest as it stays.
+	// COMING: the export cursor. LEFT: the cursor for processing timers after the move is aborted.
 	Place []byte `protobuf:"bytes,4,opt,name=place,proto3" json:"place,omitempty"`
-	// FOLLOWED: changes of leases are not noted.
+	// FOLLOWED: lease changes are not tracked.
 	WithoutLeases bool `protobuf:"varint,5,opt,name=without_leases,json=withoutLeases,proto3" json:"without_leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -954,11 +953,11 @@ func (x *NamespaceMove) GetWithoutLeases() bool {
 	return false
 }
 
-// DeletedKeys is where in a namespace keys were deleted whose tombstones are purged. It is the
-// row of a namespace that has such.
+// DeletedKeys records the key ranges in which tombstones were purged. The row exists only if the
+// namespace has such ranges.
 type DeletedKeys struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of their keys; they have none in common.
+	// Disjoint spans, in key order.
 	Spans         []*DeletedSpan `protobuf:"bytes,1,rep,name=spans,proto3" json:"spans,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1001,14 +1000,14 @@ func (x *DeletedKeys) GetSpans() []*DeletedSpan {
 	return nil
 }
 
-// DeletedSpan is neighbouring keys of which at least one was deleted.
+// DeletedSpan is a key range that contains at least one deleted key.
 type DeletedSpan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The first one, or what it begins with.
+	// The first key, or a prefix of it.
 	First []byte `protobuf:"bytes,1,opt,name=first,proto3" json:"first,omitempty"`
-	// The last one, or what it begins with.
+	// The last key, or a prefix of it.
 	Last []byte `protobuf:"bytes,2,opt,name=last,proto3" json:"last,omitempty"`
-	// When one of them was deleted last.
+	// The revision of the latest deletion in the span.
 	Revision      uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1065,21 +1064,22 @@ func (x *DeletedSpan) GetRevision() uint64 {
 	return 0
 }
 
-// NamespaceDrop is how far the removal of a namespace from its shard has come. It
-// stays for ever, so that a command that comes late finds no empty namespace.
+// NamespaceDrop is the progress of removing a namespace from its shard. It is kept forever, so that
+// a delayed command cannot mistake the namespace for an empty one.
 type NamespaceDrop struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its leases up to this one are removed.
+	// Leases up to this ID have been removed.
 	LeaseId int64 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
-	// Its rows of ages are removed from the buckets before this one.
+	// Age rows before this bucket have been removed.
 	AgeBucket uint64 `protobuf:"varint,2,opt,name=age_bucket,json=ageBucket,proto3" json:"age_bucket,omitempty"`
-	// All is removed.
+	// True if the removal is complete.
 	Done bool `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
-	// It lives on on another shard.
+	// True if the namespace has moved to another shard.
 	Moved bool `protobuf:"varint,4,opt,name=moved,proto3" json:"moved,omitempty"`
-	// Its timers are removed up to this one, if it moved.
+	// After a move, timers up to this key have been removed.
 	Timer []byte `protobuf:"bytes,5,opt,name=timer,proto3" json:"timer,omitempty"`
-	// The shard did not serve it when it was dropped, so that no replica has its leases in memory.
+	// True if the shard was not serving the namespace when it was dropped, so no replica has its
+	// leases in memory.
 	LeasesRest    bool `protobuf:"varint,6,opt,name=leases_rest,json=leasesRest,proto3" json:"leases_rest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1157,12 +1157,11 @@ func (x *NamespaceDrop) GetLeasesRest() bool {
 	return false
 }
 
-// StoredHour is what a namespace held in an hour in which that changed. It is
-// written with the first change after the hour. In the hours until that of the next
-// row, which have none, the namespace held what it did at the end of this one.
+// StoredHour is a namespace's storage usage for an hour in which its size changed. It is written
+// with the first change after that hour. For later hours without a row, the size is live_bytes.
 type StoredHour struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The bytes that it held, times the seconds that it held them.
+	// The storage usage during one hour, in byte-seconds. See NamespaceState.live_bytes.
 	ByteSeconds uint64 `protobuf:"varint,1,opt,name=byte_seconds,json=byteSeconds,proto3" json:"byte_seconds,omitempty"`
 	// Bytes held at the end of the hour.
 	LiveBytes     uint64 `protobuf:"varint,2,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`
@@ -1214,24 +1213,22 @@ func (x *StoredHour) GetLiveBytes() uint64 {
 	return 0
 }
 
-// RequestAnswer is the kept answer to one mutation that carried a request id.
+// RequestAnswer is the stored response to a write with a request ID.
 type RequestAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// SHA-256 of namespace id and request id, the first 16 bytes.
+	// SHA-256 of namespace ID and request ID, the first 16 bytes.
 	Digest []byte `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
-	// The encoded response message; absent when it was too large to keep.
+	// The encoded response message. Unset if it was too large to keep.
 	Response []byte `protobuf:"bytes,2,opt,name=response,proto3,oneof" json:"response,omitempty"`
-	// Which field of Command it answers.
+	// The operation's field in Command.
 	Kind uint32 `protobuf:"varint,3,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The revision at which it was applied.
 	Revision uint64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
-	// A hash of the request, keyed with RequestAnswers.key; 0 if it is not compared with
-	// others of its id.
+	// A hash of the request, keyed with RequestAnswers.key. 0 if retries are not compared.
 	Request uint64 `protobuf:"fixed64,5,opt,name=request,proto3" json:"request,omitempty"`
 	// The first 8 bytes of SHA-256 of the Command's `writable`; 0 if it had none.
 	Writable uint64 `protobuf:"fixed64,6,opt,name=writable,proto3" json:"writable,omitempty"`
-	// The key of the hash of the request, if it is not that of the row: the answer has come from
-	// another shard.
+	// Overrides the row's hash key, for a response that was moved from another shard.
 	Key           uint64 `protobuf:"fixed64,7,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1316,11 +1313,11 @@ func (x *RequestAnswer) GetKey() uint64 {
 	return 0
 }
 
-// NamespaceAnswers is the kept answers of one namespace in one log entry.
+// NamespaceAnswers contains one namespace's stored responses for a log entry.
 type NamespaceAnswers struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	NamespaceId uint64                 `protobuf:"varint,1,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
-	// How many answers before these were forgotten, and are no longer stored.
+	// The number of earlier responses that were evicted and deleted.
 	First uint64 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`
 	// In the order of the entry.
 	Answers       []*RequestAnswer `protobuf:"bytes,3,rep,name=answers,proto3" json:"answers,omitempty"`
@@ -1379,22 +1376,22 @@ func (x *NamespaceAnswers) GetAnswers() []*RequestAnswer {
 	return nil
 }
 
-// RequestAnswers is the kept answers of one log entry. Below feature level 3 only
-// `answers` is set, from it on only `namespaces`, of which
-// some may be forgotten: see NamespaceState.
+// RequestAnswers contains the stored responses for a log entry. It uses `answers` below feature
+// level 3, and `namespaces` from that level on. Some responses may count as evicted: see
+// NamespaceState.
 type RequestAnswers struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Below feature level 4: the machine's time when they were kept, in milliseconds since
-	// 1970.
+	// Below feature level 4: the state machine's time when the responses were stored, in Unix
+	// milliseconds.
 	TimeMs uint64 `protobuf:"varint,2,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
 	// In the order of the entry.
 	Answers []*RequestAnswer `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
 	// In the order in which they first appear in the entry.
 	Namespaces []*NamespaceAnswers `protobuf:"bytes,3,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// The key of the hashes of requests; 0 if there are none.
+	// The key for request hashes, or 0 if there are none.
 	Key uint64 `protobuf:"fixed64,4,opt,name=key,proto3" json:"key,omitempty"`
-	// From feature level 4 on: the shard's clock when they were kept, in milliseconds. It
-	// cannot be set, as that of a node can.
+	// From feature level 4: the shard clock when the responses were stored, in milliseconds. Unlike a
+	// node's wall clock, it cannot be changed.
 	ClockMs       uint64 `protobuf:"varint,5,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1468,36 +1465,34 @@ func (x *RequestAnswers) GetClockMs() uint64 {
 // TenantRecord is a tenant in the catalog: tenants/<tenant>.
 type TenantRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When it was created, in milliseconds since 1970.
+	// When it was created, in Unix milliseconds.
 	CreateTimeMs uint64 `protobuf:"varint,1,opt,name=create_time_ms,json=createTimeMs,proto3" json:"create_time_ms,omitempty"`
-	// Number of its namespaces.
+	// The number of namespaces.
 	Namespaces uint64 `protobuf:"varint,2,opt,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// The plan that its limits come from; empty is "unlimited".
+	// The tenant's plan. Empty means "unlimited".
 	Plan string `protobuf:"bytes,3,opt,name=plan,proto3" json:"plan,omitempty"`
-	// Limits of its own; a field that is 0 is the plan's.
+	// The tenant's limit overrides. Fields that are 0 use the plan's value.
 	Limits *v1.Limits `protobuf:"bytes,4,opt,name=limits,proto3" json:"limits,omitempty"`
-	// Whether its credentials are let in.
+	// The lifecycle state.
 	State TenantState `protobuf:"varint,5,opt,name=state,proto3,enum=flotilla.internal.v1.TenantState" json:"state,omitempty"`
-	// When its data is removed, in milliseconds since 1970; 0 unless it is being
-	// deleted.
+	// When the data will be purged, in Unix milliseconds. 0 unless the tenant is being deleted.
 	PurgeTimeMs uint64 `protobuf:"varint,6,opt,name=purge_time_ms,json=purgeTimeMs,proto3" json:"purge_time_ms,omitempty"`
-	// Its share of a busy shard, as a multiple of others'; 0 is 1.
+	// The tenant's relative share of a busy shard. 0 means 1.
 	Weight uint32 `protobuf:"varint,7,opt,name=weight,proto3" json:"weight,omitempty"`
-	// Number of its API keys.
+	// The number of API keys.
 	ApiKeys uint64 `protobuf:"varint,8,opt,name=api_keys,json=apiKeys,proto3" json:"api_keys,omitempty"`
-	// What its operators call it.
+	// A human-readable description.
 	Description string `protobuf:"bytes,9,opt,name=description,proto3" json:"description,omitempty"`
-	// Its number, never used again for another; 0 for one that was created before
-	// tenants had numbers, until it is given one.
+	// The tenant's number, which is never reused. For tenants that predate numbers, it is 0 until one
+	// is assigned.
 	Number uint64 `protobuf:"varint,10,opt,name=number,proto3" json:"number,omitempty"`
-	// The first hour since 1970 whose usage may be under its name instead of its number;
-	// 0 if there is none.
+	// The first Unix hour whose usage may be stored by tenant name instead of number, or 0 for none.
 	NamedUsageHour uint64 `protobuf:"varint,11,opt,name=named_usage_hour,json=namedUsageHour,proto3" json:"named_usage_hour,omitempty"`
-	// The sites whose pages may call for it from a browser, as browsers spell them.
+	// The allowed CORS origins, normalized to the form that browsers send.
 	Origins []string `protobuf:"bytes,12,rep,name=origins,proto3" json:"origins,omitempty"`
-	// It was made from a backup; absent otherwise.
+	// Set if the tenant was restored from a backup.
 	Restore *TenantRestore `protobuf:"bytes,13,opt,name=restore,proto3" json:"restore,omitempty"`
-	// The user of etcd's Auth API that it was made for; absent for other tenants.
+	// Set if the tenant was created through the etcd Auth API.
 	EtcdUser      *EtcdUser `protobuf:"bytes,14,opt,name=etcd_user,json=etcdUser,proto3" json:"etcd_user,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1631,18 +1626,19 @@ func (x *TenantRecord) GetEtcdUser() *EtcdUser {
 	return nil
 }
 
-// EtcdUser is what etcd's Auth API shows of a tenant that was made through it.
+// EtcdUser is the etcd user behind a tenant that was created through the etcd Auth API.
 type EtcdUser struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The user's name; empty while the tenant only keeps keys that an operator put before they had a user.
+	// The user's name. Empty while the tenant only holds keys that an operator wrote before creating
+	// the user.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Its roles, by name.
 	Roles []*EtcdRole `protobuf:"bytes,2,rep,name=roles,proto3" json:"roles,omitempty"`
-	// Each NAME of the prefixes /NAME/ under which operators find its keys.
+	// The NAME in each /NAME/ prefix through which operators access the user's keys.
 	Homes [][]byte `protobuf:"bytes,3,rep,name=homes,proto3" json:"homes,omitempty"`
-	// The API key that has the permissions of its roles; empty while these allow nothing.
+	// The API key with the permissions of the user's roles. Empty if they grant nothing.
 	KeyId string `protobuf:"bytes,4,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
-	// The salt with which its password becomes the secret of that key; empty if it has no password.
+	// The salt used to derive that key's secret from the password. Empty if there is no password.
 	Salt []byte `protobuf:"bytes,5,opt,name=salt,proto3" json:"salt,omitempty"`
 	// SHA-256 of that secret.
 	SecretHash []byte `protobuf:"bytes,6,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"`
@@ -1731,12 +1727,12 @@ func (x *EtcdUser) GetFormerRoles() []string {
 	return nil
 }
 
-// EtcdRole is a role of etcd's Auth API.
+// EtcdRole is a role in the etcd Auth API.
 type EtcdRole struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// What it allows, by prefix.
+	// The permissions, by prefix.
 	Permissions   []*EtcdPermission `protobuf:"bytes,2,rep,name=permissions,proto3" json:"permissions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1789,11 +1785,11 @@ func (x *EtcdRole) GetPermissions() []*EtcdPermission {
 // EtcdPermission is a permission of a role.
 type EtcdPermission struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What the keys begin with; empty is every key.
+	// The key prefix. An empty prefix matches every key.
 	Prefix []byte `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// They may be read and watched.
+	// Allows reads and watches.
 	Read bool `protobuf:"varint,2,opt,name=read,proto3" json:"read,omitempty"`
-	// They may be written.
+	// Allows writes.
 	Write         bool `protobuf:"varint,3,opt,name=write,proto3" json:"write,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1850,8 +1846,8 @@ func (x *EtcdPermission) GetWrite() bool {
 	return false
 }
 
-// EtcdNameRecord leads from a name of etcd's Auth API to its tenant, in the catalog:
-// etcd-users/<user>, etcd-roles/<role> and etcd-homes/<NAME of the prefix /NAME/>.
+// EtcdNameRecord maps a name in the etcd Auth API to a tenant. Catalog keys: etcd-users/<user>,
+// etcd-roles/<role> and etcd-homes/<NAME>, for the prefix /NAME/.
 type EtcdNameRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant; empty for a role that no user has.
@@ -1906,16 +1902,17 @@ func (x *EtcdNameRecord) GetRole() *EtcdRole {
 	return nil
 }
 
-// TenantRestore is how far a tenant has come that is made from a backup. It is suspended until all of it is there.
+// TenantRestore is the progress of restoring a tenant, which is suspended until the restore
+// completes.
 type TenantRestore struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// SHA-256 of the backup's TenantBackupState.
 	Backup []byte `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
-	// Of its namespaces, those from this number on that were restored are of this backup.
+	// Restored namespaces with at least this ID belong to this backup.
 	FirstNamespaceId uint64 `protobuf:"varint,2,opt,name=first_namespace_id,json=firstNamespaceId,proto3" json:"first_namespace_id,omitempty"`
-	// It stays suspended when all of it is there.
+	// True if the tenant stays suspended after the restore.
 	Suspended bool `protobuf:"varint,3,opt,name=suspended,proto3" json:"suspended,omitempty"`
-	// All of it is there.
+	// True if the restore is complete.
 	Done          bool `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1979,25 +1976,24 @@ func (x *TenantRestore) GetDone() bool {
 	return false
 }
 
-// RemovedTenantRecord is a tenant that is gone, in the catalog:
-// removed-tenants/<number, 16 hexadecimal digits>. It is kept for as long as what the
-// tenant has used; the empty record usage-ends/<time>-<number> says until when.
+// RemovedTenantRecord is a purged tenant in the catalog: removed-tenants/<number, 16 hexadecimal
+// digits>. It is retained as long as the tenant's usage. The empty record
+// usage-ends/<time>-<number> marks its expiration.
 type RemovedTenantRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name that it had. Another tenant may have it now.
+	// The tenant's name, which may have been reused.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// What its operators called it.
+	// The description.
 	Description string `protobuf:"bytes,2,opt,name=description,proto3" json:"description,omitempty"`
 	// Its last plan.
 	Plan string `protobuf:"bytes,3,opt,name=plan,proto3" json:"plan,omitempty"`
-	// When it was created, in milliseconds since 1970.
+	// When it was created, in Unix milliseconds.
 	CreateTimeMs uint64 `protobuf:"varint,4,opt,name=create_time_ms,json=createTimeMs,proto3" json:"create_time_ms,omitempty"`
-	// When it was removed, in milliseconds since 1970.
+	// When it was removed, in Unix milliseconds.
 	RemoveTimeMs uint64 `protobuf:"varint,5,opt,name=remove_time_ms,json=removeTimeMs,proto3" json:"remove_time_ms,omitempty"`
-	// The first hour since 1970 whose usage may be under its name instead of its number;
-	// 0 if there is none.
+	// The first Unix hour whose usage may be stored by tenant name instead of number, or 0 for none.
 	NamedUsageHour uint64 `protobuf:"varint,6,opt,name=named_usage_hour,json=namedUsageHour,proto3" json:"named_usage_hour,omitempty"`
-	// The first hour from then on whose usage is another tenant's; 0 if there is none.
+	// The first later hour in which usage under that name belongs to another tenant, or 0 for none.
 	NamedUsageEndHour uint64 `protobuf:"varint,7,opt,name=named_usage_end_hour,json=namedUsageEndHour,proto3" json:"named_usage_end_hour,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -2086,23 +2082,24 @@ func (x *RemovedTenantRecord) GetNamedUsageEndHour() uint64 {
 // namespaces/<tenant>/<name>.
 type NamespaceRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number, never used again for another.
+	// The namespace ID, which is never reused.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The shard it lives on.
 	ShardId uint64 `protobuf:"varint,2,opt,name=shard_id,json=shardId,proto3" json:"shard_id,omitempty"`
 	// The ownership epoch, raised by each move.
 	Epoch uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// When it was created, in milliseconds since 1970.
+	// When it was created, in Unix milliseconds.
 	CreateTimeMs uint64 `protobuf:"varint,4,opt,name=create_time_ms,json=createTimeMs,proto3" json:"create_time_ms,omitempty"`
-	// It was made from a backup.
+	// True if the namespace was restored from a backup.
 	Restored bool `protobuf:"varint,5,opt,name=restored,proto3" json:"restored,omitempty"`
-	// Neither the revision nor the fencing token with which it went on then was greater; 0 if it was not, or a former version made it.
+	// An upper bound for the revision and fencing token right after the restore. 0 if the namespace
+	// was not restored, or was restored by an older version.
 	RestoredRevision uint64 `protobuf:"varint,6,opt,name=restored_revision,json=restoredRevision,proto3" json:"restored_revision,omitempty"`
-	// It was put to sleep, and no request has come since.
+	// True if the namespace was put to sleep and has had no request since.
 	Asleep bool `protobuf:"varint,7,opt,name=asleep,proto3" json:"asleep,omitempty"`
-	// How often it was put to sleep.
+	// The number of times that it was put to sleep.
 	Sleeps uint64 `protobuf:"varint,8,opt,name=sleeps,proto3" json:"sleeps,omitempty"`
-	// Another cluster serves it, and this one only keeps its name.
+	// Set if another cluster serves the namespace. This cluster only reserves its name.
 	Elsewhere *NamespaceElsewhere `protobuf:"bytes,9,opt,name=elsewhere,proto3" json:"elsewhere,omitempty"`
 	// The ticket with which it came from another cluster.
 	ArrivalTicket string `protobuf:"bytes,10,opt,name=arrival_ticket,json=arrivalTicket,proto3" json:"arrival_ticket,omitempty"`
@@ -2222,11 +2219,11 @@ func (x *NamespaceRecord) GetRewind() *NamespaceRewind {
 // NamespaceRewind is the stored form of flotilla.admin.v1.Rewind.
 type NamespaceRewind struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The moment as it was requested.
+	// The point in time as it was requested.
 	Request string `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
 	// The revision whose keys were restored.
 	KeysRevision uint64 `protobuf:"varint,2,opt,name=keys_revision,json=keysRevision,proto3" json:"keys_revision,omitempty"`
-	// The time of those keys, in milliseconds since 1970; 0 if it is unknown.
+	// The time of those keys, in Unix milliseconds; 0 if it is unknown.
 	KeysTimeMs uint64 `protobuf:"varint,3,opt,name=keys_time_ms,json=keysTimeMs,proto3" json:"keys_time_ms,omitempty"`
 	// The revision at which the namespace continued.
 	Revision      uint64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -2292,14 +2289,14 @@ func (x *NamespaceRewind) GetRevision() uint64 {
 	return 0
 }
 
-// NamespaceElsewhere says which other cluster serves a namespace.
+// NamespaceElsewhere identifies the other cluster that serves a namespace.
 type NamespaceElsewhere struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The id of that cluster.
+	// The ID of that cluster.
 	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// What callers are told about where it is.
+	// The location to report to clients.
 	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	// The ticket that lets the namespace come to this cluster, once.
+	// The single-use ticket for moving the namespace to this cluster.
 	Ticket string `protobuf:"bytes,3,opt,name=ticket,proto3" json:"ticket,omitempty"`
 	// The last ticket that was withdrawn unused.
 	VoidedTicket string `protobuf:"bytes,4,opt,name=voided_ticket,json=voidedTicket,proto3" json:"voided_ticket,omitempty"`
@@ -2382,17 +2379,17 @@ type APIKeyRecord struct {
 	// SHA-256 of the secret. The secret is 256 random bits, so a slow hash
 	// would add nothing.
 	SecretHash []byte `protobuf:"bytes,2,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"`
-	// What it is for.
+	// The description.
 	Description string `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
-	// When it was made, in milliseconds since 1970.
+	// When it was created, in Unix milliseconds.
 	CreateTimeMs uint64 `protobuf:"varint,4,opt,name=create_time_ms,json=createTimeMs,proto3" json:"create_time_ms,omitempty"`
-	// When it ends, in milliseconds since 1970; 0 is never.
+	// The expiration time in Unix milliseconds, or 0 for never.
 	ExpireTimeMs uint64 `protobuf:"varint,5,opt,name=expire_time_ms,json=expireTimeMs,proto3" json:"expire_time_ms,omitempty"`
-	// What it allows; empty is everything in the tenant.
+	// The key's permissions. If empty, the key has full access to the tenant.
 	Permissions []*v1.Permission `protobuf:"bytes,6,rep,name=permissions,proto3" json:"permissions,omitempty"`
-	// The key that has taken its place.
+	// The ID of the replacement key, if this key was rotated.
 	ReplacedBy string `protobuf:"bytes,7,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
-	// Neither it nor what is made with it may delete namespaces.
+	// If true, this key and credentials created with it cannot delete namespaces.
 	KeepsNamespaces bool `protobuf:"varint,8,opt,name=keeps_namespaces,json=keepsNamespaces,proto3" json:"keeps_namespaces,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -2484,12 +2481,12 @@ func (x *APIKeyRecord) GetKeepsNamespaces() bool {
 	return false
 }
 
-// KeyUseRecord is the last use of an API key, in the ledger: key-uses/<id>. Of a key
-// that is gone it is removed a while later: the empty record ended-keys/<time>-<id>
-// in the catalog says so until then.
+// KeyUseRecord is the last use of an API key, in the ledger: key-uses/<id>. It is removed some time
+// after the key is deleted. The empty catalog record ended-keys/<time>-<id> marks the pending
+// removal.
 type KeyUseRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In milliseconds since 1970, give or take some minutes.
+	// The time in Unix milliseconds, accurate to a few minutes.
 	TimeMs        uint64 `protobuf:"varint,1,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2538,13 +2535,13 @@ type OperatorRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// SHA-256 of the secret.
 	SecretHash []byte `protobuf:"bytes,1,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"`
-	// What it may do.
+	// The role.
 	Role v11.OperatorRole `protobuf:"varint,2,opt,name=role,proto3,enum=flotilla.admin.v1.OperatorRole" json:"role,omitempty"`
-	// When it was made, in milliseconds since 1970.
+	// When it was created, in Unix milliseconds.
 	CreateTimeMs uint64 `protobuf:"varint,3,opt,name=create_time_ms,json=createTimeMs,proto3" json:"create_time_ms,omitempty"`
-	// When it ends, in milliseconds since 1970; 0 is never.
+	// The expiration time in Unix milliseconds, or 0 for never.
 	ExpireTimeMs uint64 `protobuf:"varint,4,opt,name=expire_time_ms,json=expireTimeMs,proto3" json:"expire_time_ms,omitempty"`
-	// What it is for.
+	// The description.
 	Description   string `protobuf:"bytes,5,opt,name=description,proto3" json:"description,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2615,13 +2612,13 @@ func (x *OperatorRecord) GetDescription() string {
 	return ""
 }
 
-// TokenKeyRecord is a key pair with which gateways sign and verify the tokens that
-// they give out, in the catalog: token-keys/<id>.
+// TokenKeyRecord is a key pair that gateways use to sign and verify tokens. Catalog key:
+// token-keys/<id>.
 type TokenKeyRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The seed of the Ed25519 private key.
 	Seed []byte `protobuf:"bytes,1,opt,name=seed,proto3" json:"seed,omitempty"`
-	// When it was made, in milliseconds since 1970.
+	// When it was created, in Unix milliseconds.
 	CreateTimeMs  uint64 `protobuf:"varint,2,opt,name=create_time_ms,json=createTimeMs,proto3" json:"create_time_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2671,7 +2668,7 @@ func (x *TokenKeyRecord) GetCreateTimeMs() uint64 {
 	return 0
 }
 
-// PairKeyRecord is the key from which the secrets of pairs for SQS's protocol are derived, in the catalog: pair-key.
+// PairKeyRecord is the key from which AWS secret access keys are derived. Catalog key: pair-key.
 type PairKeyRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 32 random bytes.
@@ -2717,14 +2714,12 @@ func (x *PairKeyRecord) GetKey() []byte {
 	return nil
 }
 
-// IssuersRecord is the OpenID Connect issuers whose tokens a tenant lets in, in the
-// catalog: issuers/<tenant>.
+// IssuersRecord lists a tenant's trusted OpenID Connect issuers. Catalog key: issuers/<tenant>.
 type IssuersRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By name.
+	// The results, sorted by name.
 	Issuers []*v1.Issuer `protobuf:"bytes,1,rep,name=issuers,proto3" json:"issuers,omitempty"`
-	// The names of those whose tokens may not delete namespaces, nor may what is made with
-	// them.
+	// The issuers whose tokens, and credentials created with those tokens, cannot delete namespaces.
 	KeepingNamespaces []string `protobuf:"bytes,2,rep,name=keeping_namespaces,json=keepingNamespaces,proto3" json:"keeping_namespaces,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -2774,26 +2769,29 @@ func (x *IssuersRecord) GetKeepingNamespaces() []string {
 	return nil
 }
 
-// PurgeRecord is a namespace whose data is to be removed, in the catalog:
-// purges/<namespace number>. The namespace has no other record any more.
+// PurgeRecord schedules the removal of a namespace's data, and is the namespace's only remaining
+// record. Catalog key: purges/<namespace ID>.
 type PurgeRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The shard that it lives on.
 	ShardId uint64 `protobuf:"varint,1,opt,name=shard_id,json=shardId,proto3" json:"shard_id,omitempty"`
 	// The epoch of its last owner, plus 1.
 	Epoch uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// The tenant that had it.
+	// The tenant that owned the namespace.
 	Tenant string `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The tenant's number; 0 if it had none.
 	TenantNumber uint64 `protobuf:"varint,4,opt,name=tenant_number,json=tenantNumber,proto3" json:"tenant_number,omitempty"`
-	// Another shard that has, or had, some of it, because it was moving; that goes first. 0 is none.
+	// A second shard that may hold data from a move, and is purged first. 0 for none.
 	CopyShardId uint64 `protobuf:"varint,5,opt,name=copy_shard_id,json=copyShardId,proto3" json:"copy_shard_id,omitempty"`
-	// The namespace is being restored from a backup, and gets its record when it is all there. Its data is removed if
-	// nobody has gone on with that until this moment, in milliseconds since 1970; 0 is at once.
+	// For an unfinished restore, the time in Unix milliseconds at which the data is purged unless the
+	// restore makes progress. 0 purges immediately. The namespace record is written when the restore
+	// completes.
 	RestoreUntilMs uint64 `protobuf:"varint,6,opt,name=restore_until_ms,json=restoreUntilMs,proto3" json:"restore_until_ms,omitempty"`
-	// How long ago its backup was made when the restore began, in age buckets: its history is as old afterwards as it was then.
+	// The backup's age when the restore started, in age buckets. The restored history keeps the age
+	// that it had at backup time.
 	RestedBuckets uint64 `protobuf:"varint,7,opt,name=rested_buckets,json=restedBuckets,proto3" json:"rested_buckets,omitempty"`
-	// What it has stored goes into the ledger by month: see UsageRecord.stored. It is decided once, so that a second attempt writes the same rows.
+	// If true, storage usage is written to the ledger by month (see UsageRecord.stored). The choice
+	// is persisted so that a retry writes the same rows.
 	StoredByMonth bool `protobuf:"varint,8,opt,name=stored_by_month,json=storedByMonth,proto3" json:"stored_by_month,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2885,37 +2883,37 @@ func (x *PurgeRecord) GetStoredByMonth() bool {
 	return false
 }
 
-// NamespaceMoveRecord is a namespace that moves from one shard to another, that is backed up, or that was restored, in
-// the catalog: moves/<namespace number>.
+// NamespaceMoveRecord tracks a namespace's move between shards, backup or restore. Catalog key:
+// moves/<namespace ID>.
 type NamespaceMoveRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant, by name.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The namespace, by name.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The shard that had it when the move began; 0 if it was restored from a backup.
+	// The source shard, or 0 for a restore.
 	FromShardId uint64 `protobuf:"varint,3,opt,name=from_shard_id,json=fromShardId,proto3" json:"from_shard_id,omitempty"`
-	// The shard that is to have it; 0 if it is copied to a backup, and stays.
+	// The destination shard, or 0 for a backup.
 	ToShardId uint64 `protobuf:"varint,4,opt,name=to_shard_id,json=toShardId,proto3" json:"to_shard_id,omitempty"`
-	// Its epoch when the move began. On the other shard it is the next one; if the move is given up it
-	// is greater by 3.
+	// The epoch when the move started. The destination uses epoch + 1, and an aborted move uses epoch
+	// + 3.
 	Epoch uint64 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// How far it is.
+	// The state of the move.
 	State NamespaceMoveState `protobuf:"varint,6,opt,name=state,proto3,enum=flotilla.internal.v1.NamespaceMoveState" json:"state,omitempty"`
-	// Since when, in milliseconds since 1970.
+	// When it was requested, in Unix milliseconds.
 	SinceMs uint64 `protobuf:"varint,7,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
-	// When it is given up if it is not done, in milliseconds since 1970.
+	// When an unfinished move is aborted, in Unix milliseconds.
 	UntilMs uint64 `protobuf:"varint,8,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
-	// Who wants it, as the audit log has it.
+	// Who requested it, as named in the audit log.
 	By string `protobuf:"bytes,9,opt,name=by,proto3" json:"by,omitempty"`
-	// Why the namespace moves, or why it does not any more.
+	// The reason for the move, if any, or the reason that it was aborted.
 	Reason string `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"`
-	// How many keys were copied, of how many. More may come meanwhile.
+	// The number of keys copied, and the total, which can grow during the move.
 	KeysDone uint64 `protobuf:"varint,11,opt,name=keys_done,json=keysDone,proto3" json:"keys_done,omitempty"`
 	Keys     uint64 `protobuf:"varint,12,opt,name=keys,proto3" json:"keys,omitempty"`
-	// The id of the request that began a backup, which may come again.
+	// The ID of the request that started a backup, used to recognize retries.
 	RequestId string `protobuf:"bytes,13,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// How far a move to another cluster is. It has no to_shard_id, like a backup.
+	// The stage of a move to another cluster. Like a backup, such a move has no to_shard_id.
 	Departure     DepartureStage `protobuf:"varint,14,opt,name=departure,proto3,enum=flotilla.internal.v1.DepartureStage" json:"departure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3049,11 +3047,11 @@ func (x *NamespaceMoveRecord) GetDeparture() DepartureStage {
 	return DepartureStage_DEPARTURE_STAGE_UNSPECIFIED
 }
 
-// AuditRecord is one administrative act, written with it in one transaction, in
-// the catalog: audit/<time in milliseconds, 16 hexadecimal digits>-<chance>.
+// AuditRecord records an administrative action, and is written in the same transaction. Catalog
+// key: audit/<time in milliseconds, 16 hexadecimal digits>-<random>.
 type AuditRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As it is told; its id and time are those of the key.
+	// The entry. Its ID and time are taken from the key.
 	Entry         *v11.AuditEntry `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3096,16 +3094,15 @@ func (x *AuditRecord) GetEntry() *v11.AuditEntry {
 	return nil
 }
 
-// UsageRecord is what one process has counted for a tenant in an hour until now, in
-// the ledger: usage/#<tenant's number>/<hour since 1970, 8 hexadecimal digits>/<boot id>,
-// or usage/<tenant>/... for one that has no number. It is overwritten with greater
-// numbers, so to write it twice does no harm.
+// UsageRecord is one process's running total for a tenant and hour. Ledger key: usage/#<tenant
+// number>/<Unix hour, 8 hexadecimal digits>/<boot ID>, or usage/<tenant>/... for a tenant without a
+// number. Each write replaces the totals, so writes are idempotent.
 type UsageRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What was counted.
+	// The totals.
 	Usage *v1.Usage `protobuf:"bytes,1,opt,name=usage,proto3" json:"usage,omitempty"`
-	// What a namespace that was deleted has stored in a calendar month, in place of usage. The row lies
-	// under the month's last hour, with "namespace-<number>" for a boot id.
+	// A deleted namespace's storage usage for a calendar month, set instead of `usage`. The row's key
+	// uses the month's last hour, and "namespace-<number>" as the boot ID.
 	Stored        []*StoredRun `protobuf:"bytes,2,rep,name=stored,proto3" json:"stored,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3155,14 +3152,14 @@ func (x *UsageRecord) GetStored() []*StoredRun {
 	return nil
 }
 
-// StoredRun is some hours in a row, in each of which a namespace stored as much.
+// StoredRun is a range of consecutive hours with the same storage usage.
 type StoredRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The first hour, counted since 1970.
+	// The first hour, in hours since the Unix epoch.
 	StartHour uint64 `protobuf:"varint,1,opt,name=start_hour,json=startHour,proto3" json:"start_hour,omitempty"`
-	// The hour after the last.
+	// The end hour (exclusive).
 	EndHour uint64 `protobuf:"varint,2,opt,name=end_hour,json=endHour,proto3" json:"end_hour,omitempty"`
-	// The bytes that it held, times the seconds that it did, in one of them.
+	// The storage usage during one hour, in byte-seconds. See NamespaceState.live_bytes.
 	ByteSeconds   uint64 `protobuf:"varint,3,opt,name=byte_seconds,json=byteSeconds,proto3" json:"byte_seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3224,7 +3221,7 @@ type ShardRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of namespaces placed on it.
 	Namespaces uint64 `protobuf:"varint,1,opt,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// It is taken away: its namespaces go to other shards, and it gets none.
+	// Set while the shard is being removed. Its namespaces move away, and it gets no new namespaces.
 	Removal       *ShardRemoval `protobuf:"bytes,2,opt,name=removal,proto3" json:"removal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3274,14 +3271,14 @@ func (x *ShardRecord) GetRemoval() *ShardRemoval {
 	return nil
 }
 
-// ShardRemoval says who wants a shard to be gone.
+// ShardRemoval is a request to remove a shard.
 type ShardRemoval struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Since when, in milliseconds since 1970.
+	// When it was requested, in Unix milliseconds.
 	SinceMs uint64 `protobuf:"varint,1,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
-	// Who, as the audit log has it.
+	// Who requested it, as named in the audit log.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
-	// How many namespaces it had then.
+	// The number of namespaces when the removal started.
 	Namespaces    uint64 `protobuf:"varint,3,opt,name=namespaces,proto3" json:"namespaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3341,22 +3338,22 @@ func (x *ShardRemoval) GetNamespaces() uint64 {
 // ClusterRecord is the cluster in the catalog: cluster.
 type ClusterRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The next namespace number to give out. Once a namespace is gone it is a moment, in milliseconds since 1970, at or after the one
-	// that the namespace had come to: its number says where a namespace begins.
+	// The next namespace ID to assign. An ID determines the namespace's initial revision. So after a
+	// namespace is deleted, this is a time in Unix milliseconds at or after the point that the
+	// deleted namespace had reached.
 	NextNamespaceId uint64 `protobuf:"varint,1,opt,name=next_namespace_id,json=nextNamespaceId,proto3" json:"next_namespace_id,omitempty"`
-	// Its UUID, which every node's identity names.
+	// The cluster's UUID, which is part of every node's identity.
 	ClusterId string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// The feature level: commands and stored formats of a higher one are not
-	// used. It is raised once every node knows the next, and never lowered.
+	// The feature level. Commands and stored formats of higher levels are not used. It is raised once
+	// every node supports the next level, and is never lowered.
 	Level uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
-	// How many voters a shard has once there are nodes enough; odd.
+	// The number of voters per shard, given enough nodes. Always odd.
 	Replication uint32 `protobuf:"varint,4,opt,name=replication,proto3" json:"replication,omitempty"`
 	// The last number that was given to a tenant.
 	LastTenantNumber uint64 `protobuf:"varint,5,opt,name=last_tenant_number,json=lastTenantNumber,proto3" json:"last_tenant_number,omitempty"`
-	// Every tenant has a number, also those that were removed before there were any and
-	// whose usage is kept.
+	// True once every tenant has a number, including removed tenants whose usage is retained.
 	TenantsNumbered bool `protobuf:"varint,6,opt,name=tenants_numbered,json=tenantsNumbered,proto3" json:"tenants_numbered,omitempty"`
-	// Placement moves nothing by itself while it is there.
+	// Set while automatic placement is paused.
 	Pause *PlacementPause `protobuf:"bytes,7,opt,name=pause,proto3" json:"pause,omitempty"`
 	// Every namespace can be found by its number.
 	NamespacesIndexed bool `protobuf:"varint,10,opt,name=namespaces_indexed,json=namespacesIndexed,proto3" json:"namespaces_indexed,omitempty"`
@@ -3471,7 +3468,7 @@ func (x *ClusterRecord) GetUpgradeHold() *UpgradeHold {
 // UpgradeHold records who is holding the cluster's feature level, and why.
 type UpgradeHold struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When the hold was placed, in milliseconds since 1970.
+	// When the hold was placed, in Unix milliseconds.
 	SinceMs uint64 `protobuf:"varint,1,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
 	// Who placed it, as named in the audit log.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
@@ -3532,16 +3529,16 @@ func (x *UpgradeHold) GetReason() string {
 	return ""
 }
 
-// PlacementPause says who wants placement to move nothing, and why.
+// PlacementPause records who paused placement, and why.
 type PlacementPause struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Since when, in milliseconds since 1970.
+	// When it was requested, in Unix milliseconds.
 	SinceMs uint64 `protobuf:"varint,1,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
-	// Who, as the audit log has it.
+	// Who requested it, as named in the audit log.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
-	// Why, in the words of who wants it.
+	// The reason that was given.
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	// It does not hold until nothing is left to do.
+	// True if ApplyPlacement has lifted the pause until the pending steps are done.
 	Lifted        bool `protobuf:"varint,4,opt,name=lifted,proto3" json:"lifted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3605,17 +3602,16 @@ func (x *PlacementPause) GetLifted() bool {
 	return false
 }
 
-// NodeRecord is a node in the catalog: nodes/<node id>. While the node lives
-// there is also live/<node id>, whose value is its boot_id and which a lease of
-// the node keeps.
+// NodeRecord is a node in the catalog: nodes/<node ID>. A live node also has the key live/<node
+// ID>, which contains its boot_id and is attached to its liveness lease.
 type NodeRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What its operator calls it; two nodes never have the same.
+	// The node's unique name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The failure domain, such as a data center; replicas of a shard are spread
 	// over them.
 	Zone string `protobuf:"bytes,2,opt,name=zone,proto3" json:"zone,omitempty"`
-	// host:port of the RPC between nodes.
+	// The host:port for peer RPCs.
 	PeerAddress string `protobuf:"bytes,3,opt,name=peer_address,json=peerAddress,proto3" json:"peer_address,omitempty"`
 	// host:port of Raft; empty for a node that hosts no replicas.
 	RaftAddress string `protobuf:"bytes,4,opt,name=raft_address,json=raftAddress,proto3" json:"raft_address,omitempty"`
@@ -3623,26 +3619,25 @@ type NodeRecord struct {
 	ApiUrl string `protobuf:"bytes,5,opt,name=api_url,json=apiUrl,proto3" json:"api_url,omitempty"`
 	// Base URL of the etcd v3 API.
 	EtcdUrl string `protobuf:"bytes,6,opt,name=etcd_url,json=etcdUrl,proto3" json:"etcd_url,omitempty"`
-	// Version of the program.
+	// The version of the binary.
 	Version string `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
 	// The highest feature level that the cluster may use with this node: the level that its version supports,
 	// or the cluster's level while an upgrade is held.
 	Level uint32 `protobuf:"varint,8,opt,name=level,proto3" json:"level,omitempty"`
-	// It hosts replicas. Without it, it only routes for callers.
+	// True if the node hosts replicas. Otherwise, it only routes requests.
 	Hosts bool `protobuf:"varint,9,opt,name=hosts,proto3" json:"hosts,omitempty"`
-	// What its operator, or placement, wants of it.
+	// The state set by an operator or by placement.
 	State NodeState `protobuf:"varint,10,opt,name=state,proto3,enum=flotilla.internal.v1.NodeState" json:"state,omitempty"`
-	// When it joined, in milliseconds since 1970.
+	// When it joined, in Unix milliseconds.
 	JoinTimeMs uint64 `protobuf:"varint,11,opt,name=join_time_ms,json=joinTimeMs,proto3" json:"join_time_ms,omitempty"`
-	// Since when it shows no sign of life, in milliseconds since 1970; 0 while
-	// it does.
+	// When the node was marked as dead, in Unix milliseconds. 0 while it is alive.
 	DeadSinceMs uint64 `protobuf:"varint,12,opt,name=dead_since_ms,json=deadSinceMs,proto3" json:"dead_since_ms,omitempty"`
-	// A random UUID of the process: two processes with one identity differ in it.
+	// A random UUID that distinguishes processes with the same node identity.
 	BootId string `protobuf:"bytes,13,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
-	// When the process started, by its own clock, in milliseconds since 1970: of two
-	// words of one node the later process's counts.
+	// When the process started, in Unix milliseconds on its own clock. If two records for a node
+	// conflict, the later process wins.
 	BootTimeMs uint64 `protobuf:"varint,14,opt,name=boot_time_ms,json=bootTimeMs,proto3" json:"boot_time_ms,omitempty"`
-	// Its replicas are to go to other nodes while it is there.
+	// Set if an operator has requested that the node be drained.
 	Drain *NodeDrain `protobuf:"bytes,15,opt,name=drain,proto3" json:"drain,omitempty"`
 	// The highest feature level that its version supports, if a hold keeps `level` below that; otherwise 0.
 	SupportedLevel uint32 `protobuf:"varint,16,opt,name=supported_level,json=supportedLevel,proto3" json:"supported_level,omitempty"`
@@ -3792,14 +3787,14 @@ func (x *NodeRecord) GetSupportedLevel() uint32 {
 	return 0
 }
 
-// NodeDrain says who wants a node without replicas.
+// NodeDrain is a request to move all replicas off a node.
 type NodeDrain struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Since when, in milliseconds since 1970.
+	// When it was requested, in Unix milliseconds.
 	SinceMs uint64 `protobuf:"varint,1,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
-	// Who, as the audit log has it.
+	// Who requested it, as named in the audit log.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
-	// How many replicas the node had then.
+	// The number of replicas when the drain started.
 	Replicas      uint32 `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3856,21 +3851,21 @@ func (x *NodeDrain) GetReplicas() uint32 {
 	return 0
 }
 
-// PlacementRecord is where the replicas of a shard are, and where they should
-// be, in the catalog: placements/<shard>.
+// PlacementRecord contains the current and desired locations of a shard's replicas. Catalog key:
+// placements/<shard>.
 type PlacementRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Those that are there, come, or go.
+	// The replicas, including those being added or removed.
 	Replicas []*ReplicaRecord `protobuf:"bytes,1,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	// The next replica id to give out. None is ever used again.
+	// The next replica ID to assign. IDs are never reused.
 	NextReplicaId uint64 `protobuf:"varint,2,opt,name=next_replica_id,json=nextReplicaId,proto3" json:"next_replica_id,omitempty"`
 	// The node that should lead the shard; empty for any.
 	LeaderNodeId string `protobuf:"bytes,3,opt,name=leader_node_id,json=leaderNodeId,proto3" json:"leader_node_id,omitempty"`
-	// How many voters the shard should have; 0 is as many as the cluster's others.
+	// The desired number of voters, or 0 for the cluster's default.
 	Replication uint32 `protobuf:"varint,4,opt,name=replication,proto3" json:"replication,omitempty"`
-	// A replica that is wanted on another node, until it is there.
+	// The pending replica move, if any.
 	Move *ReplicaMove `protobuf:"bytes,5,opt,name=move,proto3" json:"move,omitempty"`
-	// The shard was taken away. The record stays, so that no other shard gets its number.
+	// True if the shard was removed. The record is kept so that its ID is not reused.
 	Removed       bool `protobuf:"varint,6,opt,name=removed,proto3" json:"removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3948,18 +3943,18 @@ func (x *PlacementRecord) GetRemoved() bool {
 	return false
 }
 
-// ReplicaMove says who wants a replica of a shard on another node.
+// ReplicaMove is a request to move a replica to another node.
 type ReplicaMove struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node that has it.
+	// The source node.
 	FromNodeId string `protobuf:"bytes,1,opt,name=from_node_id,json=fromNodeId,proto3" json:"from_node_id,omitempty"`
-	// The node that is to have it.
+	// The destination node.
 	ToNodeId string `protobuf:"bytes,2,opt,name=to_node_id,json=toNodeId,proto3" json:"to_node_id,omitempty"`
-	// Since when, in milliseconds since 1970.
+	// When it was requested, in Unix milliseconds.
 	SinceMs uint64 `protobuf:"varint,3,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
-	// When it is given up if it is not there, in milliseconds since 1970.
+	// When an unfinished move is aborted, in Unix milliseconds.
 	UntilMs uint64 `protobuf:"varint,4,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
-	// Who, as the audit log has it.
+	// Who requested it, as named in the audit log.
 	By            string `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4033,15 +4028,15 @@ func (x *ReplicaMove) GetBy() string {
 // PlacementStepRecord is a step that placement has taken. The last thousand are kept.
 type PlacementStepRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When, in milliseconds since 1970.
+	// The time, in Unix milliseconds.
 	TimeMs uint64 `protobuf:"varint,1,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
-	// What it was: see placement/plan.
+	// The kind of step. See placement/plan.
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	// The shard that it was about; 0 if it was about none.
+	// The affected shard, or 0 for none.
 	Shard uint64 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
-	// The node that it was about.
+	// The affected node.
 	NodeId string `protobuf:"bytes,4,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// The step and its reason, in words.
+	// A human-readable description of the step and its reason.
 	Text          string `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4115,11 +4110,11 @@ func (x *PlacementStepRecord) GetText() string {
 // ReplicaRecord is one replica of a shard.
 type ReplicaRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its id in the Raft group.
+	// Its ID in the Raft group.
 	ReplicaId uint64 `protobuf:"varint,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	// The node that it is on.
+	// The node that hosts the replica.
 	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// How far it is in its life.
+	// The lifecycle state.
 	State         ReplicaState `protobuf:"varint,3,opt,name=state,proto3,enum=flotilla.internal.v1.ReplicaState" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

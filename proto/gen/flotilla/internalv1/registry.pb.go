@@ -25,9 +25,9 @@ const (
 // ServiceState is a service in the registry.
 type ServiceState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Differs after each change.
+	// Changes whenever the service changes.
 	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	// The number of instances whose lease goes on, and how many of them are not critical.
+	// The number of instances with a live lease, and how many of them are not critical.
 	Instances uint32 `protobuf:"varint,2,opt,name=instances,proto3" json:"instances,omitempty"`
 	// See instances.
 	Healthy uint32 `protobuf:"varint,3,opt,name=healthy,proto3" json:"healthy,omitempty"`
@@ -36,11 +36,11 @@ type ServiceState struct {
 	Gone uint32 `protobuf:"varint,4,opt,name=gone,proto3" json:"gone,omitempty"`
 	// See gone.
 	GoneHealthy uint32 `protobuf:"varint,5,opt,name=gone_healthy,json=goneHealthy,proto3" json:"gone_healthy,omitempty"`
-	// So many are gone that they are listed as doubtful.
+	// True if enough leases have ended that their instances are listed as doubtful.
 	Doubting bool `protobuf:"varint,6,opt,name=doubting,proto3" json:"doubting,omitempty"`
 	// The size of all instances.
 	Bytes uint64 `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// Its settings, if it has any.
+	// The settings, if any.
 	Settings      *v1.ServiceSettings `protobuf:"bytes,8,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -135,11 +135,12 @@ func (x *ServiceState) GetSettings() *v1.ServiceSettings {
 // RegisteredInstance is an instance in the registry.
 type RegisteredInstance struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Without its service and id, which stand in the key. The lease is 0 once it has ended.
+	// The instance, without its service and ID, which are in the key. Its lease is 0 once the lease
+	// has ended.
 	Instance *v1.Instance `protobuf:"bytes,1,opt,name=instance,proto3" json:"instance,omitempty"`
-	// When the lease ended, by the shard's clock.
+	// When the lease ended, on the shard clock.
 	GoneMs uint64 `protobuf:"varint,2,opt,name=gone_ms,json=goneMs,proto3" json:"gone_ms,omitempty"`
-	// When it is looked at whether to forget it, by the shard's clock.
+	// When to check whether to remove the instance, on the shard clock.
 	WakeMs        uint64 `protobuf:"varint,3,opt,name=wake_ms,json=wakeMs,proto3" json:"wake_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

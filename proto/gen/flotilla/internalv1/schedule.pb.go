@@ -22,32 +22,32 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ScheduleState is the row of a schedule. Times are in milliseconds since 1970 unless they say that
-// they go by the shard's clock.
+// ScheduleState is the row of a schedule. Times are in Unix milliseconds.
 type ScheduleState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What it is.
+	// The definition.
 	Schedule *v1.Schedule `protobuf:"bytes,1,opt,name=schedule,proto3" json:"schedule,omitempty"`
-	// Tells its timers and messages from those of one of the same name before.
+	// A generation number that separates its timers and messages from those of earlier schedules with
+	// the same name.
 	Life uint64 `protobuf:"varint,2,opt,name=life,proto3" json:"life,omitempty"`
-	// When it was made, from which intervals are counted.
+	// The creation time, from which intervals are measured.
 	MadeMs uint64 `protobuf:"varint,3,opt,name=made_ms,json=madeMs,proto3" json:"made_ms,omitempty"`
-	// When it is due next; 0 is never.
+	// The next scheduled time, or 0 for none.
 	NextMs uint64 `protobuf:"varint,4,opt,name=next_ms,json=nextMs,proto3" json:"next_ms,omitempty"`
-	// When it is looked at; 0 is never.
+	// When the timer fires, or 0 if none is set.
 	WakeMs uint64 `protobuf:"varint,5,opt,name=wake_ms,json=wakeMs,proto3" json:"wake_ms,omitempty"`
-	// The number of the newest entry of its ledger.
+	// The number of the newest history entry.
 	Runs uint64 `protobuf:"varint,6,opt,name=runs,proto3" json:"runs,omitempty"`
-	// The entries of runs that are going on, if it matters.
+	// The history entries of active runs, if the overlap policy needs them.
 	Going []uint64 `protobuf:"varint,7,rep,packed,name=going,proto3" json:"going,omitempty"`
-	// The due time that waits for them to end, and its entry; 0 is none.
+	// The scheduled time and history entry of the deferred run, or 0 for none.
 	QueuedMs uint64 `protobuf:"varint,8,opt,name=queued_ms,json=queuedMs,proto3" json:"queued_ms,omitempty"`
 	// See queued_ms.
 	QueuedRun uint64 `protobuf:"varint,10,opt,name=queued_run,json=queuedRun,proto3" json:"queued_run,omitempty"`
-	// The latest due time that was run or left out.
+	// The latest scheduled time that was run or skipped.
 	CoveredMs uint64 `protobuf:"varint,9,opt,name=covered_ms,json=coveredMs,proto3" json:"covered_ms,omitempty"`
-	// In its cron line days such as `*/2` count as a star. It was put before that was so if this is not
-	// set, and keeps its days.
+	// If true, day fields such as `*/2` count as an asterisk. Schedules saved before this rule
+	// existed keep their old behavior.
 	StepsAreStars bool `protobuf:"varint,11,opt,name=steps_are_stars,json=stepsAreStars,proto3" json:"steps_are_stars,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

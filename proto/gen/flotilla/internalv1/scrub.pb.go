@@ -24,7 +24,7 @@ const (
 // ScrubRequest starts a scrub, or asks for its progress.
 type ScrubRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node that is meant. Another node may have its address by now.
+	// The intended node, in case another node has taken over its address.
 	NodeId string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// The pass of the previous response, or 0 to start one.
 	Pass uint64 `protobuf:"varint,2,opt,name=pass,proto3" json:"pass,omitempty"`

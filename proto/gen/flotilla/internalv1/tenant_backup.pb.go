@@ -21,20 +21,21 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// TenantBackupState is what the catalog knows of a tenant, as backups keep it.
+// TenantBackupState is a tenant's catalog data as stored in a backup.
 type TenantBackupState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name that it had.
+	// The tenant's name at the time.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// When that was, in milliseconds since 1970.
+	// The time of the backup, in Unix milliseconds.
 	TimeMs uint64 `protobuf:"varint,2,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
-	// The cluster that it was of.
+	// The source cluster.
 	ClusterId string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// The feature level of that cluster: one that has not come to it may not know all that there is here.
+	// The source cluster's feature level. A cluster at a lower level may not understand all of the
+	// data.
 	Level uint32 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`
-	// Its record, without what is counted, or belongs to the cluster.
+	// The tenant's record, without counters and cluster-specific fields.
 	Record *TenantRecord `protobuf:"bytes,5,opt,name=record,proto3" json:"record,omitempty"`
-	// Its issuers.
+	// The issuers.
 	Issuers *IssuersRecord `protobuf:"bytes,6,opt,name=issuers,proto3" json:"issuers,omitempty"`
 	// Its API keys.
 	ApiKeys       []*APIKeyBackup `protobuf:"bytes,7,rep,name=api_keys,json=apiKeys,proto3" json:"api_keys,omitempty"`
@@ -124,7 +125,7 @@ func (x *TenantBackupState) GetApiKeys() []*APIKeyBackup {
 // APIKeyBackup is an API key of a tenant.
 type APIKeyBackup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its id.
+	// The ID.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Its record, without the tenant's name.
 	Record        *APIKeyRecord `protobuf:"bytes,2,opt,name=record,proto3" json:"record,omitempty"`
@@ -176,12 +177,12 @@ func (x *APIKeyBackup) GetRecord() *APIKeyRecord {
 	return nil
 }
 
-// OperatorsBackupState is the credentials of operators, as backups keep them.
+// OperatorsBackupState contains the operator credentials as stored in a backup.
 type OperatorsBackupState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// See TenantBackupState.
 	Level uint32 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
-	// By name.
+	// The results, sorted by name.
 	Operators     []*OperatorBackup `protobuf:"bytes,2,rep,name=operators,proto3" json:"operators,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -234,9 +235,9 @@ func (x *OperatorsBackupState) GetOperators() []*OperatorBackup {
 // OperatorBackup is the credential of an operator.
 type OperatorBackup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Its record.
+	// The record.
 	Record        *OperatorRecord `protobuf:"bytes,2,opt,name=record,proto3" json:"record,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -22,18 +22,20 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// WorkGroupState is a work group. The lists have an element for each partition.
+// WorkGroupState is the row of a work group. `owners`, `tokens` and `asked` have one element per
+// partition.
 type WorkGroupState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its settings. There are more partitions than these say until all that are too many were released.
+	// The settings. After the partition count is reduced, surplus partitions remain until they are
+	// released.
 	Settings *v1.WorkGroupSettings `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
-	// The number of the worker that each belongs to; 0 is nobody.
+	// The owner's worker number, or 0 if unassigned.
 	Owners []uint32 `protobuf:"varint,2,rep,packed,name=owners,proto3" json:"owners,omitempty"`
-	// The fencing token of its owner; 0 while that is away.
+	// The owner's fencing token, or 0 while the owner is away.
 	Tokens []uint64 `protobuf:"varint,3,rep,packed,name=tokens,proto3" json:"tokens,omitempty"`
 	// The owner was asked to release it.
 	Asked []bool `protobuf:"varint,4,rep,packed,name=asked,proto3" json:"asked,omitempty"`
-	// In the order of their numbers.
+	// The workers, sorted by number.
 	Workers []*WorkGroupWorker `protobuf:"bytes,5,rep,name=workers,proto3" json:"workers,omitempty"`
 	// The last number that was given to a worker.
 	LastWorker    uint32 `protobuf:"varint,6,opt,name=last_worker,json=lastWorker,proto3" json:"last_worker,omitempty"`
@@ -116,23 +118,23 @@ func (x *WorkGroupState) GetLastWorker() uint32 {
 // WorkGroupWorker is a worker of a group.
 type WorkGroupWorker struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number.
+	// The worker's number.
 	Number uint32 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	// Its name.
+	// The name.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// The token of its membership, and the lease that hangs on; 0 while it is away.
+	// The membership token and its lease. Both are 0 while the worker is away.
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
 	// See token.
 	Lease int64 `protobuf:"varint,4,opt,name=lease,proto3" json:"lease,omitempty"`
-	// When it joined or went away, in milliseconds since 1970.
+	// When it joined or went away, in Unix milliseconds.
 	SinceMs uint64 `protobuf:"varint,5,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
-	// Until when its partitions wait for it while it is away, by the shard's clock.
+	// When the grace period of an absent worker ends, on the shard clock.
 	AwayUntilMs uint64 `protobuf:"varint,6,opt,name=away_until_ms,json=awayUntilMs,proto3" json:"away_until_ms,omitempty"`
-	// Who has joined under its name, and takes its place.
+	// The token and lease of a successor that has joined with the same name.
 	NextToken uint64 `protobuf:"varint,7,opt,name=next_token,json=nextToken,proto3" json:"next_token,omitempty"`
 	// See next_token.
 	NextLease int64 `protobuf:"varint,8,opt,name=next_lease,json=nextLease,proto3" json:"next_lease,omitempty"`
-	// Differs after each change of its partitions.
+	// Changes whenever the worker's assignment changes.
 	Version       uint64 `protobuf:"varint,9,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -231,12 +233,12 @@ func (x *WorkGroupWorker) GetVersion() uint64 {
 	return 0
 }
 
-// WorkGroupProgress is until when a worker has to report progress.
+// WorkGroupProgress is a worker's progress deadline.
 type WorkGroupProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By the shard's clock; 0 while the worker waits to take another one's place.
+	// The deadline on the shard clock. 0 while the worker is waiting to replace another worker.
 	UntilMs uint64 `protobuf:"varint,1,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
-	// Within which time it knows that it has to.
+	// The progress interval that the worker is using.
 	WithinMs      uint64 `protobuf:"varint,2,opt,name=within_ms,json=withinMs,proto3" json:"within_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -286,7 +288,7 @@ func (x *WorkGroupProgress) GetWithinMs() uint64 {
 	return 0
 }
 
-// WorkGroupPartition is who owns a partition.
+// WorkGroupPartition identifies a partition's owner.
 type WorkGroupPartition struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The fencing token.

@@ -23,18 +23,17 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ExchangeTokenRequest says what the token shall allow.
+// ExchangeTokenRequest is the request for ExchangeToken.
 type ExchangeTokenRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How long it lasts; 0 is 15 minutes, which is also the most.
+	// The token's lifetime. The default and maximum is 15 minutes.
 	Ttl *durationpb.Duration `protobuf:"bytes,1,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	// What it allows, at most what the credential does; empty is all of that. What is
-	// not allowed by one permission of the credential alone is refused, and what makes
-	// the token longer than 16 KiB.
+	// The token's permissions. Defaults to those of the credential. Each entry must be covered by a
+	// single permission of the credential, and the resulting token must not exceed 16 KiB.
 	Permissions []*Permission `protobuf:"bytes,2,rep,name=permissions,proto3" json:"permissions,omitempty"`
-	// The token is for the URL of a stream of server-sent events, as its parameter
-	// `access_token`, and for nothing else: a browser's EventSource sends no headers, and
-	// URLs are seen by more than headers are.
+	// If true, the token is valid only as the `access_token` parameter in the URL of a server-sent
+	// event stream. A browser's EventSource cannot send headers, and URLs leak more easily than
+	// headers.
 	EventStream   bool `protobuf:"varint,3,opt,name=event_stream,json=eventStream,proto3" json:"event_stream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -91,12 +90,12 @@ func (x *ExchangeTokenRequest) GetEventStream() bool {
 	return false
 }
 
-// ExchangeTokenResponse is the token.
+// ExchangeTokenResponse is the response from ExchangeToken.
 type ExchangeTokenResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The token, to be sent as "Authorization: Bearer <token>" unless it is for event streams.
+	// The token. Send it as "Authorization: Bearer <token>", unless it is for event streams.
 	Token string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
-	// When it ends.
+	// The expiration time.
 	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -183,16 +182,16 @@ func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_auth_proto_rawDescGZIP(), []int{2}
 }
 
-// WhoAmIResponse is what a credential stands for.
+// WhoAmIResponse is the response from WhoAmI.
 type WhoAmIResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant's name.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Who acts, as the audit log names it: "key:<tenant>/<key id>" or "issuer:<tenant>/<name>".
+	// The caller as it appears in the audit log: "key:<tenant>/<key id>" or "issuer:<tenant>/<name>".
 	Actor string `protobuf:"bytes,2,opt,name=actor,proto3" json:"actor,omitempty"`
-	// What the credential allows, never empty: one that allows everything has all actions.
+	// The credential's permissions. Never empty: an unrestricted credential lists all actions.
 	Permissions []*Permission `protobuf:"bytes,3,rep,name=permissions,proto3" json:"permissions,omitempty"`
-	// When the credential ends; absent if it does not.
+	// When the credential expires. Unset if it never expires.
 	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -28,26 +28,27 @@ type ConfigDocument struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The document's name: 1 to 256 bytes.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The version's number: 1 for the first. 0 says that there is no such document.
+	// The version number, starting at 1. 0 means that the document does not exist.
 	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	// The document as it was published.
 	Body []byte `protobuf:"bytes,3,opt,name=body,proto3" json:"body,omitempty"`
-	// What it is, such as `application/json`, `application/yaml`, `application/toml` or `text/plain`.
+	// The media type, such as `application/json`, `application/yaml`, `application/toml` or
+	// `text/plain`.
 	ContentType string `protobuf:"bytes,4,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
-	// What a document in JSON, YAML or TOML means, as JSON in UTF-8. It is empty if the body is the
-	// same.
+	// A JSON, YAML or TOML document converted to UTF-8 JSON. Empty if identical to the body.
 	Json []byte `protobuf:"bytes,5,opt,name=json,proto3" json:"json,omitempty"`
-	// Why it was published.
+	// The publisher's description of the change.
 	Comment string `protobuf:"bytes,6,opt,name=comment,proto3" json:"comment,omitempty"`
-	// The credential it was published with, as in the audit log.
+	// The credential that published the version, as it appears in the audit log.
 	Author string `protobuf:"bytes,7,opt,name=author,proto3" json:"author,omitempty"`
 	// When it was published.
 	PublishTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=publish_time,json=publishTime,proto3" json:"publish_time,omitempty"`
-	// Differs from that of every other version in the namespace, also of documents that were deleted.
+	// A number that is unique among all versions in the namespace, including those of deleted
+	// documents.
 	Serial uint64 `protobuf:"varint,9,opt,name=serial,proto3" json:"serial,omitempty"`
-	// The version that it repeats, if it comes of a rollback.
+	// For a rollback, the version that was republished.
 	RollbackTo uint64 `protobuf:"varint,10,opt,name=rollback_to,json=rollbackTo,proto3" json:"rollback_to,omitempty"`
-	// Its rollout was aborted, or replaced by another version: most were never served it.
+	// True if the version's rollout was aborted or replaced, so it never reached all clients.
 	Aborted       bool `protobuf:"varint,11,opt,name=aborted,proto3" json:"aborted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -160,15 +161,15 @@ func (x *ConfigDocument) GetAborted() bool {
 	return false
 }
 
-// Rollout is who is served a version before all others are.
+// Rollout selects the clients that receive a new version first.
 type Rollout struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The version. In requests that publish one it is filled in by the server.
+	// The version being rolled out. The server sets it in publish requests.
 	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	// To how many of those whose labels match, in percent; absent is all. Raising it only adds to
-	// those who were served the version before.
+	// The percentage of clients with matching labels that receive the version. Defaults to 100. When
+	// you raise it, clients that already have the version keep it.
 	Percent *float64 `protobuf:"fixed64,2,opt,name=percent,proto3,oneof" json:"percent,omitempty"`
-	// Only to callers with all of these labels.
+	// If set, only clients with all of these labels receive the version.
 	Labels        map[string]string `protobuf:"bytes,3,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -228,45 +229,44 @@ func (x *Rollout) GetLabels() map[string]string {
 // PublishConfigRequest publishes a document.
 type PublishConfigRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The document. It need not exist.
+	// The name of the document, which is created if it does not exist.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// The document itself, up to 1 MiB. Byte-order marks, line ends and UTF-16 change nothing about
-	// what it means.
+	// The content, up to 1 MiB. Byte order marks, line endings and UTF-16 encoding do not affect the
+	// parsed value.
 	Body []byte `protobuf:"bytes,4,opt,name=body,proto3" json:"body,omitempty"`
-	// What it is; empty is `application/json`. Short names such as `yaml` are understood.
+	// The media type. Defaults to `application/json`. Short names such as `yaml` are accepted.
 	ContentType string `protobuf:"bytes,5,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
-	// Why, for those who read the history; up to 1 KiB.
+	// A description of the change for the version history. Up to 1 KiB.
 	Comment string `protobuf:"bytes,6,opt,name=comment,proto3" json:"comment,omitempty"`
-	// Refuse it with VERSION_MISMATCH unless this is the document's newest version; 0 is a document
-	// that does not exist.
+	// If set, the request fails with VERSION_MISMATCH unless this is the document's newest version.
+	// Use 0 to require that the document does not exist.
 	ExpectedVersion *uint64 `protobuf:"varint,7,opt,name=expected_version,json=expectedVersion,proto3,oneof" json:"expected_version,omitempty"`
-	// A JSON Schema, up to 64 KiB, that this version and all later ones must satisfy; empty is none.
-	// By default the document keeps the one it has.
+	// A JSON Schema, up to 64 KiB, that this and all later versions must satisfy. An empty string
+	// removes the schema. If unset, the document keeps its current schema.
 	Schema *string `protobuf:"bytes,8,opt,name=schema,proto3,oneof" json:"schema,omitempty"`
-	// Serve it to a part of the callers first. By default everybody gets it at once, unless it replaces
-	// a rollout.
+	// If set, the version is served to some clients first. By default, all clients receive it
+	// immediately, unless it replaces a rollout.
 	Rollout *Rollout `protobuf:"bytes,9,opt,name=rollout,proto3" json:"rollout,omitempty"`
-	// The version that is being rolled out, which this one replaces. A document is not published
-	// beside a rollout that the request does not name (ROLLOUT_DIFFERS). The new version keeps the
-	// percentage and labels of that rollout, unless `rollout` or `promote` is set.
+	// The version of the active rollout, which the new version replaces. If a rollout is active and
+	// not named here, the request fails with ROLLOUT_DIFFERS. The new version keeps the rollout's
+	// percentage and labels, unless `rollout` or `promote` is set.
 	ReplacesRollout uint64 `protobuf:"varint,10,opt,name=replaces_rollout,json=replacesRollout,proto3" json:"replaces_rollout,omitempty"`
-	// Serve it to everybody at once, and end the rollout that it replaces. Cannot be combined with
-	// `rollout`.
+	// If true, serves the version to all clients immediately and ends the rollout that it replaces.
+	// Cannot be combined with `rollout`.
 	Promote bool `protobuf:"varint,15,opt,name=promote,proto3" json:"promote,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,11,opt,name=fence,proto3" json:"fence,omitempty"`
-	// What the body means, who publishes it, the schema it was checked against and the warnings are
-	// filled in by the server.
+	// Set by the server: the body converted to JSON.
 	Json []byte `protobuf:"bytes,12,opt,name=json,proto3" json:"json,omitempty"`
-	// See json.
+	// Set by the server: the publishing credential.
 	Author string `protobuf:"bytes,13,opt,name=author,proto3" json:"author,omitempty"`
-	// See json.
+	// Set by the server: the serial of the schema that the body was validated against.
 	CheckedSchema uint64 `protobuf:"varint,14,opt,name=checked_schema,json=checkedSchema,proto3" json:"checked_schema,omitempty"`
-	// See json.
+	// Set by the server: the warnings to return.
 	Warnings      []string `protobuf:"bytes,16,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -414,10 +414,10 @@ func (x *PublishConfigRequest) GetWarnings() []string {
 	return nil
 }
 
-// PublishConfigResponse is the new version.
+// PublishConfigResponse is the response from PublishConfig.
 type PublishConfigResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number.
+	// The new version number.
 	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// Messages about values that may not mean what their author intended: numbers that YAML 1.1 and
 	// 1.2 read differently.
@@ -470,16 +470,17 @@ func (x *PublishConfigResponse) GetWarnings() []string {
 	return nil
 }
 
-// GetConfigRequest asks for a version.
+// GetConfigRequest is the request for GetConfig.
 type GetConfigRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The document.
+	// The name of the document.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// The version; 0 is the one that is served to callers whom no rollout reaches.
+	// The version to return. Defaults to the current version, which clients outside a rollout
+	// receive.
 	Version uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
-	// Leave the body out.
+	// If true, omits the body.
 	WithoutBody   bool `protobuf:"varint,4,opt,name=without_body,json=withoutBody,proto3" json:"without_body,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -543,24 +544,26 @@ func (x *GetConfigRequest) GetWithoutBody() bool {
 	return false
 }
 
-// GetConfigResponse is a version, and what holds for the whole document.
+// GetConfigResponse contains a version and the state of its document.
 type GetConfigResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Absent if there is no such version.
+	// The version. Unset if it does not exist.
 	Document *ConfigDocument `protobuf:"bytes,1,opt,name=document,proto3" json:"document,omitempty"`
-	// The newest version, which `expected_version` goes by; 0 if the document does not exist.
+	// The newest version, which `expected_version` is compared with. 0 if the document does not
+	// exist.
 	NewestVersion uint64 `protobuf:"varint,2,opt,name=newest_version,json=newestVersion,proto3" json:"newest_version,omitempty"`
-	// The version that is served to callers whom no rollout reaches; 0 if there is none yet.
+	// The version served to clients outside a rollout, or 0 if there is none yet.
 	CurrentVersion uint64 `protobuf:"varint,3,opt,name=current_version,json=currentVersion,proto3" json:"current_version,omitempty"`
-	// The oldest version that is kept.
+	// The oldest retained version.
 	OldestVersion uint64 `protobuf:"varint,4,opt,name=oldest_version,json=oldestVersion,proto3" json:"oldest_version,omitempty"`
-	// The rollout under way, if there is one.
+	// The active rollout, if any.
 	Rollout *Rollout `protobuf:"bytes,5,opt,name=rollout,proto3" json:"rollout,omitempty"`
 	// The JSON Schema that new versions must satisfy, if there is one.
 	Schema string `protobuf:"bytes,6,opt,name=schema,proto3" json:"schema,omitempty"`
-	// Differs after each change of the schema.
+	// A number that changes whenever the schema changes.
 	SchemaSerial uint64 `protobuf:"varint,7,opt,name=schema_serial,json=schemaSerial,proto3" json:"schema_serial,omitempty"`
-	// The version that was served before the current one; 0 if there was none, or it is not kept.
+	// The version that was served before the current version. 0 if there was none or it is no longer
+	// retained.
 	FormerVersion uint64 `protobuf:"varint,8,opt,name=former_version,json=formerVersion,proto3" json:"former_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -652,23 +655,23 @@ func (x *GetConfigResponse) GetFormerVersion() uint64 {
 	return 0
 }
 
-// FetchConfigsRequest asks for documents as they are served to somebody.
+// FetchConfigsRequest is the request for FetchConfigs.
 type FetchConfigsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The documents, up to 100. They need not exist.
+	// Up to 100 document names. The documents do not have to exist.
 	Names []string `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"`
-	// Whom they are served to, as rollouts by percentage go: a tenant, a user or a host, up to 1 KiB.
-	// If it is empty only complete rollouts reach the caller.
+	// The client's identity for percentage rollouts, such as a tenant, user or host. Up to 1 KiB. A
+	// client without a subject is included only in rollouts at 100%.
 	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
-	// What rollouts by labels go by.
+	// The client's labels, which are matched against the labels of rollouts.
 	Labels map[string]string `protobuf:"bytes,4,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The serials of the versions that the caller has already, in the order of the names; 0 is none.
-	// Documents that are still served in that version are left out of the answer.
+	// The serials of the versions that the client already has, in the order of `names`. Use 0 for
+	// none. The response omits documents whose served version is unchanged.
 	KnownSerials []uint64 `protobuf:"varint,5,rep,packed,name=known_serials,json=knownSerials,proto3" json:"known_serials,omitempty"`
-	// How long to wait until a document is served in another version than the caller has, up to an
-	// hour; absent is not at all.
+	// How long to wait for a served version to differ from `known_serials`, up to an hour. By
+	// default, the call does not wait.
 	Wait          *durationpb.Duration `protobuf:"bytes,6,opt,name=wait,proto3" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -746,10 +749,11 @@ func (x *FetchConfigsRequest) GetWait() *durationpb.Duration {
 	return nil
 }
 
-// FetchConfigsResponse is the documents that differ from what the caller has.
+// FetchConfigsResponse is the response from FetchConfigs.
 type FetchConfigsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of the names. A document that is not served has version 0.
+	// The changed documents, in the order of `names`. A document with no served version has version
+	// 0.
 	Documents     []*ConfigDocument `protobuf:"bytes,1,rep,name=documents,proto3" json:"documents,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -792,19 +796,18 @@ func (x *FetchConfigsResponse) GetDocuments() []*ConfigDocument {
 	return nil
 }
 
-// ObserveConfigsRequest asks for documents as they are served to somebody, now and after each
-// change. Its fields are those of FetchConfigsRequest.
+// ObserveConfigsRequest is the request for ObserveConfigs.
 type ObserveConfigsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// See FetchConfigsRequest, as for all that follow.
+	// See FetchConfigsRequest.
 	Names []string `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"`
-	// See names.
+	// See FetchConfigsRequest.
 	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
-	// See names.
+	// See FetchConfigsRequest.
 	Labels map[string]string `protobuf:"bytes,4,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// See names.
+	// See FetchConfigsRequest.
 	KnownSerials  []uint64 `protobuf:"varint,5,rep,packed,name=known_serials,json=knownSerials,proto3" json:"known_serials,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -875,10 +878,10 @@ func (x *ObserveConfigsRequest) GetKnownSerials() []uint64 {
 	return nil
 }
 
-// ObserveConfigsResponse is the documents that are served in another version than before.
+// ObserveConfigsResponse is the response from ObserveConfigs.
 type ObserveConfigsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As in FetchConfigsResponse.
+	// See FetchConfigsResponse.
 	Documents     []*ConfigDocument `protobuf:"bytes,1,rep,name=documents,proto3" json:"documents,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -924,13 +927,13 @@ func (x *ObserveConfigsResponse) GetDocuments() []*ConfigDocument {
 // ConfigInfo describes a document.
 type ConfigInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// See GetConfigResponse.
 	NewestVersion uint64 `protobuf:"varint,2,opt,name=newest_version,json=newestVersion,proto3" json:"newest_version,omitempty"`
 	// See GetConfigResponse.
 	CurrentVersion uint64 `protobuf:"varint,3,opt,name=current_version,json=currentVersion,proto3" json:"current_version,omitempty"`
-	// The rollout under way, if there is one.
+	// The active rollout, if any.
 	Rollout       *Rollout `protobuf:"bytes,4,opt,name=rollout,proto3" json:"rollout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -997,13 +1000,13 @@ func (x *ConfigInfo) GetRollout() *Rollout {
 // ListConfigsRequest lists documents.
 type ListConfigsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Documents whose names begin with this; empty is all.
+	// If set, lists only documents whose names have this prefix.
 	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// Documents after this name, in byte order; empty is from the first.
+	// If set, the list starts after this name, in byte order.
 	After string `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
-	// At most this many; 0 is 1,000, which is the most.
+	// The page size. The default and maximum is 1,000.
 	Limit         uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1067,12 +1070,12 @@ func (x *ListConfigsRequest) GetLimit() uint32 {
 	return 0
 }
 
-// ListConfigsResponse is a page of documents.
+// ListConfigsResponse is the response from ListConfigs.
 type ListConfigsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In byte order of their names.
+	// The results, sorted by name in byte order.
 	Configs []*ConfigInfo `protobuf:"bytes,1,rep,name=configs,proto3" json:"configs,omitempty"`
-	// There are more: ask again after the last one.
+	// True if there are more results. Request the next page starting after the last result.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1122,16 +1125,16 @@ func (x *ListConfigsResponse) GetMore() bool {
 	return false
 }
 
-// ListConfigVersionsRequest asks for the history of a document.
+// ListConfigVersionsRequest is the request for ListConfigVersions.
 type ListConfigVersionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The document.
+	// The name of the document.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// Only versions before this one; 0 is from the newest.
+	// If set, lists only versions older than this version.
 	Before uint64 `protobuf:"varint,3,opt,name=before,proto3" json:"before,omitempty"`
-	// At most this many; 0 is 100, and 1,000 is the most.
+	// The page size. The default is 100, and the maximum is 1,000.
 	Limit         uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1195,12 +1198,12 @@ func (x *ListConfigVersionsRequest) GetLimit() uint32 {
 	return 0
 }
 
-// ListConfigVersionsResponse is a page of a document's history.
+// ListConfigVersionsResponse is the response from ListConfigVersions.
 type ListConfigVersionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The newest first, without their bodies.
+	// The versions, newest first, without their bodies.
 	Versions []*ConfigDocument `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
-	// There are more: ask again before the last one.
+	// True if there are more versions. To get the next page, set `before` to the last version.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1253,13 +1256,13 @@ func (x *ListConfigVersionsResponse) GetMore() bool {
 // DiffConfigRequest compares two versions.
 type DiffConfigRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The document.
+	// The name of the document.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// The earlier version; 0 is the one before `to`.
+	// The earlier version. Defaults to the version before `to`.
 	From uint64 `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"`
-	// The later version; 0 is the newest.
+	// The later version. Defaults to the newest version.
 	To            uint64 `protobuf:"varint,4,opt,name=to,proto3" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1323,7 +1326,7 @@ func (x *DiffConfigRequest) GetTo() uint64 {
 	return 0
 }
 
-// DiffConfigResponse is how they differ.
+// DiffConfigResponse is the response from DiffConfig.
 type DiffConfigResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The earlier version.
@@ -1390,28 +1393,28 @@ func (x *DiffConfigResponse) GetDiff() string {
 // RollbackConfigRequest publishes an earlier version again.
 type RollbackConfigRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The document.
+	// The name of the document.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// The version to go back to. It must satisfy the document's present schema; if there is one, the caller must be allowed to read the
-	// document, too (config-read).
+	// The version to roll back to. If the document has a schema, the version must satisfy it, and the
+	// caller also needs the `config-read` permission.
 	Version uint64 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
 	// See PublishConfigRequest.
 	ExpectedVersion *uint64 `protobuf:"varint,5,opt,name=expected_version,json=expectedVersion,proto3,oneof" json:"expected_version,omitempty"`
-	// Why, for those who read the history.
+	// A description of the change for the version history.
 	Comment string `protobuf:"bytes,6,opt,name=comment,proto3" json:"comment,omitempty"`
 	// See PublishConfigRequest.
 	ReplacesRollout uint64 `protobuf:"varint,7,opt,name=replaces_rollout,json=replacesRollout,proto3" json:"replaces_rollout,omitempty"`
 	// See PublishConfigRequest.
 	Promote bool `protobuf:"varint,11,opt,name=promote,proto3" json:"promote,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,8,opt,name=fence,proto3" json:"fence,omitempty"`
-	// See PublishConfigRequest.json.
+	// Set by the server: the publishing credential.
 	Author string `protobuf:"bytes,9,opt,name=author,proto3" json:"author,omitempty"`
-	// See PublishConfigRequest.json.
+	// Set by the server: the serial of the schema that the body was validated against.
 	CheckedSchema uint64 `protobuf:"varint,10,opt,name=checked_schema,json=checkedSchema,proto3" json:"checked_schema,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1524,10 +1527,10 @@ func (x *RollbackConfigRequest) GetCheckedSchema() uint64 {
 	return 0
 }
 
-// RollbackConfigResponse is the new version.
+// RollbackConfigResponse is the response from RollbackConfig.
 type RollbackConfigResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number.
+	// The new version number.
 	Version       uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1573,16 +1576,16 @@ func (x *RollbackConfigResponse) GetVersion() uint64 {
 // SetRolloutRequest changes a rollout.
 type SetRolloutRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The document.
+	// The name of the document.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// Whom it reaches from now on. Its version is the one that is being rolled out, or the request is
-	// refused with ROLLOUT_DIFFERS.
+	// The new rollout settings. The request fails with ROLLOUT_DIFFERS unless their version is the
+	// one being rolled out.
 	Rollout *Rollout `protobuf:"bytes,4,opt,name=rollout,proto3" json:"rollout,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1690,21 +1693,21 @@ func (*SetRolloutResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_config_proto_rawDescGZIP(), []int{20}
 }
 
-// EndRolloutRequest ends a rollout.
+// EndRolloutRequest is the request for EndRollout.
 type EndRolloutRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The document.
+	// The name of the document.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// The version that is being rolled out, or the request is refused with ROLLOUT_DIFFERS.
+	// The version being rolled out. Any other version fails with ROLLOUT_DIFFERS.
 	Version uint64 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
-	// Serve the version to everybody from now on. By default it is given up, and everybody is served
-	// the version from before; it stays in the history.
+	// If true, serves the version to all clients. Otherwise, the rollout is aborted and all clients
+	// receive the previous version. An aborted version stays in the history.
 	Promote bool `protobuf:"varint,5,opt,name=promote,proto3" json:"promote,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1782,7 +1785,7 @@ func (x *EndRolloutRequest) GetFence() *Fence {
 	return nil
 }
 
-// EndRolloutResponse confirms that the rollout has ended.
+// EndRolloutResponse is the response from EndRollout.
 type EndRolloutResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1822,13 +1825,13 @@ func (*EndRolloutResponse) Descriptor() ([]byte, []int) {
 // DeleteConfigRequest removes a document.
 type DeleteConfigRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The document.
+	// The name of the document.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1892,10 +1895,10 @@ func (x *DeleteConfigRequest) GetFence() *Fence {
 	return nil
 }
 
-// DeleteConfigResponse reports what was removed.
+// DeleteConfigResponse is the response from DeleteConfig.
 type DeleteConfigResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// There was such a document.
+	// True if the document existed.
 	Deleted       bool `protobuf:"varint,1,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

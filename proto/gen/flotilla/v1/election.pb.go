@@ -23,28 +23,28 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// CampaignRequest stands for election.
+// CampaignRequest is the request for Campaign.
 type CampaignRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe, which then keeps its place in the line, and waits there for as long as
-	// it says itself; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes. A retry keeps its position in the
+	// wait queue, and uses its own `wait`.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The election: 1 to 1,024 bytes. It need not be there.
+	// The name of the election, 1 to 1,024 bytes. Elections are created on first use.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// The lease to stand and lead on. If there is none it is refused with LEASE_NOT_FOUND.
+	// The lease to attach the candidate to. Fails with LEASE_NOT_FOUND if the lease does not exist.
 	Lease int64 `protobuf:"varint,4,opt,name=lease,proto3" json:"lease,omitempty"`
-	// What all are told of this one when it leads, such as its address; up to 4,096 bytes.
+	// The value to publish while this candidate is leader, such as its address. Up to 4,096 bytes.
 	Value []byte `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
-	// How long to wait if somebody else leads, up to an hour. After that, or at once if it is
-	// absent, it is refused with LOCK_HELD. The call's own deadline must be later.
+	// How long to wait for leadership before failing with LOCK_HELD, up to an hour. By default, the
+	// call does not wait. The RPC deadline must be longer than this.
 	Wait *durationpb.Duration `protobuf:"bytes,6,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Answer at once also if somebody else leads, with a token that stands in line.
-	// AwaitLeadership then tells when it leads, Resign leaves the line. It takes no `wait`.
+	// If true and there is already a leader, joins the wait queue and returns a token immediately.
+	// Call AwaitLeadership to wait, or Resign to leave the queue. Cannot be combined with `wait`.
 	LineUp bool `protobuf:"varint,7,opt,name=line_up,json=lineUp,proto3" json:"line_up,omitempty"`
-	// Refuse it unless this other lock is still held, when it asks: who waits is not put out of
-	// the line when that one is lost.
+	// If set, the request is rejected unless this other lock is still held. It is checked only once,
+	// so losing that lock does not remove the caller from the wait queue.
 	Fence         *Fence `protobuf:"bytes,8,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -136,14 +136,14 @@ func (x *CampaignRequest) GetFence() *Fence {
 	return nil
 }
 
-// CampaignResponse is the leadership.
+// CampaignResponse is the response from Campaign.
 type CampaignResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The fencing token to pass along with what is done as the leader.
+	// The fencing token to send with the leader's writes.
 	Token uint64 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
-	// It does not lead yet: the token stands in line. Only who asked to line up gets it.
+	// True if the token is still in the wait queue. Only possible with `line_up`.
 	Waiting bool `protobuf:"varint,2,opt,name=waiting,proto3" json:"waiting,omitempty"`
-	// How many stood in line before it when it joined them.
+	// The number of waiters ahead of the caller when it joined the wait queue.
 	Ahead         uint32 `protobuf:"varint,3,opt,name=ahead,proto3" json:"ahead,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -203,16 +203,16 @@ func (x *CampaignResponse) GetAhead() uint32 {
 // AwaitLeadershipRequest waits for a leadership.
 type AwaitLeadershipRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The election.
+	// The name of the election.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// The fencing token that stands in line. If it does not, or not any more because its lease
-	// has ended or it has resigned, it is refused with FENCING_TOKEN_STALE at once.
+	// The candidate's fencing token. Fails immediately with FENCING_TOKEN_STALE if the token is
+	// unknown, its lease has ended, or it has resigned.
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
-	// How long to wait, up to an hour; absent is not at all.
+	// How long to wait, up to an hour. By default, the call does not wait.
 	Wait *durationpb.Duration `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Wait until the token has lost the leadership, or its place in the line: see
+	// If true, waits until the token loses leadership or its position in the wait queue. See
 	// AwaitLockRequest.until_lost.
 	UntilLost     bool `protobuf:"varint,5,opt,name=until_lost,json=untilLost,proto3" json:"until_lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -284,10 +284,10 @@ func (x *AwaitLeadershipRequest) GetUntilLost() bool {
 	return false
 }
 
-// AwaitLeadershipResponse says whether the token leads.
+// AwaitLeadershipResponse is the response from AwaitLeadership.
 type AwaitLeadershipResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// It does not lead yet: ask again.
+	// True if the token is still in the wait queue. Call again to keep waiting.
 	Waiting       bool `protobuf:"varint,1,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -333,18 +333,18 @@ func (x *AwaitLeadershipResponse) GetWaiting() bool {
 // ProclaimRequest changes a value.
 type ProclaimRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The election.
+	// The name of the election.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// The fencing token that Campaign gave. If it neither leads nor stands for election, it is
-	// refused with FENCING_TOKEN_STALE.
+	// The fencing token returned by Campaign. Fails with FENCING_TOKEN_STALE unless it belongs to the
+	// leader or a candidate.
 	Token uint64 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
 	// The new value; up to 4,096 bytes.
 	Value []byte `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -422,7 +422,7 @@ func (x *ProclaimRequest) GetFence() *Fence {
 	return nil
 }
 
-// ProclaimResponse says that the value was changed.
+// ProclaimResponse is the response from Proclaim.
 type ProclaimResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -459,19 +459,19 @@ func (*ProclaimResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_election_proto_rawDescGZIP(), []int{5}
 }
 
-// ResignRequest ends a leadership, or a candidacy.
+// ResignRequest is the request for Resign.
 type ResignRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The election.
+	// The name of the election.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// The fencing token that Campaign gave. If it neither leads nor stands for election, it is
-	// refused with FENCING_TOKEN_STALE; one that AcquireLock gave with LOCK_DIFFERS.
+	// The fencing token returned by Campaign. Fails with FENCING_TOKEN_STALE unless it belongs to the
+	// leader or a candidate. A token from AcquireLock fails with LOCK_DIFFERS.
 	Token uint64 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -542,7 +542,7 @@ func (x *ResignRequest) GetFence() *Fence {
 	return nil
 }
 
-// ResignResponse says that the token neither leads nor stands for election.
+// ResignResponse is the response from Resign.
 type ResignResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -579,16 +579,16 @@ func (*ResignResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_election_proto_rawDescGZIP(), []int{7}
 }
 
-// Leadership is who leads, and for what it stands.
+// Leadership describes the leader of an election.
 type Leadership struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The fencing token of who leads. It grows from leader to leader.
+	// The leader's fencing token. Each new leader gets a higher token.
 	Token uint64 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
-	// The lease that the leader leads on.
+	// The leader's lease.
 	Lease int64 `protobuf:"varint,2,opt,name=lease,proto3" json:"lease,omitempty"`
-	// What it has said of itself last.
+	// The leader's most recently published value.
 	Value []byte `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
-	// Since when it leads.
+	// When it became leader.
 	Since         *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -652,17 +652,17 @@ func (x *Leadership) GetSince() *timestamppb.Timestamp {
 	return nil
 }
 
-// LeaderRequest asks who leads.
+// LeaderRequest is the request for Leader.
 type LeaderRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The election.
+	// The name of the election.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// Wait while the election's version is this one, which the caller knows already.
+	// The version that the caller already has. The call waits for a different version.
 	KnownVersion *uint64 `protobuf:"varint,3,opt,name=known_version,json=knownVersion,proto3,oneof" json:"known_version,omitempty"`
-	// How long to wait for another version, up to an hour; absent is not at all. After that it
-	// is answered as it is.
+	// How long to wait for a different version, up to an hour. By default, the call does not wait. On
+	// timeout, it returns the current state.
 	Wait          *durationpb.Duration `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -726,13 +726,12 @@ func (x *LeaderRequest) GetWait() *durationpb.Duration {
 	return nil
 }
 
-// LeaderResponse is who leads.
+// LeaderResponse is the response from Leader.
 type LeaderResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Absent if nobody does.
+	// The leader. Unset if there is none.
 	Leader *Leadership `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"`
-	// Another number whenever another one leads, or the leader has changed its value; 0 while
-	// nobody leads.
+	// A number that changes whenever the leader or its value changes. 0 if there is no leader.
 	Version       uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -785,11 +784,11 @@ func (x *LeaderResponse) GetVersion() uint64 {
 // ObserveRequest observes an election.
 type ObserveRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The election.
+	// The name of the election.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// Do not tell the version that the caller knows already, from before the stream was lost.
+	// When reconnecting, the last version that the caller received. It is not sent again.
 	KnownVersion  *uint64 `protobuf:"varint,3,opt,name=known_version,json=knownVersion,proto3,oneof" json:"known_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -846,12 +845,12 @@ func (x *ObserveRequest) GetKnownVersion() uint64 {
 	return 0
 }
 
-// ObserveResponse is a state of the election.
+// ObserveResponse is the response from Observe.
 type ObserveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Absent if nobody leads.
+	// The leader. Unset if there is none.
 	Leader *Leadership `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"`
-	// As in LeaderResponse. It never comes twice in a row.
+	// See LeaderResponse. Consecutive responses never have the same version.
 	Version       uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -22,8 +22,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Reason says precisely why a request was refused. The RPC's status code is
-// derived from it by one table; programs should test the reason.
+// Reason identifies the cause of an error, and determines the RPC status code. Applications should
+// test the reason.
 type Reason int32
 
 const (
@@ -299,18 +299,17 @@ func (Reason) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_v1_error_proto_rawDescGZIP(), []int{0}
 }
 
-// ErrorInfo is the detail that errors of the API carry. The exception is a
-// request that could not be decoded at all, or is larger than the server reads:
-// its error has a code and a message alone.
+// ErrorInfo is the detail attached to API errors. It is missing only if the request could not be
+// decoded or was too large to read. Those errors have only a code and a message.
 type ErrorInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Why.
+	// The cause of the error.
 	Reason Reason `protobuf:"varint,1,opt,name=reason,proto3,enum=flotilla.v1.Reason" json:"reason,omitempty"`
 	// Always "flotilla".
 	Domain string `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`
-	// Facts that a program may use; the reason says which.
+	// Machine-readable details. Each reason documents its keys.
 	Metadata map[string]string `protobuf:"bytes,3,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// When to try again at the earliest; absent when trying again is no use.
+	// The minimum delay before a retry. Unset if retrying will not help.
 	RetryAfter    *durationpb.Duration `protobuf:"bytes,4,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -374,15 +373,15 @@ func (x *ErrorInfo) GetRetryAfter() *durationpb.Duration {
 	return nil
 }
 
-// Error is the error of one operation in a batch or pipeline: what a unary
-// call would have returned.
+// Error is the error of one operation in a batch or pipeline. It matches the error that a unary
+// call would return.
 type Error struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The RPC status code's number, as in gRPC.
+	// The numeric gRPC status code.
 	Code uint32 `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`
-	// What, why and what to try, for people.
+	// A human-readable description of the error and how to resolve it.
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
-	// The same for programs.
+	// The machine-readable details.
 	Info          *ErrorInfo `protobuf:"bytes,3,opt,name=info,proto3" json:"info,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -21,15 +21,15 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Fence refuses a mutation, with FENCING_TOKEN_STALE, unless the lock, leadership or partition is
-// still held under this fencing token. Every mutation of the lock's own namespace takes one, but
-// the renewal of leases.
+// Fence makes a write conditional on a lock, leadership or partition. The write fails with
+// FENCING_TOKEN_STALE unless the token still holds it. All writes in the lock's namespace accept a
+// fence, except lease renewals.
 type Fence struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the lock or election. A partition of a work group is named by the group, a slash and
-	// the partition's number, such as `indexers/3`.
+	// The name of the lock or election. For a work group partition, use GROUP/PARTITION, such as
+	// `indexers/3`.
 	Lock string `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"`
-	// Fencing token that the holder was given.
+	// The holder's fencing token.
 	Token         uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

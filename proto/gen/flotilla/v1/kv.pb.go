@@ -22,12 +22,11 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// SortTarget is what a range is ordered by.
+// SortTarget is the field to sort a range by.
 type SortTarget int32
 
 const (
-	// By key: the order of the key space itself, and the only one that streams
-	// and continues.
+	// By key. This is the only order that supports streaming and pagination.
 	SortTarget_SORT_TARGET_UNSPECIFIED SortTarget = 0
 	// By key.
 	SortTarget_SORT_TARGET_KEY SortTarget = 1
@@ -88,7 +87,7 @@ func (SortTarget) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{0}
 }
 
-// How the key's field relates to the given one.
+// Relation is a comparison operator.
 type Compare_Relation int32
 
 const (
@@ -154,15 +153,15 @@ type KeyValue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The key, 1 byte to 4 KiB.
 	Key []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// The value, up to 1.5 MiB. Empty when only keys were asked for.
+	// The value, up to 1.5 MiB. Empty if only keys were requested.
 	Value []byte `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	// Revision at which the key was created, after its last deletion.
+	// The revision at which the key was most recently created.
 	CreateRevision uint64 `protobuf:"varint,3,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	// Revision of this version.
+	// The revision at which this version was written.
 	ModRevision uint64 `protobuf:"varint,4,opt,name=mod_revision,json=modRevision,proto3" json:"mod_revision,omitempty"`
-	// Number of writes since the key was created; the first is 1.
+	// The number of writes since the key was created, starting at 1.
 	Version uint64 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
-	// Lease that the key is attached to; 0 for none.
+	// The ID of the lease that the key is attached to, or 0 for none.
 	Lease         int64 `protobuf:"varint,6,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -240,8 +239,8 @@ func (x *KeyValue) GetLease() int64 {
 	return 0
 }
 
-// KeyRange names the keys that satisfy all the bounds that are set. With none
-// set it is every key of the namespace.
+// KeyRange selects the keys that satisfy all of its bounds. An empty KeyRange selects every key in
+// the namespace.
 type KeyRange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Keys that begin with these bytes.
@@ -305,11 +304,11 @@ func (x *KeyRange) GetEnd() []byte {
 	return nil
 }
 
-// Precondition refuses a mutation, with REVISION_MISMATCH or KEY_EXISTS or
-// KEY_NOT_FOUND, unless every condition that is set holds.
+// Precondition makes a write conditional. Unless all conditions are met, the write fails with
+// REVISION_MISMATCH, KEY_EXISTS or KEY_NOT_FOUND.
 type Precondition struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The key's mod_revision must be this; 0 says that it must not exist.
+	// The key's expected mod_revision. Use 0 to require that the key does not exist.
 	ModRevision *uint64 `protobuf:"varint,1,opt,name=mod_revision,json=modRevision,proto3,oneof" json:"mod_revision,omitempty"`
 	// The key must exist.
 	MustExist bool `protobuf:"varint,2,opt,name=must_exist,json=mustExist,proto3" json:"must_exist,omitempty"`
@@ -370,19 +369,18 @@ func (x *Precondition) GetMustNotExist() bool {
 	return false
 }
 
-// GetRequest asks for one key.
+// GetRequest is the request for Get.
 type GetRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default". Must be empty inside a transaction.
+	// The namespace. Defaults to "default". Must be empty inside a transaction.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The key.
 	Key []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// Revision to read at; 0 is the newest. Older than the compact revision is
-	// refused with REVISION_COMPACTED, newer than the namespace's revision with
-	// REVISION_IN_FUTURE.
+	// The revision to read at. Defaults to the latest. A compacted revision fails with
+	// REVISION_COMPACTED, and a future revision with REVISION_IN_FUTURE.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Reads this replica's state, which may lag, instead of waiting until it is
-	// known to be current.
+	// If true, reads the replica's local state, which may be stale. By default, reads are
+	// linearizable.
 	Serializable  bool `protobuf:"varint,4,opt,name=serializable,proto3" json:"serializable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -446,12 +444,12 @@ func (x *GetRequest) GetSerializable() bool {
 	return false
 }
 
-// GetResponse is the key's version, if it exists.
+// GetResponse contains the key, if it exists.
 type GetResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace's revision when it was read.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The key; absent when it does not exist.
+	// The key and its value. Unset if the key does not exist.
 	Kv            *KeyValue `protobuf:"bytes,2,opt,name=kv,proto3" json:"kv,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -504,28 +502,28 @@ func (x *GetResponse) GetKv() *KeyValue {
 // PutRequest writes one key.
 type PutRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default". Must be empty inside a transaction.
+	// The namespace. Defaults to "default". Must be empty inside a transaction.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes, unique to this write. Must be empty
-	// inside a transaction.
+	// An idempotency key that makes retries safe. Up to 64 bytes, and unique to this write. Must be
+	// empty inside a transaction.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The key.
 	Key []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	// The value.
 	Value []byte `protobuf:"bytes,4,opt,name=value,proto3" json:"value,omitempty"`
-	// Lease to attach the key to; 0 for none. The caller must be allowed to write all
-	// keys that are attached to it already.
+	// The lease to attach the key to, or 0 for none. Requires write permission on all keys already
+	// attached to the lease.
 	Lease int64 `protobuf:"varint,5,opt,name=lease,proto3" json:"lease,omitempty"`
-	// Answer with the version that this write replaces.
+	// If true, returns the previous version of the key.
 	PrevKv bool `protobuf:"varint,6,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
 	// Keep the key's value and change only its lease. The key must exist and
 	// `value` must be empty.
 	IgnoreValue bool `protobuf:"varint,7,opt,name=ignore_value,json=ignoreValue,proto3" json:"ignore_value,omitempty"`
 	// Keep the key's lease. The key must exist and `lease` must be 0.
 	IgnoreLease bool `protobuf:"varint,8,opt,name=ignore_lease,json=ignoreLease,proto3" json:"ignore_lease,omitempty"`
-	// What must hold for the write to happen.
+	// Conditions that must be met for the write to be applied.
 	Precondition *Precondition `protobuf:"bytes,9,opt,name=precondition,proto3" json:"precondition,omitempty"`
-	// Refuse the write unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,10,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -631,12 +629,12 @@ func (x *PutRequest) GetFence() *Fence {
 	return nil
 }
 
-// PutResponse says at which revision the key was written.
+// PutResponse is the response from Put.
 type PutResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace's revision after the write: the key's mod_revision.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The replaced version, when it was asked for and existed.
+	// The previous version, if it was requested and the key existed.
 	PrevKv        *KeyValue `protobuf:"bytes,2,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -689,18 +687,19 @@ func (x *PutResponse) GetPrevKv() *KeyValue {
 // AddRequest adds to a number.
 type AddRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default". Must be empty inside a transaction.
+	// The namespace. Defaults to "default". Must be empty inside a transaction.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; see PutRequest.
+	// An idempotency key that makes retries safe. Up to 64 bytes, and unique to this write. Must be
+	// empty inside a transaction.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The key. Its value is a decimal number of 64 bits with a sign, such as "-7". A key that does not exist counts as
-	// 0 and is made. The key keeps its lease.
+	// The key. Its value must be a signed 64-bit decimal integer, such as "-7". A missing key is
+	// treated as 0 and created. The key keeps its lease.
 	Key []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
-	// What to add; less than 0 subtracts.
+	// The amount to add, which can be negative.
 	Delta int64 `protobuf:"zigzag64,4,opt,name=delta,proto3" json:"delta,omitempty"`
-	// What must hold for the write to happen.
+	// Conditions that must be met for the write to be applied.
 	Precondition *Precondition `protobuf:"bytes,5,opt,name=precondition,proto3" json:"precondition,omitempty"`
-	// Refuse the write unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -778,12 +777,12 @@ func (x *AddRequest) GetFence() *Fence {
 	return nil
 }
 
-// AddResponse is the answer to Add.
+// AddResponse is the response from Add.
 type AddResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace's revision after the write: the key's mod_revision.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The sum, which is the key's value now.
+	// The key's new value.
 	Value         int64 `protobuf:"zigzag64,2,opt,name=value,proto3" json:"value,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -836,23 +835,23 @@ func (x *AddResponse) GetValue() int64 {
 // DeleteRequest removes one key or the keys of a range.
 type DeleteRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default". Must be empty inside a transaction.
+	// The namespace. Defaults to "default". Must be empty inside a transaction.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes, unique to this write. Must be empty
-	// inside a transaction.
+	// An idempotency key that makes retries safe. Up to 64 bytes, and unique to this write. Must be
+	// empty inside a transaction.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// What to delete: one of the two must be set.
+	// The keys to delete. Required.
 	//
 	// Types that are valid to be assigned to Target:
 	//
 	//	*DeleteRequest_Key
 	//	*DeleteRequest_Range
 	Target isDeleteRequest_Target `protobuf_oneof:"target"`
-	// Answer with the versions that are removed.
+	// If true, returns the deleted versions.
 	PrevKv bool `protobuf:"varint,5,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
-	// What must hold for the deletion to happen; only with `key`.
+	// Conditions that must be met for the key to be deleted. Valid only with `key`.
 	Precondition *Precondition `protobuf:"bytes,6,opt,name=precondition,proto3" json:"precondition,omitempty"`
-	// Refuse the deletion unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,7,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -958,7 +957,7 @@ type DeleteRequest_Key struct {
 }
 
 type DeleteRequest_Range struct {
-	// All keys of a range. An empty KeyRange is every key of the namespace.
+	// A range of keys. An empty KeyRange selects every key in the namespace.
 	Range *KeyRange `protobuf:"bytes,4,opt,name=range,proto3,oneof"`
 }
 
@@ -966,14 +965,14 @@ func (*DeleteRequest_Key) isDeleteRequest_Target() {}
 
 func (*DeleteRequest_Range) isDeleteRequest_Target() {}
 
-// DeleteResponse says how many keys were removed.
+// DeleteResponse is the response from Delete.
 type DeleteResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace's revision after the deletion.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Number of keys removed.
 	Deleted uint64 `protobuf:"varint,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	// The removed versions, in key order, when they were asked for.
+	// The deleted versions in key order, if requested.
 	PrevKvs       []*KeyValue `protobuf:"bytes,3,rep,name=prev_kvs,json=prevKvs,proto3" json:"prev_kvs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1030,36 +1029,37 @@ func (x *DeleteResponse) GetPrevKvs() []*KeyValue {
 	return nil
 }
 
-// RangeRequest asks for the keys of a range.
+// RangeRequest is the request for Range.
 type RangeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default". Must be empty inside a transaction.
+	// The namespace. Defaults to "default". Must be empty inside a transaction.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Which keys. Absent is every key of the namespace.
+	// The keys to read. Defaults to every key in the namespace.
 	Keys *KeyRange `protobuf:"bytes,2,opt,name=keys,proto3" json:"keys,omitempty"`
-	// Revision to read at; 0 is the newest.
+	// The revision to read at. Defaults to the latest.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Reads this replica's state, which may lag.
+	// If true, reads the replica's local state, which may be stale. By default, reads are
+	// linearizable.
 	Serializable bool `protobuf:"varint,4,opt,name=serializable,proto3" json:"serializable,omitempty"`
-	// At most this many keys; 0 is as many as an answer may hold.
+	// The maximum number of keys to return. Defaults to as many as fit in a response.
 	Limit uint64 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
-	// What to order by.
+	// The field to sort by.
 	SortTarget SortTarget `protobuf:"varint,6,opt,name=sort_target,json=sortTarget,proto3,enum=flotilla.v1.SortTarget" json:"sort_target,omitempty"`
-	// Greatest first.
+	// If true, sorts in descending order.
 	Descending bool `protobuf:"varint,7,opt,name=descending,proto3" json:"descending,omitempty"`
-	// Leave the values out.
+	// If true, omits the values.
 	KeysOnly bool `protobuf:"varint,8,opt,name=keys_only,json=keysOnly,proto3" json:"keys_only,omitempty"`
-	// Answer with `count` alone.
+	// If true, returns only `count`.
 	CountOnly bool `protobuf:"varint,9,opt,name=count_only,json=countOnly,proto3" json:"count_only,omitempty"`
-	// Fill `count` with the number of all keys in the range, whatever the limit.
+	// If true, sets `count` to the total number of keys in the range, regardless of `limit`.
 	CountTotal bool `protobuf:"varint,10,opt,name=count_total,json=countTotal,proto3" json:"count_total,omitempty"`
-	// Leave out keys whose mod_revision is less; 0 for no bound.
+	// If nonzero, omits keys with a lower mod_revision.
 	MinModRevision uint64 `protobuf:"varint,11,opt,name=min_mod_revision,json=minModRevision,proto3" json:"min_mod_revision,omitempty"`
-	// Leave out keys whose mod_revision is greater; 0 for no bound.
+	// If nonzero, omits keys with a higher mod_revision.
 	MaxModRevision uint64 `protobuf:"varint,12,opt,name=max_mod_revision,json=maxModRevision,proto3" json:"max_mod_revision,omitempty"`
-	// Leave out keys whose create_revision is less; 0 for no bound.
+	// If nonzero, omits keys with a lower create_revision.
 	MinCreateRevision uint64 `protobuf:"varint,13,opt,name=min_create_revision,json=minCreateRevision,proto3" json:"min_create_revision,omitempty"`
-	// Leave out keys whose create_revision is greater; 0 for no bound.
+	// If nonzero, omits keys with a higher create_revision.
 	MaxCreateRevision uint64 `protobuf:"varint,14,opt,name=max_create_revision,json=maxCreateRevision,proto3" json:"max_create_revision,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -1193,22 +1193,22 @@ func (x *RangeRequest) GetMaxCreateRevision() uint64 {
 	return 0
 }
 
-// RangeResponse is the keys of a range, or a part of them.
+// RangeResponse is a page of keys.
 type RangeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace's revision when it was read.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The keys, ordered as asked.
+	// The keys, in the requested order.
 	Kvs []*KeyValue `protobuf:"bytes,2,rep,name=kvs,proto3" json:"kvs,omitempty"`
-	// There are more keys in the range than this answer holds.
+	// True if the range has more keys.
 	More bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
-	// With `more` and key order: the key to continue from. Ascending, it is the
-	// next `keys.start`; descending, the next `keys.end`.
+	// The key to continue from, if `more` is set and the range is sorted by key. Pass it as
+	// `keys.start` in ascending order, or as `keys.end` in descending order.
 	NextKey []byte `protobuf:"bytes,4,opt,name=next_key,json=nextKey,proto3" json:"next_key,omitempty"`
-	// Number of keys in the range, with `count_only` or `count_total`. Revision
-	// filters do not lower it.
+	// The number of keys in the range, if `count_only` or `count_total` was set. It ignores the
+	// revision filters.
 	Count uint64 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
-	// The revision that was read: `revision` of the request, or the newest.
+	// The revision that was read: the requested revision, or else the latest.
 	ReadRevision  uint64 `protobuf:"varint,6,opt,name=read_revision,json=readRevision,proto3" json:"read_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1286,10 +1286,10 @@ func (x *RangeResponse) GetReadRevision() uint64 {
 	return 0
 }
 
-// RangeStreamRequest asks for a range of any size.
+// RangeStreamRequest is the request for RangeStream.
 type RangeStreamRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Which keys, how; only key order, and no `count_only`.
+	// The range to read. It must be sorted by key, and cannot use `count_only`.
 	Range         *RangeRequest `protobuf:"bytes,1,opt,name=range,proto3" json:"range,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1332,10 +1332,10 @@ func (x *RangeStreamRequest) GetRange() *RangeRequest {
 	return nil
 }
 
-// RangeStreamResponse is one part of the range.
+// RangeStreamResponse is the response from RangeStream.
 type RangeStreamResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The next keys. Every part names the same `read_revision`.
+	// The next keys. All responses have the same `read_revision`.
 	Range         *RangeResponse `protobuf:"bytes,1,opt,name=range,proto3" json:"range,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1378,21 +1378,20 @@ func (x *RangeStreamResponse) GetRange() *RangeResponse {
 	return nil
 }
 
-// Compare is one condition of a transaction. Over a range it must hold for
-// every key in it; a range without keys is compared as one key that does not
-// exist.
+// Compare is a condition of a transaction. For a range, it must be true for every key. An empty
+// range is treated as a single missing key.
 type Compare struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What is compared: one of the two must be set.
+	// The keys to compare. Required.
 	//
 	// Types that are valid to be assigned to Subject:
 	//
 	//	*Compare_Key
 	//	*Compare_Range
 	Subject isCompare_Subject `protobuf_oneof:"subject"`
-	// How they must relate.
+	// The comparison operator.
 	Relation Compare_Relation `protobuf:"varint,3,opt,name=relation,proto3,enum=flotilla.v1.Compare_Relation" json:"relation,omitempty"`
-	// The field, and what it is compared with: one must be set.
+	// The field to compare, and the value to compare it with. Required.
 	//
 	// Types that are valid to be assigned to Target:
 	//
@@ -1525,8 +1524,8 @@ type isCompare_Subject interface {
 }
 
 type Compare_Key struct {
-	// One key. If it does not exist its revisions, version and lease are 0,
-	// and a comparison of its value fails.
+	// A single key. If it does not exist, its revisions, version and lease are 0, and any
+	// comparison of its value is false.
 	Key []byte `protobuf:"bytes,1,opt,name=key,proto3,oneof"`
 }
 
@@ -1581,7 +1580,7 @@ func (*Compare_Lease) isCompare_Target() {}
 // TxnOperation is one operation of a transaction.
 type TxnOperation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One must be set.
+	// Required.
 	//
 	// Types that are valid to be assigned to Operation:
 	//
@@ -1802,27 +1801,27 @@ type TxnOperation_Delete struct {
 }
 
 type TxnOperation_Txn struct {
-	// A transaction inside this one.
+	// Run a nested transaction.
 	Txn *TxnRequest `protobuf:"bytes,5,opt,name=txn,proto3,oneof"`
 }
 
 type TxnOperation_SendMessages struct {
-	// Send messages. All are sent, or the transaction is refused.
+	// Send messages. If any message is rejected, the transaction fails.
 	SendMessages *SendMessagesRequest `protobuf:"bytes,6,opt,name=send_messages,json=sendMessages,proto3,oneof"`
 }
 
 type TxnOperation_AckMessages struct {
-	// Acknowledge messages. All receipts hold, or the transaction is refused.
+	// Acknowledge messages. If any receipt is invalid, the transaction fails.
 	AckMessages *AckMessagesRequest `protobuf:"bytes,7,opt,name=ack_messages,json=ackMessages,proto3,oneof"`
 }
 
 type TxnOperation_ReleaseLock struct {
-	// Give a lock back.
+	// Release a lock.
 	ReleaseLock *ReleaseLockRequest `protobuf:"bytes,8,opt,name=release_lock,json=releaseLock,proto3,oneof"`
 }
 
 type TxnOperation_PutSchedule struct {
-	// Make or change a schedule.
+	// Create or update a schedule.
 	PutSchedule *PutScheduleRequest `protobuf:"bytes,9,opt,name=put_schedule,json=putSchedule,proto3,oneof"`
 }
 
@@ -1837,22 +1836,22 @@ type TxnOperation_PublishConfig struct {
 }
 
 type TxnOperation_RegisterInstance struct {
-	// Register an instance of a service, or change it.
+	// Register or update a service instance.
 	RegisterInstance *RegisterInstanceRequest `protobuf:"bytes,12,opt,name=register_instance,json=registerInstance,proto3,oneof"`
 }
 
 type TxnOperation_DeregisterInstance struct {
-	// Remove an instance of a service.
+	// Deregister a service instance.
 	DeregisterInstance *DeregisterInstanceRequest `protobuf:"bytes,13,opt,name=deregister_instance,json=deregisterInstance,proto3,oneof"`
 }
 
 type TxnOperation_ReleasePartitions struct {
-	// Give partitions of a work group back.
+	// Release work group partitions.
 	ReleasePartitions *ReleasePartitionsRequest `protobuf:"bytes,14,opt,name=release_partitions,json=releasePartitions,proto3,oneof"`
 }
 
 type TxnOperation_Add struct {
-	// Add to a number.
+	// Increment a counter.
 	Add *AddRequest `protobuf:"bytes,15,opt,name=add,proto3,oneof"`
 }
 
@@ -1886,10 +1885,10 @@ func (*TxnOperation_ReleasePartitions) isTxnOperation_Operation() {}
 
 func (*TxnOperation_Add) isTxnOperation_Operation() {}
 
-// TxnOperationResponse is the answer to one operation of a transaction.
+// TxnOperationResponse is the response to one operation in a transaction.
 type TxnOperationResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The same member as in the operation.
+	// The field that is set matches the operation.
 	//
 	// Types that are valid to be assigned to Response:
 	//
@@ -2090,77 +2089,77 @@ type isTxnOperationResponse_Response interface {
 }
 
 type TxnOperationResponse_Get struct {
-	// The answer to get.
+	// The response to `get`.
 	Get *GetResponse `protobuf:"bytes,1,opt,name=get,proto3,oneof"`
 }
 
 type TxnOperationResponse_Range struct {
-	// The answer to range.
+	// The response to `range`.
 	Range *RangeResponse `protobuf:"bytes,2,opt,name=range,proto3,oneof"`
 }
 
 type TxnOperationResponse_Put struct {
-	// The answer to put.
+	// The response to `put`.
 	Put *PutResponse `protobuf:"bytes,3,opt,name=put,proto3,oneof"`
 }
 
 type TxnOperationResponse_Delete struct {
-	// The answer to delete.
+	// The response to `delete`.
 	Delete *DeleteResponse `protobuf:"bytes,4,opt,name=delete,proto3,oneof"`
 }
 
 type TxnOperationResponse_Txn struct {
-	// The answer to txn.
+	// The response to `txn`.
 	Txn *TxnResponse `protobuf:"bytes,5,opt,name=txn,proto3,oneof"`
 }
 
 type TxnOperationResponse_SendMessages struct {
-	// The answer to send_messages.
+	// The response to `send_messages`.
 	SendMessages *SendMessagesResponse `protobuf:"bytes,6,opt,name=send_messages,json=sendMessages,proto3,oneof"`
 }
 
 type TxnOperationResponse_AckMessages struct {
-	// The answer to ack_messages.
+	// The response to `ack_messages`.
 	AckMessages *AckMessagesResponse `protobuf:"bytes,7,opt,name=ack_messages,json=ackMessages,proto3,oneof"`
 }
 
 type TxnOperationResponse_ReleaseLock struct {
-	// The answer to release_lock.
+	// The response to `release_lock`.
 	ReleaseLock *ReleaseLockResponse `protobuf:"bytes,8,opt,name=release_lock,json=releaseLock,proto3,oneof"`
 }
 
 type TxnOperationResponse_PutSchedule struct {
-	// The answer to put_schedule.
+	// The response to `put_schedule`.
 	PutSchedule *PutScheduleResponse `protobuf:"bytes,9,opt,name=put_schedule,json=putSchedule,proto3,oneof"`
 }
 
 type TxnOperationResponse_DeleteSchedule struct {
-	// The answer to delete_schedule.
+	// The response to `delete_schedule`.
 	DeleteSchedule *DeleteScheduleResponse `protobuf:"bytes,10,opt,name=delete_schedule,json=deleteSchedule,proto3,oneof"`
 }
 
 type TxnOperationResponse_PublishConfig struct {
-	// The answer to publish_config.
+	// The response to `publish_config`.
 	PublishConfig *PublishConfigResponse `protobuf:"bytes,11,opt,name=publish_config,json=publishConfig,proto3,oneof"`
 }
 
 type TxnOperationResponse_RegisterInstance struct {
-	// The answer to register_instance.
+	// The response to `register_instance`.
 	RegisterInstance *RegisterInstanceResponse `protobuf:"bytes,12,opt,name=register_instance,json=registerInstance,proto3,oneof"`
 }
 
 type TxnOperationResponse_DeregisterInstance struct {
-	// The answer to deregister_instance.
+	// The response to `deregister_instance`.
 	DeregisterInstance *DeregisterInstanceResponse `protobuf:"bytes,13,opt,name=deregister_instance,json=deregisterInstance,proto3,oneof"`
 }
 
 type TxnOperationResponse_ReleasePartitions struct {
-	// The answer to release_partitions.
+	// The response to `release_partitions`.
 	ReleasePartitions *ReleasePartitionsResponse `protobuf:"bytes,14,opt,name=release_partitions,json=releasePartitions,proto3,oneof"`
 }
 
 type TxnOperationResponse_Add struct {
-	// The answer to add.
+	// The response to `add`.
 	Add *AddResponse `protobuf:"bytes,15,opt,name=add,proto3,oneof"`
 }
 
@@ -2194,27 +2193,25 @@ func (*TxnOperationResponse_ReleasePartitions) isTxnOperationResponse_Response()
 
 func (*TxnOperationResponse_Add) isTxnOperationResponse_Response() {}
 
-// TxnRequest is a transaction: if all of `compare` hold then `success` is run,
-// else `failure`. All conditions, those of nested transactions too, are decided
-// before anything is written. No key may be written twice by one path through
-// it. Reads see the writes before them; a range is answered whole, or the
-// transaction is refused with TOO_LARGE.
+// TxnRequest is a transaction. It runs `success` if every condition in `compare` is true, and
+// `failure` otherwise. All conditions, including those of nested transactions, are evaluated before
+// any write. No execution path may write a key twice. Reads see earlier writes in the transaction.
+// If a range is too large to return in full, the transaction fails with TOO_LARGE.
 type TxnRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default". Must be empty inside a transaction.
+	// The namespace. Defaults to "default". Must be empty inside a transaction.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes, unique to this write. Must be empty
-	// inside a transaction.
+	// An idempotency key that makes retries safe. Up to 64 bytes, and unique to this write. Must be
+	// empty inside a transaction.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Conditions; with none, `success` is run.
+	// The conditions. If empty, `success` runs.
 	Compare []*Compare `protobuf:"bytes,3,rep,name=compare,proto3" json:"compare,omitempty"`
-	// Run when all conditions hold; up to 128 operations unless the tenant's
-	// limits say otherwise. A transaction inside may have as many as the longest
-	// list of the one around it leaves.
+	// The operations to run if all conditions are true. The tenant's limit is 128 by default. For a
+	// nested transaction, the limit is reduced by the length of its parent's longest list.
 	Success []*TxnOperation `protobuf:"bytes,4,rep,name=success,proto3" json:"success,omitempty"`
-	// Run otherwise; up to 128 operations likewise.
+	// The operations to run otherwise, with the same limit as `success`.
 	Failure []*TxnOperation `protobuf:"bytes,5,rep,name=failure,proto3" json:"failure,omitempty"`
-	// Refuse the transaction unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2292,14 +2289,14 @@ func (x *TxnRequest) GetFence() *Fence {
 	return nil
 }
 
-// TxnResponse is what a transaction did.
+// TxnResponse is the response from Txn.
 type TxnResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace's revision after the transaction.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Whether all conditions held.
+	// True if all conditions were met.
 	Succeeded bool `protobuf:"varint,2,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
-	// The answers to the operations that were run, in their order.
+	// The responses to the operations that ran, in order.
 	Responses     []*TxnOperationResponse `protobuf:"bytes,3,rep,name=responses,proto3" json:"responses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2359,13 +2356,13 @@ func (x *TxnResponse) GetResponses() []*TxnOperationResponse {
 // CompactRequest drops old revisions.
 type CompactRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The oldest revision that stays readable.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Refuse the compaction unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2429,7 +2426,7 @@ func (x *CompactRequest) GetFence() *Fence {
 	return nil
 }
 
-// CompactResponse says what stays readable.
+// CompactResponse is the response from Compact.
 type CompactResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace's revision.
@@ -2487,10 +2484,10 @@ func (x *CompactResponse) GetCompactRevision() uint64 {
 // Operation is one independent operation of a batch or a pipeline.
 type Operation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Chosen by the caller, and repeated in the answer. Unique among the
-	// operations of a pipeline that are not yet answered.
+	// An ID chosen by the caller and echoed in the result. It must be unique among the pipeline's
+	// pending operations.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// One must be set.
+	// Required.
 	//
 	// Types that are valid to be assigned to Operation:
 	//
@@ -2501,8 +2498,7 @@ type Operation struct {
 	//	*Operation_Txn
 	//	*Operation_Call
 	Operation isOperation_Operation `protobuf_oneof:"operation"`
-	// The trace that it is a part of, as the header `traceparent` of W3C Trace Context says it; empty if
-	// it is of none.
+	// The optional trace context, in the format of the W3C `traceparent` header.
 	TraceParent   string `protobuf:"bytes,8,opt,name=trace_parent,json=traceParent,proto3" json:"trace_parent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2643,8 +2639,8 @@ type Operation_Txn struct {
 }
 
 type Operation_Call struct {
-	// Any other one that waits for nothing, such as an AcquireLockRequest or a SetHealthRequest,
-	// without `wait`.
+	// Any other non-blocking request, such as a SetHealthRequest or an AcquireLockRequest without
+	// `wait`.
 	Call *anypb.Any `protobuf:"bytes,7,opt,name=call,proto3,oneof"`
 }
 
@@ -2660,12 +2656,12 @@ func (*Operation_Txn) isOperation_Operation() {}
 
 func (*Operation_Call) isOperation_Operation() {}
 
-// OperationResult is the answer to one operation: exactly one member is set.
+// OperationResult is the outcome of one operation. Exactly one field of `result` is set.
 type OperationResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The operation's id.
+	// The operation's ID.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The answer or the error.
+	// The response or the error.
 	//
 	// Types that are valid to be assigned to Result:
 	//
@@ -2793,37 +2789,37 @@ type isOperationResult_Result interface {
 }
 
 type OperationResult_Get struct {
-	// The answer to get.
+	// The response to `get`.
 	Get *GetResponse `protobuf:"bytes,2,opt,name=get,proto3,oneof"`
 }
 
 type OperationResult_Range struct {
-	// The answer to range.
+	// The response to `range`.
 	Range *RangeResponse `protobuf:"bytes,3,opt,name=range,proto3,oneof"`
 }
 
 type OperationResult_Put struct {
-	// The answer to put.
+	// The response to `put`.
 	Put *PutResponse `protobuf:"bytes,4,opt,name=put,proto3,oneof"`
 }
 
 type OperationResult_Delete struct {
-	// The answer to delete.
+	// The response to `delete`.
 	Delete *DeleteResponse `protobuf:"bytes,5,opt,name=delete,proto3,oneof"`
 }
 
 type OperationResult_Txn struct {
-	// The answer to txn.
+	// The response to `txn`.
 	Txn *TxnResponse `protobuf:"bytes,6,opt,name=txn,proto3,oneof"`
 }
 
 type OperationResult_Error struct {
-	// Why this operation alone was refused.
+	// The error, which affects only this operation.
 	Error *Error `protobuf:"bytes,7,opt,name=error,proto3,oneof"`
 }
 
 type OperationResult_Call struct {
-	// The answer to call.
+	// The response to `call`.
 	Call *anypb.Any `protobuf:"bytes,8,opt,name=call,proto3,oneof"`
 }
 
@@ -2887,10 +2883,10 @@ func (x *BatchRequest) GetOperations() []*Operation {
 	return nil
 }
 
-// BatchResponse is the answers, in the order of the operations.
+// BatchResponse is the response from Batch.
 type BatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each operation.
+	// One result per operation, in request order.
 	Results       []*OperationResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2979,14 +2975,13 @@ func (x *PipelineRequest) GetOperations() []*Operation {
 	return nil
 }
 
-// PipelineResponse is one message of a pipeline: answers that are ready.
+// PipelineResponse contains the results of completed operations.
 type PipelineResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In any order.
+	// The results, in any order.
 	Results []*OperationResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	// Where operations were brought that this node could not answer by itself. A
-	// caller that can reach that node saves itself a hop by a pipeline to it, and
-	// misses nothing if it does not. Told again every second while it is so.
+	// The leaders to which this node forwarded operations. Clients can optionally save a hop by
+	// opening a pipeline to the leader. The hint is repeated every second while forwarding continues.
 	Leaders       []*NamespaceLeader `protobuf:"bytes,2,rep,name=leaders,proto3" json:"leaders,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3036,12 +3031,12 @@ func (x *PipelineResponse) GetLeaders() []*NamespaceLeader {
 	return nil
 }
 
-// NamespaceLeader is the node that leads the shard of a namespace, for the moment.
+// NamespaceLeader identifies the node that currently leads a namespace's shard.
 type NamespaceLeader struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name of the namespace; "default" for requests that named none.
+	// The name of the namespace, or "default" if the request did not specify one.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The node's base URL, as it was told to advertise it.
+	// The node's advertised base URL.
 	ApiUrl        string `protobuf:"bytes,2,opt,name=api_url,json=apiUrl,proto3" json:"api_url,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

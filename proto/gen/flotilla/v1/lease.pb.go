@@ -22,20 +22,19 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// GrantLeaseRequest begins a lease.
+// GrantLeaseRequest is the request for GrantLease.
 type GrantLeaseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The lease's id, greater than 0; 0 lets the server choose. One that is in
-	// use is refused with LEASE_EXISTS.
+	// A positive lease ID, or 0 to let the server choose. Fails with LEASE_EXISTS if the ID is in
+	// use.
 	Id int64 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
-	// How long it lasts without being kept alive: 1 s to 9,000,000,000 s, in
-	// whole seconds; parts of a second are rounded up.
+	// The time to live, from 1 s to 9,000,000,000 s. It is rounded up to whole seconds.
 	Ttl *durationpb.Duration `protobuf:"bytes,4,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	// Refuse the lease unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -106,14 +105,14 @@ func (x *GrantLeaseRequest) GetFence() *Fence {
 	return nil
 }
 
-// GrantLeaseResponse is the lease.
+// GrantLeaseResponse is the response from GrantLease.
 type GrantLeaseResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace's revision.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The lease's id.
+	// The lease ID.
 	Id int64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
-	// The TTL that it was given.
+	// The granted TTL.
 	Ttl           *durationpb.Duration `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -173,9 +172,9 @@ func (x *GrantLeaseResponse) GetTtl() *durationpb.Duration {
 // KeepAliveRequest renews leases.
 type KeepAliveRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The leases, up to 10,000.
+	// Up to 10,000 lease IDs.
 	Ids           []int64 `protobuf:"varint,2,rep,packed,name=ids,proto3" json:"ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -228,10 +227,9 @@ func (x *KeepAliveRequest) GetIds() []int64 {
 // KeptLease is the outcome of one renewal.
 type KeptLease struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The lease.
+	// The lease ID.
 	Id int64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// How long it lasts from now on; 0 says that there is no such lease any
-	// more.
+	// The remaining TTL, or 0 if the lease no longer exists.
 	Ttl           *durationpb.Duration `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -281,12 +279,12 @@ func (x *KeptLease) GetTtl() *durationpb.Duration {
 	return nil
 }
 
-// KeepAliveResponse is the outcome of each renewal.
+// KeepAliveResponse is the response from KeepAlive.
 type KeepAliveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace's revision.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// In the order of the request's ids.
+	// One result per lease, in request order.
 	Leases        []*KeptLease `protobuf:"bytes,2,rep,name=leases,proto3" json:"leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -339,7 +337,7 @@ func (x *KeepAliveResponse) GetLeases() []*KeptLease {
 // KeepAliveStreamRequest renews leases.
 type KeepAliveStreamRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What to renew.
+	// The leases to renew.
 	KeepAlive     *KeepAliveRequest `protobuf:"bytes,1,opt,name=keep_alive,json=keepAlive,proto3" json:"keep_alive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -382,10 +380,10 @@ func (x *KeepAliveStreamRequest) GetKeepAlive() *KeepAliveRequest {
 	return nil
 }
 
-// KeepAliveStreamResponse is the outcome.
+// KeepAliveStreamResponse is the response from KeepAliveStream.
 type KeepAliveStreamResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The answer to one request; they come in the order of the requests.
+	// The response to one request. Responses arrive in request order.
 	KeepAlive     *KeepAliveResponse `protobuf:"bytes,1,opt,name=keep_alive,json=keepAlive,proto3" json:"keep_alive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -428,16 +426,17 @@ func (x *KeepAliveStreamResponse) GetKeepAlive() *KeepAliveResponse {
 	return nil
 }
 
-// RevokeLeaseRequest ends a lease.
+// RevokeLeaseRequest is the request for RevokeLease.
 type RevokeLeaseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The lease. If there is none it is refused with LEASE_NOT_FOUND.
+	// The lease ID. Fails with LEASE_NOT_FOUND if the lease does not exist.
 	Id int64 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
-	// Leave the lease alone unless this lock is still held, be it on the lease itself.
+	// If set, the request is rejected unless this lock is still held. The lock can be attached to the
+	// lease being revoked.
 	Fence         *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -501,11 +500,10 @@ func (x *RevokeLeaseRequest) GetFence() *Fence {
 	return nil
 }
 
-// RevokeLeaseResponse says what the end of the lease did.
+// RevokeLeaseResponse is the response from RevokeLease.
 type RevokeLeaseResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace's revision after it: higher than before if keys were
-	// deleted.
+	// The namespace's revision after the revocation. It increases only if keys were deleted.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Number of keys deleted.
 	Deleted       uint64 `protobuf:"varint,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
@@ -557,15 +555,14 @@ func (x *RevokeLeaseResponse) GetDeleted() uint64 {
 	return 0
 }
 
-// GetLeaseRequest asks about one lease.
+// GetLeaseRequest is the request for GetLease.
 type GetLeaseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The lease. If there is none it is refused with LEASE_NOT_FOUND.
+	// The lease ID. Fails with LEASE_NOT_FOUND if the lease does not exist.
 	Id int64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
-	// Answer with the keys that are attached to it, which the caller must be allowed
-	// to read, all of them.
+	// If true, returns the attached keys. Requires read permission on all of them.
 	Keys          bool `protobuf:"varint,3,opt,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -622,18 +619,18 @@ func (x *GetLeaseRequest) GetKeys() bool {
 	return false
 }
 
-// GetLeaseResponse is one lease.
+// GetLeaseResponse is the response from GetLease.
 type GetLeaseResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace's revision.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The lease's id.
+	// The lease ID.
 	Id int64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
-	// The TTL that it was granted with.
+	// The granted TTL.
 	GrantedTtl *durationpb.Duration `protobuf:"bytes,3,opt,name=granted_ttl,json=grantedTtl,proto3" json:"granted_ttl,omitempty"`
-	// How long it still lasts; never less than 0.
+	// The remaining TTL. Never negative.
 	RemainingTtl *durationpb.Duration `protobuf:"bytes,4,opt,name=remaining_ttl,json=remainingTtl,proto3" json:"remaining_ttl,omitempty"`
-	// The keys attached to it, in byte order, when they were asked for.
+	// The attached keys in byte order, if requested.
 	Keys          [][]byte `protobuf:"bytes,5,rep,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -707,11 +704,11 @@ func (x *GetLeaseResponse) GetKeys() [][]byte {
 // ListLeasesRequest lists leases.
 type ListLeasesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Leases with greater ids; 0 is from the first.
+	// If set, the list starts after this ID.
 	AfterId int64 `protobuf:"varint,2,opt,name=after_id,json=afterId,proto3" json:"after_id,omitempty"`
-	// At most this many; 0 is 10,000, which is the most.
+	// The page size. The default and maximum is 10,000.
 	Limit         uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -768,14 +765,14 @@ func (x *ListLeasesRequest) GetLimit() uint32 {
 	return 0
 }
 
-// ListLeasesResponse is a page of leases.
+// ListLeasesResponse is the response from ListLeases.
 type ListLeasesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace's revision.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The ids, ascending.
+	// The lease IDs, in ascending order.
 	Ids []int64 `protobuf:"varint,2,rep,packed,name=ids,proto3" json:"ids,omitempty"`
-	// There are more: ask again after the last one.
+	// True if there are more results. Request the next page starting after the last result.
 	More          bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

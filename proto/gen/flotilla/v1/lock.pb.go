@@ -23,23 +23,22 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Lock is a lock that is held.
+// Lock describes a held lock.
 type Lock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// How many can hold it at a time, if it is counted; else 0.
+	// The number of permits if the lock is a semaphore, and 0 otherwise.
 	Permits uint32 `protobuf:"varint,2,opt,name=permits,proto3" json:"permits,omitempty"`
-	// It is an election: see ElectionService.
+	// True if the lock is an election. See ElectionService.
 	Election bool `protobuf:"varint,3,opt,name=election,proto3" json:"election,omitempty"`
-	// How many hold it.
+	// The number of holders.
 	HolderCount uint32 `protobuf:"varint,4,opt,name=holder_count,json=holderCount,proto3" json:"holder_count,omitempty"`
-	// How many wait for it.
+	// The number of waiters.
 	WaiterCount uint32 `protobuf:"varint,5,opt,name=waiter_count,json=waiterCount,proto3" json:"waiter_count,omitempty"`
-	// Those who hold it, in the order in which they asked. ListLocks tells the first one.
+	// The holders, in request order. ListLocks returns only the first.
 	Holders []*LockClaim `protobuf:"bytes,6,rep,name=holders,proto3" json:"holders,omitempty"`
-	// The first 100 of those who wait, in the order in which they will have it. ListLocks tells
-	// none.
+	// The first 100 waiters, in queue order. ListLocks omits them.
 	Waiters       []*LockClaim `protobuf:"bytes,7,rep,name=waiters,proto3" json:"waiters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -124,18 +123,18 @@ func (x *Lock) GetWaiters() []*LockClaim {
 	return nil
 }
 
-// LockClaim is one who holds a lock, or waits for it.
+// LockClaim is a holder or waiter of a lock.
 type LockClaim struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its fencing token.
+	// The fencing token.
 	Token uint64 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
-	// The lease that it hangs on.
+	// The lease that the claim is attached to.
 	Lease int64 `protobuf:"varint,2,opt,name=lease,proto3" json:"lease,omitempty"`
-	// It shares the lock with others that do.
+	// True for a shared (read) lock.
 	Shared bool `protobuf:"varint,3,opt,name=shared,proto3" json:"shared,omitempty"`
-	// Since when it holds the lock, or waits.
+	// When the claim acquired the lock or started waiting.
 	Since *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
-	// It does not hold the lock, but waits for it.
+	// True for a waiter, and false for a holder.
 	Waiting       bool `protobuf:"varint,5,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -206,34 +205,34 @@ func (x *LockClaim) GetWaiting() bool {
 	return false
 }
 
-// AcquireLockRequest takes a lock.
+// AcquireLockRequest is the request for AcquireLock.
 type AcquireLockRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe, which then keeps its place in the line, and waits there for as long as
-	// it says itself; up to 64 bytes. Without it a retry stands for itself, and finds the lock
-	// held.
+	// An idempotency key that makes retries safe. Up to 64 bytes. A retry keeps its position in the
+	// wait queue, and uses its own `wait`. Without an ID, a retry is a new request that competes with
+	// the original.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The lock: 1 to 1,024 bytes. It need not be there: a name is all that a lock is while
-	// nobody holds it.
+	// The name of the lock, 1 to 1,024 bytes. Locks are created on first use, and exist only while
+	// held.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// The lease to hold it on. If there is none it is refused with LEASE_NOT_FOUND.
+	// The lease to attach the lock to. Fails with LEASE_NOT_FOUND if the lease does not exist.
 	Lease int64 `protobuf:"varint,4,opt,name=lease,proto3" json:"lease,omitempty"`
-	// Share the lock with others that do; up to 1,000 can at a time. Who wants it alone waits
-	// until they have left, and those who come later wait behind.
+	// If true, acquires a read lock, which up to 1,000 readers can hold. A writer waits for the
+	// current readers, and new readers queue behind it.
 	Shared bool `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`
-	// Up to so many hold the lock at a time, 1 to 1,000; 0 is a lock that is not counted. All
-	// must name the same number while the lock is held: else it is refused with LOCK_DIFFERS.
+	// If nonzero, the lock is a semaphore with this many permits, up to 1,000. While it is held, a
+	// request with a different number fails with LOCK_DIFFERS.
 	Permits uint32 `protobuf:"varint,6,opt,name=permits,proto3" json:"permits,omitempty"`
-	// How long to wait if the lock is held, up to an hour. After that, or at once if it is
-	// absent, it is refused with LOCK_HELD. The call's own deadline must be later.
+	// How long to wait for the lock before failing with LOCK_HELD, up to an hour. By default, the
+	// call does not wait. The RPC deadline must be longer than this.
 	Wait *durationpb.Duration `protobuf:"bytes,7,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Answer at once also if the lock is held, with a token that stands in line. AwaitLock
-	// then tells when it holds the lock, ReleaseLock leaves the line. It takes no `wait`.
+	// If true and the lock is held, joins the wait queue and returns a token immediately. Call
+	// AwaitLock to wait, or ReleaseLock to leave the queue. Cannot be combined with `wait`.
 	LineUp bool `protobuf:"varint,8,opt,name=line_up,json=lineUp,proto3" json:"line_up,omitempty"`
-	// Refuse it unless this other lock is still held, when it asks: who waits is not put out of
-	// the line when that one is lost.
+	// If set, the request is rejected unless this other lock is still held. It is checked only once,
+	// so losing that lock does not remove the caller from the wait queue.
 	Fence         *Fence `protobuf:"bytes,9,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -332,14 +331,14 @@ func (x *AcquireLockRequest) GetFence() *Fence {
 	return nil
 }
 
-// AcquireLockResponse is the lock.
+// AcquireLockResponse is the response from AcquireLock.
 type AcquireLockResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The fencing token to pass along with what is done under the lock.
+	// The fencing token to send with writes that the lock protects.
 	Token uint64 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
-	// The lock is not held yet: the token stands in line. Only who asked to line up gets it.
+	// True if the token is still in the wait queue. Only possible with `line_up`.
 	Waiting bool `protobuf:"varint,2,opt,name=waiting,proto3" json:"waiting,omitempty"`
-	// How many stood in line before it when it joined them.
+	// The number of waiters ahead of the caller when it joined the wait queue.
 	Ahead         uint32 `protobuf:"varint,3,opt,name=ahead,proto3" json:"ahead,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -399,18 +398,18 @@ func (x *AcquireLockResponse) GetAhead() uint32 {
 // AwaitLockRequest waits for a lock.
 type AwaitLockRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The lock.
+	// The name of the lock.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// The fencing token that stands in line. If it does not, or not any more because its lease
-	// has ended or it was released, it is refused with FENCING_TOKEN_STALE at once.
+	// The waiter's fencing token. Fails immediately with FENCING_TOKEN_STALE if the token is unknown,
+	// its lease has ended, or it was released.
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
-	// How long to wait, up to an hour; absent is not at all.
+	// How long to wait, up to an hour. By default, the call does not wait.
 	Wait *durationpb.Duration `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Wait until the token has lost the lock, or its place in the line, and not until it holds
-	// the lock. The request is then refused with FENCING_TOKEN_STALE. Servers that do not know
-	// this field answer at once if the lock is held.
+	// If true, waits until the token loses the lock or its position in the wait queue, and then fails
+	// with FENCING_TOKEN_STALE. Older servers ignore this field and respond immediately if the lock
+	// is held.
 	UntilLost     bool `protobuf:"varint,5,opt,name=until_lost,json=untilLost,proto3" json:"until_lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -481,10 +480,10 @@ func (x *AwaitLockRequest) GetUntilLost() bool {
 	return false
 }
 
-// AwaitLockResponse says whether the lock is held.
+// AwaitLockResponse is the response from AwaitLock.
 type AwaitLockResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// It is not held yet: ask again.
+	// True if the token is still in the wait queue. Call again to keep waiting.
 	Waiting       bool `protobuf:"varint,1,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -527,19 +526,19 @@ func (x *AwaitLockResponse) GetWaiting() bool {
 	return false
 }
 
-// ReleaseLockRequest gives a lock back, or a place in the line for it.
+// ReleaseLockRequest is the request for ReleaseLock.
 type ReleaseLockRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The lock.
+	// The name of the lock.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// The fencing token that AcquireLock gave. If it neither holds the lock nor waits for it, it
-	// is refused with FENCING_TOKEN_STALE; one that Campaign gave with LOCK_DIFFERS.
+	// The fencing token returned by AcquireLock. Fails with FENCING_TOKEN_STALE unless it belongs to
+	// a holder or waiter. A token from Campaign fails with LOCK_DIFFERS.
 	Token uint64 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -610,7 +609,7 @@ func (x *ReleaseLockRequest) GetFence() *Fence {
 	return nil
 }
 
-// ReleaseLockResponse says that the token holds nothing any more.
+// ReleaseLockResponse is the response from ReleaseLock.
 type ReleaseLockResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -647,12 +646,12 @@ func (*ReleaseLockResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_lock_proto_rawDescGZIP(), []int{7}
 }
 
-// GetLockRequest asks about one lock.
+// GetLockRequest is the request for GetLock.
 type GetLockRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The lock.
+	// The name of the lock.
 	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -702,10 +701,10 @@ func (x *GetLockRequest) GetName() string {
 	return ""
 }
 
-// GetLockResponse is one lock.
+// GetLockResponse is the response from GetLock.
 type GetLockResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Absent if nobody holds it.
+	// The lock. Unset if it is not held.
 	Lock          *Lock `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -751,13 +750,13 @@ func (x *GetLockResponse) GetLock() *Lock {
 // ListLocksRequest lists locks.
 type ListLocksRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Locks whose names begin with this; empty is all.
+	// If set, lists only locks whose names have this prefix.
 	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// Locks after this name, in byte order; empty is from the first.
+	// If set, the list starts after this name, in byte order.
 	After string `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
-	// At most this many; 0 is 1,000, which is the most.
+	// The page size. The default and maximum is 1,000.
 	Limit         uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -821,12 +820,12 @@ func (x *ListLocksRequest) GetLimit() uint32 {
 	return 0
 }
 
-// ListLocksResponse is a page of locks.
+// ListLocksResponse is the response from ListLocks.
 type ListLocksResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In byte order of their names.
+	// The results, sorted by name in byte order.
 	Locks []*Lock `protobuf:"bytes,1,rep,name=locks,proto3" json:"locks,omitempty"`
-	// There are more: ask again after the last one.
+	// True if there are more results. Request the next page starting after the last result.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -876,18 +875,19 @@ func (x *ListLocksResponse) GetMore() bool {
 	return false
 }
 
-// ForceReleaseLockRequest takes a lock from its holders.
+// ForceReleaseLockRequest is the request for ForceReleaseLock.
 type ForceReleaseLockRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The lock.
+	// The name of the lock.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// Take it from this holder alone, or put this one out of the line; 0 is all who hold it.
+	// If nonzero, removes only the holder or waiter with this token. By default, all holders are
+	// removed.
 	Token uint64 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -958,10 +958,10 @@ func (x *ForceReleaseLockRequest) GetFence() *Fence {
 	return nil
 }
 
-// ForceReleaseLockResponse says who held the lock, or was put out of the line.
+// ForceReleaseLockResponse is the response from ForceReleaseLock.
 type ForceReleaseLockResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty if nobody did, or was.
+	// The holders or waiters that were removed, if any.
 	Released      []*LockClaim `protobuf:"bytes,1,rep,name=released,proto3" json:"released,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

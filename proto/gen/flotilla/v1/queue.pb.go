@@ -23,15 +23,16 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// UniqueUntil is for how long a message keeps others with its unique_key out.
+// UniqueUntil sets how long a message blocks others with the same unique_key.
 type UniqueUntil int32
 
 const (
-	// Not said.
+	// Not set.
 	UniqueUntil_UNIQUE_UNTIL_UNSPECIFIED UniqueUntil = 0
-	// Until somebody receives it, and again while it waits after it came back, unless another one has the key by then.
+	// Until the message is received. If it returns to the queue, it blocks duplicates again, unless
+	// another message has taken the key.
 	UniqueUntil_UNIQUE_UNTIL_BEGUN UniqueUntil = 1
-	// Until it is acknowledged, a dead letter, or gone.
+	// Until the message is acknowledged, dead-lettered or deleted.
 	UniqueUntil_UNIQUE_UNTIL_DONE UniqueUntil = 2
 )
 
@@ -76,17 +77,17 @@ func (UniqueUntil) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{0}
 }
 
-// MessageState is what a message in a queue waits for.
+// MessageState is the state of a message in a queue.
 type MessageState int32
 
 const (
-	// There is no message.
+	// The message was not found.
 	MessageState_MESSAGE_STATE_UNSPECIFIED MessageState = 0
-	// Somebody who receives it.
+	// Available for delivery.
 	MessageState_MESSAGE_STATE_READY MessageState = 1
-	// Its time.
+	// Waiting for its delivery time.
 	MessageState_MESSAGE_STATE_DELAYED MessageState = 2
-	// An acknowledgement by who has received it, or the end of a lease.
+	// Waiting for an acknowledgement, or for a lease to end.
 	MessageState_MESSAGE_STATE_IN_FLIGHT MessageState = 3
 )
 
@@ -133,48 +134,47 @@ func (MessageState) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{1}
 }
 
-// QueueSettings is how a queue goes about its messages.
+// QueueSettings configures a queue.
 type QueueSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How long whoever receives a message has it, unless he asks for another time: up to 12 h;
-	// absent is 30 s. Outages do not count.
+	// The visibility timeout for receives that do not specify one. Defaults to 30 s, up to 12 h. The
+	// timer pauses during outages.
 	Visibility *durationpb.Duration `protobuf:"bytes,1,opt,name=visibility,proto3" json:"visibility,omitempty"`
-	// After how many deliveries a message that nobody acknowledged is a dead letter, 1 to 1,000;
-	// 0 is never.
+	// The number of delivery attempts before a message is dead-lettered, up to 1,000. 0 means
+	// unlimited.
 	DeliveriesMax uint32 `protobuf:"varint,2,opt,name=deliveries_max,json=deliveriesMax,proto3" json:"deliveries_max,omitempty"`
-	// The queue that gets dead letters: another one. It must be set if deliveries_max is. See also
-	// NackMessagesRequest.dead_letter.
+	// The dead-letter queue, which must be a different queue. Required if deliveries_max is set. See
+	// also NackMessagesRequest.dead_letter.
 	DeadLetterQueue string `protobuf:"bytes,3,opt,name=dead_letter_queue,json=deadLetterQueue,proto3" json:"dead_letter_queue,omitempty"`
-	// How long a message is kept that nobody acknowledges, from when it may be received: 1 min to 365 d;
-	// absent is for good. Outages do not count.
+	// How long to keep an unacknowledged message after it becomes available, from 1 min to 365 d.
+	// Defaults to forever. The timer pauses during outages.
 	Retention *durationpb.Duration `protobuf:"bytes,4,opt,name=retention,proto3" json:"retention,omitempty"`
-	// How long after it was sent a message waits at least before it is received: up to 365 d. Outages
-	// count.
+	// The minimum delay between sending and delivery, up to 365 d. The timer runs during outages.
 	Delay *durationpb.Duration `protobuf:"bytes,5,opt,name=delay,proto3" json:"delay,omitempty"`
-	// How many messages the queue holds at most; 0 is as many as the tenant's limit messages_max
-	// says, which holds in any case. What would pass it is refused with QUOTA_EXCEEDED.
+	// The queue's capacity. The tenant's messages_max limit is the default, and always applies. A
+	// full queue rejects messages with QUOTA_EXCEEDED.
 	MessagesMax uint64 `protobuf:"varint,6,opt,name=messages_max,json=messagesMax,proto3" json:"messages_max,omitempty"`
-	// For how long a `dedup_id` keeps the same message out: up to 24 h; absent is 5 min. Outages do not
-	// count.
+	// The deduplication window for `dedup_id`. Defaults to 5 min, up to 24 h. The timer pauses during
+	// outages.
 	DedupWindow *durationpb.Duration `protobuf:"bytes,7,opt,name=dedup_window,json=dedupWindow,proto3" json:"dedup_window,omitempty"`
-	// First in, first out: each group's messages come in the order in which they were sent, the
-	// next one once that before it is acknowledged or a dead letter. It can be changed only while
-	// the queue is empty, and so can the delay of such a queue.
+	// If true, each group's messages are delivered in send order, each after the previous message is
+	// acknowledged or dead-lettered. This setting, and a FIFO queue's delay, can be changed only
+	// while the queue is empty.
 	Fifo bool `protobuf:"varint,8,opt,name=fifo,proto3" json:"fifo,omitempty"`
-	// With fifo: a group whose message has had all its deliveries stops there, in place of going on
-	// without it, until ResumeGroup.
+	// If true, a FIFO group stops when a message runs out of delivery attempts, until you call
+	// ResumeGroup. By default, the group continues without the message.
 	Stops bool `protobuf:"varint,9,opt,name=stops,proto3" json:"stops,omitempty"`
-	// How many messages may be under way at a time, over all who receive, up to 1,000,000; 0 is any number. A
-	// queue at this limit, or the next one, is as one that is empty: who receives waits. What is lowered takes
-	// nothing from anybody.
+	// The maximum number of in-flight messages across all consumers, up to 1,000,000. 0 means
+	// unlimited. At this limit or the rate limit, the queue appears empty to consumers. Lowering a
+	// limit does not affect messages already in flight.
 	InFlightMax uint32 `protobuf:"varint,10,opt,name=in_flight_max,json=inFlightMax,proto3" json:"in_flight_max,omitempty"`
-	// How many deliveries a second there may be, over all who receive, from one a day (0.0000116) to 100,000; 0 is
-	// any number. After a rest those of one second can come at once, and one in any case.
+	// The delivery rate limit across all consumers, from 0.0000116 (one per day) to 100,000. 0 means
+	// unlimited. The burst size is one second's worth of deliveries, and at least one.
 	DeliveriesPerSecond float64 `protobuf:"fixed64,11,opt,name=deliveries_per_second,json=deliveriesPerSecond,proto3" json:"deliveries_per_second,omitempty"`
-	// The same as in_flight_max for each group. The others are served meanwhile. Queues that are first in, first
-	// out have none: there it is one.
+	// Like in_flight_max, but per group. A group at its limit does not block other groups. Not
+	// available for FIFO queues, where the limit is always one.
 	GroupInFlightMax uint32 `protobuf:"varint,12,opt,name=group_in_flight_max,json=groupInFlightMax,proto3" json:"group_in_flight_max,omitempty"`
-	// The same as deliveries_per_second for each group.
+	// Like deliveries_per_second, but per group.
 	GroupDeliveriesPerSecond float64 `protobuf:"fixed64,13,opt,name=group_deliveries_per_second,json=groupDeliveriesPerSecond,proto3" json:"group_deliveries_per_second,omitempty"`
 	unknownFields            protoimpl.UnknownFields
 	sizeCache                protoimpl.SizeCache
@@ -304,31 +304,32 @@ func (x *QueueSettings) GetGroupDeliveriesPerSecond() float64 {
 // NewMessage is a message to send.
 type NewMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Up to 256 KiB of anything.
+	// The message body: up to 256 KiB of arbitrary bytes.
 	Body []byte `protobuf:"bytes,1,opt,name=body,proto3" json:"body,omitempty"`
-	// Up to 32 facts about it, with names of up to 128 bytes and up to 16 KiB in all. Those of the
-	// W3C trace context, such as `traceparent`, carry traces. If `aws.sender` is present, the server
+	// Up to 32 key-value pairs, 16 KiB in total, with names of up to 128 bytes. W3C Trace Context
+	// attributes such as `traceparent` propagate traces. If `aws.sender` is present, the server
 	// replaces its value with the caller's access key ID, or removes it if the caller has no API key.
 	Attributes map[string]string `protobuf:"bytes,2,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Nobody receives it before this time has passed: up to 365 d. It takes the place of the
-	// queue's delay. Outages count.
+	// The delivery delay, up to 365 d. It overrides the queue's delay. The timer runs during outages.
 	Delay *durationpb.Duration `protobuf:"bytes,3,opt,name=delay,proto3" json:"delay,omitempty"`
-	// Nobody receives it before this moment, up to 365 d away, in place of `delay`.
+	// The earliest delivery time, up to 365 d ahead. An alternative to `delay`.
 	At *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`
-	// 0 to 9: a message comes before all that wait with a lower one. Queues that are first in,
-	// first out have none.
+	// The priority, from 0 to 9. Higher priorities are delivered first. Not available for FIFO
+	// queues.
 	Priority uint32 `protobuf:"varint,5,opt,name=priority,proto3" json:"priority,omitempty"`
-	// The group that it belongs to: up to 128 bytes.
+	// The message group ID, up to 128 bytes.
 	Group string `protobuf:"bytes,6,opt,name=group,proto3" json:"group,omitempty"`
-	// Messages with the same one are one, within the queue's dedup_window: up to 128 bytes.
+	// The deduplication ID, up to 128 bytes. Later messages with the same ID are discarded within the
+	// queue's dedup_window.
 	DedupId string `protobuf:"bytes,7,opt,name=dedup_id,json=dedupId,proto3" json:"dedup_id,omitempty"`
-	// What is left behind for others: nobody receives it before this lease has ended, and then it is
-	// there in the same commit. SendResult.receipt takes it back until then. It takes the permission
-	// `queue_receive`, too.
+	// If set, the message is held until this lease ends, and becomes available in the same commit.
+	// Until then, you can withdraw it with SendResult.receipt. Also requires the `queue-receive`
+	// permission.
 	AfterLease int64 `protobuf:"varint,8,opt,name=after_lease,json=afterLease,proto3" json:"after_lease,omitempty"`
-	// Of the messages with the same one a queue has one at a time, for as long as unique_until says: up to 128 bytes.
+	// If set, the queue holds only one message with this key at a time, for the period set by
+	// unique_until. Up to 128 bytes.
 	UniqueKey string `protobuf:"bytes,9,opt,name=unique_key,json=uniqueKey,proto3" json:"unique_key,omitempty"`
-	// Until when this message keeps others with its unique_key out. Set both, or none.
+	// How long this message blocks others with the same unique_key. Set both fields or neither.
 	UniqueUntil UniqueUntil `protobuf:"varint,10,opt,name=unique_until,json=uniqueUntil,proto3,enum=flotilla.v1.UniqueUntil" json:"unique_until,omitempty"`
 	// For senders that change how they derive `dedup_id`: the message is also a duplicate if an earlier
 	// message had this value as its `dedup_id`. It is not stored. Up to 128 bytes. Ignored below feature level 10.
@@ -447,20 +448,20 @@ func (x *NewMessage) GetFormerDedupId() string {
 // SendMessagesRequest adds messages to a queue.
 type SendMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The queue: 1 to 256 bytes.
+	// The name of the queue, 1 to 256 bytes.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
 	// 1 to 1,000 messages.
 	Messages []*NewMessage `protobuf:"bytes,4,rep,name=messages,proto3" json:"messages,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
-	// Refuse it with VERSION_MISMATCH unless this is the queue's version; 0 is any.
+	// If nonzero, the request fails with VERSION_MISMATCH unless this is the queue's version.
 	IfVersion uint64 `protobuf:"varint,6,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`
-	// Each message may have 1.5 MiB in its body and attributes together, and names of attributes 256 bytes.
-	// Everybody who receives from the queue has to be ready for that.
+	// If true, allows up to 1.5 MiB per message (body and attributes combined) and attribute names of
+	// up to 256 bytes. All of the queue's consumers must be able to handle these sizes.
 	Large         bool `protobuf:"varint,7,opt,name=large,proto3" json:"large,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -545,10 +546,10 @@ func (x *SendMessagesRequest) GetLarge() bool {
 	return false
 }
 
-// SendMessagesResponse says what became of the messages.
+// SendMessagesResponse is the response from SendMessages.
 type SendMessagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each message, in their order.
+	// One result per message, in request order.
 	Results       []*SendResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -591,19 +592,18 @@ func (x *SendMessagesResponse) GetResults() []*SendResult {
 	return nil
 }
 
-// SendResult is what became of one message.
+// SendResult is the outcome of sending one message.
 type SendResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The message's number, greater than those of all before it in the namespace. 0 if there is an
-	// error.
+	// The message ID, which is higher than all earlier IDs in the namespace. 0 on error.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// It was sent before, under the same `dedup_id`, or another one has its `unique_key`: `id` is of that one, and
-	// nothing was added.
+	// True if the message was discarded because of its `dedup_id` or `unique_key`. `id` then
+	// identifies the original message.
 	Duplicate bool `protobuf:"varint,2,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
-	// Why it was refused.
+	// The error, if the message was rejected.
 	Error *Error `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	// Of a message with `after_lease`: AckMessages takes the message back with it, and NackMessages
-	// has it received at once.
+	// Set for a message with `after_lease`. Pass it to AckMessages to withdraw the message, or to
+	// NackMessages to make it available immediately.
 	Receipt       string `protobuf:"bytes,4,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -670,30 +670,32 @@ func (x *SendResult) GetReceipt() string {
 // Message is a message in a queue.
 type Message struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number.
+	// The message ID.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// What was sent.
+	// The message body.
 	Body []byte `protobuf:"bytes,2,opt,name=body,proto3" json:"body,omitempty"`
-	// Facts about it.
+	// The message's key-value attributes.
 	Attributes map[string]string `protobuf:"bytes,3,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Its priority.
+	// The priority.
 	Priority uint32 `protobuf:"varint,4,opt,name=priority,proto3" json:"priority,omitempty"`
-	// The group that it belongs to.
+	// The message group ID.
 	Group string `protobuf:"bytes,5,opt,name=group,proto3" json:"group,omitempty"`
-	// What AckMessages, NackMessages and ExtendMessages take: it names this delivery, and is stale
-	// once the message is delivered again.
+	// Identifies this delivery in AckMessages, NackMessages and ExtendMessages. It becomes stale when
+	// the message is redelivered.
 	Receipt string `protobuf:"bytes,6,opt,name=receipt,proto3" json:"receipt,omitempty"`
-	// Which delivery it is: 1 is the first.
+	// The delivery count, starting at 1.
 	Deliveries uint32 `protobuf:"varint,7,opt,name=deliveries,proto3" json:"deliveries,omitempty"`
 	// When it was sent.
 	SentAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=sent_at,json=sentAt,proto3" json:"sent_at,omitempty"`
-	// Of a dead letter: the queue that it comes from.
+	// For a dead letter, the source queue.
 	DeadFrom string `protobuf:"bytes,9,opt,name=dead_from,json=deadFrom,proto3" json:"dead_from,omitempty"`
-	// Why it came back last, and of a dead letter why it is one: what NackMessages said, or that its time was over.
+	// Why the message was last returned or dead-lettered: the reason passed to NackMessages, or a
+	// timeout.
 	Reason string `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Of a dead letter: how often it was delivered in the queue that it comes from.
+	// For a dead letter, the delivery count in the source queue.
 	DeadDeliveries uint32 `protobuf:"varint,11,opt,name=dead_deliveries,json=deadDeliveries,proto3" json:"dead_deliveries,omitempty"`
-	// When it was first delivered in this queue, if a receiver has asked for that: see ReceiveMessagesRequest.dated.
+	// When the message was first delivered from this queue. Set only if a consumer has used
+	// ReceiveMessagesRequest.dated.
 	FirstDeliveredAt *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=first_delivered_at,json=firstDeliveredAt,proto3" json:"first_delivered_at,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -813,33 +815,35 @@ func (x *Message) GetFirstDeliveredAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// ReceiveMessagesRequest asks for messages.
+// ReceiveMessagesRequest is the request for ReceiveMessages.
 type ReceiveMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes. It is answered with the messages of the first answer that
-	// are still under way with their receipts: see ReceiveMessagesResponse.over.
+	// An idempotency key that makes retries safe. Up to 64 bytes. A retry returns the messages from
+	// the original response that are still in flight with the same receipts. See
+	// ReceiveMessagesResponse.over.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The queue.
+	// The name of the queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
-	// At most so many, up to 100; 0 is one. There may be fewer in an answer than wait.
+	// The maximum number of messages to return. Defaults to 1, up to 100. The response may contain
+	// fewer messages than are available.
 	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
-	// How long to wait for the first one, up to 60 s; absent is not at all.
+	// How long to wait for a message, up to 60 s. By default, the call does not wait.
 	Wait *durationpb.Duration `protobuf:"bytes,5,opt,name=wait,proto3" json:"wait,omitempty"`
-	// How long to keep them from others, 0 s to 12 h; absent is what the queue says.
+	// The visibility timeout, from 0 s to 12 h. Defaults to the queue's setting.
 	Visibility *durationpb.Duration `protobuf:"bytes,6,opt,name=visibility,proto3" json:"visibility,omitempty"`
-	// A lease with which they come back, if it ends before their time is over; 0 is none.
+	// An optional lease. If it ends before the visibility timeout, the messages return to the queue.
 	Lease int64 `protobuf:"varint,7,opt,name=lease,proto3" json:"lease,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,8,opt,name=fence,proto3" json:"fence,omitempty"`
-	// Refuse it with VERSION_MISMATCH unless this is the queue's version; 0 is any.
+	// If nonzero, the request fails with VERSION_MISMATCH unless this is the queue's version.
 	IfVersion uint64 `protobuf:"varint,9,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`
-	// Of a queue that is first in, first out: take up to ten messages of a group at once, in their order. The group
-	// goes on when all of them are settled, and they keep their order when they come back, or become dead letters.
-	// A queue with `stops` gives one.
+	// If true, a FIFO queue delivers a run of up to ten messages per group, in order. The group
+	// continues once all of them are settled. They keep their order if they are returned or
+	// dead-lettered. A queue with `stops` delivers only one.
 	Runs bool `protobuf:"varint,10,opt,name=runs,proto3" json:"runs,omitempty"`
-	// Have Message.first_delivered_at set, for this and later deliveries.
+	// If true, sets Message.first_delivered_at for this and later deliveries.
 	Dated bool `protobuf:"varint,11,opt,name=dated,proto3" json:"dated,omitempty"`
 	// Apply two rules of Amazon SQS to these deliveries. A message that has used up its deliveries stays in the queue
 	// until the next receive moves it to the dead-letter queue. With `runs`, a returned message can be received again
@@ -963,13 +967,13 @@ func (x *ReceiveMessagesRequest) GetSqsRules() bool {
 	return false
 }
 
-// ReceiveMessagesResponse is messages.
+// ReceiveMessagesResponse is the response from ReceiveMessages.
 type ReceiveMessagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// None if there are none.
+	// The received messages, if any.
 	Messages []*Message `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
-	// There are none because all that this request has received, under its request id, was dealt with
-	// since, or others may have it: ask under another one.
+	// True if this is a retry, and all messages from the original response have since been settled or
+	// returned to the queue. Call again with a new request ID.
 	Over          bool `protobuf:"varint,2,opt,name=over,proto3" json:"over,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1022,11 +1026,11 @@ func (x *ReceiveMessagesResponse) GetOver() bool {
 // AwaitMessagesRequest waits for messages.
 type AwaitMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The queue.
+	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
-	// How long to wait, up to an hour; absent is not at all.
+	// How long to wait, up to an hour. By default, the call does not wait.
 	Wait          *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1083,10 +1087,10 @@ func (x *AwaitMessagesRequest) GetWait() *durationpb.Duration {
 	return nil
 }
 
-// AwaitMessagesResponse says whether there are any.
+// AwaitMessagesResponse is the response from AwaitMessages.
 type AwaitMessagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Somebody could receive a message. Others may be quicker.
+	// True if a message is available. Another consumer may receive it first.
 	Ready         bool `protobuf:"varint,1,opt,name=ready,proto3" json:"ready,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1132,15 +1136,16 @@ func (x *AwaitMessagesResponse) GetReady() bool {
 // AckMessagesRequest acknowledges messages.
 type AckMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes. Without it a retry finds stale receipts.
+	// An idempotency key that makes retries safe. Up to 64 bytes. Without it, a retry reports stale
+	// receipts.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The queue.
+	// The name of the queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
 	// 1 to 1,000 receipts.
 	Receipts []string `protobuf:"bytes,4,rep,name=receipts,proto3" json:"receipts,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1211,10 +1216,10 @@ func (x *AckMessagesRequest) GetFence() *Fence {
 	return nil
 }
 
-// AckMessagesResponse says what became of them.
+// AckMessagesResponse is the response from AckMessages.
 type AckMessagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each receipt, in their order.
+	// One result per receipt, in request order.
 	Results       []*ReceiptResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1257,10 +1262,10 @@ func (x *AckMessagesResponse) GetResults() []*ReceiptResult {
 	return nil
 }
 
-// ReceiptResult is what became of one receipt.
+// ReceiptResult is the outcome for one receipt.
 type ReceiptResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Why nothing was done, such as RECEIPT_STALE; absent if it was.
+	// The error, such as RECEIPT_STALE. Unset on success.
 	Error         *Error `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1303,28 +1308,29 @@ func (x *ReceiptResult) GetError() *Error {
 	return nil
 }
 
-// NackMessagesRequest gives messages back.
+// NackMessagesRequest is the request for NackMessages.
 type NackMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The queue.
+	// The name of the queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
 	// 1 to 1,000 receipts.
 	Receipts []string `protobuf:"bytes,4,rep,name=receipts,proto3" json:"receipts,omitempty"`
-	// After how long they may be received again, up to 12 h; absent is at once. Outages count.
+	// The delay before redelivery. Defaults to 0, up to 12 h. The timer runs during outages.
 	Delay *durationpb.Duration `protobuf:"bytes,5,opt,name=delay,proto3" json:"delay,omitempty"`
-	// The deliveries do not count, as nobody has tried: for those who shut down.
+	// If true, the deliveries do not count as attempts. Use it to return unprocessed messages during
+	// shutdown.
 	Untried bool `protobuf:"varint,6,opt,name=untried,proto3" json:"untried,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,7,opt,name=fence,proto3" json:"fence,omitempty"`
-	// Why, for people: up to 1 KiB. Message.reason tells it from then on. The reason is dropped if storing it
-	// for all the receipts would exceed stored_bytes_max.
+	// A human-readable reason, up to 1 KiB, which is stored in Message.reason. It is dropped if
+	// storing it for all the receipts would exceed stored_bytes_max.
 	Reason string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Never again: the messages are dead letters at once, however many deliveries they have left. If the queue has no
-	// dead_letter_queue they go to the one that is named as it is, with "/dead" behind.
+	// If true, dead-letters the messages immediately, regardless of their remaining attempts. If the
+	// queue has no dead_letter_queue, they go to QUEUE/dead.
 	DeadLetter    bool `protobuf:"varint,9,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1423,10 +1429,10 @@ func (x *NackMessagesRequest) GetDeadLetter() bool {
 	return false
 }
 
-// NackMessagesResponse says what became of them.
+// NackMessagesResponse is the response from NackMessages.
 type NackMessagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each receipt, in their order.
+	// One result per receipt, in request order.
 	Results       []*ReceiptResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1469,20 +1475,20 @@ func (x *NackMessagesResponse) GetResults() []*ReceiptResult {
 	return nil
 }
 
-// ExtendMessagesRequest keeps messages from others.
+// ExtendMessagesRequest is the request for ExtendMessages.
 type ExtendMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The queue.
+	// The name of the queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
 	// 1 to 1,000 receipts.
 	Receipts []string `protobuf:"bytes,4,rep,name=receipts,proto3" json:"receipts,omitempty"`
-	// For how long from now on, up to 12 h; absent is what the queue says.
+	// The new visibility timeout, measured from now, up to 12 h. Defaults to the queue's setting.
 	Visibility *durationpb.Duration `protobuf:"bytes,5,opt,name=visibility,proto3" json:"visibility,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1560,10 +1566,10 @@ func (x *ExtendMessagesRequest) GetFence() *Fence {
 	return nil
 }
 
-// ExtendMessagesResponse says what became of them.
+// ExtendMessagesResponse is the response from ExtendMessages.
 type ExtendMessagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each receipt, in their order.
+	// One result per receipt, in request order.
 	Results       []*ReceiptResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1609,20 +1615,21 @@ func (x *ExtendMessagesResponse) GetResults() []*ReceiptResult {
 // SetQueueRequest sets the settings of a queue.
 type SetQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The queue.
+	// The name of the queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
-	// All of its settings: what is absent is the default from now on. Messages that are there
-	// already keep the delay and the time to be kept that they were sent with.
+	// The complete settings. Omitted settings revert to their defaults. Existing messages keep their
+	// original delay and retention.
 	Settings *QueueSettings `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
-	// Refuse it with VERSION_MISMATCH unless this is the queue's version. 0 is that there is no such queue; absent is any.
+	// If set, the request fails with VERSION_MISMATCH unless this is the queue's version. Use 0 to
+	// require that the queue does not exist.
 	IfVersion *uint64 `protobuf:"varint,6,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
-	// All of its notes; absent leaves them as they are.
+	// If set, replaces all of the queue's notes.
 	Notes         *QueueNotes `protobuf:"bytes,7,opt,name=notes,proto3" json:"notes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1707,10 +1714,11 @@ func (x *SetQueueRequest) GetNotes() *QueueNotes {
 	return nil
 }
 
-// QueueNotes is what programs note about a queue. They change nothing of how it works.
+// QueueNotes is application-defined metadata. It does not affect the queue's behavior.
 type QueueNotes struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Up to 100 notes of 128 KiB in all. SQS's protocol keeps attributes and tags under names that begin with "sqs.".
+	// Up to 100 key-value pairs, 128 KiB in total. The SQS protocol stores attributes and tags under
+	// the "sqs." prefix.
 	Notes         map[string]string `protobuf:"bytes,1,rep,name=notes,proto3" json:"notes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1753,7 +1761,7 @@ func (x *QueueNotes) GetNotes() map[string]string {
 	return nil
 }
 
-// SetQueueResponse says that they are set.
+// SetQueueResponse is the response from SetQueue.
 type SetQueueResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1790,30 +1798,31 @@ func (*SetQueueResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{19}
 }
 
-// Queue is a queue, and what is in it.
+// Queue contains a queue's settings and statistics.
 type Queue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Its settings.
+	// The settings.
 	Settings *QueueSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
-	// Messages that wait to be received.
+	// The number of messages available for delivery.
 	Ready uint64 `protobuf:"varint,3,opt,name=ready,proto3" json:"ready,omitempty"`
-	// Messages that somebody has received and not acknowledged yet.
+	// The number of messages received but not yet acknowledged.
 	InFlight uint64 `protobuf:"varint,4,opt,name=in_flight,json=inFlight,proto3" json:"in_flight,omitempty"`
-	// Messages whose time has not come, or that wait for the end of a lease.
+	// The number of messages that are delayed or waiting for a lease to end.
 	Delayed uint64 `protobuf:"varint,5,opt,name=delayed,proto3" json:"delayed,omitempty"`
-	// Messages in its dead-letter queue. 0 unless the caller has `queue_receive` or `inspect` on that queue.
+	// The number of messages in the dead-letter queue. 0 unless the caller has `queue-receive` or
+	// `inspect` on that queue.
 	Dead uint64 `protobuf:"varint,6,opt,name=dead,proto3" json:"dead,omitempty"`
-	// When the oldest of those that wait was sent; absent if none does. If more than 100 groups have
-	// messages waiting it is the oldest of the 100 that are served first.
+	// When the oldest available message was sent. Unset if there is none. Only the next 100 groups to
+	// be served are considered.
 	OldestAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=oldest_at,json=oldestAt,proto3" json:"oldest_at,omitempty"`
-	// Groups that have stopped at a message: see QueueSettings.stops.
+	// The number of stopped groups. See QueueSettings.stops.
 	Stopped uint64 `protobuf:"varint,8,opt,name=stopped,proto3" json:"stopped,omitempty"`
-	// What has happened to messages since the queue is there. A queue without settings in which
-	// nothing has been for 10 min is forgotten, and counts from 0.
+	// Totals since the queue was created. An unconfigured queue is removed after it has been empty
+	// for 10 min, which resets them.
 	Counts *QueueCounts `protobuf:"bytes,9,opt,name=counts,proto3" json:"counts,omitempty"`
-	// Nobody receives any for now, because of in_flight_max or deliveries_per_second.
+	// True if in_flight_max or deliveries_per_second is currently blocking deliveries.
 	AtLimit       bool `protobuf:"varint,10,opt,name=at_limit,json=atLimit,proto3" json:"at_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1919,22 +1928,22 @@ func (x *Queue) GetAtLimit() bool {
 	return false
 }
 
-// QueueCounts is counts of messages.
+// QueueCounts contains a queue's cumulative counters.
 type QueueCounts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Sent, those that came back from dead letters too.
+	// Messages sent, including redriven messages.
 	Sent uint64 `protobuf:"varint,1,opt,name=sent,proto3" json:"sent,omitempty"`
-	// Delivered, each time.
+	// Deliveries, including redeliveries.
 	Delivered uint64 `protobuf:"varint,2,opt,name=delivered,proto3" json:"delivered,omitempty"`
-	// Acknowledged.
+	// Messages acknowledged.
 	Acked uint64 `protobuf:"varint,3,opt,name=acked,proto3" json:"acked,omitempty"`
-	// Given back, or not acknowledged in time.
+	// Deliveries that were nacked or timed out.
 	Returned uint64 `protobuf:"varint,4,opt,name=returned,proto3" json:"returned,omitempty"`
-	// That became dead letters.
+	// Messages dead-lettered.
 	Dead uint64 `protobuf:"varint,5,opt,name=dead,proto3" json:"dead,omitempty"`
-	// Removed because they were there for too long.
+	// Messages deleted at the end of their retention period.
 	Expired uint64 `protobuf:"varint,6,opt,name=expired,proto3" json:"expired,omitempty"`
-	// Removed by CancelMessage.
+	// Messages deleted by CancelMessage.
 	Canceled      uint64 `protobuf:"varint,7,opt,name=canceled,proto3" json:"canceled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2019,12 +2028,12 @@ func (x *QueueCounts) GetCanceled() uint64 {
 	return 0
 }
 
-// GetQueueRequest asks about one queue.
+// GetQueueRequest is the request for GetQueue.
 type GetQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The queue.
+	// The name of the queue.
 	Queue         string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2074,14 +2083,15 @@ func (x *GetQueueRequest) GetQueue() string {
 	return ""
 }
 
-// GetQueueResponse is one queue.
+// GetQueueResponse is the response from GetQueue.
 type GetQueueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One that nothing was ever sent to is empty, with the default settings.
+	// The queue. A queue that has never been used is reported as empty, with default settings.
 	Queue *Queue `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
-	// A number that changes whenever its settings or notes do, and never comes back. 0 if there is no such queue.
+	// A number that changes whenever the settings or notes change, and is never reused. 0 if the
+	// queue does not exist.
 	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	// Absent if there are none.
+	// The queue's notes, if any.
 	Notes         *QueueNotes `protobuf:"bytes,3,opt,name=notes,proto3" json:"notes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2141,13 +2151,13 @@ func (x *GetQueueResponse) GetNotes() *QueueNotes {
 // ListQueuesRequest lists queues.
 type ListQueuesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Queues whose names begin with this; empty is all.
+	// If set, lists only queues whose names have this prefix.
 	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// Queues after this name, in byte order; empty is from the first.
+	// If set, the list starts after this name, in byte order.
 	After string `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
-	// At most this many; 0 is 100, which is the most.
+	// The page size. The default and maximum is 100.
 	Limit         uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2211,12 +2221,12 @@ func (x *ListQueuesRequest) GetLimit() uint32 {
 	return 0
 }
 
-// ListQueuesResponse is a page of queues.
+// ListQueuesResponse is the response from ListQueues.
 type ListQueuesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In byte order of their names.
+	// The results, sorted by name in byte order.
 	Queues []*Queue `protobuf:"bytes,1,rep,name=queues,proto3" json:"queues,omitempty"`
-	// There are more: ask again after the last one.
+	// True if there are more results. Request the next page starting after the last result.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2266,18 +2276,19 @@ func (x *ListQueuesResponse) GetMore() bool {
 	return false
 }
 
-// PeekMessagesRequest asks for messages without receiving them.
+// PeekMessagesRequest is the request for PeekMessages.
 type PeekMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The queue.
+	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
-	// At most so many, up to 100; 0 is 10. An answer ends early after 1 MiB of bodies, cut or not.
+	// The maximum number of messages to return. Defaults to 10, up to 100. The response ends early
+	// after 1 MiB of bodies, measured before truncation.
 	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Leave out the first so many, up to 10,000. Messages move up as those before them leave.
+	// The number of messages to skip, up to 10,000. Positions shift as messages leave the queue.
 	Skip uint32 `protobuf:"varint,4,opt,name=skip,proto3" json:"skip,omitempty"`
-	// Cut each body to this many bytes; 0 leaves them whole.
+	// If nonzero, truncates each body to this many bytes.
 	BodyBytesMax  uint32 `protobuf:"varint,5,opt,name=body_bytes_max,json=bodyBytesMax,proto3" json:"body_bytes_max,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2348,12 +2359,13 @@ func (x *PeekMessagesRequest) GetBodyBytesMax() uint32 {
 	return 0
 }
 
-// PeekMessagesResponse is messages.
+// PeekMessagesResponse is the response from PeekMessages.
 type PeekMessagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Without receipts, group by group, the group first that is served first.
+	// The messages, without receipts. They are listed by group, in the order that the groups will be
+	// served.
 	Messages []*Message `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
-	// The size of each whole body in bytes, in the order of the messages, if `body_bytes_max` was set.
+	// The untruncated size of each body in bytes, in message order. Set only with `body_bytes_max`.
 	BodySizes     []uint32 `protobuf:"varint,2,rep,packed,name=body_sizes,json=bodySizes,proto3" json:"body_sizes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2406,15 +2418,15 @@ func (x *PeekMessagesResponse) GetBodySizes() []uint32 {
 // PurgeQueueRequest removes all messages of a queue.
 type PurgeQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The queue.
+	// The name of the queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
-	// Remove the settings, too.
+	// If true, also deletes the queue's settings.
 	Remove bool `protobuf:"varint,4,opt,name=remove,proto3" json:"remove,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2485,10 +2497,10 @@ func (x *PurgeQueueRequest) GetFence() *Fence {
 	return nil
 }
 
-// PurgeQueueResponse says what was removed.
+// PurgeQueueResponse is the response from PurgeQueue.
 type PurgeQueueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How many messages there were. What they took is given back over the next seconds.
+	// The number of messages deleted. Their storage is reclaimed over the next few seconds.
 	Messages      uint64 `protobuf:"varint,1,opt,name=messages,proto3" json:"messages,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2531,23 +2543,24 @@ func (x *PurgeQueueResponse) GetMessages() uint64 {
 	return 0
 }
 
-// RedriveMessagesRequest sends dead letters back.
+// RedriveMessagesRequest is the request for RedriveMessages.
 type RedriveMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The queue that has the dead letters.
+	// The name of the dead-letter queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
-	// Where to send them; empty is where each comes from, which takes the permission `queue_send`
-	// on all queues.
+	// The destination queue. Defaults to the message's source queue, which requires the `queue-send`
+	// permission on all queues.
 	To string `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
-	// At most so many, up to 1,000; 0 is 1,000.
+	// The number of messages to move. The default and maximum is 1,000.
 	Limit uint32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
-	// Stop at a message whose queue is not there, instead of making that queue. If it is the first, refuse with WRONG_STATE.
+	// If true, stops at a message whose destination queue does not exist, instead of creating the
+	// queue. Fails with WRONG_STATE if that is the first message.
 	Existing      bool `protobuf:"varint,7,opt,name=existing,proto3" json:"existing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2632,12 +2645,12 @@ func (x *RedriveMessagesRequest) GetExisting() bool {
 	return false
 }
 
-// RedriveMessagesResponse says how many were sent back.
+// RedriveMessagesResponse is the response from RedriveMessages.
 type RedriveMessagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// So many, with their deliveries counted anew.
+	// The number of messages moved. Their delivery counts are reset.
 	Moved uint32 `protobuf:"varint,1,opt,name=moved,proto3" json:"moved,omitempty"`
-	// There are more: ask again.
+	// True if more messages remain. Call again to move them.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2687,21 +2700,21 @@ func (x *RedriveMessagesResponse) GetMore() bool {
 	return false
 }
 
-// ResumeGroupRequest has a group go on.
+// ResumeGroupRequest is the request for ResumeGroup.
 type ResumeGroupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The queue.
+	// The name of the queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
-	// The group.
+	// The message group ID.
 	Group string `protobuf:"bytes,4,opt,name=group,proto3" json:"group,omitempty"`
-	// Go on without the message at which it has stopped, which becomes a dead letter; else it is
-	// delivered again, with its deliveries counted anew.
+	// If true, dead-letters the message that stopped the group. Otherwise, the message is redelivered
+	// with its delivery count reset.
 	Skip bool `protobuf:"varint,5,opt,name=skip,proto3" json:"skip,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2779,10 +2792,10 @@ func (x *ResumeGroupRequest) GetFence() *Fence {
 	return nil
 }
 
-// ResumeGroupResponse says whether it had stopped.
+// ResumeGroupResponse is the response from ResumeGroup.
 type ResumeGroupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// It had.
+	// True if the group was stopped.
 	Resumed       bool `protobuf:"varint,1,opt,name=resumed,proto3" json:"resumed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2825,16 +2838,16 @@ func (x *ResumeGroupResponse) GetResumed() bool {
 	return false
 }
 
-// GetMessageRequest asks for one message.
+// GetMessageRequest is the request for GetMessage.
 type GetMessageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The queue.
+	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
-	// The message's number, as SendMessages has returned it.
+	// The message ID returned by SendMessages.
 	Id uint64 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
-	// Where to look for it; absent is everywhere.
+	// If set, narrows the search. By default, the whole queue is scanned.
 	CameBack      *CameBack `protobuf:"bytes,4,opt,name=came_back,json=cameBack,proto3" json:"came_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2898,13 +2911,13 @@ func (x *GetMessageRequest) GetCameBack() *CameBack {
 	return nil
 }
 
-// CameBack has a message looked for only among the first 10,000 of one group and priority that came back from a receiver, and
-// among the first 10,000 delayed ones. That is quick however many others wait.
+// CameBack narrows a search to the first 10,000 returned messages of one group and priority, and
+// the first 10,000 delayed messages. This is fast regardless of the queue's length.
 type CameBack struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The message's group.
+	// The message group ID.
 	Group string `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	// Its priority.
+	// The priority.
 	Priority      uint32 `protobuf:"varint,2,opt,name=priority,proto3" json:"priority,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2954,16 +2967,16 @@ func (x *CameBack) GetPriority() uint32 {
 	return 0
 }
 
-// GetMessageResponse is one message.
+// GetMessageResponse is the response from GetMessage.
 type GetMessageResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Without a receipt; absent if there is none, or none any more.
+	// The message, without a receipt. Unset if it is not in the queue.
 	Message *Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
-	// What it waits for.
+	// The message's state.
 	State MessageState `protobuf:"varint,2,opt,name=state,proto3,enum=flotilla.v1.MessageState" json:"state,omitempty"`
-	// When it may be received, if it is delayed.
+	// For a delayed message, when it becomes available.
 	DueAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=due_at,json=dueAt,proto3" json:"due_at,omitempty"`
-	// Where it was found: for the server.
+	// The message's storage position, for use by the server.
 	FoundAt       []byte `protobuf:"bytes,4,opt,name=found_at,json=foundAt,proto3" json:"found_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3030,19 +3043,19 @@ func (x *GetMessageResponse) GetFoundAt() []byte {
 // CancelMessageRequest removes one message.
 type CancelMessageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The queue.
+	// The name of the queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
-	// The message's number.
+	// The message ID.
 	Id uint64 `protobuf:"varint,4,opt,name=id,proto3" json:"id,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	// Set by the server.
 	FoundAt []byte `protobuf:"bytes,6,opt,name=found_at,json=foundAt,proto3" json:"found_at,omitempty"`
-	// Where to look for it; absent is everywhere.
+	// If set, narrows the search. By default, the whole queue is scanned.
 	CameBack      *CameBack `protobuf:"bytes,7,opt,name=came_back,json=cameBack,proto3" json:"came_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3127,7 +3140,7 @@ func (x *CancelMessageRequest) GetCameBack() *CameBack {
 	return nil
 }
 
-// CancelMessageResponse says that it is removed.
+// CancelMessageResponse is the response from CancelMessage.
 type CancelMessageResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -3164,26 +3177,27 @@ func (*CancelMessageResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{38}
 }
 
-// RescheduleMessageRequest changes when one message is received. Without a time that is now.
+// RescheduleMessageRequest changes a message's delivery time. Without `delay` or `at`, the message
+// becomes available immediately.
 type RescheduleMessageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The queue.
+	// The name of the queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
-	// The message's number.
+	// The message ID.
 	Id uint64 `protobuf:"varint,4,opt,name=id,proto3" json:"id,omitempty"`
-	// Nobody receives it before this time has passed from now on: up to 365 d.
+	// The delivery delay, measured from now, up to 365 d.
 	Delay *durationpb.Duration `protobuf:"bytes,5,opt,name=delay,proto3" json:"delay,omitempty"`
-	// Nobody receives it before this moment, up to 365 d away, in place of `delay`.
+	// The earliest delivery time, up to 365 d ahead. An alternative to `delay`.
 	At *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=at,proto3" json:"at,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,7,opt,name=fence,proto3" json:"fence,omitempty"`
 	// Set by the server.
 	FoundAt []byte `protobuf:"bytes,8,opt,name=found_at,json=foundAt,proto3" json:"found_at,omitempty"`
-	// Where to look for it; absent is everywhere.
+	// If set, narrows the search. By default, the whole queue is scanned.
 	CameBack      *CameBack `protobuf:"bytes,9,opt,name=came_back,json=cameBack,proto3" json:"came_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3282,7 +3296,7 @@ func (x *RescheduleMessageRequest) GetCameBack() *CameBack {
 	return nil
 }
 
-// RescheduleMessageResponse says that it is done.
+// RescheduleMessageResponse is the response from RescheduleMessage.
 type RescheduleMessageResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -3319,20 +3333,21 @@ func (*RescheduleMessageResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_queue_proto_rawDescGZIP(), []int{40}
 }
 
-// RedriveMessageRequest sends one dead letter back.
+// RedriveMessageRequest is the request for RedriveMessage.
 type RedriveMessageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The queue that has the dead letter.
+	// The name of the dead-letter queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
-	// The message's number.
+	// The message ID.
 	Id uint64 `protobuf:"varint,4,opt,name=id,proto3" json:"id,omitempty"`
-	// Where to send it; empty is where it comes from, which takes the permission `queue_send` on all queues.
+	// The destination queue. Defaults to the message's source queue, which requires the `queue-send`
+	// permission on all queues.
 	To string `protobuf:"bytes,5,opt,name=to,proto3" json:"to,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
 	// Set by the server.
 	FoundAt       []byte `protobuf:"bytes,7,opt,name=found_at,json=foundAt,proto3" json:"found_at,omitempty"`
@@ -3419,7 +3434,7 @@ func (x *RedriveMessageRequest) GetFoundAt() []byte {
 	return nil
 }
 
-// RedriveMessageResponse says that it was sent back.
+// RedriveMessageResponse is the response from RedriveMessage.
 type RedriveMessageResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields

@@ -23,17 +23,17 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Health is how an instance says that it is.
+// Health is an instance's self-reported health status.
 type Health int32
 
 const (
 	// The same as HEALTH_PASSING.
 	Health_HEALTH_UNSPECIFIED Health = 0
-	// It works.
+	// The instance is healthy.
 	Health_HEALTH_PASSING Health = 1
-	// It works, but something is wrong. It is still used.
+	// The instance is degraded, but still receives traffic.
 	Health_HEALTH_WARNING Health = 2
-	// It does not work, and callers should leave it out.
+	// The instance is unhealthy and should not receive traffic.
 	Health_HEALTH_CRITICAL Health = 3
 )
 
@@ -83,35 +83,36 @@ func (Health) EnumDescriptor() ([]byte, []int) {
 // Instance is one running copy of a service.
 type Instance struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The service: a DNS name in lower case, such as `orders` or `orders.eu`, of up to 200 bytes.
+	// The service name: a lowercase DNS name of up to 200 bytes, such as `orders` or `orders.eu`.
 	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	// Tells the instance apart from others of the service: 1 to 128 bytes.
+	// The instance ID, unique within the service. 1 to 128 bytes.
 	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
-	// An IP address or a host name, without a port. The parts of a name have 1 to 63 letters, digits,
-	// `-` and `_`, and the name up to 253 bytes; a dot may end it.
+	// An IP address or host name, without a port. A host name can be up to 253 bytes, with an
+	// optional trailing dot. Each label has 1 to 63 letters, digits, hyphens or underscores.
 	Address string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
 	// The port; 0 if the service has none.
 	Port uint32 `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
-	// Where it runs, such as a data center. Callers prefer instances of their own zone.
+	// The instance's location, such as a data center. Clients prefer instances in their own zone.
 	Zone string `protobuf:"bytes,5,opt,name=zone,proto3" json:"zone,omitempty"`
-	// Its share of the traffic beside the others: 1 to 1,000, or 0 for the default of 100.
+	// The load balancing weight, from 1 to 1,000. Defaults to 100.
 	Weight uint32 `protobuf:"varint,6,opt,name=weight,proto3" json:"weight,omitempty"`
-	// The version of the program.
+	// The application's version.
 	Version string `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
-	// Whatever else callers should know, up to 64 entries.
+	// Up to 64 application-defined key-value pairs.
 	Metadata map[string]string `protobuf:"bytes,8,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// How it is.
+	// The health status.
 	Health Health `protobuf:"varint,9,opt,name=health,proto3,enum=flotilla.v1.Health" json:"health,omitempty"`
-	// Why it is so, for people; up to 1 KiB. It is left out when the service has no room for it.
+	// A human-readable explanation of the status, up to 1 KiB. It is discarded if the service has
+	// reached its size limit.
 	HealthNote string `protobuf:"bytes,10,opt,name=health_note,json=healthNote,proto3" json:"health_note,omitempty"`
-	// The lease it is registered on. Filled in by the server, like all that follows.
+	// Set by the server: the lease that the instance is attached to.
 	Lease int64 `protobuf:"varint,11,opt,name=lease,proto3" json:"lease,omitempty"`
-	// The token of the registration.
+	// Set by the server: the registration token.
 	Token uint64 `protobuf:"varint,12,opt,name=token,proto3" json:"token,omitempty"`
-	// When it was registered.
+	// Set by the server: the registration time.
 	Since *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=since,proto3" json:"since,omitempty"`
-	// Its lease has ended, and it is still listed because too many others went at the same time:
-	// see ServiceSettings.
+	// Set by the server: true if the lease has ended, but the instance is still listed because many
+	// leases ended together. See ServiceSettings.
 	Doubtful      bool `protobuf:"varint,14,opt,name=doubtful,proto3" json:"doubtful,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -248,23 +249,22 @@ func (x *Instance) GetDoubtful() bool {
 // RegisterInstanceRequest registers an instance.
 type RegisterInstanceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The instance, encoded in up to 4 KiB without its health and the note. Everything that is left
-	// out is the default.
+	// The instance, up to 4 KiB when encoded, excluding its health and health note. Omitted fields
+	// revert to their defaults.
 	Instance *Instance `protobuf:"bytes,3,opt,name=instance,proto3" json:"instance,omitempty"`
-	// The lease that the registration ends with. Without it the request is refused with
-	// LEASE_NOT_FOUND.
+	// The lease to attach the instance to. Fails with LEASE_NOT_FOUND if the lease does not exist.
 	Lease int64 `protobuf:"varint,4,opt,name=lease,proto3" json:"lease,omitempty"`
-	// Only change the registration that has this token. It is refused with INSTANCE_NOT_FOUND if
-	// that has ended. By default the instance takes over its id from whoever has it.
+	// If nonzero, updates only the registration with this token, and fails with INSTANCE_NOT_FOUND if
+	// it has ended. By default, the request replaces any instance with the same ID.
 	Token uint64 `protobuf:"varint,5,opt,name=token,proto3" json:"token,omitempty"`
-	// The token of the registration that ended with an earlier lease. It is refused with
-	// NAME_TAKEN if another process has registered under the id since.
+	// When re-registering after losing a lease, the previous token. Fails with NAME_TAKEN if another
+	// process has since registered the same ID.
 	FormerToken uint64 `protobuf:"varint,6,opt,name=former_token,json=formerToken,proto3" json:"former_token,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,7,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -349,10 +349,10 @@ func (x *RegisterInstanceRequest) GetFence() *Fence {
 	return nil
 }
 
-// RegisterInstanceResponse is the registration.
+// RegisterInstanceResponse is the response from RegisterInstance.
 type RegisterInstanceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Names the registration in later requests.
+	// Identifies the registration in later requests.
 	Token         uint64 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -398,21 +398,22 @@ func (x *RegisterInstanceResponse) GetToken() uint64 {
 // SetHealthRequest changes the health of an instance.
 type SetHealthRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The service.
+	// The name of the service.
 	Service string `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"`
-	// The instance. It is refused with INSTANCE_NOT_FOUND if there is none.
+	// The instance ID. Fails with INSTANCE_NOT_FOUND if the instance does not exist.
 	Id string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
-	// Only if the registration has this token; 0 is any.
+	// If nonzero, the registration must have this token.
 	Token uint64 `protobuf:"varint,5,opt,name=token,proto3" json:"token,omitempty"`
-	// How it is from now on.
+	// The new health status.
 	Health Health `protobuf:"varint,6,opt,name=health,proto3,enum=flotilla.v1.Health" json:"health,omitempty"`
-	// Why, for people; up to 1 KiB. It is left out when the service has no room for it.
+	// A human-readable explanation of the status, up to 1 KiB. It is discarded if the service has
+	// reached its size limit.
 	Note string `protobuf:"bytes,7,opt,name=note,proto3" json:"note,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,8,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -544,17 +545,17 @@ func (*SetHealthResponse) Descriptor() ([]byte, []int) {
 // DeregisterInstanceRequest removes an instance.
 type DeregisterInstanceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The service.
+	// The name of the service.
 	Service string `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"`
-	// The instance.
+	// The instance ID.
 	Id string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
-	// Only if the registration has this token; 0 is any.
+	// If nonzero, the registration must have this token.
 	Token uint64 `protobuf:"varint,5,opt,name=token,proto3" json:"token,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -632,10 +633,10 @@ func (x *DeregisterInstanceRequest) GetFence() *Fence {
 	return nil
 }
 
-// DeregisterInstanceResponse reports what was removed.
+// DeregisterInstanceResponse is the response from DeregisterInstance.
 type DeregisterInstanceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// There was such a registration.
+	// True if the registration existed.
 	Deregistered  bool `protobuf:"varint,1,opt,name=deregistered,proto3" json:"deregistered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -678,18 +679,19 @@ func (x *DeregisterInstanceResponse) GetDeregistered() bool {
 	return false
 }
 
-// AwaitInstanceRequest asks whether a registration goes on.
+// AwaitInstanceRequest is the request for AwaitInstance.
 type AwaitInstanceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The service.
+	// The name of the service.
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
-	// The instance.
+	// The instance ID.
 	Id string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
 	// The token that RegisterInstance returned.
 	Token uint64 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
-	// How long to wait for its end, up to an hour; absent is not at all.
+	// How long to wait for the registration to end, up to an hour. By default, the call does not
+	// wait.
 	Wait          *durationpb.Duration `protobuf:"bytes,5,opt,name=wait,proto3" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -760,13 +762,12 @@ func (x *AwaitInstanceRequest) GetWait() *durationpb.Duration {
 	return nil
 }
 
-// AwaitInstanceResponse says whether a registration goes on.
+// AwaitInstanceResponse is the response from AwaitInstance.
 type AwaitInstanceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// It has ended: the instance was deregistered, another process has registered under the id, or the
-	// lease has ended.
+	// True if the instance was deregistered or replaced, or its lease has ended.
 	Ended bool `protobuf:"varint,1,opt,name=ended,proto3" json:"ended,omitempty"`
-	// Another process has the id now.
+	// True if another process has registered the same ID.
 	Replaced      bool `protobuf:"varint,2,opt,name=replaced,proto3" json:"replaced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -816,23 +817,23 @@ func (x *AwaitInstanceResponse) GetReplaced() bool {
 	return false
 }
 
-// ResolveServiceRequest asks for the instances of a service.
+// ResolveServiceRequest is the request for ResolveService.
 type ResolveServiceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The service. It need not exist.
+	// The name of the service, which does not have to exist.
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
-	// Leave out instances whose health is critical.
+	// If true, omits instances whose health is critical.
 	Healthy bool `protobuf:"varint,3,opt,name=healthy,proto3" json:"healthy,omitempty"`
-	// Only instances of this zone.
+	// If set, returns only instances in this zone.
 	Zone string `protobuf:"bytes,4,opt,name=zone,proto3" json:"zone,omitempty"`
-	// Only instances with all of this metadata.
+	// If set, returns only instances with all of these key-value pairs.
 	Metadata map[string]string `protobuf:"bytes,5,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Wait while the version is this one, which the caller has already.
+	// The version that the caller already has. The call waits for a different version.
 	KnownVersion *uint64 `protobuf:"varint,6,opt,name=known_version,json=knownVersion,proto3,oneof" json:"known_version,omitempty"`
-	// How long to wait for another version, up to an hour; absent is not at all. If it is still the
-	// known one after that, the instances are left out of the answer.
+	// How long to wait for a different version, up to an hour. By default, the call does not wait. If
+	// the version is unchanged, the response omits the instances.
 	Wait          *durationpb.Duration `protobuf:"bytes,7,opt,name=wait,proto3" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -917,13 +918,13 @@ func (x *ResolveServiceRequest) GetWait() *durationpb.Duration {
 	return nil
 }
 
-// ResolveServiceResponse is the state of a service.
+// ResolveServiceResponse is the response from ResolveService.
 type ResolveServiceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Differs after each change; 0 if the service does not exist. It never goes back to an earlier
-	// state.
+	// A number that changes whenever the service changes, and never reverts to an earlier state. 0 if
+	// the service does not exist.
 	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	// The instances, ordered by id.
+	// The instances, sorted by ID.
 	Instances     []*Instance `protobuf:"bytes,2,rep,name=instances,proto3" json:"instances,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -973,14 +974,14 @@ func (x *ResolveServiceResponse) GetInstances() []*Instance {
 	return nil
 }
 
-// ObserveServiceRequest asks for the instances of a service, now and after each change.
+// ObserveServiceRequest is the request for ObserveService.
 type ObserveServiceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The service.
+	// The name of the service.
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
-	// Leave out the version that the caller has already, from before the stream was lost.
+	// When reconnecting, the last version that the caller received. It is not sent again.
 	KnownVersion  *uint64 `protobuf:"varint,3,opt,name=known_version,json=knownVersion,proto3,oneof" json:"known_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1037,12 +1038,12 @@ func (x *ObserveServiceRequest) GetKnownVersion() uint64 {
 	return 0
 }
 
-// ObserveServiceResponse is the state of a service.
+// ObserveServiceResponse is the response from ObserveService.
 type ObserveServiceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As in ResolveServiceResponse.
+	// See ResolveServiceResponse.
 	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	// As in ResolveServiceResponse.
+	// See ResolveServiceResponse.
 	Instances     []*Instance `protobuf:"bytes,2,rep,name=instances,proto3" json:"instances,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1092,15 +1093,14 @@ func (x *ObserveServiceResponse) GetInstances() []*Instance {
 	return nil
 }
 
-// ServiceSettings are the settings of a service.
+// ServiceSettings configures a service.
 type ServiceSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When more than this percentage of the instances lose their leases within a minute, the
-	// network is more likely to be at fault than they are: they stay listed, marked as doubtful,
-	// until they register again, are deregistered, or enough others have taken their place. 0 is
-	// off, which is the default.
+	// If more than this percentage of instances lose their leases within a minute, a network failure
+	// is the likely cause. The instances then stay listed as doubtful until they re-register, are
+	// deregistered, or enough replacements register. The default of 0 disables this.
 	KeepPercent uint32 `protobuf:"varint,1,opt,name=keep_percent,json=keepPercent,proto3" json:"keep_percent,omitempty"`
-	// For how long doubtful instances stay at most: up to 24 h; absent is 1 h.
+	// The maximum time that doubtful instances stay listed. Defaults to 1 h, up to 24 h.
 	KeepFor       *durationpb.Duration `protobuf:"bytes,2,opt,name=keep_for,json=keepFor,proto3" json:"keep_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1153,13 +1153,13 @@ func (x *ServiceSettings) GetKeepFor() *durationpb.Duration {
 // ServiceInfo describes a service.
 type ServiceInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The number of its instances, doubtful ones included.
+	// The number of instances, including doubtful instances.
 	Instances uint32 `protobuf:"varint,2,opt,name=instances,proto3" json:"instances,omitempty"`
-	// How many of them are not critical.
+	// The number of instances that are not critical.
 	Healthy uint32 `protobuf:"varint,3,opt,name=healthy,proto3" json:"healthy,omitempty"`
-	// Its settings, if it has any.
+	// The settings, if any.
 	Settings      *ServiceSettings `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1226,13 +1226,13 @@ func (x *ServiceInfo) GetSettings() *ServiceSettings {
 // ListServicesRequest lists services.
 type ListServicesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Services whose names begin with this; empty is all.
+	// If set, lists only services whose names have this prefix.
 	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// Services after this name, in byte order; empty is from the first.
+	// If set, the list starts after this name, in byte order.
 	After string `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
-	// At most this many; 0 is 1,000, which is the most.
+	// The page size. The default and maximum is 1,000.
 	Limit         uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1296,12 +1296,12 @@ func (x *ListServicesRequest) GetLimit() uint32 {
 	return 0
 }
 
-// ListServicesResponse is a page of services.
+// ListServicesResponse is the response from ListServices.
 type ListServicesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In byte order of their names.
+	// The results, sorted by name in byte order.
 	Services []*ServiceInfo `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`
-	// There are more: ask again after the last one.
+	// True if there are more results. Request the next page starting after the last result.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1354,15 +1354,15 @@ func (x *ListServicesResponse) GetMore() bool {
 // SetServiceRequest changes the settings of a service.
 type SetServiceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The service. It need not have instances.
+	// The name of the service, which does not need to have instances.
 	Service string `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"`
-	// All settings; absent is the defaults.
+	// The complete settings. Omitted settings revert to their defaults.
 	Settings *ServiceSettings `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -23,17 +23,17 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Overlap is what happens to a run while the one before is going on.
+// Overlap is the policy for a run that is due while the previous run is active.
 type Overlap int32
 
 const (
-	// As OVERLAP_SKIP.
+	// The same as OVERLAP_SKIP.
 	Overlap_OVERLAP_UNSPECIFIED Overlap = 0
-	// It is left out.
+	// Skip the new run.
 	Overlap_OVERLAP_SKIP Overlap = 1
-	// The first such run is sent once the one before has ended, others are left out.
+	// Defer one run until the previous run finishes, and skip any others.
 	Overlap_OVERLAP_QUEUE_ONE Overlap = 2
-	// It is sent all the same.
+	// Allow runs to overlap.
 	Overlap_OVERLAP_ALLOW Overlap = 3
 )
 
@@ -80,12 +80,12 @@ func (Overlap) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_v1_schedule_proto_rawDescGZIP(), []int{0}
 }
 
-// Schedule is when to send what.
+// Schedule defines a message and when to send it.
 type Schedule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name: 1 to 256 bytes.
+	// The name of the schedule, 1 to 256 bytes.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// When it is due. One must be set.
+	// When the schedule runs. Required.
 	//
 	// Types that are valid to be assigned to When:
 	//
@@ -93,33 +93,34 @@ type Schedule struct {
 	//	*Schedule_Every
 	//	*Schedule_At
 	When isSchedule_When `protobuf_oneof:"when"`
-	// The time zone of the cron line, such as Europe/Berlin; empty is UTC.
+	// The time zone of the cron expression, such as Europe/Berlin. Defaults to UTC.
 	Zone string `protobuf:"bytes,5,opt,name=zone,proto3" json:"zone,omitempty"`
 	// The queue to send to.
 	Queue string `protobuf:"bytes,6,opt,name=queue,proto3" json:"queue,omitempty"`
-	// The message: see NewMessage.
+	// The message body. See NewMessage.
 	Body []byte `protobuf:"bytes,7,opt,name=body,proto3" json:"body,omitempty"`
-	// See body. `flotilla-schedule` and `flotilla-due` are added: the schedule, and the due time.
+	// The message attributes. The server adds `flotilla-schedule` (the schedule's name) and
+	// `flotilla-due` (the scheduled time).
 	Attributes map[string]string `protobuf:"bytes,8,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// See body.
+	// The message group ID. See NewMessage.
 	Group string `protobuf:"bytes,9,opt,name=group,proto3" json:"group,omitempty"`
-	// See body.
+	// The message priority. See NewMessage.
 	Priority uint32 `protobuf:"varint,10,opt,name=priority,proto3" json:"priority,omitempty"`
-	// What happens to a run while the one before is going on: until its message was acknowledged, or
-	// is a dead letter, expired or purged.
+	// The policy for a run that is due while the previous run is active. A run is active until its
+	// message is acknowledged, dead-lettered, expired or purged.
 	Overlap Overlap `protobuf:"varint,11,opt,name=overlap,proto3,enum=flotilla.v1.Overlap" json:"overlap,omitempty"`
-	// How many runs are made up for that were missed in an outage or a pause, the newest ones: up to
-	// 100; absent is one. All others are left out. More than one takes OVERLAP_ALLOW.
+	// How many missed runs to send after an outage or pause. Defaults to 1, up to 100. The most
+	// recent runs are sent, and the rest are skipped. A value above 1 requires OVERLAP_ALLOW.
 	CatchUp *uint32 `protobuf:"varint,12,opt,name=catch_up,json=catchUp,proto3,oneof" json:"catch_up,omitempty"`
-	// Runs are sent up to so much later, by chance but the same for one due time: up to 1 h, and less
-	// than the time between two runs.
+	// The maximum random delay for each run. Up to 1 h, and shorter than the interval between runs. A
+	// given scheduled time always gets the same delay.
 	Jitter *durationpb.Duration `protobuf:"bytes,13,opt,name=jitter,proto3" json:"jitter,omitempty"`
-	// There are no runs after this moment.
+	// If set, the schedule does not run after this time.
 	EndsAt *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=ends_at,json=endsAt,proto3" json:"ends_at,omitempty"`
-	// It pauses.
+	// True if the schedule is paused.
 	Paused bool `protobuf:"varint,15,opt,name=paused,proto3" json:"paused,omitempty"`
-	// When the offset of the zone from UTC changes, as the server has filled it in: future runs go by
-	// that, until the schedule is put again.
+	// Set by the server: the time zone's UTC offset transitions. Future runs use these offsets until
+	// the schedule is saved again.
 	Offsets       []*ZoneOffset `protobuf:"bytes,16,rep,name=offsets,proto3" json:"offsets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -285,24 +286,25 @@ type isSchedule_When interface {
 }
 
 type Schedule_Cron struct {
-	// A cron line of five fields (minute, hour, day of month, month, day of week), or of six with
-	// seconds before them, or one such as `@daily`.
+	// A cron expression with five fields (minute, hour, day of month, month, day of week) and an
+	// optional leading seconds field, or a shortcut such as `@daily`.
 	//
-	// If it names both days of the month and days of the week, a day that matches either is enough. If
-	// one of the two begins with a star, also as in `*/2`, a day has to match both, as cron has it.
+	// If both day of month and day of week are set, either can match. As in standard cron, both
+	// must match if one of them starts with an asterisk, as in `*/2`.
 	//
-	// When clocks change, a line that names its hours is due once on that day: at its time, or right
-	// after the gap if there is none, and at the first of two. One for every hour keeps its pace.
+	// On a daylight saving change, an expression with fixed hours runs once. A skipped time runs
+	// right after the gap, and a repeated time runs at its first occurrence. An expression that
+	// matches every hour keeps its interval.
 	Cron string `protobuf:"bytes,2,opt,name=cron,proto3,oneof"`
 }
 
 type Schedule_Every struct {
-	// So much time after the schedule was made, again and again: 1 s to 365 d.
+	// A fixed interval from 1 s to 365 d, measured from the schedule's creation.
 	Every *durationpb.Duration `protobuf:"bytes,3,opt,name=every,proto3,oneof"`
 }
 
 type Schedule_At struct {
-	// Once, at this moment.
+	// The time of a one-off run.
 	At *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=at,proto3,oneof"`
 }
 
@@ -312,12 +314,12 @@ func (*Schedule_Every) isSchedule_When() {}
 
 func (*Schedule_At) isSchedule_When() {}
 
-// ZoneOffset is how far a time zone is ahead of UTC from a moment on.
+// ZoneOffset is a time zone's UTC offset, starting at a given time.
 type ZoneOffset struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The moment, in seconds since 1970.
+	// The start time, in Unix seconds.
 	From int64 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
-	// In seconds.
+	// The offset, in seconds east of UTC.
 	Offset        int32 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -367,30 +369,30 @@ func (x *ZoneOffset) GetOffset() int32 {
 	return 0
 }
 
-// ScheduleRun is an entry of a ledger: a run, or times that were left out.
+// ScheduleRun is an entry in a schedule's history: a run, or a range of skipped runs.
 type ScheduleRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number in the ledger.
+	// The entry's sequence number.
 	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	// When it was due, or the first of those that were left out.
+	// The scheduled time of the run, or of the first skipped run.
 	DueAt *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=due_at,json=dueAt,proto3" json:"due_at,omitempty"`
-	// The message that was sent; 0 if they were left out.
+	// The ID of the sent message, or 0 for skipped runs.
 	MessageId uint64 `protobuf:"varint,3,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
 	// When it was sent.
 	SentAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=sent_at,json=sentAt,proto3" json:"sent_at,omitempty"`
-	// It was asked for by RunSchedule.
+	// True if RunSchedule triggered the run.
 	Manual bool `protobuf:"varint,5,opt,name=manual,proto3" json:"manual,omitempty"`
-	// Why they were left out; empty for a run: `overlap`, `missed`, or `queue full`.
+	// Why the runs were skipped: `overlap`, `missed` or `queue full`. Empty otherwise.
 	Skipped string `protobuf:"bytes,6,opt,name=skipped,proto3" json:"skipped,omitempty"`
-	// The last of those that were left out.
+	// The scheduled time of the last skipped run.
 	LastDueAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=last_due_at,json=lastDueAt,proto3" json:"last_due_at,omitempty"`
-	// How many were left out.
+	// The number of skipped runs.
 	Count uint64 `protobuf:"varint,8,opt,name=count,proto3" json:"count,omitempty"`
-	// It is going on.
+	// True if the run is still active.
 	Going bool `protobuf:"varint,9,opt,name=going,proto3" json:"going,omitempty"`
-	// It waits until the run before has ended: see OVERLAP_QUEUE_ONE.
+	// True if the run is deferred until the previous run finishes. See OVERLAP_QUEUE_ONE.
 	Waits bool `protobuf:"varint,11,opt,name=waits,proto3" json:"waits,omitempty"`
-	// There were more than `count`: those of a very long time are not counted.
+	// True if `count` is a lower bound, because the gap was too long to count every run.
 	Uncounted     bool `protobuf:"varint,10,opt,name=uncounted,proto3" json:"uncounted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -503,16 +505,16 @@ func (x *ScheduleRun) GetUncounted() bool {
 	return false
 }
 
-// PutScheduleRequest makes or changes a schedule.
+// PutScheduleRequest is the request for PutSchedule.
 type PutScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// All of it: what is absent is the default from now on.
+	// The complete schedule. Omitted fields revert to their defaults.
 	Schedule *Schedule `protobuf:"bytes,3,opt,name=schedule,proto3" json:"schedule,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -576,10 +578,10 @@ func (x *PutScheduleRequest) GetFence() *Fence {
 	return nil
 }
 
-// PutScheduleResponse says when it is due next.
+// PutScheduleResponse is the response from PutSchedule.
 type PutScheduleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Absent if it never is again.
+	// The time of the next run. Unset if there are no more runs.
 	NextAt        *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=next_at,json=nextAt,proto3" json:"next_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -622,14 +624,14 @@ func (x *PutScheduleResponse) GetNextAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// GetScheduleRequest asks about one schedule.
+// GetScheduleRequest is the request for GetSchedule.
 type GetScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The schedule.
+	// The name of the schedule.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// How many of its next runs to tell, up to 100; 0 is 5.
+	// The number of upcoming runs to return. Defaults to 5, up to 100.
 	Next          uint32 `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -686,16 +688,16 @@ func (x *GetScheduleRequest) GetNext() uint32 {
 	return 0
 }
 
-// GetScheduleResponse is one schedule.
+// GetScheduleResponse is the response from GetSchedule.
 type GetScheduleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Absent if there is none.
+	// The schedule. Unset if it does not exist.
 	Schedule *Schedule `protobuf:"bytes,1,opt,name=schedule,proto3" json:"schedule,omitempty"`
-	// When it is due next, without what it is late by chance.
+	// The times of the upcoming runs, without jitter.
 	Next []*timestamppb.Timestamp `protobuf:"bytes,2,rep,name=next,proto3" json:"next,omitempty"`
-	// Set while the schedule is skipping runs: the newest ledger entry, with their number and the
-	// reason. Either an earlier run is still unacknowledged, or the last message could not be sent.
-	// Runs that were missed in a pause or an outage do not count.
+	// Set while the schedule is skipping runs: the newest history entry, with the count and reason.
+	// Either an earlier run is still unacknowledged, or the last message could not be sent. Runs
+	// missed during a pause or outage do not count.
 	Skipping      *ScheduleRun `protobuf:"bytes,3,opt,name=skipping,proto3" json:"skipping,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -755,13 +757,13 @@ func (x *GetScheduleResponse) GetSkipping() *ScheduleRun {
 // ListSchedulesRequest lists schedules.
 type ListSchedulesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Schedules whose names begin with this; empty is all.
+	// If set, lists only schedules whose names have this prefix.
 	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// Schedules after this name, in byte order; empty is from the first.
+	// If set, the list starts after this name, in byte order.
 	After string `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
-	// At most this many; 0 is 100, which is the most.
+	// The page size. The default and maximum is 100.
 	Limit         uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -825,12 +827,12 @@ func (x *ListSchedulesRequest) GetLimit() uint32 {
 	return 0
 }
 
-// ListSchedulesResponse is a page of schedules.
+// ListSchedulesResponse is the response from ListSchedules.
 type ListSchedulesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In byte order of their names, each with its next run.
+	// The schedules, each with its next run, sorted by name in byte order.
 	Schedules []*GetScheduleResponse `protobuf:"bytes,1,rep,name=schedules,proto3" json:"schedules,omitempty"`
-	// There are more: ask again after the last one.
+	// True if there are more results. Request the next page starting after the last result.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -880,12 +882,12 @@ func (x *ListSchedulesResponse) GetMore() bool {
 	return false
 }
 
-// ListRunsRequest asks for a ledger.
+// ListRunsRequest is the request for ListRuns.
 type ListRunsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The schedule.
+	// The name of the schedule.
 	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -935,10 +937,10 @@ func (x *ListRunsRequest) GetName() string {
 	return ""
 }
 
-// ListRunsResponse is a ledger.
+// ListRunsResponse is the response from ListRuns.
 type ListRunsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The newest 100 entries, the newest first.
+	// The latest 100 entries, newest first.
 	Runs          []*ScheduleRun `protobuf:"bytes,1,rep,name=runs,proto3" json:"runs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -981,18 +983,18 @@ func (x *ListRunsResponse) GetRuns() []*ScheduleRun {
 	return nil
 }
 
-// PauseScheduleRequest has a schedule pause or go on.
+// PauseScheduleRequest is the request for PauseSchedule.
 type PauseScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The schedule. There must be one.
+	// The name of an existing schedule.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// Go on: runs that were missed are made up for as `catch_up` says.
+	// If true, resumes the schedule. Missed runs are handled according to `catch_up`.
 	Resume bool `protobuf:"varint,4,opt,name=resume,proto3" json:"resume,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1063,7 +1065,7 @@ func (x *PauseScheduleRequest) GetFence() *Fence {
 	return nil
 }
 
-// PauseScheduleResponse says that it does.
+// PauseScheduleResponse is the response from PauseSchedule.
 type PauseScheduleResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1100,16 +1102,16 @@ func (*PauseScheduleResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_schedule_proto_rawDescGZIP(), []int{12}
 }
 
-// RunScheduleRequest asks for a run.
+// RunScheduleRequest is the request for RunSchedule.
 type RunScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The schedule. There must be one.
+	// The name of an existing schedule.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1173,10 +1175,10 @@ func (x *RunScheduleRequest) GetFence() *Fence {
 	return nil
 }
 
-// RunScheduleResponse says what was sent.
+// RunScheduleResponse is the response from RunSchedule.
 type RunScheduleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The message.
+	// The ID of the sent message.
 	MessageId     uint64 `protobuf:"varint,1,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1222,13 +1224,13 @@ func (x *RunScheduleResponse) GetMessageId() uint64 {
 // DeleteScheduleRequest removes a schedule.
 type DeleteScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The schedule.
+	// The name of the schedule.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1292,10 +1294,10 @@ func (x *DeleteScheduleRequest) GetFence() *Fence {
 	return nil
 }
 
-// DeleteScheduleResponse says whether there was one.
+// DeleteScheduleResponse is the response from DeleteSchedule.
 type DeleteScheduleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// There was.
+	// True if the schedule existed.
 	Deleted       bool `protobuf:"varint,1,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

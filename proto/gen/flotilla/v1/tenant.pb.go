@@ -23,41 +23,42 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Action is what a credential may do.
+// Action is a type of operation that a permission allows.
 type Action int32
 
 const (
-	// Not said.
+	// Not set.
 	Action_ACTION_UNSPECIFIED Action = 0
-	// Read keys. A write that answers with what it replaced reads too.
+	// Read keys. Also required for writes that return the previous value.
 	Action_ACTION_READ Action = 1
 	// Put, delete and compact keys.
 	Action_ACTION_WRITE Action = 2
-	// Watch keys, also those that are not there yet.
+	// Watch keys, including keys that do not exist yet.
 	Action_ACTION_WATCH Action = 3
-	// Grant, renew and revoke leases; needs every key of the namespace. What is done
-	// to the keys of a lease needs its own action too, on each of them.
+	// Grant, renew and revoke leases. The permission must cover the whole namespace. Reading or
+	// deleting a lease's keys also requires the corresponding action on each key.
 	Action_ACTION_LEASE Action = 4
-	// Take, give back and look at locks, by name.
+	// Acquire, release and inspect locks. Scoped by name.
 	Action_ACTION_LOCK Action = 5
-	// Send to queues, by name, and see to schedules.
+	// Send to queues and manage schedules. Scoped by name.
 	Action_ACTION_QUEUE_SEND Action = 6
-	// Receive from queues, by name.
+	// Receive from queues. Scoped by name.
 	Action_ACTION_QUEUE_RECEIVE Action = 7
-	// Administrate the tenant: namespaces, credentials, usage; needs all namespaces.
+	// Manage the tenant's namespaces, credentials and usage. The permission must cover all
+	// namespaces.
 	Action_ACTION_ADMIN Action = 8
-	// Register instances of services, by the services' names.
+	// Register service instances. Scoped by service name.
 	Action_ACTION_SERVICE_REGISTER Action = 9
-	// Look up services, by name.
+	// Look up services. Scoped by name.
 	Action_ACTION_SERVICE_RESOLVE Action = 10
-	// Publish configuration documents and roll them out, by name.
+	// Publish and roll out configuration documents. Scoped by name.
 	Action_ACTION_CONFIG_PUBLISH Action = 11
-	// Read configuration documents, by name.
+	// Read configuration documents. Scoped by name.
 	Action_ACTION_CONFIG_READ Action = 12
-	// Take part in work groups, and see to them, by name.
+	// Join and manage work groups. Scoped by name.
 	Action_ACTION_WORK_GROUP Action = 13
-	// Look at locks, elections, queues with their messages, schedules and work groups, by name, and change nothing.
-	// The actions that use these allow to look at them too.
+	// Read-only access to locks, elections, queues and their messages, schedules and work groups.
+	// Scoped by name. The actions for using these resources also allow inspecting them.
 	Action_ACTION_INSPECT Action = 14
 )
 
@@ -126,16 +127,16 @@ func (Action) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{0}
 }
 
-// Permission allows actions on the keys and names of a namespace that begin with a
-// prefix. A credential allows what any one of its permissions does.
+// Permission allows actions on the keys and names with a given prefix in a namespace. A request is
+// allowed if any one of the credential's permissions allows it.
 type Permission struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 or more. No action includes another.
+	// At least one action. No action implies another.
 	Actions []Action `protobuf:"varint,1,rep,packed,name=actions,proto3,enum=flotilla.v1.Action" json:"actions,omitempty"`
-	// The namespace's name; empty is all of the tenant.
+	// The namespace. If empty, the permission covers all of the tenant's namespaces.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// What the keys and names begin with, up to 4 KiB, and 8 KiB together with those of
-	// a credential's other permissions; empty is all.
+	// The key or name prefix. An empty prefix matches everything. Up to 4 KiB, and 8 KiB in total per
+	// credential.
 	Prefix        []byte `protobuf:"bytes,3,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -192,52 +193,52 @@ func (x *Permission) GetPrefix() []byte {
 	return nil
 }
 
-// Limits are a tenant's limits.
+// Limits contains a tenant's rate limits and quotas.
 type Limits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Longest key, in bytes.
+	// The maximum key size, in bytes.
 	KeyBytesMax uint64 `protobuf:"varint,1,opt,name=key_bytes_max,json=keyBytesMax,proto3" json:"key_bytes_max,omitempty"`
-	// Longest value, in bytes.
+	// The maximum value size, in bytes.
 	ValueBytesMax uint64 `protobuf:"varint,2,opt,name=value_bytes_max,json=valueBytesMax,proto3" json:"value_bytes_max,omitempty"`
-	// Largest request, in bytes.
+	// The maximum request size, in bytes.
 	RequestBytesMax uint64 `protobuf:"varint,3,opt,name=request_bytes_max,json=requestBytesMax,proto3" json:"request_bytes_max,omitempty"`
-	// Operations in one transaction.
+	// The maximum number of operations per transaction.
 	TxnOperationsMax uint64 `protobuf:"varint,4,opt,name=txn_operations_max,json=txnOperationsMax,proto3" json:"txn_operations_max,omitempty"`
-	// Operations in one batch.
+	// The maximum number of operations per batch.
 	BatchOperationsMax uint64 `protobuf:"varint,5,opt,name=batch_operations_max,json=batchOperationsMax,proto3" json:"batch_operations_max,omitempty"`
-	// Namespaces of the tenant.
+	// The maximum number of namespaces.
 	NamespacesMax uint64 `protobuf:"varint,6,opt,name=namespaces_max,json=namespacesMax,proto3" json:"namespaces_max,omitempty"`
-	// Keys in one answer of Range.
+	// The maximum number of keys per Range response.
 	RangeKeysMax uint64 `protobuf:"varint,7,opt,name=range_keys_max,json=rangeKeysMax,proto3" json:"range_keys_max,omitempty"`
-	// Leases of one namespace.
+	// The maximum number of leases per namespace.
 	LeasesMax uint64 `protobuf:"varint,8,opt,name=leases_max,json=leasesMax,proto3" json:"leases_max,omitempty"`
-	// Watches of the tenant that are open on one node.
+	// The maximum number of open watches per node.
 	WatchesMax uint64 `protobuf:"varint,9,opt,name=watches_max,json=watchesMax,proto3" json:"watches_max,omitempty"`
-	// Streams of watches of the tenant that are open on one node. As many others may wait for
-	// locks and observe elections.
+	// The maximum number of open watch streams per node. The same limit applies separately to streams
+	// that wait for locks or observe elections.
 	WatchStreamsMax uint64 `protobuf:"varint,10,opt,name=watch_streams_max,json=watchStreamsMax,proto3" json:"watch_streams_max,omitempty"`
-	// Requests a second, over all nodes: each operation of a batch or pipeline, each
-	// watch that is created, each renewal of leases is one. 0 is no limit, as for all
-	// that follow.
+	// The request rate limit across all nodes. Each operation in a batch or pipeline, each new watch
+	// and each lease renewal call counts as one request. For this and the following limits, 0 means
+	// unlimited.
 	RequestsPerSecond uint64 `protobuf:"varint,11,opt,name=requests_per_second,json=requestsPerSecond,proto3" json:"requests_per_second,omitempty"`
-	// Requests that may come at once after a pause.
+	// The burst size for requests_per_second.
 	RequestsBurst uint64 `protobuf:"varint,12,opt,name=requests_burst,json=requestsBurst,proto3" json:"requests_burst,omitempty"`
-	// Bytes a second, over all nodes: keys and values of requests and answers, and of
-	// the changes that watches are told.
+	// The bandwidth limit across all nodes. It counts the keys and values in requests, responses and
+	// watch events.
 	BytesPerSecond uint64 `protobuf:"varint,13,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
-	// Bytes that may come at once after a pause.
+	// The burst size for bytes_per_second.
 	BytesBurst uint64 `protobuf:"varint,14,opt,name=bytes_burst,json=bytesBurst,proto3" json:"bytes_burst,omitempty"`
-	// Bytes that one namespace stores: the newest versions of its keys, their values, and
-	// what is kept of its locks and elections.
+	// The storage quota per namespace, in bytes. It counts the latest version of each key and value,
+	// and the state of locks and elections.
 	StoredBytesMax uint64 `protobuf:"varint,15,opt,name=stored_bytes_max,json=storedBytesMax,proto3" json:"stored_bytes_max,omitempty"`
-	// Keys of one namespace, with the locks that are held and those who hold them or wait.
+	// The maximum number of keys per namespace. Held locks, holders and waiters also count.
 	KeysMax uint64 `protobuf:"varint,16,opt,name=keys_max,json=keysMax,proto3" json:"keys_max,omitempty"`
-	// Connections of the tenant to one node.
+	// The maximum number of connections per node.
 	ConnectionsMax uint64 `protobuf:"varint,17,opt,name=connections_max,json=connectionsMax,proto3" json:"connections_max,omitempty"`
-	// Messages of one queue: those that wait, are under way, or whose time has not come.
+	// The maximum number of messages per queue, whether ready, in flight or delayed.
 	MessagesMax uint64 `protobuf:"varint,18,opt,name=messages_max,json=messagesMax,proto3" json:"messages_max,omitempty"`
-	// For how many seconds old revisions of a namespace stay readable, unless it is compacted by hand:
-	// 3,600 to 2,592,000.
+	// How long old revisions stay readable unless compacted manually, from 3,600 to 2,592,000
+	// seconds.
 	HistorySeconds uint64 `protobuf:"varint,19,opt,name=history_seconds,json=historySeconds,proto3" json:"history_seconds,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -406,26 +407,25 @@ func (x *Limits) GetHistorySeconds() uint64 {
 	return 0
 }
 
-// Usage is what a tenant has used.
+// Usage contains a tenant's metered usage.
 type Usage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Operations: as requests_per_second counts them, but only those that were let in.
+	// Admitted requests, counted as for requests_per_second.
 	Requests uint64 `protobuf:"varint,1,opt,name=requests,proto3" json:"requests,omitempty"`
-	// Read units: 1 for each read, and 1 more for each 4 KiB of its answer beyond the
-	// first. An event that a watch is told is a read.
+	// Read units: 1 per read, plus 1 for each 4 KiB of the response after the first. Each watch event
+	// counts as a read.
 	ReadUnits uint64 `protobuf:"varint,2,opt,name=read_units,json=readUnits,proto3" json:"read_units,omitempty"`
-	// Write units: 1 for each write, and 1 more for each 1 KiB of its keys and values
-	// beyond the first.
+	// Write units: 1 per write, plus 1 for each 1 KiB of keys and values after the first.
 	WriteUnits uint64 `protobuf:"varint,3,opt,name=write_units,json=writeUnits,proto3" json:"write_units,omitempty"`
-	// Bytes of requests.
+	// Request bytes.
 	BytesIn uint64 `protobuf:"varint,4,opt,name=bytes_in,json=bytesIn,proto3" json:"bytes_in,omitempty"`
-	// Bytes of answers.
+	// Response bytes.
 	BytesOut uint64 `protobuf:"varint,5,opt,name=bytes_out,json=bytesOut,proto3" json:"bytes_out,omitempty"`
-	// Seconds for which watches were open, added up over the watches.
+	// The total time that watches were open, in seconds.
 	WatchSeconds uint64 `protobuf:"varint,6,opt,name=watch_seconds,json=watchSeconds,proto3" json:"watch_seconds,omitempty"`
-	// Messages that were sent to queues, or received from them.
+	// Queue messages sent or received.
 	Messages uint64 `protobuf:"varint,7,opt,name=messages,proto3" json:"messages,omitempty"`
-	// Bytes stored, times the seconds for which they were.
+	// Storage, in byte-seconds.
 	StoredByteSeconds uint64 `protobuf:"varint,8,opt,name=stored_byte_seconds,json=storedByteSeconds,proto3" json:"stored_byte_seconds,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -520,13 +520,13 @@ func (x *Usage) GetStoredByteSeconds() uint64 {
 // Namespace is one isolated key space of a tenant.
 type Namespace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name: [a-z0-9-], 1 to 63 characters.
+	// The name: 1 to 63 characters from [a-z0-9-].
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// When it was created.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// An operator has put it to sleep. The next request wakes it.
+	// True if an operator has put the namespace to sleep. The next request wakes it.
 	Asleep bool `protobuf:"varint,3,opt,name=asleep,proto3" json:"asleep,omitempty"`
-	// Where it is, if another cluster serves it; empty otherwise.
+	// The namespace's location if another cluster serves it, and empty otherwise.
 	Elsewhere     string `protobuf:"bytes,4,opt,name=elsewhere,proto3" json:"elsewhere,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -590,26 +590,26 @@ func (x *Namespace) GetElsewhere() string {
 	return ""
 }
 
-// APIKey describes an API key, never its secret.
+// APIKey contains an API key's metadata, without its secret.
 type APIKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The part after "flk_" and before the secret.
+	// The key ID: the part between "flk_" and the secret.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// What it is for, in its maker's words.
+	// A human-readable description.
 	Description string `protobuf:"bytes,2,opt,name=description,proto3" json:"description,omitempty"`
-	// When it was made.
+	// When it was created.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// When it ends; absent if it does not.
+	// The expiration time. Unset if it never expires.
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
-	// What it allows; empty is everything in the tenant.
+	// The key's permissions. If empty, the key has full access to the tenant.
 	Permissions []*Permission `protobuf:"bytes,5,rep,name=permissions,proto3" json:"permissions,omitempty"`
-	// When it was last used, give or take ten minutes; absent if it never was.
+	// When the key was last used, accurate to ten minutes. Unset if it was never used.
 	LastUseTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_use_time,json=lastUseTime,proto3" json:"last_use_time,omitempty"`
-	// The key that was made to take its place; empty if there is none.
+	// The ID of the replacement key, if this key was rotated.
 	ReplacedBy string `protobuf:"bytes,7,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
-	// It may not delete namespaces, whatever it allows, nor may what is made with it: it was
-	// made by an operator who may not, or with such a key. Keys that an owner among the
-	// operators makes may.
+	// If true, the key cannot delete namespaces, regardless of its permissions. This applies to keys
+	// created by an operator who is not an owner, and is inherited by credentials created with such a
+	// key.
 	KeepsNamespaces bool `protobuf:"varint,8,opt,name=keeps_namespaces,json=keepsNamespaces,proto3" json:"keeps_namespaces,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -701,22 +701,20 @@ func (x *APIKey) GetKeepsNamespaces() bool {
 	return false
 }
 
-// Issuer is an OpenID Connect issuer whose tokens a tenant lets in. A token is let
-// in when its issuer is `issuer`, its audience has `audience`, it is signed by a key
-// of the issuer, it is in its time give or take 60 s, and its claims are those of
-// one or more rules; it allows what these do.
+// Issuer is an OpenID Connect issuer that a tenant trusts. A token is accepted if it matches
+// `issuer` and `audience`, is signed by one of the issuer's keys, is currently valid (allowing 60 s
+// of clock skew), and matches at least one rule. It gets the permissions of all matching rules.
 type Issuer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What the tenant calls it: [a-z0-9-], 1 to 63 characters.
+	// The name: 1 to 63 characters from [a-z0-9-].
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The issuer's URL, with https, as in the claim `iss`.
+	// The issuer's HTTPS URL, as in the `iss` claim.
 	Issuer string `protobuf:"bytes,2,opt,name=issuer,proto3" json:"issuer,omitempty"`
-	// What the claim `aud` must have: "flotilla:<tenant>", which is the default, or
-	// that with a colon and more behind it.
+	// The value that the `aud` claim must contain: "flotilla:<tenant>" (the default) or
+	// "flotilla:<tenant>:<suffix>".
 	Audience string `protobuf:"bytes,3,opt,name=audience,proto3" json:"audience,omitempty"`
-	// The issuer's public keys as a JSON Web Key Set, of up to 64 KiB. If it is empty
-	// they are fetched from where the issuer's discovery document says, and kept for
-	// ten minutes.
+	// The issuer's public keys as a JSON Web Key Set, up to 64 KiB. If empty, the keys are fetched
+	// through OIDC discovery and cached for ten minutes.
 	Jwks string `protobuf:"bytes,4,opt,name=jwks,proto3" json:"jwks,omitempty"`
 	// 1 to 16 rules.
 	Rules         []*IssuerRule `protobuf:"bytes,5,rep,name=rules,proto3" json:"rules,omitempty"`
@@ -789,14 +787,13 @@ func (x *Issuer) GetRules() []*IssuerRule {
 	return nil
 }
 
-// IssuerRule says which claims allow what.
+// IssuerRule maps token claims to permissions.
 type IssuerRule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Claims that the token must have, 1 to 16, such as "sub" or "groups". A value
-	// with a * at its end is what the claim's must begin with. Of a claim that is a
-	// list one of the values must match.
+	// 1 to 16 required claims, such as "sub" or "groups". A value that ends in * matches by prefix.
+	// If a claim is a list, any element can match.
 	Claims map[string]string `protobuf:"bytes,1,rep,name=claims,proto3" json:"claims,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// What they allow; 1 or more.
+	// The permissions to grant. At least one is required.
 	Permissions   []*Permission `protobuf:"bytes,2,rep,name=permissions,proto3" json:"permissions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -846,7 +843,7 @@ func (x *IssuerRule) GetPermissions() []*Permission {
 	return nil
 }
 
-// GetLimitsRequest asks for the caller's tenant's limits.
+// GetLimitsRequest is the request for GetLimits.
 type GetLimitsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -883,12 +880,12 @@ func (*GetLimitsRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{7}
 }
 
-// GetLimitsResponse is the limits that hold.
+// GetLimitsResponse is the response from GetLimits.
 type GetLimitsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The limits.
+	// The effective limits.
 	Limits *Limits `protobuf:"bytes,1,opt,name=limits,proto3" json:"limits,omitempty"`
-	// The plan that they come from, unless they are the tenant's own.
+	// The plan that provides the tenant's default limits.
 	Plan          string `protobuf:"bytes,2,opt,name=plan,proto3" json:"plan,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -938,13 +935,12 @@ func (x *GetLimitsResponse) GetPlan() string {
 	return ""
 }
 
-// GetUsageRequest asks for the caller's tenant's usage.
+// GetUsageRequest is the request for GetUsage.
 type GetUsageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// From the hour that has this moment on; absent is 24 hours before the end.
+	// A time within the first hour to report. Defaults to 24 hours before the end.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// Up to the hour that has this moment; absent is now. At most 31 days after the
-	// start.
+	// A time within the last hour to report, at most 31 days after the start. Defaults to now.
 	EndTime       *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -994,13 +990,13 @@ func (x *GetUsageRequest) GetEndTime() *timestamppb.Timestamp {
 	return nil
 }
 
-// GetUsageResponse is the usage by hour.
+// GetUsageResponse is the response from GetUsage.
 type GetUsageResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In their order; hours without usage are left out. What was used in the last ten
+	// The usage per hour, in chronological order. Hours without usage are omitted. The last ten
 	// seconds may be missing.
 	Hours []*UsageHour `protobuf:"bytes,1,rep,name=hours,proto3" json:"hours,omitempty"`
-	// Their sum.
+	// The total for all hours.
 	Total         *Usage `protobuf:"bytes,2,opt,name=total,proto3" json:"total,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1055,7 +1051,7 @@ type UsageHour struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The beginning of the hour.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// What was used in it.
+	// The usage during the hour.
 	Usage         *Usage `protobuf:"bytes,2,opt,name=usage,proto3" json:"usage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1151,10 +1147,10 @@ func (x *CreateNamespacesRequest) GetNames() []string {
 	return nil
 }
 
-// CreateNamespacesResponse is the namespaces created.
+// CreateNamespacesResponse is the response from CreateNamespaces.
 type CreateNamespacesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of the names.
+	// The results, in request order.
 	Namespaces    []*Namespace `protobuf:"bytes,1,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1200,9 +1196,9 @@ func (x *CreateNamespacesResponse) GetNamespaces() []*Namespace {
 // ListNamespacesRequest pages through the namespaces.
 type ListNamespacesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most this many; 0 is 1,000, which is also the most.
+	// The page size. The default and maximum is 1,000.
 	PageSize uint32 `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// From the answer before; empty for the first page.
+	// The `next_page_token` of the previous response, or empty for the first page.
 	PageToken     string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1252,12 +1248,12 @@ func (x *ListNamespacesRequest) GetPageToken() string {
 	return ""
 }
 
-// ListNamespacesResponse is one page.
+// ListNamespacesResponse is the response from ListNamespaces.
 type ListNamespacesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By name.
+	// The results, sorted by name.
 	Namespaces []*Namespace `protobuf:"bytes,1,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// For the next page; empty on the last.
+	// The token for the next page. Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1390,16 +1386,16 @@ func (*DeleteNamespacesResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{17}
 }
 
-// CreateAPIKeyRequest describes the key to make.
+// CreateAPIKeyRequest is the request for CreateAPIKey.
 type CreateAPIKeyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What it is for; up to 256 bytes.
+	// A human-readable description, up to 256 bytes.
 	Description string `protobuf:"bytes,1,opt,name=description,proto3" json:"description,omitempty"`
-	// When it ends, in the future; absent if it does not.
+	// The expiration time, which must be in the future. By default, the key never expires.
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
-	// What it allows, up to 64; empty is everything in the tenant.
+	// Up to 64 permissions. If empty, the key has full access to the tenant.
 	Permissions []*Permission `protobuf:"bytes,3,rep,name=permissions,proto3" json:"permissions,omitempty"`
-	// Also give a pair with which clients of SQS sign as this key.
+	// If true, also returns an AWS access key with which SQS clients authenticate as the new key.
 	Aws           bool `protobuf:"varint,4,opt,name=aws,proto3" json:"aws,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1463,14 +1459,14 @@ func (x *CreateAPIKeyRequest) GetAws() bool {
 	return false
 }
 
-// CreateAPIKeyResponse is the new key.
+// CreateAPIKeyResponse is the response from CreateAPIKey.
 type CreateAPIKeyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The key's description.
+	// The new key's metadata.
 	ApiKey *APIKey `protobuf:"bytes,1,opt,name=api_key,json=apiKey,proto3" json:"api_key,omitempty"`
-	// The whole key, flk_<id>_<secret>; shown only here.
+	// The full API key, flk_<id>_<secret>. It cannot be retrieved again.
 	Secret string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
-	// Set if it was asked for.
+	// The AWS access key, if requested.
 	Aws           *AWSPair `protobuf:"bytes,3,opt,name=aws,proto3" json:"aws,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1527,7 +1523,8 @@ func (x *CreateAPIKeyResponse) GetAws() *AWSPair {
 	return nil
 }
 
-// AWSPair is an API key as AWS's SDKs take it, for SQS's protocol. It is shown only when the key is made.
+// AWSPair is an API key in the form of an AWS access key, for the SQS protocol. It is returned only
+// when the key is created.
 type AWSPair struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// For AWS_ACCESS_KEY_ID.
@@ -1582,7 +1579,7 @@ func (x *AWSPair) GetSecretAccessKey() string {
 	return ""
 }
 
-// ListAPIKeysRequest asks for the tenant's keys.
+// ListAPIKeysRequest is the request for ListAPIKeys.
 type ListAPIKeysRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1619,10 +1616,10 @@ func (*ListAPIKeysRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{21}
 }
 
-// ListAPIKeysResponse is the tenant's keys.
+// ListAPIKeysResponse is the response from ListAPIKeys.
 type ListAPIKeysResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By id.
+	// The results, sorted by ID.
 	ApiKeys       []*APIKey `protobuf:"bytes,1,rep,name=api_keys,json=apiKeys,proto3" json:"api_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1668,15 +1665,14 @@ func (x *ListAPIKeysResponse) GetApiKeys() []*APIKey {
 // RotateAPIKeyRequest names the key to replace.
 type RotateAPIKeyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The key's id.
+	// The key ID.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// For how long the key that is replaced is still good: absent is 24 hours, 30
-	// days the most.
+	// How long the old key stays valid. Defaults to 24 hours, up to 30 days.
 	Overlap *durationpb.Duration `protobuf:"bytes,2,opt,name=overlap,proto3" json:"overlap,omitempty"`
-	// When the new key ends. Absent gives it the lifetime of the one that it replaces,
-	// from now on: it never ends only if that one never did.
+	// When the new key expires. By default, it gets the same lifetime as the old key, starting now.
+	// If the old key had no expiration, neither does the new key.
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
-	// Also give a pair with which clients of SQS sign as the new key.
+	// If true, also returns an AWS access key with which SQS clients authenticate as the new key.
 	Aws           bool `protobuf:"varint,4,opt,name=aws,proto3" json:"aws,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1740,16 +1736,16 @@ func (x *RotateAPIKeyRequest) GetAws() bool {
 	return false
 }
 
-// RotateAPIKeyResponse is the new key.
+// RotateAPIKeyResponse is the response from RotateAPIKey.
 type RotateAPIKeyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The new key's description.
+	// The new key's metadata.
 	ApiKey *APIKey `protobuf:"bytes,1,opt,name=api_key,json=apiKey,proto3" json:"api_key,omitempty"`
-	// The whole key, flk_<id>_<secret>; shown only here.
+	// The full API key, flk_<id>_<secret>. It cannot be retrieved again.
 	Secret string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
-	// The key that was replaced, with the time at which it ends.
+	// The old key, with its expiration time.
 	Replaced *APIKey `protobuf:"bytes,3,opt,name=replaced,proto3" json:"replaced,omitempty"`
-	// Set if it was asked for.
+	// The AWS access key, if requested.
 	Aws           *AWSPair `protobuf:"bytes,4,opt,name=aws,proto3" json:"aws,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1813,10 +1809,10 @@ func (x *RotateAPIKeyResponse) GetAws() *AWSPair {
 	return nil
 }
 
-// RevokeAPIKeyRequest names the key to end.
+// RevokeAPIKeyRequest is the request for RevokeAPIKey.
 type RevokeAPIKeyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The key's id.
+	// The key ID.
 	Id            string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1896,11 +1892,11 @@ func (*RevokeAPIKeyResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{26}
 }
 
-// SetIssuerRequest is the issuer to set.
+// SetIssuerRequest is the request for SetIssuer.
 type SetIssuerRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One of the same name is replaced. It takes up to 128 KiB. A tenant has up to 16,
-	// of 512 KiB together.
+	// The issuer, up to 128 KiB. It replaces any issuer with the same name. A tenant can have up to
+	// 16 issuers, 512 KiB in total.
 	Issuer        *Issuer `protobuf:"bytes,1,opt,name=issuer,proto3" json:"issuer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1943,10 +1939,10 @@ func (x *SetIssuerRequest) GetIssuer() *Issuer {
 	return nil
 }
 
-// SetIssuerResponse is the issuer as it is set.
+// SetIssuerResponse is the response from SetIssuer.
 type SetIssuerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With the defaults filled in.
+	// The issuer, with defaults applied.
 	Issuer        *Issuer `protobuf:"bytes,1,opt,name=issuer,proto3" json:"issuer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1989,7 +1985,7 @@ func (x *SetIssuerResponse) GetIssuer() *Issuer {
 	return nil
 }
 
-// ListIssuersRequest asks for the tenant's issuers.
+// ListIssuersRequest is the request for ListIssuers.
 type ListIssuersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2026,13 +2022,13 @@ func (*ListIssuersRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{29}
 }
 
-// ListIssuersResponse is the tenant's issuers.
+// ListIssuersResponse is the response from ListIssuers.
 type ListIssuersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By name.
+	// The results, sorted by name.
 	Issuers []*Issuer `protobuf:"bytes,1,rep,name=issuers,proto3" json:"issuers,omitempty"`
-	// The names of those whose keys the node that answers could not fetch when it last
-	// tried. While it has none of theirs their tokens are refused as UNAUTHENTICATED.
+	// The names of the issuers whose keys this node failed to fetch on its last attempt. If the node
+	// has no keys for an issuer, it rejects the issuer's tokens with UNAUTHENTICATED.
 	Unreachable   []string `protobuf:"bytes,2,rep,name=unreachable,proto3" json:"unreachable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2085,7 +2081,7 @@ func (x *ListIssuersResponse) GetUnreachable() []string {
 // DeleteIssuerRequest names the issuer to delete.
 type DeleteIssuerRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2165,11 +2161,11 @@ func (*DeleteIssuerResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{32}
 }
 
-// SetOriginsRequest is all origins of the tenant.
+// SetOriginsRequest is the request for SetOrigins.
 type SetOriginsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Up to 64, such as https://app.example.com; https://*.example.com is every name under
-	// example.com, and * every site. They replace those that were set.
+	// Up to 64 origins, such as https://app.example.com, which replace the current list.
+	// https://*.example.com matches all subdomains of example.com, and * matches any origin.
 	Origins       []string `protobuf:"bytes,1,rep,name=origins,proto3" json:"origins,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2212,10 +2208,10 @@ func (x *SetOriginsRequest) GetOrigins() []string {
 	return nil
 }
 
-// SetOriginsResponse is the origins as they are set.
+// SetOriginsResponse is the response from SetOrigins.
 type SetOriginsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As browsers spell them.
+	// The origins, normalized to the form that browsers send.
 	Origins       []string `protobuf:"bytes,1,rep,name=origins,proto3" json:"origins,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2258,7 +2254,7 @@ func (x *SetOriginsResponse) GetOrigins() []string {
 	return nil
 }
 
-// ListOriginsRequest asks for the tenant's origins.
+// ListOriginsRequest is the request for ListOrigins.
 type ListOriginsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2295,10 +2291,10 @@ func (*ListOriginsRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{35}
 }
 
-// ListOriginsResponse is the tenant's origins.
+// ListOriginsResponse is the response from ListOrigins.
 type ListOriginsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order in which they were set.
+	// The origins, in the order they were set.
 	Origins       []string `protobuf:"bytes,1,rep,name=origins,proto3" json:"origins,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -22,13 +22,13 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// AwaitRequest begins and ends waits. One that is empty is answered at once, by one that is
-// empty: a sign of life.
+// AwaitRequest starts and cancels waits. An empty request is a heartbeat, which gets an empty
+// response immediately.
 type AwaitRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What to wait for, up to 1,000 at a time.
+	// The waits to start, up to 1,000 at a time.
 	Waits []*Wait `protobuf:"bytes,1,rep,name=waits,proto3" json:"waits,omitempty"`
-	// What to wait for no longer, by id. One whose answer is on its way may still get it.
+	// The IDs of the waits to cancel. A result that is already in transit may still arrive.
 	CancelIds     []uint64 `protobuf:"varint,2,rep,packed,name=cancel_ids,json=cancelIds,proto3" json:"cancel_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -81,13 +81,13 @@ func (x *AwaitRequest) GetCancelIds() []uint64 {
 // Wait is one request to wait for.
 type Wait struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Chosen by the caller, and repeated in the answer. Unique among those of the stream that
-	// have no answer yet.
+	// An ID chosen by the caller and echoed in the result. It must be unique among the stream's
+	// pending waits.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// A request whose answer can be waited for, such as an AwaitLockRequest, a LeaderRequest, a
-	// ResolveServiceRequest or a FetchConfigsRequest. Its `wait` is not looked at.
+	// A request that supports waiting, such as an AwaitLockRequest, LeaderRequest,
+	// ResolveServiceRequest or FetchConfigsRequest. Its `wait` field is ignored.
 	Request *anypb.Any `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
-	// The trace that it is a part of, as Operation.trace_parent says it.
+	// The optional trace context, in the format of the W3C `traceparent` header.
 	TraceParent   string `protobuf:"bytes,3,opt,name=trace_parent,json=traceParent,proto3" json:"trace_parent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -144,10 +144,10 @@ func (x *Wait) GetTraceParent() string {
 	return ""
 }
 
-// AwaitResponse is answers that have come.
+// AwaitResponse is the response from Await.
 type AwaitResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Each wait has one.
+	// One result per completed wait.
 	Results       []*WaitResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -190,12 +190,12 @@ func (x *AwaitResponse) GetResults() []*WaitResult {
 	return nil
 }
 
-// WaitResult is the end of a wait.
+// WaitResult is the outcome of a wait.
 type WaitResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The wait's id.
+	// The wait's ID.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The answer or the error.
+	// The response or the error.
 	//
 	// Types that are valid to be assigned to Result:
 	//
@@ -283,17 +283,17 @@ type isWaitResult_Result interface {
 }
 
 type WaitResult_Answer struct {
-	// The answer to the request, such as a LeaderResponse.
+	// The response, such as a LeaderResponse.
 	Answer *anypb.Any `protobuf:"bytes,2,opt,name=answer,proto3,oneof"`
 }
 
 type WaitResult_Error struct {
-	// Why it was refused, or cannot be waited for any more.
+	// The error, if the wait was rejected or cannot continue.
 	Error *Error `protobuf:"bytes,3,opt,name=error,proto3,oneof"`
 }
 
 type WaitResult_Large struct {
-	// There is an answer, and it is too large to be sent here: ask for it by a call of its own.
+	// True if the response is too large for this stream. Fetch it with a separate call.
 	Large bool `protobuf:"varint,4,opt,name=large,proto3,oneof"`
 }
 

@@ -21,15 +21,15 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// What happened to the key.
+// Type is the kind of change.
 type Event_Type int32
 
 const (
 	// Never sent.
 	Event_TYPE_UNSPECIFIED Event_Type = 0
-	// It was written.
+	// The key was written.
 	Event_TYPE_PUT Event_Type = 1
-	// It was deleted, by a caller or by the end of its lease.
+	// The key was deleted, by a client or because its lease ended.
 	Event_TYPE_DELETE Event_Type = 2
 )
 
@@ -74,19 +74,16 @@ func (Event_Type) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_v1_watch_proto_rawDescGZIP(), []int{0, 0}
 }
 
-// Event is one change of one key.
+// Event is a change to a key.
 type Event struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What happened.
+	// The kind of change.
 	Type Event_Type `protobuf:"varint,1,opt,name=type,proto3,enum=flotilla.v1.Event_Type" json:"type,omitempty"`
-	// The version that was written. Of a deletion it holds `key` and
-	// `mod_revision` alone.
+	// The new version. For a deletion, only `key` and `mod_revision` are set.
 	Kv *KeyValue `protobuf:"bytes,2,opt,name=kv,proto3" json:"kv,omitempty"`
-	// The version before, when it was asked for and existed, and its revision is
-	// not compacted. Of a revision whose values before take more than 16 MiB, a
-	// watch without `fragment` gets the first 16 MiB of them, and of the other
-	// events no `prev_kv`; one with `fragment` gets all. A deletion, and a write
-	// with a `version` above 1, had a version before.
+	// The previous version, if it was requested and has not been compacted. Every deletion, and every
+	// write with a `version` above 1, has a previous version. Without `fragment`, a watch receives up
+	// to 16 MiB of previous values per revision, and the remaining events omit `prev_kv`.
 	PrevKv        *KeyValue `protobuf:"bytes,3,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -143,41 +140,40 @@ func (x *Event) GetPrevKv() *KeyValue {
 	return nil
 }
 
-// WatchCreate begins a watch.
+// WatchCreate starts a watch.
 type WatchCreate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Identifies the watch on this stream; 0 lets the server choose. A number in
-	// use is refused.
+	// Identifies the watch on this stream. Use 0 to let the server choose. An ID that is in use is
+	// rejected.
 	WatchId int64 `protobuf:"varint,2,opt,name=watch_id,json=watchId,proto3" json:"watch_id,omitempty"`
-	// The keys to watch: one of the two must be set.
+	// The keys to watch. Required.
 	//
 	// Types that are valid to be assigned to Target:
 	//
 	//	*WatchCreate_Key
 	//	*WatchCreate_Range
 	Target isWatchCreate_Target `protobuf_oneof:"target"`
-	// First revision to show; 0 shows what changes from now on. Older than the
-	// compact revision is refused with REVISION_COMPACTED, unless it is known that
-	// nothing was missed. It may be in the future.
+	// The first revision to deliver, which can be in the future. By default, the watch starts with
+	// the next change. A compacted revision fails with REVISION_COMPACTED, unless the server knows
+	// that no events were missed.
 	StartRevision uint64 `protobuf:"varint,5,opt,name=start_revision,json=startRevision,proto3" json:"start_revision,omitempty"`
-	// Fill `prev_kv` of the events.
+	// If true, events include `prev_kv`.
 	PrevKv bool `protobuf:"varint,6,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
-	// Leave out writes.
+	// If true, omits put events.
 	NoPut bool `protobuf:"varint,7,opt,name=no_put,json=noPut,proto3" json:"no_put,omitempty"`
-	// Leave out deletions.
+	// If true, omits delete events.
 	NoDelete bool `protobuf:"varint,8,opt,name=no_delete,json=noDelete,proto3" json:"no_delete,omitempty"`
-	// Split the events of one revision over several answers when they are many;
-	// all but the last one have `fragment` set.
+	// If true, a large revision can be split across several responses. All but the last have
+	// `fragment` set.
 	Fragment bool `protobuf:"varint,9,opt,name=fragment,proto3" json:"fragment,omitempty"`
-	// Tell the revision of this watch from time to time while nothing happens, and not only
-	// that of one of the stream's.
+	// If true, sends periodic progress notifications while this watch is idle. By default, only one
+	// watch per stream receives them.
 	ProgressNotify bool `protobuf:"varint,10,opt,name=progress_notify,json=progressNotify,proto3" json:"progress_notify,omitempty"`
-	// The caller has seen everything before `start_revision`. If the namespace never
-	// came that far, its data was put back to an earlier moment, and what the caller
-	// knows is not so any more: then the watch is refused with REVISION_COMPACTED, so
-	// that it starts over.
+	// Set this if the client has seen every event before `start_revision`. If the namespace has not
+	// reached that point, it was restored to an earlier state and the client's data is invalid. The
+	// watch then fails with REVISION_COMPACTED, so that the client starts over.
 	Resumes       bool `protobuf:"varint,11,opt,name=resumes,proto3" json:"resumes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -311,7 +307,7 @@ type WatchCreate_Key struct {
 }
 
 type WatchCreate_Range struct {
-	// All keys of a range. An empty KeyRange is every key of the namespace.
+	// A range of keys. An empty KeyRange selects every key in the namespace.
 	Range *KeyRange `protobuf:"bytes,4,opt,name=range,proto3,oneof"`
 }
 
@@ -319,10 +315,10 @@ func (*WatchCreate_Key) isWatchCreate_Target() {}
 
 func (*WatchCreate_Range) isWatchCreate_Target() {}
 
-// WatchCancel ends a watch.
+// WatchCancel cancels a watch.
 type WatchCancel struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The watch.
+	// The watch ID.
 	WatchId       int64 `protobuf:"varint,1,opt,name=watch_id,json=watchId,proto3" json:"watch_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -365,11 +361,10 @@ func (x *WatchCancel) GetWatchId() int64 {
 	return 0
 }
 
-// WatchProgress asks how far a watch came.
+// WatchProgress requests a progress notification.
 type WatchProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The watch; 0 asks for one answer for all watches of the stream, which
-	// comes when all are up to date.
+	// The watch ID. Use 0 to get a single notification once all watches on the stream have caught up.
 	WatchId       int64 `protobuf:"varint,1,opt,name=watch_id,json=watchId,proto3" json:"watch_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -412,10 +407,10 @@ func (x *WatchProgress) GetWatchId() int64 {
 	return 0
 }
 
-// WatchRequest is one request on a stream of watches.
+// WatchRequest is a request on a watch stream.
 type WatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One must be set.
+	// Required.
 	//
 	// Types that are valid to be assigned to Request:
 	//
@@ -496,17 +491,17 @@ type isWatchRequest_Request interface {
 }
 
 type WatchRequest_Create struct {
-	// Begin a watch.
+	// Start a watch.
 	Create *WatchCreate `protobuf:"bytes,1,opt,name=create,proto3,oneof"`
 }
 
 type WatchRequest_Cancel struct {
-	// End a watch.
+	// Cancel a watch.
 	Cancel *WatchCancel `protobuf:"bytes,2,opt,name=cancel,proto3,oneof"`
 }
 
 type WatchRequest_Progress struct {
-	// Ask for progress.
+	// Request a progress notification.
 	Progress *WatchProgress `protobuf:"bytes,3,opt,name=progress,proto3,oneof"`
 }
 
@@ -516,29 +511,28 @@ func (*WatchRequest_Cancel) isWatchRequest_Request() {}
 
 func (*WatchRequest_Progress) isWatchRequest_Request() {}
 
-// WatchResponse is one answer on a stream of watches.
+// WatchResponse is a response on a watch stream.
 type WatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The watch; 0 when progress of all watches was asked for.
+	// The watch ID, or 0 in a progress notification for the whole stream.
 	WatchId int64 `protobuf:"varint,1,opt,name=watch_id,json=watchId,proto3" json:"watch_id,omitempty"`
-	// All events up to this revision were sent, unless `fragment` is set. An
-	// answer without events, `created` and `canceled` is a notice of progress.
-	// Of one for all watches it holds for each, and is 0 when there is none, or
-	// when they are of several namespaces.
+	// All events up to this revision have been sent, unless `fragment` is set. A response without
+	// events, `created` or `canceled` is a progress notification. In a notification for the whole
+	// stream, the revision applies to every watch. It is 0 if there are no watches or they span
+	// several namespaces.
 	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The watch has begun; its events follow.
+	// True if the watch has started. Its events follow.
 	Created bool `protobuf:"varint,3,opt,name=created,proto3" json:"created,omitempty"`
-	// The watch has ended; nothing follows. Without `created` before, it was
-	// refused.
+	// True if this is the watch's last response. If there was no `created` response, the watch was
+	// rejected.
 	Canceled bool `protobuf:"varint,4,opt,name=canceled,proto3" json:"canceled,omitempty"`
-	// Why it ended, if it was not asked to; or why the request cannot be done,
-	// as WATCH_NOT_FOUND.
+	// The error that ended the watch, or that caused a request to fail, such as WATCH_NOT_FOUND.
 	Error *Error `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
-	// More events of `revision` follow in the next answer of this watch.
+	// True if the watch's next response has more events for `revision`.
 	Fragment bool `protobuf:"varint,6,opt,name=fragment,proto3" json:"fragment,omitempty"`
-	// The changes, in their order.
+	// The events, in order.
 	Events []*Event `protobuf:"bytes,7,rep,name=events,proto3" json:"events,omitempty"`
-	// With `canceled`: the revision to begin again from.
+	// The revision to resume from, if `canceled` is set.
 	ResumeRevision uint64 `protobuf:"varint,8,opt,name=resume_revision,json=resumeRevision,proto3" json:"resume_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -630,7 +624,7 @@ func (x *WatchResponse) GetResumeRevision() uint64 {
 	return 0
 }
 
-// WatchOneRequest begins a watch on a stream of its own.
+// WatchOneRequest is the request for WatchOne.
 type WatchOneRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The watch; its `watch_id` is ignored.
@@ -676,10 +670,10 @@ func (x *WatchOneRequest) GetWatch() *WatchCreate {
 	return nil
 }
 
-// WatchOneResponse is one answer of the watch.
+// WatchOneResponse is the response from WatchOne.
 type WatchOneResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The answer. The first one has `created` set.
+	// A watch response. The first has `created` set.
 	Watch         *WatchResponse `protobuf:"bytes,1,opt,name=watch,proto3" json:"watch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -722,11 +716,11 @@ func (x *WatchOneResponse) GetWatch() *WatchResponse {
 	return nil
 }
 
-// WatchManyRequest begins watches on a stream of their own.
+// WatchManyRequest is the request for WatchMany.
 type WatchManyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 1,000 watches, each with a `watch_id` of its own or none. One that is refused keeps no
-	// other from beginning.
+	// 1 to 1,000 watches. Each `watch_id` must be unique or 0. If one watch is rejected, the others
+	// still start.
 	Watches       []*WatchCreate `protobuf:"bytes,1,rep,name=watches,proto3" json:"watches,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -769,10 +763,10 @@ func (x *WatchManyRequest) GetWatches() []*WatchCreate {
 	return nil
 }
 
-// WatchManyResponse is one answer of one of the watches.
+// WatchManyResponse is the response from WatchMany.
 type WatchManyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The answer. The first one of each watch has `created` or `canceled` set.
+	// A watch response. The first for each watch has `created` or `canceled` set.
 	Watch         *WatchResponse `protobuf:"bytes,1,opt,name=watch,proto3" json:"watch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

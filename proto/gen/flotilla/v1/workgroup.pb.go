@@ -23,18 +23,17 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// WorkGroupSettings are the settings of a group.
+// WorkGroupSettings configures a work group.
 type WorkGroupSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How many partitions there are: 1 to 4,096, numbered from 0.
+	// The number of partitions, from 1 to 4,096. They are numbered from 0.
 	Partitions uint32 `protobuf:"varint,1,opt,name=partitions,proto3" json:"partitions,omitempty"`
-	// For how long the partitions of a worker that is gone wait for it, up to 1 h. One that joins again
-	// under its name within that time gets them back, and those of the others do not move. Absent is not
-	// at all.
+	// How long to reserve a departed worker's partitions. Defaults to 0, up to 1 h. If the worker
+	// rejoins with the same name in time, it reclaims them without a rebalance.
 	Grace *durationpb.Duration `protobuf:"bytes,2,opt,name=grace,proto3" json:"grace,omitempty"`
-	// A worker that has not reported progress for so long loses its partitions, though its lease goes on:
-	// 1 s to 24 h. Absent is never. If it is changed, those that are there go on by what they know until
-	// they report for the first time after that.
+	// If set, a worker that reports no progress for this long loses its partitions, even if its lease
+	// is alive. From 1 s to 24 h. After a change, existing workers keep the old deadline until their
+	// next report.
 	ProgressWithin *durationpb.Duration `protobuf:"bytes,3,opt,name=progress_within,json=progressWithin,proto3" json:"progress_within,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -94,15 +93,16 @@ func (x *WorkGroupSettings) GetProgressWithin() *durationpb.Duration {
 // SetWorkGroupRequest creates or changes a group.
 type SetWorkGroupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The group: 1 to 256 bytes.
+	// The name of the work group, 1 to 256 bytes.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// All settings. Partitions that are no longer needed are taken from their workers as others are.
+	// The complete settings. If the number of partitions decreases, workers release the surplus
+	// partitions as in a rebalance.
 	Settings *WorkGroupSettings `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -173,7 +173,7 @@ func (x *SetWorkGroupRequest) GetFence() *Fence {
 	return nil
 }
 
-// SetWorkGroupResponse confirms that the group has these settings.
+// SetWorkGroupResponse is the response from SetWorkGroup.
 type SetWorkGroupResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -213,24 +213,24 @@ func (*SetWorkGroupResponse) Descriptor() ([]byte, []int) {
 // JoinWorkGroupRequest adds a worker.
 type JoinWorkGroupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The group.
+	// The name of the work group.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// Tells the worker apart from the others: 1 to 256 bytes. If one of this name is there, the new one
-	// takes its place as soon as the former one has stopped, or its lease has ended.
+	// The worker's unique name, 1 to 256 bytes. If the name is in use, the new worker takes over once
+	// the old worker stops or loses its lease.
 	Worker string `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`
-	// The lease that the membership ends with. Without it the request is refused with LEASE_NOT_FOUND.
+	// The lease to attach the worker to. Fails with LEASE_NOT_FOUND if the lease does not exist.
 	Lease int64 `protobuf:"varint,5,opt,name=lease,proto3" json:"lease,omitempty"`
-	// How many partitions the group has. If it does not exist it is created with so many; if it has
-	// another number the request is refused with WORK_GROUP_DIFFERS. 0 is what the group has.
+	// The number of partitions, used to create the group if it does not exist. Fails with
+	// WORK_GROUP_DIFFERS if the group has a different number. Use 0 to accept the existing number.
 	Partitions uint32 `protobuf:"varint,6,opt,name=partitions,proto3" json:"partitions,omitempty"`
-	// The token of the membership that ended with an earlier lease. It is refused with NAME_TAKEN if
-	// another process has joined under the name since.
+	// When rejoining after losing a lease, the previous token. Fails with NAME_TAKEN if another
+	// process has since joined with the same name.
 	FormerToken uint64 `protobuf:"varint,7,opt,name=former_token,json=formerToken,proto3" json:"former_token,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,8,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -322,10 +322,10 @@ func (x *JoinWorkGroupRequest) GetFence() *Fence {
 	return nil
 }
 
-// JoinWorkGroupResponse is the membership.
+// JoinWorkGroupResponse is the response from JoinWorkGroup.
 type JoinWorkGroupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Names the worker in later requests.
+	// Identifies the worker in later requests.
 	Token uint64 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
 	// The group's settings.
 	Settings      *WorkGroupSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
@@ -377,14 +377,14 @@ func (x *JoinWorkGroupResponse) GetSettings() *WorkGroupSettings {
 	return nil
 }
 
-// Partition is a part of the work.
+// Partition is a unit of work that is assigned to a worker.
 type Partition struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number.
+	// The partition number.
 	Number uint32 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	// The fencing token of its owner. It grows from owner to owner.
+	// The owner's fencing token. Each new owner gets a higher token.
 	Token uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
-	// Somebody else is to have it: stop the work on it, and then release it.
+	// True if the partition is being reassigned. Stop processing it, and then release it.
 	Release       bool `protobuf:"varint,3,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -441,21 +441,20 @@ func (x *Partition) GetRelease() bool {
 	return false
 }
 
-// AwaitAssignmentRequest asks for the partitions of a worker.
+// AwaitAssignmentRequest is the request for AwaitAssignment.
 type AwaitAssignmentRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The group.
+	// The name of the work group.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// The token that JoinWorkGroup returned. If it is no longer valid the request is refused with
-	// FENCING_TOKEN_STALE at once: the lease has ended, the worker has left or was replaced, or it has
-	// reported no progress.
+	// The token returned by JoinWorkGroup. Fails immediately with FENCING_TOKEN_STALE if the worker
+	// has lost its lease, left, been replaced or missed its progress deadline.
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
-	// Wait while the version is this one, which the caller has already.
+	// The version that the caller already has. The call waits for a different version.
 	KnownVersion *uint64 `protobuf:"varint,4,opt,name=known_version,json=knownVersion,proto3,oneof" json:"known_version,omitempty"`
-	// How long to wait for another version, up to an hour; absent is not at all. If it is still the
-	// known one after that, the partitions are left out of the answer.
+	// How long to wait for a different version, up to an hour. By default, the call does not wait. If
+	// the version is unchanged, the response omits the partitions.
 	Wait          *durationpb.Duration `protobuf:"bytes,5,opt,name=wait,proto3" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -526,14 +525,15 @@ func (x *AwaitAssignmentRequest) GetWait() *durationpb.Duration {
 	return nil
 }
 
-// AwaitAssignmentResponse is the partitions of a worker.
+// AwaitAssignmentResponse is the response from AwaitAssignment.
 type AwaitAssignmentResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Differs after each change.
+	// A number that changes whenever the assignment changes.
 	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// The partitions, ordered by number.
 	Partitions []*Partition `protobuf:"bytes,2,rep,name=partitions,proto3" json:"partitions,omitempty"`
-	// Another process has joined under the worker's name, and waits until this one has stopped.
+	// True if another process has joined with the same name, and will take over when this worker
+	// stops.
 	Replaced bool `protobuf:"varint,3,opt,name=replaced,proto3" json:"replaced,omitempty"`
 	// The group's settings.
 	Settings      *WorkGroupSettings `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
@@ -599,16 +599,16 @@ func (x *AwaitAssignmentResponse) GetSettings() *WorkGroupSettings {
 	return nil
 }
 
-// ObserveAssignmentRequest asks for the partitions of a worker, now and after each change.
+// ObserveAssignmentRequest is the request for ObserveAssignment.
 type ObserveAssignmentRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The group.
+	// The name of the work group.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// See AwaitAssignmentRequest.
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
-	// Leave out the version that the caller has already, from before the stream was lost.
+	// When reconnecting, the last version that the caller received. It is not sent again.
 	KnownVersion  *uint64 `protobuf:"varint,4,opt,name=known_version,json=knownVersion,proto3,oneof" json:"known_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -672,16 +672,16 @@ func (x *ObserveAssignmentRequest) GetKnownVersion() uint64 {
 	return 0
 }
 
-// ObserveAssignmentResponse is the partitions of a worker.
+// ObserveAssignmentResponse is the response from ObserveAssignment.
 type ObserveAssignmentResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As in AwaitAssignmentResponse.
+	// See AwaitAssignmentResponse.
 	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	// As in AwaitAssignmentResponse.
+	// See AwaitAssignmentResponse.
 	Partitions []*Partition `protobuf:"bytes,2,rep,name=partitions,proto3" json:"partitions,omitempty"`
-	// As in AwaitAssignmentResponse.
+	// See AwaitAssignmentResponse.
 	Replaced bool `protobuf:"varint,3,opt,name=replaced,proto3" json:"replaced,omitempty"`
-	// As in AwaitAssignmentResponse.
+	// See AwaitAssignmentResponse.
 	Settings      *WorkGroupSettings `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -745,21 +745,21 @@ func (x *ObserveAssignmentResponse) GetSettings() *WorkGroupSettings {
 	return nil
 }
 
-// ReleasePartitionsRequest gives partitions back.
+// ReleasePartitionsRequest is the request for ReleasePartitions.
 type ReleasePartitionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The group.
+	// The name of the work group.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// The token that JoinWorkGroup returned.
 	Token uint64 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
-	// The fencing tokens of the partitions, as they were assigned. Those that are not the worker's any
-	// more are ignored.
+	// The fencing tokens of the partitions to release. Partitions that the worker no longer owns are
+	// ignored.
 	PartitionTokens []uint64 `protobuf:"varint,5,rep,packed,name=partition_tokens,json=partitionTokens,proto3" json:"partition_tokens,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -837,7 +837,7 @@ func (x *ReleasePartitionsRequest) GetFence() *Fence {
 	return nil
 }
 
-// ReleasePartitionsResponse confirms that the worker does not own them.
+// ReleasePartitionsResponse is empty.
 type ReleasePartitionsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -877,18 +877,18 @@ func (*ReleasePartitionsResponse) Descriptor() ([]byte, []int) {
 // ReportProgressRequest reports progress.
 type ReportProgressRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The group.
+	// The name of the work group.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// The token that JoinWorkGroup returned.
 	Token uint64 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
-	// Within which time the worker knows that it has to report again: it is given that at least. Absent is
-	// what the group's settings say.
+	// The progress interval that the worker is using. It gets at least this long until its next
+	// report. Defaults to the group's setting.
 	ProgressWithin *durationpb.Duration `protobuf:"bytes,6,opt,name=progress_within,json=progressWithin,proto3" json:"progress_within,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1006,17 +1006,17 @@ func (*ReportProgressResponse) Descriptor() ([]byte, []int) {
 // LeaveWorkGroupRequest removes a worker.
 type LeaveWorkGroupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The group.
+	// The name of the work group.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// The token that JoinWorkGroup returned.
 	Token uint64 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
-	// The worker does not come back: its partitions go to others at once, and do not wait for it.
+	// If true, reassigns the worker's partitions immediately, without a grace period.
 	ForGood bool `protobuf:"varint,5,opt,name=for_good,json=forGood,proto3" json:"for_good,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1094,7 +1094,7 @@ func (x *LeaveWorkGroupRequest) GetFence() *Fence {
 	return nil
 }
 
-// LeaveWorkGroupResponse confirms that the worker is not in the group.
+// LeaveWorkGroupResponse is the response from LeaveWorkGroup.
 type LeaveWorkGroupResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1134,17 +1134,18 @@ func (*LeaveWorkGroupResponse) Descriptor() ([]byte, []int) {
 // Worker is a member of a group.
 type Worker struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The token of its membership; 0 while it is away.
+	// The membership token, or 0 while the worker is away.
 	Token uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
-	// The lease it is on; 0 while it is away.
+	// The worker's lease, or 0 while the worker is away.
 	Lease int64 `protobuf:"varint,3,opt,name=lease,proto3" json:"lease,omitempty"`
-	// When it joined, or went away.
+	// When the worker joined or left.
 	Since *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
-	// It is away, and its partitions wait for it.
+	// True if the worker has left, and its partitions are reserved for the grace period.
 	Away bool `protobuf:"varint,5,opt,name=away,proto3" json:"away,omitempty"`
-	// Another process has joined under its name, and takes its place when it has stopped.
+	// True if another process has joined with the same name, and will take over when this worker
+	// stops.
 	Replaced bool `protobuf:"varint,6,opt,name=replaced,proto3" json:"replaced,omitempty"`
 	// Its partitions, ordered by number.
 	Partitions    []*Partition `protobuf:"bytes,7,rep,name=partitions,proto3" json:"partitions,omitempty"`
@@ -1231,12 +1232,12 @@ func (x *Worker) GetPartitions() []*Partition {
 	return nil
 }
 
-// GetWorkGroupRequest asks for a group.
+// GetWorkGroupRequest is the request for GetWorkGroup.
 type GetWorkGroupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The group.
+	// The name of the work group.
 	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1286,14 +1287,14 @@ func (x *GetWorkGroupRequest) GetName() string {
 	return ""
 }
 
-// GetWorkGroupResponse is a group.
+// GetWorkGroupResponse is the response from GetWorkGroup.
 type GetWorkGroupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Absent if there is no such group.
+	// The settings. Unset if the group does not exist.
 	Settings *WorkGroupSettings `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
-	// In the order in which they joined.
+	// The workers, in the order they joined.
 	Workers []*Worker `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"`
-	// The partitions that nobody has.
+	// The unassigned partitions.
 	Free          []uint32 `protobuf:"varint,3,rep,packed,name=free,proto3" json:"free,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1353,11 +1354,11 @@ func (x *GetWorkGroupResponse) GetFree() []uint32 {
 // WorkGroupInfo describes a group.
 type WorkGroupInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Its settings.
+	// The settings.
 	Settings *WorkGroupSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
-	// The number of its workers, without those who are away.
+	// The number of workers, excluding workers that are away.
 	Workers       uint32 `protobuf:"varint,3,opt,name=workers,proto3" json:"workers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1417,13 +1418,13 @@ func (x *WorkGroupInfo) GetWorkers() uint32 {
 // ListWorkGroupsRequest lists groups.
 type ListWorkGroupsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Groups whose names begin with this; empty is all.
+	// If set, lists only groups whose names have this prefix.
 	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// Groups after this name, in byte order; empty is from the first.
+	// If set, the list starts after this name, in byte order.
 	After string `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
-	// At most this many; 0 is 100, which is the most.
+	// The page size. The default and maximum is 100.
 	Limit         uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1487,12 +1488,12 @@ func (x *ListWorkGroupsRequest) GetLimit() uint32 {
 	return 0
 }
 
-// ListWorkGroupsResponse is a page of groups.
+// ListWorkGroupsResponse is the response from ListWorkGroups.
 type ListWorkGroupsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In byte order of their names.
+	// The results, sorted by name in byte order.
 	Groups []*WorkGroupInfo `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
-	// There are more: ask again after the last one.
+	// True if there are more results. Request the next page starting after the last result.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1545,13 +1546,13 @@ func (x *ListWorkGroupsResponse) GetMore() bool {
 // DeleteWorkGroupRequest removes a group.
 type DeleteWorkGroupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Makes a retry safe; up to 64 bytes.
+	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The group.
+	// The name of the work group.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// Refuse it unless this lock is still held.
+	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1615,10 +1616,10 @@ func (x *DeleteWorkGroupRequest) GetFence() *Fence {
 	return nil
 }
 
-// DeleteWorkGroupResponse reports what was removed.
+// DeleteWorkGroupResponse is the response from DeleteWorkGroup.
 type DeleteWorkGroupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// There was such a group.
+	// True if the group existed.
 	Deleted       bool `protobuf:"varint,1,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -24,17 +24,17 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// TenantState is what becomes of a tenant.
+// TenantState is a tenant's lifecycle state.
 type TenantState int32
 
 const (
-	// Not said.
+	// Not set.
 	TenantState_TENANT_STATE_UNSPECIFIED TenantState = 0
-	// Its credentials are let in.
+	// The tenant's credentials are accepted.
 	TenantState_TENANT_STATE_ACTIVE TenantState = 1
-	// Its credentials are refused, its data stays.
+	// The tenant's credentials are rejected, but its data is kept.
 	TenantState_TENANT_STATE_SUSPENDED TenantState = 2
-	// As suspended, until its data is removed.
+	// The tenant is suspended, and its data will be purged.
 	TenantState_TENANT_STATE_DELETING TenantState = 3
 )
 
@@ -81,13 +81,13 @@ func (TenantState) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{0}
 }
 
-// OperatorRole is what an operator may do. Each may do what those before it may.
+// OperatorRole determines an operator's permissions. Each role includes the roles before it.
 type OperatorRole int32
 
 const (
-	// Not said.
+	// Not set.
 	OperatorRole_OPERATOR_ROLE_UNSPECIFIED OperatorRole = 0
-	// See tenants, limits, usage and the audit log.
+	// View tenants, limits, usage and the audit log.
 	OperatorRole_OPERATOR_ROLE_VIEWER OperatorRole = 1
 	// Create, limit, suspend and resume tenants, create their namespaces, and manage their
 	// API keys.
@@ -139,34 +139,34 @@ func (OperatorRole) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{1}
 }
 
-// Tenant is a customer: a boundary of data, credentials, limits and usage.
+// Tenant is a customer or team, with its own data, credentials, limits and usage.
 type Tenant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name: [a-z0-9-], 1 to 63 characters.
+	// The name: 1 to 63 characters from [a-z0-9-].
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// What its operators call it.
+	// A human-readable description.
 	Description string `protobuf:"bytes,2,opt,name=description,proto3" json:"description,omitempty"`
 	// When it was created.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// Whether its credentials are let in.
+	// The lifecycle state.
 	State TenantState `protobuf:"varint,4,opt,name=state,proto3,enum=flotilla.admin.v1.TenantState" json:"state,omitempty"`
-	// When its data is removed; absent unless it is being deleted.
+	// When the tenant's data will be purged. Set only while it is being deleted.
 	PurgeTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=purge_time,json=purgeTime,proto3" json:"purge_time,omitempty"`
-	// The plan that its limits come from.
+	// The plan that provides the tenant's default limits.
 	Plan string `protobuf:"bytes,6,opt,name=plan,proto3" json:"plan,omitempty"`
-	// Limits of its own; those that are 0 are the plan's.
+	// The tenant's limit overrides. Fields that are 0 use the plan's value.
 	OwnLimits *v1.Limits `protobuf:"bytes,7,opt,name=own_limits,json=ownLimits,proto3" json:"own_limits,omitempty"`
-	// The limits that hold.
+	// The effective limits.
 	Limits *v1.Limits `protobuf:"bytes,8,opt,name=limits,proto3" json:"limits,omitempty"`
-	// Its share of a busy shard, as a multiple of others'.
+	// The tenant's relative share of a busy shard.
 	Weight uint32 `protobuf:"varint,9,opt,name=weight,proto3" json:"weight,omitempty"`
-	// Number of its namespaces.
+	// The number of namespaces.
 	Namespaces uint64 `protobuf:"varint,10,opt,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// Number of its API keys.
+	// The number of API keys.
 	ApiKeys uint64 `protobuf:"varint,11,opt,name=api_keys,json=apiKeys,proto3" json:"api_keys,omitempty"`
-	// Its number, which no other tenant ever has: its name is free when it is gone.
+	// The tenant's unique number. Unlike the name, it is never reused.
 	Number uint64 `protobuf:"varint,12,opt,name=number,proto3" json:"number,omitempty"`
-	// It is being restored from a backup, and suspended until all of its namespaces are there.
+	// True while the tenant is being restored. It is suspended until all its namespaces are restored.
 	Restoring     bool `protobuf:"varint,13,opt,name=restoring,proto3" json:"restoring,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -293,10 +293,10 @@ func (x *Tenant) GetRestoring() bool {
 	return false
 }
 
-// CreateTenantsRequest is the tenants to create.
+// CreateTenantsRequest is the request for CreateTenants.
 type CreateTenantsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 500.
+	// 1 to 500 tenants.
 	Tenants       []*NewTenant `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -342,20 +342,20 @@ func (x *CreateTenantsRequest) GetTenants() []*NewTenant {
 // NewTenant is a tenant to create.
 type NewTenant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name: [a-z0-9-], 1 to 63 characters, not beginning with "flotilla-".
+	// The name: 1 to 63 characters from [a-z0-9-]. It cannot start with "flotilla-".
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// What its operators call it; up to 256 bytes.
+	// A human-readable description, up to 256 bytes.
 	Description string `protobuf:"bytes,2,opt,name=description,proto3" json:"description,omitempty"`
-	// Its plan: free, standard or unlimited; empty is standard.
+	// The plan: free, standard (the default) or unlimited.
 	Plan string `protobuf:"bytes,3,opt,name=plan,proto3" json:"plan,omitempty"`
-	// Limits of its own; those that are 0 are the plan's.
+	// The tenant's limit overrides. Fields that are 0 use the plan's value.
 	Limits *v1.Limits `protobuf:"bytes,4,opt,name=limits,proto3" json:"limits,omitempty"`
-	// Its share of a busy shard, as a multiple of others': 1 to 100; 0 is 1.
+	// The tenant's relative share of a busy shard, from 1 (the default) to 100.
 	Weight uint32 `protobuf:"varint,5,opt,name=weight,proto3" json:"weight,omitempty"`
-	// Leave out the namespace "default".
+	// If true, does not create the "default" namespace.
 	WithoutNamespace bool `protobuf:"varint,6,opt,name=without_namespace,json=withoutNamespace,proto3" json:"without_namespace,omitempty"`
-	// Leave out the first API key, which allows everything in the tenant but to delete
-	// namespaces, and that too if an owner creates the tenant.
+	// If true, does not create an initial API key. That key has full access to the tenant, but can
+	// delete namespaces only if an owner creates the tenant.
 	WithoutKey    bool `protobuf:"varint,7,opt,name=without_key,json=withoutKey,proto3" json:"without_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -440,10 +440,10 @@ func (x *NewTenant) GetWithoutKey() bool {
 	return false
 }
 
-// CreateTenantsResponse is what became of them.
+// CreateTenantsResponse is the response from CreateTenants.
 type CreateTenantsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of the request.
+	// The results, in request order.
 	Results       []*CreatedTenant `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -486,14 +486,14 @@ func (x *CreateTenantsResponse) GetResults() []*CreatedTenant {
 	return nil
 }
 
-// CreatedTenant is what became of one tenant.
+// CreatedTenant is the outcome of creating one tenant.
 type CreatedTenant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Why it was not created; absent if it was.
+	// The error. Unset on success.
 	Error *v1.Error `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
 	// The tenant.
 	Tenant *Tenant `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Its first API key, flk_<id>_<secret>; shown only here.
+	// The initial API key, flk_<id>_<secret>. It cannot be retrieved again.
 	Secret        string `protobuf:"bytes,3,opt,name=secret,proto3" json:"secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -553,9 +553,9 @@ func (x *CreatedTenant) GetSecret() string {
 // ListTenantsRequest pages through the tenants.
 type ListTenantsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most this many; 0 is 1,000, which is also the most.
+	// The page size. The default and maximum is 1,000.
 	PageSize uint32 `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// From the answer before; empty for the first page.
+	// The `next_page_token` of the previous response, or empty for the first page.
 	PageToken     string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -605,14 +605,14 @@ func (x *ListTenantsRequest) GetPageToken() string {
 	return ""
 }
 
-// ListTenantsResponse is one page.
+// ListTenantsResponse is the response from ListTenants.
 type ListTenantsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By name.
+	// The results, sorted by name.
 	Tenants []*Tenant `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	// For the next page; empty on the last.
+	// The token for the next page. Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// The id of the cluster, which no other one has.
+	// The cluster's unique ID.
 	ClusterId     string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -672,7 +672,7 @@ func (x *ListTenantsResponse) GetClusterId() string {
 // GetTenantRequest names a tenant.
 type GetTenantRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Tenant        string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -715,7 +715,7 @@ func (x *GetTenantRequest) GetTenant() string {
 	return ""
 }
 
-// GetTenantResponse is the tenant.
+// GetTenantResponse is the response from GetTenant.
 type GetTenantResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
@@ -761,16 +761,16 @@ func (x *GetTenantResponse) GetTenant() *Tenant {
 	return nil
 }
 
-// SetTenantLimitsRequest says what to change; what is absent stays.
+// SetTenantLimitsRequest updates a tenant. Unset fields are unchanged.
 type SetTenantLimitsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant's name.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Its plan.
+	// The plan.
 	Plan *string `protobuf:"bytes,2,opt,name=plan,proto3,oneof" json:"plan,omitempty"`
-	// Limits of its own, all of them; those that are 0 are the plan's.
+	// Replaces all of the tenant's limit overrides. Fields that are 0 use the plan's value.
 	Limits *v1.Limits `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
-	// Its share of a busy shard, as a multiple of others': 1 to 100.
+	// The tenant's relative share of a busy shard, from 1 to 100.
 	Weight *uint32 `protobuf:"varint,4,opt,name=weight,proto3,oneof" json:"weight,omitempty"`
 	// If not empty, only the fields of `limits` with these names are set, and the tenant's other limits stay unchanged.
 	LimitNames    []string `protobuf:"bytes,5,rep,name=limit_names,json=limitNames,proto3" json:"limit_names,omitempty"`
@@ -843,7 +843,7 @@ func (x *SetTenantLimitsRequest) GetLimitNames() []string {
 	return nil
 }
 
-// SetTenantLimitsResponse is the tenant as it is now.
+// SetTenantLimitsResponse is the response from SetTenantLimits.
 type SetTenantLimitsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
@@ -892,7 +892,7 @@ func (x *SetTenantLimitsResponse) GetTenant() *Tenant {
 // SuspendTenantRequest names a tenant.
 type SuspendTenantRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Tenant        string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -935,7 +935,7 @@ func (x *SuspendTenantRequest) GetTenant() string {
 	return ""
 }
 
-// SuspendTenantResponse is the tenant as it is now.
+// SuspendTenantResponse is the response from SuspendTenant.
 type SuspendTenantResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
@@ -984,7 +984,7 @@ func (x *SuspendTenantResponse) GetTenant() *Tenant {
 // ResumeTenantRequest names a tenant.
 type ResumeTenantRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Tenant        string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1027,7 +1027,7 @@ func (x *ResumeTenantRequest) GetTenant() string {
 	return ""
 }
 
-// ResumeTenantResponse is the tenant as it is now.
+// ResumeTenantResponse is the response from ResumeTenant.
 type ResumeTenantResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
@@ -1076,10 +1076,9 @@ func (x *ResumeTenantResponse) GetTenant() *Tenant {
 // DeleteTenantRequest names a tenant.
 type DeleteTenantRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// For how long it can be resumed; absent is 7 days, 0 is not at all, 90 days are
-	// the most.
+	// How long the tenant can still be resumed, from 0 to 90 days. Defaults to 7 days if unset.
 	Grace         *durationpb.Duration `protobuf:"bytes,2,opt,name=grace,proto3" json:"grace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1129,7 +1128,7 @@ func (x *DeleteTenantRequest) GetGrace() *durationpb.Duration {
 	return nil
 }
 
-// DeleteTenantResponse is the tenant as it is now.
+// DeleteTenantResponse is the response from DeleteTenant.
 type DeleteTenantResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
@@ -1230,10 +1229,10 @@ func (x *CreateNamespacesRequest) GetNames() []string {
 	return nil
 }
 
-// CreateNamespacesResponse is the namespaces created.
+// CreateNamespacesResponse is the response from CreateNamespaces.
 type CreateNamespacesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of the names.
+	// The results, in request order.
 	Namespaces    []*v1.Namespace `protobuf:"bytes,1,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1281,9 +1280,9 @@ type ListNamespacesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant's name.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// At most this many; 0 is 1,000, which is also the most.
+	// The page size. The default and maximum is 1,000.
 	PageSize uint32 `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// From the answer before; empty for the first page.
+	// The `next_page_token` of the previous response, or empty for the first page.
 	PageToken     string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1340,12 +1339,12 @@ func (x *ListNamespacesRequest) GetPageToken() string {
 	return ""
 }
 
-// ListNamespacesResponse is one page.
+// ListNamespacesResponse is the response from ListNamespaces.
 type ListNamespacesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By name.
+	// The results, sorted by name.
 	Namespaces []*v1.Namespace `protobuf:"bytes,1,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// For the next page; empty on the last.
+	// The token for the next page. Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1487,7 +1486,7 @@ func (*DeleteNamespacesResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
-// CreateAPIKeyRequest describes the key to make.
+// CreateAPIKeyRequest is the request for CreateAPIKey.
 type CreateAPIKeyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant's name.
@@ -1542,14 +1541,14 @@ func (x *CreateAPIKeyRequest) GetKey() *v1.CreateAPIKeyRequest {
 	return nil
 }
 
-// CreateAPIKeyResponse is the new key.
+// CreateAPIKeyResponse is the response from CreateAPIKey.
 type CreateAPIKeyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The key's description.
+	// The new key's metadata.
 	ApiKey *v1.APIKey `protobuf:"bytes,1,opt,name=api_key,json=apiKey,proto3" json:"api_key,omitempty"`
-	// The whole key, flk_<id>_<secret>; shown only here.
+	// The full API key, flk_<id>_<secret>. It cannot be retrieved again.
 	Secret string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
-	// Set if it was asked for.
+	// The AWS access key, if requested.
 	Aws           *v1.AWSPair `protobuf:"bytes,3,opt,name=aws,proto3" json:"aws,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1606,7 +1605,7 @@ func (x *CreateAPIKeyResponse) GetAws() *v1.AWSPair {
 	return nil
 }
 
-// ListAPIKeysRequest asks for a tenant's keys.
+// ListAPIKeysRequest is the request for ListAPIKeys.
 type ListAPIKeysRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant's name.
@@ -1652,10 +1651,10 @@ func (x *ListAPIKeysRequest) GetTenant() string {
 	return ""
 }
 
-// ListAPIKeysResponse is the tenant's keys.
+// ListAPIKeysResponse is the response from ListAPIKeys.
 type ListAPIKeysResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By id.
+	// The results, sorted by ID.
 	ApiKeys       []*v1.APIKey `protobuf:"bytes,1,rep,name=api_keys,json=apiKeys,proto3" json:"api_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1753,16 +1752,16 @@ func (x *RotateAPIKeyRequest) GetKey() *v1.RotateAPIKeyRequest {
 	return nil
 }
 
-// RotateAPIKeyResponse is the new key.
+// RotateAPIKeyResponse is the response from RotateAPIKey.
 type RotateAPIKeyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The new key's description.
+	// The new key's metadata.
 	ApiKey *v1.APIKey `protobuf:"bytes,1,opt,name=api_key,json=apiKey,proto3" json:"api_key,omitempty"`
-	// The whole key, flk_<id>_<secret>; shown only here.
+	// The full API key, flk_<id>_<secret>. It cannot be retrieved again.
 	Secret string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
-	// The key that was replaced, with the time at which it ends.
+	// The old key, with its expiration time.
 	Replaced *v1.APIKey `protobuf:"bytes,3,opt,name=replaced,proto3" json:"replaced,omitempty"`
-	// Set if it was asked for.
+	// The AWS access key, if requested.
 	Aws           *v1.AWSPair `protobuf:"bytes,4,opt,name=aws,proto3" json:"aws,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1826,12 +1825,12 @@ func (x *RotateAPIKeyResponse) GetAws() *v1.AWSPair {
 	return nil
 }
 
-// RevokeAPIKeyRequest names the key to end.
+// RevokeAPIKeyRequest is the request for RevokeAPIKey.
 type RevokeAPIKeyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant's name.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The key's id.
+	// The key ID.
 	Id            string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1918,15 +1917,15 @@ func (*RevokeAPIKeyResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
-// GetUsageRequest asks for a tenant's usage.
+// GetUsageRequest is the request for GetUsage.
 type GetUsageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant's name; with a number, it may be left out.
+	// The tenant's name. Optional if `number` is set.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// When. Of a tenant that was removed the time ends then, unless it is said.
+	// The time range. For a removed tenant, the end defaults to the time of removal.
 	Usage *v1.GetUsageRequest `protobuf:"bytes,2,opt,name=usage,proto3" json:"usage,omitempty"`
-	// The number of a tenant that was removed, as ListRemovedTenants tells it; 0 is the
-	// tenant that has the name now.
+	// The number of a removed tenant, from ListRemovedTenants. By default, the request refers to the
+	// tenant that currently has the name.
 	Number        uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1983,7 +1982,7 @@ func (x *GetUsageRequest) GetNumber() uint64 {
 	return 0
 }
 
-// GetUsageResponse is the usage by hour.
+// GetUsageResponse is the response from GetUsage.
 type GetUsageResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The usage.
@@ -2038,31 +2037,30 @@ func (x *GetUsageResponse) GetRemoved() *RemovedTenant {
 	return nil
 }
 
-// AuditEntry is one administrative act.
+// AuditEntry records an administrative action.
 type AuditEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name in the log.
+	// The entry's ID.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// When it was done.
+	// The time of the action.
 	Time *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
-	// Who did it: "operator:<name>", "key:<tenant>/<key id>", "issuer:<tenant>/<name>",
-	// "node:<name>", which is a program at its start, or "flotilla", which is the
-	// platform by itself.
+	// The actor: "operator:<name>", "key:<tenant>/<key id>", "issuer:<tenant>/<name>", "node:<name>"
+	// for a node at startup, or "flotilla" for automatic actions.
 	Actor string `protobuf:"bytes,3,opt,name=actor,proto3" json:"actor,omitempty"`
-	// From where: the address that the call came from.
+	// The client's address.
 	Address string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
-	// What: the procedure, such as "AdminService.SuspendTenant".
+	// The action, such as "AdminService.SuspendTenant".
 	Act string `protobuf:"bytes,5,opt,name=act,proto3" json:"act,omitempty"`
-	// The tenant that it was about; empty if it was about none.
+	// The affected tenant, if any.
 	Tenant string `protobuf:"bytes,6,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// What it was about, such as a namespace's name or a key's id.
+	// The affected resource, such as a namespace name or key ID.
 	Subject string `protobuf:"bytes,7,opt,name=subject,proto3" json:"subject,omitempty"`
-	// What has changed, for people, up to 1 KiB; never a secret.
+	// A human-readable description of the change, up to 1 KiB. It never contains secrets.
 	Detail string `protobuf:"bytes,8,opt,name=detail,proto3" json:"detail,omitempty"`
-	// The id of the call, as in logs and errors.
+	// The request ID that appears in logs and errors.
 	RequestId string `protobuf:"bytes,9,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The tenant's number, which tells it from others that had its name before or have
-	// it since; 0 in entries of before tenants had numbers.
+	// The tenant's number, which distinguishes tenants that have had the same name. 0 in entries that
+	// predate tenant numbers.
 	TenantNumber  uint64 `protobuf:"varint,10,opt,name=tenant_number,json=tenantNumber,proto3" json:"tenant_number,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2171,18 +2169,18 @@ func (x *AuditEntry) GetTenantNumber() uint64 {
 // ListAuditRequest pages through the audit log.
 type ListAuditRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only acts about this tenant; empty is all.
+	// If set, lists only entries for this tenant.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Only acts since then.
+	// If set, lists only entries since this time.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// At most this many; 0 is 100, 1,000 is the most.
+	// The page size. The default is 100, and the maximum is 1,000.
 	PageSize uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// From the answer before; empty for the first page.
+	// The `next_page_token` of the previous response, or empty for the first page.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Only acts of this actor, as entries tell it, such as "operator:eve" or
-	// "key:acme/abcdefghijklmnop", of up to 256 bytes; empty is all.
+	// If set, lists only entries by this actor, such as "operator:eve" or
+	// "key:acme/abcdefghijklmnop". Up to 256 bytes.
 	Actor string `protobuf:"bytes,5,opt,name=actor,proto3" json:"actor,omitempty"`
-	// Only acts about the tenant of this number; 0 is all.
+	// If nonzero, lists only entries for the tenant with this number.
 	TenantNumber  uint64 `protobuf:"varint,6,opt,name=tenant_number,json=tenantNumber,proto3" json:"tenant_number,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2260,12 +2258,12 @@ func (x *ListAuditRequest) GetTenantNumber() uint64 {
 	return 0
 }
 
-// ListAuditResponse is one page.
+// ListAuditResponse is the response from ListAudit.
 type ListAuditResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The newest first.
+	// The results, newest first.
 	Entries []*AuditEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
-	// For the next page; empty on the last.
+	// The token for the next page. Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2315,18 +2313,18 @@ func (x *ListAuditResponse) GetNextPageToken() string {
 	return ""
 }
 
-// Operator is the credential of an operator.
+// Operator describes an operator credential.
 type Operator struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name: [a-z0-9-], 1 to 63 characters.
+	// The name: 1 to 63 characters from [a-z0-9-].
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// What it may do.
+	// The role.
 	Role OperatorRole `protobuf:"varint,2,opt,name=role,proto3,enum=flotilla.admin.v1.OperatorRole" json:"role,omitempty"`
-	// What it is for; up to 256 bytes.
+	// A human-readable description, up to 256 bytes.
 	Description string `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
-	// When it was made.
+	// When it was created.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// When it ends; absent if it does not.
+	// The expiration time. Unset if it never expires.
 	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2397,10 +2395,10 @@ func (x *Operator) GetExpireTime() *timestamppb.Timestamp {
 	return nil
 }
 
-// CreateOperatorRequest is the operator to make.
+// CreateOperatorRequest is the request for CreateOperator.
 type CreateOperatorRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its create_time is not looked at.
+	// The operator to create. Its create_time is ignored.
 	Operator      *Operator `protobuf:"bytes,1,opt,name=operator,proto3" json:"operator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2443,12 +2441,12 @@ func (x *CreateOperatorRequest) GetOperator() *Operator {
 	return nil
 }
 
-// CreateOperatorResponse is the new operator.
+// CreateOperatorResponse is the response from CreateOperator.
 type CreateOperatorResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The operator.
 	Operator *Operator `protobuf:"bytes,1,opt,name=operator,proto3" json:"operator,omitempty"`
-	// The credential, flo_<name>_<secret>; shown only here.
+	// The credential, flo_<name>_<secret>. It cannot be retrieved again.
 	Secret        string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2498,7 +2496,7 @@ func (x *CreateOperatorResponse) GetSecret() string {
 	return ""
 }
 
-// ListOperatorsRequest asks for the operators.
+// ListOperatorsRequest is the request for ListOperators.
 type ListOperatorsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2535,10 +2533,10 @@ func (*ListOperatorsRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
-// ListOperatorsResponse is the operators.
+// ListOperatorsResponse is the response from ListOperators.
 type ListOperatorsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By name.
+	// The results, sorted by name.
 	Operators     []*Operator `protobuf:"bytes,1,rep,name=operators,proto3" json:"operators,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2584,7 +2582,7 @@ func (x *ListOperatorsResponse) GetOperators() []*Operator {
 // DeleteOperatorRequest names an operator.
 type DeleteOperatorRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2701,12 +2699,12 @@ func (*ExchangeTokenRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
-// ExchangeTokenResponse is the token.
+// ExchangeTokenResponse is the response from ExchangeToken.
 type ExchangeTokenResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The token, to be sent as "Authorization: Bearer <token>".
 	Token string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
-	// When it ends at the latest.
+	// The latest time at which the token expires.
 	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2759,7 +2757,7 @@ func (x *ExchangeTokenResponse) GetExpireTime() *timestamppb.Timestamp {
 // RemoveNodeRequest names a node.
 type RemoveNodeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its id, or its name.
+	// The node's ID or name.
 	Node          string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

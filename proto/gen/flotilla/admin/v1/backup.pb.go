@@ -22,14 +22,14 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// BeginBackupRequest says what to back up.
+// BeginBackupRequest is the request for BeginBackup.
 type BeginBackupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Chosen by the caller: the same request again, with the same id, is answered with the same backup.
+	// An idempotency key. A retry with the same ID returns the same backup.
 	RequestId     string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -86,10 +86,10 @@ func (x *BeginBackupRequest) GetRequestId() string {
 	return ""
 }
 
-// BeginBackupResponse is a backup that has begun.
+// BeginBackupResponse is the response from BeginBackup.
 type BeginBackupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What ReadBackup and EndBackup call it.
+	// The backup handle for ReadBackup and EndBackup.
 	Backup        string `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -132,18 +132,19 @@ func (x *BeginBackupResponse) GetBackup() string {
 	return ""
 }
 
-// ReadBackupRequest asks for the next part of a backup.
+// ReadBackupRequest is the request for ReadBackup.
 type ReadBackupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The backup, as BeginBackup has answered.
+	// The handle returned by BeginBackup.
 	Backup string `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
-	// `to` of the part before; empty for the first one.
+	// The `to` of the previous part, or empty for the first part.
 	From []byte `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
-	// With the first part: the state of an earlier backup of the namespace. What was written to keys before it is left
-	// out, if all that came after it is there still.
+	// For an incremental backup, the `state` of an earlier backup of the namespace. Set it when
+	// reading the first part. Earlier key writes are omitted, provided that all later history is
+	// still available.
 	Since []byte `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
-	// Once the first part was read: leave out all rows, and tell what the last part does, if that is known at once. `from` is
-	// not looked at.
+	// If true, returns only the metadata of the last part, if it is immediately available, and no
+	// rows. Valid after the first part has been read. `from` is ignored.
 	Outline       bool `protobuf:"varint,4,opt,name=outline,proto3" json:"outline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -207,33 +208,34 @@ func (x *ReadBackupRequest) GetOutline() bool {
 	return false
 }
 
-// ReadBackupResponse is a part of a backup.
+// ReadBackupResponse is the response from ReadBackup.
 type ReadBackupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Rows of the namespace that are no versions of keys, in this order. Each begins with its length.
+	// The namespace's rows other than key versions, in order. Each row is length-prefixed.
 	Rows []byte `protobuf:"bytes,1,opt,name=rows,proto3" json:"rows,omitempty"`
-	// Where the next part begins.
+	// The cursor for the next part.
 	To []byte `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
-	// The last part has the namespace's counters: with all parts it is what the namespace had at
-	// `revision`.
+	// The namespace's counters, set only in the last part. Together, the parts contain the
+	// namespace's state at `revision`.
 	State []byte `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
-	// The revision of the backup. Only the last part has it.
+	// The revision of the backup. Set only in the last part.
 	Revision uint64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
-	// When that was. Only the last part has it.
+	// The time of the backup. Set only in the last part.
 	Time *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=time,proto3" json:"time,omitempty"`
-	// How many keys were read, and about how many there are.
+	// The number of keys read so far, and the estimated total.
 	KeysDone uint64 `protobuf:"varint,6,opt,name=keys_done,json=keysDone,proto3" json:"keys_done,omitempty"`
 	Keys     uint64 `protobuf:"varint,7,opt,name=keys,proto3" json:"keys,omitempty"`
-	// What was written to keys, as rows too. They are restored before the others.
+	// The key versions, encoded like `rows`. They are restored before the other rows.
 	History []byte `protobuf:"bytes,8,opt,name=history,proto3" json:"history,omitempty"`
-	// With the first part: the backup leaves out what `since` has, and can be restored only with that.
+	// Set in the first part if the backup is incremental. Restoring it requires the backup given in
+	// `since`.
 	GoesOn bool `protobuf:"varint,9,opt,name=goes_on,json=goesOn,proto3" json:"goes_on,omitempty"`
-	// When the namespace had which revision, in no order.
+	// A mapping from times to revisions, in any order.
 	Moments []*Moment `protobuf:"bytes,10,rep,name=moments,proto3" json:"moments,omitempty"`
-	// The same for all backups of a namespace, and another one once it was deleted and made again. Only the last part has
-	// it.
+	// Identifies the namespace across backups. It changes if the namespace is deleted and recreated.
+	// Set only in the last part.
 	Source string `protobuf:"bytes,11,opt,name=source,proto3" json:"source,omitempty"`
-	// The oldest revision of whose keys the backup knows. Only the last part has it.
+	// The oldest revision in the backup's key history. Set only in the last part.
 	OldestRevision uint64 `protobuf:"varint,12,opt,name=oldest_revision,json=oldestRevision,proto3" json:"oldest_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -353,7 +355,7 @@ func (x *ReadBackupResponse) GetOldestRevision() uint64 {
 	return 0
 }
 
-// Moment says that a namespace had a revision from a time on.
+// Moment records when a namespace reached a revision.
 type Moment struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The time.
@@ -408,10 +410,10 @@ func (x *Moment) GetRevision() uint64 {
 	return 0
 }
 
-// EndBackupRequest says which backup is over.
+// EndBackupRequest is the request for EndBackup.
 type EndBackupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The backup, as BeginBackup has answered.
+	// The handle returned by BeginBackup.
 	Backup        string `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -454,7 +456,7 @@ func (x *EndBackupRequest) GetBackup() string {
 	return ""
 }
 
-// EndBackupResponse says that it is over.
+// EndBackupResponse is the response from EndBackup.
 type EndBackupResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -491,16 +493,17 @@ func (*EndBackupResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_backup_proto_rawDescGZIP(), []int{6}
 }
 
-// BeginRestoreRequest says what to restore.
+// BeginRestoreRequest is the request for BeginRestore.
 type BeginRestoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The namespace, which must not exist yet.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The counters, as the last part of the backup has them.
+	// The `state` from the last part of the backup.
 	State []byte `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
-	// The namespace need not be empty: the restore ends with ReplaceNamespace or ReceiveNamespace.
+	// If true, the namespace can already contain data. Finish the restore with ReplaceNamespace or
+	// ReceiveNamespace.
 	Replaces      bool `protobuf:"varint,4,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -564,10 +567,10 @@ func (x *BeginRestoreRequest) GetReplaces() bool {
 	return false
 }
 
-// BeginRestoreResponse is a restore that has begun.
+// BeginRestoreResponse is the response from BeginRestore.
 type BeginRestoreResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What WriteRestore and EndRestore call it.
+	// The restore handle for WriteRestore and EndRestore.
 	Restore       string `protobuf:"bytes,1,opt,name=restore,proto3" json:"restore,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -610,15 +613,15 @@ func (x *BeginRestoreResponse) GetRestore() string {
 	return ""
 }
 
-// WriteRestoreRequest brings a part of a backup.
+// WriteRestoreRequest is the request for WriteRestore.
 type WriteRestoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The restore, as BeginRestore has answered.
+	// The handle returned by BeginRestore.
 	Restore string `protobuf:"bytes,1,opt,name=restore,proto3" json:"restore,omitempty"`
-	// How many parts came before.
+	// The zero-based index of this part.
 	Part uint64 `protobuf:"varint,2,opt,name=part,proto3" json:"part,omitempty"`
-	// Rows as ReadBackup has answered them. They may be cut between any two: a part has up to 1 MiB, or a single
-	// row.
+	// Rows returned by ReadBackup, split at any row boundary. A part contains up to 1 MiB, or a
+	// single row.
 	Rows          []byte `protobuf:"bytes,3,opt,name=rows,proto3" json:"rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -675,7 +678,7 @@ func (x *WriteRestoreRequest) GetRows() []byte {
 	return nil
 }
 
-// WriteRestoreResponse says that the part is there.
+// WriteRestoreResponse is the response from WriteRestore.
 type WriteRestoreResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -712,16 +715,16 @@ func (*WriteRestoreResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_backup_proto_rawDescGZIP(), []int{10}
 }
 
-// CompleteRestoreRequest says that all parts are there.
+// CompleteRestoreRequest is the request for CompleteRestore.
 type CompleteRestoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The restore, as BeginRestore has answered.
+	// The handle returned by BeginRestore.
 	Restore string `protobuf:"bytes,1,opt,name=restore,proto3" json:"restore,omitempty"`
-	// The counters, as the last part of the backup has them.
+	// The `state` from the last part of the backup.
 	State []byte `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
-	// Those of the backup that has the first of the history, if that is another one.
+	// For an incremental backup, the `state` of the backup that contains the start of the history.
 	Base []byte `protobuf:"bytes,3,opt,name=base,proto3" json:"base,omitempty"`
-	// How many parts there were.
+	// The total number of parts.
 	Parts         uint64 `protobuf:"varint,4,opt,name=parts,proto3" json:"parts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -785,10 +788,10 @@ func (x *CompleteRestoreRequest) GetParts() uint64 {
 	return 0
 }
 
-// CompleteRestoreResponse says that nothing is missing.
+// CompleteRestoreResponse is the response from CompleteRestore.
 type CompleteRestoreResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The revision at which the namespace goes on.
+	// The revision from which the namespace continues.
 	Revision      uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -831,18 +834,18 @@ func (x *CompleteRestoreResponse) GetRevision() uint64 {
 	return 0
 }
 
-// AlignRestoreRequest brings the next keys to what they were.
+// AlignRestoreRequest is the request for AlignRestore.
 type AlignRestoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The restore, which is complete.
+	// The handle of a completed restore.
 	Restore string `protobuf:"bytes,1,opt,name=restore,proto3" json:"restore,omitempty"`
-	// Another one that is complete and has the keys; empty is the same.
+	// The completed restore to read keys from. Defaults to `restore`.
 	Source string `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
 	// The revision of `source`.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// `to` of the answer before; empty at the beginning.
+	// The `to` of the previous response, or empty for the first call.
 	From []byte `protobuf:"bytes,4,opt,name=from,proto3" json:"from,omitempty"`
-	// Keys that have the right value are written too, so that each gets a new revision.
+	// If true, also rewrites unchanged keys, so that every key gets a new revision.
 	Rewrite       bool `protobuf:"varint,5,opt,name=rewrite,proto3" json:"rewrite,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -913,12 +916,12 @@ func (x *AlignRestoreRequest) GetRewrite() bool {
 	return false
 }
 
-// AlignRestoreResponse says how far it has come.
+// AlignRestoreResponse is the response from AlignRestore.
 type AlignRestoreResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Where to go on; empty if all keys are done.
+	// The cursor for the next call. Empty when all keys are done.
 	To []byte `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
-	// How many keys were looked at.
+	// The number of keys examined.
 	Keys          uint64 `protobuf:"varint,2,opt,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -968,20 +971,20 @@ func (x *AlignRestoreResponse) GetKeys() uint64 {
 	return 0
 }
 
-// EndRestoreRequest has the namespace be used.
+// EndRestoreRequest is the request for EndRestore.
 type EndRestoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The restore, as BeginRestore has answered.
+	// The handle returned by BeginRestore.
 	Restore string `protobuf:"bytes,1,opt,name=restore,proto3" json:"restore,omitempty"`
 	// The tenant.
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The namespace.
 	Namespace string `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The counters, as the last part of the backup has them.
+	// The `state` from the last part of the backup.
 	State []byte `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
-	// How many parts there were.
+	// The total number of parts.
 	Parts uint64 `protobuf:"varint,5,opt,name=parts,proto3" json:"parts,omitempty"`
-	// See CompleteRestoreRequest, which does not have to come before.
+	// See CompleteRestoreRequest. Calling CompleteRestore first is optional.
 	Base          []byte `protobuf:"bytes,6,opt,name=base,proto3" json:"base,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1059,10 +1062,10 @@ func (x *EndRestoreRequest) GetBase() []byte {
 	return nil
 }
 
-// EndRestoreResponse says that the namespace is there.
+// EndRestoreResponse is the response from EndRestore.
 type EndRestoreResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The revision at which it goes on.
+	// The revision from which the namespace continues.
 	Revision      uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

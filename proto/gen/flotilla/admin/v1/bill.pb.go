@@ -22,12 +22,12 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ListUsageRequest asks for a page of what all tenants have used.
+// ListUsageRequest is the request for ListUsage.
 type ListUsageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When. Give both ends, so that all pages are of the same time.
+	// The time range. Set both the start and the end, so that all pages cover the same period.
 	Usage *v1.GetUsageRequest `protobuf:"bytes,1,opt,name=usage,proto3" json:"usage,omitempty"`
-	// From the answer before; empty for the first page.
+	// The `next_page_token` of the previous response, or empty for the first page.
 	PageToken     string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -77,13 +77,13 @@ func (x *ListUsageRequest) GetPageToken() string {
 	return ""
 }
 
-// ListUsageResponse is a page of tenants: first those that exist, then those that were removed, each by number. Tenants that have
-// used nothing are left out, so a page may be empty.
+// ListUsageResponse is a page of tenants. Existing tenants come before removed tenants, and each
+// set is sorted by number. Tenants without usage are omitted, so a page may be empty.
 type ListUsageResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenants.
 	Tenants []*TenantUsage `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	// For the next page; empty at the end.
+	// The token for the next page. Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -133,18 +133,18 @@ func (x *ListUsageResponse) GetNextPageToken() string {
 	return ""
 }
 
-// TenantUsage is what a tenant has used in all.
+// TenantUsage is a tenant's total usage.
 type TenantUsage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Its number, which no other tenant ever has.
+	// The tenant's unique number. Unlike the name, it is never reused.
 	Number uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
-	// Its plan now, or when it was removed.
+	// The tenant's current plan, or its last plan if it was removed.
 	Plan string `protobuf:"bytes,3,opt,name=plan,proto3" json:"plan,omitempty"`
-	// It was removed.
+	// True if the tenant was removed.
 	Removed bool `protobuf:"varint,4,opt,name=removed,proto3" json:"removed,omitempty"`
-	// The total of GetUsage.
+	// The total, as returned by GetUsage.
 	Total         *v1.Usage `protobuf:"bytes,5,opt,name=total,proto3" json:"total,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

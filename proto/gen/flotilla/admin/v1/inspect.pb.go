@@ -24,9 +24,9 @@ const (
 // InspectNodeRequest names a node.
 type InspectNodeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its id. The node that is called asks it.
+	// The node's ID. The request is forwarded to that node.
 	NodeId string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// For how long it profiles its use of the processors, up to 20 seconds; 0 is not at all.
+	// The duration of the CPU profile, up to 20 seconds. Use 0 to skip it.
 	ProfileSeconds uint32 `protobuf:"varint,2,opt,name=profile_seconds,json=profileSeconds,proto3" json:"profile_seconds,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -76,10 +76,11 @@ func (x *InspectNodeRequest) GetProfileSeconds() uint32 {
 	return 0
 }
 
-// InspectNodeResponse is what the node tells of itself.
+// InspectNodeResponse is the response from InspectNode.
 type InspectNodeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Contents by file name, as `flotilla debug bundle` stores them. They are for people, and change between versions.
+	// File contents by name, as stored by `flotilla debug bundle`. They are meant for humans, and can
+	// change between versions.
 	Files         map[string][]byte `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -177,7 +178,7 @@ func (x *CheckNodeRequest) GetPass() uint64 {
 	return 0
 }
 
-// CheckNodeResponse is the progress of a scrub.
+// CheckNodeResponse is the response from CheckNode.
 type CheckNodeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Identifies the scrub. It changes if the node restarts.

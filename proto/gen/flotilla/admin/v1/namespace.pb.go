@@ -22,25 +22,26 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// SendStep is what the cluster that has a namespace does to move it to another one.
+// SendStep is a step that the source cluster performs in a move between clusters.
 type SendStep int32
 
 const (
-	// Not said.
+	// Not set.
 	SendStep_SEND_STEP_UNSPECIFIED SendStep = 0
-	// It changes nothing, and tells where the namespace is.
+	// Report the namespace's location, without changing anything.
 	SendStep_SEND_STEP_LOOK SendStep = 1
-	// It begins to note what changes. An earlier move that is not committed is given up, and one that is committed goes on.
+	// Start tracking changes. An earlier move is aborted if it is uncommitted, and resumed otherwise.
 	SendStep_SEND_STEP_BEGIN SendStep = 2
-	// It answers with the next part. The move is given up if nobody reads for a minute.
+	// Return the next part. The move is aborted if it is not read for a minute.
 	SendStep_SEND_STEP_READ SendStep = 3
-	// It has the namespace's callers wait. The move is given up unless it is committed within ten seconds.
+	// Pause requests to the namespace. The move is aborted unless it is committed within ten seconds.
 	SendStep_SEND_STEP_PAUSE SendStep = 4
-	// It stops serving the namespace until the move is undone, and tells callers where it is.
+	// Stop serving the namespace unless the move is undone, and report its new location to clients.
 	SendStep_SEND_STEP_COMMIT SendStep = 5
-	// It deletes the data. The other cluster must have opened the namespace with the ticket.
+	// Delete the data. The destination must have opened the namespace with the ticket.
 	SendStep_SEND_STEP_END SendStep = 6
-	// It serves the namespace again. If the move is committed, the other cluster must have voided the ticket.
+	// Resume serving the namespace. If the move is committed, the destination must have voided the
+	// ticket.
 	SendStep_SEND_STEP_UNDO SendStep = 7
 )
 
@@ -95,19 +96,20 @@ func (SendStep) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{0}
 }
 
-// ReceiveStep is what the cluster that gets a namespace does.
+// ReceiveStep is a step that the destination cluster performs in a move between clusters.
 type ReceiveStep int32
 
 const (
-	// Not said.
+	// Not set.
 	ReceiveStep_RECEIVE_STEP_UNSPECIFIED ReceiveStep = 0
-	// It changes nothing, and tells its id.
+	// Report the cluster's ID, without changing anything.
 	ReceiveStep_RECEIVE_STEP_LOOK ReceiveStep = 1
-	// It reserves the name and gives out a ticket. Callers are told that the other cluster serves the namespace.
+	// Reserve the name and issue a ticket. Clients are referred to the source cluster.
 	ReceiveStep_RECEIVE_STEP_EXPECT ReceiveStep = 2
-	// It uses the ticket up, and serves the namespace. The other cluster must have committed the move with this ticket.
+	// Redeem the ticket and start serving the namespace. The source must have committed the move with
+	// this ticket.
 	ReceiveStep_RECEIVE_STEP_OPEN ReceiveStep = 3
-	// It withdraws the ticket, and refuses if that may have been used.
+	// Void the ticket. Fails if the ticket may have been used.
 	ReceiveStep_RECEIVE_STEP_VOID ReceiveStep = 4
 )
 
@@ -156,10 +158,10 @@ func (ReceiveStep) EnumDescriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_namespace_proto_rawDescGZIP(), []int{1}
 }
 
-// ReplaceNamespaceRequest names a restore, and the namespace whose place it takes.
+// ReplaceNamespaceRequest is the request for ReplaceNamespace.
 type ReplaceNamespaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What BeginRestore has answered.
+	// The handle returned by BeginRestore.
 	Restore string `protobuf:"bytes,1,opt,name=restore,proto3" json:"restore,omitempty"`
 	// The tenant.
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -241,11 +243,11 @@ func (x *ReplaceNamespaceRequest) GetRewind() *Rewind {
 // Rewind describes the last rewind of a namespace.
 type Rewind struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The moment as it was requested, up to 256 bytes. The cluster does not interpret it.
+	// The point in time as it was requested, up to 256 bytes. The cluster does not interpret it.
 	Request string `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
 	// The revision whose keys were restored.
 	KeysRevision uint64 `protobuf:"varint,2,opt,name=keys_revision,json=keysRevision,proto3" json:"keys_revision,omitempty"`
-	// The time of those keys; absent if it is unknown.
+	// The time of those keys. Unset if it is unknown.
 	KeysTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=keys_time,json=keysTime,proto3" json:"keys_time,omitempty"`
 	// Output only: when the rewind took effect.
 	Time *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`
@@ -320,10 +322,10 @@ func (x *Rewind) GetRevision() uint64 {
 	return 0
 }
 
-// ReplaceNamespaceResponse says that the restored namespace is served.
+// ReplaceNamespaceResponse is the response from ReplaceNamespace.
 type ReplaceNamespaceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its revision.
+	// The namespace's new revision.
 	Revision      uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -366,24 +368,24 @@ func (x *ReplaceNamespaceResponse) GetRevision() uint64 {
 	return 0
 }
 
-// SendNamespaceRequest is a step in the cluster that has a namespace.
+// SendNamespaceRequest is the request for SendNamespace.
 type SendNamespaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The namespace.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// What to do.
+	// The step to perform.
 	Step SendStep `protobuf:"varint,3,opt,name=step,proto3,enum=flotilla.admin.v1.SendStep" json:"step,omitempty"`
-	// READ, PAUSE and COMMIT: what BEGIN has answered. UNDO: give up only this move; empty is any.
+	// READ, PAUSE and COMMIT: the handle returned by BEGIN. UNDO: if set, aborts only this move.
 	Move string `protobuf:"bytes,4,opt,name=move,proto3" json:"move,omitempty"`
-	// READ: `to` of the last part; empty for the first one.
+	// READ: the `to` of the previous part, or empty for the first part.
 	From []byte `protobuf:"bytes,5,opt,name=from,proto3" json:"from,omitempty"`
-	// COMMIT, END and UNDO: the other cluster's ticket.
+	// COMMIT, END and UNDO: the destination cluster's ticket.
 	Ticket string `protobuf:"bytes,6,opt,name=ticket,proto3" json:"ticket,omitempty"`
-	// COMMIT: the id of the other cluster.
+	// COMMIT: the destination cluster's ID.
 	ClusterId string `protobuf:"bytes,7,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// COMMIT: what callers are told about where the namespace is, up to 256 bytes.
+	// COMMIT: the new location to report to clients, up to 256 bytes.
 	Address       string `protobuf:"bytes,8,opt,name=address,proto3" json:"address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -475,28 +477,28 @@ func (x *SendNamespaceRequest) GetAddress() string {
 	return ""
 }
 
-// SendNamespaceResponse is the answer to a step.
+// SendNamespaceResponse is the response from SendNamespace.
 type SendNamespaceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// LOOK: the id of this cluster.
+	// LOOK: this cluster's ID.
 	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// LOOK: the id of the cluster that serves the namespace, if that is another one.
+	// LOOK: if another cluster serves the namespace, its ID.
 	OtherClusterId string `protobuf:"bytes,2,opt,name=other_cluster_id,json=otherClusterId,proto3" json:"other_cluster_id,omitempty"`
-	// LOOK: the ticket of a move that is committed and not ended.
+	// LOOK: the ticket of a committed but unfinished move.
 	Ticket string `protobuf:"bytes,3,opt,name=ticket,proto3" json:"ticket,omitempty"`
-	// BEGIN: names the move.
+	// BEGIN: the move handle.
 	Move string `protobuf:"bytes,4,opt,name=move,proto3" json:"move,omitempty"`
 	// BEGIN: the state for BeginRestore. READ: the state for OPEN, in the last part, which comes after PAUSE.
 	State []byte `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
 	// READ: rows for WriteRestore.
 	Rows []byte `protobuf:"bytes,6,opt,name=rows,proto3" json:"rows,omitempty"`
-	// READ: where the next part begins.
+	// READ: the cursor for the next part.
 	To []byte `protobuf:"bytes,7,opt,name=to,proto3" json:"to,omitempty"`
-	// READ: there is more already.
+	// READ: true if more data is available now.
 	More bool `protobuf:"varint,8,opt,name=more,proto3" json:"more,omitempty"`
-	// READ: how many keys were read.
+	// READ: the number of keys read so far.
 	KeysDone uint64 `protobuf:"varint,9,opt,name=keys_done,json=keysDone,proto3" json:"keys_done,omitempty"`
-	// READ: how many keys there are.
+	// READ: the total number of keys.
 	Keys uint64 `protobuf:"varint,10,opt,name=keys,proto3" json:"keys,omitempty"`
 	// LOOK: the last rewind of the namespace in this cluster, if there was one.
 	Rewind *Rewind `protobuf:"bytes,11,opt,name=rewind,proto3" json:"rewind,omitempty"`
@@ -620,22 +622,22 @@ func (x *SendNamespaceResponse) GetNoAwsAccessKeys() bool {
 	return false
 }
 
-// ReceiveNamespaceRequest is a step in the cluster that gets a namespace.
+// ReceiveNamespaceRequest is the request for ReceiveNamespace.
 type ReceiveNamespaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The namespace.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// What to do.
+	// The step to perform.
 	Step ReceiveStep `protobuf:"varint,3,opt,name=step,proto3,enum=flotilla.admin.v1.ReceiveStep" json:"step,omitempty"`
-	// EXPECT: the id of the cluster that has the namespace.
+	// EXPECT: the source cluster's ID.
 	ClusterId string `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// OPEN and VOID: the ticket.
 	Ticket string `protobuf:"bytes,5,opt,name=ticket,proto3" json:"ticket,omitempty"`
-	// OPEN: what BeginRestore has answered.
+	// OPEN: the handle returned by BeginRestore.
 	Restore string `protobuf:"bytes,6,opt,name=restore,proto3" json:"restore,omitempty"`
-	// OPEN: the state that the last part had.
+	// OPEN: the `state` from the last part.
 	State []byte `protobuf:"bytes,7,opt,name=state,proto3" json:"state,omitempty"`
 	// OPEN: how many parts were written.
 	Parts         uint64 `protobuf:"varint,8,opt,name=parts,proto3" json:"parts,omitempty"`
@@ -729,14 +731,15 @@ func (x *ReceiveNamespaceRequest) GetParts() uint64 {
 	return 0
 }
 
-// ReceiveNamespaceResponse is the answer to a step.
+// ReceiveNamespaceResponse is the response from ReceiveNamespace.
 type ReceiveNamespaceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// LOOK: the id of this cluster.
+	// LOOK: this cluster's ID.
 	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// EXPECT: the ticket. LOOK: the ticket with which the namespace has arrived, if this cluster serves it.
+	// EXPECT: the new ticket. LOOK: if this cluster serves the namespace, the ticket that it arrived
+	// with.
 	Ticket string `protobuf:"bytes,2,opt,name=ticket,proto3" json:"ticket,omitempty"`
-	// OPEN: the revision at which the namespace goes on.
+	// OPEN: the revision from which the namespace continues.
 	Revision      uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -848,7 +851,7 @@ func (x *SleepNamespaceRequest) GetNamespace() string {
 	return ""
 }
 
-// SleepNamespaceResponse says that it sleeps.
+// SleepNamespaceResponse is the response from SleepNamespace.
 type SleepNamespaceResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -940,7 +943,7 @@ func (x *WakeNamespaceRequest) GetNamespace() string {
 	return ""
 }
 
-// WakeNamespaceResponse says that it is awake.
+// WakeNamespaceResponse is the response from WakeNamespace.
 type WakeNamespaceResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields

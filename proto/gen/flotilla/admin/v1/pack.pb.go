@@ -22,12 +22,12 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// MarkClusterRequest begins a backup of the whole cluster.
+// MarkClusterRequest is the request for MarkCluster.
 type MarkClusterRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The mark of the backup that this one is to build on; empty for none.
+	// For an incremental backup, the mark of the previous backup.
 	Since []byte `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
-	// Set no mark if the cluster has fewer namespaces than this.
+	// No mark is set if the cluster has fewer namespaces than this.
 	NamespacesMin uint64 `protobuf:"varint,2,opt,name=namespaces_min,json=namespacesMin,proto3" json:"namespaces_min,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -77,17 +77,18 @@ func (x *MarkClusterRequest) GetNamespacesMin() uint64 {
 	return 0
 }
 
-// MarkClusterResponse says that the cluster notes from now on what changes.
+// MarkClusterResponse contains the mark from which the cluster now tracks changes.
 type MarkClusterResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The mark, for ListChanged and ReadPacked, and for the next backup. Empty if the cluster has too few namespaces, or a node of an
-	// earlier version.
+	// The mark to pass to ListChanged, ReadPacked and the next backup. Empty if the cluster has too
+	// few namespaces, or a node runs an older version.
 	Mark []byte `protobuf:"bytes,1,opt,name=mark,proto3" json:"mark,omitempty"`
-	// ListChanged can list all that has changed since the earlier mark.
+	// True if all changes since the earlier mark can be listed.
 	GoesOn bool `protobuf:"varint,2,opt,name=goes_on,json=goesOn,proto3" json:"goes_on,omitempty"`
 	// How many namespaces the cluster has.
 	Namespaces uint64 `protobuf:"varint,3,opt,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// The shards that did not answer. Their changes are not listed, and their namespaces are not read.
+	// The shards that did not respond. Their changes are not listed, and their namespaces are not
+	// read.
 	UnreachedShards []uint64 `protobuf:"varint,4,rep,packed,name=unreached_shards,json=unreachedShards,proto3" json:"unreached_shards,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -151,14 +152,14 @@ func (x *MarkClusterResponse) GetUnreachedShards() []uint64 {
 	return nil
 }
 
-// ListChangedRequest asks for a page of what has changed since a mark.
+// ListChangedRequest is the request for ListChanged.
 type ListChangedRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The earlier mark.
 	Since []byte `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
-	// The mark of the backup that is being made.
+	// The mark of the current backup.
 	Mark []byte `protobuf:"bytes,2,opt,name=mark,proto3" json:"mark,omitempty"`
-	// From the answer before; empty for the first page.
+	// The `next_page_token` of the previous response, or empty for the first page.
 	PageToken     []byte `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -215,12 +216,13 @@ func (x *ListChangedRequest) GetPageToken() []byte {
 	return nil
 }
 
-// ListChangedResponse is a page of what was created, changed or deleted. A page may be empty, and a name may come twice.
+// ListChangedResponse is a page of created, changed or deleted names. Pages may be empty, and names
+// may repeat.
 type ListChangedResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// TENANT for what the catalog knows of a tenant, and TENANT/NAMESPACE.
+	// Each name is TENANT, for a tenant's metadata, or TENANT/NAMESPACE.
 	Names []string `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
-	// For the next page; empty at the end.
+	// The token for the next page. Empty on the last page.
 	NextPageToken []byte `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -270,18 +272,18 @@ func (x *ListChangedResponse) GetNextPageToken() []byte {
 	return nil
 }
 
-// ReadPackedRequest asks for many tenants, or many namespaces.
+// ReadPackedRequest is the request for ReadPacked.
 type ReadPackedRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The mark of the backup that is being made.
+	// The mark of the current backup.
 	Mark []byte `protobuf:"bytes,1,opt,name=mark,proto3" json:"mark,omitempty"`
-	// Read namespaces, and not tenants.
+	// If true, reads namespaces instead of tenants.
 	Namespaces bool `protobuf:"varint,2,opt,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// Those to read, up to 1,000. Without any, those are read that come after a name.
+	// Up to 1,000 names to read. If empty, the call reads a page that starts after `after`.
 	Names []string `protobuf:"bytes,3,rep,name=names,proto3" json:"names,omitempty"`
-	// That name; empty for the first page.
+	// The last name of the previous page, or empty for the first page.
 	After string `protobuf:"bytes,4,opt,name=after,proto3" json:"after,omitempty"`
-	// How many of those to read at most; default 1,000.
+	// The page size. Defaults to 1,000.
 	Limit         uint32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -352,10 +354,11 @@ func (x *ReadPackedRequest) GetLimit() uint32 {
 	return 0
 }
 
-// ReadPackedResponse has the first of what was asked for, as many as fit. It is empty at the end.
+// ReadPackedResponse contains as many of the requested records as fit. It is empty after the last
+// page.
 type ReadPackedResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of the request, or of their names.
+	// The records, in request order or else sorted by name.
 	Records       []*Packed `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -398,16 +401,16 @@ func (x *ReadPackedResponse) GetRecords() []*Packed {
 	return nil
 }
 
-// Packed is a tenant without its namespaces, or a namespace. Backups keep it as it is.
+// Packed is a tenant's metadata or a whole namespace. Backups store it unchanged.
 type Packed struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// TENANT, or TENANT/NAMESPACE.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// It does not exist, or is a tenant that is being deleted or restored.
+	// True if it does not exist, or is a tenant that is being deleted or restored.
 	Gone bool `protobuf:"varint,2,opt,name=gone,proto3" json:"gone,omitempty"`
-	// The namespace is too large, or moves: read it by itself, with BeginBackup.
+	// True if the namespace is too large or is moving. Back it up separately with BeginBackup.
 	Alone bool `protobuf:"varint,3,opt,name=alone,proto3" json:"alone,omitempty"`
-	// The namespace could not be read, as its shard did not answer.
+	// True if the namespace could not be read because its shard did not respond.
 	Unreached bool `protobuf:"varint,4,opt,name=unreached,proto3" json:"unreached,omitempty"`
 	// The state of ExportTenantResponse, or of ReadBackupResponse.
 	State []byte `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
@@ -415,17 +418,17 @@ type Packed struct {
 	Rows []byte `protobuf:"bytes,6,opt,name=rows,proto3" json:"rows,omitempty"`
 	// When it was read.
 	Time *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=time,proto3" json:"time,omitempty"`
-	// The namespace's revision then.
+	// The namespace's revision when it was read.
 	Revision uint64 `protobuf:"varint,8,opt,name=revision,proto3" json:"revision,omitempty"`
-	// How many keys it had.
+	// The number of keys.
 	Keys uint64 `protobuf:"varint,9,opt,name=keys,proto3" json:"keys,omitempty"`
-	// As in ReadBackupResponse.
+	// See ReadBackupResponse.
 	Source string `protobuf:"bytes,10,opt,name=source,proto3" json:"source,omitempty"`
-	// As in ReadBackupResponse.
+	// See ReadBackupResponse.
 	Moments []*Moment `protobuf:"bytes,11,rep,name=moments,proto3" json:"moments,omitempty"`
-	// Only in a backup: the folder that has a namespace which was read by itself.
+	// Only in backup files: the folder of a namespace that was backed up separately.
 	Folder string `protobuf:"bytes,12,opt,name=folder,proto3" json:"folder,omitempty"`
-	// The tenant is left out because it is being restored.
+	// True if the tenant is omitted because it is being restored.
 	Restoring     bool `protobuf:"varint,13,opt,name=restoring,proto3" json:"restoring,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -25,11 +25,11 @@ const (
 // GetPlacementRequest asks for the whole cluster, or for one shard.
 type GetPlacementRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A tenant, whose namespace's shard is told alone.
+	// If set, returns only the shards of this tenant's `namespace` or `namespaces`.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Its namespace.
+	// The namespace.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// In the place of `namespace`: up to 100 of the tenant's namespaces, whose shards are told alone.
+	// Up to 100 of the tenant's namespaces. An alternative to `namespace`.
 	Namespaces    []string `protobuf:"bytes,3,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -86,22 +86,22 @@ func (x *GetPlacementRequest) GetNamespaces() []string {
 	return nil
 }
 
-// GetPlacementResponse is where everything is, and what is on its way.
+// GetPlacementResponse describes the cluster's layout and the moves in progress.
 type GetPlacementResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By name, without those that were removed.
+	// The nodes, sorted by name. Removed nodes are omitted.
 	Nodes []*PlacementNode `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	// By number.
+	// The results, sorted by number.
 	Shards []*PlacementShard `protobuf:"bytes,2,rep,name=shards,proto3" json:"shards,omitempty"`
-	// Who has paused placement; absent while it works.
+	// Set while automatic placement is paused.
 	Pause *PlacementPause `protobuf:"bytes,3,opt,name=pause,proto3" json:"pause,omitempty"`
-	// What an operator should know, in words.
+	// Human-readable warnings for operators.
 	Warnings []string `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	// Namespaces that are going to other shards.
+	// The namespace moves in progress.
 	Moves []*NamespaceMove `protobuf:"bytes,10,rep,name=moves,proto3" json:"moves,omitempty"`
-	// Changes of replicas that are due and cannot be made yet.
+	// Replica changes that are needed but blocked.
 	Waits []*PlacementWait `protobuf:"bytes,11,rep,name=waits,proto3" json:"waits,omitempty"`
-	// The shard of each of the request's `namespaces`, by name. Those that do not exist are left out.
+	// The shard of each of the request's `namespaces`, by name. Nonexistent namespaces are omitted.
 	NamespaceShards map[string]uint64 `protobuf:"bytes,12,rep,name=namespace_shards,json=namespaceShards,proto3" json:"namespace_shards,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -186,14 +186,14 @@ func (x *GetPlacementResponse) GetNamespaceShards() map[string]uint64 {
 	return nil
 }
 
-// PlacementWait is a replica that is to come or to leave, and what it waits for.
+// PlacementWait is a blocked addition or removal of a replica.
 type PlacementWait struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its shard.
+	// The shard.
 	Shard uint64 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// The node that it is to leave; empty if the shard lacks a replica.
+	// The node to remove the replica from. Empty if the shard is missing a replica.
 	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// What it waits for, in words.
+	// A human-readable description of what blocks the change.
 	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -250,31 +250,31 @@ func (x *PlacementWait) GetReason() string {
 	return ""
 }
 
-// PlacementNode is a node with what it bears.
+// PlacementNode describes a node and its load.
 type PlacementNode struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its id.
+	// The ID.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// What people call it.
+	// The node's name.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// Its failure domain.
 	Zone string `protobuf:"bytes,3,opt,name=zone,proto3" json:"zone,omitempty"`
-	// It can have replicas.
+	// True if the node can host replicas.
 	Hosts bool `protobuf:"varint,4,opt,name=hosts,proto3" json:"hosts,omitempty"`
-	// "active", "draining" (about to stop for a while), "full" or "dead".
+	// "active", "draining" (about to stop temporarily), "full" or "dead".
 	State string `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
-	// Since when it is dead.
+	// When the node was marked as dead.
 	DeadSince *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=dead_since,json=deadSince,proto3" json:"dead_since,omitempty"`
-	// How many replicas it has.
+	// The number of replicas on the node.
 	Replicas uint32 `protobuf:"varint,7,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	// How many shards it leads.
+	// The number of shards that the node leads.
 	Leads uint32 `protobuf:"varint,8,opt,name=leads,proto3" json:"leads,omitempty"`
-	// Who wants it without replicas; absent if nobody does.
+	// Set if an operator has requested that the node be drained.
 	Drain *NodeDrain `protobuf:"bytes,9,opt,name=drain,proto3" json:"drain,omitempty"`
-	// What it has to do, and what room it has; absent if it does not say.
+	// The node's resource usage, if reported.
 	Load *NodeLoad `protobuf:"bytes,10,opt,name=load,proto3" json:"load,omitempty"`
-	// It did not answer when it was last asked for its load, and is not noted as dead yet. The load of the node
-	// and of its replicas is what it said before.
+	// True if the node did not respond to the latest load request, but is not yet marked as dead. Its
+	// load and that of its replicas are the last reported values.
 	Silent        bool `protobuf:"varint,11,opt,name=silent,proto3" json:"silent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -390,23 +390,23 @@ func (x *PlacementNode) GetSilent() bool {
 // NodeLoad is a node's load, as it was a few seconds ago.
 type NodeLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Which part of the processors that it may use it does use, from 0 to 1, over about a minute.
+	// CPU utilization from 0 to 1, relative to the available CPUs and averaged over about a minute.
 	Processor float64 `protobuf:"fixed64,1,opt,name=processor,proto3" json:"processor,omitempty"`
-	// Which part of the memory that it may have it has, from 0 to 1; 0 if that is not known.
+	// Memory usage as a fraction of the limit, or 0 if unknown.
 	Memory float64 `protobuf:"fixed64,2,opt,name=memory,proto3" json:"memory,omitempty"`
-	// Which part its data takes of the room that it could have, from 0 to 1.
+	// Disk usage as a fraction of the space available to the node.
 	Disk float64 `protobuf:"fixed64,3,opt,name=disk,proto3" json:"disk,omitempty"`
-	// What it has in memory.
+	// The memory in use.
 	MemoryBytes uint64 `protobuf:"varint,4,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
-	// What it may have in memory; 0 if that is not known.
+	// The memory limit, or 0 if unknown.
 	MemoryLimitBytes uint64 `protobuf:"varint,5,opt,name=memory_limit_bytes,json=memoryLimitBytes,proto3" json:"memory_limit_bytes,omitempty"`
-	// What its data directory takes.
+	// The size of the data directory.
 	DataBytes uint64 `protobuf:"varint,6,opt,name=data_bytes,json=dataBytes,proto3" json:"data_bytes,omitempty"`
-	// What its disk has free.
+	// The free disk space.
 	DiskFreeBytes uint64 `protobuf:"varint,7,opt,name=disk_free_bytes,json=diskFreeBytes,proto3" json:"disk_free_bytes,omitempty"`
 	// Damage to its store and the state of the repair; empty if there is none.
 	Damage string `protobuf:"bytes,8,opt,name=damage,proto3" json:"damage,omitempty"`
-	// When a scrub last found its files intact; absent if none has since it started.
+	// When a scrub last found its files intact. Unset if none has since it started.
 	ScrubbedAt    *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=scrubbed_at,json=scrubbedAt,proto3" json:"scrubbed_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -505,16 +505,16 @@ func (x *NodeLoad) GetScrubbedAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// NodeDrain is how far the drain of a node is.
+// NodeDrain is the progress of draining a node.
 type NodeDrain struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Since when.
+	// When it was requested.
 	Since *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
-	// Who wants it.
+	// Who requested it, as named in the audit log.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
-	// How many replicas it had.
+	// The number of replicas when the drain started.
 	Replicas uint32 `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	// How many it still has.
+	// The number of replicas remaining.
 	Left          uint32 `protobuf:"varint,4,opt,name=left,proto3" json:"left,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -581,19 +581,19 @@ func (x *NodeDrain) GetLeft() uint32 {
 // PlacementShard is a shard with its replicas.
 type PlacementShard struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number.
+	// The shard ID.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Those that are there, come or go.
+	// The replicas, including those being added or removed.
 	Replicas []*PlacementReplica `protobuf:"bytes,2,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	// The node that leads it, as the node that answers knows; empty if it knows none.
+	// The leader according to the responding node. Empty if unknown.
 	LeaderNodeId string `protobuf:"bytes,3,opt,name=leader_node_id,json=leaderNodeId,proto3" json:"leader_node_id,omitempty"`
-	// How many voters it should have.
+	// The desired number of voting replicas.
 	Wanted uint32 `protobuf:"varint,4,opt,name=wanted,proto3" json:"wanted,omitempty"`
-	// A replica that is wanted elsewhere; absent if none is.
+	// The pending replica move, if any.
 	Move *ReplicaMove `protobuf:"bytes,5,opt,name=move,proto3" json:"move,omitempty"`
-	// Who wants it gone; absent if nobody does.
+	// Set while the shard is being removed.
 	Removal *ShardRemoval `protobuf:"bytes,10,opt,name=removal,proto3" json:"removal,omitempty"`
-	// What it has to do; absent if no node says.
+	// The load, if reported.
 	Load          *ShardLoad `protobuf:"bytes,6,opt,name=load,proto3" json:"load,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -678,14 +678,14 @@ func (x *PlacementShard) GetLoad() *ShardLoad {
 	return nil
 }
 
-// ShardLoad is what is asked of a shard, by the second over about a minute.
+// ShardLoad contains a shard's rates per second, averaged over about a minute.
 type ShardLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Commands that it applies.
+	// Commands applied.
 	Writes float64 `protobuf:"fixed64,1,opt,name=writes,proto3" json:"writes,omitempty"`
-	// Queries, on all its replicas.
+	// Queries across all replicas.
 	Reads float64 `protobuf:"fixed64,2,opt,name=reads,proto3" json:"reads,omitempty"`
-	// Bytes of its log entries.
+	// Bytes written to the log.
 	WrittenBytes  float64 `protobuf:"fixed64,3,opt,name=written_bytes,json=writtenBytes,proto3" json:"written_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -745,14 +745,14 @@ func (x *ShardLoad) GetWrittenBytes() float64 {
 // PlacementReplica is a replica of a shard.
 type PlacementReplica struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its id, which no other replica of the shard ever has.
+	// The replica ID, which is never reused within the shard.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The node that it is on.
+	// The node that hosts the replica.
 	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// How far it is in its life: "first", "adding", "catching_up", "caught_up", "promoting", "voter"
-	// or "removing".
+	// The lifecycle state: "first", "adding", "catching_up", "caught_up", "promoting", "voter" or
+	// "removing".
 	State string `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
-	// What it has to do; absent if its node does not say.
+	// The load, if reported.
 	Load          *ReplicaLoad `protobuf:"bytes,4,opt,name=load,proto3" json:"load,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -816,21 +816,22 @@ func (x *PlacementReplica) GetLoad() *ReplicaLoad {
 	return nil
 }
 
-// ReplicaLoad is what a replica has to do, and how far it is.
+// ReplicaLoad describes a replica's load and progress.
 type ReplicaLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The last log entry that it has applied.
+	// The index of the last applied log entry.
 	AppliedIndex uint64 `protobuf:"varint,1,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	// How many entries it lags behind the replica that has applied most. A few are no more than the
-	// time between two answers.
+	// The lag behind the most advanced replica, in entries. A small lag is normal, because replicas
+	// are sampled at different times.
 	Behind uint64 `protobuf:"varint,2,opt,name=behind,proto3" json:"behind,omitempty"`
-	// Queries that it is asked for a second.
+	// Queries per second.
 	Reads float64 `protobuf:"fixed64,3,opt,name=reads,proto3" json:"reads,omitempty"`
-	// For which part of the time it applies entries, from 0 to 1.
+	// The fraction of time spent applying entries, from 0 to 1.
 	Applying float64 `protobuf:"fixed64,4,opt,name=applying,proto3" json:"applying,omitempty"`
-	// What its state takes on disk, as an estimate; 0 if that is not known.
+	// The estimated size on disk, or 0 if unknown.
 	DiskBytes uint64 `protobuf:"varint,5,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
-	// It says that it leads. The node that answers cannot know that of a shard of which it has no replica.
+	// True if the replica reports that it is the leader. The responding node otherwise knows only the
+	// leaders of shards that it hosts.
 	Leads         bool `protobuf:"varint,6,opt,name=leads,proto3" json:"leads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -908,18 +909,18 @@ func (x *ReplicaLoad) GetLeads() bool {
 	return false
 }
 
-// ReplicaMove is a replica that is wanted on another node.
+// ReplicaMove is a request to move a replica to another node.
 type ReplicaMove struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node that has it.
+	// The source node.
 	FromNodeId string `protobuf:"bytes,1,opt,name=from_node_id,json=fromNodeId,proto3" json:"from_node_id,omitempty"`
-	// The node that is to have it.
+	// The destination node.
 	ToNodeId string `protobuf:"bytes,2,opt,name=to_node_id,json=toNodeId,proto3" json:"to_node_id,omitempty"`
-	// Since when.
+	// When it was requested.
 	Since *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
-	// When it is given up.
+	// When the request expires.
 	Until *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=until,proto3" json:"until,omitempty"`
-	// Who wants it.
+	// Who requested it, as named in the audit log.
 	By            string `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -990,16 +991,16 @@ func (x *ReplicaMove) GetBy() string {
 	return ""
 }
 
-// PlacementPause says who has paused placement, and why.
+// PlacementPause records who paused placement, and why.
 type PlacementPause struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Since when.
+	// When it was requested.
 	Since *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
-	// Who.
+	// Who requested it, as named in the audit log.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
-	// Why, in their words.
+	// The reason that was given.
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	// It does not hold until what there was to do is done: see ApplyPlacement.
+	// True if ApplyPlacement has lifted the pause until the pending steps are done.
 	Lifted        bool `protobuf:"varint,4,opt,name=lifted,proto3" json:"lifted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1063,10 +1064,10 @@ func (x *PlacementPause) GetLifted() bool {
 	return false
 }
 
-// PlanPlacementRequest asks what placement would do.
+// PlanPlacementRequest is the request for PlanPlacement.
 type PlanPlacementRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How many steps to tell, up to 1,000, which is the default.
+	// The number of steps to return. The default and maximum is 1,000.
 	Limit         uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1109,16 +1110,16 @@ func (x *PlanPlacementRequest) GetLimit() uint32 {
 	return 0
 }
 
-// PlanPlacementResponse is the steps in their order.
+// PlanPlacementResponse is the response from PlanPlacement.
 type PlanPlacementResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As they would be taken if nothing happened meanwhile.
+	// The planned steps in order, assuming that nothing else changes.
 	Steps []*PlacementStep `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
-	// How the cluster is, in words.
+	// A human-readable summary of the cluster's state.
 	Score string `protobuf:"bytes,2,opt,name=score,proto3" json:"score,omitempty"`
-	// There are more.
+	// True if the plan has more steps.
 	More bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
-	// What cannot be done even after these steps; empty if there are more.
+	// Changes that remain blocked after these steps. Empty if `more` is set.
 	Waits         []*PlacementWait `protobuf:"bytes,4,rep,name=waits,proto3" json:"waits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1182,20 +1183,21 @@ func (x *PlanPlacementResponse) GetWaits() []*PlacementWait {
 	return nil
 }
 
-// PlacementStep is a step that is to come, or was taken.
+// PlacementStep is a planned or completed step.
 type PlacementStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What it does: "add", "promote" or "remove" a replica, "lead", "settle", "dead", "alive" or "level".
+	// The kind of step: "add", "promote" or "remove" for a replica, or "lead", "settle", "dead",
+	// "alive" or "level".
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// The shard that it is about; 0 if it is about none.
+	// The affected shard, or 0 for none.
 	Shard uint64 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
-	// The node that it is about.
+	// The affected node.
 	NodeId string `protobuf:"bytes,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// The step and its reason, in words.
+	// A human-readable description of the step and its reason.
 	Text string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
-	// How the cluster is after it, in words; empty of steps that were taken.
+	// A summary of the cluster's state after the step. Set only for planned steps.
 	Score string `protobuf:"bytes,5,opt,name=score,proto3" json:"score,omitempty"`
-	// When it was taken; absent of steps that are to come.
+	// When the step ran. Set only for completed steps.
 	Time          *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=time,proto3" json:"time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1273,7 +1275,7 @@ func (x *PlacementStep) GetTime() *timestamppb.Timestamp {
 	return nil
 }
 
-// ListPlacementStepsRequest asks for the steps that were taken.
+// ListPlacementStepsRequest is the request for ListPlacementSteps.
 type ListPlacementStepsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1310,7 +1312,7 @@ func (*ListPlacementStepsRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{15}
 }
 
-// ListPlacementStepsResponse is the last thousand steps, the newest first.
+// ListPlacementStepsResponse contains the latest 1,000 steps, newest first.
 type ListPlacementStepsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The steps.
@@ -1356,10 +1358,10 @@ func (x *ListPlacementStepsResponse) GetSteps() []*PlacementStep {
 	return nil
 }
 
-// PausePlacementRequest has placement move nothing.
+// PausePlacementRequest is the request for PausePlacement.
 type PausePlacementRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Why, for others who look: up to 256 bytes.
+	// The reason to show to other operators, up to 256 bytes.
 	Reason        string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1402,7 +1404,7 @@ func (x *PausePlacementRequest) GetReason() string {
 	return ""
 }
 
-// PausePlacementResponse says that it is so.
+// PausePlacementResponse is the response from PausePlacement.
 type PausePlacementResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1439,7 +1441,7 @@ func (*PausePlacementResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{18}
 }
 
-// ApplyPlacementRequest has placement do what there is to do.
+// ApplyPlacementRequest is the request for ApplyPlacement.
 type ApplyPlacementRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1476,7 +1478,7 @@ func (*ApplyPlacementRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{19}
 }
 
-// ApplyPlacementResponse says that it does.
+// ApplyPlacementResponse is the response from ApplyPlacement.
 type ApplyPlacementResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1513,7 +1515,7 @@ func (*ApplyPlacementResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{20}
 }
 
-// ResumePlacementRequest lets placement work again.
+// ResumePlacementRequest is empty.
 type ResumePlacementRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1550,7 +1552,7 @@ func (*ResumePlacementRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{21}
 }
 
-// ResumePlacementResponse says that it is so.
+// ResumePlacementResponse is the response from ResumePlacement.
 type ResumePlacementResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1590,9 +1592,9 @@ func (*ResumePlacementResponse) Descriptor() ([]byte, []int) {
 // DrainNodeRequest names a node.
 type DrainNodeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its id or name.
+	// The node's ID or name.
 	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	// Its shards' replicas may be in fewer zones then.
+	// If true, allows the drain even if it leaves a shard's replicas in fewer zones.
 	FewerZones    bool `protobuf:"varint,2,opt,name=fewer_zones,json=fewerZones,proto3" json:"fewer_zones,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1642,7 +1644,7 @@ func (x *DrainNodeRequest) GetFewerZones() bool {
 	return false
 }
 
-// DrainNodeResponse says that its replicas are going.
+// DrainNodeResponse confirms that the drain has started.
 type DrainNodeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1682,7 +1684,7 @@ func (*DrainNodeResponse) Descriptor() ([]byte, []int) {
 // UndrainNodeRequest names a node.
 type UndrainNodeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its id or name.
+	// The node's ID or name.
 	Node          string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1725,7 +1727,7 @@ func (x *UndrainNodeRequest) GetNode() string {
 	return ""
 }
 
-// UndrainNodeResponse says that it can have replicas again.
+// UndrainNodeResponse is the response from UndrainNode.
 type UndrainNodeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1767,9 +1769,9 @@ type MoveReplicaRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The shard.
 	Shard uint64 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// The id or name of the node that has it.
+	// The ID or name of the source node.
 	From string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
-	// The id or name of the node that is to have it.
+	// The ID or name of the destination node.
 	To            string `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1826,7 +1828,7 @@ func (x *MoveReplicaRequest) GetTo() string {
 	return ""
 }
 
-// MoveReplicaResponse says that it is on its way.
+// MoveReplicaResponse confirms that the move has started.
 type MoveReplicaResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1863,12 +1865,12 @@ func (*MoveReplicaResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{28}
 }
 
-// SetShardReplicasRequest says how many replicas a shard should have.
+// SetShardReplicasRequest is the request for SetShardReplicas.
 type SetShardReplicasRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The shard.
 	Shard uint64 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// An odd number; 0 is as many as the cluster's other shards.
+	// An odd number, or 0 for the cluster's default.
 	Replicas      uint32 `protobuf:"varint,2,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1918,7 +1920,7 @@ func (x *SetShardReplicasRequest) GetReplicas() uint32 {
 	return 0
 }
 
-// SetShardReplicasResponse says that they come, or go.
+// SetShardReplicasResponse confirms the new count. Replicas are added or removed in the background.
 type SetShardReplicasResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1960,7 +1962,7 @@ type TransferLeaderRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The shard.
 	Shard uint64 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// The id or name of the node that is to lead it.
+	// The ID or name of the new leader.
 	Node          string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2010,7 +2012,7 @@ func (x *TransferLeaderRequest) GetNode() string {
 	return ""
 }
 
-// TransferLeaderResponse says that it will.
+// TransferLeaderResponse confirms that the transfer was requested.
 type TransferLeaderResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2047,28 +2049,28 @@ func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{32}
 }
 
-// NamespaceMove is a namespace that goes to another shard.
+// NamespaceMove describes a namespace that is moving to another shard.
 type NamespaceMove struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its tenant.
+	// The tenant.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Its name.
+	// The name.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The shard that had it; 0 if it was restored from a backup.
+	// The source shard, or 0 for a restore.
 	FromShard uint64 `protobuf:"varint,3,opt,name=from_shard,json=fromShard,proto3" json:"from_shard,omitempty"`
-	// The shard that is to have it; 0 if it is backed up, and stays.
+	// The destination shard, or 0 for a backup.
 	ToShard uint64 `protobuf:"varint,4,opt,name=to_shard,json=toShard,proto3" json:"to_shard,omitempty"`
-	// "copying", "moved" (and yet to be removed where it was) or "given_up".
+	// "copying", "moved" (the source still needs cleanup) or "given_up".
 	State string `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
-	// Since when.
+	// When it was requested.
 	Since *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"`
-	// Who wants it.
+	// Who requested it, as named in the audit log.
 	By string `protobuf:"bytes,7,opt,name=by,proto3" json:"by,omitempty"`
-	// Why, if somebody said so, or why it stays.
+	// The reason for the move, if any, or the reason that it was aborted.
 	Reason string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
-	// How many keys were copied.
+	// The number of keys copied so far.
 	KeysDone uint64 `protobuf:"varint,9,opt,name=keys_done,json=keysDone,proto3" json:"keys_done,omitempty"`
-	// How many there are.
+	// The total number of keys.
 	Keys          uint64 `protobuf:"varint,10,opt,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2179,9 +2181,9 @@ type MoveNamespaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Its namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The shard that is to have it.
+	// The destination shard.
 	Shard         uint64 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2238,7 +2240,7 @@ func (x *MoveNamespaceRequest) GetShard() uint64 {
 	return 0
 }
 
-// MoveNamespaceResponse says that it is on its way.
+// MoveNamespaceResponse confirms that the move has started.
 type MoveNamespaceResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2280,7 +2282,7 @@ type CancelNamespaceMoveRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Its namespace; empty is "default".
+	// The namespace. Defaults to "default".
 	Namespace     string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2330,7 +2332,7 @@ func (x *CancelNamespaceMoveRequest) GetNamespace() string {
 	return ""
 }
 
-// CancelNamespaceMoveResponse says that it stays.
+// CancelNamespaceMoveResponse is the response from CancelNamespaceMove.
 type CancelNamespaceMoveResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2367,16 +2369,16 @@ func (*CancelNamespaceMoveResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{37}
 }
 
-// ShardRemoval is how far it is with a shard that is taken away.
+// ShardRemoval is the progress of removing a shard.
 type ShardRemoval struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Since when.
+	// When it was requested.
 	Since *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
-	// Who wants it.
+	// Who requested it, as named in the audit log.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
-	// How many namespaces it had.
+	// The number of namespaces when the removal started.
 	Namespaces uint64 `protobuf:"varint,3,opt,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// How many it still has.
+	// The number of namespaces remaining.
 	Left          uint64 `protobuf:"varint,4,opt,name=left,proto3" json:"left,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2440,10 +2442,10 @@ func (x *ShardRemoval) GetLeft() uint64 {
 	return 0
 }
 
-// AddShardsRequest says how many shards to add.
+// AddShardsRequest is the request for AddShards.
 type AddShardsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 and up; there are at most 1,024.
+	// The number of shards to add, at least 1. A cluster can have up to 1,024.
 	Count         uint32 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2486,10 +2488,10 @@ func (x *AddShardsRequest) GetCount() uint32 {
 	return 0
 }
 
-// AddShardsResponse says which they are.
+// AddShardsResponse is the response from AddShards.
 type AddShardsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Their numbers.
+	// The IDs of the new shards.
 	Shards        []uint64 `protobuf:"varint,1,rep,packed,name=shards,proto3" json:"shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2535,7 +2537,7 @@ func (x *AddShardsResponse) GetShards() []uint64 {
 // RemoveShardRequest names a shard.
 type RemoveShardRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number.
+	// The shard ID.
 	Shard         uint64 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2578,7 +2580,7 @@ func (x *RemoveShardRequest) GetShard() uint64 {
 	return 0
 }
 
-// RemoveShardResponse says that its namespaces are going.
+// RemoveShardResponse confirms that the removal has started.
 type RemoveShardResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2618,7 +2620,7 @@ func (*RemoveShardResponse) Descriptor() ([]byte, []int) {
 // KeepShardRequest names a shard.
 type KeepShardRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number.
+	// The shard ID.
 	Shard         uint64 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2661,7 +2663,8 @@ func (x *KeepShardRequest) GetShard() uint64 {
 	return 0
 }
 
-// KeepShardResponse says that it stays. Namespaces that have gone do not come back by themselves.
+// KeepShardResponse confirms that the removal was canceled. Namespaces that have already moved are
+// not moved back.
 type KeepShardResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2744,10 +2747,10 @@ func (x *SnapshotShardRequest) GetShard() uint64 {
 	return 0
 }
 
-// SnapshotShardResponse is what came of it.
+// SnapshotShardResponse is the response from SnapshotShard.
 type SnapshotShardResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By the names of their nodes.
+	// One result per replica, sorted by node name.
 	Replicas      []*ReplicaSnapshot `protobuf:"bytes,1,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2790,18 +2793,18 @@ func (x *SnapshotShardResponse) GetReplicas() []*ReplicaSnapshot {
 	return nil
 }
 
-// ReplicaSnapshot is what came of it on a node.
+// ReplicaSnapshot is the outcome of a snapshot on one node.
 type ReplicaSnapshot struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node's id.
+	// The node's ID.
 	NodeId string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Its name.
+	// The name.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	// Why it was not done, in words; empty if it was.
+	// The error message. Empty on success.
 	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	// The last log entry whose effects are on disk.
 	DurableIndex uint64 `protobuf:"varint,4,opt,name=durable_index,json=durableIndex,proto3" json:"durable_index,omitempty"`
-	// How many entries the log has given up. It keeps some for replicas that lag.
+	// The number of entries removed from the log. Some entries are kept for lagging replicas.
 	Dropped       uint64 `protobuf:"varint,5,opt,name=dropped,proto3" json:"dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

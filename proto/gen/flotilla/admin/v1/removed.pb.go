@@ -22,12 +22,12 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ListRemovedTenantsRequest pages through the tenants that are gone.
+// ListRemovedTenantsRequest is the request for ListRemovedTenants.
 type ListRemovedTenantsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most this many; 0 is 1,000, which is also the most.
+	// The page size. The default and maximum is 1,000.
 	PageSize uint32 `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// From the answer before; empty for the first page.
+	// The `next_page_token` of the previous response, or empty for the first page.
 	PageToken     string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -77,12 +77,12 @@ func (x *ListRemovedTenantsRequest) GetPageToken() string {
 	return ""
 }
 
-// ListRemovedTenantsResponse is one page.
+// ListRemovedTenantsResponse is the response from ListRemovedTenants.
 type ListRemovedTenantsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By number.
+	// The results, sorted by number.
 	Tenants []*RemovedTenant `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	// For the next page; empty on the last.
+	// The token for the next page. Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -132,19 +132,19 @@ func (x *ListRemovedTenantsResponse) GetNextPageToken() string {
 	return ""
 }
 
-// RemovedTenant is a tenant that is gone with its data.
+// RemovedTenant describes a tenant that has been purged.
 type RemovedTenant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number.
+	// The tenant's number.
 	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	// The name that it had.
+	// The tenant's name at the time.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// What its operators called it.
+	// The description.
 	Description string `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
 	// Its last plan.
 	Plan string `protobuf:"bytes,4,opt,name=plan,proto3" json:"plan,omitempty"`
-	// When it was created. Of tenants that were removed before tenants had numbers, this
-	// and remove_time are the first and the last hour in which they have used something.
+	// When the tenant was created. For tenants removed before tenant numbers existed, this and
+	// remove_time are the first and last hours with usage.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	// When it was removed.
 	RemoveTime    *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=remove_time,json=removeTime,proto3" json:"remove_time,omitempty"`

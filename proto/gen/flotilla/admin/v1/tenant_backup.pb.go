@@ -24,7 +24,7 @@ const (
 // ExportTenantRequest names a tenant.
 type ExportTenantRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Tenant        string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -67,13 +67,14 @@ func (x *ExportTenantRequest) GetTenant() string {
 	return ""
 }
 
-// ExportTenantResponse is what the catalog knows of a tenant.
+// ExportTenantResponse is the response from ExportTenant.
 type ExportTenantResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its description, plan, own limits, weight, origins, issuers and API keys, for BeginTenantRestore. Of API keys it has the
-	// hashes of their secrets. Later versions read what earlier ones have written.
+	// The input for BeginTenantRestore: the tenant's description, plan, limit overrides, weight,
+	// origins, issuers and API keys with hashed secrets. Newer versions can read the state from older
+	// versions.
 	State []byte `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
-	// The names of its namespaces, which are backed up by themselves.
+	// The names of the tenant's namespaces, which are backed up separately.
 	Namespaces    []string `protobuf:"bytes,2,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -123,16 +124,16 @@ func (x *ExportTenantResponse) GetNamespaces() []string {
 	return nil
 }
 
-// BeginTenantRestoreRequest says which tenant to make.
+// BeginTenantRestoreRequest is the request for BeginTenantRestore.
 type BeginTenantRestoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name, which may be another one than it had.
+	// The tenant's name, which can differ from its name in the backup.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// As ExportTenant has answered.
+	// The `state` returned by ExportTenant.
 	State []byte `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
-	// It will have a new API key instead of those that it had: see EndTenantRestoreRequest.
+	// True if a new API key will replace the keys in the backup. See EndTenantRestoreRequest.
 	NewApiKey bool `protobuf:"varint,3,opt,name=new_api_key,json=newApiKey,proto3" json:"new_api_key,omitempty"`
-	// Change nothing: only say what would be refused.
+	// If true, only validates the request.
 	DryRun        bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -196,17 +197,18 @@ func (x *BeginTenantRestoreRequest) GetDryRun() bool {
 	return false
 }
 
-// BeginTenantRestoreResponse says what there is of the tenant.
+// BeginTenantRestoreResponse is the response from BeginTenantRestore.
 type BeginTenantRestoreResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// There was a tenant of this name, without anything in its namespaces. What it is allowed becomes that of the backup.
+	// True if a tenant with this name and only empty namespaces already existed. The backup's
+	// settings replace its settings.
 	Replaces bool `protobuf:"varint,1,opt,name=replaces,proto3" json:"replaces,omitempty"`
-	// The namespaces that were restored since this restore began; the others are missing.
+	// The namespaces restored so far. The others still need to be restored.
 	Namespaces []string `protobuf:"bytes,2,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// The tenant was restored from this backup before, and let in: there is nothing to do.
+	// True if the tenant has already been fully restored from this backup.
 	Done bool `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
-	// The SHA-256 of the state of another backup that the tenant is being restored from, which is to be gone on with. Only with
-	// dry_run; replaces then says whether this one could take its place.
+	// If a restore from a different backup is unfinished, the SHA-256 of that backup's state. Set
+	// only with `dry_run`. `replaces` then reports whether this backup could replace it.
 	OtherBackup   []byte `protobuf:"bytes,4,opt,name=other_backup,json=otherBackup,proto3" json:"other_backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -270,14 +272,14 @@ func (x *BeginTenantRestoreResponse) GetOtherBackup() []byte {
 	return nil
 }
 
-// EndTenantRestoreRequest lets a tenant in whose namespaces are there.
+// EndTenantRestoreRequest activates a tenant after its namespaces have been restored.
 type EndTenantRestoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The name.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// As with BeginTenantRestore.
+	// The `state` returned by ExportTenant.
 	State []byte `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
-	// A new API key that allows everything, in place of those that the tenant had; absent if those are to work again.
+	// If set, a new API key with full access that replaces the keys in the backup.
 	NewApiKey     *NewAPIKey `protobuf:"bytes,3,opt,name=new_api_key,json=newApiKey,proto3" json:"new_api_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -334,10 +336,10 @@ func (x *EndTenantRestoreRequest) GetNewApiKey() *NewAPIKey {
 	return nil
 }
 
-// NewAPIKey is an API key that its owner has made, so that nobody else ever has the secret.
+// NewAPIKey is an API key generated by the client, so that the secret is never shared.
 type NewAPIKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The id of flk_<id>_<secret>.
+	// The ID in flk_<id>_<secret>.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// SHA-256 of the secret's 32 bytes.
 	SecretHash    []byte `protobuf:"bytes,2,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"`
@@ -389,7 +391,7 @@ func (x *NewAPIKey) GetSecretHash() []byte {
 	return nil
 }
 
-// EndTenantRestoreResponse says that the tenant is as it was.
+// EndTenantRestoreResponse is the response from EndTenantRestore.
 type EndTenantRestoreResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -426,7 +428,7 @@ func (*EndTenantRestoreResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{6}
 }
 
-// ExportOperatorsRequest asks for all operators.
+// ExportOperatorsRequest is the request for ExportOperators.
 type ExportOperatorsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -463,11 +465,11 @@ func (*ExportOperatorsRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{7}
 }
 
-// ExportOperatorsResponse is the credentials of operators.
+// ExportOperatorsResponse is the response from ExportOperators.
 type ExportOperatorsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Their names, roles and ends, and the hashes of their secrets, for RestoreOperators. Later versions read what earlier
-	// ones have written.
+	// The input for RestoreOperators: names, roles, expiration times and hashed secrets. Newer
+	// versions can read the state from older versions.
 	State         []byte `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -510,10 +512,10 @@ func (x *ExportOperatorsResponse) GetState() []byte {
 	return nil
 }
 
-// RestoreOperatorsRequest brings operators back.
+// RestoreOperatorsRequest is the request for RestoreOperators.
 type RestoreOperatorsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As ExportOperators has answered.
+	// The `state` returned by ExportOperators.
 	State         []byte `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -556,12 +558,12 @@ func (x *RestoreOperatorsRequest) GetState() []byte {
 	return nil
 }
 
-// RestoreOperatorsResponse says what became of them.
+// RestoreOperatorsResponse is the response from RestoreOperators.
 type RestoreOperatorsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Those whose credentials work again.
+	// The operators that were restored.
 	Restored []string `protobuf:"bytes,1,rep,name=restored,proto3" json:"restored,omitempty"`
-	// Those that were left out, as there is another operator of the name.
+	// The operators that were skipped because the name is in use.
 	Taken         []string `protobuf:"bytes,2,rep,name=taken,proto3" json:"taken,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

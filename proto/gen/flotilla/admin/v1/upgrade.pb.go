@@ -259,7 +259,7 @@ func (x *UpgradeNode) GetDead() bool {
 	return false
 }
 
-// GetUpgradeRequest asks for the upgrade status.
+// GetUpgradeRequest is the request for GetUpgrade.
 type GetUpgradeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -489,7 +489,7 @@ func (x *FinalizeUpgradeRequest) GetTargetLevel() uint32 {
 	return 0
 }
 
-// FinalizeUpgradeResponse confirms that the upgrade is final.
+// FinalizeUpgradeResponse is the response from FinalizeUpgrade.
 type FinalizeUpgradeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The status after finalizing.

@@ -4,7 +4,8 @@
 // 	protoc        (unknown)
 // source: flotilla/internal/v1/services.proto
 
-// The services are by themselves, so that whoever only reads the messages of this package links no gRPC.
+// The services are defined separately, so that code that only uses this package's messages does not
+// link gRPC.
 
 package internalv1grpc
 

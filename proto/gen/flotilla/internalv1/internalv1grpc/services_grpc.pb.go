@@ -4,7 +4,8 @@
 // - protoc             (unknown)
 // source: flotilla/internal/v1/services.proto
 
-// The services are by themselves, so that whoever only reads the messages of this package links no gRPC.
+// The services are defined separately, so that code that only uses this package's messages does not
+// link gRPC.
 
 package internalv1grpc
 
@@ -34,21 +35,20 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// MembershipService is how nodes meet, on the peer port. Both ends show certificates
-// of the cluster's authority.
+// MembershipService handles node discovery on the peer port. It uses mutual TLS with the cluster
+// CA.
 type MembershipServiceClient interface {
-	// Hello tells who answers and what it knows of the cluster, also while the
-	// system shard has no leader.
+	// Hello returns the node's identity and view of the cluster. It works even if the system shard
+	// has no leader.
 	Hello(ctx context.Context, in *internalv1.HelloRequest, opts ...grpc.CallOption) (*internalv1.HelloResponse, error)
-	// Gather is answered by a node that has no cluster and waits for others to make one with.
-	// No other node knows the call, or answers it.
+	// Gather finds the founding members of a cluster. Only nodes that are waiting to bootstrap serve
+	// it.
 	Gather(ctx context.Context, in *internalv1.GatherRequest, opts ...grpc.CallOption) (*internalv1.GatherResponse, error)
-	// Load tells what the node has to do, and what room it has. A node of an earlier version does
-	// not know the call.
+	// Load returns the node's load and capacity. Older versions do not implement it.
 	Load(ctx context.Context, in *internalv1.LoadRequest, opts ...grpc.CallOption) (*internalv1.LoadResponse, error)
-	// ShortenLog has the node's replica of a shard make its state durable, and shorten its log.
+	// ShortenLog makes the node's replica of a shard persist its state and compact its log.
 	ShortenLog(ctx context.Context, in *internalv1.ShortenLogRequest, opts ...grpc.CallOption) (*internalv1.ShortenLogResponse, error)
-	// Inspect has the node tell of itself. A node of an earlier version does not know the call.
+	// Inspect returns the node's diagnostics. Older versions do not implement it.
 	Inspect(ctx context.Context, in *internalv1.InspectRequest, opts ...grpc.CallOption) (*internalv1.InspectResponse, error)
 	// Scrub verifies the checksums of the node's files. Earlier versions do not implement it.
 	Scrub(ctx context.Context, in *internalv1.ScrubRequest, opts ...grpc.CallOption) (*internalv1.ScrubResponse, error)
@@ -126,21 +126,20 @@ func (c *membershipServiceClient) Scrub(ctx context.Context, in *internalv1.Scru
 // All implementations must embed UnimplementedMembershipServiceServer
 // for forward compatibility.
 //
-// MembershipService is how nodes meet, on the peer port. Both ends show certificates
-// of the cluster's authority.
+// MembershipService handles node discovery on the peer port. It uses mutual TLS with the cluster
+// CA.
 type MembershipServiceServer interface {
-	// Hello tells who answers and what it knows of the cluster, also while the
-	// system shard has no leader.
+	// Hello returns the node's identity and view of the cluster. It works even if the system shard
+	// has no leader.
 	Hello(context.Context, *internalv1.HelloRequest) (*internalv1.HelloResponse, error)
-	// Gather is answered by a node that has no cluster and waits for others to make one with.
-	// No other node knows the call, or answers it.
+	// Gather finds the founding members of a cluster. Only nodes that are waiting to bootstrap serve
+	// it.
 	Gather(context.Context, *internalv1.GatherRequest) (*internalv1.GatherResponse, error)
-	// Load tells what the node has to do, and what room it has. A node of an earlier version does
-	// not know the call.
+	// Load returns the node's load and capacity. Older versions do not implement it.
 	Load(context.Context, *internalv1.LoadRequest) (*internalv1.LoadResponse, error)
-	// ShortenLog has the node's replica of a shard make its state durable, and shorten its log.
+	// ShortenLog makes the node's replica of a shard persist its state and compact its log.
 	ShortenLog(context.Context, *internalv1.ShortenLogRequest) (*internalv1.ShortenLogResponse, error)
-	// Inspect has the node tell of itself. A node of an earlier version does not know the call.
+	// Inspect returns the node's diagnostics. Older versions do not implement it.
 	Inspect(context.Context, *internalv1.InspectRequest) (*internalv1.InspectResponse, error)
 	// Scrub verifies the checksums of the node's files. Earlier versions do not implement it.
 	Scrub(context.Context, *internalv1.ScrubRequest) (*internalv1.ScrubResponse, error)
@@ -347,18 +346,16 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// PeerService is what nodes ask of each other's shards for their callers, on the
-// peer port. Both ends show certificates of the cluster's authority. Who asks was
-// authenticated and authorized by the node that he came to.
+// PeerService forwards client requests between nodes on the peer port. It uses mutual TLS with the
+// cluster CA. The forwarding node has already authenticated and authorized the client.
 type PeerServiceClient interface {
-	// Exchange carries operations to the shards of the answering node: one stream
-	// between two nodes, for all callers. Each operation is answered by itself, in
-	// any order.
+	// Exchange forwards operations to the node's shards. All clients share one stream per pair of
+	// nodes. Each operation gets its own response, in any order.
 	Exchange(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[internalv1.ExchangeRequest, internalv1.ExchangeResponse], error)
-	// Watch carries one caller's watches on replicas of the answering node.
+	// Watch forwards one client's watches to the node's replicas.
 	Watch(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[internalv1.WatchRequest, internalv1.WatchResponse], error)
-	// Await carries questions whose answers may come late, to leaders on the answering node:
-	// one stream between two nodes, for all callers.
+	// Await forwards blocking queries to the shards that the node leads. All clients share one stream
+	// per pair of nodes.
 	Await(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[internalv1.AwaitRequest, internalv1.AwaitResponse], error)
 }
 
@@ -413,18 +410,16 @@ type PeerService_AwaitClient = grpc.BidiStreamingClient[internalv1.AwaitRequest,
 // All implementations must embed UnimplementedPeerServiceServer
 // for forward compatibility.
 //
-// PeerService is what nodes ask of each other's shards for their callers, on the
-// peer port. Both ends show certificates of the cluster's authority. Who asks was
-// authenticated and authorized by the node that he came to.
+// PeerService forwards client requests between nodes on the peer port. It uses mutual TLS with the
+// cluster CA. The forwarding node has already authenticated and authorized the client.
 type PeerServiceServer interface {
-	// Exchange carries operations to the shards of the answering node: one stream
-	// between two nodes, for all callers. Each operation is answered by itself, in
-	// any order.
+	// Exchange forwards operations to the node's shards. All clients share one stream per pair of
+	// nodes. Each operation gets its own response, in any order.
 	Exchange(grpc.BidiStreamingServer[internalv1.ExchangeRequest, internalv1.ExchangeResponse]) error
-	// Watch carries one caller's watches on replicas of the answering node.
+	// Watch forwards one client's watches to the node's replicas.
 	Watch(grpc.BidiStreamingServer[internalv1.WatchRequest, internalv1.WatchResponse]) error
-	// Await carries questions whose answers may come late, to leaders on the answering node:
-	// one stream between two nodes, for all callers.
+	// Await forwards blocking queries to the shards that the node leads. All clients share one stream
+	// per pair of nodes.
 	Await(grpc.BidiStreamingServer[internalv1.AwaitRequest, internalv1.AwaitResponse]) error
 	mustEmbedUnimplementedPeerServiceServer()
 }
@@ -525,12 +520,11 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// QuotaService is how gateways share the rates of tenants, on the peer port. Each
-// tenant has one node, its home, that keeps its tokens, and of which the others
-// ask some ahead.
+// QuotaService lets gateways share rate limits, on the peer port. Each tenant has a home node that
+// holds its token buckets. Other nodes request tokens from it in advance.
 type QuotaServiceClient interface {
-	// Take tells what was spent of the rates of tenants whose home the answering node
-	// is, and asks for more. All of it are totals, so it may come late or twice.
+	// Take reports spent tokens to the tenants' home node and requests more. All amounts are running
+	// totals, so delayed or duplicate requests are harmless.
 	Take(ctx context.Context, in *internalv1.TakeRequest, opts ...grpc.CallOption) (*internalv1.TakeResponse, error)
 }
 
@@ -556,12 +550,11 @@ func (c *quotaServiceClient) Take(ctx context.Context, in *internalv1.TakeReques
 // All implementations must embed UnimplementedQuotaServiceServer
 // for forward compatibility.
 //
-// QuotaService is how gateways share the rates of tenants, on the peer port. Each
-// tenant has one node, its home, that keeps its tokens, and of which the others
-// ask some ahead.
+// QuotaService lets gateways share rate limits, on the peer port. Each tenant has a home node that
+// holds its token buckets. Other nodes request tokens from it in advance.
 type QuotaServiceServer interface {
-	// Take tells what was spent of the rates of tenants whose home the answering node
-	// is, and asks for more. All of it are totals, so it may come late or twice.
+	// Take reports spent tokens to the tenants' home node and requests more. All amounts are running
+	// totals, so delayed or duplicate requests are harmless.
 	Take(context.Context, *internalv1.TakeRequest) (*internalv1.TakeResponse, error)
 	mustEmbedUnimplementedQuotaServiceServer()
 }

@@ -43,13 +43,12 @@ const (
 
 // AuthServiceClient is a client for the flotilla.v1.AuthService service.
 type AuthServiceClient interface {
-	// ExchangeToken makes a signed token (JWT, EdDSA) for the credential that makes
-	// the call. It is sent as an API key is, and verified without one: the public keys
-	// are at /.well-known/jwks.json. It ends with the credential that it was made for,
-	// if that is earlier. A token cannot be exchanged for another, but for one of
-	// `event_stream`.
+	// ExchangeToken issues a signed token (JWT, EdDSA) for the caller's credential. Send the token in
+	// place of an API key. Anyone can verify it with the public keys at /.well-known/jwks.json. A
+	// token never outlives the credential that it was issued for, and can be exchanged only for an
+	// `event_stream` token.
 	ExchangeToken(context.Context, *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error)
-	// WhoAmI tells whose credential makes the call, and what it allows. Every credential may ask.
+	// WhoAmI returns the caller's identity and permissions. Any credential can call it.
 	WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error)
 }
 
@@ -98,13 +97,12 @@ func (c *authServiceClient) WhoAmI(ctx context.Context, req *v1.WhoAmIRequest) (
 
 // AuthServiceHandler is an implementation of the flotilla.v1.AuthService service.
 type AuthServiceHandler interface {
-	// ExchangeToken makes a signed token (JWT, EdDSA) for the credential that makes
-	// the call. It is sent as an API key is, and verified without one: the public keys
-	// are at /.well-known/jwks.json. It ends with the credential that it was made for,
-	// if that is earlier. A token cannot be exchanged for another, but for one of
-	// `event_stream`.
+	// ExchangeToken issues a signed token (JWT, EdDSA) for the caller's credential. Send the token in
+	// place of an API key. Anyone can verify it with the public keys at /.well-known/jwks.json. A
+	// token never outlives the credential that it was issued for, and can be exchanged only for an
+	// `event_stream` token.
 	ExchangeToken(context.Context, *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error)
-	// WhoAmI tells whose credential makes the call, and what it allows. Every credential may ask.
+	// WhoAmI returns the caller's identity and permissions. Any credential can call it.
 	WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error)
 }
 

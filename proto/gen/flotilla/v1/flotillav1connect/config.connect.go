@@ -72,28 +72,29 @@ const (
 type ConfigServiceClient interface {
 	// PublishConfig publishes a new version of a document.
 	PublishConfig(context.Context, *v1.PublishConfigRequest) (*v1.PublishConfigResponse, error)
-	// GetConfig returns one version of a document, with its schema and the rollout under way.
+	// GetConfig returns one version of a document, along with its schema and any active rollout.
 	GetConfig(context.Context, *v1.GetConfigRequest) (*v1.GetConfigResponse, error)
-	// FetchConfigs returns documents as they are served to the caller, and can wait until one
-	// changes. All are of the same moment: documents that were published in one transaction change
+	// FetchConfigs returns the document versions that are served to the caller, and can wait for a
+	// change. It reads a consistent snapshot, so documents published in one transaction change
 	// together.
 	FetchConfigs(context.Context, *v1.FetchConfigsRequest) (*v1.FetchConfigsResponse, error)
-	// ObserveConfigs returns documents as FetchConfigs does, and after each change those that are
-	// served in another version.
+	// ObserveConfigs streams documents. The first response is the same as from FetchConfigs. Later
+	// responses contain the documents whose served version has changed.
 	ObserveConfigs(context.Context, *v1.ObserveConfigsRequest) (*connect.ServerStreamForClient[v1.ObserveConfigsResponse], error)
 	// ListConfigs lists documents by name.
 	ListConfigs(context.Context, *v1.ListConfigsRequest) (*v1.ListConfigsResponse, error)
-	// ListConfigVersions lists the versions of a document, the newest first.
+	// ListConfigVersions lists the versions of a document, newest first.
 	ListConfigVersions(context.Context, *v1.ListConfigVersionsRequest) (*v1.ListConfigVersionsResponse, error)
 	// DiffConfig compares two versions of a document.
 	DiffConfig(context.Context, *v1.DiffConfigRequest) (*v1.DiffConfigResponse, error)
-	// RollbackConfig publishes an earlier version again, as a new one.
+	// RollbackConfig republishes an earlier version as a new version.
 	RollbackConfig(context.Context, *v1.RollbackConfigRequest) (*v1.RollbackConfigResponse, error)
-	// SetRollout changes who is served the version that is being rolled out.
+	// SetRollout changes which clients receive the version that is being rolled out.
 	SetRollout(context.Context, *v1.SetRolloutRequest) (*v1.SetRolloutResponse, error)
-	// EndRollout serves everybody the version that is being rolled out, or nobody.
+	// EndRollout promotes a rollout to all clients, or aborts it.
 	EndRollout(context.Context, *v1.EndRolloutRequest) (*v1.EndRolloutResponse, error)
-	// DeleteConfig removes a document with all its versions. Documents that are new after that begin above them.
+	// DeleteConfig deletes a document and all its versions. Documents created afterward start above
+	// the deleted version numbers.
 	DeleteConfig(context.Context, *v1.DeleteConfigRequest) (*v1.DeleteConfigResponse, error)
 }
 
@@ -256,28 +257,29 @@ func (c *configServiceClient) DeleteConfig(ctx context.Context, req *v1.DeleteCo
 type ConfigServiceHandler interface {
 	// PublishConfig publishes a new version of a document.
 	PublishConfig(context.Context, *v1.PublishConfigRequest) (*v1.PublishConfigResponse, error)
-	// GetConfig returns one version of a document, with its schema and the rollout under way.
+	// GetConfig returns one version of a document, along with its schema and any active rollout.
 	GetConfig(context.Context, *v1.GetConfigRequest) (*v1.GetConfigResponse, error)
-	// FetchConfigs returns documents as they are served to the caller, and can wait until one
-	// changes. All are of the same moment: documents that were published in one transaction change
+	// FetchConfigs returns the document versions that are served to the caller, and can wait for a
+	// change. It reads a consistent snapshot, so documents published in one transaction change
 	// together.
 	FetchConfigs(context.Context, *v1.FetchConfigsRequest) (*v1.FetchConfigsResponse, error)
-	// ObserveConfigs returns documents as FetchConfigs does, and after each change those that are
-	// served in another version.
+	// ObserveConfigs streams documents. The first response is the same as from FetchConfigs. Later
+	// responses contain the documents whose served version has changed.
 	ObserveConfigs(context.Context, *v1.ObserveConfigsRequest, *connect.ServerStream[v1.ObserveConfigsResponse]) error
 	// ListConfigs lists documents by name.
 	ListConfigs(context.Context, *v1.ListConfigsRequest) (*v1.ListConfigsResponse, error)
-	// ListConfigVersions lists the versions of a document, the newest first.
+	// ListConfigVersions lists the versions of a document, newest first.
 	ListConfigVersions(context.Context, *v1.ListConfigVersionsRequest) (*v1.ListConfigVersionsResponse, error)
 	// DiffConfig compares two versions of a document.
 	DiffConfig(context.Context, *v1.DiffConfigRequest) (*v1.DiffConfigResponse, error)
-	// RollbackConfig publishes an earlier version again, as a new one.
+	// RollbackConfig republishes an earlier version as a new version.
 	RollbackConfig(context.Context, *v1.RollbackConfigRequest) (*v1.RollbackConfigResponse, error)
-	// SetRollout changes who is served the version that is being rolled out.
+	// SetRollout changes which clients receive the version that is being rolled out.
 	SetRollout(context.Context, *v1.SetRolloutRequest) (*v1.SetRolloutResponse, error)
-	// EndRollout serves everybody the version that is being rolled out, or nobody.
+	// EndRollout promotes a rollout to all clients, or aborts it.
 	EndRollout(context.Context, *v1.EndRolloutRequest) (*v1.EndRolloutResponse, error)
-	// DeleteConfig removes a document with all its versions. Documents that are new after that begin above them.
+	// DeleteConfig deletes a document and all its versions. Documents created afterward start above
+	// the deleted version numbers.
 	DeleteConfig(context.Context, *v1.DeleteConfigRequest) (*v1.DeleteConfigResponse, error)
 }
 

@@ -53,20 +53,19 @@ const (
 
 // ElectionServiceClient is a client for the flotilla.v1.ElectionService service.
 type ElectionServiceClient interface {
-	// Campaign stands for election. Who stands longest leads next.
+	// Campaign enters an election. Candidates become leader in FIFO order.
 	Campaign(context.Context, *v1.CampaignRequest) (*v1.CampaignResponse, error)
-	// AwaitLeadership waits until a fencing token that stands in line leads, or until one that
-	// leads does not any more. Ask again whenever the connection is lost: the place in the line is
-	// kept.
+	// AwaitLeadership waits until a candidate becomes leader, or until a leader loses leadership.
+	// Call it again after a disconnect. The candidate keeps its position in the wait queue.
 	AwaitLeadership(context.Context, *v1.AwaitLeadershipRequest) (*v1.AwaitLeadershipResponse, error)
-	// Proclaim changes the value of who leads, or stands for election.
+	// Proclaim changes the value of a leader or candidate.
 	Proclaim(context.Context, *v1.ProclaimRequest) (*v1.ProclaimResponse, error)
-	// Resign ends a leadership, or a candidacy.
+	// Resign gives up leadership or withdraws a candidate.
 	Resign(context.Context, *v1.ResignRequest) (*v1.ResignResponse, error)
-	// Leader tells who leads.
+	// Leader returns the current leader.
 	Leader(context.Context, *v1.LeaderRequest) (*v1.LeaderResponse, error)
-	// Observe tells who leads, and then each time that this changes. Who is slow, or was away,
-	// is told the newest state and not all between.
+	// Observe streams the current leader and subsequent changes. A slow or reconnecting client
+	// receives the latest state and may miss intermediate states.
 	Observe(context.Context, *v1.ObserveRequest) (*connect.ServerStreamForClient[v1.ObserveResponse], error)
 }
 
@@ -164,20 +163,19 @@ func (c *electionServiceClient) Observe(ctx context.Context, req *v1.ObserveRequ
 
 // ElectionServiceHandler is an implementation of the flotilla.v1.ElectionService service.
 type ElectionServiceHandler interface {
-	// Campaign stands for election. Who stands longest leads next.
+	// Campaign enters an election. Candidates become leader in FIFO order.
 	Campaign(context.Context, *v1.CampaignRequest) (*v1.CampaignResponse, error)
-	// AwaitLeadership waits until a fencing token that stands in line leads, or until one that
-	// leads does not any more. Ask again whenever the connection is lost: the place in the line is
-	// kept.
+	// AwaitLeadership waits until a candidate becomes leader, or until a leader loses leadership.
+	// Call it again after a disconnect. The candidate keeps its position in the wait queue.
 	AwaitLeadership(context.Context, *v1.AwaitLeadershipRequest) (*v1.AwaitLeadershipResponse, error)
-	// Proclaim changes the value of who leads, or stands for election.
+	// Proclaim changes the value of a leader or candidate.
 	Proclaim(context.Context, *v1.ProclaimRequest) (*v1.ProclaimResponse, error)
-	// Resign ends a leadership, or a candidacy.
+	// Resign gives up leadership or withdraws a candidate.
 	Resign(context.Context, *v1.ResignRequest) (*v1.ResignResponse, error)
-	// Leader tells who leads.
+	// Leader returns the current leader.
 	Leader(context.Context, *v1.LeaderRequest) (*v1.LeaderResponse, error)
-	// Observe tells who leads, and then each time that this changes. Who is slow, or was away,
-	// is told the newest state and not all between.
+	// Observe streams the current leader and subsequent changes. A slow or reconnecting client
+	// receives the latest state and may miss intermediate states.
 	Observe(context.Context, *v1.ObserveRequest, *connect.ServerStream[v1.ObserveResponse]) error
 }
 

@@ -58,39 +58,34 @@ const (
 
 // KVServiceClient is a client for the flotilla.v1.KVService service.
 type KVServiceClient interface {
-	// Get reads one key. A key that does not exist is an answer without `kv`,
-	// not an error.
+	// Get reads one key. If the key does not exist, the call succeeds and `kv` is unset.
 	Get(context.Context, *v1.GetRequest) (*v1.GetResponse, error)
 	// Put writes one key.
 	Put(context.Context, *v1.PutRequest) (*v1.PutResponse, error)
-	// Add adds to the number that a key has as its value, and returns the sum. However many callers add at
-	// once, each needs one attempt.
+	// Add atomically increments a key's numeric value and returns the result. Concurrent calls never
+	// conflict.
 	Add(context.Context, *v1.AddRequest) (*v1.AddResponse, error)
-	// Delete removes one key or all keys of a range. Deleting what does not
-	// exist changes nothing and does not raise the revision.
+	// Delete deletes a key or a range of keys. If no key matches, the revision does not change.
 	Delete(context.Context, *v1.DeleteRequest) (*v1.DeleteResponse, error)
-	// Range reads the keys of a range, in one answer of bounded size. When
-	// `more` is set, ask again with `keys.start = next_key` and the answer's
-	// revision to go on with the same state.
+	// Range reads one page of a key range. If `more` is set, request the next page with `keys.start =
+	// next_key`. Pass the response's revision to keep reading the same snapshot.
 	Range(context.Context, *v1.RangeRequest) (*v1.RangeResponse, error)
-	// RangeStream reads a range of any size at one revision, in answers of
-	// bounded size. `more` on the last one says that `limit` cut the range.
+	// RangeStream streams a range of any size at a single revision, in responses of bounded size. If
+	// the last response has `more` set, `limit` truncated the range.
 	RangeStream(context.Context, *v1.RangeStreamRequest) (*connect.ServerStreamForClient[v1.RangeStreamResponse], error)
 	// Txn evaluates comparisons and runs one of two lists of operations, all in
 	// one commit with one revision.
 	Txn(context.Context, *v1.TxnRequest) (*v1.TxnResponse, error)
-	// Compact drops the revisions older than the given one: reads below it are
-	// refused, and their space is reclaimed in the background.
+	// Compact discards the history before a revision. Reads of older revisions are rejected, and
+	// their space is reclaimed in the background.
 	Compact(context.Context, *v1.CompactRequest) (*v1.CompactResponse, error)
-	// Batch runs independent operations. Each has its own answer or error, at
-	// its own place in the list; order is kept per key and nothing else is
-	// promised. Reads whose answers do not fit any more, at about 16 MiB in all,
-	// are refused with TOO_LARGE.
+	// Batch runs independent operations and returns a response or error for each, in request order.
+	// Execution order is guaranteed only per key. Once the responses total about 16 MiB, further
+	// reads fail with TOO_LARGE.
 	Batch(context.Context, *v1.BatchRequest) (*v1.BatchResponse, error)
-	// Pipeline is a long-lived stream of batches. Operations are answered as
-	// they complete, in any order, and are matched by `id`; order is kept per
-	// key between single-key operations. This is the fast path that SDKs use
-	// for concurrent calls.
+	// Pipeline is a long-lived stream of batches. Results are returned as operations complete, in any
+	// order, and are matched by `id`. Single-key operations on the same key run in order. The SDKs
+	// use this as the fast path for concurrent calls.
 	Pipeline(context.Context) (*connect.BidiStreamForClientSimple[v1.PipelineRequest, v1.PipelineResponse], error)
 }
 
@@ -236,39 +231,34 @@ func (c *kVServiceClient) Pipeline(ctx context.Context) (*connect.BidiStreamForC
 
 // KVServiceHandler is an implementation of the flotilla.v1.KVService service.
 type KVServiceHandler interface {
-	// Get reads one key. A key that does not exist is an answer without `kv`,
-	// not an error.
+	// Get reads one key. If the key does not exist, the call succeeds and `kv` is unset.
 	Get(context.Context, *v1.GetRequest) (*v1.GetResponse, error)
 	// Put writes one key.
 	Put(context.Context, *v1.PutRequest) (*v1.PutResponse, error)
-	// Add adds to the number that a key has as its value, and returns the sum. However many callers add at
-	// once, each needs one attempt.
+	// Add atomically increments a key's numeric value and returns the result. Concurrent calls never
+	// conflict.
 	Add(context.Context, *v1.AddRequest) (*v1.AddResponse, error)
-	// Delete removes one key or all keys of a range. Deleting what does not
-	// exist changes nothing and does not raise the revision.
+	// Delete deletes a key or a range of keys. If no key matches, the revision does not change.
 	Delete(context.Context, *v1.DeleteRequest) (*v1.DeleteResponse, error)
-	// Range reads the keys of a range, in one answer of bounded size. When
-	// `more` is set, ask again with `keys.start = next_key` and the answer's
-	// revision to go on with the same state.
+	// Range reads one page of a key range. If `more` is set, request the next page with `keys.start =
+	// next_key`. Pass the response's revision to keep reading the same snapshot.
 	Range(context.Context, *v1.RangeRequest) (*v1.RangeResponse, error)
-	// RangeStream reads a range of any size at one revision, in answers of
-	// bounded size. `more` on the last one says that `limit` cut the range.
+	// RangeStream streams a range of any size at a single revision, in responses of bounded size. If
+	// the last response has `more` set, `limit` truncated the range.
 	RangeStream(context.Context, *v1.RangeStreamRequest, *connect.ServerStream[v1.RangeStreamResponse]) error
 	// Txn evaluates comparisons and runs one of two lists of operations, all in
 	// one commit with one revision.
 	Txn(context.Context, *v1.TxnRequest) (*v1.TxnResponse, error)
-	// Compact drops the revisions older than the given one: reads below it are
-	// refused, and their space is reclaimed in the background.
+	// Compact discards the history before a revision. Reads of older revisions are rejected, and
+	// their space is reclaimed in the background.
 	Compact(context.Context, *v1.CompactRequest) (*v1.CompactResponse, error)
-	// Batch runs independent operations. Each has its own answer or error, at
-	// its own place in the list; order is kept per key and nothing else is
-	// promised. Reads whose answers do not fit any more, at about 16 MiB in all,
-	// are refused with TOO_LARGE.
+	// Batch runs independent operations and returns a response or error for each, in request order.
+	// Execution order is guaranteed only per key. Once the responses total about 16 MiB, further
+	// reads fail with TOO_LARGE.
 	Batch(context.Context, *v1.BatchRequest) (*v1.BatchResponse, error)
-	// Pipeline is a long-lived stream of batches. Operations are answered as
-	// they complete, in any order, and are matched by `id`; order is kept per
-	// key between single-key operations. This is the fast path that SDKs use
-	// for concurrent calls.
+	// Pipeline is a long-lived stream of batches. Results are returned as operations complete, in any
+	// order, and are matched by `id`. Single-key operations on the same key run in order. The SDKs
+	// use this as the fast path for concurrent calls.
 	Pipeline(context.Context, *connect.BidiStream[v1.PipelineRequest, v1.PipelineResponse]) error
 }
 

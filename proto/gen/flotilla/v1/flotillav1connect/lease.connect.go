@@ -52,18 +52,18 @@ const (
 
 // LeaseServiceClient is a client for the flotilla.v1.LeaseService service.
 type LeaseServiceClient interface {
-	// GrantLease begins a lease.
+	// GrantLease creates a lease.
 	GrantLease(context.Context, *v1.GrantLeaseRequest) (*v1.GrantLeaseResponse, error)
-	// KeepAlive renews leases: each lasts its TTL from now on.
+	// KeepAlive renews leases for their full TTL.
 	KeepAlive(context.Context, *v1.KeepAliveRequest) (*v1.KeepAliveResponse, error)
-	// KeepAliveStream renews leases with each request, and answers each.
+	// KeepAliveStream renews leases over a stream, with one response per request.
 	KeepAliveStream(context.Context) (*connect.BidiStreamForClientSimple[v1.KeepAliveStreamRequest, v1.KeepAliveStreamResponse], error)
-	// RevokeLease ends a lease and deletes its keys, which the caller must be allowed
-	// to write, all of them.
+	// RevokeLease revokes a lease and deletes its keys. It requires write permission on all of those
+	// keys.
 	RevokeLease(context.Context, *v1.RevokeLeaseRequest) (*v1.RevokeLeaseResponse, error)
-	// GetLease tells how long a lease lasts, and which keys are attached to it.
+	// GetLease returns a lease's remaining TTL and attached keys.
 	GetLease(context.Context, *v1.GetLeaseRequest) (*v1.GetLeaseResponse, error)
-	// ListLeases lists the leases of a namespace by id.
+	// ListLeases lists the leases in a namespace, sorted by ID.
 	ListLeases(context.Context, *v1.ListLeasesRequest) (*v1.ListLeasesResponse, error)
 }
 
@@ -161,18 +161,18 @@ func (c *leaseServiceClient) ListLeases(ctx context.Context, req *v1.ListLeasesR
 
 // LeaseServiceHandler is an implementation of the flotilla.v1.LeaseService service.
 type LeaseServiceHandler interface {
-	// GrantLease begins a lease.
+	// GrantLease creates a lease.
 	GrantLease(context.Context, *v1.GrantLeaseRequest) (*v1.GrantLeaseResponse, error)
-	// KeepAlive renews leases: each lasts its TTL from now on.
+	// KeepAlive renews leases for their full TTL.
 	KeepAlive(context.Context, *v1.KeepAliveRequest) (*v1.KeepAliveResponse, error)
-	// KeepAliveStream renews leases with each request, and answers each.
+	// KeepAliveStream renews leases over a stream, with one response per request.
 	KeepAliveStream(context.Context, *connect.BidiStream[v1.KeepAliveStreamRequest, v1.KeepAliveStreamResponse]) error
-	// RevokeLease ends a lease and deletes its keys, which the caller must be allowed
-	// to write, all of them.
+	// RevokeLease revokes a lease and deletes its keys. It requires write permission on all of those
+	// keys.
 	RevokeLease(context.Context, *v1.RevokeLeaseRequest) (*v1.RevokeLeaseResponse, error)
-	// GetLease tells how long a lease lasts, and which keys are attached to it.
+	// GetLease returns a lease's remaining TTL and attached keys.
 	GetLease(context.Context, *v1.GetLeaseRequest) (*v1.GetLeaseResponse, error)
-	// ListLeases lists the leases of a namespace by id.
+	// ListLeases lists the leases in a namespace, sorted by ID.
 	ListLeases(context.Context, *v1.ListLeasesRequest) (*v1.ListLeasesResponse, error)
 }
 

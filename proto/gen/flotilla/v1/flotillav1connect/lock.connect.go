@@ -51,22 +51,20 @@ const (
 
 // LockServiceClient is a client for the flotilla.v1.LockService service.
 type LockServiceClient interface {
-	// AcquireLock takes a lock, and waits for it if it is told to.
+	// AcquireLock acquires a lock, and can wait until it is available.
 	AcquireLock(context.Context, *v1.AcquireLockRequest) (*v1.AcquireLockResponse, error)
-	// AwaitLock waits until a fencing token that stands in line holds its lock, or until one that
-	// holds it has lost it. Ask again whenever the connection is lost: the place in the line is
-	// kept.
+	// AwaitLock waits until a waiter acquires the lock, or until a holder loses it. Call it again
+	// after a disconnect. The waiter keeps its position in the wait queue.
 	AwaitLock(context.Context, *v1.AwaitLockRequest) (*v1.AwaitLockResponse, error)
-	// ReleaseLock gives a lock back, or leaves the line for it.
+	// ReleaseLock releases a lock or leaves its wait queue.
 	ReleaseLock(context.Context, *v1.ReleaseLockRequest) (*v1.ReleaseLockResponse, error)
-	// GetLock tells who holds a lock, and who waits for it.
+	// GetLock returns a lock's holders and waiters.
 	GetLock(context.Context, *v1.GetLockRequest) (*v1.GetLockResponse, error)
-	// ListLocks lists the locks that are held, by name.
+	// ListLocks lists held locks, sorted by name.
 	ListLocks(context.Context, *v1.ListLocksRequest) (*v1.ListLocksResponse, error)
-	// ForceReleaseLock takes a lock from all who hold it, whose fencing tokens are stale from
-	// then on, and gives it to those who wait. The holders are not asked, and their leases go
-	// on. Those that wait for the loss (AwaitLock, until_lost) hear of it at once. It takes the
-	// permission `admin`.
+	// ForceReleaseLock removes a lock's holders and grants the lock to the next waiters. The holders'
+	// fencing tokens become stale, but their leases are unaffected. Holders that are calling
+	// AwaitLock with `until_lost` are notified immediately. Requires the `admin` permission.
 	ForceReleaseLock(context.Context, *v1.ForceReleaseLockRequest) (*v1.ForceReleaseLockResponse, error)
 }
 
@@ -165,22 +163,20 @@ func (c *lockServiceClient) ForceReleaseLock(ctx context.Context, req *v1.ForceR
 
 // LockServiceHandler is an implementation of the flotilla.v1.LockService service.
 type LockServiceHandler interface {
-	// AcquireLock takes a lock, and waits for it if it is told to.
+	// AcquireLock acquires a lock, and can wait until it is available.
 	AcquireLock(context.Context, *v1.AcquireLockRequest) (*v1.AcquireLockResponse, error)
-	// AwaitLock waits until a fencing token that stands in line holds its lock, or until one that
-	// holds it has lost it. Ask again whenever the connection is lost: the place in the line is
-	// kept.
+	// AwaitLock waits until a waiter acquires the lock, or until a holder loses it. Call it again
+	// after a disconnect. The waiter keeps its position in the wait queue.
 	AwaitLock(context.Context, *v1.AwaitLockRequest) (*v1.AwaitLockResponse, error)
-	// ReleaseLock gives a lock back, or leaves the line for it.
+	// ReleaseLock releases a lock or leaves its wait queue.
 	ReleaseLock(context.Context, *v1.ReleaseLockRequest) (*v1.ReleaseLockResponse, error)
-	// GetLock tells who holds a lock, and who waits for it.
+	// GetLock returns a lock's holders and waiters.
 	GetLock(context.Context, *v1.GetLockRequest) (*v1.GetLockResponse, error)
-	// ListLocks lists the locks that are held, by name.
+	// ListLocks lists held locks, sorted by name.
 	ListLocks(context.Context, *v1.ListLocksRequest) (*v1.ListLocksResponse, error)
-	// ForceReleaseLock takes a lock from all who hold it, whose fencing tokens are stale from
-	// then on, and gives it to those who wait. The holders are not asked, and their leases go
-	// on. Those that wait for the loss (AwaitLock, until_lost) hear of it at once. It takes the
-	// permission `admin`.
+	// ForceReleaseLock removes a lock's holders and grants the lock to the next waiters. The holders'
+	// fencing tokens become stale, but their leases are unaffected. Holders that are calling
+	// AwaitLock with `until_lost` are notified immediately. Requires the `admin` permission.
 	ForceReleaseLock(context.Context, *v1.ForceReleaseLockRequest) (*v1.ForceReleaseLockResponse, error)
 }
 

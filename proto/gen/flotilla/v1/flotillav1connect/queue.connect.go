@@ -84,44 +84,45 @@ const (
 
 // QueueServiceClient is a client for the flotilla.v1.QueueService service.
 type QueueServiceClient interface {
-	// SendMessages adds messages to a queue. Each has its own answer: one that is refused keeps no
-	// other out.
+	// SendMessages adds messages to a queue. If one message is rejected, the others are still sent.
 	SendMessages(context.Context, *v1.SendMessagesRequest) (*v1.SendMessagesResponse, error)
-	// ReceiveMessages gives out messages that wait, and waits for the first one if it is told to.
+	// ReceiveMessages receives available messages, with optional long polling.
 	ReceiveMessages(context.Context, *v1.ReceiveMessagesRequest) (*v1.ReceiveMessagesResponse, error)
-	// AwaitMessages waits until there may be something to receive. It is for those who wait on a
-	// stream, with WaitService: else ReceiveMessages waits by itself.
+	// AwaitMessages waits until a message may be available. It is intended for WaitService streams.
+	// Other clients can long-poll with ReceiveMessages.
 	AwaitMessages(context.Context, *v1.AwaitMessagesRequest) (*v1.AwaitMessagesResponse, error)
-	// AckMessages removes messages that were dealt with.
+	// AckMessages acknowledges processed messages, which deletes them.
 	AckMessages(context.Context, *v1.AckMessagesRequest) (*v1.AckMessagesResponse, error)
-	// NackMessages gives messages back that were not dealt with.
+	// NackMessages returns unprocessed messages to the queue.
 	NackMessages(context.Context, *v1.NackMessagesRequest) (*v1.NackMessagesResponse, error)
-	// ExtendMessages keeps messages from others for longer.
+	// ExtendMessages extends the visibility timeout of messages.
 	ExtendMessages(context.Context, *v1.ExtendMessagesRequest) (*v1.ExtendMessagesResponse, error)
-	// SetQueue sets all settings of a queue.
+	// SetQueue replaces all settings of a queue.
 	SetQueue(context.Context, *v1.SetQueueRequest) (*v1.SetQueueResponse, error)
-	// GetQueue tells the settings of a queue, and what is in it.
+	// GetQueue returns a queue's settings and statistics.
 	GetQueue(context.Context, *v1.GetQueueRequest) (*v1.GetQueueResponse, error)
 	// ListQueues lists queues by name.
 	ListQueues(context.Context, *v1.ListQueuesRequest) (*v1.ListQueuesResponse, error)
-	// PeekMessages tells messages that wait, without receiving them.
+	// PeekMessages returns available messages without receiving them.
 	PeekMessages(context.Context, *v1.PeekMessagesRequest) (*v1.PeekMessagesResponse, error)
-	// PurgeQueue removes all messages of a queue at once, those under way too, and leaves its
-	// settings; or the queue as a whole.
+	// PurgeQueue immediately deletes all messages in a queue, including in-flight messages. It can
+	// also delete the queue's settings.
 	PurgeQueue(context.Context, *v1.PurgeQueueRequest) (*v1.PurgeQueueResponse, error)
-	// RedriveMessages sends dead letters to the queues that they come from, or to another one.
+	// RedriveMessages moves dead letters back to their source queues, or to another queue.
 	RedriveMessages(context.Context, *v1.RedriveMessagesRequest) (*v1.RedriveMessagesResponse, error)
-	// ResumeGroup has a group go on that has stopped at a message: see QueueSettings.stops.
+	// ResumeGroup resumes a stopped message group. See QueueSettings.stops.
 	ResumeGroup(context.Context, *v1.ResumeGroupRequest) (*v1.ResumeGroupResponse, error)
-	// GetMessage tells of one message by its number. The queue is searched for it, here and in the next three calls,
-	// which takes the longer the more messages there are.
+	// GetMessage returns a message by ID. Like CancelMessage, RescheduleMessage and RedriveMessage,
+	// it scans the queue, so it is slower on long queues.
 	GetMessage(context.Context, *v1.GetMessageRequest) (*v1.GetMessageResponse, error)
-	// CancelMessage removes one message that nobody has received. One that somebody has is refused with
-	// MESSAGE_IN_FLIGHT, here and in the next two calls.
+	// CancelMessage deletes a message by ID. It fails with MESSAGE_IN_FLIGHT if the message is in
+	// flight.
 	CancelMessage(context.Context, *v1.CancelMessageRequest) (*v1.CancelMessageResponse, error)
-	// RescheduleMessage has one message received at another time, or now.
+	// RescheduleMessage changes a message's delivery time. It fails with MESSAGE_IN_FLIGHT if the
+	// message is in flight.
 	RescheduleMessage(context.Context, *v1.RescheduleMessageRequest) (*v1.RescheduleMessageResponse, error)
-	// RedriveMessage sends one dead letter back.
+	// RedriveMessage redrives a single dead letter. It fails with MESSAGE_IN_FLIGHT if the message is
+	// in flight.
 	RedriveMessage(context.Context, *v1.RedriveMessageRequest) (*v1.RedriveMessageResponse, error)
 }
 
@@ -354,44 +355,45 @@ func (c *queueServiceClient) RedriveMessage(ctx context.Context, req *v1.Redrive
 
 // QueueServiceHandler is an implementation of the flotilla.v1.QueueService service.
 type QueueServiceHandler interface {
-	// SendMessages adds messages to a queue. Each has its own answer: one that is refused keeps no
-	// other out.
+	// SendMessages adds messages to a queue. If one message is rejected, the others are still sent.
 	SendMessages(context.Context, *v1.SendMessagesRequest) (*v1.SendMessagesResponse, error)
-	// ReceiveMessages gives out messages that wait, and waits for the first one if it is told to.
+	// ReceiveMessages receives available messages, with optional long polling.
 	ReceiveMessages(context.Context, *v1.ReceiveMessagesRequest) (*v1.ReceiveMessagesResponse, error)
-	// AwaitMessages waits until there may be something to receive. It is for those who wait on a
-	// stream, with WaitService: else ReceiveMessages waits by itself.
+	// AwaitMessages waits until a message may be available. It is intended for WaitService streams.
+	// Other clients can long-poll with ReceiveMessages.
 	AwaitMessages(context.Context, *v1.AwaitMessagesRequest) (*v1.AwaitMessagesResponse, error)
-	// AckMessages removes messages that were dealt with.
+	// AckMessages acknowledges processed messages, which deletes them.
 	AckMessages(context.Context, *v1.AckMessagesRequest) (*v1.AckMessagesResponse, error)
-	// NackMessages gives messages back that were not dealt with.
+	// NackMessages returns unprocessed messages to the queue.
 	NackMessages(context.Context, *v1.NackMessagesRequest) (*v1.NackMessagesResponse, error)
-	// ExtendMessages keeps messages from others for longer.
+	// ExtendMessages extends the visibility timeout of messages.
 	ExtendMessages(context.Context, *v1.ExtendMessagesRequest) (*v1.ExtendMessagesResponse, error)
-	// SetQueue sets all settings of a queue.
+	// SetQueue replaces all settings of a queue.
 	SetQueue(context.Context, *v1.SetQueueRequest) (*v1.SetQueueResponse, error)
-	// GetQueue tells the settings of a queue, and what is in it.
+	// GetQueue returns a queue's settings and statistics.
 	GetQueue(context.Context, *v1.GetQueueRequest) (*v1.GetQueueResponse, error)
 	// ListQueues lists queues by name.
 	ListQueues(context.Context, *v1.ListQueuesRequest) (*v1.ListQueuesResponse, error)
-	// PeekMessages tells messages that wait, without receiving them.
+	// PeekMessages returns available messages without receiving them.
 	PeekMessages(context.Context, *v1.PeekMessagesRequest) (*v1.PeekMessagesResponse, error)
-	// PurgeQueue removes all messages of a queue at once, those under way too, and leaves its
-	// settings; or the queue as a whole.
+	// PurgeQueue immediately deletes all messages in a queue, including in-flight messages. It can
+	// also delete the queue's settings.
 	PurgeQueue(context.Context, *v1.PurgeQueueRequest) (*v1.PurgeQueueResponse, error)
-	// RedriveMessages sends dead letters to the queues that they come from, or to another one.
+	// RedriveMessages moves dead letters back to their source queues, or to another queue.
 	RedriveMessages(context.Context, *v1.RedriveMessagesRequest) (*v1.RedriveMessagesResponse, error)
-	// ResumeGroup has a group go on that has stopped at a message: see QueueSettings.stops.
+	// ResumeGroup resumes a stopped message group. See QueueSettings.stops.
 	ResumeGroup(context.Context, *v1.ResumeGroupRequest) (*v1.ResumeGroupResponse, error)
-	// GetMessage tells of one message by its number. The queue is searched for it, here and in the next three calls,
-	// which takes the longer the more messages there are.
+	// GetMessage returns a message by ID. Like CancelMessage, RescheduleMessage and RedriveMessage,
+	// it scans the queue, so it is slower on long queues.
 	GetMessage(context.Context, *v1.GetMessageRequest) (*v1.GetMessageResponse, error)
-	// CancelMessage removes one message that nobody has received. One that somebody has is refused with
-	// MESSAGE_IN_FLIGHT, here and in the next two calls.
+	// CancelMessage deletes a message by ID. It fails with MESSAGE_IN_FLIGHT if the message is in
+	// flight.
 	CancelMessage(context.Context, *v1.CancelMessageRequest) (*v1.CancelMessageResponse, error)
-	// RescheduleMessage has one message received at another time, or now.
+	// RescheduleMessage changes a message's delivery time. It fails with MESSAGE_IN_FLIGHT if the
+	// message is in flight.
 	RescheduleMessage(context.Context, *v1.RescheduleMessageRequest) (*v1.RescheduleMessageResponse, error)
-	// RedriveMessage sends one dead letter back.
+	// RedriveMessage redrives a single dead letter. It fails with MESSAGE_IN_FLIGHT if the message is
+	// in flight.
 	RedriveMessage(context.Context, *v1.RedriveMessageRequest) (*v1.RedriveMessageResponse, error)
 }
 

@@ -62,19 +62,19 @@ const (
 
 // RegistryServiceClient is a client for the flotilla.v1.RegistryService service.
 type RegistryServiceClient interface {
-	// RegisterInstance adds an instance to its service, or replaces what is known of it.
+	// RegisterInstance adds an instance to a service, or replaces its registration.
 	RegisterInstance(context.Context, *v1.RegisterInstanceRequest) (*v1.RegisterInstanceResponse, error)
 	// SetHealth changes the health of a registered instance.
 	SetHealth(context.Context, *v1.SetHealthRequest) (*v1.SetHealthResponse, error)
-	// DeregisterInstance removes an instance. Its lease goes on.
+	// DeregisterInstance removes an instance. Its lease is unaffected.
 	DeregisterInstance(context.Context, *v1.DeregisterInstanceRequest) (*v1.DeregisterInstanceResponse, error)
-	// AwaitInstance tells whether a registration goes on, and can wait until it has ended: so a
-	// process learns that its instance was deregistered, or that another one has its id.
+	// AwaitInstance reports whether a registration has ended, and can wait until it does. Use it to
+	// detect that your instance was deregistered, or that another process has taken its ID.
 	AwaitInstance(context.Context, *v1.AwaitInstanceRequest) (*v1.AwaitInstanceResponse, error)
 	// ResolveService returns the instances of a service, and can wait until they change.
 	ResolveService(context.Context, *v1.ResolveServiceRequest) (*v1.ResolveServiceResponse, error)
-	// ObserveService returns the instances of a service, and returns all of them again after each
-	// change. A slow caller, or one that was away, gets the newest state and not all between.
+	// ObserveService streams the full list of a service's instances, initially and after each change.
+	// A slow or reconnecting client receives the latest state and may miss intermediate states.
 	ObserveService(context.Context, *v1.ObserveServiceRequest) (*connect.ServerStreamForClient[v1.ObserveServiceResponse], error)
 	// ListServices lists services by name.
 	ListServices(context.Context, *v1.ListServicesRequest) (*v1.ListServicesResponse, error)
@@ -201,19 +201,19 @@ func (c *registryServiceClient) SetService(ctx context.Context, req *v1.SetServi
 
 // RegistryServiceHandler is an implementation of the flotilla.v1.RegistryService service.
 type RegistryServiceHandler interface {
-	// RegisterInstance adds an instance to its service, or replaces what is known of it.
+	// RegisterInstance adds an instance to a service, or replaces its registration.
 	RegisterInstance(context.Context, *v1.RegisterInstanceRequest) (*v1.RegisterInstanceResponse, error)
 	// SetHealth changes the health of a registered instance.
 	SetHealth(context.Context, *v1.SetHealthRequest) (*v1.SetHealthResponse, error)
-	// DeregisterInstance removes an instance. Its lease goes on.
+	// DeregisterInstance removes an instance. Its lease is unaffected.
 	DeregisterInstance(context.Context, *v1.DeregisterInstanceRequest) (*v1.DeregisterInstanceResponse, error)
-	// AwaitInstance tells whether a registration goes on, and can wait until it has ended: so a
-	// process learns that its instance was deregistered, or that another one has its id.
+	// AwaitInstance reports whether a registration has ended, and can wait until it does. Use it to
+	// detect that your instance was deregistered, or that another process has taken its ID.
 	AwaitInstance(context.Context, *v1.AwaitInstanceRequest) (*v1.AwaitInstanceResponse, error)
 	// ResolveService returns the instances of a service, and can wait until they change.
 	ResolveService(context.Context, *v1.ResolveServiceRequest) (*v1.ResolveServiceResponse, error)
-	// ObserveService returns the instances of a service, and returns all of them again after each
-	// change. A slow caller, or one that was away, gets the newest state and not all between.
+	// ObserveService streams the full list of a service's instances, initially and after each change.
+	// A slow or reconnecting client receives the latest state and may miss intermediate states.
 	ObserveService(context.Context, *v1.ObserveServiceRequest, *connect.ServerStream[v1.ObserveServiceResponse]) error
 	// ListServices lists services by name.
 	ListServices(context.Context, *v1.ListServicesRequest) (*v1.ListServicesResponse, error)

@@ -59,22 +59,22 @@ const (
 
 // ScheduleServiceClient is a client for the flotilla.v1.ScheduleService service.
 type ScheduleServiceClient interface {
-	// PutSchedule makes a schedule, or changes one. No time that has passed is run again for it, and
-	// none twice. One that is never due is refused, unless it is there and was to be due at the same
-	// times: so whoever puts it again and again need not know that it is over.
+	// PutSchedule creates or updates a schedule. It never triggers runs retroactively or repeats a
+	// run. A schedule with no future runs is rejected, unless it already exists with the same timing.
+	// This makes it safe to keep saving a schedule that has finished.
 	PutSchedule(context.Context, *v1.PutScheduleRequest) (*v1.PutScheduleResponse, error)
-	// GetSchedule tells a schedule, and its next runs.
+	// GetSchedule returns a schedule and its upcoming runs.
 	GetSchedule(context.Context, *v1.GetScheduleRequest) (*v1.GetScheduleResponse, error)
-	// ListSchedules lists schedules by name. Of one whose queue the caller may not send to it tells the
-	// name, and whether it pauses.
+	// ListSchedules lists schedules by name. If the caller cannot send to a schedule's queue, only
+	// its name and paused state are returned.
 	ListSchedules(context.Context, *v1.ListSchedulesRequest) (*v1.ListSchedulesResponse, error)
-	// ListRuns tells the ledger of a schedule, the newest entry first.
+	// ListRuns returns a schedule's history, newest first.
 	ListRuns(context.Context, *v1.ListRunsRequest) (*v1.ListRunsResponse, error)
-	// PauseSchedule has a schedule pause, or go on.
+	// PauseSchedule pauses or resumes a schedule.
 	PauseSchedule(context.Context, *v1.PauseScheduleRequest) (*v1.PauseScheduleResponse, error)
-	// RunSchedule sends a schedule's message now, whatever the time.
+	// RunSchedule sends a schedule's message immediately.
 	RunSchedule(context.Context, *v1.RunScheduleRequest) (*v1.RunScheduleResponse, error)
-	// DeleteSchedule removes a schedule with its ledger. Messages that it has sent stay.
+	// DeleteSchedule deletes a schedule and its history. Messages already sent are unaffected.
 	DeleteSchedule(context.Context, *v1.DeleteScheduleRequest) (*v1.DeleteScheduleResponse, error)
 }
 
@@ -185,22 +185,22 @@ func (c *scheduleServiceClient) DeleteSchedule(ctx context.Context, req *v1.Dele
 
 // ScheduleServiceHandler is an implementation of the flotilla.v1.ScheduleService service.
 type ScheduleServiceHandler interface {
-	// PutSchedule makes a schedule, or changes one. No time that has passed is run again for it, and
-	// none twice. One that is never due is refused, unless it is there and was to be due at the same
-	// times: so whoever puts it again and again need not know that it is over.
+	// PutSchedule creates or updates a schedule. It never triggers runs retroactively or repeats a
+	// run. A schedule with no future runs is rejected, unless it already exists with the same timing.
+	// This makes it safe to keep saving a schedule that has finished.
 	PutSchedule(context.Context, *v1.PutScheduleRequest) (*v1.PutScheduleResponse, error)
-	// GetSchedule tells a schedule, and its next runs.
+	// GetSchedule returns a schedule and its upcoming runs.
 	GetSchedule(context.Context, *v1.GetScheduleRequest) (*v1.GetScheduleResponse, error)
-	// ListSchedules lists schedules by name. Of one whose queue the caller may not send to it tells the
-	// name, and whether it pauses.
+	// ListSchedules lists schedules by name. If the caller cannot send to a schedule's queue, only
+	// its name and paused state are returned.
 	ListSchedules(context.Context, *v1.ListSchedulesRequest) (*v1.ListSchedulesResponse, error)
-	// ListRuns tells the ledger of a schedule, the newest entry first.
+	// ListRuns returns a schedule's history, newest first.
 	ListRuns(context.Context, *v1.ListRunsRequest) (*v1.ListRunsResponse, error)
-	// PauseSchedule has a schedule pause, or go on.
+	// PauseSchedule pauses or resumes a schedule.
 	PauseSchedule(context.Context, *v1.PauseScheduleRequest) (*v1.PauseScheduleResponse, error)
-	// RunSchedule sends a schedule's message now, whatever the time.
+	// RunSchedule sends a schedule's message immediately.
 	RunSchedule(context.Context, *v1.RunScheduleRequest) (*v1.RunScheduleResponse, error)
-	// DeleteSchedule removes a schedule with its ledger. Messages that it has sent stay.
+	// DeleteSchedule deletes a schedule and its history. Messages already sent are unaffected.
 	DeleteSchedule(context.Context, *v1.DeleteScheduleRequest) (*v1.DeleteScheduleResponse, error)
 }
 

@@ -77,40 +77,39 @@ const (
 
 // TenantServiceClient is a client for the flotilla.v1.TenantService service.
 type TenantServiceClient interface {
-	// GetLimits tells the limits that hold for this tenant.
+	// GetLimits returns the tenant's effective limits.
 	GetLimits(context.Context, *v1.GetLimitsRequest) (*v1.GetLimitsResponse, error)
-	// GetUsage tells what the tenant has used, hour by hour.
+	// GetUsage returns the tenant's hourly usage.
 	GetUsage(context.Context, *v1.GetUsageRequest) (*v1.GetUsageResponse, error)
-	// CreateNamespaces creates up to 100 namespaces, all or none. They begin
-	// above the revisions and fencing tokens of all namespaces that were deleted.
+	// CreateNamespaces atomically creates up to 100 namespaces. Their revisions and fencing tokens
+	// start above those of all deleted namespaces.
 	CreateNamespaces(context.Context, *v1.CreateNamespacesRequest) (*v1.CreateNamespacesResponse, error)
 	// ListNamespaces lists the tenant's namespaces by name.
 	ListNamespaces(context.Context, *v1.ListNamespacesRequest) (*v1.ListNamespacesResponse, error)
-	// DeleteNamespaces deletes up to 100 namespaces, all or none, with all that they
-	// hold. They are gone at once; their space is freed little by little.
+	// DeleteNamespaces atomically deletes up to 100 namespaces and their data. They become
+	// inaccessible immediately, and their space is reclaimed in the background.
 	DeleteNamespaces(context.Context, *v1.DeleteNamespacesRequest) (*v1.DeleteNamespacesResponse, error)
-	// CreateAPIKey makes an API key. Its secret is in this answer and nowhere
-	// else: only a hash is kept.
+	// CreateAPIKey creates an API key. The secret is returned only once, because the server stores
+	// only its hash.
 	CreateAPIKey(context.Context, *v1.CreateAPIKeyRequest) (*v1.CreateAPIKeyResponse, error)
 	// ListAPIKeys lists the tenant's API keys, without their secrets.
 	ListAPIKeys(context.Context, *v1.ListAPIKeysRequest) (*v1.ListAPIKeysResponse, error)
-	// RotateAPIKey makes a key that allows the same as another, and has the other
-	// end after a while, in which both are good.
+	// RotateAPIKey creates a replacement key with the same permissions. The old key expires after an
+	// overlap period, during which both keys are valid.
 	RotateAPIKey(context.Context, *v1.RotateAPIKeyRequest) (*v1.RotateAPIKeyResponse, error)
-	// RevokeAPIKey ends an API key within two seconds, for open streams too. The last
-	// key of a tenant that may administrate it and does not expire cannot be revoked.
+	// RevokeAPIKey revokes an API key. This takes effect within two seconds, including on open
+	// streams. The tenant's last non-expiring administrative key cannot be revoked.
 	RevokeAPIKey(context.Context, *v1.RevokeAPIKeyRequest) (*v1.RevokeAPIKeyResponse, error)
-	// SetIssuer has tokens of an OpenID Connect issuer let in, or changes what they
-	// allow.
+	// SetIssuer adds or updates a trusted OpenID Connect issuer.
 	SetIssuer(context.Context, *v1.SetIssuerRequest) (*v1.SetIssuerResponse, error)
 	// ListIssuers lists the tenant's issuers by name.
 	ListIssuers(context.Context, *v1.ListIssuersRequest) (*v1.ListIssuersResponse, error)
-	// DeleteIssuer ends an issuer's tokens within two seconds.
+	// DeleteIssuer deletes an issuer. Its tokens stop working within two seconds.
 	DeleteIssuer(context.Context, *v1.DeleteIssuerRequest) (*v1.DeleteIssuerResponse, error)
-	// SetOrigins names the sites whose pages may call from a browser with the tenant's
-	// credentials, where the platform leaves that to tenants.
+	// SetOrigins sets the origins from which browsers may use the tenant's credentials (CORS). It
+	// applies if the cluster lets tenants configure origins.
 	SetOrigins(context.Context, *v1.SetOriginsRequest) (*v1.SetOriginsResponse, error)
-	// ListOrigins lists them.
+	// ListOrigins lists the tenant's allowed origins.
 	ListOrigins(context.Context, *v1.ListOriginsRequest) (*v1.ListOriginsResponse, error)
 }
 
@@ -308,40 +307,39 @@ func (c *tenantServiceClient) ListOrigins(ctx context.Context, req *v1.ListOrigi
 
 // TenantServiceHandler is an implementation of the flotilla.v1.TenantService service.
 type TenantServiceHandler interface {
-	// GetLimits tells the limits that hold for this tenant.
+	// GetLimits returns the tenant's effective limits.
 	GetLimits(context.Context, *v1.GetLimitsRequest) (*v1.GetLimitsResponse, error)
-	// GetUsage tells what the tenant has used, hour by hour.
+	// GetUsage returns the tenant's hourly usage.
 	GetUsage(context.Context, *v1.GetUsageRequest) (*v1.GetUsageResponse, error)
-	// CreateNamespaces creates up to 100 namespaces, all or none. They begin
-	// above the revisions and fencing tokens of all namespaces that were deleted.
+	// CreateNamespaces atomically creates up to 100 namespaces. Their revisions and fencing tokens
+	// start above those of all deleted namespaces.
 	CreateNamespaces(context.Context, *v1.CreateNamespacesRequest) (*v1.CreateNamespacesResponse, error)
 	// ListNamespaces lists the tenant's namespaces by name.
 	ListNamespaces(context.Context, *v1.ListNamespacesRequest) (*v1.ListNamespacesResponse, error)
-	// DeleteNamespaces deletes up to 100 namespaces, all or none, with all that they
-	// hold. They are gone at once; their space is freed little by little.
+	// DeleteNamespaces atomically deletes up to 100 namespaces and their data. They become
+	// inaccessible immediately, and their space is reclaimed in the background.
 	DeleteNamespaces(context.Context, *v1.DeleteNamespacesRequest) (*v1.DeleteNamespacesResponse, error)
-	// CreateAPIKey makes an API key. Its secret is in this answer and nowhere
-	// else: only a hash is kept.
+	// CreateAPIKey creates an API key. The secret is returned only once, because the server stores
+	// only its hash.
 	CreateAPIKey(context.Context, *v1.CreateAPIKeyRequest) (*v1.CreateAPIKeyResponse, error)
 	// ListAPIKeys lists the tenant's API keys, without their secrets.
 	ListAPIKeys(context.Context, *v1.ListAPIKeysRequest) (*v1.ListAPIKeysResponse, error)
-	// RotateAPIKey makes a key that allows the same as another, and has the other
-	// end after a while, in which both are good.
+	// RotateAPIKey creates a replacement key with the same permissions. The old key expires after an
+	// overlap period, during which both keys are valid.
 	RotateAPIKey(context.Context, *v1.RotateAPIKeyRequest) (*v1.RotateAPIKeyResponse, error)
-	// RevokeAPIKey ends an API key within two seconds, for open streams too. The last
-	// key of a tenant that may administrate it and does not expire cannot be revoked.
+	// RevokeAPIKey revokes an API key. This takes effect within two seconds, including on open
+	// streams. The tenant's last non-expiring administrative key cannot be revoked.
 	RevokeAPIKey(context.Context, *v1.RevokeAPIKeyRequest) (*v1.RevokeAPIKeyResponse, error)
-	// SetIssuer has tokens of an OpenID Connect issuer let in, or changes what they
-	// allow.
+	// SetIssuer adds or updates a trusted OpenID Connect issuer.
 	SetIssuer(context.Context, *v1.SetIssuerRequest) (*v1.SetIssuerResponse, error)
 	// ListIssuers lists the tenant's issuers by name.
 	ListIssuers(context.Context, *v1.ListIssuersRequest) (*v1.ListIssuersResponse, error)
-	// DeleteIssuer ends an issuer's tokens within two seconds.
+	// DeleteIssuer deletes an issuer. Its tokens stop working within two seconds.
 	DeleteIssuer(context.Context, *v1.DeleteIssuerRequest) (*v1.DeleteIssuerResponse, error)
-	// SetOrigins names the sites whose pages may call from a browser with the tenant's
-	// credentials, where the platform leaves that to tenants.
+	// SetOrigins sets the origins from which browsers may use the tenant's credentials (CORS). It
+	// applies if the cluster lets tenants configure origins.
 	SetOrigins(context.Context, *v1.SetOriginsRequest) (*v1.SetOriginsResponse, error)
-	// ListOrigins lists them.
+	// ListOrigins lists the tenant's allowed origins.
 	ListOrigins(context.Context, *v1.ListOriginsRequest) (*v1.ListOriginsResponse, error)
 }
 

@@ -39,8 +39,8 @@ const (
 
 // WaitServiceClient is a client for the flotilla.v1.WaitService service.
 type WaitServiceClient interface {
-	// Await answers each request once its answer is one to wait for, and not before: a lock is
-	// held, somebody else leads. When the stream ends, ask again on another one.
+	// Await responds to each request when its condition is met, such as when a lock is acquired or
+	// the leader changes. If the stream closes, resend the pending waits on a new stream.
 	Await(context.Context) (*connect.BidiStreamForClientSimple[v1.AwaitRequest, v1.AwaitResponse], error)
 }
 
@@ -76,8 +76,8 @@ func (c *waitServiceClient) Await(ctx context.Context) (*connect.BidiStreamForCl
 
 // WaitServiceHandler is an implementation of the flotilla.v1.WaitService service.
 type WaitServiceHandler interface {
-	// Await answers each request once its answer is one to wait for, and not before: a lock is
-	// held, somebody else leads. When the stream ends, ask again on another one.
+	// Await responds to each request when its condition is met, such as when a lock is acquired or
+	// the leader changes. If the stream closes, resend the pending waits on a new stream.
 	Await(context.Context, *connect.BidiStream[v1.AwaitRequest, v1.AwaitResponse]) error
 }
 

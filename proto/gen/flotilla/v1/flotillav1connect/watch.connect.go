@@ -43,15 +43,14 @@ const (
 
 // WatchServiceClient is a client for the flotilla.v1.WatchService service.
 type WatchServiceClient interface {
-	// Watch is a stream that carries many watches. Requests are carried out in
-	// their order.
+	// Watch multiplexes many watches over one stream. Requests are processed in order.
 	Watch(context.Context) (*connect.BidiStreamForClientSimple[v1.WatchRequest, v1.WatchResponse], error)
-	// WatchOne is one watch on a stream of its own, for callers that cannot
-	// stream both ways, such as browsers. The stream ends with the watch.
+	// WatchOne streams a single watch, for clients without bidirectional streaming, such as browsers.
+	// The stream closes when the watch ends.
 	WatchOne(context.Context, *v1.WatchOneRequest) (*connect.ServerStreamForClient[v1.WatchOneResponse], error)
-	// WatchMany is many watches that begin together, for the same callers: a browser has few
-	// streams at a time. To add some, begin another stream with all of them, each from where it is,
-	// and end this one. The stream ends with the last of its watches.
+	// WatchMany streams a fixed set of watches, for browsers and other clients that can open only a
+	// few one-way streams. To add watches, open a new stream that also resumes the existing watches,
+	// and close the old stream. The stream closes when its last watch ends.
 	WatchMany(context.Context, *v1.WatchManyRequest) (*connect.ServerStreamForClient[v1.WatchManyResponse], error)
 }
 
@@ -111,15 +110,14 @@ func (c *watchServiceClient) WatchMany(ctx context.Context, req *v1.WatchManyReq
 
 // WatchServiceHandler is an implementation of the flotilla.v1.WatchService service.
 type WatchServiceHandler interface {
-	// Watch is a stream that carries many watches. Requests are carried out in
-	// their order.
+	// Watch multiplexes many watches over one stream. Requests are processed in order.
 	Watch(context.Context, *connect.BidiStream[v1.WatchRequest, v1.WatchResponse]) error
-	// WatchOne is one watch on a stream of its own, for callers that cannot
-	// stream both ways, such as browsers. The stream ends with the watch.
+	// WatchOne streams a single watch, for clients without bidirectional streaming, such as browsers.
+	// The stream closes when the watch ends.
 	WatchOne(context.Context, *v1.WatchOneRequest, *connect.ServerStream[v1.WatchOneResponse]) error
-	// WatchMany is many watches that begin together, for the same callers: a browser has few
-	// streams at a time. To add some, begin another stream with all of them, each from where it is,
-	// and end this one. The stream ends with the last of its watches.
+	// WatchMany streams a fixed set of watches, for browsers and other clients that can open only a
+	// few one-way streams. To add watches, open a new stream that also resumes the existing watches,
+	// and close the old stream. The stream closes when its last watch ends.
 	WatchMany(context.Context, *v1.WatchManyRequest, *connect.ServerStream[v1.WatchManyResponse]) error
 }
 

@@ -68,18 +68,18 @@ const (
 
 // WorkGroupServiceClient is a client for the flotilla.v1.WorkGroupService service.
 type WorkGroupServiceClient interface {
-	// SetWorkGroup creates a group, or changes one.
+	// SetWorkGroup creates or updates a group.
 	SetWorkGroup(context.Context, *v1.SetWorkGroupRequest) (*v1.SetWorkGroupResponse, error)
 	// JoinWorkGroup adds a worker. AwaitAssignment then returns its partitions.
 	JoinWorkGroup(context.Context, *v1.JoinWorkGroupRequest) (*v1.JoinWorkGroupResponse, error)
 	// AwaitAssignment returns the partitions of a worker, and can wait until they change.
 	AwaitAssignment(context.Context, *v1.AwaitAssignmentRequest) (*v1.AwaitAssignmentResponse, error)
-	// ObserveAssignment returns the partitions of a worker, and returns all of them again after each
+	// ObserveAssignment streams the full list of a worker's partitions, initially and after each
 	// change.
 	ObserveAssignment(context.Context, *v1.ObserveAssignmentRequest) (*connect.ServerStreamForClient[v1.ObserveAssignmentResponse], error)
-	// ReleasePartitions confirms that a worker has stopped its work on some partitions.
+	// ReleasePartitions confirms that a worker has stopped processing the given partitions.
 	ReleasePartitions(context.Context, *v1.ReleasePartitionsRequest) (*v1.ReleasePartitionsResponse, error)
-	// ReportProgress shows that a worker gets on with its work: see WorkGroupSettings.
+	// ReportProgress resets a worker's progress deadline. See WorkGroupSettings.
 	ReportProgress(context.Context, *v1.ReportProgressRequest) (*v1.ReportProgressResponse, error)
 	// LeaveWorkGroup removes a worker that has stopped all its work.
 	LeaveWorkGroup(context.Context, *v1.LeaveWorkGroupRequest) (*v1.LeaveWorkGroupResponse, error)
@@ -87,7 +87,7 @@ type WorkGroupServiceClient interface {
 	GetWorkGroup(context.Context, *v1.GetWorkGroupRequest) (*v1.GetWorkGroupResponse, error)
 	// ListWorkGroups lists groups by name.
 	ListWorkGroups(context.Context, *v1.ListWorkGroupsRequest) (*v1.ListWorkGroupsResponse, error)
-	// DeleteWorkGroup removes a group. Its workers lose their partitions at once.
+	// DeleteWorkGroup deletes a group. Its workers lose their partitions immediately.
 	DeleteWorkGroup(context.Context, *v1.DeleteWorkGroupRequest) (*v1.DeleteWorkGroupResponse, error)
 }
 
@@ -234,18 +234,18 @@ func (c *workGroupServiceClient) DeleteWorkGroup(ctx context.Context, req *v1.De
 
 // WorkGroupServiceHandler is an implementation of the flotilla.v1.WorkGroupService service.
 type WorkGroupServiceHandler interface {
-	// SetWorkGroup creates a group, or changes one.
+	// SetWorkGroup creates or updates a group.
 	SetWorkGroup(context.Context, *v1.SetWorkGroupRequest) (*v1.SetWorkGroupResponse, error)
 	// JoinWorkGroup adds a worker. AwaitAssignment then returns its partitions.
 	JoinWorkGroup(context.Context, *v1.JoinWorkGroupRequest) (*v1.JoinWorkGroupResponse, error)
 	// AwaitAssignment returns the partitions of a worker, and can wait until they change.
 	AwaitAssignment(context.Context, *v1.AwaitAssignmentRequest) (*v1.AwaitAssignmentResponse, error)
-	// ObserveAssignment returns the partitions of a worker, and returns all of them again after each
+	// ObserveAssignment streams the full list of a worker's partitions, initially and after each
 	// change.
 	ObserveAssignment(context.Context, *v1.ObserveAssignmentRequest, *connect.ServerStream[v1.ObserveAssignmentResponse]) error
-	// ReleasePartitions confirms that a worker has stopped its work on some partitions.
+	// ReleasePartitions confirms that a worker has stopped processing the given partitions.
 	ReleasePartitions(context.Context, *v1.ReleasePartitionsRequest) (*v1.ReleasePartitionsResponse, error)
-	// ReportProgress shows that a worker gets on with its work: see WorkGroupSettings.
+	// ReportProgress resets a worker's progress deadline. See WorkGroupSettings.
 	ReportProgress(context.Context, *v1.ReportProgressRequest) (*v1.ReportProgressResponse, error)
 	// LeaveWorkGroup removes a worker that has stopped all its work.
 	LeaveWorkGroup(context.Context, *v1.LeaveWorkGroupRequest) (*v1.LeaveWorkGroupResponse, error)
@@ -253,7 +253,7 @@ type WorkGroupServiceHandler interface {
 	GetWorkGroup(context.Context, *v1.GetWorkGroupRequest) (*v1.GetWorkGroupResponse, error)
 	// ListWorkGroups lists groups by name.
 	ListWorkGroups(context.Context, *v1.ListWorkGroupsRequest) (*v1.ListWorkGroupsResponse, error)
-	// DeleteWorkGroup removes a group. Its workers lose their partitions at once.
+	// DeleteWorkGroup deletes a group. Its workers lose their partitions immediately.
 	DeleteWorkGroup(context.Context, *v1.DeleteWorkGroupRequest) (*v1.DeleteWorkGroupResponse, error)
 }
 

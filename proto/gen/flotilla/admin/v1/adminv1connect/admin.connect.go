@@ -222,172 +222,177 @@ const (
 
 // AdminServiceClient is a client for the flotilla.admin.v1.AdminService service.
 type AdminServiceClient interface {
-	// CreateTenants creates up to 500 tenants, each by itself. Operator.
+	// CreateTenants creates up to 500 tenants. Each succeeds or fails independently. Role: operator.
 	CreateTenants(context.Context, *v1.CreateTenantsRequest) (*v1.CreateTenantsResponse, error)
-	// ListTenants lists tenants by name. Viewer.
+	// ListTenants lists tenants by name. Role: viewer.
 	ListTenants(context.Context, *v1.ListTenantsRequest) (*v1.ListTenantsResponse, error)
-	// GetTenant tells of one tenant. Viewer.
+	// GetTenant returns a tenant. Role: viewer.
 	GetTenant(context.Context, *v1.GetTenantRequest) (*v1.GetTenantResponse, error)
-	// SetTenantLimits sets the plan, the own limits and the weight of a tenant; they
-	// hold within two seconds. A limit below what is stored already is accepted:
-	// writes are refused until less is stored. Operator.
+	// SetTenantLimits sets a tenant's plan, limit overrides and weight. Changes take effect within
+	// two seconds. If a quota is set below current usage, writes are rejected until usage drops.
+	// Role: operator.
 	SetTenantLimits(context.Context, *v1.SetTenantLimitsRequest) (*v1.SetTenantLimitsResponse, error)
-	// SuspendTenant has a tenant's credentials refused within two seconds, open
-	// streams included. Its data stays. Operator.
+	// SuspendTenant disables a tenant's credentials within two seconds, including on open streams.
+	// Its data is kept. Role: operator.
 	SuspendTenant(context.Context, *v1.SuspendTenantRequest) (*v1.SuspendTenantResponse, error)
-	// ResumeTenant lets a tenant in again that is suspended, or is being deleted and
-	// still has its data. Operator.
+	// ResumeTenant reactivates a suspended tenant, or a deleted tenant whose data has not been purged
+	// yet. Role: operator.
 	ResumeTenant(context.Context, *v1.ResumeTenantRequest) (*v1.ResumeTenantResponse, error)
-	// DeleteTenant suspends a tenant for good: after the grace period its data is
-	// removed, little by little, and then its name is free again. Owner.
+	// DeleteTenant suspends a tenant and schedules its deletion. After the grace period, its data is
+	// purged in the background, and then its name can be reused. Role: owner.
 	DeleteTenant(context.Context, *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error)
-	// CreateNamespaces creates up to 100 namespaces of a tenant, all or none.
-	// Operator.
+	// CreateNamespaces atomically creates up to 100 namespaces for a tenant. Role: operator.
 	CreateNamespaces(context.Context, *v1.CreateNamespacesRequest) (*v1.CreateNamespacesResponse, error)
-	// ListNamespaces lists a tenant's namespaces by name. Viewer.
+	// ListNamespaces lists a tenant's namespaces by name. Role: viewer.
 	ListNamespaces(context.Context, *v1.ListNamespacesRequest) (*v1.ListNamespacesResponse, error)
-	// DeleteNamespaces deletes up to 100 namespaces of a tenant, all or none. Owner.
+	// DeleteNamespaces atomically deletes up to 100 of a tenant's namespaces. Role: owner.
 	DeleteNamespaces(context.Context, *v1.DeleteNamespacesRequest) (*v1.DeleteNamespacesResponse, error)
-	// CreateAPIKey makes an API key for a tenant. It may delete namespaces only if an owner
-	// makes it. Operator.
+	// CreateAPIKey creates an API key for a tenant. The key can delete namespaces only if an owner
+	// creates it. Role: operator.
 	CreateAPIKey(context.Context, *v1.CreateAPIKeyRequest) (*v1.CreateAPIKeyResponse, error)
-	// ListAPIKeys lists a tenant's API keys, without their secrets. Viewer.
+	// ListAPIKeys lists a tenant's API keys, without their secrets. Role: viewer.
 	ListAPIKeys(context.Context, *v1.ListAPIKeysRequest) (*v1.ListAPIKeysResponse, error)
-	// RotateAPIKey replaces a tenant's API key: see flotilla.v1.TenantService.
-	// Operator.
+	// RotateAPIKey replaces a tenant's API key. See flotilla.v1.TenantService. Role: operator.
 	RotateAPIKey(context.Context, *v1.RotateAPIKeyRequest) (*v1.RotateAPIKeyResponse, error)
-	// RevokeAPIKey ends a tenant's API key within two seconds. Operator.
+	// RevokeAPIKey revokes a tenant's API key within two seconds. Role: operator.
 	RevokeAPIKey(context.Context, *v1.RevokeAPIKeyRequest) (*v1.RevokeAPIKeyResponse, error)
-	// GetUsage tells what a tenant has used, hour by hour, also one that was removed.
-	// Viewer.
+	// GetUsage returns the hourly usage of an existing or removed tenant. Role: viewer.
 	GetUsage(context.Context, *v1.GetUsageRequest) (*v1.GetUsageResponse, error)
-	// ListUsage tells what each tenant has used in all, for a bill. Viewer.
+	// ListUsage returns each tenant's total usage, for billing. Role: viewer.
 	ListUsage(context.Context, *v1.ListUsageRequest) (*v1.ListUsageResponse, error)
-	// ListRemovedTenants lists tenants that are gone with their data, whose names may be
-	// others' by now. What they have used can be read for 400 days. Viewer.
+	// ListRemovedTenants lists purged tenants, whose names may have been reused. Their usage stays
+	// available for 400 days. Role: viewer.
 	ListRemovedTenants(context.Context, *v1.ListRemovedTenantsRequest) (*v1.ListRemovedTenantsResponse, error)
-	// ListAudit lists administrative acts, the newest first. Viewer.
+	// ListAudit lists audit log entries, newest first. Role: viewer.
 	ListAudit(context.Context, *v1.ListAuditRequest) (*v1.ListAuditResponse, error)
-	// CreateOperator makes a credential for an operator. Owner.
+	// CreateOperator creates an operator credential. Role: owner.
 	CreateOperator(context.Context, *v1.CreateOperatorRequest) (*v1.CreateOperatorResponse, error)
-	// ListOperators lists the operators' credentials, without their secrets. Owner.
+	// ListOperators lists operator credentials, without their secrets. Role: owner.
 	ListOperators(context.Context, *v1.ListOperatorsRequest) (*v1.ListOperatorsResponse, error)
-	// DeleteOperator ends an operator's credential within two seconds. That of the
-	// last owner cannot be ended. Owner.
+	// DeleteOperator revokes an operator credential within two seconds. The last owner cannot be
+	// deleted. Role: owner.
 	DeleteOperator(context.Context, *v1.DeleteOperatorRequest) (*v1.DeleteOperatorResponse, error)
-	// ExchangeToken makes a signed token for the operator who calls, for a browser's tab or a link to the console. It is sent
-	// as the credential is, and allows what a viewer may, whatever the operator's role. It lasts 15 minutes, ends with
-	// the credential, and cannot be exchanged for another. Viewer.
+	// ExchangeToken issues a signed token for the calling operator, for use in a browser or a console
+	// link. Send it in place of the credential. The token always has the viewer role, and cannot be
+	// exchanged again. It expires after 15 minutes, or earlier with the credential. Role: viewer.
 	ExchangeToken(context.Context, *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error)
-	// RemoveNode takes a node out of the cluster that is gone for good: its replicas
-	// are replaced at once, and it is not let in again. Owner.
+	// RemoveNode removes a permanently lost node from the cluster. Its replicas are replaced
+	// immediately, and it cannot rejoin. Role: owner.
 	RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error)
-	// GetUpgrade returns the feature levels of the cluster and its nodes, and the hold if there is one. Viewer.
+	// GetUpgrade returns the feature levels of the cluster and its nodes, and any hold. Role: viewer.
 	GetUpgrade(context.Context, *v1.GetUpgradeRequest) (*v1.GetUpgradeResponse, error)
-	// HoldUpgrade keeps the feature level from rising until FinalizeUpgrade, so that every node can go back
-	// to the previous version. It is idempotent. Operator.
+	// HoldUpgrade pins the feature level until FinalizeUpgrade, so that every node can roll back to
+	// the previous version. It is idempotent. Role: operator.
 	HoldUpgrade(context.Context, *v1.HoldUpgradeRequest) (*v1.HoldUpgradeResponse, error)
-	// FinalizeUpgrade raises the feature level and releases the hold. It cannot be undone, and is rejected
-	// while a node does not support the new level. It is idempotent. Operator.
+	// FinalizeUpgrade raises the feature level and releases the hold. It cannot be undone, and is
+	// rejected while a node does not support the new level. It is idempotent. Role: operator.
 	FinalizeUpgrade(context.Context, *v1.FinalizeUpgradeRequest) (*v1.FinalizeUpgradeResponse, error)
-	// GetPlacement tells where shards are, who leads them, and what is on its way. Viewer.
+	// GetPlacement returns each shard's replicas and leader, and the moves in progress. Role: viewer.
 	GetPlacement(context.Context, *v1.GetPlacementRequest) (*v1.GetPlacementResponse, error)
-	// PlanPlacement tells what placement would do until nothing is left to do, and why; also while it
-	// is paused. Viewer.
+	// PlanPlacement returns all steps that placement would take, with their reasons. It also works
+	// while placement is paused. Role: viewer.
 	PlanPlacement(context.Context, *v1.PlanPlacementRequest) (*v1.PlanPlacementResponse, error)
-	// ListPlacementSteps tells what placement has done, and why. Viewer.
+	// ListPlacementSteps lists past placement steps and their reasons. Role: viewer.
 	ListPlacementSteps(context.Context, *v1.ListPlacementStepsRequest) (*v1.ListPlacementStepsResponse, error)
-	// PausePlacement has placement move nothing by itself: it notes which nodes are dead, and has
-	// others lead where a leader cannot. Operator.
+	// PausePlacement stops automatic moves. Placement still records dead nodes, and replaces leaders
+	// that cannot serve. Role: operator.
 	PausePlacement(context.Context, *v1.PausePlacementRequest) (*v1.PausePlacementResponse, error)
-	// ApplyPlacement has placement that is paused do what PlanPlacement tells, and then be paused again. Operator.
+	// ApplyPlacement executes the steps from PlanPlacement while placement is paused, and then pauses
+	// it again. Role: operator.
 	ApplyPlacement(context.Context, *v1.ApplyPlacementRequest) (*v1.ApplyPlacementResponse, error)
-	// ResumePlacement lets placement work again. Operator.
+	// ResumePlacement resumes automatic placement. Role: operator.
 	ResumePlacement(context.Context, *v1.ResumePlacementRequest) (*v1.ResumePlacementResponse, error)
-	// DrainNode has all replicas of a node go to others, and keeps it empty. Operator.
+	// DrainNode moves all replicas off a node and keeps it empty. Role: operator.
 	DrainNode(context.Context, *v1.DrainNodeRequest) (*v1.DrainNodeResponse, error)
-	// UndrainNode lets a node have replicas again. Operator.
+	// UndrainNode allows a node to host replicas again. Role: operator.
 	UndrainNode(context.Context, *v1.UndrainNodeRequest) (*v1.UndrainNodeResponse, error)
-	// MoveReplica has a replica of a shard go from one node to another, within an hour. Operator.
+	// MoveReplica moves a shard's replica to another node. The request expires after an hour. Role:
+	// operator.
 	MoveReplica(context.Context, *v1.MoveReplicaRequest) (*v1.MoveReplicaResponse, error)
-	// SetShardReplicas sets how many replicas a shard has. Operator.
+	// SetShardReplicas sets a shard's replica count. Role: operator.
 	SetShardReplicas(context.Context, *v1.SetShardReplicasRequest) (*v1.SetShardReplicasResponse, error)
-	// TransferLeader has a node lead a shard. Operator.
+	// TransferLeader transfers a shard's leadership to a node. Role: operator.
 	TransferLeader(context.Context, *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error)
-	// MoveNamespace has a namespace go to another shard, within an hour, while it is used. Operator.
+	// MoveNamespace moves a namespace to another shard without downtime. The request expires after an
+	// hour. Role: operator.
 	MoveNamespace(context.Context, *v1.MoveNamespaceRequest) (*v1.MoveNamespaceResponse, error)
-	// AddShards adds shards for namespaces. Operator.
+	// AddShards adds data shards. Role: operator.
 	AddShards(context.Context, *v1.AddShardsRequest) (*v1.AddShardsResponse, error)
-	// RemoveShard has the namespaces of a shard go to others, and takes it away then. Operator.
+	// RemoveShard moves all namespaces off a shard, and then removes it. Role: operator.
 	RemoveShard(context.Context, *v1.RemoveShardRequest) (*v1.RemoveShardResponse, error)
-	// KeepShard keeps a shard that is being taken away. Operator.
+	// KeepShard cancels the removal of a shard. Role: operator.
 	KeepShard(context.Context, *v1.KeepShardRequest) (*v1.KeepShardResponse, error)
-	// CancelNamespaceMove has a namespace stay where it is that is on its way. Operator.
+	// CancelNamespaceMove cancels a move, leaving the namespace on its current shard. Role: operator.
 	CancelNamespaceMove(context.Context, *v1.CancelNamespaceMoveRequest) (*v1.CancelNamespaceMoveResponse, error)
-	// SnapshotShard has all replicas of a shard make their state durable and shorten their logs now. They do
-	// by themselves when the logs have grown. Operator.
+	// SnapshotShard makes all replicas of a shard persist their state and compact their logs now.
+	// They also do this automatically as the logs grow. Role: operator.
 	SnapshotShard(context.Context, *v1.SnapshotShardRequest) (*v1.SnapshotShardResponse, error)
-	// InspectNode has a node tell its settings, state, last log lines and profiles, without secrets. It takes
-	// no quorum. Operator.
+	// InspectNode returns a node's settings, state, recent logs and profiles, with secrets removed.
+	// It does not require a quorum. Role: operator.
 	InspectNode(context.Context, *v1.InspectNodeRequest) (*v1.InspectNodeResponse, error)
-	// CheckNode verifies the checksums of a node's files now. Repeat the call with the returned `pass` until
-	// it is done. Each call waits for up to half a second. Operator.
+	// CheckNode verifies the checksums of a node's files now. Repeat the call with the returned
+	// `pass` until it is done. Each call waits for up to half a second. Role: operator.
 	CheckNode(context.Context, *v1.CheckNodeRequest) (*v1.CheckNodeResponse, error)
-	// BeginBackup begins to back up a namespace while it is used. It does not move meanwhile. A backup that
-	// nobody reads for a minute is given up. Operator.
+	// BeginBackup starts an online backup of a namespace, which cannot move until the backup ends.
+	// The backup is aborted if it is not read for a minute. Role: operator.
 	BeginBackup(context.Context, *v1.BeginBackupRequest) (*v1.BeginBackupResponse, error)
-	// ReadBackup answers with a part of a backup. Asked again for the same part it may answer with a newer
-	// state of it, and is as good. Operator.
+	// ReadBackup returns a part of a backup. A retry may return a newer, equally valid state of that
+	// part. Role: operator.
 	ReadBackup(context.Context, *v1.ReadBackupRequest) (*v1.ReadBackupResponse, error)
-	// EndBackup ends a backup, of which all was read or not. Operator.
+	// EndBackup closes a backup, whether or not it was fully read. Role: operator.
 	EndBackup(context.Context, *v1.EndBackupRequest) (*v1.EndBackupResponse, error)
-	// BeginRestore begins to make a namespace from a backup. Nobody sees it before EndRestore. What is there is
-	// removed if nobody goes on with it for a minute. Operator.
+	// BeginRestore starts restoring a namespace from a backup. The namespace is hidden until
+	// EndRestore. A restore that is idle for a minute is discarded. Role: operator.
 	BeginRestore(context.Context, *v1.BeginRestoreRequest) (*v1.BeginRestoreResponse, error)
-	// WriteRestore brings the parts of a backup in their order. The last one may be brought again. Operator.
+	// WriteRestore uploads the parts of a backup, in order. The most recent part can be retried.
+	// Role: operator.
 	WriteRestore(context.Context, *v1.WriteRestoreRequest) (*v1.WriteRestoreResponse, error)
-	// CompleteRestore says that all parts are there. Nobody sees the namespace yet. Operator.
+	// CompleteRestore marks the upload as complete. The namespace stays hidden. Role: operator.
 	CompleteRestore(context.Context, *v1.CompleteRestoreRequest) (*v1.CompleteRestoreResponse, error)
-	// AlignRestore brings keys of a namespace that is being restored to what they were at a revision, some at a time: a
-	// revision of its own, or of another one that is being restored. What else there is stays. A key whose lease there is not any
-	// more is removed. Operator.
+	// AlignRestore resets the next batch of keys in a restore to their state at a revision of this or
+	// another restore. Other data is unchanged. Keys whose lease no longer exists are deleted. Role:
+	// operator.
 	AlignRestore(context.Context, *v1.AlignRestoreRequest) (*v1.AlignRestoreResponse, error)
-	// EndRestore has the namespace be there with all that the backup has. Its revisions and fencing tokens go on above all
-	// that were given out since the backup, its leases have their whole TTL, and kept answers to request ids are
-	// gone. Operator.
+	// EndRestore makes the restored namespace available. Its revisions and fencing tokens continue
+	// above any issued since the backup. Leases restart with their full TTL, and stored responses for
+	// request IDs are discarded. Role: operator.
 	EndRestore(context.Context, *v1.EndRestoreRequest) (*v1.EndRestoreResponse, error)
-	// ReplaceNamespace ends a restore that is complete: it takes the place of the namespace of its name in one step, and what that had is
-	// deleted. Watches are told to start over. It may be called again. Takes an owner.
+	// ReplaceNamespace atomically replaces a namespace with a completed restore of the same name, and
+	// deletes the old data. Watches must start over. It is idempotent. Role: owner.
 	ReplaceNamespace(context.Context, *v1.ReplaceNamespaceRequest) (*v1.ReplaceNamespaceResponse, error)
-	// SendNamespace takes a step of a move to another cluster, in the cluster that has the namespace. Each step may be taken
-	// again. Takes an owner.
+	// SendNamespace runs one step of a move between clusters, on the source cluster. Each step is
+	// idempotent. Role: owner.
 	SendNamespace(context.Context, *v1.SendNamespaceRequest) (*v1.SendNamespaceResponse, error)
-	// ReceiveNamespace takes a step of such a move in the cluster that gets the namespace. The rows come by BeginRestore and
-	// WriteRestore. Takes an owner.
+	// ReceiveNamespace runs one step of a move between clusters, on the destination cluster. The rows
+	// are uploaded with BeginRestore and WriteRestore. Role: owner.
 	ReceiveNamespace(context.Context, *v1.ReceiveNamespaceRequest) (*v1.ReceiveNamespaceResponse, error)
-	// SleepNamespace puts a namespace to sleep until its next request: its history is compacted, and its leases do not end.
+	// SleepNamespace puts a namespace to sleep until its next request. Its history is compacted, and
+	// its leases do not expire.
 	SleepNamespace(context.Context, *v1.SleepNamespaceRequest) (*v1.SleepNamespaceResponse, error)
-	// WakeNamespace wakes a namespace as a request would: its leases have their whole TTL again.
+	// WakeNamespace wakes a namespace, as any request would. Its leases restart with their full TTL.
 	WakeNamespace(context.Context, *v1.WakeNamespaceRequest) (*v1.WakeNamespaceResponse, error)
-	// MarkCluster begins a backup of a cluster with many namespaces, which reads them a thousand at a time. Operator.
+	// MarkCluster starts a cluster backup, which reads namespaces in batches of a thousand. Role:
+	// operator.
 	MarkCluster(context.Context, *v1.MarkClusterRequest) (*v1.MarkClusterResponse, error)
-	// ListChanged lists the tenants and namespaces that have changed since an earlier backup began. Operator.
+	// ListChanged lists the tenants and namespaces that have changed since an earlier backup started.
+	// Role: operator.
 	ListChanged(context.Context, *v1.ListChangedRequest) (*v1.ListChangedResponse, error)
-	// ReadPacked reads many tenants, or many small namespaces, each of them whole. Operator.
+	// ReadPacked reads a batch of tenants or small namespaces in full. Role: operator.
 	ReadPacked(context.Context, *v1.ReadPackedRequest) (*v1.ReadPackedResponse, error)
-	// ExportTenant answers with what a backup of a tenant needs besides its namespaces. One that is being deleted
-	// or restored is refused. Operator.
+	// ExportTenant returns a tenant's metadata for a backup. It fails if the tenant is being deleted
+	// or restored. Role: operator.
 	ExportTenant(context.Context, *v1.ExportTenantRequest) (*v1.ExportTenantResponse, error)
-	// BeginTenantRestore makes a tenant as it was, or goes on with that. Its credentials are refused until EndTenantRestore;
-	// its namespaces are restored in between. A tenant of its name may be there if there is nothing in its namespaces; the API
-	// keys that this one has stay. Owner.
+	// BeginTenantRestore starts or resumes restoring a tenant. Restore its namespaces next. Its
+	// credentials are rejected until EndTenantRestore. A tenant with the same name may already exist
+	// if its namespaces are empty, and keeps its API keys. Role: owner.
 	BeginTenantRestore(context.Context, *v1.BeginTenantRestoreRequest) (*v1.BeginTenantRestoreResponse, error)
-	// EndTenantRestore has the tenant's API keys work again, with the ids and secrets that they had, and lets it in, unless it was
-	// suspended when it was backed up. Owner.
+	// EndTenantRestore restores the tenant's API keys with their original IDs and secrets. It
+	// activates the tenant, unless the tenant was suspended at the time of the backup. Role: owner.
 	EndTenantRestore(context.Context, *v1.EndTenantRestoreRequest) (*v1.EndTenantRestoreResponse, error)
-	// ExportOperators answers with the credentials of operators for a backup. Owner.
+	// ExportOperators returns the operator credentials for a backup. Role: owner.
 	ExportOperators(context.Context, *v1.ExportOperatorsRequest) (*v1.ExportOperatorsResponse, error)
-	// RestoreOperators has credentials of operators work again. Those that there are stay as they are. Owner.
+	// RestoreOperators restores operator credentials. Existing credentials are unchanged. Role:
+	// owner.
 	RestoreOperators(context.Context, *v1.RestoreOperatorsRequest) (*v1.RestoreOperatorsResponse, error)
 }
 
@@ -1218,172 +1223,177 @@ func (c *adminServiceClient) RestoreOperators(ctx context.Context, req *v1.Resto
 
 // AdminServiceHandler is an implementation of the flotilla.admin.v1.AdminService service.
 type AdminServiceHandler interface {
-	// CreateTenants creates up to 500 tenants, each by itself. Operator.
+	// CreateTenants creates up to 500 tenants. Each succeeds or fails independently. Role: operator.
 	CreateTenants(context.Context, *v1.CreateTenantsRequest) (*v1.CreateTenantsResponse, error)
-	// ListTenants lists tenants by name. Viewer.
+	// ListTenants lists tenants by name. Role: viewer.
 	ListTenants(context.Context, *v1.ListTenantsRequest) (*v1.ListTenantsResponse, error)
-	// GetTenant tells of one tenant. Viewer.
+	// GetTenant returns a tenant. Role: viewer.
 	GetTenant(context.Context, *v1.GetTenantRequest) (*v1.GetTenantResponse, error)
-	// SetTenantLimits sets the plan, the own limits and the weight of a tenant; they
-	// hold within two seconds. A limit below what is stored already is accepted:
-	// writes are refused until less is stored. Operator.
+	// SetTenantLimits sets a tenant's plan, limit overrides and weight. Changes take effect within
+	// two seconds. If a quota is set below current usage, writes are rejected until usage drops.
+	// Role: operator.
 	SetTenantLimits(context.Context, *v1.SetTenantLimitsRequest) (*v1.SetTenantLimitsResponse, error)
-	// SuspendTenant has a tenant's credentials refused within two seconds, open
-	// streams included. Its data stays. Operator.
+	// SuspendTenant disables a tenant's credentials within two seconds, including on open streams.
+	// Its data is kept. Role: operator.
 	SuspendTenant(context.Context, *v1.SuspendTenantRequest) (*v1.SuspendTenantResponse, error)
-	// ResumeTenant lets a tenant in again that is suspended, or is being deleted and
-	// still has its data. Operator.
+	// ResumeTenant reactivates a suspended tenant, or a deleted tenant whose data has not been purged
+	// yet. Role: operator.
 	ResumeTenant(context.Context, *v1.ResumeTenantRequest) (*v1.ResumeTenantResponse, error)
-	// DeleteTenant suspends a tenant for good: after the grace period its data is
-	// removed, little by little, and then its name is free again. Owner.
+	// DeleteTenant suspends a tenant and schedules its deletion. After the grace period, its data is
+	// purged in the background, and then its name can be reused. Role: owner.
 	DeleteTenant(context.Context, *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error)
-	// CreateNamespaces creates up to 100 namespaces of a tenant, all or none.
-	// Operator.
+	// CreateNamespaces atomically creates up to 100 namespaces for a tenant. Role: operator.
 	CreateNamespaces(context.Context, *v1.CreateNamespacesRequest) (*v1.CreateNamespacesResponse, error)
-	// ListNamespaces lists a tenant's namespaces by name. Viewer.
+	// ListNamespaces lists a tenant's namespaces by name. Role: viewer.
 	ListNamespaces(context.Context, *v1.ListNamespacesRequest) (*v1.ListNamespacesResponse, error)
-	// DeleteNamespaces deletes up to 100 namespaces of a tenant, all or none. Owner.
+	// DeleteNamespaces atomically deletes up to 100 of a tenant's namespaces. Role: owner.
 	DeleteNamespaces(context.Context, *v1.DeleteNamespacesRequest) (*v1.DeleteNamespacesResponse, error)
-	// CreateAPIKey makes an API key for a tenant. It may delete namespaces only if an owner
-	// makes it. Operator.
+	// CreateAPIKey creates an API key for a tenant. The key can delete namespaces only if an owner
+	// creates it. Role: operator.
 	CreateAPIKey(context.Context, *v1.CreateAPIKeyRequest) (*v1.CreateAPIKeyResponse, error)
-	// ListAPIKeys lists a tenant's API keys, without their secrets. Viewer.
+	// ListAPIKeys lists a tenant's API keys, without their secrets. Role: viewer.
 	ListAPIKeys(context.Context, *v1.ListAPIKeysRequest) (*v1.ListAPIKeysResponse, error)
-	// RotateAPIKey replaces a tenant's API key: see flotilla.v1.TenantService.
-	// Operator.
+	// RotateAPIKey replaces a tenant's API key. See flotilla.v1.TenantService. Role: operator.
 	RotateAPIKey(context.Context, *v1.RotateAPIKeyRequest) (*v1.RotateAPIKeyResponse, error)
-	// RevokeAPIKey ends a tenant's API key within two seconds. Operator.
+	// RevokeAPIKey revokes a tenant's API key within two seconds. Role: operator.
 	RevokeAPIKey(context.Context, *v1.RevokeAPIKeyRequest) (*v1.RevokeAPIKeyResponse, error)
-	// GetUsage tells what a tenant has used, hour by hour, also one that was removed.
-	// Viewer.
+	// GetUsage returns the hourly usage of an existing or removed tenant. Role: viewer.
 	GetUsage(context.Context, *v1.GetUsageRequest) (*v1.GetUsageResponse, error)
-	// ListUsage tells what each tenant has used in all, for a bill. Viewer.
+	// ListUsage returns each tenant's total usage, for billing. Role: viewer.
 	ListUsage(context.Context, *v1.ListUsageRequest) (*v1.ListUsageResponse, error)
-	// ListRemovedTenants lists tenants that are gone with their data, whose names may be
-	// others' by now. What they have used can be read for 400 days. Viewer.
+	// ListRemovedTenants lists purged tenants, whose names may have been reused. Their usage stays
+	// available for 400 days. Role: viewer.
 	ListRemovedTenants(context.Context, *v1.ListRemovedTenantsRequest) (*v1.ListRemovedTenantsResponse, error)
-	// ListAudit lists administrative acts, the newest first. Viewer.
+	// ListAudit lists audit log entries, newest first. Role: viewer.
 	ListAudit(context.Context, *v1.ListAuditRequest) (*v1.ListAuditResponse, error)
-	// CreateOperator makes a credential for an operator. Owner.
+	// CreateOperator creates an operator credential. Role: owner.
 	CreateOperator(context.Context, *v1.CreateOperatorRequest) (*v1.CreateOperatorResponse, error)
-	// ListOperators lists the operators' credentials, without their secrets. Owner.
+	// ListOperators lists operator credentials, without their secrets. Role: owner.
 	ListOperators(context.Context, *v1.ListOperatorsRequest) (*v1.ListOperatorsResponse, error)
-	// DeleteOperator ends an operator's credential within two seconds. That of the
-	// last owner cannot be ended. Owner.
+	// DeleteOperator revokes an operator credential within two seconds. The last owner cannot be
+	// deleted. Role: owner.
 	DeleteOperator(context.Context, *v1.DeleteOperatorRequest) (*v1.DeleteOperatorResponse, error)
-	// ExchangeToken makes a signed token for the operator who calls, for a browser's tab or a link to the console. It is sent
-	// as the credential is, and allows what a viewer may, whatever the operator's role. It lasts 15 minutes, ends with
-	// the credential, and cannot be exchanged for another. Viewer.
+	// ExchangeToken issues a signed token for the calling operator, for use in a browser or a console
+	// link. Send it in place of the credential. The token always has the viewer role, and cannot be
+	// exchanged again. It expires after 15 minutes, or earlier with the credential. Role: viewer.
 	ExchangeToken(context.Context, *v1.ExchangeTokenRequest) (*v1.ExchangeTokenResponse, error)
-	// RemoveNode takes a node out of the cluster that is gone for good: its replicas
-	// are replaced at once, and it is not let in again. Owner.
+	// RemoveNode removes a permanently lost node from the cluster. Its replicas are replaced
+	// immediately, and it cannot rejoin. Role: owner.
 	RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error)
-	// GetUpgrade returns the feature levels of the cluster and its nodes, and the hold if there is one. Viewer.
+	// GetUpgrade returns the feature levels of the cluster and its nodes, and any hold. Role: viewer.
 	GetUpgrade(context.Context, *v1.GetUpgradeRequest) (*v1.GetUpgradeResponse, error)
-	// HoldUpgrade keeps the feature level from rising until FinalizeUpgrade, so that every node can go back
-	// to the previous version. It is idempotent. Operator.
+	// HoldUpgrade pins the feature level until FinalizeUpgrade, so that every node can roll back to
+	// the previous version. It is idempotent. Role: operator.
 	HoldUpgrade(context.Context, *v1.HoldUpgradeRequest) (*v1.HoldUpgradeResponse, error)
-	// FinalizeUpgrade raises the feature level and releases the hold. It cannot be undone, and is rejected
-	// while a node does not support the new level. It is idempotent. Operator.
+	// FinalizeUpgrade raises the feature level and releases the hold. It cannot be undone, and is
+	// rejected while a node does not support the new level. It is idempotent. Role: operator.
 	FinalizeUpgrade(context.Context, *v1.FinalizeUpgradeRequest) (*v1.FinalizeUpgradeResponse, error)
-	// GetPlacement tells where shards are, who leads them, and what is on its way. Viewer.
+	// GetPlacement returns each shard's replicas and leader, and the moves in progress. Role: viewer.
 	GetPlacement(context.Context, *v1.GetPlacementRequest) (*v1.GetPlacementResponse, error)
-	// PlanPlacement tells what placement would do until nothing is left to do, and why; also while it
-	// is paused. Viewer.
+	// PlanPlacement returns all steps that placement would take, with their reasons. It also works
+	// while placement is paused. Role: viewer.
 	PlanPlacement(context.Context, *v1.PlanPlacementRequest) (*v1.PlanPlacementResponse, error)
-	// ListPlacementSteps tells what placement has done, and why. Viewer.
+	// ListPlacementSteps lists past placement steps and their reasons. Role: viewer.
 	ListPlacementSteps(context.Context, *v1.ListPlacementStepsRequest) (*v1.ListPlacementStepsResponse, error)
-	// PausePlacement has placement move nothing by itself: it notes which nodes are dead, and has
-	// others lead where a leader cannot. Operator.
+	// PausePlacement stops automatic moves. Placement still records dead nodes, and replaces leaders
+	// that cannot serve. Role: operator.
 	PausePlacement(context.Context, *v1.PausePlacementRequest) (*v1.PausePlacementResponse, error)
-	// ApplyPlacement has placement that is paused do what PlanPlacement tells, and then be paused again. Operator.
+	// ApplyPlacement executes the steps from PlanPlacement while placement is paused, and then pauses
+	// it again. Role: operator.
 	ApplyPlacement(context.Context, *v1.ApplyPlacementRequest) (*v1.ApplyPlacementResponse, error)
-	// ResumePlacement lets placement work again. Operator.
+	// ResumePlacement resumes automatic placement. Role: operator.
 	ResumePlacement(context.Context, *v1.ResumePlacementRequest) (*v1.ResumePlacementResponse, error)
-	// DrainNode has all replicas of a node go to others, and keeps it empty. Operator.
+	// DrainNode moves all replicas off a node and keeps it empty. Role: operator.
 	DrainNode(context.Context, *v1.DrainNodeRequest) (*v1.DrainNodeResponse, error)
-	// UndrainNode lets a node have replicas again. Operator.
+	// UndrainNode allows a node to host replicas again. Role: operator.
 	UndrainNode(context.Context, *v1.UndrainNodeRequest) (*v1.UndrainNodeResponse, error)
-	// MoveReplica has a replica of a shard go from one node to another, within an hour. Operator.
+	// MoveReplica moves a shard's replica to another node. The request expires after an hour. Role:
+	// operator.
 	MoveReplica(context.Context, *v1.MoveReplicaRequest) (*v1.MoveReplicaResponse, error)
-	// SetShardReplicas sets how many replicas a shard has. Operator.
+	// SetShardReplicas sets a shard's replica count. Role: operator.
 	SetShardReplicas(context.Context, *v1.SetShardReplicasRequest) (*v1.SetShardReplicasResponse, error)
-	// TransferLeader has a node lead a shard. Operator.
+	// TransferLeader transfers a shard's leadership to a node. Role: operator.
 	TransferLeader(context.Context, *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error)
-	// MoveNamespace has a namespace go to another shard, within an hour, while it is used. Operator.
+	// MoveNamespace moves a namespace to another shard without downtime. The request expires after an
+	// hour. Role: operator.
 	MoveNamespace(context.Context, *v1.MoveNamespaceRequest) (*v1.MoveNamespaceResponse, error)
-	// AddShards adds shards for namespaces. Operator.
+	// AddShards adds data shards. Role: operator.
 	AddShards(context.Context, *v1.AddShardsRequest) (*v1.AddShardsResponse, error)
-	// RemoveShard has the namespaces of a shard go to others, and takes it away then. Operator.
+	// RemoveShard moves all namespaces off a shard, and then removes it. Role: operator.
 	RemoveShard(context.Context, *v1.RemoveShardRequest) (*v1.RemoveShardResponse, error)
-	// KeepShard keeps a shard that is being taken away. Operator.
+	// KeepShard cancels the removal of a shard. Role: operator.
 	KeepShard(context.Context, *v1.KeepShardRequest) (*v1.KeepShardResponse, error)
-	// CancelNamespaceMove has a namespace stay where it is that is on its way. Operator.
+	// CancelNamespaceMove cancels a move, leaving the namespace on its current shard. Role: operator.
 	CancelNamespaceMove(context.Context, *v1.CancelNamespaceMoveRequest) (*v1.CancelNamespaceMoveResponse, error)
-	// SnapshotShard has all replicas of a shard make their state durable and shorten their logs now. They do
-	// by themselves when the logs have grown. Operator.
+	// SnapshotShard makes all replicas of a shard persist their state and compact their logs now.
+	// They also do this automatically as the logs grow. Role: operator.
 	SnapshotShard(context.Context, *v1.SnapshotShardRequest) (*v1.SnapshotShardResponse, error)
-	// InspectNode has a node tell its settings, state, last log lines and profiles, without secrets. It takes
-	// no quorum. Operator.
+	// InspectNode returns a node's settings, state, recent logs and profiles, with secrets removed.
+	// It does not require a quorum. Role: operator.
 	InspectNode(context.Context, *v1.InspectNodeRequest) (*v1.InspectNodeResponse, error)
-	// CheckNode verifies the checksums of a node's files now. Repeat the call with the returned `pass` until
-	// it is done. Each call waits for up to half a second. Operator.
+	// CheckNode verifies the checksums of a node's files now. Repeat the call with the returned
+	// `pass` until it is done. Each call waits for up to half a second. Role: operator.
 	CheckNode(context.Context, *v1.CheckNodeRequest) (*v1.CheckNodeResponse, error)
-	// BeginBackup begins to back up a namespace while it is used. It does not move meanwhile. A backup that
-	// nobody reads for a minute is given up. Operator.
+	// BeginBackup starts an online backup of a namespace, which cannot move until the backup ends.
+	// The backup is aborted if it is not read for a minute. Role: operator.
 	BeginBackup(context.Context, *v1.BeginBackupRequest) (*v1.BeginBackupResponse, error)
-	// ReadBackup answers with a part of a backup. Asked again for the same part it may answer with a newer
-	// state of it, and is as good. Operator.
+	// ReadBackup returns a part of a backup. A retry may return a newer, equally valid state of that
+	// part. Role: operator.
 	ReadBackup(context.Context, *v1.ReadBackupRequest) (*v1.ReadBackupResponse, error)
-	// EndBackup ends a backup, of which all was read or not. Operator.
+	// EndBackup closes a backup, whether or not it was fully read. Role: operator.
 	EndBackup(context.Context, *v1.EndBackupRequest) (*v1.EndBackupResponse, error)
-	// BeginRestore begins to make a namespace from a backup. Nobody sees it before EndRestore. What is there is
-	// removed if nobody goes on with it for a minute. Operator.
+	// BeginRestore starts restoring a namespace from a backup. The namespace is hidden until
+	// EndRestore. A restore that is idle for a minute is discarded. Role: operator.
 	BeginRestore(context.Context, *v1.BeginRestoreRequest) (*v1.BeginRestoreResponse, error)
-	// WriteRestore brings the parts of a backup in their order. The last one may be brought again. Operator.
+	// WriteRestore uploads the parts of a backup, in order. The most recent part can be retried.
+	// Role: operator.
 	WriteRestore(context.Context, *v1.WriteRestoreRequest) (*v1.WriteRestoreResponse, error)
-	// CompleteRestore says that all parts are there. Nobody sees the namespace yet. Operator.
+	// CompleteRestore marks the upload as complete. The namespace stays hidden. Role: operator.
 	CompleteRestore(context.Context, *v1.CompleteRestoreRequest) (*v1.CompleteRestoreResponse, error)
-	// AlignRestore brings keys of a namespace that is being restored to what they were at a revision, some at a time: a
-	// revision of its own, or of another one that is being restored. What else there is stays. A key whose lease there is not any
-	// more is removed. Operator.
+	// AlignRestore resets the next batch of keys in a restore to their state at a revision of this or
+	// another restore. Other data is unchanged. Keys whose lease no longer exists are deleted. Role:
+	// operator.
 	AlignRestore(context.Context, *v1.AlignRestoreRequest) (*v1.AlignRestoreResponse, error)
-	// EndRestore has the namespace be there with all that the backup has. Its revisions and fencing tokens go on above all
-	// that were given out since the backup, its leases have their whole TTL, and kept answers to request ids are
-	// gone. Operator.
+	// EndRestore makes the restored namespace available. Its revisions and fencing tokens continue
+	// above any issued since the backup. Leases restart with their full TTL, and stored responses for
+	// request IDs are discarded. Role: operator.
 	EndRestore(context.Context, *v1.EndRestoreRequest) (*v1.EndRestoreResponse, error)
-	// ReplaceNamespace ends a restore that is complete: it takes the place of the namespace of its name in one step, and what that had is
-	// deleted. Watches are told to start over. It may be called again. Takes an owner.
+	// ReplaceNamespace atomically replaces a namespace with a completed restore of the same name, and
+	// deletes the old data. Watches must start over. It is idempotent. Role: owner.
 	ReplaceNamespace(context.Context, *v1.ReplaceNamespaceRequest) (*v1.ReplaceNamespaceResponse, error)
-	// SendNamespace takes a step of a move to another cluster, in the cluster that has the namespace. Each step may be taken
-	// again. Takes an owner.
+	// SendNamespace runs one step of a move between clusters, on the source cluster. Each step is
+	// idempotent. Role: owner.
 	SendNamespace(context.Context, *v1.SendNamespaceRequest) (*v1.SendNamespaceResponse, error)
-	// ReceiveNamespace takes a step of such a move in the cluster that gets the namespace. The rows come by BeginRestore and
-	// WriteRestore. Takes an owner.
+	// ReceiveNamespace runs one step of a move between clusters, on the destination cluster. The rows
+	// are uploaded with BeginRestore and WriteRestore. Role: owner.
 	ReceiveNamespace(context.Context, *v1.ReceiveNamespaceRequest) (*v1.ReceiveNamespaceResponse, error)
-	// SleepNamespace puts a namespace to sleep until its next request: its history is compacted, and its leases do not end.
+	// SleepNamespace puts a namespace to sleep until its next request. Its history is compacted, and
+	// its leases do not expire.
 	SleepNamespace(context.Context, *v1.SleepNamespaceRequest) (*v1.SleepNamespaceResponse, error)
-	// WakeNamespace wakes a namespace as a request would: its leases have their whole TTL again.
+	// WakeNamespace wakes a namespace, as any request would. Its leases restart with their full TTL.
 	WakeNamespace(context.Context, *v1.WakeNamespaceRequest) (*v1.WakeNamespaceResponse, error)
-	// MarkCluster begins a backup of a cluster with many namespaces, which reads them a thousand at a time. Operator.
+	// MarkCluster starts a cluster backup, which reads namespaces in batches of a thousand. Role:
+	// operator.
 	MarkCluster(context.Context, *v1.MarkClusterRequest) (*v1.MarkClusterResponse, error)
-	// ListChanged lists the tenants and namespaces that have changed since an earlier backup began. Operator.
+	// ListChanged lists the tenants and namespaces that have changed since an earlier backup started.
+	// Role: operator.
 	ListChanged(context.Context, *v1.ListChangedRequest) (*v1.ListChangedResponse, error)
-	// ReadPacked reads many tenants, or many small namespaces, each of them whole. Operator.
+	// ReadPacked reads a batch of tenants or small namespaces in full. Role: operator.
 	ReadPacked(context.Context, *v1.ReadPackedRequest) (*v1.ReadPackedResponse, error)
-	// ExportTenant answers with what a backup of a tenant needs besides its namespaces. One that is being deleted
-	// or restored is refused. Operator.
+	// ExportTenant returns a tenant's metadata for a backup. It fails if the tenant is being deleted
+	// or restored. Role: operator.
 	ExportTenant(context.Context, *v1.ExportTenantRequest) (*v1.ExportTenantResponse, error)
-	// BeginTenantRestore makes a tenant as it was, or goes on with that. Its credentials are refused until EndTenantRestore;
-	// its namespaces are restored in between. A tenant of its name may be there if there is nothing in its namespaces; the API
-	// keys that this one has stay. Owner.
+	// BeginTenantRestore starts or resumes restoring a tenant. Restore its namespaces next. Its
+	// credentials are rejected until EndTenantRestore. A tenant with the same name may already exist
+	// if its namespaces are empty, and keeps its API keys. Role: owner.
 	BeginTenantRestore(context.Context, *v1.BeginTenantRestoreRequest) (*v1.BeginTenantRestoreResponse, error)
-	// EndTenantRestore has the tenant's API keys work again, with the ids and secrets that they had, and lets it in, unless it was
-	// suspended when it was backed up. Owner.
+	// EndTenantRestore restores the tenant's API keys with their original IDs and secrets. It
+	// activates the tenant, unless the tenant was suspended at the time of the backup. Role: owner.
 	EndTenantRestore(context.Context, *v1.EndTenantRestoreRequest) (*v1.EndTenantRestoreResponse, error)
-	// ExportOperators answers with the credentials of operators for a backup. Owner.
+	// ExportOperators returns the operator credentials for a backup. Role: owner.
 	ExportOperators(context.Context, *v1.ExportOperatorsRequest) (*v1.ExportOperatorsResponse, error)
-	// RestoreOperators has credentials of operators work again. Those that there are stay as they are. Owner.
+	// RestoreOperators restores operator credentials. Existing credentials are unchanged. Role:
+	// owner.
 	RestoreOperators(context.Context, *v1.RestoreOperatorsRequest) (*v1.RestoreOperatorsResponse, error)
 }
 

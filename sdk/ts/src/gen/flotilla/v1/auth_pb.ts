@@ -17,31 +17,30 @@ export const file_flotilla_v1_auth: GenFile = /*@__PURE__*/
   fileDesc("ChZmbG90aWxsYS92MS9hdXRoLnByb3RvEgtmbG90aWxsYS52MSKCAQoURXhjaGFuZ2VUb2tlblJlcXVlc3QSJgoDdHRsGAEgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiwKC3Blcm1pc3Npb25zGAIgAygLMhcuZmxvdGlsbGEudjEuUGVybWlzc2lvbhIUCgxldmVudF9zdHJlYW0YAyABKAgiVwoVRXhjaGFuZ2VUb2tlblJlc3BvbnNlEg0KBXRva2VuGAEgASgJEi8KC2V4cGlyZV90aW1lGAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCIPCg1XaG9BbUlSZXF1ZXN0Io4BCg5XaG9BbUlSZXNwb25zZRIOCgZ0ZW5hbnQYASABKAkSDQoFYWN0b3IYAiABKAkSLAoLcGVybWlzc2lvbnMYAyADKAsyFy5mbG90aWxsYS52MS5QZXJtaXNzaW9uEi8KC2V4cGlyZV90aW1lGAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcDKtAQoLQXV0aFNlcnZpY2USVgoNRXhjaGFuZ2VUb2tlbhIhLmZsb3RpbGxhLnYxLkV4Y2hhbmdlVG9rZW5SZXF1ZXN0GiIuZmxvdGlsbGEudjEuRXhjaGFuZ2VUb2tlblJlc3BvbnNlEkYKBldob0FtSRIaLmZsb3RpbGxhLnYxLldob0FtSVJlcXVlc3QaGy5mbG90aWxsYS52MS5XaG9BbUlSZXNwb25zZSIDkAIBYgZwcm90bzM", [file_flotilla_v1_tenant, file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
- * ExchangeTokenRequest says what the token shall allow.
+ * ExchangeTokenRequest is the request for ExchangeToken.
  *
  * @generated from message flotilla.v1.ExchangeTokenRequest
  */
 export type ExchangeTokenRequest = Message<"flotilla.v1.ExchangeTokenRequest"> & {
   /**
-   * How long it lasts; 0 is 15 minutes, which is also the most.
+   * The token's lifetime. The default and maximum is 15 minutes.
    *
    * @generated from field: google.protobuf.Duration ttl = 1;
    */
   ttl?: Duration | undefined;
 
   /**
-   * What it allows, at most what the credential does; empty is all of that. What is
-   * not allowed by one permission of the credential alone is refused, and what makes
-   * the token longer than 16 KiB.
+   * The token's permissions. Defaults to those of the credential. Each entry must be covered by a
+   * single permission of the credential, and the resulting token must not exceed 16 KiB.
    *
    * @generated from field: repeated flotilla.v1.Permission permissions = 2;
    */
   permissions: Permission[];
 
   /**
-   * The token is for the URL of a stream of server-sent events, as its parameter
-   * `access_token`, and for nothing else: a browser's EventSource sends no headers, and
-   * URLs are seen by more than headers are.
+   * If true, the token is valid only as the `access_token` parameter in the URL of a server-sent
+   * event stream. A browser's EventSource cannot send headers, and URLs leak more easily than
+   * headers.
    *
    * @generated from field: bool event_stream = 3;
    */
@@ -56,20 +55,20 @@ export const ExchangeTokenRequestSchema: GenMessage<ExchangeTokenRequest> = /*@_
   messageDesc(file_flotilla_v1_auth, 0);
 
 /**
- * ExchangeTokenResponse is the token.
+ * ExchangeTokenResponse is the response from ExchangeToken.
  *
  * @generated from message flotilla.v1.ExchangeTokenResponse
  */
 export type ExchangeTokenResponse = Message<"flotilla.v1.ExchangeTokenResponse"> & {
   /**
-   * The token, to be sent as "Authorization: Bearer <token>" unless it is for event streams.
+   * The token. Send it as "Authorization: Bearer <token>", unless it is for event streams.
    *
    * @generated from field: string token = 1;
    */
   token: string;
 
   /**
-   * When it ends.
+   * The expiration time.
    *
    * @generated from field: google.protobuf.Timestamp expire_time = 2;
    */
@@ -99,7 +98,7 @@ export const WhoAmIRequestSchema: GenMessage<WhoAmIRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_auth, 2);
 
 /**
- * WhoAmIResponse is what a credential stands for.
+ * WhoAmIResponse is the response from WhoAmI.
  *
  * @generated from message flotilla.v1.WhoAmIResponse
  */
@@ -112,21 +111,21 @@ export type WhoAmIResponse = Message<"flotilla.v1.WhoAmIResponse"> & {
   tenant: string;
 
   /**
-   * Who acts, as the audit log names it: "key:<tenant>/<key id>" or "issuer:<tenant>/<name>".
+   * The caller as it appears in the audit log: "key:<tenant>/<key id>" or "issuer:<tenant>/<name>".
    *
    * @generated from field: string actor = 2;
    */
   actor: string;
 
   /**
-   * What the credential allows, never empty: one that allows everything has all actions.
+   * The credential's permissions. Never empty: an unrestricted credential lists all actions.
    *
    * @generated from field: repeated flotilla.v1.Permission permissions = 3;
    */
   permissions: Permission[];
 
   /**
-   * When the credential ends; absent if it does not.
+   * When the credential expires. Unset if it never expires.
    *
    * @generated from field: google.protobuf.Timestamp expire_time = 4;
    */
@@ -141,17 +140,16 @@ export const WhoAmIResponseSchema: GenMessage<WhoAmIResponse> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_auth, 3);
 
 /**
- * AuthService turns long-lived credentials into short-lived ones, and tells what one stands for.
+ * AuthService exchanges long-lived credentials for short-lived tokens, and describes the caller.
  *
  * @generated from service flotilla.v1.AuthService
  */
 export const AuthService: GenService<{
   /**
-   * ExchangeToken makes a signed token (JWT, EdDSA) for the credential that makes
-   * the call. It is sent as an API key is, and verified without one: the public keys
-   * are at /.well-known/jwks.json. It ends with the credential that it was made for,
-   * if that is earlier. A token cannot be exchanged for another, but for one of
-   * `event_stream`.
+   * ExchangeToken issues a signed token (JWT, EdDSA) for the caller's credential. Send the token in
+   * place of an API key. Anyone can verify it with the public keys at /.well-known/jwks.json. A
+   * token never outlives the credential that it was issued for, and can be exchanged only for an
+   * `event_stream` token.
    *
    * @generated from rpc flotilla.v1.AuthService.ExchangeToken
    */
@@ -161,7 +159,7 @@ export const AuthService: GenService<{
     output: typeof ExchangeTokenResponseSchema;
   },
   /**
-   * WhoAmI tells whose credential makes the call, and what it allows. Every credential may ask.
+   * WhoAmI returns the caller's identity and permissions. Any credential can call it.
    *
    * @generated from rpc flotilla.v1.AuthService.WhoAmI
    */

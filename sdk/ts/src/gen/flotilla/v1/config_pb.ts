@@ -30,7 +30,7 @@ export type ConfigDocument = Message<"flotilla.v1.ConfigDocument"> & {
   name: string;
 
   /**
-   * The version's number: 1 for the first. 0 says that there is no such document.
+   * The version number, starting at 1. 0 means that the document does not exist.
    *
    * @generated from field: uint64 version = 2;
    */
@@ -44,29 +44,29 @@ export type ConfigDocument = Message<"flotilla.v1.ConfigDocument"> & {
   body: Uint8Array;
 
   /**
-   * What it is, such as `application/json`, `application/yaml`, `application/toml` or `text/plain`.
+   * The media type, such as `application/json`, `application/yaml`, `application/toml` or
+   * `text/plain`.
    *
    * @generated from field: string content_type = 4;
    */
   contentType: string;
 
   /**
-   * What a document in JSON, YAML or TOML means, as JSON in UTF-8. It is empty if the body is the
-   * same.
+   * A JSON, YAML or TOML document converted to UTF-8 JSON. Empty if identical to the body.
    *
    * @generated from field: bytes json = 5;
    */
   json: Uint8Array;
 
   /**
-   * Why it was published.
+   * The publisher's description of the change.
    *
    * @generated from field: string comment = 6;
    */
   comment: string;
 
   /**
-   * The credential it was published with, as in the audit log.
+   * The credential that published the version, as it appears in the audit log.
    *
    * @generated from field: string author = 7;
    */
@@ -80,21 +80,22 @@ export type ConfigDocument = Message<"flotilla.v1.ConfigDocument"> & {
   publishTime?: Timestamp | undefined;
 
   /**
-   * Differs from that of every other version in the namespace, also of documents that were deleted.
+   * A number that is unique among all versions in the namespace, including those of deleted
+   * documents.
    *
    * @generated from field: uint64 serial = 9;
    */
   serial: bigint;
 
   /**
-   * The version that it repeats, if it comes of a rollback.
+   * For a rollback, the version that was republished.
    *
    * @generated from field: uint64 rollback_to = 10;
    */
   rollbackTo: bigint;
 
   /**
-   * Its rollout was aborted, or replaced by another version: most were never served it.
+   * True if the version's rollout was aborted or replaced, so it never reached all clients.
    *
    * @generated from field: bool aborted = 11;
    */
@@ -109,28 +110,28 @@ export const ConfigDocumentSchema: GenMessage<ConfigDocument> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_config, 0);
 
 /**
- * Rollout is who is served a version before all others are.
+ * Rollout selects the clients that receive a new version first.
  *
  * @generated from message flotilla.v1.Rollout
  */
 export type Rollout = Message<"flotilla.v1.Rollout"> & {
   /**
-   * The version. In requests that publish one it is filled in by the server.
+   * The version being rolled out. The server sets it in publish requests.
    *
    * @generated from field: uint64 version = 1;
    */
   version: bigint;
 
   /**
-   * To how many of those whose labels match, in percent; absent is all. Raising it only adds to
-   * those who were served the version before.
+   * The percentage of clients with matching labels that receive the version. Defaults to 100. When
+   * you raise it, clients that already have the version keep it.
    *
    * @generated from field: optional double percent = 2;
    */
   percent?: number | undefined;
 
   /**
-   * Only to callers with all of these labels.
+   * If set, only clients with all of these labels receive the version.
    *
    * @generated from field: map<string, string> labels = 3;
    */
@@ -151,120 +152,119 @@ export const RolloutSchema: GenMessage<Rollout> = /*@__PURE__*/
  */
 export type PublishConfigRequest = Message<"flotilla.v1.PublishConfigRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The document. It need not exist.
+   * The name of the document, which is created if it does not exist.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * The document itself, up to 1 MiB. Byte-order marks, line ends and UTF-16 change nothing about
-   * what it means.
+   * The content, up to 1 MiB. Byte order marks, line endings and UTF-16 encoding do not affect the
+   * parsed value.
    *
    * @generated from field: bytes body = 4;
    */
   body: Uint8Array;
 
   /**
-   * What it is; empty is `application/json`. Short names such as `yaml` are understood.
+   * The media type. Defaults to `application/json`. Short names such as `yaml` are accepted.
    *
    * @generated from field: string content_type = 5;
    */
   contentType: string;
 
   /**
-   * Why, for those who read the history; up to 1 KiB.
+   * A description of the change for the version history. Up to 1 KiB.
    *
    * @generated from field: string comment = 6;
    */
   comment: string;
 
   /**
-   * Refuse it with VERSION_MISMATCH unless this is the document's newest version; 0 is a document
-   * that does not exist.
+   * If set, the request fails with VERSION_MISMATCH unless this is the document's newest version.
+   * Use 0 to require that the document does not exist.
    *
    * @generated from field: optional uint64 expected_version = 7;
    */
   expectedVersion?: bigint | undefined;
 
   /**
-   * A JSON Schema, up to 64 KiB, that this version and all later ones must satisfy; empty is none.
-   * By default the document keeps the one it has.
+   * A JSON Schema, up to 64 KiB, that this and all later versions must satisfy. An empty string
+   * removes the schema. If unset, the document keeps its current schema.
    *
    * @generated from field: optional string schema = 8;
    */
   schema?: string | undefined;
 
   /**
-   * Serve it to a part of the callers first. By default everybody gets it at once, unless it replaces
-   * a rollout.
+   * If set, the version is served to some clients first. By default, all clients receive it
+   * immediately, unless it replaces a rollout.
    *
    * @generated from field: flotilla.v1.Rollout rollout = 9;
    */
   rollout?: Rollout | undefined;
 
   /**
-   * The version that is being rolled out, which this one replaces. A document is not published
-   * beside a rollout that the request does not name (ROLLOUT_DIFFERS). The new version keeps the
-   * percentage and labels of that rollout, unless `rollout` or `promote` is set.
+   * The version of the active rollout, which the new version replaces. If a rollout is active and
+   * not named here, the request fails with ROLLOUT_DIFFERS. The new version keeps the rollout's
+   * percentage and labels, unless `rollout` or `promote` is set.
    *
    * @generated from field: uint64 replaces_rollout = 10;
    */
   replacesRollout: bigint;
 
   /**
-   * Serve it to everybody at once, and end the rollout that it replaces. Cannot be combined with
-   * `rollout`.
+   * If true, serves the version to all clients immediately and ends the rollout that it replaces.
+   * Cannot be combined with `rollout`.
    *
    * @generated from field: bool promote = 15;
    */
   promote: boolean;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 11;
    */
   fence?: Fence | undefined;
 
   /**
-   * What the body means, who publishes it, the schema it was checked against and the warnings are
-   * filled in by the server.
+   * Set by the server: the body converted to JSON.
    *
    * @generated from field: bytes json = 12;
    */
   json: Uint8Array;
 
   /**
-   * See json.
+   * Set by the server: the publishing credential.
    *
    * @generated from field: string author = 13;
    */
   author: string;
 
   /**
-   * See json.
+   * Set by the server: the serial of the schema that the body was validated against.
    *
    * @generated from field: uint64 checked_schema = 14;
    */
   checkedSchema: bigint;
 
   /**
-   * See json.
+   * Set by the server: the warnings to return.
    *
    * @generated from field: repeated string warnings = 16;
    */
@@ -279,13 +279,13 @@ export const PublishConfigRequestSchema: GenMessage<PublishConfigRequest> = /*@_
   messageDesc(file_flotilla_v1_config, 2);
 
 /**
- * PublishConfigResponse is the new version.
+ * PublishConfigResponse is the response from PublishConfig.
  *
  * @generated from message flotilla.v1.PublishConfigResponse
  */
 export type PublishConfigResponse = Message<"flotilla.v1.PublishConfigResponse"> & {
   /**
-   * Its number.
+   * The new version number.
    *
    * @generated from field: uint64 version = 1;
    */
@@ -308,34 +308,35 @@ export const PublishConfigResponseSchema: GenMessage<PublishConfigResponse> = /*
   messageDesc(file_flotilla_v1_config, 3);
 
 /**
- * GetConfigRequest asks for a version.
+ * GetConfigRequest is the request for GetConfig.
  *
  * @generated from message flotilla.v1.GetConfigRequest
  */
 export type GetConfigRequest = Message<"flotilla.v1.GetConfigRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The document.
+   * The name of the document.
    *
    * @generated from field: string name = 2;
    */
   name: string;
 
   /**
-   * The version; 0 is the one that is served to callers whom no rollout reaches.
+   * The version to return. Defaults to the current version, which clients outside a rollout
+   * receive.
    *
    * @generated from field: uint64 version = 3;
    */
   version: bigint;
 
   /**
-   * Leave the body out.
+   * If true, omits the body.
    *
    * @generated from field: bool without_body = 4;
    */
@@ -350,41 +351,42 @@ export const GetConfigRequestSchema: GenMessage<GetConfigRequest> = /*@__PURE__*
   messageDesc(file_flotilla_v1_config, 4);
 
 /**
- * GetConfigResponse is a version, and what holds for the whole document.
+ * GetConfigResponse contains a version and the state of its document.
  *
  * @generated from message flotilla.v1.GetConfigResponse
  */
 export type GetConfigResponse = Message<"flotilla.v1.GetConfigResponse"> & {
   /**
-   * Absent if there is no such version.
+   * The version. Unset if it does not exist.
    *
    * @generated from field: flotilla.v1.ConfigDocument document = 1;
    */
   document?: ConfigDocument | undefined;
 
   /**
-   * The newest version, which `expected_version` goes by; 0 if the document does not exist.
+   * The newest version, which `expected_version` is compared with. 0 if the document does not
+   * exist.
    *
    * @generated from field: uint64 newest_version = 2;
    */
   newestVersion: bigint;
 
   /**
-   * The version that is served to callers whom no rollout reaches; 0 if there is none yet.
+   * The version served to clients outside a rollout, or 0 if there is none yet.
    *
    * @generated from field: uint64 current_version = 3;
    */
   currentVersion: bigint;
 
   /**
-   * The oldest version that is kept.
+   * The oldest retained version.
    *
    * @generated from field: uint64 oldest_version = 4;
    */
   oldestVersion: bigint;
 
   /**
-   * The rollout under way, if there is one.
+   * The active rollout, if any.
    *
    * @generated from field: flotilla.v1.Rollout rollout = 5;
    */
@@ -398,14 +400,15 @@ export type GetConfigResponse = Message<"flotilla.v1.GetConfigResponse"> & {
   schema: string;
 
   /**
-   * Differs after each change of the schema.
+   * A number that changes whenever the schema changes.
    *
    * @generated from field: uint64 schema_serial = 7;
    */
   schemaSerial: bigint;
 
   /**
-   * The version that was served before the current one; 0 if there was none, or it is not kept.
+   * The version that was served before the current version. 0 if there was none or it is no longer
+   * retained.
    *
    * @generated from field: uint64 former_version = 8;
    */
@@ -420,51 +423,51 @@ export const GetConfigResponseSchema: GenMessage<GetConfigResponse> = /*@__PURE_
   messageDesc(file_flotilla_v1_config, 5);
 
 /**
- * FetchConfigsRequest asks for documents as they are served to somebody.
+ * FetchConfigsRequest is the request for FetchConfigs.
  *
  * @generated from message flotilla.v1.FetchConfigsRequest
  */
 export type FetchConfigsRequest = Message<"flotilla.v1.FetchConfigsRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The documents, up to 100. They need not exist.
+   * Up to 100 document names. The documents do not have to exist.
    *
    * @generated from field: repeated string names = 2;
    */
   names: string[];
 
   /**
-   * Whom they are served to, as rollouts by percentage go: a tenant, a user or a host, up to 1 KiB.
-   * If it is empty only complete rollouts reach the caller.
+   * The client's identity for percentage rollouts, such as a tenant, user or host. Up to 1 KiB. A
+   * client without a subject is included only in rollouts at 100%.
    *
    * @generated from field: string subject = 3;
    */
   subject: string;
 
   /**
-   * What rollouts by labels go by.
+   * The client's labels, which are matched against the labels of rollouts.
    *
    * @generated from field: map<string, string> labels = 4;
    */
   labels: { [key: string]: string };
 
   /**
-   * The serials of the versions that the caller has already, in the order of the names; 0 is none.
-   * Documents that are still served in that version are left out of the answer.
+   * The serials of the versions that the client already has, in the order of `names`. Use 0 for
+   * none. The response omits documents whose served version is unchanged.
    *
    * @generated from field: repeated uint64 known_serials = 5;
    */
   knownSerials: bigint[];
 
   /**
-   * How long to wait until a document is served in another version than the caller has, up to an
-   * hour; absent is not at all.
+   * How long to wait for a served version to differ from `known_serials`, up to an hour. By
+   * default, the call does not wait.
    *
    * @generated from field: google.protobuf.Duration wait = 6;
    */
@@ -479,13 +482,14 @@ export const FetchConfigsRequestSchema: GenMessage<FetchConfigsRequest> = /*@__P
   messageDesc(file_flotilla_v1_config, 6);
 
 /**
- * FetchConfigsResponse is the documents that differ from what the caller has.
+ * FetchConfigsResponse is the response from FetchConfigs.
  *
  * @generated from message flotilla.v1.FetchConfigsResponse
  */
 export type FetchConfigsResponse = Message<"flotilla.v1.FetchConfigsResponse"> & {
   /**
-   * In the order of the names. A document that is not served has version 0.
+   * The changed documents, in the order of `names`. A document with no served version has version
+   * 0.
    *
    * @generated from field: repeated flotilla.v1.ConfigDocument documents = 1;
    */
@@ -500,42 +504,41 @@ export const FetchConfigsResponseSchema: GenMessage<FetchConfigsResponse> = /*@_
   messageDesc(file_flotilla_v1_config, 7);
 
 /**
- * ObserveConfigsRequest asks for documents as they are served to somebody, now and after each
- * change. Its fields are those of FetchConfigsRequest.
+ * ObserveConfigsRequest is the request for ObserveConfigs.
  *
  * @generated from message flotilla.v1.ObserveConfigsRequest
  */
 export type ObserveConfigsRequest = Message<"flotilla.v1.ObserveConfigsRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * See FetchConfigsRequest, as for all that follow.
+   * See FetchConfigsRequest.
    *
    * @generated from field: repeated string names = 2;
    */
   names: string[];
 
   /**
-   * See names.
+   * See FetchConfigsRequest.
    *
    * @generated from field: string subject = 3;
    */
   subject: string;
 
   /**
-   * See names.
+   * See FetchConfigsRequest.
    *
    * @generated from field: map<string, string> labels = 4;
    */
   labels: { [key: string]: string };
 
   /**
-   * See names.
+   * See FetchConfigsRequest.
    *
    * @generated from field: repeated uint64 known_serials = 5;
    */
@@ -550,13 +553,13 @@ export const ObserveConfigsRequestSchema: GenMessage<ObserveConfigsRequest> = /*
   messageDesc(file_flotilla_v1_config, 8);
 
 /**
- * ObserveConfigsResponse is the documents that are served in another version than before.
+ * ObserveConfigsResponse is the response from ObserveConfigs.
  *
  * @generated from message flotilla.v1.ObserveConfigsResponse
  */
 export type ObserveConfigsResponse = Message<"flotilla.v1.ObserveConfigsResponse"> & {
   /**
-   * As in FetchConfigsResponse.
+   * See FetchConfigsResponse.
    *
    * @generated from field: repeated flotilla.v1.ConfigDocument documents = 1;
    */
@@ -577,7 +580,7 @@ export const ObserveConfigsResponseSchema: GenMessage<ObserveConfigsResponse> = 
  */
 export type ConfigInfo = Message<"flotilla.v1.ConfigInfo"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string name = 1;
    */
@@ -598,7 +601,7 @@ export type ConfigInfo = Message<"flotilla.v1.ConfigInfo"> & {
   currentVersion: bigint;
 
   /**
-   * The rollout under way, if there is one.
+   * The active rollout, if any.
    *
    * @generated from field: flotilla.v1.Rollout rollout = 4;
    */
@@ -619,28 +622,28 @@ export const ConfigInfoSchema: GenMessage<ConfigInfo> = /*@__PURE__*/
  */
 export type ListConfigsRequest = Message<"flotilla.v1.ListConfigsRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Documents whose names begin with this; empty is all.
+   * If set, lists only documents whose names have this prefix.
    *
    * @generated from field: string prefix = 2;
    */
   prefix: string;
 
   /**
-   * Documents after this name, in byte order; empty is from the first.
+   * If set, the list starts after this name, in byte order.
    *
    * @generated from field: string after = 3;
    */
   after: string;
 
   /**
-   * At most this many; 0 is 1,000, which is the most.
+   * The page size. The default and maximum is 1,000.
    *
    * @generated from field: uint32 limit = 4;
    */
@@ -655,20 +658,20 @@ export const ListConfigsRequestSchema: GenMessage<ListConfigsRequest> = /*@__PUR
   messageDesc(file_flotilla_v1_config, 11);
 
 /**
- * ListConfigsResponse is a page of documents.
+ * ListConfigsResponse is the response from ListConfigs.
  *
  * @generated from message flotilla.v1.ListConfigsResponse
  */
 export type ListConfigsResponse = Message<"flotilla.v1.ListConfigsResponse"> & {
   /**
-   * In byte order of their names.
+   * The results, sorted by name in byte order.
    *
    * @generated from field: repeated flotilla.v1.ConfigInfo configs = 1;
    */
   configs: ConfigInfo[];
 
   /**
-   * There are more: ask again after the last one.
+   * True if there are more results. Request the next page starting after the last result.
    *
    * @generated from field: bool more = 2;
    */
@@ -683,34 +686,34 @@ export const ListConfigsResponseSchema: GenMessage<ListConfigsResponse> = /*@__P
   messageDesc(file_flotilla_v1_config, 12);
 
 /**
- * ListConfigVersionsRequest asks for the history of a document.
+ * ListConfigVersionsRequest is the request for ListConfigVersions.
  *
  * @generated from message flotilla.v1.ListConfigVersionsRequest
  */
 export type ListConfigVersionsRequest = Message<"flotilla.v1.ListConfigVersionsRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The document.
+   * The name of the document.
    *
    * @generated from field: string name = 2;
    */
   name: string;
 
   /**
-   * Only versions before this one; 0 is from the newest.
+   * If set, lists only versions older than this version.
    *
    * @generated from field: uint64 before = 3;
    */
   before: bigint;
 
   /**
-   * At most this many; 0 is 100, and 1,000 is the most.
+   * The page size. The default is 100, and the maximum is 1,000.
    *
    * @generated from field: uint32 limit = 4;
    */
@@ -725,20 +728,20 @@ export const ListConfigVersionsRequestSchema: GenMessage<ListConfigVersionsReque
   messageDesc(file_flotilla_v1_config, 13);
 
 /**
- * ListConfigVersionsResponse is a page of a document's history.
+ * ListConfigVersionsResponse is the response from ListConfigVersions.
  *
  * @generated from message flotilla.v1.ListConfigVersionsResponse
  */
 export type ListConfigVersionsResponse = Message<"flotilla.v1.ListConfigVersionsResponse"> & {
   /**
-   * The newest first, without their bodies.
+   * The versions, newest first, without their bodies.
    *
    * @generated from field: repeated flotilla.v1.ConfigDocument versions = 1;
    */
   versions: ConfigDocument[];
 
   /**
-   * There are more: ask again before the last one.
+   * True if there are more versions. To get the next page, set `before` to the last version.
    *
    * @generated from field: bool more = 2;
    */
@@ -759,28 +762,28 @@ export const ListConfigVersionsResponseSchema: GenMessage<ListConfigVersionsResp
  */
 export type DiffConfigRequest = Message<"flotilla.v1.DiffConfigRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The document.
+   * The name of the document.
    *
    * @generated from field: string name = 2;
    */
   name: string;
 
   /**
-   * The earlier version; 0 is the one before `to`.
+   * The earlier version. Defaults to the version before `to`.
    *
    * @generated from field: uint64 from = 3;
    */
   from: bigint;
 
   /**
-   * The later version; 0 is the newest.
+   * The later version. Defaults to the newest version.
    *
    * @generated from field: uint64 to = 4;
    */
@@ -795,7 +798,7 @@ export const DiffConfigRequestSchema: GenMessage<DiffConfigRequest> = /*@__PURE_
   messageDesc(file_flotilla_v1_config, 15);
 
 /**
- * DiffConfigResponse is how they differ.
+ * DiffConfigResponse is the response from DiffConfig.
  *
  * @generated from message flotilla.v1.DiffConfigResponse
  */
@@ -836,29 +839,29 @@ export const DiffConfigResponseSchema: GenMessage<DiffConfigResponse> = /*@__PUR
  */
 export type RollbackConfigRequest = Message<"flotilla.v1.RollbackConfigRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The document.
+   * The name of the document.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * The version to go back to. It must satisfy the document's present schema; if there is one, the caller must be allowed to read the
-   * document, too (config-read).
+   * The version to roll back to. If the document has a schema, the version must satisfy it, and the
+   * caller also needs the `config-read` permission.
    *
    * @generated from field: uint64 version = 4;
    */
@@ -872,7 +875,7 @@ export type RollbackConfigRequest = Message<"flotilla.v1.RollbackConfigRequest">
   expectedVersion?: bigint | undefined;
 
   /**
-   * Why, for those who read the history.
+   * A description of the change for the version history.
    *
    * @generated from field: string comment = 6;
    */
@@ -893,21 +896,21 @@ export type RollbackConfigRequest = Message<"flotilla.v1.RollbackConfigRequest">
   promote: boolean;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 8;
    */
   fence?: Fence | undefined;
 
   /**
-   * See PublishConfigRequest.json.
+   * Set by the server: the publishing credential.
    *
    * @generated from field: string author = 9;
    */
   author: string;
 
   /**
-   * See PublishConfigRequest.json.
+   * Set by the server: the serial of the schema that the body was validated against.
    *
    * @generated from field: uint64 checked_schema = 10;
    */
@@ -922,13 +925,13 @@ export const RollbackConfigRequestSchema: GenMessage<RollbackConfigRequest> = /*
   messageDesc(file_flotilla_v1_config, 17);
 
 /**
- * RollbackConfigResponse is the new version.
+ * RollbackConfigResponse is the response from RollbackConfig.
  *
  * @generated from message flotilla.v1.RollbackConfigResponse
  */
 export type RollbackConfigResponse = Message<"flotilla.v1.RollbackConfigResponse"> & {
   /**
-   * Its number.
+   * The new version number.
    *
    * @generated from field: uint64 version = 1;
    */
@@ -949,36 +952,36 @@ export const RollbackConfigResponseSchema: GenMessage<RollbackConfigResponse> = 
  */
 export type SetRolloutRequest = Message<"flotilla.v1.SetRolloutRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The document.
+   * The name of the document.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * Whom it reaches from now on. Its version is the one that is being rolled out, or the request is
-   * refused with ROLLOUT_DIFFERS.
+   * The new rollout settings. The request fails with ROLLOUT_DIFFERS unless their version is the
+   * one being rolled out.
    *
    * @generated from field: flotilla.v1.Rollout rollout = 4;
    */
   rollout?: Rollout | undefined;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
@@ -1008,49 +1011,49 @@ export const SetRolloutResponseSchema: GenMessage<SetRolloutResponse> = /*@__PUR
   messageDesc(file_flotilla_v1_config, 20);
 
 /**
- * EndRolloutRequest ends a rollout.
+ * EndRolloutRequest is the request for EndRollout.
  *
  * @generated from message flotilla.v1.EndRolloutRequest
  */
 export type EndRolloutRequest = Message<"flotilla.v1.EndRolloutRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The document.
+   * The name of the document.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * The version that is being rolled out, or the request is refused with ROLLOUT_DIFFERS.
+   * The version being rolled out. Any other version fails with ROLLOUT_DIFFERS.
    *
    * @generated from field: uint64 version = 4;
    */
   version: bigint;
 
   /**
-   * Serve the version to everybody from now on. By default it is given up, and everybody is served
-   * the version from before; it stays in the history.
+   * If true, serves the version to all clients. Otherwise, the rollout is aborted and all clients
+   * receive the previous version. An aborted version stays in the history.
    *
    * @generated from field: bool promote = 5;
    */
   promote: boolean;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 6;
    */
@@ -1065,7 +1068,7 @@ export const EndRolloutRequestSchema: GenMessage<EndRolloutRequest> = /*@__PURE_
   messageDesc(file_flotilla_v1_config, 21);
 
 /**
- * EndRolloutResponse confirms that the rollout has ended.
+ * EndRolloutResponse is the response from EndRollout.
  *
  * @generated from message flotilla.v1.EndRolloutResponse
  */
@@ -1086,28 +1089,28 @@ export const EndRolloutResponseSchema: GenMessage<EndRolloutResponse> = /*@__PUR
  */
 export type DeleteConfigRequest = Message<"flotilla.v1.DeleteConfigRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The document.
+   * The name of the document.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 4;
    */
@@ -1122,13 +1125,13 @@ export const DeleteConfigRequestSchema: GenMessage<DeleteConfigRequest> = /*@__P
   messageDesc(file_flotilla_v1_config, 23);
 
 /**
- * DeleteConfigResponse reports what was removed.
+ * DeleteConfigResponse is the response from DeleteConfig.
  *
  * @generated from message flotilla.v1.DeleteConfigResponse
  */
 export type DeleteConfigResponse = Message<"flotilla.v1.DeleteConfigResponse"> & {
   /**
-   * There was such a document.
+   * True if the document existed.
    *
    * @generated from field: bool deleted = 1;
    */
@@ -1143,14 +1146,14 @@ export const DeleteConfigResponseSchema: GenMessage<DeleteConfigResponse> = /*@_
   messageDesc(file_flotilla_v1_config, 24);
 
 /**
- * ConfigService keeps configuration documents by name, with a numbered version for each time one
- * was published.
+ * ConfigService stores named configuration documents. Each publish creates a numbered version.
  *
- * A new version can reach everybody at once, or a part of those who ask first: see Rollout. Who
- * asks names itself, as a user, a tenant or a host, and is then served the same version each time.
+ * A new version can be served to all clients immediately, or to some of them first (see Rollout). A
+ * client identifies itself with a subject, such as a user, tenant or host, so that it is
+ * consistently served the same version.
  *
- * Reading takes the permission `config-read`, and all else `config-publish`. Both go by the names
- * of documents as others do by keys.
+ * Reads require the `config-read` permission, and all other calls require `config-publish`. Both
+ * are scoped by document name.
  *
  * @generated from service flotilla.v1.ConfigService
  */
@@ -1166,7 +1169,7 @@ export const ConfigService: GenService<{
     output: typeof PublishConfigResponseSchema;
   },
   /**
-   * GetConfig returns one version of a document, with its schema and the rollout under way.
+   * GetConfig returns one version of a document, along with its schema and any active rollout.
    *
    * @generated from rpc flotilla.v1.ConfigService.GetConfig
    */
@@ -1176,8 +1179,8 @@ export const ConfigService: GenService<{
     output: typeof GetConfigResponseSchema;
   },
   /**
-   * FetchConfigs returns documents as they are served to the caller, and can wait until one
-   * changes. All are of the same moment: documents that were published in one transaction change
+   * FetchConfigs returns the document versions that are served to the caller, and can wait for a
+   * change. It reads a consistent snapshot, so documents published in one transaction change
    * together.
    *
    * @generated from rpc flotilla.v1.ConfigService.FetchConfigs
@@ -1188,8 +1191,8 @@ export const ConfigService: GenService<{
     output: typeof FetchConfigsResponseSchema;
   },
   /**
-   * ObserveConfigs returns documents as FetchConfigs does, and after each change those that are
-   * served in another version.
+   * ObserveConfigs streams documents. The first response is the same as from FetchConfigs. Later
+   * responses contain the documents whose served version has changed.
    *
    * @generated from rpc flotilla.v1.ConfigService.ObserveConfigs
    */
@@ -1209,7 +1212,7 @@ export const ConfigService: GenService<{
     output: typeof ListConfigsResponseSchema;
   },
   /**
-   * ListConfigVersions lists the versions of a document, the newest first.
+   * ListConfigVersions lists the versions of a document, newest first.
    *
    * @generated from rpc flotilla.v1.ConfigService.ListConfigVersions
    */
@@ -1229,7 +1232,7 @@ export const ConfigService: GenService<{
     output: typeof DiffConfigResponseSchema;
   },
   /**
-   * RollbackConfig publishes an earlier version again, as a new one.
+   * RollbackConfig republishes an earlier version as a new version.
    *
    * @generated from rpc flotilla.v1.ConfigService.RollbackConfig
    */
@@ -1239,7 +1242,7 @@ export const ConfigService: GenService<{
     output: typeof RollbackConfigResponseSchema;
   },
   /**
-   * SetRollout changes who is served the version that is being rolled out.
+   * SetRollout changes which clients receive the version that is being rolled out.
    *
    * @generated from rpc flotilla.v1.ConfigService.SetRollout
    */
@@ -1249,7 +1252,7 @@ export const ConfigService: GenService<{
     output: typeof SetRolloutResponseSchema;
   },
   /**
-   * EndRollout serves everybody the version that is being rolled out, or nobody.
+   * EndRollout promotes a rollout to all clients, or aborts it.
    *
    * @generated from rpc flotilla.v1.ConfigService.EndRollout
    */
@@ -1259,7 +1262,8 @@ export const ConfigService: GenService<{
     output: typeof EndRolloutResponseSchema;
   },
   /**
-   * DeleteConfig removes a document with all its versions. Documents that are new after that begin above them.
+   * DeleteConfig deletes a document and all its versions. Documents created afterward start above
+   * the deleted version numbers.
    *
    * @generated from rpc flotilla.v1.ConfigService.DeleteConfig
    */

@@ -17,66 +17,66 @@ export const file_flotilla_v1_election: GenFile = /*@__PURE__*/
   fileDesc("ChpmbG90aWxsYS92MS9lbGVjdGlvbi5wcm90bxILZmxvdGlsbGEudjEiwQEKD0NhbXBhaWduUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEg0KBWxlYXNlGAQgASgDEg0KBXZhbHVlGAUgASgMEicKBHdhaXQYBiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SDwoHbGluZV91cBgHIAEoCBIhCgVmZW5jZRgIIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIkEKEENhbXBhaWduUmVzcG9uc2USDQoFdG9rZW4YASABKAQSDwoHd2FpdGluZxgCIAEoCBINCgVhaGVhZBgDIAEoDSKFAQoWQXdhaXRMZWFkZXJzaGlwUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDAoEbmFtZRgCIAEoCRINCgV0b2tlbhgDIAEoBBInCgR3YWl0GAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEhIKCnVudGlsX2xvc3QYBSABKAgiKgoXQXdhaXRMZWFkZXJzaGlwUmVzcG9uc2USDwoHd2FpdGluZxgBIAEoCCKHAQoPUHJvY2xhaW1SZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEgwKBG5hbWUYAyABKAkSDQoFdG9rZW4YBCABKAQSDQoFdmFsdWUYBSABKAwSIQoFZmVuY2UYBiABKAsyEi5mbG90aWxsYS52MS5GZW5jZSISChBQcm9jbGFpbVJlc3BvbnNlInYKDVJlc2lnblJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDAoEbmFtZRgDIAEoCRINCgV0b2tlbhgEIAEoBBIhCgVmZW5jZRgFIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIhAKDlJlc2lnblJlc3BvbnNlImQKCkxlYWRlcnNoaXASDQoFdG9rZW4YASABKAQSDQoFbGVhc2UYAiABKAMSDQoFdmFsdWUYAyABKAwSKQoFc2luY2UYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wIocBCg1MZWFkZXJSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIMCgRuYW1lGAIgASgJEhoKDWtub3duX3ZlcnNpb24YAyABKARIAIgBARInCgR3YWl0GAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uQhAKDl9rbm93bl92ZXJzaW9uIkoKDkxlYWRlclJlc3BvbnNlEicKBmxlYWRlchgBIAEoCzIXLmZsb3RpbGxhLnYxLkxlYWRlcnNoaXASDwoHdmVyc2lvbhgCIAEoBCJfCg5PYnNlcnZlUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDAoEbmFtZRgCIAEoCRIaCg1rbm93bl92ZXJzaW9uGAMgASgESACIAQFCEAoOX2tub3duX3ZlcnNpb24iSwoPT2JzZXJ2ZVJlc3BvbnNlEicKBmxlYWRlchgBIAEoCzIXLmZsb3RpbGxhLnYxLkxlYWRlcnNoaXASDwoHdmVyc2lvbhgCIAEoBDLZAwoPRWxlY3Rpb25TZXJ2aWNlEkcKCENhbXBhaWduEhwuZmxvdGlsbGEudjEuQ2FtcGFpZ25SZXF1ZXN0Gh0uZmxvdGlsbGEudjEuQ2FtcGFpZ25SZXNwb25zZRJhCg9Bd2FpdExlYWRlcnNoaXASIy5mbG90aWxsYS52MS5Bd2FpdExlYWRlcnNoaXBSZXF1ZXN0GiQuZmxvdGlsbGEudjEuQXdhaXRMZWFkZXJzaGlwUmVzcG9uc2UiA5ACARJHCghQcm9jbGFpbRIcLmZsb3RpbGxhLnYxLlByb2NsYWltUmVxdWVzdBodLmZsb3RpbGxhLnYxLlByb2NsYWltUmVzcG9uc2USQQoGUmVzaWduEhouZmxvdGlsbGEudjEuUmVzaWduUmVxdWVzdBobLmZsb3RpbGxhLnYxLlJlc2lnblJlc3BvbnNlEkYKBkxlYWRlchIaLmZsb3RpbGxhLnYxLkxlYWRlclJlcXVlc3QaGy5mbG90aWxsYS52MS5MZWFkZXJSZXNwb25zZSIDkAIBEkYKB09ic2VydmUSGy5mbG90aWxsYS52MS5PYnNlcnZlUmVxdWVzdBocLmZsb3RpbGxhLnYxLk9ic2VydmVSZXNwb25zZTABYgZwcm90bzM", [file_flotilla_v1_fence, file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
- * CampaignRequest stands for election.
+ * CampaignRequest is the request for Campaign.
  *
  * @generated from message flotilla.v1.CampaignRequest
  */
 export type CampaignRequest = Message<"flotilla.v1.CampaignRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe, which then keeps its place in the line, and waits there for as long as
-   * it says itself; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes. A retry keeps its position in the
+   * wait queue, and uses its own `wait`.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The election: 1 to 1,024 bytes. It need not be there.
+   * The name of the election, 1 to 1,024 bytes. Elections are created on first use.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * The lease to stand and lead on. If there is none it is refused with LEASE_NOT_FOUND.
+   * The lease to attach the candidate to. Fails with LEASE_NOT_FOUND if the lease does not exist.
    *
    * @generated from field: int64 lease = 4;
    */
   lease: bigint;
 
   /**
-   * What all are told of this one when it leads, such as its address; up to 4,096 bytes.
+   * The value to publish while this candidate is leader, such as its address. Up to 4,096 bytes.
    *
    * @generated from field: bytes value = 5;
    */
   value: Uint8Array;
 
   /**
-   * How long to wait if somebody else leads, up to an hour. After that, or at once if it is
-   * absent, it is refused with LOCK_HELD. The call's own deadline must be later.
+   * How long to wait for leadership before failing with LOCK_HELD, up to an hour. By default, the
+   * call does not wait. The RPC deadline must be longer than this.
    *
    * @generated from field: google.protobuf.Duration wait = 6;
    */
   wait?: Duration | undefined;
 
   /**
-   * Answer at once also if somebody else leads, with a token that stands in line.
-   * AwaitLeadership then tells when it leads, Resign leaves the line. It takes no `wait`.
+   * If true and there is already a leader, joins the wait queue and returns a token immediately.
+   * Call AwaitLeadership to wait, or Resign to leave the queue. Cannot be combined with `wait`.
    *
    * @generated from field: bool line_up = 7;
    */
   lineUp: boolean;
 
   /**
-   * Refuse it unless this other lock is still held, when it asks: who waits is not put out of
-   * the line when that one is lost.
+   * If set, the request is rejected unless this other lock is still held. It is checked only once,
+   * so losing that lock does not remove the caller from the wait queue.
    *
    * @generated from field: flotilla.v1.Fence fence = 8;
    */
@@ -91,27 +91,27 @@ export const CampaignRequestSchema: GenMessage<CampaignRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_election, 0);
 
 /**
- * CampaignResponse is the leadership.
+ * CampaignResponse is the response from Campaign.
  *
  * @generated from message flotilla.v1.CampaignResponse
  */
 export type CampaignResponse = Message<"flotilla.v1.CampaignResponse"> & {
   /**
-   * The fencing token to pass along with what is done as the leader.
+   * The fencing token to send with the leader's writes.
    *
    * @generated from field: uint64 token = 1;
    */
   token: bigint;
 
   /**
-   * It does not lead yet: the token stands in line. Only who asked to line up gets it.
+   * True if the token is still in the wait queue. Only possible with `line_up`.
    *
    * @generated from field: bool waiting = 2;
    */
   waiting: boolean;
 
   /**
-   * How many stood in line before it when it joined them.
+   * The number of waiters ahead of the caller when it joined the wait queue.
    *
    * @generated from field: uint32 ahead = 3;
    */
@@ -132,36 +132,36 @@ export const CampaignResponseSchema: GenMessage<CampaignResponse> = /*@__PURE__*
  */
 export type AwaitLeadershipRequest = Message<"flotilla.v1.AwaitLeadershipRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The election.
+   * The name of the election.
    *
    * @generated from field: string name = 2;
    */
   name: string;
 
   /**
-   * The fencing token that stands in line. If it does not, or not any more because its lease
-   * has ended or it has resigned, it is refused with FENCING_TOKEN_STALE at once.
+   * The candidate's fencing token. Fails immediately with FENCING_TOKEN_STALE if the token is
+   * unknown, its lease has ended, or it has resigned.
    *
    * @generated from field: uint64 token = 3;
    */
   token: bigint;
 
   /**
-   * How long to wait, up to an hour; absent is not at all.
+   * How long to wait, up to an hour. By default, the call does not wait.
    *
    * @generated from field: google.protobuf.Duration wait = 4;
    */
   wait?: Duration | undefined;
 
   /**
-   * Wait until the token has lost the leadership, or its place in the line: see
+   * If true, waits until the token loses leadership or its position in the wait queue. See
    * AwaitLockRequest.until_lost.
    *
    * @generated from field: bool until_lost = 5;
@@ -177,13 +177,13 @@ export const AwaitLeadershipRequestSchema: GenMessage<AwaitLeadershipRequest> = 
   messageDesc(file_flotilla_v1_election, 2);
 
 /**
- * AwaitLeadershipResponse says whether the token leads.
+ * AwaitLeadershipResponse is the response from AwaitLeadership.
  *
  * @generated from message flotilla.v1.AwaitLeadershipResponse
  */
 export type AwaitLeadershipResponse = Message<"flotilla.v1.AwaitLeadershipResponse"> & {
   /**
-   * It does not lead yet: ask again.
+   * True if the token is still in the wait queue. Call again to keep waiting.
    *
    * @generated from field: bool waiting = 1;
    */
@@ -204,29 +204,29 @@ export const AwaitLeadershipResponseSchema: GenMessage<AwaitLeadershipResponse> 
  */
 export type ProclaimRequest = Message<"flotilla.v1.ProclaimRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The election.
+   * The name of the election.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * The fencing token that Campaign gave. If it neither leads nor stands for election, it is
-   * refused with FENCING_TOKEN_STALE.
+   * The fencing token returned by Campaign. Fails with FENCING_TOKEN_STALE unless it belongs to the
+   * leader or a candidate.
    *
    * @generated from field: uint64 token = 4;
    */
@@ -240,7 +240,7 @@ export type ProclaimRequest = Message<"flotilla.v1.ProclaimRequest"> & {
   value: Uint8Array;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 6;
    */
@@ -255,7 +255,7 @@ export const ProclaimRequestSchema: GenMessage<ProclaimRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_election, 4);
 
 /**
- * ProclaimResponse says that the value was changed.
+ * ProclaimResponse is the response from Proclaim.
  *
  * @generated from message flotilla.v1.ProclaimResponse
  */
@@ -270,42 +270,42 @@ export const ProclaimResponseSchema: GenMessage<ProclaimResponse> = /*@__PURE__*
   messageDesc(file_flotilla_v1_election, 5);
 
 /**
- * ResignRequest ends a leadership, or a candidacy.
+ * ResignRequest is the request for Resign.
  *
  * @generated from message flotilla.v1.ResignRequest
  */
 export type ResignRequest = Message<"flotilla.v1.ResignRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The election.
+   * The name of the election.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * The fencing token that Campaign gave. If it neither leads nor stands for election, it is
-   * refused with FENCING_TOKEN_STALE; one that AcquireLock gave with LOCK_DIFFERS.
+   * The fencing token returned by Campaign. Fails with FENCING_TOKEN_STALE unless it belongs to the
+   * leader or a candidate. A token from AcquireLock fails with LOCK_DIFFERS.
    *
    * @generated from field: uint64 token = 4;
    */
   token: bigint;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
@@ -320,7 +320,7 @@ export const ResignRequestSchema: GenMessage<ResignRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_election, 6);
 
 /**
- * ResignResponse says that the token neither leads nor stands for election.
+ * ResignResponse is the response from Resign.
  *
  * @generated from message flotilla.v1.ResignResponse
  */
@@ -335,34 +335,34 @@ export const ResignResponseSchema: GenMessage<ResignResponse> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_election, 7);
 
 /**
- * Leadership is who leads, and for what it stands.
+ * Leadership describes the leader of an election.
  *
  * @generated from message flotilla.v1.Leadership
  */
 export type Leadership = Message<"flotilla.v1.Leadership"> & {
   /**
-   * The fencing token of who leads. It grows from leader to leader.
+   * The leader's fencing token. Each new leader gets a higher token.
    *
    * @generated from field: uint64 token = 1;
    */
   token: bigint;
 
   /**
-   * The lease that the leader leads on.
+   * The leader's lease.
    *
    * @generated from field: int64 lease = 2;
    */
   lease: bigint;
 
   /**
-   * What it has said of itself last.
+   * The leader's most recently published value.
    *
    * @generated from field: bytes value = 3;
    */
   value: Uint8Array;
 
   /**
-   * Since when it leads.
+   * When it became leader.
    *
    * @generated from field: google.protobuf.Timestamp since = 4;
    */
@@ -377,35 +377,35 @@ export const LeadershipSchema: GenMessage<Leadership> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_election, 8);
 
 /**
- * LeaderRequest asks who leads.
+ * LeaderRequest is the request for Leader.
  *
  * @generated from message flotilla.v1.LeaderRequest
  */
 export type LeaderRequest = Message<"flotilla.v1.LeaderRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The election.
+   * The name of the election.
    *
    * @generated from field: string name = 2;
    */
   name: string;
 
   /**
-   * Wait while the election's version is this one, which the caller knows already.
+   * The version that the caller already has. The call waits for a different version.
    *
    * @generated from field: optional uint64 known_version = 3;
    */
   knownVersion?: bigint | undefined;
 
   /**
-   * How long to wait for another version, up to an hour; absent is not at all. After that it
-   * is answered as it is.
+   * How long to wait for a different version, up to an hour. By default, the call does not wait. On
+   * timeout, it returns the current state.
    *
    * @generated from field: google.protobuf.Duration wait = 4;
    */
@@ -420,21 +420,20 @@ export const LeaderRequestSchema: GenMessage<LeaderRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_election, 9);
 
 /**
- * LeaderResponse is who leads.
+ * LeaderResponse is the response from Leader.
  *
  * @generated from message flotilla.v1.LeaderResponse
  */
 export type LeaderResponse = Message<"flotilla.v1.LeaderResponse"> & {
   /**
-   * Absent if nobody does.
+   * The leader. Unset if there is none.
    *
    * @generated from field: flotilla.v1.Leadership leader = 1;
    */
   leader?: Leadership | undefined;
 
   /**
-   * Another number whenever another one leads, or the leader has changed its value; 0 while
-   * nobody leads.
+   * A number that changes whenever the leader or its value changes. 0 if there is no leader.
    *
    * @generated from field: uint64 version = 2;
    */
@@ -455,21 +454,21 @@ export const LeaderResponseSchema: GenMessage<LeaderResponse> = /*@__PURE__*/
  */
 export type ObserveRequest = Message<"flotilla.v1.ObserveRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The election.
+   * The name of the election.
    *
    * @generated from field: string name = 2;
    */
   name: string;
 
   /**
-   * Do not tell the version that the caller knows already, from before the stream was lost.
+   * When reconnecting, the last version that the caller received. It is not sent again.
    *
    * @generated from field: optional uint64 known_version = 3;
    */
@@ -484,20 +483,20 @@ export const ObserveRequestSchema: GenMessage<ObserveRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_election, 11);
 
 /**
- * ObserveResponse is a state of the election.
+ * ObserveResponse is the response from Observe.
  *
  * @generated from message flotilla.v1.ObserveResponse
  */
 export type ObserveResponse = Message<"flotilla.v1.ObserveResponse"> & {
   /**
-   * Absent if nobody leads.
+   * The leader. Unset if there is none.
    *
    * @generated from field: flotilla.v1.Leadership leader = 1;
    */
   leader?: Leadership | undefined;
 
   /**
-   * As in LeaderResponse. It never comes twice in a row.
+   * See LeaderResponse. Consecutive responses never have the same version.
    *
    * @generated from field: uint64 version = 2;
    */
@@ -512,20 +511,18 @@ export const ObserveResponseSchema: GenMessage<ObserveResponse> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_election, 12);
 
 /**
- * ElectionService has one of many lead, and tells all others who does.
+ * ElectionService provides leader election.
  *
- * A leadership is a lock with a value that everybody may know, such as the leader's address:
- * see LockService for leases, lines and fencing tokens, which are the same. The `fence` of a
- * write takes the token of a leader as that of a lock's holder.
+ * An election is a lock whose holder publishes a value, such as its address. Leases, wait queues
+ * and fencing tokens work as in LockService. A leader can use its token in the `fence` of a write.
  *
- * The permission `lock` goes by the names of elections as others do by keys. Elections and
- * locks share one set of names.
+ * The `lock` permission is scoped by election name. Elections and locks share the same names.
  *
  * @generated from service flotilla.v1.ElectionService
  */
 export const ElectionService: GenService<{
   /**
-   * Campaign stands for election. Who stands longest leads next.
+   * Campaign enters an election. Candidates become leader in FIFO order.
    *
    * @generated from rpc flotilla.v1.ElectionService.Campaign
    */
@@ -535,9 +532,8 @@ export const ElectionService: GenService<{
     output: typeof CampaignResponseSchema;
   },
   /**
-   * AwaitLeadership waits until a fencing token that stands in line leads, or until one that
-   * leads does not any more. Ask again whenever the connection is lost: the place in the line is
-   * kept.
+   * AwaitLeadership waits until a candidate becomes leader, or until a leader loses leadership.
+   * Call it again after a disconnect. The candidate keeps its position in the wait queue.
    *
    * @generated from rpc flotilla.v1.ElectionService.AwaitLeadership
    */
@@ -547,7 +543,7 @@ export const ElectionService: GenService<{
     output: typeof AwaitLeadershipResponseSchema;
   },
   /**
-   * Proclaim changes the value of who leads, or stands for election.
+   * Proclaim changes the value of a leader or candidate.
    *
    * @generated from rpc flotilla.v1.ElectionService.Proclaim
    */
@@ -557,7 +553,7 @@ export const ElectionService: GenService<{
     output: typeof ProclaimResponseSchema;
   },
   /**
-   * Resign ends a leadership, or a candidacy.
+   * Resign gives up leadership or withdraws a candidate.
    *
    * @generated from rpc flotilla.v1.ElectionService.Resign
    */
@@ -567,7 +563,7 @@ export const ElectionService: GenService<{
     output: typeof ResignResponseSchema;
   },
   /**
-   * Leader tells who leads.
+   * Leader returns the current leader.
    *
    * @generated from rpc flotilla.v1.ElectionService.Leader
    */
@@ -577,8 +573,8 @@ export const ElectionService: GenService<{
     output: typeof LeaderResponseSchema;
   },
   /**
-   * Observe tells who leads, and then each time that this changes. Who is slow, or was away,
-   * is told the newest state and not all between.
+   * Observe streams the current leader and subsequent changes. A slow or reconnecting client
+   * receives the latest state and may miss intermediate states.
    *
    * @generated from rpc flotilla.v1.ElectionService.Observe
    */

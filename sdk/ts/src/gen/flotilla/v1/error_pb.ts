@@ -15,15 +15,14 @@ export const file_flotilla_v1_error: GenFile = /*@__PURE__*/
   fileDesc("ChdmbG90aWxsYS92MS9lcnJvci5wcm90bxILZmxvdGlsbGEudjEi2QEKCUVycm9ySW5mbxIjCgZyZWFzb24YASABKA4yEy5mbG90aWxsYS52MS5SZWFzb24SDgoGZG9tYWluGAIgASgJEjYKCG1ldGFkYXRhGAMgAygLMiQuZmxvdGlsbGEudjEuRXJyb3JJbmZvLk1ldGFkYXRhRW50cnkSLgoLcmV0cnlfYWZ0ZXIYBCABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24aLwoNTWV0YWRhdGFFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIkwKBUVycm9yEgwKBGNvZGUYASABKA0SDwoHbWVzc2FnZRgCIAEoCRIkCgRpbmZvGAMgASgLMhYuZmxvdGlsbGEudjEuRXJyb3JJbmZvKrYMCgZSZWFzb24SFgoSUkVBU09OX1VOU1BFQ0lGSUVEEAASEwoPUkVBU09OX0lOVEVSTkFMEAESGAoUUkVBU09OX0lOVkFMSURfRklFTEQQAhIUChBSRUFTT05fVE9PX0xBUkdFEAMSGAoUUkVBU09OX0RVUExJQ0FURV9LRVkQBBIaChZSRUFTT05fVU5BVVRIRU5USUNBVEVEEAUSHAoYUkVBU09OX1BFUk1JU1NJT05fREVOSUVEEAYSGwoXUkVBU09OX1RFTkFOVF9OT1RfRk9VTkQQBxIeChpSRUFTT05fTkFNRVNQQUNFX05PVF9GT1VORBAIEhkKFVJFQVNPTl9BTFJFQURZX0VYSVNUUxAJEhgKFFJFQVNPTl9LRVlfTk9UX0ZPVU5EEAoSFQoRUkVBU09OX0tFWV9FWElTVFMQCxIcChhSRUFTT05fUkVWSVNJT05fTUlTTUFUQ0gQDBIdChlSRUFTT05fUkVWSVNJT05fQ09NUEFDVEVEEA0SHQoZUkVBU09OX1JFVklTSU9OX0lOX0ZVVFVSRRAOEhoKFlJFQVNPTl9MRUFTRV9OT1RfRk9VTkQQDxIeChpSRUFTT05fRkVOQ0lOR19UT0tFTl9TVEFMRRAQEhUKEVJFQVNPTl9OT1RfTEVBREVSEBESFwoTUkVBU09OX1NIQVJEX01PVklORxASEhgKFFJFQVNPTl9TSFVUVElOR19ET1dOEBMSFQoRUkVBU09OX1NIQVJEX0JVU1kQFBIZChVSRUFTT05fUVVPVEFfRVhDRUVERUQQFRIUChBSRUFTT05fRElTS19GVUxMEBYSGgoWUkVBU09OX09VVENPTUVfVU5LTk9XThAXEhoKFlJFQVNPTl9BTFJFQURZX0FQUExJRUQQGBIcChhSRUFTT05fREVBRExJTkVfRVhDRUVERUQQGRITCg9SRUFTT05fQ0FOQ0VMRUQQGhIYChRSRUFTT05fVU5JTVBMRU1FTlRFRBAbEhwKGFJFQVNPTl9BUElfS0VZX05PVF9GT1VORBAcEhcKE1JFQVNPTl9MQVNUX0FQSV9LRVkQHRIXChNSRUFTT05fTEVBU0VfRVhJU1RTEB4SGgoWUkVBU09OX1dBVENIX05PVF9GT1VORBAfEhkKFVJFQVNPTl9TVFJFQU1fU1RBTExFRBAgEhsKF1JFQVNPTl9URU5BTlRfU1VTUEVOREVEECESGQoVUkVBU09OX1BMQU5fTk9UX0ZPVU5EECISHQoZUkVBU09OX09QRVJBVE9SX05PVF9GT1VORBAjEhUKEVJFQVNPTl9MQVNUX09XTkVSECQSGwoXUkVBU09OX0lTU1VFUl9OT1RfRk9VTkQQJRIWChJSRUFTT05fV1JPTkdfU1RBVEUQJhIZChVSRUFTT05fTk9ERV9OT1RfRk9VTkQQJxIcChhSRUFTT05fUkVRVUVTVF9JRF9SRVVTRUQQKRIUChBSRUFTT05fTE9DS19IRUxEECoSFwoTUkVBU09OX0xPQ0tfRElGRkVSUxArEhgKFFJFQVNPTl9SRUNFSVBUX1NUQUxFECwSHQoZUkVBU09OX1NDSEVEVUxFX05PVF9GT1VORBAtEh0KGVJFQVNPTl9JTlNUQU5DRV9OT1RfRk9VTkQQLhIVChFSRUFTT05fTkFNRV9UQUtFThAvEhsKF1JFQVNPTl9DT05GSUdfTk9UX0ZPVU5EEDASGwoXUkVBU09OX1ZFUlNJT05fTUlTTUFUQ0gQMRIaChZSRUFTT05fUk9MTE9VVF9ESUZGRVJTEDISHwobUkVBU09OX1dPUktfR1JPVVBfTk9UX0ZPVU5EEDMSHQoZUkVBU09OX1dPUktfR1JPVVBfRElGRkVSUxA0EhoKFlJFQVNPTl9TSEFSRF9OT1RfRk9VTkQQNRIXChNSRUFTT05fTk9UX0FfTlVNQkVSEDYSGgoWUkVBU09OX05VTUJFUl9PVkVSRkxPVxA3EhwKGFJFQVNPTl9NRVNTQUdFX05PVF9GT1VORBA4EhwKGFJFQVNPTl9NRVNTQUdFX0lOX0ZMSUdIVBA5IgQIKBAoKhlSRUFTT05fSVNTVUVSX1VOUkVBQ0hBQkxFYgZwcm90bzM", [file_google_protobuf_duration]);
 
 /**
- * ErrorInfo is the detail that errors of the API carry. The exception is a
- * request that could not be decoded at all, or is larger than the server reads:
- * its error has a code and a message alone.
+ * ErrorInfo is the detail attached to API errors. It is missing only if the request could not be
+ * decoded or was too large to read. Those errors have only a code and a message.
  *
  * @generated from message flotilla.v1.ErrorInfo
  */
 export type ErrorInfo = Message<"flotilla.v1.ErrorInfo"> & {
   /**
-   * Why.
+   * The cause of the error.
    *
    * @generated from field: flotilla.v1.Reason reason = 1;
    */
@@ -37,14 +36,14 @@ export type ErrorInfo = Message<"flotilla.v1.ErrorInfo"> & {
   domain: string;
 
   /**
-   * Facts that a program may use; the reason says which.
+   * Machine-readable details. Each reason documents its keys.
    *
    * @generated from field: map<string, string> metadata = 3;
    */
   metadata: { [key: string]: string };
 
   /**
-   * When to try again at the earliest; absent when trying again is no use.
+   * The minimum delay before a retry. Unset if retrying will not help.
    *
    * @generated from field: google.protobuf.Duration retry_after = 4;
    */
@@ -59,28 +58,28 @@ export const ErrorInfoSchema: GenMessage<ErrorInfo> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_error, 0);
 
 /**
- * Error is the error of one operation in a batch or pipeline: what a unary
- * call would have returned.
+ * Error is the error of one operation in a batch or pipeline. It matches the error that a unary
+ * call would return.
  *
  * @generated from message flotilla.v1.Error
  */
 export type Error = Message<"flotilla.v1.Error"> & {
   /**
-   * The RPC status code's number, as in gRPC.
+   * The numeric gRPC status code.
    *
    * @generated from field: uint32 code = 1;
    */
   code: number;
 
   /**
-   * What, why and what to try, for people.
+   * A human-readable description of the error and how to resolve it.
    *
    * @generated from field: string message = 2;
    */
   message: string;
 
   /**
-   * The same for programs.
+   * The machine-readable details.
    *
    * @generated from field: flotilla.v1.ErrorInfo info = 3;
    */
@@ -95,8 +94,8 @@ export const ErrorSchema: GenMessage<Error> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_error, 1);
 
 /**
- * Reason says precisely why a request was refused. The RPC's status code is
- * derived from it by one table; programs should test the reason.
+ * Reason identifies the cause of an error, and determines the RPC status code. Applications should
+ * test the reason.
  *
  * @generated from enum flotilla.v1.Reason
  */

@@ -13,23 +13,23 @@ export const file_flotilla_v1_fence: GenFile = /*@__PURE__*/
   fileDesc("ChdmbG90aWxsYS92MS9mZW5jZS5wcm90bxILZmxvdGlsbGEudjEiJAoFRmVuY2USDAoEbG9jaxgBIAEoCRINCgV0b2tlbhgCIAEoBGIGcHJvdG8z");
 
 /**
- * Fence refuses a mutation, with FENCING_TOKEN_STALE, unless the lock, leadership or partition is
- * still held under this fencing token. Every mutation of the lock's own namespace takes one, but
- * the renewal of leases.
+ * Fence makes a write conditional on a lock, leadership or partition. The write fails with
+ * FENCING_TOKEN_STALE unless the token still holds it. All writes in the lock's namespace accept a
+ * fence, except lease renewals.
  *
  * @generated from message flotilla.v1.Fence
  */
 export type Fence = Message<"flotilla.v1.Fence"> & {
   /**
-   * Name of the lock or election. A partition of a work group is named by the group, a slash and
-   * the partition's number, such as `indexers/3`.
+   * The name of the lock or election. For a work group partition, use GROUP/PARTITION, such as
+   * `indexers/3`.
    *
    * @generated from field: string lock = 1;
    */
   lock: string;
 
   /**
-   * Fencing token that the holder was given.
+   * The holder's fencing token.
    *
    * @generated from field: uint64 token = 2;
    */

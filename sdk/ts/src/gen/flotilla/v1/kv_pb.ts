@@ -44,35 +44,35 @@ export type KeyValue = Message<"flotilla.v1.KeyValue"> & {
   key: Uint8Array;
 
   /**
-   * The value, up to 1.5 MiB. Empty when only keys were asked for.
+   * The value, up to 1.5 MiB. Empty if only keys were requested.
    *
    * @generated from field: bytes value = 2;
    */
   value: Uint8Array;
 
   /**
-   * Revision at which the key was created, after its last deletion.
+   * The revision at which the key was most recently created.
    *
    * @generated from field: uint64 create_revision = 3;
    */
   createRevision: bigint;
 
   /**
-   * Revision of this version.
+   * The revision at which this version was written.
    *
    * @generated from field: uint64 mod_revision = 4;
    */
   modRevision: bigint;
 
   /**
-   * Number of writes since the key was created; the first is 1.
+   * The number of writes since the key was created, starting at 1.
    *
    * @generated from field: uint64 version = 5;
    */
   version: bigint;
 
   /**
-   * Lease that the key is attached to; 0 for none.
+   * The ID of the lease that the key is attached to, or 0 for none.
    *
    * @generated from field: int64 lease = 6;
    */
@@ -87,8 +87,8 @@ export const KeyValueSchema: GenMessage<KeyValue> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 0);
 
 /**
- * KeyRange names the keys that satisfy all the bounds that are set. With none
- * set it is every key of the namespace.
+ * KeyRange selects the keys that satisfy all of its bounds. An empty KeyRange selects every key in
+ * the namespace.
  *
  * @generated from message flotilla.v1.KeyRange
  */
@@ -123,14 +123,14 @@ export const KeyRangeSchema: GenMessage<KeyRange> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 1);
 
 /**
- * Precondition refuses a mutation, with REVISION_MISMATCH or KEY_EXISTS or
- * KEY_NOT_FOUND, unless every condition that is set holds.
+ * Precondition makes a write conditional. Unless all conditions are met, the write fails with
+ * REVISION_MISMATCH, KEY_EXISTS or KEY_NOT_FOUND.
  *
  * @generated from message flotilla.v1.Precondition
  */
 export type Precondition = Message<"flotilla.v1.Precondition"> & {
   /**
-   * The key's mod_revision must be this; 0 says that it must not exist.
+   * The key's expected mod_revision. Use 0 to require that the key does not exist.
    *
    * @generated from field: optional uint64 mod_revision = 1;
    */
@@ -159,13 +159,13 @@ export const PreconditionSchema: GenMessage<Precondition> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 2);
 
 /**
- * GetRequest asks for one key.
+ * GetRequest is the request for Get.
  *
  * @generated from message flotilla.v1.GetRequest
  */
 export type GetRequest = Message<"flotilla.v1.GetRequest"> & {
   /**
-   * Namespace; empty is "default". Must be empty inside a transaction.
+   * The namespace. Defaults to "default". Must be empty inside a transaction.
    *
    * @generated from field: string namespace = 1;
    */
@@ -179,17 +179,16 @@ export type GetRequest = Message<"flotilla.v1.GetRequest"> & {
   key: Uint8Array;
 
   /**
-   * Revision to read at; 0 is the newest. Older than the compact revision is
-   * refused with REVISION_COMPACTED, newer than the namespace's revision with
-   * REVISION_IN_FUTURE.
+   * The revision to read at. Defaults to the latest. A compacted revision fails with
+   * REVISION_COMPACTED, and a future revision with REVISION_IN_FUTURE.
    *
    * @generated from field: uint64 revision = 3;
    */
   revision: bigint;
 
   /**
-   * Reads this replica's state, which may lag, instead of waiting until it is
-   * known to be current.
+   * If true, reads the replica's local state, which may be stale. By default, reads are
+   * linearizable.
    *
    * @generated from field: bool serializable = 4;
    */
@@ -204,7 +203,7 @@ export const GetRequestSchema: GenMessage<GetRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 3);
 
 /**
- * GetResponse is the key's version, if it exists.
+ * GetResponse contains the key, if it exists.
  *
  * @generated from message flotilla.v1.GetResponse
  */
@@ -217,7 +216,7 @@ export type GetResponse = Message<"flotilla.v1.GetResponse"> & {
   revision: bigint;
 
   /**
-   * The key; absent when it does not exist.
+   * The key and its value. Unset if the key does not exist.
    *
    * @generated from field: flotilla.v1.KeyValue kv = 2;
    */
@@ -238,15 +237,15 @@ export const GetResponseSchema: GenMessage<GetResponse> = /*@__PURE__*/
  */
 export type PutRequest = Message<"flotilla.v1.PutRequest"> & {
   /**
-   * Namespace; empty is "default". Must be empty inside a transaction.
+   * The namespace. Defaults to "default". Must be empty inside a transaction.
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes, unique to this write. Must be empty
-   * inside a transaction.
+   * An idempotency key that makes retries safe. Up to 64 bytes, and unique to this write. Must be
+   * empty inside a transaction.
    *
    * @generated from field: string request_id = 2;
    */
@@ -267,15 +266,15 @@ export type PutRequest = Message<"flotilla.v1.PutRequest"> & {
   value: Uint8Array;
 
   /**
-   * Lease to attach the key to; 0 for none. The caller must be allowed to write all
-   * keys that are attached to it already.
+   * The lease to attach the key to, or 0 for none. Requires write permission on all keys already
+   * attached to the lease.
    *
    * @generated from field: int64 lease = 5;
    */
   lease: bigint;
 
   /**
-   * Answer with the version that this write replaces.
+   * If true, returns the previous version of the key.
    *
    * @generated from field: bool prev_kv = 6;
    */
@@ -297,14 +296,14 @@ export type PutRequest = Message<"flotilla.v1.PutRequest"> & {
   ignoreLease: boolean;
 
   /**
-   * What must hold for the write to happen.
+   * Conditions that must be met for the write to be applied.
    *
    * @generated from field: flotilla.v1.Precondition precondition = 9;
    */
   precondition?: Precondition | undefined;
 
   /**
-   * Refuse the write unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 10;
    */
@@ -319,7 +318,7 @@ export const PutRequestSchema: GenMessage<PutRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 5);
 
 /**
- * PutResponse says at which revision the key was written.
+ * PutResponse is the response from Put.
  *
  * @generated from message flotilla.v1.PutResponse
  */
@@ -332,7 +331,7 @@ export type PutResponse = Message<"flotilla.v1.PutResponse"> & {
   revision: bigint;
 
   /**
-   * The replaced version, when it was asked for and existed.
+   * The previous version, if it was requested and the key existed.
    *
    * @generated from field: flotilla.v1.KeyValue prev_kv = 2;
    */
@@ -353,43 +352,44 @@ export const PutResponseSchema: GenMessage<PutResponse> = /*@__PURE__*/
  */
 export type AddRequest = Message<"flotilla.v1.AddRequest"> & {
   /**
-   * Namespace; empty is "default". Must be empty inside a transaction.
+   * The namespace. Defaults to "default". Must be empty inside a transaction.
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; see PutRequest.
+   * An idempotency key that makes retries safe. Up to 64 bytes, and unique to this write. Must be
+   * empty inside a transaction.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The key. Its value is a decimal number of 64 bits with a sign, such as "-7". A key that does not exist counts as
-   * 0 and is made. The key keeps its lease.
+   * The key. Its value must be a signed 64-bit decimal integer, such as "-7". A missing key is
+   * treated as 0 and created. The key keeps its lease.
    *
    * @generated from field: bytes key = 3;
    */
   key: Uint8Array;
 
   /**
-   * What to add; less than 0 subtracts.
+   * The amount to add, which can be negative.
    *
    * @generated from field: sint64 delta = 4;
    */
   delta: bigint;
 
   /**
-   * What must hold for the write to happen.
+   * Conditions that must be met for the write to be applied.
    *
    * @generated from field: flotilla.v1.Precondition precondition = 5;
    */
   precondition?: Precondition | undefined;
 
   /**
-   * Refuse the write unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 6;
    */
@@ -404,7 +404,7 @@ export const AddRequestSchema: GenMessage<AddRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 7);
 
 /**
- * AddResponse is the answer to Add.
+ * AddResponse is the response from Add.
  *
  * @generated from message flotilla.v1.AddResponse
  */
@@ -417,7 +417,7 @@ export type AddResponse = Message<"flotilla.v1.AddResponse"> & {
   revision: bigint;
 
   /**
-   * The sum, which is the key's value now.
+   * The key's new value.
    *
    * @generated from field: sint64 value = 2;
    */
@@ -438,22 +438,22 @@ export const AddResponseSchema: GenMessage<AddResponse> = /*@__PURE__*/
  */
 export type DeleteRequest = Message<"flotilla.v1.DeleteRequest"> & {
   /**
-   * Namespace; empty is "default". Must be empty inside a transaction.
+   * The namespace. Defaults to "default". Must be empty inside a transaction.
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes, unique to this write. Must be empty
-   * inside a transaction.
+   * An idempotency key that makes retries safe. Up to 64 bytes, and unique to this write. Must be
+   * empty inside a transaction.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * What to delete: one of the two must be set.
+   * The keys to delete. Required.
    *
    * @generated from oneof flotilla.v1.DeleteRequest.target
    */
@@ -467,7 +467,7 @@ export type DeleteRequest = Message<"flotilla.v1.DeleteRequest"> & {
     case: "key";
   } | {
     /**
-     * All keys of a range. An empty KeyRange is every key of the namespace.
+     * A range of keys. An empty KeyRange selects every key in the namespace.
      *
      * @generated from field: flotilla.v1.KeyRange range = 4;
      */
@@ -476,21 +476,21 @@ export type DeleteRequest = Message<"flotilla.v1.DeleteRequest"> & {
   } | { case: undefined; value?: undefined };
 
   /**
-   * Answer with the versions that are removed.
+   * If true, returns the deleted versions.
    *
    * @generated from field: bool prev_kv = 5;
    */
   prevKv: boolean;
 
   /**
-   * What must hold for the deletion to happen; only with `key`.
+   * Conditions that must be met for the key to be deleted. Valid only with `key`.
    *
    * @generated from field: flotilla.v1.Precondition precondition = 6;
    */
   precondition?: Precondition | undefined;
 
   /**
-   * Refuse the deletion unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 7;
    */
@@ -505,7 +505,7 @@ export const DeleteRequestSchema: GenMessage<DeleteRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 9);
 
 /**
- * DeleteResponse says how many keys were removed.
+ * DeleteResponse is the response from Delete.
  *
  * @generated from message flotilla.v1.DeleteResponse
  */
@@ -525,7 +525,7 @@ export type DeleteResponse = Message<"flotilla.v1.DeleteResponse"> & {
   deleted: bigint;
 
   /**
-   * The removed versions, in key order, when they were asked for.
+   * The deleted versions in key order, if requested.
    *
    * @generated from field: repeated flotilla.v1.KeyValue prev_kvs = 3;
    */
@@ -540,104 +540,105 @@ export const DeleteResponseSchema: GenMessage<DeleteResponse> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 10);
 
 /**
- * RangeRequest asks for the keys of a range.
+ * RangeRequest is the request for Range.
  *
  * @generated from message flotilla.v1.RangeRequest
  */
 export type RangeRequest = Message<"flotilla.v1.RangeRequest"> & {
   /**
-   * Namespace; empty is "default". Must be empty inside a transaction.
+   * The namespace. Defaults to "default". Must be empty inside a transaction.
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Which keys. Absent is every key of the namespace.
+   * The keys to read. Defaults to every key in the namespace.
    *
    * @generated from field: flotilla.v1.KeyRange keys = 2;
    */
   keys?: KeyRange | undefined;
 
   /**
-   * Revision to read at; 0 is the newest.
+   * The revision to read at. Defaults to the latest.
    *
    * @generated from field: uint64 revision = 3;
    */
   revision: bigint;
 
   /**
-   * Reads this replica's state, which may lag.
+   * If true, reads the replica's local state, which may be stale. By default, reads are
+   * linearizable.
    *
    * @generated from field: bool serializable = 4;
    */
   serializable: boolean;
 
   /**
-   * At most this many keys; 0 is as many as an answer may hold.
+   * The maximum number of keys to return. Defaults to as many as fit in a response.
    *
    * @generated from field: uint64 limit = 5;
    */
   limit: bigint;
 
   /**
-   * What to order by.
+   * The field to sort by.
    *
    * @generated from field: flotilla.v1.SortTarget sort_target = 6;
    */
   sortTarget: SortTarget;
 
   /**
-   * Greatest first.
+   * If true, sorts in descending order.
    *
    * @generated from field: bool descending = 7;
    */
   descending: boolean;
 
   /**
-   * Leave the values out.
+   * If true, omits the values.
    *
    * @generated from field: bool keys_only = 8;
    */
   keysOnly: boolean;
 
   /**
-   * Answer with `count` alone.
+   * If true, returns only `count`.
    *
    * @generated from field: bool count_only = 9;
    */
   countOnly: boolean;
 
   /**
-   * Fill `count` with the number of all keys in the range, whatever the limit.
+   * If true, sets `count` to the total number of keys in the range, regardless of `limit`.
    *
    * @generated from field: bool count_total = 10;
    */
   countTotal: boolean;
 
   /**
-   * Leave out keys whose mod_revision is less; 0 for no bound.
+   * If nonzero, omits keys with a lower mod_revision.
    *
    * @generated from field: uint64 min_mod_revision = 11;
    */
   minModRevision: bigint;
 
   /**
-   * Leave out keys whose mod_revision is greater; 0 for no bound.
+   * If nonzero, omits keys with a higher mod_revision.
    *
    * @generated from field: uint64 max_mod_revision = 12;
    */
   maxModRevision: bigint;
 
   /**
-   * Leave out keys whose create_revision is less; 0 for no bound.
+   * If nonzero, omits keys with a lower create_revision.
    *
    * @generated from field: uint64 min_create_revision = 13;
    */
   minCreateRevision: bigint;
 
   /**
-   * Leave out keys whose create_revision is greater; 0 for no bound.
+   * If nonzero, omits keys with a higher create_revision.
    *
    * @generated from field: uint64 max_create_revision = 14;
    */
@@ -652,7 +653,7 @@ export const RangeRequestSchema: GenMessage<RangeRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 11);
 
 /**
- * RangeResponse is the keys of a range, or a part of them.
+ * RangeResponse is a page of keys.
  *
  * @generated from message flotilla.v1.RangeResponse
  */
@@ -665,37 +666,37 @@ export type RangeResponse = Message<"flotilla.v1.RangeResponse"> & {
   revision: bigint;
 
   /**
-   * The keys, ordered as asked.
+   * The keys, in the requested order.
    *
    * @generated from field: repeated flotilla.v1.KeyValue kvs = 2;
    */
   kvs: KeyValue[];
 
   /**
-   * There are more keys in the range than this answer holds.
+   * True if the range has more keys.
    *
    * @generated from field: bool more = 3;
    */
   more: boolean;
 
   /**
-   * With `more` and key order: the key to continue from. Ascending, it is the
-   * next `keys.start`; descending, the next `keys.end`.
+   * The key to continue from, if `more` is set and the range is sorted by key. Pass it as
+   * `keys.start` in ascending order, or as `keys.end` in descending order.
    *
    * @generated from field: bytes next_key = 4;
    */
   nextKey: Uint8Array;
 
   /**
-   * Number of keys in the range, with `count_only` or `count_total`. Revision
-   * filters do not lower it.
+   * The number of keys in the range, if `count_only` or `count_total` was set. It ignores the
+   * revision filters.
    *
    * @generated from field: uint64 count = 5;
    */
   count: bigint;
 
   /**
-   * The revision that was read: `revision` of the request, or the newest.
+   * The revision that was read: the requested revision, or else the latest.
    *
    * @generated from field: uint64 read_revision = 6;
    */
@@ -710,13 +711,13 @@ export const RangeResponseSchema: GenMessage<RangeResponse> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 12);
 
 /**
- * RangeStreamRequest asks for a range of any size.
+ * RangeStreamRequest is the request for RangeStream.
  *
  * @generated from message flotilla.v1.RangeStreamRequest
  */
 export type RangeStreamRequest = Message<"flotilla.v1.RangeStreamRequest"> & {
   /**
-   * Which keys, how; only key order, and no `count_only`.
+   * The range to read. It must be sorted by key, and cannot use `count_only`.
    *
    * @generated from field: flotilla.v1.RangeRequest range = 1;
    */
@@ -731,13 +732,13 @@ export const RangeStreamRequestSchema: GenMessage<RangeStreamRequest> = /*@__PUR
   messageDesc(file_flotilla_v1_kv, 13);
 
 /**
- * RangeStreamResponse is one part of the range.
+ * RangeStreamResponse is the response from RangeStream.
  *
  * @generated from message flotilla.v1.RangeStreamResponse
  */
 export type RangeStreamResponse = Message<"flotilla.v1.RangeStreamResponse"> & {
   /**
-   * The next keys. Every part names the same `read_revision`.
+   * The next keys. All responses have the same `read_revision`.
    *
    * @generated from field: flotilla.v1.RangeResponse range = 1;
    */
@@ -752,22 +753,21 @@ export const RangeStreamResponseSchema: GenMessage<RangeStreamResponse> = /*@__P
   messageDesc(file_flotilla_v1_kv, 14);
 
 /**
- * Compare is one condition of a transaction. Over a range it must hold for
- * every key in it; a range without keys is compared as one key that does not
- * exist.
+ * Compare is a condition of a transaction. For a range, it must be true for every key. An empty
+ * range is treated as a single missing key.
  *
  * @generated from message flotilla.v1.Compare
  */
 export type Compare = Message<"flotilla.v1.Compare"> & {
   /**
-   * What is compared: one of the two must be set.
+   * The keys to compare. Required.
    *
    * @generated from oneof flotilla.v1.Compare.subject
    */
   subject: {
     /**
-     * One key. If it does not exist its revisions, version and lease are 0,
-     * and a comparison of its value fails.
+     * A single key. If it does not exist, its revisions, version and lease are 0, and any
+     * comparison of its value is false.
      *
      * @generated from field: bytes key = 1;
      */
@@ -784,14 +784,14 @@ export type Compare = Message<"flotilla.v1.Compare"> & {
   } | { case: undefined; value?: undefined };
 
   /**
-   * How they must relate.
+   * The comparison operator.
    *
    * @generated from field: flotilla.v1.Compare.Relation relation = 3;
    */
   relation: Compare_Relation;
 
   /**
-   * The field, and what it is compared with: one must be set.
+   * The field to compare, and the value to compare it with. Required.
    *
    * @generated from oneof flotilla.v1.Compare.target
    */
@@ -846,7 +846,7 @@ export const CompareSchema: GenMessage<Compare> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 15);
 
 /**
- * How the key's field relates to the given one.
+ * Relation is a comparison operator.
  *
  * @generated from enum flotilla.v1.Compare.Relation
  */
@@ -900,7 +900,7 @@ export const Compare_RelationSchema: GenEnum<Compare_Relation> = /*@__PURE__*/
  */
 export type TxnOperation = Message<"flotilla.v1.TxnOperation"> & {
   /**
-   * One must be set.
+   * Required.
    *
    * @generated from oneof flotilla.v1.TxnOperation.operation
    */
@@ -938,7 +938,7 @@ export type TxnOperation = Message<"flotilla.v1.TxnOperation"> & {
     case: "delete";
   } | {
     /**
-     * A transaction inside this one.
+     * Run a nested transaction.
      *
      * @generated from field: flotilla.v1.TxnRequest txn = 5;
      */
@@ -946,7 +946,7 @@ export type TxnOperation = Message<"flotilla.v1.TxnOperation"> & {
     case: "txn";
   } | {
     /**
-     * Send messages. All are sent, or the transaction is refused.
+     * Send messages. If any message is rejected, the transaction fails.
      *
      * @generated from field: flotilla.v1.SendMessagesRequest send_messages = 6;
      */
@@ -954,7 +954,7 @@ export type TxnOperation = Message<"flotilla.v1.TxnOperation"> & {
     case: "sendMessages";
   } | {
     /**
-     * Acknowledge messages. All receipts hold, or the transaction is refused.
+     * Acknowledge messages. If any receipt is invalid, the transaction fails.
      *
      * @generated from field: flotilla.v1.AckMessagesRequest ack_messages = 7;
      */
@@ -962,7 +962,7 @@ export type TxnOperation = Message<"flotilla.v1.TxnOperation"> & {
     case: "ackMessages";
   } | {
     /**
-     * Give a lock back.
+     * Release a lock.
      *
      * @generated from field: flotilla.v1.ReleaseLockRequest release_lock = 8;
      */
@@ -970,7 +970,7 @@ export type TxnOperation = Message<"flotilla.v1.TxnOperation"> & {
     case: "releaseLock";
   } | {
     /**
-     * Make or change a schedule.
+     * Create or update a schedule.
      *
      * @generated from field: flotilla.v1.PutScheduleRequest put_schedule = 9;
      */
@@ -994,7 +994,7 @@ export type TxnOperation = Message<"flotilla.v1.TxnOperation"> & {
     case: "publishConfig";
   } | {
     /**
-     * Register an instance of a service, or change it.
+     * Register or update a service instance.
      *
      * @generated from field: flotilla.v1.RegisterInstanceRequest register_instance = 12;
      */
@@ -1002,7 +1002,7 @@ export type TxnOperation = Message<"flotilla.v1.TxnOperation"> & {
     case: "registerInstance";
   } | {
     /**
-     * Remove an instance of a service.
+     * Deregister a service instance.
      *
      * @generated from field: flotilla.v1.DeregisterInstanceRequest deregister_instance = 13;
      */
@@ -1010,7 +1010,7 @@ export type TxnOperation = Message<"flotilla.v1.TxnOperation"> & {
     case: "deregisterInstance";
   } | {
     /**
-     * Give partitions of a work group back.
+     * Release work group partitions.
      *
      * @generated from field: flotilla.v1.ReleasePartitionsRequest release_partitions = 14;
      */
@@ -1018,7 +1018,7 @@ export type TxnOperation = Message<"flotilla.v1.TxnOperation"> & {
     case: "releasePartitions";
   } | {
     /**
-     * Add to a number.
+     * Increment a counter.
      *
      * @generated from field: flotilla.v1.AddRequest add = 15;
      */
@@ -1035,19 +1035,19 @@ export const TxnOperationSchema: GenMessage<TxnOperation> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 16);
 
 /**
- * TxnOperationResponse is the answer to one operation of a transaction.
+ * TxnOperationResponse is the response to one operation in a transaction.
  *
  * @generated from message flotilla.v1.TxnOperationResponse
  */
 export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> & {
   /**
-   * The same member as in the operation.
+   * The field that is set matches the operation.
    *
    * @generated from oneof flotilla.v1.TxnOperationResponse.response
    */
   response: {
     /**
-     * The answer to get.
+     * The response to `get`.
      *
      * @generated from field: flotilla.v1.GetResponse get = 1;
      */
@@ -1055,7 +1055,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
     case: "get";
   } | {
     /**
-     * The answer to range.
+     * The response to `range`.
      *
      * @generated from field: flotilla.v1.RangeResponse range = 2;
      */
@@ -1063,7 +1063,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
     case: "range";
   } | {
     /**
-     * The answer to put.
+     * The response to `put`.
      *
      * @generated from field: flotilla.v1.PutResponse put = 3;
      */
@@ -1071,7 +1071,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
     case: "put";
   } | {
     /**
-     * The answer to delete.
+     * The response to `delete`.
      *
      * @generated from field: flotilla.v1.DeleteResponse delete = 4;
      */
@@ -1079,7 +1079,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
     case: "delete";
   } | {
     /**
-     * The answer to txn.
+     * The response to `txn`.
      *
      * @generated from field: flotilla.v1.TxnResponse txn = 5;
      */
@@ -1087,7 +1087,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
     case: "txn";
   } | {
     /**
-     * The answer to send_messages.
+     * The response to `send_messages`.
      *
      * @generated from field: flotilla.v1.SendMessagesResponse send_messages = 6;
      */
@@ -1095,7 +1095,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
     case: "sendMessages";
   } | {
     /**
-     * The answer to ack_messages.
+     * The response to `ack_messages`.
      *
      * @generated from field: flotilla.v1.AckMessagesResponse ack_messages = 7;
      */
@@ -1103,7 +1103,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
     case: "ackMessages";
   } | {
     /**
-     * The answer to release_lock.
+     * The response to `release_lock`.
      *
      * @generated from field: flotilla.v1.ReleaseLockResponse release_lock = 8;
      */
@@ -1111,7 +1111,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
     case: "releaseLock";
   } | {
     /**
-     * The answer to put_schedule.
+     * The response to `put_schedule`.
      *
      * @generated from field: flotilla.v1.PutScheduleResponse put_schedule = 9;
      */
@@ -1119,7 +1119,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
     case: "putSchedule";
   } | {
     /**
-     * The answer to delete_schedule.
+     * The response to `delete_schedule`.
      *
      * @generated from field: flotilla.v1.DeleteScheduleResponse delete_schedule = 10;
      */
@@ -1127,7 +1127,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
     case: "deleteSchedule";
   } | {
     /**
-     * The answer to publish_config.
+     * The response to `publish_config`.
      *
      * @generated from field: flotilla.v1.PublishConfigResponse publish_config = 11;
      */
@@ -1135,7 +1135,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
     case: "publishConfig";
   } | {
     /**
-     * The answer to register_instance.
+     * The response to `register_instance`.
      *
      * @generated from field: flotilla.v1.RegisterInstanceResponse register_instance = 12;
      */
@@ -1143,7 +1143,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
     case: "registerInstance";
   } | {
     /**
-     * The answer to deregister_instance.
+     * The response to `deregister_instance`.
      *
      * @generated from field: flotilla.v1.DeregisterInstanceResponse deregister_instance = 13;
      */
@@ -1151,7 +1151,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
     case: "deregisterInstance";
   } | {
     /**
-     * The answer to release_partitions.
+     * The response to `release_partitions`.
      *
      * @generated from field: flotilla.v1.ReleasePartitionsResponse release_partitions = 14;
      */
@@ -1159,7 +1159,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
     case: "releasePartitions";
   } | {
     /**
-     * The answer to add.
+     * The response to `add`.
      *
      * @generated from field: flotilla.v1.AddResponse add = 15;
      */
@@ -1176,55 +1176,53 @@ export const TxnOperationResponseSchema: GenMessage<TxnOperationResponse> = /*@_
   messageDesc(file_flotilla_v1_kv, 17);
 
 /**
- * TxnRequest is a transaction: if all of `compare` hold then `success` is run,
- * else `failure`. All conditions, those of nested transactions too, are decided
- * before anything is written. No key may be written twice by one path through
- * it. Reads see the writes before them; a range is answered whole, or the
- * transaction is refused with TOO_LARGE.
+ * TxnRequest is a transaction. It runs `success` if every condition in `compare` is true, and
+ * `failure` otherwise. All conditions, including those of nested transactions, are evaluated before
+ * any write. No execution path may write a key twice. Reads see earlier writes in the transaction.
+ * If a range is too large to return in full, the transaction fails with TOO_LARGE.
  *
  * @generated from message flotilla.v1.TxnRequest
  */
 export type TxnRequest = Message<"flotilla.v1.TxnRequest"> & {
   /**
-   * Namespace; empty is "default". Must be empty inside a transaction.
+   * The namespace. Defaults to "default". Must be empty inside a transaction.
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes, unique to this write. Must be empty
-   * inside a transaction.
+   * An idempotency key that makes retries safe. Up to 64 bytes, and unique to this write. Must be
+   * empty inside a transaction.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * Conditions; with none, `success` is run.
+   * The conditions. If empty, `success` runs.
    *
    * @generated from field: repeated flotilla.v1.Compare compare = 3;
    */
   compare: Compare[];
 
   /**
-   * Run when all conditions hold; up to 128 operations unless the tenant's
-   * limits say otherwise. A transaction inside may have as many as the longest
-   * list of the one around it leaves.
+   * The operations to run if all conditions are true. The tenant's limit is 128 by default. For a
+   * nested transaction, the limit is reduced by the length of its parent's longest list.
    *
    * @generated from field: repeated flotilla.v1.TxnOperation success = 4;
    */
   success: TxnOperation[];
 
   /**
-   * Run otherwise; up to 128 operations likewise.
+   * The operations to run otherwise, with the same limit as `success`.
    *
    * @generated from field: repeated flotilla.v1.TxnOperation failure = 5;
    */
   failure: TxnOperation[];
 
   /**
-   * Refuse the transaction unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 6;
    */
@@ -1239,7 +1237,7 @@ export const TxnRequestSchema: GenMessage<TxnRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 18);
 
 /**
- * TxnResponse is what a transaction did.
+ * TxnResponse is the response from Txn.
  *
  * @generated from message flotilla.v1.TxnResponse
  */
@@ -1252,14 +1250,14 @@ export type TxnResponse = Message<"flotilla.v1.TxnResponse"> & {
   revision: bigint;
 
   /**
-   * Whether all conditions held.
+   * True if all conditions were met.
    *
    * @generated from field: bool succeeded = 2;
    */
   succeeded: boolean;
 
   /**
-   * The answers to the operations that were run, in their order.
+   * The responses to the operations that ran, in order.
    *
    * @generated from field: repeated flotilla.v1.TxnOperationResponse responses = 3;
    */
@@ -1280,14 +1278,14 @@ export const TxnResponseSchema: GenMessage<TxnResponse> = /*@__PURE__*/
  */
 export type CompactRequest = Message<"flotilla.v1.CompactRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
@@ -1301,7 +1299,7 @@ export type CompactRequest = Message<"flotilla.v1.CompactRequest"> & {
   revision: bigint;
 
   /**
-   * Refuse the compaction unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 4;
    */
@@ -1316,7 +1314,7 @@ export const CompactRequestSchema: GenMessage<CompactRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 20);
 
 /**
- * CompactResponse says what stays readable.
+ * CompactResponse is the response from Compact.
  *
  * @generated from message flotilla.v1.CompactResponse
  */
@@ -1350,15 +1348,15 @@ export const CompactResponseSchema: GenMessage<CompactResponse> = /*@__PURE__*/
  */
 export type Operation = Message<"flotilla.v1.Operation"> & {
   /**
-   * Chosen by the caller, and repeated in the answer. Unique among the
-   * operations of a pipeline that are not yet answered.
+   * An ID chosen by the caller and echoed in the result. It must be unique among the pipeline's
+   * pending operations.
    *
    * @generated from field: uint64 id = 1;
    */
   id: bigint;
 
   /**
-   * One must be set.
+   * Required.
    *
    * @generated from oneof flotilla.v1.Operation.operation
    */
@@ -1404,8 +1402,8 @@ export type Operation = Message<"flotilla.v1.Operation"> & {
     case: "txn";
   } | {
     /**
-     * Any other one that waits for nothing, such as an AcquireLockRequest or a SetHealthRequest,
-     * without `wait`.
+     * Any other non-blocking request, such as a SetHealthRequest or an AcquireLockRequest without
+     * `wait`.
      *
      * @generated from field: google.protobuf.Any call = 7;
      */
@@ -1414,8 +1412,7 @@ export type Operation = Message<"flotilla.v1.Operation"> & {
   } | { case: undefined; value?: undefined };
 
   /**
-   * The trace that it is a part of, as the header `traceparent` of W3C Trace Context says it; empty if
-   * it is of none.
+   * The optional trace context, in the format of the W3C `traceparent` header.
    *
    * @generated from field: string trace_parent = 8;
    */
@@ -1430,26 +1427,26 @@ export const OperationSchema: GenMessage<Operation> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 22);
 
 /**
- * OperationResult is the answer to one operation: exactly one member is set.
+ * OperationResult is the outcome of one operation. Exactly one field of `result` is set.
  *
  * @generated from message flotilla.v1.OperationResult
  */
 export type OperationResult = Message<"flotilla.v1.OperationResult"> & {
   /**
-   * The operation's id.
+   * The operation's ID.
    *
    * @generated from field: uint64 id = 1;
    */
   id: bigint;
 
   /**
-   * The answer or the error.
+   * The response or the error.
    *
    * @generated from oneof flotilla.v1.OperationResult.result
    */
   result: {
     /**
-     * The answer to get.
+     * The response to `get`.
      *
      * @generated from field: flotilla.v1.GetResponse get = 2;
      */
@@ -1457,7 +1454,7 @@ export type OperationResult = Message<"flotilla.v1.OperationResult"> & {
     case: "get";
   } | {
     /**
-     * The answer to range.
+     * The response to `range`.
      *
      * @generated from field: flotilla.v1.RangeResponse range = 3;
      */
@@ -1465,7 +1462,7 @@ export type OperationResult = Message<"flotilla.v1.OperationResult"> & {
     case: "range";
   } | {
     /**
-     * The answer to put.
+     * The response to `put`.
      *
      * @generated from field: flotilla.v1.PutResponse put = 4;
      */
@@ -1473,7 +1470,7 @@ export type OperationResult = Message<"flotilla.v1.OperationResult"> & {
     case: "put";
   } | {
     /**
-     * The answer to delete.
+     * The response to `delete`.
      *
      * @generated from field: flotilla.v1.DeleteResponse delete = 5;
      */
@@ -1481,7 +1478,7 @@ export type OperationResult = Message<"flotilla.v1.OperationResult"> & {
     case: "delete";
   } | {
     /**
-     * The answer to txn.
+     * The response to `txn`.
      *
      * @generated from field: flotilla.v1.TxnResponse txn = 6;
      */
@@ -1489,7 +1486,7 @@ export type OperationResult = Message<"flotilla.v1.OperationResult"> & {
     case: "txn";
   } | {
     /**
-     * Why this operation alone was refused.
+     * The error, which affects only this operation.
      *
      * @generated from field: flotilla.v1.Error error = 7;
      */
@@ -1497,7 +1494,7 @@ export type OperationResult = Message<"flotilla.v1.OperationResult"> & {
     case: "error";
   } | {
     /**
-     * The answer to call.
+     * The response to `call`.
      *
      * @generated from field: google.protobuf.Any call = 8;
      */
@@ -1535,13 +1532,13 @@ export const BatchRequestSchema: GenMessage<BatchRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 24);
 
 /**
- * BatchResponse is the answers, in the order of the operations.
+ * BatchResponse is the response from Batch.
  *
  * @generated from message flotilla.v1.BatchResponse
  */
 export type BatchResponse = Message<"flotilla.v1.BatchResponse"> & {
   /**
-   * One for each operation.
+   * One result per operation, in request order.
    *
    * @generated from field: repeated flotilla.v1.OperationResult results = 1;
    */
@@ -1577,22 +1574,21 @@ export const PipelineRequestSchema: GenMessage<PipelineRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 26);
 
 /**
- * PipelineResponse is one message of a pipeline: answers that are ready.
+ * PipelineResponse contains the results of completed operations.
  *
  * @generated from message flotilla.v1.PipelineResponse
  */
 export type PipelineResponse = Message<"flotilla.v1.PipelineResponse"> & {
   /**
-   * In any order.
+   * The results, in any order.
    *
    * @generated from field: repeated flotilla.v1.OperationResult results = 1;
    */
   results: OperationResult[];
 
   /**
-   * Where operations were brought that this node could not answer by itself. A
-   * caller that can reach that node saves itself a hop by a pipeline to it, and
-   * misses nothing if it does not. Told again every second while it is so.
+   * The leaders to which this node forwarded operations. Clients can optionally save a hop by
+   * opening a pipeline to the leader. The hint is repeated every second while forwarding continues.
    *
    * @generated from field: repeated flotilla.v1.NamespaceLeader leaders = 2;
    */
@@ -1607,20 +1603,20 @@ export const PipelineResponseSchema: GenMessage<PipelineResponse> = /*@__PURE__*
   messageDesc(file_flotilla_v1_kv, 27);
 
 /**
- * NamespaceLeader is the node that leads the shard of a namespace, for the moment.
+ * NamespaceLeader identifies the node that currently leads a namespace's shard.
  *
  * @generated from message flotilla.v1.NamespaceLeader
  */
 export type NamespaceLeader = Message<"flotilla.v1.NamespaceLeader"> & {
   /**
-   * The name of the namespace; "default" for requests that named none.
+   * The name of the namespace, or "default" if the request did not specify one.
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The node's base URL, as it was told to advertise it.
+   * The node's advertised base URL.
    *
    * @generated from field: string api_url = 2;
    */
@@ -1635,14 +1631,13 @@ export const NamespaceLeaderSchema: GenMessage<NamespaceLeader> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 28);
 
 /**
- * SortTarget is what a range is ordered by.
+ * SortTarget is the field to sort a range by.
  *
  * @generated from enum flotilla.v1.SortTarget
  */
 export enum SortTarget {
   /**
-   * By key: the order of the key space itself, and the only one that streams
-   * and continues.
+   * By key. This is the only order that supports streaming and pagination.
    *
    * @generated from enum value: SORT_TARGET_UNSPECIFIED = 0;
    */
@@ -1691,26 +1686,23 @@ export const SortTargetSchema: GenEnum<SortTarget> = /*@__PURE__*/
   enumDesc(file_flotilla_v1_kv, 0);
 
 /**
- * KVService is the multi-version key space of one namespace.
+ * KVService is the multi-version key-value store of a namespace.
  *
- * Keys are 1 byte to 4 KiB of any bytes, values 0 bytes to 1.5 MiB, a request
- * at most 4 MiB; a tenant's own limits are read by TenantService.GetLimits.
- * Each namespace has its own revision: an empty namespace is at revision 1 and
- * each committed write that changes keys raises it by one.
+ * Keys are arbitrary bytes, from 1 byte to 4 KiB. Values can be up to 1.5 MiB, and requests up to 4
+ * MiB. TenantService.GetLimits returns your tenant's limits. Each namespace has its own revision,
+ * which starts at 1 and increases by one with every commit that changes keys.
  *
- * Reads are linearizable unless `serializable` is set. A mutation that carries
- * a `request_id` may be sent again after an unknown outcome: it takes effect
- * once, and the retry gets the first answer. Another request with the same id is
- * refused with REQUEST_ID_REUSED. Answers are kept for ten minutes. A
- * shard keeps half a million, and while it would keep more, the oldest of the
- * namespace that has most are forgotten sooner.
+ * Reads are linearizable unless `serializable` is set. A write with a `request_id` is safe to retry
+ * after an unknown outcome: it is applied once, and the retry returns the original response. A
+ * different request with the same ID fails with REQUEST_ID_REUSED. Responses are stored for ten
+ * minutes, up to half a million per shard. Beyond that, the shard evicts the oldest responses of
+ * the namespace that has the most.
  *
  * @generated from service flotilla.v1.KVService
  */
 export const KVService: GenService<{
   /**
-   * Get reads one key. A key that does not exist is an answer without `kv`,
-   * not an error.
+   * Get reads one key. If the key does not exist, the call succeeds and `kv` is unset.
    *
    * @generated from rpc flotilla.v1.KVService.Get
    */
@@ -1730,8 +1722,8 @@ export const KVService: GenService<{
     output: typeof PutResponseSchema;
   },
   /**
-   * Add adds to the number that a key has as its value, and returns the sum. However many callers add at
-   * once, each needs one attempt.
+   * Add atomically increments a key's numeric value and returns the result. Concurrent calls never
+   * conflict.
    *
    * @generated from rpc flotilla.v1.KVService.Add
    */
@@ -1741,8 +1733,7 @@ export const KVService: GenService<{
     output: typeof AddResponseSchema;
   },
   /**
-   * Delete removes one key or all keys of a range. Deleting what does not
-   * exist changes nothing and does not raise the revision.
+   * Delete deletes a key or a range of keys. If no key matches, the revision does not change.
    *
    * @generated from rpc flotilla.v1.KVService.Delete
    */
@@ -1752,9 +1743,8 @@ export const KVService: GenService<{
     output: typeof DeleteResponseSchema;
   },
   /**
-   * Range reads the keys of a range, in one answer of bounded size. When
-   * `more` is set, ask again with `keys.start = next_key` and the answer's
-   * revision to go on with the same state.
+   * Range reads one page of a key range. If `more` is set, request the next page with `keys.start =
+   * next_key`. Pass the response's revision to keep reading the same snapshot.
    *
    * @generated from rpc flotilla.v1.KVService.Range
    */
@@ -1764,8 +1754,8 @@ export const KVService: GenService<{
     output: typeof RangeResponseSchema;
   },
   /**
-   * RangeStream reads a range of any size at one revision, in answers of
-   * bounded size. `more` on the last one says that `limit` cut the range.
+   * RangeStream streams a range of any size at a single revision, in responses of bounded size. If
+   * the last response has `more` set, `limit` truncated the range.
    *
    * @generated from rpc flotilla.v1.KVService.RangeStream
    */
@@ -1786,8 +1776,8 @@ export const KVService: GenService<{
     output: typeof TxnResponseSchema;
   },
   /**
-   * Compact drops the revisions older than the given one: reads below it are
-   * refused, and their space is reclaimed in the background.
+   * Compact discards the history before a revision. Reads of older revisions are rejected, and
+   * their space is reclaimed in the background.
    *
    * @generated from rpc flotilla.v1.KVService.Compact
    */
@@ -1797,10 +1787,9 @@ export const KVService: GenService<{
     output: typeof CompactResponseSchema;
   },
   /**
-   * Batch runs independent operations. Each has its own answer or error, at
-   * its own place in the list; order is kept per key and nothing else is
-   * promised. Reads whose answers do not fit any more, at about 16 MiB in all,
-   * are refused with TOO_LARGE.
+   * Batch runs independent operations and returns a response or error for each, in request order.
+   * Execution order is guaranteed only per key. Once the responses total about 16 MiB, further
+   * reads fail with TOO_LARGE.
    *
    * @generated from rpc flotilla.v1.KVService.Batch
    */
@@ -1810,10 +1799,9 @@ export const KVService: GenService<{
     output: typeof BatchResponseSchema;
   },
   /**
-   * Pipeline is a long-lived stream of batches. Operations are answered as
-   * they complete, in any order, and are matched by `id`; order is kept per
-   * key between single-key operations. This is the fast path that SDKs use
-   * for concurrent calls.
+   * Pipeline is a long-lived stream of batches. Results are returned as operations complete, in any
+   * order, and are matched by `id`. Single-key operations on the same key run in order. The SDKs
+   * use this as the fast path for concurrent calls.
    *
    * @generated from rpc flotilla.v1.KVService.Pipeline
    */

@@ -17,43 +17,42 @@ export const file_flotilla_v1_lease: GenFile = /*@__PURE__*/
   fileDesc("ChdmbG90aWxsYS92MS9sZWFzZS5wcm90bxILZmxvdGlsbGEudjEikQEKEUdyYW50TGVhc2VSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEgoKAmlkGAMgASgDEiYKA3R0bBgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIhCgVmZW5jZRgFIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIloKEkdyYW50TGVhc2VSZXNwb25zZRIQCghyZXZpc2lvbhgBIAEoBBIKCgJpZBgCIAEoAxImCgN0dGwYAyABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24iMgoQS2VlcEFsaXZlUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSCwoDaWRzGAIgAygDIj8KCUtlcHRMZWFzZRIKCgJpZBgBIAEoAxImCgN0dGwYAiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24iTQoRS2VlcEFsaXZlUmVzcG9uc2USEAoIcmV2aXNpb24YASABKAQSJgoGbGVhc2VzGAIgAygLMhYuZmxvdGlsbGEudjEuS2VwdExlYXNlIksKFktlZXBBbGl2ZVN0cmVhbVJlcXVlc3QSMQoKa2VlcF9hbGl2ZRgBIAEoCzIdLmZsb3RpbGxhLnYxLktlZXBBbGl2ZVJlcXVlc3QiTQoXS2VlcEFsaXZlU3RyZWFtUmVzcG9uc2USMgoKa2VlcF9hbGl2ZRgBIAEoCzIeLmZsb3RpbGxhLnYxLktlZXBBbGl2ZVJlc3BvbnNlImoKElJldm9rZUxlYXNlUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIKCgJpZBgDIAEoAxIhCgVmZW5jZRgEIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIjgKE1Jldm9rZUxlYXNlUmVzcG9uc2USEAoIcmV2aXNpb24YASABKAQSDwoHZGVsZXRlZBgCIAEoBCI+Cg9HZXRMZWFzZVJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEgoKAmlkGAIgASgDEgwKBGtleXMYAyABKAgioAEKEEdldExlYXNlUmVzcG9uc2USEAoIcmV2aXNpb24YASABKAQSCgoCaWQYAiABKAMSLgoLZ3JhbnRlZF90dGwYAyABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SMAoNcmVtYWluaW5nX3R0bBgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIMCgRrZXlzGAUgAygMIkcKEUxpc3RMZWFzZXNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIQCghhZnRlcl9pZBgCIAEoAxINCgVsaW1pdBgDIAEoDSJBChJMaXN0TGVhc2VzUmVzcG9uc2USEAoIcmV2aXNpb24YASABKAQSCwoDaWRzGAIgAygDEgwKBG1vcmUYAyABKAgy/wMKDExlYXNlU2VydmljZRJNCgpHcmFudExlYXNlEh4uZmxvdGlsbGEudjEuR3JhbnRMZWFzZVJlcXVlc3QaHy5mbG90aWxsYS52MS5HcmFudExlYXNlUmVzcG9uc2USSgoJS2VlcEFsaXZlEh0uZmxvdGlsbGEudjEuS2VlcEFsaXZlUmVxdWVzdBoeLmZsb3RpbGxhLnYxLktlZXBBbGl2ZVJlc3BvbnNlEmAKD0tlZXBBbGl2ZVN0cmVhbRIjLmZsb3RpbGxhLnYxLktlZXBBbGl2ZVN0cmVhbVJlcXVlc3QaJC5mbG90aWxsYS52MS5LZWVwQWxpdmVTdHJlYW1SZXNwb25zZSgBMAESUAoLUmV2b2tlTGVhc2USHy5mbG90aWxsYS52MS5SZXZva2VMZWFzZVJlcXVlc3QaIC5mbG90aWxsYS52MS5SZXZva2VMZWFzZVJlc3BvbnNlEkwKCEdldExlYXNlEhwuZmxvdGlsbGEudjEuR2V0TGVhc2VSZXF1ZXN0Gh0uZmxvdGlsbGEudjEuR2V0TGVhc2VSZXNwb25zZSIDkAIBElIKCkxpc3RMZWFzZXMSHi5mbG90aWxsYS52MS5MaXN0TGVhc2VzUmVxdWVzdBofLmZsb3RpbGxhLnYxLkxpc3RMZWFzZXNSZXNwb25zZSIDkAIBYgZwcm90bzM", [file_flotilla_v1_fence, file_google_protobuf_duration]);
 
 /**
- * GrantLeaseRequest begins a lease.
+ * GrantLeaseRequest is the request for GrantLease.
  *
  * @generated from message flotilla.v1.GrantLeaseRequest
  */
 export type GrantLeaseRequest = Message<"flotilla.v1.GrantLeaseRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The lease's id, greater than 0; 0 lets the server choose. One that is in
-   * use is refused with LEASE_EXISTS.
+   * A positive lease ID, or 0 to let the server choose. Fails with LEASE_EXISTS if the ID is in
+   * use.
    *
    * @generated from field: int64 id = 3;
    */
   id: bigint;
 
   /**
-   * How long it lasts without being kept alive: 1 s to 9,000,000,000 s, in
-   * whole seconds; parts of a second are rounded up.
+   * The time to live, from 1 s to 9,000,000,000 s. It is rounded up to whole seconds.
    *
    * @generated from field: google.protobuf.Duration ttl = 4;
    */
   ttl?: Duration | undefined;
 
   /**
-   * Refuse the lease unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
@@ -68,7 +67,7 @@ export const GrantLeaseRequestSchema: GenMessage<GrantLeaseRequest> = /*@__PURE_
   messageDesc(file_flotilla_v1_lease, 0);
 
 /**
- * GrantLeaseResponse is the lease.
+ * GrantLeaseResponse is the response from GrantLease.
  *
  * @generated from message flotilla.v1.GrantLeaseResponse
  */
@@ -81,14 +80,14 @@ export type GrantLeaseResponse = Message<"flotilla.v1.GrantLeaseResponse"> & {
   revision: bigint;
 
   /**
-   * The lease's id.
+   * The lease ID.
    *
    * @generated from field: int64 id = 2;
    */
   id: bigint;
 
   /**
-   * The TTL that it was given.
+   * The granted TTL.
    *
    * @generated from field: google.protobuf.Duration ttl = 3;
    */
@@ -109,14 +108,14 @@ export const GrantLeaseResponseSchema: GenMessage<GrantLeaseResponse> = /*@__PUR
  */
 export type KeepAliveRequest = Message<"flotilla.v1.KeepAliveRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The leases, up to 10,000.
+   * Up to 10,000 lease IDs.
    *
    * @generated from field: repeated int64 ids = 2;
    */
@@ -137,15 +136,14 @@ export const KeepAliveRequestSchema: GenMessage<KeepAliveRequest> = /*@__PURE__*
  */
 export type KeptLease = Message<"flotilla.v1.KeptLease"> & {
   /**
-   * The lease.
+   * The lease ID.
    *
    * @generated from field: int64 id = 1;
    */
   id: bigint;
 
   /**
-   * How long it lasts from now on; 0 says that there is no such lease any
-   * more.
+   * The remaining TTL, or 0 if the lease no longer exists.
    *
    * @generated from field: google.protobuf.Duration ttl = 2;
    */
@@ -160,7 +158,7 @@ export const KeptLeaseSchema: GenMessage<KeptLease> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_lease, 3);
 
 /**
- * KeepAliveResponse is the outcome of each renewal.
+ * KeepAliveResponse is the response from KeepAlive.
  *
  * @generated from message flotilla.v1.KeepAliveResponse
  */
@@ -173,7 +171,7 @@ export type KeepAliveResponse = Message<"flotilla.v1.KeepAliveResponse"> & {
   revision: bigint;
 
   /**
-   * In the order of the request's ids.
+   * One result per lease, in request order.
    *
    * @generated from field: repeated flotilla.v1.KeptLease leases = 2;
    */
@@ -194,7 +192,7 @@ export const KeepAliveResponseSchema: GenMessage<KeepAliveResponse> = /*@__PURE_
  */
 export type KeepAliveStreamRequest = Message<"flotilla.v1.KeepAliveStreamRequest"> & {
   /**
-   * What to renew.
+   * The leases to renew.
    *
    * @generated from field: flotilla.v1.KeepAliveRequest keep_alive = 1;
    */
@@ -209,13 +207,13 @@ export const KeepAliveStreamRequestSchema: GenMessage<KeepAliveStreamRequest> = 
   messageDesc(file_flotilla_v1_lease, 5);
 
 /**
- * KeepAliveStreamResponse is the outcome.
+ * KeepAliveStreamResponse is the response from KeepAliveStream.
  *
  * @generated from message flotilla.v1.KeepAliveStreamResponse
  */
 export type KeepAliveStreamResponse = Message<"flotilla.v1.KeepAliveStreamResponse"> & {
   /**
-   * The answer to one request; they come in the order of the requests.
+   * The response to one request. Responses arrive in request order.
    *
    * @generated from field: flotilla.v1.KeepAliveResponse keep_alive = 1;
    */
@@ -230,34 +228,35 @@ export const KeepAliveStreamResponseSchema: GenMessage<KeepAliveStreamResponse> 
   messageDesc(file_flotilla_v1_lease, 6);
 
 /**
- * RevokeLeaseRequest ends a lease.
+ * RevokeLeaseRequest is the request for RevokeLease.
  *
  * @generated from message flotilla.v1.RevokeLeaseRequest
  */
 export type RevokeLeaseRequest = Message<"flotilla.v1.RevokeLeaseRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The lease. If there is none it is refused with LEASE_NOT_FOUND.
+   * The lease ID. Fails with LEASE_NOT_FOUND if the lease does not exist.
    *
    * @generated from field: int64 id = 3;
    */
   id: bigint;
 
   /**
-   * Leave the lease alone unless this lock is still held, be it on the lease itself.
+   * If set, the request is rejected unless this lock is still held. The lock can be attached to the
+   * lease being revoked.
    *
    * @generated from field: flotilla.v1.Fence fence = 4;
    */
@@ -272,14 +271,13 @@ export const RevokeLeaseRequestSchema: GenMessage<RevokeLeaseRequest> = /*@__PUR
   messageDesc(file_flotilla_v1_lease, 7);
 
 /**
- * RevokeLeaseResponse says what the end of the lease did.
+ * RevokeLeaseResponse is the response from RevokeLease.
  *
  * @generated from message flotilla.v1.RevokeLeaseResponse
  */
 export type RevokeLeaseResponse = Message<"flotilla.v1.RevokeLeaseResponse"> & {
   /**
-   * The namespace's revision after it: higher than before if keys were
-   * deleted.
+   * The namespace's revision after the revocation. It increases only if keys were deleted.
    *
    * @generated from field: uint64 revision = 1;
    */
@@ -301,28 +299,27 @@ export const RevokeLeaseResponseSchema: GenMessage<RevokeLeaseResponse> = /*@__P
   messageDesc(file_flotilla_v1_lease, 8);
 
 /**
- * GetLeaseRequest asks about one lease.
+ * GetLeaseRequest is the request for GetLease.
  *
  * @generated from message flotilla.v1.GetLeaseRequest
  */
 export type GetLeaseRequest = Message<"flotilla.v1.GetLeaseRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The lease. If there is none it is refused with LEASE_NOT_FOUND.
+   * The lease ID. Fails with LEASE_NOT_FOUND if the lease does not exist.
    *
    * @generated from field: int64 id = 2;
    */
   id: bigint;
 
   /**
-   * Answer with the keys that are attached to it, which the caller must be allowed
-   * to read, all of them.
+   * If true, returns the attached keys. Requires read permission on all of them.
    *
    * @generated from field: bool keys = 3;
    */
@@ -337,7 +334,7 @@ export const GetLeaseRequestSchema: GenMessage<GetLeaseRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_lease, 9);
 
 /**
- * GetLeaseResponse is one lease.
+ * GetLeaseResponse is the response from GetLease.
  *
  * @generated from message flotilla.v1.GetLeaseResponse
  */
@@ -350,28 +347,28 @@ export type GetLeaseResponse = Message<"flotilla.v1.GetLeaseResponse"> & {
   revision: bigint;
 
   /**
-   * The lease's id.
+   * The lease ID.
    *
    * @generated from field: int64 id = 2;
    */
   id: bigint;
 
   /**
-   * The TTL that it was granted with.
+   * The granted TTL.
    *
    * @generated from field: google.protobuf.Duration granted_ttl = 3;
    */
   grantedTtl?: Duration | undefined;
 
   /**
-   * How long it still lasts; never less than 0.
+   * The remaining TTL. Never negative.
    *
    * @generated from field: google.protobuf.Duration remaining_ttl = 4;
    */
   remainingTtl?: Duration | undefined;
 
   /**
-   * The keys attached to it, in byte order, when they were asked for.
+   * The attached keys in byte order, if requested.
    *
    * @generated from field: repeated bytes keys = 5;
    */
@@ -392,21 +389,21 @@ export const GetLeaseResponseSchema: GenMessage<GetLeaseResponse> = /*@__PURE__*
  */
 export type ListLeasesRequest = Message<"flotilla.v1.ListLeasesRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Leases with greater ids; 0 is from the first.
+   * If set, the list starts after this ID.
    *
    * @generated from field: int64 after_id = 2;
    */
   afterId: bigint;
 
   /**
-   * At most this many; 0 is 10,000, which is the most.
+   * The page size. The default and maximum is 10,000.
    *
    * @generated from field: uint32 limit = 3;
    */
@@ -421,7 +418,7 @@ export const ListLeasesRequestSchema: GenMessage<ListLeasesRequest> = /*@__PURE_
   messageDesc(file_flotilla_v1_lease, 11);
 
 /**
- * ListLeasesResponse is a page of leases.
+ * ListLeasesResponse is the response from ListLeases.
  *
  * @generated from message flotilla.v1.ListLeasesResponse
  */
@@ -434,14 +431,14 @@ export type ListLeasesResponse = Message<"flotilla.v1.ListLeasesResponse"> & {
   revision: bigint;
 
   /**
-   * The ids, ascending.
+   * The lease IDs, in ascending order.
    *
    * @generated from field: repeated int64 ids = 2;
    */
   ids: bigint[];
 
   /**
-   * There are more: ask again after the last one.
+   * True if there are more results. Request the next page starting after the last result.
    *
    * @generated from field: bool more = 3;
    */
@@ -456,18 +453,17 @@ export const ListLeasesResponseSchema: GenMessage<ListLeasesResponse> = /*@__PUR
   messageDesc(file_flotilla_v1_lease, 12);
 
 /**
- * LeaseService is time-bound ownership: keys that are attached to a lease are
- * deleted when it ends.
+ * LeaseService manages leases. When a lease expires or is revoked, its attached keys are deleted in
+ * a single revision.
  *
- * A lease that is not kept alive ends between its TTL and one second later,
- * never earlier, also over restarts and changes of leader. Its keys are deleted
- * in one revision.
+ * A lease that is not renewed expires within one second after its TTL. It never expires early, even
+ * across restarts and leader changes.
  *
  * @generated from service flotilla.v1.LeaseService
  */
 export const LeaseService: GenService<{
   /**
-   * GrantLease begins a lease.
+   * GrantLease creates a lease.
    *
    * @generated from rpc flotilla.v1.LeaseService.GrantLease
    */
@@ -477,7 +473,7 @@ export const LeaseService: GenService<{
     output: typeof GrantLeaseResponseSchema;
   },
   /**
-   * KeepAlive renews leases: each lasts its TTL from now on.
+   * KeepAlive renews leases for their full TTL.
    *
    * @generated from rpc flotilla.v1.LeaseService.KeepAlive
    */
@@ -487,7 +483,7 @@ export const LeaseService: GenService<{
     output: typeof KeepAliveResponseSchema;
   },
   /**
-   * KeepAliveStream renews leases with each request, and answers each.
+   * KeepAliveStream renews leases over a stream, with one response per request.
    *
    * @generated from rpc flotilla.v1.LeaseService.KeepAliveStream
    */
@@ -497,8 +493,8 @@ export const LeaseService: GenService<{
     output: typeof KeepAliveStreamResponseSchema;
   },
   /**
-   * RevokeLease ends a lease and deletes its keys, which the caller must be allowed
-   * to write, all of them.
+   * RevokeLease revokes a lease and deletes its keys. It requires write permission on all of those
+   * keys.
    *
    * @generated from rpc flotilla.v1.LeaseService.RevokeLease
    */
@@ -508,7 +504,7 @@ export const LeaseService: GenService<{
     output: typeof RevokeLeaseResponseSchema;
   },
   /**
-   * GetLease tells how long a lease lasts, and which keys are attached to it.
+   * GetLease returns a lease's remaining TTL and attached keys.
    *
    * @generated from rpc flotilla.v1.LeaseService.GetLease
    */
@@ -518,7 +514,7 @@ export const LeaseService: GenService<{
     output: typeof GetLeaseResponseSchema;
   },
   /**
-   * ListLeases lists the leases of a namespace by id.
+   * ListLeases lists the leases in a namespace, sorted by ID.
    *
    * @generated from rpc flotilla.v1.LeaseService.ListLeases
    */

@@ -17,56 +17,55 @@ export const file_flotilla_v1_lock: GenFile = /*@__PURE__*/
   fileDesc("ChZmbG90aWxsYS92MS9sb2NrLnByb3RvEgtmbG90aWxsYS52MSK1AQoETG9jaxIMCgRuYW1lGAEgASgJEg8KB3Blcm1pdHMYAiABKA0SEAoIZWxlY3Rpb24YAyABKAgSFAoMaG9sZGVyX2NvdW50GAQgASgNEhQKDHdhaXRlcl9jb3VudBgFIAEoDRInCgdob2xkZXJzGAYgAygLMhYuZmxvdGlsbGEudjEuTG9ja0NsYWltEicKB3dhaXRlcnMYByADKAsyFi5mbG90aWxsYS52MS5Mb2NrQ2xhaW0idQoJTG9ja0NsYWltEg0KBXRva2VuGAEgASgEEg0KBWxlYXNlGAIgASgDEg4KBnNoYXJlZBgDIAEoCBIpCgVzaW5jZRgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDwoHd2FpdGluZxgFIAEoCCLWAQoSQWNxdWlyZUxvY2tSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEgwKBG5hbWUYAyABKAkSDQoFbGVhc2UYBCABKAMSDgoGc2hhcmVkGAUgASgIEg8KB3Blcm1pdHMYBiABKA0SJwoEd2FpdBgHIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIPCgdsaW5lX3VwGAggASgIEiEKBWZlbmNlGAkgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiRAoTQWNxdWlyZUxvY2tSZXNwb25zZRINCgV0b2tlbhgBIAEoBBIPCgd3YWl0aW5nGAIgASgIEg0KBWFoZWFkGAMgASgNIn8KEEF3YWl0TG9ja1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEgwKBG5hbWUYAiABKAkSDQoFdG9rZW4YAyABKAQSJwoEd2FpdBgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhISCgp1bnRpbF9sb3N0GAUgASgIIiQKEUF3YWl0TG9ja1Jlc3BvbnNlEg8KB3dhaXRpbmcYASABKAgiewoSUmVsZWFzZUxvY2tSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEgwKBG5hbWUYAyABKAkSDQoFdG9rZW4YBCABKAQSIQoFZmVuY2UYBSABKAsyEi5mbG90aWxsYS52MS5GZW5jZSIVChNSZWxlYXNlTG9ja1Jlc3BvbnNlIjEKDkdldExvY2tSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIMCgRuYW1lGAIgASgJIjIKD0dldExvY2tSZXNwb25zZRIfCgRsb2NrGAEgASgLMhEuZmxvdGlsbGEudjEuTG9jayJTChBMaXN0TG9ja3NSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIOCgZwcmVmaXgYAiABKAkSDQoFYWZ0ZXIYAyABKAkSDQoFbGltaXQYBCABKA0iQwoRTGlzdExvY2tzUmVzcG9uc2USIAoFbG9ja3MYASADKAsyES5mbG90aWxsYS52MS5Mb2NrEgwKBG1vcmUYAiABKAgigAEKF0ZvcmNlUmVsZWFzZUxvY2tSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEgwKBG5hbWUYAyABKAkSDQoFdG9rZW4YBCABKAQSIQoFZmVuY2UYBSABKAsyEi5mbG90aWxsYS52MS5GZW5jZSJEChhGb3JjZVJlbGVhc2VMb2NrUmVzcG9uc2USKAoIcmVsZWFzZWQYASADKAsyFi5mbG90aWxsYS52MS5Mb2NrQ2xhaW0y/wMKC0xvY2tTZXJ2aWNlElAKC0FjcXVpcmVMb2NrEh8uZmxvdGlsbGEudjEuQWNxdWlyZUxvY2tSZXF1ZXN0GiAuZmxvdGlsbGEudjEuQWNxdWlyZUxvY2tSZXNwb25zZRJPCglBd2FpdExvY2sSHS5mbG90aWxsYS52MS5Bd2FpdExvY2tSZXF1ZXN0Gh4uZmxvdGlsbGEudjEuQXdhaXRMb2NrUmVzcG9uc2UiA5ACARJQCgtSZWxlYXNlTG9jaxIfLmZsb3RpbGxhLnYxLlJlbGVhc2VMb2NrUmVxdWVzdBogLmZsb3RpbGxhLnYxLlJlbGVhc2VMb2NrUmVzcG9uc2USSQoHR2V0TG9jaxIbLmZsb3RpbGxhLnYxLkdldExvY2tSZXF1ZXN0GhwuZmxvdGlsbGEudjEuR2V0TG9ja1Jlc3BvbnNlIgOQAgESTwoJTGlzdExvY2tzEh0uZmxvdGlsbGEudjEuTGlzdExvY2tzUmVxdWVzdBoeLmZsb3RpbGxhLnYxLkxpc3RMb2Nrc1Jlc3BvbnNlIgOQAgESXwoQRm9yY2VSZWxlYXNlTG9jaxIkLmZsb3RpbGxhLnYxLkZvcmNlUmVsZWFzZUxvY2tSZXF1ZXN0GiUuZmxvdGlsbGEudjEuRm9yY2VSZWxlYXNlTG9ja1Jlc3BvbnNlYgZwcm90bzM", [file_flotilla_v1_fence, file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
- * Lock is a lock that is held.
+ * Lock describes a held lock.
  *
  * @generated from message flotilla.v1.Lock
  */
 export type Lock = Message<"flotilla.v1.Lock"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string name = 1;
    */
   name: string;
 
   /**
-   * How many can hold it at a time, if it is counted; else 0.
+   * The number of permits if the lock is a semaphore, and 0 otherwise.
    *
    * @generated from field: uint32 permits = 2;
    */
   permits: number;
 
   /**
-   * It is an election: see ElectionService.
+   * True if the lock is an election. See ElectionService.
    *
    * @generated from field: bool election = 3;
    */
   election: boolean;
 
   /**
-   * How many hold it.
+   * The number of holders.
    *
    * @generated from field: uint32 holder_count = 4;
    */
   holderCount: number;
 
   /**
-   * How many wait for it.
+   * The number of waiters.
    *
    * @generated from field: uint32 waiter_count = 5;
    */
   waiterCount: number;
 
   /**
-   * Those who hold it, in the order in which they asked. ListLocks tells the first one.
+   * The holders, in request order. ListLocks returns only the first.
    *
    * @generated from field: repeated flotilla.v1.LockClaim holders = 6;
    */
   holders: LockClaim[];
 
   /**
-   * The first 100 of those who wait, in the order in which they will have it. ListLocks tells
-   * none.
+   * The first 100 waiters, in queue order. ListLocks omits them.
    *
    * @generated from field: repeated flotilla.v1.LockClaim waiters = 7;
    */
@@ -81,41 +80,41 @@ export const LockSchema: GenMessage<Lock> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_lock, 0);
 
 /**
- * LockClaim is one who holds a lock, or waits for it.
+ * LockClaim is a holder or waiter of a lock.
  *
  * @generated from message flotilla.v1.LockClaim
  */
 export type LockClaim = Message<"flotilla.v1.LockClaim"> & {
   /**
-   * Its fencing token.
+   * The fencing token.
    *
    * @generated from field: uint64 token = 1;
    */
   token: bigint;
 
   /**
-   * The lease that it hangs on.
+   * The lease that the claim is attached to.
    *
    * @generated from field: int64 lease = 2;
    */
   lease: bigint;
 
   /**
-   * It shares the lock with others that do.
+   * True for a shared (read) lock.
    *
    * @generated from field: bool shared = 3;
    */
   shared: boolean;
 
   /**
-   * Since when it holds the lock, or waits.
+   * When the claim acquired the lock or started waiting.
    *
    * @generated from field: google.protobuf.Timestamp since = 4;
    */
   since?: Timestamp | undefined;
 
   /**
-   * It does not hold the lock, but waits for it.
+   * True for a waiter, and false for a holder.
    *
    * @generated from field: bool waiting = 5;
    */
@@ -130,77 +129,77 @@ export const LockClaimSchema: GenMessage<LockClaim> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_lock, 1);
 
 /**
- * AcquireLockRequest takes a lock.
+ * AcquireLockRequest is the request for AcquireLock.
  *
  * @generated from message flotilla.v1.AcquireLockRequest
  */
 export type AcquireLockRequest = Message<"flotilla.v1.AcquireLockRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe, which then keeps its place in the line, and waits there for as long as
-   * it says itself; up to 64 bytes. Without it a retry stands for itself, and finds the lock
-   * held.
+   * An idempotency key that makes retries safe. Up to 64 bytes. A retry keeps its position in the
+   * wait queue, and uses its own `wait`. Without an ID, a retry is a new request that competes with
+   * the original.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The lock: 1 to 1,024 bytes. It need not be there: a name is all that a lock is while
-   * nobody holds it.
+   * The name of the lock, 1 to 1,024 bytes. Locks are created on first use, and exist only while
+   * held.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * The lease to hold it on. If there is none it is refused with LEASE_NOT_FOUND.
+   * The lease to attach the lock to. Fails with LEASE_NOT_FOUND if the lease does not exist.
    *
    * @generated from field: int64 lease = 4;
    */
   lease: bigint;
 
   /**
-   * Share the lock with others that do; up to 1,000 can at a time. Who wants it alone waits
-   * until they have left, and those who come later wait behind.
+   * If true, acquires a read lock, which up to 1,000 readers can hold. A writer waits for the
+   * current readers, and new readers queue behind it.
    *
    * @generated from field: bool shared = 5;
    */
   shared: boolean;
 
   /**
-   * Up to so many hold the lock at a time, 1 to 1,000; 0 is a lock that is not counted. All
-   * must name the same number while the lock is held: else it is refused with LOCK_DIFFERS.
+   * If nonzero, the lock is a semaphore with this many permits, up to 1,000. While it is held, a
+   * request with a different number fails with LOCK_DIFFERS.
    *
    * @generated from field: uint32 permits = 6;
    */
   permits: number;
 
   /**
-   * How long to wait if the lock is held, up to an hour. After that, or at once if it is
-   * absent, it is refused with LOCK_HELD. The call's own deadline must be later.
+   * How long to wait for the lock before failing with LOCK_HELD, up to an hour. By default, the
+   * call does not wait. The RPC deadline must be longer than this.
    *
    * @generated from field: google.protobuf.Duration wait = 7;
    */
   wait?: Duration | undefined;
 
   /**
-   * Answer at once also if the lock is held, with a token that stands in line. AwaitLock
-   * then tells when it holds the lock, ReleaseLock leaves the line. It takes no `wait`.
+   * If true and the lock is held, joins the wait queue and returns a token immediately. Call
+   * AwaitLock to wait, or ReleaseLock to leave the queue. Cannot be combined with `wait`.
    *
    * @generated from field: bool line_up = 8;
    */
   lineUp: boolean;
 
   /**
-   * Refuse it unless this other lock is still held, when it asks: who waits is not put out of
-   * the line when that one is lost.
+   * If set, the request is rejected unless this other lock is still held. It is checked only once,
+   * so losing that lock does not remove the caller from the wait queue.
    *
    * @generated from field: flotilla.v1.Fence fence = 9;
    */
@@ -215,27 +214,27 @@ export const AcquireLockRequestSchema: GenMessage<AcquireLockRequest> = /*@__PUR
   messageDesc(file_flotilla_v1_lock, 2);
 
 /**
- * AcquireLockResponse is the lock.
+ * AcquireLockResponse is the response from AcquireLock.
  *
  * @generated from message flotilla.v1.AcquireLockResponse
  */
 export type AcquireLockResponse = Message<"flotilla.v1.AcquireLockResponse"> & {
   /**
-   * The fencing token to pass along with what is done under the lock.
+   * The fencing token to send with writes that the lock protects.
    *
    * @generated from field: uint64 token = 1;
    */
   token: bigint;
 
   /**
-   * The lock is not held yet: the token stands in line. Only who asked to line up gets it.
+   * True if the token is still in the wait queue. Only possible with `line_up`.
    *
    * @generated from field: bool waiting = 2;
    */
   waiting: boolean;
 
   /**
-   * How many stood in line before it when it joined them.
+   * The number of waiters ahead of the caller when it joined the wait queue.
    *
    * @generated from field: uint32 ahead = 3;
    */
@@ -256,38 +255,38 @@ export const AcquireLockResponseSchema: GenMessage<AcquireLockResponse> = /*@__P
  */
 export type AwaitLockRequest = Message<"flotilla.v1.AwaitLockRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The lock.
+   * The name of the lock.
    *
    * @generated from field: string name = 2;
    */
   name: string;
 
   /**
-   * The fencing token that stands in line. If it does not, or not any more because its lease
-   * has ended or it was released, it is refused with FENCING_TOKEN_STALE at once.
+   * The waiter's fencing token. Fails immediately with FENCING_TOKEN_STALE if the token is unknown,
+   * its lease has ended, or it was released.
    *
    * @generated from field: uint64 token = 3;
    */
   token: bigint;
 
   /**
-   * How long to wait, up to an hour; absent is not at all.
+   * How long to wait, up to an hour. By default, the call does not wait.
    *
    * @generated from field: google.protobuf.Duration wait = 4;
    */
   wait?: Duration | undefined;
 
   /**
-   * Wait until the token has lost the lock, or its place in the line, and not until it holds
-   * the lock. The request is then refused with FENCING_TOKEN_STALE. Servers that do not know
-   * this field answer at once if the lock is held.
+   * If true, waits until the token loses the lock or its position in the wait queue, and then fails
+   * with FENCING_TOKEN_STALE. Older servers ignore this field and respond immediately if the lock
+   * is held.
    *
    * @generated from field: bool until_lost = 5;
    */
@@ -302,13 +301,13 @@ export const AwaitLockRequestSchema: GenMessage<AwaitLockRequest> = /*@__PURE__*
   messageDesc(file_flotilla_v1_lock, 4);
 
 /**
- * AwaitLockResponse says whether the lock is held.
+ * AwaitLockResponse is the response from AwaitLock.
  *
  * @generated from message flotilla.v1.AwaitLockResponse
  */
 export type AwaitLockResponse = Message<"flotilla.v1.AwaitLockResponse"> & {
   /**
-   * It is not held yet: ask again.
+   * True if the token is still in the wait queue. Call again to keep waiting.
    *
    * @generated from field: bool waiting = 1;
    */
@@ -323,42 +322,42 @@ export const AwaitLockResponseSchema: GenMessage<AwaitLockResponse> = /*@__PURE_
   messageDesc(file_flotilla_v1_lock, 5);
 
 /**
- * ReleaseLockRequest gives a lock back, or a place in the line for it.
+ * ReleaseLockRequest is the request for ReleaseLock.
  *
  * @generated from message flotilla.v1.ReleaseLockRequest
  */
 export type ReleaseLockRequest = Message<"flotilla.v1.ReleaseLockRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The lock.
+   * The name of the lock.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * The fencing token that AcquireLock gave. If it neither holds the lock nor waits for it, it
-   * is refused with FENCING_TOKEN_STALE; one that Campaign gave with LOCK_DIFFERS.
+   * The fencing token returned by AcquireLock. Fails with FENCING_TOKEN_STALE unless it belongs to
+   * a holder or waiter. A token from Campaign fails with LOCK_DIFFERS.
    *
    * @generated from field: uint64 token = 4;
    */
   token: bigint;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
@@ -373,7 +372,7 @@ export const ReleaseLockRequestSchema: GenMessage<ReleaseLockRequest> = /*@__PUR
   messageDesc(file_flotilla_v1_lock, 6);
 
 /**
- * ReleaseLockResponse says that the token holds nothing any more.
+ * ReleaseLockResponse is the response from ReleaseLock.
  *
  * @generated from message flotilla.v1.ReleaseLockResponse
  */
@@ -388,20 +387,20 @@ export const ReleaseLockResponseSchema: GenMessage<ReleaseLockResponse> = /*@__P
   messageDesc(file_flotilla_v1_lock, 7);
 
 /**
- * GetLockRequest asks about one lock.
+ * GetLockRequest is the request for GetLock.
  *
  * @generated from message flotilla.v1.GetLockRequest
  */
 export type GetLockRequest = Message<"flotilla.v1.GetLockRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The lock.
+   * The name of the lock.
    *
    * @generated from field: string name = 2;
    */
@@ -416,13 +415,13 @@ export const GetLockRequestSchema: GenMessage<GetLockRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_lock, 8);
 
 /**
- * GetLockResponse is one lock.
+ * GetLockResponse is the response from GetLock.
  *
  * @generated from message flotilla.v1.GetLockResponse
  */
 export type GetLockResponse = Message<"flotilla.v1.GetLockResponse"> & {
   /**
-   * Absent if nobody holds it.
+   * The lock. Unset if it is not held.
    *
    * @generated from field: flotilla.v1.Lock lock = 1;
    */
@@ -443,28 +442,28 @@ export const GetLockResponseSchema: GenMessage<GetLockResponse> = /*@__PURE__*/
  */
 export type ListLocksRequest = Message<"flotilla.v1.ListLocksRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Locks whose names begin with this; empty is all.
+   * If set, lists only locks whose names have this prefix.
    *
    * @generated from field: string prefix = 2;
    */
   prefix: string;
 
   /**
-   * Locks after this name, in byte order; empty is from the first.
+   * If set, the list starts after this name, in byte order.
    *
    * @generated from field: string after = 3;
    */
   after: string;
 
   /**
-   * At most this many; 0 is 1,000, which is the most.
+   * The page size. The default and maximum is 1,000.
    *
    * @generated from field: uint32 limit = 4;
    */
@@ -479,20 +478,20 @@ export const ListLocksRequestSchema: GenMessage<ListLocksRequest> = /*@__PURE__*
   messageDesc(file_flotilla_v1_lock, 10);
 
 /**
- * ListLocksResponse is a page of locks.
+ * ListLocksResponse is the response from ListLocks.
  *
  * @generated from message flotilla.v1.ListLocksResponse
  */
 export type ListLocksResponse = Message<"flotilla.v1.ListLocksResponse"> & {
   /**
-   * In byte order of their names.
+   * The results, sorted by name in byte order.
    *
    * @generated from field: repeated flotilla.v1.Lock locks = 1;
    */
   locks: Lock[];
 
   /**
-   * There are more: ask again after the last one.
+   * True if there are more results. Request the next page starting after the last result.
    *
    * @generated from field: bool more = 2;
    */
@@ -507,41 +506,42 @@ export const ListLocksResponseSchema: GenMessage<ListLocksResponse> = /*@__PURE_
   messageDesc(file_flotilla_v1_lock, 11);
 
 /**
- * ForceReleaseLockRequest takes a lock from its holders.
+ * ForceReleaseLockRequest is the request for ForceReleaseLock.
  *
  * @generated from message flotilla.v1.ForceReleaseLockRequest
  */
 export type ForceReleaseLockRequest = Message<"flotilla.v1.ForceReleaseLockRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The lock.
+   * The name of the lock.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * Take it from this holder alone, or put this one out of the line; 0 is all who hold it.
+   * If nonzero, removes only the holder or waiter with this token. By default, all holders are
+   * removed.
    *
    * @generated from field: uint64 token = 4;
    */
   token: bigint;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
@@ -556,13 +556,13 @@ export const ForceReleaseLockRequestSchema: GenMessage<ForceReleaseLockRequest> 
   messageDesc(file_flotilla_v1_lock, 12);
 
 /**
- * ForceReleaseLockResponse says who held the lock, or was put out of the line.
+ * ForceReleaseLockResponse is the response from ForceReleaseLock.
  *
  * @generated from message flotilla.v1.ForceReleaseLockResponse
  */
 export type ForceReleaseLockResponse = Message<"flotilla.v1.ForceReleaseLockResponse"> & {
   /**
-   * Empty if nobody did, or was.
+   * The holders or waiters that were removed, if any.
    *
    * @generated from field: repeated flotilla.v1.LockClaim released = 1;
    */
@@ -577,29 +577,26 @@ export const ForceReleaseLockResponseSchema: GenMessage<ForceReleaseLockResponse
   messageDesc(file_flotilla_v1_lock, 13);
 
 /**
- * LockService is locks by name.
+ * LockService provides named distributed locks.
  *
- * A lock can be held by one alone, shared by readers, or counted: held by so many at a time.
- * Who cannot have it at once can wait for it, in a line that is served in its order.
+ * A lock can be a mutex, a read-write lock or a semaphore. Waiters are served in FIFO order.
  *
- * A lock is held on a lease and is free in the moment in which the lease ends, also over
- * restarts and changes of leader; who waits leaves the line with its lease. Whoever asks for
- * one gets a fencing token, which is greater than all that the namespace has given out
- * before, so it grows from holder to holder. A write that carries it as its `fence` is refused
- * with FENCING_TOKEN_STALE unless the lock is held under it: so a holder that was paused, and
- * has lost the lock without noticing, changes nothing.
+ * Every holder and waiter is attached to a lease. When the lease ends, the lock is released or the
+ * waiter is removed immediately, even across restarts and leader changes. Each request gets a
+ * fencing token that is higher than all earlier tokens in the namespace. A write with this token in
+ * its `fence` fails with FENCING_TOKEN_STALE unless the token holds the lock. This prevents writes
+ * from a paused process that has lost the lock without noticing.
  *
- * Each call that takes a lock stands for itself, also on the same lease: two tasks of one
- * program keep each other out.
+ * Locks are not reentrant, even with the same lease, so two tasks in one process exclude each
+ * other.
  *
- * The permission `lock` goes by the names of locks as others do by keys. Locks and elections
- * share one set of names.
+ * The `lock` permission is scoped by lock name. Locks and elections share the same names.
  *
  * @generated from service flotilla.v1.LockService
  */
 export const LockService: GenService<{
   /**
-   * AcquireLock takes a lock, and waits for it if it is told to.
+   * AcquireLock acquires a lock, and can wait until it is available.
    *
    * @generated from rpc flotilla.v1.LockService.AcquireLock
    */
@@ -609,9 +606,8 @@ export const LockService: GenService<{
     output: typeof AcquireLockResponseSchema;
   },
   /**
-   * AwaitLock waits until a fencing token that stands in line holds its lock, or until one that
-   * holds it has lost it. Ask again whenever the connection is lost: the place in the line is
-   * kept.
+   * AwaitLock waits until a waiter acquires the lock, or until a holder loses it. Call it again
+   * after a disconnect. The waiter keeps its position in the wait queue.
    *
    * @generated from rpc flotilla.v1.LockService.AwaitLock
    */
@@ -621,7 +617,7 @@ export const LockService: GenService<{
     output: typeof AwaitLockResponseSchema;
   },
   /**
-   * ReleaseLock gives a lock back, or leaves the line for it.
+   * ReleaseLock releases a lock or leaves its wait queue.
    *
    * @generated from rpc flotilla.v1.LockService.ReleaseLock
    */
@@ -631,7 +627,7 @@ export const LockService: GenService<{
     output: typeof ReleaseLockResponseSchema;
   },
   /**
-   * GetLock tells who holds a lock, and who waits for it.
+   * GetLock returns a lock's holders and waiters.
    *
    * @generated from rpc flotilla.v1.LockService.GetLock
    */
@@ -641,7 +637,7 @@ export const LockService: GenService<{
     output: typeof GetLockResponseSchema;
   },
   /**
-   * ListLocks lists the locks that are held, by name.
+   * ListLocks lists held locks, sorted by name.
    *
    * @generated from rpc flotilla.v1.LockService.ListLocks
    */
@@ -651,10 +647,9 @@ export const LockService: GenService<{
     output: typeof ListLocksResponseSchema;
   },
   /**
-   * ForceReleaseLock takes a lock from all who hold it, whose fencing tokens are stale from
-   * then on, and gives it to those who wait. The holders are not asked, and their leases go
-   * on. Those that wait for the loss (AwaitLock, until_lost) hear of it at once. It takes the
-   * permission `admin`.
+   * ForceReleaseLock removes a lock's holders and grants the lock to the next waiters. The holders'
+   * fencing tokens become stale, but their leases are unaffected. Holders that are calling
+   * AwaitLock with `until_lost` are notified immediately. Requires the `admin` permission.
    *
    * @generated from rpc flotilla.v1.LockService.ForceReleaseLock
    */

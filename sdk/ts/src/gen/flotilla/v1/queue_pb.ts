@@ -19,111 +19,110 @@ export const file_flotilla_v1_queue: GenFile = /*@__PURE__*/
   fileDesc("ChdmbG90aWxsYS92MS9xdWV1ZS5wcm90bxILZmxvdGlsbGEudjEipQMKDVF1ZXVlU2V0dGluZ3MSLQoKdmlzaWJpbGl0eRgBIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIWCg5kZWxpdmVyaWVzX21heBgCIAEoDRIZChFkZWFkX2xldHRlcl9xdWV1ZRgDIAEoCRIsCglyZXRlbnRpb24YBCABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SKAoFZGVsYXkYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SFAoMbWVzc2FnZXNfbWF4GAYgASgEEi8KDGRlZHVwX3dpbmRvdxgHIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIMCgRmaWZvGAggASgIEg0KBXN0b3BzGAkgASgIEhUKDWluX2ZsaWdodF9tYXgYCiABKA0SHQoVZGVsaXZlcmllc19wZXJfc2Vjb25kGAsgASgBEhsKE2dyb3VwX2luX2ZsaWdodF9tYXgYDCABKA0SIwobZ3JvdXBfZGVsaXZlcmllc19wZXJfc2Vjb25kGA0gASgBIoEDCgpOZXdNZXNzYWdlEgwKBGJvZHkYASABKAwSOwoKYXR0cmlidXRlcxgCIAMoCzInLmZsb3RpbGxhLnYxLk5ld01lc3NhZ2UuQXR0cmlidXRlc0VudHJ5EigKBWRlbGF5GAMgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiYKAmF0GAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIQCghwcmlvcml0eRgFIAEoDRINCgVncm91cBgGIAEoCRIQCghkZWR1cF9pZBgHIAEoCRITCgthZnRlcl9sZWFzZRgIIAEoAxISCgp1bmlxdWVfa2V5GAkgASgJEi4KDHVuaXF1ZV91bnRpbBgKIAEoDjIYLmZsb3RpbGxhLnYxLlVuaXF1ZVVudGlsEhcKD2Zvcm1lcl9kZWR1cF9pZBgLIAEoCRoxCg9BdHRyaWJ1dGVzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASK8AQoTU2VuZE1lc3NhZ2VzUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgVxdWV1ZRgDIAEoCRIpCghtZXNzYWdlcxgEIAMoCzIXLmZsb3RpbGxhLnYxLk5ld01lc3NhZ2USIQoFZmVuY2UYBSABKAsyEi5mbG90aWxsYS52MS5GZW5jZRISCgppZl92ZXJzaW9uGAYgASgEEg0KBWxhcmdlGAcgASgIIkAKFFNlbmRNZXNzYWdlc1Jlc3BvbnNlEigKB3Jlc3VsdHMYASADKAsyFy5mbG90aWxsYS52MS5TZW5kUmVzdWx0Il8KClNlbmRSZXN1bHQSCgoCaWQYASABKAQSEQoJZHVwbGljYXRlGAIgASgIEiEKBWVycm9yGAMgASgLMhIuZmxvdGlsbGEudjEuRXJyb3ISDwoHcmVjZWlwdBgEIAEoCSL3AgoHTWVzc2FnZRIKCgJpZBgBIAEoBBIMCgRib2R5GAIgASgMEjgKCmF0dHJpYnV0ZXMYAyADKAsyJC5mbG90aWxsYS52MS5NZXNzYWdlLkF0dHJpYnV0ZXNFbnRyeRIQCghwcmlvcml0eRgEIAEoDRINCgVncm91cBgFIAEoCRIPCgdyZWNlaXB0GAYgASgJEhIKCmRlbGl2ZXJpZXMYByABKA0SKwoHc2VudF9hdBgIIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASEQoJZGVhZF9mcm9tGAkgASgJEg4KBnJlYXNvbhgKIAEoCRIXCg9kZWFkX2RlbGl2ZXJpZXMYCyABKA0SNgoSZmlyc3RfZGVsaXZlcmVkX2F0GAwgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBoxCg9BdHRyaWJ1dGVzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASKrAgoWUmVjZWl2ZU1lc3NhZ2VzUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgVxdWV1ZRgDIAEoCRINCgVsaW1pdBgEIAEoDRInCgR3YWl0GAUgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEi0KCnZpc2liaWxpdHkYBiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SDQoFbGVhc2UYByABKAMSIQoFZmVuY2UYCCABKAsyEi5mbG90aWxsYS52MS5GZW5jZRISCgppZl92ZXJzaW9uGAkgASgEEgwKBHJ1bnMYCiABKAgSDQoFZGF0ZWQYCyABKAgSEQoJc3FzX3J1bGVzGAwgASgIIk8KF1JlY2VpdmVNZXNzYWdlc1Jlc3BvbnNlEiYKCG1lc3NhZ2VzGAEgAygLMhQuZmxvdGlsbGEudjEuTWVzc2FnZRIMCgRvdmVyGAIgASgIImEKFEF3YWl0TWVzc2FnZXNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRINCgVxdWV1ZRgCIAEoCRInCgR3YWl0GAMgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uIiYKFUF3YWl0TWVzc2FnZXNSZXNwb25zZRINCgVyZWFkeRgBIAEoCCJ/ChJBY2tNZXNzYWdlc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDQoFcXVldWUYAyABKAkSEAoIcmVjZWlwdHMYBCADKAkSIQoFZmVuY2UYBSABKAsyEi5mbG90aWxsYS52MS5GZW5jZSJCChNBY2tNZXNzYWdlc1Jlc3BvbnNlEisKB3Jlc3VsdHMYASADKAsyGi5mbG90aWxsYS52MS5SZWNlaXB0UmVzdWx0IjIKDVJlY2VpcHRSZXN1bHQSIQoFZXJyb3IYASABKAsyEi5mbG90aWxsYS52MS5FcnJvciLgAQoTTmFja01lc3NhZ2VzUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgVxdWV1ZRgDIAEoCRIQCghyZWNlaXB0cxgEIAMoCRIoCgVkZWxheRgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIPCgd1bnRyaWVkGAYgASgIEiEKBWZlbmNlGAcgASgLMhIuZmxvdGlsbGEudjEuRmVuY2USDgoGcmVhc29uGAggASgJEhMKC2RlYWRfbGV0dGVyGAkgASgIIkMKFE5hY2tNZXNzYWdlc1Jlc3BvbnNlEisKB3Jlc3VsdHMYASADKAsyGi5mbG90aWxsYS52MS5SZWNlaXB0UmVzdWx0IrEBChVFeHRlbmRNZXNzYWdlc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDQoFcXVldWUYAyABKAkSEAoIcmVjZWlwdHMYBCADKAkSLQoKdmlzaWJpbGl0eRgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIhCgVmZW5jZRgGIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIkUKFkV4dGVuZE1lc3NhZ2VzUmVzcG9uc2USKwoHcmVzdWx0cxgBIAMoCzIaLmZsb3RpbGxhLnYxLlJlY2VpcHRSZXN1bHQi6AEKD1NldFF1ZXVlUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgVxdWV1ZRgDIAEoCRIsCghzZXR0aW5ncxgEIAEoCzIaLmZsb3RpbGxhLnYxLlF1ZXVlU2V0dGluZ3MSIQoFZmVuY2UYBSABKAsyEi5mbG90aWxsYS52MS5GZW5jZRIXCgppZl92ZXJzaW9uGAYgASgESACIAQESJgoFbm90ZXMYByABKAsyFy5mbG90aWxsYS52MS5RdWV1ZU5vdGVzQg0KC19pZl92ZXJzaW9uIm0KClF1ZXVlTm90ZXMSMQoFbm90ZXMYASADKAsyIi5mbG90aWxsYS52MS5RdWV1ZU5vdGVzLk5vdGVzRW50cnkaLAoKTm90ZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIhIKEFNldFF1ZXVlUmVzcG9uc2UigAIKBVF1ZXVlEgwKBG5hbWUYASABKAkSLAoIc2V0dGluZ3MYAiABKAsyGi5mbG90aWxsYS52MS5RdWV1ZVNldHRpbmdzEg0KBXJlYWR5GAMgASgEEhEKCWluX2ZsaWdodBgEIAEoBBIPCgdkZWxheWVkGAUgASgEEgwKBGRlYWQYBiABKAQSLQoJb2xkZXN0X2F0GAcgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIPCgdzdG9wcGVkGAggASgEEigKBmNvdW50cxgJIAEoCzIYLmZsb3RpbGxhLnYxLlF1ZXVlQ291bnRzEhAKCGF0X2xpbWl0GAogASgIIoABCgtRdWV1ZUNvdW50cxIMCgRzZW50GAEgASgEEhEKCWRlbGl2ZXJlZBgCIAEoBBINCgVhY2tlZBgDIAEoBBIQCghyZXR1cm5lZBgEIAEoBBIMCgRkZWFkGAUgASgEEg8KB2V4cGlyZWQYBiABKAQSEAoIY2FuY2VsZWQYByABKAQiMwoPR2V0UXVldWVSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRINCgVxdWV1ZRgCIAEoCSJuChBHZXRRdWV1ZVJlc3BvbnNlEiEKBXF1ZXVlGAEgASgLMhIuZmxvdGlsbGEudjEuUXVldWUSDwoHdmVyc2lvbhgCIAEoBBImCgVub3RlcxgDIAEoCzIXLmZsb3RpbGxhLnYxLlF1ZXVlTm90ZXMiVAoRTGlzdFF1ZXVlc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEg4KBnByZWZpeBgCIAEoCRINCgVhZnRlchgDIAEoCRINCgVsaW1pdBgEIAEoDSJGChJMaXN0UXVldWVzUmVzcG9uc2USIgoGcXVldWVzGAEgAygLMhIuZmxvdGlsbGEudjEuUXVldWUSDAoEbW9yZRgCIAEoCCJsChNQZWVrTWVzc2FnZXNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRINCgVxdWV1ZRgCIAEoCRINCgVsaW1pdBgDIAEoDRIMCgRza2lwGAQgASgNEhYKDmJvZHlfYnl0ZXNfbWF4GAUgASgNIlIKFFBlZWtNZXNzYWdlc1Jlc3BvbnNlEiYKCG1lc3NhZ2VzGAEgAygLMhQuZmxvdGlsbGEudjEuTWVzc2FnZRISCgpib2R5X3NpemVzGAIgAygNInwKEVB1cmdlUXVldWVSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEg0KBXF1ZXVlGAMgASgJEg4KBnJlbW92ZRgEIAEoCBIhCgVmZW5jZRgFIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIiYKElB1cmdlUXVldWVSZXNwb25zZRIQCghtZXNzYWdlcxgBIAEoBCKeAQoWUmVkcml2ZU1lc3NhZ2VzUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgVxdWV1ZRgDIAEoCRIKCgJ0bxgEIAEoCRINCgVsaW1pdBgFIAEoDRIhCgVmZW5jZRgGIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlEhAKCGV4aXN0aW5nGAcgASgIIjYKF1JlZHJpdmVNZXNzYWdlc1Jlc3BvbnNlEg0KBW1vdmVkGAEgASgNEgwKBG1vcmUYAiABKAgiigEKElJlc3VtZUdyb3VwUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgVxdWV1ZRgDIAEoCRINCgVncm91cBgEIAEoCRIMCgRza2lwGAUgASgIEiEKBWZlbmNlGAYgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiJgoTUmVzdW1lR3JvdXBSZXNwb25zZRIPCgdyZXN1bWVkGAEgASgIImsKEUdldE1lc3NhZ2VSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRINCgVxdWV1ZRgCIAEoCRIKCgJpZBgDIAEoBBIoCgljYW1lX2JhY2sYBCABKAsyFS5mbG90aWxsYS52MS5DYW1lQmFjayIrCghDYW1lQmFjaxINCgVncm91cBgBIAEoCRIQCghwcmlvcml0eRgCIAEoDSKjAQoSR2V0TWVzc2FnZVJlc3BvbnNlEiUKB21lc3NhZ2UYASABKAsyFC5mbG90aWxsYS52MS5NZXNzYWdlEigKBXN0YXRlGAIgASgOMhkuZmxvdGlsbGEudjEuTWVzc2FnZVN0YXRlEioKBmR1ZV9hdBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASEAoIZm91bmRfYXQYBCABKAwitwEKFENhbmNlbE1lc3NhZ2VSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEg0KBXF1ZXVlGAMgASgJEgoKAmlkGAQgASgEEiEKBWZlbmNlGAUgASgLMhIuZmxvdGlsbGEudjEuRmVuY2USEAoIZm91bmRfYXQYBiABKAwSKAoJY2FtZV9iYWNrGAcgASgLMhUuZmxvdGlsbGEudjEuQ2FtZUJhY2siFwoVQ2FuY2VsTWVzc2FnZVJlc3BvbnNlIo0CChhSZXNjaGVkdWxlTWVzc2FnZVJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDQoFcXVldWUYAyABKAkSCgoCaWQYBCABKAQSKAoFZGVsYXkYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SJgoCYXQYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiEKBWZlbmNlGAcgASgLMhIuZmxvdGlsbGEudjEuRmVuY2USEAoIZm91bmRfYXQYCCABKAwSKAoJY2FtZV9iYWNrGAkgASgLMhUuZmxvdGlsbGEudjEuQ2FtZUJhY2siGwoZUmVzY2hlZHVsZU1lc3NhZ2VSZXNwb25zZSKaAQoVUmVkcml2ZU1lc3NhZ2VSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEg0KBXF1ZXVlGAMgASgJEgoKAmlkGAQgASgEEgoKAnRvGAUgASgJEiEKBWZlbmNlGAYgASgLMhIuZmxvdGlsbGEudjEuRmVuY2USEAoIZm91bmRfYXQYByABKAwiGAoWUmVkcml2ZU1lc3NhZ2VSZXNwb25zZSpaCgtVbmlxdWVVbnRpbBIcChhVTklRVUVfVU5USUxfVU5TUEVDSUZJRUQQABIWChJVTklRVUVfVU5USUxfQkVHVU4QARIVChFVTklRVUVfVU5USUxfRE9ORRACKn4KDE1lc3NhZ2VTdGF0ZRIdChlNRVNTQUdFX1NUQVRFX1VOU1BFQ0lGSUVEEAASFwoTTUVTU0FHRV9TVEFURV9SRUFEWRABEhkKFU1FU1NBR0VfU1RBVEVfREVMQVlFRBACEhsKF01FU1NBR0VfU1RBVEVfSU5fRkxJR0hUEAMyzwsKDFF1ZXVlU2VydmljZRJTCgxTZW5kTWVzc2FnZXMSIC5mbG90aWxsYS52MS5TZW5kTWVzc2FnZXNSZXF1ZXN0GiEuZmxvdGlsbGEudjEuU2VuZE1lc3NhZ2VzUmVzcG9uc2USXAoPUmVjZWl2ZU1lc3NhZ2VzEiMuZmxvdGlsbGEudjEuUmVjZWl2ZU1lc3NhZ2VzUmVxdWVzdBokLmZsb3RpbGxhLnYxLlJlY2VpdmVNZXNzYWdlc1Jlc3BvbnNlElsKDUF3YWl0TWVzc2FnZXMSIS5mbG90aWxsYS52MS5Bd2FpdE1lc3NhZ2VzUmVxdWVzdBoiLmZsb3RpbGxhLnYxLkF3YWl0TWVzc2FnZXNSZXNwb25zZSIDkAIBElAKC0Fja01lc3NhZ2VzEh8uZmxvdGlsbGEudjEuQWNrTWVzc2FnZXNSZXF1ZXN0GiAuZmxvdGlsbGEudjEuQWNrTWVzc2FnZXNSZXNwb25zZRJTCgxOYWNrTWVzc2FnZXMSIC5mbG90aWxsYS52MS5OYWNrTWVzc2FnZXNSZXF1ZXN0GiEuZmxvdGlsbGEudjEuTmFja01lc3NhZ2VzUmVzcG9uc2USWQoORXh0ZW5kTWVzc2FnZXMSIi5mbG90aWxsYS52MS5FeHRlbmRNZXNzYWdlc1JlcXVlc3QaIy5mbG90aWxsYS52MS5FeHRlbmRNZXNzYWdlc1Jlc3BvbnNlEkcKCFNldFF1ZXVlEhwuZmxvdGlsbGEudjEuU2V0UXVldWVSZXF1ZXN0Gh0uZmxvdGlsbGEudjEuU2V0UXVldWVSZXNwb25zZRJMCghHZXRRdWV1ZRIcLmZsb3RpbGxhLnYxLkdldFF1ZXVlUmVxdWVzdBodLmZsb3RpbGxhLnYxLkdldFF1ZXVlUmVzcG9uc2UiA5ACARJSCgpMaXN0UXVldWVzEh4uZmxvdGlsbGEudjEuTGlzdFF1ZXVlc1JlcXVlc3QaHy5mbG90aWxsYS52MS5MaXN0UXVldWVzUmVzcG9uc2UiA5ACARJYCgxQZWVrTWVzc2FnZXMSIC5mbG90aWxsYS52MS5QZWVrTWVzc2FnZXNSZXF1ZXN0GiEuZmxvdGlsbGEudjEuUGVla01lc3NhZ2VzUmVzcG9uc2UiA5ACARJNCgpQdXJnZVF1ZXVlEh4uZmxvdGlsbGEudjEuUHVyZ2VRdWV1ZVJlcXVlc3QaHy5mbG90aWxsYS52MS5QdXJnZVF1ZXVlUmVzcG9uc2USXAoPUmVkcml2ZU1lc3NhZ2VzEiMuZmxvdGlsbGEudjEuUmVkcml2ZU1lc3NhZ2VzUmVxdWVzdBokLmZsb3RpbGxhLnYxLlJlZHJpdmVNZXNzYWdlc1Jlc3BvbnNlElAKC1Jlc3VtZUdyb3VwEh8uZmxvdGlsbGEudjEuUmVzdW1lR3JvdXBSZXF1ZXN0GiAuZmxvdGlsbGEudjEuUmVzdW1lR3JvdXBSZXNwb25zZRJSCgpHZXRNZXNzYWdlEh4uZmxvdGlsbGEudjEuR2V0TWVzc2FnZVJlcXVlc3QaHy5mbG90aWxsYS52MS5HZXRNZXNzYWdlUmVzcG9uc2UiA5ACARJWCg1DYW5jZWxNZXNzYWdlEiEuZmxvdGlsbGEudjEuQ2FuY2VsTWVzc2FnZVJlcXVlc3QaIi5mbG90aWxsYS52MS5DYW5jZWxNZXNzYWdlUmVzcG9uc2USYgoRUmVzY2hlZHVsZU1lc3NhZ2USJS5mbG90aWxsYS52MS5SZXNjaGVkdWxlTWVzc2FnZVJlcXVlc3QaJi5mbG90aWxsYS52MS5SZXNjaGVkdWxlTWVzc2FnZVJlc3BvbnNlElkKDlJlZHJpdmVNZXNzYWdlEiIuZmxvdGlsbGEudjEuUmVkcml2ZU1lc3NhZ2VSZXF1ZXN0GiMuZmxvdGlsbGEudjEuUmVkcml2ZU1lc3NhZ2VSZXNwb25zZWIGcHJvdG8z", [file_flotilla_v1_error, file_flotilla_v1_fence, file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
- * QueueSettings is how a queue goes about its messages.
+ * QueueSettings configures a queue.
  *
  * @generated from message flotilla.v1.QueueSettings
  */
 export type QueueSettings = Message$1<"flotilla.v1.QueueSettings"> & {
   /**
-   * How long whoever receives a message has it, unless he asks for another time: up to 12 h;
-   * absent is 30 s. Outages do not count.
+   * The visibility timeout for receives that do not specify one. Defaults to 30 s, up to 12 h. The
+   * timer pauses during outages.
    *
    * @generated from field: google.protobuf.Duration visibility = 1;
    */
   visibility?: Duration | undefined;
 
   /**
-   * After how many deliveries a message that nobody acknowledged is a dead letter, 1 to 1,000;
-   * 0 is never.
+   * The number of delivery attempts before a message is dead-lettered, up to 1,000. 0 means
+   * unlimited.
    *
    * @generated from field: uint32 deliveries_max = 2;
    */
   deliveriesMax: number;
 
   /**
-   * The queue that gets dead letters: another one. It must be set if deliveries_max is. See also
-   * NackMessagesRequest.dead_letter.
+   * The dead-letter queue, which must be a different queue. Required if deliveries_max is set. See
+   * also NackMessagesRequest.dead_letter.
    *
    * @generated from field: string dead_letter_queue = 3;
    */
   deadLetterQueue: string;
 
   /**
-   * How long a message is kept that nobody acknowledges, from when it may be received: 1 min to 365 d;
-   * absent is for good. Outages do not count.
+   * How long to keep an unacknowledged message after it becomes available, from 1 min to 365 d.
+   * Defaults to forever. The timer pauses during outages.
    *
    * @generated from field: google.protobuf.Duration retention = 4;
    */
   retention?: Duration | undefined;
 
   /**
-   * How long after it was sent a message waits at least before it is received: up to 365 d. Outages
-   * count.
+   * The minimum delay between sending and delivery, up to 365 d. The timer runs during outages.
    *
    * @generated from field: google.protobuf.Duration delay = 5;
    */
   delay?: Duration | undefined;
 
   /**
-   * How many messages the queue holds at most; 0 is as many as the tenant's limit messages_max
-   * says, which holds in any case. What would pass it is refused with QUOTA_EXCEEDED.
+   * The queue's capacity. The tenant's messages_max limit is the default, and always applies. A
+   * full queue rejects messages with QUOTA_EXCEEDED.
    *
    * @generated from field: uint64 messages_max = 6;
    */
   messagesMax: bigint;
 
   /**
-   * For how long a `dedup_id` keeps the same message out: up to 24 h; absent is 5 min. Outages do not
-   * count.
+   * The deduplication window for `dedup_id`. Defaults to 5 min, up to 24 h. The timer pauses during
+   * outages.
    *
    * @generated from field: google.protobuf.Duration dedup_window = 7;
    */
   dedupWindow?: Duration | undefined;
 
   /**
-   * First in, first out: each group's messages come in the order in which they were sent, the
-   * next one once that before it is acknowledged or a dead letter. It can be changed only while
-   * the queue is empty, and so can the delay of such a queue.
+   * If true, each group's messages are delivered in send order, each after the previous message is
+   * acknowledged or dead-lettered. This setting, and a FIFO queue's delay, can be changed only
+   * while the queue is empty.
    *
    * @generated from field: bool fifo = 8;
    */
   fifo: boolean;
 
   /**
-   * With fifo: a group whose message has had all its deliveries stops there, in place of going on
-   * without it, until ResumeGroup.
+   * If true, a FIFO group stops when a message runs out of delivery attempts, until you call
+   * ResumeGroup. By default, the group continues without the message.
    *
    * @generated from field: bool stops = 9;
    */
   stops: boolean;
 
   /**
-   * How many messages may be under way at a time, over all who receive, up to 1,000,000; 0 is any number. A
-   * queue at this limit, or the next one, is as one that is empty: who receives waits. What is lowered takes
-   * nothing from anybody.
+   * The maximum number of in-flight messages across all consumers, up to 1,000,000. 0 means
+   * unlimited. At this limit or the rate limit, the queue appears empty to consumers. Lowering a
+   * limit does not affect messages already in flight.
    *
    * @generated from field: uint32 in_flight_max = 10;
    */
   inFlightMax: number;
 
   /**
-   * How many deliveries a second there may be, over all who receive, from one a day (0.0000116) to 100,000; 0 is
-   * any number. After a rest those of one second can come at once, and one in any case.
+   * The delivery rate limit across all consumers, from 0.0000116 (one per day) to 100,000. 0 means
+   * unlimited. The burst size is one second's worth of deliveries, and at least one.
    *
    * @generated from field: double deliveries_per_second = 11;
    */
   deliveriesPerSecond: number;
 
   /**
-   * The same as in_flight_max for each group. The others are served meanwhile. Queues that are first in, first
-   * out have none: there it is one.
+   * Like in_flight_max, but per group. A group at its limit does not block other groups. Not
+   * available for FIFO queues, where the limit is always one.
    *
    * @generated from field: uint32 group_in_flight_max = 12;
    */
   groupInFlightMax: number;
 
   /**
-   * The same as deliveries_per_second for each group.
+   * Like deliveries_per_second, but per group.
    *
    * @generated from field: double group_deliveries_per_second = 13;
    */
@@ -144,15 +143,15 @@ export const QueueSettingsSchema: GenMessage<QueueSettings> = /*@__PURE__*/
  */
 export type NewMessage = Message$1<"flotilla.v1.NewMessage"> & {
   /**
-   * Up to 256 KiB of anything.
+   * The message body: up to 256 KiB of arbitrary bytes.
    *
    * @generated from field: bytes body = 1;
    */
   body: Uint8Array;
 
   /**
-   * Up to 32 facts about it, with names of up to 128 bytes and up to 16 KiB in all. Those of the
-   * W3C trace context, such as `traceparent`, carry traces. If `aws.sender` is present, the server
+   * Up to 32 key-value pairs, 16 KiB in total, with names of up to 128 bytes. W3C Trace Context
+   * attributes such as `traceparent` propagate traces. If `aws.sender` is present, the server
    * replaces its value with the caller's access key ID, or removes it if the caller has no API key.
    *
    * @generated from field: map<string, string> attributes = 2;
@@ -160,60 +159,61 @@ export type NewMessage = Message$1<"flotilla.v1.NewMessage"> & {
   attributes: { [key: string]: string };
 
   /**
-   * Nobody receives it before this time has passed: up to 365 d. It takes the place of the
-   * queue's delay. Outages count.
+   * The delivery delay, up to 365 d. It overrides the queue's delay. The timer runs during outages.
    *
    * @generated from field: google.protobuf.Duration delay = 3;
    */
   delay?: Duration | undefined;
 
   /**
-   * Nobody receives it before this moment, up to 365 d away, in place of `delay`.
+   * The earliest delivery time, up to 365 d ahead. An alternative to `delay`.
    *
    * @generated from field: google.protobuf.Timestamp at = 4;
    */
   at?: Timestamp | undefined;
 
   /**
-   * 0 to 9: a message comes before all that wait with a lower one. Queues that are first in,
-   * first out have none.
+   * The priority, from 0 to 9. Higher priorities are delivered first. Not available for FIFO
+   * queues.
    *
    * @generated from field: uint32 priority = 5;
    */
   priority: number;
 
   /**
-   * The group that it belongs to: up to 128 bytes.
+   * The message group ID, up to 128 bytes.
    *
    * @generated from field: string group = 6;
    */
   group: string;
 
   /**
-   * Messages with the same one are one, within the queue's dedup_window: up to 128 bytes.
+   * The deduplication ID, up to 128 bytes. Later messages with the same ID are discarded within the
+   * queue's dedup_window.
    *
    * @generated from field: string dedup_id = 7;
    */
   dedupId: string;
 
   /**
-   * What is left behind for others: nobody receives it before this lease has ended, and then it is
-   * there in the same commit. SendResult.receipt takes it back until then. It takes the permission
-   * `queue_receive`, too.
+   * If set, the message is held until this lease ends, and becomes available in the same commit.
+   * Until then, you can withdraw it with SendResult.receipt. Also requires the `queue-receive`
+   * permission.
    *
    * @generated from field: int64 after_lease = 8;
    */
   afterLease: bigint;
 
   /**
-   * Of the messages with the same one a queue has one at a time, for as long as unique_until says: up to 128 bytes.
+   * If set, the queue holds only one message with this key at a time, for the period set by
+   * unique_until. Up to 128 bytes.
    *
    * @generated from field: string unique_key = 9;
    */
   uniqueKey: string;
 
   /**
-   * Until when this message keeps others with its unique_key out. Set both, or none.
+   * How long this message blocks others with the same unique_key. Set both fields or neither.
    *
    * @generated from field: flotilla.v1.UniqueUntil unique_until = 10;
    */
@@ -242,21 +242,21 @@ export const NewMessageSchema: GenMessage<NewMessage> = /*@__PURE__*/
  */
 export type SendMessagesRequest = Message$1<"flotilla.v1.SendMessagesRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The queue: 1 to 256 bytes.
+   * The name of the queue, 1 to 256 bytes.
    *
    * @generated from field: string queue = 3;
    */
@@ -270,22 +270,22 @@ export type SendMessagesRequest = Message$1<"flotilla.v1.SendMessagesRequest"> &
   messages: NewMessage[];
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
   fence?: Fence | undefined;
 
   /**
-   * Refuse it with VERSION_MISMATCH unless this is the queue's version; 0 is any.
+   * If nonzero, the request fails with VERSION_MISMATCH unless this is the queue's version.
    *
    * @generated from field: uint64 if_version = 6;
    */
   ifVersion: bigint;
 
   /**
-   * Each message may have 1.5 MiB in its body and attributes together, and names of attributes 256 bytes.
-   * Everybody who receives from the queue has to be ready for that.
+   * If true, allows up to 1.5 MiB per message (body and attributes combined) and attribute names of
+   * up to 256 bytes. All of the queue's consumers must be able to handle these sizes.
    *
    * @generated from field: bool large = 7;
    */
@@ -300,13 +300,13 @@ export const SendMessagesRequestSchema: GenMessage<SendMessagesRequest> = /*@__P
   messageDesc(file_flotilla_v1_queue, 2);
 
 /**
- * SendMessagesResponse says what became of the messages.
+ * SendMessagesResponse is the response from SendMessages.
  *
  * @generated from message flotilla.v1.SendMessagesResponse
  */
 export type SendMessagesResponse = Message$1<"flotilla.v1.SendMessagesResponse"> & {
   /**
-   * One for each message, in their order.
+   * One result per message, in request order.
    *
    * @generated from field: repeated flotilla.v1.SendResult results = 1;
    */
@@ -321,37 +321,36 @@ export const SendMessagesResponseSchema: GenMessage<SendMessagesResponse> = /*@_
   messageDesc(file_flotilla_v1_queue, 3);
 
 /**
- * SendResult is what became of one message.
+ * SendResult is the outcome of sending one message.
  *
  * @generated from message flotilla.v1.SendResult
  */
 export type SendResult = Message$1<"flotilla.v1.SendResult"> & {
   /**
-   * The message's number, greater than those of all before it in the namespace. 0 if there is an
-   * error.
+   * The message ID, which is higher than all earlier IDs in the namespace. 0 on error.
    *
    * @generated from field: uint64 id = 1;
    */
   id: bigint;
 
   /**
-   * It was sent before, under the same `dedup_id`, or another one has its `unique_key`: `id` is of that one, and
-   * nothing was added.
+   * True if the message was discarded because of its `dedup_id` or `unique_key`. `id` then
+   * identifies the original message.
    *
    * @generated from field: bool duplicate = 2;
    */
   duplicate: boolean;
 
   /**
-   * Why it was refused.
+   * The error, if the message was rejected.
    *
    * @generated from field: flotilla.v1.Error error = 3;
    */
   error?: Error | undefined;
 
   /**
-   * Of a message with `after_lease`: AckMessages takes the message back with it, and NackMessages
-   * has it received at once.
+   * Set for a message with `after_lease`. Pass it to AckMessages to withdraw the message, or to
+   * NackMessages to make it available immediately.
    *
    * @generated from field: string receipt = 4;
    */
@@ -372,50 +371,50 @@ export const SendResultSchema: GenMessage<SendResult> = /*@__PURE__*/
  */
 export type Message = Message$1<"flotilla.v1.Message"> & {
   /**
-   * Its number.
+   * The message ID.
    *
    * @generated from field: uint64 id = 1;
    */
   id: bigint;
 
   /**
-   * What was sent.
+   * The message body.
    *
    * @generated from field: bytes body = 2;
    */
   body: Uint8Array;
 
   /**
-   * Facts about it.
+   * The message's key-value attributes.
    *
    * @generated from field: map<string, string> attributes = 3;
    */
   attributes: { [key: string]: string };
 
   /**
-   * Its priority.
+   * The priority.
    *
    * @generated from field: uint32 priority = 4;
    */
   priority: number;
 
   /**
-   * The group that it belongs to.
+   * The message group ID.
    *
    * @generated from field: string group = 5;
    */
   group: string;
 
   /**
-   * What AckMessages, NackMessages and ExtendMessages take: it names this delivery, and is stale
-   * once the message is delivered again.
+   * Identifies this delivery in AckMessages, NackMessages and ExtendMessages. It becomes stale when
+   * the message is redelivered.
    *
    * @generated from field: string receipt = 6;
    */
   receipt: string;
 
   /**
-   * Which delivery it is: 1 is the first.
+   * The delivery count, starting at 1.
    *
    * @generated from field: uint32 deliveries = 7;
    */
@@ -429,28 +428,30 @@ export type Message = Message$1<"flotilla.v1.Message"> & {
   sentAt?: Timestamp | undefined;
 
   /**
-   * Of a dead letter: the queue that it comes from.
+   * For a dead letter, the source queue.
    *
    * @generated from field: string dead_from = 9;
    */
   deadFrom: string;
 
   /**
-   * Why it came back last, and of a dead letter why it is one: what NackMessages said, or that its time was over.
+   * Why the message was last returned or dead-lettered: the reason passed to NackMessages, or a
+   * timeout.
    *
    * @generated from field: string reason = 10;
    */
   reason: string;
 
   /**
-   * Of a dead letter: how often it was delivered in the queue that it comes from.
+   * For a dead letter, the delivery count in the source queue.
    *
    * @generated from field: uint32 dead_deliveries = 11;
    */
   deadDeliveries: number;
 
   /**
-   * When it was first delivered in this queue, if a receiver has asked for that: see ReceiveMessagesRequest.dated.
+   * When the message was first delivered from this queue. Set only if a consumer has used
+   * ReceiveMessagesRequest.dated.
    *
    * @generated from field: google.protobuf.Timestamp first_delivered_at = 12;
    */
@@ -465,86 +466,88 @@ export const MessageSchema: GenMessage<Message> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_queue, 5);
 
 /**
- * ReceiveMessagesRequest asks for messages.
+ * ReceiveMessagesRequest is the request for ReceiveMessages.
  *
  * @generated from message flotilla.v1.ReceiveMessagesRequest
  */
 export type ReceiveMessagesRequest = Message$1<"flotilla.v1.ReceiveMessagesRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes. It is answered with the messages of the first answer that
-   * are still under way with their receipts: see ReceiveMessagesResponse.over.
+   * An idempotency key that makes retries safe. Up to 64 bytes. A retry returns the messages from
+   * the original response that are still in flight with the same receipts. See
+   * ReceiveMessagesResponse.over.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The queue.
+   * The name of the queue.
    *
    * @generated from field: string queue = 3;
    */
   queue: string;
 
   /**
-   * At most so many, up to 100; 0 is one. There may be fewer in an answer than wait.
+   * The maximum number of messages to return. Defaults to 1, up to 100. The response may contain
+   * fewer messages than are available.
    *
    * @generated from field: uint32 limit = 4;
    */
   limit: number;
 
   /**
-   * How long to wait for the first one, up to 60 s; absent is not at all.
+   * How long to wait for a message, up to 60 s. By default, the call does not wait.
    *
    * @generated from field: google.protobuf.Duration wait = 5;
    */
   wait?: Duration | undefined;
 
   /**
-   * How long to keep them from others, 0 s to 12 h; absent is what the queue says.
+   * The visibility timeout, from 0 s to 12 h. Defaults to the queue's setting.
    *
    * @generated from field: google.protobuf.Duration visibility = 6;
    */
   visibility?: Duration | undefined;
 
   /**
-   * A lease with which they come back, if it ends before their time is over; 0 is none.
+   * An optional lease. If it ends before the visibility timeout, the messages return to the queue.
    *
    * @generated from field: int64 lease = 7;
    */
   lease: bigint;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 8;
    */
   fence?: Fence | undefined;
 
   /**
-   * Refuse it with VERSION_MISMATCH unless this is the queue's version; 0 is any.
+   * If nonzero, the request fails with VERSION_MISMATCH unless this is the queue's version.
    *
    * @generated from field: uint64 if_version = 9;
    */
   ifVersion: bigint;
 
   /**
-   * Of a queue that is first in, first out: take up to ten messages of a group at once, in their order. The group
-   * goes on when all of them are settled, and they keep their order when they come back, or become dead letters.
-   * A queue with `stops` gives one.
+   * If true, a FIFO queue delivers a run of up to ten messages per group, in order. The group
+   * continues once all of them are settled. They keep their order if they are returned or
+   * dead-lettered. A queue with `stops` delivers only one.
    *
    * @generated from field: bool runs = 10;
    */
   runs: boolean;
 
   /**
-   * Have Message.first_delivered_at set, for this and later deliveries.
+   * If true, sets Message.first_delivered_at for this and later deliveries.
    *
    * @generated from field: bool dated = 11;
    */
@@ -568,21 +571,21 @@ export const ReceiveMessagesRequestSchema: GenMessage<ReceiveMessagesRequest> = 
   messageDesc(file_flotilla_v1_queue, 6);
 
 /**
- * ReceiveMessagesResponse is messages.
+ * ReceiveMessagesResponse is the response from ReceiveMessages.
  *
  * @generated from message flotilla.v1.ReceiveMessagesResponse
  */
 export type ReceiveMessagesResponse = Message$1<"flotilla.v1.ReceiveMessagesResponse"> & {
   /**
-   * None if there are none.
+   * The received messages, if any.
    *
    * @generated from field: repeated flotilla.v1.Message messages = 1;
    */
   messages: Message[];
 
   /**
-   * There are none because all that this request has received, under its request id, was dealt with
-   * since, or others may have it: ask under another one.
+   * True if this is a retry, and all messages from the original response have since been settled or
+   * returned to the queue. Call again with a new request ID.
    *
    * @generated from field: bool over = 2;
    */
@@ -603,21 +606,21 @@ export const ReceiveMessagesResponseSchema: GenMessage<ReceiveMessagesResponse> 
  */
 export type AwaitMessagesRequest = Message$1<"flotilla.v1.AwaitMessagesRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The queue.
+   * The name of the queue.
    *
    * @generated from field: string queue = 2;
    */
   queue: string;
 
   /**
-   * How long to wait, up to an hour; absent is not at all.
+   * How long to wait, up to an hour. By default, the call does not wait.
    *
    * @generated from field: google.protobuf.Duration wait = 3;
    */
@@ -632,13 +635,13 @@ export const AwaitMessagesRequestSchema: GenMessage<AwaitMessagesRequest> = /*@_
   messageDesc(file_flotilla_v1_queue, 8);
 
 /**
- * AwaitMessagesResponse says whether there are any.
+ * AwaitMessagesResponse is the response from AwaitMessages.
  *
  * @generated from message flotilla.v1.AwaitMessagesResponse
  */
 export type AwaitMessagesResponse = Message$1<"flotilla.v1.AwaitMessagesResponse"> & {
   /**
-   * Somebody could receive a message. Others may be quicker.
+   * True if a message is available. Another consumer may receive it first.
    *
    * @generated from field: bool ready = 1;
    */
@@ -659,21 +662,22 @@ export const AwaitMessagesResponseSchema: GenMessage<AwaitMessagesResponse> = /*
  */
 export type AckMessagesRequest = Message$1<"flotilla.v1.AckMessagesRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes. Without it a retry finds stale receipts.
+   * An idempotency key that makes retries safe. Up to 64 bytes. Without it, a retry reports stale
+   * receipts.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The queue.
+   * The name of the queue.
    *
    * @generated from field: string queue = 3;
    */
@@ -687,7 +691,7 @@ export type AckMessagesRequest = Message$1<"flotilla.v1.AckMessagesRequest"> & {
   receipts: string[];
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
@@ -702,13 +706,13 @@ export const AckMessagesRequestSchema: GenMessage<AckMessagesRequest> = /*@__PUR
   messageDesc(file_flotilla_v1_queue, 10);
 
 /**
- * AckMessagesResponse says what became of them.
+ * AckMessagesResponse is the response from AckMessages.
  *
  * @generated from message flotilla.v1.AckMessagesResponse
  */
 export type AckMessagesResponse = Message$1<"flotilla.v1.AckMessagesResponse"> & {
   /**
-   * One for each receipt, in their order.
+   * One result per receipt, in request order.
    *
    * @generated from field: repeated flotilla.v1.ReceiptResult results = 1;
    */
@@ -723,13 +727,13 @@ export const AckMessagesResponseSchema: GenMessage<AckMessagesResponse> = /*@__P
   messageDesc(file_flotilla_v1_queue, 11);
 
 /**
- * ReceiptResult is what became of one receipt.
+ * ReceiptResult is the outcome for one receipt.
  *
  * @generated from message flotilla.v1.ReceiptResult
  */
 export type ReceiptResult = Message$1<"flotilla.v1.ReceiptResult"> & {
   /**
-   * Why nothing was done, such as RECEIPT_STALE; absent if it was.
+   * The error, such as RECEIPT_STALE. Unset on success.
    *
    * @generated from field: flotilla.v1.Error error = 1;
    */
@@ -744,27 +748,27 @@ export const ReceiptResultSchema: GenMessage<ReceiptResult> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_queue, 12);
 
 /**
- * NackMessagesRequest gives messages back.
+ * NackMessagesRequest is the request for NackMessages.
  *
  * @generated from message flotilla.v1.NackMessagesRequest
  */
 export type NackMessagesRequest = Message$1<"flotilla.v1.NackMessagesRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The queue.
+   * The name of the queue.
    *
    * @generated from field: string queue = 3;
    */
@@ -778,37 +782,38 @@ export type NackMessagesRequest = Message$1<"flotilla.v1.NackMessagesRequest"> &
   receipts: string[];
 
   /**
-   * After how long they may be received again, up to 12 h; absent is at once. Outages count.
+   * The delay before redelivery. Defaults to 0, up to 12 h. The timer runs during outages.
    *
    * @generated from field: google.protobuf.Duration delay = 5;
    */
   delay?: Duration | undefined;
 
   /**
-   * The deliveries do not count, as nobody has tried: for those who shut down.
+   * If true, the deliveries do not count as attempts. Use it to return unprocessed messages during
+   * shutdown.
    *
    * @generated from field: bool untried = 6;
    */
   untried: boolean;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 7;
    */
   fence?: Fence | undefined;
 
   /**
-   * Why, for people: up to 1 KiB. Message.reason tells it from then on. The reason is dropped if storing it
-   * for all the receipts would exceed stored_bytes_max.
+   * A human-readable reason, up to 1 KiB, which is stored in Message.reason. It is dropped if
+   * storing it for all the receipts would exceed stored_bytes_max.
    *
    * @generated from field: string reason = 8;
    */
   reason: string;
 
   /**
-   * Never again: the messages are dead letters at once, however many deliveries they have left. If the queue has no
-   * dead_letter_queue they go to the one that is named as it is, with "/dead" behind.
+   * If true, dead-letters the messages immediately, regardless of their remaining attempts. If the
+   * queue has no dead_letter_queue, they go to QUEUE/dead.
    *
    * @generated from field: bool dead_letter = 9;
    */
@@ -823,13 +828,13 @@ export const NackMessagesRequestSchema: GenMessage<NackMessagesRequest> = /*@__P
   messageDesc(file_flotilla_v1_queue, 13);
 
 /**
- * NackMessagesResponse says what became of them.
+ * NackMessagesResponse is the response from NackMessages.
  *
  * @generated from message flotilla.v1.NackMessagesResponse
  */
 export type NackMessagesResponse = Message$1<"flotilla.v1.NackMessagesResponse"> & {
   /**
-   * One for each receipt, in their order.
+   * One result per receipt, in request order.
    *
    * @generated from field: repeated flotilla.v1.ReceiptResult results = 1;
    */
@@ -844,27 +849,27 @@ export const NackMessagesResponseSchema: GenMessage<NackMessagesResponse> = /*@_
   messageDesc(file_flotilla_v1_queue, 14);
 
 /**
- * ExtendMessagesRequest keeps messages from others.
+ * ExtendMessagesRequest is the request for ExtendMessages.
  *
  * @generated from message flotilla.v1.ExtendMessagesRequest
  */
 export type ExtendMessagesRequest = Message$1<"flotilla.v1.ExtendMessagesRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The queue.
+   * The name of the queue.
    *
    * @generated from field: string queue = 3;
    */
@@ -878,14 +883,14 @@ export type ExtendMessagesRequest = Message$1<"flotilla.v1.ExtendMessagesRequest
   receipts: string[];
 
   /**
-   * For how long from now on, up to 12 h; absent is what the queue says.
+   * The new visibility timeout, measured from now, up to 12 h. Defaults to the queue's setting.
    *
    * @generated from field: google.protobuf.Duration visibility = 5;
    */
   visibility?: Duration | undefined;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 6;
    */
@@ -900,13 +905,13 @@ export const ExtendMessagesRequestSchema: GenMessage<ExtendMessagesRequest> = /*
   messageDesc(file_flotilla_v1_queue, 15);
 
 /**
- * ExtendMessagesResponse says what became of them.
+ * ExtendMessagesResponse is the response from ExtendMessages.
  *
  * @generated from message flotilla.v1.ExtendMessagesResponse
  */
 export type ExtendMessagesResponse = Message$1<"flotilla.v1.ExtendMessagesResponse"> & {
   /**
-   * One for each receipt, in their order.
+   * One result per receipt, in request order.
    *
    * @generated from field: repeated flotilla.v1.ReceiptResult results = 1;
    */
@@ -927,50 +932,51 @@ export const ExtendMessagesResponseSchema: GenMessage<ExtendMessagesResponse> = 
  */
 export type SetQueueRequest = Message$1<"flotilla.v1.SetQueueRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The queue.
+   * The name of the queue.
    *
    * @generated from field: string queue = 3;
    */
   queue: string;
 
   /**
-   * All of its settings: what is absent is the default from now on. Messages that are there
-   * already keep the delay and the time to be kept that they were sent with.
+   * The complete settings. Omitted settings revert to their defaults. Existing messages keep their
+   * original delay and retention.
    *
    * @generated from field: flotilla.v1.QueueSettings settings = 4;
    */
   settings?: QueueSettings | undefined;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
   fence?: Fence | undefined;
 
   /**
-   * Refuse it with VERSION_MISMATCH unless this is the queue's version. 0 is that there is no such queue; absent is any.
+   * If set, the request fails with VERSION_MISMATCH unless this is the queue's version. Use 0 to
+   * require that the queue does not exist.
    *
    * @generated from field: optional uint64 if_version = 6;
    */
   ifVersion?: bigint | undefined;
 
   /**
-   * All of its notes; absent leaves them as they are.
+   * If set, replaces all of the queue's notes.
    *
    * @generated from field: flotilla.v1.QueueNotes notes = 7;
    */
@@ -985,13 +991,14 @@ export const SetQueueRequestSchema: GenMessage<SetQueueRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_queue, 17);
 
 /**
- * QueueNotes is what programs note about a queue. They change nothing of how it works.
+ * QueueNotes is application-defined metadata. It does not affect the queue's behavior.
  *
  * @generated from message flotilla.v1.QueueNotes
  */
 export type QueueNotes = Message$1<"flotilla.v1.QueueNotes"> & {
   /**
-   * Up to 100 notes of 128 KiB in all. SQS's protocol keeps attributes and tags under names that begin with "sqs.".
+   * Up to 100 key-value pairs, 128 KiB in total. The SQS protocol stores attributes and tags under
+   * the "sqs." prefix.
    *
    * @generated from field: map<string, string> notes = 1;
    */
@@ -1006,7 +1013,7 @@ export const QueueNotesSchema: GenMessage<QueueNotes> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_queue, 18);
 
 /**
- * SetQueueResponse says that they are set.
+ * SetQueueResponse is the response from SetQueue.
  *
  * @generated from message flotilla.v1.SetQueueResponse
  */
@@ -1021,78 +1028,79 @@ export const SetQueueResponseSchema: GenMessage<SetQueueResponse> = /*@__PURE__*
   messageDesc(file_flotilla_v1_queue, 19);
 
 /**
- * Queue is a queue, and what is in it.
+ * Queue contains a queue's settings and statistics.
  *
  * @generated from message flotilla.v1.Queue
  */
 export type Queue = Message$1<"flotilla.v1.Queue"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string name = 1;
    */
   name: string;
 
   /**
-   * Its settings.
+   * The settings.
    *
    * @generated from field: flotilla.v1.QueueSettings settings = 2;
    */
   settings?: QueueSettings | undefined;
 
   /**
-   * Messages that wait to be received.
+   * The number of messages available for delivery.
    *
    * @generated from field: uint64 ready = 3;
    */
   ready: bigint;
 
   /**
-   * Messages that somebody has received and not acknowledged yet.
+   * The number of messages received but not yet acknowledged.
    *
    * @generated from field: uint64 in_flight = 4;
    */
   inFlight: bigint;
 
   /**
-   * Messages whose time has not come, or that wait for the end of a lease.
+   * The number of messages that are delayed or waiting for a lease to end.
    *
    * @generated from field: uint64 delayed = 5;
    */
   delayed: bigint;
 
   /**
-   * Messages in its dead-letter queue. 0 unless the caller has `queue_receive` or `inspect` on that queue.
+   * The number of messages in the dead-letter queue. 0 unless the caller has `queue-receive` or
+   * `inspect` on that queue.
    *
    * @generated from field: uint64 dead = 6;
    */
   dead: bigint;
 
   /**
-   * When the oldest of those that wait was sent; absent if none does. If more than 100 groups have
-   * messages waiting it is the oldest of the 100 that are served first.
+   * When the oldest available message was sent. Unset if there is none. Only the next 100 groups to
+   * be served are considered.
    *
    * @generated from field: google.protobuf.Timestamp oldest_at = 7;
    */
   oldestAt?: Timestamp | undefined;
 
   /**
-   * Groups that have stopped at a message: see QueueSettings.stops.
+   * The number of stopped groups. See QueueSettings.stops.
    *
    * @generated from field: uint64 stopped = 8;
    */
   stopped: bigint;
 
   /**
-   * What has happened to messages since the queue is there. A queue without settings in which
-   * nothing has been for 10 min is forgotten, and counts from 0.
+   * Totals since the queue was created. An unconfigured queue is removed after it has been empty
+   * for 10 min, which resets them.
    *
    * @generated from field: flotilla.v1.QueueCounts counts = 9;
    */
   counts?: QueueCounts | undefined;
 
   /**
-   * Nobody receives any for now, because of in_flight_max or deliveries_per_second.
+   * True if in_flight_max or deliveries_per_second is currently blocking deliveries.
    *
    * @generated from field: bool at_limit = 10;
    */
@@ -1107,55 +1115,55 @@ export const QueueSchema: GenMessage<Queue> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_queue, 20);
 
 /**
- * QueueCounts is counts of messages.
+ * QueueCounts contains a queue's cumulative counters.
  *
  * @generated from message flotilla.v1.QueueCounts
  */
 export type QueueCounts = Message$1<"flotilla.v1.QueueCounts"> & {
   /**
-   * Sent, those that came back from dead letters too.
+   * Messages sent, including redriven messages.
    *
    * @generated from field: uint64 sent = 1;
    */
   sent: bigint;
 
   /**
-   * Delivered, each time.
+   * Deliveries, including redeliveries.
    *
    * @generated from field: uint64 delivered = 2;
    */
   delivered: bigint;
 
   /**
-   * Acknowledged.
+   * Messages acknowledged.
    *
    * @generated from field: uint64 acked = 3;
    */
   acked: bigint;
 
   /**
-   * Given back, or not acknowledged in time.
+   * Deliveries that were nacked or timed out.
    *
    * @generated from field: uint64 returned = 4;
    */
   returned: bigint;
 
   /**
-   * That became dead letters.
+   * Messages dead-lettered.
    *
    * @generated from field: uint64 dead = 5;
    */
   dead: bigint;
 
   /**
-   * Removed because they were there for too long.
+   * Messages deleted at the end of their retention period.
    *
    * @generated from field: uint64 expired = 6;
    */
   expired: bigint;
 
   /**
-   * Removed by CancelMessage.
+   * Messages deleted by CancelMessage.
    *
    * @generated from field: uint64 canceled = 7;
    */
@@ -1170,20 +1178,20 @@ export const QueueCountsSchema: GenMessage<QueueCounts> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_queue, 21);
 
 /**
- * GetQueueRequest asks about one queue.
+ * GetQueueRequest is the request for GetQueue.
  *
  * @generated from message flotilla.v1.GetQueueRequest
  */
 export type GetQueueRequest = Message$1<"flotilla.v1.GetQueueRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The queue.
+   * The name of the queue.
    *
    * @generated from field: string queue = 2;
    */
@@ -1198,27 +1206,28 @@ export const GetQueueRequestSchema: GenMessage<GetQueueRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_queue, 22);
 
 /**
- * GetQueueResponse is one queue.
+ * GetQueueResponse is the response from GetQueue.
  *
  * @generated from message flotilla.v1.GetQueueResponse
  */
 export type GetQueueResponse = Message$1<"flotilla.v1.GetQueueResponse"> & {
   /**
-   * One that nothing was ever sent to is empty, with the default settings.
+   * The queue. A queue that has never been used is reported as empty, with default settings.
    *
    * @generated from field: flotilla.v1.Queue queue = 1;
    */
   queue?: Queue | undefined;
 
   /**
-   * A number that changes whenever its settings or notes do, and never comes back. 0 if there is no such queue.
+   * A number that changes whenever the settings or notes change, and is never reused. 0 if the
+   * queue does not exist.
    *
    * @generated from field: uint64 version = 2;
    */
   version: bigint;
 
   /**
-   * Absent if there are none.
+   * The queue's notes, if any.
    *
    * @generated from field: flotilla.v1.QueueNotes notes = 3;
    */
@@ -1239,28 +1248,28 @@ export const GetQueueResponseSchema: GenMessage<GetQueueResponse> = /*@__PURE__*
  */
 export type ListQueuesRequest = Message$1<"flotilla.v1.ListQueuesRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Queues whose names begin with this; empty is all.
+   * If set, lists only queues whose names have this prefix.
    *
    * @generated from field: string prefix = 2;
    */
   prefix: string;
 
   /**
-   * Queues after this name, in byte order; empty is from the first.
+   * If set, the list starts after this name, in byte order.
    *
    * @generated from field: string after = 3;
    */
   after: string;
 
   /**
-   * At most this many; 0 is 100, which is the most.
+   * The page size. The default and maximum is 100.
    *
    * @generated from field: uint32 limit = 4;
    */
@@ -1275,20 +1284,20 @@ export const ListQueuesRequestSchema: GenMessage<ListQueuesRequest> = /*@__PURE_
   messageDesc(file_flotilla_v1_queue, 24);
 
 /**
- * ListQueuesResponse is a page of queues.
+ * ListQueuesResponse is the response from ListQueues.
  *
  * @generated from message flotilla.v1.ListQueuesResponse
  */
 export type ListQueuesResponse = Message$1<"flotilla.v1.ListQueuesResponse"> & {
   /**
-   * In byte order of their names.
+   * The results, sorted by name in byte order.
    *
    * @generated from field: repeated flotilla.v1.Queue queues = 1;
    */
   queues: Queue[];
 
   /**
-   * There are more: ask again after the last one.
+   * True if there are more results. Request the next page starting after the last result.
    *
    * @generated from field: bool more = 2;
    */
@@ -1303,41 +1312,42 @@ export const ListQueuesResponseSchema: GenMessage<ListQueuesResponse> = /*@__PUR
   messageDesc(file_flotilla_v1_queue, 25);
 
 /**
- * PeekMessagesRequest asks for messages without receiving them.
+ * PeekMessagesRequest is the request for PeekMessages.
  *
  * @generated from message flotilla.v1.PeekMessagesRequest
  */
 export type PeekMessagesRequest = Message$1<"flotilla.v1.PeekMessagesRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The queue.
+   * The name of the queue.
    *
    * @generated from field: string queue = 2;
    */
   queue: string;
 
   /**
-   * At most so many, up to 100; 0 is 10. An answer ends early after 1 MiB of bodies, cut or not.
+   * The maximum number of messages to return. Defaults to 10, up to 100. The response ends early
+   * after 1 MiB of bodies, measured before truncation.
    *
    * @generated from field: uint32 limit = 3;
    */
   limit: number;
 
   /**
-   * Leave out the first so many, up to 10,000. Messages move up as those before them leave.
+   * The number of messages to skip, up to 10,000. Positions shift as messages leave the queue.
    *
    * @generated from field: uint32 skip = 4;
    */
   skip: number;
 
   /**
-   * Cut each body to this many bytes; 0 leaves them whole.
+   * If nonzero, truncates each body to this many bytes.
    *
    * @generated from field: uint32 body_bytes_max = 5;
    */
@@ -1352,20 +1362,21 @@ export const PeekMessagesRequestSchema: GenMessage<PeekMessagesRequest> = /*@__P
   messageDesc(file_flotilla_v1_queue, 26);
 
 /**
- * PeekMessagesResponse is messages.
+ * PeekMessagesResponse is the response from PeekMessages.
  *
  * @generated from message flotilla.v1.PeekMessagesResponse
  */
 export type PeekMessagesResponse = Message$1<"flotilla.v1.PeekMessagesResponse"> & {
   /**
-   * Without receipts, group by group, the group first that is served first.
+   * The messages, without receipts. They are listed by group, in the order that the groups will be
+   * served.
    *
    * @generated from field: repeated flotilla.v1.Message messages = 1;
    */
   messages: Message[];
 
   /**
-   * The size of each whole body in bytes, in the order of the messages, if `body_bytes_max` was set.
+   * The untruncated size of each body in bytes, in message order. Set only with `body_bytes_max`.
    *
    * @generated from field: repeated uint32 body_sizes = 2;
    */
@@ -1386,35 +1397,35 @@ export const PeekMessagesResponseSchema: GenMessage<PeekMessagesResponse> = /*@_
  */
 export type PurgeQueueRequest = Message$1<"flotilla.v1.PurgeQueueRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The queue.
+   * The name of the queue.
    *
    * @generated from field: string queue = 3;
    */
   queue: string;
 
   /**
-   * Remove the settings, too.
+   * If true, also deletes the queue's settings.
    *
    * @generated from field: bool remove = 4;
    */
   remove: boolean;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
@@ -1429,13 +1440,13 @@ export const PurgeQueueRequestSchema: GenMessage<PurgeQueueRequest> = /*@__PURE_
   messageDesc(file_flotilla_v1_queue, 28);
 
 /**
- * PurgeQueueResponse says what was removed.
+ * PurgeQueueResponse is the response from PurgeQueue.
  *
  * @generated from message flotilla.v1.PurgeQueueResponse
  */
 export type PurgeQueueResponse = Message$1<"flotilla.v1.PurgeQueueResponse"> & {
   /**
-   * How many messages there were. What they took is given back over the next seconds.
+   * The number of messages deleted. Their storage is reclaimed over the next few seconds.
    *
    * @generated from field: uint64 messages = 1;
    */
@@ -1450,56 +1461,57 @@ export const PurgeQueueResponseSchema: GenMessage<PurgeQueueResponse> = /*@__PUR
   messageDesc(file_flotilla_v1_queue, 29);
 
 /**
- * RedriveMessagesRequest sends dead letters back.
+ * RedriveMessagesRequest is the request for RedriveMessages.
  *
  * @generated from message flotilla.v1.RedriveMessagesRequest
  */
 export type RedriveMessagesRequest = Message$1<"flotilla.v1.RedriveMessagesRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The queue that has the dead letters.
+   * The name of the dead-letter queue.
    *
    * @generated from field: string queue = 3;
    */
   queue: string;
 
   /**
-   * Where to send them; empty is where each comes from, which takes the permission `queue_send`
-   * on all queues.
+   * The destination queue. Defaults to the message's source queue, which requires the `queue-send`
+   * permission on all queues.
    *
    * @generated from field: string to = 4;
    */
   to: string;
 
   /**
-   * At most so many, up to 1,000; 0 is 1,000.
+   * The number of messages to move. The default and maximum is 1,000.
    *
    * @generated from field: uint32 limit = 5;
    */
   limit: number;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 6;
    */
   fence?: Fence | undefined;
 
   /**
-   * Stop at a message whose queue is not there, instead of making that queue. If it is the first, refuse with WRONG_STATE.
+   * If true, stops at a message whose destination queue does not exist, instead of creating the
+   * queue. Fails with WRONG_STATE if that is the first message.
    *
    * @generated from field: bool existing = 7;
    */
@@ -1514,20 +1526,20 @@ export const RedriveMessagesRequestSchema: GenMessage<RedriveMessagesRequest> = 
   messageDesc(file_flotilla_v1_queue, 30);
 
 /**
- * RedriveMessagesResponse says how many were sent back.
+ * RedriveMessagesResponse is the response from RedriveMessages.
  *
  * @generated from message flotilla.v1.RedriveMessagesResponse
  */
 export type RedriveMessagesResponse = Message$1<"flotilla.v1.RedriveMessagesResponse"> & {
   /**
-   * So many, with their deliveries counted anew.
+   * The number of messages moved. Their delivery counts are reset.
    *
    * @generated from field: uint32 moved = 1;
    */
   moved: number;
 
   /**
-   * There are more: ask again.
+   * True if more messages remain. Call again to move them.
    *
    * @generated from field: bool more = 2;
    */
@@ -1542,49 +1554,49 @@ export const RedriveMessagesResponseSchema: GenMessage<RedriveMessagesResponse> 
   messageDesc(file_flotilla_v1_queue, 31);
 
 /**
- * ResumeGroupRequest has a group go on.
+ * ResumeGroupRequest is the request for ResumeGroup.
  *
  * @generated from message flotilla.v1.ResumeGroupRequest
  */
 export type ResumeGroupRequest = Message$1<"flotilla.v1.ResumeGroupRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The queue.
+   * The name of the queue.
    *
    * @generated from field: string queue = 3;
    */
   queue: string;
 
   /**
-   * The group.
+   * The message group ID.
    *
    * @generated from field: string group = 4;
    */
   group: string;
 
   /**
-   * Go on without the message at which it has stopped, which becomes a dead letter; else it is
-   * delivered again, with its deliveries counted anew.
+   * If true, dead-letters the message that stopped the group. Otherwise, the message is redelivered
+   * with its delivery count reset.
    *
    * @generated from field: bool skip = 5;
    */
   skip: boolean;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 6;
    */
@@ -1599,13 +1611,13 @@ export const ResumeGroupRequestSchema: GenMessage<ResumeGroupRequest> = /*@__PUR
   messageDesc(file_flotilla_v1_queue, 32);
 
 /**
- * ResumeGroupResponse says whether it had stopped.
+ * ResumeGroupResponse is the response from ResumeGroup.
  *
  * @generated from message flotilla.v1.ResumeGroupResponse
  */
 export type ResumeGroupResponse = Message$1<"flotilla.v1.ResumeGroupResponse"> & {
   /**
-   * It had.
+   * True if the group was stopped.
    *
    * @generated from field: bool resumed = 1;
    */
@@ -1620,34 +1632,34 @@ export const ResumeGroupResponseSchema: GenMessage<ResumeGroupResponse> = /*@__P
   messageDesc(file_flotilla_v1_queue, 33);
 
 /**
- * GetMessageRequest asks for one message.
+ * GetMessageRequest is the request for GetMessage.
  *
  * @generated from message flotilla.v1.GetMessageRequest
  */
 export type GetMessageRequest = Message$1<"flotilla.v1.GetMessageRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The queue.
+   * The name of the queue.
    *
    * @generated from field: string queue = 2;
    */
   queue: string;
 
   /**
-   * The message's number, as SendMessages has returned it.
+   * The message ID returned by SendMessages.
    *
    * @generated from field: uint64 id = 3;
    */
   id: bigint;
 
   /**
-   * Where to look for it; absent is everywhere.
+   * If set, narrows the search. By default, the whole queue is scanned.
    *
    * @generated from field: flotilla.v1.CameBack came_back = 4;
    */
@@ -1662,21 +1674,21 @@ export const GetMessageRequestSchema: GenMessage<GetMessageRequest> = /*@__PURE_
   messageDesc(file_flotilla_v1_queue, 34);
 
 /**
- * CameBack has a message looked for only among the first 10,000 of one group and priority that came back from a receiver, and
- * among the first 10,000 delayed ones. That is quick however many others wait.
+ * CameBack narrows a search to the first 10,000 returned messages of one group and priority, and
+ * the first 10,000 delayed messages. This is fast regardless of the queue's length.
  *
  * @generated from message flotilla.v1.CameBack
  */
 export type CameBack = Message$1<"flotilla.v1.CameBack"> & {
   /**
-   * The message's group.
+   * The message group ID.
    *
    * @generated from field: string group = 1;
    */
   group: string;
 
   /**
-   * Its priority.
+   * The priority.
    *
    * @generated from field: uint32 priority = 2;
    */
@@ -1691,34 +1703,34 @@ export const CameBackSchema: GenMessage<CameBack> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_queue, 35);
 
 /**
- * GetMessageResponse is one message.
+ * GetMessageResponse is the response from GetMessage.
  *
  * @generated from message flotilla.v1.GetMessageResponse
  */
 export type GetMessageResponse = Message$1<"flotilla.v1.GetMessageResponse"> & {
   /**
-   * Without a receipt; absent if there is none, or none any more.
+   * The message, without a receipt. Unset if it is not in the queue.
    *
    * @generated from field: flotilla.v1.Message message = 1;
    */
   message?: Message | undefined;
 
   /**
-   * What it waits for.
+   * The message's state.
    *
    * @generated from field: flotilla.v1.MessageState state = 2;
    */
   state: MessageState;
 
   /**
-   * When it may be received, if it is delayed.
+   * For a delayed message, when it becomes available.
    *
    * @generated from field: google.protobuf.Timestamp due_at = 3;
    */
   dueAt?: Timestamp | undefined;
 
   /**
-   * Where it was found: for the server.
+   * The message's storage position, for use by the server.
    *
    * @generated from field: bytes found_at = 4;
    */
@@ -1739,35 +1751,35 @@ export const GetMessageResponseSchema: GenMessage<GetMessageResponse> = /*@__PUR
  */
 export type CancelMessageRequest = Message$1<"flotilla.v1.CancelMessageRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The queue.
+   * The name of the queue.
    *
    * @generated from field: string queue = 3;
    */
   queue: string;
 
   /**
-   * The message's number.
+   * The message ID.
    *
    * @generated from field: uint64 id = 4;
    */
   id: bigint;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
@@ -1781,7 +1793,7 @@ export type CancelMessageRequest = Message$1<"flotilla.v1.CancelMessageRequest">
   foundAt: Uint8Array;
 
   /**
-   * Where to look for it; absent is everywhere.
+   * If set, narrows the search. By default, the whole queue is scanned.
    *
    * @generated from field: flotilla.v1.CameBack came_back = 7;
    */
@@ -1796,7 +1808,7 @@ export const CancelMessageRequestSchema: GenMessage<CancelMessageRequest> = /*@_
   messageDesc(file_flotilla_v1_queue, 37);
 
 /**
- * CancelMessageResponse says that it is removed.
+ * CancelMessageResponse is the response from CancelMessage.
  *
  * @generated from message flotilla.v1.CancelMessageResponse
  */
@@ -1811,55 +1823,56 @@ export const CancelMessageResponseSchema: GenMessage<CancelMessageResponse> = /*
   messageDesc(file_flotilla_v1_queue, 38);
 
 /**
- * RescheduleMessageRequest changes when one message is received. Without a time that is now.
+ * RescheduleMessageRequest changes a message's delivery time. Without `delay` or `at`, the message
+ * becomes available immediately.
  *
  * @generated from message flotilla.v1.RescheduleMessageRequest
  */
 export type RescheduleMessageRequest = Message$1<"flotilla.v1.RescheduleMessageRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The queue.
+   * The name of the queue.
    *
    * @generated from field: string queue = 3;
    */
   queue: string;
 
   /**
-   * The message's number.
+   * The message ID.
    *
    * @generated from field: uint64 id = 4;
    */
   id: bigint;
 
   /**
-   * Nobody receives it before this time has passed from now on: up to 365 d.
+   * The delivery delay, measured from now, up to 365 d.
    *
    * @generated from field: google.protobuf.Duration delay = 5;
    */
   delay?: Duration | undefined;
 
   /**
-   * Nobody receives it before this moment, up to 365 d away, in place of `delay`.
+   * The earliest delivery time, up to 365 d ahead. An alternative to `delay`.
    *
    * @generated from field: google.protobuf.Timestamp at = 6;
    */
   at?: Timestamp | undefined;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 7;
    */
@@ -1873,7 +1886,7 @@ export type RescheduleMessageRequest = Message$1<"flotilla.v1.RescheduleMessageR
   foundAt: Uint8Array;
 
   /**
-   * Where to look for it; absent is everywhere.
+   * If set, narrows the search. By default, the whole queue is scanned.
    *
    * @generated from field: flotilla.v1.CameBack came_back = 9;
    */
@@ -1888,7 +1901,7 @@ export const RescheduleMessageRequestSchema: GenMessage<RescheduleMessageRequest
   messageDesc(file_flotilla_v1_queue, 39);
 
 /**
- * RescheduleMessageResponse says that it is done.
+ * RescheduleMessageResponse is the response from RescheduleMessage.
  *
  * @generated from message flotilla.v1.RescheduleMessageResponse
  */
@@ -1903,48 +1916,49 @@ export const RescheduleMessageResponseSchema: GenMessage<RescheduleMessageRespon
   messageDesc(file_flotilla_v1_queue, 40);
 
 /**
- * RedriveMessageRequest sends one dead letter back.
+ * RedriveMessageRequest is the request for RedriveMessage.
  *
  * @generated from message flotilla.v1.RedriveMessageRequest
  */
 export type RedriveMessageRequest = Message$1<"flotilla.v1.RedriveMessageRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The queue that has the dead letter.
+   * The name of the dead-letter queue.
    *
    * @generated from field: string queue = 3;
    */
   queue: string;
 
   /**
-   * The message's number.
+   * The message ID.
    *
    * @generated from field: uint64 id = 4;
    */
   id: bigint;
 
   /**
-   * Where to send it; empty is where it comes from, which takes the permission `queue_send` on all queues.
+   * The destination queue. Defaults to the message's source queue, which requires the `queue-send`
+   * permission on all queues.
    *
    * @generated from field: string to = 5;
    */
   to: string;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 6;
    */
@@ -1966,7 +1980,7 @@ export const RedriveMessageRequestSchema: GenMessage<RedriveMessageRequest> = /*
   messageDesc(file_flotilla_v1_queue, 41);
 
 /**
- * RedriveMessageResponse says that it was sent back.
+ * RedriveMessageResponse is the response from RedriveMessage.
  *
  * @generated from message flotilla.v1.RedriveMessageResponse
  */
@@ -1981,27 +1995,28 @@ export const RedriveMessageResponseSchema: GenMessage<RedriveMessageResponse> = 
   messageDesc(file_flotilla_v1_queue, 42);
 
 /**
- * UniqueUntil is for how long a message keeps others with its unique_key out.
+ * UniqueUntil sets how long a message blocks others with the same unique_key.
  *
  * @generated from enum flotilla.v1.UniqueUntil
  */
 export enum UniqueUntil {
   /**
-   * Not said.
+   * Not set.
    *
    * @generated from enum value: UNIQUE_UNTIL_UNSPECIFIED = 0;
    */
   UNSPECIFIED = 0,
 
   /**
-   * Until somebody receives it, and again while it waits after it came back, unless another one has the key by then.
+   * Until the message is received. If it returns to the queue, it blocks duplicates again, unless
+   * another message has taken the key.
    *
    * @generated from enum value: UNIQUE_UNTIL_BEGUN = 1;
    */
   BEGUN = 1,
 
   /**
-   * Until it is acknowledged, a dead letter, or gone.
+   * Until the message is acknowledged, dead-lettered or deleted.
    *
    * @generated from enum value: UNIQUE_UNTIL_DONE = 2;
    */
@@ -2015,34 +2030,34 @@ export const UniqueUntilSchema: GenEnum<UniqueUntil> = /*@__PURE__*/
   enumDesc(file_flotilla_v1_queue, 0);
 
 /**
- * MessageState is what a message in a queue waits for.
+ * MessageState is the state of a message in a queue.
  *
  * @generated from enum flotilla.v1.MessageState
  */
 export enum MessageState {
   /**
-   * There is no message.
+   * The message was not found.
    *
    * @generated from enum value: MESSAGE_STATE_UNSPECIFIED = 0;
    */
   UNSPECIFIED = 0,
 
   /**
-   * Somebody who receives it.
+   * Available for delivery.
    *
    * @generated from enum value: MESSAGE_STATE_READY = 1;
    */
   READY = 1,
 
   /**
-   * Its time.
+   * Waiting for its delivery time.
    *
    * @generated from enum value: MESSAGE_STATE_DELAYED = 2;
    */
   DELAYED = 2,
 
   /**
-   * An acknowledgement by who has received it, or the end of a lease.
+   * Waiting for an acknowledgement, or for a lease to end.
    *
    * @generated from enum value: MESSAGE_STATE_IN_FLIGHT = 3;
    */
@@ -2056,36 +2071,31 @@ export const MessageStateSchema: GenEnum<MessageState> = /*@__PURE__*/
   enumDesc(file_flotilla_v1_queue, 1);
 
 /**
- * QueueService is queues of messages by name.
+ * QueueService provides named message queues.
  *
- * A message is delivered at least once: whoever receives it has it for as long as its
- * visibility lasts, and must acknowledge it before that is over; else others receive it again.
- * It is durable before SendMessages answers, and stays until it is acknowledged, or has been
- * there for as long as the queue keeps messages.
+ * Each message is delivered at least once. A consumer must acknowledge it within the visibility
+ * timeout, or it is redelivered. A message is durable before SendMessages returns, and is stored
+ * until it is acknowledged or its retention period ends.
  *
- * Delays go by the calendar, those of messages that were given back too: what has come due in an
- * outage can be received at once after it. Visibility, retention and the dedup window go by a clock
- * that stands still in an outage, so that none takes a message from whoever has it, deletes one or
- * lets one in twice.
+ * Delays, including nack delays, use wall-clock time: messages that become due during an outage are
+ * available as soon as it ends. Visibility, retention and deduplication timers pause during an
+ * outage.
  *
- * Of those who wait for messages of a queue, whoever has waited longest is told first of the next one.
+ * Waiting consumers are notified in FIFO order.
  *
- * A queue need not be made: it is there with its first message, and has the default settings
- * until SetQueue gives it others.
+ * A queue is created with its first message, and has default settings until you call SetQueue.
  *
- * Messages of a queue may belong to groups, such as one for each customer. Of two groups the one
- * that has fewer messages under way is served first, so nobody waits behind a group that sends
- * very many. In a queue that is first in, first out, a group's messages come one by one: the next
- * one only once that before it is acknowledged.
+ * Messages can belong to groups, such as one group per customer. The group with the fewest
+ * in-flight messages is served first, so a busy group cannot starve the others. A FIFO queue
+ * delivers each message only after the previous message in its group is acknowledged.
  *
- * The permissions `queue_send` and `queue_receive` go by the names of queues as others do by keys.
+ * The `queue-send` and `queue-receive` permissions are scoped by queue name.
  *
  * @generated from service flotilla.v1.QueueService
  */
 export const QueueService: GenService<{
   /**
-   * SendMessages adds messages to a queue. Each has its own answer: one that is refused keeps no
-   * other out.
+   * SendMessages adds messages to a queue. If one message is rejected, the others are still sent.
    *
    * @generated from rpc flotilla.v1.QueueService.SendMessages
    */
@@ -2095,7 +2105,7 @@ export const QueueService: GenService<{
     output: typeof SendMessagesResponseSchema;
   },
   /**
-   * ReceiveMessages gives out messages that wait, and waits for the first one if it is told to.
+   * ReceiveMessages receives available messages, with optional long polling.
    *
    * @generated from rpc flotilla.v1.QueueService.ReceiveMessages
    */
@@ -2105,8 +2115,8 @@ export const QueueService: GenService<{
     output: typeof ReceiveMessagesResponseSchema;
   },
   /**
-   * AwaitMessages waits until there may be something to receive. It is for those who wait on a
-   * stream, with WaitService: else ReceiveMessages waits by itself.
+   * AwaitMessages waits until a message may be available. It is intended for WaitService streams.
+   * Other clients can long-poll with ReceiveMessages.
    *
    * @generated from rpc flotilla.v1.QueueService.AwaitMessages
    */
@@ -2116,7 +2126,7 @@ export const QueueService: GenService<{
     output: typeof AwaitMessagesResponseSchema;
   },
   /**
-   * AckMessages removes messages that were dealt with.
+   * AckMessages acknowledges processed messages, which deletes them.
    *
    * @generated from rpc flotilla.v1.QueueService.AckMessages
    */
@@ -2126,7 +2136,7 @@ export const QueueService: GenService<{
     output: typeof AckMessagesResponseSchema;
   },
   /**
-   * NackMessages gives messages back that were not dealt with.
+   * NackMessages returns unprocessed messages to the queue.
    *
    * @generated from rpc flotilla.v1.QueueService.NackMessages
    */
@@ -2136,7 +2146,7 @@ export const QueueService: GenService<{
     output: typeof NackMessagesResponseSchema;
   },
   /**
-   * ExtendMessages keeps messages from others for longer.
+   * ExtendMessages extends the visibility timeout of messages.
    *
    * @generated from rpc flotilla.v1.QueueService.ExtendMessages
    */
@@ -2146,7 +2156,7 @@ export const QueueService: GenService<{
     output: typeof ExtendMessagesResponseSchema;
   },
   /**
-   * SetQueue sets all settings of a queue.
+   * SetQueue replaces all settings of a queue.
    *
    * @generated from rpc flotilla.v1.QueueService.SetQueue
    */
@@ -2156,7 +2166,7 @@ export const QueueService: GenService<{
     output: typeof SetQueueResponseSchema;
   },
   /**
-   * GetQueue tells the settings of a queue, and what is in it.
+   * GetQueue returns a queue's settings and statistics.
    *
    * @generated from rpc flotilla.v1.QueueService.GetQueue
    */
@@ -2176,7 +2186,7 @@ export const QueueService: GenService<{
     output: typeof ListQueuesResponseSchema;
   },
   /**
-   * PeekMessages tells messages that wait, without receiving them.
+   * PeekMessages returns available messages without receiving them.
    *
    * @generated from rpc flotilla.v1.QueueService.PeekMessages
    */
@@ -2186,8 +2196,8 @@ export const QueueService: GenService<{
     output: typeof PeekMessagesResponseSchema;
   },
   /**
-   * PurgeQueue removes all messages of a queue at once, those under way too, and leaves its
-   * settings; or the queue as a whole.
+   * PurgeQueue immediately deletes all messages in a queue, including in-flight messages. It can
+   * also delete the queue's settings.
    *
    * @generated from rpc flotilla.v1.QueueService.PurgeQueue
    */
@@ -2197,7 +2207,7 @@ export const QueueService: GenService<{
     output: typeof PurgeQueueResponseSchema;
   },
   /**
-   * RedriveMessages sends dead letters to the queues that they come from, or to another one.
+   * RedriveMessages moves dead letters back to their source queues, or to another queue.
    *
    * @generated from rpc flotilla.v1.QueueService.RedriveMessages
    */
@@ -2207,7 +2217,7 @@ export const QueueService: GenService<{
     output: typeof RedriveMessagesResponseSchema;
   },
   /**
-   * ResumeGroup has a group go on that has stopped at a message: see QueueSettings.stops.
+   * ResumeGroup resumes a stopped message group. See QueueSettings.stops.
    *
    * @generated from rpc flotilla.v1.QueueService.ResumeGroup
    */
@@ -2217,8 +2227,8 @@ export const QueueService: GenService<{
     output: typeof ResumeGroupResponseSchema;
   },
   /**
-   * GetMessage tells of one message by its number. The queue is searched for it, here and in the next three calls,
-   * which takes the longer the more messages there are.
+   * GetMessage returns a message by ID. Like CancelMessage, RescheduleMessage and RedriveMessage,
+   * it scans the queue, so it is slower on long queues.
    *
    * @generated from rpc flotilla.v1.QueueService.GetMessage
    */
@@ -2228,8 +2238,8 @@ export const QueueService: GenService<{
     output: typeof GetMessageResponseSchema;
   },
   /**
-   * CancelMessage removes one message that nobody has received. One that somebody has is refused with
-   * MESSAGE_IN_FLIGHT, here and in the next two calls.
+   * CancelMessage deletes a message by ID. It fails with MESSAGE_IN_FLIGHT if the message is in
+   * flight.
    *
    * @generated from rpc flotilla.v1.QueueService.CancelMessage
    */
@@ -2239,7 +2249,8 @@ export const QueueService: GenService<{
     output: typeof CancelMessageResponseSchema;
   },
   /**
-   * RescheduleMessage has one message received at another time, or now.
+   * RescheduleMessage changes a message's delivery time. It fails with MESSAGE_IN_FLIGHT if the
+   * message is in flight.
    *
    * @generated from rpc flotilla.v1.QueueService.RescheduleMessage
    */
@@ -2249,7 +2260,8 @@ export const QueueService: GenService<{
     output: typeof RescheduleMessageResponseSchema;
   },
   /**
-   * RedriveMessage sends one dead letter back.
+   * RedriveMessage redrives a single dead letter. It fails with MESSAGE_IN_FLIGHT if the message is
+   * in flight.
    *
    * @generated from rpc flotilla.v1.QueueService.RedriveMessage
    */

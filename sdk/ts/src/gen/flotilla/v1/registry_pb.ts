@@ -23,22 +23,22 @@ export const file_flotilla_v1_registry: GenFile = /*@__PURE__*/
  */
 export type Instance = Message<"flotilla.v1.Instance"> & {
   /**
-   * The service: a DNS name in lower case, such as `orders` or `orders.eu`, of up to 200 bytes.
+   * The service name: a lowercase DNS name of up to 200 bytes, such as `orders` or `orders.eu`.
    *
    * @generated from field: string service = 1;
    */
   service: string;
 
   /**
-   * Tells the instance apart from others of the service: 1 to 128 bytes.
+   * The instance ID, unique within the service. 1 to 128 bytes.
    *
    * @generated from field: string id = 2;
    */
   id: string;
 
   /**
-   * An IP address or a host name, without a port. The parts of a name have 1 to 63 letters, digits,
-   * `-` and `_`, and the name up to 253 bytes; a dot may end it.
+   * An IP address or host name, without a port. A host name can be up to 253 bytes, with an
+   * optional trailing dot. Each label has 1 to 63 letters, digits, hyphens or underscores.
    *
    * @generated from field: string address = 3;
    */
@@ -52,71 +52,72 @@ export type Instance = Message<"flotilla.v1.Instance"> & {
   port: number;
 
   /**
-   * Where it runs, such as a data center. Callers prefer instances of their own zone.
+   * The instance's location, such as a data center. Clients prefer instances in their own zone.
    *
    * @generated from field: string zone = 5;
    */
   zone: string;
 
   /**
-   * Its share of the traffic beside the others: 1 to 1,000, or 0 for the default of 100.
+   * The load balancing weight, from 1 to 1,000. Defaults to 100.
    *
    * @generated from field: uint32 weight = 6;
    */
   weight: number;
 
   /**
-   * The version of the program.
+   * The application's version.
    *
    * @generated from field: string version = 7;
    */
   version: string;
 
   /**
-   * Whatever else callers should know, up to 64 entries.
+   * Up to 64 application-defined key-value pairs.
    *
    * @generated from field: map<string, string> metadata = 8;
    */
   metadata: { [key: string]: string };
 
   /**
-   * How it is.
+   * The health status.
    *
    * @generated from field: flotilla.v1.Health health = 9;
    */
   health: Health;
 
   /**
-   * Why it is so, for people; up to 1 KiB. It is left out when the service has no room for it.
+   * A human-readable explanation of the status, up to 1 KiB. It is discarded if the service has
+   * reached its size limit.
    *
    * @generated from field: string health_note = 10;
    */
   healthNote: string;
 
   /**
-   * The lease it is registered on. Filled in by the server, like all that follows.
+   * Set by the server: the lease that the instance is attached to.
    *
    * @generated from field: int64 lease = 11;
    */
   lease: bigint;
 
   /**
-   * The token of the registration.
+   * Set by the server: the registration token.
    *
    * @generated from field: uint64 token = 12;
    */
   token: bigint;
 
   /**
-   * When it was registered.
+   * Set by the server: the registration time.
    *
    * @generated from field: google.protobuf.Timestamp since = 13;
    */
   since?: Timestamp | undefined;
 
   /**
-   * Its lease has ended, and it is still listed because too many others went at the same time:
-   * see ServiceSettings.
+   * Set by the server: true if the lease has ended, but the instance is still listed because many
+   * leases ended together. See ServiceSettings.
    *
    * @generated from field: bool doubtful = 14;
    */
@@ -137,53 +138,52 @@ export const InstanceSchema: GenMessage<Instance> = /*@__PURE__*/
  */
 export type RegisterInstanceRequest = Message<"flotilla.v1.RegisterInstanceRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The instance, encoded in up to 4 KiB without its health and the note. Everything that is left
-   * out is the default.
+   * The instance, up to 4 KiB when encoded, excluding its health and health note. Omitted fields
+   * revert to their defaults.
    *
    * @generated from field: flotilla.v1.Instance instance = 3;
    */
   instance?: Instance | undefined;
 
   /**
-   * The lease that the registration ends with. Without it the request is refused with
-   * LEASE_NOT_FOUND.
+   * The lease to attach the instance to. Fails with LEASE_NOT_FOUND if the lease does not exist.
    *
    * @generated from field: int64 lease = 4;
    */
   lease: bigint;
 
   /**
-   * Only change the registration that has this token. It is refused with INSTANCE_NOT_FOUND if
-   * that has ended. By default the instance takes over its id from whoever has it.
+   * If nonzero, updates only the registration with this token, and fails with INSTANCE_NOT_FOUND if
+   * it has ended. By default, the request replaces any instance with the same ID.
    *
    * @generated from field: uint64 token = 5;
    */
   token: bigint;
 
   /**
-   * The token of the registration that ended with an earlier lease. It is refused with
-   * NAME_TAKEN if another process has registered under the id since.
+   * When re-registering after losing a lease, the previous token. Fails with NAME_TAKEN if another
+   * process has since registered the same ID.
    *
    * @generated from field: uint64 former_token = 6;
    */
   formerToken: bigint;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 7;
    */
@@ -198,13 +198,13 @@ export const RegisterInstanceRequestSchema: GenMessage<RegisterInstanceRequest> 
   messageDesc(file_flotilla_v1_registry, 1);
 
 /**
- * RegisterInstanceResponse is the registration.
+ * RegisterInstanceResponse is the response from RegisterInstance.
  *
  * @generated from message flotilla.v1.RegisterInstanceResponse
  */
 export type RegisterInstanceResponse = Message<"flotilla.v1.RegisterInstanceResponse"> & {
   /**
-   * Names the registration in later requests.
+   * Identifies the registration in later requests.
    *
    * @generated from field: uint64 token = 1;
    */
@@ -225,56 +225,57 @@ export const RegisterInstanceResponseSchema: GenMessage<RegisterInstanceResponse
  */
 export type SetHealthRequest = Message<"flotilla.v1.SetHealthRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The service.
+   * The name of the service.
    *
    * @generated from field: string service = 3;
    */
   service: string;
 
   /**
-   * The instance. It is refused with INSTANCE_NOT_FOUND if there is none.
+   * The instance ID. Fails with INSTANCE_NOT_FOUND if the instance does not exist.
    *
    * @generated from field: string id = 4;
    */
   id: string;
 
   /**
-   * Only if the registration has this token; 0 is any.
+   * If nonzero, the registration must have this token.
    *
    * @generated from field: uint64 token = 5;
    */
   token: bigint;
 
   /**
-   * How it is from now on.
+   * The new health status.
    *
    * @generated from field: flotilla.v1.Health health = 6;
    */
   health: Health;
 
   /**
-   * Why, for people; up to 1 KiB. It is left out when the service has no room for it.
+   * A human-readable explanation of the status, up to 1 KiB. It is discarded if the service has
+   * reached its size limit.
    *
    * @generated from field: string note = 7;
    */
   note: string;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 8;
    */
@@ -310,42 +311,42 @@ export const SetHealthResponseSchema: GenMessage<SetHealthResponse> = /*@__PURE_
  */
 export type DeregisterInstanceRequest = Message<"flotilla.v1.DeregisterInstanceRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The service.
+   * The name of the service.
    *
    * @generated from field: string service = 3;
    */
   service: string;
 
   /**
-   * The instance.
+   * The instance ID.
    *
    * @generated from field: string id = 4;
    */
   id: string;
 
   /**
-   * Only if the registration has this token; 0 is any.
+   * If nonzero, the registration must have this token.
    *
    * @generated from field: uint64 token = 5;
    */
   token: bigint;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 6;
    */
@@ -360,13 +361,13 @@ export const DeregisterInstanceRequestSchema: GenMessage<DeregisterInstanceReque
   messageDesc(file_flotilla_v1_registry, 5);
 
 /**
- * DeregisterInstanceResponse reports what was removed.
+ * DeregisterInstanceResponse is the response from DeregisterInstance.
  *
  * @generated from message flotilla.v1.DeregisterInstanceResponse
  */
 export type DeregisterInstanceResponse = Message<"flotilla.v1.DeregisterInstanceResponse"> & {
   /**
-   * There was such a registration.
+   * True if the registration existed.
    *
    * @generated from field: bool deregistered = 1;
    */
@@ -381,27 +382,27 @@ export const DeregisterInstanceResponseSchema: GenMessage<DeregisterInstanceResp
   messageDesc(file_flotilla_v1_registry, 6);
 
 /**
- * AwaitInstanceRequest asks whether a registration goes on.
+ * AwaitInstanceRequest is the request for AwaitInstance.
  *
  * @generated from message flotilla.v1.AwaitInstanceRequest
  */
 export type AwaitInstanceRequest = Message<"flotilla.v1.AwaitInstanceRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The service.
+   * The name of the service.
    *
    * @generated from field: string service = 2;
    */
   service: string;
 
   /**
-   * The instance.
+   * The instance ID.
    *
    * @generated from field: string id = 3;
    */
@@ -415,7 +416,8 @@ export type AwaitInstanceRequest = Message<"flotilla.v1.AwaitInstanceRequest"> &
   token: bigint;
 
   /**
-   * How long to wait for its end, up to an hour; absent is not at all.
+   * How long to wait for the registration to end, up to an hour. By default, the call does not
+   * wait.
    *
    * @generated from field: google.protobuf.Duration wait = 5;
    */
@@ -430,21 +432,20 @@ export const AwaitInstanceRequestSchema: GenMessage<AwaitInstanceRequest> = /*@_
   messageDesc(file_flotilla_v1_registry, 7);
 
 /**
- * AwaitInstanceResponse says whether a registration goes on.
+ * AwaitInstanceResponse is the response from AwaitInstance.
  *
  * @generated from message flotilla.v1.AwaitInstanceResponse
  */
 export type AwaitInstanceResponse = Message<"flotilla.v1.AwaitInstanceResponse"> & {
   /**
-   * It has ended: the instance was deregistered, another process has registered under the id, or the
-   * lease has ended.
+   * True if the instance was deregistered or replaced, or its lease has ended.
    *
    * @generated from field: bool ended = 1;
    */
   ended: boolean;
 
   /**
-   * Another process has the id now.
+   * True if another process has registered the same ID.
    *
    * @generated from field: bool replaced = 2;
    */
@@ -459,56 +460,56 @@ export const AwaitInstanceResponseSchema: GenMessage<AwaitInstanceResponse> = /*
   messageDesc(file_flotilla_v1_registry, 8);
 
 /**
- * ResolveServiceRequest asks for the instances of a service.
+ * ResolveServiceRequest is the request for ResolveService.
  *
  * @generated from message flotilla.v1.ResolveServiceRequest
  */
 export type ResolveServiceRequest = Message<"flotilla.v1.ResolveServiceRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The service. It need not exist.
+   * The name of the service, which does not have to exist.
    *
    * @generated from field: string service = 2;
    */
   service: string;
 
   /**
-   * Leave out instances whose health is critical.
+   * If true, omits instances whose health is critical.
    *
    * @generated from field: bool healthy = 3;
    */
   healthy: boolean;
 
   /**
-   * Only instances of this zone.
+   * If set, returns only instances in this zone.
    *
    * @generated from field: string zone = 4;
    */
   zone: string;
 
   /**
-   * Only instances with all of this metadata.
+   * If set, returns only instances with all of these key-value pairs.
    *
    * @generated from field: map<string, string> metadata = 5;
    */
   metadata: { [key: string]: string };
 
   /**
-   * Wait while the version is this one, which the caller has already.
+   * The version that the caller already has. The call waits for a different version.
    *
    * @generated from field: optional uint64 known_version = 6;
    */
   knownVersion?: bigint | undefined;
 
   /**
-   * How long to wait for another version, up to an hour; absent is not at all. If it is still the
-   * known one after that, the instances are left out of the answer.
+   * How long to wait for a different version, up to an hour. By default, the call does not wait. If
+   * the version is unchanged, the response omits the instances.
    *
    * @generated from field: google.protobuf.Duration wait = 7;
    */
@@ -523,21 +524,21 @@ export const ResolveServiceRequestSchema: GenMessage<ResolveServiceRequest> = /*
   messageDesc(file_flotilla_v1_registry, 9);
 
 /**
- * ResolveServiceResponse is the state of a service.
+ * ResolveServiceResponse is the response from ResolveService.
  *
  * @generated from message flotilla.v1.ResolveServiceResponse
  */
 export type ResolveServiceResponse = Message<"flotilla.v1.ResolveServiceResponse"> & {
   /**
-   * Differs after each change; 0 if the service does not exist. It never goes back to an earlier
-   * state.
+   * A number that changes whenever the service changes, and never reverts to an earlier state. 0 if
+   * the service does not exist.
    *
    * @generated from field: uint64 version = 1;
    */
   version: bigint;
 
   /**
-   * The instances, ordered by id.
+   * The instances, sorted by ID.
    *
    * @generated from field: repeated flotilla.v1.Instance instances = 2;
    */
@@ -552,27 +553,27 @@ export const ResolveServiceResponseSchema: GenMessage<ResolveServiceResponse> = 
   messageDesc(file_flotilla_v1_registry, 10);
 
 /**
- * ObserveServiceRequest asks for the instances of a service, now and after each change.
+ * ObserveServiceRequest is the request for ObserveService.
  *
  * @generated from message flotilla.v1.ObserveServiceRequest
  */
 export type ObserveServiceRequest = Message<"flotilla.v1.ObserveServiceRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The service.
+   * The name of the service.
    *
    * @generated from field: string service = 2;
    */
   service: string;
 
   /**
-   * Leave out the version that the caller has already, from before the stream was lost.
+   * When reconnecting, the last version that the caller received. It is not sent again.
    *
    * @generated from field: optional uint64 known_version = 3;
    */
@@ -587,20 +588,20 @@ export const ObserveServiceRequestSchema: GenMessage<ObserveServiceRequest> = /*
   messageDesc(file_flotilla_v1_registry, 11);
 
 /**
- * ObserveServiceResponse is the state of a service.
+ * ObserveServiceResponse is the response from ObserveService.
  *
  * @generated from message flotilla.v1.ObserveServiceResponse
  */
 export type ObserveServiceResponse = Message<"flotilla.v1.ObserveServiceResponse"> & {
   /**
-   * As in ResolveServiceResponse.
+   * See ResolveServiceResponse.
    *
    * @generated from field: uint64 version = 1;
    */
   version: bigint;
 
   /**
-   * As in ResolveServiceResponse.
+   * See ResolveServiceResponse.
    *
    * @generated from field: repeated flotilla.v1.Instance instances = 2;
    */
@@ -615,23 +616,22 @@ export const ObserveServiceResponseSchema: GenMessage<ObserveServiceResponse> = 
   messageDesc(file_flotilla_v1_registry, 12);
 
 /**
- * ServiceSettings are the settings of a service.
+ * ServiceSettings configures a service.
  *
  * @generated from message flotilla.v1.ServiceSettings
  */
 export type ServiceSettings = Message<"flotilla.v1.ServiceSettings"> & {
   /**
-   * When more than this percentage of the instances lose their leases within a minute, the
-   * network is more likely to be at fault than they are: they stay listed, marked as doubtful,
-   * until they register again, are deregistered, or enough others have taken their place. 0 is
-   * off, which is the default.
+   * If more than this percentage of instances lose their leases within a minute, a network failure
+   * is the likely cause. The instances then stay listed as doubtful until they re-register, are
+   * deregistered, or enough replacements register. The default of 0 disables this.
    *
    * @generated from field: uint32 keep_percent = 1;
    */
   keepPercent: number;
 
   /**
-   * For how long doubtful instances stay at most: up to 24 h; absent is 1 h.
+   * The maximum time that doubtful instances stay listed. Defaults to 1 h, up to 24 h.
    *
    * @generated from field: google.protobuf.Duration keep_for = 2;
    */
@@ -652,28 +652,28 @@ export const ServiceSettingsSchema: GenMessage<ServiceSettings> = /*@__PURE__*/
  */
 export type ServiceInfo = Message<"flotilla.v1.ServiceInfo"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string name = 1;
    */
   name: string;
 
   /**
-   * The number of its instances, doubtful ones included.
+   * The number of instances, including doubtful instances.
    *
    * @generated from field: uint32 instances = 2;
    */
   instances: number;
 
   /**
-   * How many of them are not critical.
+   * The number of instances that are not critical.
    *
    * @generated from field: uint32 healthy = 3;
    */
   healthy: number;
 
   /**
-   * Its settings, if it has any.
+   * The settings, if any.
    *
    * @generated from field: flotilla.v1.ServiceSettings settings = 4;
    */
@@ -694,28 +694,28 @@ export const ServiceInfoSchema: GenMessage<ServiceInfo> = /*@__PURE__*/
  */
 export type ListServicesRequest = Message<"flotilla.v1.ListServicesRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Services whose names begin with this; empty is all.
+   * If set, lists only services whose names have this prefix.
    *
    * @generated from field: string prefix = 2;
    */
   prefix: string;
 
   /**
-   * Services after this name, in byte order; empty is from the first.
+   * If set, the list starts after this name, in byte order.
    *
    * @generated from field: string after = 3;
    */
   after: string;
 
   /**
-   * At most this many; 0 is 1,000, which is the most.
+   * The page size. The default and maximum is 1,000.
    *
    * @generated from field: uint32 limit = 4;
    */
@@ -730,20 +730,20 @@ export const ListServicesRequestSchema: GenMessage<ListServicesRequest> = /*@__P
   messageDesc(file_flotilla_v1_registry, 15);
 
 /**
- * ListServicesResponse is a page of services.
+ * ListServicesResponse is the response from ListServices.
  *
  * @generated from message flotilla.v1.ListServicesResponse
  */
 export type ListServicesResponse = Message<"flotilla.v1.ListServicesResponse"> & {
   /**
-   * In byte order of their names.
+   * The results, sorted by name in byte order.
    *
    * @generated from field: repeated flotilla.v1.ServiceInfo services = 1;
    */
   services: ServiceInfo[];
 
   /**
-   * There are more: ask again after the last one.
+   * True if there are more results. Request the next page starting after the last result.
    *
    * @generated from field: bool more = 2;
    */
@@ -764,35 +764,35 @@ export const ListServicesResponseSchema: GenMessage<ListServicesResponse> = /*@_
  */
 export type SetServiceRequest = Message<"flotilla.v1.SetServiceRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The service. It need not have instances.
+   * The name of the service, which does not need to have instances.
    *
    * @generated from field: string service = 3;
    */
   service: string;
 
   /**
-   * All settings; absent is the defaults.
+   * The complete settings. Omitted settings revert to their defaults.
    *
    * @generated from field: flotilla.v1.ServiceSettings settings = 4;
    */
   settings?: ServiceSettings | undefined;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
@@ -822,7 +822,7 @@ export const SetServiceResponseSchema: GenMessage<SetServiceResponse> = /*@__PUR
   messageDesc(file_flotilla_v1_registry, 18);
 
 /**
- * Health is how an instance says that it is.
+ * Health is an instance's self-reported health status.
  *
  * @generated from enum flotilla.v1.Health
  */
@@ -835,21 +835,21 @@ export enum Health {
   UNSPECIFIED = 0,
 
   /**
-   * It works.
+   * The instance is healthy.
    *
    * @generated from enum value: HEALTH_PASSING = 1;
    */
   PASSING = 1,
 
   /**
-   * It works, but something is wrong. It is still used.
+   * The instance is degraded, but still receives traffic.
    *
    * @generated from enum value: HEALTH_WARNING = 2;
    */
   WARNING = 2,
 
   /**
-   * It does not work, and callers should leave it out.
+   * The instance is unhealthy and should not receive traffic.
    *
    * @generated from enum value: HEALTH_CRITICAL = 3;
    */
@@ -863,19 +863,19 @@ export const HealthSchema: GenEnum<Health> = /*@__PURE__*/
   enumDesc(file_flotilla_v1_registry, 0);
 
 /**
- * RegistryService knows which instances of a service there are, and how to reach them.
+ * RegistryService provides service discovery.
  *
- * An instance is registered on a lease and is gone when that ends: no health check from outside
- * has to find out that it died. A service exists while it has instances or settings.
+ * Each instance is attached to a lease and is removed when the lease ends, so no external health
+ * check is needed to detect a crash. A service exists while it has instances or settings.
  *
- * Registering takes the permission `service-register`, and looking services up takes
- * `service-resolve`. Both go by the names of services as others do by keys.
+ * Registration requires the `service-register` permission, and lookups require `service-resolve`.
+ * Both are scoped by service name.
  *
  * @generated from service flotilla.v1.RegistryService
  */
 export const RegistryService: GenService<{
   /**
-   * RegisterInstance adds an instance to its service, or replaces what is known of it.
+   * RegisterInstance adds an instance to a service, or replaces its registration.
    *
    * @generated from rpc flotilla.v1.RegistryService.RegisterInstance
    */
@@ -895,7 +895,7 @@ export const RegistryService: GenService<{
     output: typeof SetHealthResponseSchema;
   },
   /**
-   * DeregisterInstance removes an instance. Its lease goes on.
+   * DeregisterInstance removes an instance. Its lease is unaffected.
    *
    * @generated from rpc flotilla.v1.RegistryService.DeregisterInstance
    */
@@ -905,8 +905,8 @@ export const RegistryService: GenService<{
     output: typeof DeregisterInstanceResponseSchema;
   },
   /**
-   * AwaitInstance tells whether a registration goes on, and can wait until it has ended: so a
-   * process learns that its instance was deregistered, or that another one has its id.
+   * AwaitInstance reports whether a registration has ended, and can wait until it does. Use it to
+   * detect that your instance was deregistered, or that another process has taken its ID.
    *
    * @generated from rpc flotilla.v1.RegistryService.AwaitInstance
    */
@@ -926,8 +926,8 @@ export const RegistryService: GenService<{
     output: typeof ResolveServiceResponseSchema;
   },
   /**
-   * ObserveService returns the instances of a service, and returns all of them again after each
-   * change. A slow caller, or one that was away, gets the newest state and not all between.
+   * ObserveService streams the full list of a service's instances, initially and after each change.
+   * A slow or reconnecting client receives the latest state and may miss intermediate states.
    *
    * @generated from rpc flotilla.v1.RegistryService.ObserveService
    */

@@ -17,33 +17,34 @@ export const file_flotilla_v1_schedule: GenFile = /*@__PURE__*/
   fileDesc("ChpmbG90aWxsYS92MS9zY2hlZHVsZS5wcm90bxILZmxvdGlsbGEudjEinQQKCFNjaGVkdWxlEgwKBG5hbWUYASABKAkSDgoEY3JvbhgCIAEoCUgAEioKBWV2ZXJ5GAMgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uSAASKAoCYXQYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wSAASDAoEem9uZRgFIAEoCRINCgVxdWV1ZRgGIAEoCRIMCgRib2R5GAcgASgMEjkKCmF0dHJpYnV0ZXMYCCADKAsyJS5mbG90aWxsYS52MS5TY2hlZHVsZS5BdHRyaWJ1dGVzRW50cnkSDQoFZ3JvdXAYCSABKAkSEAoIcHJpb3JpdHkYCiABKA0SJQoHb3ZlcmxhcBgLIAEoDjIULmZsb3RpbGxhLnYxLk92ZXJsYXASFQoIY2F0Y2hfdXAYDCABKA1IAYgBARIpCgZqaXR0ZXIYDSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SKwoHZW5kc19hdBgOIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDgoGcGF1c2VkGA8gASgIEigKB29mZnNldHMYECADKAsyFy5mbG90aWxsYS52MS5ab25lT2Zmc2V0GjEKD0F0dHJpYnV0ZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBQgYKBHdoZW5CCwoJX2NhdGNoX3VwIioKClpvbmVPZmZzZXQSDAoEZnJvbRgBIAEoAxIOCgZvZmZzZXQYAiABKAUinAIKC1NjaGVkdWxlUnVuEg4KBm51bWJlchgBIAEoBBIqCgZkdWVfYXQYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhIKCm1lc3NhZ2VfaWQYAyABKAQSKwoHc2VudF9hdBgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDgoGbWFudWFsGAUgASgIEg8KB3NraXBwZWQYBiABKAkSLwoLbGFzdF9kdWVfYXQYByABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg0KBWNvdW50GAggASgEEg0KBWdvaW5nGAkgASgIEg0KBXdhaXRzGAsgASgIEhEKCXVuY291bnRlZBgKIAEoCCKHAQoSUHV0U2NoZWR1bGVSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEicKCHNjaGVkdWxlGAMgASgLMhUuZmxvdGlsbGEudjEuU2NoZWR1bGUSIQoFZmVuY2UYBCABKAsyEi5mbG90aWxsYS52MS5GZW5jZSJCChNQdXRTY2hlZHVsZVJlc3BvbnNlEisKB25leHRfYXQYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wIkMKEkdldFNjaGVkdWxlUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDAoEbmFtZRgCIAEoCRIMCgRuZXh0GAMgASgNIpQBChNHZXRTY2hlZHVsZVJlc3BvbnNlEicKCHNjaGVkdWxlGAEgASgLMhUuZmxvdGlsbGEudjEuU2NoZWR1bGUSKAoEbmV4dBgCIAMoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASKgoIc2tpcHBpbmcYAyABKAsyGC5mbG90aWxsYS52MS5TY2hlZHVsZVJ1biJXChRMaXN0U2NoZWR1bGVzUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDgoGcHJlZml4GAIgASgJEg0KBWFmdGVyGAMgASgJEg0KBWxpbWl0GAQgASgNIloKFUxpc3RTY2hlZHVsZXNSZXNwb25zZRIzCglzY2hlZHVsZXMYASADKAsyIC5mbG90aWxsYS52MS5HZXRTY2hlZHVsZVJlc3BvbnNlEgwKBG1vcmUYAiABKAgiMgoPTGlzdFJ1bnNSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRIMCgRuYW1lGAIgASgJIjoKEExpc3RSdW5zUmVzcG9uc2USJgoEcnVucxgBIAMoCzIYLmZsb3RpbGxhLnYxLlNjaGVkdWxlUnVuIn4KFFBhdXNlU2NoZWR1bGVSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEgwKBG5hbWUYAyABKAkSDgoGcmVzdW1lGAQgASgIEiEKBWZlbmNlGAUgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiFwoVUGF1c2VTY2hlZHVsZVJlc3BvbnNlImwKElJ1blNjaGVkdWxlUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEiEKBWZlbmNlGAQgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiKQoTUnVuU2NoZWR1bGVSZXNwb25zZRISCgptZXNzYWdlX2lkGAEgASgEIm8KFURlbGV0ZVNjaGVkdWxlUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEiEKBWZlbmNlGAQgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiKQoWRGVsZXRlU2NoZWR1bGVSZXNwb25zZRIPCgdkZWxldGVkGAEgASgIKl4KB092ZXJsYXASFwoTT1ZFUkxBUF9VTlNQRUNJRklFRBAAEhAKDE9WRVJMQVBfU0tJUBABEhUKEU9WRVJMQVBfUVVFVUVfT05FEAISEQoNT1ZFUkxBUF9BTExPVxADMuoECg9TY2hlZHVsZVNlcnZpY2USUAoLUHV0U2NoZWR1bGUSHy5mbG90aWxsYS52MS5QdXRTY2hlZHVsZVJlcXVlc3QaIC5mbG90aWxsYS52MS5QdXRTY2hlZHVsZVJlc3BvbnNlElUKC0dldFNjaGVkdWxlEh8uZmxvdGlsbGEudjEuR2V0U2NoZWR1bGVSZXF1ZXN0GiAuZmxvdGlsbGEudjEuR2V0U2NoZWR1bGVSZXNwb25zZSIDkAIBElsKDUxpc3RTY2hlZHVsZXMSIS5mbG90aWxsYS52MS5MaXN0U2NoZWR1bGVzUmVxdWVzdBoiLmZsb3RpbGxhLnYxLkxpc3RTY2hlZHVsZXNSZXNwb25zZSIDkAIBEkwKCExpc3RSdW5zEhwuZmxvdGlsbGEudjEuTGlzdFJ1bnNSZXF1ZXN0Gh0uZmxvdGlsbGEudjEuTGlzdFJ1bnNSZXNwb25zZSIDkAIBElYKDVBhdXNlU2NoZWR1bGUSIS5mbG90aWxsYS52MS5QYXVzZVNjaGVkdWxlUmVxdWVzdBoiLmZsb3RpbGxhLnYxLlBhdXNlU2NoZWR1bGVSZXNwb25zZRJQCgtSdW5TY2hlZHVsZRIfLmZsb3RpbGxhLnYxLlJ1blNjaGVkdWxlUmVxdWVzdBogLmZsb3RpbGxhLnYxLlJ1blNjaGVkdWxlUmVzcG9uc2USWQoORGVsZXRlU2NoZWR1bGUSIi5mbG90aWxsYS52MS5EZWxldGVTY2hlZHVsZVJlcXVlc3QaIy5mbG90aWxsYS52MS5EZWxldGVTY2hlZHVsZVJlc3BvbnNlYgZwcm90bzM", [file_flotilla_v1_fence, file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
- * Schedule is when to send what.
+ * Schedule defines a message and when to send it.
  *
  * @generated from message flotilla.v1.Schedule
  */
 export type Schedule = Message<"flotilla.v1.Schedule"> & {
   /**
-   * Its name: 1 to 256 bytes.
+   * The name of the schedule, 1 to 256 bytes.
    *
    * @generated from field: string name = 1;
    */
   name: string;
 
   /**
-   * When it is due. One must be set.
+   * When the schedule runs. Required.
    *
    * @generated from oneof flotilla.v1.Schedule.when
    */
   when: {
     /**
-     * A cron line of five fields (minute, hour, day of month, month, day of week), or of six with
-     * seconds before them, or one such as `@daily`.
+     * A cron expression with five fields (minute, hour, day of month, month, day of week) and an
+     * optional leading seconds field, or a shortcut such as `@daily`.
      *
-     * If it names both days of the month and days of the week, a day that matches either is enough. If
-     * one of the two begins with a star, also as in `*\/2`, a day has to match both, as cron has it.
+     * If both day of month and day of week are set, either can match. As in standard cron, both
+     * must match if one of them starts with an asterisk, as in `*\/2`.
      *
-     * When clocks change, a line that names its hours is due once on that day: at its time, or right
-     * after the gap if there is none, and at the first of two. One for every hour keeps its pace.
+     * On a daylight saving change, an expression with fixed hours runs once. A skipped time runs
+     * right after the gap, and a repeated time runs at its first occurrence. An expression that
+     * matches every hour keeps its interval.
      *
      * @generated from field: string cron = 2;
      */
@@ -51,7 +52,7 @@ export type Schedule = Message<"flotilla.v1.Schedule"> & {
     case: "cron";
   } | {
     /**
-     * So much time after the schedule was made, again and again: 1 s to 365 d.
+     * A fixed interval from 1 s to 365 d, measured from the schedule's creation.
      *
      * @generated from field: google.protobuf.Duration every = 3;
      */
@@ -59,7 +60,7 @@ export type Schedule = Message<"flotilla.v1.Schedule"> & {
     case: "every";
   } | {
     /**
-     * Once, at this moment.
+     * The time of a one-off run.
      *
      * @generated from field: google.protobuf.Timestamp at = 4;
      */
@@ -68,7 +69,7 @@ export type Schedule = Message<"flotilla.v1.Schedule"> & {
   } | { case: undefined; value?: undefined };
 
   /**
-   * The time zone of the cron line, such as Europe/Berlin; empty is UTC.
+   * The time zone of the cron expression, such as Europe/Berlin. Defaults to UTC.
    *
    * @generated from field: string zone = 5;
    */
@@ -82,74 +83,75 @@ export type Schedule = Message<"flotilla.v1.Schedule"> & {
   queue: string;
 
   /**
-   * The message: see NewMessage.
+   * The message body. See NewMessage.
    *
    * @generated from field: bytes body = 7;
    */
   body: Uint8Array;
 
   /**
-   * See body. `flotilla-schedule` and `flotilla-due` are added: the schedule, and the due time.
+   * The message attributes. The server adds `flotilla-schedule` (the schedule's name) and
+   * `flotilla-due` (the scheduled time).
    *
    * @generated from field: map<string, string> attributes = 8;
    */
   attributes: { [key: string]: string };
 
   /**
-   * See body.
+   * The message group ID. See NewMessage.
    *
    * @generated from field: string group = 9;
    */
   group: string;
 
   /**
-   * See body.
+   * The message priority. See NewMessage.
    *
    * @generated from field: uint32 priority = 10;
    */
   priority: number;
 
   /**
-   * What happens to a run while the one before is going on: until its message was acknowledged, or
-   * is a dead letter, expired or purged.
+   * The policy for a run that is due while the previous run is active. A run is active until its
+   * message is acknowledged, dead-lettered, expired or purged.
    *
    * @generated from field: flotilla.v1.Overlap overlap = 11;
    */
   overlap: Overlap;
 
   /**
-   * How many runs are made up for that were missed in an outage or a pause, the newest ones: up to
-   * 100; absent is one. All others are left out. More than one takes OVERLAP_ALLOW.
+   * How many missed runs to send after an outage or pause. Defaults to 1, up to 100. The most
+   * recent runs are sent, and the rest are skipped. A value above 1 requires OVERLAP_ALLOW.
    *
    * @generated from field: optional uint32 catch_up = 12;
    */
   catchUp?: number | undefined;
 
   /**
-   * Runs are sent up to so much later, by chance but the same for one due time: up to 1 h, and less
-   * than the time between two runs.
+   * The maximum random delay for each run. Up to 1 h, and shorter than the interval between runs. A
+   * given scheduled time always gets the same delay.
    *
    * @generated from field: google.protobuf.Duration jitter = 13;
    */
   jitter?: Duration | undefined;
 
   /**
-   * There are no runs after this moment.
+   * If set, the schedule does not run after this time.
    *
    * @generated from field: google.protobuf.Timestamp ends_at = 14;
    */
   endsAt?: Timestamp | undefined;
 
   /**
-   * It pauses.
+   * True if the schedule is paused.
    *
    * @generated from field: bool paused = 15;
    */
   paused: boolean;
 
   /**
-   * When the offset of the zone from UTC changes, as the server has filled it in: future runs go by
-   * that, until the schedule is put again.
+   * Set by the server: the time zone's UTC offset transitions. Future runs use these offsets until
+   * the schedule is saved again.
    *
    * @generated from field: repeated flotilla.v1.ZoneOffset offsets = 16;
    */
@@ -164,20 +166,20 @@ export const ScheduleSchema: GenMessage<Schedule> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_schedule, 0);
 
 /**
- * ZoneOffset is how far a time zone is ahead of UTC from a moment on.
+ * ZoneOffset is a time zone's UTC offset, starting at a given time.
  *
  * @generated from message flotilla.v1.ZoneOffset
  */
 export type ZoneOffset = Message<"flotilla.v1.ZoneOffset"> & {
   /**
-   * The moment, in seconds since 1970.
+   * The start time, in Unix seconds.
    *
    * @generated from field: int64 from = 1;
    */
   from: bigint;
 
   /**
-   * In seconds.
+   * The offset, in seconds east of UTC.
    *
    * @generated from field: int32 offset = 2;
    */
@@ -192,27 +194,27 @@ export const ZoneOffsetSchema: GenMessage<ZoneOffset> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_schedule, 1);
 
 /**
- * ScheduleRun is an entry of a ledger: a run, or times that were left out.
+ * ScheduleRun is an entry in a schedule's history: a run, or a range of skipped runs.
  *
  * @generated from message flotilla.v1.ScheduleRun
  */
 export type ScheduleRun = Message<"flotilla.v1.ScheduleRun"> & {
   /**
-   * Its number in the ledger.
+   * The entry's sequence number.
    *
    * @generated from field: uint64 number = 1;
    */
   number: bigint;
 
   /**
-   * When it was due, or the first of those that were left out.
+   * The scheduled time of the run, or of the first skipped run.
    *
    * @generated from field: google.protobuf.Timestamp due_at = 2;
    */
   dueAt?: Timestamp | undefined;
 
   /**
-   * The message that was sent; 0 if they were left out.
+   * The ID of the sent message, or 0 for skipped runs.
    *
    * @generated from field: uint64 message_id = 3;
    */
@@ -226,49 +228,49 @@ export type ScheduleRun = Message<"flotilla.v1.ScheduleRun"> & {
   sentAt?: Timestamp | undefined;
 
   /**
-   * It was asked for by RunSchedule.
+   * True if RunSchedule triggered the run.
    *
    * @generated from field: bool manual = 5;
    */
   manual: boolean;
 
   /**
-   * Why they were left out; empty for a run: `overlap`, `missed`, or `queue full`.
+   * Why the runs were skipped: `overlap`, `missed` or `queue full`. Empty otherwise.
    *
    * @generated from field: string skipped = 6;
    */
   skipped: string;
 
   /**
-   * The last of those that were left out.
+   * The scheduled time of the last skipped run.
    *
    * @generated from field: google.protobuf.Timestamp last_due_at = 7;
    */
   lastDueAt?: Timestamp | undefined;
 
   /**
-   * How many were left out.
+   * The number of skipped runs.
    *
    * @generated from field: uint64 count = 8;
    */
   count: bigint;
 
   /**
-   * It is going on.
+   * True if the run is still active.
    *
    * @generated from field: bool going = 9;
    */
   going: boolean;
 
   /**
-   * It waits until the run before has ended: see OVERLAP_QUEUE_ONE.
+   * True if the run is deferred until the previous run finishes. See OVERLAP_QUEUE_ONE.
    *
    * @generated from field: bool waits = 11;
    */
   waits: boolean;
 
   /**
-   * There were more than `count`: those of a very long time are not counted.
+   * True if `count` is a lower bound, because the gap was too long to count every run.
    *
    * @generated from field: bool uncounted = 10;
    */
@@ -283,34 +285,34 @@ export const ScheduleRunSchema: GenMessage<ScheduleRun> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_schedule, 2);
 
 /**
- * PutScheduleRequest makes or changes a schedule.
+ * PutScheduleRequest is the request for PutSchedule.
  *
  * @generated from message flotilla.v1.PutScheduleRequest
  */
 export type PutScheduleRequest = Message<"flotilla.v1.PutScheduleRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * All of it: what is absent is the default from now on.
+   * The complete schedule. Omitted fields revert to their defaults.
    *
    * @generated from field: flotilla.v1.Schedule schedule = 3;
    */
   schedule?: Schedule | undefined;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 4;
    */
@@ -325,13 +327,13 @@ export const PutScheduleRequestSchema: GenMessage<PutScheduleRequest> = /*@__PUR
   messageDesc(file_flotilla_v1_schedule, 3);
 
 /**
- * PutScheduleResponse says when it is due next.
+ * PutScheduleResponse is the response from PutSchedule.
  *
  * @generated from message flotilla.v1.PutScheduleResponse
  */
 export type PutScheduleResponse = Message<"flotilla.v1.PutScheduleResponse"> & {
   /**
-   * Absent if it never is again.
+   * The time of the next run. Unset if there are no more runs.
    *
    * @generated from field: google.protobuf.Timestamp next_at = 1;
    */
@@ -346,27 +348,27 @@ export const PutScheduleResponseSchema: GenMessage<PutScheduleResponse> = /*@__P
   messageDesc(file_flotilla_v1_schedule, 4);
 
 /**
- * GetScheduleRequest asks about one schedule.
+ * GetScheduleRequest is the request for GetSchedule.
  *
  * @generated from message flotilla.v1.GetScheduleRequest
  */
 export type GetScheduleRequest = Message<"flotilla.v1.GetScheduleRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The schedule.
+   * The name of the schedule.
    *
    * @generated from field: string name = 2;
    */
   name: string;
 
   /**
-   * How many of its next runs to tell, up to 100; 0 is 5.
+   * The number of upcoming runs to return. Defaults to 5, up to 100.
    *
    * @generated from field: uint32 next = 3;
    */
@@ -381,29 +383,29 @@ export const GetScheduleRequestSchema: GenMessage<GetScheduleRequest> = /*@__PUR
   messageDesc(file_flotilla_v1_schedule, 5);
 
 /**
- * GetScheduleResponse is one schedule.
+ * GetScheduleResponse is the response from GetSchedule.
  *
  * @generated from message flotilla.v1.GetScheduleResponse
  */
 export type GetScheduleResponse = Message<"flotilla.v1.GetScheduleResponse"> & {
   /**
-   * Absent if there is none.
+   * The schedule. Unset if it does not exist.
    *
    * @generated from field: flotilla.v1.Schedule schedule = 1;
    */
   schedule?: Schedule | undefined;
 
   /**
-   * When it is due next, without what it is late by chance.
+   * The times of the upcoming runs, without jitter.
    *
    * @generated from field: repeated google.protobuf.Timestamp next = 2;
    */
   next: Timestamp[];
 
   /**
-   * Set while the schedule is skipping runs: the newest ledger entry, with their number and the
-   * reason. Either an earlier run is still unacknowledged, or the last message could not be sent.
-   * Runs that were missed in a pause or an outage do not count.
+   * Set while the schedule is skipping runs: the newest history entry, with the count and reason.
+   * Either an earlier run is still unacknowledged, or the last message could not be sent. Runs
+   * missed during a pause or outage do not count.
    *
    * @generated from field: flotilla.v1.ScheduleRun skipping = 3;
    */
@@ -424,28 +426,28 @@ export const GetScheduleResponseSchema: GenMessage<GetScheduleResponse> = /*@__P
  */
 export type ListSchedulesRequest = Message<"flotilla.v1.ListSchedulesRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Schedules whose names begin with this; empty is all.
+   * If set, lists only schedules whose names have this prefix.
    *
    * @generated from field: string prefix = 2;
    */
   prefix: string;
 
   /**
-   * Schedules after this name, in byte order; empty is from the first.
+   * If set, the list starts after this name, in byte order.
    *
    * @generated from field: string after = 3;
    */
   after: string;
 
   /**
-   * At most this many; 0 is 100, which is the most.
+   * The page size. The default and maximum is 100.
    *
    * @generated from field: uint32 limit = 4;
    */
@@ -460,20 +462,20 @@ export const ListSchedulesRequestSchema: GenMessage<ListSchedulesRequest> = /*@_
   messageDesc(file_flotilla_v1_schedule, 7);
 
 /**
- * ListSchedulesResponse is a page of schedules.
+ * ListSchedulesResponse is the response from ListSchedules.
  *
  * @generated from message flotilla.v1.ListSchedulesResponse
  */
 export type ListSchedulesResponse = Message<"flotilla.v1.ListSchedulesResponse"> & {
   /**
-   * In byte order of their names, each with its next run.
+   * The schedules, each with its next run, sorted by name in byte order.
    *
    * @generated from field: repeated flotilla.v1.GetScheduleResponse schedules = 1;
    */
   schedules: GetScheduleResponse[];
 
   /**
-   * There are more: ask again after the last one.
+   * True if there are more results. Request the next page starting after the last result.
    *
    * @generated from field: bool more = 2;
    */
@@ -488,20 +490,20 @@ export const ListSchedulesResponseSchema: GenMessage<ListSchedulesResponse> = /*
   messageDesc(file_flotilla_v1_schedule, 8);
 
 /**
- * ListRunsRequest asks for a ledger.
+ * ListRunsRequest is the request for ListRuns.
  *
  * @generated from message flotilla.v1.ListRunsRequest
  */
 export type ListRunsRequest = Message<"flotilla.v1.ListRunsRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The schedule.
+   * The name of the schedule.
    *
    * @generated from field: string name = 2;
    */
@@ -516,13 +518,13 @@ export const ListRunsRequestSchema: GenMessage<ListRunsRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_schedule, 9);
 
 /**
- * ListRunsResponse is a ledger.
+ * ListRunsResponse is the response from ListRuns.
  *
  * @generated from message flotilla.v1.ListRunsResponse
  */
 export type ListRunsResponse = Message<"flotilla.v1.ListRunsResponse"> & {
   /**
-   * The newest 100 entries, the newest first.
+   * The latest 100 entries, newest first.
    *
    * @generated from field: repeated flotilla.v1.ScheduleRun runs = 1;
    */
@@ -537,41 +539,41 @@ export const ListRunsResponseSchema: GenMessage<ListRunsResponse> = /*@__PURE__*
   messageDesc(file_flotilla_v1_schedule, 10);
 
 /**
- * PauseScheduleRequest has a schedule pause or go on.
+ * PauseScheduleRequest is the request for PauseSchedule.
  *
  * @generated from message flotilla.v1.PauseScheduleRequest
  */
 export type PauseScheduleRequest = Message<"flotilla.v1.PauseScheduleRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The schedule. There must be one.
+   * The name of an existing schedule.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * Go on: runs that were missed are made up for as `catch_up` says.
+   * If true, resumes the schedule. Missed runs are handled according to `catch_up`.
    *
    * @generated from field: bool resume = 4;
    */
   resume: boolean;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
@@ -586,7 +588,7 @@ export const PauseScheduleRequestSchema: GenMessage<PauseScheduleRequest> = /*@_
   messageDesc(file_flotilla_v1_schedule, 11);
 
 /**
- * PauseScheduleResponse says that it does.
+ * PauseScheduleResponse is the response from PauseSchedule.
  *
  * @generated from message flotilla.v1.PauseScheduleResponse
  */
@@ -601,34 +603,34 @@ export const PauseScheduleResponseSchema: GenMessage<PauseScheduleResponse> = /*
   messageDesc(file_flotilla_v1_schedule, 12);
 
 /**
- * RunScheduleRequest asks for a run.
+ * RunScheduleRequest is the request for RunSchedule.
  *
  * @generated from message flotilla.v1.RunScheduleRequest
  */
 export type RunScheduleRequest = Message<"flotilla.v1.RunScheduleRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The schedule. There must be one.
+   * The name of an existing schedule.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 4;
    */
@@ -643,13 +645,13 @@ export const RunScheduleRequestSchema: GenMessage<RunScheduleRequest> = /*@__PUR
   messageDesc(file_flotilla_v1_schedule, 13);
 
 /**
- * RunScheduleResponse says what was sent.
+ * RunScheduleResponse is the response from RunSchedule.
  *
  * @generated from message flotilla.v1.RunScheduleResponse
  */
 export type RunScheduleResponse = Message<"flotilla.v1.RunScheduleResponse"> & {
   /**
-   * The message.
+   * The ID of the sent message.
    *
    * @generated from field: uint64 message_id = 1;
    */
@@ -670,28 +672,28 @@ export const RunScheduleResponseSchema: GenMessage<RunScheduleResponse> = /*@__P
  */
 export type DeleteScheduleRequest = Message<"flotilla.v1.DeleteScheduleRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The schedule.
+   * The name of the schedule.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 4;
    */
@@ -706,13 +708,13 @@ export const DeleteScheduleRequestSchema: GenMessage<DeleteScheduleRequest> = /*
   messageDesc(file_flotilla_v1_schedule, 15);
 
 /**
- * DeleteScheduleResponse says whether there was one.
+ * DeleteScheduleResponse is the response from DeleteSchedule.
  *
  * @generated from message flotilla.v1.DeleteScheduleResponse
  */
 export type DeleteScheduleResponse = Message<"flotilla.v1.DeleteScheduleResponse"> & {
   /**
-   * There was.
+   * True if the schedule existed.
    *
    * @generated from field: bool deleted = 1;
    */
@@ -727,34 +729,34 @@ export const DeleteScheduleResponseSchema: GenMessage<DeleteScheduleResponse> = 
   messageDesc(file_flotilla_v1_schedule, 16);
 
 /**
- * Overlap is what happens to a run while the one before is going on.
+ * Overlap is the policy for a run that is due while the previous run is active.
  *
  * @generated from enum flotilla.v1.Overlap
  */
 export enum Overlap {
   /**
-   * As OVERLAP_SKIP.
+   * The same as OVERLAP_SKIP.
    *
    * @generated from enum value: OVERLAP_UNSPECIFIED = 0;
    */
   UNSPECIFIED = 0,
 
   /**
-   * It is left out.
+   * Skip the new run.
    *
    * @generated from enum value: OVERLAP_SKIP = 1;
    */
   SKIP = 1,
 
   /**
-   * The first such run is sent once the one before has ended, others are left out.
+   * Defer one run until the previous run finishes, and skip any others.
    *
    * @generated from enum value: OVERLAP_QUEUE_ONE = 2;
    */
   QUEUE_ONE = 2,
 
   /**
-   * It is sent all the same.
+   * Allow runs to overlap.
    *
    * @generated from enum value: OVERLAP_ALLOW = 3;
    */
@@ -768,24 +770,23 @@ export const OverlapSchema: GenEnum<Overlap> = /*@__PURE__*/
   enumDesc(file_flotilla_v1_schedule, 0);
 
 /**
- * ScheduleService sends messages to queues when they are due: by a cron line, again and again, or
- * once. Whoever consumes the queue does the work, on as many machines as it takes.
+ * ScheduleService sends messages to queues on a cron schedule, at a fixed interval, or once. The
+ * queue's consumers do the work, on any number of machines.
  *
- * Each due time is one run, which is known by it, and is covered by exactly one entry of the
- * schedule's ledger: that of the run, which is written together with its message, or that of the
- * times around it which were left out, and why. So a run is sent once over any number of failures
- * and edits.
+ * A run is identified by its scheduled time. Each scheduled time is covered by exactly one entry in
+ * the schedule's history: either a run, committed together with its message, or a range of skipped
+ * runs with a reason. A run is therefore never sent twice, regardless of failures and edits.
  *
- * The permission `queue_send` goes by the names of schedules as by those of queues. To pause or delete a
- * schedule it is enough to have it on that. All else takes it on the queue of the schedule, too.
+ * Calls require the `queue-send` permission on both the schedule's name and its queue. Pausing or
+ * deleting a schedule does not require access to the queue.
  *
  * @generated from service flotilla.v1.ScheduleService
  */
 export const ScheduleService: GenService<{
   /**
-   * PutSchedule makes a schedule, or changes one. No time that has passed is run again for it, and
-   * none twice. One that is never due is refused, unless it is there and was to be due at the same
-   * times: so whoever puts it again and again need not know that it is over.
+   * PutSchedule creates or updates a schedule. It never triggers runs retroactively or repeats a
+   * run. A schedule with no future runs is rejected, unless it already exists with the same timing.
+   * This makes it safe to keep saving a schedule that has finished.
    *
    * @generated from rpc flotilla.v1.ScheduleService.PutSchedule
    */
@@ -795,7 +796,7 @@ export const ScheduleService: GenService<{
     output: typeof PutScheduleResponseSchema;
   },
   /**
-   * GetSchedule tells a schedule, and its next runs.
+   * GetSchedule returns a schedule and its upcoming runs.
    *
    * @generated from rpc flotilla.v1.ScheduleService.GetSchedule
    */
@@ -805,8 +806,8 @@ export const ScheduleService: GenService<{
     output: typeof GetScheduleResponseSchema;
   },
   /**
-   * ListSchedules lists schedules by name. Of one whose queue the caller may not send to it tells the
-   * name, and whether it pauses.
+   * ListSchedules lists schedules by name. If the caller cannot send to a schedule's queue, only
+   * its name and paused state are returned.
    *
    * @generated from rpc flotilla.v1.ScheduleService.ListSchedules
    */
@@ -816,7 +817,7 @@ export const ScheduleService: GenService<{
     output: typeof ListSchedulesResponseSchema;
   },
   /**
-   * ListRuns tells the ledger of a schedule, the newest entry first.
+   * ListRuns returns a schedule's history, newest first.
    *
    * @generated from rpc flotilla.v1.ScheduleService.ListRuns
    */
@@ -826,7 +827,7 @@ export const ScheduleService: GenService<{
     output: typeof ListRunsResponseSchema;
   },
   /**
-   * PauseSchedule has a schedule pause, or go on.
+   * PauseSchedule pauses or resumes a schedule.
    *
    * @generated from rpc flotilla.v1.ScheduleService.PauseSchedule
    */
@@ -836,7 +837,7 @@ export const ScheduleService: GenService<{
     output: typeof PauseScheduleResponseSchema;
   },
   /**
-   * RunSchedule sends a schedule's message now, whatever the time.
+   * RunSchedule sends a schedule's message immediately.
    *
    * @generated from rpc flotilla.v1.ScheduleService.RunSchedule
    */
@@ -846,7 +847,7 @@ export const ScheduleService: GenService<{
     output: typeof RunScheduleResponseSchema;
   },
   /**
-   * DeleteSchedule removes a schedule with its ledger. Messages that it has sent stay.
+   * DeleteSchedule deletes a schedule and its history. Messages already sent are unaffected.
    *
    * @generated from rpc flotilla.v1.ScheduleService.DeleteSchedule
    */

@@ -15,29 +15,29 @@ export const file_flotilla_v1_tenant: GenFile = /*@__PURE__*/
   fileDesc("ChhmbG90aWxsYS92MS90ZW5hbnQucHJvdG8SC2Zsb3RpbGxhLnYxIlUKClBlcm1pc3Npb24SJAoHYWN0aW9ucxgBIAMoDjITLmZsb3RpbGxhLnYxLkFjdGlvbhIRCgluYW1lc3BhY2UYAiABKAkSDgoGcHJlZml4GAMgASgMItkDCgZMaW1pdHMSFQoNa2V5X2J5dGVzX21heBgBIAEoBBIXCg92YWx1ZV9ieXRlc19tYXgYAiABKAQSGQoRcmVxdWVzdF9ieXRlc19tYXgYAyABKAQSGgoSdHhuX29wZXJhdGlvbnNfbWF4GAQgASgEEhwKFGJhdGNoX29wZXJhdGlvbnNfbWF4GAUgASgEEhYKDm5hbWVzcGFjZXNfbWF4GAYgASgEEhYKDnJhbmdlX2tleXNfbWF4GAcgASgEEhIKCmxlYXNlc19tYXgYCCABKAQSEwoLd2F0Y2hlc19tYXgYCSABKAQSGQoRd2F0Y2hfc3RyZWFtc19tYXgYCiABKAQSGwoTcmVxdWVzdHNfcGVyX3NlY29uZBgLIAEoBBIWCg5yZXF1ZXN0c19idXJzdBgMIAEoBBIYChBieXRlc19wZXJfc2Vjb25kGA0gASgEEhMKC2J5dGVzX2J1cnN0GA4gASgEEhgKEHN0b3JlZF9ieXRlc19tYXgYDyABKAQSEAoIa2V5c19tYXgYECABKAQSFwoPY29ubmVjdGlvbnNfbWF4GBEgASgEEhQKDG1lc3NhZ2VzX21heBgSIAEoBBIXCg9oaXN0b3J5X3NlY29uZHMYEyABKAQirQEKBVVzYWdlEhAKCHJlcXVlc3RzGAEgASgEEhIKCnJlYWRfdW5pdHMYAiABKAQSEwoLd3JpdGVfdW5pdHMYAyABKAQSEAoIYnl0ZXNfaW4YBCABKAQSEQoJYnl0ZXNfb3V0GAUgASgEEhUKDXdhdGNoX3NlY29uZHMYBiABKAQSEAoIbWVzc2FnZXMYByABKAQSGwoTc3RvcmVkX2J5dGVfc2Vjb25kcxgIIAEoBCJtCglOYW1lc3BhY2USDAoEbmFtZRgBIAEoCRIvCgtjcmVhdGVfdGltZRgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDgoGYXNsZWVwGAMgASgIEhEKCWVsc2V3aGVyZRgEIAEoCSKbAgoGQVBJS2V5EgoKAmlkGAEgASgJEhMKC2Rlc2NyaXB0aW9uGAIgASgJEi8KC2NyZWF0ZV90aW1lGAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIvCgtleHBpcmVfdGltZRgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLAoLcGVybWlzc2lvbnMYBSADKAsyFy5mbG90aWxsYS52MS5QZXJtaXNzaW9uEjEKDWxhc3RfdXNlX3RpbWUYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhMKC3JlcGxhY2VkX2J5GAcgASgJEhgKEGtlZXBzX25hbWVzcGFjZXMYCCABKAgibgoGSXNzdWVyEgwKBG5hbWUYASABKAkSDgoGaXNzdWVyGAIgASgJEhAKCGF1ZGllbmNlGAMgASgJEgwKBGp3a3MYBCABKAkSJgoFcnVsZXMYBSADKAsyFy5mbG90aWxsYS52MS5Jc3N1ZXJSdWxlIp4BCgpJc3N1ZXJSdWxlEjMKBmNsYWltcxgBIAMoCzIjLmZsb3RpbGxhLnYxLklzc3VlclJ1bGUuQ2xhaW1zRW50cnkSLAoLcGVybWlzc2lvbnMYAiADKAsyFy5mbG90aWxsYS52MS5QZXJtaXNzaW9uGi0KC0NsYWltc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoCToCOAEiEgoQR2V0TGltaXRzUmVxdWVzdCJGChFHZXRMaW1pdHNSZXNwb25zZRIjCgZsaW1pdHMYASABKAsyEy5mbG90aWxsYS52MS5MaW1pdHMSDAoEcGxhbhgCIAEoCSJvCg9HZXRVc2FnZVJlcXVlc3QSLgoKc3RhcnRfdGltZRgBIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLAoIZW5kX3RpbWUYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wIlwKEEdldFVzYWdlUmVzcG9uc2USJQoFaG91cnMYASADKAsyFi5mbG90aWxsYS52MS5Vc2FnZUhvdXISIQoFdG90YWwYAiABKAsyEi5mbG90aWxsYS52MS5Vc2FnZSJeCglVc2FnZUhvdXISLgoKc3RhcnRfdGltZRgBIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASIQoFdXNhZ2UYAiABKAsyEi5mbG90aWxsYS52MS5Vc2FnZSIoChdDcmVhdGVOYW1lc3BhY2VzUmVxdWVzdBINCgVuYW1lcxgBIAMoCSJGChhDcmVhdGVOYW1lc3BhY2VzUmVzcG9uc2USKgoKbmFtZXNwYWNlcxgBIAMoCzIWLmZsb3RpbGxhLnYxLk5hbWVzcGFjZSI+ChVMaXN0TmFtZXNwYWNlc1JlcXVlc3QSEQoJcGFnZV9zaXplGAEgASgNEhIKCnBhZ2VfdG9rZW4YAiABKAkiXQoWTGlzdE5hbWVzcGFjZXNSZXNwb25zZRIqCgpuYW1lc3BhY2VzGAEgAygLMhYuZmxvdGlsbGEudjEuTmFtZXNwYWNlEhcKD25leHRfcGFnZV90b2tlbhgCIAEoCSIoChdEZWxldGVOYW1lc3BhY2VzUmVxdWVzdBINCgVuYW1lcxgBIAMoCSIaChhEZWxldGVOYW1lc3BhY2VzUmVzcG9uc2UilgEKE0NyZWF0ZUFQSUtleVJlcXVlc3QSEwoLZGVzY3JpcHRpb24YASABKAkSLwoLZXhwaXJlX3RpbWUYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiwKC3Blcm1pc3Npb25zGAMgAygLMhcuZmxvdGlsbGEudjEuUGVybWlzc2lvbhILCgNhd3MYBCABKAgibwoUQ3JlYXRlQVBJS2V5UmVzcG9uc2USJAoHYXBpX2tleRgBIAEoCzITLmZsb3RpbGxhLnYxLkFQSUtleRIOCgZzZWNyZXQYAiABKAkSIQoDYXdzGAMgASgLMhQuZmxvdGlsbGEudjEuQVdTUGFpciI7CgdBV1NQYWlyEhUKDWFjY2Vzc19rZXlfaWQYASABKAkSGQoRc2VjcmV0X2FjY2Vzc19rZXkYAiABKAkiFAoSTGlzdEFQSUtleXNSZXF1ZXN0IjwKE0xpc3RBUElLZXlzUmVzcG9uc2USJQoIYXBpX2tleXMYASADKAsyEy5mbG90aWxsYS52MS5BUElLZXkiiwEKE1JvdGF0ZUFQSUtleVJlcXVlc3QSCgoCaWQYASABKAkSKgoHb3ZlcmxhcBgCIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIvCgtleHBpcmVfdGltZRgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASCwoDYXdzGAQgASgIIpYBChRSb3RhdGVBUElLZXlSZXNwb25zZRIkCgdhcGlfa2V5GAEgASgLMhMuZmxvdGlsbGEudjEuQVBJS2V5Eg4KBnNlY3JldBgCIAEoCRIlCghyZXBsYWNlZBgDIAEoCzITLmZsb3RpbGxhLnYxLkFQSUtleRIhCgNhd3MYBCABKAsyFC5mbG90aWxsYS52MS5BV1NQYWlyIiEKE1Jldm9rZUFQSUtleVJlcXVlc3QSCgoCaWQYASABKAkiFgoUUmV2b2tlQVBJS2V5UmVzcG9uc2UiNwoQU2V0SXNzdWVyUmVxdWVzdBIjCgZpc3N1ZXIYASABKAsyEy5mbG90aWxsYS52MS5Jc3N1ZXIiOAoRU2V0SXNzdWVyUmVzcG9uc2USIwoGaXNzdWVyGAEgASgLMhMuZmxvdGlsbGEudjEuSXNzdWVyIhQKEkxpc3RJc3N1ZXJzUmVxdWVzdCJQChNMaXN0SXNzdWVyc1Jlc3BvbnNlEiQKB2lzc3VlcnMYASADKAsyEy5mbG90aWxsYS52MS5Jc3N1ZXISEwoLdW5yZWFjaGFibGUYAiADKAkiIwoTRGVsZXRlSXNzdWVyUmVxdWVzdBIMCgRuYW1lGAEgASgJIhYKFERlbGV0ZUlzc3VlclJlc3BvbnNlIiQKEVNldE9yaWdpbnNSZXF1ZXN0Eg8KB29yaWdpbnMYASADKAkiJQoSU2V0T3JpZ2luc1Jlc3BvbnNlEg8KB29yaWdpbnMYASADKAkiFAoSTGlzdE9yaWdpbnNSZXF1ZXN0IiYKE0xpc3RPcmlnaW5zUmVzcG9uc2USDwoHb3JpZ2lucxgBIAMoCSrSAgoGQWN0aW9uEhYKEkFDVElPTl9VTlNQRUNJRklFRBAAEg8KC0FDVElPTl9SRUFEEAESEAoMQUNUSU9OX1dSSVRFEAISEAoMQUNUSU9OX1dBVENIEAMSEAoMQUNUSU9OX0xFQVNFEAQSDwoLQUNUSU9OX0xPQ0sQBRIVChFBQ1RJT05fUVVFVUVfU0VORBAGEhgKFEFDVElPTl9RVUVVRV9SRUNFSVZFEAcSEAoMQUNUSU9OX0FETUlOEAgSGwoXQUNUSU9OX1NFUlZJQ0VfUkVHSVNURVIQCRIaChZBQ1RJT05fU0VSVklDRV9SRVNPTFZFEAoSGQoVQUNUSU9OX0NPTkZJR19QVUJMSVNIEAsSFgoSQUNUSU9OX0NPTkZJR19SRUFEEAwSFQoRQUNUSU9OX1dPUktfR1JPVVAQDRISCg5BQ1RJT05fSU5TUEVDVBAOMsQJCg1UZW5hbnRTZXJ2aWNlEk8KCUdldExpbWl0cxIdLmZsb3RpbGxhLnYxLkdldExpbWl0c1JlcXVlc3QaHi5mbG90aWxsYS52MS5HZXRMaW1pdHNSZXNwb25zZSIDkAIBEkwKCEdldFVzYWdlEhwuZmxvdGlsbGEudjEuR2V0VXNhZ2VSZXF1ZXN0Gh0uZmxvdGlsbGEudjEuR2V0VXNhZ2VSZXNwb25zZSIDkAIBEl8KEENyZWF0ZU5hbWVzcGFjZXMSJC5mbG90aWxsYS52MS5DcmVhdGVOYW1lc3BhY2VzUmVxdWVzdBolLmZsb3RpbGxhLnYxLkNyZWF0ZU5hbWVzcGFjZXNSZXNwb25zZRJeCg5MaXN0TmFtZXNwYWNlcxIiLmZsb3RpbGxhLnYxLkxpc3ROYW1lc3BhY2VzUmVxdWVzdBojLmZsb3RpbGxhLnYxLkxpc3ROYW1lc3BhY2VzUmVzcG9uc2UiA5ACARJfChBEZWxldGVOYW1lc3BhY2VzEiQuZmxvdGlsbGEudjEuRGVsZXRlTmFtZXNwYWNlc1JlcXVlc3QaJS5mbG90aWxsYS52MS5EZWxldGVOYW1lc3BhY2VzUmVzcG9uc2USUwoMQ3JlYXRlQVBJS2V5EiAuZmxvdGlsbGEudjEuQ3JlYXRlQVBJS2V5UmVxdWVzdBohLmZsb3RpbGxhLnYxLkNyZWF0ZUFQSUtleVJlc3BvbnNlElUKC0xpc3RBUElLZXlzEh8uZmxvdGlsbGEudjEuTGlzdEFQSUtleXNSZXF1ZXN0GiAuZmxvdGlsbGEudjEuTGlzdEFQSUtleXNSZXNwb25zZSIDkAIBElMKDFJvdGF0ZUFQSUtleRIgLmZsb3RpbGxhLnYxLlJvdGF0ZUFQSUtleVJlcXVlc3QaIS5mbG90aWxsYS52MS5Sb3RhdGVBUElLZXlSZXNwb25zZRJTCgxSZXZva2VBUElLZXkSIC5mbG90aWxsYS52MS5SZXZva2VBUElLZXlSZXF1ZXN0GiEuZmxvdGlsbGEudjEuUmV2b2tlQVBJS2V5UmVzcG9uc2USSgoJU2V0SXNzdWVyEh0uZmxvdGlsbGEudjEuU2V0SXNzdWVyUmVxdWVzdBoeLmZsb3RpbGxhLnYxLlNldElzc3VlclJlc3BvbnNlElUKC0xpc3RJc3N1ZXJzEh8uZmxvdGlsbGEudjEuTGlzdElzc3VlcnNSZXF1ZXN0GiAuZmxvdGlsbGEudjEuTGlzdElzc3VlcnNSZXNwb25zZSIDkAIBElMKDERlbGV0ZUlzc3VlchIgLmZsb3RpbGxhLnYxLkRlbGV0ZUlzc3VlclJlcXVlc3QaIS5mbG90aWxsYS52MS5EZWxldGVJc3N1ZXJSZXNwb25zZRJNCgpTZXRPcmlnaW5zEh4uZmxvdGlsbGEudjEuU2V0T3JpZ2luc1JlcXVlc3QaHy5mbG90aWxsYS52MS5TZXRPcmlnaW5zUmVzcG9uc2USVQoLTGlzdE9yaWdpbnMSHy5mbG90aWxsYS52MS5MaXN0T3JpZ2luc1JlcXVlc3QaIC5mbG90aWxsYS52MS5MaXN0T3JpZ2luc1Jlc3BvbnNlIgOQAgFiBnByb3RvMw", [file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
- * Permission allows actions on the keys and names of a namespace that begin with a
- * prefix. A credential allows what any one of its permissions does.
+ * Permission allows actions on the keys and names with a given prefix in a namespace. A request is
+ * allowed if any one of the credential's permissions allows it.
  *
  * @generated from message flotilla.v1.Permission
  */
 export type Permission = Message<"flotilla.v1.Permission"> & {
   /**
-   * 1 or more. No action includes another.
+   * At least one action. No action implies another.
    *
    * @generated from field: repeated flotilla.v1.Action actions = 1;
    */
   actions: Action[];
 
   /**
-   * The namespace's name; empty is all of the tenant.
+   * The namespace. If empty, the permission covers all of the tenant's namespaces.
    *
    * @generated from field: string namespace = 2;
    */
   namespace: string;
 
   /**
-   * What the keys and names begin with, up to 4 KiB, and 8 KiB together with those of
-   * a credential's other permissions; empty is all.
+   * The key or name prefix. An empty prefix matches everything. Up to 4 KiB, and 8 KiB in total per
+   * credential.
    *
    * @generated from field: bytes prefix = 3;
    */
@@ -52,145 +52,145 @@ export const PermissionSchema: GenMessage<Permission> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_tenant, 0);
 
 /**
- * Limits are a tenant's limits.
+ * Limits contains a tenant's rate limits and quotas.
  *
  * @generated from message flotilla.v1.Limits
  */
 export type Limits = Message<"flotilla.v1.Limits"> & {
   /**
-   * Longest key, in bytes.
+   * The maximum key size, in bytes.
    *
    * @generated from field: uint64 key_bytes_max = 1;
    */
   keyBytesMax: bigint;
 
   /**
-   * Longest value, in bytes.
+   * The maximum value size, in bytes.
    *
    * @generated from field: uint64 value_bytes_max = 2;
    */
   valueBytesMax: bigint;
 
   /**
-   * Largest request, in bytes.
+   * The maximum request size, in bytes.
    *
    * @generated from field: uint64 request_bytes_max = 3;
    */
   requestBytesMax: bigint;
 
   /**
-   * Operations in one transaction.
+   * The maximum number of operations per transaction.
    *
    * @generated from field: uint64 txn_operations_max = 4;
    */
   txnOperationsMax: bigint;
 
   /**
-   * Operations in one batch.
+   * The maximum number of operations per batch.
    *
    * @generated from field: uint64 batch_operations_max = 5;
    */
   batchOperationsMax: bigint;
 
   /**
-   * Namespaces of the tenant.
+   * The maximum number of namespaces.
    *
    * @generated from field: uint64 namespaces_max = 6;
    */
   namespacesMax: bigint;
 
   /**
-   * Keys in one answer of Range.
+   * The maximum number of keys per Range response.
    *
    * @generated from field: uint64 range_keys_max = 7;
    */
   rangeKeysMax: bigint;
 
   /**
-   * Leases of one namespace.
+   * The maximum number of leases per namespace.
    *
    * @generated from field: uint64 leases_max = 8;
    */
   leasesMax: bigint;
 
   /**
-   * Watches of the tenant that are open on one node.
+   * The maximum number of open watches per node.
    *
    * @generated from field: uint64 watches_max = 9;
    */
   watchesMax: bigint;
 
   /**
-   * Streams of watches of the tenant that are open on one node. As many others may wait for
-   * locks and observe elections.
+   * The maximum number of open watch streams per node. The same limit applies separately to streams
+   * that wait for locks or observe elections.
    *
    * @generated from field: uint64 watch_streams_max = 10;
    */
   watchStreamsMax: bigint;
 
   /**
-   * Requests a second, over all nodes: each operation of a batch or pipeline, each
-   * watch that is created, each renewal of leases is one. 0 is no limit, as for all
-   * that follow.
+   * The request rate limit across all nodes. Each operation in a batch or pipeline, each new watch
+   * and each lease renewal call counts as one request. For this and the following limits, 0 means
+   * unlimited.
    *
    * @generated from field: uint64 requests_per_second = 11;
    */
   requestsPerSecond: bigint;
 
   /**
-   * Requests that may come at once after a pause.
+   * The burst size for requests_per_second.
    *
    * @generated from field: uint64 requests_burst = 12;
    */
   requestsBurst: bigint;
 
   /**
-   * Bytes a second, over all nodes: keys and values of requests and answers, and of
-   * the changes that watches are told.
+   * The bandwidth limit across all nodes. It counts the keys and values in requests, responses and
+   * watch events.
    *
    * @generated from field: uint64 bytes_per_second = 13;
    */
   bytesPerSecond: bigint;
 
   /**
-   * Bytes that may come at once after a pause.
+   * The burst size for bytes_per_second.
    *
    * @generated from field: uint64 bytes_burst = 14;
    */
   bytesBurst: bigint;
 
   /**
-   * Bytes that one namespace stores: the newest versions of its keys, their values, and
-   * what is kept of its locks and elections.
+   * The storage quota per namespace, in bytes. It counts the latest version of each key and value,
+   * and the state of locks and elections.
    *
    * @generated from field: uint64 stored_bytes_max = 15;
    */
   storedBytesMax: bigint;
 
   /**
-   * Keys of one namespace, with the locks that are held and those who hold them or wait.
+   * The maximum number of keys per namespace. Held locks, holders and waiters also count.
    *
    * @generated from field: uint64 keys_max = 16;
    */
   keysMax: bigint;
 
   /**
-   * Connections of the tenant to one node.
+   * The maximum number of connections per node.
    *
    * @generated from field: uint64 connections_max = 17;
    */
   connectionsMax: bigint;
 
   /**
-   * Messages of one queue: those that wait, are under way, or whose time has not come.
+   * The maximum number of messages per queue, whether ready, in flight or delayed.
    *
    * @generated from field: uint64 messages_max = 18;
    */
   messagesMax: bigint;
 
   /**
-   * For how many seconds old revisions of a namespace stay readable, unless it is compacted by hand:
-   * 3,600 to 2,592,000.
+   * How long old revisions stay readable unless compacted manually, from 3,600 to 2,592,000
+   * seconds.
    *
    * @generated from field: uint64 history_seconds = 19;
    */
@@ -205,64 +205,63 @@ export const LimitsSchema: GenMessage<Limits> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_tenant, 1);
 
 /**
- * Usage is what a tenant has used.
+ * Usage contains a tenant's metered usage.
  *
  * @generated from message flotilla.v1.Usage
  */
 export type Usage = Message<"flotilla.v1.Usage"> & {
   /**
-   * Operations: as requests_per_second counts them, but only those that were let in.
+   * Admitted requests, counted as for requests_per_second.
    *
    * @generated from field: uint64 requests = 1;
    */
   requests: bigint;
 
   /**
-   * Read units: 1 for each read, and 1 more for each 4 KiB of its answer beyond the
-   * first. An event that a watch is told is a read.
+   * Read units: 1 per read, plus 1 for each 4 KiB of the response after the first. Each watch event
+   * counts as a read.
    *
    * @generated from field: uint64 read_units = 2;
    */
   readUnits: bigint;
 
   /**
-   * Write units: 1 for each write, and 1 more for each 1 KiB of its keys and values
-   * beyond the first.
+   * Write units: 1 per write, plus 1 for each 1 KiB of keys and values after the first.
    *
    * @generated from field: uint64 write_units = 3;
    */
   writeUnits: bigint;
 
   /**
-   * Bytes of requests.
+   * Request bytes.
    *
    * @generated from field: uint64 bytes_in = 4;
    */
   bytesIn: bigint;
 
   /**
-   * Bytes of answers.
+   * Response bytes.
    *
    * @generated from field: uint64 bytes_out = 5;
    */
   bytesOut: bigint;
 
   /**
-   * Seconds for which watches were open, added up over the watches.
+   * The total time that watches were open, in seconds.
    *
    * @generated from field: uint64 watch_seconds = 6;
    */
   watchSeconds: bigint;
 
   /**
-   * Messages that were sent to queues, or received from them.
+   * Queue messages sent or received.
    *
    * @generated from field: uint64 messages = 7;
    */
   messages: bigint;
 
   /**
-   * Bytes stored, times the seconds for which they were.
+   * Storage, in byte-seconds.
    *
    * @generated from field: uint64 stored_byte_seconds = 8;
    */
@@ -283,7 +282,7 @@ export const UsageSchema: GenMessage<Usage> = /*@__PURE__*/
  */
 export type Namespace = Message<"flotilla.v1.Namespace"> & {
   /**
-   * Its name: [a-z0-9-], 1 to 63 characters.
+   * The name: 1 to 63 characters from [a-z0-9-].
    *
    * @generated from field: string name = 1;
    */
@@ -297,14 +296,14 @@ export type Namespace = Message<"flotilla.v1.Namespace"> & {
   createTime?: Timestamp | undefined;
 
   /**
-   * An operator has put it to sleep. The next request wakes it.
+   * True if an operator has put the namespace to sleep. The next request wakes it.
    *
    * @generated from field: bool asleep = 3;
    */
   asleep: boolean;
 
   /**
-   * Where it is, if another cluster serves it; empty otherwise.
+   * The namespace's location if another cluster serves it, and empty otherwise.
    *
    * @generated from field: string elsewhere = 4;
    */
@@ -319,64 +318,64 @@ export const NamespaceSchema: GenMessage<Namespace> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_tenant, 3);
 
 /**
- * APIKey describes an API key, never its secret.
+ * APIKey contains an API key's metadata, without its secret.
  *
  * @generated from message flotilla.v1.APIKey
  */
 export type APIKey = Message<"flotilla.v1.APIKey"> & {
   /**
-   * The part after "flk_" and before the secret.
+   * The key ID: the part between "flk_" and the secret.
    *
    * @generated from field: string id = 1;
    */
   id: string;
 
   /**
-   * What it is for, in its maker's words.
+   * A human-readable description.
    *
    * @generated from field: string description = 2;
    */
   description: string;
 
   /**
-   * When it was made.
+   * When it was created.
    *
    * @generated from field: google.protobuf.Timestamp create_time = 3;
    */
   createTime?: Timestamp | undefined;
 
   /**
-   * When it ends; absent if it does not.
+   * The expiration time. Unset if it never expires.
    *
    * @generated from field: google.protobuf.Timestamp expire_time = 4;
    */
   expireTime?: Timestamp | undefined;
 
   /**
-   * What it allows; empty is everything in the tenant.
+   * The key's permissions. If empty, the key has full access to the tenant.
    *
    * @generated from field: repeated flotilla.v1.Permission permissions = 5;
    */
   permissions: Permission[];
 
   /**
-   * When it was last used, give or take ten minutes; absent if it never was.
+   * When the key was last used, accurate to ten minutes. Unset if it was never used.
    *
    * @generated from field: google.protobuf.Timestamp last_use_time = 6;
    */
   lastUseTime?: Timestamp | undefined;
 
   /**
-   * The key that was made to take its place; empty if there is none.
+   * The ID of the replacement key, if this key was rotated.
    *
    * @generated from field: string replaced_by = 7;
    */
   replacedBy: string;
 
   /**
-   * It may not delete namespaces, whatever it allows, nor may what is made with it: it was
-   * made by an operator who may not, or with such a key. Keys that an owner among the
-   * operators makes may.
+   * If true, the key cannot delete namespaces, regardless of its permissions. This applies to keys
+   * created by an operator who is not an owner, and is inherited by credentials created with such a
+   * key.
    *
    * @generated from field: bool keeps_namespaces = 8;
    */
@@ -391,40 +390,38 @@ export const APIKeySchema: GenMessage<APIKey> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_tenant, 4);
 
 /**
- * Issuer is an OpenID Connect issuer whose tokens a tenant lets in. A token is let
- * in when its issuer is `issuer`, its audience has `audience`, it is signed by a key
- * of the issuer, it is in its time give or take 60 s, and its claims are those of
- * one or more rules; it allows what these do.
+ * Issuer is an OpenID Connect issuer that a tenant trusts. A token is accepted if it matches
+ * `issuer` and `audience`, is signed by one of the issuer's keys, is currently valid (allowing 60 s
+ * of clock skew), and matches at least one rule. It gets the permissions of all matching rules.
  *
  * @generated from message flotilla.v1.Issuer
  */
 export type Issuer = Message<"flotilla.v1.Issuer"> & {
   /**
-   * What the tenant calls it: [a-z0-9-], 1 to 63 characters.
+   * The name: 1 to 63 characters from [a-z0-9-].
    *
    * @generated from field: string name = 1;
    */
   name: string;
 
   /**
-   * The issuer's URL, with https, as in the claim `iss`.
+   * The issuer's HTTPS URL, as in the `iss` claim.
    *
    * @generated from field: string issuer = 2;
    */
   issuer: string;
 
   /**
-   * What the claim `aud` must have: "flotilla:<tenant>", which is the default, or
-   * that with a colon and more behind it.
+   * The value that the `aud` claim must contain: "flotilla:<tenant>" (the default) or
+   * "flotilla:<tenant>:<suffix>".
    *
    * @generated from field: string audience = 3;
    */
   audience: string;
 
   /**
-   * The issuer's public keys as a JSON Web Key Set, of up to 64 KiB. If it is empty
-   * they are fetched from where the issuer's discovery document says, and kept for
-   * ten minutes.
+   * The issuer's public keys as a JSON Web Key Set, up to 64 KiB. If empty, the keys are fetched
+   * through OIDC discovery and cached for ten minutes.
    *
    * @generated from field: string jwks = 4;
    */
@@ -446,22 +443,21 @@ export const IssuerSchema: GenMessage<Issuer> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_tenant, 5);
 
 /**
- * IssuerRule says which claims allow what.
+ * IssuerRule maps token claims to permissions.
  *
  * @generated from message flotilla.v1.IssuerRule
  */
 export type IssuerRule = Message<"flotilla.v1.IssuerRule"> & {
   /**
-   * Claims that the token must have, 1 to 16, such as "sub" or "groups". A value
-   * with a * at its end is what the claim's must begin with. Of a claim that is a
-   * list one of the values must match.
+   * 1 to 16 required claims, such as "sub" or "groups". A value that ends in * matches by prefix.
+   * If a claim is a list, any element can match.
    *
    * @generated from field: map<string, string> claims = 1;
    */
   claims: { [key: string]: string };
 
   /**
-   * What they allow; 1 or more.
+   * The permissions to grant. At least one is required.
    *
    * @generated from field: repeated flotilla.v1.Permission permissions = 2;
    */
@@ -476,7 +472,7 @@ export const IssuerRuleSchema: GenMessage<IssuerRule> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_tenant, 6);
 
 /**
- * GetLimitsRequest asks for the caller's tenant's limits.
+ * GetLimitsRequest is the request for GetLimits.
  *
  * @generated from message flotilla.v1.GetLimitsRequest
  */
@@ -491,20 +487,20 @@ export const GetLimitsRequestSchema: GenMessage<GetLimitsRequest> = /*@__PURE__*
   messageDesc(file_flotilla_v1_tenant, 7);
 
 /**
- * GetLimitsResponse is the limits that hold.
+ * GetLimitsResponse is the response from GetLimits.
  *
  * @generated from message flotilla.v1.GetLimitsResponse
  */
 export type GetLimitsResponse = Message<"flotilla.v1.GetLimitsResponse"> & {
   /**
-   * The limits.
+   * The effective limits.
    *
    * @generated from field: flotilla.v1.Limits limits = 1;
    */
   limits?: Limits | undefined;
 
   /**
-   * The plan that they come from, unless they are the tenant's own.
+   * The plan that provides the tenant's default limits.
    *
    * @generated from field: string plan = 2;
    */
@@ -519,21 +515,20 @@ export const GetLimitsResponseSchema: GenMessage<GetLimitsResponse> = /*@__PURE_
   messageDesc(file_flotilla_v1_tenant, 8);
 
 /**
- * GetUsageRequest asks for the caller's tenant's usage.
+ * GetUsageRequest is the request for GetUsage.
  *
  * @generated from message flotilla.v1.GetUsageRequest
  */
 export type GetUsageRequest = Message<"flotilla.v1.GetUsageRequest"> & {
   /**
-   * From the hour that has this moment on; absent is 24 hours before the end.
+   * A time within the first hour to report. Defaults to 24 hours before the end.
    *
    * @generated from field: google.protobuf.Timestamp start_time = 1;
    */
   startTime?: Timestamp | undefined;
 
   /**
-   * Up to the hour that has this moment; absent is now. At most 31 days after the
-   * start.
+   * A time within the last hour to report, at most 31 days after the start. Defaults to now.
    *
    * @generated from field: google.protobuf.Timestamp end_time = 2;
    */
@@ -548,13 +543,13 @@ export const GetUsageRequestSchema: GenMessage<GetUsageRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_tenant, 9);
 
 /**
- * GetUsageResponse is the usage by hour.
+ * GetUsageResponse is the response from GetUsage.
  *
  * @generated from message flotilla.v1.GetUsageResponse
  */
 export type GetUsageResponse = Message<"flotilla.v1.GetUsageResponse"> & {
   /**
-   * In their order; hours without usage are left out. What was used in the last ten
+   * The usage per hour, in chronological order. Hours without usage are omitted. The last ten
    * seconds may be missing.
    *
    * @generated from field: repeated flotilla.v1.UsageHour hours = 1;
@@ -562,7 +557,7 @@ export type GetUsageResponse = Message<"flotilla.v1.GetUsageResponse"> & {
   hours: UsageHour[];
 
   /**
-   * Their sum.
+   * The total for all hours.
    *
    * @generated from field: flotilla.v1.Usage total = 2;
    */
@@ -590,7 +585,7 @@ export type UsageHour = Message<"flotilla.v1.UsageHour"> & {
   startTime?: Timestamp | undefined;
 
   /**
-   * What was used in it.
+   * The usage during the hour.
    *
    * @generated from field: flotilla.v1.Usage usage = 2;
    */
@@ -626,13 +621,13 @@ export const CreateNamespacesRequestSchema: GenMessage<CreateNamespacesRequest> 
   messageDesc(file_flotilla_v1_tenant, 12);
 
 /**
- * CreateNamespacesResponse is the namespaces created.
+ * CreateNamespacesResponse is the response from CreateNamespaces.
  *
  * @generated from message flotilla.v1.CreateNamespacesResponse
  */
 export type CreateNamespacesResponse = Message<"flotilla.v1.CreateNamespacesResponse"> & {
   /**
-   * In the order of the names.
+   * The results, in request order.
    *
    * @generated from field: repeated flotilla.v1.Namespace namespaces = 1;
    */
@@ -653,14 +648,14 @@ export const CreateNamespacesResponseSchema: GenMessage<CreateNamespacesResponse
  */
 export type ListNamespacesRequest = Message<"flotilla.v1.ListNamespacesRequest"> & {
   /**
-   * At most this many; 0 is 1,000, which is also the most.
+   * The page size. The default and maximum is 1,000.
    *
    * @generated from field: uint32 page_size = 1;
    */
   pageSize: number;
 
   /**
-   * From the answer before; empty for the first page.
+   * The `next_page_token` of the previous response, or empty for the first page.
    *
    * @generated from field: string page_token = 2;
    */
@@ -675,20 +670,20 @@ export const ListNamespacesRequestSchema: GenMessage<ListNamespacesRequest> = /*
   messageDesc(file_flotilla_v1_tenant, 14);
 
 /**
- * ListNamespacesResponse is one page.
+ * ListNamespacesResponse is the response from ListNamespaces.
  *
  * @generated from message flotilla.v1.ListNamespacesResponse
  */
 export type ListNamespacesResponse = Message<"flotilla.v1.ListNamespacesResponse"> & {
   /**
-   * By name.
+   * The results, sorted by name.
    *
    * @generated from field: repeated flotilla.v1.Namespace namespaces = 1;
    */
   namespaces: Namespace[];
 
   /**
-   * For the next page; empty on the last.
+   * The token for the next page. Empty on the last page.
    *
    * @generated from field: string next_page_token = 2;
    */
@@ -739,34 +734,34 @@ export const DeleteNamespacesResponseSchema: GenMessage<DeleteNamespacesResponse
   messageDesc(file_flotilla_v1_tenant, 17);
 
 /**
- * CreateAPIKeyRequest describes the key to make.
+ * CreateAPIKeyRequest is the request for CreateAPIKey.
  *
  * @generated from message flotilla.v1.CreateAPIKeyRequest
  */
 export type CreateAPIKeyRequest = Message<"flotilla.v1.CreateAPIKeyRequest"> & {
   /**
-   * What it is for; up to 256 bytes.
+   * A human-readable description, up to 256 bytes.
    *
    * @generated from field: string description = 1;
    */
   description: string;
 
   /**
-   * When it ends, in the future; absent if it does not.
+   * The expiration time, which must be in the future. By default, the key never expires.
    *
    * @generated from field: google.protobuf.Timestamp expire_time = 2;
    */
   expireTime?: Timestamp | undefined;
 
   /**
-   * What it allows, up to 64; empty is everything in the tenant.
+   * Up to 64 permissions. If empty, the key has full access to the tenant.
    *
    * @generated from field: repeated flotilla.v1.Permission permissions = 3;
    */
   permissions: Permission[];
 
   /**
-   * Also give a pair with which clients of SQS sign as this key.
+   * If true, also returns an AWS access key with which SQS clients authenticate as the new key.
    *
    * @generated from field: bool aws = 4;
    */
@@ -781,27 +776,27 @@ export const CreateAPIKeyRequestSchema: GenMessage<CreateAPIKeyRequest> = /*@__P
   messageDesc(file_flotilla_v1_tenant, 18);
 
 /**
- * CreateAPIKeyResponse is the new key.
+ * CreateAPIKeyResponse is the response from CreateAPIKey.
  *
  * @generated from message flotilla.v1.CreateAPIKeyResponse
  */
 export type CreateAPIKeyResponse = Message<"flotilla.v1.CreateAPIKeyResponse"> & {
   /**
-   * The key's description.
+   * The new key's metadata.
    *
    * @generated from field: flotilla.v1.APIKey api_key = 1;
    */
   apiKey?: APIKey | undefined;
 
   /**
-   * The whole key, flk_<id>_<secret>; shown only here.
+   * The full API key, flk_<id>_<secret>. It cannot be retrieved again.
    *
    * @generated from field: string secret = 2;
    */
   secret: string;
 
   /**
-   * Set if it was asked for.
+   * The AWS access key, if requested.
    *
    * @generated from field: flotilla.v1.AWSPair aws = 3;
    */
@@ -816,7 +811,8 @@ export const CreateAPIKeyResponseSchema: GenMessage<CreateAPIKeyResponse> = /*@_
   messageDesc(file_flotilla_v1_tenant, 19);
 
 /**
- * AWSPair is an API key as AWS's SDKs take it, for SQS's protocol. It is shown only when the key is made.
+ * AWSPair is an API key in the form of an AWS access key, for the SQS protocol. It is returned only
+ * when the key is created.
  *
  * @generated from message flotilla.v1.AWSPair
  */
@@ -844,7 +840,7 @@ export const AWSPairSchema: GenMessage<AWSPair> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_tenant, 20);
 
 /**
- * ListAPIKeysRequest asks for the tenant's keys.
+ * ListAPIKeysRequest is the request for ListAPIKeys.
  *
  * @generated from message flotilla.v1.ListAPIKeysRequest
  */
@@ -859,13 +855,13 @@ export const ListAPIKeysRequestSchema: GenMessage<ListAPIKeysRequest> = /*@__PUR
   messageDesc(file_flotilla_v1_tenant, 21);
 
 /**
- * ListAPIKeysResponse is the tenant's keys.
+ * ListAPIKeysResponse is the response from ListAPIKeys.
  *
  * @generated from message flotilla.v1.ListAPIKeysResponse
  */
 export type ListAPIKeysResponse = Message<"flotilla.v1.ListAPIKeysResponse"> & {
   /**
-   * By id.
+   * The results, sorted by ID.
    *
    * @generated from field: repeated flotilla.v1.APIKey api_keys = 1;
    */
@@ -886,30 +882,29 @@ export const ListAPIKeysResponseSchema: GenMessage<ListAPIKeysResponse> = /*@__P
  */
 export type RotateAPIKeyRequest = Message<"flotilla.v1.RotateAPIKeyRequest"> & {
   /**
-   * The key's id.
+   * The key ID.
    *
    * @generated from field: string id = 1;
    */
   id: string;
 
   /**
-   * For how long the key that is replaced is still good: absent is 24 hours, 30
-   * days the most.
+   * How long the old key stays valid. Defaults to 24 hours, up to 30 days.
    *
    * @generated from field: google.protobuf.Duration overlap = 2;
    */
   overlap?: Duration | undefined;
 
   /**
-   * When the new key ends. Absent gives it the lifetime of the one that it replaces,
-   * from now on: it never ends only if that one never did.
+   * When the new key expires. By default, it gets the same lifetime as the old key, starting now.
+   * If the old key had no expiration, neither does the new key.
    *
    * @generated from field: google.protobuf.Timestamp expire_time = 3;
    */
   expireTime?: Timestamp | undefined;
 
   /**
-   * Also give a pair with which clients of SQS sign as the new key.
+   * If true, also returns an AWS access key with which SQS clients authenticate as the new key.
    *
    * @generated from field: bool aws = 4;
    */
@@ -924,34 +919,34 @@ export const RotateAPIKeyRequestSchema: GenMessage<RotateAPIKeyRequest> = /*@__P
   messageDesc(file_flotilla_v1_tenant, 23);
 
 /**
- * RotateAPIKeyResponse is the new key.
+ * RotateAPIKeyResponse is the response from RotateAPIKey.
  *
  * @generated from message flotilla.v1.RotateAPIKeyResponse
  */
 export type RotateAPIKeyResponse = Message<"flotilla.v1.RotateAPIKeyResponse"> & {
   /**
-   * The new key's description.
+   * The new key's metadata.
    *
    * @generated from field: flotilla.v1.APIKey api_key = 1;
    */
   apiKey?: APIKey | undefined;
 
   /**
-   * The whole key, flk_<id>_<secret>; shown only here.
+   * The full API key, flk_<id>_<secret>. It cannot be retrieved again.
    *
    * @generated from field: string secret = 2;
    */
   secret: string;
 
   /**
-   * The key that was replaced, with the time at which it ends.
+   * The old key, with its expiration time.
    *
    * @generated from field: flotilla.v1.APIKey replaced = 3;
    */
   replaced?: APIKey | undefined;
 
   /**
-   * Set if it was asked for.
+   * The AWS access key, if requested.
    *
    * @generated from field: flotilla.v1.AWSPair aws = 4;
    */
@@ -966,13 +961,13 @@ export const RotateAPIKeyResponseSchema: GenMessage<RotateAPIKeyResponse> = /*@_
   messageDesc(file_flotilla_v1_tenant, 24);
 
 /**
- * RevokeAPIKeyRequest names the key to end.
+ * RevokeAPIKeyRequest is the request for RevokeAPIKey.
  *
  * @generated from message flotilla.v1.RevokeAPIKeyRequest
  */
 export type RevokeAPIKeyRequest = Message<"flotilla.v1.RevokeAPIKeyRequest"> & {
   /**
-   * The key's id.
+   * The key ID.
    *
    * @generated from field: string id = 1;
    */
@@ -1002,14 +997,14 @@ export const RevokeAPIKeyResponseSchema: GenMessage<RevokeAPIKeyResponse> = /*@_
   messageDesc(file_flotilla_v1_tenant, 26);
 
 /**
- * SetIssuerRequest is the issuer to set.
+ * SetIssuerRequest is the request for SetIssuer.
  *
  * @generated from message flotilla.v1.SetIssuerRequest
  */
 export type SetIssuerRequest = Message<"flotilla.v1.SetIssuerRequest"> & {
   /**
-   * One of the same name is replaced. It takes up to 128 KiB. A tenant has up to 16,
-   * of 512 KiB together.
+   * The issuer, up to 128 KiB. It replaces any issuer with the same name. A tenant can have up to
+   * 16 issuers, 512 KiB in total.
    *
    * @generated from field: flotilla.v1.Issuer issuer = 1;
    */
@@ -1024,13 +1019,13 @@ export const SetIssuerRequestSchema: GenMessage<SetIssuerRequest> = /*@__PURE__*
   messageDesc(file_flotilla_v1_tenant, 27);
 
 /**
- * SetIssuerResponse is the issuer as it is set.
+ * SetIssuerResponse is the response from SetIssuer.
  *
  * @generated from message flotilla.v1.SetIssuerResponse
  */
 export type SetIssuerResponse = Message<"flotilla.v1.SetIssuerResponse"> & {
   /**
-   * With the defaults filled in.
+   * The issuer, with defaults applied.
    *
    * @generated from field: flotilla.v1.Issuer issuer = 1;
    */
@@ -1045,7 +1040,7 @@ export const SetIssuerResponseSchema: GenMessage<SetIssuerResponse> = /*@__PURE_
   messageDesc(file_flotilla_v1_tenant, 28);
 
 /**
- * ListIssuersRequest asks for the tenant's issuers.
+ * ListIssuersRequest is the request for ListIssuers.
  *
  * @generated from message flotilla.v1.ListIssuersRequest
  */
@@ -1060,21 +1055,21 @@ export const ListIssuersRequestSchema: GenMessage<ListIssuersRequest> = /*@__PUR
   messageDesc(file_flotilla_v1_tenant, 29);
 
 /**
- * ListIssuersResponse is the tenant's issuers.
+ * ListIssuersResponse is the response from ListIssuers.
  *
  * @generated from message flotilla.v1.ListIssuersResponse
  */
 export type ListIssuersResponse = Message<"flotilla.v1.ListIssuersResponse"> & {
   /**
-   * By name.
+   * The results, sorted by name.
    *
    * @generated from field: repeated flotilla.v1.Issuer issuers = 1;
    */
   issuers: Issuer[];
 
   /**
-   * The names of those whose keys the node that answers could not fetch when it last
-   * tried. While it has none of theirs their tokens are refused as UNAUTHENTICATED.
+   * The names of the issuers whose keys this node failed to fetch on its last attempt. If the node
+   * has no keys for an issuer, it rejects the issuer's tokens with UNAUTHENTICATED.
    *
    * @generated from field: repeated string unreachable = 2;
    */
@@ -1095,7 +1090,7 @@ export const ListIssuersResponseSchema: GenMessage<ListIssuersResponse> = /*@__P
  */
 export type DeleteIssuerRequest = Message<"flotilla.v1.DeleteIssuerRequest"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string name = 1;
    */
@@ -1125,14 +1120,14 @@ export const DeleteIssuerResponseSchema: GenMessage<DeleteIssuerResponse> = /*@_
   messageDesc(file_flotilla_v1_tenant, 32);
 
 /**
- * SetOriginsRequest is all origins of the tenant.
+ * SetOriginsRequest is the request for SetOrigins.
  *
  * @generated from message flotilla.v1.SetOriginsRequest
  */
 export type SetOriginsRequest = Message<"flotilla.v1.SetOriginsRequest"> & {
   /**
-   * Up to 64, such as https://app.example.com; https://*.example.com is every name under
-   * example.com, and * every site. They replace those that were set.
+   * Up to 64 origins, such as https://app.example.com, which replace the current list.
+   * https://*.example.com matches all subdomains of example.com, and * matches any origin.
    *
    * @generated from field: repeated string origins = 1;
    */
@@ -1147,13 +1142,13 @@ export const SetOriginsRequestSchema: GenMessage<SetOriginsRequest> = /*@__PURE_
   messageDesc(file_flotilla_v1_tenant, 33);
 
 /**
- * SetOriginsResponse is the origins as they are set.
+ * SetOriginsResponse is the response from SetOrigins.
  *
  * @generated from message flotilla.v1.SetOriginsResponse
  */
 export type SetOriginsResponse = Message<"flotilla.v1.SetOriginsResponse"> & {
   /**
-   * As browsers spell them.
+   * The origins, normalized to the form that browsers send.
    *
    * @generated from field: repeated string origins = 1;
    */
@@ -1168,7 +1163,7 @@ export const SetOriginsResponseSchema: GenMessage<SetOriginsResponse> = /*@__PUR
   messageDesc(file_flotilla_v1_tenant, 34);
 
 /**
- * ListOriginsRequest asks for the tenant's origins.
+ * ListOriginsRequest is the request for ListOrigins.
  *
  * @generated from message flotilla.v1.ListOriginsRequest
  */
@@ -1183,13 +1178,13 @@ export const ListOriginsRequestSchema: GenMessage<ListOriginsRequest> = /*@__PUR
   messageDesc(file_flotilla_v1_tenant, 35);
 
 /**
- * ListOriginsResponse is the tenant's origins.
+ * ListOriginsResponse is the response from ListOrigins.
  *
  * @generated from message flotilla.v1.ListOriginsResponse
  */
 export type ListOriginsResponse = Message<"flotilla.v1.ListOriginsResponse"> & {
   /**
-   * In the order in which they were set.
+   * The origins, in the order they were set.
    *
    * @generated from field: repeated string origins = 1;
    */
@@ -1204,20 +1199,20 @@ export const ListOriginsResponseSchema: GenMessage<ListOriginsResponse> = /*@__P
   messageDesc(file_flotilla_v1_tenant, 36);
 
 /**
- * Action is what a credential may do.
+ * Action is a type of operation that a permission allows.
  *
  * @generated from enum flotilla.v1.Action
  */
 export enum Action {
   /**
-   * Not said.
+   * Not set.
    *
    * @generated from enum value: ACTION_UNSPECIFIED = 0;
    */
   UNSPECIFIED = 0,
 
   /**
-   * Read keys. A write that answers with what it replaced reads too.
+   * Read keys. Also required for writes that return the previous value.
    *
    * @generated from enum value: ACTION_READ = 1;
    */
@@ -1231,86 +1226,87 @@ export enum Action {
   WRITE = 2,
 
   /**
-   * Watch keys, also those that are not there yet.
+   * Watch keys, including keys that do not exist yet.
    *
    * @generated from enum value: ACTION_WATCH = 3;
    */
   WATCH = 3,
 
   /**
-   * Grant, renew and revoke leases; needs every key of the namespace. What is done
-   * to the keys of a lease needs its own action too, on each of them.
+   * Grant, renew and revoke leases. The permission must cover the whole namespace. Reading or
+   * deleting a lease's keys also requires the corresponding action on each key.
    *
    * @generated from enum value: ACTION_LEASE = 4;
    */
   LEASE = 4,
 
   /**
-   * Take, give back and look at locks, by name.
+   * Acquire, release and inspect locks. Scoped by name.
    *
    * @generated from enum value: ACTION_LOCK = 5;
    */
   LOCK = 5,
 
   /**
-   * Send to queues, by name, and see to schedules.
+   * Send to queues and manage schedules. Scoped by name.
    *
    * @generated from enum value: ACTION_QUEUE_SEND = 6;
    */
   QUEUE_SEND = 6,
 
   /**
-   * Receive from queues, by name.
+   * Receive from queues. Scoped by name.
    *
    * @generated from enum value: ACTION_QUEUE_RECEIVE = 7;
    */
   QUEUE_RECEIVE = 7,
 
   /**
-   * Administrate the tenant: namespaces, credentials, usage; needs all namespaces.
+   * Manage the tenant's namespaces, credentials and usage. The permission must cover all
+   * namespaces.
    *
    * @generated from enum value: ACTION_ADMIN = 8;
    */
   ADMIN = 8,
 
   /**
-   * Register instances of services, by the services' names.
+   * Register service instances. Scoped by service name.
    *
    * @generated from enum value: ACTION_SERVICE_REGISTER = 9;
    */
   SERVICE_REGISTER = 9,
 
   /**
-   * Look up services, by name.
+   * Look up services. Scoped by name.
    *
    * @generated from enum value: ACTION_SERVICE_RESOLVE = 10;
    */
   SERVICE_RESOLVE = 10,
 
   /**
-   * Publish configuration documents and roll them out, by name.
+   * Publish and roll out configuration documents. Scoped by name.
    *
    * @generated from enum value: ACTION_CONFIG_PUBLISH = 11;
    */
   CONFIG_PUBLISH = 11,
 
   /**
-   * Read configuration documents, by name.
+   * Read configuration documents. Scoped by name.
    *
    * @generated from enum value: ACTION_CONFIG_READ = 12;
    */
   CONFIG_READ = 12,
 
   /**
-   * Take part in work groups, and see to them, by name.
+   * Join and manage work groups. Scoped by name.
    *
    * @generated from enum value: ACTION_WORK_GROUP = 13;
    */
   WORK_GROUP = 13,
 
   /**
-   * Look at locks, elections, queues with their messages, schedules and work groups, by name, and change nothing.
-   * The actions that use these allow to look at them too.
+   * Read-only access to locks, elections, queues and their messages, schedules and work groups.
+   * Scoped by name. The actions for using these resources also allow inspecting them.
    *
    * @generated from enum value: ACTION_INSPECT = 14;
    */
@@ -1324,15 +1320,14 @@ export const ActionSchema: GenEnum<Action> = /*@__PURE__*/
   enumDesc(file_flotilla_v1_tenant, 0);
 
 /**
- * TenantService is what a tenant's administrators do for themselves: the
- * namespaces, credentials and usage of the tenant whose credential makes the call.
- * All but GetLimits needs the permission to administrate, for all namespaces.
+ * TenantService manages the namespaces, credentials and usage of the caller's tenant. All calls
+ * except GetLimits require the `admin` permission on all namespaces.
  *
  * @generated from service flotilla.v1.TenantService
  */
 export const TenantService: GenService<{
   /**
-   * GetLimits tells the limits that hold for this tenant.
+   * GetLimits returns the tenant's effective limits.
    *
    * @generated from rpc flotilla.v1.TenantService.GetLimits
    */
@@ -1342,7 +1337,7 @@ export const TenantService: GenService<{
     output: typeof GetLimitsResponseSchema;
   },
   /**
-   * GetUsage tells what the tenant has used, hour by hour.
+   * GetUsage returns the tenant's hourly usage.
    *
    * @generated from rpc flotilla.v1.TenantService.GetUsage
    */
@@ -1352,8 +1347,8 @@ export const TenantService: GenService<{
     output: typeof GetUsageResponseSchema;
   },
   /**
-   * CreateNamespaces creates up to 100 namespaces, all or none. They begin
-   * above the revisions and fencing tokens of all namespaces that were deleted.
+   * CreateNamespaces atomically creates up to 100 namespaces. Their revisions and fencing tokens
+   * start above those of all deleted namespaces.
    *
    * @generated from rpc flotilla.v1.TenantService.CreateNamespaces
    */
@@ -1373,8 +1368,8 @@ export const TenantService: GenService<{
     output: typeof ListNamespacesResponseSchema;
   },
   /**
-   * DeleteNamespaces deletes up to 100 namespaces, all or none, with all that they
-   * hold. They are gone at once; their space is freed little by little.
+   * DeleteNamespaces atomically deletes up to 100 namespaces and their data. They become
+   * inaccessible immediately, and their space is reclaimed in the background.
    *
    * @generated from rpc flotilla.v1.TenantService.DeleteNamespaces
    */
@@ -1384,8 +1379,8 @@ export const TenantService: GenService<{
     output: typeof DeleteNamespacesResponseSchema;
   },
   /**
-   * CreateAPIKey makes an API key. Its secret is in this answer and nowhere
-   * else: only a hash is kept.
+   * CreateAPIKey creates an API key. The secret is returned only once, because the server stores
+   * only its hash.
    *
    * @generated from rpc flotilla.v1.TenantService.CreateAPIKey
    */
@@ -1405,8 +1400,8 @@ export const TenantService: GenService<{
     output: typeof ListAPIKeysResponseSchema;
   },
   /**
-   * RotateAPIKey makes a key that allows the same as another, and has the other
-   * end after a while, in which both are good.
+   * RotateAPIKey creates a replacement key with the same permissions. The old key expires after an
+   * overlap period, during which both keys are valid.
    *
    * @generated from rpc flotilla.v1.TenantService.RotateAPIKey
    */
@@ -1416,8 +1411,8 @@ export const TenantService: GenService<{
     output: typeof RotateAPIKeyResponseSchema;
   },
   /**
-   * RevokeAPIKey ends an API key within two seconds, for open streams too. The last
-   * key of a tenant that may administrate it and does not expire cannot be revoked.
+   * RevokeAPIKey revokes an API key. This takes effect within two seconds, including on open
+   * streams. The tenant's last non-expiring administrative key cannot be revoked.
    *
    * @generated from rpc flotilla.v1.TenantService.RevokeAPIKey
    */
@@ -1427,8 +1422,7 @@ export const TenantService: GenService<{
     output: typeof RevokeAPIKeyResponseSchema;
   },
   /**
-   * SetIssuer has tokens of an OpenID Connect issuer let in, or changes what they
-   * allow.
+   * SetIssuer adds or updates a trusted OpenID Connect issuer.
    *
    * @generated from rpc flotilla.v1.TenantService.SetIssuer
    */
@@ -1448,7 +1442,7 @@ export const TenantService: GenService<{
     output: typeof ListIssuersResponseSchema;
   },
   /**
-   * DeleteIssuer ends an issuer's tokens within two seconds.
+   * DeleteIssuer deletes an issuer. Its tokens stop working within two seconds.
    *
    * @generated from rpc flotilla.v1.TenantService.DeleteIssuer
    */
@@ -1458,8 +1452,8 @@ export const TenantService: GenService<{
     output: typeof DeleteIssuerResponseSchema;
   },
   /**
-   * SetOrigins names the sites whose pages may call from a browser with the tenant's
-   * credentials, where the platform leaves that to tenants.
+   * SetOrigins sets the origins from which browsers may use the tenant's credentials (CORS). It
+   * applies if the cluster lets tenants configure origins.
    *
    * @generated from rpc flotilla.v1.TenantService.SetOrigins
    */
@@ -1469,7 +1463,7 @@ export const TenantService: GenService<{
     output: typeof SetOriginsResponseSchema;
   },
   /**
-   * ListOrigins lists them.
+   * ListOrigins lists the tenant's allowed origins.
    *
    * @generated from rpc flotilla.v1.TenantService.ListOrigins
    */

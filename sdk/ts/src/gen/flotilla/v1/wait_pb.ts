@@ -17,21 +17,21 @@ export const file_flotilla_v1_wait: GenFile = /*@__PURE__*/
   fileDesc("ChZmbG90aWxsYS92MS93YWl0LnByb3RvEgtmbG90aWxsYS52MSJECgxBd2FpdFJlcXVlc3QSIAoFd2FpdHMYASADKAsyES5mbG90aWxsYS52MS5XYWl0EhIKCmNhbmNlbF9pZHMYAiADKAQiTwoEV2FpdBIKCgJpZBgBIAEoBBIlCgdyZXF1ZXN0GAIgASgLMhQuZ29vZ2xlLnByb3RvYnVmLkFueRIUCgx0cmFjZV9wYXJlbnQYAyABKAkiOQoNQXdhaXRSZXNwb25zZRIoCgdyZXN1bHRzGAEgAygLMhcuZmxvdGlsbGEudjEuV2FpdFJlc3VsdCKAAQoKV2FpdFJlc3VsdBIKCgJpZBgBIAEoBBImCgZhbnN3ZXIYAiABKAsyFC5nb29nbGUucHJvdG9idWYuQW55SAASIwoFZXJyb3IYAyABKAsyEi5mbG90aWxsYS52MS5FcnJvckgAEg8KBWxhcmdlGAQgASgISABCCAoGcmVzdWx0MlEKC1dhaXRTZXJ2aWNlEkIKBUF3YWl0EhkuZmxvdGlsbGEudjEuQXdhaXRSZXF1ZXN0GhouZmxvdGlsbGEudjEuQXdhaXRSZXNwb25zZSgBMAFiBnByb3RvMw", [file_flotilla_v1_error, file_google_protobuf_any]);
 
 /**
- * AwaitRequest begins and ends waits. One that is empty is answered at once, by one that is
- * empty: a sign of life.
+ * AwaitRequest starts and cancels waits. An empty request is a heartbeat, which gets an empty
+ * response immediately.
  *
  * @generated from message flotilla.v1.AwaitRequest
  */
 export type AwaitRequest = Message<"flotilla.v1.AwaitRequest"> & {
   /**
-   * What to wait for, up to 1,000 at a time.
+   * The waits to start, up to 1,000 at a time.
    *
    * @generated from field: repeated flotilla.v1.Wait waits = 1;
    */
   waits: Wait[];
 
   /**
-   * What to wait for no longer, by id. One whose answer is on its way may still get it.
+   * The IDs of the waits to cancel. A result that is already in transit may still arrive.
    *
    * @generated from field: repeated uint64 cancel_ids = 2;
    */
@@ -52,23 +52,23 @@ export const AwaitRequestSchema: GenMessage<AwaitRequest> = /*@__PURE__*/
  */
 export type Wait = Message<"flotilla.v1.Wait"> & {
   /**
-   * Chosen by the caller, and repeated in the answer. Unique among those of the stream that
-   * have no answer yet.
+   * An ID chosen by the caller and echoed in the result. It must be unique among the stream's
+   * pending waits.
    *
    * @generated from field: uint64 id = 1;
    */
   id: bigint;
 
   /**
-   * A request whose answer can be waited for, such as an AwaitLockRequest, a LeaderRequest, a
-   * ResolveServiceRequest or a FetchConfigsRequest. Its `wait` is not looked at.
+   * A request that supports waiting, such as an AwaitLockRequest, LeaderRequest,
+   * ResolveServiceRequest or FetchConfigsRequest. Its `wait` field is ignored.
    *
    * @generated from field: google.protobuf.Any request = 2;
    */
   request?: Any | undefined;
 
   /**
-   * The trace that it is a part of, as Operation.trace_parent says it.
+   * The optional trace context, in the format of the W3C `traceparent` header.
    *
    * @generated from field: string trace_parent = 3;
    */
@@ -83,13 +83,13 @@ export const WaitSchema: GenMessage<Wait> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_wait, 1);
 
 /**
- * AwaitResponse is answers that have come.
+ * AwaitResponse is the response from Await.
  *
  * @generated from message flotilla.v1.AwaitResponse
  */
 export type AwaitResponse = Message<"flotilla.v1.AwaitResponse"> & {
   /**
-   * Each wait has one.
+   * One result per completed wait.
    *
    * @generated from field: repeated flotilla.v1.WaitResult results = 1;
    */
@@ -104,26 +104,26 @@ export const AwaitResponseSchema: GenMessage<AwaitResponse> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_wait, 2);
 
 /**
- * WaitResult is the end of a wait.
+ * WaitResult is the outcome of a wait.
  *
  * @generated from message flotilla.v1.WaitResult
  */
 export type WaitResult = Message<"flotilla.v1.WaitResult"> & {
   /**
-   * The wait's id.
+   * The wait's ID.
    *
    * @generated from field: uint64 id = 1;
    */
   id: bigint;
 
   /**
-   * The answer or the error.
+   * The response or the error.
    *
    * @generated from oneof flotilla.v1.WaitResult.result
    */
   result: {
     /**
-     * The answer to the request, such as a LeaderResponse.
+     * The response, such as a LeaderResponse.
      *
      * @generated from field: google.protobuf.Any answer = 2;
      */
@@ -131,7 +131,7 @@ export type WaitResult = Message<"flotilla.v1.WaitResult"> & {
     case: "answer";
   } | {
     /**
-     * Why it was refused, or cannot be waited for any more.
+     * The error, if the wait was rejected or cannot continue.
      *
      * @generated from field: flotilla.v1.Error error = 3;
      */
@@ -139,7 +139,7 @@ export type WaitResult = Message<"flotilla.v1.WaitResult"> & {
     case: "error";
   } | {
     /**
-     * There is an answer, and it is too large to be sent here: ask for it by a call of its own.
+     * True if the response is too large for this stream. Fetch it with a separate call.
      *
      * @generated from field: bool large = 4;
      */
@@ -156,15 +156,14 @@ export const WaitResultSchema: GenMessage<WaitResult> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_wait, 3);
 
 /**
- * WaitService is for programs that wait for much at a time: all of it takes one stream.
- * Who waits for one lock does it with AwaitLock.
+ * WaitService multiplexes many waits over one stream. To wait for a single lock, use AwaitLock.
  *
  * @generated from service flotilla.v1.WaitService
  */
 export const WaitService: GenService<{
   /**
-   * Await answers each request once its answer is one to wait for, and not before: a lock is
-   * held, somebody else leads. When the stream ends, ask again on another one.
+   * Await responds to each request when its condition is met, such as when a lock is acquired or
+   * the leader changes. If the stream closes, resend the pending waits on a new stream.
    *
    * @generated from rpc flotilla.v1.WaitService.Await
    */

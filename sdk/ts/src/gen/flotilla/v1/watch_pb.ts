@@ -17,32 +17,29 @@ export const file_flotilla_v1_watch: GenFile = /*@__PURE__*/
   fileDesc("ChdmbG90aWxsYS92MS93YXRjaC5wcm90bxILZmxvdGlsbGEudjEitgEKBUV2ZW50EiUKBHR5cGUYASABKA4yFy5mbG90aWxsYS52MS5FdmVudC5UeXBlEiEKAmt2GAIgASgLMhUuZmxvdGlsbGEudjEuS2V5VmFsdWUSJgoHcHJldl9rdhgDIAEoCzIVLmZsb3RpbGxhLnYxLktleVZhbHVlIjsKBFR5cGUSFAoQVFlQRV9VTlNQRUNJRklFRBAAEgwKCFRZUEVfUFVUEAESDwoLVFlQRV9ERUxFVEUQAiL7AQoLV2F0Y2hDcmVhdGUSEQoJbmFtZXNwYWNlGAEgASgJEhAKCHdhdGNoX2lkGAIgASgDEg0KA2tleRgDIAEoDEgAEiYKBXJhbmdlGAQgASgLMhUuZmxvdGlsbGEudjEuS2V5UmFuZ2VIABIWCg5zdGFydF9yZXZpc2lvbhgFIAEoBBIPCgdwcmV2X2t2GAYgASgIEg4KBm5vX3B1dBgHIAEoCBIRCglub19kZWxldGUYCCABKAgSEAoIZnJhZ21lbnQYCSABKAgSFwoPcHJvZ3Jlc3Nfbm90aWZ5GAogASgIEg8KB3Jlc3VtZXMYCyABKAhCCAoGdGFyZ2V0Ih8KC1dhdGNoQ2FuY2VsEhAKCHdhdGNoX2lkGAEgASgDIiEKDVdhdGNoUHJvZ3Jlc3MSEAoId2F0Y2hfaWQYASABKAMioQEKDFdhdGNoUmVxdWVzdBIqCgZjcmVhdGUYASABKAsyGC5mbG90aWxsYS52MS5XYXRjaENyZWF0ZUgAEioKBmNhbmNlbBgCIAEoCzIYLmZsb3RpbGxhLnYxLldhdGNoQ2FuY2VsSAASLgoIcHJvZ3Jlc3MYAyABKAsyGi5mbG90aWxsYS52MS5XYXRjaFByb2dyZXNzSABCCQoHcmVxdWVzdCLIAQoNV2F0Y2hSZXNwb25zZRIQCgh3YXRjaF9pZBgBIAEoAxIQCghyZXZpc2lvbhgCIAEoBBIPCgdjcmVhdGVkGAMgASgIEhAKCGNhbmNlbGVkGAQgASgIEiEKBWVycm9yGAUgASgLMhIuZmxvdGlsbGEudjEuRXJyb3ISEAoIZnJhZ21lbnQYBiABKAgSIgoGZXZlbnRzGAcgAygLMhIuZmxvdGlsbGEudjEuRXZlbnQSFwoPcmVzdW1lX3JldmlzaW9uGAggASgEIjoKD1dhdGNoT25lUmVxdWVzdBInCgV3YXRjaBgBIAEoCzIYLmZsb3RpbGxhLnYxLldhdGNoQ3JlYXRlIj0KEFdhdGNoT25lUmVzcG9uc2USKQoFd2F0Y2gYASABKAsyGi5mbG90aWxsYS52MS5XYXRjaFJlc3BvbnNlIj0KEFdhdGNoTWFueVJlcXVlc3QSKQoHd2F0Y2hlcxgBIAMoCzIYLmZsb3RpbGxhLnYxLldhdGNoQ3JlYXRlIj4KEVdhdGNoTWFueVJlc3BvbnNlEikKBXdhdGNoGAEgASgLMhouZmxvdGlsbGEudjEuV2F0Y2hSZXNwb25zZTLrAQoMV2F0Y2hTZXJ2aWNlEkIKBVdhdGNoEhkuZmxvdGlsbGEudjEuV2F0Y2hSZXF1ZXN0GhouZmxvdGlsbGEudjEuV2F0Y2hSZXNwb25zZSgBMAESSQoIV2F0Y2hPbmUSHC5mbG90aWxsYS52MS5XYXRjaE9uZVJlcXVlc3QaHS5mbG90aWxsYS52MS5XYXRjaE9uZVJlc3BvbnNlMAESTAoJV2F0Y2hNYW55Eh0uZmxvdGlsbGEudjEuV2F0Y2hNYW55UmVxdWVzdBoeLmZsb3RpbGxhLnYxLldhdGNoTWFueVJlc3BvbnNlMAFiBnByb3RvMw", [file_flotilla_v1_error, file_flotilla_v1_kv]);
 
 /**
- * Event is one change of one key.
+ * Event is a change to a key.
  *
  * @generated from message flotilla.v1.Event
  */
 export type Event = Message<"flotilla.v1.Event"> & {
   /**
-   * What happened.
+   * The kind of change.
    *
    * @generated from field: flotilla.v1.Event.Type type = 1;
    */
   type: Event_Type;
 
   /**
-   * The version that was written. Of a deletion it holds `key` and
-   * `mod_revision` alone.
+   * The new version. For a deletion, only `key` and `mod_revision` are set.
    *
    * @generated from field: flotilla.v1.KeyValue kv = 2;
    */
   kv?: KeyValue | undefined;
 
   /**
-   * The version before, when it was asked for and existed, and its revision is
-   * not compacted. Of a revision whose values before take more than 16 MiB, a
-   * watch without `fragment` gets the first 16 MiB of them, and of the other
-   * events no `prev_kv`; one with `fragment` gets all. A deletion, and a write
-   * with a `version` above 1, had a version before.
+   * The previous version, if it was requested and has not been compacted. Every deletion, and every
+   * write with a `version` above 1, has a previous version. Without `fragment`, a watch receives up
+   * to 16 MiB of previous values per revision, and the remaining events omit `prev_kv`.
    *
    * @generated from field: flotilla.v1.KeyValue prev_kv = 3;
    */
@@ -57,7 +54,7 @@ export const EventSchema: GenMessage<Event> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_watch, 0);
 
 /**
- * What happened to the key.
+ * Type is the kind of change.
  *
  * @generated from enum flotilla.v1.Event.Type
  */
@@ -70,14 +67,14 @@ export enum Event_Type {
   UNSPECIFIED = 0,
 
   /**
-   * It was written.
+   * The key was written.
    *
    * @generated from enum value: TYPE_PUT = 1;
    */
   PUT = 1,
 
   /**
-   * It was deleted, by a caller or by the end of its lease.
+   * The key was deleted, by a client or because its lease ended.
    *
    * @generated from enum value: TYPE_DELETE = 2;
    */
@@ -91,28 +88,28 @@ export const Event_TypeSchema: GenEnum<Event_Type> = /*@__PURE__*/
   enumDesc(file_flotilla_v1_watch, 0, 0);
 
 /**
- * WatchCreate begins a watch.
+ * WatchCreate starts a watch.
  *
  * @generated from message flotilla.v1.WatchCreate
  */
 export type WatchCreate = Message<"flotilla.v1.WatchCreate"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Identifies the watch on this stream; 0 lets the server choose. A number in
-   * use is refused.
+   * Identifies the watch on this stream. Use 0 to let the server choose. An ID that is in use is
+   * rejected.
    *
    * @generated from field: int64 watch_id = 2;
    */
   watchId: bigint;
 
   /**
-   * The keys to watch: one of the two must be set.
+   * The keys to watch. Required.
    *
    * @generated from oneof flotilla.v1.WatchCreate.target
    */
@@ -126,7 +123,7 @@ export type WatchCreate = Message<"flotilla.v1.WatchCreate"> & {
     case: "key";
   } | {
     /**
-     * All keys of a range. An empty KeyRange is every key of the namespace.
+     * A range of keys. An empty KeyRange selects every key in the namespace.
      *
      * @generated from field: flotilla.v1.KeyRange range = 4;
      */
@@ -135,56 +132,55 @@ export type WatchCreate = Message<"flotilla.v1.WatchCreate"> & {
   } | { case: undefined; value?: undefined };
 
   /**
-   * First revision to show; 0 shows what changes from now on. Older than the
-   * compact revision is refused with REVISION_COMPACTED, unless it is known that
-   * nothing was missed. It may be in the future.
+   * The first revision to deliver, which can be in the future. By default, the watch starts with
+   * the next change. A compacted revision fails with REVISION_COMPACTED, unless the server knows
+   * that no events were missed.
    *
    * @generated from field: uint64 start_revision = 5;
    */
   startRevision: bigint;
 
   /**
-   * Fill `prev_kv` of the events.
+   * If true, events include `prev_kv`.
    *
    * @generated from field: bool prev_kv = 6;
    */
   prevKv: boolean;
 
   /**
-   * Leave out writes.
+   * If true, omits put events.
    *
    * @generated from field: bool no_put = 7;
    */
   noPut: boolean;
 
   /**
-   * Leave out deletions.
+   * If true, omits delete events.
    *
    * @generated from field: bool no_delete = 8;
    */
   noDelete: boolean;
 
   /**
-   * Split the events of one revision over several answers when they are many;
-   * all but the last one have `fragment` set.
+   * If true, a large revision can be split across several responses. All but the last have
+   * `fragment` set.
    *
    * @generated from field: bool fragment = 9;
    */
   fragment: boolean;
 
   /**
-   * Tell the revision of this watch from time to time while nothing happens, and not only
-   * that of one of the stream's.
+   * If true, sends periodic progress notifications while this watch is idle. By default, only one
+   * watch per stream receives them.
    *
    * @generated from field: bool progress_notify = 10;
    */
   progressNotify: boolean;
 
   /**
-   * The caller has seen everything before `start_revision`. If the namespace never
-   * came that far, its data was put back to an earlier moment, and what the caller
-   * knows is not so any more: then the watch is refused with REVISION_COMPACTED, so
-   * that it starts over.
+   * Set this if the client has seen every event before `start_revision`. If the namespace has not
+   * reached that point, it was restored to an earlier state and the client's data is invalid. The
+   * watch then fails with REVISION_COMPACTED, so that the client starts over.
    *
    * @generated from field: bool resumes = 11;
    */
@@ -199,13 +195,13 @@ export const WatchCreateSchema: GenMessage<WatchCreate> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_watch, 1);
 
 /**
- * WatchCancel ends a watch.
+ * WatchCancel cancels a watch.
  *
  * @generated from message flotilla.v1.WatchCancel
  */
 export type WatchCancel = Message<"flotilla.v1.WatchCancel"> & {
   /**
-   * The watch.
+   * The watch ID.
    *
    * @generated from field: int64 watch_id = 1;
    */
@@ -220,14 +216,13 @@ export const WatchCancelSchema: GenMessage<WatchCancel> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_watch, 2);
 
 /**
- * WatchProgress asks how far a watch came.
+ * WatchProgress requests a progress notification.
  *
  * @generated from message flotilla.v1.WatchProgress
  */
 export type WatchProgress = Message<"flotilla.v1.WatchProgress"> & {
   /**
-   * The watch; 0 asks for one answer for all watches of the stream, which
-   * comes when all are up to date.
+   * The watch ID. Use 0 to get a single notification once all watches on the stream have caught up.
    *
    * @generated from field: int64 watch_id = 1;
    */
@@ -242,19 +237,19 @@ export const WatchProgressSchema: GenMessage<WatchProgress> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_watch, 3);
 
 /**
- * WatchRequest is one request on a stream of watches.
+ * WatchRequest is a request on a watch stream.
  *
  * @generated from message flotilla.v1.WatchRequest
  */
 export type WatchRequest = Message<"flotilla.v1.WatchRequest"> & {
   /**
-   * One must be set.
+   * Required.
    *
    * @generated from oneof flotilla.v1.WatchRequest.request
    */
   request: {
     /**
-     * Begin a watch.
+     * Start a watch.
      *
      * @generated from field: flotilla.v1.WatchCreate create = 1;
      */
@@ -262,7 +257,7 @@ export type WatchRequest = Message<"flotilla.v1.WatchRequest"> & {
     case: "create";
   } | {
     /**
-     * End a watch.
+     * Cancel a watch.
      *
      * @generated from field: flotilla.v1.WatchCancel cancel = 2;
      */
@@ -270,7 +265,7 @@ export type WatchRequest = Message<"flotilla.v1.WatchRequest"> & {
     case: "cancel";
   } | {
     /**
-     * Ask for progress.
+     * Request a progress notification.
      *
      * @generated from field: flotilla.v1.WatchProgress progress = 3;
      */
@@ -287,67 +282,66 @@ export const WatchRequestSchema: GenMessage<WatchRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_watch, 4);
 
 /**
- * WatchResponse is one answer on a stream of watches.
+ * WatchResponse is a response on a watch stream.
  *
  * @generated from message flotilla.v1.WatchResponse
  */
 export type WatchResponse = Message<"flotilla.v1.WatchResponse"> & {
   /**
-   * The watch; 0 when progress of all watches was asked for.
+   * The watch ID, or 0 in a progress notification for the whole stream.
    *
    * @generated from field: int64 watch_id = 1;
    */
   watchId: bigint;
 
   /**
-   * All events up to this revision were sent, unless `fragment` is set. An
-   * answer without events, `created` and `canceled` is a notice of progress.
-   * Of one for all watches it holds for each, and is 0 when there is none, or
-   * when they are of several namespaces.
+   * All events up to this revision have been sent, unless `fragment` is set. A response without
+   * events, `created` or `canceled` is a progress notification. In a notification for the whole
+   * stream, the revision applies to every watch. It is 0 if there are no watches or they span
+   * several namespaces.
    *
    * @generated from field: uint64 revision = 2;
    */
   revision: bigint;
 
   /**
-   * The watch has begun; its events follow.
+   * True if the watch has started. Its events follow.
    *
    * @generated from field: bool created = 3;
    */
   created: boolean;
 
   /**
-   * The watch has ended; nothing follows. Without `created` before, it was
-   * refused.
+   * True if this is the watch's last response. If there was no `created` response, the watch was
+   * rejected.
    *
    * @generated from field: bool canceled = 4;
    */
   canceled: boolean;
 
   /**
-   * Why it ended, if it was not asked to; or why the request cannot be done,
-   * as WATCH_NOT_FOUND.
+   * The error that ended the watch, or that caused a request to fail, such as WATCH_NOT_FOUND.
    *
    * @generated from field: flotilla.v1.Error error = 5;
    */
   error?: Error | undefined;
 
   /**
-   * More events of `revision` follow in the next answer of this watch.
+   * True if the watch's next response has more events for `revision`.
    *
    * @generated from field: bool fragment = 6;
    */
   fragment: boolean;
 
   /**
-   * The changes, in their order.
+   * The events, in order.
    *
    * @generated from field: repeated flotilla.v1.Event events = 7;
    */
   events: Event[];
 
   /**
-   * With `canceled`: the revision to begin again from.
+   * The revision to resume from, if `canceled` is set.
    *
    * @generated from field: uint64 resume_revision = 8;
    */
@@ -362,7 +356,7 @@ export const WatchResponseSchema: GenMessage<WatchResponse> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_watch, 5);
 
 /**
- * WatchOneRequest begins a watch on a stream of its own.
+ * WatchOneRequest is the request for WatchOne.
  *
  * @generated from message flotilla.v1.WatchOneRequest
  */
@@ -383,13 +377,13 @@ export const WatchOneRequestSchema: GenMessage<WatchOneRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_watch, 6);
 
 /**
- * WatchOneResponse is one answer of the watch.
+ * WatchOneResponse is the response from WatchOne.
  *
  * @generated from message flotilla.v1.WatchOneResponse
  */
 export type WatchOneResponse = Message<"flotilla.v1.WatchOneResponse"> & {
   /**
-   * The answer. The first one has `created` set.
+   * A watch response. The first has `created` set.
    *
    * @generated from field: flotilla.v1.WatchResponse watch = 1;
    */
@@ -404,14 +398,14 @@ export const WatchOneResponseSchema: GenMessage<WatchOneResponse> = /*@__PURE__*
   messageDesc(file_flotilla_v1_watch, 7);
 
 /**
- * WatchManyRequest begins watches on a stream of their own.
+ * WatchManyRequest is the request for WatchMany.
  *
  * @generated from message flotilla.v1.WatchManyRequest
  */
 export type WatchManyRequest = Message<"flotilla.v1.WatchManyRequest"> & {
   /**
-   * 1 to 1,000 watches, each with a `watch_id` of its own or none. One that is refused keeps no
-   * other from beginning.
+   * 1 to 1,000 watches. Each `watch_id` must be unique or 0. If one watch is rejected, the others
+   * still start.
    *
    * @generated from field: repeated flotilla.v1.WatchCreate watches = 1;
    */
@@ -426,13 +420,13 @@ export const WatchManyRequestSchema: GenMessage<WatchManyRequest> = /*@__PURE__*
   messageDesc(file_flotilla_v1_watch, 8);
 
 /**
- * WatchManyResponse is one answer of one of the watches.
+ * WatchManyResponse is the response from WatchMany.
  *
  * @generated from message flotilla.v1.WatchManyResponse
  */
 export type WatchManyResponse = Message<"flotilla.v1.WatchManyResponse"> & {
   /**
-   * The answer. The first one of each watch has `created` or `canceled` set.
+   * A watch response. The first for each watch has `created` or `canceled` set.
    *
    * @generated from field: flotilla.v1.WatchResponse watch = 1;
    */
@@ -447,26 +441,24 @@ export const WatchManyResponseSchema: GenMessage<WatchManyResponse> = /*@__PURE_
   messageDesc(file_flotilla_v1_watch, 9);
 
 /**
- * WatchService streams the changes of a namespace's keys.
+ * WatchService streams changes to the keys in a namespace.
  *
- * The events of a watch come in the order of their revisions, each once, none
- * left out from its start to its end; those of one revision come in one answer
- * unless fragments were asked for. A watch ends with an error that names the
- * revision to go on from: creating it again there loses and repeats nothing.
+ * A watch delivers events in revision order, without gaps or duplicates. All events of a revision
+ * arrive in one response, unless you request fragments. If a watch fails, the response includes the
+ * revision to resume from, so that no event is lost or repeated.
  *
- * A caller that takes no answers for too long loses its stream, and begins again
- * from the revision after the last one that it saw. A request that cannot be done
- * is answered with an error, and the stream goes on.
+ * The server closes a stream if the client stops reading for too long. Resume from the revision
+ * after the last one received. An invalid request gets an error response, but does not close the
+ * stream.
  *
- * A stream on which nothing happens says so every 10 to 15 s, so that no proxy takes it
- * for dead: one of its watches tells how far it came, also if none asked for such notices.
+ * To prevent proxy timeouts, an idle stream sends a progress notification for one of its watches
+ * every 10 to 15 s, even if none was requested.
  *
  * @generated from service flotilla.v1.WatchService
  */
 export const WatchService: GenService<{
   /**
-   * Watch is a stream that carries many watches. Requests are carried out in
-   * their order.
+   * Watch multiplexes many watches over one stream. Requests are processed in order.
    *
    * @generated from rpc flotilla.v1.WatchService.Watch
    */
@@ -476,8 +468,8 @@ export const WatchService: GenService<{
     output: typeof WatchResponseSchema;
   },
   /**
-   * WatchOne is one watch on a stream of its own, for callers that cannot
-   * stream both ways, such as browsers. The stream ends with the watch.
+   * WatchOne streams a single watch, for clients without bidirectional streaming, such as browsers.
+   * The stream closes when the watch ends.
    *
    * @generated from rpc flotilla.v1.WatchService.WatchOne
    */
@@ -487,9 +479,9 @@ export const WatchService: GenService<{
     output: typeof WatchOneResponseSchema;
   },
   /**
-   * WatchMany is many watches that begin together, for the same callers: a browser has few
-   * streams at a time. To add some, begin another stream with all of them, each from where it is,
-   * and end this one. The stream ends with the last of its watches.
+   * WatchMany streams a fixed set of watches, for browsers and other clients that can open only a
+   * few one-way streams. To add watches, open a new stream that also resumes the existing watches,
+   * and close the old stream. The stream closes when its last watch ends.
    *
    * @generated from rpc flotilla.v1.WatchService.WatchMany
    */

@@ -17,31 +17,30 @@ export const file_flotilla_v1_workgroup: GenFile = /*@__PURE__*/
   fileDesc("ChtmbG90aWxsYS92MS93b3JrZ3JvdXAucHJvdG8SC2Zsb3RpbGxhLnYxIoUBChFXb3JrR3JvdXBTZXR0aW5ncxISCgpwYXJ0aXRpb25zGAEgASgNEigKBWdyYWNlGAIgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEjIKD3Byb2dyZXNzX3dpdGhpbhgDIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbiKfAQoTU2V0V29ya0dyb3VwUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEjAKCHNldHRpbmdzGAQgASgLMh4uZmxvdGlsbGEudjEuV29ya0dyb3VwU2V0dGluZ3MSIQoFZmVuY2UYBSABKAsyEi5mbG90aWxsYS52MS5GZW5jZSIWChRTZXRXb3JrR3JvdXBSZXNwb25zZSK3AQoUSm9pbldvcmtHcm91cFJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDAoEbmFtZRgDIAEoCRIOCgZ3b3JrZXIYBCABKAkSDQoFbGVhc2UYBSABKAMSEgoKcGFydGl0aW9ucxgGIAEoDRIUCgxmb3JtZXJfdG9rZW4YByABKAQSIQoFZmVuY2UYCCABKAsyEi5mbG90aWxsYS52MS5GZW5jZSJYChVKb2luV29ya0dyb3VwUmVzcG9uc2USDQoFdG9rZW4YASABKAQSMAoIc2V0dGluZ3MYAiABKAsyHi5mbG90aWxsYS52MS5Xb3JrR3JvdXBTZXR0aW5ncyI7CglQYXJ0aXRpb24SDgoGbnVtYmVyGAEgASgNEg0KBXRva2VuGAIgASgEEg8KB3JlbGVhc2UYAyABKAginwEKFkF3YWl0QXNzaWdubWVudFJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEgwKBG5hbWUYAiABKAkSDQoFdG9rZW4YAyABKAQSGgoNa25vd25fdmVyc2lvbhgEIAEoBEgAiAEBEicKBHdhaXQYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb25CEAoOX2tub3duX3ZlcnNpb24imgEKF0F3YWl0QXNzaWdubWVudFJlc3BvbnNlEg8KB3ZlcnNpb24YASABKAQSKgoKcGFydGl0aW9ucxgCIAMoCzIWLmZsb3RpbGxhLnYxLlBhcnRpdGlvbhIQCghyZXBsYWNlZBgDIAEoCBIwCghzZXR0aW5ncxgEIAEoCzIeLmZsb3RpbGxhLnYxLldvcmtHcm91cFNldHRpbmdzIngKGE9ic2VydmVBc3NpZ25tZW50UmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDAoEbmFtZRgCIAEoCRINCgV0b2tlbhgDIAEoBBIaCg1rbm93bl92ZXJzaW9uGAQgASgESACIAQFCEAoOX2tub3duX3ZlcnNpb24inAEKGU9ic2VydmVBc3NpZ25tZW50UmVzcG9uc2USDwoHdmVyc2lvbhgBIAEoBBIqCgpwYXJ0aXRpb25zGAIgAygLMhYuZmxvdGlsbGEudjEuUGFydGl0aW9uEhAKCHJlcGxhY2VkGAMgASgIEjAKCHNldHRpbmdzGAQgASgLMh4uZmxvdGlsbGEudjEuV29ya0dyb3VwU2V0dGluZ3MimwEKGFJlbGVhc2VQYXJ0aXRpb25zUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIMCgRuYW1lGAMgASgJEg0KBXRva2VuGAQgASgEEhgKEHBhcnRpdGlvbl90b2tlbnMYBSADKAQSIQoFZmVuY2UYBiABKAsyEi5mbG90aWxsYS52MS5GZW5jZSIbChlSZWxlYXNlUGFydGl0aW9uc1Jlc3BvbnNlIrIBChVSZXBvcnRQcm9ncmVzc1JlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDAoEbmFtZRgDIAEoCRINCgV0b2tlbhgEIAEoBBIhCgVmZW5jZRgFIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlEjIKD3Byb2dyZXNzX3dpdGhpbhgGIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbiIYChZSZXBvcnRQcm9ncmVzc1Jlc3BvbnNlIpABChVMZWF2ZVdvcmtHcm91cFJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDAoEbmFtZRgDIAEoCRINCgV0b2tlbhgEIAEoBBIQCghmb3JfZ29vZBgFIAEoCBIhCgVmZW5jZRgGIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIhgKFkxlYXZlV29ya0dyb3VwUmVzcG9uc2UiqwEKBldvcmtlchIMCgRuYW1lGAEgASgJEg0KBXRva2VuGAIgASgEEg0KBWxlYXNlGAMgASgDEikKBXNpbmNlGAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIMCgRhd2F5GAUgASgIEhAKCHJlcGxhY2VkGAYgASgIEioKCnBhcnRpdGlvbnMYByADKAsyFi5mbG90aWxsYS52MS5QYXJ0aXRpb24iNgoTR2V0V29ya0dyb3VwUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDAoEbmFtZRgCIAEoCSJ8ChRHZXRXb3JrR3JvdXBSZXNwb25zZRIwCghzZXR0aW5ncxgBIAEoCzIeLmZsb3RpbGxhLnYxLldvcmtHcm91cFNldHRpbmdzEiQKB3dvcmtlcnMYAiADKAsyEy5mbG90aWxsYS52MS5Xb3JrZXISDAoEZnJlZRgDIAMoDSJgCg1Xb3JrR3JvdXBJbmZvEgwKBG5hbWUYASABKAkSMAoIc2V0dGluZ3MYAiABKAsyHi5mbG90aWxsYS52MS5Xb3JrR3JvdXBTZXR0aW5ncxIPCgd3b3JrZXJzGAMgASgNIlgKFUxpc3RXb3JrR3JvdXBzUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSDgoGcHJlZml4GAIgASgJEg0KBWFmdGVyGAMgASgJEg0KBWxpbWl0GAQgASgNIlIKFkxpc3RXb3JrR3JvdXBzUmVzcG9uc2USKgoGZ3JvdXBzGAEgAygLMhouZmxvdGlsbGEudjEuV29ya0dyb3VwSW5mbxIMCgRtb3JlGAIgASgIInAKFkRlbGV0ZVdvcmtHcm91cFJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSDAoEbmFtZRgDIAEoCRIhCgVmZW5jZRgEIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIioKF0RlbGV0ZVdvcmtHcm91cFJlc3BvbnNlEg8KB2RlbGV0ZWQYASABKAgyugcKEFdvcmtHcm91cFNlcnZpY2USUwoMU2V0V29ya0dyb3VwEiAuZmxvdGlsbGEudjEuU2V0V29ya0dyb3VwUmVxdWVzdBohLmZsb3RpbGxhLnYxLlNldFdvcmtHcm91cFJlc3BvbnNlElYKDUpvaW5Xb3JrR3JvdXASIS5mbG90aWxsYS52MS5Kb2luV29ya0dyb3VwUmVxdWVzdBoiLmZsb3RpbGxhLnYxLkpvaW5Xb3JrR3JvdXBSZXNwb25zZRJhCg9Bd2FpdEFzc2lnbm1lbnQSIy5mbG90aWxsYS52MS5Bd2FpdEFzc2lnbm1lbnRSZXF1ZXN0GiQuZmxvdGlsbGEudjEuQXdhaXRBc3NpZ25tZW50UmVzcG9uc2UiA5ACARJkChFPYnNlcnZlQXNzaWdubWVudBIlLmZsb3RpbGxhLnYxLk9ic2VydmVBc3NpZ25tZW50UmVxdWVzdBomLmZsb3RpbGxhLnYxLk9ic2VydmVBc3NpZ25tZW50UmVzcG9uc2UwARJiChFSZWxlYXNlUGFydGl0aW9ucxIlLmZsb3RpbGxhLnYxLlJlbGVhc2VQYXJ0aXRpb25zUmVxdWVzdBomLmZsb3RpbGxhLnYxLlJlbGVhc2VQYXJ0aXRpb25zUmVzcG9uc2USWQoOUmVwb3J0UHJvZ3Jlc3MSIi5mbG90aWxsYS52MS5SZXBvcnRQcm9ncmVzc1JlcXVlc3QaIy5mbG90aWxsYS52MS5SZXBvcnRQcm9ncmVzc1Jlc3BvbnNlElkKDkxlYXZlV29ya0dyb3VwEiIuZmxvdGlsbGEudjEuTGVhdmVXb3JrR3JvdXBSZXF1ZXN0GiMuZmxvdGlsbGEudjEuTGVhdmVXb3JrR3JvdXBSZXNwb25zZRJYCgxHZXRXb3JrR3JvdXASIC5mbG90aWxsYS52MS5HZXRXb3JrR3JvdXBSZXF1ZXN0GiEuZmxvdGlsbGEudjEuR2V0V29ya0dyb3VwUmVzcG9uc2UiA5ACARJeCg5MaXN0V29ya0dyb3VwcxIiLmZsb3RpbGxhLnYxLkxpc3RXb3JrR3JvdXBzUmVxdWVzdBojLmZsb3RpbGxhLnYxLkxpc3RXb3JrR3JvdXBzUmVzcG9uc2UiA5ACARJcCg9EZWxldGVXb3JrR3JvdXASIy5mbG90aWxsYS52MS5EZWxldGVXb3JrR3JvdXBSZXF1ZXN0GiQuZmxvdGlsbGEudjEuRGVsZXRlV29ya0dyb3VwUmVzcG9uc2ViBnByb3RvMw", [file_flotilla_v1_fence, file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
- * WorkGroupSettings are the settings of a group.
+ * WorkGroupSettings configures a work group.
  *
  * @generated from message flotilla.v1.WorkGroupSettings
  */
 export type WorkGroupSettings = Message<"flotilla.v1.WorkGroupSettings"> & {
   /**
-   * How many partitions there are: 1 to 4,096, numbered from 0.
+   * The number of partitions, from 1 to 4,096. They are numbered from 0.
    *
    * @generated from field: uint32 partitions = 1;
    */
   partitions: number;
 
   /**
-   * For how long the partitions of a worker that is gone wait for it, up to 1 h. One that joins again
-   * under its name within that time gets them back, and those of the others do not move. Absent is not
-   * at all.
+   * How long to reserve a departed worker's partitions. Defaults to 0, up to 1 h. If the worker
+   * rejoins with the same name in time, it reclaims them without a rebalance.
    *
    * @generated from field: google.protobuf.Duration grace = 2;
    */
   grace?: Duration | undefined;
 
   /**
-   * A worker that has not reported progress for so long loses its partitions, though its lease goes on:
-   * 1 s to 24 h. Absent is never. If it is changed, those that are there go on by what they know until
-   * they report for the first time after that.
+   * If set, a worker that reports no progress for this long loses its partitions, even if its lease
+   * is alive. From 1 s to 24 h. After a change, existing workers keep the old deadline until their
+   * next report.
    *
    * @generated from field: google.protobuf.Duration progress_within = 3;
    */
@@ -62,35 +61,36 @@ export const WorkGroupSettingsSchema: GenMessage<WorkGroupSettings> = /*@__PURE_
  */
 export type SetWorkGroupRequest = Message<"flotilla.v1.SetWorkGroupRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The group: 1 to 256 bytes.
+   * The name of the work group, 1 to 256 bytes.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * All settings. Partitions that are no longer needed are taken from their workers as others are.
+   * The complete settings. If the number of partitions decreases, workers release the surplus
+   * partitions as in a rebalance.
    *
    * @generated from field: flotilla.v1.WorkGroupSettings settings = 4;
    */
   settings?: WorkGroupSettings | undefined;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
@@ -105,7 +105,7 @@ export const SetWorkGroupRequestSchema: GenMessage<SetWorkGroupRequest> = /*@__P
   messageDesc(file_flotilla_v1_workgroup, 1);
 
 /**
- * SetWorkGroupResponse confirms that the group has these settings.
+ * SetWorkGroupResponse is the response from SetWorkGroup.
  *
  * @generated from message flotilla.v1.SetWorkGroupResponse
  */
@@ -126,59 +126,59 @@ export const SetWorkGroupResponseSchema: GenMessage<SetWorkGroupResponse> = /*@_
  */
 export type JoinWorkGroupRequest = Message<"flotilla.v1.JoinWorkGroupRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The group.
+   * The name of the work group.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * Tells the worker apart from the others: 1 to 256 bytes. If one of this name is there, the new one
-   * takes its place as soon as the former one has stopped, or its lease has ended.
+   * The worker's unique name, 1 to 256 bytes. If the name is in use, the new worker takes over once
+   * the old worker stops or loses its lease.
    *
    * @generated from field: string worker = 4;
    */
   worker: string;
 
   /**
-   * The lease that the membership ends with. Without it the request is refused with LEASE_NOT_FOUND.
+   * The lease to attach the worker to. Fails with LEASE_NOT_FOUND if the lease does not exist.
    *
    * @generated from field: int64 lease = 5;
    */
   lease: bigint;
 
   /**
-   * How many partitions the group has. If it does not exist it is created with so many; if it has
-   * another number the request is refused with WORK_GROUP_DIFFERS. 0 is what the group has.
+   * The number of partitions, used to create the group if it does not exist. Fails with
+   * WORK_GROUP_DIFFERS if the group has a different number. Use 0 to accept the existing number.
    *
    * @generated from field: uint32 partitions = 6;
    */
   partitions: number;
 
   /**
-   * The token of the membership that ended with an earlier lease. It is refused with NAME_TAKEN if
-   * another process has joined under the name since.
+   * When rejoining after losing a lease, the previous token. Fails with NAME_TAKEN if another
+   * process has since joined with the same name.
    *
    * @generated from field: uint64 former_token = 7;
    */
   formerToken: bigint;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 8;
    */
@@ -193,13 +193,13 @@ export const JoinWorkGroupRequestSchema: GenMessage<JoinWorkGroupRequest> = /*@_
   messageDesc(file_flotilla_v1_workgroup, 3);
 
 /**
- * JoinWorkGroupResponse is the membership.
+ * JoinWorkGroupResponse is the response from JoinWorkGroup.
  *
  * @generated from message flotilla.v1.JoinWorkGroupResponse
  */
 export type JoinWorkGroupResponse = Message<"flotilla.v1.JoinWorkGroupResponse"> & {
   /**
-   * Names the worker in later requests.
+   * Identifies the worker in later requests.
    *
    * @generated from field: uint64 token = 1;
    */
@@ -221,27 +221,27 @@ export const JoinWorkGroupResponseSchema: GenMessage<JoinWorkGroupResponse> = /*
   messageDesc(file_flotilla_v1_workgroup, 4);
 
 /**
- * Partition is a part of the work.
+ * Partition is a unit of work that is assigned to a worker.
  *
  * @generated from message flotilla.v1.Partition
  */
 export type Partition = Message<"flotilla.v1.Partition"> & {
   /**
-   * Its number.
+   * The partition number.
    *
    * @generated from field: uint32 number = 1;
    */
   number: number;
 
   /**
-   * The fencing token of its owner. It grows from owner to owner.
+   * The owner's fencing token. Each new owner gets a higher token.
    *
    * @generated from field: uint64 token = 2;
    */
   token: bigint;
 
   /**
-   * Somebody else is to have it: stop the work on it, and then release it.
+   * True if the partition is being reassigned. Stop processing it, and then release it.
    *
    * @generated from field: bool release = 3;
    */
@@ -256,44 +256,43 @@ export const PartitionSchema: GenMessage<Partition> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_workgroup, 5);
 
 /**
- * AwaitAssignmentRequest asks for the partitions of a worker.
+ * AwaitAssignmentRequest is the request for AwaitAssignment.
  *
  * @generated from message flotilla.v1.AwaitAssignmentRequest
  */
 export type AwaitAssignmentRequest = Message<"flotilla.v1.AwaitAssignmentRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The group.
+   * The name of the work group.
    *
    * @generated from field: string name = 2;
    */
   name: string;
 
   /**
-   * The token that JoinWorkGroup returned. If it is no longer valid the request is refused with
-   * FENCING_TOKEN_STALE at once: the lease has ended, the worker has left or was replaced, or it has
-   * reported no progress.
+   * The token returned by JoinWorkGroup. Fails immediately with FENCING_TOKEN_STALE if the worker
+   * has lost its lease, left, been replaced or missed its progress deadline.
    *
    * @generated from field: uint64 token = 3;
    */
   token: bigint;
 
   /**
-   * Wait while the version is this one, which the caller has already.
+   * The version that the caller already has. The call waits for a different version.
    *
    * @generated from field: optional uint64 known_version = 4;
    */
   knownVersion?: bigint | undefined;
 
   /**
-   * How long to wait for another version, up to an hour; absent is not at all. If it is still the
-   * known one after that, the partitions are left out of the answer.
+   * How long to wait for a different version, up to an hour. By default, the call does not wait. If
+   * the version is unchanged, the response omits the partitions.
    *
    * @generated from field: google.protobuf.Duration wait = 5;
    */
@@ -308,13 +307,13 @@ export const AwaitAssignmentRequestSchema: GenMessage<AwaitAssignmentRequest> = 
   messageDesc(file_flotilla_v1_workgroup, 6);
 
 /**
- * AwaitAssignmentResponse is the partitions of a worker.
+ * AwaitAssignmentResponse is the response from AwaitAssignment.
  *
  * @generated from message flotilla.v1.AwaitAssignmentResponse
  */
 export type AwaitAssignmentResponse = Message<"flotilla.v1.AwaitAssignmentResponse"> & {
   /**
-   * Differs after each change.
+   * A number that changes whenever the assignment changes.
    *
    * @generated from field: uint64 version = 1;
    */
@@ -328,7 +327,8 @@ export type AwaitAssignmentResponse = Message<"flotilla.v1.AwaitAssignmentRespon
   partitions: Partition[];
 
   /**
-   * Another process has joined under the worker's name, and waits until this one has stopped.
+   * True if another process has joined with the same name, and will take over when this worker
+   * stops.
    *
    * @generated from field: bool replaced = 3;
    */
@@ -350,20 +350,20 @@ export const AwaitAssignmentResponseSchema: GenMessage<AwaitAssignmentResponse> 
   messageDesc(file_flotilla_v1_workgroup, 7);
 
 /**
- * ObserveAssignmentRequest asks for the partitions of a worker, now and after each change.
+ * ObserveAssignmentRequest is the request for ObserveAssignment.
  *
  * @generated from message flotilla.v1.ObserveAssignmentRequest
  */
 export type ObserveAssignmentRequest = Message<"flotilla.v1.ObserveAssignmentRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The group.
+   * The name of the work group.
    *
    * @generated from field: string name = 2;
    */
@@ -377,7 +377,7 @@ export type ObserveAssignmentRequest = Message<"flotilla.v1.ObserveAssignmentReq
   token: bigint;
 
   /**
-   * Leave out the version that the caller has already, from before the stream was lost.
+   * When reconnecting, the last version that the caller received. It is not sent again.
    *
    * @generated from field: optional uint64 known_version = 4;
    */
@@ -392,34 +392,34 @@ export const ObserveAssignmentRequestSchema: GenMessage<ObserveAssignmentRequest
   messageDesc(file_flotilla_v1_workgroup, 8);
 
 /**
- * ObserveAssignmentResponse is the partitions of a worker.
+ * ObserveAssignmentResponse is the response from ObserveAssignment.
  *
  * @generated from message flotilla.v1.ObserveAssignmentResponse
  */
 export type ObserveAssignmentResponse = Message<"flotilla.v1.ObserveAssignmentResponse"> & {
   /**
-   * As in AwaitAssignmentResponse.
+   * See AwaitAssignmentResponse.
    *
    * @generated from field: uint64 version = 1;
    */
   version: bigint;
 
   /**
-   * As in AwaitAssignmentResponse.
+   * See AwaitAssignmentResponse.
    *
    * @generated from field: repeated flotilla.v1.Partition partitions = 2;
    */
   partitions: Partition[];
 
   /**
-   * As in AwaitAssignmentResponse.
+   * See AwaitAssignmentResponse.
    *
    * @generated from field: bool replaced = 3;
    */
   replaced: boolean;
 
   /**
-   * As in AwaitAssignmentResponse.
+   * See AwaitAssignmentResponse.
    *
    * @generated from field: flotilla.v1.WorkGroupSettings settings = 4;
    */
@@ -434,27 +434,27 @@ export const ObserveAssignmentResponseSchema: GenMessage<ObserveAssignmentRespon
   messageDesc(file_flotilla_v1_workgroup, 9);
 
 /**
- * ReleasePartitionsRequest gives partitions back.
+ * ReleasePartitionsRequest is the request for ReleasePartitions.
  *
  * @generated from message flotilla.v1.ReleasePartitionsRequest
  */
 export type ReleasePartitionsRequest = Message<"flotilla.v1.ReleasePartitionsRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The group.
+   * The name of the work group.
    *
    * @generated from field: string name = 3;
    */
@@ -468,15 +468,15 @@ export type ReleasePartitionsRequest = Message<"flotilla.v1.ReleasePartitionsReq
   token: bigint;
 
   /**
-   * The fencing tokens of the partitions, as they were assigned. Those that are not the worker's any
-   * more are ignored.
+   * The fencing tokens of the partitions to release. Partitions that the worker no longer owns are
+   * ignored.
    *
    * @generated from field: repeated uint64 partition_tokens = 5;
    */
   partitionTokens: bigint[];
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 6;
    */
@@ -491,7 +491,7 @@ export const ReleasePartitionsRequestSchema: GenMessage<ReleasePartitionsRequest
   messageDesc(file_flotilla_v1_workgroup, 10);
 
 /**
- * ReleasePartitionsResponse confirms that the worker does not own them.
+ * ReleasePartitionsResponse is empty.
  *
  * @generated from message flotilla.v1.ReleasePartitionsResponse
  */
@@ -512,21 +512,21 @@ export const ReleasePartitionsResponseSchema: GenMessage<ReleasePartitionsRespon
  */
 export type ReportProgressRequest = Message<"flotilla.v1.ReportProgressRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The group.
+   * The name of the work group.
    *
    * @generated from field: string name = 3;
    */
@@ -540,15 +540,15 @@ export type ReportProgressRequest = Message<"flotilla.v1.ReportProgressRequest">
   token: bigint;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 5;
    */
   fence?: Fence | undefined;
 
   /**
-   * Within which time the worker knows that it has to report again: it is given that at least. Absent is
-   * what the group's settings say.
+   * The progress interval that the worker is using. It gets at least this long until its next
+   * report. Defaults to the group's setting.
    *
    * @generated from field: google.protobuf.Duration progress_within = 6;
    */
@@ -584,21 +584,21 @@ export const ReportProgressResponseSchema: GenMessage<ReportProgressResponse> = 
  */
 export type LeaveWorkGroupRequest = Message<"flotilla.v1.LeaveWorkGroupRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The group.
+   * The name of the work group.
    *
    * @generated from field: string name = 3;
    */
@@ -612,14 +612,14 @@ export type LeaveWorkGroupRequest = Message<"flotilla.v1.LeaveWorkGroupRequest">
   token: bigint;
 
   /**
-   * The worker does not come back: its partitions go to others at once, and do not wait for it.
+   * If true, reassigns the worker's partitions immediately, without a grace period.
    *
    * @generated from field: bool for_good = 5;
    */
   forGood: boolean;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 6;
    */
@@ -634,7 +634,7 @@ export const LeaveWorkGroupRequestSchema: GenMessage<LeaveWorkGroupRequest> = /*
   messageDesc(file_flotilla_v1_workgroup, 14);
 
 /**
- * LeaveWorkGroupResponse confirms that the worker is not in the group.
+ * LeaveWorkGroupResponse is the response from LeaveWorkGroup.
  *
  * @generated from message flotilla.v1.LeaveWorkGroupResponse
  */
@@ -655,42 +655,43 @@ export const LeaveWorkGroupResponseSchema: GenMessage<LeaveWorkGroupResponse> = 
  */
 export type Worker = Message<"flotilla.v1.Worker"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string name = 1;
    */
   name: string;
 
   /**
-   * The token of its membership; 0 while it is away.
+   * The membership token, or 0 while the worker is away.
    *
    * @generated from field: uint64 token = 2;
    */
   token: bigint;
 
   /**
-   * The lease it is on; 0 while it is away.
+   * The worker's lease, or 0 while the worker is away.
    *
    * @generated from field: int64 lease = 3;
    */
   lease: bigint;
 
   /**
-   * When it joined, or went away.
+   * When the worker joined or left.
    *
    * @generated from field: google.protobuf.Timestamp since = 4;
    */
   since?: Timestamp | undefined;
 
   /**
-   * It is away, and its partitions wait for it.
+   * True if the worker has left, and its partitions are reserved for the grace period.
    *
    * @generated from field: bool away = 5;
    */
   away: boolean;
 
   /**
-   * Another process has joined under its name, and takes its place when it has stopped.
+   * True if another process has joined with the same name, and will take over when this worker
+   * stops.
    *
    * @generated from field: bool replaced = 6;
    */
@@ -712,20 +713,20 @@ export const WorkerSchema: GenMessage<Worker> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_workgroup, 16);
 
 /**
- * GetWorkGroupRequest asks for a group.
+ * GetWorkGroupRequest is the request for GetWorkGroup.
  *
  * @generated from message flotilla.v1.GetWorkGroupRequest
  */
 export type GetWorkGroupRequest = Message<"flotilla.v1.GetWorkGroupRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * The group.
+   * The name of the work group.
    *
    * @generated from field: string name = 2;
    */
@@ -740,27 +741,27 @@ export const GetWorkGroupRequestSchema: GenMessage<GetWorkGroupRequest> = /*@__P
   messageDesc(file_flotilla_v1_workgroup, 17);
 
 /**
- * GetWorkGroupResponse is a group.
+ * GetWorkGroupResponse is the response from GetWorkGroup.
  *
  * @generated from message flotilla.v1.GetWorkGroupResponse
  */
 export type GetWorkGroupResponse = Message<"flotilla.v1.GetWorkGroupResponse"> & {
   /**
-   * Absent if there is no such group.
+   * The settings. Unset if the group does not exist.
    *
    * @generated from field: flotilla.v1.WorkGroupSettings settings = 1;
    */
   settings?: WorkGroupSettings | undefined;
 
   /**
-   * In the order in which they joined.
+   * The workers, in the order they joined.
    *
    * @generated from field: repeated flotilla.v1.Worker workers = 2;
    */
   workers: Worker[];
 
   /**
-   * The partitions that nobody has.
+   * The unassigned partitions.
    *
    * @generated from field: repeated uint32 free = 3;
    */
@@ -781,21 +782,21 @@ export const GetWorkGroupResponseSchema: GenMessage<GetWorkGroupResponse> = /*@_
  */
 export type WorkGroupInfo = Message<"flotilla.v1.WorkGroupInfo"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string name = 1;
    */
   name: string;
 
   /**
-   * Its settings.
+   * The settings.
    *
    * @generated from field: flotilla.v1.WorkGroupSettings settings = 2;
    */
   settings?: WorkGroupSettings | undefined;
 
   /**
-   * The number of its workers, without those who are away.
+   * The number of workers, excluding workers that are away.
    *
    * @generated from field: uint32 workers = 3;
    */
@@ -816,28 +817,28 @@ export const WorkGroupInfoSchema: GenMessage<WorkGroupInfo> = /*@__PURE__*/
  */
 export type ListWorkGroupsRequest = Message<"flotilla.v1.ListWorkGroupsRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Groups whose names begin with this; empty is all.
+   * If set, lists only groups whose names have this prefix.
    *
    * @generated from field: string prefix = 2;
    */
   prefix: string;
 
   /**
-   * Groups after this name, in byte order; empty is from the first.
+   * If set, the list starts after this name, in byte order.
    *
    * @generated from field: string after = 3;
    */
   after: string;
 
   /**
-   * At most this many; 0 is 100, which is the most.
+   * The page size. The default and maximum is 100.
    *
    * @generated from field: uint32 limit = 4;
    */
@@ -852,20 +853,20 @@ export const ListWorkGroupsRequestSchema: GenMessage<ListWorkGroupsRequest> = /*
   messageDesc(file_flotilla_v1_workgroup, 20);
 
 /**
- * ListWorkGroupsResponse is a page of groups.
+ * ListWorkGroupsResponse is the response from ListWorkGroups.
  *
  * @generated from message flotilla.v1.ListWorkGroupsResponse
  */
 export type ListWorkGroupsResponse = Message<"flotilla.v1.ListWorkGroupsResponse"> & {
   /**
-   * In byte order of their names.
+   * The results, sorted by name in byte order.
    *
    * @generated from field: repeated flotilla.v1.WorkGroupInfo groups = 1;
    */
   groups: WorkGroupInfo[];
 
   /**
-   * There are more: ask again after the last one.
+   * True if there are more results. Request the next page starting after the last result.
    *
    * @generated from field: bool more = 2;
    */
@@ -886,28 +887,28 @@ export const ListWorkGroupsResponseSchema: GenMessage<ListWorkGroupsResponse> = 
  */
 export type DeleteWorkGroupRequest = Message<"flotilla.v1.DeleteWorkGroupRequest"> & {
   /**
-   * Namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 1;
    */
   namespace: string;
 
   /**
-   * Makes a retry safe; up to 64 bytes.
+   * An idempotency key that makes retries safe. Up to 64 bytes.
    *
    * @generated from field: string request_id = 2;
    */
   requestId: string;
 
   /**
-   * The group.
+   * The name of the work group.
    *
    * @generated from field: string name = 3;
    */
   name: string;
 
   /**
-   * Refuse it unless this lock is still held.
+   * If set, the request is rejected unless this lock is still held.
    *
    * @generated from field: flotilla.v1.Fence fence = 4;
    */
@@ -922,13 +923,13 @@ export const DeleteWorkGroupRequestSchema: GenMessage<DeleteWorkGroupRequest> = 
   messageDesc(file_flotilla_v1_workgroup, 22);
 
 /**
- * DeleteWorkGroupResponse reports what was removed.
+ * DeleteWorkGroupResponse is the response from DeleteWorkGroup.
  *
  * @generated from message flotilla.v1.DeleteWorkGroupResponse
  */
 export type DeleteWorkGroupResponse = Message<"flotilla.v1.DeleteWorkGroupResponse"> & {
   /**
-   * There was such a group.
+   * True if the group existed.
    *
    * @generated from field: bool deleted = 1;
    */
@@ -943,21 +944,21 @@ export const DeleteWorkGroupResponseSchema: GenMessage<DeleteWorkGroupResponse> 
   messageDesc(file_flotilla_v1_workgroup, 23);
 
 /**
- * WorkGroupService divides work among workers. The work is a number of partitions, such as the keys
- * whose hash ends in the same digits; each partition belongs to one worker at a time.
+ * WorkGroupService divides partitions among workers. A partition is any unit of work, such as a
+ * hash range of keys, and has one owner at a time.
  *
- * Workers join on a lease and get equal shares. When one comes or goes, as few partitions as possible
- * change hands. One that does goes to its next owner only after the former one has released it, or
- * its lease has ended. Each ownership has a fencing token: writes that carry it are refused once the
- * partition belongs to somebody else (see Fence).
+ * Workers join with a lease and get equal shares. When workers join or leave, as few partitions as
+ * possible move. A partition moves only after its previous owner releases it or loses its lease.
+ * Each assignment has a fencing token, so that writes from former owners can be rejected (see
+ * Fence).
  *
- * The permission `work-group` goes by the names of groups as others do by keys.
+ * The `work-group` permission is scoped by group name.
  *
  * @generated from service flotilla.v1.WorkGroupService
  */
 export const WorkGroupService: GenService<{
   /**
-   * SetWorkGroup creates a group, or changes one.
+   * SetWorkGroup creates or updates a group.
    *
    * @generated from rpc flotilla.v1.WorkGroupService.SetWorkGroup
    */
@@ -987,7 +988,7 @@ export const WorkGroupService: GenService<{
     output: typeof AwaitAssignmentResponseSchema;
   },
   /**
-   * ObserveAssignment returns the partitions of a worker, and returns all of them again after each
+   * ObserveAssignment streams the full list of a worker's partitions, initially and after each
    * change.
    *
    * @generated from rpc flotilla.v1.WorkGroupService.ObserveAssignment
@@ -998,7 +999,7 @@ export const WorkGroupService: GenService<{
     output: typeof ObserveAssignmentResponseSchema;
   },
   /**
-   * ReleasePartitions confirms that a worker has stopped its work on some partitions.
+   * ReleasePartitions confirms that a worker has stopped processing the given partitions.
    *
    * @generated from rpc flotilla.v1.WorkGroupService.ReleasePartitions
    */
@@ -1008,7 +1009,7 @@ export const WorkGroupService: GenService<{
     output: typeof ReleasePartitionsResponseSchema;
   },
   /**
-   * ReportProgress shows that a worker gets on with its work: see WorkGroupSettings.
+   * ReportProgress resets a worker's progress deadline. See WorkGroupSettings.
    *
    * @generated from rpc flotilla.v1.WorkGroupService.ReportProgress
    */
@@ -1048,7 +1049,7 @@ export const WorkGroupService: GenService<{
     output: typeof ListWorkGroupsResponseSchema;
   },
   /**
-   * DeleteWorkGroup removes a group. Its workers lose their partitions at once.
+   * DeleteWorkGroup deletes a group. Its workers lose their partitions immediately.
    *
    * @generated from rpc flotilla.v1.WorkGroupService.DeleteWorkGroup
    */

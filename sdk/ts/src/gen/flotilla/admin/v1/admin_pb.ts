@@ -37,20 +37,20 @@ export const file_flotilla_admin_v1_admin: GenFile = /*@__PURE__*/
   fileDesc("Ch1mbG90aWxsYS9hZG1pbi92MS9hZG1pbi5wcm90bxIRZmxvdGlsbGEuYWRtaW4udjEi8AIKBlRlbmFudBIMCgRuYW1lGAEgASgJEhMKC2Rlc2NyaXB0aW9uGAIgASgJEi8KC2NyZWF0ZV90aW1lGAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBItCgVzdGF0ZRgEIAEoDjIeLmZsb3RpbGxhLmFkbWluLnYxLlRlbmFudFN0YXRlEi4KCnB1cmdlX3RpbWUYBSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEgwKBHBsYW4YBiABKAkSJwoKb3duX2xpbWl0cxgHIAEoCzITLmZsb3RpbGxhLnYxLkxpbWl0cxIjCgZsaW1pdHMYCCABKAsyEy5mbG90aWxsYS52MS5MaW1pdHMSDgoGd2VpZ2h0GAkgASgNEhIKCm5hbWVzcGFjZXMYCiABKAQSEAoIYXBpX2tleXMYCyABKAQSDgoGbnVtYmVyGAwgASgEEhEKCXJlc3RvcmluZxgNIAEoCCJFChRDcmVhdGVUZW5hbnRzUmVxdWVzdBItCgd0ZW5hbnRzGAEgAygLMhwuZmxvdGlsbGEuYWRtaW4udjEuTmV3VGVuYW50IqEBCglOZXdUZW5hbnQSDAoEbmFtZRgBIAEoCRITCgtkZXNjcmlwdGlvbhgCIAEoCRIMCgRwbGFuGAMgASgJEiMKBmxpbWl0cxgEIAEoCzITLmZsb3RpbGxhLnYxLkxpbWl0cxIOCgZ3ZWlnaHQYBSABKA0SGQoRd2l0aG91dF9uYW1lc3BhY2UYBiABKAgSEwoLd2l0aG91dF9rZXkYByABKAgiSgoVQ3JlYXRlVGVuYW50c1Jlc3BvbnNlEjEKB3Jlc3VsdHMYASADKAsyIC5mbG90aWxsYS5hZG1pbi52MS5DcmVhdGVkVGVuYW50Im0KDUNyZWF0ZWRUZW5hbnQSIQoFZXJyb3IYASABKAsyEi5mbG90aWxsYS52MS5FcnJvchIpCgZ0ZW5hbnQYAiABKAsyGS5mbG90aWxsYS5hZG1pbi52MS5UZW5hbnQSDgoGc2VjcmV0GAMgASgJIjsKEkxpc3RUZW5hbnRzUmVxdWVzdBIRCglwYWdlX3NpemUYASABKA0SEgoKcGFnZV90b2tlbhgCIAEoCSJuChNMaXN0VGVuYW50c1Jlc3BvbnNlEioKB3RlbmFudHMYASADKAsyGS5mbG90aWxsYS5hZG1pbi52MS5UZW5hbnQSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJEhIKCmNsdXN0ZXJfaWQYAyABKAkiIgoQR2V0VGVuYW50UmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkiPgoRR2V0VGVuYW50UmVzcG9uc2USKQoGdGVuYW50GAEgASgLMhkuZmxvdGlsbGEuYWRtaW4udjEuVGVuYW50Ip4BChZTZXRUZW5hbnRMaW1pdHNSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIRCgRwbGFuGAIgASgJSACIAQESIwoGbGltaXRzGAMgASgLMhMuZmxvdGlsbGEudjEuTGltaXRzEhMKBndlaWdodBgEIAEoDUgBiAEBEhMKC2xpbWl0X25hbWVzGAUgAygJQgcKBV9wbGFuQgkKB193ZWlnaHQiRAoXU2V0VGVuYW50TGltaXRzUmVzcG9uc2USKQoGdGVuYW50GAEgASgLMhkuZmxvdGlsbGEuYWRtaW4udjEuVGVuYW50IiYKFFN1c3BlbmRUZW5hbnRSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCSJCChVTdXNwZW5kVGVuYW50UmVzcG9uc2USKQoGdGVuYW50GAEgASgLMhkuZmxvdGlsbGEuYWRtaW4udjEuVGVuYW50IiUKE1Jlc3VtZVRlbmFudFJlcXVlc3QSDgoGdGVuYW50GAEgASgJIkEKFFJlc3VtZVRlbmFudFJlc3BvbnNlEikKBnRlbmFudBgBIAEoCzIZLmZsb3RpbGxhLmFkbWluLnYxLlRlbmFudCJPChNEZWxldGVUZW5hbnRSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIoCgVncmFjZRgCIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbiJBChREZWxldGVUZW5hbnRSZXNwb25zZRIpCgZ0ZW5hbnQYASABKAsyGS5mbG90aWxsYS5hZG1pbi52MS5UZW5hbnQiOAoXQ3JlYXRlTmFtZXNwYWNlc1JlcXVlc3QSDgoGdGVuYW50GAEgASgJEg0KBW5hbWVzGAIgAygJIkYKGENyZWF0ZU5hbWVzcGFjZXNSZXNwb25zZRIqCgpuYW1lc3BhY2VzGAEgAygLMhYuZmxvdGlsbGEudjEuTmFtZXNwYWNlIk4KFUxpc3ROYW1lc3BhY2VzUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEQoJcGFnZV9zaXplGAIgASgNEhIKCnBhZ2VfdG9rZW4YAyABKAkiXQoWTGlzdE5hbWVzcGFjZXNSZXNwb25zZRIqCgpuYW1lc3BhY2VzGAEgAygLMhYuZmxvdGlsbGEudjEuTmFtZXNwYWNlEhcKD25leHRfcGFnZV90b2tlbhgCIAEoCSI4ChdEZWxldGVOYW1lc3BhY2VzUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSDQoFbmFtZXMYAiADKAkiGgoYRGVsZXRlTmFtZXNwYWNlc1Jlc3BvbnNlIlQKE0NyZWF0ZUFQSUtleVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEi0KA2tleRgCIAEoCzIgLmZsb3RpbGxhLnYxLkNyZWF0ZUFQSUtleVJlcXVlc3QibwoUQ3JlYXRlQVBJS2V5UmVzcG9uc2USJAoHYXBpX2tleRgBIAEoCzITLmZsb3RpbGxhLnYxLkFQSUtleRIOCgZzZWNyZXQYAiABKAkSIQoDYXdzGAMgASgLMhQuZmxvdGlsbGEudjEuQVdTUGFpciIkChJMaXN0QVBJS2V5c1JlcXVlc3QSDgoGdGVuYW50GAEgASgJIjwKE0xpc3RBUElLZXlzUmVzcG9uc2USJQoIYXBpX2tleXMYASADKAsyEy5mbG90aWxsYS52MS5BUElLZXkiVAoTUm90YXRlQVBJS2V5UmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSLQoDa2V5GAIgASgLMiAuZmxvdGlsbGEudjEuUm90YXRlQVBJS2V5UmVxdWVzdCKWAQoUUm90YXRlQVBJS2V5UmVzcG9uc2USJAoHYXBpX2tleRgBIAEoCzITLmZsb3RpbGxhLnYxLkFQSUtleRIOCgZzZWNyZXQYAiABKAkSJQoIcmVwbGFjZWQYAyABKAsyEy5mbG90aWxsYS52MS5BUElLZXkSIQoDYXdzGAQgASgLMhQuZmxvdGlsbGEudjEuQVdTUGFpciIxChNSZXZva2VBUElLZXlSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIKCgJpZBgCIAEoCSIWChRSZXZva2VBUElLZXlSZXNwb25zZSJeCg9HZXRVc2FnZVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEisKBXVzYWdlGAIgASgLMhwuZmxvdGlsbGEudjEuR2V0VXNhZ2VSZXF1ZXN0Eg4KBm51bWJlchgDIAEoBCJzChBHZXRVc2FnZVJlc3BvbnNlEiwKBXVzYWdlGAEgASgLMh0uZmxvdGlsbGEudjEuR2V0VXNhZ2VSZXNwb25zZRIxCgdyZW1vdmVkGAIgASgLMiAuZmxvdGlsbGEuYWRtaW4udjEuUmVtb3ZlZFRlbmFudCLLAQoKQXVkaXRFbnRyeRIKCgJpZBgBIAEoCRIoCgR0aW1lGAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBINCgVhY3RvchgDIAEoCRIPCgdhZGRyZXNzGAQgASgJEgsKA2FjdBgFIAEoCRIOCgZ0ZW5hbnQYBiABKAkSDwoHc3ViamVjdBgHIAEoCRIOCgZkZXRhaWwYCCABKAkSEgoKcmVxdWVzdF9pZBgJIAEoCRIVCg10ZW5hbnRfbnVtYmVyGAogASgEIp8BChBMaXN0QXVkaXRSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIuCgpzdGFydF90aW1lGAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIRCglwYWdlX3NpemUYAyABKA0SEgoKcGFnZV90b2tlbhgEIAEoCRINCgVhY3RvchgFIAEoCRIVCg10ZW5hbnRfbnVtYmVyGAYgASgEIlwKEUxpc3RBdWRpdFJlc3BvbnNlEi4KB2VudHJpZXMYASADKAsyHS5mbG90aWxsYS5hZG1pbi52MS5BdWRpdEVudHJ5EhcKD25leHRfcGFnZV90b2tlbhgCIAEoCSK+AQoIT3BlcmF0b3ISDAoEbmFtZRgBIAEoCRItCgRyb2xlGAIgASgOMh8uZmxvdGlsbGEuYWRtaW4udjEuT3BlcmF0b3JSb2xlEhMKC2Rlc2NyaXB0aW9uGAMgASgJEi8KC2NyZWF0ZV90aW1lGAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIvCgtleHBpcmVfdGltZRgFIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAiRgoVQ3JlYXRlT3BlcmF0b3JSZXF1ZXN0Ei0KCG9wZXJhdG9yGAEgASgLMhsuZmxvdGlsbGEuYWRtaW4udjEuT3BlcmF0b3IiVwoWQ3JlYXRlT3BlcmF0b3JSZXNwb25zZRItCghvcGVyYXRvchgBIAEoCzIbLmZsb3RpbGxhLmFkbWluLnYxLk9wZXJhdG9yEg4KBnNlY3JldBgCIAEoCSIWChRMaXN0T3BlcmF0b3JzUmVxdWVzdCJHChVMaXN0T3BlcmF0b3JzUmVzcG9uc2USLgoJb3BlcmF0b3JzGAEgAygLMhsuZmxvdGlsbGEuYWRtaW4udjEuT3BlcmF0b3IiJQoVRGVsZXRlT3BlcmF0b3JSZXF1ZXN0EgwKBG5hbWUYASABKAkiGAoWRGVsZXRlT3BlcmF0b3JSZXNwb25zZSIWChRFeGNoYW5nZVRva2VuUmVxdWVzdCJXChVFeGNoYW5nZVRva2VuUmVzcG9uc2USDQoFdG9rZW4YASABKAkSLwoLZXhwaXJlX3RpbWUYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wIiEKEVJlbW92ZU5vZGVSZXF1ZXN0EgwKBG5vZGUYASABKAkiFAoSUmVtb3ZlTm9kZVJlc3BvbnNlKnsKC1RlbmFudFN0YXRlEhwKGFRFTkFOVF9TVEFURV9VTlNQRUNJRklFRBAAEhcKE1RFTkFOVF9TVEFURV9BQ1RJVkUQARIaChZURU5BTlRfU1RBVEVfU1VTUEVOREVEEAISGQoVVEVOQU5UX1NUQVRFX0RFTEVUSU5HEAMqfAoMT3BlcmF0b3JSb2xlEh0KGU9QRVJBVE9SX1JPTEVfVU5TUEVDSUZJRUQQABIYChRPUEVSQVRPUl9ST0xFX1ZJRVdFUhABEhoKFk9QRVJBVE9SX1JPTEVfT1BFUkFUT1IQAhIXChNPUEVSQVRPUl9ST0xFX09XTkVSEAMy3DMKDEFkbWluU2VydmljZRJiCg1DcmVhdGVUZW5hbnRzEicuZmxvdGlsbGEuYWRtaW4udjEuQ3JlYXRlVGVuYW50c1JlcXVlc3QaKC5mbG90aWxsYS5hZG1pbi52MS5DcmVhdGVUZW5hbnRzUmVzcG9uc2USYQoLTGlzdFRlbmFudHMSJS5mbG90aWxsYS5hZG1pbi52MS5MaXN0VGVuYW50c1JlcXVlc3QaJi5mbG90aWxsYS5hZG1pbi52MS5MaXN0VGVuYW50c1Jlc3BvbnNlIgOQAgESWwoJR2V0VGVuYW50EiMuZmxvdGlsbGEuYWRtaW4udjEuR2V0VGVuYW50UmVxdWVzdBokLmZsb3RpbGxhLmFkbWluLnYxLkdldFRlbmFudFJlc3BvbnNlIgOQAgESaAoPU2V0VGVuYW50TGltaXRzEikuZmxvdGlsbGEuYWRtaW4udjEuU2V0VGVuYW50TGltaXRzUmVxdWVzdBoqLmZsb3RpbGxhLmFkbWluLnYxLlNldFRlbmFudExpbWl0c1Jlc3BvbnNlEmIKDVN1c3BlbmRUZW5hbnQSJy5mbG90aWxsYS5hZG1pbi52MS5TdXNwZW5kVGVuYW50UmVxdWVzdBooLmZsb3RpbGxhLmFkbWluLnYxLlN1c3BlbmRUZW5hbnRSZXNwb25zZRJfCgxSZXN1bWVUZW5hbnQSJi5mbG90aWxsYS5hZG1pbi52MS5SZXN1bWVUZW5hbnRSZXF1ZXN0GicuZmxvdGlsbGEuYWRtaW4udjEuUmVzdW1lVGVuYW50UmVzcG9uc2USXwoMRGVsZXRlVGVuYW50EiYuZmxvdGlsbGEuYWRtaW4udjEuRGVsZXRlVGVuYW50UmVxdWVzdBonLmZsb3RpbGxhLmFkbWluLnYxLkRlbGV0ZVRlbmFudFJlc3BvbnNlEmsKEENyZWF0ZU5hbWVzcGFjZXMSKi5mbG90aWxsYS5hZG1pbi52MS5DcmVhdGVOYW1lc3BhY2VzUmVxdWVzdBorLmZsb3RpbGxhLmFkbWluLnYxLkNyZWF0ZU5hbWVzcGFjZXNSZXNwb25zZRJqCg5MaXN0TmFtZXNwYWNlcxIoLmZsb3RpbGxhLmFkbWluLnYxLkxpc3ROYW1lc3BhY2VzUmVxdWVzdBopLmZsb3RpbGxhLmFkbWluLnYxLkxpc3ROYW1lc3BhY2VzUmVzcG9uc2UiA5ACARJrChBEZWxldGVOYW1lc3BhY2VzEiouZmxvdGlsbGEuYWRtaW4udjEuRGVsZXRlTmFtZXNwYWNlc1JlcXVlc3QaKy5mbG90aWxsYS5hZG1pbi52MS5EZWxldGVOYW1lc3BhY2VzUmVzcG9uc2USXwoMQ3JlYXRlQVBJS2V5EiYuZmxvdGlsbGEuYWRtaW4udjEuQ3JlYXRlQVBJS2V5UmVxdWVzdBonLmZsb3RpbGxhLmFkbWluLnYxLkNyZWF0ZUFQSUtleVJlc3BvbnNlEmEKC0xpc3RBUElLZXlzEiUuZmxvdGlsbGEuYWRtaW4udjEuTGlzdEFQSUtleXNSZXF1ZXN0GiYuZmxvdGlsbGEuYWRtaW4udjEuTGlzdEFQSUtleXNSZXNwb25zZSIDkAIBEl8KDFJvdGF0ZUFQSUtleRImLmZsb3RpbGxhLmFkbWluLnYxLlJvdGF0ZUFQSUtleVJlcXVlc3QaJy5mbG90aWxsYS5hZG1pbi52MS5Sb3RhdGVBUElLZXlSZXNwb25zZRJfCgxSZXZva2VBUElLZXkSJi5mbG90aWxsYS5hZG1pbi52MS5SZXZva2VBUElLZXlSZXF1ZXN0GicuZmxvdGlsbGEuYWRtaW4udjEuUmV2b2tlQVBJS2V5UmVzcG9uc2USWAoIR2V0VXNhZ2USIi5mbG90aWxsYS5hZG1pbi52MS5HZXRVc2FnZVJlcXVlc3QaIy5mbG90aWxsYS5hZG1pbi52MS5HZXRVc2FnZVJlc3BvbnNlIgOQAgESWwoJTGlzdFVzYWdlEiMuZmxvdGlsbGEuYWRtaW4udjEuTGlzdFVzYWdlUmVxdWVzdBokLmZsb3RpbGxhLmFkbWluLnYxLkxpc3RVc2FnZVJlc3BvbnNlIgOQAgESdgoSTGlzdFJlbW92ZWRUZW5hbnRzEiwuZmxvdGlsbGEuYWRtaW4udjEuTGlzdFJlbW92ZWRUZW5hbnRzUmVxdWVzdBotLmZsb3RpbGxhLmFkbWluLnYxLkxpc3RSZW1vdmVkVGVuYW50c1Jlc3BvbnNlIgOQAgESWwoJTGlzdEF1ZGl0EiMuZmxvdGlsbGEuYWRtaW4udjEuTGlzdEF1ZGl0UmVxdWVzdBokLmZsb3RpbGxhLmFkbWluLnYxLkxpc3RBdWRpdFJlc3BvbnNlIgOQAgESZQoOQ3JlYXRlT3BlcmF0b3ISKC5mbG90aWxsYS5hZG1pbi52MS5DcmVhdGVPcGVyYXRvclJlcXVlc3QaKS5mbG90aWxsYS5hZG1pbi52MS5DcmVhdGVPcGVyYXRvclJlc3BvbnNlEmcKDUxpc3RPcGVyYXRvcnMSJy5mbG90aWxsYS5hZG1pbi52MS5MaXN0T3BlcmF0b3JzUmVxdWVzdBooLmZsb3RpbGxhLmFkbWluLnYxLkxpc3RPcGVyYXRvcnNSZXNwb25zZSIDkAIBEmUKDkRlbGV0ZU9wZXJhdG9yEiguZmxvdGlsbGEuYWRtaW4udjEuRGVsZXRlT3BlcmF0b3JSZXF1ZXN0GikuZmxvdGlsbGEuYWRtaW4udjEuRGVsZXRlT3BlcmF0b3JSZXNwb25zZRJiCg1FeGNoYW5nZVRva2VuEicuZmxvdGlsbGEuYWRtaW4udjEuRXhjaGFuZ2VUb2tlblJlcXVlc3QaKC5mbG90aWxsYS5hZG1pbi52MS5FeGNoYW5nZVRva2VuUmVzcG9uc2USWQoKUmVtb3ZlTm9kZRIkLmZsb3RpbGxhLmFkbWluLnYxLlJlbW92ZU5vZGVSZXF1ZXN0GiUuZmxvdGlsbGEuYWRtaW4udjEuUmVtb3ZlTm9kZVJlc3BvbnNlEl4KCkdldFVwZ3JhZGUSJC5mbG90aWxsYS5hZG1pbi52MS5HZXRVcGdyYWRlUmVxdWVzdBolLmZsb3RpbGxhLmFkbWluLnYxLkdldFVwZ3JhZGVSZXNwb25zZSIDkAIBElwKC0hvbGRVcGdyYWRlEiUuZmxvdGlsbGEuYWRtaW4udjEuSG9sZFVwZ3JhZGVSZXF1ZXN0GiYuZmxvdGlsbGEuYWRtaW4udjEuSG9sZFVwZ3JhZGVSZXNwb25zZRJoCg9GaW5hbGl6ZVVwZ3JhZGUSKS5mbG90aWxsYS5hZG1pbi52MS5GaW5hbGl6ZVVwZ3JhZGVSZXF1ZXN0GiouZmxvdGlsbGEuYWRtaW4udjEuRmluYWxpemVVcGdyYWRlUmVzcG9uc2USZAoMR2V0UGxhY2VtZW50EiYuZmxvdGlsbGEuYWRtaW4udjEuR2V0UGxhY2VtZW50UmVxdWVzdBonLmZsb3RpbGxhLmFkbWluLnYxLkdldFBsYWNlbWVudFJlc3BvbnNlIgOQAgESZwoNUGxhblBsYWNlbWVudBInLmZsb3RpbGxhLmFkbWluLnYxLlBsYW5QbGFjZW1lbnRSZXF1ZXN0GiguZmxvdGlsbGEuYWRtaW4udjEuUGxhblBsYWNlbWVudFJlc3BvbnNlIgOQAgESdgoSTGlzdFBsYWNlbWVudFN0ZXBzEiwuZmxvdGlsbGEuYWRtaW4udjEuTGlzdFBsYWNlbWVudFN0ZXBzUmVxdWVzdBotLmZsb3RpbGxhLmFkbWluLnYxLkxpc3RQbGFjZW1lbnRTdGVwc1Jlc3BvbnNlIgOQAgESZQoOUGF1c2VQbGFjZW1lbnQSKC5mbG90aWxsYS5hZG1pbi52MS5QYXVzZVBsYWNlbWVudFJlcXVlc3QaKS5mbG90aWxsYS5hZG1pbi52MS5QYXVzZVBsYWNlbWVudFJlc3BvbnNlEmUKDkFwcGx5UGxhY2VtZW50EiguZmxvdGlsbGEuYWRtaW4udjEuQXBwbHlQbGFjZW1lbnRSZXF1ZXN0GikuZmxvdGlsbGEuYWRtaW4udjEuQXBwbHlQbGFjZW1lbnRSZXNwb25zZRJoCg9SZXN1bWVQbGFjZW1lbnQSKS5mbG90aWxsYS5hZG1pbi52MS5SZXN1bWVQbGFjZW1lbnRSZXF1ZXN0GiouZmxvdGlsbGEuYWRtaW4udjEuUmVzdW1lUGxhY2VtZW50UmVzcG9uc2USVgoJRHJhaW5Ob2RlEiMuZmxvdGlsbGEuYWRtaW4udjEuRHJhaW5Ob2RlUmVxdWVzdBokLmZsb3RpbGxhLmFkbWluLnYxLkRyYWluTm9kZVJlc3BvbnNlElwKC1VuZHJhaW5Ob2RlEiUuZmxvdGlsbGEuYWRtaW4udjEuVW5kcmFpbk5vZGVSZXF1ZXN0GiYuZmxvdGlsbGEuYWRtaW4udjEuVW5kcmFpbk5vZGVSZXNwb25zZRJcCgtNb3ZlUmVwbGljYRIlLmZsb3RpbGxhLmFkbWluLnYxLk1vdmVSZXBsaWNhUmVxdWVzdBomLmZsb3RpbGxhLmFkbWluLnYxLk1vdmVSZXBsaWNhUmVzcG9uc2USawoQU2V0U2hhcmRSZXBsaWNhcxIqLmZsb3RpbGxhLmFkbWluLnYxLlNldFNoYXJkUmVwbGljYXNSZXF1ZXN0GisuZmxvdGlsbGEuYWRtaW4udjEuU2V0U2hhcmRSZXBsaWNhc1Jlc3BvbnNlEmUKDlRyYW5zZmVyTGVhZGVyEiguZmxvdGlsbGEuYWRtaW4udjEuVHJhbnNmZXJMZWFkZXJSZXF1ZXN0GikuZmxvdGlsbGEuYWRtaW4udjEuVHJhbnNmZXJMZWFkZXJSZXNwb25zZRJiCg1Nb3ZlTmFtZXNwYWNlEicuZmxvdGlsbGEuYWRtaW4udjEuTW92ZU5hbWVzcGFjZVJlcXVlc3QaKC5mbG90aWxsYS5hZG1pbi52MS5Nb3ZlTmFtZXNwYWNlUmVzcG9uc2USVgoJQWRkU2hhcmRzEiMuZmxvdGlsbGEuYWRtaW4udjEuQWRkU2hhcmRzUmVxdWVzdBokLmZsb3RpbGxhLmFkbWluLnYxLkFkZFNoYXJkc1Jlc3BvbnNlElwKC1JlbW92ZVNoYXJkEiUuZmxvdGlsbGEuYWRtaW4udjEuUmVtb3ZlU2hhcmRSZXF1ZXN0GiYuZmxvdGlsbGEuYWRtaW4udjEuUmVtb3ZlU2hhcmRSZXNwb25zZRJWCglLZWVwU2hhcmQSIy5mbG90aWxsYS5hZG1pbi52MS5LZWVwU2hhcmRSZXF1ZXN0GiQuZmxvdGlsbGEuYWRtaW4udjEuS2VlcFNoYXJkUmVzcG9uc2USdAoTQ2FuY2VsTmFtZXNwYWNlTW92ZRItLmZsb3RpbGxhLmFkbWluLnYxLkNhbmNlbE5hbWVzcGFjZU1vdmVSZXF1ZXN0Gi4uZmxvdGlsbGEuYWRtaW4udjEuQ2FuY2VsTmFtZXNwYWNlTW92ZVJlc3BvbnNlEmIKDVNuYXBzaG90U2hhcmQSJy5mbG90aWxsYS5hZG1pbi52MS5TbmFwc2hvdFNoYXJkUmVxdWVzdBooLmZsb3RpbGxhLmFkbWluLnYxLlNuYXBzaG90U2hhcmRSZXNwb25zZRJhCgtJbnNwZWN0Tm9kZRIlLmZsb3RpbGxhLmFkbWluLnYxLkluc3BlY3ROb2RlUmVxdWVzdBomLmZsb3RpbGxhLmFkbWluLnYxLkluc3BlY3ROb2RlUmVzcG9uc2UiA5ACARJbCglDaGVja05vZGUSIy5mbG90aWxsYS5hZG1pbi52MS5DaGVja05vZGVSZXF1ZXN0GiQuZmxvdGlsbGEuYWRtaW4udjEuQ2hlY2tOb2RlUmVzcG9uc2UiA5ACARJcCgtCZWdpbkJhY2t1cBIlLmZsb3RpbGxhLmFkbWluLnYxLkJlZ2luQmFja3VwUmVxdWVzdBomLmZsb3RpbGxhLmFkbWluLnYxLkJlZ2luQmFja3VwUmVzcG9uc2USWQoKUmVhZEJhY2t1cBIkLmZsb3RpbGxhLmFkbWluLnYxLlJlYWRCYWNrdXBSZXF1ZXN0GiUuZmxvdGlsbGEuYWRtaW4udjEuUmVhZEJhY2t1cFJlc3BvbnNlElYKCUVuZEJhY2t1cBIjLmZsb3RpbGxhLmFkbWluLnYxLkVuZEJhY2t1cFJlcXVlc3QaJC5mbG90aWxsYS5hZG1pbi52MS5FbmRCYWNrdXBSZXNwb25zZRJfCgxCZWdpblJlc3RvcmUSJi5mbG90aWxsYS5hZG1pbi52MS5CZWdpblJlc3RvcmVSZXF1ZXN0GicuZmxvdGlsbGEuYWRtaW4udjEuQmVnaW5SZXN0b3JlUmVzcG9uc2USXwoMV3JpdGVSZXN0b3JlEiYuZmxvdGlsbGEuYWRtaW4udjEuV3JpdGVSZXN0b3JlUmVxdWVzdBonLmZsb3RpbGxhLmFkbWluLnYxLldyaXRlUmVzdG9yZVJlc3BvbnNlEmgKD0NvbXBsZXRlUmVzdG9yZRIpLmZsb3RpbGxhLmFkbWluLnYxLkNvbXBsZXRlUmVzdG9yZVJlcXVlc3QaKi5mbG90aWxsYS5hZG1pbi52MS5Db21wbGV0ZVJlc3RvcmVSZXNwb25zZRJfCgxBbGlnblJlc3RvcmUSJi5mbG90aWxsYS5hZG1pbi52MS5BbGlnblJlc3RvcmVSZXF1ZXN0GicuZmxvdGlsbGEuYWRtaW4udjEuQWxpZ25SZXN0b3JlUmVzcG9uc2USWQoKRW5kUmVzdG9yZRIkLmZsb3RpbGxhLmFkbWluLnYxLkVuZFJlc3RvcmVSZXF1ZXN0GiUuZmxvdGlsbGEuYWRtaW4udjEuRW5kUmVzdG9yZVJlc3BvbnNlEmsKEFJlcGxhY2VOYW1lc3BhY2USKi5mbG90aWxsYS5hZG1pbi52MS5SZXBsYWNlTmFtZXNwYWNlUmVxdWVzdBorLmZsb3RpbGxhLmFkbWluLnYxLlJlcGxhY2VOYW1lc3BhY2VSZXNwb25zZRJiCg1TZW5kTmFtZXNwYWNlEicuZmxvdGlsbGEuYWRtaW4udjEuU2VuZE5hbWVzcGFjZVJlcXVlc3QaKC5mbG90aWxsYS5hZG1pbi52MS5TZW5kTmFtZXNwYWNlUmVzcG9uc2USawoQUmVjZWl2ZU5hbWVzcGFjZRIqLmZsb3RpbGxhLmFkbWluLnYxLlJlY2VpdmVOYW1lc3BhY2VSZXF1ZXN0GisuZmxvdGlsbGEuYWRtaW4udjEuUmVjZWl2ZU5hbWVzcGFjZVJlc3BvbnNlEmUKDlNsZWVwTmFtZXNwYWNlEiguZmxvdGlsbGEuYWRtaW4udjEuU2xlZXBOYW1lc3BhY2VSZXF1ZXN0GikuZmxvdGlsbGEuYWRtaW4udjEuU2xlZXBOYW1lc3BhY2VSZXNwb25zZRJiCg1XYWtlTmFtZXNwYWNlEicuZmxvdGlsbGEuYWRtaW4udjEuV2FrZU5hbWVzcGFjZVJlcXVlc3QaKC5mbG90aWxsYS5hZG1pbi52MS5XYWtlTmFtZXNwYWNlUmVzcG9uc2USXAoLTWFya0NsdXN0ZXISJS5mbG90aWxsYS5hZG1pbi52MS5NYXJrQ2x1c3RlclJlcXVlc3QaJi5mbG90aWxsYS5hZG1pbi52MS5NYXJrQ2x1c3RlclJlc3BvbnNlElwKC0xpc3RDaGFuZ2VkEiUuZmxvdGlsbGEuYWRtaW4udjEuTGlzdENoYW5nZWRSZXF1ZXN0GiYuZmxvdGlsbGEuYWRtaW4udjEuTGlzdENoYW5nZWRSZXNwb25zZRJZCgpSZWFkUGFja2VkEiQuZmxvdGlsbGEuYWRtaW4udjEuUmVhZFBhY2tlZFJlcXVlc3QaJS5mbG90aWxsYS5hZG1pbi52MS5SZWFkUGFja2VkUmVzcG9uc2USXwoMRXhwb3J0VGVuYW50EiYuZmxvdGlsbGEuYWRtaW4udjEuRXhwb3J0VGVuYW50UmVxdWVzdBonLmZsb3RpbGxhLmFkbWluLnYxLkV4cG9ydFRlbmFudFJlc3BvbnNlEnEKEkJlZ2luVGVuYW50UmVzdG9yZRIsLmZsb3RpbGxhLmFkbWluLnYxLkJlZ2luVGVuYW50UmVzdG9yZVJlcXVlc3QaLS5mbG90aWxsYS5hZG1pbi52MS5CZWdpblRlbmFudFJlc3RvcmVSZXNwb25zZRJrChBFbmRUZW5hbnRSZXN0b3JlEiouZmxvdGlsbGEuYWRtaW4udjEuRW5kVGVuYW50UmVzdG9yZVJlcXVlc3QaKy5mbG90aWxsYS5hZG1pbi52MS5FbmRUZW5hbnRSZXN0b3JlUmVzcG9uc2USaAoPRXhwb3J0T3BlcmF0b3JzEikuZmxvdGlsbGEuYWRtaW4udjEuRXhwb3J0T3BlcmF0b3JzUmVxdWVzdBoqLmZsb3RpbGxhLmFkbWluLnYxLkV4cG9ydE9wZXJhdG9yc1Jlc3BvbnNlEmsKEFJlc3RvcmVPcGVyYXRvcnMSKi5mbG90aWxsYS5hZG1pbi52MS5SZXN0b3JlT3BlcmF0b3JzUmVxdWVzdBorLmZsb3RpbGxhLmFkbWluLnYxLlJlc3RvcmVPcGVyYXRvcnNSZXNwb25zZWIGcHJvdG8z", [file_flotilla_admin_v1_backup, file_flotilla_admin_v1_bill, file_flotilla_admin_v1_inspect, file_flotilla_admin_v1_namespace, file_flotilla_admin_v1_pack, file_flotilla_admin_v1_placement, file_flotilla_admin_v1_removed, file_flotilla_admin_v1_tenant_backup, file_flotilla_admin_v1_upgrade, file_flotilla_v1_error, file_flotilla_v1_tenant, file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
- * Tenant is a customer: a boundary of data, credentials, limits and usage.
+ * Tenant is a customer or team, with its own data, credentials, limits and usage.
  *
  * @generated from message flotilla.admin.v1.Tenant
  */
 export type Tenant = Message<"flotilla.admin.v1.Tenant"> & {
   /**
-   * Its name: [a-z0-9-], 1 to 63 characters.
+   * The name: 1 to 63 characters from [a-z0-9-].
    *
    * @generated from field: string name = 1;
    */
   name: string;
 
   /**
-   * What its operators call it.
+   * A human-readable description.
    *
    * @generated from field: string description = 2;
    */
@@ -64,70 +64,70 @@ export type Tenant = Message<"flotilla.admin.v1.Tenant"> & {
   createTime?: Timestamp | undefined;
 
   /**
-   * Whether its credentials are let in.
+   * The lifecycle state.
    *
    * @generated from field: flotilla.admin.v1.TenantState state = 4;
    */
   state: TenantState;
 
   /**
-   * When its data is removed; absent unless it is being deleted.
+   * When the tenant's data will be purged. Set only while it is being deleted.
    *
    * @generated from field: google.protobuf.Timestamp purge_time = 5;
    */
   purgeTime?: Timestamp | undefined;
 
   /**
-   * The plan that its limits come from.
+   * The plan that provides the tenant's default limits.
    *
    * @generated from field: string plan = 6;
    */
   plan: string;
 
   /**
-   * Limits of its own; those that are 0 are the plan's.
+   * The tenant's limit overrides. Fields that are 0 use the plan's value.
    *
    * @generated from field: flotilla.v1.Limits own_limits = 7;
    */
   ownLimits?: Limits | undefined;
 
   /**
-   * The limits that hold.
+   * The effective limits.
    *
    * @generated from field: flotilla.v1.Limits limits = 8;
    */
   limits?: Limits | undefined;
 
   /**
-   * Its share of a busy shard, as a multiple of others'.
+   * The tenant's relative share of a busy shard.
    *
    * @generated from field: uint32 weight = 9;
    */
   weight: number;
 
   /**
-   * Number of its namespaces.
+   * The number of namespaces.
    *
    * @generated from field: uint64 namespaces = 10;
    */
   namespaces: bigint;
 
   /**
-   * Number of its API keys.
+   * The number of API keys.
    *
    * @generated from field: uint64 api_keys = 11;
    */
   apiKeys: bigint;
 
   /**
-   * Its number, which no other tenant ever has: its name is free when it is gone.
+   * The tenant's unique number. Unlike the name, it is never reused.
    *
    * @generated from field: uint64 number = 12;
    */
   number: bigint;
 
   /**
-   * It is being restored from a backup, and suspended until all of its namespaces are there.
+   * True while the tenant is being restored. It is suspended until all its namespaces are restored.
    *
    * @generated from field: bool restoring = 13;
    */
@@ -142,13 +142,13 @@ export const TenantSchema: GenMessage<Tenant> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_admin, 0);
 
 /**
- * CreateTenantsRequest is the tenants to create.
+ * CreateTenantsRequest is the request for CreateTenants.
  *
  * @generated from message flotilla.admin.v1.CreateTenantsRequest
  */
 export type CreateTenantsRequest = Message<"flotilla.admin.v1.CreateTenantsRequest"> & {
   /**
-   * 1 to 500.
+   * 1 to 500 tenants.
    *
    * @generated from field: repeated flotilla.admin.v1.NewTenant tenants = 1;
    */
@@ -169,50 +169,50 @@ export const CreateTenantsRequestSchema: GenMessage<CreateTenantsRequest> = /*@_
  */
 export type NewTenant = Message<"flotilla.admin.v1.NewTenant"> & {
   /**
-   * Its name: [a-z0-9-], 1 to 63 characters, not beginning with "flotilla-".
+   * The name: 1 to 63 characters from [a-z0-9-]. It cannot start with "flotilla-".
    *
    * @generated from field: string name = 1;
    */
   name: string;
 
   /**
-   * What its operators call it; up to 256 bytes.
+   * A human-readable description, up to 256 bytes.
    *
    * @generated from field: string description = 2;
    */
   description: string;
 
   /**
-   * Its plan: free, standard or unlimited; empty is standard.
+   * The plan: free, standard (the default) or unlimited.
    *
    * @generated from field: string plan = 3;
    */
   plan: string;
 
   /**
-   * Limits of its own; those that are 0 are the plan's.
+   * The tenant's limit overrides. Fields that are 0 use the plan's value.
    *
    * @generated from field: flotilla.v1.Limits limits = 4;
    */
   limits?: Limits | undefined;
 
   /**
-   * Its share of a busy shard, as a multiple of others': 1 to 100; 0 is 1.
+   * The tenant's relative share of a busy shard, from 1 (the default) to 100.
    *
    * @generated from field: uint32 weight = 5;
    */
   weight: number;
 
   /**
-   * Leave out the namespace "default".
+   * If true, does not create the "default" namespace.
    *
    * @generated from field: bool without_namespace = 6;
    */
   withoutNamespace: boolean;
 
   /**
-   * Leave out the first API key, which allows everything in the tenant but to delete
-   * namespaces, and that too if an owner creates the tenant.
+   * If true, does not create an initial API key. That key has full access to the tenant, but can
+   * delete namespaces only if an owner creates the tenant.
    *
    * @generated from field: bool without_key = 7;
    */
@@ -227,13 +227,13 @@ export const NewTenantSchema: GenMessage<NewTenant> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_admin, 2);
 
 /**
- * CreateTenantsResponse is what became of them.
+ * CreateTenantsResponse is the response from CreateTenants.
  *
  * @generated from message flotilla.admin.v1.CreateTenantsResponse
  */
 export type CreateTenantsResponse = Message<"flotilla.admin.v1.CreateTenantsResponse"> & {
   /**
-   * In the order of the request.
+   * The results, in request order.
    *
    * @generated from field: repeated flotilla.admin.v1.CreatedTenant results = 1;
    */
@@ -248,13 +248,13 @@ export const CreateTenantsResponseSchema: GenMessage<CreateTenantsResponse> = /*
   messageDesc(file_flotilla_admin_v1_admin, 3);
 
 /**
- * CreatedTenant is what became of one tenant.
+ * CreatedTenant is the outcome of creating one tenant.
  *
  * @generated from message flotilla.admin.v1.CreatedTenant
  */
 export type CreatedTenant = Message<"flotilla.admin.v1.CreatedTenant"> & {
   /**
-   * Why it was not created; absent if it was.
+   * The error. Unset on success.
    *
    * @generated from field: flotilla.v1.Error error = 1;
    */
@@ -268,7 +268,7 @@ export type CreatedTenant = Message<"flotilla.admin.v1.CreatedTenant"> & {
   tenant?: Tenant | undefined;
 
   /**
-   * Its first API key, flk_<id>_<secret>; shown only here.
+   * The initial API key, flk_<id>_<secret>. It cannot be retrieved again.
    *
    * @generated from field: string secret = 3;
    */
@@ -289,14 +289,14 @@ export const CreatedTenantSchema: GenMessage<CreatedTenant> = /*@__PURE__*/
  */
 export type ListTenantsRequest = Message<"flotilla.admin.v1.ListTenantsRequest"> & {
   /**
-   * At most this many; 0 is 1,000, which is also the most.
+   * The page size. The default and maximum is 1,000.
    *
    * @generated from field: uint32 page_size = 1;
    */
   pageSize: number;
 
   /**
-   * From the answer before; empty for the first page.
+   * The `next_page_token` of the previous response, or empty for the first page.
    *
    * @generated from field: string page_token = 2;
    */
@@ -311,27 +311,27 @@ export const ListTenantsRequestSchema: GenMessage<ListTenantsRequest> = /*@__PUR
   messageDesc(file_flotilla_admin_v1_admin, 5);
 
 /**
- * ListTenantsResponse is one page.
+ * ListTenantsResponse is the response from ListTenants.
  *
  * @generated from message flotilla.admin.v1.ListTenantsResponse
  */
 export type ListTenantsResponse = Message<"flotilla.admin.v1.ListTenantsResponse"> & {
   /**
-   * By name.
+   * The results, sorted by name.
    *
    * @generated from field: repeated flotilla.admin.v1.Tenant tenants = 1;
    */
   tenants: Tenant[];
 
   /**
-   * For the next page; empty on the last.
+   * The token for the next page. Empty on the last page.
    *
    * @generated from field: string next_page_token = 2;
    */
   nextPageToken: string;
 
   /**
-   * The id of the cluster, which no other one has.
+   * The cluster's unique ID.
    *
    * @generated from field: string cluster_id = 3;
    */
@@ -352,7 +352,7 @@ export const ListTenantsResponseSchema: GenMessage<ListTenantsResponse> = /*@__P
  */
 export type GetTenantRequest = Message<"flotilla.admin.v1.GetTenantRequest"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string tenant = 1;
    */
@@ -367,7 +367,7 @@ export const GetTenantRequestSchema: GenMessage<GetTenantRequest> = /*@__PURE__*
   messageDesc(file_flotilla_admin_v1_admin, 7);
 
 /**
- * GetTenantResponse is the tenant.
+ * GetTenantResponse is the response from GetTenant.
  *
  * @generated from message flotilla.admin.v1.GetTenantResponse
  */
@@ -388,7 +388,7 @@ export const GetTenantResponseSchema: GenMessage<GetTenantResponse> = /*@__PURE_
   messageDesc(file_flotilla_admin_v1_admin, 8);
 
 /**
- * SetTenantLimitsRequest says what to change; what is absent stays.
+ * SetTenantLimitsRequest updates a tenant. Unset fields are unchanged.
  *
  * @generated from message flotilla.admin.v1.SetTenantLimitsRequest
  */
@@ -401,21 +401,21 @@ export type SetTenantLimitsRequest = Message<"flotilla.admin.v1.SetTenantLimitsR
   tenant: string;
 
   /**
-   * Its plan.
+   * The plan.
    *
    * @generated from field: optional string plan = 2;
    */
   plan?: string | undefined;
 
   /**
-   * Limits of its own, all of them; those that are 0 are the plan's.
+   * Replaces all of the tenant's limit overrides. Fields that are 0 use the plan's value.
    *
    * @generated from field: flotilla.v1.Limits limits = 3;
    */
   limits?: Limits | undefined;
 
   /**
-   * Its share of a busy shard, as a multiple of others': 1 to 100.
+   * The tenant's relative share of a busy shard, from 1 to 100.
    *
    * @generated from field: optional uint32 weight = 4;
    */
@@ -437,7 +437,7 @@ export const SetTenantLimitsRequestSchema: GenMessage<SetTenantLimitsRequest> = 
   messageDesc(file_flotilla_admin_v1_admin, 9);
 
 /**
- * SetTenantLimitsResponse is the tenant as it is now.
+ * SetTenantLimitsResponse is the response from SetTenantLimits.
  *
  * @generated from message flotilla.admin.v1.SetTenantLimitsResponse
  */
@@ -464,7 +464,7 @@ export const SetTenantLimitsResponseSchema: GenMessage<SetTenantLimitsResponse> 
  */
 export type SuspendTenantRequest = Message<"flotilla.admin.v1.SuspendTenantRequest"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string tenant = 1;
    */
@@ -479,7 +479,7 @@ export const SuspendTenantRequestSchema: GenMessage<SuspendTenantRequest> = /*@_
   messageDesc(file_flotilla_admin_v1_admin, 11);
 
 /**
- * SuspendTenantResponse is the tenant as it is now.
+ * SuspendTenantResponse is the response from SuspendTenant.
  *
  * @generated from message flotilla.admin.v1.SuspendTenantResponse
  */
@@ -506,7 +506,7 @@ export const SuspendTenantResponseSchema: GenMessage<SuspendTenantResponse> = /*
  */
 export type ResumeTenantRequest = Message<"flotilla.admin.v1.ResumeTenantRequest"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string tenant = 1;
    */
@@ -521,7 +521,7 @@ export const ResumeTenantRequestSchema: GenMessage<ResumeTenantRequest> = /*@__P
   messageDesc(file_flotilla_admin_v1_admin, 13);
 
 /**
- * ResumeTenantResponse is the tenant as it is now.
+ * ResumeTenantResponse is the response from ResumeTenant.
  *
  * @generated from message flotilla.admin.v1.ResumeTenantResponse
  */
@@ -548,15 +548,14 @@ export const ResumeTenantResponseSchema: GenMessage<ResumeTenantResponse> = /*@_
  */
 export type DeleteTenantRequest = Message<"flotilla.admin.v1.DeleteTenantRequest"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string tenant = 1;
    */
   tenant: string;
 
   /**
-   * For how long it can be resumed; absent is 7 days, 0 is not at all, 90 days are
-   * the most.
+   * How long the tenant can still be resumed, from 0 to 90 days. Defaults to 7 days if unset.
    *
    * @generated from field: google.protobuf.Duration grace = 2;
    */
@@ -571,7 +570,7 @@ export const DeleteTenantRequestSchema: GenMessage<DeleteTenantRequest> = /*@__P
   messageDesc(file_flotilla_admin_v1_admin, 15);
 
 /**
- * DeleteTenantResponse is the tenant as it is now.
+ * DeleteTenantResponse is the response from DeleteTenant.
  *
  * @generated from message flotilla.admin.v1.DeleteTenantResponse
  */
@@ -620,13 +619,13 @@ export const CreateNamespacesRequestSchema: GenMessage<CreateNamespacesRequest> 
   messageDesc(file_flotilla_admin_v1_admin, 17);
 
 /**
- * CreateNamespacesResponse is the namespaces created.
+ * CreateNamespacesResponse is the response from CreateNamespaces.
  *
  * @generated from message flotilla.admin.v1.CreateNamespacesResponse
  */
 export type CreateNamespacesResponse = Message<"flotilla.admin.v1.CreateNamespacesResponse"> & {
   /**
-   * In the order of the names.
+   * The results, in request order.
    *
    * @generated from field: repeated flotilla.v1.Namespace namespaces = 1;
    */
@@ -654,14 +653,14 @@ export type ListNamespacesRequest = Message<"flotilla.admin.v1.ListNamespacesReq
   tenant: string;
 
   /**
-   * At most this many; 0 is 1,000, which is also the most.
+   * The page size. The default and maximum is 1,000.
    *
    * @generated from field: uint32 page_size = 2;
    */
   pageSize: number;
 
   /**
-   * From the answer before; empty for the first page.
+   * The `next_page_token` of the previous response, or empty for the first page.
    *
    * @generated from field: string page_token = 3;
    */
@@ -676,20 +675,20 @@ export const ListNamespacesRequestSchema: GenMessage<ListNamespacesRequest> = /*
   messageDesc(file_flotilla_admin_v1_admin, 19);
 
 /**
- * ListNamespacesResponse is one page.
+ * ListNamespacesResponse is the response from ListNamespaces.
  *
  * @generated from message flotilla.admin.v1.ListNamespacesResponse
  */
 export type ListNamespacesResponse = Message<"flotilla.admin.v1.ListNamespacesResponse"> & {
   /**
-   * By name.
+   * The results, sorted by name.
    *
    * @generated from field: repeated flotilla.v1.Namespace namespaces = 1;
    */
   namespaces: Namespace[];
 
   /**
-   * For the next page; empty on the last.
+   * The token for the next page. Empty on the last page.
    *
    * @generated from field: string next_page_token = 2;
    */
@@ -747,7 +746,7 @@ export const DeleteNamespacesResponseSchema: GenMessage<DeleteNamespacesResponse
   messageDesc(file_flotilla_admin_v1_admin, 22);
 
 /**
- * CreateAPIKeyRequest describes the key to make.
+ * CreateAPIKeyRequest is the request for CreateAPIKey.
  *
  * @generated from message flotilla.admin.v1.CreateAPIKeyRequest
  */
@@ -775,27 +774,27 @@ export const CreateAPIKeyRequestSchema: GenMessage<CreateAPIKeyRequest> = /*@__P
   messageDesc(file_flotilla_admin_v1_admin, 23);
 
 /**
- * CreateAPIKeyResponse is the new key.
+ * CreateAPIKeyResponse is the response from CreateAPIKey.
  *
  * @generated from message flotilla.admin.v1.CreateAPIKeyResponse
  */
 export type CreateAPIKeyResponse = Message<"flotilla.admin.v1.CreateAPIKeyResponse"> & {
   /**
-   * The key's description.
+   * The new key's metadata.
    *
    * @generated from field: flotilla.v1.APIKey api_key = 1;
    */
   apiKey?: APIKey | undefined;
 
   /**
-   * The whole key, flk_<id>_<secret>; shown only here.
+   * The full API key, flk_<id>_<secret>. It cannot be retrieved again.
    *
    * @generated from field: string secret = 2;
    */
   secret: string;
 
   /**
-   * Set if it was asked for.
+   * The AWS access key, if requested.
    *
    * @generated from field: flotilla.v1.AWSPair aws = 3;
    */
@@ -810,7 +809,7 @@ export const CreateAPIKeyResponseSchema: GenMessage<CreateAPIKeyResponse> = /*@_
   messageDesc(file_flotilla_admin_v1_admin, 24);
 
 /**
- * ListAPIKeysRequest asks for a tenant's keys.
+ * ListAPIKeysRequest is the request for ListAPIKeys.
  *
  * @generated from message flotilla.admin.v1.ListAPIKeysRequest
  */
@@ -831,13 +830,13 @@ export const ListAPIKeysRequestSchema: GenMessage<ListAPIKeysRequest> = /*@__PUR
   messageDesc(file_flotilla_admin_v1_admin, 25);
 
 /**
- * ListAPIKeysResponse is the tenant's keys.
+ * ListAPIKeysResponse is the response from ListAPIKeys.
  *
  * @generated from message flotilla.admin.v1.ListAPIKeysResponse
  */
 export type ListAPIKeysResponse = Message<"flotilla.admin.v1.ListAPIKeysResponse"> & {
   /**
-   * By id.
+   * The results, sorted by ID.
    *
    * @generated from field: repeated flotilla.v1.APIKey api_keys = 1;
    */
@@ -880,34 +879,34 @@ export const RotateAPIKeyRequestSchema: GenMessage<RotateAPIKeyRequest> = /*@__P
   messageDesc(file_flotilla_admin_v1_admin, 27);
 
 /**
- * RotateAPIKeyResponse is the new key.
+ * RotateAPIKeyResponse is the response from RotateAPIKey.
  *
  * @generated from message flotilla.admin.v1.RotateAPIKeyResponse
  */
 export type RotateAPIKeyResponse = Message<"flotilla.admin.v1.RotateAPIKeyResponse"> & {
   /**
-   * The new key's description.
+   * The new key's metadata.
    *
    * @generated from field: flotilla.v1.APIKey api_key = 1;
    */
   apiKey?: APIKey | undefined;
 
   /**
-   * The whole key, flk_<id>_<secret>; shown only here.
+   * The full API key, flk_<id>_<secret>. It cannot be retrieved again.
    *
    * @generated from field: string secret = 2;
    */
   secret: string;
 
   /**
-   * The key that was replaced, with the time at which it ends.
+   * The old key, with its expiration time.
    *
    * @generated from field: flotilla.v1.APIKey replaced = 3;
    */
   replaced?: APIKey | undefined;
 
   /**
-   * Set if it was asked for.
+   * The AWS access key, if requested.
    *
    * @generated from field: flotilla.v1.AWSPair aws = 4;
    */
@@ -922,7 +921,7 @@ export const RotateAPIKeyResponseSchema: GenMessage<RotateAPIKeyResponse> = /*@_
   messageDesc(file_flotilla_admin_v1_admin, 28);
 
 /**
- * RevokeAPIKeyRequest names the key to end.
+ * RevokeAPIKeyRequest is the request for RevokeAPIKey.
  *
  * @generated from message flotilla.admin.v1.RevokeAPIKeyRequest
  */
@@ -935,7 +934,7 @@ export type RevokeAPIKeyRequest = Message<"flotilla.admin.v1.RevokeAPIKeyRequest
   tenant: string;
 
   /**
-   * The key's id.
+   * The key ID.
    *
    * @generated from field: string id = 2;
    */
@@ -965,28 +964,28 @@ export const RevokeAPIKeyResponseSchema: GenMessage<RevokeAPIKeyResponse> = /*@_
   messageDesc(file_flotilla_admin_v1_admin, 30);
 
 /**
- * GetUsageRequest asks for a tenant's usage.
+ * GetUsageRequest is the request for GetUsage.
  *
  * @generated from message flotilla.admin.v1.GetUsageRequest
  */
 export type GetUsageRequest = Message<"flotilla.admin.v1.GetUsageRequest"> & {
   /**
-   * The tenant's name; with a number, it may be left out.
+   * The tenant's name. Optional if `number` is set.
    *
    * @generated from field: string tenant = 1;
    */
   tenant: string;
 
   /**
-   * When. Of a tenant that was removed the time ends then, unless it is said.
+   * The time range. For a removed tenant, the end defaults to the time of removal.
    *
    * @generated from field: flotilla.v1.GetUsageRequest usage = 2;
    */
   usage?: GetUsageRequest$1 | undefined;
 
   /**
-   * The number of a tenant that was removed, as ListRemovedTenants tells it; 0 is the
-   * tenant that has the name now.
+   * The number of a removed tenant, from ListRemovedTenants. By default, the request refers to the
+   * tenant that currently has the name.
    *
    * @generated from field: uint64 number = 3;
    */
@@ -1001,7 +1000,7 @@ export const GetUsageRequestSchema: GenMessage<GetUsageRequest> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_admin, 31);
 
 /**
- * GetUsageResponse is the usage by hour.
+ * GetUsageResponse is the response from GetUsage.
  *
  * @generated from message flotilla.admin.v1.GetUsageResponse
  */
@@ -1029,79 +1028,78 @@ export const GetUsageResponseSchema: GenMessage<GetUsageResponse> = /*@__PURE__*
   messageDesc(file_flotilla_admin_v1_admin, 32);
 
 /**
- * AuditEntry is one administrative act.
+ * AuditEntry records an administrative action.
  *
  * @generated from message flotilla.admin.v1.AuditEntry
  */
 export type AuditEntry = Message<"flotilla.admin.v1.AuditEntry"> & {
   /**
-   * Its name in the log.
+   * The entry's ID.
    *
    * @generated from field: string id = 1;
    */
   id: string;
 
   /**
-   * When it was done.
+   * The time of the action.
    *
    * @generated from field: google.protobuf.Timestamp time = 2;
    */
   time?: Timestamp | undefined;
 
   /**
-   * Who did it: "operator:<name>", "key:<tenant>/<key id>", "issuer:<tenant>/<name>",
-   * "node:<name>", which is a program at its start, or "flotilla", which is the
-   * platform by itself.
+   * The actor: "operator:<name>", "key:<tenant>/<key id>", "issuer:<tenant>/<name>", "node:<name>"
+   * for a node at startup, or "flotilla" for automatic actions.
    *
    * @generated from field: string actor = 3;
    */
   actor: string;
 
   /**
-   * From where: the address that the call came from.
+   * The client's address.
    *
    * @generated from field: string address = 4;
    */
   address: string;
 
   /**
-   * What: the procedure, such as "AdminService.SuspendTenant".
+   * The action, such as "AdminService.SuspendTenant".
    *
    * @generated from field: string act = 5;
    */
   act: string;
 
   /**
-   * The tenant that it was about; empty if it was about none.
+   * The affected tenant, if any.
    *
    * @generated from field: string tenant = 6;
    */
   tenant: string;
 
   /**
-   * What it was about, such as a namespace's name or a key's id.
+   * The affected resource, such as a namespace name or key ID.
    *
    * @generated from field: string subject = 7;
    */
   subject: string;
 
   /**
-   * What has changed, for people, up to 1 KiB; never a secret.
+   * A human-readable description of the change, up to 1 KiB. It never contains secrets.
    *
    * @generated from field: string detail = 8;
    */
   detail: string;
 
   /**
-   * The id of the call, as in logs and errors.
+   * The request ID that appears in logs and errors.
    *
    * @generated from field: string request_id = 9;
    */
   requestId: string;
 
   /**
-   * The tenant's number, which tells it from others that had its name before or have
-   * it since; 0 in entries of before tenants had numbers.
+   * The tenant's number, which distinguishes tenants that have had the same name. 0 in entries that
+   * predate tenant numbers.
    *
    * @generated from field: uint64 tenant_number = 10;
    */
@@ -1122,43 +1120,43 @@ export const AuditEntrySchema: GenMessage<AuditEntry> = /*@__PURE__*/
  */
 export type ListAuditRequest = Message<"flotilla.admin.v1.ListAuditRequest"> & {
   /**
-   * Only acts about this tenant; empty is all.
+   * If set, lists only entries for this tenant.
    *
    * @generated from field: string tenant = 1;
    */
   tenant: string;
 
   /**
-   * Only acts since then.
+   * If set, lists only entries since this time.
    *
    * @generated from field: google.protobuf.Timestamp start_time = 2;
    */
   startTime?: Timestamp | undefined;
 
   /**
-   * At most this many; 0 is 100, 1,000 is the most.
+   * The page size. The default is 100, and the maximum is 1,000.
    *
    * @generated from field: uint32 page_size = 3;
    */
   pageSize: number;
 
   /**
-   * From the answer before; empty for the first page.
+   * The `next_page_token` of the previous response, or empty for the first page.
    *
    * @generated from field: string page_token = 4;
    */
   pageToken: string;
 
   /**
-   * Only acts of this actor, as entries tell it, such as "operator:eve" or
-   * "key:acme/abcdefghijklmnop", of up to 256 bytes; empty is all.
+   * If set, lists only entries by this actor, such as "operator:eve" or
+   * "key:acme/abcdefghijklmnop". Up to 256 bytes.
    *
    * @generated from field: string actor = 5;
    */
   actor: string;
 
   /**
-   * Only acts about the tenant of this number; 0 is all.
+   * If nonzero, lists only entries for the tenant with this number.
    *
    * @generated from field: uint64 tenant_number = 6;
    */
@@ -1173,20 +1171,20 @@ export const ListAuditRequestSchema: GenMessage<ListAuditRequest> = /*@__PURE__*
   messageDesc(file_flotilla_admin_v1_admin, 34);
 
 /**
- * ListAuditResponse is one page.
+ * ListAuditResponse is the response from ListAudit.
  *
  * @generated from message flotilla.admin.v1.ListAuditResponse
  */
 export type ListAuditResponse = Message<"flotilla.admin.v1.ListAuditResponse"> & {
   /**
-   * The newest first.
+   * The results, newest first.
    *
    * @generated from field: repeated flotilla.admin.v1.AuditEntry entries = 1;
    */
   entries: AuditEntry[];
 
   /**
-   * For the next page; empty on the last.
+   * The token for the next page. Empty on the last page.
    *
    * @generated from field: string next_page_token = 2;
    */
@@ -1201,41 +1199,41 @@ export const ListAuditResponseSchema: GenMessage<ListAuditResponse> = /*@__PURE_
   messageDesc(file_flotilla_admin_v1_admin, 35);
 
 /**
- * Operator is the credential of an operator.
+ * Operator describes an operator credential.
  *
  * @generated from message flotilla.admin.v1.Operator
  */
 export type Operator = Message<"flotilla.admin.v1.Operator"> & {
   /**
-   * Its name: [a-z0-9-], 1 to 63 characters.
+   * The name: 1 to 63 characters from [a-z0-9-].
    *
    * @generated from field: string name = 1;
    */
   name: string;
 
   /**
-   * What it may do.
+   * The role.
    *
    * @generated from field: flotilla.admin.v1.OperatorRole role = 2;
    */
   role: OperatorRole;
 
   /**
-   * What it is for; up to 256 bytes.
+   * A human-readable description, up to 256 bytes.
    *
    * @generated from field: string description = 3;
    */
   description: string;
 
   /**
-   * When it was made.
+   * When it was created.
    *
    * @generated from field: google.protobuf.Timestamp create_time = 4;
    */
   createTime?: Timestamp | undefined;
 
   /**
-   * When it ends; absent if it does not.
+   * The expiration time. Unset if it never expires.
    *
    * @generated from field: google.protobuf.Timestamp expire_time = 5;
    */
@@ -1250,13 +1248,13 @@ export const OperatorSchema: GenMessage<Operator> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_admin, 36);
 
 /**
- * CreateOperatorRequest is the operator to make.
+ * CreateOperatorRequest is the request for CreateOperator.
  *
  * @generated from message flotilla.admin.v1.CreateOperatorRequest
  */
 export type CreateOperatorRequest = Message<"flotilla.admin.v1.CreateOperatorRequest"> & {
   /**
-   * Its create_time is not looked at.
+   * The operator to create. Its create_time is ignored.
    *
    * @generated from field: flotilla.admin.v1.Operator operator = 1;
    */
@@ -1271,7 +1269,7 @@ export const CreateOperatorRequestSchema: GenMessage<CreateOperatorRequest> = /*
   messageDesc(file_flotilla_admin_v1_admin, 37);
 
 /**
- * CreateOperatorResponse is the new operator.
+ * CreateOperatorResponse is the response from CreateOperator.
  *
  * @generated from message flotilla.admin.v1.CreateOperatorResponse
  */
@@ -1284,7 +1282,7 @@ export type CreateOperatorResponse = Message<"flotilla.admin.v1.CreateOperatorRe
   operator?: Operator | undefined;
 
   /**
-   * The credential, flo_<name>_<secret>; shown only here.
+   * The credential, flo_<name>_<secret>. It cannot be retrieved again.
    *
    * @generated from field: string secret = 2;
    */
@@ -1299,7 +1297,7 @@ export const CreateOperatorResponseSchema: GenMessage<CreateOperatorResponse> = 
   messageDesc(file_flotilla_admin_v1_admin, 38);
 
 /**
- * ListOperatorsRequest asks for the operators.
+ * ListOperatorsRequest is the request for ListOperators.
  *
  * @generated from message flotilla.admin.v1.ListOperatorsRequest
  */
@@ -1314,13 +1312,13 @@ export const ListOperatorsRequestSchema: GenMessage<ListOperatorsRequest> = /*@_
   messageDesc(file_flotilla_admin_v1_admin, 39);
 
 /**
- * ListOperatorsResponse is the operators.
+ * ListOperatorsResponse is the response from ListOperators.
  *
  * @generated from message flotilla.admin.v1.ListOperatorsResponse
  */
 export type ListOperatorsResponse = Message<"flotilla.admin.v1.ListOperatorsResponse"> & {
   /**
-   * By name.
+   * The results, sorted by name.
    *
    * @generated from field: repeated flotilla.admin.v1.Operator operators = 1;
    */
@@ -1341,7 +1339,7 @@ export const ListOperatorsResponseSchema: GenMessage<ListOperatorsResponse> = /*
  */
 export type DeleteOperatorRequest = Message<"flotilla.admin.v1.DeleteOperatorRequest"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string name = 1;
    */
@@ -1386,7 +1384,7 @@ export const ExchangeTokenRequestSchema: GenMessage<ExchangeTokenRequest> = /*@_
   messageDesc(file_flotilla_admin_v1_admin, 43);
 
 /**
- * ExchangeTokenResponse is the token.
+ * ExchangeTokenResponse is the response from ExchangeToken.
  *
  * @generated from message flotilla.admin.v1.ExchangeTokenResponse
  */
@@ -1399,7 +1397,7 @@ export type ExchangeTokenResponse = Message<"flotilla.admin.v1.ExchangeTokenResp
   token: string;
 
   /**
-   * When it ends at the latest.
+   * The latest time at which the token expires.
    *
    * @generated from field: google.protobuf.Timestamp expire_time = 2;
    */
@@ -1420,7 +1418,7 @@ export const ExchangeTokenResponseSchema: GenMessage<ExchangeTokenResponse> = /*
  */
 export type RemoveNodeRequest = Message<"flotilla.admin.v1.RemoveNodeRequest"> & {
   /**
-   * Its id, or its name.
+   * The node's ID or name.
    *
    * @generated from field: string node = 1;
    */
@@ -1450,34 +1448,34 @@ export const RemoveNodeResponseSchema: GenMessage<RemoveNodeResponse> = /*@__PUR
   messageDesc(file_flotilla_admin_v1_admin, 46);
 
 /**
- * TenantState is what becomes of a tenant.
+ * TenantState is a tenant's lifecycle state.
  *
  * @generated from enum flotilla.admin.v1.TenantState
  */
 export enum TenantState {
   /**
-   * Not said.
+   * Not set.
    *
    * @generated from enum value: TENANT_STATE_UNSPECIFIED = 0;
    */
   UNSPECIFIED = 0,
 
   /**
-   * Its credentials are let in.
+   * The tenant's credentials are accepted.
    *
    * @generated from enum value: TENANT_STATE_ACTIVE = 1;
    */
   ACTIVE = 1,
 
   /**
-   * Its credentials are refused, its data stays.
+   * The tenant's credentials are rejected, but its data is kept.
    *
    * @generated from enum value: TENANT_STATE_SUSPENDED = 2;
    */
   SUSPENDED = 2,
 
   /**
-   * As suspended, until its data is removed.
+   * The tenant is suspended, and its data will be purged.
    *
    * @generated from enum value: TENANT_STATE_DELETING = 3;
    */
@@ -1491,20 +1489,20 @@ export const TenantStateSchema: GenEnum<TenantState> = /*@__PURE__*/
   enumDesc(file_flotilla_admin_v1_admin, 0);
 
 /**
- * OperatorRole is what an operator may do. Each may do what those before it may.
+ * OperatorRole determines an operator's permissions. Each role includes the roles before it.
  *
  * @generated from enum flotilla.admin.v1.OperatorRole
  */
 export enum OperatorRole {
   /**
-   * Not said.
+   * Not set.
    *
    * @generated from enum value: OPERATOR_ROLE_UNSPECIFIED = 0;
    */
   UNSPECIFIED = 0,
 
   /**
-   * See tenants, limits, usage and the audit log.
+   * View tenants, limits, usage and the audit log.
    *
    * @generated from enum value: OPERATOR_ROLE_VIEWER = 1;
    */
@@ -1533,16 +1531,15 @@ export const OperatorRoleSchema: GenEnum<OperatorRole> = /*@__PURE__*/
   enumDesc(file_flotilla_admin_v1_admin, 1);
 
 /**
- * AdminService is what operators do, on the operators' port, with a credential of
- * their own ("Authorization: Bearer flo_<name>_<secret>"). Each call says which role
- * it needs at least: viewer, operator or owner. Every act that changes something is
- * written to the audit log together with the change.
+ * AdminService is the API for operators. It is served on the admin port and requires an operator
+ * credential ("Authorization: Bearer flo_<name>_<secret>"). Each method lists its minimum role:
+ * viewer, operator or owner. Every change is committed together with its audit log entry.
  *
  * @generated from service flotilla.admin.v1.AdminService
  */
 export const AdminService: GenService<{
   /**
-   * CreateTenants creates up to 500 tenants, each by itself. Operator.
+   * CreateTenants creates up to 500 tenants. Each succeeds or fails independently. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.CreateTenants
    */
@@ -1552,7 +1549,7 @@ export const AdminService: GenService<{
     output: typeof CreateTenantsResponseSchema;
   },
   /**
-   * ListTenants lists tenants by name. Viewer.
+   * ListTenants lists tenants by name. Role: viewer.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ListTenants
    */
@@ -1562,7 +1559,7 @@ export const AdminService: GenService<{
     output: typeof ListTenantsResponseSchema;
   },
   /**
-   * GetTenant tells of one tenant. Viewer.
+   * GetTenant returns a tenant. Role: viewer.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.GetTenant
    */
@@ -1572,9 +1569,9 @@ export const AdminService: GenService<{
     output: typeof GetTenantResponseSchema;
   },
   /**
-   * SetTenantLimits sets the plan, the own limits and the weight of a tenant; they
-   * hold within two seconds. A limit below what is stored already is accepted:
-   * writes are refused until less is stored. Operator.
+   * SetTenantLimits sets a tenant's plan, limit overrides and weight. Changes take effect within
+   * two seconds. If a quota is set below current usage, writes are rejected until usage drops.
+   * Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.SetTenantLimits
    */
@@ -1584,8 +1581,8 @@ export const AdminService: GenService<{
     output: typeof SetTenantLimitsResponseSchema;
   },
   /**
-   * SuspendTenant has a tenant's credentials refused within two seconds, open
-   * streams included. Its data stays. Operator.
+   * SuspendTenant disables a tenant's credentials within two seconds, including on open streams.
+   * Its data is kept. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.SuspendTenant
    */
@@ -1595,8 +1592,8 @@ export const AdminService: GenService<{
     output: typeof SuspendTenantResponseSchema;
   },
   /**
-   * ResumeTenant lets a tenant in again that is suspended, or is being deleted and
-   * still has its data. Operator.
+   * ResumeTenant reactivates a suspended tenant, or a deleted tenant whose data has not been purged
+   * yet. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ResumeTenant
    */
@@ -1606,8 +1603,8 @@ export const AdminService: GenService<{
     output: typeof ResumeTenantResponseSchema;
   },
   /**
-   * DeleteTenant suspends a tenant for good: after the grace period its data is
-   * removed, little by little, and then its name is free again. Owner.
+   * DeleteTenant suspends a tenant and schedules its deletion. After the grace period, its data is
+   * purged in the background, and then its name can be reused. Role: owner.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.DeleteTenant
    */
@@ -1617,8 +1614,7 @@ export const AdminService: GenService<{
     output: typeof DeleteTenantResponseSchema;
   },
   /**
-   * CreateNamespaces creates up to 100 namespaces of a tenant, all or none.
-   * Operator.
+   * CreateNamespaces atomically creates up to 100 namespaces for a tenant. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.CreateNamespaces
    */
@@ -1628,7 +1624,7 @@ export const AdminService: GenService<{
     output: typeof CreateNamespacesResponseSchema;
   },
   /**
-   * ListNamespaces lists a tenant's namespaces by name. Viewer.
+   * ListNamespaces lists a tenant's namespaces by name. Role: viewer.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ListNamespaces
    */
@@ -1638,7 +1634,7 @@ export const AdminService: GenService<{
     output: typeof ListNamespacesResponseSchema;
   },
   /**
-   * DeleteNamespaces deletes up to 100 namespaces of a tenant, all or none. Owner.
+   * DeleteNamespaces atomically deletes up to 100 of a tenant's namespaces. Role: owner.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.DeleteNamespaces
    */
@@ -1648,8 +1644,8 @@ export const AdminService: GenService<{
     output: typeof DeleteNamespacesResponseSchema;
   },
   /**
-   * CreateAPIKey makes an API key for a tenant. It may delete namespaces only if an owner
-   * makes it. Operator.
+   * CreateAPIKey creates an API key for a tenant. The key can delete namespaces only if an owner
+   * creates it. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.CreateAPIKey
    */
@@ -1659,7 +1655,7 @@ export const AdminService: GenService<{
     output: typeof CreateAPIKeyResponseSchema;
   },
   /**
-   * ListAPIKeys lists a tenant's API keys, without their secrets. Viewer.
+   * ListAPIKeys lists a tenant's API keys, without their secrets. Role: viewer.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ListAPIKeys
    */
@@ -1669,8 +1665,7 @@ export const AdminService: GenService<{
     output: typeof ListAPIKeysResponseSchema;
   },
   /**
-   * RotateAPIKey replaces a tenant's API key: see flotilla.v1.TenantService.
-   * Operator.
+   * RotateAPIKey replaces a tenant's API key. See flotilla.v1.TenantService. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.RotateAPIKey
    */
@@ -1680,7 +1675,7 @@ export const AdminService: GenService<{
     output: typeof RotateAPIKeyResponseSchema;
   },
   /**
-   * RevokeAPIKey ends a tenant's API key within two seconds. Operator.
+   * RevokeAPIKey revokes a tenant's API key within two seconds. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.RevokeAPIKey
    */
@@ -1690,8 +1685,7 @@ export const AdminService: GenService<{
     output: typeof RevokeAPIKeyResponseSchema;
   },
   /**
-   * GetUsage tells what a tenant has used, hour by hour, also one that was removed.
-   * Viewer.
+   * GetUsage returns the hourly usage of an existing or removed tenant. Role: viewer.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.GetUsage
    */
@@ -1701,7 +1695,7 @@ export const AdminService: GenService<{
     output: typeof GetUsageResponseSchema;
   },
   /**
-   * ListUsage tells what each tenant has used in all, for a bill. Viewer.
+   * ListUsage returns each tenant's total usage, for billing. Role: viewer.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ListUsage
    */
@@ -1711,8 +1705,8 @@ export const AdminService: GenService<{
     output: typeof ListUsageResponseSchema;
   },
   /**
-   * ListRemovedTenants lists tenants that are gone with their data, whose names may be
-   * others' by now. What they have used can be read for 400 days. Viewer.
+   * ListRemovedTenants lists purged tenants, whose names may have been reused. Their usage stays
+   * available for 400 days. Role: viewer.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ListRemovedTenants
    */
@@ -1722,7 +1716,7 @@ export const AdminService: GenService<{
     output: typeof ListRemovedTenantsResponseSchema;
   },
   /**
-   * ListAudit lists administrative acts, the newest first. Viewer.
+   * ListAudit lists audit log entries, newest first. Role: viewer.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ListAudit
    */
@@ -1732,7 +1726,7 @@ export const AdminService: GenService<{
     output: typeof ListAuditResponseSchema;
   },
   /**
-   * CreateOperator makes a credential for an operator. Owner.
+   * CreateOperator creates an operator credential. Role: owner.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.CreateOperator
    */
@@ -1742,7 +1736,7 @@ export const AdminService: GenService<{
     output: typeof CreateOperatorResponseSchema;
   },
   /**
-   * ListOperators lists the operators' credentials, without their secrets. Owner.
+   * ListOperators lists operator credentials, without their secrets. Role: owner.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ListOperators
    */
@@ -1752,8 +1746,8 @@ export const AdminService: GenService<{
     output: typeof ListOperatorsResponseSchema;
   },
   /**
-   * DeleteOperator ends an operator's credential within two seconds. That of the
-   * last owner cannot be ended. Owner.
+   * DeleteOperator revokes an operator credential within two seconds. The last owner cannot be
+   * deleted. Role: owner.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.DeleteOperator
    */
@@ -1763,9 +1757,9 @@ export const AdminService: GenService<{
     output: typeof DeleteOperatorResponseSchema;
   },
   /**
-   * ExchangeToken makes a signed token for the operator who calls, for a browser's tab or a link to the console. It is sent
-   * as the credential is, and allows what a viewer may, whatever the operator's role. It lasts 15 minutes, ends with
-   * the credential, and cannot be exchanged for another. Viewer.
+   * ExchangeToken issues a signed token for the calling operator, for use in a browser or a console
+   * link. Send it in place of the credential. The token always has the viewer role, and cannot be
+   * exchanged again. It expires after 15 minutes, or earlier with the credential. Role: viewer.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ExchangeToken
    */
@@ -1775,8 +1769,8 @@ export const AdminService: GenService<{
     output: typeof ExchangeTokenResponseSchema;
   },
   /**
-   * RemoveNode takes a node out of the cluster that is gone for good: its replicas
-   * are replaced at once, and it is not let in again. Owner.
+   * RemoveNode removes a permanently lost node from the cluster. Its replicas are replaced
+   * immediately, and it cannot rejoin. Role: owner.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.RemoveNode
    */
@@ -1786,7 +1780,7 @@ export const AdminService: GenService<{
     output: typeof RemoveNodeResponseSchema;
   },
   /**
-   * GetUpgrade returns the feature levels of the cluster and its nodes, and the hold if there is one. Viewer.
+   * GetUpgrade returns the feature levels of the cluster and its nodes, and any hold. Role: viewer.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.GetUpgrade
    */
@@ -1796,8 +1790,8 @@ export const AdminService: GenService<{
     output: typeof GetUpgradeResponseSchema;
   },
   /**
-   * HoldUpgrade keeps the feature level from rising until FinalizeUpgrade, so that every node can go back
-   * to the previous version. It is idempotent. Operator.
+   * HoldUpgrade pins the feature level until FinalizeUpgrade, so that every node can roll back to
+   * the previous version. It is idempotent. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.HoldUpgrade
    */
@@ -1807,8 +1801,8 @@ export const AdminService: GenService<{
     output: typeof HoldUpgradeResponseSchema;
   },
   /**
-   * FinalizeUpgrade raises the feature level and releases the hold. It cannot be undone, and is rejected
-   * while a node does not support the new level. It is idempotent. Operator.
+   * FinalizeUpgrade raises the feature level and releases the hold. It cannot be undone, and is
+   * rejected while a node does not support the new level. It is idempotent. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.FinalizeUpgrade
    */
@@ -1818,7 +1812,7 @@ export const AdminService: GenService<{
     output: typeof FinalizeUpgradeResponseSchema;
   },
   /**
-   * GetPlacement tells where shards are, who leads them, and what is on its way. Viewer.
+   * GetPlacement returns each shard's replicas and leader, and the moves in progress. Role: viewer.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.GetPlacement
    */
@@ -1828,8 +1822,8 @@ export const AdminService: GenService<{
     output: typeof GetPlacementResponseSchema;
   },
   /**
-   * PlanPlacement tells what placement would do until nothing is left to do, and why; also while it
-   * is paused. Viewer.
+   * PlanPlacement returns all steps that placement would take, with their reasons. It also works
+   * while placement is paused. Role: viewer.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.PlanPlacement
    */
@@ -1839,7 +1833,7 @@ export const AdminService: GenService<{
     output: typeof PlanPlacementResponseSchema;
   },
   /**
-   * ListPlacementSteps tells what placement has done, and why. Viewer.
+   * ListPlacementSteps lists past placement steps and their reasons. Role: viewer.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ListPlacementSteps
    */
@@ -1849,8 +1843,8 @@ export const AdminService: GenService<{
     output: typeof ListPlacementStepsResponseSchema;
   },
   /**
-   * PausePlacement has placement move nothing by itself: it notes which nodes are dead, and has
-   * others lead where a leader cannot. Operator.
+   * PausePlacement stops automatic moves. Placement still records dead nodes, and replaces leaders
+   * that cannot serve. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.PausePlacement
    */
@@ -1860,7 +1854,8 @@ export const AdminService: GenService<{
     output: typeof PausePlacementResponseSchema;
   },
   /**
-   * ApplyPlacement has placement that is paused do what PlanPlacement tells, and then be paused again. Operator.
+   * ApplyPlacement executes the steps from PlanPlacement while placement is paused, and then pauses
+   * it again. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ApplyPlacement
    */
@@ -1870,7 +1865,7 @@ export const AdminService: GenService<{
     output: typeof ApplyPlacementResponseSchema;
   },
   /**
-   * ResumePlacement lets placement work again. Operator.
+   * ResumePlacement resumes automatic placement. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ResumePlacement
    */
@@ -1880,7 +1875,7 @@ export const AdminService: GenService<{
     output: typeof ResumePlacementResponseSchema;
   },
   /**
-   * DrainNode has all replicas of a node go to others, and keeps it empty. Operator.
+   * DrainNode moves all replicas off a node and keeps it empty. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.DrainNode
    */
@@ -1890,7 +1885,7 @@ export const AdminService: GenService<{
     output: typeof DrainNodeResponseSchema;
   },
   /**
-   * UndrainNode lets a node have replicas again. Operator.
+   * UndrainNode allows a node to host replicas again. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.UndrainNode
    */
@@ -1900,7 +1895,8 @@ export const AdminService: GenService<{
     output: typeof UndrainNodeResponseSchema;
   },
   /**
-   * MoveReplica has a replica of a shard go from one node to another, within an hour. Operator.
+   * MoveReplica moves a shard's replica to another node. The request expires after an hour. Role:
+   * operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.MoveReplica
    */
@@ -1910,7 +1906,7 @@ export const AdminService: GenService<{
     output: typeof MoveReplicaResponseSchema;
   },
   /**
-   * SetShardReplicas sets how many replicas a shard has. Operator.
+   * SetShardReplicas sets a shard's replica count. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.SetShardReplicas
    */
@@ -1920,7 +1916,7 @@ export const AdminService: GenService<{
     output: typeof SetShardReplicasResponseSchema;
   },
   /**
-   * TransferLeader has a node lead a shard. Operator.
+   * TransferLeader transfers a shard's leadership to a node. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.TransferLeader
    */
@@ -1930,7 +1926,8 @@ export const AdminService: GenService<{
     output: typeof TransferLeaderResponseSchema;
   },
   /**
-   * MoveNamespace has a namespace go to another shard, within an hour, while it is used. Operator.
+   * MoveNamespace moves a namespace to another shard without downtime. The request expires after an
+   * hour. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.MoveNamespace
    */
@@ -1940,7 +1937,7 @@ export const AdminService: GenService<{
     output: typeof MoveNamespaceResponseSchema;
   },
   /**
-   * AddShards adds shards for namespaces. Operator.
+   * AddShards adds data shards. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.AddShards
    */
@@ -1950,7 +1947,7 @@ export const AdminService: GenService<{
     output: typeof AddShardsResponseSchema;
   },
   /**
-   * RemoveShard has the namespaces of a shard go to others, and takes it away then. Operator.
+   * RemoveShard moves all namespaces off a shard, and then removes it. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.RemoveShard
    */
@@ -1960,7 +1957,7 @@ export const AdminService: GenService<{
     output: typeof RemoveShardResponseSchema;
   },
   /**
-   * KeepShard keeps a shard that is being taken away. Operator.
+   * KeepShard cancels the removal of a shard. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.KeepShard
    */
@@ -1970,7 +1967,7 @@ export const AdminService: GenService<{
     output: typeof KeepShardResponseSchema;
   },
   /**
-   * CancelNamespaceMove has a namespace stay where it is that is on its way. Operator.
+   * CancelNamespaceMove cancels a move, leaving the namespace on its current shard. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.CancelNamespaceMove
    */
@@ -1980,8 +1977,8 @@ export const AdminService: GenService<{
     output: typeof CancelNamespaceMoveResponseSchema;
   },
   /**
-   * SnapshotShard has all replicas of a shard make their state durable and shorten their logs now. They do
-   * by themselves when the logs have grown. Operator.
+   * SnapshotShard makes all replicas of a shard persist their state and compact their logs now.
+   * They also do this automatically as the logs grow. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.SnapshotShard
    */
@@ -1991,8 +1988,8 @@ export const AdminService: GenService<{
     output: typeof SnapshotShardResponseSchema;
   },
   /**
-   * InspectNode has a node tell its settings, state, last log lines and profiles, without secrets. It takes
-   * no quorum. Operator.
+   * InspectNode returns a node's settings, state, recent logs and profiles, with secrets removed.
+   * It does not require a quorum. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.InspectNode
    */
@@ -2002,8 +1999,8 @@ export const AdminService: GenService<{
     output: typeof InspectNodeResponseSchema;
   },
   /**
-   * CheckNode verifies the checksums of a node's files now. Repeat the call with the returned `pass` until
-   * it is done. Each call waits for up to half a second. Operator.
+   * CheckNode verifies the checksums of a node's files now. Repeat the call with the returned
+   * `pass` until it is done. Each call waits for up to half a second. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.CheckNode
    */
@@ -2013,8 +2010,8 @@ export const AdminService: GenService<{
     output: typeof CheckNodeResponseSchema;
   },
   /**
-   * BeginBackup begins to back up a namespace while it is used. It does not move meanwhile. A backup that
-   * nobody reads for a minute is given up. Operator.
+   * BeginBackup starts an online backup of a namespace, which cannot move until the backup ends.
+   * The backup is aborted if it is not read for a minute. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.BeginBackup
    */
@@ -2024,8 +2021,8 @@ export const AdminService: GenService<{
     output: typeof BeginBackupResponseSchema;
   },
   /**
-   * ReadBackup answers with a part of a backup. Asked again for the same part it may answer with a newer
-   * state of it, and is as good. Operator.
+   * ReadBackup returns a part of a backup. A retry may return a newer, equally valid state of that
+   * part. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ReadBackup
    */
@@ -2035,7 +2032,7 @@ export const AdminService: GenService<{
     output: typeof ReadBackupResponseSchema;
   },
   /**
-   * EndBackup ends a backup, of which all was read or not. Operator.
+   * EndBackup closes a backup, whether or not it was fully read. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.EndBackup
    */
@@ -2045,8 +2042,8 @@ export const AdminService: GenService<{
     output: typeof EndBackupResponseSchema;
   },
   /**
-   * BeginRestore begins to make a namespace from a backup. Nobody sees it before EndRestore. What is there is
-   * removed if nobody goes on with it for a minute. Operator.
+   * BeginRestore starts restoring a namespace from a backup. The namespace is hidden until
+   * EndRestore. A restore that is idle for a minute is discarded. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.BeginRestore
    */
@@ -2056,7 +2053,8 @@ export const AdminService: GenService<{
     output: typeof BeginRestoreResponseSchema;
   },
   /**
-   * WriteRestore brings the parts of a backup in their order. The last one may be brought again. Operator.
+   * WriteRestore uploads the parts of a backup, in order. The most recent part can be retried.
+   * Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.WriteRestore
    */
@@ -2066,7 +2064,7 @@ export const AdminService: GenService<{
     output: typeof WriteRestoreResponseSchema;
   },
   /**
-   * CompleteRestore says that all parts are there. Nobody sees the namespace yet. Operator.
+   * CompleteRestore marks the upload as complete. The namespace stays hidden. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.CompleteRestore
    */
@@ -2076,9 +2074,9 @@ export const AdminService: GenService<{
     output: typeof CompleteRestoreResponseSchema;
   },
   /**
-   * AlignRestore brings keys of a namespace that is being restored to what they were at a revision, some at a time: a
-   * revision of its own, or of another one that is being restored. What else there is stays. A key whose lease there is not any
-   * more is removed. Operator.
+   * AlignRestore resets the next batch of keys in a restore to their state at a revision of this or
+   * another restore. Other data is unchanged. Keys whose lease no longer exists are deleted. Role:
+   * operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.AlignRestore
    */
@@ -2088,9 +2086,9 @@ export const AdminService: GenService<{
     output: typeof AlignRestoreResponseSchema;
   },
   /**
-   * EndRestore has the namespace be there with all that the backup has. Its revisions and fencing tokens go on above all
-   * that were given out since the backup, its leases have their whole TTL, and kept answers to request ids are
-   * gone. Operator.
+   * EndRestore makes the restored namespace available. Its revisions and fencing tokens continue
+   * above any issued since the backup. Leases restart with their full TTL, and stored responses for
+   * request IDs are discarded. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.EndRestore
    */
@@ -2100,8 +2098,8 @@ export const AdminService: GenService<{
     output: typeof EndRestoreResponseSchema;
   },
   /**
-   * ReplaceNamespace ends a restore that is complete: it takes the place of the namespace of its name in one step, and what that had is
-   * deleted. Watches are told to start over. It may be called again. Takes an owner.
+   * ReplaceNamespace atomically replaces a namespace with a completed restore of the same name, and
+   * deletes the old data. Watches must start over. It is idempotent. Role: owner.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ReplaceNamespace
    */
@@ -2111,8 +2109,8 @@ export const AdminService: GenService<{
     output: typeof ReplaceNamespaceResponseSchema;
   },
   /**
-   * SendNamespace takes a step of a move to another cluster, in the cluster that has the namespace. Each step may be taken
-   * again. Takes an owner.
+   * SendNamespace runs one step of a move between clusters, on the source cluster. Each step is
+   * idempotent. Role: owner.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.SendNamespace
    */
@@ -2122,8 +2120,8 @@ export const AdminService: GenService<{
     output: typeof SendNamespaceResponseSchema;
   },
   /**
-   * ReceiveNamespace takes a step of such a move in the cluster that gets the namespace. The rows come by BeginRestore and
-   * WriteRestore. Takes an owner.
+   * ReceiveNamespace runs one step of a move between clusters, on the destination cluster. The rows
+   * are uploaded with BeginRestore and WriteRestore. Role: owner.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ReceiveNamespace
    */
@@ -2133,7 +2131,8 @@ export const AdminService: GenService<{
     output: typeof ReceiveNamespaceResponseSchema;
   },
   /**
-   * SleepNamespace puts a namespace to sleep until its next request: its history is compacted, and its leases do not end.
+   * SleepNamespace puts a namespace to sleep until its next request. Its history is compacted, and
+   * its leases do not expire.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.SleepNamespace
    */
@@ -2143,7 +2142,7 @@ export const AdminService: GenService<{
     output: typeof SleepNamespaceResponseSchema;
   },
   /**
-   * WakeNamespace wakes a namespace as a request would: its leases have their whole TTL again.
+   * WakeNamespace wakes a namespace, as any request would. Its leases restart with their full TTL.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.WakeNamespace
    */
@@ -2153,7 +2152,8 @@ export const AdminService: GenService<{
     output: typeof WakeNamespaceResponseSchema;
   },
   /**
-   * MarkCluster begins a backup of a cluster with many namespaces, which reads them a thousand at a time. Operator.
+   * MarkCluster starts a cluster backup, which reads namespaces in batches of a thousand. Role:
+   * operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.MarkCluster
    */
@@ -2163,7 +2163,8 @@ export const AdminService: GenService<{
     output: typeof MarkClusterResponseSchema;
   },
   /**
-   * ListChanged lists the tenants and namespaces that have changed since an earlier backup began. Operator.
+   * ListChanged lists the tenants and namespaces that have changed since an earlier backup started.
+   * Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ListChanged
    */
@@ -2173,7 +2174,7 @@ export const AdminService: GenService<{
     output: typeof ListChangedResponseSchema;
   },
   /**
-   * ReadPacked reads many tenants, or many small namespaces, each of them whole. Operator.
+   * ReadPacked reads a batch of tenants or small namespaces in full. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ReadPacked
    */
@@ -2183,8 +2184,8 @@ export const AdminService: GenService<{
     output: typeof ReadPackedResponseSchema;
   },
   /**
-   * ExportTenant answers with what a backup of a tenant needs besides its namespaces. One that is being deleted
-   * or restored is refused. Operator.
+   * ExportTenant returns a tenant's metadata for a backup. It fails if the tenant is being deleted
+   * or restored. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ExportTenant
    */
@@ -2194,9 +2195,9 @@ export const AdminService: GenService<{
     output: typeof ExportTenantResponseSchema;
   },
   /**
-   * BeginTenantRestore makes a tenant as it was, or goes on with that. Its credentials are refused until EndTenantRestore;
-   * its namespaces are restored in between. A tenant of its name may be there if there is nothing in its namespaces; the API
-   * keys that this one has stay. Owner.
+   * BeginTenantRestore starts or resumes restoring a tenant. Restore its namespaces next. Its
+   * credentials are rejected until EndTenantRestore. A tenant with the same name may already exist
+   * if its namespaces are empty, and keeps its API keys. Role: owner.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.BeginTenantRestore
    */
@@ -2206,8 +2207,8 @@ export const AdminService: GenService<{
     output: typeof BeginTenantRestoreResponseSchema;
   },
   /**
-   * EndTenantRestore has the tenant's API keys work again, with the ids and secrets that they had, and lets it in, unless it was
-   * suspended when it was backed up. Owner.
+   * EndTenantRestore restores the tenant's API keys with their original IDs and secrets. It
+   * activates the tenant, unless the tenant was suspended at the time of the backup. Role: owner.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.EndTenantRestore
    */
@@ -2217,7 +2218,7 @@ export const AdminService: GenService<{
     output: typeof EndTenantRestoreResponseSchema;
   },
   /**
-   * ExportOperators answers with the credentials of operators for a backup. Owner.
+   * ExportOperators returns the operator credentials for a backup. Role: owner.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.ExportOperators
    */
@@ -2227,7 +2228,8 @@ export const AdminService: GenService<{
     output: typeof ExportOperatorsResponseSchema;
   },
   /**
-   * RestoreOperators has credentials of operators work again. Those that there are stay as they are. Owner.
+   * RestoreOperators restores operator credentials. Existing credentials are unchanged. Role:
+   * owner.
    *
    * @generated from rpc flotilla.admin.v1.AdminService.RestoreOperators
    */

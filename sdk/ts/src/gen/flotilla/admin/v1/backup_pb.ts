@@ -15,7 +15,7 @@ export const file_flotilla_admin_v1_backup: GenFile = /*@__PURE__*/
   fileDesc("Ch5mbG90aWxsYS9hZG1pbi92MS9iYWNrdXAucHJvdG8SEWZsb3RpbGxhLmFkbWluLnYxIksKEkJlZ2luQmFja3VwUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEQoJbmFtZXNwYWNlGAIgASgJEhIKCnJlcXVlc3RfaWQYAyABKAkiJQoTQmVnaW5CYWNrdXBSZXNwb25zZRIOCgZiYWNrdXAYASABKAkiUQoRUmVhZEJhY2t1cFJlcXVlc3QSDgoGYmFja3VwGAEgASgJEgwKBGZyb20YAiABKAwSDQoFc2luY2UYAyABKAwSDwoHb3V0bGluZRgEIAEoCCKRAgoSUmVhZEJhY2t1cFJlc3BvbnNlEgwKBHJvd3MYASABKAwSCgoCdG8YAiABKAwSDQoFc3RhdGUYAyABKAwSEAoIcmV2aXNpb24YBCABKAQSKAoEdGltZRgFIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASEQoJa2V5c19kb25lGAYgASgEEgwKBGtleXMYByABKAQSDwoHaGlzdG9yeRgIIAEoDBIPCgdnb2VzX29uGAkgASgIEioKB21vbWVudHMYCiADKAsyGS5mbG90aWxsYS5hZG1pbi52MS5Nb21lbnQSDgoGc291cmNlGAsgASgJEhcKD29sZGVzdF9yZXZpc2lvbhgMIAEoBCJECgZNb21lbnQSKAoEdGltZRgBIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASEAoIcmV2aXNpb24YAiABKAQiIgoQRW5kQmFja3VwUmVxdWVzdBIOCgZiYWNrdXAYASABKAkiEwoRRW5kQmFja3VwUmVzcG9uc2UiWQoTQmVnaW5SZXN0b3JlUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEQoJbmFtZXNwYWNlGAIgASgJEg0KBXN0YXRlGAMgASgMEhAKCHJlcGxhY2VzGAQgASgIIicKFEJlZ2luUmVzdG9yZVJlc3BvbnNlEg8KB3Jlc3RvcmUYASABKAkiQgoTV3JpdGVSZXN0b3JlUmVxdWVzdBIPCgdyZXN0b3JlGAEgASgJEgwKBHBhcnQYAiABKAQSDAoEcm93cxgDIAEoDCIWChRXcml0ZVJlc3RvcmVSZXNwb25zZSJVChZDb21wbGV0ZVJlc3RvcmVSZXF1ZXN0Eg8KB3Jlc3RvcmUYASABKAkSDQoFc3RhdGUYAiABKAwSDAoEYmFzZRgDIAEoDBINCgVwYXJ0cxgEIAEoBCIrChdDb21wbGV0ZVJlc3RvcmVSZXNwb25zZRIQCghyZXZpc2lvbhgBIAEoBCJnChNBbGlnblJlc3RvcmVSZXF1ZXN0Eg8KB3Jlc3RvcmUYASABKAkSDgoGc291cmNlGAIgASgJEhAKCHJldmlzaW9uGAMgASgEEgwKBGZyb20YBCABKAwSDwoHcmV3cml0ZRgFIAEoCCIwChRBbGlnblJlc3RvcmVSZXNwb25zZRIKCgJ0bxgBIAEoDBIMCgRrZXlzGAIgASgEInMKEUVuZFJlc3RvcmVSZXF1ZXN0Eg8KB3Jlc3RvcmUYASABKAkSDgoGdGVuYW50GAIgASgJEhEKCW5hbWVzcGFjZRgDIAEoCRINCgVzdGF0ZRgEIAEoDBINCgVwYXJ0cxgFIAEoBBIMCgRiYXNlGAYgASgMIiYKEkVuZFJlc3RvcmVSZXNwb25zZRIQCghyZXZpc2lvbhgBIAEoBGIGcHJvdG8z", [file_google_protobuf_timestamp]);
 
 /**
- * BeginBackupRequest says what to back up.
+ * BeginBackupRequest is the request for BeginBackup.
  *
  * @generated from message flotilla.admin.v1.BeginBackupRequest
  */
@@ -28,14 +28,14 @@ export type BeginBackupRequest = Message<"flotilla.admin.v1.BeginBackupRequest">
   tenant: string;
 
   /**
-   * The namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 2;
    */
   namespace: string;
 
   /**
-   * Chosen by the caller: the same request again, with the same id, is answered with the same backup.
+   * An idempotency key. A retry with the same ID returns the same backup.
    *
    * @generated from field: string request_id = 3;
    */
@@ -50,13 +50,13 @@ export const BeginBackupRequestSchema: GenMessage<BeginBackupRequest> = /*@__PUR
   messageDesc(file_flotilla_admin_v1_backup, 0);
 
 /**
- * BeginBackupResponse is a backup that has begun.
+ * BeginBackupResponse is the response from BeginBackup.
  *
  * @generated from message flotilla.admin.v1.BeginBackupResponse
  */
 export type BeginBackupResponse = Message<"flotilla.admin.v1.BeginBackupResponse"> & {
   /**
-   * What ReadBackup and EndBackup call it.
+   * The backup handle for ReadBackup and EndBackup.
    *
    * @generated from field: string backup = 1;
    */
@@ -71,36 +71,37 @@ export const BeginBackupResponseSchema: GenMessage<BeginBackupResponse> = /*@__P
   messageDesc(file_flotilla_admin_v1_backup, 1);
 
 /**
- * ReadBackupRequest asks for the next part of a backup.
+ * ReadBackupRequest is the request for ReadBackup.
  *
  * @generated from message flotilla.admin.v1.ReadBackupRequest
  */
 export type ReadBackupRequest = Message<"flotilla.admin.v1.ReadBackupRequest"> & {
   /**
-   * The backup, as BeginBackup has answered.
+   * The handle returned by BeginBackup.
    *
    * @generated from field: string backup = 1;
    */
   backup: string;
 
   /**
-   * `to` of the part before; empty for the first one.
+   * The `to` of the previous part, or empty for the first part.
    *
    * @generated from field: bytes from = 2;
    */
   from: Uint8Array;
 
   /**
-   * With the first part: the state of an earlier backup of the namespace. What was written to keys before it is left
-   * out, if all that came after it is there still.
+   * For an incremental backup, the `state` of an earlier backup of the namespace. Set it when
+   * reading the first part. Earlier key writes are omitted, provided that all later history is
+   * still available.
    *
    * @generated from field: bytes since = 3;
    */
   since: Uint8Array;
 
   /**
-   * Once the first part was read: leave out all rows, and tell what the last part does, if that is known at once. `from` is
-   * not looked at.
+   * If true, returns only the metadata of the last part, if it is immediately available, and no
+   * rows. Valid after the first part has been read. `from` is ignored.
    *
    * @generated from field: bool outline = 4;
    */
@@ -115,49 +116,49 @@ export const ReadBackupRequestSchema: GenMessage<ReadBackupRequest> = /*@__PURE_
   messageDesc(file_flotilla_admin_v1_backup, 2);
 
 /**
- * ReadBackupResponse is a part of a backup.
+ * ReadBackupResponse is the response from ReadBackup.
  *
  * @generated from message flotilla.admin.v1.ReadBackupResponse
  */
 export type ReadBackupResponse = Message<"flotilla.admin.v1.ReadBackupResponse"> & {
   /**
-   * Rows of the namespace that are no versions of keys, in this order. Each begins with its length.
+   * The namespace's rows other than key versions, in order. Each row is length-prefixed.
    *
    * @generated from field: bytes rows = 1;
    */
   rows: Uint8Array;
 
   /**
-   * Where the next part begins.
+   * The cursor for the next part.
    *
    * @generated from field: bytes to = 2;
    */
   to: Uint8Array;
 
   /**
-   * The last part has the namespace's counters: with all parts it is what the namespace had at
-   * `revision`.
+   * The namespace's counters, set only in the last part. Together, the parts contain the
+   * namespace's state at `revision`.
    *
    * @generated from field: bytes state = 3;
    */
   state: Uint8Array;
 
   /**
-   * The revision of the backup. Only the last part has it.
+   * The revision of the backup. Set only in the last part.
    *
    * @generated from field: uint64 revision = 4;
    */
   revision: bigint;
 
   /**
-   * When that was. Only the last part has it.
+   * The time of the backup. Set only in the last part.
    *
    * @generated from field: google.protobuf.Timestamp time = 5;
    */
   time?: Timestamp | undefined;
 
   /**
-   * How many keys were read, and about how many there are.
+   * The number of keys read so far, and the estimated total.
    *
    * @generated from field: uint64 keys_done = 6;
    */
@@ -169,36 +170,37 @@ export type ReadBackupResponse = Message<"flotilla.admin.v1.ReadBackupResponse">
   keys: bigint;
 
   /**
-   * What was written to keys, as rows too. They are restored before the others.
+   * The key versions, encoded like `rows`. They are restored before the other rows.
    *
    * @generated from field: bytes history = 8;
    */
   history: Uint8Array;
 
   /**
-   * With the first part: the backup leaves out what `since` has, and can be restored only with that.
+   * Set in the first part if the backup is incremental. Restoring it requires the backup given in
+   * `since`.
    *
    * @generated from field: bool goes_on = 9;
    */
   goesOn: boolean;
 
   /**
-   * When the namespace had which revision, in no order.
+   * A mapping from times to revisions, in any order.
    *
    * @generated from field: repeated flotilla.admin.v1.Moment moments = 10;
    */
   moments: Moment[];
 
   /**
-   * The same for all backups of a namespace, and another one once it was deleted and made again. Only the last part has
-   * it.
+   * Identifies the namespace across backups. It changes if the namespace is deleted and recreated.
+   * Set only in the last part.
    *
    * @generated from field: string source = 11;
    */
   source: string;
 
   /**
-   * The oldest revision of whose keys the backup knows. Only the last part has it.
+   * The oldest revision in the backup's key history. Set only in the last part.
    *
    * @generated from field: uint64 oldest_revision = 12;
    */
@@ -213,7 +215,7 @@ export const ReadBackupResponseSchema: GenMessage<ReadBackupResponse> = /*@__PUR
   messageDesc(file_flotilla_admin_v1_backup, 3);
 
 /**
- * Moment says that a namespace had a revision from a time on.
+ * Moment records when a namespace reached a revision.
  *
  * @generated from message flotilla.admin.v1.Moment
  */
@@ -241,13 +243,13 @@ export const MomentSchema: GenMessage<Moment> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_backup, 4);
 
 /**
- * EndBackupRequest says which backup is over.
+ * EndBackupRequest is the request for EndBackup.
  *
  * @generated from message flotilla.admin.v1.EndBackupRequest
  */
 export type EndBackupRequest = Message<"flotilla.admin.v1.EndBackupRequest"> & {
   /**
-   * The backup, as BeginBackup has answered.
+   * The handle returned by BeginBackup.
    *
    * @generated from field: string backup = 1;
    */
@@ -262,7 +264,7 @@ export const EndBackupRequestSchema: GenMessage<EndBackupRequest> = /*@__PURE__*
   messageDesc(file_flotilla_admin_v1_backup, 5);
 
 /**
- * EndBackupResponse says that it is over.
+ * EndBackupResponse is the response from EndBackup.
  *
  * @generated from message flotilla.admin.v1.EndBackupResponse
  */
@@ -277,7 +279,7 @@ export const EndBackupResponseSchema: GenMessage<EndBackupResponse> = /*@__PURE_
   messageDesc(file_flotilla_admin_v1_backup, 6);
 
 /**
- * BeginRestoreRequest says what to restore.
+ * BeginRestoreRequest is the request for BeginRestore.
  *
  * @generated from message flotilla.admin.v1.BeginRestoreRequest
  */
@@ -297,14 +299,15 @@ export type BeginRestoreRequest = Message<"flotilla.admin.v1.BeginRestoreRequest
   namespace: string;
 
   /**
-   * The counters, as the last part of the backup has them.
+   * The `state` from the last part of the backup.
    *
    * @generated from field: bytes state = 3;
    */
   state: Uint8Array;
 
   /**
-   * The namespace need not be empty: the restore ends with ReplaceNamespace or ReceiveNamespace.
+   * If true, the namespace can already contain data. Finish the restore with ReplaceNamespace or
+   * ReceiveNamespace.
    *
    * @generated from field: bool replaces = 4;
    */
@@ -319,13 +322,13 @@ export const BeginRestoreRequestSchema: GenMessage<BeginRestoreRequest> = /*@__P
   messageDesc(file_flotilla_admin_v1_backup, 7);
 
 /**
- * BeginRestoreResponse is a restore that has begun.
+ * BeginRestoreResponse is the response from BeginRestore.
  *
  * @generated from message flotilla.admin.v1.BeginRestoreResponse
  */
 export type BeginRestoreResponse = Message<"flotilla.admin.v1.BeginRestoreResponse"> & {
   /**
-   * What WriteRestore and EndRestore call it.
+   * The restore handle for WriteRestore and EndRestore.
    *
    * @generated from field: string restore = 1;
    */
@@ -340,28 +343,28 @@ export const BeginRestoreResponseSchema: GenMessage<BeginRestoreResponse> = /*@_
   messageDesc(file_flotilla_admin_v1_backup, 8);
 
 /**
- * WriteRestoreRequest brings a part of a backup.
+ * WriteRestoreRequest is the request for WriteRestore.
  *
  * @generated from message flotilla.admin.v1.WriteRestoreRequest
  */
 export type WriteRestoreRequest = Message<"flotilla.admin.v1.WriteRestoreRequest"> & {
   /**
-   * The restore, as BeginRestore has answered.
+   * The handle returned by BeginRestore.
    *
    * @generated from field: string restore = 1;
    */
   restore: string;
 
   /**
-   * How many parts came before.
+   * The zero-based index of this part.
    *
    * @generated from field: uint64 part = 2;
    */
   part: bigint;
 
   /**
-   * Rows as ReadBackup has answered them. They may be cut between any two: a part has up to 1 MiB, or a single
-   * row.
+   * Rows returned by ReadBackup, split at any row boundary. A part contains up to 1 MiB, or a
+   * single row.
    *
    * @generated from field: bytes rows = 3;
    */
@@ -376,7 +379,7 @@ export const WriteRestoreRequestSchema: GenMessage<WriteRestoreRequest> = /*@__P
   messageDesc(file_flotilla_admin_v1_backup, 9);
 
 /**
- * WriteRestoreResponse says that the part is there.
+ * WriteRestoreResponse is the response from WriteRestore.
  *
  * @generated from message flotilla.admin.v1.WriteRestoreResponse
  */
@@ -391,34 +394,34 @@ export const WriteRestoreResponseSchema: GenMessage<WriteRestoreResponse> = /*@_
   messageDesc(file_flotilla_admin_v1_backup, 10);
 
 /**
- * CompleteRestoreRequest says that all parts are there.
+ * CompleteRestoreRequest is the request for CompleteRestore.
  *
  * @generated from message flotilla.admin.v1.CompleteRestoreRequest
  */
 export type CompleteRestoreRequest = Message<"flotilla.admin.v1.CompleteRestoreRequest"> & {
   /**
-   * The restore, as BeginRestore has answered.
+   * The handle returned by BeginRestore.
    *
    * @generated from field: string restore = 1;
    */
   restore: string;
 
   /**
-   * The counters, as the last part of the backup has them.
+   * The `state` from the last part of the backup.
    *
    * @generated from field: bytes state = 2;
    */
   state: Uint8Array;
 
   /**
-   * Those of the backup that has the first of the history, if that is another one.
+   * For an incremental backup, the `state` of the backup that contains the start of the history.
    *
    * @generated from field: bytes base = 3;
    */
   base: Uint8Array;
 
   /**
-   * How many parts there were.
+   * The total number of parts.
    *
    * @generated from field: uint64 parts = 4;
    */
@@ -433,13 +436,13 @@ export const CompleteRestoreRequestSchema: GenMessage<CompleteRestoreRequest> = 
   messageDesc(file_flotilla_admin_v1_backup, 11);
 
 /**
- * CompleteRestoreResponse says that nothing is missing.
+ * CompleteRestoreResponse is the response from CompleteRestore.
  *
  * @generated from message flotilla.admin.v1.CompleteRestoreResponse
  */
 export type CompleteRestoreResponse = Message<"flotilla.admin.v1.CompleteRestoreResponse"> & {
   /**
-   * The revision at which the namespace goes on.
+   * The revision from which the namespace continues.
    *
    * @generated from field: uint64 revision = 1;
    */
@@ -454,20 +457,20 @@ export const CompleteRestoreResponseSchema: GenMessage<CompleteRestoreResponse> 
   messageDesc(file_flotilla_admin_v1_backup, 12);
 
 /**
- * AlignRestoreRequest brings the next keys to what they were.
+ * AlignRestoreRequest is the request for AlignRestore.
  *
  * @generated from message flotilla.admin.v1.AlignRestoreRequest
  */
 export type AlignRestoreRequest = Message<"flotilla.admin.v1.AlignRestoreRequest"> & {
   /**
-   * The restore, which is complete.
+   * The handle of a completed restore.
    *
    * @generated from field: string restore = 1;
    */
   restore: string;
 
   /**
-   * Another one that is complete and has the keys; empty is the same.
+   * The completed restore to read keys from. Defaults to `restore`.
    *
    * @generated from field: string source = 2;
    */
@@ -481,14 +484,14 @@ export type AlignRestoreRequest = Message<"flotilla.admin.v1.AlignRestoreRequest
   revision: bigint;
 
   /**
-   * `to` of the answer before; empty at the beginning.
+   * The `to` of the previous response, or empty for the first call.
    *
    * @generated from field: bytes from = 4;
    */
   from: Uint8Array;
 
   /**
-   * Keys that have the right value are written too, so that each gets a new revision.
+   * If true, also rewrites unchanged keys, so that every key gets a new revision.
    *
    * @generated from field: bool rewrite = 5;
    */
@@ -503,20 +506,20 @@ export const AlignRestoreRequestSchema: GenMessage<AlignRestoreRequest> = /*@__P
   messageDesc(file_flotilla_admin_v1_backup, 13);
 
 /**
- * AlignRestoreResponse says how far it has come.
+ * AlignRestoreResponse is the response from AlignRestore.
  *
  * @generated from message flotilla.admin.v1.AlignRestoreResponse
  */
 export type AlignRestoreResponse = Message<"flotilla.admin.v1.AlignRestoreResponse"> & {
   /**
-   * Where to go on; empty if all keys are done.
+   * The cursor for the next call. Empty when all keys are done.
    *
    * @generated from field: bytes to = 1;
    */
   to: Uint8Array;
 
   /**
-   * How many keys were looked at.
+   * The number of keys examined.
    *
    * @generated from field: uint64 keys = 2;
    */
@@ -531,13 +534,13 @@ export const AlignRestoreResponseSchema: GenMessage<AlignRestoreResponse> = /*@_
   messageDesc(file_flotilla_admin_v1_backup, 14);
 
 /**
- * EndRestoreRequest has the namespace be used.
+ * EndRestoreRequest is the request for EndRestore.
  *
  * @generated from message flotilla.admin.v1.EndRestoreRequest
  */
 export type EndRestoreRequest = Message<"flotilla.admin.v1.EndRestoreRequest"> & {
   /**
-   * The restore, as BeginRestore has answered.
+   * The handle returned by BeginRestore.
    *
    * @generated from field: string restore = 1;
    */
@@ -558,21 +561,21 @@ export type EndRestoreRequest = Message<"flotilla.admin.v1.EndRestoreRequest"> &
   namespace: string;
 
   /**
-   * The counters, as the last part of the backup has them.
+   * The `state` from the last part of the backup.
    *
    * @generated from field: bytes state = 4;
    */
   state: Uint8Array;
 
   /**
-   * How many parts there were.
+   * The total number of parts.
    *
    * @generated from field: uint64 parts = 5;
    */
   parts: bigint;
 
   /**
-   * See CompleteRestoreRequest, which does not have to come before.
+   * See CompleteRestoreRequest. Calling CompleteRestore first is optional.
    *
    * @generated from field: bytes base = 6;
    */
@@ -587,13 +590,13 @@ export const EndRestoreRequestSchema: GenMessage<EndRestoreRequest> = /*@__PURE_
   messageDesc(file_flotilla_admin_v1_backup, 15);
 
 /**
- * EndRestoreResponse says that the namespace is there.
+ * EndRestoreResponse is the response from EndRestore.
  *
  * @generated from message flotilla.admin.v1.EndRestoreResponse
  */
 export type EndRestoreResponse = Message<"flotilla.admin.v1.EndRestoreResponse"> & {
   /**
-   * The revision at which it goes on.
+   * The revision from which the namespace continues.
    *
    * @generated from field: uint64 revision = 1;
    */

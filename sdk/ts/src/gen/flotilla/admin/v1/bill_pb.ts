@@ -15,20 +15,20 @@ export const file_flotilla_admin_v1_bill: GenFile = /*@__PURE__*/
   fileDesc("ChxmbG90aWxsYS9hZG1pbi92MS9iaWxsLnByb3RvEhFmbG90aWxsYS5hZG1pbi52MSJTChBMaXN0VXNhZ2VSZXF1ZXN0EisKBXVzYWdlGAEgASgLMhwuZmxvdGlsbGEudjEuR2V0VXNhZ2VSZXF1ZXN0EhIKCnBhZ2VfdG9rZW4YAiABKAkiXQoRTGlzdFVzYWdlUmVzcG9uc2USLwoHdGVuYW50cxgBIAMoCzIeLmZsb3RpbGxhLmFkbWluLnYxLlRlbmFudFVzYWdlEhcKD25leHRfcGFnZV90b2tlbhgCIAEoCSJvCgtUZW5hbnRVc2FnZRIOCgZ0ZW5hbnQYASABKAkSDgoGbnVtYmVyGAIgASgEEgwKBHBsYW4YAyABKAkSDwoHcmVtb3ZlZBgEIAEoCBIhCgV0b3RhbBgFIAEoCzISLmZsb3RpbGxhLnYxLlVzYWdlYgZwcm90bzM", [file_flotilla_v1_tenant]);
 
 /**
- * ListUsageRequest asks for a page of what all tenants have used.
+ * ListUsageRequest is the request for ListUsage.
  *
  * @generated from message flotilla.admin.v1.ListUsageRequest
  */
 export type ListUsageRequest = Message<"flotilla.admin.v1.ListUsageRequest"> & {
   /**
-   * When. Give both ends, so that all pages are of the same time.
+   * The time range. Set both the start and the end, so that all pages cover the same period.
    *
    * @generated from field: flotilla.v1.GetUsageRequest usage = 1;
    */
   usage?: GetUsageRequest | undefined;
 
   /**
-   * From the answer before; empty for the first page.
+   * The `next_page_token` of the previous response, or empty for the first page.
    *
    * @generated from field: string page_token = 2;
    */
@@ -43,8 +43,8 @@ export const ListUsageRequestSchema: GenMessage<ListUsageRequest> = /*@__PURE__*
   messageDesc(file_flotilla_admin_v1_bill, 0);
 
 /**
- * ListUsageResponse is a page of tenants: first those that exist, then those that were removed, each by number. Tenants that have
- * used nothing are left out, so a page may be empty.
+ * ListUsageResponse is a page of tenants. Existing tenants come before removed tenants, and each
+ * set is sorted by number. Tenants without usage are omitted, so a page may be empty.
  *
  * @generated from message flotilla.admin.v1.ListUsageResponse
  */
@@ -57,7 +57,7 @@ export type ListUsageResponse = Message<"flotilla.admin.v1.ListUsageResponse"> &
   tenants: TenantUsage[];
 
   /**
-   * For the next page; empty at the end.
+   * The token for the next page. Empty on the last page.
    *
    * @generated from field: string next_page_token = 2;
    */
@@ -72,41 +72,41 @@ export const ListUsageResponseSchema: GenMessage<ListUsageResponse> = /*@__PURE_
   messageDesc(file_flotilla_admin_v1_bill, 1);
 
 /**
- * TenantUsage is what a tenant has used in all.
+ * TenantUsage is a tenant's total usage.
  *
  * @generated from message flotilla.admin.v1.TenantUsage
  */
 export type TenantUsage = Message<"flotilla.admin.v1.TenantUsage"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string tenant = 1;
    */
   tenant: string;
 
   /**
-   * Its number, which no other tenant ever has.
+   * The tenant's unique number. Unlike the name, it is never reused.
    *
    * @generated from field: uint64 number = 2;
    */
   number: bigint;
 
   /**
-   * Its plan now, or when it was removed.
+   * The tenant's current plan, or its last plan if it was removed.
    *
    * @generated from field: string plan = 3;
    */
   plan: string;
 
   /**
-   * It was removed.
+   * True if the tenant was removed.
    *
    * @generated from field: bool removed = 4;
    */
   removed: boolean;
 
   /**
-   * The total of GetUsage.
+   * The total, as returned by GetUsage.
    *
    * @generated from field: flotilla.v1.Usage total = 5;
    */

@@ -19,14 +19,14 @@ export const file_flotilla_admin_v1_inspect: GenFile = /*@__PURE__*/
  */
 export type InspectNodeRequest = Message<"flotilla.admin.v1.InspectNodeRequest"> & {
   /**
-   * Its id. The node that is called asks it.
+   * The node's ID. The request is forwarded to that node.
    *
    * @generated from field: string node_id = 1;
    */
   nodeId: string;
 
   /**
-   * For how long it profiles its use of the processors, up to 20 seconds; 0 is not at all.
+   * The duration of the CPU profile, up to 20 seconds. Use 0 to skip it.
    *
    * @generated from field: uint32 profile_seconds = 2;
    */
@@ -41,13 +41,14 @@ export const InspectNodeRequestSchema: GenMessage<InspectNodeRequest> = /*@__PUR
   messageDesc(file_flotilla_admin_v1_inspect, 0);
 
 /**
- * InspectNodeResponse is what the node tells of itself.
+ * InspectNodeResponse is the response from InspectNode.
  *
  * @generated from message flotilla.admin.v1.InspectNodeResponse
  */
 export type InspectNodeResponse = Message<"flotilla.admin.v1.InspectNodeResponse"> & {
   /**
-   * Contents by file name, as `flotilla debug bundle` stores them. They are for people, and change between versions.
+   * File contents by name, as stored by `flotilla debug bundle`. They are meant for humans, and can
+   * change between versions.
    *
    * @generated from field: map<string, bytes> files = 1;
    */
@@ -90,7 +91,7 @@ export const CheckNodeRequestSchema: GenMessage<CheckNodeRequest> = /*@__PURE__*
   messageDesc(file_flotilla_admin_v1_inspect, 2);
 
 /**
- * CheckNodeResponse is the progress of a scrub.
+ * CheckNodeResponse is the response from CheckNode.
  *
  * @generated from message flotilla.admin.v1.CheckNodeResponse
  */

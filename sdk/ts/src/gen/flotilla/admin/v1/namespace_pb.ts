@@ -15,13 +15,13 @@ export const file_flotilla_admin_v1_namespace: GenFile = /*@__PURE__*/
   fileDesc("CiFmbG90aWxsYS9hZG1pbi92MS9uYW1lc3BhY2UucHJvdG8SEWZsb3RpbGxhLmFkbWluLnYxIocBChdSZXBsYWNlTmFtZXNwYWNlUmVxdWVzdBIPCgdyZXN0b3JlGAEgASgJEg4KBnRlbmFudBgCIAEoCRIRCgluYW1lc3BhY2UYAyABKAkSDQoFc3RhdGUYBCABKAwSKQoGcmV3aW5kGAUgASgLMhkuZmxvdGlsbGEuYWRtaW4udjEuUmV3aW5kIpsBCgZSZXdpbmQSDwoHcmVxdWVzdBgBIAEoCRIVCg1rZXlzX3JldmlzaW9uGAIgASgEEi0KCWtleXNfdGltZRgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASKAoEdGltZRgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASEAoIcmV2aXNpb24YBSABKAQiLAoYUmVwbGFjZU5hbWVzcGFjZVJlc3BvbnNlEhAKCHJldmlzaW9uGAEgASgEIrUBChRTZW5kTmFtZXNwYWNlUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEQoJbmFtZXNwYWNlGAIgASgJEikKBHN0ZXAYAyABKA4yGy5mbG90aWxsYS5hZG1pbi52MS5TZW5kU3RlcBIMCgRtb3ZlGAQgASgJEgwKBGZyb20YBSABKAwSDgoGdGlja2V0GAYgASgJEhIKCmNsdXN0ZXJfaWQYByABKAkSDwoHYWRkcmVzcxgIIAEoCSKCAgoVU2VuZE5hbWVzcGFjZVJlc3BvbnNlEhIKCmNsdXN0ZXJfaWQYASABKAkSGAoQb3RoZXJfY2x1c3Rlcl9pZBgCIAEoCRIOCgZ0aWNrZXQYAyABKAkSDAoEbW92ZRgEIAEoCRINCgVzdGF0ZRgFIAEoDBIMCgRyb3dzGAYgASgMEgoKAnRvGAcgASgMEgwKBG1vcmUYCCABKAgSEQoJa2V5c19kb25lGAkgASgEEgwKBGtleXMYCiABKAQSKQoGcmV3aW5kGAsgASgLMhkuZmxvdGlsbGEuYWRtaW4udjEuUmV3aW5kEhoKEm5vX2F3c19hY2Nlc3Nfa2V5cxgMIAEoCCK9AQoXUmVjZWl2ZU5hbWVzcGFjZVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEhEKCW5hbWVzcGFjZRgCIAEoCRIsCgRzdGVwGAMgASgOMh4uZmxvdGlsbGEuYWRtaW4udjEuUmVjZWl2ZVN0ZXASEgoKY2x1c3Rlcl9pZBgEIAEoCRIOCgZ0aWNrZXQYBSABKAkSDwoHcmVzdG9yZRgGIAEoCRINCgVzdGF0ZRgHIAEoDBINCgVwYXJ0cxgIIAEoBCJQChhSZWNlaXZlTmFtZXNwYWNlUmVzcG9uc2USEgoKY2x1c3Rlcl9pZBgBIAEoCRIOCgZ0aWNrZXQYAiABKAkSEAoIcmV2aXNpb24YAyABKAQiOgoVU2xlZXBOYW1lc3BhY2VSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIRCgluYW1lc3BhY2UYAiABKAkiGAoWU2xlZXBOYW1lc3BhY2VSZXNwb25zZSI5ChRXYWtlTmFtZXNwYWNlUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEQoJbmFtZXNwYWNlGAIgASgJIhcKFVdha2VOYW1lc3BhY2VSZXNwb25zZSq0AQoIU2VuZFN0ZXASGQoVU0VORF9TVEVQX1VOU1BFQ0lGSUVEEAASEgoOU0VORF9TVEVQX0xPT0sQARITCg9TRU5EX1NURVBfQkVHSU4QAhISCg5TRU5EX1NURVBfUkVBRBADEhMKD1NFTkRfU1RFUF9QQVVTRRAEEhQKEFNFTkRfU1RFUF9DT01NSVQQBRIRCg1TRU5EX1NURVBfRU5EEAYSEgoOU0VORF9TVEVQX1VORE8QByqJAQoLUmVjZWl2ZVN0ZXASHAoYUkVDRUlWRV9TVEVQX1VOU1BFQ0lGSUVEEAASFQoRUkVDRUlWRV9TVEVQX0xPT0sQARIXChNSRUNFSVZFX1NURVBfRVhQRUNUEAISFQoRUkVDRUlWRV9TVEVQX09QRU4QAxIVChFSRUNFSVZFX1NURVBfVk9JRBAEYgZwcm90bzM", [file_google_protobuf_timestamp]);
 
 /**
- * ReplaceNamespaceRequest names a restore, and the namespace whose place it takes.
+ * ReplaceNamespaceRequest is the request for ReplaceNamespace.
  *
  * @generated from message flotilla.admin.v1.ReplaceNamespaceRequest
  */
 export type ReplaceNamespaceRequest = Message<"flotilla.admin.v1.ReplaceNamespaceRequest"> & {
   /**
-   * What BeginRestore has answered.
+   * The handle returned by BeginRestore.
    *
    * @generated from field: string restore = 1;
    */
@@ -70,7 +70,7 @@ export const ReplaceNamespaceRequestSchema: GenMessage<ReplaceNamespaceRequest> 
  */
 export type Rewind = Message<"flotilla.admin.v1.Rewind"> & {
   /**
-   * The moment as it was requested, up to 256 bytes. The cluster does not interpret it.
+   * The point in time as it was requested, up to 256 bytes. The cluster does not interpret it.
    *
    * @generated from field: string request = 1;
    */
@@ -84,7 +84,7 @@ export type Rewind = Message<"flotilla.admin.v1.Rewind"> & {
   keysRevision: bigint;
 
   /**
-   * The time of those keys; absent if it is unknown.
+   * The time of those keys. Unset if it is unknown.
    *
    * @generated from field: google.protobuf.Timestamp keys_time = 3;
    */
@@ -113,13 +113,13 @@ export const RewindSchema: GenMessage<Rewind> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_namespace, 1);
 
 /**
- * ReplaceNamespaceResponse says that the restored namespace is served.
+ * ReplaceNamespaceResponse is the response from ReplaceNamespace.
  *
  * @generated from message flotilla.admin.v1.ReplaceNamespaceResponse
  */
 export type ReplaceNamespaceResponse = Message<"flotilla.admin.v1.ReplaceNamespaceResponse"> & {
   /**
-   * Its revision.
+   * The namespace's new revision.
    *
    * @generated from field: uint64 revision = 1;
    */
@@ -134,7 +134,7 @@ export const ReplaceNamespaceResponseSchema: GenMessage<ReplaceNamespaceResponse
   messageDesc(file_flotilla_admin_v1_namespace, 2);
 
 /**
- * SendNamespaceRequest is a step in the cluster that has a namespace.
+ * SendNamespaceRequest is the request for SendNamespace.
  *
  * @generated from message flotilla.admin.v1.SendNamespaceRequest
  */
@@ -154,42 +154,42 @@ export type SendNamespaceRequest = Message<"flotilla.admin.v1.SendNamespaceReque
   namespace: string;
 
   /**
-   * What to do.
+   * The step to perform.
    *
    * @generated from field: flotilla.admin.v1.SendStep step = 3;
    */
   step: SendStep;
 
   /**
-   * READ, PAUSE and COMMIT: what BEGIN has answered. UNDO: give up only this move; empty is any.
+   * READ, PAUSE and COMMIT: the handle returned by BEGIN. UNDO: if set, aborts only this move.
    *
    * @generated from field: string move = 4;
    */
   move: string;
 
   /**
-   * READ: `to` of the last part; empty for the first one.
+   * READ: the `to` of the previous part, or empty for the first part.
    *
    * @generated from field: bytes from = 5;
    */
   from: Uint8Array;
 
   /**
-   * COMMIT, END and UNDO: the other cluster's ticket.
+   * COMMIT, END and UNDO: the destination cluster's ticket.
    *
    * @generated from field: string ticket = 6;
    */
   ticket: string;
 
   /**
-   * COMMIT: the id of the other cluster.
+   * COMMIT: the destination cluster's ID.
    *
    * @generated from field: string cluster_id = 7;
    */
   clusterId: string;
 
   /**
-   * COMMIT: what callers are told about where the namespace is, up to 256 bytes.
+   * COMMIT: the new location to report to clients, up to 256 bytes.
    *
    * @generated from field: string address = 8;
    */
@@ -204,34 +204,34 @@ export const SendNamespaceRequestSchema: GenMessage<SendNamespaceRequest> = /*@_
   messageDesc(file_flotilla_admin_v1_namespace, 3);
 
 /**
- * SendNamespaceResponse is the answer to a step.
+ * SendNamespaceResponse is the response from SendNamespace.
  *
  * @generated from message flotilla.admin.v1.SendNamespaceResponse
  */
 export type SendNamespaceResponse = Message<"flotilla.admin.v1.SendNamespaceResponse"> & {
   /**
-   * LOOK: the id of this cluster.
+   * LOOK: this cluster's ID.
    *
    * @generated from field: string cluster_id = 1;
    */
   clusterId: string;
 
   /**
-   * LOOK: the id of the cluster that serves the namespace, if that is another one.
+   * LOOK: if another cluster serves the namespace, its ID.
    *
    * @generated from field: string other_cluster_id = 2;
    */
   otherClusterId: string;
 
   /**
-   * LOOK: the ticket of a move that is committed and not ended.
+   * LOOK: the ticket of a committed but unfinished move.
    *
    * @generated from field: string ticket = 3;
    */
   ticket: string;
 
   /**
-   * BEGIN: names the move.
+   * BEGIN: the move handle.
    *
    * @generated from field: string move = 4;
    */
@@ -252,28 +252,28 @@ export type SendNamespaceResponse = Message<"flotilla.admin.v1.SendNamespaceResp
   rows: Uint8Array;
 
   /**
-   * READ: where the next part begins.
+   * READ: the cursor for the next part.
    *
    * @generated from field: bytes to = 7;
    */
   to: Uint8Array;
 
   /**
-   * READ: there is more already.
+   * READ: true if more data is available now.
    *
    * @generated from field: bool more = 8;
    */
   more: boolean;
 
   /**
-   * READ: how many keys were read.
+   * READ: the number of keys read so far.
    *
    * @generated from field: uint64 keys_done = 9;
    */
   keysDone: bigint;
 
   /**
-   * READ: how many keys there are.
+   * READ: the total number of keys.
    *
    * @generated from field: uint64 keys = 10;
    */
@@ -302,7 +302,7 @@ export const SendNamespaceResponseSchema: GenMessage<SendNamespaceResponse> = /*
   messageDesc(file_flotilla_admin_v1_namespace, 4);
 
 /**
- * ReceiveNamespaceRequest is a step in the cluster that gets a namespace.
+ * ReceiveNamespaceRequest is the request for ReceiveNamespace.
  *
  * @generated from message flotilla.admin.v1.ReceiveNamespaceRequest
  */
@@ -322,14 +322,14 @@ export type ReceiveNamespaceRequest = Message<"flotilla.admin.v1.ReceiveNamespac
   namespace: string;
 
   /**
-   * What to do.
+   * The step to perform.
    *
    * @generated from field: flotilla.admin.v1.ReceiveStep step = 3;
    */
   step: ReceiveStep;
 
   /**
-   * EXPECT: the id of the cluster that has the namespace.
+   * EXPECT: the source cluster's ID.
    *
    * @generated from field: string cluster_id = 4;
    */
@@ -343,14 +343,14 @@ export type ReceiveNamespaceRequest = Message<"flotilla.admin.v1.ReceiveNamespac
   ticket: string;
 
   /**
-   * OPEN: what BeginRestore has answered.
+   * OPEN: the handle returned by BeginRestore.
    *
    * @generated from field: string restore = 6;
    */
   restore: string;
 
   /**
-   * OPEN: the state that the last part had.
+   * OPEN: the `state` from the last part.
    *
    * @generated from field: bytes state = 7;
    */
@@ -372,27 +372,28 @@ export const ReceiveNamespaceRequestSchema: GenMessage<ReceiveNamespaceRequest> 
   messageDesc(file_flotilla_admin_v1_namespace, 5);
 
 /**
- * ReceiveNamespaceResponse is the answer to a step.
+ * ReceiveNamespaceResponse is the response from ReceiveNamespace.
  *
  * @generated from message flotilla.admin.v1.ReceiveNamespaceResponse
  */
 export type ReceiveNamespaceResponse = Message<"flotilla.admin.v1.ReceiveNamespaceResponse"> & {
   /**
-   * LOOK: the id of this cluster.
+   * LOOK: this cluster's ID.
    *
    * @generated from field: string cluster_id = 1;
    */
   clusterId: string;
 
   /**
-   * EXPECT: the ticket. LOOK: the ticket with which the namespace has arrived, if this cluster serves it.
+   * EXPECT: the new ticket. LOOK: if this cluster serves the namespace, the ticket that it arrived
+   * with.
    *
    * @generated from field: string ticket = 2;
    */
   ticket: string;
 
   /**
-   * OPEN: the revision at which the namespace goes on.
+   * OPEN: the revision from which the namespace continues.
    *
    * @generated from field: uint64 revision = 3;
    */
@@ -435,7 +436,7 @@ export const SleepNamespaceRequestSchema: GenMessage<SleepNamespaceRequest> = /*
   messageDesc(file_flotilla_admin_v1_namespace, 7);
 
 /**
- * SleepNamespaceResponse says that it sleeps.
+ * SleepNamespaceResponse is the response from SleepNamespace.
  *
  * @generated from message flotilla.admin.v1.SleepNamespaceResponse
  */
@@ -478,7 +479,7 @@ export const WakeNamespaceRequestSchema: GenMessage<WakeNamespaceRequest> = /*@_
   messageDesc(file_flotilla_admin_v1_namespace, 9);
 
 /**
- * WakeNamespaceResponse says that it is awake.
+ * WakeNamespaceResponse is the response from WakeNamespace.
  *
  * @generated from message flotilla.admin.v1.WakeNamespaceResponse
  */
@@ -493,62 +494,63 @@ export const WakeNamespaceResponseSchema: GenMessage<WakeNamespaceResponse> = /*
   messageDesc(file_flotilla_admin_v1_namespace, 10);
 
 /**
- * SendStep is what the cluster that has a namespace does to move it to another one.
+ * SendStep is a step that the source cluster performs in a move between clusters.
  *
  * @generated from enum flotilla.admin.v1.SendStep
  */
 export enum SendStep {
   /**
-   * Not said.
+   * Not set.
    *
    * @generated from enum value: SEND_STEP_UNSPECIFIED = 0;
    */
   UNSPECIFIED = 0,
 
   /**
-   * It changes nothing, and tells where the namespace is.
+   * Report the namespace's location, without changing anything.
    *
    * @generated from enum value: SEND_STEP_LOOK = 1;
    */
   LOOK = 1,
 
   /**
-   * It begins to note what changes. An earlier move that is not committed is given up, and one that is committed goes on.
+   * Start tracking changes. An earlier move is aborted if it is uncommitted, and resumed otherwise.
    *
    * @generated from enum value: SEND_STEP_BEGIN = 2;
    */
   BEGIN = 2,
 
   /**
-   * It answers with the next part. The move is given up if nobody reads for a minute.
+   * Return the next part. The move is aborted if it is not read for a minute.
    *
    * @generated from enum value: SEND_STEP_READ = 3;
    */
   READ = 3,
 
   /**
-   * It has the namespace's callers wait. The move is given up unless it is committed within ten seconds.
+   * Pause requests to the namespace. The move is aborted unless it is committed within ten seconds.
    *
    * @generated from enum value: SEND_STEP_PAUSE = 4;
    */
   PAUSE = 4,
 
   /**
-   * It stops serving the namespace until the move is undone, and tells callers where it is.
+   * Stop serving the namespace unless the move is undone, and report its new location to clients.
    *
    * @generated from enum value: SEND_STEP_COMMIT = 5;
    */
   COMMIT = 5,
 
   /**
-   * It deletes the data. The other cluster must have opened the namespace with the ticket.
+   * Delete the data. The destination must have opened the namespace with the ticket.
    *
    * @generated from enum value: SEND_STEP_END = 6;
    */
   END = 6,
 
   /**
-   * It serves the namespace again. If the move is committed, the other cluster must have voided the ticket.
+   * Resume serving the namespace. If the move is committed, the destination must have voided the
+   * ticket.
    *
    * @generated from enum value: SEND_STEP_UNDO = 7;
    */
@@ -562,41 +564,42 @@ export const SendStepSchema: GenEnum<SendStep> = /*@__PURE__*/
   enumDesc(file_flotilla_admin_v1_namespace, 0);
 
 /**
- * ReceiveStep is what the cluster that gets a namespace does.
+ * ReceiveStep is a step that the destination cluster performs in a move between clusters.
  *
  * @generated from enum flotilla.admin.v1.ReceiveStep
  */
 export enum ReceiveStep {
   /**
-   * Not said.
+   * Not set.
    *
    * @generated from enum value: RECEIVE_STEP_UNSPECIFIED = 0;
    */
   UNSPECIFIED = 0,
 
   /**
-   * It changes nothing, and tells its id.
+   * Report the cluster's ID, without changing anything.
    *
    * @generated from enum value: RECEIVE_STEP_LOOK = 1;
    */
   LOOK = 1,
 
   /**
-   * It reserves the name and gives out a ticket. Callers are told that the other cluster serves the namespace.
+   * Reserve the name and issue a ticket. Clients are referred to the source cluster.
    *
    * @generated from enum value: RECEIVE_STEP_EXPECT = 2;
    */
   EXPECT = 2,
 
   /**
-   * It uses the ticket up, and serves the namespace. The other cluster must have committed the move with this ticket.
+   * Redeem the ticket and start serving the namespace. The source must have committed the move with
+   * this ticket.
    *
    * @generated from enum value: RECEIVE_STEP_OPEN = 3;
    */
   OPEN = 3,
 
   /**
-   * It withdraws the ticket, and refuses if that may have been used.
+   * Void the ticket. Fails if the ticket may have been used.
    *
    * @generated from enum value: RECEIVE_STEP_VOID = 4;
    */

@@ -17,20 +17,20 @@ export const file_flotilla_admin_v1_pack: GenFile = /*@__PURE__*/
   fileDesc("ChxmbG90aWxsYS9hZG1pbi92MS9wYWNrLnByb3RvEhFmbG90aWxsYS5hZG1pbi52MSI7ChJNYXJrQ2x1c3RlclJlcXVlc3QSDQoFc2luY2UYASABKAwSFgoObmFtZXNwYWNlc19taW4YAiABKAQiYgoTTWFya0NsdXN0ZXJSZXNwb25zZRIMCgRtYXJrGAEgASgMEg8KB2dvZXNfb24YAiABKAgSEgoKbmFtZXNwYWNlcxgDIAEoBBIYChB1bnJlYWNoZWRfc2hhcmRzGAQgAygEIkUKEkxpc3RDaGFuZ2VkUmVxdWVzdBINCgVzaW5jZRgBIAEoDBIMCgRtYXJrGAIgASgMEhIKCnBhZ2VfdG9rZW4YAyABKAwiPQoTTGlzdENoYW5nZWRSZXNwb25zZRINCgVuYW1lcxgBIAMoCRIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAwiYgoRUmVhZFBhY2tlZFJlcXVlc3QSDAoEbWFyaxgBIAEoDBISCgpuYW1lc3BhY2VzGAIgASgIEg0KBW5hbWVzGAMgAygJEg0KBWFmdGVyGAQgASgJEg0KBWxpbWl0GAUgASgNIkAKElJlYWRQYWNrZWRSZXNwb25zZRIqCgdyZWNvcmRzGAEgAygLMhkuZmxvdGlsbGEuYWRtaW4udjEuUGFja2VkIowCCgZQYWNrZWQSDAoEbmFtZRgBIAEoCRIMCgRnb25lGAIgASgIEg0KBWFsb25lGAMgASgIEhEKCXVucmVhY2hlZBgEIAEoCBINCgVzdGF0ZRgFIAEoDBIMCgRyb3dzGAYgASgMEigKBHRpbWUYByABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhAKCHJldmlzaW9uGAggASgEEgwKBGtleXMYCSABKAQSDgoGc291cmNlGAogASgJEioKB21vbWVudHMYCyADKAsyGS5mbG90aWxsYS5hZG1pbi52MS5Nb21lbnQSDgoGZm9sZGVyGAwgASgJEhEKCXJlc3RvcmluZxgNIAEoCGIGcHJvdG8z", [file_flotilla_admin_v1_backup, file_google_protobuf_timestamp]);
 
 /**
- * MarkClusterRequest begins a backup of the whole cluster.
+ * MarkClusterRequest is the request for MarkCluster.
  *
  * @generated from message flotilla.admin.v1.MarkClusterRequest
  */
 export type MarkClusterRequest = Message<"flotilla.admin.v1.MarkClusterRequest"> & {
   /**
-   * The mark of the backup that this one is to build on; empty for none.
+   * For an incremental backup, the mark of the previous backup.
    *
    * @generated from field: bytes since = 1;
    */
   since: Uint8Array;
 
   /**
-   * Set no mark if the cluster has fewer namespaces than this.
+   * No mark is set if the cluster has fewer namespaces than this.
    *
    * @generated from field: uint64 namespaces_min = 2;
    */
@@ -45,21 +45,21 @@ export const MarkClusterRequestSchema: GenMessage<MarkClusterRequest> = /*@__PUR
   messageDesc(file_flotilla_admin_v1_pack, 0);
 
 /**
- * MarkClusterResponse says that the cluster notes from now on what changes.
+ * MarkClusterResponse contains the mark from which the cluster now tracks changes.
  *
  * @generated from message flotilla.admin.v1.MarkClusterResponse
  */
 export type MarkClusterResponse = Message<"flotilla.admin.v1.MarkClusterResponse"> & {
   /**
-   * The mark, for ListChanged and ReadPacked, and for the next backup. Empty if the cluster has too few namespaces, or a node of an
-   * earlier version.
+   * The mark to pass to ListChanged, ReadPacked and the next backup. Empty if the cluster has too
+   * few namespaces, or a node runs an older version.
    *
    * @generated from field: bytes mark = 1;
    */
   mark: Uint8Array;
 
   /**
-   * ListChanged can list all that has changed since the earlier mark.
+   * True if all changes since the earlier mark can be listed.
    *
    * @generated from field: bool goes_on = 2;
    */
@@ -73,7 +73,8 @@ export type MarkClusterResponse = Message<"flotilla.admin.v1.MarkClusterResponse
   namespaces: bigint;
 
   /**
-   * The shards that did not answer. Their changes are not listed, and their namespaces are not read.
+   * The shards that did not respond. Their changes are not listed, and their namespaces are not
+   * read.
    *
    * @generated from field: repeated uint64 unreached_shards = 4;
    */
@@ -88,7 +89,7 @@ export const MarkClusterResponseSchema: GenMessage<MarkClusterResponse> = /*@__P
   messageDesc(file_flotilla_admin_v1_pack, 1);
 
 /**
- * ListChangedRequest asks for a page of what has changed since a mark.
+ * ListChangedRequest is the request for ListChanged.
  *
  * @generated from message flotilla.admin.v1.ListChangedRequest
  */
@@ -101,14 +102,14 @@ export type ListChangedRequest = Message<"flotilla.admin.v1.ListChangedRequest">
   since: Uint8Array;
 
   /**
-   * The mark of the backup that is being made.
+   * The mark of the current backup.
    *
    * @generated from field: bytes mark = 2;
    */
   mark: Uint8Array;
 
   /**
-   * From the answer before; empty for the first page.
+   * The `next_page_token` of the previous response, or empty for the first page.
    *
    * @generated from field: bytes page_token = 3;
    */
@@ -123,20 +124,21 @@ export const ListChangedRequestSchema: GenMessage<ListChangedRequest> = /*@__PUR
   messageDesc(file_flotilla_admin_v1_pack, 2);
 
 /**
- * ListChangedResponse is a page of what was created, changed or deleted. A page may be empty, and a name may come twice.
+ * ListChangedResponse is a page of created, changed or deleted names. Pages may be empty, and names
+ * may repeat.
  *
  * @generated from message flotilla.admin.v1.ListChangedResponse
  */
 export type ListChangedResponse = Message<"flotilla.admin.v1.ListChangedResponse"> & {
   /**
-   * TENANT for what the catalog knows of a tenant, and TENANT/NAMESPACE.
+   * Each name is TENANT, for a tenant's metadata, or TENANT/NAMESPACE.
    *
    * @generated from field: repeated string names = 1;
    */
   names: string[];
 
   /**
-   * For the next page; empty at the end.
+   * The token for the next page. Empty on the last page.
    *
    * @generated from field: bytes next_page_token = 2;
    */
@@ -151,41 +153,41 @@ export const ListChangedResponseSchema: GenMessage<ListChangedResponse> = /*@__P
   messageDesc(file_flotilla_admin_v1_pack, 3);
 
 /**
- * ReadPackedRequest asks for many tenants, or many namespaces.
+ * ReadPackedRequest is the request for ReadPacked.
  *
  * @generated from message flotilla.admin.v1.ReadPackedRequest
  */
 export type ReadPackedRequest = Message<"flotilla.admin.v1.ReadPackedRequest"> & {
   /**
-   * The mark of the backup that is being made.
+   * The mark of the current backup.
    *
    * @generated from field: bytes mark = 1;
    */
   mark: Uint8Array;
 
   /**
-   * Read namespaces, and not tenants.
+   * If true, reads namespaces instead of tenants.
    *
    * @generated from field: bool namespaces = 2;
    */
   namespaces: boolean;
 
   /**
-   * Those to read, up to 1,000. Without any, those are read that come after a name.
+   * Up to 1,000 names to read. If empty, the call reads a page that starts after `after`.
    *
    * @generated from field: repeated string names = 3;
    */
   names: string[];
 
   /**
-   * That name; empty for the first page.
+   * The last name of the previous page, or empty for the first page.
    *
    * @generated from field: string after = 4;
    */
   after: string;
 
   /**
-   * How many of those to read at most; default 1,000.
+   * The page size. Defaults to 1,000.
    *
    * @generated from field: uint32 limit = 5;
    */
@@ -200,13 +202,14 @@ export const ReadPackedRequestSchema: GenMessage<ReadPackedRequest> = /*@__PURE_
   messageDesc(file_flotilla_admin_v1_pack, 4);
 
 /**
- * ReadPackedResponse has the first of what was asked for, as many as fit. It is empty at the end.
+ * ReadPackedResponse contains as many of the requested records as fit. It is empty after the last
+ * page.
  *
  * @generated from message flotilla.admin.v1.ReadPackedResponse
  */
 export type ReadPackedResponse = Message<"flotilla.admin.v1.ReadPackedResponse"> & {
   /**
-   * In the order of the request, or of their names.
+   * The records, in request order or else sorted by name.
    *
    * @generated from field: repeated flotilla.admin.v1.Packed records = 1;
    */
@@ -221,7 +224,7 @@ export const ReadPackedResponseSchema: GenMessage<ReadPackedResponse> = /*@__PUR
   messageDesc(file_flotilla_admin_v1_pack, 5);
 
 /**
- * Packed is a tenant without its namespaces, or a namespace. Backups keep it as it is.
+ * Packed is a tenant's metadata or a whole namespace. Backups store it unchanged.
  *
  * @generated from message flotilla.admin.v1.Packed
  */
@@ -234,21 +237,21 @@ export type Packed = Message<"flotilla.admin.v1.Packed"> & {
   name: string;
 
   /**
-   * It does not exist, or is a tenant that is being deleted or restored.
+   * True if it does not exist, or is a tenant that is being deleted or restored.
    *
    * @generated from field: bool gone = 2;
    */
   gone: boolean;
 
   /**
-   * The namespace is too large, or moves: read it by itself, with BeginBackup.
+   * True if the namespace is too large or is moving. Back it up separately with BeginBackup.
    *
    * @generated from field: bool alone = 3;
    */
   alone: boolean;
 
   /**
-   * The namespace could not be read, as its shard did not answer.
+   * True if the namespace could not be read because its shard did not respond.
    *
    * @generated from field: bool unreached = 4;
    */
@@ -276,42 +279,42 @@ export type Packed = Message<"flotilla.admin.v1.Packed"> & {
   time?: Timestamp | undefined;
 
   /**
-   * The namespace's revision then.
+   * The namespace's revision when it was read.
    *
    * @generated from field: uint64 revision = 8;
    */
   revision: bigint;
 
   /**
-   * How many keys it had.
+   * The number of keys.
    *
    * @generated from field: uint64 keys = 9;
    */
   keys: bigint;
 
   /**
-   * As in ReadBackupResponse.
+   * See ReadBackupResponse.
    *
    * @generated from field: string source = 10;
    */
   source: string;
 
   /**
-   * As in ReadBackupResponse.
+   * See ReadBackupResponse.
    *
    * @generated from field: repeated flotilla.admin.v1.Moment moments = 11;
    */
   moments: Moment[];
 
   /**
-   * Only in a backup: the folder that has a namespace which was read by itself.
+   * Only in backup files: the folder of a namespace that was backed up separately.
    *
    * @generated from field: string folder = 12;
    */
   folder: string;
 
   /**
-   * The tenant is left out because it is being restored.
+   * True if the tenant is omitted because it is being restored.
    *
    * @generated from field: bool restoring = 13;
    */

@@ -21,21 +21,21 @@ export const file_flotilla_admin_v1_placement: GenFile = /*@__PURE__*/
  */
 export type GetPlacementRequest = Message<"flotilla.admin.v1.GetPlacementRequest"> & {
   /**
-   * A tenant, whose namespace's shard is told alone.
+   * If set, returns only the shards of this tenant's `namespace` or `namespaces`.
    *
    * @generated from field: string tenant = 1;
    */
   tenant: string;
 
   /**
-   * Its namespace.
+   * The namespace.
    *
    * @generated from field: string namespace = 2;
    */
   namespace: string;
 
   /**
-   * In the place of `namespace`: up to 100 of the tenant's namespaces, whose shards are told alone.
+   * Up to 100 of the tenant's namespaces. An alternative to `namespace`.
    *
    * @generated from field: repeated string namespaces = 3;
    */
@@ -50,55 +50,55 @@ export const GetPlacementRequestSchema: GenMessage<GetPlacementRequest> = /*@__P
   messageDesc(file_flotilla_admin_v1_placement, 0);
 
 /**
- * GetPlacementResponse is where everything is, and what is on its way.
+ * GetPlacementResponse describes the cluster's layout and the moves in progress.
  *
  * @generated from message flotilla.admin.v1.GetPlacementResponse
  */
 export type GetPlacementResponse = Message<"flotilla.admin.v1.GetPlacementResponse"> & {
   /**
-   * By name, without those that were removed.
+   * The nodes, sorted by name. Removed nodes are omitted.
    *
    * @generated from field: repeated flotilla.admin.v1.PlacementNode nodes = 1;
    */
   nodes: PlacementNode[];
 
   /**
-   * By number.
+   * The results, sorted by number.
    *
    * @generated from field: repeated flotilla.admin.v1.PlacementShard shards = 2;
    */
   shards: PlacementShard[];
 
   /**
-   * Who has paused placement; absent while it works.
+   * Set while automatic placement is paused.
    *
    * @generated from field: flotilla.admin.v1.PlacementPause pause = 3;
    */
   pause?: PlacementPause | undefined;
 
   /**
-   * What an operator should know, in words.
+   * Human-readable warnings for operators.
    *
    * @generated from field: repeated string warnings = 4;
    */
   warnings: string[];
 
   /**
-   * Namespaces that are going to other shards.
+   * The namespace moves in progress.
    *
    * @generated from field: repeated flotilla.admin.v1.NamespaceMove moves = 10;
    */
   moves: NamespaceMove[];
 
   /**
-   * Changes of replicas that are due and cannot be made yet.
+   * Replica changes that are needed but blocked.
    *
    * @generated from field: repeated flotilla.admin.v1.PlacementWait waits = 11;
    */
   waits: PlacementWait[];
 
   /**
-   * The shard of each of the request's `namespaces`, by name. Those that do not exist are left out.
+   * The shard of each of the request's `namespaces`, by name. Nonexistent namespaces are omitted.
    *
    * @generated from field: map<string, uint64> namespace_shards = 12;
    */
@@ -113,27 +113,27 @@ export const GetPlacementResponseSchema: GenMessage<GetPlacementResponse> = /*@_
   messageDesc(file_flotilla_admin_v1_placement, 1);
 
 /**
- * PlacementWait is a replica that is to come or to leave, and what it waits for.
+ * PlacementWait is a blocked addition or removal of a replica.
  *
  * @generated from message flotilla.admin.v1.PlacementWait
  */
 export type PlacementWait = Message<"flotilla.admin.v1.PlacementWait"> & {
   /**
-   * Its shard.
+   * The shard.
    *
    * @generated from field: uint64 shard = 1;
    */
   shard: bigint;
 
   /**
-   * The node that it is to leave; empty if the shard lacks a replica.
+   * The node to remove the replica from. Empty if the shard is missing a replica.
    *
    * @generated from field: string node_id = 2;
    */
   nodeId: string;
 
   /**
-   * What it waits for, in words.
+   * A human-readable description of what blocks the change.
    *
    * @generated from field: string reason = 3;
    */
@@ -148,20 +148,20 @@ export const PlacementWaitSchema: GenMessage<PlacementWait> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_placement, 2);
 
 /**
- * PlacementNode is a node with what it bears.
+ * PlacementNode describes a node and its load.
  *
  * @generated from message flotilla.admin.v1.PlacementNode
  */
 export type PlacementNode = Message<"flotilla.admin.v1.PlacementNode"> & {
   /**
-   * Its id.
+   * The ID.
    *
    * @generated from field: string id = 1;
    */
   id: string;
 
   /**
-   * What people call it.
+   * The node's name.
    *
    * @generated from field: string name = 2;
    */
@@ -175,57 +175,57 @@ export type PlacementNode = Message<"flotilla.admin.v1.PlacementNode"> & {
   zone: string;
 
   /**
-   * It can have replicas.
+   * True if the node can host replicas.
    *
    * @generated from field: bool hosts = 4;
    */
   hosts: boolean;
 
   /**
-   * "active", "draining" (about to stop for a while), "full" or "dead".
+   * "active", "draining" (about to stop temporarily), "full" or "dead".
    *
    * @generated from field: string state = 5;
    */
   state: string;
 
   /**
-   * Since when it is dead.
+   * When the node was marked as dead.
    *
    * @generated from field: google.protobuf.Timestamp dead_since = 6;
    */
   deadSince?: Timestamp | undefined;
 
   /**
-   * How many replicas it has.
+   * The number of replicas on the node.
    *
    * @generated from field: uint32 replicas = 7;
    */
   replicas: number;
 
   /**
-   * How many shards it leads.
+   * The number of shards that the node leads.
    *
    * @generated from field: uint32 leads = 8;
    */
   leads: number;
 
   /**
-   * Who wants it without replicas; absent if nobody does.
+   * Set if an operator has requested that the node be drained.
    *
    * @generated from field: flotilla.admin.v1.NodeDrain drain = 9;
    */
   drain?: NodeDrain | undefined;
 
   /**
-   * What it has to do, and what room it has; absent if it does not say.
+   * The node's resource usage, if reported.
    *
    * @generated from field: flotilla.admin.v1.NodeLoad load = 10;
    */
   load?: NodeLoad | undefined;
 
   /**
-   * It did not answer when it was last asked for its load, and is not noted as dead yet. The load of the node
-   * and of its replicas is what it said before.
+   * True if the node did not respond to the latest load request, but is not yet marked as dead. Its
+   * load and that of its replicas are the last reported values.
    *
    * @generated from field: bool silent = 11;
    */
@@ -246,49 +246,49 @@ export const PlacementNodeSchema: GenMessage<PlacementNode> = /*@__PURE__*/
  */
 export type NodeLoad = Message<"flotilla.admin.v1.NodeLoad"> & {
   /**
-   * Which part of the processors that it may use it does use, from 0 to 1, over about a minute.
+   * CPU utilization from 0 to 1, relative to the available CPUs and averaged over about a minute.
    *
    * @generated from field: double processor = 1;
    */
   processor: number;
 
   /**
-   * Which part of the memory that it may have it has, from 0 to 1; 0 if that is not known.
+   * Memory usage as a fraction of the limit, or 0 if unknown.
    *
    * @generated from field: double memory = 2;
    */
   memory: number;
 
   /**
-   * Which part its data takes of the room that it could have, from 0 to 1.
+   * Disk usage as a fraction of the space available to the node.
    *
    * @generated from field: double disk = 3;
    */
   disk: number;
 
   /**
-   * What it has in memory.
+   * The memory in use.
    *
    * @generated from field: uint64 memory_bytes = 4;
    */
   memoryBytes: bigint;
 
   /**
-   * What it may have in memory; 0 if that is not known.
+   * The memory limit, or 0 if unknown.
    *
    * @generated from field: uint64 memory_limit_bytes = 5;
    */
   memoryLimitBytes: bigint;
 
   /**
-   * What its data directory takes.
+   * The size of the data directory.
    *
    * @generated from field: uint64 data_bytes = 6;
    */
   dataBytes: bigint;
 
   /**
-   * What its disk has free.
+   * The free disk space.
    *
    * @generated from field: uint64 disk_free_bytes = 7;
    */
@@ -302,7 +302,7 @@ export type NodeLoad = Message<"flotilla.admin.v1.NodeLoad"> & {
   damage: string;
 
   /**
-   * When a scrub last found its files intact; absent if none has since it started.
+   * When a scrub last found its files intact. Unset if none has since it started.
    *
    * @generated from field: google.protobuf.Timestamp scrubbed_at = 9;
    */
@@ -317,34 +317,34 @@ export const NodeLoadSchema: GenMessage<NodeLoad> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_placement, 4);
 
 /**
- * NodeDrain is how far the drain of a node is.
+ * NodeDrain is the progress of draining a node.
  *
  * @generated from message flotilla.admin.v1.NodeDrain
  */
 export type NodeDrain = Message<"flotilla.admin.v1.NodeDrain"> & {
   /**
-   * Since when.
+   * When it was requested.
    *
    * @generated from field: google.protobuf.Timestamp since = 1;
    */
   since?: Timestamp | undefined;
 
   /**
-   * Who wants it.
+   * Who requested it, as named in the audit log.
    *
    * @generated from field: string by = 2;
    */
   by: string;
 
   /**
-   * How many replicas it had.
+   * The number of replicas when the drain started.
    *
    * @generated from field: uint32 replicas = 3;
    */
   replicas: number;
 
   /**
-   * How many it still has.
+   * The number of replicas remaining.
    *
    * @generated from field: uint32 left = 4;
    */
@@ -365,49 +365,49 @@ export const NodeDrainSchema: GenMessage<NodeDrain> = /*@__PURE__*/
  */
 export type PlacementShard = Message<"flotilla.admin.v1.PlacementShard"> & {
   /**
-   * Its number.
+   * The shard ID.
    *
    * @generated from field: uint64 id = 1;
    */
   id: bigint;
 
   /**
-   * Those that are there, come or go.
+   * The replicas, including those being added or removed.
    *
    * @generated from field: repeated flotilla.admin.v1.PlacementReplica replicas = 2;
    */
   replicas: PlacementReplica[];
 
   /**
-   * The node that leads it, as the node that answers knows; empty if it knows none.
+   * The leader according to the responding node. Empty if unknown.
    *
    * @generated from field: string leader_node_id = 3;
    */
   leaderNodeId: string;
 
   /**
-   * How many voters it should have.
+   * The desired number of voting replicas.
    *
    * @generated from field: uint32 wanted = 4;
    */
   wanted: number;
 
   /**
-   * A replica that is wanted elsewhere; absent if none is.
+   * The pending replica move, if any.
    *
    * @generated from field: flotilla.admin.v1.ReplicaMove move = 5;
    */
   move?: ReplicaMove | undefined;
 
   /**
-   * Who wants it gone; absent if nobody does.
+   * Set while the shard is being removed.
    *
    * @generated from field: flotilla.admin.v1.ShardRemoval removal = 10;
    */
   removal?: ShardRemoval | undefined;
 
   /**
-   * What it has to do; absent if no node says.
+   * The load, if reported.
    *
    * @generated from field: flotilla.admin.v1.ShardLoad load = 6;
    */
@@ -422,27 +422,27 @@ export const PlacementShardSchema: GenMessage<PlacementShard> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_placement, 6);
 
 /**
- * ShardLoad is what is asked of a shard, by the second over about a minute.
+ * ShardLoad contains a shard's rates per second, averaged over about a minute.
  *
  * @generated from message flotilla.admin.v1.ShardLoad
  */
 export type ShardLoad = Message<"flotilla.admin.v1.ShardLoad"> & {
   /**
-   * Commands that it applies.
+   * Commands applied.
    *
    * @generated from field: double writes = 1;
    */
   writes: number;
 
   /**
-   * Queries, on all its replicas.
+   * Queries across all replicas.
    *
    * @generated from field: double reads = 2;
    */
   reads: number;
 
   /**
-   * Bytes of its log entries.
+   * Bytes written to the log.
    *
    * @generated from field: double written_bytes = 3;
    */
@@ -463,29 +463,29 @@ export const ShardLoadSchema: GenMessage<ShardLoad> = /*@__PURE__*/
  */
 export type PlacementReplica = Message<"flotilla.admin.v1.PlacementReplica"> & {
   /**
-   * Its id, which no other replica of the shard ever has.
+   * The replica ID, which is never reused within the shard.
    *
    * @generated from field: uint64 id = 1;
    */
   id: bigint;
 
   /**
-   * The node that it is on.
+   * The node that hosts the replica.
    *
    * @generated from field: string node_id = 2;
    */
   nodeId: string;
 
   /**
-   * How far it is in its life: "first", "adding", "catching_up", "caught_up", "promoting", "voter"
-   * or "removing".
+   * The lifecycle state: "first", "adding", "catching_up", "caught_up", "promoting", "voter" or
+   * "removing".
    *
    * @generated from field: string state = 3;
    */
   state: string;
 
   /**
-   * What it has to do; absent if its node does not say.
+   * The load, if reported.
    *
    * @generated from field: flotilla.admin.v1.ReplicaLoad load = 4;
    */
@@ -500,49 +500,50 @@ export const PlacementReplicaSchema: GenMessage<PlacementReplica> = /*@__PURE__*
   messageDesc(file_flotilla_admin_v1_placement, 8);
 
 /**
- * ReplicaLoad is what a replica has to do, and how far it is.
+ * ReplicaLoad describes a replica's load and progress.
  *
  * @generated from message flotilla.admin.v1.ReplicaLoad
  */
 export type ReplicaLoad = Message<"flotilla.admin.v1.ReplicaLoad"> & {
   /**
-   * The last log entry that it has applied.
+   * The index of the last applied log entry.
    *
    * @generated from field: uint64 applied_index = 1;
    */
   appliedIndex: bigint;
 
   /**
-   * How many entries it lags behind the replica that has applied most. A few are no more than the
-   * time between two answers.
+   * The lag behind the most advanced replica, in entries. A small lag is normal, because replicas
+   * are sampled at different times.
    *
    * @generated from field: uint64 behind = 2;
    */
   behind: bigint;
 
   /**
-   * Queries that it is asked for a second.
+   * Queries per second.
    *
    * @generated from field: double reads = 3;
    */
   reads: number;
 
   /**
-   * For which part of the time it applies entries, from 0 to 1.
+   * The fraction of time spent applying entries, from 0 to 1.
    *
    * @generated from field: double applying = 4;
    */
   applying: number;
 
   /**
-   * What its state takes on disk, as an estimate; 0 if that is not known.
+   * The estimated size on disk, or 0 if unknown.
    *
    * @generated from field: uint64 disk_bytes = 5;
    */
   diskBytes: bigint;
 
   /**
-   * It says that it leads. The node that answers cannot know that of a shard of which it has no replica.
+   * True if the replica reports that it is the leader. The responding node otherwise knows only the
+   * leaders of shards that it hosts.
    *
    * @generated from field: bool leads = 6;
    */
@@ -557,41 +558,41 @@ export const ReplicaLoadSchema: GenMessage<ReplicaLoad> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_placement, 9);
 
 /**
- * ReplicaMove is a replica that is wanted on another node.
+ * ReplicaMove is a request to move a replica to another node.
  *
  * @generated from message flotilla.admin.v1.ReplicaMove
  */
 export type ReplicaMove = Message<"flotilla.admin.v1.ReplicaMove"> & {
   /**
-   * The node that has it.
+   * The source node.
    *
    * @generated from field: string from_node_id = 1;
    */
   fromNodeId: string;
 
   /**
-   * The node that is to have it.
+   * The destination node.
    *
    * @generated from field: string to_node_id = 2;
    */
   toNodeId: string;
 
   /**
-   * Since when.
+   * When it was requested.
    *
    * @generated from field: google.protobuf.Timestamp since = 3;
    */
   since?: Timestamp | undefined;
 
   /**
-   * When it is given up.
+   * When the request expires.
    *
    * @generated from field: google.protobuf.Timestamp until = 4;
    */
   until?: Timestamp | undefined;
 
   /**
-   * Who wants it.
+   * Who requested it, as named in the audit log.
    *
    * @generated from field: string by = 5;
    */
@@ -606,34 +607,34 @@ export const ReplicaMoveSchema: GenMessage<ReplicaMove> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_placement, 10);
 
 /**
- * PlacementPause says who has paused placement, and why.
+ * PlacementPause records who paused placement, and why.
  *
  * @generated from message flotilla.admin.v1.PlacementPause
  */
 export type PlacementPause = Message<"flotilla.admin.v1.PlacementPause"> & {
   /**
-   * Since when.
+   * When it was requested.
    *
    * @generated from field: google.protobuf.Timestamp since = 1;
    */
   since?: Timestamp | undefined;
 
   /**
-   * Who.
+   * Who requested it, as named in the audit log.
    *
    * @generated from field: string by = 2;
    */
   by: string;
 
   /**
-   * Why, in their words.
+   * The reason that was given.
    *
    * @generated from field: string reason = 3;
    */
   reason: string;
 
   /**
-   * It does not hold until what there was to do is done: see ApplyPlacement.
+   * True if ApplyPlacement has lifted the pause until the pending steps are done.
    *
    * @generated from field: bool lifted = 4;
    */
@@ -648,13 +649,13 @@ export const PlacementPauseSchema: GenMessage<PlacementPause> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_placement, 11);
 
 /**
- * PlanPlacementRequest asks what placement would do.
+ * PlanPlacementRequest is the request for PlanPlacement.
  *
  * @generated from message flotilla.admin.v1.PlanPlacementRequest
  */
 export type PlanPlacementRequest = Message<"flotilla.admin.v1.PlanPlacementRequest"> & {
   /**
-   * How many steps to tell, up to 1,000, which is the default.
+   * The number of steps to return. The default and maximum is 1,000.
    *
    * @generated from field: uint32 limit = 1;
    */
@@ -669,34 +670,34 @@ export const PlanPlacementRequestSchema: GenMessage<PlanPlacementRequest> = /*@_
   messageDesc(file_flotilla_admin_v1_placement, 12);
 
 /**
- * PlanPlacementResponse is the steps in their order.
+ * PlanPlacementResponse is the response from PlanPlacement.
  *
  * @generated from message flotilla.admin.v1.PlanPlacementResponse
  */
 export type PlanPlacementResponse = Message<"flotilla.admin.v1.PlanPlacementResponse"> & {
   /**
-   * As they would be taken if nothing happened meanwhile.
+   * The planned steps in order, assuming that nothing else changes.
    *
    * @generated from field: repeated flotilla.admin.v1.PlacementStep steps = 1;
    */
   steps: PlacementStep[];
 
   /**
-   * How the cluster is, in words.
+   * A human-readable summary of the cluster's state.
    *
    * @generated from field: string score = 2;
    */
   score: string;
 
   /**
-   * There are more.
+   * True if the plan has more steps.
    *
    * @generated from field: bool more = 3;
    */
   more: boolean;
 
   /**
-   * What cannot be done even after these steps; empty if there are more.
+   * Changes that remain blocked after these steps. Empty if `more` is set.
    *
    * @generated from field: repeated flotilla.admin.v1.PlacementWait waits = 4;
    */
@@ -711,48 +712,49 @@ export const PlanPlacementResponseSchema: GenMessage<PlanPlacementResponse> = /*
   messageDesc(file_flotilla_admin_v1_placement, 13);
 
 /**
- * PlacementStep is a step that is to come, or was taken.
+ * PlacementStep is a planned or completed step.
  *
  * @generated from message flotilla.admin.v1.PlacementStep
  */
 export type PlacementStep = Message<"flotilla.admin.v1.PlacementStep"> & {
   /**
-   * What it does: "add", "promote" or "remove" a replica, "lead", "settle", "dead", "alive" or "level".
+   * The kind of step: "add", "promote" or "remove" for a replica, or "lead", "settle", "dead",
+   * "alive" or "level".
    *
    * @generated from field: string kind = 1;
    */
   kind: string;
 
   /**
-   * The shard that it is about; 0 if it is about none.
+   * The affected shard, or 0 for none.
    *
    * @generated from field: uint64 shard = 2;
    */
   shard: bigint;
 
   /**
-   * The node that it is about.
+   * The affected node.
    *
    * @generated from field: string node_id = 3;
    */
   nodeId: string;
 
   /**
-   * The step and its reason, in words.
+   * A human-readable description of the step and its reason.
    *
    * @generated from field: string text = 4;
    */
   text: string;
 
   /**
-   * How the cluster is after it, in words; empty of steps that were taken.
+   * A summary of the cluster's state after the step. Set only for planned steps.
    *
    * @generated from field: string score = 5;
    */
   score: string;
 
   /**
-   * When it was taken; absent of steps that are to come.
+   * When the step ran. Set only for completed steps.
    *
    * @generated from field: google.protobuf.Timestamp time = 6;
    */
@@ -767,7 +769,7 @@ export const PlacementStepSchema: GenMessage<PlacementStep> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_placement, 14);
 
 /**
- * ListPlacementStepsRequest asks for the steps that were taken.
+ * ListPlacementStepsRequest is the request for ListPlacementSteps.
  *
  * @generated from message flotilla.admin.v1.ListPlacementStepsRequest
  */
@@ -782,7 +784,7 @@ export const ListPlacementStepsRequestSchema: GenMessage<ListPlacementStepsReque
   messageDesc(file_flotilla_admin_v1_placement, 15);
 
 /**
- * ListPlacementStepsResponse is the last thousand steps, the newest first.
+ * ListPlacementStepsResponse contains the latest 1,000 steps, newest first.
  *
  * @generated from message flotilla.admin.v1.ListPlacementStepsResponse
  */
@@ -803,13 +805,13 @@ export const ListPlacementStepsResponseSchema: GenMessage<ListPlacementStepsResp
   messageDesc(file_flotilla_admin_v1_placement, 16);
 
 /**
- * PausePlacementRequest has placement move nothing.
+ * PausePlacementRequest is the request for PausePlacement.
  *
  * @generated from message flotilla.admin.v1.PausePlacementRequest
  */
 export type PausePlacementRequest = Message<"flotilla.admin.v1.PausePlacementRequest"> & {
   /**
-   * Why, for others who look: up to 256 bytes.
+   * The reason to show to other operators, up to 256 bytes.
    *
    * @generated from field: string reason = 1;
    */
@@ -824,7 +826,7 @@ export const PausePlacementRequestSchema: GenMessage<PausePlacementRequest> = /*
   messageDesc(file_flotilla_admin_v1_placement, 17);
 
 /**
- * PausePlacementResponse says that it is so.
+ * PausePlacementResponse is the response from PausePlacement.
  *
  * @generated from message flotilla.admin.v1.PausePlacementResponse
  */
@@ -839,7 +841,7 @@ export const PausePlacementResponseSchema: GenMessage<PausePlacementResponse> = 
   messageDesc(file_flotilla_admin_v1_placement, 18);
 
 /**
- * ApplyPlacementRequest has placement do what there is to do.
+ * ApplyPlacementRequest is the request for ApplyPlacement.
  *
  * @generated from message flotilla.admin.v1.ApplyPlacementRequest
  */
@@ -854,7 +856,7 @@ export const ApplyPlacementRequestSchema: GenMessage<ApplyPlacementRequest> = /*
   messageDesc(file_flotilla_admin_v1_placement, 19);
 
 /**
- * ApplyPlacementResponse says that it does.
+ * ApplyPlacementResponse is the response from ApplyPlacement.
  *
  * @generated from message flotilla.admin.v1.ApplyPlacementResponse
  */
@@ -869,7 +871,7 @@ export const ApplyPlacementResponseSchema: GenMessage<ApplyPlacementResponse> = 
   messageDesc(file_flotilla_admin_v1_placement, 20);
 
 /**
- * ResumePlacementRequest lets placement work again.
+ * ResumePlacementRequest is empty.
  *
  * @generated from message flotilla.admin.v1.ResumePlacementRequest
  */
@@ -884,7 +886,7 @@ export const ResumePlacementRequestSchema: GenMessage<ResumePlacementRequest> = 
   messageDesc(file_flotilla_admin_v1_placement, 21);
 
 /**
- * ResumePlacementResponse says that it is so.
+ * ResumePlacementResponse is the response from ResumePlacement.
  *
  * @generated from message flotilla.admin.v1.ResumePlacementResponse
  */
@@ -905,14 +907,14 @@ export const ResumePlacementResponseSchema: GenMessage<ResumePlacementResponse> 
  */
 export type DrainNodeRequest = Message<"flotilla.admin.v1.DrainNodeRequest"> & {
   /**
-   * Its id or name.
+   * The node's ID or name.
    *
    * @generated from field: string node = 1;
    */
   node: string;
 
   /**
-   * Its shards' replicas may be in fewer zones then.
+   * If true, allows the drain even if it leaves a shard's replicas in fewer zones.
    *
    * @generated from field: bool fewer_zones = 2;
    */
@@ -927,7 +929,7 @@ export const DrainNodeRequestSchema: GenMessage<DrainNodeRequest> = /*@__PURE__*
   messageDesc(file_flotilla_admin_v1_placement, 23);
 
 /**
- * DrainNodeResponse says that its replicas are going.
+ * DrainNodeResponse confirms that the drain has started.
  *
  * @generated from message flotilla.admin.v1.DrainNodeResponse
  */
@@ -948,7 +950,7 @@ export const DrainNodeResponseSchema: GenMessage<DrainNodeResponse> = /*@__PURE_
  */
 export type UndrainNodeRequest = Message<"flotilla.admin.v1.UndrainNodeRequest"> & {
   /**
-   * Its id or name.
+   * The node's ID or name.
    *
    * @generated from field: string node = 1;
    */
@@ -963,7 +965,7 @@ export const UndrainNodeRequestSchema: GenMessage<UndrainNodeRequest> = /*@__PUR
   messageDesc(file_flotilla_admin_v1_placement, 25);
 
 /**
- * UndrainNodeResponse says that it can have replicas again.
+ * UndrainNodeResponse is the response from UndrainNode.
  *
  * @generated from message flotilla.admin.v1.UndrainNodeResponse
  */
@@ -991,14 +993,14 @@ export type MoveReplicaRequest = Message<"flotilla.admin.v1.MoveReplicaRequest">
   shard: bigint;
 
   /**
-   * The id or name of the node that has it.
+   * The ID or name of the source node.
    *
    * @generated from field: string from = 2;
    */
   from: string;
 
   /**
-   * The id or name of the node that is to have it.
+   * The ID or name of the destination node.
    *
    * @generated from field: string to = 3;
    */
@@ -1013,7 +1015,7 @@ export const MoveReplicaRequestSchema: GenMessage<MoveReplicaRequest> = /*@__PUR
   messageDesc(file_flotilla_admin_v1_placement, 27);
 
 /**
- * MoveReplicaResponse says that it is on its way.
+ * MoveReplicaResponse confirms that the move has started.
  *
  * @generated from message flotilla.admin.v1.MoveReplicaResponse
  */
@@ -1028,7 +1030,7 @@ export const MoveReplicaResponseSchema: GenMessage<MoveReplicaResponse> = /*@__P
   messageDesc(file_flotilla_admin_v1_placement, 28);
 
 /**
- * SetShardReplicasRequest says how many replicas a shard should have.
+ * SetShardReplicasRequest is the request for SetShardReplicas.
  *
  * @generated from message flotilla.admin.v1.SetShardReplicasRequest
  */
@@ -1041,7 +1043,7 @@ export type SetShardReplicasRequest = Message<"flotilla.admin.v1.SetShardReplica
   shard: bigint;
 
   /**
-   * An odd number; 0 is as many as the cluster's other shards.
+   * An odd number, or 0 for the cluster's default.
    *
    * @generated from field: uint32 replicas = 2;
    */
@@ -1056,7 +1058,7 @@ export const SetShardReplicasRequestSchema: GenMessage<SetShardReplicasRequest> 
   messageDesc(file_flotilla_admin_v1_placement, 29);
 
 /**
- * SetShardReplicasResponse says that they come, or go.
+ * SetShardReplicasResponse confirms the new count. Replicas are added or removed in the background.
  *
  * @generated from message flotilla.admin.v1.SetShardReplicasResponse
  */
@@ -1084,7 +1086,7 @@ export type TransferLeaderRequest = Message<"flotilla.admin.v1.TransferLeaderReq
   shard: bigint;
 
   /**
-   * The id or name of the node that is to lead it.
+   * The ID or name of the new leader.
    *
    * @generated from field: string node = 2;
    */
@@ -1099,7 +1101,7 @@ export const TransferLeaderRequestSchema: GenMessage<TransferLeaderRequest> = /*
   messageDesc(file_flotilla_admin_v1_placement, 31);
 
 /**
- * TransferLeaderResponse says that it will.
+ * TransferLeaderResponse confirms that the transfer was requested.
  *
  * @generated from message flotilla.admin.v1.TransferLeaderResponse
  */
@@ -1114,76 +1116,76 @@ export const TransferLeaderResponseSchema: GenMessage<TransferLeaderResponse> = 
   messageDesc(file_flotilla_admin_v1_placement, 32);
 
 /**
- * NamespaceMove is a namespace that goes to another shard.
+ * NamespaceMove describes a namespace that is moving to another shard.
  *
  * @generated from message flotilla.admin.v1.NamespaceMove
  */
 export type NamespaceMove = Message<"flotilla.admin.v1.NamespaceMove"> & {
   /**
-   * Its tenant.
+   * The tenant.
    *
    * @generated from field: string tenant = 1;
    */
   tenant: string;
 
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string namespace = 2;
    */
   namespace: string;
 
   /**
-   * The shard that had it; 0 if it was restored from a backup.
+   * The source shard, or 0 for a restore.
    *
    * @generated from field: uint64 from_shard = 3;
    */
   fromShard: bigint;
 
   /**
-   * The shard that is to have it; 0 if it is backed up, and stays.
+   * The destination shard, or 0 for a backup.
    *
    * @generated from field: uint64 to_shard = 4;
    */
   toShard: bigint;
 
   /**
-   * "copying", "moved" (and yet to be removed where it was) or "given_up".
+   * "copying", "moved" (the source still needs cleanup) or "given_up".
    *
    * @generated from field: string state = 5;
    */
   state: string;
 
   /**
-   * Since when.
+   * When it was requested.
    *
    * @generated from field: google.protobuf.Timestamp since = 6;
    */
   since?: Timestamp | undefined;
 
   /**
-   * Who wants it.
+   * Who requested it, as named in the audit log.
    *
    * @generated from field: string by = 7;
    */
   by: string;
 
   /**
-   * Why, if somebody said so, or why it stays.
+   * The reason for the move, if any, or the reason that it was aborted.
    *
    * @generated from field: string reason = 8;
    */
   reason: string;
 
   /**
-   * How many keys were copied.
+   * The number of keys copied so far.
    *
    * @generated from field: uint64 keys_done = 9;
    */
   keysDone: bigint;
 
   /**
-   * How many there are.
+   * The total number of keys.
    *
    * @generated from field: uint64 keys = 10;
    */
@@ -1211,14 +1213,14 @@ export type MoveNamespaceRequest = Message<"flotilla.admin.v1.MoveNamespaceReque
   tenant: string;
 
   /**
-   * Its namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 2;
    */
   namespace: string;
 
   /**
-   * The shard that is to have it.
+   * The destination shard.
    *
    * @generated from field: uint64 shard = 3;
    */
@@ -1233,7 +1235,7 @@ export const MoveNamespaceRequestSchema: GenMessage<MoveNamespaceRequest> = /*@_
   messageDesc(file_flotilla_admin_v1_placement, 34);
 
 /**
- * MoveNamespaceResponse says that it is on its way.
+ * MoveNamespaceResponse confirms that the move has started.
  *
  * @generated from message flotilla.admin.v1.MoveNamespaceResponse
  */
@@ -1261,7 +1263,7 @@ export type CancelNamespaceMoveRequest = Message<"flotilla.admin.v1.CancelNamesp
   tenant: string;
 
   /**
-   * Its namespace; empty is "default".
+   * The namespace. Defaults to "default".
    *
    * @generated from field: string namespace = 2;
    */
@@ -1276,7 +1278,7 @@ export const CancelNamespaceMoveRequestSchema: GenMessage<CancelNamespaceMoveReq
   messageDesc(file_flotilla_admin_v1_placement, 36);
 
 /**
- * CancelNamespaceMoveResponse says that it stays.
+ * CancelNamespaceMoveResponse is the response from CancelNamespaceMove.
  *
  * @generated from message flotilla.admin.v1.CancelNamespaceMoveResponse
  */
@@ -1291,34 +1293,34 @@ export const CancelNamespaceMoveResponseSchema: GenMessage<CancelNamespaceMoveRe
   messageDesc(file_flotilla_admin_v1_placement, 37);
 
 /**
- * ShardRemoval is how far it is with a shard that is taken away.
+ * ShardRemoval is the progress of removing a shard.
  *
  * @generated from message flotilla.admin.v1.ShardRemoval
  */
 export type ShardRemoval = Message<"flotilla.admin.v1.ShardRemoval"> & {
   /**
-   * Since when.
+   * When it was requested.
    *
    * @generated from field: google.protobuf.Timestamp since = 1;
    */
   since?: Timestamp | undefined;
 
   /**
-   * Who wants it.
+   * Who requested it, as named in the audit log.
    *
    * @generated from field: string by = 2;
    */
   by: string;
 
   /**
-   * How many namespaces it had.
+   * The number of namespaces when the removal started.
    *
    * @generated from field: uint64 namespaces = 3;
    */
   namespaces: bigint;
 
   /**
-   * How many it still has.
+   * The number of namespaces remaining.
    *
    * @generated from field: uint64 left = 4;
    */
@@ -1333,13 +1335,13 @@ export const ShardRemovalSchema: GenMessage<ShardRemoval> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_placement, 38);
 
 /**
- * AddShardsRequest says how many shards to add.
+ * AddShardsRequest is the request for AddShards.
  *
  * @generated from message flotilla.admin.v1.AddShardsRequest
  */
 export type AddShardsRequest = Message<"flotilla.admin.v1.AddShardsRequest"> & {
   /**
-   * 1 and up; there are at most 1,024.
+   * The number of shards to add, at least 1. A cluster can have up to 1,024.
    *
    * @generated from field: uint32 count = 1;
    */
@@ -1354,13 +1356,13 @@ export const AddShardsRequestSchema: GenMessage<AddShardsRequest> = /*@__PURE__*
   messageDesc(file_flotilla_admin_v1_placement, 39);
 
 /**
- * AddShardsResponse says which they are.
+ * AddShardsResponse is the response from AddShards.
  *
  * @generated from message flotilla.admin.v1.AddShardsResponse
  */
 export type AddShardsResponse = Message<"flotilla.admin.v1.AddShardsResponse"> & {
   /**
-   * Their numbers.
+   * The IDs of the new shards.
    *
    * @generated from field: repeated uint64 shards = 1;
    */
@@ -1381,7 +1383,7 @@ export const AddShardsResponseSchema: GenMessage<AddShardsResponse> = /*@__PURE_
  */
 export type RemoveShardRequest = Message<"flotilla.admin.v1.RemoveShardRequest"> & {
   /**
-   * Its number.
+   * The shard ID.
    *
    * @generated from field: uint64 shard = 1;
    */
@@ -1396,7 +1398,7 @@ export const RemoveShardRequestSchema: GenMessage<RemoveShardRequest> = /*@__PUR
   messageDesc(file_flotilla_admin_v1_placement, 41);
 
 /**
- * RemoveShardResponse says that its namespaces are going.
+ * RemoveShardResponse confirms that the removal has started.
  *
  * @generated from message flotilla.admin.v1.RemoveShardResponse
  */
@@ -1417,7 +1419,7 @@ export const RemoveShardResponseSchema: GenMessage<RemoveShardResponse> = /*@__P
  */
 export type KeepShardRequest = Message<"flotilla.admin.v1.KeepShardRequest"> & {
   /**
-   * Its number.
+   * The shard ID.
    *
    * @generated from field: uint64 shard = 1;
    */
@@ -1432,7 +1434,8 @@ export const KeepShardRequestSchema: GenMessage<KeepShardRequest> = /*@__PURE__*
   messageDesc(file_flotilla_admin_v1_placement, 43);
 
 /**
- * KeepShardResponse says that it stays. Namespaces that have gone do not come back by themselves.
+ * KeepShardResponse confirms that the removal was canceled. Namespaces that have already moved are
+ * not moved back.
  *
  * @generated from message flotilla.admin.v1.KeepShardResponse
  */
@@ -1468,13 +1471,13 @@ export const SnapshotShardRequestSchema: GenMessage<SnapshotShardRequest> = /*@_
   messageDesc(file_flotilla_admin_v1_placement, 45);
 
 /**
- * SnapshotShardResponse is what came of it.
+ * SnapshotShardResponse is the response from SnapshotShard.
  *
  * @generated from message flotilla.admin.v1.SnapshotShardResponse
  */
 export type SnapshotShardResponse = Message<"flotilla.admin.v1.SnapshotShardResponse"> & {
   /**
-   * By the names of their nodes.
+   * One result per replica, sorted by node name.
    *
    * @generated from field: repeated flotilla.admin.v1.ReplicaSnapshot replicas = 1;
    */
@@ -1489,27 +1492,27 @@ export const SnapshotShardResponseSchema: GenMessage<SnapshotShardResponse> = /*
   messageDesc(file_flotilla_admin_v1_placement, 46);
 
 /**
- * ReplicaSnapshot is what came of it on a node.
+ * ReplicaSnapshot is the outcome of a snapshot on one node.
  *
  * @generated from message flotilla.admin.v1.ReplicaSnapshot
  */
 export type ReplicaSnapshot = Message<"flotilla.admin.v1.ReplicaSnapshot"> & {
   /**
-   * The node's id.
+   * The node's ID.
    *
    * @generated from field: string node_id = 1;
    */
   nodeId: string;
 
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string node = 2;
    */
   node: string;
 
   /**
-   * Why it was not done, in words; empty if it was.
+   * The error message. Empty on success.
    *
    * @generated from field: string error = 3;
    */
@@ -1523,7 +1526,7 @@ export type ReplicaSnapshot = Message<"flotilla.admin.v1.ReplicaSnapshot"> & {
   durableIndex: bigint;
 
   /**
-   * How many entries the log has given up. It keeps some for replicas that lag.
+   * The number of entries removed from the log. Some entries are kept for lagging replicas.
    *
    * @generated from field: uint64 dropped = 5;
    */

@@ -15,20 +15,20 @@ export const file_flotilla_admin_v1_removed: GenFile = /*@__PURE__*/
   fileDesc("Ch9mbG90aWxsYS9hZG1pbi92MS9yZW1vdmVkLnByb3RvEhFmbG90aWxsYS5hZG1pbi52MSJCChlMaXN0UmVtb3ZlZFRlbmFudHNSZXF1ZXN0EhEKCXBhZ2Vfc2l6ZRgBIAEoDRISCgpwYWdlX3Rva2VuGAIgASgJImgKGkxpc3RSZW1vdmVkVGVuYW50c1Jlc3BvbnNlEjEKB3RlbmFudHMYASADKAsyIC5mbG90aWxsYS5hZG1pbi52MS5SZW1vdmVkVGVuYW50EhcKD25leHRfcGFnZV90b2tlbhgCIAEoCSKyAQoNUmVtb3ZlZFRlbmFudBIOCgZudW1iZXIYASABKAQSDAoEbmFtZRgCIAEoCRITCgtkZXNjcmlwdGlvbhgDIAEoCRIMCgRwbGFuGAQgASgJEi8KC2NyZWF0ZV90aW1lGAUgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIvCgtyZW1vdmVfdGltZRgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXBiBnByb3RvMw", [file_google_protobuf_timestamp]);
 
 /**
- * ListRemovedTenantsRequest pages through the tenants that are gone.
+ * ListRemovedTenantsRequest is the request for ListRemovedTenants.
  *
  * @generated from message flotilla.admin.v1.ListRemovedTenantsRequest
  */
 export type ListRemovedTenantsRequest = Message<"flotilla.admin.v1.ListRemovedTenantsRequest"> & {
   /**
-   * At most this many; 0 is 1,000, which is also the most.
+   * The page size. The default and maximum is 1,000.
    *
    * @generated from field: uint32 page_size = 1;
    */
   pageSize: number;
 
   /**
-   * From the answer before; empty for the first page.
+   * The `next_page_token` of the previous response, or empty for the first page.
    *
    * @generated from field: string page_token = 2;
    */
@@ -43,20 +43,20 @@ export const ListRemovedTenantsRequestSchema: GenMessage<ListRemovedTenantsReque
   messageDesc(file_flotilla_admin_v1_removed, 0);
 
 /**
- * ListRemovedTenantsResponse is one page.
+ * ListRemovedTenantsResponse is the response from ListRemovedTenants.
  *
  * @generated from message flotilla.admin.v1.ListRemovedTenantsResponse
  */
 export type ListRemovedTenantsResponse = Message<"flotilla.admin.v1.ListRemovedTenantsResponse"> & {
   /**
-   * By number.
+   * The results, sorted by number.
    *
    * @generated from field: repeated flotilla.admin.v1.RemovedTenant tenants = 1;
    */
   tenants: RemovedTenant[];
 
   /**
-   * For the next page; empty on the last.
+   * The token for the next page. Empty on the last page.
    *
    * @generated from field: string next_page_token = 2;
    */
@@ -71,27 +71,27 @@ export const ListRemovedTenantsResponseSchema: GenMessage<ListRemovedTenantsResp
   messageDesc(file_flotilla_admin_v1_removed, 1);
 
 /**
- * RemovedTenant is a tenant that is gone with its data.
+ * RemovedTenant describes a tenant that has been purged.
  *
  * @generated from message flotilla.admin.v1.RemovedTenant
  */
 export type RemovedTenant = Message<"flotilla.admin.v1.RemovedTenant"> & {
   /**
-   * Its number.
+   * The tenant's number.
    *
    * @generated from field: uint64 number = 1;
    */
   number: bigint;
 
   /**
-   * The name that it had.
+   * The tenant's name at the time.
    *
    * @generated from field: string name = 2;
    */
   name: string;
 
   /**
-   * What its operators called it.
+   * The description.
    *
    * @generated from field: string description = 3;
    */
@@ -105,8 +105,8 @@ export type RemovedTenant = Message<"flotilla.admin.v1.RemovedTenant"> & {
   plan: string;
 
   /**
-   * When it was created. Of tenants that were removed before tenants had numbers, this
-   * and remove_time are the first and the last hour in which they have used something.
+   * When the tenant was created. For tenants removed before tenant numbers existed, this and
+   * remove_time are the first and last hours with usage.
    *
    * @generated from field: google.protobuf.Timestamp create_time = 5;
    */

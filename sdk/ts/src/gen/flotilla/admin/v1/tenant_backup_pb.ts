@@ -19,7 +19,7 @@ export const file_flotilla_admin_v1_tenant_backup: GenFile = /*@__PURE__*/
  */
 export type ExportTenantRequest = Message<"flotilla.admin.v1.ExportTenantRequest"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string tenant = 1;
    */
@@ -34,21 +34,22 @@ export const ExportTenantRequestSchema: GenMessage<ExportTenantRequest> = /*@__P
   messageDesc(file_flotilla_admin_v1_tenant_backup, 0);
 
 /**
- * ExportTenantResponse is what the catalog knows of a tenant.
+ * ExportTenantResponse is the response from ExportTenant.
  *
  * @generated from message flotilla.admin.v1.ExportTenantResponse
  */
 export type ExportTenantResponse = Message<"flotilla.admin.v1.ExportTenantResponse"> & {
   /**
-   * Its description, plan, own limits, weight, origins, issuers and API keys, for BeginTenantRestore. Of API keys it has the
-   * hashes of their secrets. Later versions read what earlier ones have written.
+   * The input for BeginTenantRestore: the tenant's description, plan, limit overrides, weight,
+   * origins, issuers and API keys with hashed secrets. Newer versions can read the state from older
+   * versions.
    *
    * @generated from field: bytes state = 1;
    */
   state: Uint8Array;
 
   /**
-   * The names of its namespaces, which are backed up by themselves.
+   * The names of the tenant's namespaces, which are backed up separately.
    *
    * @generated from field: repeated string namespaces = 2;
    */
@@ -63,34 +64,34 @@ export const ExportTenantResponseSchema: GenMessage<ExportTenantResponse> = /*@_
   messageDesc(file_flotilla_admin_v1_tenant_backup, 1);
 
 /**
- * BeginTenantRestoreRequest says which tenant to make.
+ * BeginTenantRestoreRequest is the request for BeginTenantRestore.
  *
  * @generated from message flotilla.admin.v1.BeginTenantRestoreRequest
  */
 export type BeginTenantRestoreRequest = Message<"flotilla.admin.v1.BeginTenantRestoreRequest"> & {
   /**
-   * Its name, which may be another one than it had.
+   * The tenant's name, which can differ from its name in the backup.
    *
    * @generated from field: string tenant = 1;
    */
   tenant: string;
 
   /**
-   * As ExportTenant has answered.
+   * The `state` returned by ExportTenant.
    *
    * @generated from field: bytes state = 2;
    */
   state: Uint8Array;
 
   /**
-   * It will have a new API key instead of those that it had: see EndTenantRestoreRequest.
+   * True if a new API key will replace the keys in the backup. See EndTenantRestoreRequest.
    *
    * @generated from field: bool new_api_key = 3;
    */
   newApiKey: boolean;
 
   /**
-   * Change nothing: only say what would be refused.
+   * If true, only validates the request.
    *
    * @generated from field: bool dry_run = 4;
    */
@@ -105,35 +106,36 @@ export const BeginTenantRestoreRequestSchema: GenMessage<BeginTenantRestoreReque
   messageDesc(file_flotilla_admin_v1_tenant_backup, 2);
 
 /**
- * BeginTenantRestoreResponse says what there is of the tenant.
+ * BeginTenantRestoreResponse is the response from BeginTenantRestore.
  *
  * @generated from message flotilla.admin.v1.BeginTenantRestoreResponse
  */
 export type BeginTenantRestoreResponse = Message<"flotilla.admin.v1.BeginTenantRestoreResponse"> & {
   /**
-   * There was a tenant of this name, without anything in its namespaces. What it is allowed becomes that of the backup.
+   * True if a tenant with this name and only empty namespaces already existed. The backup's
+   * settings replace its settings.
    *
    * @generated from field: bool replaces = 1;
    */
   replaces: boolean;
 
   /**
-   * The namespaces that were restored since this restore began; the others are missing.
+   * The namespaces restored so far. The others still need to be restored.
    *
    * @generated from field: repeated string namespaces = 2;
    */
   namespaces: string[];
 
   /**
-   * The tenant was restored from this backup before, and let in: there is nothing to do.
+   * True if the tenant has already been fully restored from this backup.
    *
    * @generated from field: bool done = 3;
    */
   done: boolean;
 
   /**
-   * The SHA-256 of the state of another backup that the tenant is being restored from, which is to be gone on with. Only with
-   * dry_run; replaces then says whether this one could take its place.
+   * If a restore from a different backup is unfinished, the SHA-256 of that backup's state. Set
+   * only with `dry_run`. `replaces` then reports whether this backup could replace it.
    *
    * @generated from field: bytes other_backup = 4;
    */
@@ -148,27 +150,27 @@ export const BeginTenantRestoreResponseSchema: GenMessage<BeginTenantRestoreResp
   messageDesc(file_flotilla_admin_v1_tenant_backup, 3);
 
 /**
- * EndTenantRestoreRequest lets a tenant in whose namespaces are there.
+ * EndTenantRestoreRequest activates a tenant after its namespaces have been restored.
  *
  * @generated from message flotilla.admin.v1.EndTenantRestoreRequest
  */
 export type EndTenantRestoreRequest = Message<"flotilla.admin.v1.EndTenantRestoreRequest"> & {
   /**
-   * Its name.
+   * The name.
    *
    * @generated from field: string tenant = 1;
    */
   tenant: string;
 
   /**
-   * As with BeginTenantRestore.
+   * The `state` returned by ExportTenant.
    *
    * @generated from field: bytes state = 2;
    */
   state: Uint8Array;
 
   /**
-   * A new API key that allows everything, in place of those that the tenant had; absent if those are to work again.
+   * If set, a new API key with full access that replaces the keys in the backup.
    *
    * @generated from field: flotilla.admin.v1.NewAPIKey new_api_key = 3;
    */
@@ -183,13 +185,13 @@ export const EndTenantRestoreRequestSchema: GenMessage<EndTenantRestoreRequest> 
   messageDesc(file_flotilla_admin_v1_tenant_backup, 4);
 
 /**
- * NewAPIKey is an API key that its owner has made, so that nobody else ever has the secret.
+ * NewAPIKey is an API key generated by the client, so that the secret is never shared.
  *
  * @generated from message flotilla.admin.v1.NewAPIKey
  */
 export type NewAPIKey = Message<"flotilla.admin.v1.NewAPIKey"> & {
   /**
-   * The id of flk_<id>_<secret>.
+   * The ID in flk_<id>_<secret>.
    *
    * @generated from field: string id = 1;
    */
@@ -211,7 +213,7 @@ export const NewAPIKeySchema: GenMessage<NewAPIKey> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_tenant_backup, 5);
 
 /**
- * EndTenantRestoreResponse says that the tenant is as it was.
+ * EndTenantRestoreResponse is the response from EndTenantRestore.
  *
  * @generated from message flotilla.admin.v1.EndTenantRestoreResponse
  */
@@ -226,7 +228,7 @@ export const EndTenantRestoreResponseSchema: GenMessage<EndTenantRestoreResponse
   messageDesc(file_flotilla_admin_v1_tenant_backup, 6);
 
 /**
- * ExportOperatorsRequest asks for all operators.
+ * ExportOperatorsRequest is the request for ExportOperators.
  *
  * @generated from message flotilla.admin.v1.ExportOperatorsRequest
  */
@@ -241,14 +243,14 @@ export const ExportOperatorsRequestSchema: GenMessage<ExportOperatorsRequest> = 
   messageDesc(file_flotilla_admin_v1_tenant_backup, 7);
 
 /**
- * ExportOperatorsResponse is the credentials of operators.
+ * ExportOperatorsResponse is the response from ExportOperators.
  *
  * @generated from message flotilla.admin.v1.ExportOperatorsResponse
  */
 export type ExportOperatorsResponse = Message<"flotilla.admin.v1.ExportOperatorsResponse"> & {
   /**
-   * Their names, roles and ends, and the hashes of their secrets, for RestoreOperators. Later versions read what earlier
-   * ones have written.
+   * The input for RestoreOperators: names, roles, expiration times and hashed secrets. Newer
+   * versions can read the state from older versions.
    *
    * @generated from field: bytes state = 1;
    */
@@ -263,13 +265,13 @@ export const ExportOperatorsResponseSchema: GenMessage<ExportOperatorsResponse> 
   messageDesc(file_flotilla_admin_v1_tenant_backup, 8);
 
 /**
- * RestoreOperatorsRequest brings operators back.
+ * RestoreOperatorsRequest is the request for RestoreOperators.
  *
  * @generated from message flotilla.admin.v1.RestoreOperatorsRequest
  */
 export type RestoreOperatorsRequest = Message<"flotilla.admin.v1.RestoreOperatorsRequest"> & {
   /**
-   * As ExportOperators has answered.
+   * The `state` returned by ExportOperators.
    *
    * @generated from field: bytes state = 1;
    */
@@ -284,20 +286,20 @@ export const RestoreOperatorsRequestSchema: GenMessage<RestoreOperatorsRequest> 
   messageDesc(file_flotilla_admin_v1_tenant_backup, 9);
 
 /**
- * RestoreOperatorsResponse says what became of them.
+ * RestoreOperatorsResponse is the response from RestoreOperators.
  *
  * @generated from message flotilla.admin.v1.RestoreOperatorsResponse
  */
 export type RestoreOperatorsResponse = Message<"flotilla.admin.v1.RestoreOperatorsResponse"> & {
   /**
-   * Those whose credentials work again.
+   * The operators that were restored.
    *
    * @generated from field: repeated string restored = 1;
    */
   restored: string[];
 
   /**
-   * Those that were left out, as there is another operator of the name.
+   * The operators that were skipped because the name is in use.
    *
    * @generated from field: repeated string taken = 2;
    */

@@ -155,7 +155,7 @@ export const UpgradeNodeSchema: GenMessage<UpgradeNode> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_upgrade, 2);
 
 /**
- * GetUpgradeRequest asks for the upgrade status.
+ * GetUpgradeRequest is the request for GetUpgrade.
  *
  * @generated from message flotilla.admin.v1.GetUpgradeRequest
  */
@@ -261,7 +261,7 @@ export const FinalizeUpgradeRequestSchema: GenMessage<FinalizeUpgradeRequest> = 
   messageDesc(file_flotilla_admin_v1_upgrade, 7);
 
 /**
- * FinalizeUpgradeResponse confirms that the upgrade is final.
+ * FinalizeUpgradeResponse is the response from FinalizeUpgrade.
  *
  * @generated from message flotilla.admin.v1.FinalizeUpgradeResponse
  */
