@@ -6,8 +6,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// AddOptions says how to add. At most one of IfRevision, IfExists and IfAbsent may be set; all fields mean what they do in
-// PutOptions.
+// AddOptions configures KV.Add. Set at most one of IfRevision, IfExists and IfAbsent. See PutOptions for the
+// fields.
 type AddOptions struct {
 	IfRevision         uint64
 	IfExists, IfAbsent bool
@@ -15,17 +15,17 @@ type AddOptions struct {
 	RequestID          string
 }
 
-// AddResult is what an addition did.
+// AddResult is the result of KV.Add.
 type AddResult struct {
 	// Revision is the namespace's revision: the key's new ModRevision.
 	Revision uint64
-	// Value is the sum, which the key has now.
+	// Value is the key's new value.
 	Value int64
 }
 
-// Add adds to the number that a key has as text, such as "-7", and returns the sum. A key that does not exist counts as 0 and is
-// made. However many callers add at once, each needs one attempt. It returns ErrNotANumber or ErrNumberOverflow if that is impossible,
-// which changes nothing.
+// Add atomically increments a key's decimal value, such as "-7", and returns the sum. A missing key is treated
+// as 0 and created. Concurrent calls never conflict. On ErrNotANumber or ErrNumberOverflow, the key is
+// unchanged.
 func (k *KV) Add(ctx context.Context, key string, delta int64, opts *AddOptions) (*AddResult, error) {
 	opts = orNone(opts)
 	req := addRequest(key, delta, opts)
@@ -47,7 +47,7 @@ func addResult(r *flotillav1.AddResponse) *AddResult {
 	return &AddResult{Revision: r.GetRevision(), Value: r.GetValue()}
 }
 
-// OpAdd adds to a number. The options' RequestID is not used.
+// OpAdd increments a counter. It ignores opts.RequestID.
 func OpAdd(key string, delta int64, opts *AddOptions) Op {
 	opts = orNone(opts)
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Add{Add: addRequest(key, delta, opts)}}, bytes: len(key)}

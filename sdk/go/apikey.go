@@ -10,11 +10,10 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Permission allows actions on the keys and names of a namespace that begin with a
-// prefix.
+// Permission allows actions on the keys and names with a given prefix in a namespace.
 type Permission = flotillav1.Permission
 
-// What a credential may do; see Permission.
+// The actions that a Permission can allow.
 const (
 	ActionRead         = flotillav1.Action_ACTION_READ
 	ActionWrite        = flotillav1.Action_ACTION_WRITE
@@ -33,37 +32,35 @@ const (
 	ActionInspect         = flotillav1.Action_ACTION_INSPECT
 )
 
-// APIKeySpec says what an API key shall be.
+// APIKeySpec describes an API key to create.
 type APIKeySpec struct {
-	// Description is what it is for; up to 256 bytes.
+	// Description is a human-readable description, up to 256 bytes.
 	Description string
-	// Expire is when it ends; zero if it does not.
+	// Expire is the expiration time, or zero for never.
 	Expire time.Time
-	// Permissions are what it allows, up to 64; none is everything in the tenant.
+	// Permissions has up to 64 entries. If it is empty, the key has full access to the tenant.
 	Permissions []*Permission
 }
 
-// APIKeyInfo describes an API key, never its secret.
+// APIKeyInfo contains an API key's metadata, without its secret.
 type APIKeyInfo struct {
 	ID          string
 	Description string
 	CreateTime  time.Time
-	// Expire is when it ends; zero if it does not.
+	// Expire is the expiration time, or zero for never.
 	Expire time.Time
-	// Permissions are what it allows.
+	// Permissions lists the key's permissions.
 	Permissions []*Permission
-	// LastUse is when it was used last, give or take ten minutes; zero if it never
-	// was.
+	// LastUse is when the key was last used, accurate to ten minutes. It is zero for an unused key.
 	LastUse time.Time
-	// ReplacedBy is the id of the key that was made to take its place.
+	// ReplacedBy is the ID of the replacement key, if this key was rotated.
 	ReplacedBy string
-	// KeepsNamespaces says that it may not delete namespaces, whatever it allows, nor may
-	// what is made with it: an operator has made it who may not.
+	// KeepsNamespaces means that this key, and credentials created with it, cannot delete namespaces regardless of
+	// their permissions. It is inherited from the operator who created the key.
 	KeepsNamespaces bool
 }
 
-// CreateAPIKey makes an API key of the tenant. The secret is the whole key; it
-// is told only here.
+// CreateAPIKey creates an API key for the tenant. The secret is the full key, and cannot be retrieved again.
 func (c *Client) CreateAPIKey(ctx context.Context, spec APIKeySpec) (info APIKeyInfo, secret string, err error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
@@ -76,7 +73,7 @@ func (c *Client) CreateAPIKey(ctx context.Context, spec APIKeySpec) (info APIKey
 	return apiKeyInfo(response.GetApiKey()), response.GetSecret(), nil
 }
 
-// timestampOf is absent for the zero time.
+// timestampOf converts t, mapping the zero time to nil.
 func timestampOf(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
@@ -84,7 +81,7 @@ func timestampOf(t time.Time) *timestamppb.Timestamp {
 	return timestamppb.New(t)
 }
 
-// timeOf is the zero time for one that is absent.
+// timeOf converts t, mapping nil to the zero time.
 func timeOf(t *timestamppb.Timestamp) time.Time {
 	if t == nil {
 		return time.Time{}
@@ -92,7 +89,7 @@ func timeOf(t *timestamppb.Timestamp) time.Time {
 	return t.AsTime()
 }
 
-// APIKeys lists the tenant's API keys by id.
+// APIKeys lists the tenant's API keys, sorted by ID.
 func (c *Client) APIKeys(ctx context.Context) ([]APIKeyInfo, error) {
 	response, err := readAgain(ctx, c, &flotillav1.ListAPIKeysRequest{}, c.tenants.ListAPIKeys)
 	if err != nil {
@@ -113,9 +110,8 @@ func apiKeyInfo(key *flotillav1.APIKey) APIKeyInfo {
 	}
 }
 
-// RotateAPIKey makes a key that allows the same as another, which is still good for
-// the overlap, of up to 30 days. The new one has the other one's lifetime, from now
-// on. The secret is the whole new key; it is told only here.
+// RotateAPIKey creates a replacement key with the same permissions and lifetime, starting now. The old key
+// stays valid for overlap, up to 30 days. The secret is the full new key, and cannot be retrieved again.
 func (c *Client) RotateAPIKey(ctx context.Context, id string, overlap time.Duration) (made, replaced APIKeyInfo, secret string, err error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
@@ -126,7 +122,7 @@ func (c *Client) RotateAPIKey(ctx context.Context, id string, overlap time.Durat
 	return apiKeyInfo(response.GetApiKey()), apiKeyInfo(response.GetReplaced()), response.GetSecret(), nil
 }
 
-// RevokeAPIKey ends an API key within two seconds, for open streams too.
+// RevokeAPIKey revokes an API key. This takes effect within two seconds, including on open streams.
 func (c *Client) RevokeAPIKey(ctx context.Context, id string) error {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
@@ -136,19 +132,19 @@ func (c *Client) RevokeAPIKey(ctx context.Context, id string) error {
 	return nil
 }
 
-// TokenOptions say what a token shall be good for.
+// TokenOptions configures Client.Token.
 type TokenOptions struct {
-	// TTL is how long it lasts, up to 15 minutes, which is the default.
+	// TTL is the token's lifetime. The default and maximum is 15 minutes.
 	TTL time.Duration
-	// Permissions are what it allows, at most what the API key does; none is all of that.
+	// Permissions restricts the token to a subset of the API key's permissions. By default, it has all of them.
 	Permissions []*Permission
-	// EventStream makes a token for the URL of a stream of server-sent events, as the
-	// parameter access_token, and for nothing else: EventSource sends no headers.
+	// EventStream makes the token valid only as the access_token parameter in the URL of a server-sent event
+	// stream, because EventSource cannot send headers.
 	EventStream bool
 }
 
-// Token makes a short-lived token in the name of the client's API key, for those who should not
-// have the key itself, such as a page in a browser or a job. Tokens are sent as API keys are.
+// Token exchanges the client's API key for a short-lived token, which can be used in place of the key. Give it
+// to code that should not have the key, such as a web page or a job.
 func (c *Client) Token(ctx context.Context, opts *TokenOptions) (token string, expires time.Time, err error) {
 	req := &flotillav1.ExchangeTokenRequest{}
 	if opts != nil {
@@ -161,19 +157,19 @@ func (c *Client) Token(ctx context.Context, opts *TokenOptions) (token string, e
 	return response.GetToken(), response.GetExpireTime().AsTime(), err
 }
 
-// An Identity is what a credential stands for.
+// An Identity describes a credential.
 type Identity struct {
 	// Tenant is the tenant's name.
 	Tenant string
-	// Actor is who acts, as the audit log names it.
+	// Actor identifies the caller in the audit log.
 	Actor string
-	// Permissions are what it allows; never none.
+	// Permissions lists the credential's permissions. It is never empty.
 	Permissions []*Permission
-	// Expire is when it ends; zero if it does not.
+	// Expire is the expiration time, or zero for never.
 	Expire time.Time
 }
 
-// WhoAmI tells whose credential the client has, and what it allows.
+// WhoAmI returns the identity and permissions of the client's credential.
 func (c *Client) WhoAmI(ctx context.Context) (*Identity, error) {
 	response, err := readAgain(ctx, c, &flotillav1.WhoAmIRequest{}, c.auth.WhoAmI)
 	if err != nil {

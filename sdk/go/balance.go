@@ -2,9 +2,8 @@ package flotilla
 
 import mathrand "math/rand/v2"
 
-// Pick chooses one of some instances, by chance and their weights, and returns its place. Instances whose
-// health is critical are left out, and so are those of other zones if any of the caller's is left. It
-// returns -1 if there is none to choose.
+// Pick returns the index of a weighted random instance, or -1 if none is usable. It skips critical instances,
+// and uses other zones only if the given zone has no usable instance.
 func Pick(instances []Instance, zone string) int {
 	local, all := 0, 0
 	for i := range instances {
@@ -22,7 +21,7 @@ func Pick(instances []Instance, zone string) int {
 	if local > 0 {
 		total = local
 	}
-	left := mathrand.IntN(total) //nolint:gosec // spreads requests, guards nothing
+	left := mathrand.IntN(total) //nolint:gosec // not security-sensitive
 	for i := range instances {
 		if local > 0 && instances[i].Zone != zone {
 			continue
@@ -34,7 +33,7 @@ func Pick(instances []Instance, zone string) int {
 	return -1
 }
 
-// weightOf is 0 for an instance that is left out.
+// weightOf returns an instance's effective weight, which is 0 if it is critical.
 func weightOf(i *Instance) int {
 	if i.Health == HealthCritical {
 		return 0

@@ -8,27 +8,25 @@ import (
 	"strings"
 )
 
-// TransportOptions says how to bring requests to services.
+// TransportOptions configures a Transport.
 type TransportOptions struct {
-	// Base brings a request to an address. Default http.DefaultTransport. If it is an *http.Transport then https
-	// goes by copies of it, one for each service, which take the certificates of the service's name, unless its
-	// TLSClientConfig has a ServerName. Another one has to see to that itself.
+	// Base sends the requests. It defaults to http.DefaultTransport. For HTTPS, an *http.Transport is cloned per
+	// service to verify certificates against the service name, unless TLSClientConfig.ServerName is set. Any other
+	// RoundTripper must verify certificates itself.
 	Base http.RoundTripper
-	// Zone is where this program runs: instances there are preferred.
+	// Zone is the caller's zone. Instances in this zone are preferred.
 	Zone string
 }
 
-// A Transport is an http.RoundTripper that finds services in the registry: the host in a URL is the name of
-// a service.
+// A Transport is an http.RoundTripper that resolves each URL's host as a service name in the registry.
 //
 //	transport := ns.Registry.Transport(nil)
 //	defer transport.Close()
 //	client := &http.Client{Transport: transport}
 //	response, err := client.Get("http://orders/v1/orders/7")
 //
-// It chooses an instance for each request, and another one if the first cannot be connected to. While the
-// registry cannot be reached it goes on with the instances that it knows. Over https each instance must have a
-// certificate for the name of its service.
+// It picks an instance per request, and tries another if it cannot connect. If the registry is unavailable, it
+// uses the last known instances. With HTTPS, each instance needs a certificate for the service name.
 type Transport struct {
 	services *ServiceCache
 	opts     TransportOptions
@@ -38,7 +36,7 @@ type Transport struct {
 // connectsMax is how many instances are tried for a request.
 const connectsMax = 3
 
-// Transport makes one.
+// Transport returns a load-balancing Transport.
 func (r *Registry) Transport(opts *TransportOptions) *Transport {
 	opts = orNone(opts)
 	t := &Transport{services: r.Cache(), opts: *opts}
@@ -49,7 +47,7 @@ func (r *Registry) Transport(opts *TransportOptions) *Transport {
 	return t
 }
 
-// Close ends the watches of services. Requests fail from then on.
+// Close stops watching services. Later requests fail.
 func (t *Transport) Close() {
 	t.services.Close()
 	t.secure.close()
@@ -86,7 +84,7 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 }
 
-// to is a request as it is brought to an instance. The service is still the host that it is for.
+// to returns a copy of req addressed to an instance. The Host header still names the service.
 func to(instance *Instance, req *http.Request) *http.Request {
 	req = req.Clone(req.Context())
 	if req.Host == "" {
@@ -103,7 +101,7 @@ func to(instance *Instance, req *http.Request) *http.Request {
 	return req
 }
 
-// rewound is a request that can be sent again; ok is false if its body is gone.
+// rewound prepares req to be resent. It returns false if the body cannot be replayed.
 func rewound(req *http.Request) (again *http.Request, ok bool) {
 	if req.Body == nil || req.Body == http.NoBody {
 		return req, true
@@ -120,7 +118,7 @@ func rewound(req *http.Request) (again *http.Request, ok bool) {
 	return again, true
 }
 
-// closeBody does what a RoundTripper has to do in any case.
+// closeBody closes the request body, as a RoundTripper must do even on errors.
 func closeBody(req *http.Request) {
 	if req.Body != nil {
 		_ = req.Body.Close()

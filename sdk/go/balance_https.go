@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// secureTransports are copies of a transport, one for each service, which check certificates against the service's
-// name: instances are connected to by addresses, which no certificate has.
+// secureTransports holds one transport per service, which verifies certificates against the service name
+// instead of the instance's address.
 type secureTransports struct {
 	base *http.Transport
 
@@ -16,8 +16,7 @@ type secureTransports struct {
 	services map[string]*http.Transport
 }
 
-// to is the one for a service. There are servicesMax at most; when there is one more some other one is forgotten, and
-// made again when it is asked for.
+// to returns the transport for a service. Beyond servicesMax, it evicts an arbitrary transport.
 func (s *secureTransports) to(service string) *http.Transport {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -39,7 +38,7 @@ func (s *secureTransports) to(service string) *http.Transport {
 		own.TLSClientConfig.ServerName = service
 	}
 	if slices.Contains(own.TLSClientConfig.NextProtos, "h2") {
-		own.ForceAttemptHTTP2 = true // it offers HTTP/2 as the base does, and has to speak it then
+		own.ForceAttemptHTTP2 = true // the cloned TLS config advertises HTTP/2
 	}
 	if s.services == nil {
 		s.services = make(map[string]*http.Transport)
@@ -48,7 +47,7 @@ func (s *secureTransports) to(service string) *http.Transport {
 	return own
 }
 
-// close closes the connections that nobody uses. Others are closed once they are not used any more.
+// close closes idle connections. Active connections are closed when they become idle.
 func (s *secureTransports) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,22 +12,20 @@ import (
 )
 
 const (
-	// silentMax is how long a new stream may say nothing before it is looked into.
+	// silentMax is how long a new stream can be silent before it is probed.
 	silentMax = 250 * time.Millisecond
-	// callsMax is how many calls of a pipeline without a stream are under way at once.
-	// Further operations gather for the next one.
+	// callsMax limits concurrent Batch calls when streaming is unavailable. Other operations wait for the next
+	// call.
 	callsMax = 32
-	// What one call carries at most, unless a single operation is larger: many proxies
-	// take no more than 1 MB.
+	// Limits per Batch call, unless a single operation is larger. Many proxies reject more than 1 MB.
 	callOperationsMax = 1000
 	callBytesMax      = 256 << 10
 )
 
 type batchCall func(context.Context, *flotillav1.BatchRequest) (*flotillav1.BatchResponse, error)
 
-// listen finds out whether a new stream is held back, and ends it then. The server
-// answers an operation that asks for nothing at once, however long others take: if it does
-// so to a call, and not on the stream, then the stream does not reach it.
+// listen cancels a new stream if a proxy is buffering it. The server always responds to an empty operation
+// immediately. If that works in a unary call but not on the stream, the stream is blocked.
 func (p *pipeline) listen(ctx context.Context, end context.CancelCauseFunc, heard <-chan struct{}) {
 	quiet := func(d time.Duration) bool {
 		timer := time.NewTimer(d)
@@ -59,23 +57,22 @@ func (p *pipeline) listen(ctx context.Context, end context.CancelCauseFunc, hear
 	}
 }
 
-// ask sends an operation that asks for nothing: its answer tells that a stream gets
-// through, and nobody waits for it.
+// ask sends an empty operation to test the stream, without waiting for the response.
 func (p *pipeline) ask() {
 	_ = p.enqueue(&pending{
 		operation: new(flotillav1.Operation), deadline: time.Now().Add(restMax), answered: make(chan *flotillav1.OperationResult, 1),
-	}) // a pipeline that takes none has other troubles
+	}) // a full or closed pipeline needs no probe
 }
 
-// reaches reports whether the server answers a call.
+// reaches reports whether the server responds to a unary call.
 func (p *pipeline) reaches(ctx context.Context) bool {
 	_, err := p.batch(ctx, &flotillav1.BatchRequest{Operations: []*flotillav1.Operation{{}}})
 	var told *Error
 	return err == nil || errors.As(fromConnect(err), &told) && told.Reason != flotillav1.Reason_REASON_UNSPECIFIED
 }
 
-// call sends operations by calls for as long as streams are held back. It is to be
-// called with the token of wake taken, and leaves one if operations wait.
+// call sends operations in Batch calls while streams are blocked. The caller must have received from p.wake,
+// which is signaled again on return.
 func (p *pipeline) call(ctx context.Context) {
 	defer p.signal()
 	slots := make(chan struct{}, callsMax)
@@ -84,7 +81,7 @@ func (p *pipeline) call(ctx context.Context) {
 		if !held {
 			return
 		}
-		if again { // on the side, so that nobody waits for it
+		if again { // probe in the background
 			p.support.tries()
 			p.done.Go(func() { p.tryStream(ctx) })
 		}
@@ -111,7 +108,7 @@ func (p *pipeline) call(ctx context.Context) {
 	}
 }
 
-// alight takes operations out of those whose answers a stream brings.
+// alight removes calls from the set that expects responses on the stream.
 func (p *pipeline) alight(calls []*pending) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -120,7 +117,7 @@ func (p *pipeline) alight(calls []*pending) {
 	}
 }
 
-// tryStream finds out whether streams are held back still.
+// tryStream checks whether streams are still blocked.
 func (p *pipeline) tryStream(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, restMax)
 	defer cancel()
@@ -139,7 +136,7 @@ func (p *pipeline) tryStream(ctx context.Context) {
 	_ = s.CloseRequest()
 }
 
-// bring has a call carry operations, and hands out the answers.
+// bring sends operations in one Batch call and delivers the results.
 func (p *pipeline) bring(ctx context.Context, calls []*pending) {
 	request := &flotillav1.BatchRequest{Operations: make([]*flotillav1.Operation, len(calls))}
 	var latest time.Time
@@ -161,7 +158,7 @@ func (p *pipeline) bring(ctx context.Context, calls []*pending) {
 		err = unreachable(fmt.Errorf("it answered %d operations of %d", len(response.GetResults()), len(calls)), true)
 	}
 	if err != nil {
-		if half := len(calls) / 2; half > 0 && (tooLarge(err) || isNotText(err)) { // for the tenant, or a proxy
+		if half := len(calls) / 2; half > 0 && (tooLarge(err) || isNotText(err)) { // the limit can be the tenant's or a proxy's
 			p.bring(ctx, calls[:half])
 			p.bring(ctx, calls[half:])
 			return
@@ -176,14 +173,14 @@ func (p *pipeline) bring(ctx context.Context, calls []*pending) {
 	for i, call := range calls {
 		result := response.GetResults()[i]
 		if len(calls) > 1 && result.GetError().GetInfo().GetMetadata()["limit"] == "batch_answer_bytes_max" {
-			p.bring(ctx, calls[i:i+1]) // the others' answers left no room for this one
+			p.bring(ctx, calls[i:i+1]) // the other results filled the response
 			continue
 		}
 		call.answered <- result
 	}
 }
 
-// tooLarge reports whether a call was refused for its size.
+// tooLarge reports whether a call was rejected because of its size.
 func tooLarge(err error) bool {
 	var told *Error
 	return errors.As(err, &told) && (told.Reason == flotillav1.Reason_REASON_TOO_LARGE ||

@@ -18,77 +18,74 @@ import (
 const (
 	// claimTTLDefault is how long a lock outlives a holder that has died.
 	claimTTLDefault = 15 * time.Second
-	// joinMax is how long a line is joined with one request id. The server keeps its answers
-	// for twice as long.
+	// joinMax limits retries of a join with one request ID. The server stores responses for twice as long.
 	joinMax = 5 * time.Minute
-	// awaitFor is how long one call waits for a lock. Answers that are lost on the way are
-	// found out by the next one.
+	// awaitFor is the duration of one long poll. The next poll recovers from a lost response.
 	awaitFor = 15 * time.Second
-	// awaitMax is when an answer to such a call is surely lost.
+	// awaitMax is the client-side timeout of a long poll.
 	awaitMax = 20 * time.Second
-	// leaveMax is how long a caller who gives up is held up by telling the server.
+	// leaveMax is the timeout for cleanup after a caller gives up.
 	leaveMax = 2 * time.Second
 )
 
-// claimOptions are those that locks and elections have in common.
+// claimOptions contains the options shared by locks and elections.
 type claimOptions struct {
 	ttl, notice time.Duration
-	// atLeast is for how long others are kept out at least.
+	// atLeast is the minimum hold time.
 	atLeast time.Duration
 	lease   *Lease
-	// again says that it had a place in the line before: see lasting.
+	// again is true if the caller has joined the wait queue before. See retryLoop.
 	again bool
 }
 
-// A line is how a lock or a leadership is asked for, awaited and given back. The first two
-// tell whether the caller has to wait. An id names a request, so that it takes effect once. A caller joins
-// patiently if it will have to wait in any case.
+// claimOps contains the requests for a lock or election. join and await report whether the caller must keep
+// waiting. id is the request ID. A join is deferrable if the caller would have to wait anyway.
 type line struct {
 	join  func(ctx context.Context, id string, lease int64, patiently bool) (token uint64, waiting bool, err error)
 	await func(ctx context.Context, token uint64, wait time.Duration) (waiting bool, err error)
-	// question is what await asks, or when the token has lost what it holds.
+	// question builds the request for the wait stream, either for acquiring or for losing the claim.
 	question func(token uint64, untilLost bool) (*anypb.Any, error)
 	leave    func(ctx context.Context, id string, token uint64) error
 }
 
-// A claim is a lock or a leadership that is held.
+// A claim is a lock or leadership that the client holds or is waiting for.
 type claim struct {
 	client *Client
 	leases *Leases
 	name   string
 	line   line
-	// waits says that it is waited for, over any outage, for as long as the context lasts.
+	// waits is true if acquiring blocks until the context is done, even during outages.
 	waits bool
 	opts  claimOptions
 	held  *holding
 
-	// What follows is of one place in the line. Who loses that lines up again.
+	// These fields describe one position in the wait queue, and are reset when the claim rejoins.
 	token           uint64
 	joinID, leaveID string
 	lease           *Lease
-	// forget has the end of the lease not looked after any more.
+	// forget removes the callback that runs when the lease ends.
 	forget func()
 	loss   loss
-	// since is when it was held at the latest.
+	// since is an upper bound for when the claim was acquired.
 	since time.Time
 
 	mu sync.Mutex
-	// left says that it was given back.
+	// left is true once the claim has been released.
 	left bool
 }
 
-// own says that the lease has nothing else, and ends with the claim.
+// own reports whether the claim has a dedicated lease, which is revoked with it.
 func (c *claim) own() bool { return c.opts.lease == nil }
 
-// placeLostError is of a place in the line that is gone with its lease, though nobody gave it up.
+// placeLostError means that a position in the wait queue was lost because its lease expired.
 type placeLostError struct{ error }
 
-// claim joins a line, and waits until the claim is held. If it fails the place is given up.
+// claim joins a wait queue and blocks until the claim is held. On failure, it leaves the queue.
 func (c *Client) claim(ctx context.Context, leases *Leases, name string, opts claimOptions, waits bool, l line) (*claim, error) {
 	if err := opts.complete(); err != nil {
 		return nil, err
 	}
-	c.streamsTo(c.endpoints.present()) // it is known by the time that there is something to wait for
+	c.streamsTo(c.endpoints.present()) // probe now, so the result is ready for the first wait
 	taken := &claim{client: c, leases: leases, name: name, line: l, waits: waits, opts: opts, held: newHolding()}
 	for n := 1; ; n++ {
 		err := taken.stand(ctx)
@@ -109,7 +106,7 @@ func (c *Client) claim(ctx context.Context, leases *Leases, name string, opts cl
 	}
 }
 
-// complete checks the options, and fills in what was left out.
+// complete validates the options and applies defaults.
 func (o *claimOptions) complete() error {
 	switch {
 	case o.lease != nil && (o.ttl != 0 || o.notice != 0):
@@ -124,7 +121,7 @@ func (o *claimOptions) complete() error {
 	return o.checkLeast()
 }
 
-// invalid is the client's own: options that cannot be.
+// invalid returns a client-side validation error.
 func invalid(field, message string) error {
 	return &Error{
 		Code: connect.CodeInvalidArgument, Reason: flotillav1.Reason_REASON_INVALID_FIELD,
@@ -132,7 +129,7 @@ func invalid(field, message string) error {
 	}
 }
 
-// operate sends a request by the pipeline, and so together with others, and fills in its response unless that is nil.
+// operate sends a request through the pipeline, and decodes the result into response unless that is nil.
 func (c *Client) operate(ctx context.Context, namespace string, request, response proto.Message) error {
 	return (&KV{client: c, namespace: namespace}).operate(ctx, request, response)
 }
@@ -155,8 +152,7 @@ func (k *KV) operatePacked(ctx context.Context, request *anypb.Any) (*anypb.Any,
 	return result.GetCall(), err
 }
 
-// stand takes a place in the line, and returns once the claim is held. The error is a
-// placeLostError if another place can be taken.
+// stand makes one attempt to acquire the claim. It returns a placeLostError if the caller can rejoin.
 func (c *claim) stand(ctx context.Context) error {
 	c.token, c.joinID, c.leaveID, c.lease = 0, c.client.ids.next(), c.client.ids.next(), c.opts.lease
 	if c.own() {
@@ -181,11 +177,11 @@ func (c *claim) stand(ctx context.Context) error {
 	switch {
 	case err == nil:
 		return nil
-	case c.lease.Err() != nil: // it is why nobody waits any more
+	case c.lease.Err() != nil: // losing the lease canceled the wait
 		return c.placeLost(c.lease.Err())
-	case errors.Is(err, ErrLeaseNotFound): // the lease does not know yet
+	case errors.Is(err, ErrLeaseNotFound): // the renewer has not noticed yet
 		return c.placeLost(err)
-	case c.token != 0 && errors.Is(err, ErrFencingTokenStale): // likewise, perhaps
+	case c.token != 0 && errors.Is(err, ErrFencingTokenStale): // the lease may have expired
 		return c.putOut(ctx, leaseLost(c.lease.ID(), "has lost its place in the line", err))
 	case c.token != 0 && ctx.Err() != nil:
 		return stillHeld(c.name, ctx.Err())
@@ -194,7 +190,7 @@ func (c *claim) stand(ctx context.Context) error {
 	}
 }
 
-// placeLost is why a place is gone. With a lease of the caller's there is no other one.
+// placeLost marks an error as recoverable by rejoining, unless the caller supplied the lease.
 func (c *claim) placeLost(why error) error {
 	if !c.own() {
 		return why
@@ -202,8 +198,8 @@ func (c *claim) placeLost(why error) error {
 	return placeLostError{why}
 }
 
-// putOut finds out whether a place ended with its lease. If not then an administrator has put
-// the caller out of the line, and it does not come back.
+// putOut checks whether a position was lost because its lease expired. Otherwise, an administrator removed the
+// waiter, and it must not rejoin.
 func (c *claim) putOut(ctx context.Context, why error) error {
 	err := c.outlast(ctx, func(ctx context.Context) error {
 		_, err := c.leases.Get(ctx, c.lease.ID(), nil)
@@ -215,7 +211,7 @@ func (c *claim) putOut(ctx context.Context, why error) error {
 	return why
 }
 
-// get joins the line, and waits there.
+// get joins the wait queue and waits for the claim.
 func (c *claim) get(ctx context.Context) error {
 	joining := ctx
 	if c.waits {
@@ -231,7 +227,7 @@ func (c *claim) get(ctx context.Context) error {
 		return err
 	})
 	if err != nil && ctx.Err() == nil && joining.Err() != nil {
-		return c.placeLost(err) // if there is one nobody can know its token any more
+		return c.placeLost(err) // the join may have succeeded, but its token is lost
 	}
 	if err == nil {
 		c.opts.again = true
@@ -241,7 +237,7 @@ func (c *claim) get(ctx context.Context) error {
 	}
 	lasts := c.client.newLasting(true)
 	defer lasts.over()
-	wait := awaitFor // 0 after a refusal, so that it is known at once when that is over
+	wait := awaitFor // 0 after an error, to detect recovery immediately
 	for err == nil && waiting {
 		if wait != 0 {
 			err = c.awaitOnStream(ctx)
@@ -261,13 +257,13 @@ func (c *claim) get(ctx context.Context) error {
 			return nil
 		}
 		if pause, again := lasts.goesOn(err); again && c.client.rest(ctx, pause) {
-			err, wait = nil, 0 // it has its place still
+			err, wait = nil, 0 // the position is still valid
 		}
 	}
 	return err
 }
 
-// outlast does something that a claim which is waited for begins with: over any outage then.
+// outlast calls do. For a blocking claim, it retries through outages.
 func (c *claim) outlast(ctx context.Context, do func(context.Context) error) error {
 	if !c.waits {
 		return do(ctx)
@@ -275,8 +271,8 @@ func (c *claim) outlast(ctx context.Context, do func(context.Context) error) err
 	return c.client.persist(ctx, c.client.cfg.Timeout, c.client.newLasting(c.opts.again), do)
 }
 
-// makeSure returns once the lease is known to last, after a wait over which the server may
-// have been away: from then on the holder is told of its loss in time.
+// makeSure confirms that the lease is alive after a wait that may have spanned an outage. From then on, the
+// holder is notified of a loss in time.
 func (c *claim) makeSure(ctx context.Context) error {
 	for !c.client.keeper.hold(c.lease) {
 		err := c.outlast(ctx, func(ctx context.Context) error {
@@ -303,7 +299,7 @@ func (c *claim) awaitOnStream(ctx context.Context) error {
 	return err
 }
 
-// stillHeld is the client's own: the caller waits no longer.
+// stillHeld returns the error for a caller that stopped waiting.
 func stillHeld(name string, why error) error {
 	code := connect.CodeCanceled
 	if errors.Is(why, context.DeadlineExceeded) {
@@ -315,7 +311,7 @@ func stillHeld(name string, why error) error {
 	}
 }
 
-// giveUp leaves the line, for a caller whose context may have ended.
+// giveUp leaves the wait queue, even if ctx is done.
 func (c *claim) giveUp(ctx context.Context, why error) {
 	if c.lease == nil {
 		return
@@ -325,17 +321,16 @@ func (c *claim) giveUp(ctx context.Context, why error) {
 	_, lost := errors.AsType[placeLostError](why)
 	switch {
 	case lost:
-		c.lease.Release() // what may be left of it ends by itself
+		c.lease.Release() // if it still exists, it will expire
 	case c.own():
-		_ = c.lease.Revoke(ctx) // likewise if that fails, with all that it has
+		_ = c.lease.Revoke(ctx) // on failure, the lease will expire
 	case c.token != 0 || OutcomeUnknown(why):
 		_ = c.release(ctx)
 	}
 }
 
-// release gives back what is held. It returns ErrLeaseNotFound if that was lost before, and nil
-// if it was released. With a lease of the caller's, which may go on for long, it is tried for as
-// long as the lease is held.
+// release releases the claim, or returns ErrLeaseNotFound if it was already lost. If the caller supplied the
+// lease, a failed release is retried in the background for as long as the lease is held.
 func (c *claim) release(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -359,12 +354,12 @@ func (c *claim) release(ctx context.Context) error {
 	case c.own() && again:
 		c.lease.Release()
 	case c.own():
-		_ = c.lease.Revoke(ctx) // it has nothing any more, and ends by itself if this fails
+		_ = c.lease.Revoke(ctx) // on failure, the lease will expire
 	case again:
 		leased, cancel := c.lease.Context(context.WithoutCancel(ctx))
 		go func() {
 			defer cancel()
-			_ = c.client.persist(leased, c.client.cfg.Timeout, c.client.newLasting(true), c.leave) // or the lease ends
+			_ = c.client.persist(leased, c.client.cfg.Timeout, c.client.newLasting(true), c.leave) // retried until the lease ends
 		}()
 	}
 	if errors.Is(err, ErrFencingTokenStale) || errors.Is(err, ErrLeaseNotFound) {
@@ -373,12 +368,12 @@ func (c *claim) release(ctx context.Context) error {
 	return err
 }
 
-// taken is why a claim that was not given up is not held any more.
+// taken returns the error for a claim that was lost without being released.
 func (c *claim) taken(why error) error {
 	return leaseLost(c.lease.ID(), "does not have it any more", why)
 }
 
-// released is release for a claim that a transaction has given back.
+// released cleans up after a transaction has released the claim.
 func (c *claim) released(ctx context.Context) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -391,12 +386,11 @@ func (c *claim) released(ctx context.Context) {
 	c.held.end(nil)
 	c.left = true
 	if c.own() {
-		_ = c.lease.Revoke(ctx) // it has nothing any more, and ends by itself if this fails
+		_ = c.lease.Revoke(ctx) // on failure, the lease will expire
 	}
 }
 
-// leave leaves the line. Who does not know the token, because no answer came, asks again
-// first: the request is the same.
+// leave sends the release. If the join's response was lost, it first repeats the join to recover the token.
 func (c *claim) leave(ctx context.Context) error {
 	token := c.token
 	if token == 0 {
@@ -408,5 +402,5 @@ func (c *claim) leave(ctx context.Context) error {
 	return c.line.leave(ctx, c.leaveID, token)
 }
 
-// fence has a write refused once the claim is not held any more.
+// fence returns the claim's fence.
 func (c *claim) fence() *Fence { return &Fence{Lock: c.name, Token: c.token} }

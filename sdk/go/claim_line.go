@@ -2,9 +2,9 @@ package flotilla
 
 import "sync"
 
-// inLine counts for which locks and leaderships the client's callers stand in line. One more of them has to wait in any case, as
-// nobody overtakes. So joining is in no hurry, and goes with what the client sends next: mostly with the release by which the
-// lock passes on, which then neither waits for a log entry of the other, nor costs one of its own. The zero value is ready for use.
+// inLine counts this client's waiters per lock. Wait queues are FIFO, so another caller would have to wait too,
+// and its join can be deferred until the client's next request. That is usually the release that hands over the
+// lock, so the two share one log entry. The zero value is ready to use.
 type inLine struct {
 	mu     sync.Mutex
 	counts map[lineName]int
@@ -12,14 +12,14 @@ type inLine struct {
 
 type lineName struct{ namespace, name string }
 
-// has reports whether a caller stands in a line.
+// has reports whether any caller is waiting for the lock.
 func (l *inLine) has(name lineName) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.counts[name] > 0
 }
 
-// enter notes that one does until the returned function is called.
+// enter counts a waiter until the returned function is called.
 func (l *inLine) enter(name lineName) (leave func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -7,28 +7,25 @@ import (
 	"time"
 )
 
-// A claim can end although its lease goes on: an administrator takes it away. The server says so on
-// the stream that carries all that the client waits for.
+// An administrator can force-release a claim while its lease is alive. The wait stream reports this.
 
 const (
-	// lossAfter is for how long a claim is held before its loss is waited for. Most are given back
-	// sooner, and cost nothing more.
+	// lossAfter delays watching for a loss, so that briefly held claims cost nothing extra.
 	lossAfter = 100 * time.Millisecond
-	// lossPauseMax is how long it takes at most until a loss is waited for again when that was refused,
-	// or the server is of a version that cannot tell.
+	// lossPauseMax is the maximum retry delay, used if the server rejects or does not support the wait.
 	lossPauseMax = time.Minute
 )
 
-// A loss is what was heard of the loss of a claim.
+// A loss records the server's report that a claim is no longer held.
 type loss struct {
 	mu sync.Mutex
-	// leaving is how many transactions are under way that may give the claim back.
+	// leaving counts the in-flight transactions that may release the claim.
 	leaving int
-	// heard is why it is gone, if none of them has given it back.
+	// heard is the error to report if none of those transactions released it.
 	heard error
 }
 
-// awaitLoss ends the claim when the server says that it is not held any more.
+// awaitLoss ends the claim when the server reports that it is lost.
 func (c *claim) awaitLoss() {
 	begin := time.AfterFunc(lossAfter, func() {
 		ctx, cancel := c.held.context(context.Background()) //nolint:forbidigo // the claim outlives the call that took it
@@ -41,7 +38,7 @@ func (c *claim) awaitLoss() {
 				return
 			}
 			if time.Since(asked) > awaitFor {
-				n = 1 // it is another trouble than the last one
+				n = 1 // a new failure, so reset the backoff
 			}
 			if !sleep(ctx, time.Now().Add(time.Hour), pause) {
 				return
@@ -51,8 +48,8 @@ func (c *claim) awaitLoss() {
 	c.held.onEnd(func(error) { begin.Stop() })
 }
 
-// askForLoss returns ErrFencingTokenStale once the claim is not held any more; otherwise after which
-// pause to ask again, for the nth time.
+// askForLoss returns ErrFencingTokenStale once the claim is lost. Otherwise, it returns the delay after attempt
+// n.
 func (c *claim) askForLoss(ctx context.Context, n int) (pause time.Duration, err error) {
 	question, err := c.line.question(c.token, true)
 	if err != nil {
@@ -61,7 +58,7 @@ func (c *claim) askForLoss(ctx context.Context, n int) (pause time.Duration, err
 	_, err = c.client.waits.ask(ctx, question)
 	after, again := retryable(err)
 	switch {
-	case errors.Is(err, errNoStream): // then calls ask, as often as the lease is renewed
+	case errors.Is(err, errNoStream): // poll at the lease renewal interval instead
 		_, err = (&KV{client: c.client, namespace: c.leases.namespace}).operatePacked(ctx, question)
 		return c.lease.TTL() / 3, err
 	case again, errors.Is(err, errStreamUnknown):
@@ -72,7 +69,7 @@ func (c *claim) askForLoss(ctx context.Context, n int) (pause time.Duration, err
 	}
 }
 
-// gone ends the claim, unless a transaction is under way that may have given it back.
+// gone ends the claim, unless an in-flight transaction may have released it.
 func (c *claim) gone(why error) {
 	c.loss.mu.Lock()
 	defer c.loss.mu.Unlock()
@@ -81,8 +78,8 @@ func (c *claim) gone(why error) {
 	}
 }
 
-// leaving says that a transaction may give the claim back until the returned function is called. If it
-// does, released is called before.
+// leaving defers loss reports until the returned function is called. If the transaction releases the claim,
+// call released first.
 func (c *claim) leaving() (over func()) {
 	c.loss.mu.Lock()
 	defer c.loss.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// A Client talks to Flotilla for one tenant. Safe for concurrent use.
+// A Client accesses Flotilla on behalf of one tenant. It is safe for concurrent use.
 type Client struct {
 	cfg       Config
 	endpoints *endpoints
@@ -31,17 +31,17 @@ type Client struct {
 	tenants   flotillav1connect.TenantServiceClient
 	auth      flotillav1connect.AuthServiceClient
 	waiting   flotillav1connect.WaitServiceClient
-	pipelines []*pipeline // one to each endpoint
+	pipelines []*pipeline // one per endpoint
 	keeper    *keeper
 	waits     *waits
 	inLine    inLine
 	budget    retryBudget
 	ids       requestIDs
 	closing   sync.Once
-	closed    chan struct{} // ends the watches
+	closed    chan struct{} // stops watches
 }
 
-// New makes a client. It connects with the first call.
+// New creates a client, which connects on its first call.
 func New(cfg Config) (*Client, error) {
 	cfg.APIKey = strings.TrimSpace(cfg.APIKey)
 	if err := cfg.validate(); err != nil {
@@ -51,13 +51,12 @@ func New(cfg Config) (*Client, error) {
 	options := []connect.ClientOption{
 		connect.WithInterceptors(newCredential(cfg.APIKey), passTrace{cfg.Tracing}),
 		connect.WithReadMaxBytes(64 << 20),
-		// Compressing the answers of a busy pipeline costs the server more
-		// than the rest of a read.
+		// On a busy pipeline, compression costs the server more than the read itself.
 		connect.WithAcceptCompression("gzip", nil, nil),
 	}
 	base := cfg.endpoints()[0]
 	all := newEndpoints(cfg.HTTPClient, cfg.endpoints())
-	cfg = Config(cfg.shown()) // the secrets are where they are needed
+	cfg = Config(cfg.shown()) // keep no printable copy of the secrets
 	c := &Client{
 		cfg:       cfg,
 		endpoints: all,
@@ -89,7 +88,7 @@ func New(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// ask asks the server for nothing, which it answers to whom it would serve.
+// ask sends an empty operation to check that the server accepts this client.
 func (c *Client) ask(ctx context.Context) error {
 	if _, err := c.kv.Batch(ctx, &flotillav1.BatchRequest{Operations: []*flotillav1.Operation{{}}}); err != nil {
 		return fromConnect(err)
@@ -97,8 +96,7 @@ func (c *Client) ask(ctx context.Context) error {
 	return nil
 }
 
-// Close ends the client's connections. Calls and watches under way fail, and leases that it
-// holds are kept alive no longer.
+// Close closes the client's connections. Pending calls and watches fail, and leases are no longer renewed.
 func (c *Client) Close() error {
 	c.closing.Do(func() { close(c.closed) })
 	c.keeper.close()
@@ -112,8 +110,8 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// Namespace returns a handle on one of the tenant's namespaces. It asks
-// nothing of the server: calls fail if there is none of this name.
+// Namespace returns a handle to a namespace without contacting the server. If the namespace does not exist,
+// calls on the handle fail.
 func (c *Client) Namespace(name string) *Namespace {
 	return &Namespace{
 		Name: name, KV: &KV{client: c, namespace: name},
@@ -124,30 +122,29 @@ func (c *Client) Namespace(name string) *Namespace {
 	}
 }
 
-// Namespace is one isolated key space of the tenant.
+// Namespace is an isolated key space that belongs to the tenant.
 type Namespace struct {
-	// Name is its name.
+	// Name is the namespace's name.
 	Name string
-	// KV is its keys.
+	// KV reads, writes and watches keys.
 	KV *KV
-	// Leases is its leases.
+	// Leases manages leases.
 	Leases *Leases
-	// Locks is its locks.
+	// Locks provides distributed locks.
 	Locks *Locks
-	// Elections is its elections.
+	// Elections provides leader election.
 	Elections *Elections
-	// Schedules is its schedules. Its queues are there by Queue.
+	// Schedules manages schedules. For queues, use the Queue method.
 	Schedules *Schedules
-	// Registry is its services.
+	// Registry provides service discovery.
 	Registry *Registry
-	// Configs is its configuration documents.
+	// Configs manages configuration documents.
 	Configs *Configs
-	// WorkGroups is its work groups.
+	// WorkGroups divides partitions among workers.
 	WorkGroups *WorkGroups
 }
 
-// credential adds the API key to every request. It is a function, so that what prints
-// it does not print the key.
+// credential adds the API key to every request. It is a closure, so printing it does not reveal the key.
 type credential func(http.Header)
 
 func newCredential(key string) credential {

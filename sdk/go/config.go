@@ -14,45 +14,38 @@ import (
 	"connectrpc.com/connect"
 )
 
-// Config is how a client reaches Flotilla. URL or URLs, and APIKey are required;
-// zero fields take the defaults.
+// Config configures a Client. APIKey and either URL or URLs are required. Zero fields use their defaults.
 type Config struct {
 	// URL is the base URL of the API, such as http://127.0.0.1:7700.
 	URL string
-	// URLs are the base URLs of several nodes, any of which serves everything:
-	// the client talks to one and moves on to the next when it stops, cannot be
-	// reached, or cannot reach the others. Calls of KV go to the one that leads the
-	// namespace, if these are the URLs that the nodes advertise; serializable reads,
-	// which any replica answers, do not. With URL it is one more.
+	// URLs lists more nodes, in addition to or instead of URL. Any node can serve any request. The client fails
+	// over when its node stops, is unreachable, or is partitioned from the cluster. If the URLs match those that
+	// the nodes advertise, KV calls other than serializable reads go directly to the namespace's leader.
 	URLs []string
-	// APIKey is the tenant's API key, flk_<id>_<secret>, or a token. White space around
-	// it, such as the line break at the end of a file, does no harm. It is not shown where
+	// APIKey is an API key (flk_<id>_<secret>) or a token. Surrounding whitespace is ignored. It is redacted when
 	// the Config is printed or logged.
 	APIKey string
-	// Timeout is the deadline of a call whose context has none, retries
-	// included. Default 10 s. A call is tried until its deadline; but a write that may
-	// have been applied is given up nine minutes after that, as the server knows requests
-	// for ten. OutcomeUnknown reports whether a write that failed may have been applied.
+	// Timeout limits a call, including retries, if its context has no deadline. It defaults to 10 s. Calls are
+	// retried until their deadline, but a write with an unknown outcome is retried for at most nine minutes,
+	// because the server remembers request IDs for ten. Use OutcomeUnknown to check a failed write.
 	Timeout time.Duration
-	// AttemptsMax is how often a call is tried at most. Default as often as its time allows.
+	// AttemptsMax limits the attempts per call. By default, only the deadline limits them.
 	AttemptsMax int
 	// TLS configures https URLs. Default: the system's roots.
 	TLS *tls.Config
 	// DialContext opens the client's connections, for example through a tunnel. It has no effect
 	// with HTTPClient. Default: that of net.Dialer.
 	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
-	// HTTPClient replaces the client's own, for tests and proxies. It must
-	// speak HTTP/2, and give redirects back instead of following them.
+	// HTTPClient replaces the built-in HTTP client, for tests and proxies. It must support HTTP/2 and must not
+	// follow redirects.
 	HTTPClient connect.HTTPClient
-	// OnStateChange is called when the client is interrupted, and when it is connected again:
-	// see State. Calls come one after the other. Default nobody.
+	// OnStateChange, if set, is called when the client disconnects or reconnects. Calls are sequential. See State.
 	OnStateChange func(State)
-	// Tracing carries traces to the server, and with messages. Default nothing does.
+	// Tracing, if set, propagates trace context in calls and queue messages.
 	Tracing *Tracing
 }
 
-// Tracing is how traces travel: with each call, so that what the server does is a part of its caller's trace, and in
-// the attributes of messages. With OpenTelemetry:
+// Tracing propagates trace context to the server and through message attributes. With OpenTelemetry:
 //
 //	&flotilla.Tracing{
 //		Inject: func(ctx context.Context, attributes map[string]string) {
@@ -63,10 +56,9 @@ type Config struct {
 //		},
 //	}
 type Tracing struct {
-	// Inject puts the context's trace into the attributes of a message that is sent. Of a call the server is told
-	// what "traceparent" is then.
+	// Inject writes the trace context into a message's attributes. For calls, only "traceparent" is sent.
 	Inject func(ctx context.Context, attributes map[string]string)
-	// Extract returns the context for whoever deals with a message.
+	// Extract returns the context for a message's handler.
 	Extract func(ctx context.Context, attributes map[string]string) context.Context
 }
 
@@ -82,7 +74,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// endpoints are the base URLs, of which there is at least one.
+// endpoints returns the base URLs. There is always at least one.
 func (c Config) endpoints() []string {
 	if c.URL == "" && len(c.URLs) > 0 {
 		return c.URLs
@@ -110,7 +102,7 @@ func (c Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// orNone is what a caller has set, which is nothing if the options are nil.
+// orNone returns opts, or zero options if opts is nil.
 func orNone[T any](opts *T) *T {
 	if opts == nil {
 		return new(T)

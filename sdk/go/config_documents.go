@@ -15,7 +15,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Configs is the configuration documents of one namespace. Watch holds the newest value of one.
+// Configs manages a namespace's configuration documents. Use Watch to track a document's latest value.
 type Configs struct {
 	client    *Client
 	namespace string
@@ -26,16 +26,16 @@ type ConfigVersion struct {
 	// Name is the document's name, and Version the number of this version.
 	Name    string
 	Version uint64
-	// Body is the document as it was published, and ContentType what it is.
+	// Body is the document as published, and ContentType is its media type.
 	Body        []byte
 	ContentType string
-	// Comment is why it was published, Author the credential that did it, and PublishTime when.
+	// Comment, Author and PublishTime record why, by which credential and when the version was published.
 	Comment     string
 	Author      string
 	PublishTime time.Time
-	// RollbackTo is the version that it repeats, if it comes of a rollback; else 0.
+	// RollbackTo is the version that a rollback republished, or 0 if this is not a rollback.
 	RollbackTo uint64
-	// Aborted says that its rollout was ended, or replaced by another version: most were never served it.
+	// Aborted is true if the version's rollout was aborted or replaced before it reached all clients.
 	Aborted bool
 
 	json   []byte
@@ -49,7 +49,7 @@ func configVersion(d *flotillav1.ConfigDocument) *ConfigVersion {
 	}
 }
 
-// JSON is what a document in JSON, YAML or TOML means, as JSON; nil for others.
+// JSON returns a JSON, YAML or TOML document as JSON. It returns nil for other content types.
 func (v *ConfigVersion) JSON() []byte {
 	kind, _, _ := strings.Cut(v.ContentType, ";")
 	if v.json == nil && (kind == "application/json" || strings.HasSuffix(kind, "+json")) {
@@ -58,8 +58,7 @@ func (v *ConfigVersion) JSON() []byte {
 	return v.json
 }
 
-// Decode reads the document into a value, as json.Unmarshal does. One that is not JSON, YAML or TOML is read
-// into a *string or a *[]byte.
+// Decode decodes a JSON, YAML or TOML document like json.Unmarshal. Other types require a *string or *[]byte.
 func (v *ConfigVersion) Decode(into any) error {
 	if meaning := v.JSON(); meaning != nil {
 		return json.Unmarshal(meaning, into)
@@ -75,14 +74,13 @@ func (v *ConfigVersion) Decode(into any) error {
 	return nil
 }
 
-// Rollout is who is served a version before all others are.
+// Rollout selects the clients that receive a new version first.
 type Rollout struct {
-	// Version is the version. To publish one it is not needed.
+	// Version is the version being rolled out. It is not needed when publishing.
 	Version uint64
-	// Percent is to how many of those with the labels, by their subjects: new(10.0) is to every tenth.
-	// Default all.
+	// Percent is the percentage of matching subjects to include, such as new(10.0). It defaults to 100.
 	Percent *float64
-	// Labels are what callers must have.
+	// Labels restricts the rollout to clients with all of these labels.
 	Labels map[string]string
 }
 
@@ -100,28 +98,26 @@ func rolloutOf(p *flotillav1.Rollout) *Rollout {
 	return &Rollout{Version: p.GetVersion(), Percent: p.Percent, Labels: p.GetLabels()}
 }
 
-// PublishOptions says how to publish a document.
+// PublishOptions configures Configs.Publish.
 type PublishOptions struct {
-	// ContentType is what it is, such as "yaml", "toml" or "text/plain". Default JSON.
+	// ContentType is the document's type, such as "yaml", "toml" or "text/plain". It defaults to JSON.
 	ContentType string
-	// Comment is why, for those who read the history.
+	// Comment describes the change in the version history.
 	Comment string
-	// Expected refuses it with ErrVersionMismatch unless this is the newest version; 0 is a document that
-	// does not exist. Default any.
+	// Expected, if set, must be the newest version (0 for a new document), or the call returns ErrVersionMismatch.
 	Expected *uint64
-	// Schema is a JSON Schema that this version and all later ones must satisfy; "" is none. Default the one
-	// that the document has.
+	// Schema, if set, replaces the JSON Schema that this and later versions must satisfy. "" removes it.
 	Schema *string
-	// Rollout serves the version to some first. Default all at once, unless it replaces a rollout.
+	// Rollout serves the version to some clients first. By default, all get it, unless it replaces a rollout.
 	Rollout *Rollout
-	// ReplacesRollout is the version that is being rolled out, which this one replaces. Without it nothing is
-	// published beside a rollout (ErrRolloutDiffers). The new version keeps that rollout's audience, unless Rollout or Promote is set.
+	// ReplacesRollout must name the version of the active rollout, if any, or the call returns ErrRolloutDiffers.
+	// The new version keeps that rollout's audience, unless Rollout or Promote is set.
 	ReplacesRollout uint64
-	// Promote serves the version to everybody, and ends the rollout that it replaces.
+	// Promote serves the version to all clients, and ends the rollout that it replaces.
 	Promote bool
-	// Fence refuses it unless a lock is held.
+	// Fence, if set, rejects the request unless the lock is still held.
 	Fence *Fence
-	// RequestID names it; see PutOptions.
+	// RequestID is an idempotency key. See PutOptions.RequestID.
 	RequestID string
 }
 
@@ -149,22 +145,21 @@ func (c *Configs) PublishWithWarnings(ctx context.Context, name string, body []b
 	return response.GetVersion(), response.GetWarnings(), err
 }
 
-// ConfigInfo is what holds for a whole document.
+// ConfigInfo describes a document.
 type ConfigInfo struct {
-	// Name is its name.
+	// Name is the document's name.
 	Name string
-	// Newest is the newest version, and Current the one that is served where no rollout reaches.
+	// Newest is the latest version, and Current is the version served outside a rollout.
 	Newest, Current uint64
-	// Former is the version that was served before the current one; 0 if there was none. List leaves it out.
+	// Former is the version served before Current, or 0 for none. List omits it.
 	Former uint64
-	// Rollout is the one under way; nil if there is none.
+	// Rollout is the active rollout, if any.
 	Rollout *Rollout
-	// Schema is the JSON Schema that new versions must satisfy; List leaves it out.
+	// Schema is the JSON Schema that new versions must satisfy. List omits it.
 	Schema string
 }
 
-// Get returns a version of a document, and what holds for all of it; 0 is the current version. It returns
-// ErrConfigNotFound if there is none.
+// Get returns a version and its document's state, or ErrConfigNotFound. Pass 0 for the current version.
 func (c *Configs) Get(ctx context.Context, name string, version uint64) (*ConfigVersion, *ConfigInfo, error) {
 	response, err := readAgain(ctx, c.client, &flotillav1.GetConfigRequest{Namespace: c.namespace, Name: name, Version: version}, c.client.configs.GetConfig)
 	if err != nil {
@@ -187,20 +182,18 @@ func configNotFound(name string, version uint64) error {
 	return &Error{Code: connect.CodeNotFound, Reason: flotillav1.Reason_REASON_CONFIG_NOT_FOUND, Message: message}
 }
 
-// ServeOptions says whom documents are served to, which rollouts go by.
+// ServeOptions identifies a client for rollouts.
 type ServeOptions struct {
-	// Subject is who asks: a tenant, a user or a host. Rollouts by percentage reach the same subjects each
-	// time; who names none is reached by those to 100 % alone.
+	// Subject is a stable identity for percentage rollouts, such as a tenant, user or host. A client without a
+	// subject is included only in rollouts at 100%.
 	Subject string
-	// Labels are what rollouts by labels go by.
+	// Labels is matched against the labels of rollouts.
 	Labels map[string]string
 }
 
-// Observe visits documents as they are served to somebody, by their names, and then all of them again after
-// each change, until the context ends or the loop does. Those that were published in one transaction change
-// together. A document that does not exist is left out. An error is the last thing that it yields: before
-// the first visit a mistake, such as a permission that is missing, and later only what can never succeed, as with a
-// credential that has been unknown for minutes.
+// Observe yields the documents served to this client, keyed by name, initially and after each change, until ctx
+// is done. Documents published in one transaction change together. Missing documents are omitted. Iteration
+// stops after an error. See the package documentation for which errors are retried.
 func (c *Configs) Observe(ctx context.Context, names []string, opts *ServeOptions) iter.Seq2[map[string]*ConfigVersion, error] {
 	return c.observe(ctx, names, opts, c.client.newLasting(false))
 }
@@ -217,7 +210,7 @@ func (c *Configs) observe(ctx context.Context, names []string, opts *ServeOption
 			if len(response.GetDocuments()) == 0 && !first {
 				return true
 			}
-			next := maps.Clone(served) // the caller may keep the one from before
+			next := maps.Clone(served) // the caller may still use the previous map
 			for _, document := range response.GetDocuments() {
 				if delete(next, document.GetName()); document.GetVersion() != 0 {
 					next[document.GetName()] = configVersion(document)
@@ -237,8 +230,7 @@ func (c *Configs) observe(ctx context.Context, names []string, opts *ServeOption
 	}
 }
 
-// List visits the documents whose names begin with a prefix, in the order of their names. An error is the last
-// thing that it yields.
+// List iterates over the documents with a name prefix, sorted by name. Iteration stops after an error.
 func (c *Configs) List(ctx context.Context, prefix string) iter.Seq2[*ConfigInfo, error] {
 	return list(func(after *flotillav1.ConfigInfo) (*flotillav1.ListConfigsResponse, error) {
 		req := &flotillav1.ListConfigsRequest{Namespace: c.namespace, Prefix: prefix, After: after.GetName()}
@@ -248,8 +240,7 @@ func (c *Configs) List(ctx context.Context, prefix string) iter.Seq2[*ConfigInfo
 	})
 }
 
-// History visits the versions of a document, the newest first, without their bodies. An error is the last thing
-// that it yields.
+// History iterates over a document's versions, newest first, without bodies. Iteration stops after an error.
 func (c *Configs) History(ctx context.Context, name string) iter.Seq2[*ConfigVersion, error] {
 	return list(func(before *flotillav1.ConfigDocument) (*flotillav1.ListConfigVersionsResponse, error) {
 		req := &flotillav1.ListConfigVersionsRequest{Namespace: c.namespace, Name: name, Before: before.GetVersion()}
@@ -257,16 +248,16 @@ func (c *Configs) History(ctx context.Context, name string) iter.Seq2[*ConfigVer
 	}, (*flotillav1.ListConfigVersionsResponse).GetVersions, configVersion)
 }
 
-// Diff returns the changes from one version to another as a unified diff. 0 is the newest version for the
-// later one, and the one before that for the earlier one.
+// Diff returns a unified diff between two versions. If to is 0, it uses the newest version. If from is 0, it
+// uses the version before to.
 func (c *Configs) Diff(ctx context.Context, name string, from, to uint64) (string, error) {
 	req := &flotillav1.DiffConfigRequest{Namespace: c.namespace, Name: name, From: from, To: to}
 	response, err := readAgain(ctx, c.client, req, c.client.configs.DiffConfig)
 	return response.GetDiff(), err
 }
 
-// Rollback publishes an earlier version again, and returns the number of the new one. Of the options Expected,
-// ReplacesRollout, Promote, Comment, Fence and RequestID are used.
+// Rollback republishes an earlier version and returns the new version number. It uses only the Expected,
+// ReplacesRollout, Promote, Comment, Fence and RequestID options.
 func (c *Configs) Rollback(ctx context.Context, name string, version uint64, opts *PublishOptions) (uint64, error) {
 	opts = orNone(opts)
 	req := &flotillav1.RollbackConfigRequest{
@@ -278,19 +269,19 @@ func (c *Configs) Rollback(ctx context.Context, name string, version uint64, opt
 	return response.GetVersion(), err
 }
 
-// SetRollout changes who is served the version that is being rolled out.
+// SetRollout changes which clients receive the version that is being rolled out.
 func (c *Configs) SetRollout(ctx context.Context, name string, rollout Rollout) error {
 	req := &flotillav1.SetRolloutRequest{Namespace: c.namespace, RequestId: c.client.ids.next(), Name: name, Rollout: rollout.proto()}
 	_, err := tryAgain(ctx, c.client, req, c.client.configs.SetRollout)
 	return err
 }
 
-// Promote serves everybody the version that is being rolled out, and so ends the rollout.
+// Promote completes a rollout by serving its version to all clients.
 func (c *Configs) Promote(ctx context.Context, name string, version uint64) error {
 	return c.endRollout(ctx, name, version, true)
 }
 
-// Abort ends a rollout: everybody is served the version from before.
+// Abort cancels a rollout, so that all clients receive the previous version.
 func (c *Configs) Abort(ctx context.Context, name string, version uint64) error {
 	return c.endRollout(ctx, name, version, false)
 }
@@ -301,7 +292,7 @@ func (c *Configs) endRollout(ctx context.Context, name string, version uint64, p
 	return err
 }
 
-// Delete removes a document with all its versions. It is false if there was none.
+// Delete deletes a document and all its versions, and reports whether it existed.
 func (c *Configs) Delete(ctx context.Context, name string) (bool, error) {
 	req := &flotillav1.DeleteConfigRequest{Namespace: c.namespace, RequestId: c.client.ids.next(), Name: name}
 	response, err := tryAgain(ctx, c.client, req, c.client.configs.DeleteConfig)

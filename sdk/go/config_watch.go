@@ -14,34 +14,34 @@ import (
 )
 
 const (
-	// startWaitDefault is how long a program waits for the server before it starts with what was saved, or the default.
+	// startWaitDefault is the default for WatchConfigOptions.StartWait.
 	startWaitDefault = 2 * time.Second
-	// earlierMax is how many versions are looked at in search of a good one.
+	// earlierMax limits how many earlier versions are searched for a valid value.
 	earlierMax = 100
 )
 
-// WatchConfigOptions says how to hold the value of a document.
+// WatchConfigOptions configures Watch.
 type WatchConfigOptions[T any] struct {
 	ServeOptions
-	// Default is the value while there is no such document, and when a program starts while the server is away and
-	// nothing was saved. Without it Watch fails if there is no document, and waits for the server.
+	// Default is used if the document does not exist, or if the server is unavailable at startup and nothing was
+	// saved. Without it, Watch fails in the first case and waits in the second.
 	Default *T
-	// Check refuses a value: the one from before stays then.
+	// Check validates a new value. If it returns an error, the previous value is kept.
 	Check func(T) error
-	// SaveIn is a file in which the newest good version is kept, so that the program can start while the server
-	// is away. The directory must exist. Default none.
+	// SaveIn is an optional file that caches the latest valid version, so that the application can start during an
+	// outage. Its directory must exist.
 	SaveIn string
-	// StartWait is how long to wait for the server before the program starts with the saved version or the Default.
-	// Default 2 s. If there is neither Watch waits as long as the context lasts.
+	// StartWait is how long to wait for the server before using the saved version or Default. It defaults to 2 s.
+	// With neither fallback, Watch waits until the context is done.
 	StartWait time.Duration
-	// OnChange is called with each new value, one after the other. Neither it nor OnError may call Close, which waits for their
-	// end: another goroutine may.
+	// OnChange is called sequentially with each new value. Calling Close from OnChange or OnError deadlocks,
+	// unless you use another goroutine.
 	OnChange func(T)
-	// OnError is called with the reason when a version is not good, or could not be saved. Default nobody.
+	// OnError, if set, is called when a version is invalid or cannot be saved.
 	OnError func(error)
 }
 
-// Watch holds the newest good value of a configuration document, until it is closed.
+// Watch tracks the latest valid value of a configuration document until you call Close.
 //
 //	limits, err := flotilla.Watch(ctx, ns.Configs, "limits", &flotilla.WatchConfigOptions[Limits]{SaveIn: "limits.saved"})
 //	if err != nil {
@@ -50,12 +50,11 @@ type WatchConfigOptions[T any] struct {
 //	defer limits.Close()
 //	if orders > limits.Value().OrdersMax { ... }
 //
-// The document is read into the value as json.Unmarshal does, be it JSON, YAML or TOML; any other into a string
-// or []byte. A version that cannot be read, or that Check refuses, changes nothing. Over an outage the value stays.
+// JSON, YAML and TOML are decoded like json.Unmarshal. Other types require a string or []byte. The previous
+// value is kept during outages, and if a version cannot be decoded or fails Check.
 //
-// A program starts with the newest version that is good for it: if a bad one was published, with the one before. If
-// there is none, or the server is away for longer than StartWait, it starts with the saved version, or else the
-// Default. Watch fails only if there is none of these, or the name is invalid.
+// The initial value is the newest valid version. If there is none, or the server is unavailable for StartWait,
+// it is the saved version or else Default. Watch fails only if none of these exists, or the name is invalid.
 func Watch[T any](ctx context.Context, configs *Configs, name string, opts *WatchConfigOptions[T]) (*Watched[T], error) {
 	opts = orNone(opts)
 	watching, cancel := context.WithCancel(context.WithoutCancel(ctx)) //nolint:gosec // Close calls it
@@ -84,66 +83,66 @@ func Watch[T any](ctx context.Context, configs *Configs, name string, opts *Watc
 	return w, nil
 }
 
-// Watched is the value of a configuration document. Safe for concurrent use.
+// Watched holds the current value of a configuration document. It is safe for concurrent use.
 type Watched[T any] struct {
 	name   string
 	opts   WatchConfigOptions[T]
 	cancel context.CancelFunc
 	done   sync.WaitGroup
-	first  chan error // gets the outcome of the first answer of the server
+	first  chan error // receives the outcome of the first response
 
-	taking  sync.Mutex // one value after the other
+	taking  sync.Mutex // serializes updates
 	mu      sync.Mutex
-	begun   bool // it has a value
+	begun   bool // a value has been set
 	value   T
 	version uint64
 	stale   bool
 	err     error
-	changed chan struct{} // closed with the next change
+	changed chan struct{} // closed on the next change
 }
 
-// Value is the newest good value.
+// Value returns the latest valid value.
 func (w *Watched[T]) Value() T {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.value
 }
 
-// Version is the document's version that the value is of; 0 for the default.
+// Version returns the value's document version, or 0 for the default value.
 func (w *Watched[T]) Version() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.version
 }
 
-// Stale says that the value comes from the file, or is the default, and the server has not confirmed it yet.
+// Stale reports whether the value is a saved or default value that the server has not confirmed.
 func (w *Watched[T]) Stale() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.stale
 }
 
-// Err is why the newest version is not good, or why the watch has ended; else nil.
+// Err returns an error if the newest version is invalid or the watch has failed.
 func (w *Watched[T]) Err() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.err
 }
 
-// Changed is closed when the value has changed since this was called.
+// Changed returns a channel that is closed on the next change.
 func (w *Watched[T]) Changed() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.changed
 }
 
-// Close ends the watch. The value stays.
+// Close stops watching. The last value remains available.
 func (w *Watched[T]) Close() {
 	w.cancel()
 	w.done.Wait()
 }
 
-// start makes the default the value if there is none yet.
+// start applies the default if there is no value yet.
 func (w *Watched[T]) start() {
 	w.taking.Lock()
 	defer w.taking.Unlock()
@@ -163,7 +162,7 @@ func (w *Watched[T]) run(ctx context.Context, configs *Configs, lasts *lasting) 
 	told := func(err error) {
 		select {
 		case w.first <- err:
-		default: // somebody was told already
+		default: // only the first outcome matters
 		}
 	}
 	for served, err := range configs.observe(ctx, []string{w.name}, &w.opts.ServeOptions, lasts) {
@@ -183,7 +182,7 @@ func (w *Watched[T]) run(ctx context.Context, configs *Configs, lasts *lasting) 
 			w.opts.OnError(err)
 		}
 		if w.confirmed() {
-			err = nil // an earlier version is good
+			err = nil // an earlier version is valid
 		}
 		told(err)
 	}
@@ -196,7 +195,7 @@ func (w *Watched[T]) confirmed() bool {
 	return w.begun && !w.stale && w.version != 0
 }
 
-// goBack takes the newest version before one that is not good. If there is none nothing changes.
+// goBack applies the newest valid version before from, if there is one.
 func (w *Watched[T]) goBack(ctx context.Context, configs *Configs, from uint64) {
 	c := configs.client
 	_ = c.persist(ctx, time.Minute, c.newLasting(false), func(ctx context.Context) error {
@@ -213,7 +212,7 @@ func (w *Watched[T]) goBack(ctx context.Context, configs *Configs, from uint64) 
 			}
 			version, _, err := configs.Get(ctx, w.name, info.Version)
 			switch {
-			case errors.Is(err, ErrConfigNotFound): // it was dropped since
+			case errors.Is(err, ErrConfigNotFound): // it is no longer retained
 			case err != nil:
 				return err
 			case w.take(version, false) == nil:
@@ -224,7 +223,7 @@ func (w *Watched[T]) goBack(ctx context.Context, configs *Configs, from uint64) 
 	})
 }
 
-// take makes a version the value; nil says that there is none.
+// take decodes, validates and applies a version. A nil version means that the document does not exist.
 func (w *Watched[T]) take(version *ConfigVersion, stale bool) error {
 	w.taking.Lock()
 	defer w.taking.Unlock()
@@ -256,7 +255,7 @@ func (w *Watched[T]) take(version *ConfigVersion, stale bool) error {
 	return nil
 }
 
-// set needs taking.
+// set stores a value. The caller must hold w.updating.
 func (w *Watched[T]) set(value T, version uint64, stale bool) {
 	w.mu.Lock()
 	w.begun, w.value, w.version, w.stale = true, value, version, stale
@@ -268,7 +267,7 @@ func (w *Watched[T]) set(value T, version uint64, stale bool) {
 	}
 }
 
-// savedConfig is a version in a file, as JSON.
+// savedConfig is the JSON format of the SaveIn file.
 type savedConfig struct {
 	Name        string `json:"name"`
 	Version     uint64 `json:"version"`
@@ -277,7 +276,7 @@ type savedConfig struct {
 	JSON        []byte `json:"json,omitempty"`
 }
 
-// save replaces the file at once, or leaves it as it is.
+// save atomically replaces the SaveIn file.
 func (w *Watched[T]) save(version *ConfigVersion) error {
 	text, err := json.Marshal(savedConfig{version.Name, version.Version, version.ContentType, version.Body, version.json})
 	if err != nil {
@@ -287,7 +286,7 @@ func (w *Watched[T]) save(version *ConfigVersion) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(file.Name()) }() // it is gone if all went well
+	defer func() { _ = os.Remove(file.Name()) }() // does nothing after the rename
 	_, err = file.Write(text)
 	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
 		return err
@@ -295,7 +294,7 @@ func (w *Watched[T]) save(version *ConfigVersion) error {
 	return os.Rename(file.Name(), w.opts.SaveIn)
 }
 
-// load takes the version that was saved. It is false if there is none that is good.
+// load applies the saved version, and reports whether there was a valid one.
 func (w *Watched[T]) load() bool {
 	if w.opts.SaveIn == "" {
 		return false

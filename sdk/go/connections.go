@@ -33,7 +33,7 @@ type connections struct {
 	timer *time.Timer // runs while count > 0, so that nothing refers to a client without any
 }
 
-// use notes that a request begins, and returns how long ago the previous one began.
+// use records the start of a request, and returns the time since the previous request started.
 func (c *connections) use() time.Duration {
 	now := time.Now().UnixNano()
 	return time.Duration(now - c.used.Swap(now))
@@ -53,7 +53,7 @@ func (c *connections) open(ctx context.Context, network, address string) (net.Co
 	return &countedConn{Conn: conn, closed: sync.OnceFunc(c.closed)}, nil
 }
 
-// closed notes that a connection was closed.
+// closed records that a connection was closed.
 func (c *connections) closed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -14,23 +14,21 @@ import (
 	"connectrpc.com/connect"
 )
 
-// ConsumeOptions says how to consume a queue.
+// ConsumeOptions configures Queue.Consume.
 type ConsumeOptions struct {
-	// Concurrency is how many messages are dealt with at the same time. Default 10. The next message
-	// may come before the acknowledgement of the one before it has arrived.
+	// Concurrency is the maximum number of concurrent handlers. It defaults to 10. The next message can be
+	// received while the previous acknowledgement is in flight.
 	Concurrency int
-	// Visibility is after how long others have the messages of a consumer that is gone. It renews
-	// them by itself, however long they take. A handler that is cut off from the server goes on
-	// for so long. Default 30 s, and for a handler that is cut off what the queue says, if that is
-	// longer.
+	// Visibility is the visibility timeout, which is extended while a handler runs. It defaults to 30 s. It also
+	// limits how long a handler runs while disconnected, which defaults to the queue's setting if that is longer.
 	Visibility time.Duration
-	// Backoff is how long a message waits that failed, by its deliveries so far. Default about a
-	// second, twice as long each time, up to 5 min: those that failed together come back apart.
+	// Backoff returns the retry delay for a failed message. By default, it starts at about 1 s and doubles up to 5
+	// min, with jitter.
 	Backoff func(deliveries int) time.Duration
-	// Grace is how long handlers may go on once the context has ended, before theirs end too.
-	// Default 30 s. While the server is away Consume goes on for the Visibility and 10 s after that, to tell it what they did.
+	// Grace is how long handlers can keep running after the context is done. It defaults to 30 s. During an
+	// outage, Consume then tries to report their results for up to Visibility plus 10 s.
 	Grace time.Duration
-	// OnError is told why a message was given back, or could not be acknowledged. Default nobody.
+	// OnError, if set, is called when a handler fails or a message cannot be settled.
 	OnError func(*Message, error)
 }
 
@@ -50,14 +48,14 @@ func (o *ConsumeOptions) withDefaults() ConsumeOptions {
 	return c
 }
 
-// backoffOfWork is about how long work rests that has failed for the nth time.
+// backoffOfWork returns the default retry delay after the nth failure.
 func backoffOfWork(n int) time.Duration {
 	pause := min(time.Second<<min(max(n-1, 0), 10), 5*time.Minute)
 	return pause*3/4 + jitter(pause/2)
 }
 
-// Permanent marks an error of a handler as one that no further attempt mends: the message is a dead letter at once, and says why.
-// See NackOptions.DeadLetter. Mark errors once all nodes of the cluster run this version: older ones have the message come again.
+// Permanent wraps a handler's error so that the message is dead-lettered immediately, with the error as its
+// reason. See NackOptions.DeadLetter. If any node is too old to support this, the message is retried instead.
 func Permanent(err error) error {
 	if err == nil {
 		return nil
@@ -69,34 +67,32 @@ type permanentError struct{ error }
 
 func (e *permanentError) Unwrap() error { return e.error }
 
-// PanicError is what a handler has panicked with.
+// PanicError is the error for a handler that panicked.
 type PanicError struct {
-	// Value is what it panicked with, and Stack where.
+	// Value is the panic value, and Stack is the stack trace.
 	Value any
 	Stack []byte
 }
 
 func (e *PanicError) Error() string { return fmt.Sprintf("the handler panicked: %v", e.Value) }
 
-// Consume has a function deal with the queue's messages until the context ends, and returns once
-// it has ended for all that it was given.
+// Consume calls handler for each message until ctx is done, and then waits for running handlers.
 //
 //	err := ns.Queue("mails").Consume(ctx, func(ctx context.Context, m *flotilla.Message) error {
 //		return mailer.Send(ctx, m.Body)
 //	}, nil)
 //
-// A message is acknowledged if the function returns nil, unless it has settled it itself. If it returns an error, or panics, the
-// message comes again after a while, and may be a dead letter in the end: see QueueSettings and Permanent. The
-// server is told either over any outage, until it answers: for nine minutes, or as long as the queue gives a message, if that is longer.
+// If the handler returns nil, the message is acknowledged, unless the handler has already settled it. If it
+// fails or panics, the message is retried with backoff and may be dead-lettered (see QueueSettings and
+// Permanent). Acks and nacks are retried for nine minutes, or for the visibility timeout if that is longer.
 //
-// The function's context ends when the message is lost. While the server cannot be reached it goes
-// on for as long as the queue gives a message, although others may have it after 30 s: what was done
-// by then need not be done again if they do not.
+// The handler's context is canceled when the message is lost. While disconnected, a handler can run for the
+// queue's visibility timeout, although the message may be redelivered after 30 s. If it is not, the work
+// counts.
 //
-// When the context ends nothing more is received, and messages that nobody has begun with go back
-// at once. It returns an error only if a mistake keeps it from getting messages from the start, such
-// as ErrPermissionDenied, or it can never get any again, as with a credential that has been unknown
-// for minutes. Outages are waited for, and refusals that pass, as while the tenant is suspended.
+// When ctx is done, Consume stops receiving and immediately returns unstarted messages to the queue. It retries
+// outages and temporary errors. It fails only on a configuration error at startup, such as ErrPermissionDenied,
+// or on a permanent error. See the package documentation.
 func (q *Queue) Consume(ctx context.Context, handler func(context.Context, *Message) error, opts *ConsumeOptions) error {
 	c := &consumer{queue: q, handler: handler, opts: opts.withDefaults(), held: make(map[*Message]*handling)}
 	c.slots, c.settling = make(chan struct{}, c.opts.Concurrency), make(chan struct{}, c.opts.Concurrency)
@@ -125,18 +121,18 @@ type consumer struct {
 	queue   *Queue
 	handler func(context.Context, *Message) error
 	opts    ConsumeOptions
-	slots   chan struct{} // holds a token for each message that is asked for, or that a handler has
-	// settling holds a token for each message that is being acknowledged or given back. The next one is
-	// received meanwhile: the server can write both to its log at once.
+	slots   chan struct{} // one token per message being requested or handled
+	// settling has one token per pending ack or nack. The next receive overlaps with it, so that the server can
+	// commit both in one log write.
 	settling chan struct{}
-	// working lasts until all handlers have ended.
-	working  context.Context //nolint:containedctx // it is that of all that the consumer does
+	// working is canceled when all handlers have returned or the grace period ends.
+	working  context.Context //nolint:containedctx // shared by all handlers
 	handlers sync.WaitGroup
-	// received says that the server has let it receive.
+	// received is true once a receive has succeeded.
 	received atomic.Bool
-	// lasts has one for each receiver.
+	// lasts has one retry loop per receiver.
 	lasts [receivers]lasting
-	// own is the queue's own visibility, as far as is known, and asked when it was asked for last, in Unix nanoseconds.
+	// own caches the queue's visibility timeout, and asked is when it was last fetched, in Unix nanoseconds.
 	own, asked atomic.Int64
 	background sync.WaitGroup
 
@@ -144,18 +140,18 @@ type consumer struct {
 	held map[*Message]*handling
 }
 
-// handling is a message that a handler deals with.
+// handling is the state of a message whose handler is running.
 type handling struct {
 	lose context.CancelCauseFunc
-	// renewed is when its visibility began, at the earliest.
+	// renewed is a lower bound for the start of the current visibility timeout.
 	renewed time.Time
 }
 
-// receivers is how many requests for messages are on their way at once, while handlers get free one
-// by one: so nobody who is free waits for the answer to the request before.
+// receivers is the number of concurrent receive requests, so that a free handler does not have to wait for the
+// previous response.
 const receivers = 2
 
-// receiveAll receives for as long as the context lasts.
+// receiveAll runs the receivers until ctx is done or one fails.
 func (c *consumer) receiveAll(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -172,7 +168,7 @@ func (c *consumer) receiveAll(ctx context.Context) error {
 	return cmp.Or(errs...)
 }
 
-// receive receives until the context ends, or messages are refused.
+// receive receives messages until ctx is done or a fatal error occurs.
 func (c *consumer) receive(ctx context.Context, lasts *lasting) error {
 	defer lasts.over()
 	for {
@@ -188,7 +184,7 @@ func (c *consumer) receive(ctx context.Context, lasts *lasting) error {
 			c.begin(ctx, m)
 		}
 		if ctx.Err() != nil {
-			return nil // it was to end
+			return nil // normal shutdown
 		}
 		if err == nil {
 			lasts.works()
@@ -202,14 +198,14 @@ func (c *consumer) receive(ctx context.Context, lasts *lasting) error {
 	}
 }
 
-// receiveSome receives messages, and waits for the first one. The end of the context ends the waiting and
-// no request: its answer may have messages, which nobody else would get for long.
+// receiveSome waits for at least one message. Canceling ctx stops the wait but not a pending receive, whose
+// messages would otherwise stay invisible until they time out.
 func (c *consumer) receiveSome(ctx context.Context, most int) ([]*Message, error) {
 	for {
 		messages, err := c.queue.TryReceive(c.working, &ReceiveOptions{Max: most, Visibility: c.visibility()})
 		if err == nil {
 			c.received.Store(true)
-			for i := range c.lasts { // while the queue is empty this receiver keeps all slots, and no other one asks
+			for i := range c.lasts { // on an empty queue, this receiver holds all slots and the others are blocked
 				c.queue.client.health.works(&c.lasts[i])
 			}
 		}
@@ -222,8 +218,7 @@ func (c *consumer) receiveSome(ctx context.Context, most int) ([]*Message, error
 	}
 }
 
-// takeSlots takes one slot, which it waits for, and all others that are free. It returns 0 once
-// the context has ended.
+// takeSlots waits for a slot, and then acquires all free slots. It returns 0 if ctx is done.
 func (c *consumer) takeSlots(ctx context.Context) int {
 	select {
 	case <-ctx.Done():
@@ -239,7 +234,7 @@ func (c *consumer) takeSlots(ctx context.Context) int {
 	}
 }
 
-// begin has a message dealt with, which has a slot.
+// begin starts the handler for a message that holds a slot.
 func (c *consumer) begin(ctx context.Context, m *Message) {
 	c.handlers.Go(func() {
 		free := sync.OnceFunc(func() { <-c.slots })
@@ -284,13 +279,13 @@ func (c *consumer) begin(ctx context.Context, m *Message) {
 	})
 }
 
-// settleSlack is how much longer than its visibility a message may be valid, as the server counts from when it has the request.
+// settleSlack allows for the server starting the visibility timeout later than the client.
 const settleSlack = 10 * time.Second
 
 var errNotTold = errors.New("flotilla: the consumer stops, and the server could not be told of the message: it may come again")
 
-// giveBack has others get a message, or nobody. The plain options are for a cluster that does not take the others yet, because
-// not all of its nodes run this version.
+// giveBack nacks a message. It falls back to the plain options if the cluster's feature level does not support
+// opts.
 func (c *consumer) giveBack(receiving, ctx context.Context, m *Message, opts, plain NackOptions) {
 	c.settle(receiving, ctx, m, func(ctx context.Context) error {
 		err := m.NackWith(ctx, &opts)
@@ -301,8 +296,8 @@ func (c *consumer) giveBack(receiving, ctx context.Context, m *Message, opts, pl
 	})
 }
 
-// settle tells the server what became of a message, over any outage and refusal, until it answers. No time passes for the message
-// while no server runs, so only the server knows whether it is lost. Once the consumer receives no more there is less time for that.
+// settle sends an ack or nack, retrying through outages. Visibility timers pause while the cluster is down, so
+// only the server knows whether the receipt is still valid. Retries end sooner during shutdown.
 func (c *consumer) settle(receiving, ctx context.Context, m *Message, tell func(context.Context) error) {
 	most := max(c.handledFor(), requestKnownFor)
 	ctx, cancel := context.WithTimeout(ctx, most)
@@ -322,7 +317,7 @@ func (c *consumer) settle(receiving, ctx context.Context, m *Message, tell func(
 	}
 }
 
-// persist goes on with what has failed with an error, if it may yet succeed. most bounds each attempt.
+// persist retries do if err is recoverable. most is the timeout per attempt.
 func (c *consumer) persist(ctx context.Context, err error, most time.Duration, do func(context.Context) error) error {
 	lasts := c.queue.client.newLasting(true)
 	defer lasts.over()
@@ -333,34 +328,34 @@ func (c *consumer) persist(ctx context.Context, err error, most time.Duration, d
 	return c.queue.client.persist(ctx, most, lasts, do)
 }
 
-// handle calls the handler, whose panic is an error.
+// handle runs the handler, converting a panic to an error.
 func (c *consumer) handle(ctx context.Context, m *Message) (err error) {
 	defer recovered(&err)
 	return c.handler(ctx, m)
 }
 
-// recovered makes a panic the error of the function that defers it.
+// recovered converts a panic to a PanicError. It must be deferred.
 func recovered(err *error) {
 	if value := recover(); value != nil {
 		*err = &PanicError{Value: value, Stack: debug.Stack()}
 	}
 }
 
-// visibilityAsked is the default of ConsumeOptions.Visibility. What the queue says may be too short to be
-// renewed in time, or so long that nobody would get the messages of one that is gone.
+// visibilityAsked is the default for ConsumeOptions.Visibility. The queue's setting could be too short to
+// extend in time, or so long that it strands a dead consumer's messages.
 const visibilityAsked = 30 * time.Second
 
 func (c *consumer) visibility() time.Duration { return cmp.Or(c.opts.Visibility, visibilityAsked) }
 
-// handledFor is for how long a handler may go on that is cut off from the server.
+// handledFor returns how long a handler may run while disconnected.
 func (c *consumer) handledFor() time.Duration {
 	return max(c.visibility(), time.Duration(c.own.Load()))
 }
 
-// ownLasts is for how long the queue's own visibility is taken to be as it was.
+// ownLasts is how long the queue's visibility timeout is cached.
 const ownLasts = time.Minute
 
-// learnVisibility has the queue's own visibility found out, unless the caller has said what counts.
+// learnVisibility refreshes the queue's visibility timeout in the background, unless the caller set one.
 func (c *consumer) learnVisibility() {
 	now, asked := time.Now().UnixNano(), c.asked.Load()
 	if c.opts.Visibility != 0 || now-asked < int64(ownLasts) || !c.asked.CompareAndSwap(asked, now) {
@@ -373,8 +368,7 @@ func (c *consumer) learnVisibility() {
 	})
 }
 
-// renew keeps the messages that are held from others, all of them at once, and ends the work on
-// those that are lost.
+// renew periodically extends all held messages, and cancels the handlers of lost messages.
 func (c *consumer) renew() {
 	every := max(c.visibility()/3, time.Millisecond)
 	timer := time.NewTimer(every)
@@ -389,7 +383,7 @@ func (c *consumer) renew() {
 		next := every
 		for part := range slices.Chunk(held, gatheredMax) {
 			if !c.extend(part, lostAt) {
-				next = every / 5 // so that it is renewed soon after an outage
+				next = every / 5 // retry soon after an outage
 			}
 		}
 		_, lostAt = c.holds()
@@ -397,8 +391,7 @@ func (c *consumer) renew() {
 	}
 }
 
-// holds returns the messages that handlers have, and when the next one of them is lost unless it is renewed. The work on
-// those that are lost already ends.
+// holds returns the held messages and their earliest deadline. It cancels the handlers of lost messages.
 func (c *consumer) holds() (held []*Message, lostAt time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -422,7 +415,7 @@ func (c *consumer) holds() (held []*Message, lostAt time.Time) {
 	return held, lostAt
 }
 
-// extend renews messages. It is false if the server could not be asked, until some time at most.
+// extend extends the messages' visibility timeout. It returns false if the request fails or times out.
 func (c *consumer) extend(held []*Message, until time.Time) bool {
 	receipts := make([]string, len(held))
 	for i, m := range held {
@@ -443,7 +436,7 @@ func (c *consumer) extend(held []*Message, until time.Time) bool {
 	for i, m := range held {
 		h := c.held[m]
 		switch {
-		case h == nil, m.settled.Load(): // it was dealt with
+		case h == nil, m.settled.Load(): // already handled
 		case errs[i] == nil:
 			h.renewed = asked
 		default:

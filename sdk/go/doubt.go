@@ -9,35 +9,33 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// A server may be reached that cannot reach the others. It answers, but never with
-// what was asked for, so it is left as if it were down.
+// A node that is partitioned from the cluster still responds, but only with errors. The client fails over as if
+// the node were down.
 const (
-	// doubtfulMax is how many such answers in a row a call takes from an endpoint.
+	// doubtfulMax is the number of consecutive leader errors after which a call fails over.
 	doubtfulMax = 2
-	// doubtedMax is for how long calls may end at an endpoint for such answers, or
-	// because their time was over, while none gets through. It is longer than it takes
-	// to elect a leader.
+	// doubtedMax is how long an endpoint can return only leader errors and timeouts before the client fails over.
+	// It is longer than a leader election.
 	doubtedMax = 2 * time.Second
-	// doubtEvery is how often endpoints are left for this at most. Where no leader is
-	// to be had anywhere, to go from one to the next helps nobody.
+	// doubtEvery is the minimum interval between these failovers, which do not help if there is no leader at all.
 	doubtEvery = time.Second
 )
 
-// A visitor is a call that makes its attempts at endpoints.
+// An attemptTracker reports the outcomes of a call's attempts to the endpoints.
 type visitor struct {
 	all      *endpoints
 	place    int
-	doubtful int // answers in a row from there
+	doubtful int // consecutive leader errors from this endpoint
 }
 
-// visit begins an attempt at an endpoint.
+// visit starts an attempt on an endpoint.
 func (v *visitor) visit(place int) {
 	if place != v.place {
 		v.place, v.doubtful = place, 0
 	}
 }
 
-// ended tells how the attempt ended: nil that the endpoint reached who leads.
+// ended records the attempt's outcome. A nil error means that the endpoint reached the leader.
 func (v *visitor) ended(err error) {
 	v.all.health.attempted(err)
 	if err == nil {
@@ -58,15 +56,14 @@ func (v *visitor) ended(err error) {
 	v.doubtful = 0
 }
 
-// trust notes that a call got through at an endpoint. It is on the way of every call.
+// trust records a success on an endpoint. It is on the hot path.
 func (e *endpoints) trust(place int) {
 	if e.doubted[place].Load() != nil {
 		e.doubted[place].Store(nil)
 	}
 }
 
-// doubt notes that a call did not get through at an endpoint, and leaves it if that has
-// been so for long, or is enough by itself.
+// doubt records a failure on an endpoint. It fails over if enough is set or the failures have lasted too long.
 func (e *endpoints) doubt(place int, enough bool) {
 	now := time.Now()
 	e.doubted[place].CompareAndSwap(nil, &now)
@@ -78,6 +75,6 @@ func (e *endpoints) doubt(place int, enough bool) {
 	defer e.mu.Unlock()
 	if now.Sub(e.doubtLeft) >= doubtEvery && e.moveOn(place) {
 		e.doubtLeft = now
-		e.doubted[place].Store(nil) // when it is gone to again, it is judged anew
+		e.doubted[place].Store(nil) // start afresh when it is next used
 	}
 }

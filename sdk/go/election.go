@@ -11,29 +11,27 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Elections is the elections of one namespace: one of many leads, and all know who.
+// Elections provides leader election within a namespace.
 type Elections struct {
 	client    *Client
 	namespace string
 }
 
-// CampaignOptions says how to stand for election.
+// CampaignOptions configures Elections.Campaign.
 type CampaignOptions struct {
 	// TTL, Notice and Lease are as in AcquireOptions.
 	TTL, Notice time.Duration
 	Lease       *Lease
 }
 
-// Campaign stands for election, and returns once this candidate leads: who stands longest does
-// next. The value is what all others are told, such as an address; up to 4,096 bytes. Who gives
-// up, as its context does, leaves the line; an outage ends no wait, as with Locks.Acquire. Lead
-// does the rest as well.
+// Campaign blocks until this candidate is the leader. Candidates are elected in FIFO order. The value, such as
+// an address, is visible to observers and can be up to 4,096 bytes. Cancellation and outages are handled as in
+// Locks.Acquire. Use Lead to also resign and campaign again automatically.
 func (e *Elections) Campaign(ctx context.Context, name string, value []byte, opts *CampaignOptions) (*Leadership, error) {
 	return e.campaign(ctx, name, value, opts, true, false)
 }
 
-// TryCampaign is Campaign without waiting: it returns ErrLockHeld at once if somebody else
-// leads.
+// TryCampaign is like Campaign, but returns ErrLockHeld immediately if there is already a leader.
 func (e *Elections) TryCampaign(ctx context.Context, name string, value []byte, opts *CampaignOptions) (*Leadership, error) {
 	return e.campaign(ctx, name, value, opts, false, false)
 }
@@ -68,9 +66,8 @@ func (e *Elections) campaign(ctx context.Context, name string, value []byte, opt
 	return &Leadership{taken, e.namespace}, nil
 }
 
-// Lead campaigns, does work while it leads, and resigns once the work has returned, with the
-// work's error. The work's context ends when the leadership is lost; the candidate then
-// campaigns again, for as long as ctx lasts, over any outage and refusals that pass.
+// Lead campaigns, calls work as the leader, resigns, and returns the error from work. If leadership is lost, it
+// cancels the context of work and campaigns again. It retries outages and temporary errors until ctx is done.
 //
 //	err := ns.Elections.Lead(ctx, "scheduler", []byte(address), nil, func(ctx context.Context, l *flotilla.Leadership) error {
 //		return schedule(ctx, l.Fence())
@@ -86,7 +83,7 @@ func (e *Elections) Lead(ctx context.Context, name string, value []byte, opts *C
 		cancel()
 		lost := l.Err() != nil
 		resigning, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveMax)
-		_ = l.Resign(resigning) // if that fails another one leads after the TTL
+		_ = l.Resign(resigning) // on failure, leadership expires after the TTL
 		cancel()
 		if !lost || ctx.Err() != nil {
 			return err
@@ -94,58 +91,57 @@ func (e *Elections) Lead(ctx context.Context, name string, value []byte, opts *C
 	}
 }
 
-// A Leadership is held. Safe for concurrent use.
+// A Leadership represents a won election. It is safe for concurrent use.
 type Leadership struct {
 	claim     *claim
 	namespace string
 }
 
-// Token is the fencing token: greater than that of every leader before.
+// Token returns the fencing token, which is higher than that of any previous leader.
 func (l *Leadership) Token() uint64 { return l.claim.token }
 
-// Fence has a write refused, with ErrFencingTokenStale, once this one does not lead any more.
+// Fence returns a fence that makes writes fail with ErrFencingTokenStale after leadership is lost.
 func (l *Leadership) Fence() *Fence { return l.claim.fence() }
 
-// Lost is closed when this one does not lead any more, before another one can: see Lock.Lost.
+// Lost returns a channel that is closed when leadership ends, before a successor is elected. See Lock.Lost.
 func (l *Leadership) Lost() <-chan struct{} { return l.claim.held.lost }
 
-// LostBy is when Lost is closed at the latest: see Lock.LostBy.
+// LostBy returns the time at which Lost will be closed unless the lease is renewed. See Lease.LostBy.
 func (l *Leadership) LostBy() time.Time { return l.claim.lease.LostBy() }
 
-// Err is why it does not lead any more: nil while it does, and after Resign.
+// Err returns why leadership was lost. It returns nil while leading and after Resign.
 func (l *Leadership) Err() error { return l.claim.held.reason() }
 
-// Context returns a context that ends when the leadership is lost, with Err as its cause. The
-// function must be called, as that of context.WithCancel.
+// Context returns a context that is canceled when leadership is lost, with Err as its cause. You must call the
+// cancel function.
 func (l *Leadership) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	return l.claim.held.context(parent)
 }
 
-// Proclaim changes the value that all others are told. It returns ErrFencingTokenStale if this
-// one does not lead any more.
+// Proclaim changes the leader's value. It returns ErrFencingTokenStale if leadership was lost.
 func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	c := l.claim.client
 	req := &flotillav1.ProclaimRequest{Namespace: l.namespace, RequestId: c.ids.next(), Name: l.claim.name, Token: l.Token(), Value: value}
 	return c.operate(ctx, l.namespace, req, nil)
 }
 
-// Resign gives the leadership up: call it once the leader's work has ended. If it fails another
-// one leads after the TTL. It returns what Lock.Release does.
+// Resign gives up leadership. Call it after the leader's work has stopped. If it fails, leadership expires
+// after the TTL. It returns the same errors as Lock.Release.
 func (l *Leadership) Resign(ctx context.Context) error { return l.claim.release(ctx) }
 
-// Leader is who leads. The zero Leader is nobody.
+// Leader describes an election's leader. The zero value means that there is no leader.
 type Leader struct {
-	// Token is the leader's fencing token, 0 if nobody leads.
+	// Token is the leader's fencing token, or 0 if there is no leader.
 	Token uint64
-	// Value is what the leader has said of itself last.
+	// Value is the leader's most recently published value.
 	Value []byte
-	// Lease is the lease that it leads on.
+	// Lease is the leader's lease ID.
 	Lease int64
-	// Since is when it began to lead.
+	// Since is when it became leader.
 	Since time.Time
 }
 
-// Leader tells who leads.
+// Leader returns the current leader.
 func (e *Elections) Leader(ctx context.Context, name string) (Leader, error) {
 	response, err := readAgain(ctx, e.client, &flotillav1.LeaderRequest{Namespace: e.namespace, Name: name}, e.client.elections.Leader)
 	return leaderOf(response), err
@@ -159,10 +155,9 @@ func leaderOf(response *flotillav1.LeaderResponse) Leader {
 	return Leader{Token: l.GetToken(), Value: l.GetValue(), Lease: l.GetLease(), Since: l.GetSince().AsTime()}
 }
 
-// Observe visits who leads, and then each time that another one does, nobody, or the leader says
-// something else, until the context ends or the loop does. Who is slow sees the newest state and
-// not all between; none comes twice in a row. It goes on by itself when a connection is lost, and
-// over refusals that pass. An error is the last thing that it yields.
+// Observe yields the current leader, and again whenever the leader or its value changes, until ctx is done. A
+// slow caller may miss intermediate states, but never gets the same state twice in a row. Outages and temporary
+// errors are retried. Iteration stops after an error.
 func (e *Elections) Observe(ctx context.Context, name string) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
 		err := followVersions(ctx, e.client, e.client.newLasting(false), func(known *uint64, wait *durationpb.Duration) *flotillav1.LeaderRequest {

@@ -18,39 +18,37 @@ import (
 )
 
 const (
-	// leadersMax bounds the namespaces whose leaders are known.
+	// leadersMax limits the size of the leader cache.
 	leadersMax = 1024
-	// shunFor is for how long an endpoint that failed is not gone to because it leads:
-	// others may reach it where this client does not.
+	// shunFor is how long leader hints for a failed endpoint are ignored. Its peers may reach it when we cannot.
 	shunFor = 5 * time.Second
 )
 
-// endpoints are the servers of a client, any of which serves everything. Requests go
-// to the present one, and on to the next when it fails; those for a namespace whose
-// leader is known, and is one of them, go there, which saves a hop. What failed is
-// tried again, if it may be, by the caller. An endpoint is known by its place.
+// endpoints selects a server for each request. Requests go to the current endpoint, which advances on failure.
+// If a namespace's leader is a known endpoint, its requests go there to save a hop. Callers handle retries.
+// Endpoints are identified by index.
 type endpoints struct {
 	client connect.HTTPClient
 	urls   []*url.URL
-	hosts  []string // by place: what find compares
-	// known changes seldom and is read by every call, so it is replaced as a whole.
+	hosts  []string // normalized URLs for find
+	// known is copy-on-write, because every call reads it and it rarely changes.
 	known atomic.Pointer[knownEndpoints]
-	// doubted is, by place, since when no call got through there; nil if one did.
+	// doubted records when each endpoint started failing, or nil after a success.
 	doubted []atomic.Pointer[time.Time]
-	// mistaken tells, by place, that the last request failed by a mistake.
+	// mistaken records whether each endpoint's last request failed with a configError.
 	mistaken []atomic.Bool
-	support  []streamSupport // by place
+	support  []streamSupport // per endpoint
 	health   *health
 
-	mu        sync.Mutex  // of those who replace known
-	shun      []time.Time // by place: until when it is not gone to as a leader
-	doubtLeft time.Time   // when one was left for a doubt
+	mu        sync.Mutex  // serializes updates to known
+	shun      []time.Time // per endpoint: ignore leader hints until this time
+	doubtLeft time.Time   // the last failover from a suspected partition
 }
 
-// knownEndpoints is where requests go.
+// knownEndpoints is a snapshot of the routing state.
 type knownEndpoints struct {
 	present int
-	leaders map[string]int // places by namespace
+	leaders map[string]int // endpoint index by namespace
 }
 
 func newEndpoints(client connect.HTTPClient, addresses []string) *endpoints {
@@ -69,11 +67,10 @@ func newEndpoints(client connect.HTTPClient, addresses []string) *endpoints {
 	return e
 }
 
-// present is the endpoint that requests go to.
+// present returns the current endpoint.
 func (e *endpoints) present() int { return e.known.Load().present }
 
-// leader is the endpoint that leads a namespace as far as is known, or the present
-// one.
+// leader returns the endpoint of a namespace's leader if known, or else the current endpoint.
 func (e *endpoints) leader(namespace string) int {
 	known := e.known.Load()
 	if place, ok := known.leaders[namespace]; ok {
@@ -82,10 +79,10 @@ func (e *endpoints) leader(namespace string) int {
 	return known.present
 }
 
-// Do implements connect.HTTPClient: it asks the present endpoint.
+// Do implements connect.HTTPClient using the current endpoint.
 func (e *endpoints) Do(req *http.Request) (*http.Response, error) { return e.ask(e.present(), req) }
 
-// An endpoint is one of several.
+// An endpoint sends requests to one specific server.
 type endpoint struct {
 	all   *endpoints
 	place int
@@ -94,7 +91,7 @@ type endpoint struct {
 // Do implements connect.HTTPClient.
 func (e endpoint) Do(req *http.Request) (*http.Response, error) { return e.all.ask(e.place, req) }
 
-// ask sends a request, which was made out to the first endpoint, to one of them.
+// ask sends req to an endpoint, rewriting its URL, which is based on the first endpoint.
 func (e *endpoints) ask(place int, req *http.Request) (*http.Response, error) {
 	if target := e.urls[place]; place != 0 {
 		u := *req.URL
@@ -115,7 +112,7 @@ func (e *endpoints) ask(place int, req *http.Request) (*http.Response, error) {
 	switch {
 	case errors.Is(err, errHeldBack):
 		e.support[place].holdsBack()
-	case wrong != nil && wrong.final: // the request's own: another endpoint takes it no more
+	case wrong != nil && wrong.final: // every endpoint would reject this request
 	case err != nil && req.Context().Err() == nil:
 		e.leave(place)
 		err = e.noteMistake(place, wrong, err)
@@ -128,7 +125,7 @@ func (e *endpoints) ask(place int, req *http.Request) (*http.Response, error) {
 	return response, nil
 }
 
-// judge is what an answer says that is none, if so; then it is closed.
+// judge returns an error and closes the body if the response is not a usable API response.
 func (e *endpoints) judge(place int, req *http.Request, response *http.Response) error {
 	err := error(nil)
 	if wrong := answerMistake(req.URL, response); wrong != nil {
@@ -142,8 +139,8 @@ func (e *endpoints) judge(place int, req *http.Request, response *http.Response)
 	return err
 }
 
-// noteMistake returns the error of a request: wrong, unless that is nil. It is final once
-// no endpoint is left that had not one of its own.
+// noteMistake returns wrong if it is set, and err otherwise. The error is final once all endpoints are
+// misconfigured.
 func (e *endpoints) noteMistake(place int, wrong *mistake, err error) error {
 	e.mistaken[place].Store(wrong != nil)
 	if wrong == nil {
@@ -157,8 +154,7 @@ func (e *endpoints) noteMistake(place int, wrong *mistake, err error) error {
 	return &told
 }
 
-// noteFailure leaves an endpoint if an error of it tells that it stops, or that the
-// connection to it is gone.
+// noteFailure fails over if err shows that the endpoint is shutting down or disconnected.
 func (e *endpoints) noteFailure(place int, err error) {
 	var failed *Error
 	if !errors.As(err, &failed) {
@@ -170,15 +166,14 @@ func (e *endpoints) noteFailure(place int, err error) {
 	}
 }
 
-// leave has requests go elsewhere. Of many calls that fail together on one endpoint
-// the first moves all.
+// leave fails over from an endpoint. If many calls fail together, only the first causes a switch.
 func (e *endpoints) leave(place int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.moveOn(place)
 }
 
-// moveOn needs mu. It reports whether there was anything that went to the endpoint.
+// moveOn routes requests away from an endpoint, and reports whether it was in use. The caller must hold e.mu.
 func (e *endpoints) moveOn(place int) bool {
 	e.shun[place] = time.Now().Add(shunFor)
 	known := *e.known.Load()
@@ -194,7 +189,7 @@ func (e *endpoints) moveOn(place int) bool {
 	return true
 }
 
-// goesTo reports whether anything goes to an endpoint.
+// goesTo reports whether any requests are routed to an endpoint.
 func (k *knownEndpoints) goesTo(place int) bool {
 	if k.present == place {
 		return true
@@ -207,8 +202,7 @@ func (k *knownEndpoints) goesTo(place int) bool {
 	return false
 }
 
-// learn takes over who leads namespaces. A server outside the client's configuration
-// is never gone to: it would be given the credential.
+// learn applies leader hints. It ignores unconfigured servers, which must never receive the credential.
 func (e *endpoints) learn(told []*flotillav1.NamespaceLeader) {
 	var news map[string]int
 	for _, leader := range told {
@@ -236,7 +230,7 @@ func (e *endpoints) learn(told []*flotillav1.NamespaceLeader) {
 	maps.Copy(leaders, known.leaders)
 	for namespace, place := range news {
 		if _, ok := leaders[namespace]; !ok && len(leaders) >= leadersMax {
-			for other := range leaders { // whichever comes: it is told again
+			for other := range leaders { // evict any entry; hints are repeated
 				delete(leaders, other)
 				break
 			}
@@ -247,7 +241,7 @@ func (e *endpoints) learn(told []*flotillav1.NamespaceLeader) {
 	e.known.Store(&known)
 }
 
-// find is the place of the endpoint of a base URL, and -1 if there is none.
+// find returns the index of the endpoint with a base URL, or -1.
 func (e *endpoints) find(address string) int {
 	u, err := url.Parse(address)
 	if err != nil {
@@ -256,8 +250,7 @@ func (e *endpoints) find(address string) int {
 	return slices.Index(e.hosts, hostOf(u))
 }
 
-// hostOf is what two URLs of one server have in common: "https://N1" and
-// "https://n1:443/" are the same.
+// hostOf normalizes a URL, so that "https://N1" and "https://n1:443/" are equal.
 func hostOf(u *url.URL) string {
 	port := u.Port()
 	if port == "" {

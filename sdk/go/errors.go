@@ -14,38 +14,34 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Error is an error that the server answered with, or that it could not be
-// asked.
+// Error is an error from the server, or a failure to reach it.
 type Error struct {
 	// Code is the RPC's status code.
 	Code connect.Code
-	// Reason says precisely why; REASON_UNSPECIFIED if the server was not
-	// reached.
+	// Reason identifies the cause. It is REASON_UNSPECIFIED if the server was not reached.
 	Reason flotillav1.Reason
-	// Message says what, why and what to try.
+	// Message is a human-readable description.
 	Message string
-	// Metadata are facts about the reason.
+	// Metadata contains details that depend on the reason.
 	Metadata map[string]string
-	// RetryAfter is when to try again at the earliest; 0 if the server did
-	// not say.
+	// RetryAfter is the minimum delay before a retry, or 0 if unspecified.
 	RetryAfter time.Duration
 
 	// unknown is whether a mutation may have been applied.
 	unknown bool
-	// mistake is whether it comes of one that no further attempt can mend.
+	// mistake is true for a configuration error that a retry cannot fix.
 	mistake bool
-	// cut is the end of a stream that it comes of, with the errors of all other calls on it.
+	// cut is shared by the errors of all calls that failed with the same stream.
 	cut   *cut
 	cause error
 }
 
-// cut is one end of a stream; its address tells it from others.
+// cut identifies one stream failure by its address.
 type cut struct{ _ byte }
 
 func (e *Error) Error() string { return "flotilla: " + e.Message + e.lockKind() }
 
-// lockKind says of what kind a lock is that was asked for as one of another kind: the advice of
-// the message is to ask for that one.
+// lockKind describes the lock's actual kind, as a suffix for LOCK_DIFFERS messages.
 func (e *Error) lockKind() string {
 	kind := e.Metadata["kind"]
 	switch {
@@ -60,7 +56,7 @@ func (e *Error) lockKind() string {
 	}
 }
 
-// Unwrap returns what kept the server from being asked, if that is it.
+// Unwrap returns the underlying error, such as a network error, if any.
 func (e *Error) Unwrap() error { return e.cause }
 
 // Is makes errors.Is work with this package's sentinels.
@@ -69,91 +65,89 @@ func (e *Error) Is(target error) bool {
 	return ok && flotillav1.Reason(r) == e.Reason
 }
 
-// reason is a sentinel: an error of this reason.
+// reason is a sentinel that matches any Error with that reason.
 type reason flotillav1.Reason
 
 func (r reason) Error() string { return "flotilla: " + flotillav1.Reason(r).String() }
 
-// The reasons that programs test for, with errors.Is.
+// Sentinel errors for use with errors.Is.
 const (
-	// ErrKeyNotFound says that the key does not exist.
+	// ErrKeyNotFound means that the key does not exist.
 	ErrKeyNotFound = reason(flotillav1.Reason_REASON_KEY_NOT_FOUND)
-	// ErrKeyExists says that the key exists, and had not to.
+	// ErrKeyExists means that the key was required to be absent, but exists.
 	ErrKeyExists = reason(flotillav1.Reason_REASON_KEY_EXISTS)
-	// ErrNotANumber says that KV.Add cannot add to what the key has.
+	// ErrNotANumber means that KV.Add found a value that is not an integer.
 	ErrNotANumber = reason(flotillav1.Reason_REASON_NOT_A_NUMBER)
-	// ErrNumberOverflow says that a sum of KV.Add does not fit into an int64.
+	// ErrNumberOverflow means that the result of KV.Add would overflow an int64.
 	ErrNumberOverflow = reason(flotillav1.Reason_REASON_NUMBER_OVERFLOW)
-	// ErrRevisionMismatch says that the key was changed since it was read.
+	// ErrRevisionMismatch means that the key was changed since it was read.
 	ErrRevisionMismatch = reason(flotillav1.Reason_REASON_REVISION_MISMATCH)
-	// ErrRevisionInFuture says that the namespace has no such revision yet.
+	// ErrRevisionInFuture means that the namespace has no such revision yet.
 	ErrRevisionInFuture = reason(flotillav1.Reason_REASON_REVISION_IN_FUTURE)
-	// ErrNamespaceNotFound says that the tenant has no such namespace.
+	// ErrNamespaceNotFound means that the tenant has no such namespace.
 	ErrNamespaceNotFound = reason(flotillav1.Reason_REASON_NAMESPACE_NOT_FOUND)
-	// ErrAlreadyExists says that a namespace of this name exists.
+	// ErrAlreadyExists means that a namespace with this name exists.
 	ErrAlreadyExists = reason(flotillav1.Reason_REASON_ALREADY_EXISTS)
-	// ErrLeaseNotFound says that the lease does not exist or has expired.
+	// ErrLeaseNotFound means that the lease does not exist or has expired.
 	ErrLeaseNotFound = reason(flotillav1.Reason_REASON_LEASE_NOT_FOUND)
-	// ErrLeaseExists says that a lease of this id exists.
+	// ErrLeaseExists means that a lease with this ID exists.
 	ErrLeaseExists = reason(flotillav1.Reason_REASON_LEASE_EXISTS)
-	// ErrWatchStalled says that the server ended a watch because its events were
-	// not taken. Watches of this package go on by themselves.
+	// ErrWatchStalled means that the server closed a watch whose events were not read. The SDK resumes
+	// automatically.
 	ErrWatchStalled = reason(flotillav1.Reason_REASON_STREAM_STALLED)
-	// ErrLockHeld says that somebody else has the lock.
+	// ErrLockHeld means that another caller holds the lock.
 	ErrLockHeld = reason(flotillav1.Reason_REASON_LOCK_HELD)
-	// ErrLockDiffers says that the lock is held as one of another kind, or of other permits.
+	// ErrLockDiffers means that the lock is held with a different kind or number of permits.
 	ErrLockDiffers = reason(flotillav1.Reason_REASON_LOCK_DIFFERS)
-	// ErrFencingTokenStale says that the lock is no longer held.
+	// ErrFencingTokenStale means that the lock is no longer held.
 	ErrFencingTokenStale = reason(flotillav1.Reason_REASON_FENCING_TOKEN_STALE)
-	// ErrReceiptStale says that a message was not acknowledged in time, or was settled before.
+	// ErrReceiptStale means that a message was not acknowledged in time, or was settled before.
 	ErrReceiptStale = reason(flotillav1.Reason_REASON_RECEIPT_STALE)
-	// ErrScheduleNotFound says that there is no schedule of this name.
+	// ErrScheduleNotFound means that the schedule does not exist.
 	ErrScheduleNotFound = reason(flotillav1.Reason_REASON_SCHEDULE_NOT_FOUND)
-	// ErrInstanceNotFound says that the service has no such instance.
+	// ErrInstanceNotFound means that the service has no such instance.
 	ErrInstanceNotFound = reason(flotillav1.Reason_REASON_INSTANCE_NOT_FOUND)
-	// ErrNameTaken says that another process has taken the name of an instance or a worker.
+	// ErrNameTaken means that another process has taken the name of an instance or a worker.
 	ErrNameTaken = reason(flotillav1.Reason_REASON_NAME_TAKEN)
-	// ErrConfigNotFound says that there is no such configuration document, or version.
+	// ErrConfigNotFound means that there is no such configuration document, or version.
 	ErrConfigNotFound = reason(flotillav1.Reason_REASON_CONFIG_NOT_FOUND)
-	// ErrVersionMismatch says that another version of a document was published meanwhile.
+	// ErrVersionMismatch means that the document or queue was changed concurrently.
 	ErrVersionMismatch = reason(flotillav1.Reason_REASON_VERSION_MISMATCH)
-	// ErrRolloutDiffers says that another version is being rolled out than was named, or none.
+	// ErrRolloutDiffers means that the request does not name the version being rolled out.
 	ErrRolloutDiffers = reason(flotillav1.Reason_REASON_ROLLOUT_DIFFERS)
-	// ErrWorkGroupNotFound says that there is no work group of this name.
+	// ErrWorkGroupNotFound means that the work group does not exist.
 	ErrWorkGroupNotFound = reason(flotillav1.Reason_REASON_WORK_GROUP_NOT_FOUND)
-	// ErrWorkGroupDiffers says that the work group has another number of partitions.
+	// ErrWorkGroupDiffers means that the work group has a different number of partitions.
 	ErrWorkGroupDiffers = reason(flotillav1.Reason_REASON_WORK_GROUP_DIFFERS)
-	// ErrUnauthenticated says that the API key is not valid.
+	// ErrUnauthenticated means that the API key is not valid.
 	ErrUnauthenticated = reason(flotillav1.Reason_REASON_UNAUTHENTICATED)
-	// ErrPermissionDenied says that the API key does not allow this.
+	// ErrPermissionDenied means that the API key does not allow this.
 	ErrPermissionDenied = reason(flotillav1.Reason_REASON_PERMISSION_DENIED)
-	// ErrQuotaExceeded says that a limit of the tenant is reached.
+	// ErrQuotaExceeded means that the tenant has reached a rate limit or quota.
 	ErrQuotaExceeded = reason(flotillav1.Reason_REASON_QUOTA_EXCEEDED)
-	// ErrTooLarge says that a key, value or request is larger than allowed.
+	// ErrTooLarge means that a key, value or request is larger than allowed.
 	ErrTooLarge = reason(flotillav1.Reason_REASON_TOO_LARGE)
-	// ErrInvalid says that a field is missing, malformed or out of range.
+	// ErrInvalid means that a field is missing, malformed or out of range.
 	ErrInvalid = reason(flotillav1.Reason_REASON_INVALID_FIELD)
-	// ErrDuplicateKey says that a transaction writes a key twice.
+	// ErrDuplicateKey means that a transaction writes a key twice.
 	ErrDuplicateKey = reason(flotillav1.Reason_REASON_DUPLICATE_KEY)
-	// ErrAlreadyApplied says that a retried mutation had been applied, but its
-	// answer was too large to be kept.
+	// ErrAlreadyApplied means that a retried write was already applied, but its response was too large to store.
 	ErrAlreadyApplied = reason(flotillav1.Reason_REASON_ALREADY_APPLIED)
-	// ErrRequestIDReused says that the request id came with another mutation before, or
-	// from a caller with other permissions. Nothing was applied: take an id of its own for
-	// each mutation, and send it again only with the same one.
+	// ErrRequestIDReused means that the request ID was already used for a different write, or by a caller with
+	// different permissions. Nothing was applied. Use a unique ID for each write.
 	ErrRequestIDReused = reason(flotillav1.Reason_REASON_REQUEST_ID_REUSED)
-	// ErrTenantSuspended says that the tenant is suspended or is being deleted. Its data is as it was.
+	// ErrTenantSuspended means that the tenant is suspended or is being deleted. Its data is unchanged.
 	ErrTenantSuspended = reason(flotillav1.Reason_REASON_TENANT_SUSPENDED)
-	// ErrDiskFull says that the server takes no writes for want of space.
+	// ErrDiskFull means that the server rejects writes because its disk is nearly full.
 	ErrDiskFull = reason(flotillav1.Reason_REASON_DISK_FULL)
 )
 
-// ErrClosed says that the client was closed.
+// ErrClosed means that the client was closed.
 var ErrClosed = errors.New("flotilla: the client is closed")
 
-// CompactedError says that a revision was dropped by compaction.
+// CompactedError means that a revision was dropped by compaction.
 type CompactedError struct {
-	// CompactRevision is the oldest that can be read.
+	// CompactRevision is the oldest readable revision.
 	CompactRevision uint64
 	err             *Error
 }
@@ -163,14 +157,14 @@ func (e *CompactedError) Error() string { return e.err.Error() }
 // Unwrap returns the *Error.
 func (e *CompactedError) Unwrap() error { return e.err }
 
-// OutcomeUnknown reports whether the mutation that failed with err may have been
-// applied. It is false for errors that surely left everything as it was.
+// OutcomeUnknown reports whether the write that failed with err may have been applied. If it returns false,
+// nothing was changed.
 func OutcomeUnknown(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && e.unknown
 }
 
-// withoutDoubt is the error of what changes nothing, so that nothing was applied.
+// withoutDoubt clears the unknown-outcome flag, for the error of a read.
 func withoutDoubt(err error) error {
 	if e, ok := errors.AsType[*Error](err); ok {
 		e.unknown = false
@@ -178,7 +172,7 @@ func withoutDoubt(err error) error {
 	return err
 }
 
-// fromProto is an error of one operation.
+// fromProto converts the error of a single operation.
 func fromProto(p *flotillav1.Error) error {
 	e := &Error{
 		Code: connect.Code(p.GetCode()), Reason: p.GetInfo().GetReason(),
@@ -189,14 +183,13 @@ func fromProto(p *flotillav1.Error) error {
 	return e.typed()
 }
 
-// fromConnect is an error of a whole RPC, or of a whole pipeline: there it comes
-// after the answers to all operations that the server began, so what it says of
-// the outcome holds for those that were sent and not answered.
+// fromConnect converts the error of an RPC or pipeline. The server responds to every operation that it started
+// before it fails a pipeline, so the error's outcome applies to all remaining operations.
 func fromConnect(err error) error {
 	if wrong, ok := errors.AsType[*mistake](err); ok {
 		e := &Error{Code: connect.CodeUnavailable, Message: wrong.Error(), mistake: wrong.final, cause: wrong}
 		if wrong.final {
-			e.Code = cmp.Or(wrong.code, connect.CodeFailedPrecondition) // to try again is no use
+			e.Code = cmp.Or(wrong.code, connect.CodeFailedPrecondition) // not retryable
 		}
 		return e
 	}
@@ -218,8 +211,7 @@ func fromConnect(err error) error {
 		}
 	}
 	if e.Reason == flotillav1.Reason_REASON_UNSPECIFIED {
-		// Not an error of the server's table: the connection, a proxy, or a
-		// request that could not be decoded.
+		// Without a reason, the error comes from the connection, a proxy, or an undecodable request.
 		if !connect.IsWireError(err) {
 			e.Code = codeOfConnection(e.Code)
 		}
@@ -232,15 +224,15 @@ func fromConnect(err error) error {
 	return e.typed()
 }
 
-// isNotText reports whether a request could not be encoded, which is so if a text in it is not UTF-8. The library takes that for a
-// fault of its own; the same would be said at the next attempt.
+// isNotText reports whether a request could not be encoded because a string is not UTF-8. Connect reports this
+// as an internal error, but a retry cannot help.
 func isNotText(err error) bool {
 	failed, ok := errors.AsType[*connect.Error](err)
 	return ok && !connect.IsWireError(err) && strings.HasPrefix(failed.Message(), "marshal message")
 }
 
-// codeOfConnection is the code of an error that came from no server. For an
-// answer that was cut off the library blames the caller, or a bug.
+// codeOfConnection corrects the code of a transport error. Connect reports truncated responses as invalid or
+// internal.
 func codeOfConnection(code connect.Code) connect.Code {
 	switch code {
 	case connect.CodeInvalidArgument, connect.CodeInternal, connect.CodeUnknown:
@@ -250,7 +242,7 @@ func codeOfConnection(code connect.Code) connect.Code {
 	}
 }
 
-// typed gives the reasons with a type of their own that type.
+// typed wraps e in a more specific error type, if its reason has one.
 func (e *Error) typed() error {
 	if e.Reason != flotillav1.Reason_REASON_REVISION_COMPACTED {
 		return e
@@ -259,7 +251,7 @@ func (e *Error) typed() error {
 	return &CompactedError{CompactRevision: revision, err: e}
 }
 
-// unreachable says that the server was not reached, or its answer did not come.
+// unreachable returns the error for a failed connection or lost response.
 func unreachable(cause error, unknown bool) *Error {
 	return &Error{
 		Code: connect.CodeUnavailable, Message: fmt.Sprintf("the server cannot be reached: %v", cause),
@@ -267,7 +259,7 @@ func unreachable(cause error, unknown bool) *Error {
 	}
 }
 
-// interrupted says that the call's context or time ended first.
+// interrupted returns the error for a call that was canceled or timed out.
 func interrupted(why, err error, unknown bool) *Error {
 	code := connect.CodeCanceled
 	if errors.Is(err, context.DeadlineExceeded) {
@@ -276,8 +268,7 @@ func interrupted(why, err error, unknown bool) *Error {
 	return &Error{Code: code, Message: fmt.Sprintf("the call was given up: %v", why), unknown: unknown, cause: err}
 }
 
-// tooManyToOrder is the client's own: an answer that is not in key order cannot
-// be continued.
+// tooManyToOrder returns the error for a range that cannot be paginated because it is not in key order.
 func tooManyToOrder() error {
 	return &Error{
 		Code: connect.CodeInvalidArgument, Reason: flotillav1.Reason_REASON_TOO_LARGE,
@@ -285,7 +276,7 @@ func tooManyToOrder() error {
 	}
 }
 
-// notFound is the client's own: a read of one key that does not exist.
+// notFound returns the error for a missing key.
 func notFound(key string) error {
 	return &Error{
 		Code: connect.CodeNotFound, Reason: flotillav1.Reason_REASON_KEY_NOT_FOUND,

@@ -11,15 +11,14 @@ import (
 	"time"
 )
 
-// examineMax bounds the time for finding out how a server is to be spoken to.
+// examineMax is the timeout for diagnosing a connection failure.
 const examineMax = 3 * time.Second
 
-// examine finds out what is wrong with the way to a server that broke a connection off
-// without saying why, as servers do that are spoken to in a protocol they do not know. It
-// asks for nothing and shows no credential. Nil says that nothing is wrong, or unknown.
+// examine looks for a protocol or TLS mismatch after a server closed a connection without explanation. It sends
+// no credential or API request. It returns nil if it finds no cause.
 func (c *httpClient) examine(req *http.Request) error {
 	if through, err := http.ProxyFromEnvironment(req); through != nil || err != nil {
-		return nil // there is no telling who it was
+		return nil // the proxy could be the cause
 	}
 	ctx, cancel := context.WithTimeout(req.Context(), examineMax)
 	defer cancel()
@@ -53,13 +52,13 @@ func addressOf(u *url.URL) string {
 	return strings.TrimPrefix(strings.TrimPrefix(hostOf(u), "https://"), "http://")
 }
 
-// speaksHTTP2 reports whether a server understands HTTP/2 where nothing is encrypted.
+// speaksHTTP2 reports whether a server supports HTTP/2 without TLS.
 func (c *httpClient) speaksHTTP2(ctx context.Context, address string) bool {
 	answer := c.hear(ctx, address, http2Preface)
 	return len(answer) >= len(http2Settings) && answer[3] == http2Settings[3]
 }
 
-// hear is how a server's answer to some words begins.
+// hear sends raw bytes on a new connection and returns the start of the response.
 func (c *httpClient) hear(ctx context.Context, address, words string) string {
 	conn, err := c.dial(ctx, address)
 	if err != nil {
@@ -74,8 +73,8 @@ func (c *httpClient) hear(ctx context.Context, address, words string) string {
 	return string(answer[:n])
 }
 
-// handshake is why a server does not let a client in by TLS, or why it speaks none. With
-// TLS 1.3 the server says it only once the client takes itself for let in.
+// handshake attempts a TLS handshake. It also reads a byte, because a TLS 1.3 server rejects a client only
+// after the client has finished its handshake.
 func (c *httpClient) handshake(ctx context.Context, address string) error {
 	plain, err := c.dial(ctx, address)
 	if err != nil {
@@ -95,20 +94,20 @@ func (c *httpClient) handshake(ctx context.Context, address string) error {
 		return err
 	}
 	if conn.ConnectionState().NegotiatedProtocol != "h2" {
-		return nil // it waits for a request
+		return nil // an HTTP/1.1 server sends nothing first
 	}
 	_, err = conn.Read(make([]byte, 1))
 	return err
 }
 
-// dial opens a connection for an examination, which ends with the context's deadline.
+// dial opens a diagnostic connection with the context's deadline.
 func (c *httpClient) dial(ctx context.Context, address string) (net.Conn, error) {
 	conn, err := c.connections.dial(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
 	if deadline, ok := ctx.Deadline(); ok {
-		_ = conn.SetDeadline(deadline) // else it is a reading that takes longer
+		_ = conn.SetDeadline(deadline) // best effort
 	}
 	return conn, nil
 }

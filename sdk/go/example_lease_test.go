@@ -9,7 +9,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// A worker registers itself for as long as it lives.
+// A worker advertises its address in a key that is deleted with its lease.
 func ExampleLeases_Hold() {
 	ctx, ns := context.Background(), wholeNamespace("hold")
 	lease, err := ns.Leases.Hold(ctx, 10*time.Second, nil)

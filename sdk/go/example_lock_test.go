@@ -8,8 +8,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// One of many workers writes the report, and the others wait for it. What a worker writes after
-// it has lost the lock is refused.
+// Only one worker writes the report at a time. Its writes are rejected after it loses the lock.
 func ExampleLocks_Acquire() {
 	ctx, ns := context.Background(), wholeNamespace("lock")
 	lock, err := ns.Locks.Acquire(ctx, "reports", nil)
@@ -36,7 +35,7 @@ func ExampleLocks_Acquire() {
 	// refused after it: true
 }
 
-// One of many schedulers works, and another one goes on when it ends.
+// Only one scheduler runs at a time, and another takes over when it stops.
 func ExampleElections_Lead() {
 	ctx, ns := context.Background(), wholeNamespace("lead")
 	err := ns.Elections.Lead(ctx, "scheduler", []byte("10.0.0.7:80"), nil, func(ctx context.Context, l *flotilla.Leadership) error {

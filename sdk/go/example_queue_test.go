@@ -9,8 +9,8 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// An order is written together with the message that tells of it: both are there, or none is. Who
-// deals with the message acknowledges it together with what has come of it.
+// The producer atomically stores an order and sends a message. The consumer atomically stores its result and
+// acknowledges the message.
 func ExampleOpSend() {
 	ctx, ns := context.Background(), wholeNamespace("outbox")
 	placed, err := ns.KV.Txn(ctx, flotilla.Txn{
@@ -58,7 +58,7 @@ func ExampleQueue_Consume() {
 	err := mails.Consume(ctx, func(_ context.Context, m *flotilla.Message) error {
 		fmt.Printf("%s, delivery %d\n", m.Body, m.Deliveries)
 		if m.Deliveries == 1 {
-			return errors.New("the mail server is away") // it comes again
+			return errors.New("the mail server is away") // the message is redelivered
 		}
 		stop()
 		return nil
@@ -81,7 +81,7 @@ func ExampleSchedules_Put() {
 	}
 	berlin, _ := time.LoadLocation("Europe/Berlin")
 	fmt.Println("next at", next.In(berlin).Format("15:04"))
-	if _, err := ns.Schedules.Run(ctx, "nightly"); err != nil { // now, too
+	if _, err := ns.Schedules.Run(ctx, "nightly"); err != nil { // also run it now
 		fmt.Println(err)
 		return
 	}

@@ -18,8 +18,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// devNode is the node that the examples talk to: a real one, started by the
-// first example that runs.
+// devNode is a real node for the examples, started on first use.
 type devNode struct {
 	once    sync.Once
 	err     error
@@ -90,10 +89,10 @@ func (n *devNode) stop() {
 	}
 }
 
-// namespace is the keys of a namespace of its own for an example.
+// namespace creates a namespace for an example and returns its KV.
 func namespace(name string) *flotilla.KV { return wholeNamespace(name).KV }
 
-// wholeNamespace is a namespace of its own for an example.
+// wholeNamespace creates a namespace for an example.
 func wholeNamespace(name string) *flotilla.Namespace {
 	exampleNode.once.Do(func() { exampleNode.err = exampleNode.start() })
 	if exampleNode.err != nil {

@@ -10,18 +10,18 @@ import (
 
 func ExampleKV_Watch() {
 	ctx, kv := context.Background(), namespace("watch")
-	// Read the configuration as it is ...
+	// Start from a known revision.
 	put, err := kv.Put(ctx, "config/color", []byte("blue"), nil)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	// ... while somebody changes it ...
+	// These changes happen before the watch starts.
 	_, _ = kv.Put(ctx, "config/color", []byte("green"), nil)
 	_, _ = kv.Put(ctx, "other", []byte("not watched"), nil)
 	_, _ = kv.Delete(ctx, "config/color", nil)
 
-	// ... and follow it from there: nothing is missed.
+	// Watching from the next revision still delivers them.
 	opts := &flotilla.WatchOptions{From: put.Revision + 1, PrevKV: true}
 	for event, err := range kv.Watch(ctx, flotilla.Prefix("config/"), opts) {
 		if err != nil {
@@ -47,7 +47,7 @@ func ExampleKV_WatchBatches() {
 		fmt.Println(err)
 		return
 	}
-	// A program that was away for too long is told from where it can go on.
+	// If the start revision was compacted, the error reports where to resume.
 	from := uint64(2)
 	for {
 		for batch, err := range kv.WatchBatches(ctx, flotilla.AllKeys(), &flotilla.WatchOptions{From: from}) {

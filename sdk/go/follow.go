@@ -9,15 +9,15 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// A message is a pointer to a message of the API.
+// A message is a pointer to a protobuf message.
 type message[M any] interface {
 	*M
 	proto.Message
 }
 
-// follow visits something of the server's that changes, such as who leads, and then each change of it, over any outage,
-// until visit wants no more (then it returns nil), the context ends, or it can never succeed, which lasts knows. request says
-// which state the caller has already, and for how long a call of its own waits for another; visit may be called with what it has.
+// follow calls visit with some server state, such as a leader, initially and after each change. It returns nil
+// when visit returns false, and an error when ctx is done or the retry loop gives up. request builds a query
+// from the last known state and a long-poll duration. visit may see the same state twice.
 func follow[Req, Res any, Question message[Req], Answer message[Res]](
 	ctx context.Context, c *Client, lasts *lasting, request func(wait *durationpb.Duration) *Req, call func(context.Context, *Req) (*Res, error), visit func(*Res) bool,
 ) error {
@@ -25,13 +25,13 @@ func follow[Req, Res any, Question message[Req], Answer message[Res]](
 	ask := func(wait *durationpb.Duration) (answer *Res, err error) {
 		err = c.persist(ctx, awaitMax, lasts, func(ctx context.Context) (err error) {
 			if answer, err = readAgain(ctx, c, request(wait), call); err != nil {
-				wait = nil // so that it is known at once when it works again
+				wait = nil // detect recovery immediately
 			}
 			return err
 		})
 		return answer, err
 	}
-	c.streamsTo(c.endpoints.present()) // it is known by the time that there is something to wait for
+	c.streamsTo(c.endpoints.present()) // probe now, so the result is ready for the first wait
 	answer, err := ask(nil)
 	if err != nil {
 		return err
@@ -62,7 +62,7 @@ func follow[Req, Res any, Question message[Req], Answer message[Res]](
 	return nil
 }
 
-// followVersions is follow where the states have numbers: none is visited twice in a row.
+// followVersions is like follow for versioned state, and skips repeated versions.
 func followVersions[Req, Res any, Question message[Req], Answer interface {
 	message[Res]
 	GetVersion() uint64

@@ -6,35 +6,35 @@ import (
 	"sync"
 )
 
-// A holding is something that is held until it is lost or given up, such as a lease or a lock.
+// A holding tracks ownership of a resource, such as a lease or lock, until it is lost or released.
 type holding struct {
-	// lost is closed when it is not held any more.
+	// lost is closed when ownership ends.
 	lost chan struct{}
 
 	mu    sync.Mutex
 	ended bool
 	err   error
-	// then is what is to be done at the end.
+	// then lists the callbacks to run when ownership ends.
 	then []*func(error)
 }
 
 func newHolding() *holding { return &holding{lost: make(chan struct{})} }
 
-// reason is why it is not held any more; nil while it is, and if it was given up.
+// reason returns why the resource was lost, or nil if it is held or was released.
 func (h *holding) reason() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.err
 }
 
-// over reports whether it is not held any more.
+// over reports whether ownership has ended.
 func (h *holding) over() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.ended
 }
 
-// end tells whoever waits that it is not held any more. The first reason stays.
+// end ends ownership and notifies waiters. Only the first call has an effect.
 func (h *holding) end(err error) {
 	h.mu.Lock()
 	if h.ended {
@@ -51,8 +51,7 @@ func (h *holding) end(err error) {
 	}
 }
 
-// onEnd has something done at the end, with the reason. It must not block. forget takes it
-// back.
+// onEnd registers a callback, which must not block. forget unregisters it.
 func (h *holding) onEnd(do func(error)) (forget func()) {
 	h.mu.Lock()
 	if h.ended {
@@ -69,7 +68,7 @@ func (h *holding) onEnd(do func(error)) (forget func()) {
 	}
 }
 
-// context returns a context that ends with it, with the reason as its cause.
+// context returns a context that is canceled when ownership ends, with the reason as its cause.
 func (h *holding) context(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(parent)
 	forget := h.onEnd(cancel)

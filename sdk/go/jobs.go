@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 )
 
-// JobArgs is what a job of some kind is to be done with: a struct that JSON can hold.
+// JobArgs is implemented by a JSON-serializable struct that holds a job's arguments.
 //
 //	type Welcome struct {
 //		Address string `json:"address"`
@@ -20,15 +20,14 @@ import (
 //
 //	func (Welcome) Kind() string { return "welcome" }
 type JobArgs interface {
-	// Kind names the kind of the job. It must not depend on the arguments, and stay as it is while there are such jobs.
+	// Kind identifies the job type. It must not depend on the arguments, or change while such jobs are queued.
 	Kind() string
 }
 
-// kindAttribute is the attribute of a message that names its kind. Programs in other languages may send jobs, too: messages with it
-// whose body is the arguments in JSON.
+// kindAttribute names the job type. Any client can send a job by setting it on a message with a JSON body.
 const kindAttribute = "kind"
 
-// SendJob sends a job. It is Send of the arguments as JSON, with the kind in the attribute "kind".
+// SendJob sends a message with args as its JSON body and the job type in its "kind" attribute.
 //
 //	_, err := ns.Queue("mails").SendJob(ctx, Welcome{Address: "ada@example.com"}, nil)
 func (q *Queue) SendJob(ctx context.Context, args JobArgs, opts *SendOptions) (*SendResult, error) {
@@ -39,7 +38,7 @@ func (q *Queue) SendJob(ctx context.Context, args JobArgs, opts *SendOptions) (*
 	return q.Send(ctx, message.Body, &message.SendOptions)
 }
 
-// NewJob is a job as a message, for SendAll and transactions.
+// NewJob encodes a job as a message, for SendAll and transactions.
 func NewJob(args JobArgs, opts *SendOptions) (NewMessage, error) {
 	body, err := json.Marshal(args)
 	if err != nil {
@@ -54,15 +53,15 @@ func NewJob(args JobArgs, opts *SendOptions) (NewMessage, error) {
 	return message, nil
 }
 
-// A Job is one that was received.
+// A Job is a received message with decoded arguments.
 type Job[A JobArgs] struct {
-	// Message is the message that it came with.
+	// Message is the underlying message.
 	*Message
-	// Args are its arguments.
+	// Args contains the decoded arguments.
 	Args A
 }
 
-// Jobs knows how jobs are done, by their kinds. The zero value knows none. Safe for concurrent use.
+// Jobs routes jobs to handlers by kind. The zero value is ready to use. It is safe for concurrent use.
 //
 //	var jobs flotilla.Jobs
 //	flotilla.HandleJob(&jobs, func(ctx context.Context, job *flotilla.Job[Welcome]) error {
@@ -74,7 +73,7 @@ type Jobs struct {
 	handlers map[string]func(context.Context, *Message) error
 }
 
-// HandleJob has a function do all jobs of a kind. It replaces the one that did before.
+// HandleJob registers the handler for a job kind, replacing any previous handler.
 func HandleJob[A JobArgs](jobs *Jobs, do func(context.Context, *Job[A]) error) {
 	kind := kindOf[A]()
 	jobs.mu.Lock()
@@ -91,7 +90,7 @@ func HandleJob[A JobArgs](jobs *Jobs, do func(context.Context, *Job[A]) error) {
 	}
 }
 
-// kindOf is the kind of jobs whose arguments are of a type, which may be a pointer.
+// kindOf returns the job kind of A, which may be a pointer type.
 func kindOf[A JobArgs]() string {
 	var args A
 	if of := reflect.TypeFor[A](); of.Kind() == reflect.Pointer {
@@ -100,8 +99,8 @@ func kindOf[A JobArgs]() string {
 	return args.Kind()
 }
 
-// Handle does a job, as the function that Consume calls. One of a kind that nobody handles fails, and comes again: a newer program may
-// know it. One whose arguments cannot be read is a dead letter at once.
+// Handle runs a job's handler. Pass it to Consume. A job of an unknown kind is retried, because a newer worker
+// may support it. A job with undecodable arguments is dead-lettered immediately.
 func (j *Jobs) Handle(ctx context.Context, m *Message) error {
 	kind := m.Attributes[kindAttribute]
 	j.mu.RLock()
@@ -113,8 +112,8 @@ func (j *Jobs) Handle(ctx context.Context, m *Message) error {
 	return do(ctx, m)
 }
 
-// Do has a job done at once, as if it had been sent and received: for tests, without a server. It goes through JSON as well, and returns
-// what the handler does. Acknowledging the job or giving it back does nothing, also with OpAck in a transaction.
+// Do runs a job without a server, for tests. It round-trips the arguments through JSON and returns the
+// handler's error. Acks and nacks do nothing, including OpAck in a transaction.
 //
 //	err := jobs.Do(t.Context(), Welcome{Address: "ada@example.com"})
 func (j *Jobs) Do(ctx context.Context, args JobArgs) error {

@@ -13,12 +13,12 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// KV is the keys of one namespace: byte strings in byte order, each with its
-// versions. A key is 1 byte to 4 KiB, a value up to 1.5 MiB.
+// KV is a namespace's multi-version key-value store. Keys are 1 byte to 4 KiB, sorted in byte order. Values can
+// be up to 1.5 MiB.
 type KV struct {
 	client    *Client
 	namespace string
-	// patient is of one whose operations are in no hurry: see pipeline.
+	// patient lets operations wait briefly to be batched with others. See pipeline.
 	patient bool
 }
 
@@ -47,7 +47,7 @@ func keyValue(kv *flotillav1.KeyValue) *KeyValue {
 	}
 }
 
-// Fence refuses a mutation unless a lock is still held under its token.
+// Fence makes a write fail unless the token still holds the lock.
 type Fence struct {
 	Lock  string
 	Token uint64
@@ -60,16 +60,15 @@ func (f *Fence) proto() *flotillav1.Fence {
 	return &flotillav1.Fence{Lock: f.Lock, Token: f.Token}
 }
 
-// GetOptions says how to read. The zero value is the newest version,
-// linearizable.
+// GetOptions configures KV.Get. The zero value is a linearizable read of the latest version.
 type GetOptions struct {
-	// Revision is what to read at; 0 is the newest.
+	// Revision is the revision to read at. It defaults to the latest.
 	Revision uint64
-	// Serializable reads a replica that may lag, which is cheaper.
+	// Serializable allows a cheaper read from any replica, which may be stale.
 	Serializable bool
 }
 
-// Get reads a key. It returns ErrKeyNotFound if there is none.
+// Get reads a key. It returns ErrKeyNotFound if the key does not exist.
 func (k *KV) Get(ctx context.Context, key string, opts *GetOptions) (*KeyValue, error) {
 	opts = orNone(opts)
 	req := &flotillav1.GetRequest{
@@ -85,40 +84,37 @@ func (k *KV) Get(ctx context.Context, key string, opts *GetOptions) (*KeyValue, 
 	return nil, notFound(key)
 }
 
-// PutOptions says how to write. At most one of IfRevision, IfExists and
-// IfAbsent may be set.
+// PutOptions configures KV.Put. Set at most one of IfRevision, IfExists and IfAbsent.
 type PutOptions struct {
-	// IfRevision refuses the write, with ErrRevisionMismatch, unless the
-	// key's ModRevision is this.
+	// IfRevision, if set, must equal the key's ModRevision, or the write fails with ErrRevisionMismatch.
 	IfRevision uint64
-	// IfExists refuses the write, with ErrKeyNotFound, unless the key exists.
+	// IfExists makes the write fail with ErrKeyNotFound if the key does not exist.
 	IfExists bool
-	// IfAbsent refuses the write, with ErrKeyExists, if the key exists.
+	// IfAbsent makes the write fail with ErrKeyExists if the key exists.
 	IfAbsent bool
 	// Lease attaches the key to a lease.
 	Lease int64
-	// TTL has the key go by itself after this time, in whole seconds, on a lease that is the key's
-	// alone: writing it again begins the time anew. Not with Lease, and not in transactions.
+	// TTL makes the key expire after this time, in whole seconds, using a dedicated lease. Each write resets the
+	// timer. It cannot be used with Lease or in transactions.
 	TTL time.Duration
 	// KeepValue changes only the lease; the value must be nil.
 	KeepValue bool
-	// KeepLease leaves the key's lease as it is.
+	// KeepLease keeps the key's current lease.
 	KeepLease bool
-	// PrevKV asks for the version that is replaced.
+	// PrevKV requests the key's previous version.
 	PrevKV bool
-	// Fence refuses the write unless a lock is held.
+	// Fence, if set, rejects the request unless the lock is still held.
 	Fence *Fence
-	// RequestID names the write, so that a retry by the program itself, even
-	// after it started again, takes effect once. Another write with the same id is
-	// refused with ErrRequestIDReused. Default: one per call.
+	// RequestID is an idempotency key. Set it to make your own retries safe, even across restarts. A different
+	// write with the same ID fails with ErrRequestIDReused. By default, each call gets a new ID.
 	RequestID string
 }
 
-// PutResult is what a write did.
+// PutResult is the result of KV.Put.
 type PutResult struct {
 	// Revision is the namespace's revision: the key's new ModRevision.
 	Revision uint64
-	// PrevKV is the replaced version, if it was asked for and existed.
+	// PrevKV is the previous version, if it was requested and the key existed.
 	PrevKV *KeyValue
 }
 
@@ -141,11 +137,11 @@ func (k *KV) Put(ctx context.Context, key string, value []byte, opts *PutOptions
 	return putResult(result.GetPut()), nil
 }
 
-// leaseAttemptsMax is how often a lease is looked for that may end while it is.
+// leaseAttemptsMax limits retries when a lease expires between Grant and KeepAlive.
 const leaseAttemptsMax = 3
 
-// leaseOf begins the lease of a key that is written for a time, or renews it: its id comes of the key and the time.
-// So a key that is written again and again has one, and a retry is the same request.
+// leaseOf grants or renews the lease for a key with a TTL. The ID is derived from the key and TTL, so repeated
+// writes share a lease and retries are identical requests.
 func (k *KV) leaseOf(ctx context.Context, key string, opts *PutOptions) (int64, error) {
 	if opts.Lease != 0 || opts.KeepLease || opts.TTL < 0 {
 		return 0, invalid("ttl", "is a time, and has a lease of its own: leave Lease and KeepLease out")
@@ -159,7 +155,7 @@ func (k *KV) leaseOf(ctx context.Context, key string, opts *PutOptions) (int64, 
 			return id, err
 		}
 		if ttls, err := leases.KeepAlive(ctx, id); err != nil || ttls[0] > 0 || n == leaseAttemptsMax {
-			return id, err // if it has ended the write says so
+			return id, err // the write will report an expired lease
 		}
 	}
 }
@@ -187,33 +183,32 @@ func precondition(revision uint64, exists, absent bool) *flotillav1.Precondition
 	return p
 }
 
-// DeleteOptions says how to delete.
+// DeleteOptions configures KV.Delete and KV.DeleteRange.
 type DeleteOptions struct {
-	// IfRevision refuses the deletion, with ErrRevisionMismatch, unless the
-	// key's ModRevision is this. Not for ranges.
+	// IfRevision, if set, must equal the key's ModRevision, or the call fails with ErrRevisionMismatch. It is not
+	// supported for ranges.
 	IfRevision uint64
-	// IfExists refuses the deletion, with ErrKeyNotFound, unless the key
-	// exists. Not for ranges.
+	// IfExists makes the call fail with ErrKeyNotFound if the key is missing. It is not supported for ranges.
 	IfExists bool
-	// PrevKV asks for the versions that are removed.
+	// PrevKV requests the deleted versions.
 	PrevKV bool
-	// Fence refuses the deletion unless a lock is held.
+	// Fence, if set, rejects the request unless the lock is still held.
 	Fence *Fence
-	// RequestID names the deletion; see PutOptions.
+	// RequestID is an idempotency key. See PutOptions.RequestID.
 	RequestID string
 }
 
-// DeleteResult is what a deletion did.
+// DeleteResult is the result of a deletion.
 type DeleteResult struct {
-	// Revision is the namespace's revision after it.
+	// Revision is the namespace's revision after the operation.
 	Revision uint64
-	// Deleted is how many keys were removed.
+	// Deleted is the number of keys deleted.
 	Deleted uint64
-	// PrevKVs are the removed versions, if they were asked for, by key.
+	// PrevKVs contains the deleted versions in key order, if requested.
 	PrevKVs []*KeyValue
 }
 
-// Delete removes a key. Removing one that does not exist is no error.
+// Delete deletes a key. Deleting a missing key is not an error.
 func (k *KV) Delete(ctx context.Context, key string, opts *DeleteOptions) (*DeleteResult, error) {
 	opts = orNone(opts)
 	return k.delete(ctx, deleteKey(key, opts), opts, len(key))
@@ -256,15 +251,14 @@ func deleteResult(r *flotillav1.DeleteResponse) *DeleteResult {
 	return result
 }
 
-// Compact drops the revisions older than the given one.
+// Compact discards the history before a revision.
 func (k *KV) Compact(ctx context.Context, revision uint64) error {
 	req := &flotillav1.CompactRequest{Namespace: k.namespace, RequestId: k.client.ids.next(), Revision: revision}
 	_, err := tryAgain(ctx, k.client, req, k.client.kv.Compact)
 	return err
 }
 
-// certain takes the doubt out of a failed read's error: there is nothing that it
-// may have done.
+// certain clears the unknown-outcome flag if op is a read.
 func certain(op *flotillav1.Operation, err error) error {
 	if reads(op) {
 		return withoutDoubt(err)
@@ -272,32 +266,30 @@ func certain(op *flotillav1.Operation, err error) error {
 	return err
 }
 
-// reads reports whether an operation changes nothing.
+// reads reports whether op is read-only.
 func reads(op *flotillav1.Operation) bool { return op.GetGet() != nil || op.GetRange() != nil }
 
-// mayLag reports whether a server answers an operation that cannot reach the others.
+// mayLag reports whether op is a serializable read, which even a partitioned node can serve.
 func mayLag(op *flotillav1.Operation) bool {
 	return op.GetGet().GetSerializable() || op.GetRange().GetSerializable()
 }
 
-// operationOverheadBytes is what an operation costs in a message besides its
-// keys and values.
+// operationOverheadBytes is the estimated encoding overhead per operation.
 const operationOverheadBytes = 64
 
-// defaultNamespace is the one that requests mean which name none.
+// defaultNamespace is used by requests that do not specify a namespace.
 const defaultNamespace = "default"
 
-// do runs one operation through the pipeline to who leads, with retries.
+// do sends an operation through the leader's pipeline, with retries.
 func (k *KV) do(ctx context.Context, op *flotillav1.Operation, bytes int) (*flotillav1.OperationResult, error) {
 	var result *flotillav1.OperationResult
 	deadline := k.client.deadline(ctx)
 	visitor := visitor{all: k.client.endpoints}
 	err := k.client.retry(ctx, deadline, reads(op), func(ctx context.Context) (err error) {
-		// An attempt that was given up may still be on its way to the wire, so
-		// each has an envelope of its own.
+		// Each attempt needs its own envelope, because an abandoned attempt may still be being encoded.
 		attempt := &flotillav1.Operation{Operation: op.GetOperation(), TraceParent: k.client.cfg.Tracing.parent(ctx)}
 		place := k.client.endpoints.leader(cmp.Or(k.namespace, defaultNamespace))
-		if mayLag(op) { // any replica may answer, so the leader is spared
+		if mayLag(op) { // any replica can serve it, so spare the leader
 			place = k.client.endpoints.present()
 		}
 		visitor.visit(place)

@@ -14,20 +14,20 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// LiveOptions says how to hold entries.
+// LiveOptions configures KV.Live.
 type LiveOptions struct {
-	// BytesMax is how much the entries may take, keys and values together. If there are more the Live ends with
-	// ErrTooLarge, and changes no more. Default 64 MiB.
+	// BytesMax limits the total size of keys and values. It defaults to 64 MiB. If the limit is exceeded, the Live
+	// stops updating with ErrTooLarge.
 	BytesMax int
-	// OnChange is called after each change, one after the other, and may look at the entries. It must not call Close, which
-	// waits for its end: another goroutine may. Default nobody.
+	// OnChange, if set, is called sequentially after each change, and can read the entries. Calling Close from it
+	// deadlocks, unless you use another goroutine.
 	OnChange func(*Live)
 }
 
 // liveBytesMax is the default of LiveOptions.BytesMax.
 const liveBytesMax = 64 << 20
 
-// Live holds the entries whose keys begin with a prefix, and keeps up with their changes until it is closed.
+// Live returns an in-memory copy of the keys with a prefix, which stays up to date until you call Close.
 //
 //	flags, err := ns.KV.Live(ctx, "flags/", nil)
 //	if err != nil {
@@ -36,8 +36,8 @@ const liveBytesMax = 64 << 20
 //	defer flags.Close()
 //	if flag := flags.Get("flags/new-checkout"); flag != nil && string(flag.Value) == "on" { ... }
 //
-// It returns once it has read them; the context ends nothing after that. Changes that were made in one transaction are
-// seen together. Over an outage the entries stay.
+// It returns after the initial read, and ctx applies only to that read. Transactions are applied atomically.
+// During an outage, the last known entries remain available.
 func (k *KV) Live(ctx context.Context, prefix string, opts *LiveOptions) (*Live, error) {
 	opts = orNone(opts)
 	watching, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -60,18 +60,18 @@ func (k *KV) Live(ctx context.Context, prefix string, opts *LiveOptions) (*Live,
 	return l, nil
 }
 
-// A Live is entries that stay current. Safe for concurrent use.
+// A Live is an automatically updated cache of keys. It is safe for concurrent use.
 type Live struct {
 	kv     *KV
 	prefix string
 	opts   LiveOptions
 	cancel context.CancelFunc
 	done   sync.WaitGroup
-	// first is closed when the entries have been read, or cannot be.
+	// first is closed when the initial read succeeds or fails.
 	first chan struct{}
 
 	mu sync.Mutex
-	// entries are in the order of their keys. Once lent they are copied before they change.
+	// entries is sorted by key. If lent is set, it must be copied before it is modified.
 	entries  []*KeyValue
 	lent     bool
 	bytes    int
@@ -80,7 +80,7 @@ type Live struct {
 	changed  chan struct{} // closed with the next change
 }
 
-// Get returns an entry, which must not be changed; nil if there is none.
+// Get returns an entry, or nil if the key does not exist. Do not modify it.
 func (l *Live) Get(key string) *KeyValue {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -90,7 +90,7 @@ func (l *Live) Get(key string) *KeyValue {
 	return nil
 }
 
-// Entries returns all entries in the order of their keys, as of one revision. They must not be changed.
+// Entries returns a consistent snapshot of all entries, sorted by key. Do not modify it.
 func (l *Live) Entries() []*KeyValue {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -98,28 +98,28 @@ func (l *Live) Entries() []*KeyValue {
 	return l.entries
 }
 
-// Revision is the namespace's revision that the entries are of.
+// Revision returns the revision of the cached entries.
 func (l *Live) Revision() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.revision
 }
 
-// Changed is closed when an entry has changed since this was called, or Err.
+// Changed returns a channel that is closed on the next change to the entries or to Err.
 func (l *Live) Changed() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.changed
 }
 
-// Err is why the entries do not change any more, such as ErrTooLarge; nil while they do, and after Close.
+// Err returns the error that stopped updates, such as ErrTooLarge. It is nil while running and after Close.
 func (l *Live) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.err
 }
 
-// Close ends it. The entries stay as they are.
+// Close stops updating. The last entries remain available.
 func (l *Live) Close() {
 	l.cancel()
 	l.done.Wait()
@@ -133,7 +133,7 @@ func (l *Live) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		// After a long outage, or when an older backup was restored, they have to be read again.
+		// Reload after a long outage, or after an older backup was restored.
 		if _, dropped := errors.AsType[*CompactedError](err); dropped || errors.Is(err, ErrRevisionInFuture) {
 			l.kv.client.rest(ctx, backoffMax/2+jitter(backoffMax/2))
 			continue
@@ -146,7 +146,7 @@ func (l *Live) run(ctx context.Context) {
 	}
 }
 
-// follow reads the entries, and then their changes for as long as it can.
+// follow loads the entries and applies changes until an error occurs.
 func (l *Live) follow(ctx context.Context, begun bool, told func()) error {
 	c, read := l.kv.client, false
 	for batch, err := range l.kv.WatchBatches(ctx, Prefix(l.prefix), &WatchOptions{again: begun}) {
@@ -191,7 +191,7 @@ func (l *Live) read(ctx context.Context, revision uint64) error {
 	return nil
 }
 
-// apply makes changes that belong together.
+// apply applies a batch of events atomically.
 func (l *Live) apply(batch *WatchBatch) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -228,18 +228,18 @@ func (l *Live) apply(batch *WatchBatch) error {
 	return nil
 }
 
-// find needs mu.
+// find searches for a key. The caller must hold l.mu.
 func (l *Live) find(key string) (place int, found bool) {
 	return slices.BinarySearchFunc(l.entries, key, func(kv *KeyValue, key string) int { return strings.Compare(kv.Key, key) })
 }
 
-// hasChanged needs mu.
+// hasChanged wakes the readers of Changed. The caller must hold l.mu.
 func (l *Live) hasChanged() {
 	close(l.changed)
 	l.changed = make(chan struct{})
 }
 
-// entryBytes is about how much an entry takes.
+// entryBytes estimates an entry's size.
 func entryBytes(kv *KeyValue) int { return len(kv.Key) + len(kv.Value) + operationOverheadBytes }
 
 func (l *Live) tooLarge() error {

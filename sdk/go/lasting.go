@@ -12,56 +12,54 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Watches, registrations, places in a line and consumers last for as long as their programs want. What follows decides
-// what ends them.
+// This file defines the retry policy for watches, registrations, lock waits and consumers.
 //
-// An outage never does, nor does a refusal that is nobody's mistake, as of a tenant that is suspended or has reached a
-// limit: they try again, less and less often. What may be a mistake ends them before they have worked once, so that a
-// developer sees a permission that is missing or a certificate that is not trusted. Later on that may pass as well, and
-// only what can never succeed ends them.
+// Outages and temporary errors, such as a suspended tenant or an exceeded limit, are always retried with
+// backoff. A configuration error, such as a missing permission or an untrusted certificate, is fatal before the
+// first success, so that developers notice it. After that, only permanent errors are fatal.
 
 const (
-	// refusedPauseFirst and refusedPauseMax bound the pauses after refusals, each of which is twice as long.
+	// The range of the exponential backoff after a rejected request.
 	refusedPauseFirst = 100 * time.Millisecond
 	refusedPauseMax   = 10 * time.Second
-	// unknownMax is for how long a credential, tenant or namespace may be unknown until it is taken to be gone.
+	// unknownMax is how long a credential, tenant or namespace can be unknown before the error is permanent.
 	unknownMax = 5 * time.Minute
-	// troubleOver is how long after a pause a failure is of another trouble than the one before.
+	// troubleOver is the time without failures after which the backoff resets.
 	troubleOver = 15 * time.Second
 )
 
-// A lasting is something that is to last. It is used by one goroutine at a time.
+// A retryLoop holds the retry state of a long-running operation. It is not safe for concurrent use.
 type lasting struct {
-	// worked says that it has worked once; several may have that in common.
+	// worked is true after the first success. Several loops can share it.
 	worked *atomic.Bool
-	// health hears of refusals that hold it up.
+	// health is notified of errors that block the operation.
 	health *health
 
 	failures int
-	// until is when the last pause was over.
+	// until is when the last backoff ended.
 	until time.Time
-	// unknownSince is since when the server knows no such credential, tenant or namespace; zero if it does.
+	// unknownSince is when the credential, tenant or namespace was first reported as unknown, or zero.
 	unknownSince time.Time
 }
 
-// newLasting is for something that begins now, unless it has worked before.
+// newLasting creates a retry loop. Set worked if the operation has succeeded before.
 func (c *Client) newLasting(worked bool) *lasting {
 	l := &lasting{worked: new(atomic.Bool), health: c.health}
 	l.worked.Store(worked)
 	return l
 }
 
-// works notes that it does.
+// works records a success.
 func (l *lasting) works() {
 	l.worked.Store(true)
 	l.failures, l.unknownSince = 0, time.Time{}
 	l.health.works(l)
 }
 
-// over notes that it has ended, so that nothing holds it up any more.
+// over clears the loop's error from the client's state when the operation ends.
 func (l *lasting) over() { l.health.works(l) }
 
-// goesOn reports whether to try again after an error, and after which pause.
+// goesOn reports whether to retry after err, and with what delay.
 func (l *lasting) goesOn(err error) (pause time.Duration, ok bool) {
 	told, ok := errors.AsType[*Error](err)
 	if !ok {
@@ -99,17 +97,17 @@ func (l *lasting) goesOn(err error) (pause time.Duration, ok bool) {
 	return told.RetryAfter + bound/2 + jitter(bound/2), true
 }
 
-// refusalKind is whether trying again can help after a refusal.
+// refusalKind classifies a rejected request by whether a retry can help.
 type refusalKind int
 
 const (
-	// refusalLasts is one that no later attempt changes.
+	// refusalLasts can never succeed.
 	refusalLasts refusalKind = iota
-	// refusalPasses is one that passes.
+	// refusalPasses resolves without a configuration change.
 	refusalPasses
-	// refusalMended is one that comes of a mistake, which somebody may mend.
+	// refusalMended lasts until the configuration is fixed.
 	refusalMended
-	// refusalUnknown is one of something that is unknown: only for a moment, if a server is behind others.
+	// refusalUnknown is an unknown credential, tenant or namespace, which is temporary if the server is lagging.
 	refusalUnknown
 )
 
@@ -122,7 +120,7 @@ func refusalOf(e *Error) refusalKind {
 		return refusalMended
 	case flotillav1.Reason_REASON_UNAUTHENTICATED, flotillav1.Reason_REASON_TENANT_NOT_FOUND, flotillav1.Reason_REASON_NAMESPACE_NOT_FOUND:
 		return refusalUnknown
-	case flotillav1.Reason_REASON_UNSPECIFIED: // it is not from a server of Flotilla, or from nobody
+	case flotillav1.Reason_REASON_UNSPECIFIED: // not from a Flotilla server
 		switch {
 		case e.Code == connect.CodeUnauthenticated:
 			return refusalUnknown
@@ -135,7 +133,7 @@ func refusalOf(e *Error) refusalKind {
 	}
 }
 
-// persist repeats something until it succeeds, can never do so, or the context ends. limit bounds each attempt.
+// persist retries do until it succeeds, fails permanently, or ctx is done. limit is the timeout per attempt.
 func (c *Client) persist(ctx context.Context, limit time.Duration, l *lasting, do func(context.Context) error) error {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, limit)
@@ -145,7 +143,7 @@ func (c *Client) persist(ctx context.Context, limit time.Duration, l *lasting, d
 		if err == nil {
 			failures := l.failures
 			l.works()
-			l.failures = failures // what was refused before may be another request
+			l.failures = failures // a different request may still be failing
 			return nil
 		}
 		pause, again := l.goesOn(err)

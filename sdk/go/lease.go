@@ -10,36 +10,34 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Leases is the leases of one namespace: time-bound ownership that keys can be
-// attached to (PutOptions.Lease). A lease that is not kept alive ends between
-// its TTL and a second later, never earlier, and its keys are deleted in one
-// revision. Hold makes one that is kept alive by itself.
+// Leases manages a namespace's leases, which keys can be attached to with PutOptions.Lease. A lease that is not
+// renewed expires within a second after its TTL, never earlier, and its keys are deleted in one revision. Use
+// Hold for automatic renewal.
 type Leases struct {
 	client    *Client
 	namespace string
 }
 
-// GrantOptions says how to begin a lease.
+// GrantOptions configures Leases.Grant and Leases.Hold.
 type GrantOptions struct {
-	// ID is the lease's id, greater than 0. By default the server chooses.
+	// ID is a positive lease ID. By default, the server chooses one.
 	ID int64
-	// RequestID names the grant; see PutOptions.
+	// RequestID is an idempotency key. See PutOptions.RequestID.
 	RequestID string
 }
 
-// GrantResult is a lease that has begun.
+// GrantResult describes a new lease.
 type GrantResult struct {
-	// ID is the lease's id.
+	// ID is the lease ID.
 	ID int64
-	// TTL is how long it lasts without being kept alive, in whole seconds.
+	// TTL is the granted time to live, in whole seconds.
 	TTL time.Duration
 	// Revision is the namespace's revision.
 	Revision uint64
 }
 
-// Grant begins a lease that lasts ttl unless it is kept alive: 1 s to
-// 9,000,000,000 s, parts of a second rounded up. It returns ErrLeaseExists if
-// the id is taken.
+// Grant creates a lease with a TTL of 1 s to 9,000,000,000 s, rounded up to whole seconds. It returns
+// ErrLeaseExists if the ID is in use.
 func (l *Leases) Grant(ctx context.Context, ttl time.Duration, opts *GrantOptions) (*GrantResult, error) {
 	opts = orNone(opts)
 	req := &flotillav1.GrantLeaseRequest{
@@ -55,8 +53,8 @@ func (l *Leases) Grant(ctx context.Context, ttl time.Duration, opts *GrantOption
 // keepAliveIDsMax is how many leases one request renews.
 const keepAliveIDsMax = 10_000
 
-// KeepAlive renews leases: each lasts its TTL from now on. It returns their TTLs
-// in the order of the ids, 0 for one that is not there any more.
+// KeepAlive renews leases once. It returns their TTLs in the order of ids, with 0 for a lease that no longer
+// exists.
 func (l *Leases) KeepAlive(ctx context.Context, ids ...int64) ([]time.Duration, error) {
 	ttls := make([]time.Duration, 0, len(ids))
 	for len(ids) > 0 {
@@ -74,16 +72,15 @@ func (l *Leases) KeepAlive(ctx context.Context, ids ...int64) ([]time.Duration, 
 	return ttls, nil
 }
 
-// RevokeResult is what the end of a lease did.
+// RevokeResult is the result of Leases.Revoke.
 type RevokeResult struct {
-	// Revision is the namespace's revision after it.
+	// Revision is the namespace's revision after the operation.
 	Revision uint64
-	// Deleted is how many keys went with it.
+	// Deleted is the number of keys deleted.
 	Deleted uint64
 }
 
-// Revoke ends a lease and deletes its keys. It returns ErrLeaseNotFound if there
-// is none.
+// Revoke revokes a lease and deletes its keys. It returns ErrLeaseNotFound if the lease does not exist.
 func (l *Leases) Revoke(ctx context.Context, id int64) (*RevokeResult, error) {
 	req := &flotillav1.RevokeLeaseRequest{Namespace: l.namespace, RequestId: l.client.ids.next(), Id: id}
 	response, err := tryAgain(ctx, l.client, req, l.client.leases.RevokeLease)
@@ -93,27 +90,27 @@ func (l *Leases) Revoke(ctx context.Context, id int64) (*RevokeResult, error) {
 	return &RevokeResult{Revision: response.GetRevision(), Deleted: response.GetDeleted()}, nil
 }
 
-// LeaseInfo is how a lease is.
+// LeaseInfo describes a lease.
 type LeaseInfo struct {
-	// ID is the lease's id.
+	// ID is the lease ID.
 	ID int64
-	// GrantedTTL is how long it lasts without being kept alive.
+	// GrantedTTL is the granted time to live, in whole seconds.
 	GrantedTTL time.Duration
-	// RemainingTTL is how long it still lasts; never less than 0.
+	// RemainingTTL is the time until the lease expires. It is never negative.
 	RemainingTTL time.Duration
-	// Keys are those attached to it, in byte order, if they were asked for.
+	// Keys lists the attached keys in byte order, if requested.
 	Keys []string
 	// Revision is the namespace's revision.
 	Revision uint64
 }
 
-// GetLeaseOptions says what to tell of a lease.
+// GetLeaseOptions configures Leases.Get.
 type GetLeaseOptions struct {
-	// Keys asks for the keys that are attached to it.
+	// Keys requests the attached keys.
 	Keys bool
 }
 
-// Get tells how a lease is. It returns ErrLeaseNotFound if there is none.
+// Get returns a lease's state, or ErrLeaseNotFound.
 func (l *Leases) Get(ctx context.Context, id int64, opts *GetLeaseOptions) (*LeaseInfo, error) {
 	opts = orNone(opts)
 	req := &flotillav1.GetLeaseRequest{Namespace: l.namespace, Id: id, Keys: opts.Keys}
@@ -131,8 +128,7 @@ func (l *Leases) Get(ctx context.Context, id int64, opts *GetLeaseOptions) (*Lea
 	return info, nil
 }
 
-// List visits the ids of the namespace's leases, in their order. Leases may
-// come and go meanwhile. An error is the last thing that it yields.
+// List iterates over the lease IDs in ascending order. It is not a snapshot. Iteration stops after an error.
 func (l *Leases) List(ctx context.Context) iter.Seq2[int64, error] {
 	return list(func(after int64) (*flotillav1.ListLeasesResponse, error) {
 		req := &flotillav1.ListLeasesRequest{Namespace: l.namespace, AfterId: after}

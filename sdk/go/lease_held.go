@@ -10,8 +10,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Hold begins a lease and keeps it alive until it is revoked or released, or
-// the client is closed. All leases that a client holds share one stream.
+// Hold grants a lease and renews it until it is revoked or released, or the client is closed. All of a client's
+// leases are renewed over one stream.
 //
 //	lease, err := ns.Leases.Hold(ctx, 15*time.Second, nil)
 //	if err != nil {
@@ -36,8 +36,8 @@ func (l *Leases) grantAndHold(ctx context.Context, ttl, notice time.Duration, op
 	return l.hold(granted.ID, granted.TTL, notice, asked)
 }
 
-// Resume keeps a lease alive that is there already, as Hold does: after a
-// program has started again, say. It returns ErrLeaseNotFound if there is none.
+// Resume is like Hold for an existing lease, such as after a restart. It returns ErrLeaseNotFound if the lease
+// does not exist.
 func (l *Leases) Resume(ctx context.Context, id int64) (*Lease, error) {
 	asked := time.Now()
 	ttls, err := l.KeepAlive(ctx, id)
@@ -55,54 +55,51 @@ func (l *Leases) hold(id int64, ttl, notice time.Duration, asked time.Time) (*Le
 	return lease, l.client.keeper.add(lease, asked)
 }
 
-// A Lease is held: it is kept alive by itself. Safe for concurrent use.
+// A Lease is a lease that the client renews automatically. It is safe for concurrent use.
 type Lease struct {
 	leases *Leases
 	id     int64
 	ttl    time.Duration
-	// notice is how long before its end it is told to be lost.
+	// notice is how long before expiration the lease is reported as lost.
 	notice time.Duration
 	held   *holding
 
-	// The rest belongs to the keeper.
+	// Owned by the leaseRenewer.
 	keeping keeping
 }
 
-// ID is the lease's id, as PutOptions.Lease takes it.
+// ID returns the lease ID, for use in PutOptions.Lease.
 func (l *Lease) ID() int64 { return l.id }
 
-// TTL is how long the lease lasts without being kept alive.
+// TTL returns the lease's time to live.
 func (l *Lease) TTL() time.Duration { return l.ttl }
 
-// Lost is closed when the lease is not held any more: the server said that it
-// has ended, or it could not be renewed for its TTL, or the program gave it up.
-// From then on others may own what it stood for.
+// Lost returns a channel that is closed when the lease ends on the server, cannot be renewed within its TTL, or
+// is released. After that, other clients may own the resources that it protected.
 func (l *Lease) Lost() <-chan struct{} { return l.held.lost }
 
-// LostBy is when Lost is closed at the latest unless the lease is renewed before, as it is all
-// the time: for whoever watches over the program, which may be stopped itself.
+// LostBy returns the time at which Lost will be closed unless the lease is renewed. An external watchdog can
+// use it in case this process is paused.
 func (l *Lease) LostBy() time.Time { return l.leases.client.keeper.lostBy(l) }
 
-// Err is why the lease is not held any more: nil while it is, and after Revoke
-// or Release. It is ErrLeaseNotFound if the lease was lost.
+// Err returns ErrLeaseNotFound if the lease was lost. It is nil while held, and after Revoke or Release.
 func (l *Lease) Err() error { return l.held.reason() }
 
-// Context returns a context that ends when the lease is lost, with Err as its
-// cause. The function must be called, as that of context.WithCancel.
+// Context returns a context that is canceled when the lease is lost, with Err as its cause. You must call the
+// cancel function.
 func (l *Lease) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	return l.held.context(parent)
 }
 
-// Revoke ends the lease and deletes its keys. It is kept alive no longer also if
-// that fails. It returns ErrLeaseNotFound if the lease has ended by itself.
+// Revoke revokes the lease and deletes its keys. Renewal stops even if the call fails. It returns
+// ErrLeaseNotFound if the lease has already expired.
 func (l *Lease) Revoke(ctx context.Context) error {
 	l.Release()
 	_, err := l.leases.Revoke(ctx, l.id)
 	return err
 }
 
-// Release keeps the lease alive no longer; it ends after its TTL, unless
-// another program resumes it.
+// Release stops renewing the lease. It expires after its TTL, unless another process resumes it.
 func (l *Lease) Release() {
 	l.leases.client.keeper.remove(l)
 	l.end(nil)
@@ -110,7 +107,7 @@ func (l *Lease) Release() {
 
 func (l *Lease) end(err error) { l.held.end(err) }
 
-// leaseLost is the client's own: a lease that is not held any more.
+// leaseLost returns the error for a lost lease.
 func leaseLost(id int64, why string, cause error) error {
 	message := fmt.Sprintf("the lease %d %s", id, why)
 	if cause != nil {

@@ -9,58 +9,50 @@ import (
 )
 
 const (
-	// earlyPart is how much earlier than planned a lease may be renewed, to go with others:
-	// its TTL divided by this.
+	// A lease can be renewed up to TTL/earlyPart early, to batch it with others.
 	earlyPart = 30
 	// renewalsMax is how many leases are renewed in one round.
 	renewalsMax = 20_000
 )
 
-// A keeper keeps the leases alive that a client holds. One goroutine knows when
-// each is to be renewed and when it is surely lost; a second one brings renewals
-// to the server, round by round over one stream, and may be held up without
-// holding up the first. Both run only while leases are held.
+// A leaseRenewer keeps a client's leases alive. One goroutine tracks the deadlines. Another sends renewals in
+// rounds over one stream, and can block without delaying the first. Both run only while leases are held.
 //
-//	H1: a lease that was not renewed is told to be lost no later than its TTL, less
-//	    the notice that its holder wants, after the last renewal that succeeded was
-//	    sent: the server counts from later on, so nobody else owns it before.
-//	    Where something is only waited for with it the server's word alone ends it: nobody
-//	    acts as an owner, and the server may keep it over an outage.
-//	H2: each lease is renewed after a third of its TTL, so that two attempts
-//	    may fail.
+//	H1: A lease is reported as lost at most TTL minus notice after its last successful renewal was sent.
+//	    The server's timer starts later, so there is no new owner before then. A lease that is only used
+//	    for waiting is exempt: it protects nothing yet, and the server may keep it through an outage.
+//	H2: Each lease is renewed after a third of its TTL, so that two attempts can fail.
 type keeper struct {
 	open func(context.Context) (renewalStream, error)
 
 	mu     sync.Mutex
 	leases keptLeases
-	// line is the leases that are due, in their order; those that were given up
-	// meanwhile are passed over.
+	// line is a FIFO queue of leases to renew. Leases that have since been released are skipped.
 	line    []*Lease
-	changed chan struct{} // holds a token when there is something new to wait for
+	changed chan struct{} // signaled when the next deadline changes
 	running bool
 	closed  bool
-	stop    context.CancelFunc // of what runs
+	stop    context.CancelFunc // stops the goroutines
 
 	done sync.WaitGroup
 }
 
-// keeping is what the keeper knows of a lease; its mutex guards it.
+// keeping is a lease's renewal schedule. It is protected by leaseRenewer.mu.
 type keeping struct {
-	// place is the index among the kept leases; -1 when it is not kept.
+	// place is the position in the heap, or -1 after removal.
 	place int
-	// renewAt is when it is to be renewed, lostAt when it surely is lost.
+	// renewAt is the time of the next renewal, and lostAt is the local expiration time.
 	renewAt, lostAt time.Time
-	// awaiting says that it is waited with, so that lostAt does not hold.
+	// awaiting disables lostAt while the lease is only used for waiting.
 	awaiting bool
-	// renewing is whether it is in line, or in the present round.
+	// renewing is true while the lease is queued or in the current round.
 	renewing bool
-	// failures counts the attempts since the last success, err is why the last
-	// one failed.
+	// failures counts the attempts since the last success, and err is the latest error.
 	failures int
 	err      error
 }
 
-// next is when something is to be done about a lease.
+// next returns the lease's next deadline.
 func (k *keeping) next() time.Time {
 	lostAt := k.lostBy()
 	if k.renewing || lostAt.Before(k.renewAt) {
@@ -69,10 +61,10 @@ func (k *keeping) next() time.Time {
 	return k.renewAt
 }
 
-// lostBy is when it is to be told lost unless it is renewed.
+// lostBy returns when to report the lease as lost unless it is renewed.
 func (k *keeping) lostBy() time.Time {
 	if k.awaiting {
-		return time.Unix(1<<40, 0) // later than all that is planned
+		return time.Unix(1<<40, 0) // effectively never
 	}
 	return k.lostAt
 }
@@ -81,8 +73,7 @@ func newKeeper(open func(context.Context) (renewalStream, error)) *keeper {
 	return &keeper{open: open, changed: make(chan struct{}, 1), stop: func() {}}
 }
 
-// add keeps a lease alive that was granted or renewed by a request that was
-// made at the moment asked.
+// add starts renewing a lease. asked is when its grant or last renewal was sent.
 func (k *keeper) add(l *Lease, asked time.Time) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -103,23 +94,22 @@ func (k *keeper) add(l *Lease, asked time.Time) error {
 	return nil
 }
 
-// await has a lease lost by the server's word alone, until hold.
+// await disables local expiration until hold is called.
 func (k *keeper) await(l *Lease) {
 	k.change(l, func(p *keeping) { p.awaiting = true })
 }
 
-// hold makes a lease count as lost by the clock again, as its holder owns something from now on.
-// It does nothing and returns false if too little time is left: then the lease must be renewed first.
+// hold enables local expiration once the lease protects a resource. If too little time is left, it returns
+// false, and the lease must be renewed first.
 func (k *keeper) hold(l *Lease) (held bool) {
 	k.change(l, func(p *keeping) {
-		held = time.Until(p.lostAt) > (l.ttl-l.notice)/4 // between two renewals more is left
+		held = time.Until(p.lostAt) > (l.ttl-l.notice)/4 // always true if renewals are on schedule
 		p.awaiting = !held
 	})
 	return held
 }
 
-// renewed notes that a call renewed a lease, which was made at the moment asked. The TTL is 0 if
-// there is no such lease any more.
+// renewed records a separate renewal that was sent at asked. A TTL of 0 means that the lease is gone.
 func (k *keeper) renewed(l *Lease, asked time.Time, ttl time.Duration) {
 	if ttl == 0 {
 		k.remove(l)
@@ -129,14 +119,14 @@ func (k *keeper) renewed(l *Lease, asked time.Time, ttl time.Duration) {
 	k.change(l, func(p *keeping) { p.lostAt = asked.Add(ttl - l.notice) })
 }
 
-// lostBy is when a lease is lost by the clock.
+// lostBy returns a lease's local expiration time.
 func (k *keeper) lostBy(l *Lease) time.Time {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return l.keeping.lostAt
 }
 
-// change changes what is known of a lease, unless that is kept no longer.
+// change updates a lease's schedule, unless the lease was removed.
 func (k *keeper) change(l *Lease, do func(*keeping)) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -150,7 +140,7 @@ func (k *keeper) change(l *Lease, do func(*keeping)) {
 	}
 }
 
-// remove keeps a lease alive no longer.
+// remove stops renewing a lease.
 func (k *keeper) remove(l *Lease) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -173,7 +163,7 @@ func (k *keeper) signal() {
 	}
 }
 
-// close gives all leases up and waits for the goroutines.
+// close drops all leases and waits for the goroutines to exit.
 func (k *keeper) close() {
 	k.mu.Lock()
 	k.closed = true
@@ -190,7 +180,7 @@ func (k *keeper) close() {
 	}
 }
 
-// run does what is to be done until no leases are left.
+// run processes deadlines until no leases are left.
 func (k *keeper) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	r := newRenewer(k.open)
@@ -229,8 +219,8 @@ func (k *keeper) run(ctx context.Context) {
 	}
 }
 
-// sort takes out the leases that are lost, and puts those that are due in line:
-// once there is one, also those that soon will be.
+// sort removes lost leases and queues due leases. If any lease is due, it also queues those that are almost
+// due.
 func (k *keeper) sort(now time.Time) (lost []*Lease) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -257,7 +247,7 @@ func (k *keeper) sort(now time.Time) (lost []*Lease) {
 	return lost
 }
 
-// nextRound takes leases to renew from the line.
+// nextRound dequeues the leases for one round.
 func (k *keeper) nextRound() (due []*Lease) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -274,8 +264,8 @@ func (k *keeper) nextRound() (due []*Lease) {
 	return due
 }
 
-// wait is for how long nothing is to be done. ok is false if there are no
-// leases: then the keeper runs no longer, and the next lease starts it again.
+// wait returns the time until the next deadline. If no leases are left, it marks the renewer as stopped and
+// returns false.
 func (k *keeper) wait(now time.Time) (d time.Duration, ok bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -286,7 +276,7 @@ func (k *keeper) wait(now time.Time) (d time.Duration, ok bool) {
 	return k.leases[0].keeping.next().Sub(now), true
 }
 
-// note plans what comes after a round.
+// note reschedules leases after a round.
 func (k *keeper) note(outcomes []renewal) {
 	k.mu.Lock()
 	var gone []*Lease
@@ -294,14 +284,14 @@ func (k *keeper) note(outcomes []renewal) {
 	for _, o := range outcomes {
 		p := &o.lease.keeping
 		if p.place < 0 {
-			continue // it was given up meanwhile
+			continue // released during the round
 		}
 		p.renewing = false
 		switch {
 		case o.err != nil:
 			p.failures++
 			p.err = o.err
-			p.renewAt = now.Add(backoff(p.failures + 3)) // 80 ms at most at first
+			p.renewAt = now.Add(backoff(p.failures + 3)) // initially up to 80 ms
 		case o.ttl == 0:
 			gone = append(gone, o.lease)
 			k.drop(o.lease)
@@ -309,7 +299,7 @@ func (k *keeper) note(outcomes []renewal) {
 		case o.ttl > 0:
 			p.failures, p.err = 0, nil
 			p.lostAt, p.renewAt = o.sent.Add(o.ttl-o.lease.notice), o.sent.Add(nextRenewal(o.ttl))
-		default: // it was not asked for
+		default: // not sent in this round
 			p.renewAt = now
 		}
 		heap.Fix(&k.leases, p.place)
@@ -320,17 +310,17 @@ func (k *keeper) note(outcomes []renewal) {
 	}
 }
 
-// firstRenewal spreads leases that began together.
+// firstRenewal returns a jittered delay, to spread out leases that were granted together.
 func firstRenewal(ttl time.Duration) time.Duration { return ttl/6 + jitter(ttl/6) }
 
-// nextRenewal is a little less than a third.
+// nextRenewal returns slightly less than a third of the TTL.
 func nextRenewal(ttl time.Duration) time.Duration { return ttl*8/25 + jitter(ttl/75) }
 
 func jitter(d time.Duration) time.Duration {
-	return mathrand.N(max(d, 1)) //nolint:gosec // spreads renewals, guards nothing
+	return mathrand.N(max(d, 1)) //nolint:gosec // not security-sensitive
 }
 
-// keptLeases implements heap.Interface: what is to be done first is in front.
+// keptLeases implements heap.Interface, ordered by next deadline.
 type keptLeases []*Lease
 
 func (h keptLeases) Len() int { return len(h) }

@@ -13,13 +13,13 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// renewalStream is LeaseService.KeepAliveStream as a client sees it.
+// renewalStream is the client side of LeaseService.KeepAliveStream.
 type renewalStream interface {
 	Send(request *flotillav1.KeepAliveStreamRequest) error
 	Receive() (*flotillav1.KeepAliveStreamResponse, error)
 	CloseRequest() error
 	CloseResponse() error
-	// ended tells the stream's endpoint how a round ended.
+	// ended reports a round's outcome to the stream's endpoint.
 	ended(err error)
 }
 
@@ -30,16 +30,16 @@ type placedStream struct {
 }
 
 func (s *placedStream) ended(err error) {
-	if err != nil { // whether streams get through is to be found out anew
+	if err != nil { // probe stream support again
 		s.visitor.all.support[s.visitor.place].streams.Store(false)
 	}
 	s.visitor.ended(err)
 }
 
-// renewalCalls has the place of a stream for one round: each message is a call.
+// renewalCalls emulates a stream for one round, with a unary call per message.
 type renewalCalls struct {
 	keepAlive func(context.Context, *flotillav1.KeepAliveRequest) (*flotillav1.KeepAliveResponse, error)
-	ctx       context.Context //nolint:containedctx // the round's, as a stream has it
+	ctx       context.Context //nolint:containedctx // emulates the context of a stream
 	waiting   []*flotillav1.KeepAliveRequest
 	visitor   visitor
 }
@@ -60,8 +60,7 @@ func (c *renewalCalls) CloseRequest() error  { return nil }
 func (c *renewalCalls) CloseResponse() error { return nil }
 func (c *renewalCalls) ended(err error)      { c.visitor.ended(err) }
 
-// streamsTo reports whether streams are known to get through to an endpoint. If not, that is
-// found out meanwhile.
+// streamsTo reports whether streams to an endpoint are known to work. If not, it starts a probe.
 func (c *Client) streamsTo(place int) bool {
 	support := &c.endpoints.support[place]
 	if support.streams.Load() {
@@ -73,8 +72,8 @@ func (c *Client) streamsTo(place int) bool {
 	return false
 }
 
-// openRenewals opens a stream to the present endpoint. As long as none is known to get
-// through there, calls renew: no lease may be lost for finding that out.
+// openRenewals opens a stream to the current endpoint. Until streams are known to work, it uses unary calls, so
+// that a blocked stream cannot cost a lease.
 func (c *Client) openRenewals(ctx context.Context) (renewalStream, error) {
 	to := visitor{all: c.endpoints}
 	to.visit(c.endpoints.present())
@@ -86,30 +85,28 @@ func (c *Client) openRenewals(ctx context.Context) (renewalStream, error) {
 }
 
 const (
-	// roundTimeout is how long the server may take to answer a round.
+	// roundTimeout is the timeout for sending a round, and for each response.
 	roundTimeout = 5 * time.Second
 	// roundMessagesMax is how many namespaces' leases are renewed in a round.
 	roundMessagesMax = 1000
 )
 
-// A renewer renews leases round by round. It keeps a stream from round to
-// round, and opens another one after it broke.
+// A renewalSender sends renewals in rounds. It reuses one stream, and reopens it after a failure.
 type renewer struct {
 	open  func(context.Context) (renewalStream, error)
-	begin chan []*Lease  // takes the leases of one round
-	end   chan []renewal // gives what became of them
+	begin chan []*Lease  // the leases for a round
+	end   chan []renewal // the round's results
 
 	stream renewalStream // nil if there is none
 	cancel context.CancelFunc
 }
 
-// renewal is what became of one renewal.
+// renewal is the result of renewing one lease.
 type renewal struct {
 	lease *Lease
-	// sent is when it was asked for.
+	// sent is when the request was sent.
 	sent time.Time
-	// ttl is what the server answered, 0 if there is no such lease any more;
-	// negative if it was not asked because of another one's error.
+	// ttl is the new TTL, 0 if the lease is gone, or negative if there was no response for this lease.
 	ttl time.Duration
 	err error
 }
@@ -147,7 +144,7 @@ func (r *renewer) round(ctx context.Context, leases []*Lease) []renewal {
 	if err == nil {
 		r.stream.ended(nil)
 		if _, calls := r.stream.(*renewalCalls); calls {
-			r.hangUp() // by the next round a stream may be known to get through
+			r.hangUp() // the next round may be able to use a stream
 		}
 		return appendUnanswered(outcomes, messages[answered:], sent, nil)
 	}
@@ -155,13 +152,13 @@ func (r *renewer) round(ctx context.Context, leases []*Lease) []renewal {
 	if r.stream != nil && ctx.Err() == nil {
 		judged := err
 		if errors.As(err, &told) && told.Code == connect.CodeCanceled {
-			judged = interrupted(context.DeadlineExceeded, context.DeadlineExceeded, true) // limit broke it
+			judged = interrupted(context.DeadlineExceeded, context.DeadlineExceeded, true) // roundTimeout canceled it
 		}
 		r.stream.ended(judged)
 	}
 	r.hangUp()
 	if answered < len(messages) && errors.As(err, &told) && told.Reason != flotillav1.Reason_REASON_UNSPECIFIED {
-		// The server's word on one message: the others are tried again at once.
+		// The server rejected only this message, so retry the others immediately.
 		outcomes = appendUnanswered(outcomes, messages[answered:answered+1], sent, err)
 		return appendUnanswered(outcomes, messages[answered+1:], sent, nil)
 	}
@@ -177,8 +174,7 @@ func appendUnanswered(outcomes []renewal, messages [][]*Lease, sent time.Time, e
 	return outcomes
 }
 
-// messagesOf divides leases into messages of one namespace each. Those that
-// failed before come last, because an error ends the stream.
+// messagesOf groups leases by namespace. Groups that failed before go last, because an error closes the stream.
 func messagesOf(leases []*Lease) [][]*Lease {
 	byNamespace := make(map[string][]*Lease)
 	for _, l := range leases {
@@ -217,13 +213,13 @@ func (r *renewer) ask(ctx context.Context, messages [][]*Lease) error {
 			req.Ids[i] = l.id
 		}
 		if err := r.stream.Send(&flotillav1.KeepAliveStreamRequest{KeepAlive: req}); err != nil {
-			break // why is what the next answer is
+			break // Receive will return the cause
 		}
 	}
 	return nil
 }
 
-// hear receives the answer to a message.
+// hear reads the response to a message.
 func (r *renewer) hear(message []*Lease, sent time.Time, outcomes []renewal) ([]renewal, error) {
 	defer r.limit()()
 	response, err := r.stream.Receive()
@@ -240,12 +236,12 @@ func (r *renewer) hear(message []*Lease, sent time.Time, outcomes []renewal) ([]
 	return outcomes, nil
 }
 
-// limit breaks the stream after a while, unless it is called off.
+// limit aborts the stream after roundTimeout, unless the returned function is called.
 func (r *renewer) limit() (callOff func()) {
 	stream, cancel := r.stream, r.cancel
 	timer := time.AfterFunc(roundTimeout, func() {
 		cancel()
-		_ = stream.CloseRequest() // HTTP/2 looks at the context only once the request's body has ended
+		_ = stream.CloseRequest() // HTTP/2 checks the context only after the request body is closed.
 	})
 	return func() { timer.Stop() }
 }
@@ -255,6 +251,6 @@ func (r *renewer) hangUp() {
 		return
 	}
 	r.cancel()
-	_, _ = r.stream.CloseRequest(), r.stream.CloseResponse() // it is of no more use
+	_, _ = r.stream.CloseRequest(), r.stream.CloseResponse() // the stream is being discarded
 	r.stream, r.cancel = nil, nil
 }

@@ -2,8 +2,8 @@ package flotilla
 
 import "iter"
 
-// list visits what is on the pages of a list, as the caller is shown it. next asks for the page after an item; before the
-// first one that is the zero value. An error is the last thing that it yields.
+// list iterates over a paginated list, converting items with show. next fetches the page after an item, or the
+// first page for the zero value. Iteration stops after an error.
 func list[Page interface{ GetMore() bool }, Item, Shown any](
 	next func(after Item) (Page, error), items func(Page) []Item, show func(Item) Shown,
 ) iter.Seq2[Shown, error] {

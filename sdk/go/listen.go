@@ -8,14 +8,13 @@ import (
 	"time"
 )
 
-// errSilent says that a server did not keep its word to say something now and then.
+// errSilent means that the server's heartbeats have stopped.
 var errSilent = errors.New("it has been silent for too long")
 
-// silencesMax is how many silences, each as long as the server says that they are at most,
-// a connection is taken for dead after.
+// silencesMax is the number of missed heartbeats after which a connection is considered dead.
 const silencesMax = 3
 
-// silenceMax is how long a server may be silent on a stream; 0 if it does not say.
+// silenceMax returns a stream's idle timeout, or 0 if the server advertises no heartbeat interval.
 func silenceMax(header http.Header) time.Duration {
 	seconds, err := strconv.ParseFloat(header.Get("Flotilla-Silence-Max"), 64)
 	if err != nil || !(seconds > 0 && seconds < 1e6) {
@@ -24,16 +23,15 @@ func silenceMax(header http.Header) time.Duration {
 	return silencesMax * time.Duration(seconds*float64(time.Second))
 }
 
-// A listener ends a call on which nothing is heard for long, although its connection
-// stands: what is behind a proxy may be gone, and it does not tell.
+// An idleTimer cancels a silent call. A proxy can keep a connection open after its backend has died.
 type listener struct {
 	end context.CancelCauseFunc
-	// patience is how long to wait for a word; 0 is for ever.
+	// patience is the maximum wait for a message. 0 disables the timer.
 	patience time.Duration
 	timer    *time.Timer
 }
 
-// listen begins to wait for a word, and rest ends it.
+// listen arms the timer.
 func (l *listener) listen() {
 	if l.patience > 0 {
 		l.timer = time.AfterFunc(l.patience, func() { l.end(errSilent) })

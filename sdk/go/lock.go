@@ -10,40 +10,34 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Locks is the locks of one namespace: names that one at a time can hold, or some.
+// Locks provides mutexes, read-write locks and semaphores within a namespace.
 type Locks struct {
 	client    *Client
 	namespace string
 }
 
-// AcquireOptions says how to take a lock.
+// AcquireOptions configures Locks.Acquire and Locks.TryAcquire.
 type AcquireOptions struct {
-	// TTL is after how long without a sign of its holder others may have the lock, in whole
-	// seconds. Default 15 s.
+	// TTL is how long the lock lasts without a heartbeat, in whole seconds. It defaults to 15 s.
 	TTL time.Duration
-	// Notice is how long before that Lost is closed at the latest, for programs that need time
-	// to stop what they do under the lock. At most half of the TTL.
+	// Notice closes Lost this long before the lock can expire, to give your work time to stop. The maximum is
+	// TTL/2.
 	Notice time.Duration
-	// AtLeast keeps others out for so long, however soon the lock is released: so a short job that
-	// several machines begin at about the same time is done once. At most the TTL. If this process
-	// ends meanwhile others may have to wait up to the TTL and a second.
+	// AtLeast is a minimum hold time, up to the TTL. Use it to run a short job only once when several machines
+	// start it together. If this process exits early, others may wait for up to the TTL plus one second.
 	AtLeast time.Duration
-	// Lease is one that is held, for the lock to go with. Default one of the lock's own. What
-	// fails to be released is then free when the lease ends.
+	// Lease attaches the lock to an existing lease instead of a dedicated lease. If Release fails, the lock can
+	// then stay held until that lease ends.
 	Lease *Lease
-	// Shared shares the lock with others that do, as readers of something do: who does not
-	// share it waits until they have left.
+	// Shared acquires a read lock. Writers wait until all readers have released it.
 	Shared bool
-	// Permits is how many may hold the lock at a time. All must name the same number, or
-	// they are refused with ErrLockDiffers. Default a lock that is not counted.
+	// Permits, if set, makes the lock a semaphore. Callers that specify a different number get ErrLockDiffers.
 	Permits int
 }
 
-// Acquire takes a lock, and waits for it for as long as the context lasts: first come, first
-// served. Who gives up leaves the line, and gets an error that is ErrLockHeld and the
-// context's. An outage does not end the wait, however long it is, and costs no place as long as
-// the server keeps the lease; whose lease has ended lines up again. So it is with refusals that
-// pass, as while the tenant is suspended or has reached a limit.
+// Acquire blocks until it acquires the lock. Waiters are served in FIFO order. If ctx is done first, it leaves
+// the wait queue and returns an error that matches both ErrLockHeld and ctx.Err(). It keeps waiting through
+// outages and temporary errors. If its lease expires, it rejoins at the back of the queue.
 //
 //	lock, err := ns.Locks.Acquire(ctx, "reports", nil)
 //	if err != nil {
@@ -52,14 +46,12 @@ type AcquireOptions struct {
 //	defer lock.Release(context.WithoutCancel(ctx))
 //	_, err = ns.KV.Put(ctx, "reports/today", report, &flotilla.PutOptions{Fence: lock.Fence()})
 //
-// A program may be held up for so long that it has lost the lock and does not know. Its
-// writes are refused then, with ErrFencingTokenStale, if they carry the fence.
+// A paused process can lose the lock without noticing. Its fenced writes then fail with ErrFencingTokenStale.
 func (l *Locks) Acquire(ctx context.Context, name string, opts *AcquireOptions) (*Lock, error) {
 	return l.acquire(ctx, name, opts, true)
 }
 
-// TryAcquire is Acquire without waiting: it returns ErrLockHeld at once if somebody else has
-// the lock.
+// TryAcquire is like Acquire, but returns ErrLockHeld immediately if the lock is unavailable.
 func (l *Locks) TryAcquire(ctx context.Context, name string, opts *AcquireOptions) (*Lock, error) {
 	return l.acquire(ctx, name, opts, false)
 }
@@ -99,38 +91,35 @@ func (l *Locks) acquire(ctx context.Context, name string, opts *AcquireOptions, 
 	return &Lock{taken}, nil
 }
 
-// A Lock is held. Safe for concurrent use.
+// A Lock is an acquired lock. It is safe for concurrent use.
 type Lock struct{ claim *claim }
 
-// Name is the lock's name.
+// Name returns the lock's name.
 func (l *Lock) Name() string { return l.claim.name }
 
-// Token is the fencing token: greater than that of every holder before.
+// Token returns the fencing token, which is higher than that of any previous holder.
 func (l *Lock) Token() uint64 { return l.claim.token }
 
-// Fence has a write refused, with ErrFencingTokenStale, once the lock is not held any more.
+// Fence returns a fence that makes writes fail with ErrFencingTokenStale once the lock is no longer held.
 func (l *Lock) Fence() *Fence { return l.claim.fence() }
 
-// Lost is closed when the lock is not held any more, before anybody else can have it: see
-// Lease.Lost. If an administrator takes the lock away it is closed at once, but others may have
-// the lock already.
+// Lost returns a channel that is closed when the lock is no longer held, before anyone else can acquire it (see
+// Lease.Lost). After a force-release, it is closed promptly, but the lock may already have a new holder.
 func (l *Lock) Lost() <-chan struct{} { return l.claim.held.lost }
 
-// LostBy is when Lost is closed at the latest unless the lock's lease is renewed before: see
-// Lease.LostBy.
+// LostBy returns the time at which Lost will be closed unless the lease is renewed. See Lease.LostBy.
 func (l *Lock) LostBy() time.Time { return l.claim.lease.LostBy() }
 
-// Err is why the lock is not held any more: nil while it is, and after Release.
+// Err returns why the lock was lost. It returns nil while the lock is held and after Release.
 func (l *Lock) Err() error { return l.claim.held.reason() }
 
-// Context returns a context that ends when the lock is lost, with Err as its cause. The
-// function must be called, as that of context.WithCancel.
+// Context returns a context that is canceled when the lock is lost, with Err as its cause. You must call the
+// cancel function.
 func (l *Lock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	return l.claim.held.context(parent)
 }
 
-// Release gives the lock back: call it once what was done under the lock has ended. If it
-// fails the lock is free after its TTL. It returns ErrLeaseNotFound if the lock was lost
-// before, also to an administrator. To release it again does nothing. With AcquireOptions.AtLeast
-// others still wait until that time is over; a transaction with OpReleaseLock gives it back at once.
+// Release releases the lock, and is idempotent. Call it after the protected work has stopped. If it fails, the
+// lock expires after its TTL. It returns ErrLeaseNotFound if the lock was already lost or force-released.
+// Release honors AcquireOptions.AtLeast, while OpReleaseLock releases immediately.
 func (l *Lock) Release(ctx context.Context) error { return l.claim.release(ctx) }

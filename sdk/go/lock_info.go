@@ -8,33 +8,31 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// LockInfo is a lock that somebody holds.
+// LockInfo describes a held lock.
 type LockInfo struct {
-	// Name is its name.
+	// Name is the lock's name.
 	Name string
-	// Permits is how many can hold it at a time, if it is counted; else 0.
+	// Permits is the number of permits for a semaphore, and 0 otherwise.
 	Permits int
-	// Election says that it is an election, which its leader holds.
+	// Election is true if the lock is an election.
 	Election bool
-	// HolderCount is how many hold it, and WaiterCount how many wait for it.
+	// HolderCount and WaiterCount are the numbers of holders and waiters.
 	HolderCount, WaiterCount int
-	// Holders are those who hold it, in the order in which they asked. List tells the first
-	// one.
+	// Holders lists the holders in request order. List returns only the first.
 	Holders []LockClaim
-	// Waiters are the first 100 of those who wait, in the order in which they will have it.
-	// List tells none.
+	// Waiters lists the first 100 waiters in queue order. List omits them.
 	Waiters []LockClaim
 }
 
-// LockClaim is one who holds a lock, or waits for it.
+// LockClaim is a holder or waiter of a lock.
 type LockClaim struct {
 	// Token is its fencing token.
 	Token uint64
-	// Lease is the lease that it hangs on.
+	// Lease is the lease that the claim is attached to.
 	Lease int64
-	// Shared says that it shares the lock with others that do.
+	// Shared is true for a read lock.
 	Shared bool
-	// Since is when it began to hold the lock, or to wait.
+	// Since is when the claim acquired the lock or started waiting.
 	Since time.Time
 }
 
@@ -57,15 +55,15 @@ func lockClaims(claims []*flotillav1.LockClaim) []LockClaim {
 	return list
 }
 
-// Get tells who holds a lock and who waits for it; nil if nobody does.
+// Get returns a lock's holders and waiters, or nil if it is not held.
 func (l *Locks) Get(ctx context.Context, name string) (*LockInfo, error) {
 	req := &flotillav1.GetLockRequest{Namespace: l.namespace, Name: name}
 	response, err := readAgain(ctx, l.client, req, l.client.locks.GetLock)
 	return lockInfo(response.GetLock()), err
 }
 
-// List visits the locks that are held and whose names begin with a prefix, in the order of
-// their names. Locks may come and go meanwhile. An error is the last thing that it yields.
+// List iterates over the held locks with a name prefix, sorted by name. It is not a snapshot. Iteration stops
+// after an error.
 func (l *Locks) List(ctx context.Context, prefix string) iter.Seq2[*LockInfo, error] {
 	return list(func(after *flotillav1.Lock) (*flotillav1.ListLocksResponse, error) {
 		req := &flotillav1.ListLocksRequest{Namespace: l.namespace, Prefix: prefix, After: after.GetName()}
@@ -73,17 +71,15 @@ func (l *Locks) List(ctx context.Context, prefix string) iter.Seq2[*LockInfo, er
 	}, (*flotillav1.ListLocksResponse).GetLocks, lockInfo)
 }
 
-// ForceReleaseOptions says from whom to take a lock.
+// ForceReleaseOptions configures Locks.ForceRelease.
 type ForceReleaseOptions struct {
-	// Token takes it from this holder alone, or puts this one out of the line. Default all
-	// who hold it.
+	// Token, if set, removes only this holder or waiter. By default, all holders are removed.
 	Token uint64
 }
 
-// ForceRelease takes a lock from its holders, who are not asked. They hear of it at once, as of any
-// other loss (see Lock.Lost), and what is fenced with their tokens is refused from then on; but who
-// waits for the lock has it next, and may begin before they have stopped. It is for administrators
-// of the tenant. It returns who was put out.
+// ForceRelease removes a lock's holders and returns them. It requires the admin permission. The holders are
+// notified immediately (see Lock.Lost) and their tokens become stale, but the next waiter may start before they
+// have stopped.
 func (l *Locks) ForceRelease(ctx context.Context, name string, opts *ForceReleaseOptions) ([]LockClaim, error) {
 	opts = orNone(opts)
 	req := &flotillav1.ForceReleaseLockRequest{Namespace: l.namespace, RequestId: l.client.ids.next(), Name: name, Token: opts.Token}

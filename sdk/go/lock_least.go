@@ -19,14 +19,14 @@ func (o *claimOptions) checkLeast() error {
 	return nil
 }
 
-// keepsOut reports whether others are to be kept out for longer, and until when.
+// keepsOut returns the end of the minimum hold time, and whether that is in the future.
 func (c *claim) keepsOut() (until time.Time, ok bool) {
 	until = c.since.Add(c.opts.atLeast)
 	return until, c.opts.atLeast > 0 && time.Now().Before(until)
 }
 
-// runOut gives a claim back when its least time is over: by this process if it still runs then, and otherwise by the end of the
-// lease, which is renewed once more if it would end before.
+// runOut schedules the release for the end of the minimum hold time. If the process exits first, the lease
+// expires instead, so it is renewed once more if it would expire too early.
 func (c *claim) runOut(ctx context.Context, until time.Time) error {
 	err := error(nil)
 	if c.lease.LostBy().Add(c.opts.notice).Before(until) {
@@ -41,7 +41,7 @@ func (c *claim) runOut(ctx context.Context, until time.Time) error {
 	time.AfterFunc(time.Until(until), func() {
 		ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveMax)
 		defer cancel()
-		_, _ = c.leases.Revoke(ending, c.lease.ID()) // or it ends by itself
+		_, _ = c.leases.Revoke(ending, c.lease.ID()) // on failure, the lease will expire
 	})
 	return err
 }

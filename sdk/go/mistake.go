@@ -17,14 +17,13 @@ import (
 	"connectrpc.com/connect"
 )
 
-// A mistake is in the configuration of the client, of the server or of what is between
-// them: it lasts until somebody mends it, so the same request need not be tried again.
-// It also says that the request was not carried out.
+// A configError is a misconfiguration of the client, the server or a proxy. The request was not executed, and
+// retrying it will not help.
 type mistake struct {
 	message string
 	code    connect.Code // 0 is CodeFailedPrecondition
 	cause   error
-	// final tells that none of the client's servers is left to try.
+	// final is true if there is no other endpoint worth trying.
 	final bool
 }
 
@@ -35,11 +34,11 @@ func (m *mistake) Error() string {
 	return m.message + ": " + m.cause.Error()
 }
 
-// Unwrap returns what the connection failed with, if it did.
+// Unwrap returns the underlying connection error, if any.
 func (m *mistake) Unwrap() error { return m.cause }
 
-// mistakeOf is the mistake because of which a server cannot be asked; nil if it is none,
-// as when it is down, cannot be found, or breaks the connection off.
+// mistakeOf returns the configuration error behind err. It returns nil for other failures, such as a server
+// that is down, a failed DNS lookup or a dropped connection.
 func mistakeOf(u *url.URL, err error) *mistake {
 	var (
 		made      *mistake
@@ -77,7 +76,7 @@ func mistakeOf(u *url.URL, err error) *mistake {
 	}
 }
 
-// isOfTLS reports whether an error is of a server that speaks TLS and refuses this client.
+// isOfTLS reports whether err is a certificate error or a TLS alert that rejects this client.
 func isOfTLS(err error) bool {
 	if _, refused := errors.AsType[*tls.CertificateVerificationError](err); refused {
 		return true
@@ -86,7 +85,7 @@ func isOfTLS(err error) bool {
 	if !errors.As(err, &told) || told.Op != "remote error" || told.Err == nil {
 		return false
 	}
-	// The alerts have no type that is exported. These are a server's own troubles.
+	// The alert type is not exported. These alerts indicate server-side problems.
 	switch strings.TrimPrefix(told.Err.Error(), "tls: ") {
 	case "internal error", "close notify", "user canceled":
 		return false
@@ -95,7 +94,7 @@ func isOfTLS(err error) bool {
 	}
 }
 
-// plainCause is an error without the URL that the mistake names already.
+// plainCause strips the URL from err, because the surrounding message includes it.
 func plainCause(err error) error {
 	if of, ok := errors.AsType[*url.Error](err); ok {
 		return of.Err
@@ -103,9 +102,8 @@ func plainCause(err error) error {
 	return err
 }
 
-// answerMistake is the mistake that an answer shows which is none of Flotilla's: it
-// comes from somebody else, or a proxy refused to pass the request on. Answers by which a
-// proxy says that the server is away, or busy, are none.
+// answerMistake detects responses from a server other than Flotilla, or from a proxy that rejected the request.
+// A proxy's report that the server is down or busy is not a configuration error.
 func answerMistake(u *url.URL, response *http.Response) *mistake {
 	kind, _, _ := mime.ParseMediaType(response.Header.Get("Content-Type"))
 	status := response.StatusCode
@@ -115,7 +113,7 @@ func answerMistake(u *url.URL, response *http.Response) *mistake {
 	case (status == http.StatusNotFound || status == http.StatusMethodNotAllowed) && !isCallsError(response):
 		return &mistake{code: connect.CodeUnimplemented, message: fmt.Sprintf("what answers at %s has no Flotilla API there (%s); is the URL right?%s", u.Host, response.Status, pathAdvice(u))}
 	case kind == "application/json" || strings.HasPrefix(kind, "application/connect+"):
-		return nil // Flotilla's own, or what the library understands
+		return nil // Connect can handle this response
 	case status < http.StatusMultipleChoices:
 		if kind == "application/proto" || kind == "" {
 			return nil
@@ -132,11 +130,11 @@ func answerMistake(u *url.URL, response *http.Response) *mistake {
 	}
 }
 
-// errorBytesMax is how much of an error is looked at; those of calls begin with their code.
+// errorBytesMax limits how much of an error body is inspected.
 const errorBytesMax = 64 << 10
 
-// isCallsError reports whether an answer is the error of a call, as for a lease that does not
-// exist, and not of a path. Only the former tells its code by name.
+// isCallsError distinguishes an RPC error, such as a missing lease, from an unknown path. Only RPC errors have
+// a string code.
 func isCallsError(response *http.Response) bool {
 	if kind, _, _ := mime.ParseMediaType(response.Header.Get("Content-Type")); kind != "application/json" {
 		return false
@@ -147,17 +145,17 @@ func isCallsError(response *http.Response) bool {
 		io.Closer
 	}{io.MultiReader(bytes.NewReader(begin), response.Body), response.Body}
 	if err != nil || len(begin) == errorBytesMax {
-		return true // there is no telling
+		return true // inconclusive
 	}
 	var told struct {
 		Code any `json:"code"`
 	}
-	_ = json.Unmarshal(begin, &told) // what is no JSON has no code
+	_ = json.Unmarshal(begin, &told) // invalid JSON leaves Code unset
 	_, named := told.Code.(string)
 	return named
 }
 
-// pathAdvice is what to try if the URL of a client has a path.
+// pathAdvice returns a hint if the client's base URL has a path.
 func pathAdvice(u *url.URL) string {
 	path, _, _ := strings.Cut(u.Path, "/flotilla.v1.")
 	if path == "" {

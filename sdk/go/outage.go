@@ -8,29 +8,28 @@ import (
 	"time"
 )
 
-// Every watch, consumer, lease and call retries by itself, and while a server is away each
-// attempt opens a connection. So all requests to a server share one pause after a failure.
+// Watches, consumers, leases and calls retry independently, and during an outage each attempt opens a
+// connection. So all requests to a server share one backoff.
 const (
 	// The pause is up to a tenth of the time that the outage has lasted, and outagePauseMax
 	// at most. That is also the longest it can delay a client once the server is back.
 	outagePauseShare = 10
 	outagePauseMax   = time.Second
-	// examineEvery is the longest pause between two examinations of a server, each of
-	// which opens up to three connections.
+	// examineEvery is the maximum interval between diagnoses, each of which opens up to three connections.
 	examineEvery = 5 * time.Second
 )
 
-// An outage is a series of requests to one server that got no answer. It causes no pauses
-// until it has lasted for interruptedAfter. The zero value is a server that answers.
+// An outage tracks consecutive connection failures to one server. Backoff starts once it has lasted for
+// interruptedAfter. The zero value is a healthy server.
 type outage struct {
-	// ongoing is read by every request, so that none takes mu while the server answers.
+	// ongoing lets requests skip mu while the server is healthy.
 	ongoing atomic.Bool
 
 	mu          sync.Mutex
-	first, last time.Time // of the failures
-	err         error     // of the last one
+	first, last time.Time // failure times
+	err         error     // the latest error
 	requestAt   time.Time // when requests may be sent again
-	examineAt   time.Time // when the server may be examined again
+	examineAt   time.Time // when the next diagnosis is allowed
 }
 
 // check returns an error during a pause. Requests fail instead of waiting, so that callers
@@ -48,11 +47,11 @@ func (o *outage) check() error {
 	if neverConnected(cause) {
 		return cause
 	}
-	// Only its text: what broke another request says nothing about the outcome of this one.
+	// Copy only the text, because another request's error says nothing about this request's outcome.
 	return &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("not tried, as a connection failed a moment ago: " + cause.Error())}
 }
 
-// failed notes that a request got no answer.
+// failed records a request that got no response.
 func (o *outage) failed(err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -64,7 +63,7 @@ func (o *outage) failed(err error) {
 	o.requestAt = now.Add(o.pause(outagePauseShare, outagePauseMax))
 }
 
-// mayExamine reports whether to examine the server after a failure, and counts that as done.
+// mayExamine reports whether a diagnosis is due, and schedules the next one if so.
 func (o *outage) mayExamine() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -76,14 +75,14 @@ func (o *outage) mayExamine() bool {
 	return true
 }
 
-// end notes that the server answered, or that the reason why it does not is known.
+// end resets the backoff after a response or a successful diagnosis.
 func (o *outage) end() {
 	if o.ongoing.Load() {
 		o.ongoing.Store(false)
 	}
 }
 
-// pause is a share of the time that the outage has lasted, with jitter. It needs mu.
+// pause returns a jittered fraction of the outage's duration. The caller must hold o.mu.
 func (o *outage) pause(share int, longest time.Duration) time.Duration {
 	lasted := o.last.Sub(o.first)
 	if lasted < interruptedAfter {

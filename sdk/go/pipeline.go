@@ -17,67 +17,62 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// How much one message of a pipeline carries. The server takes 4 MiB; a single
-// operation may be larger than messageBytesMax.
+// Limits per pipeline message. The server accepts 4 MiB, and a single operation may exceed messageBytesMax.
 const (
 	messageOperationsMax = 1024
 	messageBytesMax      = 1 << 20
-	// waitingMax bounds the operations that wait to be sent.
+	// waitingMax limits the send queue.
 	waitingMax = 65_536
-	// patienceMax is how long an operation that is in no hurry waits for others to go with.
+	// patienceMax is how long a deferrable operation waits to be batched with others.
 	patienceMax = time.Millisecond
-	// restAfter is after how long without operations a stream is ended; it may be
-	// twice as long.
+	// restAfter is the idle check interval. An unused stream is closed after one to two intervals.
 	restAfter = time.Minute
-	// restMax is how long the server may take to end it, too.
+	// restMax is the timeout for closing or probing a stream.
 	restMax = 5 * time.Second
-	// operationBytesMax is the largest operation that a message can hold. The
-	// server would end the stream, and all other calls with it.
+	// operationBytesMax limits an operation's size. A larger message would fail the stream and all its calls.
 	operationBytesMax = 4<<20 - 4096
 )
 
 type stream = connect.BidiStreamForClientSimple[flotillav1.PipelineRequest, flotillav1.PipelineResponse]
 
-// A pipeline carries the operations of concurrent calls over one stream, which
-// it opens when it is needed, and again after it broke or rested. Where no stream
-// gets through it carries them by calls.
+// A pipeline multiplexes concurrent operations over one stream, which it opens on demand. If streams are
+// blocked, it falls back to Batch calls.
 //
-// While one message is being sent, operations gather for the next: messages
-// grow with the load, and a lone call never waits for company.
+// While one message is being sent, operations accumulate for the next. Batches therefore grow with the load,
+// but a single call is never delayed.
 type pipeline struct {
 	open func(context.Context) (*stream, error)
-	// learn takes what the server tells of leaders.
+	// learn receives the server's leader hints.
 	learn func([]*flotillav1.NamespaceLeader)
-	// batch is what operations go by where streams are held back, which support tells.
+	// batch is the fallback for when support reports that streams are blocked.
 	batch   batchCall
 	support *streamSupport
 
 	mu      sync.Mutex
-	wake    chan struct{} // holds a token while operations wait
+	wake    chan struct{} // signaled when operations are queued
 	waiting []*pending
-	// patient says that none of them is in a hurry: they go with the next one that is, or after patienceMax.
+	// patient is true if all queued operations can wait for the next regular operation, up to patienceMax.
 	patient bool
 	closed  bool
 	lastID  uint64
-	// flying are the operations sent on the present stream, by id.
+	// flying contains the operations sent on the current stream, by ID.
 	flying map[uint64]*pending
 
-	// timers are for the deadlines of calls: a context of its own for each call
-	// would cost as much as the rest of it.
+	// timers enforces deadlines. A context per call would double the call's cost.
 	timers sync.Pool
 
 	stop context.CancelFunc
 	done sync.WaitGroup
 }
 
-// pending is one operation on its way.
+// pending is a queued or in-flight operation.
 type pending struct {
 	operation *flotillav1.Operation
 	bytes     int
 	deadline  time.Time
-	patient   bool                             // it is in no hurry
-	answered  chan *flotillav1.OperationResult // holds one; closed if the stream broke
-	err       error                            // why it was closed
+	patient   bool                             // can wait for patienceMax
+	answered  chan *flotillav1.OperationResult // buffered; closed if the stream fails
+	err       error                            // set before the channel is closed
 	sent      bool
 }
 
@@ -100,7 +95,7 @@ func (p *pipeline) close() {
 	p.done.Wait()
 }
 
-// do sends an operation and waits for its answer. bytes is about how large it is. A patient one is in no hurry.
+// do sends an operation and waits for its result. bytes is its estimated size.
 func (p *pipeline) do(ctx context.Context, deadline time.Time, op *flotillav1.Operation, bytes int, patient bool) (*flotillav1.OperationResult, error) {
 	call := &pending{operation: op, bytes: bytes, deadline: deadline, patient: patient, answered: make(chan *flotillav1.OperationResult, 1)}
 	if err := p.enqueue(call); err != nil {
@@ -160,7 +155,7 @@ func (p *pipeline) enqueue(call *pending) error {
 	return nil
 }
 
-// hurry has patient operations wait no longer.
+// hurry sends any deferred operations.
 func (p *pipeline) hurry() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -170,7 +165,7 @@ func (p *pipeline) hurry() {
 	p.patient = false
 }
 
-// signal tells that operations wait.
+// signal wakes the sender.
 func (p *pipeline) signal() {
 	select {
 	case p.wake <- struct{}{}:
@@ -195,7 +190,7 @@ func (p *pipeline) abandon(call *pending) (sent bool) {
 	return call.sent
 }
 
-// run serves one stream after the other, or has calls made, until the pipeline is closed.
+// run sends operations over streams or Batch calls until the pipeline is closed.
 func (p *pipeline) run(ctx context.Context) {
 	for {
 		select {
@@ -221,7 +216,7 @@ func (p *pipeline) run(ctx context.Context) {
 	}
 }
 
-// serve opens a stream and sends what waits, until the stream breaks.
+// serve opens a stream and sends operations until it fails or becomes idle.
 func (p *pipeline) serve(ctx context.Context) error {
 	ctx, end := context.WithCancelCause(ctx)
 	cancel := func() { end(nil) }
@@ -256,22 +251,22 @@ func (p *pipeline) serve(ctx context.Context) error {
 		return fromConnect(errors.Join(closeErr, receiveErr))
 	}
 	if sendErr != nil && !errors.Is(sendErr, io.EOF) {
-		// HTTP/2 looks at the context only once the request's body has ended.
+		// HTTP/2 checks the context only after the request body is closed.
 		closeErr := s.CloseRequest()
 		cancel()
 		<-ended
 		return fromConnect(errors.Join(sendErr, closeErr))
 	}
-	// The server ended the stream: why is what the receiver was told.
+	// The server closed the stream, and the receiver has the cause.
 	<-ended
 	return fromConnect(receiveErr)
 }
 
-// errResting ends a stream that nobody has used for long.
+// errResting closes an idle stream.
 var errResting = errors.New("the pipeline rests")
 
-// send sends operations as they come. It returns nil or io.EOF when the server
-// ended the stream, and errResting when it is to be ended.
+// send sends queued operations. It returns nil or io.EOF if the server closed the stream, and errResting if the
+// stream is idle.
 func (p *pipeline) send(ctx context.Context, s *stream, ended <-chan struct{}) error {
 	var message flotillav1.PipelineRequest
 	var calls []*pending
@@ -279,7 +274,7 @@ func (p *pipeline) send(ctx context.Context, s *stream, ended <-chan struct{}) e
 	defer rest.Stop()
 	used := true
 	for {
-		// Callers that are about to call get to, for as long as some do: it makes fuller messages.
+		// Yield while the queue keeps growing, to build larger batches.
 		for before := -1; before < min(p.queued(), messageOperationsMax); {
 			before = p.queued()
 			runtime.Gosched()
@@ -315,7 +310,7 @@ func (p *pipeline) send(ctx context.Context, s *stream, ended <-chan struct{}) e
 	}
 }
 
-// sendEach sends operations one by one that cannot be sent together, as one of them has a text that is none. That one is refused.
+// sendEach sends operations individually, so that only those with invalid UTF-8 fail.
 func (p *pipeline) sendEach(s *stream, calls []*pending) error {
 	for _, call := range calls {
 		err := s.Send(&flotillav1.PipelineRequest{Operations: []*flotillav1.Operation{call.operation}})
@@ -328,7 +323,7 @@ func (p *pipeline) sendEach(s *stream, calls []*pending) error {
 	return nil
 }
 
-// refuse answers an operation with an error, unless its caller has left.
+// refuse fails an operation, unless its caller has given up.
 func (p *pipeline) refuse(call *pending, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -339,21 +334,21 @@ func (p *pipeline) refuse(call *pending, err error) {
 	}
 }
 
-// queued is how many operations wait to be sent.
+// queued returns the length of the send queue.
 func (p *pipeline) queued() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.waiting)
 }
 
-// idle reports whether no operation waits or is on its way.
+// idle reports whether no operations are queued or in flight.
 func (p *pipeline) idle() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.waiting) == 0 && len(p.flying) == 0
 }
 
-// take moves the operations of the next message from waiting to flying.
+// take dequeues the next batch and marks it as in flight.
 func (p *pipeline) take(calls []*pending, operationsMax, bytesMax int) []*pending {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -377,7 +372,7 @@ func (p *pipeline) take(calls []*pending, operationsMax, bytesMax int) []*pendin
 	return calls
 }
 
-// receive hands answers to their callers until the stream ends.
+// receive delivers results until the stream ends.
 func (p *pipeline) receive(s *stream, heard chan<- struct{}) error {
 	var calls []*pending
 	for first := true; ; first = false {
@@ -388,7 +383,7 @@ func (p *pipeline) receive(s *stream, heard chan<- struct{}) error {
 		if first {
 			close(heard)
 		}
-		if first || !p.support.streams.Load() { // who lost another stream may have asked anew
+		if first || !p.support.streams.Load() { // another stream's failure may have reset it
 			p.support.answers()
 		}
 		p.learn(message.GetLeaders())
@@ -401,8 +396,7 @@ func (p *pipeline) receive(s *stream, heard chan<- struct{}) error {
 	}
 }
 
-// land appends the calls that wait for the results, nil for one that was given
-// up, and forgets them.
+// land removes the in-flight call for each result and appends it to calls. Abandoned calls are nil.
 func (p *pipeline) land(calls []*pending, results []*flotillav1.OperationResult) []*pending {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -413,8 +407,8 @@ func (p *pipeline) land(calls []*pending, results []*flotillav1.OperationResult)
 	return calls
 }
 
-// back has the operations sent again that a stream carried which was held back. If it is
-// let through after all, then their request ids see to it that they take effect once.
+// back requeues the operations of a blocked stream. If the stream is delivered after all, request IDs prevent
+// duplicate writes.
 func (p *pipeline) back() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -426,8 +420,7 @@ func (p *pipeline) back() {
 	}
 }
 
-// fail answers all operations with an error. Those that were not sent were
-// surely not applied.
+// fail fails all operations. Unsent operations are known not to have been applied.
 func (p *pipeline) fail(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -445,7 +438,7 @@ func (p *pipeline) fail(err error) {
 	p.waiting = p.waiting[:0]
 }
 
-// broken is a stream's error as one of its operations sees it.
+// broken converts a stream error into the error for one of its operations.
 func broken(err error, sent bool, end *cut) error {
 	var e *Error
 	if !errors.As(err, &e) {

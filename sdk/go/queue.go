@@ -14,9 +14,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Queue returns a handle on a queue of messages, which need not be there: it is with its first
-// message. Keep the handle: what is sent and acknowledged by one at the same time travels
-// together.
+// Queue returns a handle to a queue, which is created on first use. Reuse the handle, because it batches
+// concurrent sends and acknowledgements.
 func (n *Namespace) Queue(name string) *Queue {
 	q := &Queue{client: n.KV.client, namespace: n.Name, name: name}
 	q.sending = gatherer[*sending]{client: q.client, run: q.sendAll, bytesMax: callBytesMax}
@@ -24,7 +23,7 @@ func (n *Namespace) Queue(name string) *Queue {
 	return q
 }
 
-// A Queue has messages, each of which is delivered at least once. Safe for concurrent use.
+// A Queue delivers each message at least once. It is safe for concurrent use.
 type Queue struct {
 	client          *Client
 	namespace, name string
@@ -32,45 +31,43 @@ type Queue struct {
 	acking          gatherer[*acking]
 }
 
-// Name is the queue's name.
+// Name returns the queue's name.
 func (q *Queue) Name() string { return q.name }
 
-// SendOptions says how to send a message.
+// SendOptions configures Queue.Send.
 type SendOptions struct {
-	// Attributes are facts about the message: up to 32, and 16 KiB in all.
+	// Attributes holds up to 32 key-value pairs, 16 KiB in total.
 	Attributes map[string]string
-	// Delay is for how long nobody receives the message, and At until when: up to 365
-	// days. Only one of them may be set.
+	// Delay or At postpones delivery by up to 365 days. Set at most one of them.
 	Delay time.Duration
 	At    time.Time
-	// AfterLease is a lease at whose end the message is there, in the same commit: what a worker
-	// leaves behind for others. See SendResult.Receipt.
+	// AfterLease holds the message until this lease ends, and makes it available in the same commit. See
+	// SendResult.Receipt.
 	AfterLease int64
-	// Priority is 0 to 9: a message comes before all that wait with a lower one.
+	// Priority ranges from 0 to 9. Higher priorities are delivered first.
 	Priority int
-	// Group is what the message belongs to, such as a customer: groups are served in turns, and in a
-	// queue that is first in, first out each one's messages come one by one.
+	// Group is the message group ID, such as a customer. Groups are served fairly. A FIFO queue delivers each
+	// group's messages one at a time.
 	Group string
-	// DedupID makes messages with the same one a single message, for the time that the queue says.
+	// DedupID discards later messages with the same ID within the queue's deduplication window.
 	DedupID string
-	// UniqueKey lets the queue have one message with it at a time, until what UniqueUntil says. Set both, or none. Who sends another
-	// one gets the number of the first, and SendResult.Duplicate.
+	// UniqueKey allows only one message with this key in the queue, for the period set by UniqueUntil. Set both or
+	// neither. Sending a duplicate returns the original's ID, with SendResult.Duplicate set.
 	UniqueKey   string
 	UniqueUntil UniqueUntil
-	// Fence refuses the message unless a lock is held.
+	// Fence, if set, rejects the request unless the lock is still held.
 	Fence *Fence
-	// RequestID names the request, as PutOptions.RequestID does. It keeps nobody else's out: see
-	// DedupID for that.
+	// RequestID is an idempotency key, as in PutOptions. To deduplicate across senders, use DedupID.
 	RequestID string
 }
 
-// UniqueUntil is for how long a message keeps others with its UniqueKey out.
+// UniqueUntil sets how long a message blocks others with the same UniqueKey.
 type UniqueUntil int
 
 const (
-	// UntilBegun is until somebody receives it, and again while it waits after it came back.
+	// UntilBegun blocks duplicates while the message is waiting for delivery or redelivery.
 	UntilBegun = UniqueUntil(flotillav1.UniqueUntil_UNIQUE_UNTIL_BEGUN)
-	// UntilDone is until it is acknowledged, a dead letter, or gone.
+	// UntilDone blocks duplicates until the message is acknowledged, dead-lettered or deleted.
 	UntilDone = UniqueUntil(flotillav1.UniqueUntil_UNIQUE_UNTIL_DONE)
 )
 
@@ -90,7 +87,7 @@ func (o *SendOptions) message(body []byte) *flotillav1.NewMessage {
 	return m
 }
 
-// trace has a message carry the context's trace.
+// trace injects the trace context into a message.
 func (c *Client) trace(ctx context.Context, m *flotillav1.NewMessage) {
 	if c.cfg.Tracing == nil || c.cfg.Tracing.Inject == nil {
 		return
@@ -103,15 +100,13 @@ func (c *Client) trace(ctx context.Context, m *flotillav1.NewMessage) {
 	m.Attributes = attributes
 }
 
-// SendResult is a message that was sent.
+// SendResult is the result of sending a message.
 type SendResult struct {
-	// ID is its number, greater than those of all messages before it in the namespace.
+	// ID is the message ID, which is higher than all earlier IDs in the namespace.
 	ID uint64
-	// Duplicate says that it had been sent before, under its DedupID, or that another one has its UniqueKey: ID is of that one, and
-	// nothing was added.
+	// Duplicate is true if the message was discarded because of DedupID or UniqueKey. ID is then the original's.
 	Duplicate bool
-	// Receipt is that of a message with AfterLease: who acknowledges it takes the message back, by
-	// Received or in a transaction.
+	// Receipt is set with AfterLease. To withdraw the message, ack it through Queue.Received or a transaction.
 	Receipt string
 }
 
@@ -123,7 +118,7 @@ type SendResult struct {
 func (q *Queue) Send(ctx context.Context, body []byte, opts *SendOptions) (*SendResult, error) {
 	message := opts.message(body)
 	q.client.trace(ctx, message)
-	if opts != nil && (opts.Fence != nil || opts.RequestID != "" || opts.AfterLease != 0) { // it goes alone
+	if opts != nil && (opts.Fence != nil || opts.RequestID != "" || opts.AfterLease != 0) { // cannot be batched
 		results, err := q.send(ctx, &flotillav1.SendMessagesRequest{
 			RequestId: opts.RequestID, Messages: []*flotillav1.NewMessage{message}, Fence: opts.Fence.proto(),
 		})
@@ -142,14 +137,14 @@ func (q *Queue) Send(ctx context.Context, body []byte, opts *SendOptions) (*Send
 	return sendResult(one.result)
 }
 
-// NewMessage is a message that is sent together with others. Its Fence and RequestID are not used.
+// NewMessage is a message for SendAll. Its Fence and RequestID are ignored.
 type NewMessage struct {
 	Body []byte
 	SendOptions
 }
 
-// SendAll sends up to 1,000 messages in one commit, and returns what became of each in their order:
-// nil for one that was refused, which keeps no other out. The error tells why.
+// SendAll sends up to 1,000 messages in one commit and returns their results in order. If a message is
+// rejected, its result is nil and the error gives the cause, but the others are still sent.
 func (q *Queue) SendAll(ctx context.Context, messages ...NewMessage) ([]*SendResult, error) {
 	req := &flotillav1.SendMessagesRequest{Messages: make([]*flotillav1.NewMessage, len(messages))}
 	for i, m := range messages {
@@ -169,7 +164,7 @@ func (q *Queue) SendAll(ctx context.Context, messages ...NewMessage) ([]*SendRes
 	return results, errors.Join(errs...)
 }
 
-// messageBytes is about how much a message takes on its way.
+// messageBytes estimates a message's encoded size.
 func messageBytes(m *flotillav1.NewMessage) int {
 	bytes := operationOverheadBytes + len(m.GetBody()) + len(m.GetGroup()) + len(m.GetDedupId()) + len(m.GetUniqueKey())
 	for name, value := range m.GetAttributes() {
@@ -178,12 +173,12 @@ func messageBytes(m *flotillav1.NewMessage) int {
 	return bytes
 }
 
-// sending is one message on its way.
+// sending is a pending send.
 type sending struct {
 	message *flotillav1.NewMessage
 	result  *flotillav1.SendResult
 	err     error
-	done    chan struct{} // closed once the two above are set
+	done    chan struct{} // closed once result and err are set
 }
 
 func sendResult(r *flotillav1.SendResult) (*SendResult, error) {
@@ -221,14 +216,13 @@ func (q *Queue) send(ctx context.Context, req *flotillav1.SendMessagesRequest) (
 	return response.GetResults(), err
 }
 
-// ReceiveOptions says what to receive.
+// ReceiveOptions configures Queue.Receive and Queue.TryReceive.
 type ReceiveOptions struct {
-	// Max is how many messages to receive at most: 1 to 100, default 1.
+	// Max is the maximum number of messages, from 1 (the default) to 100.
 	Max int
-	// Visibility is for how long nobody else gets them, up to 12 hours. Default what the queue says:
-	// 30 s, unless it was set.
+	// Visibility is the visibility timeout, up to 12 hours. It defaults to the queue's setting, normally 30 s.
 	Visibility time.Duration
-	// Lease has them come back when it ends, however long their visibility is.
+	// Lease, if set, returns the messages to the queue when it ends, regardless of the visibility timeout.
 	Lease int64
 }
 
@@ -244,9 +238,8 @@ func (o *ReceiveOptions) request(q *Queue) *flotillav1.ReceiveMessagesRequest {
 	return req
 }
 
-// Receive receives messages, and waits for the first one for as long as the context lasts. Each
-// must be acknowledged, or others receive it once its visibility is over: see Consume, which sees
-// to that.
+// Receive blocks until at least one message is available or ctx is done. Acknowledge each message within the
+// visibility timeout, or it is redelivered. Consume does this for you.
 func (q *Queue) Receive(ctx context.Context, opts *ReceiveOptions) ([]*Message, error) {
 	for {
 		messages, err := q.TryReceive(ctx, opts)
@@ -259,7 +252,7 @@ func (q *Queue) Receive(ctx context.Context, opts *ReceiveOptions) ([]*Message, 
 	}
 }
 
-// TryReceive is Receive without waiting: it returns none if there are none.
+// TryReceive is like Receive, but returns immediately if no messages are available.
 func (q *Queue) TryReceive(ctx context.Context, opts *ReceiveOptions) ([]*Message, error) {
 	req := opts.request(q)
 	req.RequestId = q.client.ids.next()
@@ -275,7 +268,7 @@ func (q *Queue) TryReceive(ctx context.Context, opts *ReceiveOptions) ([]*Messag
 	return messages, nil
 }
 
-// awaitMessages returns once there may be something to receive.
+// awaitMessages blocks until a message may be available.
 func (q *Queue) awaitMessages(ctx context.Context) error {
 	req := &flotillav1.AwaitMessagesRequest{Namespace: q.namespace, Queue: q.name}
 	question, err := anypb.New(req)
@@ -285,12 +278,12 @@ func (q *Queue) awaitMessages(ctx context.Context) error {
 	if _, err := q.client.waits.await(ctx, question); !errors.Is(err, errNoStream) {
 		return err
 	}
-	for ready := false; !ready; { // trying to receive from a queue that is not ready may cost an entry of the log
+	for ready := false; !ready; { // even an empty receive can cost a log entry
 		wait := durationpb.New(awaitFor)
 		err := q.client.persist(ctx, awaitMax, q.client.newLasting(false), func(ctx context.Context) error {
 			req := &flotillav1.AwaitMessagesRequest{Namespace: q.namespace, Queue: q.name, Wait: wait}
 			response, err := readAgain(ctx, q.client, req, q.client.queues.AwaitMessages)
-			ready, wait = response.GetReady(), nil // after a failure, the next attempt shows at once that it works again
+			ready, wait = response.GetReady(), nil // after a failure, detect recovery immediately
 			return err
 		})
 		if err != nil {

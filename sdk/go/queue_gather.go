@@ -11,17 +11,17 @@ import (
 )
 
 const (
-	// gatheredMax is how many things of a queue travel in one request.
+	// gatheredMax is the maximum number of messages or receipts per request.
 	gatheredMax = 1000
-	// gatheredRequestsMax is how many such requests are on their way at once. While they are,
-	// others gather for the next one: a lone call never waits for company.
+	// gatheredRequestsMax limits concurrent requests. Items accumulate only at this limit, so a single call is
+	// never delayed.
 	gatheredRequestsMax = 2
 )
 
-// A gatherer has what callers do at the same time travel together.
+// A batcher combines concurrent calls into one request.
 type gatherer[T comparable] struct {
 	client *Client
-	// run does it for all, and must tell each of its end. Its context lasts as long as the most patient of them.
+	// run sends a batch and must complete every item. Its context has the latest of the items' deadlines.
 	run      func(context.Context, []T)
 	bytesMax int
 
@@ -36,7 +36,7 @@ type gathered[T comparable] struct {
 	deadline time.Time
 }
 
-// do has something done, and returns once done is closed, or an error that says whether it may have been done.
+// do queues an item and waits for done. If it gives up, the error reports whether the outcome is unknown.
 func (g *gatherer[T]) do(ctx context.Context, deadline time.Time, one T, bytes int, done <-chan struct{}) error {
 	g.add(ctx, gathered[T]{one, bytes, deadline})
 	timers := &g.client.pipelines[0].timers
@@ -58,7 +58,7 @@ func (g *gatherer[T]) do(ctx context.Context, deadline time.Time, one T, bytes i
 	}
 }
 
-// withdraw takes back what has not been sent yet. It is false if it may have been.
+// withdraw removes a queued item. It returns false if the item may have been sent.
 func (g *gatherer[T]) withdraw(one T) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -69,7 +69,7 @@ func (g *gatherer[T]) withdraw(one T) bool {
 	return place >= 0
 }
 
-// add has something done. The context is that of the caller, whose end ends nothing.
+// add queues an item. Canceling ctx does not cancel the batch.
 func (g *gatherer[T]) add(ctx context.Context, one gathered[T]) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -80,7 +80,7 @@ func (g *gatherer[T]) add(ctx context.Context, one gathered[T]) {
 	}
 }
 
-// serve goes on until nothing waits.
+// serve sends batches until the queue is empty.
 func (g *gatherer[T]) serve(ctx context.Context) {
 	for {
 		next, deadline := g.next()
@@ -93,7 +93,7 @@ func (g *gatherer[T]) serve(ctx context.Context) {
 	}
 }
 
-// next is what travels together next, and the latest deadline of it.
+// next dequeues a batch and returns it with its latest deadline.
 func (g *gatherer[T]) next() (next []T, deadline time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -115,8 +115,7 @@ func (g *gatherer[T]) next() (next []T, deadline time.Time) {
 	return next, deadline
 }
 
-// inHalves does again what was refused, or could not be sent, for the fault of one of them maybe: nobody
-// is to be refused for somebody else's.
+// inHalves splits and retries a batch that may contain an invalid item, so that the other items do not fail.
 func inHalves[T any](all []T, err error, again func([]T)) bool {
 	told, ok := errors.AsType[*Error](err)
 	if err == nil || len(all) < 2 || ok && told.Code != connect.CodeInvalidArgument {

@@ -13,36 +13,34 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// QueueSettings is how a queue goes about its messages. The zero value is what a queue does that
-// nobody has set.
+// QueueSettings configures a queue. The zero value contains the defaults.
 type QueueSettings struct {
-	// Visibility is how long whoever receives a message has it: up to 12 hours. Default 30 s.
+	// Visibility is the visibility timeout. It defaults to 30 s, up to 12 hours.
 	Visibility time.Duration
-	// DeliveriesMax is after how many deliveries a message goes to the queue DeadLetterQueue. Default
-	// never.
+	// DeliveriesMax is the number of attempts before a message moves to DeadLetterQueue. 0 means unlimited.
 	DeliveriesMax   int
 	DeadLetterQueue string
-	// Retention is how long a message is kept that nobody acknowledges. Default for good.
+	// Retention is how long to keep an unacknowledged message. It defaults to forever.
 	Retention time.Duration
-	// Delay is how long after it was sent a message waits at least.
+	// Delay is the minimum delay between sending and delivery.
 	Delay time.Duration
-	// MessagesMax is how many messages it holds. Default the tenant's limit.
+	// MessagesMax is the queue's capacity. It defaults to the tenant's limit.
 	MessagesMax int
-	// DedupWindow is for how long a DedupID keeps the same message out. Default 5 min.
+	// DedupWindow is the deduplication window for DedupID. It defaults to 5 min.
 	DedupWindow time.Duration
-	// FIFO has each group's messages come one by one, in their order.
+	// FIFO delivers each group's messages in order, one at a time.
 	FIFO bool
-	// Stops has a group stop at a message that has had all its deliveries, with FIFO.
+	// Stops pauses a FIFO group when a message runs out of delivery attempts.
 	Stops bool
-	// InFlightMax is how many messages may be under way at a time, over all workers, and GroupInFlightMax how many of each
-	// group. Default any number. The others wait, and so do workers.
+	// InFlightMax limits concurrency across all workers, and GroupInFlightMax does so per group. 0 means
+	// unlimited.
 	InFlightMax, GroupInFlightMax int
-	// DeliveriesPerSecond is how many messages are delivered a second, over all workers, and GroupDeliveriesPerSecond how many
-	// of each group. 0.5 is one every two seconds. Default any number.
+	// DeliveriesPerSecond is a rate limit across all workers, and GroupDeliveriesPerSecond is a limit per group.
+	// Rates can be fractional. 0 means unlimited.
 	DeliveriesPerSecond, GroupDeliveriesPerSecond float64
 }
 
-// limitOf has the server refuse a limit that is below zero, in place of taking it for none.
+// limitOf maps an out-of-range limit to a value that the server rejects, instead of to unlimited.
 func limitOf(limit int) uint32 {
 	if limit < 0 || limit > math.MaxUint32 {
 		return math.MaxUint32
@@ -50,7 +48,7 @@ func limitOf(limit int) uint32 {
 	return uint32(limit)
 }
 
-// check refuses negative numbers, which a request cannot carry. The server checks the rest.
+// check rejects negative numbers, which cannot be encoded. The server validates the rest.
 func (s *QueueSettings) check() error {
 	switch {
 	case s.DeliveriesMax < 0:
@@ -77,22 +75,21 @@ func (s *QueueSettings) proto() *flotillav1.QueueSettings {
 	}
 }
 
-// QueueInfo is a queue, and what is in it.
+// QueueInfo contains a queue's settings and statistics.
 type QueueInfo struct {
-	// Name is its name.
+	// Name is the queue's name.
 	Name string
-	// Settings are its settings.
+	// Settings contains the current settings.
 	Settings QueueSettings
-	// Ready messages wait to be received, those InFlight somebody has, and those Delayed have to
-	// wait. Dead is what its queue of dead letters has.
+	// Ready, InFlight and Delayed count the messages in each state. Dead counts those in the dead-letter queue.
 	Ready, InFlight, Delayed, Dead int
-	// Stopped is how many groups have stopped: see QueueSettings.Stops.
+	// Stopped is the number of stopped groups. See QueueSettings.Stops.
 	Stopped int
-	// AtLimit says that nobody receives a message for now, because of the limits in the settings.
+	// AtLimit is true if a concurrency or rate limit is blocking deliveries.
 	AtLimit bool
-	// OldestAt is when the oldest message was sent that waits; zero if none does.
+	// OldestAt is when the oldest available message was sent, or zero if there is none.
 	OldestAt time.Time
-	// Sent, Delivered, Acked, Returned, DeadLettered, Expired and Canceled count what has happened.
+	// Sent, Delivered, Acked, Returned, DeadLettered, Expired and Canceled are cumulative counters.
 	Sent, Delivered, Acked, Returned, DeadLettered, Expired, Canceled uint64
 }
 
@@ -117,7 +114,7 @@ func queueInfo(q *flotillav1.Queue) *QueueInfo {
 	return info
 }
 
-// Set sets all settings of the queue. It returns ErrInvalid, and changes nothing, if one is negative or too large.
+// Set replaces all of the queue's settings. If any is out of range, it returns ErrInvalid and changes nothing.
 func (q *Queue) Set(ctx context.Context, settings QueueSettings) error {
 	return q.set(ctx, settings, nil)
 }
@@ -155,7 +152,7 @@ func (q *Queue) Update(ctx context.Context, change func(*QueueSettings)) error {
 	}
 }
 
-// Info tells what is in the queue.
+// Info returns the queue's settings and statistics.
 func (q *Queue) Info(ctx context.Context) (*QueueInfo, error) {
 	response, err := readAgain(ctx, q.client, &flotillav1.GetQueueRequest{Namespace: q.namespace, Queue: q.name}, q.client.queues.GetQueue)
 	if err != nil {
@@ -164,7 +161,7 @@ func (q *Queue) Info(ctx context.Context) (*QueueInfo, error) {
 	return queueInfo(response.GetQueue()), nil
 }
 
-// Peek returns messages that wait, without receiving them: up to limit, which may be 100.
+// Peek returns up to limit available messages (at most 100) without receiving them.
 func (q *Queue) Peek(ctx context.Context, limit int) ([]*Message, error) {
 	req := &flotillav1.PeekMessagesRequest{Namespace: q.namespace, Queue: q.name, Limit: uint32(max(0, limit))}
 	response, err := readAgain(ctx, q.client, req, q.client.queues.PeekMessages)
@@ -175,8 +172,7 @@ func (q *Queue) Peek(ctx context.Context, limit int) ([]*Message, error) {
 	return messages, err
 }
 
-// Purge removes all messages at once, also those that somebody has, and returns how many there
-// were.
+// Purge deletes all messages, including in-flight messages, and returns the count.
 func (q *Queue) Purge(ctx context.Context) (int, error) { return q.purge(ctx, false) }
 
 // Delete removes the queue with its messages and settings.
@@ -191,8 +187,7 @@ func (q *Queue) purge(ctx context.Context, remove bool) (int, error) {
 	return int(response.GetMessages()), err
 }
 
-// Redrive sends the queue's dead letters to another queue, or with "" each to where it comes from.
-// It returns how many.
+// Redrive moves this queue's dead letters to another queue, or to their source queues if to is empty.
 func (q *Queue) Redrive(ctx context.Context, to string) (moved int, err error) {
 	for {
 		req := &flotillav1.RedriveMessagesRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, To: to}
@@ -204,16 +199,15 @@ func (q *Queue) Redrive(ctx context.Context, to string) (moved int, err error) {
 	}
 }
 
-// Resume has a group go on that has stopped at a message: with that message again, or without it
-// if it is to be skipped, and becomes a dead letter. It is false if the group had not stopped.
+// Resume resumes a stopped group, and reports whether it was stopped. The blocking message is retried, or
+// dead-lettered if skip is true.
 func (q *Queue) Resume(ctx context.Context, group string, skip bool) (bool, error) {
 	req := &flotillav1.ResumeGroupRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Group: group, Skip: skip}
 	response, err := tryAgain(ctx, q.client, req, q.client.queues.ResumeGroup)
 	return response.GetResumed(), err
 }
 
-// Queues visits the queues whose names begin with a prefix, in the order of their names. An error
-// is the last thing that it yields.
+// Queues iterates over the queues with a name prefix, sorted by name. Iteration stops after an error.
 func (n *Namespace) Queues(ctx context.Context, prefix string) iter.Seq2[*QueueInfo, error] {
 	return list(func(after *flotillav1.Queue) (*flotillav1.ListQueuesResponse, error) {
 		req := &flotillav1.ListQueuesRequest{Namespace: n.Name, Prefix: prefix, After: after.GetName()}

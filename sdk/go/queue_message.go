@@ -11,31 +11,32 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Message is a message that was received.
+// Message is a message from a queue.
 type Message struct {
-	// ID is its number.
+	// ID is the message ID.
 	ID uint64
-	// Body is what was sent, with these Attributes, Priority and Group.
+	// Body, Attributes, Priority and Group are set by the sender.
 	Body       []byte
 	Attributes map[string]string
 	Priority   int
 	Group      string
-	// Deliveries is which delivery it is: 1 is the first.
+	// Deliveries is the delivery count, starting at 1.
 	Deliveries int
 	// SentAt is when it was sent.
 	SentAt time.Time
-	// DeadFrom is the queue that it comes from, if it is a dead letter.
+	// DeadFrom is a dead letter's source queue.
 	DeadFrom string
-	// Reason is why it came back last, and of a dead letter why it is one. DeadDeliveries is how often that was delivered before.
+	// Reason is why the message was last returned or dead-lettered. DeadDeliveries is a dead letter's delivery
+	// count in its source queue.
 	Reason         string
 	DeadDeliveries int
-	// Receipt names this delivery; "" of one that was only looked at.
+	// Receipt identifies this delivery. It is empty for a peeked message.
 	Receipt string
 
-	queue *Queue // nil of one that no server has: see Jobs.Do
-	// settled tells that it was acknowledged or given back here, by whatever way.
+	queue *Queue // nil for a message from Jobs.Do
+	// settled is true once this process has acked or nacked the message.
 	settled *atomic.Bool
-	// asked is when it was asked for: its visibility began after that.
+	// asked is when the receive was sent, which is before the visibility timeout started.
 	asked time.Time
 }
 
@@ -48,14 +49,13 @@ func (q *Queue) message(m *flotillav1.Message, asked time.Time) *Message {
 	}
 }
 
-// Received is a message that was received elsewhere, by its receipt: it can be settled.
+// Received returns a Message for a receipt from another process, so that you can ack, nack or extend it.
 func (q *Queue) Received(receipt string) *Message {
 	return &Message{Receipt: receipt, queue: q, settled: new(atomic.Bool)}
 }
 
-// Ack removes the message: it was dealt with. It returns ErrReceiptStale if the message was not
-// acknowledged in time, and others have it or will. Then what was done for it may be done twice. Over an
-// outage it is tried again for as long as the context lasts.
+// Ack acknowledges the message, which deletes it. It retries through outages until ctx is done. It returns
+// ErrReceiptStale if the visibility timeout has expired, in which case the message may be processed twice.
 func (m *Message) Ack(ctx context.Context) error {
 	if m.queue == nil {
 		m.settle(nil)
@@ -69,14 +69,14 @@ func (m *Message) Ack(ctx context.Context) error {
 	return one.err
 }
 
-// settle notes what came of settling it.
+// settle records the outcome of an ack or nack.
 func (m *Message) settle(err error) {
 	if err == nil {
 		m.settled.Store(true)
 	}
 }
 
-// acking is one acknowledgement on its way.
+// acking is a pending acknowledgement.
 type acking struct {
 	receipt string
 	err     error
@@ -101,7 +101,7 @@ func (q *Queue) ackAll(ctx context.Context, all []*acking) {
 	}
 }
 
-// resultError is why nothing was done for a receipt, nil if it was.
+// resultError returns the error for receipt i, if any.
 func resultError(results []*flotillav1.ReceiptResult, i int) error {
 	if i >= len(results) {
 		return &Error{Message: "the server did not answer for each receipt"}
@@ -112,34 +112,34 @@ func resultError(results []*flotillav1.ReceiptResult, i int) error {
 	return nil
 }
 
-// Nack gives the message back: others receive it once the delay is over.
+// Nack returns the message to the queue for redelivery after delay.
 func (m *Message) Nack(ctx context.Context, delay time.Duration) error {
 	return m.NackWith(ctx, &NackOptions{Delay: delay})
 }
 
-// Return gives the message back as if it had never been received: others receive it at once, and the delivery does
-// not count. It is for whoever has to stop before the work is done, such as for a deployment.
+// Return makes the message available again immediately, without counting the delivery. Use it when you must
+// stop before the work is done, such as during a deployment.
 func (m *Message) Return(ctx context.Context) error {
 	return m.NackWith(ctx, &NackOptions{Untried: true})
 }
 
-// NackOptions says how to give a message back.
+// NackOptions configures Message.NackWith.
 type NackOptions struct {
-	// Delay is after how long others may receive it.
+	// Delay is the time until redelivery.
 	Delay time.Duration
-	// Reason is why, for people: see Message.Reason. What is behind the first KiB is left out.
+	// Reason is a human-readable explanation, truncated to 1 KiB. See Message.Reason.
 	Reason string
-	// DeadLetter has the message never come again: it goes to the dead letters at once, which are in QueueSettings.DeadLetterQueue, or else
-	// in the queue that is named as this one, with "/dead" behind.
+	// DeadLetter immediately moves the message to QueueSettings.DeadLetterQueue, or to QUEUE/dead if that is not
+	// set.
 	DeadLetter bool
-	// Untried says that nobody has tried, so the delivery does not count.
+	// Untried excludes this delivery from the delivery count.
 	Untried bool
 }
 
 // reasonBytesMax is how much of a reason is sent.
 const reasonBytesMax = 1 << 10
 
-// NackWith is Nack with more to say:
+// NackWith is like Nack, with more options:
 //
 //	err := m.NackWith(ctx, &flotilla.NackOptions{DeadLetter: true, Reason: "there is no such address"})
 func (m *Message) NackWith(ctx context.Context, opts *NackOptions) error {
@@ -165,7 +165,7 @@ func (m *Message) NackWith(ctx context.Context, opts *NackOptions) error {
 	return err
 }
 
-// Extend sets for how long from now on nobody else receives the message; 0 is the visibility of the queue.
+// Extend sets a new visibility timeout, measured from now. Pass 0 to use the queue's setting.
 func (m *Message) Extend(ctx context.Context, visibility time.Duration) error {
 	if m.queue == nil {
 		return nil

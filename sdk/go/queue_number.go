@@ -12,25 +12,25 @@ import (
 )
 
 var (
-	// ErrMessageNotFound says that the queue has no message of this number, or none any more.
+	// ErrMessageNotFound means that the queue has no message with this ID.
 	ErrMessageNotFound = reason(flotillav1.Reason_REASON_MESSAGE_NOT_FOUND)
-	// ErrMessageInFlight says that somebody has received the message, so only its receipt can change it.
+	// ErrMessageInFlight means that the message is in flight, so it can only be changed with its receipt.
 	ErrMessageInFlight = reason(flotillav1.Reason_REASON_MESSAGE_IN_FLIGHT)
 )
 
-// MessageState is what a message in a queue waits for.
+// MessageState is the state of a message in a queue.
 type MessageState int
 
 const (
-	// MessageReady is one that waits to be received.
+	// MessageReady means that the message is available for delivery.
 	MessageReady = MessageState(flotillav1.MessageState_MESSAGE_STATE_READY)
-	// MessageDelayed is one whose time has not come.
+	// MessageDelayed means that the message is waiting for its delivery time.
 	MessageDelayed = MessageState(flotillav1.MessageState_MESSAGE_STATE_DELAYED)
-	// MessageInFlight is one that somebody has received, or that waits for the end of a lease.
+	// MessageInFlight means that the message is waiting for an acknowledgement, or for a lease to end.
 	MessageInFlight = MessageState(flotillav1.MessageState_MESSAGE_STATE_IN_FLIGHT)
 )
 
-// String is a word for it.
+// String returns the state's name.
 func (s MessageState) String() string {
 	switch s {
 	case MessageReady:
@@ -43,16 +43,16 @@ func (s MessageState) String() string {
 	return "unknown"
 }
 
-// MessageInfo is a message that was looked at.
+// MessageInfo describes a message and its state.
 type MessageInfo struct {
 	Message
-	// State is what it waits for, and DueAt when it may be received if it is delayed.
+	// State is the message's state. DueAt is when a delayed message becomes available.
 	State MessageState
 	DueAt time.Time
 }
 
-// Message looks at one message by its number, which Send has returned. It returns ErrMessageNotFound if there is none. The queue is
-// searched for it, here and in the next three methods: that takes the longer the more messages there are.
+// Message looks up a message by the ID from Send, or returns ErrMessageNotFound. Like Cancel, Reschedule and
+// RedriveMessage, it scans the queue, so it is slower on long queues.
 func (q *Queue) Message(ctx context.Context, id uint64) (*MessageInfo, error) {
 	response, err := readAgain(ctx, q.client, &flotillav1.GetMessageRequest{Namespace: q.namespace, Queue: q.name, Id: id}, q.client.queues.GetMessage)
 	if err != nil {
@@ -71,20 +71,21 @@ func (q *Queue) Message(ctx context.Context, id uint64) (*MessageInfo, error) {
 	return info, nil
 }
 
-// Cancel removes one message that nobody has received. It returns ErrMessageInFlight if somebody has, here and in the next two methods.
+// Cancel deletes a message. Like Reschedule and RedriveMessage, it returns ErrMessageInFlight if the message is
+// in flight.
 func (q *Queue) Cancel(ctx context.Context, id uint64) error {
 	req := &flotillav1.CancelMessageRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Id: id}
 	_, err := tryAgain(ctx, q.client, req, q.client.queues.CancelMessage)
 	return err
 }
 
-// RescheduleOptions say when a message is received: after a delay from now on, or at a moment. Only one of them may be set.
+// RescheduleOptions sets a delivery time, either as a delay from now or as a time. Set at most one field.
 type RescheduleOptions struct {
 	Delay time.Duration
 	At    time.Time
 }
 
-// Reschedule changes when one message is received; without options that is now.
+// Reschedule changes a message's delivery time. With nil options, the message is available immediately.
 func (q *Queue) Reschedule(ctx context.Context, id uint64, opts *RescheduleOptions) error {
 	req := &flotillav1.RescheduleMessageRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Id: id}
 	if opts != nil && opts.Delay != 0 {
@@ -97,7 +98,7 @@ func (q *Queue) Reschedule(ctx context.Context, id uint64, opts *RescheduleOptio
 	return err
 }
 
-// RedriveMessage sends one of the queue's dead letters to another queue, or with "" to where it comes from.
+// RedriveMessage moves one dead letter to another queue, or to its source queue if to is empty.
 func (q *Queue) RedriveMessage(ctx context.Context, id uint64, to string) error {
 	req := &flotillav1.RedriveMessageRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Id: id, To: to}
 	_, err := tryAgain(ctx, q.client, req, q.client.queues.RedriveMessage)

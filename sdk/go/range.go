@@ -7,21 +7,20 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// KeyRange is the keys that satisfy all the bounds that are set; the zero
-// value is every key.
+// KeyRange selects the keys that satisfy all of its bounds. The zero value selects every key.
 type KeyRange struct {
-	// Prefix is what the keys begin with.
+	// Prefix is the required key prefix.
 	Prefix string
-	// Start is the first key that may be in it.
+	// Start is the inclusive lower bound.
 	Start string
-	// End is the first key after it.
+	// End is the exclusive upper bound.
 	End string
 }
 
-// Prefix is the keys that begin with a prefix.
+// Prefix returns the range of keys with a prefix.
 func Prefix(prefix string) KeyRange { return KeyRange{Prefix: prefix} }
 
-// AllKeys is every key of the namespace.
+// AllKeys returns the range of all keys in the namespace.
 func AllKeys() KeyRange { return KeyRange{} }
 
 func (r KeyRange) size() int { return len(r.Prefix) + len(r.Start) + len(r.End) }
@@ -30,10 +29,10 @@ func (r KeyRange) proto() *flotillav1.KeyRange {
 	return &flotillav1.KeyRange{Prefix: []byte(r.Prefix), Start: []byte(r.Start), End: []byte(r.End)}
 }
 
-// Order is what a range is ordered by.
+// Order is the field to sort a range by.
 type Order = flotillav1.SortTarget
 
-// The orders of a range.
+// The sort orders.
 const (
 	ByKey            Order = flotillav1.SortTarget_SORT_TARGET_KEY
 	ByVersion        Order = flotillav1.SortTarget_SORT_TARGET_VERSION
@@ -42,25 +41,22 @@ const (
 	ByValue          Order = flotillav1.SortTarget_SORT_TARGET_VALUE
 )
 
-// RangeOptions says how to read a range. The zero value is all its keys with
-// their values, by key, as of one revision: the newest when it begins.
+// RangeOptions configures KV.Range. The zero value reads all keys and values in key order at the latest
+// revision.
 type RangeOptions struct {
-	// Limit is how many keys to read at most; 0 is all.
+	// Limit is the maximum number of keys. 0 means unlimited.
 	Limit uint64
-	// Revision is what to read at; 0 is the newest.
+	// Revision is the revision to read at. It defaults to the latest.
 	Revision uint64
-	// Serializable reads a replica that may lag.
+	// Serializable allows a cheaper read from any replica, which may be stale.
 	Serializable bool
-	// OrderBy is the order; by key unless it is set. Any other order comes in
-	// one part, which the server bounds: beyond it the last thing is
-	// ErrTooLarge.
+	// OrderBy defaults to ByKey. Other orders are limited to one response, after which Range yields ErrTooLarge.
 	OrderBy Order
-	// Descending puts the greatest first.
+	// Descending reverses the order.
 	Descending bool
-	// KeysOnly leaves the values out.
+	// KeysOnly omits the values.
 	KeysOnly bool
-	// MinModRevision and its like leave out the keys beyond them; 0 is no
-	// bound.
+	// MinModRevision and the other bounds filter keys by revision. 0 means unbounded.
 	MinModRevision, MaxModRevision, MinCreateRevision, MaxCreateRevision uint64
 }
 
@@ -73,9 +69,8 @@ func (o *RangeOptions) request(keys KeyRange) *flotillav1.RangeRequest {
 	}
 }
 
-// Range visits the keys of a range, as of one revision however large it is. It
-// asks for a part at a time; breaking off the loop asks for no more. An error
-// is the last thing that it yields.
+// Range iterates over a key range at a single revision, fetching pages as needed. Iteration stops after an
+// error.
 //
 //	for kv, err := range kv.Range(ctx, flotilla.Prefix("config/"), nil) {
 //		if err != nil {
@@ -120,7 +115,7 @@ func (k *KV) Range(ctx context.Context, keys KeyRange, opts *RangeOptions) iter.
 	}
 }
 
-// Count is the number of keys in a range, without reading them.
+// Count returns the number of keys in a range without fetching them.
 func (k *KV) Count(ctx context.Context, keys KeyRange, opts *GetOptions) (uint64, error) {
 	opts = orNone(opts)
 	page, err := k.rangePage(ctx, &flotillav1.RangeRequest{

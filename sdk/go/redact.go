@@ -9,13 +9,12 @@ import (
 	"time"
 )
 
-// A configuration is printed and logged, and the API key in it must not be: whoever has
-// it is the tenant. So a Config shows of its key no more than the id, however it is
-// printed, and a Client keeps it where nothing prints it.
+// Applications often log their configuration, so a Config prints only the ID of its API key, in every format. A
+// Client keeps the key where it cannot be printed.
 
 const redacted = "[redacted]"
 
-// redactKey is a credential that may be shown: the id of an API key stays.
+// redactKey removes the secret from a credential, keeping an API key's ID.
 func redactKey(key string) string {
 	parts := strings.SplitN(key, "_", 3)
 	switch {
@@ -28,8 +27,7 @@ func redactKey(key string) string {
 	}
 }
 
-// redactURL is a URL without the password that may be in it, and without a key that was
-// given in its place.
+// redactURL removes a URL's password. It also hides a key that was passed as a URL by mistake.
 func redactURL(text string) string {
 	if u, err := url.Parse(text); err == nil && u.Host != "" {
 		return u.Redacted()
@@ -53,18 +51,18 @@ func (c Config) shown() shown {
 	return shown(c)
 }
 
-// Format implements fmt.Formatter: the API key is left out but for its id.
+// Format implements fmt.Formatter. It redacts the API key's secret.
 func (c Config) Format(f fmt.State, verb rune) { fmt.Fprintf(f, fmt.FormatString(f, verb), c.shown()) }
 
-// LogValue implements slog.LogValuer: the API key is left out but for its id.
+// LogValue implements slog.LogValuer. It redacts the API key's secret.
 func (c Config) LogValue() slog.Value {
 	s := c.shown()
 	return slog.GroupValue(slog.Any("urls", Config(s).endpoints()), slog.String("api_key", s.APIKey),
 		slog.Duration("timeout", c.Timeout), slog.Int("attempts_max", c.AttemptsMax))
 }
 
-// MarshalJSON implements json.Marshaler: the API key is left out but for its id, and so
-// are TLS and HTTPClient, which JSON has no words for.
+// MarshalJSON implements json.Marshaler. It redacts the API key's secret, and omits fields that JSON cannot
+// represent, such as TLS and HTTPClient.
 func (c Config) MarshalJSON() ([]byte, error) {
 	s := c.shown()
 	return json.Marshal(struct {

@@ -13,22 +13,19 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// RegisterOptions says how to register an instance.
+// RegisterOptions configures Registry.Register.
 type RegisterOptions struct {
-	// TTL is after how long without a sign of this process the instance is gone, in whole seconds.
-	// Default 15 s.
+	// TTL is how long the registration lasts without a heartbeat, in whole seconds. It defaults to 15 s.
 	TTL time.Duration
-	// Lease is one that is held, for the registration to go with. Default one of its own: only then does
-	// the instance register again by itself when the lease was lost.
+	// Lease attaches the instance to an existing lease. This disables automatic re-registration.
 	Lease *Lease
-	// Wait makes Register go on trying for as long as its context lasts, as Locks.Acquire does: over an outage, and
-	// over refusals that pass, as while the tenant is suspended or has reached a limit.
+	// Wait makes Register retry outages and temporary errors until its context is done, like Locks.Acquire.
 	Wait bool
 }
 
-// Register registers an instance for as long as this process lives, or until Deregister. If its lease is
-// lost, as over a long outage or while the tenant was suspended, it registers again by itself, with what it said
-// last. Register itself fails at once if the server refuses, unless RegisterOptions.Wait is set.
+// Register registers an instance until the process exits or you call Deregister. If the lease is lost, such as
+// in a long outage, the instance re-registers with its latest state. The initial call fails immediately if the
+// server rejects it, unless RegisterOptions.Wait is set.
 //
 //	instance, err := ns.Registry.Register(ctx, flotilla.Instance{Service: "orders", Address: address, Port: 8080}, nil)
 //	if err != nil {
@@ -36,8 +33,8 @@ type RegisterOptions struct {
 //	}
 //	defer instance.Deregister(context.WithoutCancel(ctx))
 //
-// An instance that another process has registered under the same id is replaced, and that process is told by
-// Registration.Done. So it is when somebody deregisters the instance.
+// Register replaces any instance with the same ID. Use Registration.Done to detect that your instance was
+// replaced or deregistered.
 func (r *Registry) Register(ctx context.Context, instance Instance, opts *RegisterOptions) (*Registration, error) {
 	opts = orNone(opts)
 	if opts.Lease != nil && opts.TTL != 0 {
@@ -67,43 +64,42 @@ func (r *Registry) Register(ctx context.Context, instance Instance, opts *Regist
 	return registered, nil
 }
 
-// A Registration is an instance that this process has registered. Safe for concurrent use.
+// A Registration is an instance that this process has registered. It is safe for concurrent use.
 type Registration struct {
 	registry *Registry
 	opts     RegisterOptions
-	// held ends when it is deregistered, or cannot go on.
+	// held ends when the instance is deregistered or fails permanently.
 	held *holding
 
-	mu sync.Mutex // one request after the other, so that the last one holds
-	// instance is what it says of itself.
+	mu sync.Mutex // serializes requests, so that the last update wins
+	// instance is the latest state to register.
 	instance Instance
 	token    uint64
 	lease    *Lease
 	forget   func()
 }
 
-// Instance is what the process says of itself.
+// Instance returns the instance as last set by this process.
 func (r *Registration) Instance() Instance {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.instance
 }
 
-// Done is closed when the instance is not registered any more, and does not register again by itself: it was
-// deregistered, another process has taken its id, or the server refuses it for good, as with a credential that has
-// been unknown for minutes.
+// Done returns a channel that is closed when the registration ends and will not be retried: the instance was
+// deregistered or replaced, or a permanent error occurred.
 func (r *Registration) Done() <-chan struct{} { return r.held.lost }
 
-// Err is why Done is closed: nil after Deregister, ErrInstanceNotFound if somebody else has deregistered it, and
-// ErrNameTaken if another process has its id.
+// Err returns why Done was closed: nil after Deregister, ErrInstanceNotFound if another client deregistered the
+// instance, or ErrNameTaken if another process took its ID.
 func (r *Registration) Err() error { return r.held.reason() }
 
-// hold begins a lease that the registration has for itself.
+// hold grants a dedicated lease.
 func (r *Registration) hold(ctx context.Context) (*Lease, error) {
 	return r.leases().Hold(ctx, cmp.Or(r.opts.TTL, claimTTLDefault), nil)
 }
 
-// letGo ends such a lease, with what may have been registered on it; or it ends by itself.
+// letGo revokes the lease unless the caller supplied it. On failure, the lease will expire.
 func (r *Registration) letGo(ctx context.Context, lease *Lease) {
 	if r.opts.Lease != nil {
 		return
@@ -117,8 +113,7 @@ func (r *Registration) leases() *Leases {
 	return &Leases{client: r.registry.client, namespace: r.registry.namespace}
 }
 
-// begin registers what the instance said on a lease, after which the end of both is looked after. The id names the
-// request. It needs mu.
+// begin registers the instance with a request ID, and monitors it and its lease. The caller must hold r.mu.
 func (r *Registration) begin(ctx context.Context, lease *Lease, id string, said Instance) error {
 	response, err := r.send(ctx, &flotillav1.RegisterInstanceRequest{RequestId: id, Instance: said.proto(), Lease: lease.ID(), FormerToken: r.token})
 	if err != nil {
@@ -126,7 +121,7 @@ func (r *Registration) begin(ctx context.Context, lease *Lease, id string, said 
 	}
 	if !reflect.DeepEqual(said, r.instance) { // it was changed since the first attempt
 		err := r.update(ctx, lease, response.GetToken())
-		if err != nil && !errors.Is(err, ErrInstanceNotFound) { // if it has ended since, that is found out below
+		if err != nil && !errors.Is(err, ErrInstanceNotFound) { // watch handles a missing instance
 			return err
 		}
 	}
@@ -138,11 +133,11 @@ func (r *Registration) begin(ctx context.Context, lease *Lease, id string, said 
 		}
 		go r.again()
 	})
-	go r.watch(lease, r.token) //nolint:gosec // it goes on for as long as the registration does
+	go r.watch(lease, r.token) //nolint:gosec // it runs until the registration ends
 	return nil
 }
 
-// update has a registration say what the instance says now. It needs mu.
+// update sends the instance's current state. The caller must hold r.mu.
 func (r *Registration) update(ctx context.Context, lease *Lease, token uint64) error {
 	_, err := r.send(ctx, &flotillav1.RegisterInstanceRequest{RequestId: r.registry.client.ids.next(), Instance: r.instance.proto(), Lease: lease.ID(), Token: token})
 	return err
@@ -153,28 +148,28 @@ func (r *Registration) send(ctx context.Context, req *flotillav1.RegisterInstanc
 	return tryAgain(ctx, r.registry.client, req, r.registry.client.services.RegisterInstance)
 }
 
-// again registers the instance anew after its lease was lost, over any outage.
+// again registers the instance again after its lease was lost.
 func (r *Registration) again() {
-	ctx, cancel := r.held.context(context.Background()) //nolint:forbidigo // it goes on for as long as the registration does
+	ctx, cancel := r.held.context(context.Background()) //nolint:forbidigo // it runs until the registration ends
 	defer cancel()
 	if err := r.persist(ctx, true); err != nil {
 		r.held.end(err)
 	}
 }
 
-// persist registers the instance over any outage. worked says that it was registered before: see lasting.
+// persist registers the instance, retrying through outages. worked is true if it was registered before.
 func (r *Registration) persist(ctx context.Context, worked bool) error {
 	for n := 1; ; n++ {
 		err := r.anew(ctx, worked)
-		lost := r.opts.Lease == nil && errors.Is(err, ErrLeaseNotFound) // the new lease has ended meanwhile
+		lost := r.opts.Lease == nil && errors.Is(err, ErrLeaseNotFound) // the new lease has already expired
 		if !lost || !sleep(ctx, time.Now().Add(time.Hour), backoffFirst+backoff(n)) {
 			return r.registry.client.stopped(ctx, err)
 		}
 	}
 }
 
-// anew registers the instance on a new lease, or on the caller's. All attempts are the same request: else one whose answer
-// was lost would look like another process that has the id.
+// anew registers on a new lease or the caller's lease. All attempts send the same request. Otherwise, an
+// attempt with a lost response would look like another process with the same ID.
 func (r *Registration) anew(ctx context.Context, worked bool) error {
 	c, lease := r.registry.client, r.opts.Lease
 	if lease == nil {
@@ -191,7 +186,7 @@ func (r *Registration) anew(ctx context.Context, worked bool) error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.held.over() {
-			return context.Canceled // Deregister is not to be followed by this
+			return context.Canceled // never register after Deregister
 		}
 		return r.begin(ctx, lease, id, said)
 	})
@@ -201,7 +196,7 @@ func (r *Registration) anew(ctx context.Context, worked bool) error {
 	return err
 }
 
-// Update changes what the instance says of itself, but for its service and id.
+// Update modifies the registered instance. Changes to Service and ID are ignored.
 func (r *Registration) Update(ctx context.Context, change func(*Instance)) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -213,7 +208,7 @@ func (r *Registration) Update(ctx context.Context, change func(*Instance)) error
 	return r.changed(ctx, r.update(ctx, r.lease, r.token), before)
 }
 
-// SetHealth changes how the instance says that it is, and why.
+// SetHealth sets the instance's health status, with an explanatory note.
 func (r *Registration) SetHealth(ctx context.Context, health Health, note string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -223,7 +218,7 @@ func (r *Registration) SetHealth(ctx context.Context, health Health, note string
 	return r.changed(ctx, err, before)
 }
 
-// changed concludes a change. If the lease was lost meanwhile it is made when the instance registers again.
+// changed handles an update's outcome. If the lease was lost, the update is applied on re-registration.
 func (r *Registration) changed(ctx context.Context, err error, before Instance) error {
 	switch {
 	case err == nil:
@@ -239,8 +234,7 @@ func (r *Registration) changed(ctx context.Context, err error, before Instance) 
 	return err
 }
 
-// Deregister removes the instance, and nothing brings it back. If it fails the instance is gone after the
-// TTL.
+// Deregister permanently removes the instance. If the call fails, the instance expires after its TTL.
 func (r *Registration) Deregister(ctx context.Context) error {
 	if r.held.over() {
 		return nil
@@ -250,7 +244,7 @@ func (r *Registration) Deregister(ctx context.Context) error {
 	defer r.mu.Unlock()
 	r.forget()
 	if r.opts.Lease == nil {
-		defer func() { _ = r.lease.Revoke(ctx) }() // what comes late is refused with it
+		defer func() { _ = r.lease.Revoke(ctx) }() // also rejects delayed requests
 	}
 	_, err := r.registry.deregister(ctx, &flotillav1.DeregisterInstanceRequest{Service: r.instance.Service, Id: r.instance.ID, Token: r.token})
 	return err

@@ -10,15 +10,15 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// watch waits for the end of a registration, which another process may bring about, and concludes what that means.
+// watch detects when another process replaces or deregisters the instance.
 func (r *Registration) watch(lease *Lease, token uint64) {
-	registered, stop := r.held.context(context.Background()) //nolint:forbidigo // it goes on for as long as the registration does
+	registered, stop := r.held.context(context.Background()) //nolint:forbidigo // it runs until the registration ends
 	defer stop()
 	ctx, cancel := lease.Context(registered)
 	defer cancel()
 	ended, err := r.awaitEnd(ctx, token)
 	if err != nil {
-		return // the lease or the client has ended, which is looked after, or this process may not know
+		return // the lease or client has ended, which is handled elsewhere, or the wait is not allowed
 	}
 	c := r.registry.client
 	lives := false
@@ -27,11 +27,11 @@ func (r *Registration) watch(lease *Lease, token uint64) {
 		return err
 	})
 	if err != nil || !lives {
-		return // the end of the lease has the instance register again
+		return // losing the lease triggers re-registration
 	}
 	r.held.end(instanceEnded(r.Instance(), ended.GetReplaced()))
 	r.mu.Lock()
-	r.forget() // a lease of the caller's goes on, maybe for long
+	r.forget() // the caller's lease may outlive the registration
 	r.mu.Unlock()
 	r.letGo(registered, lease)
 }
@@ -43,7 +43,7 @@ func (r *Registration) awaitEnd(ctx context.Context, token uint64) (ended *floti
 		return &flotillav1.AwaitInstanceRequest{Namespace: r.registry.namespace, Service: instance.Service, Id: instance.ID, Token: token, Wait: wait}
 	}, func(ctx context.Context, req *flotillav1.AwaitInstanceRequest) (*flotillav1.AwaitInstanceResponse, error) {
 		if req.GetWait() == nil {
-			return &flotillav1.AwaitInstanceResponse{}, nil // it has only begun
+			return &flotillav1.AwaitInstanceResponse{}, nil // just registered, so skip the initial read
 		}
 		return c.services.AwaitInstance(ctx, req)
 	}, func(response *flotillav1.AwaitInstanceResponse) bool {
@@ -53,7 +53,7 @@ func (r *Registration) awaitEnd(ctx context.Context, token uint64) (ended *floti
 	return ended, err
 }
 
-// leaseLives asks the server whether a lease has ended, and has all who hold it know.
+// leaseLives checks a lease by renewing it, and notifies its holders if it is gone.
 func (r *Registration) leaseLives(ctx context.Context, lease *Lease) (bool, error) {
 	asked := time.Now()
 	ttls, err := r.leases().KeepAlive(ctx, lease.ID())
@@ -64,7 +64,7 @@ func (r *Registration) leaseLives(ctx context.Context, lease *Lease) (bool, erro
 	return ttls[0] > 0, nil
 }
 
-// instanceEnded is the client's own: a registration that somebody else has ended.
+// instanceEnded returns the error for a registration that another client ended.
 func instanceEnded(instance Instance, replaced bool) error {
 	if replaced {
 		return &Error{

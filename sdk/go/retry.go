@@ -16,23 +16,22 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Waits between attempts: full jitter under a bound that doubles.
+// Retries use exponential backoff with full jitter.
 const (
 	backoffFirst = 10 * time.Millisecond
 	backoffMax   = time.Second
-	// attemptLeast is how much time an attempt has at least. With less it might end before it is known whether there was
-	// anybody to connect to.
+	// attemptLeast is the minimum time for an attempt, so that a connection failure is reported before the
+	// deadline.
 	attemptLeast = 50 * time.Millisecond
-	// spreadOver is how much longer calls wait at most once their client has retried too much.
+	// spreadOver is the maximum extra delay once the retry budget is exhausted.
 	spreadOver = 4 * time.Second
-	// requestKnownFor is for how long after its first attempt a write is tried again that may have been applied.
-	// Servers know a request by its id for ten minutes; the last attempt may take a while on its way.
+	// requestKnownFor limits retries of a write with an unknown outcome. Servers remember request IDs for ten
+	// minutes, and the last attempt needs time to arrive.
 	requestKnownFor = 9 * time.Minute
 )
 
-// retryable reports whether a call may be tried again. What surely was not
-// applied always may; an unknown outcome may because the attempt after it
-// carries the same request id, or is a read.
+// retryable reports whether a call can be retried. An unknown outcome is retryable, because the retry either is
+// a read or has the same request ID.
 func retryable(err error) (after time.Duration, ok bool) {
 	var e *Error
 	if !errors.As(err, &e) {
@@ -52,8 +51,7 @@ func retryable(err error) (after time.Duration, ok bool) {
 	}
 }
 
-// connectionLost reports whether an error that the server's table did not make
-// comes of the connection, and not of the caller or the request.
+// connectionLost reports whether an error without a reason was caused by the connection.
 func connectionLost(e *Error) bool {
 	if e.mistake || errors.Is(e.cause, context.Canceled) || errors.Is(e.cause, context.DeadlineExceeded) || errors.Is(e.cause, ErrClosed) {
 		return false
@@ -66,8 +64,7 @@ func connectionLost(e *Error) bool {
 	}
 }
 
-// deadline is when a call ends: its context's deadline, or the client's timeout
-// from now.
+// deadline returns the context's deadline, or else the client's timeout from now.
 func (c *Client) deadline(ctx context.Context) time.Time {
 	if deadline, ok := ctx.Deadline(); ok {
 		return deadline
@@ -75,9 +72,9 @@ func (c *Client) deadline(ctx context.Context) time.Time {
 	return time.Now().Add(c.cfg.Timeout)
 }
 
-// retry runs attempts of a call until one succeeds, its error is final, or the call's time is over. Once an attempt's
-// outcome is unknown the call's is, unless a later one succeeds. Then it also ends while the server still knows the
-// request by its id, as another attempt could be applied a second time after that; reads have no such limit.
+// retry calls attempt until it succeeds, fails permanently or times out. If any attempt has an unknown outcome,
+// so does the final error. Retries of such a write stop before the server forgets its request ID, so that it
+// cannot be applied twice.
 func (c *Client) retry(ctx context.Context, deadline time.Time, reads bool, attempt func(context.Context) error) error {
 	unknown := false
 	for n := 1; ; n++ {
@@ -91,7 +88,7 @@ func (c *Client) retry(ctx context.Context, deadline time.Time, reads bool, atte
 			unknown = true
 			if known := begun.Add(requestKnownFor); known.Before(deadline) {
 				limited, cancel := context.WithDeadline(ctx, known)
-				defer cancel()                 // it is here once at most
+				defer cancel()                 // runs at most once per call
 				ctx, deadline = limited, known //nolint:fatcontext // likewise
 			}
 		}
@@ -99,7 +96,7 @@ func (c *Client) retry(ctx context.Context, deadline time.Time, reads bool, atte
 		if !again || c.cfg.AttemptsMax > 0 && n >= c.cfg.AttemptsMax {
 			return markUnknown(err, unknown)
 		}
-		pause := after + jitter(after/2) + backoff(n) // who was refused together does not come back together
+		pause := after + jitter(after/2) + backoff(n) // jitter prevents synchronized retries
 		c.budget.fill()
 		if !c.budget.spend(err) {
 			pause += spreadOver/2 + jitter(spreadOver/2)
@@ -108,7 +105,7 @@ func (c *Client) retry(ctx context.Context, deadline time.Time, reads bool, atte
 		if left <= max(after, backoffFirst) {
 			return markUnknown(err, unknown)
 		}
-		if pause > left { // so that a server that comes back late is still found
+		if pause > left { // fit in another attempt before the deadline
 			pause = max(after, left/2+jitter(left/2))
 		}
 		if !c.rest(ctx, pause) {
@@ -117,7 +114,7 @@ func (c *Client) retry(ctx context.Context, deadline time.Time, reads bool, atte
 	}
 }
 
-// rest waits between two attempts. It returns false if the context or the client has ended.
+// rest waits between attempts. It returns false if ctx is done or the client is closed.
 func (c *Client) rest(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -130,10 +127,10 @@ func (c *Client) rest(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
-// givenUp is the error of a call that ended between two attempts, the last of which failed with err.
+// givenUp returns the error for a call that was interrupted during backoff. err is from the last attempt.
 func givenUp(ctx context.Context, err error, unknown bool) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return markUnknown(err, unknown) // why the time was not enough
+		return markUnknown(err, unknown) // more informative than the timeout
 	}
 	told := unreachable(ErrClosed, unknown)
 	if ctx.Err() != nil {
@@ -154,10 +151,10 @@ func markUnknown(err error, unknown bool) error {
 
 func backoff(attempt int) time.Duration {
 	bound := min(backoffFirst<<min(attempt-1, 10), backoffMax)
-	return mathrand.N(bound) //nolint:gosec // spreads retries, guards nothing
+	return mathrand.N(bound) //nolint:gosec // not security-sensitive
 }
 
-// sleep waits, unless the call would end before: then there is no use.
+// sleep waits for d. It returns false if ctx is done, or immediately if the deadline would pass.
 func sleep(ctx context.Context, deadline time.Time, d time.Duration) bool {
 	if time.Until(deadline) <= d {
 		return false
@@ -172,22 +169,20 @@ func sleep(ctx context.Context, deadline time.Time, d time.Duration) bool {
 	}
 }
 
-// retryBudget is how many retries a client makes at full speed: a tenth of its calls, some each second, and a
-// start of some. After that each one waits longer, as many clients that retry must not keep a server down. It
-// fails no call.
+// retryBudget prevents retry storms. It starts full, and refills over time and by one retry per ten successful
+// calls. When it is empty, retries are delayed but never dropped.
 type retryBudget struct {
 	mu     sync.Mutex
 	tenths int
-	// filled is when it grew with time last.
+	// filled is the time of the last refill.
 	filled time.Time
-	// paid is the end of a stream that was paid for last: all calls that it has ended cost the
-	// server little more than one, as they travel together again.
+	// paid is the last stream failure charged. Its calls are retried in one batch, so they count as one retry.
 	paid *cut
 }
 
 const (
 	retryBudgetTenthsMax = 20_000
-	// retryBudgetFill is how long it takes to grow by one retry.
+	// retryBudgetFill is the time to earn one retry.
 	retryBudgetFill = 100 * time.Millisecond
 )
 
@@ -199,7 +194,7 @@ func (b *retryBudget) earn() {
 	b.tenths = min(b.tenths+1, retryBudgetTenthsMax)
 }
 
-// fill has the budget grow with time.
+// fill adds the retries earned since the last refill.
 func (b *retryBudget) fill() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -213,7 +208,7 @@ func (b *retryBudget) fill() {
 	}
 }
 
-// spend pays for trying again after an error, if there is enough left for it.
+// spend charges one retry, and reports whether the budget covered it.
 func (b *retryBudget) spend(err error) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -230,8 +225,7 @@ func (b *retryBudget) spend(err error) bool {
 	return true
 }
 
-// requestIDs numbers a client's mutations. The prefix is random, so that no
-// two clients have an id in common.
+// requestIDs generates request IDs. A random prefix makes them unique across clients.
 type requestIDs struct {
 	prefix string
 	last   *atomic.Uint64
@@ -241,7 +235,7 @@ func newRequestIDs() requestIDs {
 	return requestIDs{prefix: rand.Text()[:22] + ".", last: new(atomic.Uint64)}
 }
 
-// or is the id that the caller has given a request, or else the next one.
+// or returns own, or a new ID if own is empty.
 func (r requestIDs) or(own string) string {
 	if own != "" {
 		return own

@@ -13,35 +13,35 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Schedules is the schedules of one namespace, which send messages to queues when they are due.
+// Schedules manages a namespace's schedules, which send messages to queues at set times.
 type Schedules struct {
 	client    *Client
 	namespace string
 }
 
-// Overlap is what happens to a run while the one before is going on.
+// Overlap is the policy for a run that is due while the previous run is active.
 type Overlap = flotillav1.Overlap
 
-// What can happen to it.
+// The overlap policies.
 const (
-	// OverlapSkip leaves it out: the default.
+	// OverlapSkip skips the new run. It is the default.
 	OverlapSkip = flotillav1.Overlap_OVERLAP_SKIP
-	// OverlapQueueOne sends the first such run once the one before has ended.
+	// OverlapQueueOne defers at most one run until the previous run finishes.
 	OverlapQueueOne = flotillav1.Overlap_OVERLAP_QUEUE_ONE
-	// OverlapAllow sends it all the same.
+	// OverlapAllow lets runs overlap.
 	OverlapAllow = flotillav1.Overlap_OVERLAP_ALLOW
 )
 
-// Schedule is when to send what. One of Cron, Every and At says when.
+// Schedule defines a message and when to send it. Set exactly one of Cron, Every and At.
 type Schedule struct {
-	// Name is its name.
+	// Name is the schedule's name.
 	Name string
-	// Cron is a cron line such as "30 2 * * *", by the clocks of Zone, such as "Europe/Berlin".
-	// Default UTC.
+	// Cron is a cron expression, such as "30 2 * * *". Zone is its time zone, such as "Europe/Berlin", or UTC if
+	// empty.
 	Cron, Zone string
-	// Every is the interval between runs, counted from when the schedule was made.
+	// Every is a fixed interval, measured from the schedule's creation.
 	Every time.Duration
-	// At is once.
+	// At is the time of a one-off run.
 	At time.Time
 	// Queue gets a message with this Body, Attributes, Group and Priority.
 	Queue      string
@@ -49,16 +49,15 @@ type Schedule struct {
 	Attributes map[string]string
 	Group      string
 	Priority   int
-	// Overlap is what happens to a run while the one before is going on: until its message was
-	// acknowledged. Default OverlapSkip.
+	// Overlap applies while the previous run's message is unacknowledged. It defaults to OverlapSkip.
 	Overlap Overlap
-	// CatchUp is how many runs are made up for that were missed, the newest ones: nil is one.
+	// CatchUp is how many of the most recent missed runs to send. It defaults to 1.
 	CatchUp *int
-	// Jitter delays each run by a part of this, up to all of it.
+	// Jitter is the maximum random delay for each run.
 	Jitter time.Duration
-	// EndsAt is after when there are none.
+	// EndsAt is an optional end time.
 	EndsAt time.Time
-	// Paused has it pause.
+	// Paused suspends the schedule.
 	Paused bool
 }
 
@@ -105,9 +104,8 @@ func scheduleOf(p *flotillav1.Schedule) Schedule {
 	return s
 }
 
-// Put makes a schedule, or changes one, and returns when it is due next: the zero time if that never is
-// again. That is no error for a schedule that is there and is put again, as deployments do; a new one is
-// refused.
+// Put creates or updates a schedule and returns the time of its next run. A new schedule with no future runs is
+// rejected. Saving an existing schedule that has finished succeeds, and returns the zero time.
 //
 //	next, err := ns.Schedules.Put(ctx, flotilla.Schedule{
 //		Name: "nightly", Cron: "30 2 * * *", Zone: "Europe/Berlin", Queue: "reports", Body: []byte("all"),
@@ -127,7 +125,7 @@ func (s *Schedules) Put(ctx context.Context, schedule Schedule) (next time.Time,
 	return response.GetNextAt().AsTime(), nil
 }
 
-// check refuses what the request could not say.
+// check rejects combinations that the request cannot represent.
 func (s *Schedule) check() error {
 	said := 0
 	for _, set := range []bool{s.Cron != "", s.Every != 0, !s.At.IsZero()} {
@@ -141,12 +139,12 @@ func (s *Schedule) check() error {
 	return nil
 }
 
-// ScheduleInfo is a schedule, and when it is due next.
+// ScheduleInfo contains a schedule and its upcoming runs.
 type ScheduleInfo struct {
 	Schedule
 	Next []time.Time
-	// Skipping is the newest ledger entry while runs are being skipped, for example because an earlier message is still
-	// unacknowledged. Otherwise it is nil.
+	// Skipping is the newest history entry while runs are being skipped, for example because an earlier message is
+	// still unacknowledged. Otherwise it is nil.
 	Skipping *ScheduleRun
 }
 
@@ -161,8 +159,7 @@ func scheduleInfo(p *flotillav1.GetScheduleResponse) *ScheduleInfo {
 	return info
 }
 
-// Get returns a schedule with its next runs: up to next of them, which may be 100. It returns
-// ErrScheduleNotFound if there is none.
+// Get returns a schedule with up to next upcoming runs (at most 100), or ErrScheduleNotFound.
 func (s *Schedules) Get(ctx context.Context, name string, next int) (*ScheduleInfo, error) {
 	req := &flotillav1.GetScheduleRequest{Namespace: s.namespace, Name: name, Next: uint32(next)}
 	response, err := readAgain(ctx, s.client, req, s.client.schedules.GetSchedule)
@@ -175,8 +172,8 @@ func (s *Schedules) Get(ctx context.Context, name string, next int) (*ScheduleIn
 	return scheduleInfo(response), nil
 }
 
-// List visits the schedules whose names begin with a prefix, each with its next run. Of one whose queue the
-// credential may not send to it tells only Name and Paused. An error is the last thing that it yields.
+// List iterates over the schedules with a name prefix, each with its next run. If the credential cannot send to
+// a schedule's queue, only Name and Paused are set. Iteration stops after an error.
 func (s *Schedules) List(ctx context.Context, prefix string) iter.Seq2[*ScheduleInfo, error] {
 	return list(func(after *flotillav1.GetScheduleResponse) (*flotillav1.ListSchedulesResponse, error) {
 		req := &flotillav1.ListSchedulesRequest{Namespace: s.namespace, Prefix: prefix, After: after.GetSchedule().GetName()}
@@ -184,22 +181,22 @@ func (s *Schedules) List(ctx context.Context, prefix string) iter.Seq2[*Schedule
 	}, (*flotillav1.ListSchedulesResponse).GetSchedules, scheduleInfo)
 }
 
-// ScheduleRun is an entry of a schedule's ledger: a run, or times that were left out.
+// ScheduleRun is an entry in a schedule's history: a run, or a range of skipped runs.
 type ScheduleRun struct {
-	// DueAt is when it was due, or the first of those that were left out.
+	// DueAt is the scheduled time of the run, or of the first skipped run.
 	DueAt time.Time
-	// MessageID is the message that was sent at SentAt; Manual if somebody asked for it. Going says
-	// that it was not acknowledged yet.
+	// MessageID identifies the message sent at SentAt. Manual is true if Run triggered it. Going is true until the
+	// message is acknowledged.
 	MessageID     uint64
 	SentAt        time.Time
 	Manual, Going bool
-	// Skipped is why Count times up to LastDueAt were left out; "" for a run.
+	// Skipped, if not empty, is the reason why Count runs up to LastDueAt were skipped.
 	Skipped   string
 	LastDueAt time.Time
 	Count     int
 }
 
-// Runs tells the newest 100 entries of a schedule's ledger, the newest first.
+// Runs returns the latest 100 entries of a schedule's history, newest first.
 func (s *Schedules) Runs(ctx context.Context, name string) ([]ScheduleRun, error) {
 	response, err := readAgain(ctx, s.client, &flotillav1.ListRunsRequest{Namespace: s.namespace, Name: name}, s.client.schedules.ListRuns)
 	runs := make([]ScheduleRun, len(response.GetRuns()))
@@ -221,10 +218,10 @@ func scheduleRun(r *flotillav1.ScheduleRun) ScheduleRun {
 	return run
 }
 
-// Pause has a schedule pause.
+// Pause pauses a schedule.
 func (s *Schedules) Pause(ctx context.Context, name string) error { return s.pause(ctx, name, false) }
 
-// Resume has it go on. Of the runs that were missed the newest are made up for, as CatchUp says.
+// Resume resumes a schedule. Missed runs are handled according to CatchUp.
 func (s *Schedules) Resume(ctx context.Context, name string) error { return s.pause(ctx, name, true) }
 
 func (s *Schedules) pause(ctx context.Context, name string, resume bool) error {
@@ -233,14 +230,14 @@ func (s *Schedules) pause(ctx context.Context, name string, resume bool) error {
 	return err
 }
 
-// Run sends the message of a schedule now, and returns its number.
+// Run sends a schedule's message immediately and returns the message ID.
 func (s *Schedules) Run(ctx context.Context, name string) (uint64, error) {
 	req := &flotillav1.RunScheduleRequest{Namespace: s.namespace, RequestId: s.client.ids.next(), Name: name}
 	response, err := tryAgain(ctx, s.client, req, s.client.schedules.RunSchedule)
 	return response.GetMessageId(), err
 }
 
-// Delete removes a schedule. It is false if there was none.
+// Delete deletes a schedule, and reports whether it existed.
 func (s *Schedules) Delete(ctx context.Context, name string) (bool, error) {
 	req := &flotillav1.DeleteScheduleRequest{Namespace: s.namespace, RequestId: s.client.ids.next(), Name: name}
 	response, err := tryAgain(ctx, s.client, req, s.client.schedules.DeleteSchedule)

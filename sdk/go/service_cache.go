@@ -6,13 +6,11 @@ import (
 	"time"
 )
 
-// servicesMax is how many services a cache holds. When there is one more, the one that was not asked for the longest
-// is forgotten.
+// servicesMax is a cache's capacity. Beyond it, the least recently used service is evicted.
 const servicesMax = 1000
 
-// A ServiceCache holds the instances of the services that somebody asks for, and keeps up with their changes: so the
-// second question is answered from memory. While the registry cannot be reached it answers with what it knows. Safe
-// for concurrent use.
+// A ServiceCache watches each service that you look up, and serves later lookups from memory. During an outage,
+// it returns the last known instances. It is safe for concurrent use.
 type ServiceCache struct {
 	registry *Registry
 
@@ -22,10 +20,10 @@ type ServiceCache struct {
 	watchers sync.WaitGroup
 }
 
-// cachedService is the instances of a service, as they are or were last.
+// cachedService holds a service's last known instances.
 type cachedService struct {
 	cancel context.CancelFunc
-	// known is closed when there is a first state, or an error.
+	// known is closed after the first result or error.
 	known chan struct{}
 
 	mu        sync.Mutex
@@ -34,12 +32,12 @@ type cachedService struct {
 	used      time.Time
 }
 
-// Cache makes a cache with nothing in it.
+// Cache returns an empty ServiceCache.
 func (r *Registry) Cache() *ServiceCache {
 	return &ServiceCache{registry: r, services: make(map[string]*cachedService)}
 }
 
-// Close ends the watches of services. Questions fail from then on.
+// Close stops watching services. Later lookups fail.
 func (c *ServiceCache) Close() {
 	c.mu.Lock()
 	c.closed = true
@@ -50,8 +48,7 @@ func (c *ServiceCache) Close() {
 	c.watchers.Wait()
 }
 
-// Instances returns the instances of a service, which must not be changed. The first question about it waits for the
-// server.
+// Instances returns a service's instances. Do not modify them. The first lookup waits for the server.
 func (c *ServiceCache) Instances(ctx context.Context, service string) ([]Instance, error) {
 	c.mu.RLock()
 	s := c.services[service]
@@ -85,7 +82,7 @@ func (c *ServiceCache) follow(name string) (*cachedService, error) {
 	if len(c.services) >= servicesMax {
 		c.forgetOldest()
 	}
-	ctx, cancel := context.WithCancel(context.Background()) //nolint:forbidigo // it outlives the question; Close ends it
+	ctx, cancel := context.WithCancel(context.Background()) //nolint:forbidigo // it outlives the lookup; Close ends it
 	s := &cachedService{cancel: cancel, known: make(chan struct{}), used: time.Now()}
 	c.services[name] = s
 	c.watchers.Go(func() {
@@ -94,13 +91,13 @@ func (c *ServiceCache) follow(name string) (*cachedService, error) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.services[name] == s {
-			delete(c.services, name) // who asks next begins again
+			delete(c.services, name) // the next lookup starts a new watch
 		}
 	})
 	return s, nil
 }
 
-// forgetOldest needs mu.
+// forgetOldest evicts the least recently used service. The caller must hold c.mu.
 func (c *ServiceCache) forgetOldest() {
 	var oldest string
 	var least time.Time

@@ -12,65 +12,62 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// State says whether a client can do its work.
+// State is a client's connection state.
 type State struct {
-	// Connected is false while the client is interrupted: for a second or longer no server could be reached, or
-	// none lets it do its work, as while its tenant is suspended. It is also false while something that the program
-	// has begun, such as a consumer or a registration, cannot go on because the server refuses it. A client that has
-	// not called yet counts as connected.
+	// Connected is false if, for at least a second, no server has been reachable or has accepted the client (for
+	// example, because its tenant is suspended). It is also false while the server rejects a long-running
+	// operation, such as a consumer or registration. A new client counts as connected.
 	Connected bool
-	// Since is since when that is so.
+	// Since is when this state began.
 	Since time.Time
-	// Err is why the client is interrupted; nil while it is connected.
+	// Err is why the client is disconnected, or nil.
 	Err error
 }
 
-// State returns whether the client can do its work. That costs nothing, and suits a readiness probe:
+// State returns the connection state without contacting the server, so it suits readiness probes:
 //
 //	if state := client.State(); !state.Connected {
 //		http.Error(w, state.Err.Error(), http.StatusServiceUnavailable)
 //	}
 //
-// While the client is interrupted it finds out by itself when that is over, also if nobody calls. Config.OnStateChange
-// hears of each change.
+// A disconnected client probes the server in the background. Use Config.OnStateChange to observe changes.
 func (c *Client) State() State { return c.health.present() }
 
 const (
-	// interruptedAfter is how long trouble lasts before it is told: servers start again, and leaders change.
+	// interruptedAfter delays reporting a failure, to hide restarts and leader changes.
 	interruptedAfter = time.Second
-	// probeFirst and probeMax bound the pauses after which a server is asked whether it can be reached again.
+	// probeFirst and probeMax bound the backoff between probes.
 	probeFirst, probeMax = 100 * time.Millisecond, 5 * time.Second
 	probeTimeout         = 5 * time.Second
-	// troubleForgotten is how long after it was seen last a trouble is forgotten that nobody looks into any more.
+	// troubleForgotten is the time after which a failure that has not recurred is dropped.
 	troubleForgotten = 2 * troubleOver
 )
 
-// health knows the troubles of a client. All its attempts report to it by their visitors, and what is to last reports
-// the refusals that hold it up.
+// health derives the client's State from the failures that attempt trackers and retry loops report.
 type health struct {
 	tell   func(State)
 	probe  func(context.Context) error
 	closed <-chan struct{}
-	// troubled says that there are troubles; it is on the way of every call.
+	// troubled lets calls skip mu when there are no failures.
 	troubled atomic.Bool
 
 	mu       sync.Mutex
-	troubles map[any]*trouble // by what has them
+	troubles map[any]*trouble // by source
 	state    State
-	// changed holds a token when a trouble is over.
+	// changed is signaled when a failure clears.
 	changed chan struct{}
 }
 
-// trouble is why something does not work.
+// trouble is an ongoing error from one source.
 type trouble struct {
 	since, seen time.Time
 	err         error
 }
 
-// What has troubles, besides everything that is to last.
+// The failure sources other than retry loops.
 type (
-	connecting struct{} // which a probe finds out
-	leading    struct{} // there is no leader, which only calls find out
+	connecting struct{} // cleared by a probe or a successful call
+	leading    struct{} // no leader; probes cannot clear it
 )
 
 func newHealth(tell func(State), probe func(context.Context) error, closed <-chan struct{}) *health {
@@ -89,7 +86,7 @@ func (h *health) present() State {
 	return h.state
 }
 
-// attempted notes how an attempt at a server ended.
+// attempted records an attempt's outcome.
 func (h *health) attempted(err error) {
 	switch of := troubleOf(err); of {
 	case nil:
@@ -101,10 +98,10 @@ func (h *health) attempted(err error) {
 	}
 }
 
-// noTrouble is of errors that say nothing of the server.
+// noTrouble classifies errors that say nothing about the server.
 type noTrouble struct{}
 
-// troubleOf is what has trouble if an attempt ended with an error; nil if the server did its work.
+// troubleOf returns the failure source for err, or nil if the server is working.
 func troubleOf(err error) any {
 	told, ok := errors.AsType[*Error](err)
 	if !ok {
@@ -129,9 +126,9 @@ func troubleOf(err error) any {
 	}
 }
 
-// fails notes trouble.
+// fails records a failure.
 func (h *health) fails(of any, err error) {
-	if h == nil { // of a part that is tested alone
+	if h == nil { // in unit tests
 		return
 	}
 	now := time.Now()
@@ -147,7 +144,7 @@ func (h *health) fails(of any, err error) {
 	}
 }
 
-// works notes that something has no trouble any more.
+// works clears a source's failure.
 func (h *health) works(of any) {
 	if h == nil || !h.troubled.Load() {
 		return
@@ -164,9 +161,9 @@ func (h *health) works(of any) {
 	}
 }
 
-// watch tells of changes until there is no trouble any more.
+// watch probes the server and reports state changes until all failures have cleared.
 func (h *health) watch() {
-	ctx, cancel := context.WithCancel(context.Background()) //nolint:forbidigo // it outlives the call that had trouble
+	ctx, cancel := context.WithCancel(context.Background()) //nolint:forbidigo // it outlives the failed call
 	defer cancel()
 	go func() {
 		select {
@@ -185,7 +182,7 @@ func (h *health) watch() {
 		state, changed, wait := h.judge()
 		if changed {
 			h.tell(state)
-			continue // it may have taken a while
+			continue // the callback may have been slow
 		}
 		if wait < 0 {
 			return
@@ -210,7 +207,7 @@ func (h *health) watch() {
 	}
 }
 
-// ask finds out whether the server can be reached, if that is the trouble.
+// ask probes the server if there is a connection failure.
 func (h *health) ask(ctx context.Context) {
 	h.mu.Lock()
 	asks := h.troubles[connecting{}] != nil
@@ -230,8 +227,7 @@ func (h *health) ask(ctx context.Context) {
 	}
 }
 
-// judge returns the present state, whether it is a new one, and after which time it may be another one; less than 0 if
-// there is no trouble: then nobody watches any more.
+// judge updates the state, and returns the time until the next check. A negative wait stops watch.
 func (h *health) judge() (state State, changed bool, wait time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

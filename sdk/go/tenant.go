@@ -16,10 +16,9 @@ type NamespaceInfo struct {
 	CreateTime time.Time
 }
 
-// CreateNamespaces creates up to 100 namespaces of the tenant, all or none. It
-// returns ErrAlreadyExists if there is one of these names.
+// CreateNamespaces atomically creates up to 100 namespaces. It returns ErrAlreadyExists if any name is in use.
 func (c *Client) CreateNamespaces(ctx context.Context, names ...string) error {
-	// Not tried again: whether a lost answer was a success is seen by listing.
+	// Not retried. After a lost response, the caller can list namespaces to check the outcome.
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	_, err := c.tenants.CreateNamespaces(ctx, &flotillav1.CreateNamespacesRequest{Names: names})
@@ -29,8 +28,7 @@ func (c *Client) CreateNamespaces(ctx context.Context, names ...string) error {
 	return nil
 }
 
-// Namespaces visits the tenant's namespaces by name. An error is the last
-// thing that it yields.
+// Namespaces iterates over the tenant's namespaces, sorted by name. Iteration stops after an error.
 func (c *Client) Namespaces(ctx context.Context) iter.Seq2[NamespaceInfo, error] {
 	return func(yield func(NamespaceInfo, error) bool) {
 		req := &flotillav1.ListNamespacesRequest{}
@@ -52,8 +50,8 @@ func (c *Client) Namespaces(ctx context.Context) iter.Seq2[NamespaceInfo, error]
 	}
 }
 
-// DeleteNamespaces deletes up to 100 namespaces with all that they hold, all or
-// none. It returns ErrNamespaceNotFound if there is none of one of these names.
+// DeleteNamespaces atomically deletes up to 100 namespaces and their data. It returns ErrNamespaceNotFound if
+// any of them does not exist.
 func (c *Client) DeleteNamespaces(ctx context.Context, names ...string) error {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
@@ -63,36 +61,32 @@ func (c *Client) DeleteNamespaces(ctx context.Context, names ...string) error {
 	return nil
 }
 
-// Limits tells the limits that hold for the tenant, and the plan that they come
-// from.
+// Limits returns the tenant's effective limits and plan.
 func (c *Client) Limits(ctx context.Context) (limits *flotillav1.Limits, plan string, err error) {
 	response, err := readAgain(ctx, c, &flotillav1.GetLimitsRequest{}, c.tenants.GetLimits)
 	return response.GetLimits(), response.GetPlan(), err
 }
 
-// Usage tells what the tenant has used, hour by hour, from the hour of start up to
-// that of end, which are at most 31 days apart.
+// Usage returns the tenant's hourly usage from the hour of start to the hour of end, at most 31 days apart.
 func (c *Client) Usage(ctx context.Context, start, end time.Time) (*flotillav1.GetUsageResponse, error) {
 	req := &flotillav1.GetUsageRequest{StartTime: timestamppb.New(start), EndTime: timestamppb.New(end)}
 	return readAgain(ctx, c, req, c.tenants.GetUsage)
 }
 
-// SetOrigins names the sites, such as https://app.example.com, whose pages may call from a
-// browser with the tenant's credentials, in the place of all that it named before. It returns them
-// as browsers spell them. Nodes heed them if they are started with --allow-origins tenants.
+// SetOrigins replaces the tenant's allowed CORS origins, such as https://app.example.com, and returns them in
+// normalized form. They apply on nodes started with --allow-origins tenants.
 func (c *Client) SetOrigins(ctx context.Context, origins ...string) ([]string, error) {
 	response, err := tryAgain(ctx, c, &flotillav1.SetOriginsRequest{Origins: origins}, c.tenants.SetOrigins)
 	return response.GetOrigins(), err
 }
 
-// Origins are the sites that the tenant has named.
+// Origins returns the tenant's allowed CORS origins.
 func (c *Client) Origins(ctx context.Context) ([]string, error) {
 	response, err := readAgain(ctx, c, &flotillav1.ListOriginsRequest{}, c.tenants.ListOrigins)
 	return response.GetOrigins(), err
 }
 
-// tryAgain makes a unary call that may be tried again: a read, or one with a
-// request id.
+// tryAgain makes an idempotent unary call, with retries.
 func tryAgain[Req, Res any](ctx context.Context, c *Client, req *Req, call func(context.Context, *Req) (*Res, error)) (*Res, error) {
 	return try(ctx, c, req, call, false)
 }
@@ -112,7 +106,7 @@ func try[Req, Res any](ctx context.Context, c *Client, req *Req, call func(conte
 	return response, err
 }
 
-// readAgain is tryAgain for what changes nothing.
+// readAgain is like tryAgain for reads.
 func readAgain[Req, Res any](ctx context.Context, c *Client, req *Req, call func(context.Context, *Req) (*Res, error)) (*Res, error) {
 	response, err := try(ctx, c, req, call, true)
 	return response, withoutDoubt(err)

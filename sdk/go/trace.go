@@ -7,11 +7,11 @@ import (
 	"connectrpc.com/connect"
 )
 
-// traceParentHeader is that of W3C Trace Context.
+// traceParentHeader is the W3C Trace Context header.
 const traceParentHeader = "traceparent"
 
-// parent is which trace of the caller's a call is a part of, as the header says it; "" if it is of none. One that
-// nobody records is told too: the server would begin one of its own.
+// parent returns the traceparent value for ctx, or "". Unsampled traces are included, because the server would
+// otherwise start its own trace.
 func (t *Tracing) parent(ctx context.Context) string {
 	if t == nil || t.Inject == nil {
 		return ""

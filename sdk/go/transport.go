@@ -12,40 +12,37 @@ import (
 	"time"
 )
 
-// httpClient is a client's own. It speaks HTTP/2, also where nothing is encrypted, and
-// HTTP/1.1 to a proxy that knows no better. Where a server breaks a connection off
-// without a word it finds out why, so that a mistake is told from a failure.
+// httpClient is the default HTTP client. It uses HTTP/2 even without TLS, and falls back to HTTP/1.1 for
+// proxies that require it. It diagnoses dropped connections to distinguish misconfiguration from outages.
 type httpClient struct {
 	tls *tls.Config
-	// unencrypted speaks HTTP/2 alone, because nothing is negotiated without TLS;
-	// negotiating speaks what TLS negotiates, and HTTP/1.1 without.
+	// unencrypted uses only HTTP/2, because there is no negotiation without TLS. negotiating uses ALPN with TLS,
+	// and HTTP/1.1 without it.
 	unencrypted, negotiating *http.Client
 	servers                  sync.Map // *server, by scheme and host; as many as the client has URLs
 	connections              connections
 }
 
-// server is what is known of one.
+// server is the client's state for one host.
 type server struct {
-	// answered tells that it answered the last request.
+	// answered is true if the last request got a response.
 	answered atomic.Bool
-	// examined is held by the one who finds out what is wrong: others try again meanwhile.
+	// examined is held during a diagnosis. Other requests retry instead of waiting for it.
 	examined sync.Mutex
-	// oldUntil is until when it is taken to speak HTTP/1.1 alone, in Unix nanoseconds; 0
-	// if it is not. Then somebody finds out whether it does still.
+	// oldUntil is when to recheck a server that supports only HTTP/1.1, in Unix nanoseconds. It is 0 otherwise.
 	oldUntil atomic.Int64
 	outage   outage
 }
 
-// findingLasts is for how long a client goes by what it found out about the way to a
-// server: proxies are set up anew now and then.
+// findingLasts is how long protocol detection is cached, because proxies can be reconfigured.
 const findingLasts = 5 * time.Minute
 
 // http1IdleMax is the longest pause between requests after which HTTP/1.1 connections are reused. They have no pings, and a gateway
 // may have dropped them silently, as it does while a process is frozen. A long poll takes less than this.
 const http1IdleMax = awaitMax
 
-// newHTTPClient makes a client that notices a server that is gone without a word
-// by a ping that nobody answers: sooner if there is another one to go to.
+// newHTTPClient creates a client that detects dead servers with pings, sooner if there are others to fail over
+// to.
 func newHTTPClient(tlsConfig *tls.Config, others bool) *httpClient {
 	quiet, unanswered := 15*time.Second, 5*time.Second
 	if others {
@@ -59,7 +56,7 @@ func newHTTPClient(tlsConfig *tls.Config, others bool) *httpClient {
 				Proxy: http.ProxyFromEnvironment,
 				// There is no IdleConnTimeout: see connections.
 				DialContext: c.connections.open,
-				// A copy, because the transport adds the protocols that it speaks.
+				// Cloned, because the transport modifies NextProtos.
 				TLSClientConfig:     tlsConfig.Clone(),
 				TLSHandshakeTimeout: 10 * time.Second,
 				MaxIdleConnsPerHost: callsMax,
@@ -71,7 +68,7 @@ func newHTTPClient(tlsConfig *tls.Config, others bool) *httpClient {
 					MaxReadFrameSize:          256 << 10,
 				},
 			},
-			// A call that is sent elsewhere would become a GET, or lose its credential.
+			// A redirected call would become a GET or lose its credential.
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		}
 	}
@@ -83,7 +80,7 @@ func newHTTPClient(tlsConfig *tls.Config, others bool) *httpClient {
 	return c
 }
 
-// errSpeaksHTTP1 says that a request was not understood for its protocol.
+// errSpeaksHTTP1 means that the server does not support HTTP/2.
 var errSpeaksHTTP1 = errors.New("the server speaks HTTP/1.1 alone")
 
 // Do implements connect.HTTPClient.
@@ -110,7 +107,7 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 	if err == nil {
 		s.answered.Store(true)
 		s.outage.end()
-		if response.ProtoMajor < 2 && !old { // else it was asked in no other way
+		if response.ProtoMajor < 2 && !old { // if old, HTTP/2 was not attempted
 			s.becomesOld()
 		}
 		return response, nil
@@ -123,11 +120,11 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	if mistakeOf(req.URL, err) != nil {
-		s.outage.end() // a pause would hide the mistake from other callers
+		s.outage.end() // backoff would hide the configuration error from other callers
 		return nil, err
 	}
 	s.outage.failed(err)
-	// One failure of a server that answered before is a matter of course.
+	// A single failure of a previously working server needs no diagnosis.
 	if answered || old || neverConnected(err) || !s.outage.mayExamine() || !s.examined.TryLock() {
 		return nil, err
 	}
@@ -141,7 +138,7 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 		return nil, found
 	}
 	s.becomesOld()
-	again := req.Clone(req.Context()) // it was not understood
+	again := req.Clone(req.Context()) // safe, because the server could not parse it
 	if req.GetBody != nil {
 		if again.Body, err = req.GetBody(); err != nil {
 			return nil, fmt.Errorf("send a request again: %w", err)
@@ -150,11 +147,10 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 	return c.Do(again)
 }
 
-// becomesOld notes that a server speaks HTTP/1.1 alone.
+// becomesOld records that the server supports only HTTP/1.1.
 func (s *server) becomesOld() { s.oldUntil.Store(time.Now().Add(findingLasts).UnixNano()) }
 
-// speaksHTTP1 reports whether a server is taken to speak HTTP/1.1 alone. Now and then it has
-// that found out anew, at nobody's cost.
+// speaksHTTP1 reports whether to use HTTP/1.1 for a server. It periodically rechecks without delaying requests.
 func (c *httpClient) speaksHTTP1(req *http.Request, s *server) bool {
 	until := s.oldUntil.Load()
 	if until == 0 || time.Now().UnixNano() < until {
@@ -162,11 +158,11 @@ func (c *httpClient) speaksHTTP1(req *http.Request, s *server) bool {
 	}
 	if req.URL.Scheme == "https" {
 		if s.oldUntil.CompareAndSwap(until, 0) {
-			c.negotiating.CloseIdleConnections() // a new connection negotiates anew
+			c.negotiating.CloseIdleConnections() // renegotiate on a new connection
 		}
 		return false
 	}
-	// Without TLS a request in the wrong protocol would fail, so none is tried with.
+	// Without TLS, a request in the wrong protocol would fail, so use a separate probe.
 	if s.oldUntil.CompareAndSwap(until, time.Now().Add(findingLasts).UnixNano()) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(req.Context()), examineMax)
 		go func() {
@@ -179,14 +175,13 @@ func (c *httpClient) speaksHTTP1(req *http.Request, s *server) bool {
 	return true
 }
 
-// CloseIdleConnections closes what no request uses.
+// CloseIdleConnections closes idle connections.
 func (c *httpClient) CloseIdleConnections() {
 	c.unencrypted.CloseIdleConnections()
 	c.negotiating.CloseIdleConnections()
 }
 
-// neverConnected reports whether there was no connection that a request could
-// have gone out on.
+// neverConnected reports whether err is a dial error, which means that the request was not sent.
 func neverConnected(err error) bool {
 	var e *net.OpError
 	return errors.As(err, &e) && e.Op == "dial"

@@ -11,25 +11,25 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Txn is a transaction: if all conditions of If hold then Then is run, else
-// Else; all in one commit, with one revision.
+// Txn is an atomic transaction with a single revision. It runs Then if all conditions in If are true, and Else
+// otherwise.
 type Txn struct {
 	If   []Condition
 	Then []Op
 	Else []Op
-	// Fence refuses the transaction unless a lock is held.
+	// Fence, if set, rejects the request unless the lock is still held.
 	Fence *Fence
-	// RequestID names the transaction; see PutOptions.
+	// RequestID is an idempotency key. See PutOptions.RequestID.
 	RequestID string
 }
 
-// Condition is one condition of a transaction. The functions below make one.
+// Condition is a condition of a transaction. Create one with a function such as IfValue.
 type Condition struct{ compare *flotillav1.Compare }
 
-// Relation is how a condition's field relates to its value.
+// Relation is a comparison operator.
 type Relation = flotillav1.Compare_Relation
 
-// The relations of a condition.
+// The comparison operators.
 const (
 	Equal    Relation = flotillav1.Compare_RELATION_EQUAL
 	NotEqual Relation = flotillav1.Compare_RELATION_NOT_EQUAL
@@ -41,38 +41,34 @@ func condition(key string, relation Relation) *flotillav1.Compare {
 	return &flotillav1.Compare{Subject: &flotillav1.Compare_Key{Key: []byte(key)}, Relation: relation}
 }
 
-// IfExists holds if the key exists.
+// IfExists is true if the key exists.
 func IfExists(key string) Condition { return IfCreateRevision(key, Greater, 0) }
 
-// IfAbsent holds if the key does not exist.
+// IfAbsent is true if the key does not exist.
 func IfAbsent(key string) Condition { return IfCreateRevision(key, Equal, 0) }
 
-// IfValue compares a key's value, in byte order. A key that does not exist
-// fails it.
+// IfValue compares a key's value in byte order. It is false for a missing key.
 func IfValue(key string, relation Relation, value []byte) Condition {
 	c := condition(key, relation)
 	c.Target = &flotillav1.Compare_Value{Value: value}
 	return Condition{c}
 }
 
-// IfVersion compares how often a key was written; 0 for one that does not
-// exist.
+// IfVersion compares a key's Version, which is 0 for a missing key.
 func IfVersion(key string, relation Relation, version uint64) Condition {
 	c := condition(key, relation)
 	c.Target = &flotillav1.Compare_Version{Version: version}
 	return Condition{c}
 }
 
-// IfModRevision compares the revision of a key's last write; 0 for one that
-// does not exist.
+// IfModRevision compares a key's ModRevision, which is 0 for a missing key.
 func IfModRevision(key string, relation Relation, revision uint64) Condition {
 	c := condition(key, relation)
 	c.Target = &flotillav1.Compare_ModRevision{ModRevision: revision}
 	return Condition{c}
 }
 
-// IfCreateRevision compares the revision of a key's creation; 0 for one that
-// does not exist.
+// IfCreateRevision compares a key's CreateRevision, which is 0 for a missing key.
 func IfCreateRevision(key string, relation Relation, revision uint64) Condition {
 	c := condition(key, relation)
 	c.Target = &flotillav1.Compare_CreateRevision{CreateRevision: revision}
@@ -86,25 +82,25 @@ func IfLease(key string, relation Relation, lease int64) Condition {
 	return Condition{c}
 }
 
-// Over makes a condition one of every key of a range instead of one key.
+// Over applies the condition to every key in a range instead of a single key.
 func (c Condition) Over(keys KeyRange) Condition {
 	return Condition{&flotillav1.Compare{
 		Subject: &flotillav1.Compare_Range{Range: keys.proto()}, Relation: c.compare.GetRelation(), Target: c.compare.GetTarget(),
 	}}
 }
 
-// Op is one operation of a transaction. The functions below make one.
+// Op is an operation in a transaction. Create one with a function such as OpPut.
 type Op struct {
 	operation *flotillav1.TxnOperation
 	bytes     int
-	// done is called once it was run, if it is set.
+	// done, if set, is called after the operation has run.
 	done func(context.Context)
-	txn  *Txn // of one that is a transaction
-	// lock is what it gives back, if the client holds that.
+	txn  *Txn // set for a nested transaction
+	// lock is the locally held claim that the operation releases, if any.
 	lock *claim
-	// namespace is where it must run; "" is anywhere.
+	// namespace, if set, is the namespace that the operation must run in.
 	namespace string
-	// wrong is why it cannot run in a transaction.
+	// wrong is set if the operation is invalid.
 	wrong error
 }
 
@@ -113,13 +109,13 @@ func OpGet(key string) Op {
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Get{Get: &flotillav1.GetRequest{Key: []byte(key)}}}, bytes: len(key)}
 }
 
-// OpRange reads a range, in one part.
+// OpRange reads a range without pagination.
 func OpRange(keys KeyRange, opts *RangeOptions) Op {
 	opts = orNone(opts)
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Range{Range: opts.request(keys)}}, bytes: keys.size()}
 }
 
-// OpPut writes a key. The options' RequestID is not used.
+// OpPut writes a key. It ignores opts.RequestID.
 func OpPut(key string, value []byte, opts *PutOptions) Op {
 	opts = orNone(opts)
 	req := putRequest(key, value, opts)
@@ -130,33 +126,32 @@ func OpPut(key string, value []byte, opts *PutOptions) Op {
 	return op
 }
 
-// OpDelete removes a key. The options' RequestID is not used.
+// OpDelete deletes a key. It ignores opts.RequestID.
 func OpDelete(key string, opts *DeleteOptions) Op {
 	opts = orNone(opts)
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Delete{Delete: deleteKey(key, opts)}}, bytes: len(key)}
 }
 
-// OpDeleteRange removes the keys of a range. The options' RequestID is not used.
+// OpDeleteRange deletes a range of keys. It ignores opts.RequestID.
 func OpDeleteRange(keys KeyRange, opts *DeleteOptions) Op {
 	opts = orNone(opts)
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Delete{Delete: deleteRange(keys, opts)}}, bytes: keys.size()}
 }
 
-// OpSend sends a message to a queue. The options' Fence and RequestID are not used: the transaction
-// has its own.
+// OpSend sends a message to a queue. It ignores opts.Fence and opts.RequestID, so set those on the Txn.
 func OpSend(queue string, body []byte, opts *SendOptions) Op {
 	req := &flotillav1.SendMessagesRequest{Queue: queue, Messages: []*flotillav1.NewMessage{opts.message(body)}}
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_SendMessages{SendMessages: req}}, bytes: len(queue) + messageBytes(req.GetMessages()[0])}
 }
 
-// OpAck acknowledges a message: the transaction is refused with ErrReceiptStale if others may have
-// it. For a message that Jobs.Do has made it does nothing, and the rest of the transaction runs.
+// OpAck acknowledges a message. The transaction fails with ErrReceiptStale if the receipt is no longer valid.
+// For a message from Jobs.Do, it is a no-op.
 func OpAck(m *Message) Op {
 	if m.settled == nil {
 		return Op{wrong: invalid("ack", "the message was not received from a queue: use OpAckReceipts or Queue.Received for a receipt")}
 	}
 	if m.queue == nil {
-		return OpTxn(Txn{}) // so that the results of the other operations keep their places
+		return OpTxn(Txn{}) // a no-op that keeps the results aligned
 	}
 	op := OpAckReceipts(m.queue.name, m.Receipt)
 	op.namespace = m.queue.namespace
@@ -164,27 +159,26 @@ func OpAck(m *Message) Op {
 	return op
 }
 
-// OpReleaseLock gives a lock back together with the rest. The transaction is refused with
-// ErrFencingTokenStale if it is not held any more.
+// OpReleaseLock releases a lock. The transaction fails with ErrFencingTokenStale if the lock is no longer held.
 func OpReleaseLock(lock *Lock) Op {
 	op := OpReleaseFence(Fence{Lock: lock.Name(), Token: lock.Token()})
 	op.done, op.namespace, op.lock = lock.claim.released, lock.claim.leases.namespace, lock.claim
 	return op
 }
 
-// OpReleaseFence is OpReleaseLock for a lock that is held elsewhere.
+// OpReleaseFence is like OpReleaseLock for a lock that another process holds.
 func OpReleaseFence(held Fence) Op {
 	req := &flotillav1.ReleaseLockRequest{Name: held.Lock, Token: held.Token}
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_ReleaseLock{ReleaseLock: req}}, bytes: len(held.Lock)}
 }
 
-// OpAckReceipts is OpAck for messages that were received elsewhere.
+// OpAckReceipts is like OpAck for messages that another process received.
 func OpAckReceipts(queue string, receipts ...string) Op {
 	req := &flotillav1.AckMessagesRequest{Queue: queue, Receipts: receipts}
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_AckMessages{AckMessages: req}}, bytes: len(queue) + operationOverheadBytes*len(receipts)}
 }
 
-// OpPutSchedule makes or changes a schedule.
+// OpPutSchedule creates or updates a schedule.
 func OpPutSchedule(s Schedule) Op {
 	req := &flotillav1.PutScheduleRequest{Schedule: s.proto()}
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_PutSchedule{PutSchedule: req}}, bytes: len(s.Body) + 16*operationOverheadBytes}
@@ -196,8 +190,8 @@ func OpDeleteSchedule(name string) Op {
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_DeleteSchedule{DeleteSchedule: req}}, bytes: len(name)}
 }
 
-// OpPublish publishes a configuration document. The options' Fence and RequestID are not used: the transaction has its
-// own. Watchers of several documents see those of one transaction change together.
+// OpPublish publishes a configuration document. It ignores opts.Fence and opts.RequestID, so set those on the
+// Txn. Observers see documents from one transaction change together.
 func OpPublish(name string, body []byte, opts *PublishOptions) Op {
 	req := publishRequest(name, body, opts)
 	req.Fence, req.RequestId = nil, ""
@@ -216,15 +210,14 @@ func OpDeregister(service, id string) Op {
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_DeregisterInstance{DeregisterInstance: req}}, bytes: len(service) + len(id)}
 }
 
-// OpReleasePartition gives a partition back together with the rest, such as the last thing that was done on it. Its
-// function must do nothing more. The transaction is refused with ErrFencingTokenStale if this process is not in the group
-// any more.
+// OpReleasePartition releases a partition, for example with its final write. Its handler must then stop. The
+// transaction fails with ErrFencingTokenStale if the worker is no longer in the group.
 func OpReleasePartition(p *Partition) Op {
 	req := &flotillav1.ReleasePartitionsRequest{Name: p.group, Token: p.worker, PartitionTokens: []uint64{p.Token}}
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_ReleasePartitions{ReleasePartitions: req}}, bytes: len(p.group)}
 }
 
-// OpTxn runs a transaction inside another.
+// OpTxn runs a nested transaction.
 func OpTxn(txn Txn) Op {
 	req, bytes := txn.request()
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Txn{Txn: req}}, bytes: bytes, txn: &txn}
@@ -248,35 +241,35 @@ func (t Txn) request() (*flotillav1.TxnRequest, int) {
 	return req, bytes
 }
 
-// TxnResult is what a transaction did.
+// TxnResult is the result of a transaction.
 type TxnResult struct {
-	// Revision is the namespace's revision after it.
+	// Revision is the namespace's revision after the operation.
 	Revision uint64
-	// Succeeded is whether all conditions held.
+	// Succeeded is true if all conditions were met.
 	Succeeded bool
-	// Results are those of the operations that were run, in their order.
+	// Results has one entry per operation that ran, in order.
 	Results []OpResult
 }
 
-// OpResult is what one operation did: the field of its kind is set.
+// OpResult is the result of one operation. Only the fields for its type are set.
 type OpResult struct {
-	// KV is what OpGet read; nil if the key does not exist.
+	// KV is the result of OpGet, or nil if the key does not exist.
 	KV *KeyValue
-	// KVs is what OpRange read.
+	// KVs is the result of OpRange.
 	KVs []*KeyValue
-	// More is whether OpRange left keys out.
+	// More is true if the result of OpRange was truncated.
 	More bool
-	// Put is what OpPut did.
+	// Put is the result of OpPut.
 	Put *PutResult
-	// Add is what OpAdd did.
+	// Add is the result of OpAdd.
 	Add *AddResult
-	// Delete is what OpDelete or OpDeleteRange did.
+	// Delete is the result of OpDelete or OpDeleteRange.
 	Delete *DeleteResult
-	// Txn is what OpTxn did.
+	// Txn is the result of OpTxn.
 	Txn *TxnResult
-	// Sent is what OpSend did.
+	// Sent is the result of OpSend.
 	Sent *SendResult
-	// Published is the version that OpPublish has published.
+	// Published is the version that OpPublish created.
 	Published uint64
 	// Warnings are the server's warnings about that version; see Configs.PublishWithWarnings.
 	Warnings []string
@@ -302,7 +295,7 @@ func (k *KV) Txn(ctx context.Context, txn Txn) (*TxnResult, error) {
 	return txnResult(result.GetTxn()), nil
 }
 
-// check refuses what cannot run in a transaction, and to settle what belongs to another namespace.
+// check rejects invalid operations, and messages or locks from another namespace.
 func (t Txn) check(namespace string) error {
 	for _, op := range slices.Concat(t.Then, t.Else) {
 		if op.wrong != nil {
@@ -320,8 +313,7 @@ func (t Txn) check(namespace string) error {
 	return nil
 }
 
-// traceSent has the messages of a transaction carry the context's trace. They are copied: an operation
-// may be used again.
+// traceSent injects the trace context into copies of a transaction's messages, because an Op can be reused.
 func (c *Client) traceSent(ctx context.Context, req *flotillav1.TxnRequest) {
 	if c.cfg.Tracing == nil {
 		return
@@ -338,7 +330,7 @@ func (c *Client) traceSent(ctx context.Context, req *flotillav1.TxnRequest) {
 			for _, m := range op.GetSendMessages().GetMessages() {
 				own := new(flotillav1.NewMessage)
 				m.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
-					own.ProtoReflect().Set(field, value) // which shares what it has, as a body may be large
+					own.ProtoReflect().Set(field, value) // a shallow copy, because bodies can be large
 					return true
 				})
 				c.trace(ctx, own)
@@ -349,7 +341,7 @@ func (c *Client) traceSent(ctx context.Context, req *flotillav1.TxnRequest) {
 	}
 }
 
-// leaving has no lock taken for lost that the transaction may give back, until the returned function is called.
+// leaving defers loss reports for the locks that t may release, until the returned function is called.
 func (t Txn) leaving() (over func()) {
 	var all []func()
 	for _, op := range slices.Concat(t.Then, t.Else) {
@@ -367,7 +359,7 @@ func (t Txn) leaving() (over func()) {
 	}
 }
 
-// told tells the operations that were run.
+// told calls the done callbacks of the operations that ran.
 func (t Txn) told(ctx context.Context, answer *flotillav1.TxnResponse) {
 	ran := t.Else
 	if answer.GetSucceeded() {
@@ -383,8 +375,8 @@ func (t Txn) told(ctx context.Context, answer *flotillav1.TxnResponse) {
 	}
 }
 
-// writes reports whether a transaction may write. One that does not needs no
-// request id to be tried again, and without one it costs no entry of the log.
+// writes reports whether a transaction can write. Read-only transactions omit the request ID, which saves a log
+// entry.
 func writes(req *flotillav1.TxnRequest) bool {
 	for _, operations := range [][]*flotillav1.TxnOperation{req.GetSuccess(), req.GetFailure()} {
 		for _, op := range operations {

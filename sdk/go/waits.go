@@ -13,31 +13,29 @@ import (
 )
 
 const (
-	// waitsMessageMax is how many waits begin with one message.
+	// waitsMessageMax is the maximum number of new waits per message.
 	waitsMessageMax = 1000
-	// waitsSignEvery is how often a server that says nothing is asked for a sign of life. One
-	// that has not given any by the next time is gone: an answer could be lost with it.
+	// waitsSignEvery is the heartbeat interval. If the server is silent for a whole interval, the stream is
+	// considered dead.
 	waitsSignEvery = 10 * time.Second
-	// waitsIdleMax is about for how long a stream stays open that nobody waits on.
+	// waitsIdleMax is roughly how long an unused stream stays open.
 	waitsIdleMax = time.Minute
 )
 
-// waitsTriesMax is how often a stream is looked for that may yet turn out to get through,
-// before a call waits in its place.
+// waitsTriesMax limits retries while stream support is unknown, before falling back to long polling.
 const waitsTriesMax = 5
 
 var (
-	// errNoStream says that a wait takes a call of its own: no stream gets through.
+	// errNoStream means that streams are unavailable, so the caller must long-poll.
 	errNoStream = errors.New("there is no stream to wait on")
-	// errStreamUnknown says that it is being found out whether one does.
+	// errStreamUnknown means that stream support is still being probed.
 	errStreamUnknown = errors.New("whether streams get through is not known yet")
 	errWaitsSilent   = errors.New("the server gave no sign of life")
 	errWaitsIdle     = errors.New("nobody was waiting")
 	errWaitsBroken   = errors.New("the stream of waits broke")
 )
 
-// waits carries all that the client waits for over one stream, so that thousands of
-// waiters take no more connections and calls than one.
+// waits multiplexes all of a client's waits over one stream.
 type waits struct {
 	open    func(context.Context) (*waitStream, error)
 	tracing *Tracing
@@ -54,7 +52,7 @@ type waitStream struct {
 	visitor visitor
 }
 
-// openWaits opens a stream to the present endpoint, if one is known to get through there.
+// openWaits opens a stream to the current endpoint, if streams are known to work there.
 func (c *Client) openWaits(ctx context.Context) (*waitStream, error) {
 	to := visitor{all: c.endpoints}
 	to.visit(c.endpoints.present())
@@ -68,9 +66,8 @@ func (c *Client) openWaits(ctx context.Context) (*waitStream, error) {
 	return &waitStream{BidiStreamForClientSimple: stream, visitor: to}, err
 }
 
-// await returns the server's answer once it has one that is worth waiting for; nil is one that is too large to
-// come this way, and has to be asked for. It asks again when
-// the stream is lost. errNoStream says that a call has to do it.
+// await blocks until the request's condition is met, reconnecting as needed. A nil response is too large for
+// the stream and must be fetched separately. On errNoStream, the caller must long-poll.
 func (w *waits) await(ctx context.Context, request *anypb.Any) (*anypb.Any, error) {
 	for n := 1; ; n++ {
 		asked := time.Now()
@@ -85,7 +82,7 @@ func (w *waits) await(ctx context.Context, request *anypb.Any) (*anypb.Any, erro
 			return answer, err
 		}
 		if time.Since(asked) > awaitFor {
-			n = 1 // it is another trouble than the last one
+			n = 1 // a new failure, so reset the backoff
 		}
 		if !sleep(ctx, time.Now().Add(time.Hour), max(after, backoffFirst+backoff(n))) {
 			return nil, err
@@ -93,7 +90,7 @@ func (w *waits) await(ctx context.Context, request *anypb.Any) (*anypb.Any, erro
 	}
 }
 
-// ask waits on the present stream.
+// ask waits on the current stream, without retries.
 func (w *waits) ask(ctx context.Context, request *anypb.Any) (*anypb.Any, error) {
 	s, err := w.session()
 	if err != nil {
@@ -115,7 +112,7 @@ func (w *waits) ask(ctx context.Context, request *anypb.Any) (*anypb.Any, error)
 	}
 }
 
-// session returns the present one, or begins one.
+// session returns the current session, starting one if needed.
 func (w *waits) session() (*waitSession, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -159,7 +156,7 @@ func (w *waits) close() {
 	w.done.Wait()
 }
 
-// waitSession is one stream from its beginning to its end.
+// waitSession is the state of one stream.
 type waitSession struct {
 	stream *waitStream
 	cancel context.CancelFunc
@@ -168,13 +165,13 @@ type waitSession struct {
 	lastID  uint64
 	pending map[uint64]chan *flotillav1.WaitResult // nil when the session is over
 	waits   []*flotillav1.Wait                     // to be sent
-	cancels []uint64                               // likewise
-	heard   bool                                   // since the last sign of life was asked for
-	changed chan struct{}                          // holds a token when there is something to send
-	err     error                                  // set before the waits are told
+	cancels []uint64                               // to be sent
+	heard   bool                                   // a response arrived since the last heartbeat
+	changed chan struct{}                          // signaled when there is something to send
+	err     error                                  // set before the pending channels are closed
 }
 
-// begin begins a wait. The channel is closed when the session ends first.
+// begin starts a wait. The channel is closed if the session ends first.
 func (s *waitSession) begin(request *anypb.Any, parent string) (id uint64, answered <-chan *flotillav1.WaitResult) {
 	c := make(chan *flotillav1.WaitResult, 1)
 	s.mu.Lock()
@@ -207,13 +204,12 @@ func (s *waitSession) wake() {
 	}
 }
 
-// run serves the stream until it breaks or nobody has waited for long, and returns why it
-// is over.
+// run serves the stream until it fails or becomes idle, and returns the cause.
 func (s *waitSession) run(ctx context.Context) error {
 	received := make(chan error, 1)
 	go func() { received <- s.receive() }()
 	err := s.send(ctx, received)
-	_ = s.stream.CloseRequest() // it is over either way
+	_ = s.stream.CloseRequest() // the stream is being discarded
 	s.cancel()
 	broke := <-received
 	_ = s.stream.CloseResponse()
@@ -223,12 +219,12 @@ func (s *waitSession) run(ctx context.Context) error {
 	switch {
 	case err != nil:
 		err = unreachable(err, false)
-	case errors.Is(broke, context.Canceled): // by this client, once nothing could be sent any more
+	case errors.Is(broke, context.Canceled): // canceled locally after a failed send
 		err = unreachable(errWaitsBroken, false)
 	default:
 		err = fromConnect(broke)
 	}
-	s.stream.visitor.all.support[s.stream.visitor.place].streams.Store(false) // it is to be found out anew
+	s.stream.visitor.all.support[s.stream.visitor.place].streams.Store(false) // probe stream support again
 	s.stream.visitor.ended(err)
 	var told *Error
 	if errors.As(err, &told) && told.Code == connect.CodeUnimplemented {
@@ -237,8 +233,7 @@ func (s *waitSession) run(ctx context.Context) error {
 	return err
 }
 
-// send sends what is to be begun and ended. It returns nil when the receiver knows why it is
-// over.
+// send sends waits, cancellations and heartbeats. It returns nil if the receiver has the stream's error.
 func (s *waitSession) send(ctx context.Context, received chan error) error {
 	sign := time.NewTicker(waitsSignEvery)
 	defer sign.Stop()
@@ -271,7 +266,7 @@ func (s *waitSession) send(ctx context.Context, received chan error) error {
 	}
 }
 
-// ask reports whether the server was heard since the last time, and whether nobody waits.
+// ask reports whether the server has responded since the last check, and whether no waits are pending.
 func (s *waitSession) ask() (alive, idle bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -279,7 +274,7 @@ func (s *waitSession) ask() (alive, idle bool) {
 	return alive, len(s.pending) == 0
 }
 
-// next is the next message, nil if there is nothing to send.
+// next returns the next message to send, or nil.
 func (s *waitSession) next() *flotillav1.AwaitRequest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -288,13 +283,13 @@ func (s *waitSession) next() *flotillav1.AwaitRequest {
 	}
 	n := min(len(s.waits), waitsMessageMax)
 	message := &flotillav1.AwaitRequest{Waits: s.waits[:n:n]}
-	if s.waits = s.waits[n:]; len(s.waits) == 0 { // a wait is not ended before it was begun
+	if s.waits = s.waits[n:]; len(s.waits) == 0 { // a cancellation must not overtake its wait
 		message.CancelIds, s.waits, s.cancels = s.cancels, nil, nil
 	}
 	return message
 }
 
-// receive gives out answers until the stream ends.
+// receive delivers results until the stream ends.
 func (s *waitSession) receive() error {
 	for {
 		message, err := s.stream.Receive()
@@ -313,7 +308,7 @@ func (s *waitSession) receive() error {
 	}
 }
 
-// end tells those who still wait that they have to ask again.
+// end fails all pending waits, so that their callers retry.
 func (s *waitSession) end(err error) {
 	s.mu.Lock()
 	left := s.pending

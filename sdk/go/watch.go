@@ -9,19 +9,16 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// OneKey is the range of a single key.
+// OneKey returns the range that contains only key.
 func OneKey(key string) KeyRange { return KeyRange{Start: key, End: key + "\x00"} }
 
-// Event is one change of one key.
+// Event is a change to a key.
 type Event struct {
-	// Deleted tells that the key was deleted, by a caller or by the end of its
-	// lease, and not written.
+	// Deleted is true if the key was deleted, by a client or because its lease ended.
 	Deleted bool
-	// KV is the version that was written. Of a deletion it has the key and the
-	// ModRevision alone.
+	// KV is the new version. For a deletion, only Key and ModRevision are set.
 	KV *KeyValue
-	// PrevKV is the version before, if it was asked for and existed, and is not
-	// compacted.
+	// PrevKV is the previous version, if it was requested, existed and has not been compacted.
 	PrevKV *KeyValue
 }
 
@@ -29,44 +26,36 @@ func event(e *flotillav1.Event) *Event {
 	return &Event{Deleted: e.GetType() == flotillav1.Event_TYPE_DELETE, KV: keyValue(e.GetKv()), PrevKV: keyValue(e.GetPrevKv())}
 }
 
-// WatchBatch is what a watch tells at once: the events of one revision or of
-// several whole ones, or none.
+// WatchBatch contains all events of zero or more revisions.
 type WatchBatch struct {
-	// Revision is the one up to which the watch has shown all events, these
-	// included: a watch from the revision after it misses and repeats nothing.
+	// Revision is the revision up to which all events have been delivered. To resume, watch from Revision+1.
 	Revision uint64
-	// Events are the changes, in their order.
+	// Events lists the changes in order.
 	Events []*Event
 }
 
-// WatchOptions says how to watch. The zero value is what changes from now on.
+// WatchOptions configures KV.Watch. The zero value watches future changes.
 type WatchOptions struct {
-	// From is the first revision to show; 0 is the next one. To read keys and
-	// then follow them, watch from the revision after the one that was read.
+	// From is the first revision to deliver. It defaults to the next revision. To follow keys after reading them,
+	// use the read's revision plus one.
 	From uint64
-	// PrevKV asks for the versions before the events.
+	// PrevKV includes the previous version in each event.
 	PrevKV bool
-	// NoPut leaves out writes.
+	// NoPut omits put events.
 	NoPut bool
-	// NoDelete leaves out deletions.
+	// NoDelete omits delete events.
 	NoDelete bool
-	// Interrupted is told why the watch has no connection, each time that it fails to
-	// have one: it goes on by itself, and may be late meanwhile. It must return soon.
+	// Interrupted, if set, is called after each connection failure, before the watch reconnects. It must not
+	// block.
 	Interrupted func(error)
-	// again says that it takes the place of one that worked: see lasting.
+	// again is true if this watch replaces one that had succeeded. See retryLoop.
 	again bool
 }
 
-// Watch shows the changes of keys in the order of their revisions, each once and
-// none left out, until the loop is broken off or ctx ends. When the connection
-// or the server fails it goes on by itself where it was, for as long as ctx
-// lasts; WatchOptions.Interrupted hears of it. An error is the last thing that it
-// yields: *CompactedError if changes that it had yet to show were dropped by compaction.
-//
-// A mistake, such as a permission that is missing or a certificate of an authority that is not
-// trusted, ends a watch at once that has not begun. One that has goes on once somebody has mended
-// it, and so does any watch after refusals that pass, as while the tenant is suspended. Only what can
-// never succeed ends it, as with a credential that has been unknown for minutes.
+// Watch yields key changes in revision order, without gaps or duplicates, until ctx is done. After a failure,
+// it calls WatchOptions.Interrupted and resumes automatically. See the package documentation for which errors
+// are retried. Iteration stops after an error. If undelivered changes were compacted, the error is a
+// *CompactedError.
 //
 //	for event, err := range kv.Watch(ctx, flotilla.Prefix("config/"), nil) {
 //		if err != nil {
@@ -75,7 +64,7 @@ type WatchOptions struct {
 //		fmt.Println(event.KV.Key, event.Deleted)
 //	}
 //
-// A loop that takes long holds up its own watch alone.
+// A slow loop delays only its own watch.
 func (k *KV) Watch(ctx context.Context, keys KeyRange, opts *WatchOptions) iter.Seq2[*Event, error] {
 	return func(yield func(*Event, error) bool) {
 		for batch, err := range k.WatchBatches(ctx, keys, opts) {
@@ -92,12 +81,11 @@ func (k *KV) Watch(ctx context.Context, keys KeyRange, opts *WatchOptions) iter.
 	}
 }
 
-// WatchBatches is Watch for programs that keep the revision, or need the changes
-// of a transaction together: the events of one revision are in one batch.
+// WatchBatches is like Watch, but keeps each revision's events in one batch. Use it to checkpoint the revision,
+// or to process a transaction's changes together.
 //
-// The first batch comes when the watch has begun, and has no events: everything
-// after its Revision will be shown. Later ones without events tell that nothing
-// happened up to their Revision.
+// The first batch is empty, and confirms that all changes after its Revision will be delivered. Later empty
+// batches are progress notifications.
 func (k *KV) WatchBatches(ctx context.Context, keys KeyRange, opts *WatchOptions) iter.Seq2[*WatchBatch, error] {
 	opts = orNone(opts)
 	return func(yield func(*WatchBatch, error) bool) {
@@ -135,8 +123,7 @@ func (k *KV) WatchBatches(ctx context.Context, keys KeyRange, opts *WatchOptions
 	}
 }
 
-// over reports whether the context has ended, or is about to: the connection hears
-// of its deadline on its own, and may do so a moment before.
+// over reports whether ctx is done. It also checks the deadline, which the connection can notice first.
 func over(ctx context.Context) bool {
 	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
 		<-ctx.Done()
@@ -157,7 +144,7 @@ func (c *Client) untilClosed(ctx context.Context) (context.Context, context.Canc
 	return ctx, cancel
 }
 
-// pause waits, or until ctx ends.
+// pause sleeps for d or until ctx is done.
 func pause(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -167,31 +154,28 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// watching is a watch over all its connections.
+// watching is the state of a watch across reconnects.
 type watching struct {
 	kv   *KV
 	keys KeyRange
 	opts WatchOptions
-	// lasts hears of the first answer of each connection.
+	// lasts is notified of the first response on each connection.
 	lasts *lasting
-	// next is the first revision that was not yielded; 0 until the watch has
-	// begun for the first time.
+	// next is the first revision not yet yielded. It can be 0 until the watch has started.
 	next uint64
-	// told is the greatest revision that the server told: less than next-1 for a watch
-	// that begins in the future.
+	// told is the highest revision from the server. It is below next-1 if the watch starts in the future.
 	told  uint64
 	begun bool
-	// progressed tells that this connection brought something.
+	// progressed is true once the current connection has received a response.
 	progressed bool
-	// parts are the events of revisions whose end has not come yet.
+	// parts buffers the events of a fragmented revision.
 	parts []*Event
 }
 
-// attempt watches on one connection. more is false when the loop was broken off;
-// otherwise err is why the connection ended.
+// attempt watches on one connection until it fails. more is false if the caller stopped iterating.
 func (w *watching) attempt(ctx context.Context, yield func(*WatchBatch, error) bool) (more bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil) // ends the call, whatever is still under way
+	defer cancel(nil) // aborts the call
 	listener := listener{end: cancel}
 	defer listener.rest()
 	w.parts = nil
@@ -199,7 +183,7 @@ func (w *watching) attempt(ctx context.Context, yield func(*WatchBatch, error) b
 	if err != nil {
 		return true, fromConnect(err)
 	}
-	defer func() { _ = stream.Close() }() // how the call ended is known by then
+	defer func() { _ = stream.Close() }() // the outcome is already known
 	for listener.listen(); stream.Receive(); listener.listen() {
 		listener.rest()
 		answer := stream.Msg().GetWatch()
@@ -213,7 +197,7 @@ func (w *watching) attempt(ctx context.Context, yield func(*WatchBatch, error) b
 		w.kv.client.health.attempted(nil)
 		batch := w.take(answer)
 		listener.patience = 0
-		if w.told+1 >= w.next { // else it waits for a revision that is yet to come
+		if w.told+1 >= w.next { // otherwise, it is waiting for a future revision
 			listener.patience = silenceMax(stream.ResponseHeader())
 		}
 		if batch != nil && !yield(batch, nil) {
@@ -233,14 +217,13 @@ func (w *watching) request() *flotillav1.WatchCreate {
 	return &flotillav1.WatchCreate{
 		Namespace: w.kv.namespace, Target: &flotillav1.WatchCreate_Range{Range: w.keys.proto()},
 		StartRevision: w.next, Resumes: w.told != 0 && w.told+1 == w.next, PrevKv: w.opts.PrevKV, NoPut: w.opts.NoPut, NoDelete: w.opts.NoDelete,
-		Fragment: true, // so that no message is larger than a client takes
-		// So that a watch of which nothing changes for long is not overtaken by
-		// compaction when it has to begin again.
+		Fragment: true, // keeps messages within the client's size limit
+		// Keeps an idle watch's resume revision ahead of compaction.
 		ProgressNotify: true,
 	}
 }
 
-// watchEnd is why the server ended a watch.
+// watchEnd returns the error for a watch that the server canceled.
 func watchEnd(answer *flotillav1.WatchResponse) error {
 	if answer.GetError() == nil {
 		return unreachable(errors.New("the watch was ended"), false)
@@ -252,8 +235,7 @@ func watchEnd(answer *flotillav1.WatchResponse) error {
 	return err
 }
 
-// take adds an answer to what the watch has shown, and returns what there is to
-// yield, if anything.
+// take processes a response and returns the batch to yield, if any.
 func (w *watching) take(answer *flotillav1.WatchResponse) *WatchBatch {
 	for _, e := range answer.GetEvents() {
 		w.parts = append(w.parts, event(e))
@@ -265,7 +247,7 @@ func (w *watching) take(answer *flotillav1.WatchResponse) *WatchBatch {
 	w.begun = true
 	w.told = max(w.told, answer.GetRevision())
 	if answer.GetRevision() < w.next && len(w.parts) == 0 && !first {
-		return nil // a new connection's beginning, or a watch from the future
+		return nil // a reconnect, or a watch that starts in the future
 	}
 	w.next = max(w.next, answer.GetRevision()+1)
 	batch := &WatchBatch{Revision: answer.GetRevision(), Events: w.parts}

@@ -5,26 +5,26 @@ import (
 	"io"
 )
 
-// messagePrefixBytes stand before each message of a stream: flags, and its size.
+// messagePrefixBytes is the size of a stream message's prefix, which holds its flags and length.
 const messagePrefixBytes = 5
 
-// wholeMessages is the body of a request that streams messages. The prefix of a message is written by itself: without this it
-// would be a frame, a system call and a few wake-ups of its own on both sides, which a lone caller waits for.
+// wholeMessages wraps a streaming request body to join each prefix with its message. Connect writes them
+// separately, which would add the latency of an extra frame, system call and wake-ups.
 type wholeMessages struct {
 	io.ReadCloser
 	prefix [messagePrefixBytes]byte
-	begun  int    // bytes of the prefix that have come
-	left   uint32 // bytes of the message that are to come
+	begun  int    // prefix bytes read
+	left   uint32 // message bytes remaining
 }
 
-// Read implements io.Reader. What a message has begun follows at once, so it is waited for.
+// Read implements io.Reader. It waits for the rest of a partial message, which always follows immediately.
 func (w *wholeMessages) Read(p []byte) (n int, err error) {
 	for {
 		more, err := w.ReadCloser.Read(p[n:])
 		w.follow(p[n : n+more])
 		n += more
 		if err != nil || n == len(p) || w.begun == 0 && w.left == 0 {
-			return n, err //nolint:wrapcheck // it is the body's own
+			return n, err //nolint:wrapcheck // passes the error through
 		}
 	}
 }

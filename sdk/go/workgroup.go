@@ -12,22 +12,19 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// WorkGroups is the work groups of one namespace: work in a number of partitions, each of which one worker at a
-// time has.
+// WorkGroups manages a namespace's work groups, which assign each partition to one worker at a time.
 type WorkGroups struct {
 	client    *Client
 	namespace string
 }
 
-// WorkGroupSettings are the settings of a group.
+// WorkGroupSettings configures a work group.
 type WorkGroupSettings struct {
-	// Partitions is how many there are, 1 to 4,096. They are numbered from 0.
+	// Partitions is the number of partitions, from 1 to 4,096. They are numbered from 0.
 	Partitions int
-	// Grace is for how long the partitions of a worker that is gone wait for it to come back under its name.
-	// Default not at all.
+	// Grace is how long a departed worker's partitions are reserved for a worker with the same name.
 	Grace time.Duration
-	// ProgressWithin is after how long without progress a worker loses its partitions: see Partition.Progress.
-	// Default never.
+	// ProgressWithin, if set, is the deadline for calls to Partition.Progress.
 	ProgressWithin time.Duration
 }
 
@@ -35,7 +32,7 @@ func workGroupSettings(s *flotillav1.WorkGroupSettings) WorkGroupSettings {
 	return WorkGroupSettings{int(s.GetPartitions()), s.GetGrace().AsDuration(), s.GetProgressWithin().AsDuration()}
 }
 
-// Set creates a group, or changes one.
+// Set creates or updates a group.
 func (g *WorkGroups) Set(ctx context.Context, name string, settings WorkGroupSettings) error {
 	req := &flotillav1.SetWorkGroupRequest{
 		Namespace: g.namespace, RequestId: g.client.ids.next(), Name: name, Settings: &flotillav1.WorkGroupSettings{Partitions: uint32(max(settings.Partitions, 0))},
@@ -50,44 +47,44 @@ func (g *WorkGroups) Set(ctx context.Context, name string, settings WorkGroupSet
 	return err
 }
 
-// WorkGroupInfo is a group with its workers.
+// WorkGroupInfo describes a group and its workers.
 type WorkGroupInfo struct {
-	// Name is its name.
+	// Name is the group's name.
 	Name string
-	// Settings are its settings.
+	// Settings contains the current settings.
 	Settings WorkGroupSettings
-	// Workers are in the order in which they joined. List tells their number alone.
+	// Workers lists the workers in the order they joined. List sets only WorkerCount.
 	Workers     []WorkerInfo
 	WorkerCount int
-	// Free are the partitions that nobody has.
+	// Free lists the unassigned partitions.
 	Free []int
 }
 
-// WorkerInfo is a worker of a group.
+// WorkerInfo describes a worker.
 type WorkerInfo struct {
-	// Name is its name.
+	// Name is the worker's name.
 	Name string
-	// Since is when it joined, or went away.
+	// Since is when the worker joined or left.
 	Since time.Time
-	// Away says that it is away, and its partitions wait for it.
+	// Away is true if the worker has left and its partitions are reserved.
 	Away bool
-	// Replaced says that another process has joined under its name, and waits until it has stopped.
+	// Replaced is true if another process with the same name will take over when this worker stops.
 	Replaced bool
-	// Partitions are those that it has.
+	// Partitions lists the worker's partitions.
 	Partitions []PartitionInfo
 }
 
-// PartitionInfo is a partition that somebody has.
+// PartitionInfo describes an assigned partition.
 type PartitionInfo struct {
-	// Number is its number.
+	// Number is the partition number, starting at 0.
 	Number int
-	// Token is its owner's fencing token; 0 while that is away.
+	// Token is the owner's fencing token, or 0 while the owner is away.
 	Token uint64
-	// Releasing says that its owner is to stop, because somebody else is to have it.
+	// Releasing is true if the owner has been asked to release the partition.
 	Releasing bool
 }
 
-// Get returns a group. It returns ErrWorkGroupNotFound if there is none.
+// Get returns a group, or ErrWorkGroupNotFound.
 func (g *WorkGroups) Get(ctx context.Context, name string) (*WorkGroupInfo, error) {
 	response, err := readAgain(ctx, g.client, &flotillav1.GetWorkGroupRequest{Namespace: g.namespace, Name: name}, g.client.groups.GetWorkGroup)
 	if err != nil {
@@ -112,8 +109,7 @@ func (g *WorkGroups) Get(ctx context.Context, name string) (*WorkGroupInfo, erro
 	return info, nil
 }
 
-// List visits the groups whose names begin with a prefix, in the order of their names. An error is the last thing
-// that it yields.
+// List iterates over the groups with a name prefix, sorted by name. Iteration stops after an error.
 func (g *WorkGroups) List(ctx context.Context, prefix string) iter.Seq2[*WorkGroupInfo, error] {
 	return list(func(after *flotillav1.WorkGroupInfo) (*flotillav1.ListWorkGroupsResponse, error) {
 		req := &flotillav1.ListWorkGroupsRequest{Namespace: g.namespace, Prefix: prefix, After: after.GetName()}
@@ -123,7 +119,7 @@ func (g *WorkGroups) List(ctx context.Context, prefix string) iter.Seq2[*WorkGro
 	})
 }
 
-// Delete removes a group. Its workers lose their partitions at once. It is false if there was none.
+// Delete deletes a group, and reports whether it existed. Its workers lose their partitions immediately.
 func (g *WorkGroups) Delete(ctx context.Context, name string) (bool, error) {
 	req := &flotillav1.DeleteWorkGroupRequest{Namespace: g.namespace, RequestId: g.client.ids.next(), Name: name}
 	response, err := tryAgain(ctx, g.client, req, g.client.groups.DeleteWorkGroup)

@@ -10,7 +10,7 @@ import (
 // policy is the name of the load balancing policy.
 const policy = "flotilla_weighted"
 
-func init() { //nolint:gochecknoinits // grpc-go takes policies at no other time
+func init() { //nolint:gochecknoinits // grpc-go requires registration during init
 	balancer.Register(base.NewBalancerBuilder(policy, pickers{}, base.Config{HealthCheck: true}))
 }
 

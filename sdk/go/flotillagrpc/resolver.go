@@ -1,5 +1,5 @@
-// Package flotillagrpc has grpc-go find services in Flotilla's registry, and share its calls between their
-// instances by zone and weight.
+// Package flotillagrpc provides a grpc-go resolver for Flotilla services, with load balancing by zone and
+// weight.
 package flotillagrpc
 
 import (
@@ -18,20 +18,20 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// Scheme is that of targets: flotilla:///orders is the service "orders".
+// Scheme is the target scheme. For example, flotilla:///orders resolves the "orders" service.
 const Scheme = "flotilla"
 
-// Options says how to find services.
+// Options configures a Resolver.
 type Options struct {
-	// Zone is where this program runs: instances there are preferred.
+	// Zone is the caller's zone. Instances in this zone are preferred.
 	Zone string
 }
 
-// Resolver finds services for a connection.
+// Resolver returns a resolver that looks up services in the registry.
 //
 //	conn, err := grpc.NewClient("flotilla:///orders", grpc.WithResolvers(flotillagrpc.Resolver(ns.Registry, nil)), ...)
 //
-// While the registry cannot be reached, or refuses, the connection goes on with the instances that it knows.
+// If the registry is unavailable or returns errors, the connection uses the last known instances.
 func Resolver(registry *flotilla.Registry, opts *Options) resolver.Builder {
 	if opts == nil {
 		opts = &Options{}
@@ -59,13 +59,13 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, _ resolv
 	return r, nil
 }
 
-// following is a service that a connection follows.
+// following watches a service for one connection.
 type following struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 }
 
-// ResolveNow implements resolver.Resolver: what changes is brought by itself.
+// ResolveNow implements resolver.Resolver. It does nothing, because changes are pushed.
 func (*following) ResolveNow(resolver.ResolveNowOptions) {}
 
 // Close implements resolver.Resolver.
@@ -81,11 +81,11 @@ func (r *following) follow(ctx context.Context, b *builder, service string, cc r
 		if ctx.Err() != nil {
 			return
 		}
-		cc.ReportError(err) // to callers, if there are no instances yet
+		cc.ReportError(err) // fails RPCs only if there are no instances yet
 		if errors.Is(err, flotilla.ErrInvalid) || errors.Is(err, flotilla.ErrClosed) {
 			return
 		}
-		timer := time.NewTimer(pause/2 + mathrand.N(pause/2)) //nolint:gosec // spreads attempts, guards nothing
+		timer := time.NewTimer(pause/2 + mathrand.N(pause/2)) //nolint:gosec // not security-sensitive
 		select {
 		case <-timer.C:
 		case <-ctx.Done():
@@ -95,7 +95,7 @@ func (r *following) follow(ctx context.Context, b *builder, service string, cc r
 	}
 }
 
-// watch brings the instances of a service to a connection, until the registry refuses.
+// watch updates the connection's addresses until the registry returns an error.
 func (r *following) watch(ctx context.Context, b *builder, service string, cc resolver.ClientConn, config *serviceconfig.ParseResult, known *table) error {
 	for instances, err := range b.registry.Watch(ctx, service) {
 		if err != nil {
@@ -112,19 +112,18 @@ func (r *following) watch(ctx context.Context, b *builder, service string, cc re
 			state.Addresses = append(state.Addresses, resolver.Address{Addr: address, Attributes: attributes.New(tableKey{}, known)})
 		}
 		known.instances.Store(&byAddress)
-		_ = cc.UpdateState(state) // that there are no addresses is told to callers
+		_ = cc.UpdateState(state) // RPCs report an empty address list
 	}
 	return ctx.Err()
 }
 
-// The registry is asked again after pauses of so long when it has refused.
+// The backoff range after registry errors.
 const (
 	pauseFirst = time.Second
 	pauseMax   = 30 * time.Second
 )
 
-// table is what is known of the instances behind addresses. All addresses of a connection have the same one, so that
-// a new weight does not cost the connection to an instance.
+// table maps addresses to instances. All addresses share one table, so a weight change causes no reconnect.
 type table struct {
 	zone      string
 	instances atomic.Pointer[map[string]flotilla.Instance]
