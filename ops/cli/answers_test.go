@@ -41,7 +41,7 @@ func TestPortsThatEncryptAndThoseThatDoNot(t *testing.T) {
 			require.NotZero(t, Main(t.Context(), env, args), line)
 			return stderr.String()
 		}
-		require.Contains(t, ask(strings.Replace(encrypted.URL, "https:", "http:", 1)), "speaks https: write https:// in the URL", line)
+		require.Contains(t, ask(strings.Replace(encrypted.URL, "https:", "http:", 1)), "requires TLS: use https:// in the URL", line)
 		told := ask(strings.Replace(plain.URL, "http:", "https:", 1))
 		require.Equal(t, 1, strings.Count(told, "http://"), told)
 	}

@@ -250,7 +250,7 @@ func TestNegativeLimitsAreWrongUsage(t *testing.T) {
 	for _, r := range []*running{
 		s.begin(t, "queue set q --messages-max -1"), s.begin(t, "queue set q --deliveries-max -1"),
 	} {
-		r.err.await(t, "cannot be negative: give 1 or more", 1)
+		r.err.await(t, "cannot be negative: use 1 or more", 1)
 		require.Equal(t, exit.BadUsage, <-r.code)
 	}
 }

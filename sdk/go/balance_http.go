@@ -69,7 +69,7 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		place := Pick(instances, t.opts.Zone)
 		if place < 0 {
 			closeBody(req)
-			return nil, fmt.Errorf("flotilla: the service %q has no healthy instance", service)
+			return nil, fmt.Errorf("flotilla: service %q has no healthy instances", service)
 		}
 		response, err := base.RoundTrip(to(&instances[place], req))
 		if err == nil || tries == connectsMax || len(instances) == 1 || !neverConnected(err) {

@@ -155,7 +155,7 @@ func (p *pipeline) bring(ctx context.Context, calls []*pending) {
 	case err != nil:
 		err = fromConnect(err)
 	case len(response.GetResults()) != len(calls):
-		err = unreachable(fmt.Errorf("it answered %d operations of %d", len(response.GetResults()), len(calls)), true)
+		err = unreachable(fmt.Errorf("received %d results for %d operations", len(response.GetResults()), len(calls)), true)
 	}
 	if err != nil {
 		if half := len(calls) / 2; half > 0 && (tooLarge(err) || isNotText(err)) { // the limit can be the tenant's or a proxy's

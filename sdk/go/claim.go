@@ -110,13 +110,13 @@ func (c *Client) claim(ctx context.Context, leases *Leases, name string, opts cl
 func (o *claimOptions) complete() error {
 	switch {
 	case o.lease != nil && (o.ttl != 0 || o.notice != 0):
-		return invalid("lease", "has a TTL of its own: leave TTL and Notice out")
+		return invalid("lease", "cannot be combined with TTL or Notice")
 	case o.ttl < 0:
-		return invalid("ttl", fmt.Sprintf("cannot be negative; by default it is %v", claimTTLDefault))
+		return invalid("ttl", fmt.Sprintf("cannot be negative (the default is %v)", claimTTLDefault))
 	}
 	o.ttl = cmp.Or(o.ttl, claimTTLDefault)
 	if o.notice < 0 || o.notice > o.ttl/2 {
-		return invalid("notice", fmt.Sprintf("must be 0 to %v, half of the TTL", o.ttl/2))
+		return invalid("notice", fmt.Sprintf("must be between 0 and %v (half of the TTL)", o.ttl/2))
 	}
 	return o.checkLeast()
 }
@@ -182,7 +182,7 @@ func (c *claim) stand(ctx context.Context) error {
 	case errors.Is(err, ErrLeaseNotFound): // the renewer has not noticed yet
 		return c.placeLost(err)
 	case c.token != 0 && errors.Is(err, ErrFencingTokenStale): // the lease may have expired
-		return c.putOut(ctx, leaseLost(c.lease.ID(), "has lost its place in the line", err))
+		return c.putOut(ctx, leaseLost(c.lease.ID(), "lost its position in the wait queue", err))
 	case c.token != 0 && ctx.Err() != nil:
 		return stillHeld(c.name, ctx.Err())
 	default:
@@ -307,7 +307,7 @@ func stillHeld(name string, why error) error {
 	}
 	return &Error{
 		Code: code, Reason: flotillav1.Reason_REASON_LOCK_HELD,
-		Message: fmt.Sprintf("others held %q until the call was given up: %v", name, why), cause: why,
+		Message: fmt.Sprintf("stopped waiting for %q, which is still held: %v", name, why), cause: why,
 	}
 }
 
@@ -370,7 +370,7 @@ func (c *claim) release(ctx context.Context) error {
 
 // taken returns the error for a claim that was lost without being released.
 func (c *claim) taken(why error) error {
-	return leaseLost(c.lease.ID(), "does not have it any more", why)
+	return leaseLost(c.lease.ID(), "no longer holds the lock", why)
 }
 
 // released cleans up after a transaction has released the claim.

@@ -87,17 +87,17 @@ func (c Config) validate() error {
 	for _, endpoint := range c.endpoints() {
 		u, err := url.Parse(endpoint)
 		if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
-			errs = append(errs, fmt.Errorf("the URL %q is not of the form http://host:port or https://host:port", redactURL(endpoint)))
+			errs = append(errs, fmt.Errorf("invalid URL %q: expected http://host:port or https://host:port", redactURL(endpoint)))
 		}
 	}
 	if c.APIKey == "" {
 		errs = append(errs, errors.New("the APIKey is missing"))
 	}
 	if strings.ContainsFunc(c.APIKey, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		errs = append(errs, errors.New("the APIKey has a line break, a space or another character within that no key has: is it whole, and one alone?"))
+		errs = append(errs, errors.New("the APIKey contains whitespace or an invalid character: check that it is a single, complete key"))
 	}
 	if c.Timeout < 0 || c.AttemptsMax < 0 {
-		errs = append(errs, errors.New("neither Timeout nor AttemptsMax can be negative"))
+		errs = append(errs, errors.New("the Timeout and AttemptsMax options cannot be negative"))
 	}
 	return errors.Join(errs...)
 }

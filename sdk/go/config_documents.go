@@ -69,7 +69,7 @@ func (v *ConfigVersion) Decode(into any) error {
 	case *[]byte:
 		*to = v.Body
 	default:
-		return fmt.Errorf("a document of the type %s is no %T", v.ContentType, into)
+		return fmt.Errorf("cannot decode a document of type %s into %T", v.ContentType, into)
 	}
 	return nil
 }

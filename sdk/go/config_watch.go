@@ -237,7 +237,7 @@ func (w *Watched[T]) take(version *ConfigVersion, stale bool) error {
 		}
 		if w.opts.Check != nil {
 			if err := w.opts.Check(value); err != nil {
-				return fmt.Errorf("version %d of the configuration document %q is refused: %w", number, w.name, err)
+				return fmt.Errorf("version %d of the configuration document %q failed validation: %w", number, w.name, err)
 			}
 		}
 	case w.opts.Default == nil:
@@ -308,13 +308,13 @@ func (w *Watched[T]) load() bool {
 		err = json.Unmarshal(text, &saved)
 	}
 	if err == nil && saved.Name != w.name {
-		err = fmt.Errorf("it is of the document %q", saved.Name)
+		err = fmt.Errorf("the file belongs to document %q", saved.Name)
 	}
 	if err == nil {
 		err = w.take(&ConfigVersion{Name: saved.Name, Version: saved.Version, ContentType: saved.ContentType, Body: saved.Body, json: saved.JSON}, true)
 	}
 	if err != nil && w.opts.OnError != nil {
-		w.opts.OnError(fmt.Errorf("%s is not used: %w", w.opts.SaveIn, err))
+		w.opts.OnError(fmt.Errorf("ignoring %s: %w", w.opts.SaveIn, err))
 	}
 	return err == nil
 }

@@ -112,8 +112,8 @@ func (q *Queue) Consume(ctx context.Context, handler func(context.Context, *Mess
 }
 
 var (
-	errGraceOver   = errors.New("flotilla: the consumer stops, and its time for that is over")
-	errMessageLost = errors.New("flotilla: the message is lost: others may have it")
+	errGraceOver   = errors.New("flotilla: the consumer's shutdown grace period expired")
+	errMessageLost = errors.New("flotilla: the message's visibility timeout could not be extended, so it may be redelivered")
 )
 
 // A consumer is one call of Consume.
@@ -282,7 +282,7 @@ func (c *consumer) begin(ctx context.Context, m *Message) {
 // settleSlack allows for the server starting the visibility timeout later than the client.
 const settleSlack = 10 * time.Second
 
-var errNotTold = errors.New("flotilla: the consumer stops, and the server could not be told of the message: it may come again")
+var errNotTold = errors.New("flotilla: the consumer stopped before it could settle the message, which may be redelivered")
 
 // giveBack nacks a message. It falls back to the plain options if the cluster's feature level does not support
 // opts.

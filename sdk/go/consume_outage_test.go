@@ -249,7 +249,7 @@ func TestDoneIsToldAfterALongOutage(t *testing.T) {
 					require.Equal(t, []error{it.fails}, failed)
 				case it.want[0] == 0:
 					require.Len(t, failed, 1)
-					require.ErrorContains(t, failed[0], "may come again")
+					require.ErrorContains(t, failed[0], "may be redelivered")
 				default:
 					require.Empty(t, failed)
 				}

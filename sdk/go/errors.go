@@ -48,11 +48,11 @@ func (e *Error) lockKind() string {
 	case e.Reason != flotillav1.Reason_REASON_LOCK_DIFFERS || kind == "":
 		return ""
 	case kind == "counted":
-		return fmt.Sprintf(" (it is a lock of %s permits)", e.Metadata["permits"])
+		return fmt.Sprintf(" (it is a semaphore with %s permits)", e.Metadata["permits"])
 	case kind == "lock":
-		return " (it is a lock that is not counted)"
+		return " (it is a regular lock)"
 	default:
-		return fmt.Sprintf(" (it is of the kind %s)", kind)
+		return fmt.Sprintf(" (its kind is %s)", kind)
 	}
 }
 
@@ -200,7 +200,7 @@ func fromConnect(err error) error {
 	if isNotText(ce) {
 		return &Error{
 			Code: connect.CodeInvalidArgument, Reason: flotillav1.Reason_REASON_INVALID_FIELD,
-			Message: "the request has a name or another text that is not UTF-8, and was not sent", cause: err,
+			Message: "the request was not sent because it contains a string that is not UTF-8", cause: err,
 		}
 	}
 	e := &Error{Code: ce.Code(), Message: ce.Message(), cause: err}
@@ -265,14 +265,14 @@ func interrupted(why, err error, unknown bool) *Error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		code = connect.CodeDeadlineExceeded
 	}
-	return &Error{Code: code, Message: fmt.Sprintf("the call was given up: %v", why), unknown: unknown, cause: err}
+	return &Error{Code: code, Message: fmt.Sprintf("the call was interrupted: %v", why), unknown: unknown, cause: err}
 }
 
 // tooManyToOrder returns the error for a range that cannot be paginated because it is not in key order.
 func tooManyToOrder() error {
 	return &Error{
 		Code: connect.CodeInvalidArgument, Reason: flotillav1.Reason_REASON_TOO_LARGE,
-		Message: "the range has more keys than one answer holds, and only key order can be continued: set a limit, or order by key",
+		Message: "the range does not fit in one response, and only key order supports pagination: set a limit, or order by key",
 	}
 }
 

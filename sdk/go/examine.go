@@ -33,7 +33,7 @@ func (c *httpClient) examine(req *http.Request) error {
 		return nil
 	}
 	if err := c.handshake(ctx, address); err == nil || isOfTLS(err) {
-		return &mistake{message: "the server at " + req.URL.Host + " speaks https: write https:// in the URL"}
+		return &mistake{message: "the server at " + req.URL.Host + " requires TLS: use https:// in the URL"}
 	}
 	if strings.HasPrefix(c.hear(ctx, address, "OPTIONS * HTTP/1.1\r\nHost: "+req.URL.Host+"\r\nConnection: close\r\n\r\n"), "HTTP/1.") {
 		return errSpeaksHTTP1

@@ -42,7 +42,7 @@ func (q *Queue) SendJob(ctx context.Context, args JobArgs, opts *SendOptions) (*
 func NewJob(args JobArgs, opts *SendOptions) (NewMessage, error) {
 	body, err := json.Marshal(args)
 	if err != nil {
-		return NewMessage{}, invalid("args", fmt.Sprintf("those of the kind %q cannot be sent as JSON: %v", args.Kind(), err))
+		return NewMessage{}, invalid("args", fmt.Sprintf("cannot encode job kind %q as JSON: %v", args.Kind(), err))
 	}
 	message := NewMessage{Body: body, SendOptions: *orNone(opts)}
 	message.Attributes = maps.Clone(message.Attributes)
@@ -84,7 +84,7 @@ func HandleJob[A JobArgs](jobs *Jobs, do func(context.Context, *Job[A]) error) {
 	jobs.handlers[kind] = func(ctx context.Context, m *Message) error {
 		job := &Job[A]{Message: m}
 		if err := json.Unmarshal(m.Body, &job.Args); err != nil {
-			return Permanent(fmt.Errorf("flotilla: the arguments of a job of the kind %q cannot be read: %w", kind, err))
+			return Permanent(fmt.Errorf("flotilla: cannot decode the arguments of job kind %q: %w", kind, err))
 		}
 		return do(ctx, job)
 	}
@@ -107,7 +107,7 @@ func (j *Jobs) Handle(ctx context.Context, m *Message) error {
 	do, kinds := j.handlers[kind], slices.Sorted(maps.Keys(j.handlers))
 	j.mu.RUnlock()
 	if do == nil {
-		return fmt.Errorf("flotilla: nobody handles jobs of the kind %q, but only %s", kind, strings.Join(kinds, ", "))
+		return fmt.Errorf("flotilla: no handler for job kind %q; registered kinds: %s", kind, strings.Join(kinds, ", "))
 	}
 	return do(ctx, m)
 }

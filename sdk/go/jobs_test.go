@@ -76,11 +76,11 @@ func TestJobsGoToTheHandlersOfTheirKinds(t *testing.T) {
 		},
 	}))
 	require.ElementsMatch(t, []string{"ada of a", "7"}, done)
-	require.Contains(t, failed, `flotilla: nobody handles jobs of the kind "other", but only resize, welcome`)
+	require.Contains(t, failed, `flotilla: no handler for job kind "other"; registered kinds: resize, welcome`)
 	dead, err := ns.Queue("q/dead").Peek(t.Context(), 10)
 	require.NoError(t, err)
 	require.Len(t, dead, 1, "no attempt would read its arguments")
-	require.Contains(t, dead[0].Reason, "cannot be read")
+	require.Contains(t, dead[0].Reason, "cannot decode")
 	info, err := q.Info(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, 1, info.Delayed, "a newer program may know it")

@@ -144,7 +144,7 @@ const leaseAttemptsMax = 3
 // writes share a lease and retries are identical requests.
 func (k *KV) leaseOf(ctx context.Context, key string, opts *PutOptions) (int64, error) {
 	if opts.Lease != 0 || opts.KeepLease || opts.TTL < 0 {
-		return 0, invalid("ttl", "is a time, and has a lease of its own: leave Lease and KeepLease out")
+		return 0, invalid("ttl", "must be positive, and cannot be combined with Lease or KeepLease")
 	}
 	leases := &Leases{client: k.client, namespace: k.namespace}
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64([]byte("ttl\x00"+key), uint64(opts.TTL)))
@@ -303,7 +303,7 @@ func (k *KV) do(ctx context.Context, op *flotillav1.Operation, bytes int) (*flot
 		return nil, certain(op, err)
 	}
 	if result.GetResult() == nil {
-		return nil, &Error{Message: fmt.Sprintf("the server answered operation %d without a result", result.GetId())}
+		return nil, &Error{Message: fmt.Sprintf("the server returned no result for operation %d", result.GetId())}
 	}
 	return result, nil
 }

@@ -55,7 +55,7 @@ func (k *KV) Live(ctx context.Context, prefix string, opts *LiveOptions) (*Live,
 	}
 	if err != nil {
 		l.Close()
-		return nil, fmt.Errorf("hold the keys that begin with %q: %w", prefix, err)
+		return nil, fmt.Errorf("load keys with prefix %q: %w", prefix, err)
 	}
 	return l, nil
 }
@@ -245,6 +245,6 @@ func entryBytes(kv *KeyValue) int { return len(kv.Key) + len(kv.Value) + operati
 func (l *Live) tooLarge() error {
 	return &Error{
 		Code: connect.CodeResourceExhausted, Reason: flotillav1.Reason_REASON_TOO_LARGE,
-		Message: fmt.Sprintf("the keys that begin with %q take more than %d bytes: hold fewer, or raise LiveOptions.BytesMax", l.prefix, l.opts.BytesMax),
+		Message: fmt.Sprintf("the keys with prefix %q exceed %d bytes: use a narrower prefix, or raise LiveOptions.BytesMax", l.prefix, l.opts.BytesMax),
 	}
 }

@@ -228,7 +228,7 @@ func (r *renewer) hear(message []*Lease, sent time.Time, outcomes []renewal) ([]
 	}
 	kept := response.GetKeepAlive().GetLeases()
 	if len(kept) != len(message) {
-		return outcomes, unreachable(fmt.Errorf("it answered %d renewals of %d", len(kept), len(message)), false)
+		return outcomes, unreachable(fmt.Errorf("received %d results for %d renewals", len(kept), len(message)), false)
 	}
 	for i, l := range message {
 		outcomes = append(outcomes, renewal{lease: l, sent: sent, ttl: max(0, kept[i].GetTtl().AsDuration())})

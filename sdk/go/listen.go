@@ -9,7 +9,7 @@ import (
 )
 
 // errSilent means that the server's heartbeats have stopped.
-var errSilent = errors.New("it has been silent for too long")
+var errSilent = errors.New("no heartbeat received on the stream")
 
 // silencesMax is the number of missed heartbeats after which a connection is considered dead.
 const silencesMax = 3

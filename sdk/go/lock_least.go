@@ -12,9 +12,9 @@ func (o *claimOptions) checkLeast() error {
 	case o.atLeast < 0:
 		return invalid("at_least", "cannot be negative")
 	case o.atLeast > 0 && o.lease != nil:
-		return invalid("at_least", "needs a lease that the lock has for itself: leave Lease out")
+		return invalid("at_least", "cannot be combined with Lease")
 	case o.atLeast > o.ttl:
-		return invalid("at_least", fmt.Sprintf("can be the TTL at most, which is %v: set a TTL of %v or longer", o.ttl, o.atLeast))
+		return invalid("at_least", fmt.Sprintf("cannot exceed the TTL (%v): set a TTL of %v or longer", o.ttl, o.atLeast))
 	}
 	return nil
 }

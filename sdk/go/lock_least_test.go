@@ -58,8 +58,8 @@ func TestLeastTimesAreChecked(t *testing.T) {
 	for told, opts := range map[string]*flotilla.AcquireOptions{
 		"negative":          {AtLeast: -1},
 		"set a TTL of 1m0s": {AtLeast: time.Minute},
-		"which is 5s":       {AtLeast: 6 * time.Second, TTL: 5 * time.Second},
-		"leave Lease out":   {AtLeast: time.Second, Lease: held},
+		"the TTL (5s)":      {AtLeast: 6 * time.Second, TTL: 5 * time.Second},
+		"with Lease":        {AtLeast: time.Second, Lease: held},
 	} {
 		_, err := ns.Locks.TryAcquire(t.Context(), "l", opts)
 		require.ErrorIs(t, err, flotilla.ErrInvalid)

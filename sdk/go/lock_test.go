@@ -90,10 +90,10 @@ func TestLocksAreSharedAndCounted(t *testing.T) {
 	require.ErrorIs(t, err, flotilla.ErrLockHeld)
 	_, err = ns.Locks.Acquire(t.Context(), "counted", &flotilla.AcquireOptions{Permits: 3})
 	require.ErrorIs(t, err, flotilla.ErrLockDiffers)
-	require.ErrorContains(t, err, "it is a lock of 2 permits")
+	require.ErrorContains(t, err, "it is a semaphore with 2 permits")
 	_, err = ns.Elections.TryCampaign(t.Context(), "shared", nil, nil)
 	require.ErrorIs(t, err, flotilla.ErrLockDiffers)
-	require.ErrorContains(t, err, "it is a lock that is not counted")
+	require.ErrorContains(t, err, "it is a regular lock")
 	_, err = ns.Locks.TryAcquire(t.Context(), "shared", nil)
 	require.ErrorIs(t, err, flotilla.ErrLockHeld)
 	for _, wrong := range []flotilla.AcquireOptions{{Permits: -1}, {Permits: 1001}, {Permits: 2, Shared: true}, {Notice: 8 * time.Second}, {TTL: -1}} {

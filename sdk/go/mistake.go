@@ -57,20 +57,20 @@ func mistakeOf(u *url.URL, err error) *mistake {
 	case errors.As(err, &made):
 		return made
 	case errors.As(err, &authority):
-		return because("the certificate of %s is of an authority that is not trusted here; Config.TLS (--ca-file) takes the authority", u.Host)
+		return because("the certificate of %s is signed by an untrusted authority; add its CA certificate to Config.TLS (--ca-file)", u.Host)
 	case errors.As(err, &host):
-		return because("the certificate of %s is for other names; the URL must have one of them", u.Host)
+		return because("the certificate of %s does not match the host name; use a name from the certificate in the URL", u.Host)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return because("the certificate of %s does not hold today; it must be renewed, or a clock set", u.Host)
+		return because("the certificate of %s has expired or is not yet valid; renew it or check the system clock", u.Host)
 	case errors.As(err, &refused), errors.As(err, &invalid):
 		return because("the certificate of %s is not valid", u.Host)
 	case errors.Is(err, http.ErrSchemeMismatch), errors.As(err, &noTLS):
-		return because("the server at %s does not speak https; write http:// in the URL, if what is between may read everything", u.Host)
+		return because("the server at %s does not use TLS; use http:// in the URL if you trust the network", u.Host)
 	case isOfTLS(err):
 		if strings.Contains(err.Error(), "certificate") {
-			return because("the server at %s does not let in who has no certificate that it knows; Config.TLS takes one", u.Host)
+			return because("the server at %s requires a trusted client certificate; set one in Config.TLS", u.Host)
 		}
-		return because("the server at %s and this client do not agree on TLS", u.Host)
+		return because("the server at %s and this client have incompatible TLS settings", u.Host)
 	default:
 		return nil
 	}
@@ -109,22 +109,22 @@ func answerMistake(u *url.URL, response *http.Response) *mistake {
 	status := response.StatusCode
 	switch {
 	case strings.HasPrefix(kind, "application/grpc") && status < http.StatusInternalServerError, status == http.StatusUnsupportedMediaType:
-		return &mistake{message: fmt.Sprintf("what answers at %s speaks gRPC alone, and is not Flotilla's API (%s): the port may be that of etcd's clients, or of other nodes; the API has one of its own, 7700 unless it was set", u.Host, response.Status)}
+		return &mistake{message: fmt.Sprintf("the server at %s supports only gRPC and is not the Flotilla API (%s): this may be the etcd or peer port; the default API port is 7700", u.Host, response.Status)}
 	case (status == http.StatusNotFound || status == http.StatusMethodNotAllowed) && !isCallsError(response):
-		return &mistake{code: connect.CodeUnimplemented, message: fmt.Sprintf("what answers at %s has no Flotilla API there (%s); is the URL right?%s", u.Host, response.Status, pathAdvice(u))}
+		return &mistake{code: connect.CodeUnimplemented, message: fmt.Sprintf("the server at %s has no Flotilla API at this path (%s); is the URL correct?%s", u.Host, response.Status, pathAdvice(u))}
 	case kind == "application/json" || strings.HasPrefix(kind, "application/connect+"):
 		return nil // Connect can handle this response
 	case status < http.StatusMultipleChoices:
 		if kind == "application/proto" || kind == "" {
 			return nil
 		}
-		return &mistake{message: fmt.Sprintf("what answers at %s is not Flotilla's API: it sends %q", u.Host, kind)}
+		return &mistake{message: fmt.Sprintf("the server at %s is not the Flotilla API: it returned content type %q", u.Host, kind)}
 	case status < http.StatusBadRequest:
-		return &mistake{message: fmt.Sprintf("%s sends callers elsewhere (%s), to %q; the URL must be the API's own", u.Host, response.Status, redactURL(response.Header.Get("Location")))}
+		return &mistake{message: fmt.Sprintf("%s returned a redirect (%s) to %q; use the direct URL of the API", u.Host, response.Status, redactURL(response.Header.Get("Location")))}
 	case status == http.StatusRequestEntityTooLarge:
-		return &mistake{code: connect.CodeResourceExhausted, final: true, message: fmt.Sprintf("a proxy at %s takes no requests of this size (%s); it must be set to take them", u.Host, response.Status)}
+		return &mistake{code: connect.CodeResourceExhausted, final: true, message: fmt.Sprintf("a proxy at %s rejected the request as too large (%s); raise its request size limit", u.Host, response.Status)}
 	case status == http.StatusBadRequest:
-		return &mistake{message: fmt.Sprintf("what answers at %s does not understand Flotilla's client (%s)", u.Host, response.Status)}
+		return &mistake{message: fmt.Sprintf("the server at %s did not understand the request (%s)", u.Host, response.Status)}
 	default:
 		return nil
 	}
@@ -161,5 +161,5 @@ func pathAdvice(u *url.URL) string {
 	if path == "" {
 		return ""
 	}
-	return fmt.Sprintf(" It has the path %q; Flotilla's own has none", path)
+	return fmt.Sprintf(" It has the path %q, but Flotilla serves the API at the root", path)
 }

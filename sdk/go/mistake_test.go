@@ -100,23 +100,23 @@ func mistakes(t *testing.T) map[string]struct {
 	}{
 		"an authority that is not trusted": {flotilla.Config{URL: secure.URL}, "authority"},
 		"a certificate for another host": {
-			flotilla.Config{URL: secure.URL, TLS: trusted(func(c *tls.Config) { c.ServerName = "other.example" })}, "other names",
+			flotilla.Config{URL: secure.URL, TLS: trusted(func(c *tls.Config) { c.ServerName = "other.example" })}, "does not match the host name",
 		},
 		"a certificate that has expired": {
 			flotilla.Config{URL: secure.URL, TLS: trusted(func(c *tls.Config) {
 				c.Time = func() time.Time { return secure.Certificate().NotAfter.Add(time.Hour) }
-			})}, "does not hold today",
+			})}, "renew it or check the system clock",
 		},
 		"no certificate of the client": {flotilla.Config{URL: strict.URL, TLS: trusted(nil)}, "certificate"},
 		"no version of TLS in common": {
-			flotilla.Config{URL: older.URL, TLS: trusted(func(c *tls.Config) { c.MinVersion = tls.VersionTLS13 })}, "agree on TLS",
+			flotilla.Config{URL: older.URL, TLS: trusted(func(c *tls.Config) { c.MinVersion = tls.VersionTLS13 })}, "incompatible TLS",
 		},
 		"http to an https port":     {flotilla.Config{URL: strings.Replace(secure.URL, "https", "http", 1)}, "https://"},
 		"https to an http port":     {flotilla.Config{URL: strings.Replace(page.URL, "http", "https", 1)}, "http://"},
-		"a web page":                {flotilla.Config{URL: page.URL}, "not Flotilla's API"},
-		"no API there":              {flotilla.Config{URL: absent.URL}, "is the URL right"},
+		"a web page":                {flotilla.Config{URL: page.URL}, "not the Flotilla API"},
+		"no API there":              {flotilla.Config{URL: absent.URL}, "is the URL correct"},
 		"a path too many":           {flotilla.Config{URL: pathless.URL + "/foo"}, `It has the path "/foo"`},
-		"a port for gRPC alone":     {flotilla.Config{URL: "http://" + calls.Addr().String()}, "etcd's clients"},
+		"a port for gRPC alone":     {flotilla.Config{URL: "http://" + calls.Addr().String()}, "etcd or peer port"},
 		"a server that sends along": {flotilla.Config{URL: moved.URL}, "https://api.example/"},
 		"a mistake at each of two":  {flotilla.Config{URLs: []string{page.URL, secure.URL}}, ""},
 	}

@@ -48,7 +48,7 @@ func (o *outage) check() error {
 		return cause
 	}
 	// Copy only the text, because another request's error says nothing about this request's outcome.
-	return &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("not tried, as a connection failed a moment ago: " + cause.Error())}
+	return &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("backing off after a recent connection failure: " + cause.Error())}
 }
 
 // failed records a request that got no response.

@@ -132,13 +132,13 @@ func (p *pipeline) enqueue(call *pending) error {
 	if call.bytes > operationBytesMax {
 		return &Error{
 			Code: connect.CodeInvalidArgument, Reason: flotillav1.Reason_REASON_TOO_LARGE,
-			Message: fmt.Sprintf("the request has about %d bytes, and a request takes %d: use smaller ones", call.bytes, operationBytesMax),
+			Message: fmt.Sprintf("the request is about %d bytes, but the limit is %d: split it into smaller requests", call.bytes, operationBytesMax),
 		}
 	}
 	if len(p.waiting) >= waitingMax {
 		return &Error{
 			Code: connect.CodeResourceExhausted, Reason: flotillav1.Reason_REASON_SHARD_BUSY,
-			Message: "too many calls of this client wait to be sent",
+			Message: "the client's send queue is full",
 		}
 	}
 	p.lastID++
@@ -263,7 +263,7 @@ func (p *pipeline) serve(ctx context.Context) error {
 }
 
 // errResting closes an idle stream.
-var errResting = errors.New("the pipeline rests")
+var errResting = errors.New("the pipeline is idle")
 
 // send sends queued operations. It returns nil or io.EOF if the server closed the stream, and errResting if the
 // stream is idle.

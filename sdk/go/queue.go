@@ -211,7 +211,7 @@ func (q *Queue) send(ctx context.Context, req *flotillav1.SendMessagesRequest) (
 	response := &flotillav1.SendMessagesResponse{}
 	err := q.client.operate(ctx, q.namespace, req, response)
 	if err == nil && len(response.GetResults()) != len(req.GetMessages()) {
-		err = &Error{Message: "the server did not answer for each message"}
+		err = &Error{Message: "the server did not return a result for each message"}
 	}
 	return response.GetResults(), err
 }

@@ -52,9 +52,9 @@ func limitOf(limit int) uint32 {
 func (s *QueueSettings) check() error {
 	switch {
 	case s.DeliveriesMax < 0:
-		return invalid("settings.deliveries_max", "cannot be negative: give 1 or more, or 0 for no limit")
+		return invalid("settings.deliveries_max", "cannot be negative: use 1 or more, or 0 for no limit")
 	case s.MessagesMax < 0:
-		return invalid("settings.messages_max", "cannot be negative: give 1 or more, or 0 for the tenant's limit")
+		return invalid("settings.messages_max", "cannot be negative: use 1 or more, or 0 for the tenant's limit")
 	}
 	return nil
 }

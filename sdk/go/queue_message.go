@@ -104,7 +104,7 @@ func (q *Queue) ackAll(ctx context.Context, all []*acking) {
 // resultError returns the error for receipt i, if any.
 func resultError(results []*flotillav1.ReceiptResult, i int) error {
 	if i >= len(results) {
-		return &Error{Message: "the server did not answer for each receipt"}
+		return &Error{Message: "the server did not return a result for each receipt"}
 	}
 	if told := results[i].GetError(); told != nil {
 		return fromProto(told)

@@ -61,7 +61,7 @@ func (q *Queue) Message(ctx context.Context, id uint64) (*MessageInfo, error) {
 	if response.GetMessage() == nil {
 		return nil, &Error{
 			Code: connect.CodeNotFound, Reason: flotillav1.Reason_REASON_MESSAGE_NOT_FOUND,
-			Message: "the queue has no message of this number, or none any more",
+			Message: "the queue has no message with this ID",
 		}
 	}
 	info := &MessageInfo{Message: *q.message(response.GetMessage(), time.Time{}), State: MessageState(response.GetState())}

@@ -38,7 +38,7 @@ type RegisterOptions struct {
 func (r *Registry) Register(ctx context.Context, instance Instance, opts *RegisterOptions) (*Registration, error) {
 	opts = orNone(opts)
 	if opts.Lease != nil && opts.TTL != 0 {
-		return nil, invalid("lease", "has a TTL of its own: leave TTL out")
+		return nil, invalid("lease", "cannot be combined with TTL")
 	}
 	instance.ID = cmp.Or(instance.ID, rand.Text())
 	registered := &Registration{registry: r, opts: *opts, held: newHolding(), instance: instance}

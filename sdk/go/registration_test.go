@@ -190,7 +190,7 @@ func TestTransportsFindAnother(t *testing.T) {
 		require.Equal(t, http.StatusOK, response.StatusCode)
 	}
 	_, err = post("none") //nolint:bodyclose // there is none
-	require.ErrorContains(t, err, `the service "none" has no healthy instance`)
+	require.ErrorContains(t, err, `service "none" has no healthy instances`)
 	transport.Close()
 	_, err = post("c") //nolint:bodyclose // there is none
 	require.ErrorIs(t, err, flotilla.ErrClosed)

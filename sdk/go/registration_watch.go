@@ -69,11 +69,11 @@ func instanceEnded(instance Instance, replaced bool) error {
 	if replaced {
 		return &Error{
 			Code: connect.CodeAlreadyExists, Reason: flotillav1.Reason_REASON_NAME_TAKEN,
-			Message: "another process has registered under the id " + instance.ID + " of the service " + instance.Service,
+			Message: "another process has registered instance " + instance.ID + " of service " + instance.Service,
 		}
 	}
 	return &Error{
 		Code: connect.CodeNotFound, Reason: flotillav1.Reason_REASON_INSTANCE_NOT_FOUND,
-		Message: "somebody has deregistered the instance " + instance.ID + " of the service " + instance.Service,
+		Message: "another client has deregistered instance " + instance.ID + " of service " + instance.Service,
 	}
 }

@@ -134,7 +134,7 @@ func (s *Schedule) check() error {
 		}
 	}
 	if said > 1 {
-		return invalid("schedule", "is due by one of Cron, Every and At: leave the others out")
+		return invalid("schedule", "set only one of Cron, Every and At")
 	}
 	return nil
 }

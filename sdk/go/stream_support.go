@@ -21,7 +21,7 @@ type streamSupport struct {
 }
 
 // errHeldBack means that bidirectional streams are blocked. The server executed nothing from the stream.
-var errHeldBack = errors.New("a proxy lets no stream through that goes both ways")
+var errHeldBack = errors.New("a proxy is blocking bidirectional streams")
 
 // holdsBack records that streams are blocked.
 func (s *streamSupport) holdsBack() { s.hold(findingLasts) }

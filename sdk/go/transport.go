@@ -81,7 +81,7 @@ func newHTTPClient(tlsConfig *tls.Config, others bool) *httpClient {
 }
 
 // errSpeaksHTTP1 means that the server does not support HTTP/2.
-var errSpeaksHTTP1 = errors.New("the server speaks HTTP/1.1 alone")
+var errSpeaksHTTP1 = errors.New("the server supports only HTTP/1.1")
 
 // Do implements connect.HTTPClient.
 func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
@@ -141,7 +141,7 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 	again := req.Clone(req.Context()) // safe, because the server could not parse it
 	if req.GetBody != nil {
 		if again.Body, err = req.GetBody(); err != nil {
-			return nil, fmt.Errorf("send a request again: %w", err)
+			return nil, fmt.Errorf("resend the request: %w", err)
 		}
 	}
 	return c.Do(again)

@@ -121,7 +121,7 @@ func OpPut(key string, value []byte, opts *PutOptions) Op {
 	req := putRequest(key, value, opts)
 	op := Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Put{Put: req}}, bytes: len(key) + len(value)}
 	if opts.TTL != 0 {
-		op.wrong = invalid("ttl", "is not for transactions: hold a lease, and put the key with that")
+		op.wrong = invalid("ttl", "is not supported in transactions: attach the key to a lease instead")
 	}
 	return op
 }
@@ -302,7 +302,7 @@ func (t Txn) check(namespace string) error {
 			return op.wrong
 		}
 		if op.namespace != "" && op.namespace != cmp.Or(namespace, "default") {
-			return invalid("txn", fmt.Sprintf("runs in the namespace %q, and has a message or a lock of %q", cmp.Or(namespace, "default"), op.namespace))
+			return invalid("txn", fmt.Sprintf("runs in namespace %q, but uses a message or lock from namespace %q", cmp.Or(namespace, "default"), op.namespace))
 		}
 		if op.txn != nil {
 			if err := op.txn.check(namespace); err != nil {

@@ -29,10 +29,10 @@ var (
 	// errNoStream means that streams are unavailable, so the caller must long-poll.
 	errNoStream = errors.New("there is no stream to wait on")
 	// errStreamUnknown means that stream support is still being probed.
-	errStreamUnknown = errors.New("whether streams get through is not known yet")
-	errWaitsSilent   = errors.New("the server gave no sign of life")
-	errWaitsIdle     = errors.New("nobody was waiting")
-	errWaitsBroken   = errors.New("the stream of waits broke")
+	errStreamUnknown = errors.New("stream support is not known yet")
+	errWaitsSilent   = errors.New("the server did not respond to a heartbeat")
+	errWaitsIdle     = errors.New("the wait stream was idle")
+	errWaitsBroken   = errors.New("the wait stream failed")
 )
 
 // waits multiplexes all of a client's waits over one stream.

@@ -210,7 +210,7 @@ func (w *watching) attempt(ctx context.Context, yield func(*WatchBatch, error) b
 	if err := stream.Err(); err != nil {
 		return true, fromConnect(err)
 	}
-	return true, unreachable(errors.New("the watch ended without a word"), false)
+	return true, unreachable(errors.New("the watch stream closed unexpectedly"), false)
 }
 
 func (w *watching) request() *flotillav1.WatchCreate {
@@ -226,7 +226,7 @@ func (w *watching) request() *flotillav1.WatchCreate {
 // watchEnd returns the error for a watch that the server canceled.
 func watchEnd(answer *flotillav1.WatchResponse) error {
 	if answer.GetError() == nil {
-		return unreachable(errors.New("the watch was ended"), false)
+		return unreachable(errors.New("the server canceled the watch"), false)
 	}
 	err := fromProto(answer.GetError())
 	if e, ok := errors.AsType[*Error](err); ok {

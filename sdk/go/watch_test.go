@@ -232,7 +232,7 @@ func TestAWatchLeavesAServerThatHasGoneSilent(t *testing.T) {
 		require.Equal(t, []string{"@4", "@5 a"}, shown)
 		require.InDelta(t, 45, time.Since(begun).Seconds(), 1)
 		require.Len(t, why, 1)
-		require.Contains(t, why[0], "silent")
+		require.Contains(t, why[0], "no heartbeat")
 
 		// One that says nothing of the kind is listened to for as long as it stands.
 		node.silence, node.parts, node.played = "", []watchPart{open}, 0

@@ -58,7 +58,7 @@ func (p *Partition) Fence() *Fence {
 func (p *Partition) Progress() { p.moved.Store(true) }
 
 // errNoProgress cancels all of a worker's handlers after a missed progress deadline.
-var errNoProgress = errors.New("flotilla: a partition reported no progress in time")
+var errNoProgress = errors.New("flotilla: a partition missed its progress deadline")
 
 // Run joins a group and calls work for each assigned partition, until ctx is done. A handler's context is
 // canceled before its partition is reassigned: on a rebalance, after a long disconnect, or when ctx is done.
@@ -83,11 +83,11 @@ func (g *WorkGroups) Run(ctx context.Context, group string, opts *WorkOptions, w
 	}
 	if w.opts.OnError == nil {
 		w.opts.OnError = func(p *Partition, err error) {
-			slog.ErrorContext(ctx, "the function of a partition has failed, and is called again", "group", group, "partition", p.Number, "error", err) //nolint:forbidigo,sloglint // the documented default
+			slog.ErrorContext(ctx, "partition handler failed; retrying", "group", group, "partition", p.Number, "error", err) //nolint:forbidigo,sloglint // the documented default
 		}
 	}
 	if w.opts.Notice < 0 || w.opts.Notice > w.opts.TTL/2 {
-		return invalid("notice", fmt.Sprintf("must be 0 to %v, half of the TTL", w.opts.TTL/2))
+		return invalid("notice", fmt.Sprintf("must be between 0 and %v (half of the TTL)", w.opts.TTL/2))
 	}
 	for {
 		if again, err := w.member(ctx); !again || ctx.Err() != nil {
@@ -281,7 +281,7 @@ func (w *worker) apply(ctx context.Context, partitions []*flotillav1.Partition) 
 	}
 }
 
-var errReleased = errors.New("flotilla: another worker is to have the partition")
+var errReleased = errors.New("flotilla: the partition is being reassigned")
 
 func (w *worker) begin(ctx context.Context, p *flotillav1.Partition) {
 	working, cancel := context.WithCancelCause(ctx)

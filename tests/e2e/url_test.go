@@ -15,8 +15,8 @@ func TestAURLThatIsNotTheAPIsIsTold(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	for name, c := range map[string]struct{ url, told string }{
-		"the port of etcd's clients": {node.Info.EtcdURL, "speaks gRPC alone"},
-		"the operators' port":        {node.Info.OpsURL, "is the URL right"},
+		"the port of etcd's clients": {node.Info.EtcdURL, "supports only gRPC"},
+		"the operators' port":        {node.Info.OpsURL, "is the URL correct"},
 		"a path too many":            {node.Info.APIURL + "/foo", `"/foo"`},
 		"a path of the keys":         {node.Info.APIURL + "/v1/kv", `"/v1/kv"`},
 	} {

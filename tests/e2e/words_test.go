@@ -21,7 +21,7 @@ func TestWhatPeopleType(t *testing.T) {
 	for line, want := range map[string]string{
 		"get k": "did you mean 'flotilla kv get'", "put k v": "did you mean 'flotilla kv put'", "kv ragne": "did you mean 'flotilla kv range'",
 		"nonsense": "run 'flotilla --help' for a list of commands", "kv range g": "flotilla kv range --prefix g\n", "kv put k -5": "'flotilla kv put -- KEY [VALUE]'",
-		"kv get k --api-url " + strings.Replace(node.Info.APIURL, "http:", "https:", 1) + " --api-key " + node.Info.APIKey: "write http:// in the URL",
+		"kv get k --api-url " + strings.Replace(node.Info.APIURL, "http:", "https:", 1) + " --api-key " + node.Info.APIKey: "use http:// in the URL",
 		"lease grant 5x": `invalid duration "5x": expected a value such as 30s`, "dev --log-level loud": "expected debug, info, warn or error",
 	} {
 		got := home.Run(t, strings.Fields(line)...)

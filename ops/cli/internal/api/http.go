@@ -46,7 +46,7 @@ func (c *HTTPClient) Do(req *http.Request) (*http.Response, error) {
 	const wordsMax = 4 << 10
 	words, _ := io.ReadAll(io.LimitReader(response.Body, wordsMax))
 	if wantsTLS.Match(words) {
-		return nil, connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("the server at %s speaks https: write https:// in the URL", req.URL.Host))
+		return nil, connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("the server at %s requires TLS: use https:// in the URL", req.URL.Host))
 	}
 	response.Body = io.NopCloser(bytes.NewReader(words))
 	return response, nil

@@ -134,7 +134,7 @@ func Describe(err error) string {
 		text += ": no server is listening there; start a node with 'flotilla dev', or select another with --api-url or --ops-url"
 	}
 	switch {
-	case strings.Contains(text, "write http"): // it already contains a hint
+	case strings.Contains(text, "use http"): // it already contains a hint
 	case strings.Contains(text, "server gave HTTP response to HTTPS client"):
 		text += ": the port does not use TLS, so the URL must start with http://"
 	case strings.Contains(text, "malformed HTTP response \"\\x15\\x03"):
