@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestFailedWorkRestsLongerAndComesBackApart: the pause doubles up to five minutes, and is spread by a quarter either way.
+// The delay doubles up to five minutes, with 25% jitter.
 func TestFailedWorkRestsLongerAndComesBackApart(t *testing.T) {
 	t.Parallel()
 	for failures, about := range map[int]time.Duration{

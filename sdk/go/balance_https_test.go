@@ -18,7 +18,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// certificateFor is a certificate that signs itself, for a name alone.
+// certificateFor returns a self-signed certificate for one name.
 func certificateFor(t *testing.T, name string) (tls.Certificate, *x509.CertPool) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -33,7 +33,7 @@ func certificateFor(t *testing.T, name string) (tls.Certificate, *x509.CertPool)
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, trusted
 }
 
-// TestCertificatesAreOfServices: an instance proves to be of its service, whatever its address.
+// Certificates are verified against the service name, not the address.
 func TestCertificatesAreOfServices(t *testing.T) {
 	ns := wholeNamespace("certificates")
 	certificate, trusted := certificateFor(t, "secure")
@@ -59,7 +59,7 @@ func TestCertificatesAreOfServices(t *testing.T) {
 	}
 	trusting := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: trusted, MinVersion: tls.VersionTLS12}}
 	used := &http.Transport{}
-	used.Clone() // which sets it up as its first request would
+	used.Clone() // initializes it as a first request would
 	used.TLSClientConfig.RootCAs = trusted
 	for protocol, base := range map[int]*http.Transport{1: trusting, 2: used} {
 		got, err := get(base, "secure")

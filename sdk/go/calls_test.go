@@ -21,8 +21,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// narrow is a server behind a proxy that lets no stream through. It takes two operations
-// at a time, and has room for one answer.
+// narrow is a server behind a proxy that blocks streams. A batch can have two operations and one result.
 type narrow struct {
 	flotillav1connect.UnimplementedKVServiceHandler
 	mu      sync.Mutex
@@ -50,7 +49,7 @@ func (n *narrow) Batch(_ context.Context, req *flotillav1.BatchRequest) (*flotil
 	return response, nil
 }
 
-// What calls carry together is no reason to refuse any of it.
+// Batching must not cause an operation to be rejected.
 func TestCallsThatAreTooLargeAreDivided(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -87,7 +86,7 @@ func TestCallsThatAreTooLargeAreDivided(t *testing.T) {
 	})
 }
 
-// A proxy that lets streams through at last is found out, however often it did not.
+// The client detects that streams work again, even after many failed probes.
 func TestStreamsAreTriedAgainAndAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestPatientOperationsGoWithOthers, in the order in which they came, or after a moment.
+// Deferred operations are sent in order, with the next operation or after a short delay.
 func TestPatientOperationsGoWithOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -47,14 +47,14 @@ func TestPatientOperationsGoWithOthers(t *testing.T) {
 
 		clear(p.flying)
 		enqueue(true)
-		p.back() // a stream was held back, and calls carry what there is
+		p.back() // fall back from a blocked stream
 		require.Len(t, p.wake, 1)
 		require.Equal(t, []uint64{7}, taken())
 		<-time.After(time.Second)
 	})
 }
 
-// TestJoiningIsPatientBehindOthersOfTheClient, who wait already. Who would not wait is in a hurry.
+// A blocking join is deferred if the client already has a waiter. A non-blocking join never is.
 func TestJoiningIsPatientBehindOthersOfTheClient(t *testing.T) {
 	t.Parallel()
 	c := &Client{cfg: Config{Timeout: time.Minute}}
@@ -67,7 +67,7 @@ func TestJoiningIsPatientBehindOthersOfTheClient(t *testing.T) {
 			},
 			question: func(uint64, bool) (*anypb.Any, error) {
 				then()
-				return nil, context.Canceled // it waits no longer
+				return nil, context.Canceled // stop waiting
 			},
 		}}
 		err := joining.get(t.Context())

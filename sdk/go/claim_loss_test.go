@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestWhatATransactionGivesBackIsNotLost, though the server says that it is gone before the transaction is answered.
+// A lock released by a transaction is not reported as lost, even if the notification arrives first.
 func TestWhatATransactionGivesBackIsNotLost(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]error{"given back": nil, "lost": errLostForTest} {

@@ -19,8 +19,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// server is a scripted server: it answers each operation as the test says.
-// answer returns nil to break the stream instead.
+// server is a scripted server. If answer returns nil, the stream fails.
 type server struct {
 	flotillav1connect.UnimplementedKVServiceHandler
 	answer  func(op *flotillav1.Operation) *flotillav1.OperationResult
@@ -49,7 +48,7 @@ func (s *server) Pipeline(ctx context.Context, stream *connect.BidiStream[flotil
 				return connect.NewError(connect.CodeUnavailable, errors.New("the stream breaks"))
 			}
 			result.Id = op.GetId()
-			// The last first: answers come in any order.
+			// Reverse the results, because their order is not guaranteed.
 			response.Results = append([]*flotillav1.OperationResult{result}, response.Results...)
 		}
 		if err := stream.Send(response); err != nil {

@@ -12,12 +12,12 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// TestConfigurationAlwaysAnswers: a program starts whatever was published last, and whether the server can be reached or not.
+// An application can start despite an invalid version or an unreachable server.
 func TestConfigurationAlwaysAnswers(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("always-answers")
 	way := newMoody(nil)
-	way.handler = nil // it breaks connections off
+	way.handler = nil // drops connections
 	client, err := flotilla.New(flotilla.Config{URL: exampleNode.URL, APIKey: exampleNode.APIKey, HTTPClient: way})
 	require.NoError(t, err)
 	defer client.Close()

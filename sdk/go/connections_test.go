@@ -21,7 +21,7 @@ import (
 
 // A pipeNetwork connects a client to an HTTP/2 server in memory, so that a test controls time.
 type pipeNetwork struct {
-	// down has connections accepted and closed without an answer, as a proxy does whose server is away.
+	// down accepts and then closes connections, like a proxy whose backend is down.
 	down     atomic.Bool
 	open     atomic.Int32 // connections that the server has
 	accepted chan net.Conn
@@ -43,7 +43,7 @@ func (c *pipeConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// drop discards all that the client sends on its present connections, as a gateway does that has forgotten them.
+// drop discards all data on the current connections, like a gateway that has lost their state.
 func (n *pipeNetwork) drop() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -138,7 +138,7 @@ func (n *pipeNetwork) Accept() (net.Conn, error) {
 func (n *pipeNetwork) Close() error   { close(n.closed); return nil }
 func (n *pipeNetwork) Addr() net.Addr { return &net.TCPAddr{} }
 
-// post makes a request and reads its answer.
+// post sends a request and reads the response.
 func post(ctx context.Context, c *httpClient, url string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader("x"))
 	if err != nil {

@@ -26,7 +26,7 @@ type oneJob struct {
 	flotillav1connect.UnimplementedQueueServiceHandler
 	flotillav1connect.UnimplementedWaitServiceHandler
 	visibility time.Duration
-	// older takes no reasons for what comes back.
+	// older rejects nack reasons.
 	older bool
 
 	mu              sync.Mutex
@@ -102,7 +102,7 @@ func (j *oneJob) Pipeline(_ context.Context, stream *connect.BidiStream[flotilla
 	}
 }
 
-// outage is a way to a server that refuses connections, or every call, for a while.
+// outage is a transport that temporarily refuses connections or rejects all calls.
 type outage struct {
 	nodes
 	mu       sync.Mutex
@@ -145,8 +145,7 @@ func (o *outage) Do(req *http.Request) (*http.Response, error) {
 	}
 }
 
-// TestDoneIsDone: what a handler has done is told once the server can be reached, and no handler is ended before the
-// queue's own time for a message is over.
+// Results are reported after an outage, and handlers can run for the queue's full visibility timeout.
 func TestDoneIsDone(t *testing.T) {
 	t.Parallel()
 	suspended := refusing(refused(connect.CodePermissionDenied, flotillav1.Reason_REASON_TENANT_SUSPENDED))
@@ -208,14 +207,13 @@ func TestDoneIsDone(t *testing.T) {
 	}
 }
 
-// TestDoneIsToldAfterALongOutage: no time passes for messages while no server runs, so what was done counts however late it is told.
-// A consumer that is to end does not wait for that.
+// Visibility timers pause while the cluster is down, so late acks count. A stopping consumer does not wait.
 func TestDoneIsToldAfterALongOutage(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {
 		away, stops, returns time.Duration
 		fails                error
-		want                 []int // acknowledged, given back
+		want                 []int // acks, nacks
 	}{
 		"done":                        {away: time.Minute, stops: 2 * time.Minute, returns: 2 * time.Minute, want: []int{1, 0}},
 		"done, and away for minutes":  {away: 8 * time.Minute, stops: 9 * time.Minute, returns: 9 * time.Minute, want: []int{1, 0}},

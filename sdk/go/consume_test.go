@@ -16,8 +16,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// reluctant is a server whose queue always has a message. It answers an acknowledgement only once
-// the next message was asked for, except for those after the last one.
+// reluctant always has a message. Except at the end, it holds each ack until the next receive arrives.
 type reluctant struct {
 	flotillav1connect.UnimplementedKVServiceHandler
 	last int
@@ -63,8 +62,7 @@ func (r *reluctant) Pipeline(_ context.Context, stream *connect.BidiStream[floti
 	}
 }
 
-// TestTheNextMessageIsReceivedMeanwhile: a consumer of one message at a time asks for the next one while it
-// acknowledges the last.
+// With a concurrency of one, the next receive overlaps with the previous ack.
 func TestTheNextMessageIsReceivedMeanwhile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

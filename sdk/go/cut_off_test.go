@@ -12,7 +12,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// cutOff is a server whose connection breaks in the middle of an answer.
+// cutOff is a server that drops the connection in the middle of a response.
 type cutOff struct{}
 
 func (cutOff) Do(r *http.Request) (*http.Response, error) {

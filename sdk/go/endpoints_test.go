@@ -16,7 +16,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// servers answers requests for the hosts that it has.
+// servers responds to requests by host.
 type servers map[string]int // status; 0 is a host that cannot be reached
 
 func (s servers) Do(req *http.Request) (*http.Response, error) {
@@ -78,7 +78,7 @@ func TestLeadersAreGoneToAmongTheEndpointsAlone(t *testing.T) {
 		learn("a", "http://n3:3")
 		require.Equal(t, []int{2, 1}, []int{e.leader("a"), e.leader("b")})
 
-		// One that fails is left by all, and not gone to again at once.
+		// All calls leave a failed endpoint and avoid it for a while.
 		broken := unreachable(errors.New("reset"), true)
 		e.noteFailure(2, broken)
 		require.Equal(t, []int{0, 1}, []int{e.leader("a"), e.leader("b")})
@@ -101,7 +101,7 @@ func TestLeadersAreGoneToAmongTheEndpointsAlone(t *testing.T) {
 		e.learn(many)
 		require.Len(t, e.known.Load().leaders, leadersMax)
 
-		// Who is left goes on being shunned, and nothing is copied for it.
+		// Leaving it again extends that time without copying the routing state.
 		e.leave(0)
 		before := e.known.Load()
 		e.leave(0)
@@ -134,7 +134,7 @@ func TestURLsAreChecked(t *testing.T) {
 	require.NoError(t, client.Close())
 }
 
-// While no endpoint reaches a leader, as in an election, clients do not hop wildly.
+// Failovers are rate-limited while no endpoint has a leader.
 func TestDoubtsAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -27,7 +27,7 @@ type odd struct{ Do func() }
 
 func (odd) Kind() string { return "odd" }
 
-// TestJobsGoToTheHandlersOfTheirKinds, and those that nobody can ever do to the dead letters.
+// Jobs are routed by kind, and undecodable jobs are dead-lettered.
 func TestJobsGoToTheHandlersOfTheirKinds(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("jobs")
@@ -86,7 +86,7 @@ func TestJobsGoToTheHandlersOfTheirKinds(t *testing.T) {
 	require.Equal(t, 1, info.Delayed, "a newer program may know it")
 }
 
-// TestJobsCanBeTestedWithoutAServer as they would be done.
+// Jobs.Do behaves like a real delivery.
 func TestJobsCanBeTestedWithoutAServer(t *testing.T) {
 	t.Parallel()
 	var jobs flotilla.Jobs
@@ -111,7 +111,7 @@ func TestJobsCanBeTestedWithoutAServer(t *testing.T) {
 	require.Equal(t, 7, width, "the arguments may be a pointer")
 }
 
-// TestJobsThatAcknowledgeInATransactionCanBeTested: the result is written, and the acknowledgement does nothing.
+// With Jobs.Do, a transaction writes its result and OpAck does nothing.
 func TestJobsThatAcknowledgeInATransactionCanBeTested(t *testing.T) {
 	t.Parallel()
 	kv := wholeNamespace("jobs-alone").KV

@@ -14,7 +14,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// liveText is what a Live has.
+// liveText formats a Live's entries.
 func liveText(l *flotilla.Live) (text string) {
 	for _, kv := range l.Entries() {
 		text += fmt.Sprintf("%s=%s@%d ", kv.Key, kv.Value, kv.ModRevision)
@@ -22,8 +22,7 @@ func liveText(l *flotilla.Live) (text string) {
 	return text
 }
 
-// TestLiveEntriesAreThoseOfTheServer after random changes, of which some are made while the connection is cut and are compacted
-// before it is there again.
+// A Live matches the server after random changes, including changes compacted during a disconnect.
 func TestLiveEntriesAreThoseOfTheServer(t *testing.T) {
 	t.Parallel()
 	seed, err := strconv.ParseUint(os.Getenv("FLOTILLA_SEED"), 10, 64)
@@ -98,7 +97,7 @@ func TestLiveEntriesAreThoseOfTheServer(t *testing.T) {
 	require.NoError(t, live.Err())
 }
 
-// TestLiveEntriesAreBounded from the start, and later.
+// BytesMax applies to the initial read and to later changes.
 func TestLiveEntriesAreBounded(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("live-bounded")

@@ -12,14 +12,14 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestWhatEndsWhatLasts asks after every error whether something goes on, for an hour at most.
+// Measures how long each error is retried, up to an hour.
 func TestWhatEndsWhatLasts(t *testing.T) {
 	t.Parallel()
 	const forGood = time.Hour
 	told := func(reason flotillav1.Reason) error { return &Error{Reason: reason} }
 	for name, it := range map[string]struct {
 		err         error
-		atFirst     time.Duration // before it has worked
+		atFirst     time.Duration // before the first success
 		later       time.Duration
 		pauseAtMost time.Duration
 	}{

@@ -19,7 +19,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// refused is an error as servers answer with it.
+// refused builds an error in the server's format.
 func refused(code connect.Code, reason flotillav1.Reason) error {
 	err := connect.NewError(code, errors.New("refused"))
 	detail, _ := connect.NewErrorDetail(&flotillav1.ErrorInfo{Reason: reason})
@@ -27,7 +27,7 @@ func refused(code connect.Code, reason flotillav1.Reason) error {
 	return err
 }
 
-// refuser is a server that refuses every call.
+// refuser is a server that rejects every call.
 type refuser struct{ err error }
 
 func (r refuser) WrapUnary(connect.UnaryFunc) connect.UnaryFunc {
@@ -57,11 +57,11 @@ func refusing(err error) http.Handler {
 	return mux
 }
 
-// moody is a way to the example node that refuses everything now and then.
+// moody is a transport to the example node that can temporarily reject everything.
 type moody struct {
 	*cutter
 	refuses atomic.Bool
-	asked   atomic.Int32 // while it refuses
+	asked   atomic.Int32 // while rejecting
 	handler http.Handler // nil refuses connections
 }
 
@@ -78,14 +78,13 @@ func (m *moody) Do(r *http.Request) (*http.Response, error) {
 	return nodes{r.URL.Host: {handler: m.handler}}.Do(r)
 }
 
-// begin refuses from now on, also who is connected.
+// begin starts rejecting calls, including on open connections.
 func (m *moody) begin() {
 	m.refuses.Store(true)
 	m.cut()
 }
 
-// TestRefusalsEndNothingThatLasts: a tenant is suspended for a moment, and everything that a program has begun before sees
-// afterwards what has changed meanwhile.
+// Long-running operations survive a tenant suspension and catch up afterward.
 func TestRefusalsEndNothingThatLasts(t *testing.T) {
 	t.Parallel()
 	admin := wholeNamespace("refusals")
@@ -193,7 +192,7 @@ func TestRefusalsEndNothingThatLasts(t *testing.T) {
 	}, time.Minute, time.Millisecond)
 }
 
-// TestAnUnknownCredentialEndsWatches, once it has been unknown for minutes, and a name that cannot be at once.
+// A watch fails after minutes with an unknown credential, and immediately with an invalid name.
 func TestAnUnknownCredentialEndsWatches(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {

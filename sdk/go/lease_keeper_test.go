@@ -17,7 +17,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// leaseServer is a scripted server of renewals, in the time of a test bubble.
+// leaseServer is a scripted renewal server that runs on the synctest clock.
 type leaseServer struct {
 	t      *testing.T
 	keeper *keeper
@@ -27,10 +27,10 @@ type leaseServer struct {
 	ttl      time.Duration
 	failing  map[string]error // of messages, by namespace
 	down     error            // of streams and messages
-	hanging  bool             // answers nothing
+	hanging  bool             // never responds
 	streams  int
 	messages int
-	judged   error // how the last round ended, as its endpoint was told
+	judged   error // the last outcome reported to the endpoint
 }
 
 func newLeaseServer(t *testing.T, ttl time.Duration) *leaseServer {
@@ -41,7 +41,7 @@ func newLeaseServer(t *testing.T, ttl time.Duration) *leaseServer {
 	return s
 }
 
-// hold grants a lease and has it kept.
+// hold grants a lease and starts renewing it.
 func (s *leaseServer) hold(namespace string, id int64) *Lease {
 	s.mu.Lock()
 	s.ends[id] = time.Now().Add(s.ttl)
@@ -58,7 +58,7 @@ func (s *leaseServer) set(change func()) {
 	change()
 }
 
-// overdue tells how many leases have passed their end.
+// overdue counts the expired leases.
 func (s *leaseServer) overdue() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -103,7 +103,7 @@ func (st *leaseStream) Receive() (*flotillav1.KeepAliveStreamResponse, error) {
 		<-st.ctx.Done()
 		return nil, connect.NewError(connect.CodeCanceled, st.ctx.Err())
 	}
-	pass(time.Millisecond) // the way there and back
+	pass(time.Millisecond) // the round trip
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.messages++
@@ -125,7 +125,7 @@ func (st *leaseStream) Receive() (*flotillav1.KeepAliveStreamResponse, error) {
 func (st *leaseStream) CloseRequest() error  { return nil }
 func (st *leaseStream) CloseResponse() error { return nil }
 
-// refusal is an error as the server tells it.
+// refusal builds an error in the server's format.
 func refusal(reason flotillav1.Reason) error {
 	err := connect.NewError(connect.CodeNotFound, errors.New("refused"))
 	detail, _ := connect.NewErrorDetail(&flotillav1.ErrorInfo{Reason: reason})
@@ -135,7 +135,7 @@ func refusal(reason flotillav1.Reason) error {
 
 var errDown = connect.NewError(connect.CodeUnavailable, errors.New("down"))
 
-// pass lets time of the bubble pass.
+// pass advances the synctest clock.
 func pass(d time.Duration) { <-time.After(d) }
 
 func isLost(l *Lease) bool {
@@ -163,8 +163,7 @@ func TestHeldLeasesShareOneStreamAndFewMessages(t *testing.T) {
 	})
 }
 
-// TestWaitersLeaseOutlastsAnOutage has one that is waited with end by the server's word alone.
-// Once something is held with it the clock counts again.
+// A waiter's lease does not expire locally until it holds something.
 func TestWaitersLeaseOutlastsAnOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -214,7 +213,7 @@ func TestLostLeaseIsToldAtOnce(t *testing.T) {
 	})
 }
 
-// TestLostLeaseIsToldWithNotice: who needs time to stop is told so long before.
+// The loss is reported the notice period before expiration.
 func TestLostLeaseIsToldWithNotice(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -236,10 +235,8 @@ func TestLostLeaseIsToldWithNotice(t *testing.T) {
 	})
 }
 
-// A server that is away for less than the TTL costs nothing; one that is away
-// for longer, or that does not answer, costs the lease at its TTL's end: not
-// before, because it may come back, and not after, because the lease may have
-// another owner then.
+// A lease survives an outage shorter than its TTL. Otherwise it is lost exactly at the TTL: until then the
+// server may recover, and after that there may be a new owner.
 func TestLeaseIsLostWhenItsTTLHasPassed(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(*leaseServer, bool){
@@ -278,7 +275,7 @@ func TestLeaseIsLostWhenItsTTLHasPassed(t *testing.T) {
 	}
 }
 
-// A client that does nothing but hold leases leaves an endpoint that does not renew them.
+// A client that only holds leases still fails over when renewals fail.
 func TestTheEndpointOfRenewalsIsJudged(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -338,7 +335,7 @@ func TestReleasedLeaseIsNotKept(t *testing.T) {
 		require.Equal(t, 1, s.overdue())
 		held.Release()
 		synctest.Wait()
-		again := s.hold("a", 3) // after the keeper had nothing to do
+		again := s.hold("a", 3) // restarts the idle renewer
 		pass(time.Minute)
 		require.NoError(t, again.Err())
 		require.Equal(t, 2, s.overdue())

@@ -9,7 +9,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// TestLocksAreKeptForALeastTime though their holders are done sooner, and also if those are gone by then.
+// The minimum hold time applies even if the holder releases early or exits.
 func TestLocksAreKeptForALeastTime(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("least")

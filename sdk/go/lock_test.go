@@ -15,7 +15,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// waitFor waits until so many stand in line for a lock.
+// waitFor blocks until a lock has the given number of waiters.
 func waitFor(t *testing.T, ns *flotilla.Namespace, name string, waiters int) {
 	t.Helper()
 	require.Eventually(t, func() bool {
@@ -24,8 +24,7 @@ func waitFor(t *testing.T, ns *flotilla.Namespace, name string, waiters int) {
 	}, time.Minute, time.Millisecond)
 }
 
-// TestLocksAreServedInOrder: first come, first served; who gives up is out of the line, and has
-// held up nobody.
+// Waiters are served in FIFO order, and a canceled waiter blocks no one.
 func TestLocksAreServedInOrder(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("in-order")
@@ -48,7 +47,7 @@ func TestLocksAreServedInOrder(t *testing.T) {
 				t.Error(err)
 				return
 			}
-			order = append(order, i) // the lock guards it
+			order = append(order, i) // protected by the lock
 			if err := l.Release(t.Context()); err != nil {
 				t.Error(err)
 			}
@@ -112,7 +111,7 @@ func TestLocksAreSharedAndCounted(t *testing.T) {
 	require.Equal(t, 4, left, "who was refused leaves no lease")
 }
 
-// TestLocksGoWithALeaseOfTheCallers has two locks on one.
+// Two locks share one lease.
 func TestLocksGoWithALeaseOfTheCallers(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("callers-lease")
@@ -143,14 +142,14 @@ func TestLocksGoWithALeaseOfTheCallers(t *testing.T) {
 		waiting <- err
 	}()
 	waitFor(t, ns, "b", 1)
-	_, err = ns.Leases.Revoke(t.Context(), lease.ID()) // as if it had ended
+	_, err = ns.Leases.Revoke(t.Context(), lease.ID()) // simulate expiration
 	require.NoError(t, err)
 	require.ErrorIs(t, <-waiting, flotilla.ErrLeaseNotFound, "who waits on it is told")
 	<-other.Lost()
 	require.ErrorIs(t, other.Err(), flotilla.ErrLeaseNotFound)
 }
 
-// TestReleaseTellsOfALoss, and of nothing when it comes again, on whatever lease the lock is.
+// Release reports a lost lock and is idempotent, with either kind of lease.
 func TestReleaseTellsOfALoss(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("release")
@@ -181,7 +180,7 @@ func TestReleaseTellsOfALoss(t *testing.T) {
 	}
 }
 
-// TestWhoIsPutOutOfTheLineIsTold and does not come back; whose lease has ended does.
+// A force-removed waiter gets an error. A waiter whose lease expired rejoins.
 func TestWhoIsPutOutOfTheLineIsTold(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("put-out")
@@ -219,13 +218,12 @@ func TestWhoIsPutOutOfTheLineIsTold(t *testing.T) {
 	require.NoError(t, held.Release(t.Context()))
 }
 
-// onTheWay does something about the requests of a client.
+// onTheWay intercepts a client's requests.
 type onTheWay func(*http.Request) (*http.Response, error)
 
 func (do onTheWay) Do(req *http.Request) (*http.Response, error) { return do(req) }
 
-// TestJoiningALine where it does not go well: whose lease has ended meanwhile takes another one,
-// and who does not wait is answered in time.
+// A join gets a new lease if its lease has expired, and a non-blocking join returns in time.
 func TestJoiningALine(t *testing.T) {
 	t.Parallel()
 	ns, server := wholeNamespace("joining"), newCutter()
@@ -262,7 +260,7 @@ func TestJoiningALine(t *testing.T) {
 	require.ErrorIs(t, gaveUp, context.DeadlineExceeded, "whatever the last attempt has met")
 
 	silent := with(time.Second, func(req *http.Request) (*http.Response, error) {
-		if strings.Contains(req.URL.Path, "KVService") { // which carries what joins a line
+		if strings.Contains(req.URL.Path, "KVService") { // joins use the pipeline
 			<-req.Context().Done()
 			return nil, req.Context().Err()
 		}
@@ -281,8 +279,7 @@ func TestJoiningALine(t *testing.T) {
 	}
 }
 
-// TestLeadersLeadAgain has a leader lose its lease: the work ends before another one leads, and
-// the candidate stands again.
+// When a leader loses its lease, its work stops before a successor is elected, and it campaigns again.
 func TestLeadersLeadAgain(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("lead-again")
@@ -312,7 +309,7 @@ func TestLeadersLeadAgain(t *testing.T) {
 	require.Zero(t, leader, "it has resigned")
 }
 
-// TestObserversSeeEachState as it comes, and each once.
+// Observers see each state exactly once.
 func TestObserversSeeEachState(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("observe")
@@ -349,7 +346,7 @@ func TestObserversSeeEachState(t *testing.T) {
 	require.ErrorIs(t, last, context.Canceled)
 }
 
-// TestHoldersHearOfAForcedRelease at once: their leases last for long, and go on.
+// Holders learn of a force-release immediately, although their leases are still alive.
 func TestHoldersHearOfAForcedRelease(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("forced")
@@ -404,7 +401,7 @@ func TestHoldersHearOfAForcedRelease(t *testing.T) {
 	})
 }
 
-// TestHoldersHearOfAForcedReleaseOverAnyWay: after the stream has broken, and where there are none.
+// A force-release is also detected after a stream failure, and without streams.
 func TestHoldersHearOfAForcedReleaseOverAnyWay(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("forced-way")

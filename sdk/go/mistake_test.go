@@ -25,7 +25,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// patient is a client that would try for an hour what may pass.
+// patient returns a client that retries temporary errors for an hour.
 func patient(t *testing.T, cfg flotilla.Config) *flotilla.KV {
 	t.Helper()
 	cfg.APIKey, cfg.Timeout, cfg.AttemptsMax = "flk_test", time.Hour, 1<<30
@@ -35,7 +35,7 @@ func patient(t *testing.T, cfg flotilla.Config) *flotilla.KV {
 	return client.Namespace("default").KV
 }
 
-// mistakes are servers that no further attempt reaches, and what a caller is told of each.
+// mistakes returns misconfigured servers and their expected error messages.
 func mistakes(t *testing.T) map[string]struct {
 	config flotilla.Config
 	told   string
@@ -72,7 +72,7 @@ func mistakes(t *testing.T) map[string]struct {
 		_, _ = w.Write([]byte("<html>"))
 	})
 	absent := plain(nothing.ServeHTTP)
-	pathless := plain(func(w http.ResponseWriter, _ *http.Request) { // as the API answers
+	pathless := plain(func(w http.ResponseWriter, _ *http.Request) { // like the real API
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusNotFound)
 		_, _ = w.Write([]byte(`{"code":12,"message":"path not found"}`))
@@ -122,7 +122,7 @@ func mistakes(t *testing.T) map[string]struct {
 	}
 }
 
-// A client is told at once what no further attempt can mend, whatever it asked for.
+// Configuration errors are returned immediately for every kind of call.
 func TestMistakesAreToldAtOnce(t *testing.T) {
 	t.Parallel()
 	for name, mistake := range mistakes(t) {
@@ -157,7 +157,7 @@ func (lostLease) GetLease(context.Context, *flotillav1.GetLeaseRequest) (*flotil
 	return nil, err
 }
 
-// A call may ask for what does not exist: its URL is right.
+// A not-found error from an RPC does not mean that the URL is wrong.
 func TestWhatIsNotFoundIsNoMistake(t *testing.T) {
 	t.Parallel()
 	_, handler := flotillav1connect.NewLeaseServiceHandler(lostLease{})
@@ -198,7 +198,7 @@ func (r *rotating) Do(req *http.Request) (*http.Response, error) {
 	return r.servers.Do(req)
 }
 
-// A watch that has begun survives a certificate that is renewed wrongly, however late it is mended.
+// A running watch survives a bad certificate rotation, however long the fix takes.
 func TestAWatchWaitsForAMistakeToBeMended(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// TestTextThatIsNone is refused at once, as not applied, and does no harm to calls that are sent with it.
+// Invalid UTF-8 fails immediately with a known outcome, without affecting the rest of the batch.
 func TestTextThatIsNone(t *testing.T) {
 	t.Parallel()
 	s, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult { return putAnswer(2) })

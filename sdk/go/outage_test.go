@@ -45,7 +45,7 @@ func TestAnOutageOpensFewConnections(t *testing.T) {
 	})
 }
 
-// lastingOutage is one that has lasted for a minute, and whose last failure was just now.
+// lastingOutage returns an ongoing outage that started a minute ago.
 func lastingOutage(err error) *outage {
 	o := new(outage)
 	for range 60 {

@@ -19,7 +19,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// nodes are servers in this process, by host, so that a test has its own time.
+// nodes maps hosts to in-process servers, so that tests can use a fake clock.
 type nodes map[string]*node
 
 // Do implements connect.HTTPClient.
@@ -74,22 +74,22 @@ func (w *pipeWriter) Write(p []byte) (int, error) {
 	return w.body.Write(p)
 }
 
-// node answers every operation, and says who leads.
+// node responds to every operation and sends leader hints.
 type node struct {
 	flotillav1connect.UnimplementedKVServiceHandler
-	// handler serves in the place of the node itself, if it is set.
+	// handler, if set, replaces the default handler.
 	handler http.Handler
 
 	mu      sync.Mutex
 	down    bool
-	cutOff  bool   // from its cluster: no leader is to be had
-	leader  string // told with every answer
+	cutOff  bool   // partitioned from the leader
+	leader  string // sent with every response
 	asked   int    // operations
 	streams int    // opened so far
-	rested  int    // streams that the client ended in good order
+	rested  int    // streams that the client closed cleanly
 }
 
-// counts is what it was asked so far.
+// counts returns the node's counters.
 func (n *node) counts() (asked, streams, rested int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -197,7 +197,7 @@ func TestOperationsGoToTheLeader(t *testing.T) {
 		put()
 		put()
 		asked(1, 2)
-		// What any node may answer is left to any.
+		// Serializable reads are not routed to the leader.
 		_, err := kv.Get(t.Context(), "1", &flotilla.GetOptions{Serializable: true})
 		require.ErrorIs(t, err, flotilla.ErrKeyNotFound)
 		asked(2, 2)
@@ -207,14 +207,14 @@ func TestOperationsGoToTheLeader(t *testing.T) {
 		put()
 		put()
 		asked(3, 3)
-		// It goes back, and ends.
+		// Leadership moves back, and that node stops.
 		n1.set(func(n *node) { n.leader = "http://n2" })
 		put()
 		n2.set(func(n *node) { n.leader, n.down = "", true })
 		put()
 		put()
 		asked(6, 3)
-		// It is back, but not gone to before a while.
+		// The node recovers, but is avoided for a while.
 		n2.set(func(n *node) { n.down = false })
 		put()
 		asked(7, 3)
@@ -222,7 +222,7 @@ func TestOperationsGoToTheLeader(t *testing.T) {
 		put()
 		put()
 		asked(8, 4)
-		// A credential is brought to nobody whom the caller did not name.
+		// The credential is never sent to an unconfigured server.
 		n2.set(func(n *node) { n.leader = "http://elsewhere" })
 		put()
 		put()
@@ -232,7 +232,7 @@ func TestOperationsGoToTheLeader(t *testing.T) {
 	})
 }
 
-// A node that is cut off from the others answers for ever that no leader is to be had.
+// A partitioned node keeps reporting that there is no leader.
 func TestANodeThatIsCutOffIsLeft(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -249,7 +249,7 @@ func TestANodeThatIsCutOffIsLeft(t *testing.T) {
 		put()
 		asked(2, 2, "all calls go elsewhere")
 
-		// The one that leads is cut off, and the others do not know yet.
+		// The leader is partitioned, and the others have not noticed yet.
 		<-time.After(5 * time.Second)
 		n1.set(func(n *node) { n.cutOff, n.leader = true, "" })
 		n2.set(func(n *node) { n.leader = "http://n1" })

@@ -63,7 +63,7 @@ func TestIdleWorkersWithoutAStreamOnlyWait(t *testing.T) {
 	})
 }
 
-// TestIdleConsumersAreConnectedOnceARefusalIsOver, although only one of their receivers gets to ask.
+// An idle consumer reports recovery, although only one of its receivers sends requests.
 func TestIdleConsumersAreConnectedOnceARefusalIsOver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// TestSendsTravelTogether, each with its own answer.
+// Concurrent sends are batched, and each gets its own result.
 func TestSendsTravelTogether(t *testing.T) {
 	t.Parallel()
 	q := wholeNamespace("sends-together").Queue("q")
@@ -48,7 +48,7 @@ func TestSendsTravelTogether(t *testing.T) {
 	require.Nil(t, results[1])
 }
 
-// TestNobodyIsRefusedForAnother whose message travels along.
+// An invalid message does not fail the rest of its batch.
 func TestNobodyIsRefusedForAnother(t *testing.T) {
 	t.Parallel()
 	q := wholeNamespace("refused-alone").Queue("q")
@@ -69,7 +69,7 @@ func TestNobodyIsRefusedForAnother(t *testing.T) {
 	require.EqualValues(t, 1, refused.Load())
 }
 
-// TestStoppedConsumersLeaveNothing with them, whenever they are stopped.
+// A consumer leaves no messages in flight, whenever it is stopped.
 func TestStoppedConsumersLeaveNothing(t *testing.T) {
 	t.Parallel()
 	q := wholeNamespace("consumers-stop").Queue("q")
@@ -95,7 +95,7 @@ func TestStoppedConsumersLeaveNothing(t *testing.T) {
 	}
 }
 
-// TestTransactionsKeepToTheirNamespace: receipts and tokens of others mean nothing there.
+// Receipts and tokens from another namespace are rejected.
 func TestTransactionsKeepToTheirNamespace(t *testing.T) {
 	t.Parallel()
 	ns, other := wholeNamespace("txn-own"), wholeNamespace("txn-other")
@@ -108,7 +108,7 @@ func TestTransactionsKeepToTheirNamespace(t *testing.T) {
 	require.NoError(t, got[0].Ack(t.Context()))
 }
 
-// TestHandlersSettleMessagesThemselves: in a transaction with what came of them, or early.
+// A handler can settle its message early, or in a transaction with its result.
 func TestHandlersSettleMessagesThemselves(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("consumers-settle")
@@ -144,7 +144,7 @@ func TestHandlersSettleMessagesThemselves(t *testing.T) {
 	require.Equal(t, []int{0, 0}, []int{info.Ready, info.InFlight})
 }
 
-// TestConsumersKeepWhatTheyHave however long that takes, and give back what fails.
+// Consumers extend slow messages and nack failed messages.
 func TestConsumersKeepWhatTheyHave(t *testing.T) {
 	t.Parallel()
 	q := wholeNamespace("consumers-keep").Queue("q")
@@ -198,7 +198,7 @@ func TestConsumersKeepWhatTheyHave(t *testing.T) {
 	require.Zero(t, info.Ready+info.InFlight+info.Delayed, "all were acknowledged before Consume returned")
 }
 
-// TestConsumersCarryTraces in the attributes of messages.
+// Trace context is propagated in message attributes.
 func TestConsumersCarryTraces(t *testing.T) {
 	t.Parallel()
 	wholeNamespace("consumers-trace")
@@ -226,8 +226,7 @@ func TestConsumersCarryTraces(t *testing.T) {
 	require.Equal(t, "00-1", trace)
 }
 
-// TestWorkersLeaveMessagesBehind: their lock is free and the message is there at once, unless they
-// take it back.
+// When a lease ends, its lock is released and its message becomes available, unless it was withdrawn.
 func TestWorkersLeaveMessagesBehind(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("left-behind")

@@ -12,8 +12,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// TestSecretsAreNotShown prints and logs a configuration, and what is made of it, in all
-// the ways that programs do.
+// No way of printing or logging a Config or Client reveals secrets.
 func TestSecretsAreNotShown(t *testing.T) {
 	t.Parallel()
 	const secret, password = "s3cr3ts3cr3t", "p4ssw0rd"

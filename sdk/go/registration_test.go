@@ -16,7 +16,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// awaitInstances returns once a service is as it is to be.
+// awaitInstances blocks until a service's instances satisfy a condition.
 func awaitInstances(t *testing.T, r *flotilla.Registry, service string, as func([]flotilla.Instance) bool) []flotilla.Instance {
 	t.Helper()
 	for instances, err := range r.Watch(t.Context(), service) {
@@ -38,16 +38,16 @@ func TestRegistrationsGoOn(t *testing.T) {
 	require.ErrorIs(t, r.Update(t.Context(), func(i *flotilla.Instance) { i.Address = "" }), flotilla.ErrInvalid)
 	require.Equal(t, "10.0.0.1", r.Instance().Address, "what was refused is not said again")
 
-	// Its lease is lost: it registers again by itself, with what it said last.
+	// After losing its lease, the instance re-registers with its latest state.
 	first := awaitInstances(t, ns.Registry, "a", func(i []flotilla.Instance) bool { return len(i) == 1 })[0]
 	_, err = ns.Leases.Revoke(t.Context(), first.Lease)
 	require.NoError(t, err)
-	require.NoError(t, r.SetHealth(t.Context(), flotilla.HealthPassing, "")) // which finds it out
+	require.NoError(t, r.SetHealth(t.Context(), flotilla.HealthPassing, "")) // detects the lost lease
 	again := awaitInstances(t, ns.Registry, "a", func(i []flotilla.Instance) bool { return len(i) == 1 && i[0].Lease != first.Lease })[0]
 	require.Equal(t, first.ID, again.ID)
 	require.Equal(t, "2", again.Version)
 
-	// Another process takes the id: this one does not take it back.
+	// A replaced instance does not reclaim its ID.
 	other, err := ns.Registry.Register(t.Context(), flotilla.Instance{Service: "a", ID: first.ID, Address: "10.0.0.2"}, nil)
 	require.NoError(t, err)
 	<-r.Done()
@@ -62,7 +62,7 @@ func TestRegistrationsGoOn(t *testing.T) {
 	require.ErrorIs(t, err, flotilla.ErrInvalid)
 }
 
-// TestDeregisteredInstancesStayAway: who registered one is told when somebody else removes it, and does not bring it back.
+// If another client deregisters an instance, its owner is notified and does not re-register.
 func TestDeregisteredInstancesStayAway(t *testing.T) {
 	ns := wholeNamespace("deregistered")
 	held, err := ns.Leases.Hold(t.Context(), time.Minute, nil)
@@ -84,13 +84,12 @@ func TestDeregisteredInstancesStayAway(t *testing.T) {
 	require.NoError(t, held.Err(), "it is the caller's")
 }
 
-// meddling is in the way of a client's calls.
+// meddling intercepts a client's requests.
 type meddling func(*http.Request) (*http.Response, error)
 
 func (m meddling) Do(r *http.Request) (*http.Response, error) { return m(r) }
 
-// TestRegisteringAgainOutlastsTroubles: the lease on which an instance registers again may be lost as the first one was, and so
-// may answers be.
+// Re-registration survives another lost lease and lost responses.
 func TestRegisteringAgainOutlastsTroubles(t *testing.T) {
 	ns := wholeNamespace("again")
 	revoke := func() error {
@@ -162,7 +161,7 @@ func TestPickGoesByZoneAndWeight(t *testing.T) {
 	require.Equal(t, "10", count(nil, ""))
 }
 
-// TestTransportsFindAnother: an instance that cannot be connected to is passed over, whatever the request.
+// Unreachable instances are skipped for every kind of request.
 func TestTransportsFindAnother(t *testing.T) {
 	ns := wholeNamespace("transports")
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = fmt.Fprint(w, r.Host, r.ContentLength) }))
@@ -218,7 +217,7 @@ func ExampleWatch() {
 	defer limits.Close()
 	fmt.Println(limits.Value().Max)
 	changed := limits.Changed()
-	_, _ = ns.Configs.Publish(ctx, "limits", []byte("max: 0"), &flotilla.PublishOptions{ContentType: "yaml"}) // it is refused here
+	_, _ = ns.Configs.Publish(ctx, "limits", []byte("max: 0"), &flotilla.PublishOptions{ContentType: "yaml"}) // rejected by Check
 	_, _ = ns.Configs.Publish(ctx, "limits", []byte("max = 20"), &flotilla.PublishOptions{ContentType: "toml"})
 	<-changed
 	fmt.Println(limits.Value().Max, "of version", limits.Version())

@@ -12,7 +12,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// TestRegisterWaitsOnlyIfItIsToldTo, and never for a mistake to be mended.
+// Register retries only with Wait, and never on a configuration error.
 func TestRegisterWaitsOnlyIfItIsToldTo(t *testing.T) {
 	t.Parallel()
 	admin := wholeNamespace("register-waits")

@@ -6,8 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestOneCutCostsOne: a stream that ends with thousands of calls on it must not use up what their client may
-// try again.
+// One stream failure must not exhaust the retry budget, even with thousands of calls.
 func TestOneCutCostsOne(t *testing.T) {
 	t.Parallel()
 	var b retryBudget

@@ -9,7 +9,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// TestNegativeSettingsAreRefused, and remove no limit.
+// A negative setting is rejected instead of removing a limit.
 func TestNegativeSettingsAreRefused(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("negative-settings")

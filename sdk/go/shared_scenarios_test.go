@@ -18,7 +18,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// TestSharedScenarios does what each SDK has to do alike: see sdk/scenarios.
+// TestSharedScenarios runs the scenarios that all SDKs must pass. See sdk/scenarios.
 func TestSharedScenarios(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("../scenarios/*.txt")
@@ -47,14 +47,14 @@ func TestSharedScenarios(t *testing.T) {
 	}
 }
 
-// A typist makes the calls that the lines of a scenario say.
+// A typist executes the lines of a scenario.
 type typist struct {
 	ns *flotilla.Namespace
-	// held is what later lines name: leases, locks, leaderships, messages and registrations.
+	// held stores leases, locks, leaderships, messages and registrations for later lines.
 	held map[string]any
 }
 
-// do returns what came of a line.
+// do executes a line and returns its output.
 func (t *typist) do(ctx context.Context, line string) []string {
 	var words []string
 	options := make(map[string]string)
@@ -195,7 +195,7 @@ func (t *typist) call(ctx context.Context, words []string, options map[string]st
 	}
 }
 
-// hold makes the calls of all that is not the key space.
+// hold executes commands other than key operations.
 func (t *typist) hold(ctx context.Context, words []string, options map[string]string, one func(string, ...any) []string) ([]string, error) {
 	done := one("done")
 	ns, name, value := t.ns, words[1], words[2]
@@ -301,7 +301,7 @@ func (t *typist) hold(ctx context.Context, words []string, options map[string]st
 	return t.deliver(ctx, words, options, one, keep)
 }
 
-// deliver makes the calls of queues, schedules, services, documents and work groups.
+// deliver executes commands for queues, schedules, services, documents and work groups.
 func (t *typist) deliver(
 	ctx context.Context, words []string, options map[string]string, one func(string, ...any) []string, keep func(any, string, error) ([]string, error),
 ) ([]string, error) {
@@ -437,7 +437,7 @@ func (t *typist) deliver(
 	return t.direct(ctx, words, options, one)
 }
 
-// direct makes the calls that say how a queue's workers go about it, and those about one message by its number.
+// direct executes commands for queue settings and individual messages.
 func (t *typist) direct(ctx context.Context, words []string, options map[string]string, one func(string, ...any) []string) ([]string, error) {
 	done, queue := one("done"), t.ns.Queue(words[1])
 	id, _ := t.held[words[2]].(uint64)
@@ -470,7 +470,7 @@ func (t *typist) direct(ctx context.Context, words []string, options map[string]
 	}
 }
 
-// list tells what there is of a kind.
+// list lists the resources of one kind.
 func (t *typist) list(ctx context.Context, kind, name string) ([]string, error) {
 	var lines []string
 	switch kind {
@@ -554,7 +554,7 @@ func instanceLines(instances []flotilla.Instance) []string {
 	return lines
 }
 
-// work takes part in a group until it has all partitions.
+// work runs a worker until it owns all partitions.
 func (t *typist) work(ctx context.Context, group, partitions string) ([]string, error) {
 	count, _ := strconv.Atoi(partitions)
 	working, stop := context.WithCancel(ctx)

@@ -16,15 +16,14 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// batching is a server with one job that also answers calls that ask for nothing.
+// batching is a server with one job that also responds to probes.
 type batching struct{ *oneJob }
 
 func (batching) Batch(_ context.Context, req *flotillav1.BatchRequest) (*flotillav1.BatchResponse, error) {
 	return &flotillav1.BatchResponse{Results: make([]*flotillav1.OperationResult, len(req.GetOperations()))}, nil
 }
 
-// TestOutagesAreSeen: a client tells when it is interrupted for longer than a moment, and why, and finds out by itself when
-// that is over.
+// The client reports a lasting outage with its cause, and detects recovery automatically.
 func TestOutagesAreSeen(t *testing.T) {
 	t.Parallel()
 	suspended := refusing(refused(connect.CodePermissionDenied, flotillav1.Reason_REASON_TENANT_SUSPENDED))
@@ -95,7 +94,7 @@ func TestOutagesAreSeen(t *testing.T) {
 	}
 }
 
-// heldLock is a server whose lock others hold for ever.
+// heldLock is a server whose lock is never released.
 type heldLock struct {
 	flotillav1connect.UnimplementedLeaseServiceHandler
 	flotillav1connect.UnimplementedLockServiceHandler
@@ -113,13 +112,13 @@ func (heldLock) AwaitLock(ctx context.Context, req *flotillav1.AwaitLockRequest)
 	return &flotillav1.AwaitLockResponse{Waiting: true}, nil
 }
 
-// TestWhatWaitsTellsThatARefusalIsOver, though nothing happens that it waits for: it asks again after ten seconds at most.
+// A blocked waiter detects recovery within ten seconds, even if nothing changes.
 func TestWhatWaitsTellsThatARefusalIsOver(t *testing.T) {
 	t.Parallel()
 	for name, waits := range map[string]func(context.Context, *flotilla.Namespace){
 		"a watch": func(ctx context.Context, ns *flotilla.Namespace) {
 			for _, err := range ns.KV.Watch(ctx, flotilla.AllKeys(), nil) {
-				_ = err // the state tells it
+				_ = err // checked through State
 			}
 		},
 		"an idle consumer": func(ctx context.Context, ns *flotilla.Namespace) { _ = ns.Queue("q").Consume(ctx, nil, nil) },

@@ -31,7 +31,7 @@ func (a *awayUntil) Do(req *http.Request) (*http.Response, error) {
 	return a.nodes.Do(req)
 }
 
-// TestCallsTryForAsLongAsTheirCallerSays, and tell whether a write may have been applied.
+// Calls are retried until their deadline, and report whether the outcome is unknown.
 func TestCallsTryForAsLongAsTheirCallerSays(t *testing.T) {
 	t.Parallel()
 	put := func(t *testing.T, kv *flotilla.KV, timeout time.Duration) (took time.Duration, err error) {
@@ -75,7 +75,7 @@ func TestCallsTryForAsLongAsTheirCallerSays(t *testing.T) {
 	}
 }
 
-// busy is a server that takes no operation, and notes when it was asked.
+// busy is a server that rejects every operation and records its time.
 type busy struct {
 	flotillav1connect.UnimplementedKVServiceHandler
 	mu    sync.Mutex
@@ -103,8 +103,7 @@ func (b *busy) Pipeline(_ context.Context, stream *connect.BidiStream[flotillav1
 	}
 }
 
-// TestManyRetriesAreSpread: a client whose thousands of calls are refused asks less and less often, and fails none before
-// its time.
+// Thousands of rejected calls back off, but none fails before its deadline.
 func TestManyRetriesAreSpread(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -138,7 +137,7 @@ func TestManyRetriesAreSpread(t *testing.T) {
 	})
 }
 
-// TestACallThatIsGivenUpSaysSo, and why it had not succeeded.
+// An interrupted call also reports why its last attempt failed.
 func TestACallThatIsGivenUpSaysSo(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// TestTLSConfigStaysAsItIs: other clients may have the same one.
+// The TLS config is not modified, because other clients may share it.
 func TestTLSConfigStaysAsItIs(t *testing.T) {
 	t.Parallel()
 	mux := http.NewServeMux()

@@ -10,8 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What a server spoke once, or seemed to speak while it started, is not held against it
-// for ever, however much a client asks.
+// The HTTP/1.1 fallback is rechecked, even under constant load.
 func TestAServerThatSpeaksHTTP2NowIsFoundOut(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewUnstartedServer(http.NotFoundHandler())

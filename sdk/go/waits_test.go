@@ -16,7 +16,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// cutter is a way to a server whose connections can be cut. It counts the streams of waits.
+// cutter is a transport that can drop its connections. It counts wait streams.
 type cutter struct {
 	http.Client
 	streams atomic.Int32
@@ -59,8 +59,7 @@ func (c *cutter) cut() {
 	c.conns = nil
 }
 
-// TestWaitersShareAStream, which may break: each keeps its place, and is told when it holds
-// the lock.
+// Waiters share one stream, and keep their positions if it fails.
 func TestWaitersShareAStream(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("share-a-stream")
@@ -68,7 +67,7 @@ func TestWaitersShareAStream(t *testing.T) {
 	client, err := flotilla.New(flotilla.Config{URL: exampleNode.URL, APIKey: exampleNode.APIKey, HTTPClient: way, Timeout: 30 * time.Second})
 	require.NoError(t, err)
 	defer client.Close()
-	_, err = client.Namespace("share-a-stream").KV.Put(t.Context(), "k", nil, nil) // so that streams are known to get through
+	_, err = client.Namespace("share-a-stream").KV.Put(t.Context(), "k", nil, nil) // establishes that streams work
 	require.NoError(t, err)
 
 	held, err := ns.Locks.Acquire(t.Context(), "a", nil)
@@ -103,7 +102,7 @@ func TestWaitersShareAStream(t *testing.T) {
 	require.IsIncreasing(t, order)
 }
 
-// TestClosingAClientEndsItsWaits at once.
+// Close ends waits immediately.
 func TestClosingAClientEndsItsWaits(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("close-waits")
@@ -124,8 +123,7 @@ func TestClosingAClientEndsItsWaits(t *testing.T) {
 	require.ErrorIs(t, <-waiting, flotilla.ErrClosed)
 }
 
-// muteStream is a way to a server on which the first stream of waits breaks without a word: it takes no more messages,
-// and its answer never comes.
+// muteStream is a transport whose first wait stream fails silently: sends fail, and no response arrives.
 type muteStream struct {
 	http.Client
 	broke atomic.Bool
@@ -141,7 +139,7 @@ func (m *muteStream) Do(r *http.Request) (*http.Response, error) {
 	}, nil
 }
 
-// untilCanceled is a body that says nothing until nobody wants it any more.
+// untilCanceled is a body that blocks until it is canceled.
 type untilCanceled <-chan struct{}
 
 func (u untilCanceled) Read([]byte) (int, error) {
@@ -151,7 +149,7 @@ func (u untilCanceled) Read([]byte) (int, error) {
 
 func (untilCanceled) Close() error { return nil }
 
-// TestWaitsOutliveStreamsThatBreak, also if the client itself had to end what was left of one.
+// Waits survive a failed stream, even if the client has to cancel it.
 func TestWaitsOutliveStreamsThatBreak(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("mute-stream")

@@ -26,14 +26,13 @@ type watchServer struct {
 	mu     sync.Mutex
 	parts  []watchPart
 	asked  []*flotillav1.WatchCreate
-	gone   chan struct{} // takes one when a client left a connection that stayed open
+	gone   chan struct{} // signaled when the client closes an open connection
 	played int
-	// silence is how many seconds it says that it may be silent.
+	// silence is the advertised heartbeat interval, in seconds.
 	silence string
 }
 
-// watchPart is what one connection tells, and how it ends; a nil error leaves it
-// open until the client goes.
+// watchPart scripts one connection's responses and final error. A nil error leaves it open.
 type watchPart struct {
 	answers []*flotillav1.WatchResponse
 	err     error
@@ -106,7 +105,7 @@ func ended(reason flotillav1.Reason, metadata map[string]string) *flotillav1.Wat
 	}}
 }
 
-// show follows a watch for so many batches, or to its error.
+// show collects the given number of batches, or stops at an error.
 func show(ctx context.Context, client *flotilla.Client, opts *flotilla.WatchOptions, batches int) (shown []string, err error) {
 	for batch, err := range client.Namespace("n").KV.WatchBatches(ctx, flotilla.Prefix("p/"), opts) {
 		if err != nil {
@@ -138,7 +137,7 @@ func TestAWatchGoesOnWhereItWas(t *testing.T) {
 	t.Parallel()
 	lost := connect.NewError(connect.CodeUnavailable, errors.New("the connection is lost"))
 	s, client := startWatch(t,
-		watchPart{err: lost}, // before it has begun: from now on, still
+		watchPart{err: lost}, // fails before the watch has started
 		watchPart{answers: []*flotillav1.WatchResponse{created(10), changes(11, false, "a", "b"), changes(15, false)}, err: lost},
 		watchPart{answers: []*flotillav1.WatchResponse{created(15), changes(16, false, "c"), changes(17, true, "d")}, err: lost},
 		watchPart{answers: []*flotillav1.WatchResponse{created(16), changes(17, true, "d"), changes(17, false, "e"), ended(flotillav1.Reason_REASON_SHUTTING_DOWN, nil)}},
@@ -149,7 +148,7 @@ func TestAWatchGoesOnWhereItWas(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"@10", "@11 a b", "@15", "@16 c", "@17 d e", "@18 f"}, shown)
 	require.Equal(t, []uint64{0, 0, 16, 17, 18, 18}, s.revisionsAsked())
-	<-s.gone // breaking the loop off ended the call
+	<-s.gone // leaving the loop canceled the call
 	require.Equal(t, "n", s.asked[0].GetNamespace())
 	require.True(t, s.asked[0].GetProgressNotify())
 	require.Equal(t, "p/", string(s.asked[0].GetRange().GetPrefix()))
@@ -172,7 +171,7 @@ func TestAWatchEndsWithWhatCannotBeTriedAgain(t *testing.T) {
 	require.ErrorIs(t, err, flotilla.ErrUnauthenticated)
 }
 
-// A watch changes nothing, so there is no doubt what became of it.
+// A watch is read-only, so its outcome is never unknown.
 func TestAnInterruptedWatchLeavesNoDoubt(t *testing.T) {
 	t.Parallel()
 	_, client := startWatch(t,
@@ -213,7 +212,7 @@ func TestAWatchEndsWithItsContextAndItsClient(t *testing.T) {
 	<-s.gone
 }
 
-// A connection may stand while what is behind it is gone.
+// A connection can stay open after its backend has died.
 func TestAWatchLeavesAServerThatHasGoneSilent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -234,7 +233,7 @@ func TestAWatchLeavesAServerThatHasGoneSilent(t *testing.T) {
 		require.Len(t, why, 1)
 		require.Contains(t, why[0], "no heartbeat")
 
-		// One that says nothing of the kind is listened to for as long as it stands.
+		// Without an advertised heartbeat interval, there is no idle timeout.
 		node.silence, node.parts, node.played = "", []watchPart{open}, 0
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()

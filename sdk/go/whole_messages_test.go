@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A message and its prefix, which are written one after the other, are read at once.
+// A prefix and its message are returned in one read.
 func TestMessagesLeaveInOnePiece(t *testing.T) {
 	t.Parallel()
 	from, to := io.Pipe()
@@ -39,7 +39,7 @@ func TestMessagesLeaveInOnePiece(t *testing.T) {
 	require.EqualError(t, err, "over")
 }
 
-// pieces is read in the pieces that it has.
+// pieces returns its data in fixed chunks.
 type pieces [][]byte
 
 func (p *pieces) Read(b []byte) (int, error) {

@@ -15,7 +15,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// TestWorkersHearThatTheyHaveLostTheirPartitions at once, and join anew: their leases would last for long.
+// Workers detect lost partitions and rejoin without waiting for their leases to expire.
 func TestWorkersHearThatTheyHaveLostTheirPartitions(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("workers-lose")
@@ -56,7 +56,7 @@ func TestWorkersHearThatTheyHaveLostTheirPartitions(t *testing.T) {
 	require.Equal(t, len(takeAway), lost)
 }
 
-// TestOnePartitionThatFailsIsBegunAgain after pauses that grow, and the others go on undisturbed.
+// A failed partition is retried with backoff, without affecting the others.
 func TestOnePartitionThatFailsIsBegunAgain(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("one-fails")
@@ -101,7 +101,7 @@ func TestOnePartitionThatFailsIsBegunAgain(t *testing.T) {
 	require.Equal(t, []int{1, 2, 3}, rested[:3])
 }
 
-// TestFailuresOfPartitionsAreLogged if nobody else is told, each once.
+// Without OnError, each failure is logged once.
 func TestFailuresOfPartitionsAreLogged(t *testing.T) { //nolint:paralleltest // it has the process log elsewhere
 	var logged bytes.Buffer
 	before := slog.Default()                                     //nolint:forbidigo // it is what is tested
