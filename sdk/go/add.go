@@ -27,7 +27,7 @@ type AddResult struct {
 // as 0 and created. Concurrent calls never conflict. On ErrNotANumber or ErrNumberOverflow, the key is
 // unchanged.
 func (k *KV) Add(ctx context.Context, key string, delta int64, opts *AddOptions) (*AddResult, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	req := addRequest(key, delta, opts)
 	req.Namespace, req.RequestId = k.namespace, k.client.ids.or(opts.RequestID)
 	response := &flotillav1.AddResponse{}
@@ -49,6 +49,6 @@ func addResult(r *flotillav1.AddResponse) *AddResult {
 
 // OpAdd increments a counter. It ignores opts.RequestID.
 func OpAdd(key string, delta int64, opts *AddOptions) Op {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Add{Add: addRequest(key, delta, opts)}}, bytes: len(key)}
 }

@@ -91,7 +91,7 @@ func timeOf(t *timestamppb.Timestamp) time.Time {
 
 // APIKeys lists the tenant's API keys, sorted by ID.
 func (c *Client) APIKeys(ctx context.Context) ([]APIKeyInfo, error) {
-	response, err := readAgain(ctx, c, &flotillav1.ListAPIKeysRequest{}, c.tenants.ListAPIKeys)
+	response, err := readWithRetry(ctx, c, &flotillav1.ListAPIKeysRequest{}, c.tenants.ListAPIKeys)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func (c *Client) Token(ctx context.Context, opts *TokenOptions) (token string, e
 			req.Ttl = durationpb.New(opts.TTL)
 		}
 	}
-	response, err := readAgain(ctx, c, req, c.auth.ExchangeToken)
+	response, err := readWithRetry(ctx, c, req, c.auth.ExchangeToken)
 	return response.GetToken(), response.GetExpireTime().AsTime(), err
 }
 
@@ -171,7 +171,7 @@ type Identity struct {
 
 // WhoAmI returns the identity and permissions of the client's credential.
 func (c *Client) WhoAmI(ctx context.Context) (*Identity, error) {
-	response, err := readAgain(ctx, c, &flotillav1.WhoAmIRequest{}, c.auth.WhoAmI)
+	response, err := readWithRetry(ctx, c, &flotillav1.WhoAmIRequest{}, c.auth.WhoAmI)
 	if err != nil {
 		return nil, err
 	}

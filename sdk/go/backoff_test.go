@@ -15,7 +15,7 @@ func TestFailedWorkRestsLongerAndComesBackApart(t *testing.T) {
 	} {
 		least, most := time.Hour, time.Duration(0)
 		for range 1000 {
-			pause := backoffOfWork(failures)
+			pause := handlerBackoff(failures)
 			least, most = min(least, pause), max(most, pause)
 		}
 		require.GreaterOrEqual(t, least, about*3/4, failures)

@@ -38,7 +38,7 @@ const connectsMax = 3
 
 // Transport returns a load-balancing Transport.
 func (r *Registry) Transport(opts *TransportOptions) *Transport {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	t := &Transport{services: r.Cache(), opts: *opts}
 	if t.opts.Base == nil {
 		t.opts.Base = http.DefaultTransport
@@ -66,12 +66,12 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		base = t.secure.to(service)
 	}
 	for tries := 1; ; tries++ {
-		place := Pick(instances, t.opts.Zone)
-		if place < 0 {
+		index := Pick(instances, t.opts.Zone)
+		if index < 0 {
 			closeBody(req)
 			return nil, fmt.Errorf("flotilla: service %q has no healthy instances", service)
 		}
-		response, err := base.RoundTrip(to(&instances[place], req))
+		response, err := base.RoundTrip(to(&instances[index], req))
 		if err == nil || tries == connectsMax || len(instances) == 1 || !neverConnected(err) {
 			return response, err
 		}
@@ -80,7 +80,7 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 		req = again
-		instances = append(instances[:place:place], instances[place+1:]...)
+		instances = append(instances[:index:index], instances[index+1:]...)
 	}
 }
 

@@ -40,12 +40,12 @@ type claimOptions struct {
 
 // claimOps contains the requests for a lock or election. join and await report whether the caller must keep
 // waiting. id is the request ID. A join is deferrable if the caller would have to wait anyway.
-type line struct {
-	join  func(ctx context.Context, id string, lease int64, patiently bool) (token uint64, waiting bool, err error)
+type claimOps struct {
+	join  func(ctx context.Context, id string, lease int64, deferrable bool) (token uint64, waiting bool, err error)
 	await func(ctx context.Context, token uint64, wait time.Duration) (waiting bool, err error)
-	// question builds the request for the wait stream, either for acquiring or for losing the claim.
-	question func(token uint64, untilLost bool) (*anypb.Any, error)
-	leave    func(ctx context.Context, id string, token uint64) error
+	// waitRequest builds the request for the wait stream, either for acquiring or for losing the claim.
+	waitRequest func(token uint64, untilLost bool) (*anypb.Any, error)
+	leave       func(ctx context.Context, id string, token uint64) error
 }
 
 // A claim is a lock or leadership that the client holds or is waiting for.
@@ -53,7 +53,7 @@ type claim struct {
 	client *Client
 	leases *Leases
 	name   string
-	line   line
+	ops    claimOps
 	// waits is true if acquiring blocks until the context is done, even during outages.
 	waits bool
 	opts  claimOptions
@@ -77,18 +77,18 @@ type claim struct {
 // own reports whether the claim has a dedicated lease, which is revoked with it.
 func (c *claim) own() bool { return c.opts.lease == nil }
 
-// placeLostError means that a position in the wait queue was lost because its lease expired.
-type placeLostError struct{ error }
+// positionLostError means that a position in the wait queue was lost because its lease expired.
+type positionLostError struct{ error }
 
 // claim joins a wait queue and blocks until the claim is held. On failure, it leaves the queue.
-func (c *Client) claim(ctx context.Context, leases *Leases, name string, opts claimOptions, waits bool, l line) (*claim, error) {
+func (c *Client) claim(ctx context.Context, leases *Leases, name string, opts claimOptions, waits bool, l claimOps) (*claim, error) {
 	if err := opts.complete(); err != nil {
 		return nil, err
 	}
-	c.streamsTo(c.endpoints.present()) // probe now, so the result is ready for the first wait
-	taken := &claim{client: c, leases: leases, name: name, line: l, waits: waits, opts: opts, held: newHolding()}
+	c.streamsTo(c.endpoints.current()) // probe now, so the result is ready for the first wait
+	taken := &claim{client: c, leases: leases, name: name, ops: l, waits: waits, opts: opts, held: newHolding()}
 	for n := 1; ; n++ {
-		err := taken.stand(ctx)
+		err := taken.attempt(ctx)
 		if err == nil {
 			taken.since = time.Now()
 			taken.forget = taken.lease.held.onEnd(taken.held.end)
@@ -96,7 +96,7 @@ func (c *Client) claim(ctx context.Context, leases *Leases, name string, opts cl
 			return taken, nil
 		}
 		taken.giveUp(ctx, err)
-		lost, again := errors.AsType[placeLostError](err)
+		lost, again := errors.AsType[positionLostError](err)
 		switch {
 		case !again:
 			return nil, c.stopped(ctx, err)
@@ -139,11 +139,11 @@ func (k *KV) operate(ctx context.Context, request, response proto.Message) error
 	if err != nil {
 		return err
 	}
-	answer, err := k.operatePacked(ctx, packed)
+	reply, err := k.operatePacked(ctx, packed)
 	if err != nil || response == nil {
 		return err
 	}
-	return answer.UnmarshalTo(response)
+	return reply.UnmarshalTo(response)
 }
 
 func (k *KV) operatePacked(ctx context.Context, request *anypb.Any) (*anypb.Any, error) {
@@ -152,11 +152,11 @@ func (k *KV) operatePacked(ctx context.Context, request *anypb.Any) (*anypb.Any,
 	return result.GetCall(), err
 }
 
-// stand makes one attempt to acquire the claim. It returns a placeLostError if the caller can rejoin.
-func (c *claim) stand(ctx context.Context) error {
+// attempt makes one attempt to acquire the claim. It returns a positionLostError if the caller can rejoin.
+func (c *claim) attempt(ctx context.Context) error {
 	c.token, c.joinID, c.leaveID, c.lease = 0, c.client.ids.next(), c.client.ids.next(), c.opts.lease
 	if c.own() {
-		err := c.outlast(ctx, func(ctx context.Context) error {
+		err := c.withRetries(ctx, func(ctx context.Context) error {
 			lease, err := c.leases.grantAndHold(ctx, c.opts.ttl, c.opts.notice, nil)
 			if err == nil {
 				c.lease = lease
@@ -166,23 +166,23 @@ func (c *claim) stand(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		c.client.keeper.await(c.lease)
+		c.client.renewer.await(c.lease)
 	}
 	leased, cancel := c.lease.Context(ctx)
 	defer cancel()
 	err := c.get(leased)
 	if err == nil && c.own() {
-		err = c.makeSure(leased)
+		err = c.confirmLease(leased)
 	}
 	switch {
 	case err == nil:
 		return nil
 	case c.lease.Err() != nil: // losing the lease canceled the wait
-		return c.placeLost(c.lease.Err())
+		return c.positionLost(c.lease.Err())
 	case errors.Is(err, ErrLeaseNotFound): // the renewer has not noticed yet
-		return c.placeLost(err)
+		return c.positionLost(err)
 	case c.token != 0 && errors.Is(err, ErrFencingTokenStale): // the lease may have expired
-		return c.putOut(ctx, leaseLost(c.lease.ID(), "lost its position in the wait queue", err))
+		return c.checkRemoved(ctx, leaseLost(c.lease.ID(), "lost its position in the wait queue", err))
 	case c.token != 0 && ctx.Err() != nil:
 		return stillHeld(c.name, ctx.Err())
 	default:
@@ -190,23 +190,23 @@ func (c *claim) stand(ctx context.Context) error {
 	}
 }
 
-// placeLost marks an error as recoverable by rejoining, unless the caller supplied the lease.
-func (c *claim) placeLost(why error) error {
+// positionLost marks an error as recoverable by rejoining, unless the caller supplied the lease.
+func (c *claim) positionLost(why error) error {
 	if !c.own() {
 		return why
 	}
-	return placeLostError{why}
+	return positionLostError{why}
 }
 
-// putOut checks whether a position was lost because its lease expired. Otherwise, an administrator removed the
+// checkRemoved checks whether a position was lost because its lease expired. Otherwise, an administrator removed the
 // waiter, and it must not rejoin.
-func (c *claim) putOut(ctx context.Context, why error) error {
-	err := c.outlast(ctx, func(ctx context.Context) error {
+func (c *claim) checkRemoved(ctx context.Context, why error) error {
+	err := c.withRetries(ctx, func(ctx context.Context) error {
 		_, err := c.leases.Get(ctx, c.lease.ID(), nil)
 		return err
 	})
 	if errors.Is(err, ErrLeaseNotFound) {
-		return c.placeLost(why)
+		return c.positionLost(why)
 	}
 	return why
 }
@@ -220,31 +220,31 @@ func (c *claim) get(ctx context.Context) error {
 		joining = limited
 	}
 	var waiting bool
-	name := lineName{c.leases.namespace, c.name}
-	patiently := c.waits && c.client.inLine.has(name)
-	err := c.outlast(joining, func(ctx context.Context) (err error) {
-		c.token, waiting, err = c.line.join(ctx, c.joinID, c.lease.ID(), patiently)
+	name := lockName{c.leases.namespace, c.name}
+	deferrable := c.waits && c.client.waiterCounts.has(name)
+	err := c.withRetries(joining, func(ctx context.Context) (err error) {
+		c.token, waiting, err = c.ops.join(ctx, c.joinID, c.lease.ID(), deferrable)
 		return err
 	})
 	if err != nil && ctx.Err() == nil && joining.Err() != nil {
-		return c.placeLost(err) // the join may have succeeded, but its token is lost
+		return c.positionLost(err) // the join may have succeeded, but its token is lost
 	}
 	if err == nil {
 		c.opts.again = true
 	}
 	if err == nil && waiting {
-		defer c.client.inLine.enter(name)()
+		defer c.client.waiterCounts.enter(name)()
 	}
-	lasts := c.client.newLasting(true)
-	defer lasts.over()
+	loop := c.client.newRetryLoop(true)
+	defer loop.finish()
 	wait := awaitFor // 0 after an error, to detect recovery immediately
 	for err == nil && waiting {
 		if wait != 0 {
 			err = c.awaitOnStream(ctx)
 		}
 		if wait == 0 || errors.Is(err, errNoStream) {
-			err = c.client.persist(ctx, awaitMax, lasts, func(ctx context.Context) (err error) {
-				if waiting, err = c.line.await(ctx, c.token, wait); err != nil {
+			err = c.client.persist(ctx, awaitMax, loop, func(ctx context.Context) (err error) {
+				if waiting, err = c.ops.await(ctx, c.token, wait); err != nil {
 					wait = 0
 					return err
 				}
@@ -256,30 +256,30 @@ func (c *claim) get(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		if pause, again := lasts.goesOn(err); again && c.client.rest(ctx, pause) {
+		if pause, again := loop.shouldRetry(err); again && c.client.backOff(ctx, pause) {
 			err, wait = nil, 0 // the position is still valid
 		}
 	}
 	return err
 }
 
-// outlast calls do. For a blocking claim, it retries through outages.
-func (c *claim) outlast(ctx context.Context, do func(context.Context) error) error {
+// withRetries calls do. For a blocking claim, it retries through outages.
+func (c *claim) withRetries(ctx context.Context, do func(context.Context) error) error {
 	if !c.waits {
 		return do(ctx)
 	}
-	return c.client.persist(ctx, c.client.cfg.Timeout, c.client.newLasting(c.opts.again), do)
+	return c.client.persist(ctx, c.client.cfg.Timeout, c.client.newRetryLoop(c.opts.again), do)
 }
 
-// makeSure confirms that the lease is alive after a wait that may have spanned an outage. From then on, the
+// confirmLease confirms that the lease is alive after a wait that may have spanned an outage. From then on, the
 // holder is notified of a loss in time.
-func (c *claim) makeSure(ctx context.Context) error {
-	for !c.client.keeper.hold(c.lease) {
-		err := c.outlast(ctx, func(ctx context.Context) error {
+func (c *claim) confirmLease(ctx context.Context) error {
+	for !c.client.renewer.hold(c.lease) {
+		err := c.withRetries(ctx, func(ctx context.Context) error {
 			asked := time.Now()
 			ttls, err := c.leases.KeepAlive(ctx, c.lease.ID())
 			if err == nil {
-				c.client.keeper.renewed(c.lease, asked, ttls[0])
+				c.client.renewer.renewed(c.lease, asked, ttls[0])
 			}
 			return err
 		})
@@ -291,11 +291,11 @@ func (c *claim) makeSure(ctx context.Context) error {
 }
 
 func (c *claim) awaitOnStream(ctx context.Context) error {
-	question, err := c.line.question(c.token, false)
+	waitRequest, err := c.ops.waitRequest(c.token, false)
 	if err != nil {
 		return err
 	}
-	_, err = c.client.waits.await(ctx, question)
+	_, err = c.client.waits.await(ctx, waitRequest)
 	return err
 }
 
@@ -318,7 +318,7 @@ func (c *claim) giveUp(ctx context.Context, why error) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveMax)
 	defer cancel()
-	_, lost := errors.AsType[placeLostError](why)
+	_, lost := errors.AsType[positionLostError](why)
 	switch {
 	case lost:
 		c.lease.Release() // if it still exists, it will expire
@@ -342,9 +342,9 @@ func (c *claim) release(ctx context.Context) error {
 	}
 	lost := c.held.over()
 	c.held.end(nil)
-	if until, ok := c.keepsOut(); ok && !lost {
+	if until, ok := c.minHoldUntil(); ok && !lost {
 		c.left = true
-		return c.runOut(ctx, until)
+		return c.releaseAt(ctx, until)
 	}
 	err := c.leave(ctx)
 	c.left = err == nil
@@ -359,17 +359,17 @@ func (c *claim) release(ctx context.Context) error {
 		leased, cancel := c.lease.Context(context.WithoutCancel(ctx))
 		go func() {
 			defer cancel()
-			_ = c.client.persist(leased, c.client.cfg.Timeout, c.client.newLasting(true), c.leave) // retried until the lease ends
+			_ = c.client.persist(leased, c.client.cfg.Timeout, c.client.newRetryLoop(true), c.leave) // retried until the lease ends
 		}()
 	}
 	if errors.Is(err, ErrFencingTokenStale) || errors.Is(err, ErrLeaseNotFound) {
-		return c.taken(err)
+		return c.lostError(err)
 	}
 	return err
 }
 
-// taken returns the error for a claim that was lost without being released.
-func (c *claim) taken(why error) error {
+// lostError returns the error for a claim that was lost without being released.
+func (c *claim) lostError(why error) error {
 	return leaseLost(c.lease.ID(), "no longer holds the lock", why)
 }
 
@@ -395,11 +395,11 @@ func (c *claim) leave(ctx context.Context) error {
 	token := c.token
 	if token == 0 {
 		var err error
-		if token, _, err = c.line.join(ctx, c.joinID, c.lease.ID(), false); err != nil {
+		if token, _, err = c.ops.join(ctx, c.joinID, c.lease.ID(), false); err != nil {
 			return err
 		}
 	}
-	return c.line.leave(ctx, c.leaveID, token)
+	return c.ops.leave(ctx, c.leaveID, token)
 }
 
 // fence returns the claim's fence.

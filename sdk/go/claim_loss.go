@@ -34,7 +34,7 @@ func (c *claim) awaitLoss() {
 			asked := time.Now()
 			pause, err := c.askForLoss(ctx, n)
 			if errors.Is(err, ErrFencingTokenStale) {
-				c.gone(c.taken(err))
+				c.gone(c.lostError(err))
 				return
 			}
 			if time.Since(asked) > awaitFor {
@@ -51,15 +51,15 @@ func (c *claim) awaitLoss() {
 // askForLoss returns ErrFencingTokenStale once the claim is lost. Otherwise, it returns the delay after attempt
 // n.
 func (c *claim) askForLoss(ctx context.Context, n int) (pause time.Duration, err error) {
-	question, err := c.line.question(c.token, true)
+	waitRequest, err := c.ops.waitRequest(c.token, true)
 	if err != nil {
 		return lossPauseMax, err
 	}
-	_, err = c.client.waits.ask(ctx, question)
+	_, err = c.client.waits.ask(ctx, waitRequest)
 	after, again := retryable(err)
 	switch {
 	case errors.Is(err, errNoStream): // poll at the lease renewal interval instead
-		_, err = (&KV{client: c.client, namespace: c.leases.namespace}).operatePacked(ctx, question)
+		_, err = (&KV{client: c.client, namespace: c.leases.namespace}).operatePacked(ctx, waitRequest)
 		return c.lease.TTL() / 3, err
 	case again, errors.Is(err, errStreamUnknown):
 		bound := min(lossAfter<<min(n, 10), lossPauseMax)

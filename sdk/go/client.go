@@ -15,30 +15,30 @@ import (
 
 // A Client accesses Flotilla on behalf of one tenant. It is safe for concurrent use.
 type Client struct {
-	cfg       Config
-	endpoints *endpoints
-	health    *health
-	kv        flotillav1connect.KVServiceClient
-	leases    flotillav1connect.LeaseServiceClient
-	locks     flotillav1connect.LockServiceClient
-	elections flotillav1connect.ElectionServiceClient
-	queues    flotillav1connect.QueueServiceClient
-	schedules flotillav1connect.ScheduleServiceClient
-	services  flotillav1connect.RegistryServiceClient
-	configs   flotillav1connect.ConfigServiceClient
-	groups    flotillav1connect.WorkGroupServiceClient
-	watches   flotillav1connect.WatchServiceClient
-	tenants   flotillav1connect.TenantServiceClient
-	auth      flotillav1connect.AuthServiceClient
-	waiting   flotillav1connect.WaitServiceClient
-	pipelines []*pipeline // one per endpoint
-	keeper    *keeper
-	waits     *waits
-	inLine    inLine
-	budget    retryBudget
-	ids       requestIDs
-	closing   sync.Once
-	closed    chan struct{} // stops watches
+	cfg          Config
+	endpoints    *endpoints
+	health       *health
+	kv           flotillav1connect.KVServiceClient
+	leases       flotillav1connect.LeaseServiceClient
+	locks        flotillav1connect.LockServiceClient
+	elections    flotillav1connect.ElectionServiceClient
+	queues       flotillav1connect.QueueServiceClient
+	schedules    flotillav1connect.ScheduleServiceClient
+	services     flotillav1connect.RegistryServiceClient
+	configs      flotillav1connect.ConfigServiceClient
+	groups       flotillav1connect.WorkGroupServiceClient
+	watches      flotillav1connect.WatchServiceClient
+	tenants      flotillav1connect.TenantServiceClient
+	auth         flotillav1connect.AuthServiceClient
+	waiting      flotillav1connect.WaitServiceClient
+	pipelines    []*pipeline // one per endpoint
+	renewer      *leaseRenewer
+	waits        *waits
+	waiterCounts waiterCounts
+	budget       retryBudget
+	ids          requestIDs
+	closing      sync.Once
+	closed       chan struct{} // stops watches
 }
 
 // New creates a client, which connects on its first call.
@@ -56,7 +56,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	base := cfg.endpoints()[0]
 	all := newEndpoints(cfg.HTTPClient, cfg.endpoints())
-	cfg = Config(cfg.shown()) // keep no printable copy of the secrets
+	cfg = Config(cfg.redact()) // keep no printable copy of the secrets
 	c := &Client{
 		cfg:       cfg,
 		endpoints: all,
@@ -76,20 +76,20 @@ func New(cfg Config) (*Client, error) {
 		ids:       newRequestIDs(),
 		closed:    make(chan struct{}),
 	}
-	c.health = newHealth(cfg.OnStateChange, c.ask, c.closed)
+	c.health = newHealth(cfg.OnStateChange, c.probe, c.closed)
 	all.health = c.health
 	c.budget.init()
-	for place := range all.urls {
-		kv := flotillav1connect.NewKVServiceClient(endpoint{all, place}, base, options...)
-		c.pipelines = append(c.pipelines, newPipeline(kv, &all.support[place], all.learn))
+	for index := range all.urls {
+		kv := flotillav1connect.NewKVServiceClient(endpoint{all, index}, base, options...)
+		c.pipelines = append(c.pipelines, newPipeline(kv, &all.support[index], all.learn))
 	}
-	c.keeper = newKeeper(c.openRenewals)
+	c.renewer = newLeaseRenewer(c.openRenewals)
 	c.waits = &waits{open: c.openWaits, tracing: c.cfg.Tracing}
 	return c, nil
 }
 
-// ask sends an empty operation to check that the server accepts this client.
-func (c *Client) ask(ctx context.Context) error {
+// probe sends an empty operation to check that the server accepts this client.
+func (c *Client) probe(ctx context.Context) error {
 	if _, err := c.kv.Batch(ctx, &flotillav1.BatchRequest{Operations: []*flotillav1.Operation{{}}}); err != nil {
 		return fromConnect(err)
 	}
@@ -99,7 +99,7 @@ func (c *Client) ask(ctx context.Context) error {
 // Close closes the client's connections. Pending calls and watches fail, and leases are no longer renewed.
 func (c *Client) Close() error {
 	c.closing.Do(func() { close(c.closed) })
-	c.keeper.close()
+	c.renewer.close()
 	c.waits.close()
 	for _, p := range c.pipelines {
 		p.close()

@@ -102,8 +102,8 @@ func (c Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// orNone returns opts, or zero options if opts is nil.
-func orNone[T any](opts *T) *T {
+// orZero returns opts, or zero options if opts is nil.
+func orZero[T any](opts *T) *T {
 	if opts == nil {
 		return new(T)
 	}

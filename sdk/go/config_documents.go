@@ -122,7 +122,7 @@ type PublishOptions struct {
 }
 
 func publishRequest(name string, body []byte, opts *PublishOptions) *flotillav1.PublishConfigRequest {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	return &flotillav1.PublishConfigRequest{
 		Name: name, Body: body, ContentType: opts.ContentType, Comment: opts.Comment, ExpectedVersion: opts.Expected, Schema: opts.Schema,
 		Rollout: opts.Rollout.proto(), ReplacesRollout: opts.ReplacesRollout, Promote: opts.Promote, Fence: opts.Fence.proto(), RequestId: opts.RequestID,
@@ -141,7 +141,7 @@ func (c *Configs) PublishWithWarnings(ctx context.Context, name string, body []b
 	req := publishRequest(name, body, opts)
 	req.Namespace = c.namespace
 	req.RequestId = c.client.ids.or(req.GetRequestId())
-	response, err := tryAgain(ctx, c.client, req, c.client.configs.PublishConfig)
+	response, err := callWithRetry(ctx, c.client, req, c.client.configs.PublishConfig)
 	return response.GetVersion(), response.GetWarnings(), err
 }
 
@@ -161,7 +161,7 @@ type ConfigInfo struct {
 
 // Get returns a version and its document's state, or ErrConfigNotFound. Pass 0 for the current version.
 func (c *Configs) Get(ctx context.Context, name string, version uint64) (*ConfigVersion, *ConfigInfo, error) {
-	response, err := readAgain(ctx, c.client, &flotillav1.GetConfigRequest{Namespace: c.namespace, Name: name, Version: version}, c.client.configs.GetConfig)
+	response, err := readWithRetry(ctx, c.client, &flotillav1.GetConfigRequest{Namespace: c.namespace, Name: name, Version: version}, c.client.configs.GetConfig)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -195,14 +195,14 @@ type ServeOptions struct {
 // is done. Documents published in one transaction change together. Missing documents are omitted. Iteration
 // stops after an error. See the package documentation for which errors are retried.
 func (c *Configs) Observe(ctx context.Context, names []string, opts *ServeOptions) iter.Seq2[map[string]*ConfigVersion, error] {
-	return c.observe(ctx, names, opts, c.client.newLasting(false))
+	return c.observe(ctx, names, opts, c.client.newRetryLoop(false))
 }
 
-func (c *Configs) observe(ctx context.Context, names []string, opts *ServeOptions, lasts *lasting) iter.Seq2[map[string]*ConfigVersion, error] {
-	opts = orNone(opts)
+func (c *Configs) observe(ctx context.Context, names []string, opts *ServeOptions, loop *retryLoop) iter.Seq2[map[string]*ConfigVersion, error] {
+	opts = orZero(opts)
 	return func(yield func(map[string]*ConfigVersion, error) bool) {
 		served, serials, first := make(map[string]*ConfigVersion), []uint64(nil), true
-		err := follow(ctx, c.client, lasts, func(wait *durationpb.Duration) *flotillav1.FetchConfigsRequest {
+		err := follow(ctx, c.client, loop, func(wait *durationpb.Duration) *flotillav1.FetchConfigsRequest {
 			return &flotillav1.FetchConfigsRequest{
 				Namespace: c.namespace, Names: names, Subject: opts.Subject, Labels: opts.Labels, KnownSerials: serials, Wait: wait,
 			}
@@ -234,7 +234,7 @@ func (c *Configs) observe(ctx context.Context, names []string, opts *ServeOption
 func (c *Configs) List(ctx context.Context, prefix string) iter.Seq2[*ConfigInfo, error] {
 	return list(func(after *flotillav1.ConfigInfo) (*flotillav1.ListConfigsResponse, error) {
 		req := &flotillav1.ListConfigsRequest{Namespace: c.namespace, Prefix: prefix, After: after.GetName()}
-		return readAgain(ctx, c.client, req, c.client.configs.ListConfigs)
+		return readWithRetry(ctx, c.client, req, c.client.configs.ListConfigs)
 	}, (*flotillav1.ListConfigsResponse).GetConfigs, func(one *flotillav1.ConfigInfo) *ConfigInfo {
 		return &ConfigInfo{Name: one.GetName(), Newest: one.GetNewestVersion(), Current: one.GetCurrentVersion(), Rollout: rolloutOf(one.GetRollout())}
 	})
@@ -244,7 +244,7 @@ func (c *Configs) List(ctx context.Context, prefix string) iter.Seq2[*ConfigInfo
 func (c *Configs) History(ctx context.Context, name string) iter.Seq2[*ConfigVersion, error] {
 	return list(func(before *flotillav1.ConfigDocument) (*flotillav1.ListConfigVersionsResponse, error) {
 		req := &flotillav1.ListConfigVersionsRequest{Namespace: c.namespace, Name: name, Before: before.GetVersion()}
-		return readAgain(ctx, c.client, req, c.client.configs.ListConfigVersions)
+		return readWithRetry(ctx, c.client, req, c.client.configs.ListConfigVersions)
 	}, (*flotillav1.ListConfigVersionsResponse).GetVersions, configVersion)
 }
 
@@ -252,27 +252,27 @@ func (c *Configs) History(ctx context.Context, name string) iter.Seq2[*ConfigVer
 // uses the version before to.
 func (c *Configs) Diff(ctx context.Context, name string, from, to uint64) (string, error) {
 	req := &flotillav1.DiffConfigRequest{Namespace: c.namespace, Name: name, From: from, To: to}
-	response, err := readAgain(ctx, c.client, req, c.client.configs.DiffConfig)
+	response, err := readWithRetry(ctx, c.client, req, c.client.configs.DiffConfig)
 	return response.GetDiff(), err
 }
 
 // Rollback republishes an earlier version and returns the new version number. It uses only the Expected,
 // ReplacesRollout, Promote, Comment, Fence and RequestID options.
 func (c *Configs) Rollback(ctx context.Context, name string, version uint64, opts *PublishOptions) (uint64, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	req := &flotillav1.RollbackConfigRequest{
 		Namespace: c.namespace, RequestId: opts.RequestID, Name: name, Version: version, ExpectedVersion: opts.Expected,
 		Comment: opts.Comment, ReplacesRollout: opts.ReplacesRollout, Promote: opts.Promote, Fence: opts.Fence.proto(),
 	}
 	req.RequestId = c.client.ids.or(req.GetRequestId())
-	response, err := tryAgain(ctx, c.client, req, c.client.configs.RollbackConfig)
+	response, err := callWithRetry(ctx, c.client, req, c.client.configs.RollbackConfig)
 	return response.GetVersion(), err
 }
 
 // SetRollout changes which clients receive the version that is being rolled out.
 func (c *Configs) SetRollout(ctx context.Context, name string, rollout Rollout) error {
 	req := &flotillav1.SetRolloutRequest{Namespace: c.namespace, RequestId: c.client.ids.next(), Name: name, Rollout: rollout.proto()}
-	_, err := tryAgain(ctx, c.client, req, c.client.configs.SetRollout)
+	_, err := callWithRetry(ctx, c.client, req, c.client.configs.SetRollout)
 	return err
 }
 
@@ -288,13 +288,13 @@ func (c *Configs) Abort(ctx context.Context, name string, version uint64) error 
 
 func (c *Configs) endRollout(ctx context.Context, name string, version uint64, promote bool) error {
 	req := &flotillav1.EndRolloutRequest{Namespace: c.namespace, RequestId: c.client.ids.next(), Name: name, Version: version, Promote: promote}
-	_, err := tryAgain(ctx, c.client, req, c.client.configs.EndRollout)
+	_, err := callWithRetry(ctx, c.client, req, c.client.configs.EndRollout)
 	return err
 }
 
 // Delete deletes a document and all its versions, and reports whether it existed.
 func (c *Configs) Delete(ctx context.Context, name string) (bool, error) {
 	req := &flotillav1.DeleteConfigRequest{Namespace: c.namespace, RequestId: c.client.ids.next(), Name: name}
-	response, err := tryAgain(ctx, c.client, req, c.client.configs.DeleteConfig)
+	response, err := callWithRetry(ctx, c.client, req, c.client.configs.DeleteConfig)
 	return response.GetDeleted(), err
 }

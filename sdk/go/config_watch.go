@@ -56,14 +56,14 @@ type WatchConfigOptions[T any] struct {
 // The initial value is the newest valid version. If there is none, or the server is unavailable for StartWait,
 // it is the saved version or else Default. Watch fails only if none of these exists, or the name is invalid.
 func Watch[T any](ctx context.Context, configs *Configs, name string, opts *WatchConfigOptions[T]) (*Watched[T], error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	watching, cancel := context.WithCancel(context.WithoutCancel(ctx)) //nolint:gosec // Close calls it
 	w := &Watched[T]{name: name, opts: *opts, cancel: cancel, changed: make(chan struct{}), first: make(chan error, 1)}
 	saved := w.load()
-	answers := saved || opts.Default != nil
-	w.done.Go(func() { w.run(watching, configs, configs.client.newLasting(answers)) })
+	hasFallback := saved || opts.Default != nil
+	w.done.Go(func() { w.run(watching, configs, configs.client.newRetryLoop(hasFallback)) })
 	var late <-chan time.Time
-	if answers {
+	if hasFallback {
 		timer := time.NewTimer(cmp.Or(opts.StartWait, startWaitDefault))
 		defer timer.Stop()
 		late = timer.C
@@ -75,7 +75,7 @@ func Watch[T any](ctx context.Context, configs *Configs, name string, opts *Watc
 	case <-ctx.Done():
 		err = context.Cause(ctx)
 	}
-	if err != nil && (!answers || errors.Is(err, ErrInvalid)) {
+	if err != nil && (!hasFallback || errors.Is(err, ErrInvalid)) {
 		w.Close()
 		return nil, fmt.Errorf("watch the configuration document %q: %w", name, err)
 	}
@@ -91,14 +91,14 @@ type Watched[T any] struct {
 	done   sync.WaitGroup
 	first  chan error // receives the outcome of the first response
 
-	taking  sync.Mutex // serializes updates
-	mu      sync.Mutex
-	begun   bool // a value has been set
-	value   T
-	version uint64
-	stale   bool
-	err     error
-	changed chan struct{} // closed on the next change
+	updating sync.Mutex // serializes updates
+	mu       sync.Mutex
+	begun    bool // a value has been set
+	value    T
+	version  uint64
+	stale    bool
+	err      error
+	changed  chan struct{} // closed on the next change
 }
 
 // Value returns the latest valid value.
@@ -144,8 +144,8 @@ func (w *Watched[T]) Close() {
 
 // start applies the default if there is no value yet.
 func (w *Watched[T]) start() {
-	w.taking.Lock()
-	defer w.taking.Unlock()
+	w.updating.Lock()
+	defer w.updating.Unlock()
 	if !w.has() {
 		w.set(*w.opts.Default, 0, true)
 	}
@@ -158,14 +158,14 @@ func (w *Watched[T]) has() bool {
 	return w.begun
 }
 
-func (w *Watched[T]) run(ctx context.Context, configs *Configs, lasts *lasting) {
-	told := func(err error) {
+func (w *Watched[T]) run(ctx context.Context, configs *Configs, loop *retryLoop) {
+	report := func(err error) {
 		select {
 		case w.first <- err:
 		default: // only the first outcome matters
 		}
 	}
-	for served, err := range configs.observe(ctx, []string{w.name}, &w.opts.ServeOptions, lasts) {
+	for served, err := range configs.observe(ctx, []string{w.name}, &w.opts.ServeOptions, loop) {
 		if ctx.Err() != nil {
 			return
 		}
@@ -184,7 +184,7 @@ func (w *Watched[T]) run(ctx context.Context, configs *Configs, lasts *lasting) 
 		if w.confirmed() {
 			err = nil // an earlier version is valid
 		}
-		told(err)
+		report(err)
 	}
 }
 
@@ -198,7 +198,7 @@ func (w *Watched[T]) confirmed() bool {
 // goBack applies the newest valid version before from, if there is one.
 func (w *Watched[T]) goBack(ctx context.Context, configs *Configs, from uint64) {
 	c := configs.client
-	_ = c.persist(ctx, time.Minute, c.newLasting(false), func(ctx context.Context) error {
+	_ = c.persist(ctx, time.Minute, c.newRetryLoop(false), func(ctx context.Context) error {
 		tries := 0
 		for info, err := range configs.History(ctx, w.name) {
 			if err != nil {
@@ -225,8 +225,8 @@ func (w *Watched[T]) goBack(ctx context.Context, configs *Configs, from uint64) 
 
 // take decodes, validates and applies a version. A nil version means that the document does not exist.
 func (w *Watched[T]) take(version *ConfigVersion, stale bool) error {
-	w.taking.Lock()
-	defer w.taking.Unlock()
+	w.updating.Lock()
+	defer w.updating.Unlock()
 	var value T
 	var number uint64
 	switch {

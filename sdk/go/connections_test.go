@@ -228,7 +228,7 @@ func TestDroppedConnectionsAreReplaced(t *testing.T) {
 				n, c := newPipeNetwork(t, func(http.ResponseWriter, *http.Request) { <-time.After(time.Second) }, nil, nil)
 				if tt.http1 {
 					s := new(server)
-					s.becomesOld()
+					s.markHTTP1()
 					c.servers.Store("http://localhost", s)
 				}
 				call := func() error {

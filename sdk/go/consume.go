@@ -40,7 +40,7 @@ func (o *ConsumeOptions) withDefaults() ConsumeOptions {
 	c.Concurrency = cmp.Or(max(0, c.Concurrency), 10)
 	c.Grace = cmp.Or(c.Grace, 30*time.Second)
 	if c.Backoff == nil {
-		c.Backoff = backoffOfWork
+		c.Backoff = handlerBackoff
 	}
 	if c.OnError == nil {
 		c.OnError = func(*Message, error) {}
@@ -48,8 +48,8 @@ func (o *ConsumeOptions) withDefaults() ConsumeOptions {
 	return c
 }
 
-// backoffOfWork returns the default retry delay after the nth failure.
-func backoffOfWork(n int) time.Duration {
+// handlerBackoff returns the default retry delay after the nth failure.
+func handlerBackoff(n int) time.Duration {
 	pause := min(time.Second<<min(max(n-1, 0), 10), 5*time.Minute)
 	return pause*3/4 + jitter(pause/2)
 }
@@ -130,8 +130,8 @@ type consumer struct {
 	handlers sync.WaitGroup
 	// received is true once a receive has succeeded.
 	received atomic.Bool
-	// lasts has one retry loop per receiver.
-	lasts [receivers]lasting
+	// loop has one retry loop per receiver.
+	loop [receivers]retryLoop
 	// own caches the queue's visibility timeout, and asked is when it was last fetched, in Unix nanoseconds.
 	own, asked atomic.Int64
 	background sync.WaitGroup
@@ -158,10 +158,10 @@ func (c *consumer) receiveAll(ctx context.Context) error {
 	var all sync.WaitGroup
 	errs := make([]error, receivers)
 	for i := range errs {
-		c.lasts[i] = lasting{worked: &c.received, health: c.queue.client.health}
+		c.loop[i] = retryLoop{worked: &c.received, health: c.queue.client.health}
 		all.Go(func() {
 			defer stop()
-			errs[i] = c.receive(ctx, &c.lasts[i])
+			errs[i] = c.receive(ctx, &c.loop[i])
 		})
 	}
 	all.Wait()
@@ -169,8 +169,8 @@ func (c *consumer) receiveAll(ctx context.Context) error {
 }
 
 // receive receives messages until ctx is done or a fatal error occurs.
-func (c *consumer) receive(ctx context.Context, lasts *lasting) error {
-	defer lasts.over()
+func (c *consumer) receive(ctx context.Context, loop *retryLoop) error {
+	defer loop.finish()
 	for {
 		free := c.takeSlots(ctx)
 		if free == 0 {
@@ -187,14 +187,14 @@ func (c *consumer) receive(ctx context.Context, lasts *lasting) error {
 			return nil // normal shutdown
 		}
 		if err == nil {
-			lasts.works()
+			loop.succeeded()
 			continue
 		}
-		after, again := lasts.goesOn(err)
+		after, again := loop.shouldRetry(err)
 		if !again {
 			return err
 		}
-		c.queue.client.rest(ctx, after)
+		c.queue.client.backOff(ctx, after)
 	}
 }
 
@@ -205,8 +205,8 @@ func (c *consumer) receiveSome(ctx context.Context, most int) ([]*Message, error
 		messages, err := c.queue.TryReceive(c.working, &ReceiveOptions{Max: most, Visibility: c.visibility()})
 		if err == nil {
 			c.received.Store(true)
-			for i := range c.lasts { // on an empty queue, this receiver holds all slots and the others are blocked
-				c.queue.client.health.works(&c.lasts[i])
+			for i := range c.loop { // on an empty queue, this receiver holds all slots and the others are blocked
+				c.queue.client.health.works(&c.loop[i])
 			}
 		}
 		if err != nil || len(messages) > 0 || ctx.Err() != nil {
@@ -240,7 +240,7 @@ func (c *consumer) begin(ctx context.Context, m *Message) {
 		free := sync.OnceFunc(func() { <-c.slots })
 		defer free()
 		if ctx.Err() != nil {
-			c.giveBack(ctx, c.working, m, NackOptions{Untried: true}, NackOptions{Untried: true})
+			c.nack(ctx, c.working, m, NackOptions{Untried: true}, NackOptions{Untried: true})
 			return
 		}
 		working, lose := context.WithCancelCause(c.working)
@@ -275,21 +275,21 @@ func (c *consumer) begin(ctx context.Context, m *Message) {
 			explained = NackOptions{DeadLetter: true}
 		}
 		explained.Reason = err.Error()
-		c.giveBack(ctx, context.WithoutCancel(working), m, explained, back)
+		c.nack(ctx, context.WithoutCancel(working), m, explained, back)
 	})
 }
 
 // settleSlack allows for the server starting the visibility timeout later than the client.
 const settleSlack = 10 * time.Second
 
-var errNotTold = errors.New("flotilla: the consumer stopped before it could settle the message, which may be redelivered")
+var errNotSettled = errors.New("flotilla: the consumer stopped before it could settle the message, which may be redelivered")
 
-// giveBack nacks a message. It falls back to the plain options if the cluster's feature level does not support
+// nack nacks a message. It falls back to the plain options if the cluster's feature level does not support
 // opts.
-func (c *consumer) giveBack(receiving, ctx context.Context, m *Message, opts, plain NackOptions) {
+func (c *consumer) nack(receiving, ctx context.Context, m *Message, opts, plain NackOptions) {
 	c.settle(receiving, ctx, m, func(ctx context.Context) error {
 		err := m.NackWith(ctx, &opts)
-		if told, ok := errors.AsType[*Error](err); ok && told.Code == connect.CodeUnimplemented {
+		if apiErr, ok := errors.AsType[*Error](err); ok && apiErr.Code == connect.CodeUnimplemented {
 			err = m.NackWith(ctx, &plain)
 		}
 		return err
@@ -298,7 +298,7 @@ func (c *consumer) giveBack(receiving, ctx context.Context, m *Message, opts, pl
 
 // settle sends an ack or nack, retrying through outages. Visibility timers pause while the cluster is down, so
 // only the server knows whether the receipt is still valid. Retries end sooner during shutdown.
-func (c *consumer) settle(receiving, ctx context.Context, m *Message, tell func(context.Context) error) {
+func (c *consumer) settle(receiving, ctx context.Context, m *Message, send func(context.Context) error) {
 	most := max(c.handledFor(), requestKnownFor)
 	ctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
@@ -306,11 +306,11 @@ func (c *consumer) settle(receiving, ctx context.Context, m *Message, tell func(
 	defer stop(nil)
 	defer context.AfterFunc(receiving, func() {
 		pause(ctx, c.visibility()+settleSlack)
-		stop(errNotTold)
+		stop(errNotSettled)
 	})()
-	err := tell(ctx)
+	err := send(ctx)
 	if err != nil {
-		err = c.persist(ctx, err, most, tell)
+		err = c.persist(ctx, err, most, send)
 	}
 	if err != nil {
 		c.opts.OnError(m, err)
@@ -319,13 +319,13 @@ func (c *consumer) settle(receiving, ctx context.Context, m *Message, tell func(
 
 // persist retries do if err is recoverable. most is the timeout per attempt.
 func (c *consumer) persist(ctx context.Context, err error, most time.Duration, do func(context.Context) error) error {
-	lasts := c.queue.client.newLasting(true)
-	defer lasts.over()
-	pause, again := lasts.goesOn(err)
-	if !again || !c.queue.client.rest(ctx, pause) {
+	loop := c.queue.client.newRetryLoop(true)
+	defer loop.finish()
+	pause, again := loop.shouldRetry(err)
+	if !again || !c.queue.client.backOff(ctx, pause) {
 		return err
 	}
-	return c.queue.client.persist(ctx, most, lasts, do)
+	return c.queue.client.persist(ctx, most, loop, do)
 }
 
 // handle runs the handler, converting a panic to an error.
@@ -341,24 +341,24 @@ func recovered(err *error) {
 	}
 }
 
-// visibilityAsked is the default for ConsumeOptions.Visibility. The queue's setting could be too short to
+// visibilityDefault is the default for ConsumeOptions.Visibility. The queue's setting could be too short to
 // extend in time, or so long that it strands a dead consumer's messages.
-const visibilityAsked = 30 * time.Second
+const visibilityDefault = 30 * time.Second
 
-func (c *consumer) visibility() time.Duration { return cmp.Or(c.opts.Visibility, visibilityAsked) }
+func (c *consumer) visibility() time.Duration { return cmp.Or(c.opts.Visibility, visibilityDefault) }
 
 // handledFor returns how long a handler may run while disconnected.
 func (c *consumer) handledFor() time.Duration {
 	return max(c.visibility(), time.Duration(c.own.Load()))
 }
 
-// ownLasts is how long the queue's visibility timeout is cached.
-const ownLasts = time.Minute
+// visibilityCacheTTL is how long the queue's visibility timeout is cached.
+const visibilityCacheTTL = time.Minute
 
 // learnVisibility refreshes the queue's visibility timeout in the background, unless the caller set one.
 func (c *consumer) learnVisibility() {
 	now, asked := time.Now().UnixNano(), c.asked.Load()
-	if c.opts.Visibility != 0 || now-asked < int64(ownLasts) || !c.asked.CompareAndSwap(asked, now) {
+	if c.opts.Visibility != 0 || now-asked < int64(visibilityCacheTTL) || !c.asked.CompareAndSwap(asked, now) {
 		return
 	}
 	c.background.Go(func() {
@@ -379,20 +379,20 @@ func (c *consumer) renew() {
 			return
 		case <-timer.C:
 		}
-		held, lostAt := c.holds()
+		held, lostAt := c.heldMessages()
 		next := every
-		for part := range slices.Chunk(held, gatheredMax) {
+		for part := range slices.Chunk(held, batchItemsMax) {
 			if !c.extend(part, lostAt) {
 				next = every / 5 // retry soon after an outage
 			}
 		}
-		_, lostAt = c.holds()
+		_, lostAt = c.heldMessages()
 		timer.Reset(max(0, min(next, time.Until(lostAt))))
 	}
 }
 
-// holds returns the held messages and their earliest deadline. It cancels the handlers of lost messages.
-func (c *consumer) holds() (held []*Message, lostAt time.Time) {
+// heldMessages returns the held messages and their earliest deadline. It cancels the handlers of lost messages.
+func (c *consumer) heldMessages() (held []*Message, lostAt time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()

@@ -37,21 +37,21 @@ func (e *Elections) TryCampaign(ctx context.Context, name string, value []byte, 
 }
 
 func (e *Elections) campaign(ctx context.Context, name string, value []byte, opts *CampaignOptions, wait, again bool) (*Leadership, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	c := e.client
 	req := &flotillav1.CampaignRequest{Namespace: e.namespace, Name: name, Value: value, LineUp: wait}
-	taken, err := c.claim(ctx, &Leases{client: c, namespace: e.namespace}, name, claimOptions{ttl: opts.TTL, notice: opts.Notice, lease: opts.Lease, again: again}, wait, line{
-		join: func(ctx context.Context, id string, lease int64, patiently bool) (uint64, bool, error) {
+	taken, err := c.claim(ctx, &Leases{client: c, namespace: e.namespace}, name, claimOptions{ttl: opts.TTL, notice: opts.Notice, lease: opts.Lease, again: again}, wait, claimOps{
+		join: func(ctx context.Context, id string, lease int64, deferrable bool) (uint64, bool, error) {
 			req.RequestId, req.Lease = id, lease
 			response := &flotillav1.CampaignResponse{}
-			err := (&KV{client: c, namespace: e.namespace, patient: patiently}).operate(ctx, req, response)
+			err := (&KV{client: c, namespace: e.namespace, deferrable: deferrable}).operate(ctx, req, response)
 			return response.GetToken(), response.GetWaiting(), err
 		},
-		question: func(token uint64, untilLost bool) (*anypb.Any, error) {
+		waitRequest: func(token uint64, untilLost bool) (*anypb.Any, error) {
 			return anypb.New(&flotillav1.AwaitLeadershipRequest{Namespace: e.namespace, Name: name, Token: token, UntilLost: untilLost})
 		},
 		await: func(ctx context.Context, token uint64, wait time.Duration) (bool, error) {
-			response, err := readAgain(ctx, c, &flotillav1.AwaitLeadershipRequest{
+			response, err := readWithRetry(ctx, c, &flotillav1.AwaitLeadershipRequest{
 				Namespace: e.namespace, Name: name, Token: token, Wait: durationpb.New(wait),
 			}, c.elections.AwaitLeadership)
 			return response.GetWaiting(), err
@@ -143,7 +143,7 @@ type Leader struct {
 
 // Leader returns the current leader.
 func (e *Elections) Leader(ctx context.Context, name string) (Leader, error) {
-	response, err := readAgain(ctx, e.client, &flotillav1.LeaderRequest{Namespace: e.namespace, Name: name}, e.client.elections.Leader)
+	response, err := readWithRetry(ctx, e.client, &flotillav1.LeaderRequest{Namespace: e.namespace, Name: name}, e.client.elections.Leader)
 	return leaderOf(response), err
 }
 
@@ -160,7 +160,7 @@ func leaderOf(response *flotillav1.LeaderResponse) Leader {
 // errors are retried. Iteration stops after an error.
 func (e *Elections) Observe(ctx context.Context, name string) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
-		err := followVersions(ctx, e.client, e.client.newLasting(false), func(known *uint64, wait *durationpb.Duration) *flotillav1.LeaderRequest {
+		err := followVersions(ctx, e.client, e.client.newRetryLoop(false), func(known *uint64, wait *durationpb.Duration) *flotillav1.LeaderRequest {
 			return &flotillav1.LeaderRequest{Namespace: e.namespace, Name: name, KnownVersion: known, Wait: wait}
 		}, e.client.elections.Leader, func(response *flotillav1.LeaderResponse) bool {
 			return yield(leaderOf(response), nil)

@@ -84,7 +84,7 @@ func TestLeadersAreGoneToAmongTheEndpointsAlone(t *testing.T) {
 		require.Equal(t, []int{0, 1}, []int{e.leader("a"), e.leader("b")})
 		learn("a", "http://n3:3")
 		require.Equal(t, 0, e.leader("a"))
-		<-time.After(shunFor)
+		<-time.After(avoidFor)
 		learn("a", "http://n3:3")
 		require.Equal(t, 2, e.leader("a"))
 		e.noteFailure(0, broken)
@@ -102,9 +102,9 @@ func TestLeadersAreGoneToAmongTheEndpointsAlone(t *testing.T) {
 		require.Len(t, e.known.Load().leaders, leadersMax)
 
 		// Leaving it again extends that time without copying the routing state.
-		e.leave(0)
+		e.failOver(0)
 		before := e.known.Load()
-		e.leave(0)
+		e.failOver(0)
 		require.Same(t, before, e.known.Load())
 		learn("x", "http://n1:1")
 		require.Same(t, before, e.known.Load())
@@ -140,16 +140,16 @@ func TestDoubtsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := newEndpoints(servers{}, []string{"http://n1", "http://n2", "http://n3"})
 		noLeader := &Error{Reason: flotillav1.Reason_REASON_NOT_LEADER}
-		hops, callers := 0, make([]visitor, 100)
+		hops, callers := 0, make([]attemptTracker, 100)
 		for i := range callers {
 			callers[i].all = e
 		}
 		for range 100 {
 			for i := range callers {
-				before := e.present()
-				callers[i].visit(before)
+				before := e.current()
+				callers[i].start(before)
 				callers[i].ended(noLeader)
-				if e.present() != before {
+				if e.current() != before {
 					hops++
 				}
 			}
@@ -164,20 +164,20 @@ func TestAnEndpointIsLeftWhereNoCallGetsThrough(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := newEndpoints(servers{}, []string{"http://n1", "http://n2"})
 		call := func(err error) (present int) {
-			v := visitor{all: e}
-			v.visit(e.present())
+			v := attemptTracker{all: e}
+			v.start(e.current())
 			v.ended(err)
-			return e.present()
+			return e.current()
 		}
 		timedOut := interrupted(context.DeadlineExceeded, context.DeadlineExceeded, true)
 		require.Zero(t, call(timedOut))
-		<-time.After(doubtedMax - time.Millisecond)
+		<-time.After(failingMax - time.Millisecond)
 		require.Zero(t, call(timedOut))
 		require.Zero(t, call(nil))
 		<-time.After(time.Millisecond)
 		require.Zero(t, call(timedOut), "one got through")
 		require.Zero(t, call(interrupted(context.Canceled, context.Canceled, true)))
-		<-time.After(doubtedMax)
+		<-time.After(failingMax)
 		require.Zero(t, call(&Error{Reason: flotillav1.Reason_REASON_REVISION_MISMATCH}))
 		require.Equal(t, 1, call(timedOut))
 		require.Equal(t, 1, call(timedOut), "the next is judged anew")

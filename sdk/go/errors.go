@@ -29,15 +29,15 @@ type Error struct {
 
 	// unknown is whether a mutation may have been applied.
 	unknown bool
-	// mistake is true for a configuration error that a retry cannot fix.
-	mistake bool
-	// cut is shared by the errors of all calls that failed with the same stream.
-	cut   *cut
-	cause error
+	// misconfigured is true for a configuration error that a retry cannot fix.
+	misconfigured bool
+	// stream is shared by the errors of all calls that failed with the same stream.
+	stream *streamFailure
+	cause  error
 }
 
-// cut identifies one stream failure by its address.
-type cut struct{ _ byte }
+// streamFailure identifies one stream failure by its address.
+type streamFailure struct{ _ byte }
 
 func (e *Error) Error() string { return "flotilla: " + e.Message + e.lockKind() }
 
@@ -164,8 +164,8 @@ func OutcomeUnknown(err error) bool {
 	return errors.As(err, &e) && e.unknown
 }
 
-// withoutDoubt clears the unknown-outcome flag, for the error of a read.
-func withoutDoubt(err error) error {
+// clearUnknown clears the unknown-outcome flag, for the error of a read.
+func clearUnknown(err error) error {
 	if e, ok := errors.AsType[*Error](err); ok {
 		e.unknown = false
 	}
@@ -186,8 +186,8 @@ func fromProto(p *flotillav1.Error) error {
 // fromConnect converts the error of an RPC or pipeline. The server responds to every operation that it started
 // before it fails a pipeline, so the error's outcome applies to all remaining operations.
 func fromConnect(err error) error {
-	if wrong, ok := errors.AsType[*mistake](err); ok {
-		e := &Error{Code: connect.CodeUnavailable, Message: wrong.Error(), mistake: wrong.final, cause: wrong}
+	if wrong, ok := errors.AsType[*configError](err); ok {
+		e := &Error{Code: connect.CodeUnavailable, Message: wrong.Error(), misconfigured: wrong.final, cause: wrong}
 		if wrong.final {
 			e.Code = cmp.Or(wrong.code, connect.CodeFailedPrecondition) // not retryable
 		}
@@ -197,7 +197,7 @@ func fromConnect(err error) error {
 	if !errors.As(err, &ce) {
 		return unreachable(err, true)
 	}
-	if isNotText(ce) {
+	if isInvalidUTF8(ce) {
 		return &Error{
 			Code: connect.CodeInvalidArgument, Reason: flotillav1.Reason_REASON_INVALID_FIELD,
 			Message: "the request was not sent because it contains a string that is not UTF-8", cause: err,
@@ -217,16 +217,16 @@ func fromConnect(err error) error {
 		}
 		e.unknown = e.Code != connect.CodeInvalidArgument && e.Code != connect.CodeUnimplemented &&
 			e.Code != connect.CodeResourceExhausted && e.Code != connect.CodeUnauthenticated &&
-			e.Code != connect.CodePermissionDenied && !neverConnected(err) && !errors.Is(err, errHeldBack)
+			e.Code != connect.CodePermissionDenied && !neverConnected(err) && !errors.Is(err, errStreamsBlocked)
 	} else {
 		e.unknown = e.Reason == flotillav1.Reason_REASON_OUTCOME_UNKNOWN || e.Reason == flotillav1.Reason_REASON_INTERNAL
 	}
 	return e.typed()
 }
 
-// isNotText reports whether a request could not be encoded because a string is not UTF-8. Connect reports this
+// isInvalidUTF8 reports whether a request could not be encoded because a string is not UTF-8. Connect reports this
 // as an internal error, but a retry cannot help.
-func isNotText(err error) bool {
+func isInvalidUTF8(err error) bool {
 	failed, ok := errors.AsType[*connect.Error](err)
 	return ok && !connect.IsWireError(err) && strings.HasPrefix(failed.Message(), "marshal message")
 }

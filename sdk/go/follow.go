@@ -18,41 +18,41 @@ type message[M any] interface {
 // follow calls visit with some server state, such as a leader, initially and after each change. It returns nil
 // when visit returns false, and an error when ctx is done or the retry loop gives up. request builds a query
 // from the last known state and a long-poll duration. visit may see the same state twice.
-func follow[Req, Res any, Question message[Req], Answer message[Res]](
-	ctx context.Context, c *Client, lasts *lasting, request func(wait *durationpb.Duration) *Req, call func(context.Context, *Req) (*Res, error), visit func(*Res) bool,
+func follow[Req, Res any, ReqPtr message[Req], ResPtr message[Res]](
+	ctx context.Context, c *Client, loop *retryLoop, request func(wait *durationpb.Duration) *Req, call func(context.Context, *Req) (*Res, error), visit func(*Res) bool,
 ) error {
-	defer lasts.over()
-	ask := func(wait *durationpb.Duration) (answer *Res, err error) {
-		err = c.persist(ctx, awaitMax, lasts, func(ctx context.Context) (err error) {
-			if answer, err = readAgain(ctx, c, request(wait), call); err != nil {
+	defer loop.finish()
+	ask := func(wait *durationpb.Duration) (reply *Res, err error) {
+		err = c.persist(ctx, awaitMax, loop, func(ctx context.Context) (err error) {
+			if reply, err = readWithRetry(ctx, c, request(wait), call); err != nil {
 				wait = nil // detect recovery immediately
 			}
 			return err
 		})
-		return answer, err
+		return reply, err
 	}
-	c.streamsTo(c.endpoints.present()) // probe now, so the result is ready for the first wait
-	answer, err := ask(nil)
+	c.streamsTo(c.endpoints.current()) // probe now, so the result is ready for the first wait
+	reply, err := ask(nil)
 	if err != nil {
 		return err
 	}
-	for visit(answer) {
-		question, err := anypb.New(Question(request(nil)))
+	for visit(reply) {
+		waitRequest, err := anypb.New(ReqPtr(request(nil)))
 		if err != nil {
 			return err
 		}
-		packed, err := c.waits.await(ctx, question)
+		packed, err := c.waits.await(ctx, waitRequest)
 		switch {
 		case errors.Is(err, errNoStream):
-			answer, err = ask(durationpb.New(awaitFor))
+			reply, err = ask(durationpb.New(awaitFor))
 		case err == nil && packed == nil:
-			answer, err = ask(nil)
+			reply, err = ask(nil)
 		case err == nil:
-			answer = new(Res)
-			err = packed.UnmarshalTo(Answer(answer))
+			reply = new(Res)
+			err = packed.UnmarshalTo(ResPtr(reply))
 		default:
-			if pause, again := lasts.goesOn(err); again && c.rest(ctx, pause) {
-				answer, err = ask(nil)
+			if pause, again := loop.shouldRetry(err); again && c.backOff(ctx, pause) {
+				reply, err = ask(nil)
 			}
 		}
 		if err != nil {
@@ -63,16 +63,16 @@ func follow[Req, Res any, Question message[Req], Answer message[Res]](
 }
 
 // followVersions is like follow for versioned state, and skips repeated versions.
-func followVersions[Req, Res any, Question message[Req], Answer interface {
+func followVersions[Req, Res any, ReqPtr message[Req], ResPtr interface {
 	message[Res]
 	GetVersion() uint64
 }](
-	ctx context.Context, c *Client, lasts *lasting, request func(known *uint64, wait *durationpb.Duration) *Req,
+	ctx context.Context, c *Client, loop *retryLoop, request func(known *uint64, wait *durationpb.Duration) *Req,
 	call func(context.Context, *Req) (*Res, error), visit func(*Res) bool,
 ) error {
 	var known *uint64
-	return follow[Req, Res, Question, Answer](ctx, c, lasts, func(wait *durationpb.Duration) *Req { return request(known, wait) }, call, func(response *Res) bool {
-		version := Answer(response).GetVersion()
+	return follow[Req, Res, ReqPtr, ResPtr](ctx, c, loop, func(wait *durationpb.Duration) *Req { return request(known, wait) }, call, func(response *Res) bool {
+		version := ResPtr(response).GetVersion()
 		if known != nil && *known == version {
 			return true
 		}

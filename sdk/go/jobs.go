@@ -44,7 +44,7 @@ func NewJob(args JobArgs, opts *SendOptions) (NewMessage, error) {
 	if err != nil {
 		return NewMessage{}, invalid("args", fmt.Sprintf("cannot encode job kind %q as JSON: %v", args.Kind(), err))
 	}
-	message := NewMessage{Body: body, SendOptions: *orNone(opts)}
+	message := NewMessage{Body: body, SendOptions: *orZero(opts)}
 	message.Attributes = maps.Clone(message.Attributes)
 	if message.Attributes == nil {
 		message.Attributes = make(map[string]string)

@@ -18,8 +18,8 @@ import (
 type KV struct {
 	client    *Client
 	namespace string
-	// patient lets operations wait briefly to be batched with others. See pipeline.
-	patient bool
+	// deferrable lets operations wait briefly to be batched with others. See pipeline.
+	deferrable bool
 }
 
 // KeyValue is one version of a key.
@@ -70,7 +70,7 @@ type GetOptions struct {
 
 // Get reads a key. It returns ErrKeyNotFound if the key does not exist.
 func (k *KV) Get(ctx context.Context, key string, opts *GetOptions) (*KeyValue, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	req := &flotillav1.GetRequest{
 		Namespace: k.namespace, Key: []byte(key), Revision: opts.Revision, Serializable: opts.Serializable,
 	}
@@ -120,7 +120,7 @@ type PutResult struct {
 
 // Put writes a key.
 func (k *KV) Put(ctx context.Context, key string, value []byte, opts *PutOptions) (*PutResult, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	req := putRequest(key, value, opts)
 	if opts.TTL != 0 {
 		lease, err := k.leaseOf(ctx, key, opts)
@@ -210,13 +210,13 @@ type DeleteResult struct {
 
 // Delete deletes a key. Deleting a missing key is not an error.
 func (k *KV) Delete(ctx context.Context, key string, opts *DeleteOptions) (*DeleteResult, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	return k.delete(ctx, deleteKey(key, opts), opts, len(key))
 }
 
 // DeleteRange removes all keys of a range in one revision, up to 100,000.
 func (k *KV) DeleteRange(ctx context.Context, keys KeyRange, opts *DeleteOptions) (*DeleteResult, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	return k.delete(ctx, deleteRange(keys, opts), opts, keys.size())
 }
 
@@ -254,14 +254,14 @@ func deleteResult(r *flotillav1.DeleteResponse) *DeleteResult {
 // Compact discards the history before a revision.
 func (k *KV) Compact(ctx context.Context, revision uint64) error {
 	req := &flotillav1.CompactRequest{Namespace: k.namespace, RequestId: k.client.ids.next(), Revision: revision}
-	_, err := tryAgain(ctx, k.client, req, k.client.kv.Compact)
+	_, err := callWithRetry(ctx, k.client, req, k.client.kv.Compact)
 	return err
 }
 
-// certain clears the unknown-outcome flag if op is a read.
-func certain(op *flotillav1.Operation, err error) error {
+// clearUnknownIfRead clears the unknown-outcome flag if op is a read.
+func clearUnknownIfRead(op *flotillav1.Operation, err error) error {
 	if reads(op) {
-		return withoutDoubt(err)
+		return clearUnknown(err)
 	}
 	return err
 }
@@ -284,23 +284,23 @@ const defaultNamespace = "default"
 func (k *KV) do(ctx context.Context, op *flotillav1.Operation, bytes int) (*flotillav1.OperationResult, error) {
 	var result *flotillav1.OperationResult
 	deadline := k.client.deadline(ctx)
-	visitor := visitor{all: k.client.endpoints}
+	tracker := attemptTracker{all: k.client.endpoints}
 	err := k.client.retry(ctx, deadline, reads(op), func(ctx context.Context) (err error) {
 		// Each attempt needs its own envelope, because an abandoned attempt may still be being encoded.
 		attempt := &flotillav1.Operation{Operation: op.GetOperation(), TraceParent: k.client.cfg.Tracing.parent(ctx)}
-		place := k.client.endpoints.leader(cmp.Or(k.namespace, defaultNamespace))
+		index := k.client.endpoints.leader(cmp.Or(k.namespace, defaultNamespace))
 		if mayLag(op) { // any replica can serve it, so spare the leader
-			place = k.client.endpoints.present()
+			index = k.client.endpoints.current()
 		}
-		visitor.visit(place)
-		result, err = k.client.pipelines[place].do(ctx, deadline, attempt, bytes+operationOverheadBytes, k.patient)
+		tracker.start(index)
+		result, err = k.client.pipelines[index].do(ctx, deadline, attempt, bytes+operationOverheadBytes, k.deferrable)
 		if err != nil || !mayLag(op) {
-			visitor.ended(err)
+			tracker.ended(err)
 		}
 		return err
 	})
 	if err != nil {
-		return nil, certain(op, err)
+		return nil, clearUnknownIfRead(op, err)
 	}
 	if result.GetResult() == nil {
 		return nil, &Error{Message: fmt.Sprintf("the server returned no result for operation %d", result.GetId())}

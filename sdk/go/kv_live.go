@@ -39,7 +39,7 @@ const liveBytesMax = 64 << 20
 // It returns after the initial read, and ctx applies only to that read. Transactions are applied atomically.
 // During an outage, the last known entries remain available.
 func (k *KV) Live(ctx context.Context, prefix string, opts *LiveOptions) (*Live, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	watching, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	l := &Live{kv: k, prefix: prefix, opts: *opts, cancel: cancel, changed: make(chan struct{}), first: make(chan struct{})}
 	if l.opts.BytesMax <= 0 {
@@ -84,8 +84,8 @@ type Live struct {
 func (l *Live) Get(key string) *KeyValue {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if place, found := l.find(key); found {
-		return l.entries[place]
+	if index, found := l.find(key); found {
+		return l.entries[index]
 	}
 	return nil
 }
@@ -126,16 +126,16 @@ func (l *Live) Close() {
 }
 
 func (l *Live) run(ctx context.Context) {
-	told := sync.OnceFunc(func() { close(l.first) })
-	defer told()
+	ready := sync.OnceFunc(func() { close(l.first) })
+	defer ready()
 	for begun := false; ; begun = true {
-		err := l.follow(ctx, begun, told)
+		err := l.follow(ctx, begun, ready)
 		if ctx.Err() != nil {
 			return
 		}
 		// Reload after a long outage, or after an older backup was restored.
 		if _, dropped := errors.AsType[*CompactedError](err); dropped || errors.Is(err, ErrRevisionInFuture) {
-			l.kv.client.rest(ctx, backoffMax/2+jitter(backoffMax/2))
+			l.kv.client.backOff(ctx, backoffMax/2+jitter(backoffMax/2))
 			continue
 		}
 		l.mu.Lock()
@@ -147,7 +147,7 @@ func (l *Live) run(ctx context.Context) {
 }
 
 // follow loads the entries and applies changes until an error occurs.
-func (l *Live) follow(ctx context.Context, begun bool, told func()) error {
+func (l *Live) follow(ctx context.Context, begun bool, ready func()) error {
 	c, read := l.kv.client, false
 	for batch, err := range l.kv.WatchBatches(ctx, Prefix(l.prefix), &WatchOptions{again: begun}) {
 		changed := !read || batch != nil && len(batch.Events) > 0
@@ -156,7 +156,7 @@ func (l *Live) follow(ctx context.Context, begun bool, told func()) error {
 			return err
 		case !read: // everything after this revision will follow
 			read = true
-			err = c.persist(ctx, time.Minute, c.newLasting(begun), func(ctx context.Context) error { return l.read(ctx, batch.Revision) })
+			err = c.persist(ctx, time.Minute, c.newRetryLoop(begun), func(ctx context.Context) error { return l.read(ctx, batch.Revision) })
 		default:
 			err = l.apply(batch)
 		}
@@ -166,7 +166,7 @@ func (l *Live) follow(ctx context.Context, begun bool, told func()) error {
 		if changed && l.opts.OnChange != nil {
 			l.opts.OnChange(l)
 		}
-		told()
+		ready()
 	}
 	return ctx.Err()
 }
@@ -203,18 +203,18 @@ func (l *Live) apply(batch *WatchBatch) error {
 		l.entries, l.lent = slices.Clone(l.entries), false
 	}
 	for _, e := range batch.Events {
-		place, found := l.find(e.KV.Key)
+		index, found := l.find(e.KV.Key)
 		if found {
-			l.bytes -= entryBytes(l.entries[place])
+			l.bytes -= entryBytes(l.entries[index])
 		}
 		switch {
 		case e.Deleted && found:
-			l.entries = slices.Delete(l.entries, place, place+1)
+			l.entries = slices.Delete(l.entries, index, index+1)
 		case e.Deleted:
 		case found:
-			l.entries[place] = e.KV
+			l.entries[index] = e.KV
 		default:
-			l.entries = slices.Insert(l.entries, place, e.KV)
+			l.entries = slices.Insert(l.entries, index, e.KV)
 		}
 		if !e.Deleted {
 			l.bytes += entryBytes(e.KV)
@@ -229,7 +229,7 @@ func (l *Live) apply(batch *WatchBatch) error {
 }
 
 // find searches for a key. The caller must hold l.mu.
-func (l *Live) find(key string) (place int, found bool) {
+func (l *Live) find(key string) (index int, found bool) {
 	return slices.BinarySearchFunc(l.entries, key, func(kv *KeyValue, key string) int { return strings.Compare(kv.Key, key) })
 }
 

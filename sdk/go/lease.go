@@ -39,11 +39,11 @@ type GrantResult struct {
 // Grant creates a lease with a TTL of 1 s to 9,000,000,000 s, rounded up to whole seconds. It returns
 // ErrLeaseExists if the ID is in use.
 func (l *Leases) Grant(ctx context.Context, ttl time.Duration, opts *GrantOptions) (*GrantResult, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	req := &flotillav1.GrantLeaseRequest{
 		Namespace: l.namespace, RequestId: l.client.ids.or(opts.RequestID), Id: opts.ID, Ttl: durationpb.New(ttl),
 	}
-	response, err := tryAgain(ctx, l.client, req, l.client.leases.GrantLease)
+	response, err := callWithRetry(ctx, l.client, req, l.client.leases.GrantLease)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (l *Leases) KeepAlive(ctx context.Context, ids ...int64) ([]time.Duration, 
 	for len(ids) > 0 {
 		n := min(len(ids), keepAliveIDsMax)
 		req := &flotillav1.KeepAliveRequest{Namespace: l.namespace, Ids: ids[:n]}
-		response, err := tryAgain(ctx, l.client, req, l.client.leases.KeepAlive)
+		response, err := callWithRetry(ctx, l.client, req, l.client.leases.KeepAlive)
 		if err != nil {
 			return nil, err
 		}
@@ -83,7 +83,7 @@ type RevokeResult struct {
 // Revoke revokes a lease and deletes its keys. It returns ErrLeaseNotFound if the lease does not exist.
 func (l *Leases) Revoke(ctx context.Context, id int64) (*RevokeResult, error) {
 	req := &flotillav1.RevokeLeaseRequest{Namespace: l.namespace, RequestId: l.client.ids.next(), Id: id}
-	response, err := tryAgain(ctx, l.client, req, l.client.leases.RevokeLease)
+	response, err := callWithRetry(ctx, l.client, req, l.client.leases.RevokeLease)
 	if err != nil {
 		return nil, err
 	}
@@ -112,9 +112,9 @@ type GetLeaseOptions struct {
 
 // Get returns a lease's state, or ErrLeaseNotFound.
 func (l *Leases) Get(ctx context.Context, id int64, opts *GetLeaseOptions) (*LeaseInfo, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	req := &flotillav1.GetLeaseRequest{Namespace: l.namespace, Id: id, Keys: opts.Keys}
-	response, err := readAgain(ctx, l.client, req, l.client.leases.GetLease)
+	response, err := readWithRetry(ctx, l.client, req, l.client.leases.GetLease)
 	if err != nil {
 		return nil, err
 	}
@@ -132,6 +132,6 @@ func (l *Leases) Get(ctx context.Context, id int64, opts *GetLeaseOptions) (*Lea
 func (l *Leases) List(ctx context.Context) iter.Seq2[int64, error] {
 	return list(func(after int64) (*flotillav1.ListLeasesResponse, error) {
 		req := &flotillav1.ListLeasesRequest{Namespace: l.namespace, AfterId: after}
-		return readAgain(ctx, l.client, req, l.client.leases.ListLeases)
+		return readWithRetry(ctx, l.client, req, l.client.leases.ListLeases)
 	}, (*flotillav1.ListLeasesResponse).GetIds, func(id int64) int64 { return id })
 }

@@ -52,7 +52,7 @@ func (l *Leases) Resume(ctx context.Context, id int64) (*Lease, error) {
 
 func (l *Leases) hold(id int64, ttl, notice time.Duration, asked time.Time) (*Lease, error) {
 	lease := &Lease{leases: l, id: id, ttl: ttl, notice: notice, held: newHolding()}
-	return lease, l.client.keeper.add(lease, asked)
+	return lease, l.client.renewer.add(lease, asked)
 }
 
 // A Lease is a lease that the client renews automatically. It is safe for concurrent use.
@@ -65,7 +65,7 @@ type Lease struct {
 	held   *holding
 
 	// Owned by the leaseRenewer.
-	keeping keeping
+	renewal renewalState
 }
 
 // ID returns the lease ID, for use in PutOptions.Lease.
@@ -80,7 +80,7 @@ func (l *Lease) Lost() <-chan struct{} { return l.held.lost }
 
 // LostBy returns the time at which Lost will be closed unless the lease is renewed. An external watchdog can
 // use it in case this process is paused.
-func (l *Lease) LostBy() time.Time { return l.leases.client.keeper.lostBy(l) }
+func (l *Lease) LostBy() time.Time { return l.leases.client.renewer.lostBy(l) }
 
 // Err returns ErrLeaseNotFound if the lease was lost. It is nil while held, and after Revoke or Release.
 func (l *Lease) Err() error { return l.held.reason() }
@@ -101,7 +101,7 @@ func (l *Lease) Revoke(ctx context.Context) error {
 
 // Release stops renewing the lease. It expires after its TTL, unless another process resumes it.
 func (l *Lease) Release() {
-	l.leases.client.keeper.remove(l)
+	l.leases.client.renewer.remove(l)
 	l.end(nil)
 }
 

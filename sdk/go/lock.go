@@ -57,7 +57,7 @@ func (l *Locks) TryAcquire(ctx context.Context, name string, opts *AcquireOption
 }
 
 func (l *Locks) acquire(ctx context.Context, name string, opts *AcquireOptions, wait bool) (*Lock, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	if opts.Permits < 0 {
 		return nil, invalid("permits", "cannot be negative")
 	}
@@ -65,18 +65,18 @@ func (l *Locks) acquire(ctx context.Context, name string, opts *AcquireOptions, 
 	req := &flotillav1.AcquireLockRequest{
 		Namespace: l.namespace, Name: name, Shared: opts.Shared, Permits: uint32(min(opts.Permits, 1<<31)), LineUp: wait,
 	}
-	taken, err := c.claim(ctx, &Leases{client: c, namespace: l.namespace}, name, claimOptions{ttl: opts.TTL, notice: opts.Notice, atLeast: opts.AtLeast, lease: opts.Lease}, wait, line{
-		join: func(ctx context.Context, id string, lease int64, patiently bool) (uint64, bool, error) {
+	taken, err := c.claim(ctx, &Leases{client: c, namespace: l.namespace}, name, claimOptions{ttl: opts.TTL, notice: opts.Notice, atLeast: opts.AtLeast, lease: opts.Lease}, wait, claimOps{
+		join: func(ctx context.Context, id string, lease int64, deferrable bool) (uint64, bool, error) {
 			req.RequestId, req.Lease = id, lease
 			response := &flotillav1.AcquireLockResponse{}
-			err := (&KV{client: c, namespace: l.namespace, patient: patiently}).operate(ctx, req, response)
+			err := (&KV{client: c, namespace: l.namespace, deferrable: deferrable}).operate(ctx, req, response)
 			return response.GetToken(), response.GetWaiting(), err
 		},
-		question: func(token uint64, untilLost bool) (*anypb.Any, error) {
+		waitRequest: func(token uint64, untilLost bool) (*anypb.Any, error) {
 			return anypb.New(&flotillav1.AwaitLockRequest{Namespace: l.namespace, Name: name, Token: token, UntilLost: untilLost})
 		},
 		await: func(ctx context.Context, token uint64, wait time.Duration) (bool, error) {
-			response, err := readAgain(ctx, c, &flotillav1.AwaitLockRequest{
+			response, err := readWithRetry(ctx, c, &flotillav1.AwaitLockRequest{
 				Namespace: l.namespace, Name: name, Token: token, Wait: durationpb.New(wait),
 			}, c.locks.AwaitLock)
 			return response.GetWaiting(), err

@@ -58,7 +58,7 @@ func lockClaims(claims []*flotillav1.LockClaim) []LockClaim {
 // Get returns a lock's holders and waiters, or nil if it is not held.
 func (l *Locks) Get(ctx context.Context, name string) (*LockInfo, error) {
 	req := &flotillav1.GetLockRequest{Namespace: l.namespace, Name: name}
-	response, err := readAgain(ctx, l.client, req, l.client.locks.GetLock)
+	response, err := readWithRetry(ctx, l.client, req, l.client.locks.GetLock)
 	return lockInfo(response.GetLock()), err
 }
 
@@ -67,7 +67,7 @@ func (l *Locks) Get(ctx context.Context, name string) (*LockInfo, error) {
 func (l *Locks) List(ctx context.Context, prefix string) iter.Seq2[*LockInfo, error] {
 	return list(func(after *flotillav1.Lock) (*flotillav1.ListLocksResponse, error) {
 		req := &flotillav1.ListLocksRequest{Namespace: l.namespace, Prefix: prefix, After: after.GetName()}
-		return readAgain(ctx, l.client, req, l.client.locks.ListLocks)
+		return readWithRetry(ctx, l.client, req, l.client.locks.ListLocks)
 	}, (*flotillav1.ListLocksResponse).GetLocks, lockInfo)
 }
 
@@ -81,8 +81,8 @@ type ForceReleaseOptions struct {
 // notified immediately (see Lock.Lost) and their tokens become stale, but the next waiter may start before they
 // have stopped.
 func (l *Locks) ForceRelease(ctx context.Context, name string, opts *ForceReleaseOptions) ([]LockClaim, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	req := &flotillav1.ForceReleaseLockRequest{Namespace: l.namespace, RequestId: l.client.ids.next(), Name: name, Token: opts.Token}
-	response, err := tryAgain(ctx, l.client, req, l.client.locks.ForceReleaseLock)
+	response, err := callWithRetry(ctx, l.client, req, l.client.locks.ForceReleaseLock)
 	return lockClaims(response.GetReleased()), err
 }

@@ -15,8 +15,8 @@ const (
 	// at most. That is also the longest it can delay a client once the server is back.
 	outagePauseShare = 10
 	outagePauseMax   = time.Second
-	// examineEvery is the maximum interval between diagnoses, each of which opens up to three connections.
-	examineEvery = 5 * time.Second
+	// diagnoseEvery is the maximum interval between diagnoses, each of which opens up to three connections.
+	diagnoseEvery = 5 * time.Second
 )
 
 // An outage tracks consecutive connection failures to one server. Backoff starts once it has lasted for
@@ -29,7 +29,7 @@ type outage struct {
 	first, last time.Time // failure times
 	err         error     // the latest error
 	requestAt   time.Time // when requests may be sent again
-	examineAt   time.Time // when the next diagnosis is allowed
+	diagnoseAt  time.Time // when the next diagnosis is allowed
 }
 
 // check returns an error during a pause. Requests fail instead of waiting, so that callers
@@ -56,22 +56,22 @@ func (o *outage) failed(err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	now := time.Now()
-	if !o.ongoing.Swap(true) || now.Sub(o.last) > troubleOver {
-		o.first, o.examineAt = now, now
+	if !o.ongoing.Swap(true) || now.Sub(o.last) > backoffResetAfter {
+		o.first, o.diagnoseAt = now, now
 	}
 	o.last, o.err = now, err
 	o.requestAt = now.Add(o.pause(outagePauseShare, outagePauseMax))
 }
 
-// mayExamine reports whether a diagnosis is due, and schedules the next one if so.
-func (o *outage) mayExamine() bool {
+// mayDiagnose reports whether a diagnosis is due, and schedules the next one if so.
+func (o *outage) mayDiagnose() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	now := time.Now()
-	if now.Before(o.examineAt) {
+	if now.Before(o.diagnoseAt) {
 		return false
 	}
-	o.examineAt = now.Add(o.pause(1, examineEvery))
+	o.diagnoseAt = now.Add(o.pause(1, diagnoseEvery))
 	return true
 }
 

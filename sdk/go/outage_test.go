@@ -74,18 +74,18 @@ func TestARequestDuringAPauseWasNotApplied(t *testing.T) {
 func TestANewOutageBeginsWithoutPauses(t *testing.T) {
 	for name, between := range map[string]func(*outage){
 		"after an answer":    (*outage).end,
-		"after a quiet time": func(*outage) { pass(troubleOver + time.Second) },
+		"after a quiet time": func(*outage) { pass(backoffResetAfter + time.Second) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				o := lastingOutage(io.EOF)
-				require.True(t, o.mayExamine())
-				require.False(t, o.mayExamine())
+				require.True(t, o.mayDiagnose())
+				require.False(t, o.mayDiagnose())
 				between(o)
 				require.NoError(t, o.check())
 				o.failed(io.EOF)
 				require.NoError(t, o.check())
-				require.True(t, o.mayExamine())
+				require.True(t, o.mayDiagnose())
 			})
 		})
 	}

@@ -23,12 +23,12 @@ const (
 	messageBytesMax      = 1 << 20
 	// waitingMax limits the send queue.
 	waitingMax = 65_536
-	// patienceMax is how long a deferrable operation waits to be batched with others.
-	patienceMax = time.Millisecond
-	// restAfter is the idle check interval. An unused stream is closed after one to two intervals.
-	restAfter = time.Minute
-	// restMax is the timeout for closing or probing a stream.
-	restMax = 5 * time.Second
+	// deferMax is how long a deferrable operation waits to be batched with others.
+	deferMax = time.Millisecond
+	// streamIdleAfter is the idle check interval. An unused stream is closed after one to two intervals.
+	streamIdleAfter = time.Minute
+	// streamCloseTimeout is the timeout for closing or probing a stream.
+	streamCloseTimeout = 5 * time.Second
 	// operationBytesMax limits an operation's size. A larger message would fail the stream and all its calls.
 	operationBytesMax = 4<<20 - 4096
 )
@@ -51,12 +51,12 @@ type pipeline struct {
 	mu      sync.Mutex
 	wake    chan struct{} // signaled when operations are queued
 	waiting []*pending
-	// patient is true if all queued operations can wait for the next regular operation, up to patienceMax.
-	patient bool
-	closed  bool
-	lastID  uint64
-	// flying contains the operations sent on the current stream, by ID.
-	flying map[uint64]*pending
+	// deferrable is true if all queued operations can wait for the next regular operation, up to deferMax.
+	deferrable bool
+	closed     bool
+	lastID     uint64
+	// inFlight contains the operations sent on the current stream, by ID.
+	inFlight map[uint64]*pending
 
 	// timers enforces deadlines. A context per call would double the call's cost.
 	timers sync.Pool
@@ -67,20 +67,20 @@ type pipeline struct {
 
 // pending is a queued or in-flight operation.
 type pending struct {
-	operation *flotillav1.Operation
-	bytes     int
-	deadline  time.Time
-	patient   bool                             // can wait for patienceMax
-	answered  chan *flotillav1.OperationResult // buffered; closed if the stream fails
-	err       error                            // set before the channel is closed
-	sent      bool
+	operation  *flotillav1.Operation
+	bytes      int
+	deadline   time.Time
+	deferrable bool                             // can wait for deferMax
+	result     chan *flotillav1.OperationResult // buffered; closed if the stream fails
+	err        error                            // set before the channel is closed
+	sent       bool
 }
 
 func newPipeline(server flotillav1connect.KVServiceClient, support *streamSupport, learn func([]*flotillav1.NamespaceLeader)) *pipeline {
 	ctx, stop := context.WithCancel(context.Background()) //nolint:forbidigo // the stream outlives every call; close ends it
 	p := &pipeline{
 		open: server.Pipeline, learn: learn, batch: server.Batch, support: support,
-		wake: make(chan struct{}, 1), flying: make(map[uint64]*pending), stop: stop,
+		wake: make(chan struct{}, 1), inFlight: make(map[uint64]*pending), stop: stop,
 	}
 	p.timers.New = func() any { return time.NewTimer(time.Hour) }
 	p.done.Go(func() { p.run(ctx) })
@@ -96,8 +96,8 @@ func (p *pipeline) close() {
 }
 
 // do sends an operation and waits for its result. bytes is its estimated size.
-func (p *pipeline) do(ctx context.Context, deadline time.Time, op *flotillav1.Operation, bytes int, patient bool) (*flotillav1.OperationResult, error) {
-	call := &pending{operation: op, bytes: bytes, deadline: deadline, patient: patient, answered: make(chan *flotillav1.OperationResult, 1)}
+func (p *pipeline) do(ctx context.Context, deadline time.Time, op *flotillav1.Operation, bytes int, deferrable bool) (*flotillav1.OperationResult, error) {
+	call := &pending{operation: op, bytes: bytes, deadline: deadline, deferrable: deferrable, result: make(chan *flotillav1.OperationResult, 1)}
 	if err := p.enqueue(call); err != nil {
 		return nil, err
 	}
@@ -108,7 +108,7 @@ func (p *pipeline) do(ctx context.Context, deadline time.Time, op *flotillav1.Op
 		p.timers.Put(timer)
 	}()
 	select {
-	case result, ok := <-call.answered:
+	case result, ok := <-call.result:
 		if !ok {
 			return nil, call.err
 		}
@@ -145,24 +145,24 @@ func (p *pipeline) enqueue(call *pending) error {
 	call.operation.Id = p.lastID
 	p.waiting = append(p.waiting, call)
 	switch first := len(p.waiting) == 1; {
-	case first && call.patient:
-		p.patient = true
-		time.AfterFunc(patienceMax, p.hurry)
-	case !call.patient && (first || p.patient):
-		p.patient = false
+	case first && call.deferrable:
+		p.deferrable = true
+		time.AfterFunc(deferMax, p.flush)
+	case !call.deferrable && (first || p.deferrable):
+		p.deferrable = false
 		p.signal()
 	}
 	return nil
 }
 
-// hurry sends any deferred operations.
-func (p *pipeline) hurry() {
+// flush sends any deferred operations.
+func (p *pipeline) flush() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.patient && len(p.waiting) > 0 {
+	if p.deferrable && len(p.waiting) > 0 {
 		p.signal()
 	}
-	p.patient = false
+	p.deferrable = false
 }
 
 // signal wakes the sender.
@@ -177,8 +177,8 @@ func (p *pipeline) signal() {
 func (p *pipeline) abandon(call *pending) (sent bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if _, flies := p.flying[call.operation.GetId()]; flies {
-		delete(p.flying, call.operation.GetId())
+	if _, flies := p.inFlight[call.operation.GetId()]; flies {
+		delete(p.inFlight, call.operation.GetId())
 	} else {
 		for i, other := range p.waiting {
 			if other == call {
@@ -199,7 +199,7 @@ func (p *pipeline) run(ctx context.Context) {
 			return
 		case <-p.wake:
 		}
-		if held, _ := p.support.held(); held {
+		if held, _ := p.support.blocked(); held {
 			p.call(ctx)
 			continue
 		}
@@ -208,8 +208,8 @@ func (p *pipeline) run(ctx context.Context) {
 		case err == nil:
 		case ctx.Err() != nil:
 			p.fail(unreachable(ErrClosed, true))
-		case errors.Is(err, errHeldBack):
-			p.back()
+		case errors.Is(err, errStreamsBlocked):
+			p.requeue()
 		default:
 			p.fail(err)
 		}
@@ -231,17 +231,17 @@ func (p *pipeline) serve(ctx context.Context) error {
 		defer close(ended)
 		receiveErr = p.receive(s, heard)
 	}()
-	p.done.Go(func() { p.listen(ctx, end, heard) })
+	p.done.Go(func() { p.detectBuffering(ctx, end, heard) })
 	sendErr := p.send(ctx, s, ended)
-	if errors.Is(context.Cause(ctx), errHeldBack) {
+	if errors.Is(context.Cause(ctx), errStreamsBlocked) {
 		// Ending the request would make a buffering proxy forward it. Closing the response resets the stream instead,
 		// which cancellation alone does not do once the response headers have arrived.
 		_ = s.CloseResponse()
 		<-ended
-		return errHeldBack
+		return errStreamsBlocked
 	}
-	if errors.Is(sendErr, errResting) {
-		timer := time.AfterFunc(restMax, cancel)
+	if errors.Is(sendErr, errIdle) {
+		timer := time.AfterFunc(streamCloseTimeout, cancel)
 		defer timer.Stop()
 		closeErr := s.CloseRequest()
 		<-ended
@@ -262,15 +262,15 @@ func (p *pipeline) serve(ctx context.Context) error {
 	return fromConnect(receiveErr)
 }
 
-// errResting closes an idle stream.
-var errResting = errors.New("the pipeline is idle")
+// errIdle closes an idle stream.
+var errIdle = errors.New("the pipeline is idle")
 
-// send sends queued operations. It returns nil or io.EOF if the server closed the stream, and errResting if the
+// send sends queued operations. It returns nil or io.EOF if the server closed the stream, and errIdle if the
 // stream is idle.
 func (p *pipeline) send(ctx context.Context, s *stream, ended <-chan struct{}) error {
 	var message flotillav1.PipelineRequest
 	var calls []*pending
-	rest := time.NewTicker(restAfter)
+	rest := time.NewTicker(streamIdleAfter)
 	defer rest.Stop()
 	used := true
 	for {
@@ -287,7 +287,7 @@ func (p *pipeline) send(ctx context.Context, s *stream, ended <-chan struct{}) e
 				message.Operations = append(message.Operations, call.operation)
 			}
 			err := s.Send(&message)
-			if isNotText(err) {
+			if isInvalidUTF8(err) {
 				err = p.sendEach(s, calls)
 			}
 			if err != nil {
@@ -299,7 +299,7 @@ func (p *pipeline) send(ctx context.Context, s *stream, ended <-chan struct{}) e
 		case <-p.wake:
 		case <-rest.C:
 			if !used && p.idle() {
-				return errResting
+				return errIdle
 			}
 			used = false
 		case <-ended:
@@ -314,8 +314,8 @@ func (p *pipeline) send(ctx context.Context, s *stream, ended <-chan struct{}) e
 func (p *pipeline) sendEach(s *stream, calls []*pending) error {
 	for _, call := range calls {
 		err := s.Send(&flotillav1.PipelineRequest{Operations: []*flotillav1.Operation{call.operation}})
-		if isNotText(err) {
-			p.refuse(call, fromConnect(err))
+		if isInvalidUTF8(err) {
+			p.reject(call, fromConnect(err))
 		} else if err != nil {
 			return err
 		}
@@ -323,14 +323,14 @@ func (p *pipeline) sendEach(s *stream, calls []*pending) error {
 	return nil
 }
 
-// refuse fails an operation, unless its caller has given up.
-func (p *pipeline) refuse(call *pending, err error) {
+// reject fails an operation, unless its caller has given up.
+func (p *pipeline) reject(call *pending, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if _, waits := p.flying[call.operation.GetId()]; waits {
-		delete(p.flying, call.operation.GetId())
+	if _, waits := p.inFlight[call.operation.GetId()]; waits {
+		delete(p.inFlight, call.operation.GetId())
 		call.err = err
-		close(call.answered)
+		close(call.result)
 	}
 }
 
@@ -345,14 +345,14 @@ func (p *pipeline) queued() int {
 func (p *pipeline) idle() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.waiting) == 0 && len(p.flying) == 0
+	return len(p.waiting) == 0 && len(p.inFlight) == 0
 }
 
 // take dequeues the next batch and marks it as in flight.
 func (p *pipeline) take(calls []*pending, operationsMax, bytesMax int) []*pending {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.patient {
+	if p.deferrable {
 		return calls
 	}
 	bytes, n := 0, 0
@@ -362,7 +362,7 @@ func (p *pipeline) take(calls []*pending, operationsMax, bytesMax int) []*pendin
 			break
 		}
 		call.sent = true
-		p.flying[call.operation.GetId()] = call
+		p.inFlight[call.operation.GetId()] = call
 		calls = append(calls, call)
 		n++
 	}
@@ -384,37 +384,37 @@ func (p *pipeline) receive(s *stream, heard chan<- struct{}) error {
 			close(heard)
 		}
 		if first || !p.support.streams.Load() { // another stream's failure may have reset it
-			p.support.answers()
+			p.support.markWorking()
 		}
 		p.learn(message.GetLeaders())
-		calls = p.land(calls[:0], message.GetResults())
+		calls = p.match(calls[:0], message.GetResults())
 		for i, call := range calls {
 			if call != nil {
-				call.answered <- message.GetResults()[i]
+				call.result <- message.GetResults()[i]
 			}
 		}
 	}
 }
 
-// land removes the in-flight call for each result and appends it to calls. Abandoned calls are nil.
-func (p *pipeline) land(calls []*pending, results []*flotillav1.OperationResult) []*pending {
+// match removes the in-flight call for each result and appends it to calls. Abandoned calls are nil.
+func (p *pipeline) match(calls []*pending, results []*flotillav1.OperationResult) []*pending {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, result := range results {
-		calls = append(calls, p.flying[result.GetId()])
-		delete(p.flying, result.GetId())
+		calls = append(calls, p.inFlight[result.GetId()])
+		delete(p.inFlight, result.GetId())
 	}
 	return calls
 }
 
-// back requeues the operations of a blocked stream. If the stream is delivered after all, request IDs prevent
+// requeue requeues the operations of a blocked stream. If the stream is delivered after all, request IDs prevent
 // duplicate writes.
-func (p *pipeline) back() {
+func (p *pipeline) requeue() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.waiting = slices.AppendSeq(p.waiting, maps.Values(p.flying))
-	clear(p.flying)
-	p.patient = false
+	p.waiting = slices.AppendSeq(p.waiting, maps.Values(p.inFlight))
+	clear(p.inFlight)
+	p.deferrable = false
 	if len(p.waiting) > 0 {
 		p.signal()
 	}
@@ -424,27 +424,27 @@ func (p *pipeline) back() {
 func (p *pipeline) fail(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	end := new(cut)
-	for id, call := range p.flying {
-		delete(p.flying, id)
+	end := new(streamFailure)
+	for id, call := range p.inFlight {
+		delete(p.inFlight, id)
 		call.err = broken(err, true, end)
-		close(call.answered)
+		close(call.result)
 	}
 	for _, call := range p.waiting {
 		call.err = broken(err, false, end)
-		close(call.answered)
+		close(call.result)
 	}
 	clear(p.waiting)
 	p.waiting = p.waiting[:0]
 }
 
 // broken converts a stream error into the error for one of its operations.
-func broken(err error, sent bool, end *cut) error {
+func broken(err error, sent bool, end *streamFailure) error {
 	var e *Error
 	if !errors.As(err, &e) {
 		e = unreachable(err, sent)
 	}
 	own := *e
-	own.unknown, own.cut = sent && e.unknown, end
+	own.unknown, own.stream = sent && e.unknown, end
 	return own.typed()
 }

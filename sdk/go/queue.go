@@ -18,8 +18,8 @@ import (
 // concurrent sends and acknowledgements.
 func (n *Namespace) Queue(name string) *Queue {
 	q := &Queue{client: n.KV.client, namespace: n.Name, name: name}
-	q.sending = gatherer[*sending]{client: q.client, run: q.sendAll, bytesMax: callBytesMax}
-	q.acking = gatherer[*acking]{client: q.client, run: q.ackAll, bytesMax: callBytesMax}
+	q.sending = batcher[*sending]{client: q.client, run: q.sendAll, bytesMax: callBytesMax}
+	q.acking = batcher[*acking]{client: q.client, run: q.ackAll, bytesMax: callBytesMax}
 	return q
 }
 
@@ -27,8 +27,8 @@ func (n *Namespace) Queue(name string) *Queue {
 type Queue struct {
 	client          *Client
 	namespace, name string
-	sending         gatherer[*sending]
-	acking          gatherer[*acking]
+	sending         batcher[*sending]
+	acking          batcher[*acking]
 }
 
 // Name returns the queue's name.
@@ -151,13 +151,13 @@ func (q *Queue) SendAll(ctx context.Context, messages ...NewMessage) ([]*SendRes
 		req.Messages[i] = m.message(m.Body)
 		q.client.trace(ctx, req.GetMessages()[i])
 	}
-	answers, err := q.send(ctx, req)
+	responses, err := q.send(ctx, req)
 	if err != nil {
 		return nil, err
 	}
 	results, errs := make([]*SendResult, len(messages)), make([]error, 0, len(messages))
-	for i, answer := range answers {
-		if results[i], err = sendResult(answer); err != nil {
+	for i, reply := range responses {
+		if results[i], err = sendResult(reply); err != nil {
 			errs = append(errs, fmt.Errorf("message %d: %w", i, err))
 		}
 	}
@@ -271,18 +271,18 @@ func (q *Queue) TryReceive(ctx context.Context, opts *ReceiveOptions) ([]*Messag
 // awaitMessages blocks until a message may be available.
 func (q *Queue) awaitMessages(ctx context.Context) error {
 	req := &flotillav1.AwaitMessagesRequest{Namespace: q.namespace, Queue: q.name}
-	question, err := anypb.New(req)
+	waitRequest, err := anypb.New(req)
 	if err != nil {
 		return err
 	}
-	if _, err := q.client.waits.await(ctx, question); !errors.Is(err, errNoStream) {
+	if _, err := q.client.waits.await(ctx, waitRequest); !errors.Is(err, errNoStream) {
 		return err
 	}
 	for ready := false; !ready; { // even an empty receive can cost a log entry
 		wait := durationpb.New(awaitFor)
-		err := q.client.persist(ctx, awaitMax, q.client.newLasting(false), func(ctx context.Context) error {
+		err := q.client.persist(ctx, awaitMax, q.client.newRetryLoop(false), func(ctx context.Context) error {
 			req := &flotillav1.AwaitMessagesRequest{Namespace: q.namespace, Queue: q.name, Wait: wait}
-			response, err := readAgain(ctx, q.client, req, q.client.queues.AwaitMessages)
+			response, err := readWithRetry(ctx, q.client, req, q.client.queues.AwaitMessages)
 			ready, wait = response.GetReady(), nil // after a failure, detect recovery immediately
 			return err
 		})

@@ -60,16 +60,16 @@ func (s *QueueSettings) check() error {
 }
 
 func (s *QueueSettings) proto() *flotillav1.QueueSettings {
-	lasts := func(d time.Duration) *durationpb.Duration {
+	optionalDuration := func(d time.Duration) *durationpb.Duration {
 		if d == 0 {
 			return nil
 		}
 		return durationpb.New(d)
 	}
 	return &flotillav1.QueueSettings{
-		Visibility: lasts(s.Visibility), DeliveriesMax: limitOf(s.DeliveriesMax), DeadLetterQueue: s.DeadLetterQueue,
-		Retention: lasts(s.Retention), Delay: lasts(s.Delay), MessagesMax: uint64(s.MessagesMax),
-		DedupWindow: lasts(s.DedupWindow), Fifo: s.FIFO, Stops: s.Stops,
+		Visibility: optionalDuration(s.Visibility), DeliveriesMax: limitOf(s.DeliveriesMax), DeadLetterQueue: s.DeadLetterQueue,
+		Retention: optionalDuration(s.Retention), Delay: optionalDuration(s.Delay), MessagesMax: uint64(s.MessagesMax),
+		DedupWindow: optionalDuration(s.DedupWindow), Fifo: s.FIFO, Stops: s.Stops,
 		InFlightMax: limitOf(s.InFlightMax), GroupInFlightMax: limitOf(s.GroupInFlightMax),
 		DeliveriesPerSecond: s.DeliveriesPerSecond, GroupDeliveriesPerSecond: s.GroupDeliveriesPerSecond,
 	}
@@ -124,7 +124,7 @@ func (q *Queue) set(ctx context.Context, settings QueueSettings, ifVersion *uint
 		return err
 	}
 	req := &flotillav1.SetQueueRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Settings: settings.proto(), IfVersion: ifVersion}
-	_, err := tryAgain(ctx, q.client, req, q.client.queues.SetQueue)
+	_, err := callWithRetry(ctx, q.client, req, q.client.queues.SetQueue)
 	return err
 }
 
@@ -136,7 +136,7 @@ const updateAttemptsMax = 100
 // so the last write wins.
 func (q *Queue) Update(ctx context.Context, change func(*QueueSettings)) error {
 	for attempt := 1; ; attempt++ {
-		current, err := readAgain(ctx, q.client, &flotillav1.GetQueueRequest{Namespace: q.namespace, Queue: q.name}, q.client.queues.GetQueue)
+		current, err := readWithRetry(ctx, q.client, &flotillav1.GetQueueRequest{Namespace: q.namespace, Queue: q.name}, q.client.queues.GetQueue)
 		if err != nil {
 			return err
 		}
@@ -154,7 +154,7 @@ func (q *Queue) Update(ctx context.Context, change func(*QueueSettings)) error {
 
 // Info returns the queue's settings and statistics.
 func (q *Queue) Info(ctx context.Context) (*QueueInfo, error) {
-	response, err := readAgain(ctx, q.client, &flotillav1.GetQueueRequest{Namespace: q.namespace, Queue: q.name}, q.client.queues.GetQueue)
+	response, err := readWithRetry(ctx, q.client, &flotillav1.GetQueueRequest{Namespace: q.namespace, Queue: q.name}, q.client.queues.GetQueue)
 	if err != nil {
 		return nil, err
 	}
@@ -164,7 +164,7 @@ func (q *Queue) Info(ctx context.Context) (*QueueInfo, error) {
 // Peek returns up to limit available messages (at most 100) without receiving them.
 func (q *Queue) Peek(ctx context.Context, limit int) ([]*Message, error) {
 	req := &flotillav1.PeekMessagesRequest{Namespace: q.namespace, Queue: q.name, Limit: uint32(max(0, limit))}
-	response, err := readAgain(ctx, q.client, req, q.client.queues.PeekMessages)
+	response, err := readWithRetry(ctx, q.client, req, q.client.queues.PeekMessages)
 	messages := make([]*Message, len(response.GetMessages()))
 	for i, m := range response.GetMessages() {
 		messages[i] = q.message(m, time.Time{})
@@ -183,7 +183,7 @@ func (q *Queue) Delete(ctx context.Context) error {
 
 func (q *Queue) purge(ctx context.Context, remove bool) (int, error) {
 	req := &flotillav1.PurgeQueueRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Remove: remove}
-	response, err := tryAgain(ctx, q.client, req, q.client.queues.PurgeQueue)
+	response, err := callWithRetry(ctx, q.client, req, q.client.queues.PurgeQueue)
 	return int(response.GetMessages()), err
 }
 
@@ -191,7 +191,7 @@ func (q *Queue) purge(ctx context.Context, remove bool) (int, error) {
 func (q *Queue) Redrive(ctx context.Context, to string) (moved int, err error) {
 	for {
 		req := &flotillav1.RedriveMessagesRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, To: to}
-		response, err := tryAgain(ctx, q.client, req, q.client.queues.RedriveMessages)
+		response, err := callWithRetry(ctx, q.client, req, q.client.queues.RedriveMessages)
 		moved += int(response.GetMoved())
 		if err != nil || !response.GetMore() {
 			return moved, err
@@ -203,7 +203,7 @@ func (q *Queue) Redrive(ctx context.Context, to string) (moved int, err error) {
 // dead-lettered if skip is true.
 func (q *Queue) Resume(ctx context.Context, group string, skip bool) (bool, error) {
 	req := &flotillav1.ResumeGroupRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Group: group, Skip: skip}
-	response, err := tryAgain(ctx, q.client, req, q.client.queues.ResumeGroup)
+	response, err := callWithRetry(ctx, q.client, req, q.client.queues.ResumeGroup)
 	return response.GetResumed(), err
 }
 
@@ -211,6 +211,6 @@ func (q *Queue) Resume(ctx context.Context, group string, skip bool) (bool, erro
 func (n *Namespace) Queues(ctx context.Context, prefix string) iter.Seq2[*QueueInfo, error] {
 	return list(func(after *flotillav1.Queue) (*flotillav1.ListQueuesResponse, error) {
 		req := &flotillav1.ListQueuesRequest{Namespace: n.Name, Prefix: prefix, After: after.GetName()}
-		return readAgain(ctx, n.KV.client, req, n.KV.client.queues.ListQueues)
+		return readWithRetry(ctx, n.KV.client, req, n.KV.client.queues.ListQueues)
 	}, (*flotillav1.ListQueuesResponse).GetQueues, queueInfo)
 }

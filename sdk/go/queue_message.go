@@ -106,8 +106,8 @@ func resultError(results []*flotillav1.ReceiptResult, i int) error {
 	if i >= len(results) {
 		return &Error{Message: "the server did not return a result for each receipt"}
 	}
-	if told := results[i].GetError(); told != nil {
-		return fromProto(told)
+	if apiErr := results[i].GetError(); apiErr != nil {
+		return fromProto(apiErr)
 	}
 	return nil
 }
@@ -147,7 +147,7 @@ func (m *Message) NackWith(ctx context.Context, opts *NackOptions) error {
 		m.settle(nil)
 		return nil
 	}
-	opts = orNone(opts)
+	opts = orZero(opts)
 	reason := strings.ToValidUTF8(opts.Reason[:min(len(opts.Reason), reasonBytesMax)], "")
 	req := &flotillav1.NackMessagesRequest{
 		Namespace: m.queue.namespace, RequestId: m.queue.client.ids.next(), Queue: m.queue.name, Receipts: []string{m.Receipt},

@@ -79,7 +79,7 @@ func (o *RangeOptions) request(keys KeyRange) *flotillav1.RangeRequest {
 //		fmt.Println(kv.Key)
 //	}
 func (k *KV) Range(ctx context.Context, keys KeyRange, opts *RangeOptions) iter.Seq2[*KeyValue, error] {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	return func(yield func(*KeyValue, error) bool) {
 		rest := *opts
 		for {
@@ -117,7 +117,7 @@ func (k *KV) Range(ctx context.Context, keys KeyRange, opts *RangeOptions) iter.
 
 // Count returns the number of keys in a range without fetching them.
 func (k *KV) Count(ctx context.Context, keys KeyRange, opts *GetOptions) (uint64, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	page, err := k.rangePage(ctx, &flotillav1.RangeRequest{
 		Keys: keys.proto(), CountOnly: true, Revision: opts.Revision, Serializable: opts.Serializable,
 	})

@@ -38,25 +38,25 @@ func redactURL(text string) string {
 	return text
 }
 
-// shown is a Config without its methods, so that it is printed field by field.
-type shown Config
+// redactedConfig is a Config without its methods, so that it is printed field by field.
+type redactedConfig Config
 
-func (c Config) shown() shown {
+func (c Config) redact() redactedConfig {
 	c.APIKey, c.URL = redactKey(c.APIKey), redactURL(c.URL)
 	urls := c.URLs
 	c.URLs = nil
 	for _, text := range urls {
 		c.URLs = append(c.URLs, redactURL(text))
 	}
-	return shown(c)
+	return redactedConfig(c)
 }
 
 // Format implements fmt.Formatter. It redacts the API key's secret.
-func (c Config) Format(f fmt.State, verb rune) { fmt.Fprintf(f, fmt.FormatString(f, verb), c.shown()) }
+func (c Config) Format(f fmt.State, verb rune) { fmt.Fprintf(f, fmt.FormatString(f, verb), c.redact()) }
 
 // LogValue implements slog.LogValuer. It redacts the API key's secret.
 func (c Config) LogValue() slog.Value {
-	s := c.shown()
+	s := c.redact()
 	return slog.GroupValue(slog.Any("urls", Config(s).endpoints()), slog.String("api_key", s.APIKey),
 		slog.Duration("timeout", c.Timeout), slog.Int("attempts_max", c.AttemptsMax))
 }
@@ -64,7 +64,7 @@ func (c Config) LogValue() slog.Value {
 // MarshalJSON implements json.Marshaler. It redacts the API key's secret, and omits fields that JSON cannot
 // represent, such as TLS and HTTPClient.
 func (c Config) MarshalJSON() ([]byte, error) {
-	s := c.shown()
+	s := c.redact()
 	return json.Marshal(struct {
 		URL         string
 		URLs        []string

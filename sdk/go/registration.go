@@ -36,7 +36,7 @@ type RegisterOptions struct {
 // Register replaces any instance with the same ID. Use Registration.Done to detect that your instance was
 // replaced or deregistered.
 func (r *Registry) Register(ctx context.Context, instance Instance, opts *RegisterOptions) (*Registration, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	if opts.Lease != nil && opts.TTL != 0 {
 		return nil, invalid("lease", "cannot be combined with TTL")
 	}
@@ -58,7 +58,7 @@ func (r *Registry) Register(ctx context.Context, instance Instance, opts *Regist
 	registered.mu.Lock()
 	defer registered.mu.Unlock()
 	if err := registered.begin(ctx, lease, r.client.ids.next(), instance); err != nil {
-		registered.letGo(ctx, lease)
+		registered.revokeOwnLease(ctx, lease)
 		return nil, err
 	}
 	return registered, nil
@@ -99,8 +99,8 @@ func (r *Registration) hold(ctx context.Context) (*Lease, error) {
 	return r.leases().Hold(ctx, cmp.Or(r.opts.TTL, claimTTLDefault), nil)
 }
 
-// letGo revokes the lease unless the caller supplied it. On failure, the lease will expire.
-func (r *Registration) letGo(ctx context.Context, lease *Lease) {
+// revokeOwnLease revokes the lease unless the caller supplied it. On failure, the lease will expire.
+func (r *Registration) revokeOwnLease(ctx context.Context, lease *Lease) {
 	if r.opts.Lease != nil {
 		return
 	}
@@ -114,12 +114,12 @@ func (r *Registration) leases() *Leases {
 }
 
 // begin registers the instance with a request ID, and monitors it and its lease. The caller must hold r.mu.
-func (r *Registration) begin(ctx context.Context, lease *Lease, id string, said Instance) error {
-	response, err := r.send(ctx, &flotillav1.RegisterInstanceRequest{RequestId: id, Instance: said.proto(), Lease: lease.ID(), FormerToken: r.token})
+func (r *Registration) begin(ctx context.Context, lease *Lease, id string, initial Instance) error {
+	response, err := r.send(ctx, &flotillav1.RegisterInstanceRequest{RequestId: id, Instance: initial.proto(), Lease: lease.ID(), FormerToken: r.token})
 	if err != nil {
 		return err
 	}
-	if !reflect.DeepEqual(said, r.instance) { // it was changed since the first attempt
+	if !reflect.DeepEqual(initial, r.instance) { // it was changed since the first attempt
 		err := r.update(ctx, lease, response.GetToken())
 		if err != nil && !errors.Is(err, ErrInstanceNotFound) { // watch handles a missing instance
 			return err
@@ -131,7 +131,7 @@ func (r *Registration) begin(ctx context.Context, lease *Lease, id string, said 
 			r.held.end(why)
 			return
 		}
-		go r.again()
+		go r.reregister()
 	})
 	go r.watch(lease, r.token) //nolint:gosec // it runs until the registration ends
 	return nil
@@ -145,11 +145,11 @@ func (r *Registration) update(ctx context.Context, lease *Lease, token uint64) e
 
 func (r *Registration) send(ctx context.Context, req *flotillav1.RegisterInstanceRequest) (*flotillav1.RegisterInstanceResponse, error) {
 	req.Namespace = r.registry.namespace
-	return tryAgain(ctx, r.registry.client, req, r.registry.client.services.RegisterInstance)
+	return callWithRetry(ctx, r.registry.client, req, r.registry.client.services.RegisterInstance)
 }
 
-// again registers the instance again after its lease was lost.
-func (r *Registration) again() {
+// reregister registers the instance again after its lease was lost.
+func (r *Registration) reregister() {
 	ctx, cancel := r.held.context(context.Background()) //nolint:forbidigo // it runs until the registration ends
 	defer cancel()
 	if err := r.persist(ctx, true); err != nil {
@@ -160,7 +160,7 @@ func (r *Registration) again() {
 // persist registers the instance, retrying through outages. worked is true if it was registered before.
 func (r *Registration) persist(ctx context.Context, worked bool) error {
 	for n := 1; ; n++ {
-		err := r.anew(ctx, worked)
+		err := r.registerOnLease(ctx, worked)
 		lost := r.opts.Lease == nil && errors.Is(err, ErrLeaseNotFound) // the new lease has already expired
 		if !lost || !sleep(ctx, time.Now().Add(time.Hour), backoffFirst+backoff(n)) {
 			return r.registry.client.stopped(ctx, err)
@@ -168,12 +168,12 @@ func (r *Registration) persist(ctx context.Context, worked bool) error {
 	}
 }
 
-// anew registers on a new lease or the caller's lease. All attempts send the same request. Otherwise, an
+// registerOnLease registers on a new lease or the caller's lease. All attempts send the same request. Otherwise, an
 // attempt with a lost response would look like another process with the same ID.
-func (r *Registration) anew(ctx context.Context, worked bool) error {
+func (r *Registration) registerOnLease(ctx context.Context, worked bool) error {
 	c, lease := r.registry.client, r.opts.Lease
 	if lease == nil {
-		err := c.persist(ctx, c.cfg.Timeout, c.newLasting(worked), func(ctx context.Context) (err error) {
+		err := c.persist(ctx, c.cfg.Timeout, c.newRetryLoop(worked), func(ctx context.Context) (err error) {
 			lease, err = r.hold(ctx)
 			return err
 		})
@@ -181,17 +181,17 @@ func (r *Registration) anew(ctx context.Context, worked bool) error {
 			return err
 		}
 	}
-	id, said := c.ids.next(), r.Instance()
-	err := c.persist(ctx, c.cfg.Timeout, c.newLasting(worked), func(ctx context.Context) error {
+	id, initial := c.ids.next(), r.Instance()
+	err := c.persist(ctx, c.cfg.Timeout, c.newRetryLoop(worked), func(ctx context.Context) error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.held.over() {
 			return context.Canceled // never register after Deregister
 		}
-		return r.begin(ctx, lease, id, said)
+		return r.begin(ctx, lease, id, initial)
 	})
 	if err != nil {
-		r.letGo(ctx, lease)
+		r.revokeOwnLease(ctx, lease)
 	}
 	return err
 }

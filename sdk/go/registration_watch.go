@@ -22,7 +22,7 @@ func (r *Registration) watch(lease *Lease, token uint64) {
 	}
 	c := r.registry.client
 	lives := false
-	err = c.persist(ctx, c.cfg.Timeout, c.newLasting(true), func(ctx context.Context) (err error) {
+	err = c.persist(ctx, c.cfg.Timeout, c.newRetryLoop(true), func(ctx context.Context) (err error) {
 		lives, err = r.leaseLives(ctx, lease)
 		return err
 	})
@@ -33,13 +33,13 @@ func (r *Registration) watch(lease *Lease, token uint64) {
 	r.mu.Lock()
 	r.forget() // the caller's lease may outlive the registration
 	r.mu.Unlock()
-	r.letGo(registered, lease)
+	r.revokeOwnLease(registered, lease)
 }
 
 // awaitEnd returns once the registration with a token has ended.
 func (r *Registration) awaitEnd(ctx context.Context, token uint64) (ended *flotillav1.AwaitInstanceResponse, err error) {
 	c, instance := r.registry.client, r.Instance()
-	err = follow(ctx, c, c.newLasting(true), func(wait *durationpb.Duration) *flotillav1.AwaitInstanceRequest {
+	err = follow(ctx, c, c.newRetryLoop(true), func(wait *durationpb.Duration) *flotillav1.AwaitInstanceRequest {
 		return &flotillav1.AwaitInstanceRequest{Namespace: r.registry.namespace, Service: instance.Service, Id: instance.ID, Token: token, Wait: wait}
 	}, func(ctx context.Context, req *flotillav1.AwaitInstanceRequest) (*flotillav1.AwaitInstanceResponse, error) {
 		if req.GetWait() == nil {
@@ -60,7 +60,7 @@ func (r *Registration) leaseLives(ctx context.Context, lease *Lease) (bool, erro
 	if err != nil {
 		return false, err
 	}
-	r.registry.client.keeper.renewed(lease, asked, ttls[0])
+	r.registry.client.renewer.renewed(lease, asked, ttls[0])
 	return ttls[0] > 0, nil
 }
 

@@ -89,9 +89,9 @@ type ResolveOptions struct {
 
 // Resolve returns a service's instances, sorted by ID. The list is empty if the service does not exist.
 func (r *Registry) Resolve(ctx context.Context, service string, opts *ResolveOptions) ([]Instance, error) {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	req := &flotillav1.ResolveServiceRequest{Namespace: r.namespace, Service: service, Healthy: opts.Healthy, Zone: opts.Zone, Metadata: opts.Metadata}
-	response, err := readAgain(ctx, r.client, req, r.client.services.ResolveService)
+	response, err := readWithRetry(ctx, r.client, req, r.client.services.ResolveService)
 	if err != nil {
 		return nil, err
 	}
@@ -107,7 +107,7 @@ func (r *Registry) Resolve(ctx context.Context, service string, opts *ResolveOpt
 //	}
 func (r *Registry) Watch(ctx context.Context, service string) iter.Seq2[[]Instance, error] {
 	return func(yield func([]Instance, error) bool) {
-		err := followVersions(ctx, r.client, r.client.newLasting(false), func(known *uint64, wait *durationpb.Duration) *flotillav1.ResolveServiceRequest {
+		err := followVersions(ctx, r.client, r.client.newRetryLoop(false), func(known *uint64, wait *durationpb.Duration) *flotillav1.ResolveServiceRequest {
 			return &flotillav1.ResolveServiceRequest{Namespace: r.namespace, Service: service, KnownVersion: known, Wait: wait}
 		}, r.client.services.ResolveService, func(response *flotillav1.ResolveServiceResponse) bool {
 			return yield(instancesOf(response.GetInstances()), nil)
@@ -141,7 +141,7 @@ type ServiceInfo struct {
 func (r *Registry) Services(ctx context.Context, prefix string) iter.Seq2[ServiceInfo, error] {
 	return list(func(after *flotillav1.ServiceInfo) (*flotillav1.ListServicesResponse, error) {
 		req := &flotillav1.ListServicesRequest{Namespace: r.namespace, Prefix: prefix, After: after.GetName()}
-		return readAgain(ctx, r.client, req, r.client.services.ListServices)
+		return readWithRetry(ctx, r.client, req, r.client.services.ListServices)
 	}, (*flotillav1.ListServicesResponse).GetServices, func(s *flotillav1.ServiceInfo) ServiceInfo {
 		return ServiceInfo{
 			Name: s.GetName(), Instances: int(s.GetInstances()), Healthy: int(s.GetHealthy()),
@@ -159,7 +159,7 @@ func (r *Registry) Set(ctx context.Context, service string, settings ServiceSett
 			req.Settings.KeepFor = durationpb.New(settings.KeepFor)
 		}
 	}
-	_, err := tryAgain(ctx, r.client, req, r.client.services.SetService)
+	_, err := callWithRetry(ctx, r.client, req, r.client.services.SetService)
 	return err
 }
 
@@ -171,7 +171,7 @@ func (r *Registry) SetHealth(ctx context.Context, service, id string, health Hea
 
 func (r *Registry) setHealth(ctx context.Context, req *flotillav1.SetHealthRequest) error {
 	req.Namespace, req.RequestId = r.namespace, r.client.ids.next()
-	_, err := tryAgain(ctx, r.client, req, r.client.services.SetHealth)
+	_, err := callWithRetry(ctx, r.client, req, r.client.services.SetHealth)
 	return err
 }
 
@@ -182,6 +182,6 @@ func (r *Registry) Deregister(ctx context.Context, service, id string) (bool, er
 
 func (r *Registry) deregister(ctx context.Context, req *flotillav1.DeregisterInstanceRequest) (bool, error) {
 	req.Namespace, req.RequestId = r.namespace, r.client.ids.next()
-	response, err := tryAgain(ctx, r.client, req, r.client.services.DeregisterInstance)
+	response, err := callWithRetry(ctx, r.client, req, r.client.services.DeregisterInstance)
 	return response.GetDeregistered(), err
 }

@@ -53,7 +53,7 @@ func retryable(err error) (after time.Duration, ok bool) {
 
 // connectionLost reports whether an error without a reason was caused by the connection.
 func connectionLost(e *Error) bool {
-	if e.mistake || errors.Is(e.cause, context.Canceled) || errors.Is(e.cause, context.DeadlineExceeded) || errors.Is(e.cause, ErrClosed) {
+	if e.misconfigured || errors.Is(e.cause, context.Canceled) || errors.Is(e.cause, context.DeadlineExceeded) || errors.Is(e.cause, ErrClosed) {
 		return false
 	}
 	switch e.Code {
@@ -108,14 +108,14 @@ func (c *Client) retry(ctx context.Context, deadline time.Time, reads bool, atte
 		if pause > left { // fit in another attempt before the deadline
 			pause = max(after, left/2+jitter(left/2))
 		}
-		if !c.rest(ctx, pause) {
+		if !c.backOff(ctx, pause) {
 			return givenUp(ctx, err, unknown)
 		}
 	}
 }
 
-// rest waits between attempts. It returns false if ctx is done or the client is closed.
-func (c *Client) rest(ctx context.Context, d time.Duration) bool {
+// backOff waits between attempts. It returns false if ctx is done or the client is closed.
+func (c *Client) backOff(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -132,12 +132,12 @@ func givenUp(ctx context.Context, err error, unknown bool) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return markUnknown(err, unknown) // more informative than the timeout
 	}
-	told := unreachable(ErrClosed, unknown)
+	apiErr := unreachable(ErrClosed, unknown)
 	if ctx.Err() != nil {
-		told = interrupted(context.Cause(ctx), ctx.Err(), unknown)
+		apiErr = interrupted(context.Cause(ctx), ctx.Err(), unknown)
 	}
-	told.Message += fmt.Sprintf(" (the last attempt failed: %v)", err)
-	return told
+	apiErr.Message += fmt.Sprintf(" (the last attempt failed: %v)", err)
+	return apiErr
 }
 
 // markUnknown keeps an earlier attempt's unknown outcome in the last error.
@@ -177,7 +177,7 @@ type retryBudget struct {
 	// filled is the time of the last refill.
 	filled time.Time
 	// paid is the last stream failure charged. Its calls are retried in one batch, so they count as one retry.
-	paid *cut
+	paid *streamFailure
 }
 
 const (
@@ -212,11 +212,11 @@ func (b *retryBudget) fill() {
 func (b *retryBudget) spend(err error) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if e, ok := errors.AsType[*Error](err); ok && e.cut != nil {
-		if e.cut == b.paid {
+	if e, ok := errors.AsType[*Error](err); ok && e.stream != nil {
+		if e.stream == b.paid {
 			return true
 		}
-		b.paid = e.cut
+		b.paid = e.stream
 	}
 	if b.tenths < 10 {
 		return false

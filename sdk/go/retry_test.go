@@ -12,14 +12,14 @@ func TestOneCutCostsOne(t *testing.T) {
 	var b retryBudget
 	b.init()
 	for range 3 {
-		end := new(cut)
+		end := new(streamFailure)
 		for range retryBudgetTenthsMax {
-			require.True(t, b.spend(broken(errHeldBack, true, end)))
+			require.True(t, b.spend(broken(errStreamsBlocked, true, end)))
 		}
 	}
 	require.Equal(t, retryBudgetTenthsMax-30, b.tenths)
 	for range b.tenths / 10 {
-		require.True(t, b.spend(unreachable(errHeldBack, true)))
+		require.True(t, b.spend(unreachable(errStreamsBlocked, true)))
 	}
-	require.False(t, b.spend(unreachable(errHeldBack, true)))
+	require.False(t, b.spend(unreachable(errStreamsBlocked, true)))
 }

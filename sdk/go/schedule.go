@@ -115,7 +115,7 @@ func (s *Schedules) Put(ctx context.Context, schedule Schedule) (next time.Time,
 		return time.Time{}, err
 	}
 	req := &flotillav1.PutScheduleRequest{Namespace: s.namespace, RequestId: s.client.ids.next(), Schedule: schedule.proto()}
-	response, err := tryAgain(ctx, s.client, req, s.client.schedules.PutSchedule)
+	response, err := callWithRetry(ctx, s.client, req, s.client.schedules.PutSchedule)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -127,13 +127,13 @@ func (s *Schedules) Put(ctx context.Context, schedule Schedule) (next time.Time,
 
 // check rejects combinations that the request cannot represent.
 func (s *Schedule) check() error {
-	said := 0
+	count := 0
 	for _, set := range []bool{s.Cron != "", s.Every != 0, !s.At.IsZero()} {
 		if set {
-			said++
+			count++
 		}
 	}
-	if said > 1 {
+	if count > 1 {
 		return invalid("schedule", "set only one of Cron, Every and At")
 	}
 	return nil
@@ -162,7 +162,7 @@ func scheduleInfo(p *flotillav1.GetScheduleResponse) *ScheduleInfo {
 // Get returns a schedule with up to next upcoming runs (at most 100), or ErrScheduleNotFound.
 func (s *Schedules) Get(ctx context.Context, name string, next int) (*ScheduleInfo, error) {
 	req := &flotillav1.GetScheduleRequest{Namespace: s.namespace, Name: name, Next: uint32(next)}
-	response, err := readAgain(ctx, s.client, req, s.client.schedules.GetSchedule)
+	response, err := readWithRetry(ctx, s.client, req, s.client.schedules.GetSchedule)
 	if err != nil {
 		return nil, err
 	}
@@ -177,7 +177,7 @@ func (s *Schedules) Get(ctx context.Context, name string, next int) (*ScheduleIn
 func (s *Schedules) List(ctx context.Context, prefix string) iter.Seq2[*ScheduleInfo, error] {
 	return list(func(after *flotillav1.GetScheduleResponse) (*flotillav1.ListSchedulesResponse, error) {
 		req := &flotillav1.ListSchedulesRequest{Namespace: s.namespace, Prefix: prefix, After: after.GetSchedule().GetName()}
-		return readAgain(ctx, s.client, req, s.client.schedules.ListSchedules)
+		return readWithRetry(ctx, s.client, req, s.client.schedules.ListSchedules)
 	}, (*flotillav1.ListSchedulesResponse).GetSchedules, scheduleInfo)
 }
 
@@ -198,7 +198,7 @@ type ScheduleRun struct {
 
 // Runs returns the latest 100 entries of a schedule's history, newest first.
 func (s *Schedules) Runs(ctx context.Context, name string) ([]ScheduleRun, error) {
-	response, err := readAgain(ctx, s.client, &flotillav1.ListRunsRequest{Namespace: s.namespace, Name: name}, s.client.schedules.ListRuns)
+	response, err := readWithRetry(ctx, s.client, &flotillav1.ListRunsRequest{Namespace: s.namespace, Name: name}, s.client.schedules.ListRuns)
 	runs := make([]ScheduleRun, len(response.GetRuns()))
 	for i, r := range response.GetRuns() {
 		runs[i] = scheduleRun(r)
@@ -226,20 +226,20 @@ func (s *Schedules) Resume(ctx context.Context, name string) error { return s.pa
 
 func (s *Schedules) pause(ctx context.Context, name string, resume bool) error {
 	req := &flotillav1.PauseScheduleRequest{Namespace: s.namespace, RequestId: s.client.ids.next(), Name: name, Resume: resume}
-	_, err := tryAgain(ctx, s.client, req, s.client.schedules.PauseSchedule)
+	_, err := callWithRetry(ctx, s.client, req, s.client.schedules.PauseSchedule)
 	return err
 }
 
 // Run sends a schedule's message immediately and returns the message ID.
 func (s *Schedules) Run(ctx context.Context, name string) (uint64, error) {
 	req := &flotillav1.RunScheduleRequest{Namespace: s.namespace, RequestId: s.client.ids.next(), Name: name}
-	response, err := tryAgain(ctx, s.client, req, s.client.schedules.RunSchedule)
+	response, err := callWithRetry(ctx, s.client, req, s.client.schedules.RunSchedule)
 	return response.GetMessageId(), err
 }
 
 // Delete deletes a schedule, and reports whether it existed.
 func (s *Schedules) Delete(ctx context.Context, name string) (bool, error) {
 	req := &flotillav1.DeleteScheduleRequest{Namespace: s.namespace, RequestId: s.client.ids.next(), Name: name}
-	response, err := tryAgain(ctx, s.client, req, s.client.schedules.DeleteSchedule)
+	response, err := callWithRetry(ctx, s.client, req, s.client.schedules.DeleteSchedule)
 	return response.GetDeleted(), err
 }

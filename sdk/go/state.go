@@ -31,7 +31,7 @@ type State struct {
 //	}
 //
 // A disconnected client probes the server in the background. Use Config.OnStateChange to observe changes.
-func (c *Client) State() State { return c.health.present() }
+func (c *Client) State() State { return c.health.current() }
 
 const (
 	// interruptedAfter delays reporting a failure, to hide restarts and leader changes.
@@ -39,27 +39,27 @@ const (
 	// probeFirst and probeMax bound the backoff between probes.
 	probeFirst, probeMax = 100 * time.Millisecond, 5 * time.Second
 	probeTimeout         = 5 * time.Second
-	// troubleForgotten is the time after which a failure that has not recurred is dropped.
-	troubleForgotten = 2 * troubleOver
+	// failureExpiry is the time after which a failure that has not recurred is dropped.
+	failureExpiry = 2 * backoffResetAfter
 )
 
 // health derives the client's State from the failures that attempt trackers and retry loops report.
 type health struct {
-	tell   func(State)
-	probe  func(context.Context) error
-	closed <-chan struct{}
-	// troubled lets calls skip mu when there are no failures.
-	troubled atomic.Bool
+	onChange func(State)
+	probe    func(context.Context) error
+	closed   <-chan struct{}
+	// failing lets calls skip mu when there are no failures.
+	failing atomic.Bool
 
 	mu       sync.Mutex
-	troubles map[any]*trouble // by source
+	failures map[any]*ongoingFailure // by source
 	state    State
 	// changed is signaled when a failure clears.
 	changed chan struct{}
 }
 
-// trouble is an ongoing error from one source.
-type trouble struct {
+// ongoingFailure is an ongoing error from one source.
+type ongoingFailure struct {
 	since, seen time.Time
 	err         error
 }
@@ -70,17 +70,17 @@ type (
 	leading    struct{} // no leader; probes cannot clear it
 )
 
-func newHealth(tell func(State), probe func(context.Context) error, closed <-chan struct{}) *health {
-	if tell == nil {
-		tell = func(State) {}
+func newHealth(onChange func(State), probe func(context.Context) error, closed <-chan struct{}) *health {
+	if onChange == nil {
+		onChange = func(State) {}
 	}
 	return &health{
-		tell: tell, probe: probe, closed: closed, troubles: make(map[any]*trouble), state: State{Connected: true, Since: time.Now()},
+		onChange: onChange, probe: probe, closed: closed, failures: make(map[any]*ongoingFailure), state: State{Connected: true, Since: time.Now()},
 		changed: make(chan struct{}, 1),
 	}
 }
 
-func (h *health) present() State {
+func (h *health) current() State {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.state
@@ -88,26 +88,26 @@ func (h *health) present() State {
 
 // attempted records an attempt's outcome.
 func (h *health) attempted(err error) {
-	switch of := troubleOf(err); of {
+	switch of := failureSource(err); of {
 	case nil:
 		h.works(connecting{})
 		h.works(leading{})
-	case noTrouble{}:
+	case inconclusive{}:
 	default:
 		h.fails(of, err)
 	}
 }
 
-// noTrouble classifies errors that say nothing about the server.
-type noTrouble struct{}
+// inconclusive classifies errors that say nothing about the server.
+type inconclusive struct{}
 
-// troubleOf returns the failure source for err, or nil if the server is working.
-func troubleOf(err error) any {
-	told, ok := errors.AsType[*Error](err)
+// failureSource returns the failure source for err, or nil if the server is working.
+func failureSource(err error) any {
+	apiErr, ok := errors.AsType[*Error](err)
 	if !ok {
 		return nil
 	}
-	switch told.Reason {
+	switch apiErr.Reason {
 	case flotillav1.Reason_REASON_NOT_LEADER, flotillav1.Reason_REASON_OUTCOME_UNKNOWN:
 		return leading{}
 	case flotillav1.Reason_REASON_SHUTTING_DOWN, flotillav1.Reason_REASON_TENANT_SUSPENDED, flotillav1.Reason_REASON_UNAUTHENTICATED,
@@ -115,9 +115,9 @@ func troubleOf(err error) any {
 		return connecting{}
 	case flotillav1.Reason_REASON_UNSPECIFIED:
 		switch {
-		case errors.Is(err, context.Canceled), errors.Is(err, ErrClosed), errors.Is(err, errHeldBack), told.Code == connect.CodeResourceExhausted:
-			return noTrouble{}
-		case connectionLost(told), told.mistake, told.Code == connect.CodeDeadlineExceeded, told.Code == connect.CodeUnauthenticated, told.Code == connect.CodePermissionDenied:
+		case errors.Is(err, context.Canceled), errors.Is(err, ErrClosed), errors.Is(err, errStreamsBlocked), apiErr.Code == connect.CodeResourceExhausted:
+			return inconclusive{}
+		case connectionLost(apiErr), apiErr.misconfigured, apiErr.Code == connect.CodeDeadlineExceeded, apiErr.Code == connect.CodeUnauthenticated, apiErr.Code == connect.CodePermissionDenied:
 			return connecting{}
 		}
 		return nil
@@ -134,27 +134,27 @@ func (h *health) fails(of any, err error) {
 	now := time.Now()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if known := h.troubles[of]; known != nil {
+	if known := h.failures[of]; known != nil {
 		known.seen, known.err = now, err
 		return
 	}
-	h.troubles[of] = &trouble{since: now, seen: now, err: err}
-	if !h.troubled.Swap(true) {
+	h.failures[of] = &ongoingFailure{since: now, seen: now, err: err}
+	if !h.failing.Swap(true) {
 		go h.watch()
 	}
 }
 
 // works clears a source's failure.
 func (h *health) works(of any) {
-	if h == nil || !h.troubled.Load() {
+	if h == nil || !h.failing.Load() {
 		return
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.troubles[of] == nil {
+	if h.failures[of] == nil {
 		return
 	}
-	delete(h.troubles, of)
+	delete(h.failures, of)
 	select {
 	case h.changed <- struct{}{}:
 	default:
@@ -179,9 +179,9 @@ func (h *health) watch() {
 	// One probe comes just before the trouble would be reported, so that the backoff does not make a short outage look long.
 	beforeReport := time.Now().Add(interruptedAfter - probeFirst - jitter(probeFirst))
 	for {
-		state, changed, wait := h.judge()
+		state, changed, wait := h.evaluate()
 		if changed {
-			h.tell(state)
+			h.onChange(state)
 			continue // the callback may have been slow
 		}
 		if wait < 0 {
@@ -198,7 +198,7 @@ func (h *health) watch() {
 		if time.Now().Before(next) {
 			continue
 		}
-		h.ask(ctx)
+		h.probeIfDown(ctx)
 		bound = min(2*bound, probeMax)
 		next = time.Now().Add(bound/2 + jitter(bound/2))
 		if time.Now().Before(beforeReport) && next.After(beforeReport) {
@@ -207,10 +207,10 @@ func (h *health) watch() {
 	}
 }
 
-// ask probes the server if there is a connection failure.
-func (h *health) ask(ctx context.Context) {
+// probeIfDown probes the server if there is a connection failure.
+func (h *health) probeIfDown(ctx context.Context) {
 	h.mu.Lock()
-	asks := h.troubles[connecting{}] != nil
+	asks := h.failures[connecting{}] != nil
 	h.mu.Unlock()
 	if !asks {
 		return
@@ -218,7 +218,7 @@ func (h *health) ask(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	err := h.probe(limited)
-	switch of := troubleOf(err); {
+	switch of := failureSource(err); {
 	case ctx.Err() != nil:
 	case of == nil, of == leading{}:
 		h.works(connecting{})
@@ -227,15 +227,15 @@ func (h *health) ask(ctx context.Context) {
 	}
 }
 
-// judge updates the state, and returns the time until the next check. A negative wait stops watch.
-func (h *health) judge() (state State, changed bool, wait time.Duration) {
+// evaluate updates the state, and returns the time until the next check. A negative wait stops watch.
+func (h *health) evaluate() (state State, changed bool, wait time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
-	var oldest *trouble
-	for of, t := range h.troubles {
-		if now.Sub(t.seen) > troubleForgotten {
-			delete(h.troubles, of)
+	var oldest *ongoingFailure
+	for of, t := range h.failures {
+		if now.Sub(t.seen) > failureExpiry {
+			delete(h.failures, of)
 		} else if oldest == nil || t.since.Before(oldest.since) {
 			oldest = t
 		}
@@ -250,7 +250,7 @@ func (h *health) judge() (state State, changed bool, wait time.Duration) {
 	case oldest == nil && !h.state.Connected:
 		h.state, changed = State{Connected: true, Since: now}, true
 	case oldest == nil:
-		h.troubled.Store(false)
+		h.failing.Store(false)
 		wait = -1
 	case now.Sub(oldest.since) < interruptedAfter:
 		wait = interruptedAfter - now.Sub(oldest.since)

@@ -33,7 +33,7 @@ func (c *Client) Namespaces(ctx context.Context) iter.Seq2[NamespaceInfo, error]
 	return func(yield func(NamespaceInfo, error) bool) {
 		req := &flotillav1.ListNamespacesRequest{}
 		for {
-			page, err := readAgain(ctx, c, req, c.tenants.ListNamespaces)
+			page, err := readWithRetry(ctx, c, req, c.tenants.ListNamespaces)
 			if err != nil {
 				yield(NamespaceInfo{}, err)
 				return
@@ -63,53 +63,53 @@ func (c *Client) DeleteNamespaces(ctx context.Context, names ...string) error {
 
 // Limits returns the tenant's effective limits and plan.
 func (c *Client) Limits(ctx context.Context) (limits *flotillav1.Limits, plan string, err error) {
-	response, err := readAgain(ctx, c, &flotillav1.GetLimitsRequest{}, c.tenants.GetLimits)
+	response, err := readWithRetry(ctx, c, &flotillav1.GetLimitsRequest{}, c.tenants.GetLimits)
 	return response.GetLimits(), response.GetPlan(), err
 }
 
 // Usage returns the tenant's hourly usage from the hour of start to the hour of end, at most 31 days apart.
 func (c *Client) Usage(ctx context.Context, start, end time.Time) (*flotillav1.GetUsageResponse, error) {
 	req := &flotillav1.GetUsageRequest{StartTime: timestamppb.New(start), EndTime: timestamppb.New(end)}
-	return readAgain(ctx, c, req, c.tenants.GetUsage)
+	return readWithRetry(ctx, c, req, c.tenants.GetUsage)
 }
 
 // SetOrigins replaces the tenant's allowed CORS origins, such as https://app.example.com, and returns them in
 // normalized form. They apply on nodes started with --allow-origins tenants.
 func (c *Client) SetOrigins(ctx context.Context, origins ...string) ([]string, error) {
-	response, err := tryAgain(ctx, c, &flotillav1.SetOriginsRequest{Origins: origins}, c.tenants.SetOrigins)
+	response, err := callWithRetry(ctx, c, &flotillav1.SetOriginsRequest{Origins: origins}, c.tenants.SetOrigins)
 	return response.GetOrigins(), err
 }
 
 // Origins returns the tenant's allowed CORS origins.
 func (c *Client) Origins(ctx context.Context) ([]string, error) {
-	response, err := readAgain(ctx, c, &flotillav1.ListOriginsRequest{}, c.tenants.ListOrigins)
+	response, err := readWithRetry(ctx, c, &flotillav1.ListOriginsRequest{}, c.tenants.ListOrigins)
 	return response.GetOrigins(), err
 }
 
-// tryAgain makes an idempotent unary call, with retries.
-func tryAgain[Req, Res any](ctx context.Context, c *Client, req *Req, call func(context.Context, *Req) (*Res, error)) (*Res, error) {
+// callWithRetry makes an idempotent unary call, with retries.
+func callWithRetry[Req, Res any](ctx context.Context, c *Client, req *Req, call func(context.Context, *Req) (*Res, error)) (*Res, error) {
 	return try(ctx, c, req, call, false)
 }
 
 func try[Req, Res any](ctx context.Context, c *Client, req *Req, call func(context.Context, *Req) (*Res, error), reads bool) (response *Res, err error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
-	visitor := visitor{all: c.endpoints}
+	tracker := attemptTracker{all: c.endpoints}
 	err = c.retry(ctx, c.deadline(ctx), reads, func(ctx context.Context) (err error) {
-		visitor.visit(c.endpoints.present())
+		tracker.start(c.endpoints.current())
 		if response, err = call(ctx, req); err != nil {
 			err = fromConnect(err)
 		}
-		visitor.ended(err)
+		tracker.ended(err)
 		return err
 	})
 	return response, err
 }
 
-// readAgain is like tryAgain for reads.
-func readAgain[Req, Res any](ctx context.Context, c *Client, req *Req, call func(context.Context, *Req) (*Res, error)) (*Res, error) {
+// readWithRetry is like callWithRetry for reads.
+func readWithRetry[Req, Res any](ctx context.Context, c *Client, req *Req, call func(context.Context, *Req) (*Res, error)) (*Res, error) {
 	response, err := try(ctx, c, req, call, true)
-	return response, withoutDoubt(err)
+	return response, clearUnknown(err)
 }
 
 func (c *Client) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {

@@ -25,17 +25,17 @@ type httpClient struct {
 
 // server is the client's state for one host.
 type server struct {
-	// answered is true if the last request got a response.
-	answered atomic.Bool
-	// examined is held during a diagnosis. Other requests retry instead of waiting for it.
-	examined sync.Mutex
-	// oldUntil is when to recheck a server that supports only HTTP/1.1, in Unix nanoseconds. It is 0 otherwise.
-	oldUntil atomic.Int64
-	outage   outage
+	// responded is true if the last request got a response.
+	responded atomic.Bool
+	// diagnosing is held during a diagnosis. Other requests retry instead of waiting for it.
+	diagnosing sync.Mutex
+	// http1Until is when to recheck a server that supports only HTTP/1.1, in Unix nanoseconds. It is 0 otherwise.
+	http1Until atomic.Int64
+	outage     outage
 }
 
-// findingLasts is how long protocol detection is cached, because proxies can be reconfigured.
-const findingLasts = 5 * time.Minute
+// protocolCacheTTL is how long protocol detection is cached, because proxies can be reconfigured.
+const protocolCacheTTL = 5 * time.Minute
 
 // http1IdleMax is the longest pause between requests after which HTTP/1.1 connections are reused. They have no pings, and a gateway
 // may have dropped them silently, as it does while a process is frozen. A long poll takes less than this.
@@ -88,9 +88,9 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 	known, _ := c.servers.LoadOrStore(req.URL.Scheme+"://"+req.URL.Host, new(server))
 	s, _ := known.(*server)
 	old := c.speaksHTTP1(req, s)
-	if old && streamsBothWays(req) {
+	if old && isBidiStream(req) {
 		_ = req.Body.Close()
-		return nil, errHeldBack
+		return nil, errStreamsBlocked
 	}
 	if err := s.outage.check(); err != nil {
 		closeBody(req)
@@ -105,31 +105,31 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 	}
 	response, err := client.Do(req)
 	if err == nil {
-		s.answered.Store(true)
+		s.responded.Store(true)
 		s.outage.end()
 		if response.ProtoMajor < 2 && !old { // if old, HTTP/2 was not attempted
-			s.becomesOld()
+			s.markHTTP1()
 		}
 		return response, nil
 	}
-	answered := s.answered.Swap(false)
+	answered := s.responded.Swap(false)
 	if req.Context().Err() != nil {
 		if old && errors.Is(req.Context().Err(), context.DeadlineExceeded) {
 			client.CloseIdleConnections() // they may be as dead as this one
 		}
 		return nil, err
 	}
-	if mistakeOf(req.URL, err) != nil {
+	if configErrorOf(req.URL, err) != nil {
 		s.outage.end() // backoff would hide the configuration error from other callers
 		return nil, err
 	}
 	s.outage.failed(err)
 	// A single failure of a previously working server needs no diagnosis.
-	if answered || old || neverConnected(err) || !s.outage.mayExamine() || !s.examined.TryLock() {
+	if answered || old || neverConnected(err) || !s.outage.mayDiagnose() || !s.diagnosing.TryLock() {
 		return nil, err
 	}
-	found := c.examine(req)
-	s.examined.Unlock()
+	found := c.diagnose(req)
+	s.diagnosing.Unlock()
 	if found == nil {
 		return nil, err
 	}
@@ -137,7 +137,7 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 	if !errors.Is(found, errSpeaksHTTP1) {
 		return nil, found
 	}
-	s.becomesOld()
+	s.markHTTP1()
 	again := req.Clone(req.Context()) // safe, because the server could not parse it
 	if req.GetBody != nil {
 		if again.Body, err = req.GetBody(); err != nil {
@@ -147,28 +147,28 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 	return c.Do(again)
 }
 
-// becomesOld records that the server supports only HTTP/1.1.
-func (s *server) becomesOld() { s.oldUntil.Store(time.Now().Add(findingLasts).UnixNano()) }
+// markHTTP1 records that the server supports only HTTP/1.1.
+func (s *server) markHTTP1() { s.http1Until.Store(time.Now().Add(protocolCacheTTL).UnixNano()) }
 
 // speaksHTTP1 reports whether to use HTTP/1.1 for a server. It periodically rechecks without delaying requests.
 func (c *httpClient) speaksHTTP1(req *http.Request, s *server) bool {
-	until := s.oldUntil.Load()
+	until := s.http1Until.Load()
 	if until == 0 || time.Now().UnixNano() < until {
 		return until != 0
 	}
 	if req.URL.Scheme == "https" {
-		if s.oldUntil.CompareAndSwap(until, 0) {
+		if s.http1Until.CompareAndSwap(until, 0) {
 			c.negotiating.CloseIdleConnections() // renegotiate on a new connection
 		}
 		return false
 	}
 	// Without TLS, a request in the wrong protocol would fail, so use a separate probe.
-	if s.oldUntil.CompareAndSwap(until, time.Now().Add(findingLasts).UnixNano()) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(req.Context()), examineMax)
+	if s.http1Until.CompareAndSwap(until, time.Now().Add(protocolCacheTTL).UnixNano()) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(req.Context()), diagnoseTimeout)
 		go func() {
 			defer cancel()
 			if c.speaksHTTP2(ctx, addressOf(req.URL)) {
-				s.oldUntil.Store(0)
+				s.http1Until.Store(0)
 			}
 		}()
 	}

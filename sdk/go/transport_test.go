@@ -33,9 +33,9 @@ func TestAServerThatSpeaksHTTP2NowIsFoundOut(t *testing.T) {
 	known, _ := c.servers.Load(s.URL)
 	old, _ := known.(*server)
 	until := time.Now().Add(time.Hour).UnixNano()
-	old.oldUntil.Store(until)
+	old.http1Until.Store(until)
 	require.Equal(t, 1, spoken())
-	require.Equal(t, until, old.oldUntil.Load(), "an answer says nothing of what was not asked")
-	old.oldUntil.Store(1)
+	require.Equal(t, until, old.http1Until.Load(), "an answer says nothing of what was not asked")
+	old.http1Until.Store(1)
 	require.Eventually(t, func() bool { return spoken() == 2 }, time.Minute, time.Millisecond)
 }

@@ -111,13 +111,13 @@ func OpGet(key string) Op {
 
 // OpRange reads a range without pagination.
 func OpRange(keys KeyRange, opts *RangeOptions) Op {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Range{Range: opts.request(keys)}}, bytes: keys.size()}
 }
 
 // OpPut writes a key. It ignores opts.RequestID.
 func OpPut(key string, value []byte, opts *PutOptions) Op {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	req := putRequest(key, value, opts)
 	op := Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Put{Put: req}}, bytes: len(key) + len(value)}
 	if opts.TTL != 0 {
@@ -128,13 +128,13 @@ func OpPut(key string, value []byte, opts *PutOptions) Op {
 
 // OpDelete deletes a key. It ignores opts.RequestID.
 func OpDelete(key string, opts *DeleteOptions) Op {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Delete{Delete: deleteKey(key, opts)}}, bytes: len(key)}
 }
 
 // OpDeleteRange deletes a range of keys. It ignores opts.RequestID.
 func OpDeleteRange(keys KeyRange, opts *DeleteOptions) Op {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Delete{Delete: deleteRange(keys, opts)}}, bytes: keys.size()}
 }
 
@@ -291,7 +291,7 @@ func (k *KV) Txn(ctx context.Context, txn Txn) (*TxnResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	txn.told(ctx, result.GetTxn())
+	txn.complete(ctx, result.GetTxn())
 	return txnResult(result.GetTxn()), nil
 }
 
@@ -359,18 +359,18 @@ func (t Txn) leaving() (over func()) {
 	}
 }
 
-// told calls the done callbacks of the operations that ran.
-func (t Txn) told(ctx context.Context, answer *flotillav1.TxnResponse) {
+// complete calls the done callbacks of the operations that ran.
+func (t Txn) complete(ctx context.Context, reply *flotillav1.TxnResponse) {
 	ran := t.Else
-	if answer.GetSucceeded() {
+	if reply.GetSucceeded() {
 		ran = t.Then
 	}
 	for i, op := range ran {
 		if op.done != nil {
 			op.done(ctx)
 		}
-		if inner := answer.GetResponses()[i].GetTxn(); inner != nil && op.txn != nil {
-			op.txn.told(ctx, inner)
+		if inner := reply.GetResponses()[i].GetTxn(); inner != nil && op.txn != nil {
+			op.txn.complete(ctx, inner)
 		}
 	}
 }

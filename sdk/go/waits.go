@@ -15,9 +15,9 @@ import (
 const (
 	// waitsMessageMax is the maximum number of new waits per message.
 	waitsMessageMax = 1000
-	// waitsSignEvery is the heartbeat interval. If the server is silent for a whole interval, the stream is
+	// waitsHeartbeatEvery is the heartbeat interval. If the server is silent for a whole interval, the stream is
 	// considered dead.
-	waitsSignEvery = 10 * time.Second
+	waitsHeartbeatEvery = 10 * time.Second
 	// waitsIdleMax is roughly how long an unused stream stays open.
 	waitsIdleMax = time.Minute
 )
@@ -41,7 +41,7 @@ type waits struct {
 	tracing *Tracing
 
 	mu      sync.Mutex
-	present *waitSession // nil if there is none
+	current *waitSession // nil if there is none
 	closed  bool
 	done    sync.WaitGroup
 }
@@ -49,21 +49,21 @@ type waits struct {
 // waitStream is a stream to an endpoint.
 type waitStream struct {
 	*connect.BidiStreamForClientSimple[flotillav1.AwaitRequest, flotillav1.AwaitResponse]
-	visitor visitor
+	tracker attemptTracker
 }
 
 // openWaits opens a stream to the current endpoint, if streams are known to work there.
 func (c *Client) openWaits(ctx context.Context) (*waitStream, error) {
-	to := visitor{all: c.endpoints}
-	to.visit(c.endpoints.present())
-	if !c.streamsTo(to.place) {
-		if held, _ := c.endpoints.support[to.place].held(); held {
+	to := attemptTracker{all: c.endpoints}
+	to.start(c.endpoints.current())
+	if !c.streamsTo(to.index) {
+		if held, _ := c.endpoints.support[to.index].blocked(); held {
 			return nil, errNoStream
 		}
 		return nil, errStreamUnknown
 	}
 	stream, err := c.waiting.Await(ctx)
-	return &waitStream{BidiStreamForClientSimple: stream, visitor: to}, err
+	return &waitStream{BidiStreamForClientSimple: stream, tracker: to}, err
 }
 
 // await blocks until the request's condition is met, reconnecting as needed. A nil response is too large for
@@ -71,7 +71,7 @@ func (c *Client) openWaits(ctx context.Context) (*waitStream, error) {
 func (w *waits) await(ctx context.Context, request *anypb.Any) (*anypb.Any, error) {
 	for n := 1; ; n++ {
 		asked := time.Now()
-		answer, err := w.ask(ctx, request)
+		reply, err := w.ask(ctx, request)
 		after, again := retryable(err)
 		if errors.Is(err, errStreamUnknown) {
 			if err, again = errNoStream, n < waitsTriesMax; !again {
@@ -79,7 +79,7 @@ func (w *waits) await(ctx context.Context, request *anypb.Any) (*anypb.Any, erro
 			}
 		}
 		if !again {
-			return answer, err
+			return reply, err
 		}
 		if time.Since(asked) > awaitFor {
 			n = 1 // a new failure, so reset the backoff
@@ -119,8 +119,8 @@ func (w *waits) session() (*waitSession, error) {
 	if w.closed {
 		return nil, unreachable(ErrClosed, false)
 	}
-	if w.present != nil {
-		return w.present, nil
+	if w.current != nil {
+		return w.current, nil
 	}
 	ctx, cancel := context.WithCancel(context.Background()) //nolint:forbidigo // the stream outlives every call; close ends it
 	stream, err := w.open(ctx)
@@ -132,11 +132,11 @@ func (w *waits) session() (*waitSession, error) {
 		stream: stream, cancel: cancel, heard: true,
 		pending: make(map[uint64]chan *flotillav1.WaitResult), changed: make(chan struct{}, 1),
 	}
-	w.present = s
+	w.current = s
 	w.done.Go(func() {
 		err := s.run(ctx)
 		w.mu.Lock()
-		w.present = nil
+		w.current = nil
 		if w.closed {
 			err = unreachable(ErrClosed, false)
 		}
@@ -149,8 +149,8 @@ func (w *waits) session() (*waitSession, error) {
 func (w *waits) close() {
 	w.mu.Lock()
 	w.closed = true
-	if w.present != nil {
-		w.present.cancel()
+	if w.current != nil {
+		w.current.cancel()
 	}
 	w.mu.Unlock()
 	w.done.Wait()
@@ -224,10 +224,10 @@ func (s *waitSession) run(ctx context.Context) error {
 	default:
 		err = fromConnect(broke)
 	}
-	s.stream.visitor.all.support[s.stream.visitor.place].streams.Store(false) // probe stream support again
-	s.stream.visitor.ended(err)
-	var told *Error
-	if errors.As(err, &told) && told.Code == connect.CodeUnimplemented {
+	s.stream.tracker.all.support[s.stream.tracker.index].streams.Store(false) // probe stream support again
+	s.stream.tracker.ended(err)
+	var apiErr *Error
+	if errors.As(err, &apiErr) && apiErr.Code == connect.CodeUnimplemented {
 		return errNoStream
 	}
 	return err
@@ -235,15 +235,15 @@ func (s *waitSession) run(ctx context.Context) error {
 
 // send sends waits, cancellations and heartbeats. It returns nil if the receiver has the stream's error.
 func (s *waitSession) send(ctx context.Context, received chan error) error {
-	sign := time.NewTicker(waitsSignEvery)
+	sign := time.NewTicker(waitsHeartbeatEvery)
 	defer sign.Stop()
 	for quiet := time.Duration(0); ; {
 		select {
 		case <-s.changed:
 			quiet = 0
 		case <-sign.C:
-			quiet += waitsSignEvery
-			switch alive, idle := s.ask(); {
+			quiet += waitsHeartbeatEvery
+			switch alive, idle := s.checkHeartbeat(); {
 			case !alive:
 				return errWaitsSilent
 			case idle && quiet >= waitsIdleMax:
@@ -266,8 +266,8 @@ func (s *waitSession) send(ctx context.Context, received chan error) error {
 	}
 }
 
-// ask reports whether the server has responded since the last check, and whether no waits are pending.
-func (s *waitSession) ask() (alive, idle bool) {
+// checkHeartbeat reports whether the server has responded since the last check, and whether no waits are pending.
+func (s *waitSession) checkHeartbeat() (alive, idle bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	alive, s.heard = s.heard, false

@@ -87,30 +87,30 @@ func (k *KV) Watch(ctx context.Context, keys KeyRange, opts *WatchOptions) iter.
 // The first batch is empty, and confirms that all changes after its Revision will be delivered. Later empty
 // batches are progress notifications.
 func (k *KV) WatchBatches(ctx context.Context, keys KeyRange, opts *WatchOptions) iter.Seq2[*WatchBatch, error] {
-	opts = orNone(opts)
+	opts = orZero(opts)
 	return func(yield func(*WatchBatch, error) bool) {
 		ctx, cancel := k.client.untilClosed(ctx)
 		defer cancel(nil)
-		lasts := k.client.newLasting(opts.again)
-		defer lasts.over()
-		w := watching{kv: k, keys: keys, opts: *opts, next: opts.From, lasts: lasts}
-		visitor := visitor{all: k.client.endpoints}
+		loop := k.client.newRetryLoop(opts.again)
+		defer loop.finish()
+		w := watchState{kv: k, keys: keys, opts: *opts, next: opts.From, loop: loop}
+		tracker := attemptTracker{all: k.client.endpoints}
 		for {
-			visitor.visit(k.client.endpoints.present())
+			tracker.start(k.client.endpoints.current())
 			more, err := w.attempt(ctx, yield)
 			if !more {
 				return
 			}
-			err = withoutDoubt(err)
+			err = clearUnknown(err)
 			if w.progressed {
-				w.progressed, visitor.doubtful = false, 0
+				w.progressed, tracker.leaderErrors = false, 0
 			}
 			if over(ctx) {
 				yield(nil, interrupted(context.Cause(ctx), context.Cause(ctx), false))
 				return
 			}
-			visitor.ended(err)
-			after, again := lasts.goesOn(err)
+			tracker.ended(err)
+			after, again := loop.shouldRetry(err)
 			if !again {
 				yield(nil, err)
 				return
@@ -154,18 +154,18 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// watching is the state of a watch across reconnects.
-type watching struct {
+// watchState is the state of a watch across reconnects.
+type watchState struct {
 	kv   *KV
 	keys KeyRange
 	opts WatchOptions
-	// lasts is notified of the first response on each connection.
-	lasts *lasting
+	// loop is notified of the first response on each connection.
+	loop *retryLoop
 	// next is the first revision not yet yielded. It can be 0 until the watch has started.
 	next uint64
-	// told is the highest revision from the server. It is below next-1 if the watch starts in the future.
-	told  uint64
-	begun bool
+	// serverRevision is the highest revision from the server. It is below next-1 if the watch starts in the future.
+	serverRevision uint64
+	begun          bool
 	// progressed is true once the current connection has received a response.
 	progressed bool
 	// parts buffers the events of a fragmented revision.
@@ -173,32 +173,32 @@ type watching struct {
 }
 
 // attempt watches on one connection until it fails. more is false if the caller stopped iterating.
-func (w *watching) attempt(ctx context.Context, yield func(*WatchBatch, error) bool) (more bool, err error) {
+func (w *watchState) attempt(ctx context.Context, yield func(*WatchBatch, error) bool) (more bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil) // aborts the call
-	listener := listener{end: cancel}
-	defer listener.rest()
+	idle := idleTimer{end: cancel}
+	defer idle.stop()
 	w.parts = nil
 	stream, err := w.kv.client.watches.WatchOne(ctx, &flotillav1.WatchOneRequest{Watch: w.request()})
 	if err != nil {
 		return true, fromConnect(err)
 	}
 	defer func() { _ = stream.Close() }() // the outcome is already known
-	for listener.listen(); stream.Receive(); listener.listen() {
-		listener.rest()
-		answer := stream.Msg().GetWatch()
-		if answer.GetCanceled() {
-			return true, watchEnd(answer)
+	for idle.start(); stream.Receive(); idle.start() {
+		idle.stop()
+		reply := stream.Msg().GetWatch()
+		if reply.GetCanceled() {
+			return true, watchEnd(reply)
 		}
 		if !w.progressed {
 			w.progressed = true
-			w.lasts.works()
+			w.loop.succeeded()
 		}
 		w.kv.client.health.attempted(nil)
-		batch := w.take(answer)
-		listener.patience = 0
-		if w.told+1 >= w.next { // otherwise, it is waiting for a future revision
-			listener.patience = silenceMax(stream.ResponseHeader())
+		batch := w.take(reply)
+		idle.timeout = 0
+		if w.serverRevision+1 >= w.next { // otherwise, it is waiting for a future revision
+			idle.timeout = silenceMax(stream.ResponseHeader())
 		}
 		if batch != nil && !yield(batch, nil) {
 			return false, nil
@@ -213,10 +213,10 @@ func (w *watching) attempt(ctx context.Context, yield func(*WatchBatch, error) b
 	return true, unreachable(errors.New("the watch stream closed unexpectedly"), false)
 }
 
-func (w *watching) request() *flotillav1.WatchCreate {
+func (w *watchState) request() *flotillav1.WatchCreate {
 	return &flotillav1.WatchCreate{
 		Namespace: w.kv.namespace, Target: &flotillav1.WatchCreate_Range{Range: w.keys.proto()},
-		StartRevision: w.next, Resumes: w.told != 0 && w.told+1 == w.next, PrevKv: w.opts.PrevKV, NoPut: w.opts.NoPut, NoDelete: w.opts.NoDelete,
+		StartRevision: w.next, Resumes: w.serverRevision != 0 && w.serverRevision+1 == w.next, PrevKv: w.opts.PrevKV, NoPut: w.opts.NoPut, NoDelete: w.opts.NoDelete,
 		Fragment: true, // keeps messages within the client's size limit
 		// Keeps an idle watch's resume revision ahead of compaction.
 		ProgressNotify: true,
@@ -224,11 +224,11 @@ func (w *watching) request() *flotillav1.WatchCreate {
 }
 
 // watchEnd returns the error for a watch that the server canceled.
-func watchEnd(answer *flotillav1.WatchResponse) error {
-	if answer.GetError() == nil {
+func watchEnd(reply *flotillav1.WatchResponse) error {
+	if reply.GetError() == nil {
 		return unreachable(errors.New("the server canceled the watch"), false)
 	}
-	err := fromProto(answer.GetError())
+	err := fromProto(reply.GetError())
 	if e, ok := errors.AsType[*Error](err); ok {
 		e.unknown = false
 	}
@@ -236,21 +236,21 @@ func watchEnd(answer *flotillav1.WatchResponse) error {
 }
 
 // take processes a response and returns the batch to yield, if any.
-func (w *watching) take(answer *flotillav1.WatchResponse) *WatchBatch {
-	for _, e := range answer.GetEvents() {
+func (w *watchState) take(reply *flotillav1.WatchResponse) *WatchBatch {
+	for _, e := range reply.GetEvents() {
 		w.parts = append(w.parts, event(e))
 	}
-	if answer.GetFragment() {
+	if reply.GetFragment() {
 		return nil // the rest of the revision follows
 	}
 	first := !w.begun
 	w.begun = true
-	w.told = max(w.told, answer.GetRevision())
-	if answer.GetRevision() < w.next && len(w.parts) == 0 && !first {
+	w.serverRevision = max(w.serverRevision, reply.GetRevision())
+	if reply.GetRevision() < w.next && len(w.parts) == 0 && !first {
 		return nil // a reconnect, or a watch that starts in the future
 	}
-	w.next = max(w.next, answer.GetRevision()+1)
-	batch := &WatchBatch{Revision: answer.GetRevision(), Events: w.parts}
+	w.next = max(w.next, reply.GetRevision()+1)
+	batch := &WatchBatch{Revision: reply.GetRevision(), Events: w.parts}
 	w.parts = nil
 	return batch
 }

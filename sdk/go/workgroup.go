@@ -43,7 +43,7 @@ func (g *WorkGroups) Set(ctx context.Context, name string, settings WorkGroupSet
 	if settings.ProgressWithin != 0 {
 		req.Settings.ProgressWithin = durationpb.New(settings.ProgressWithin)
 	}
-	_, err := tryAgain(ctx, g.client, req, g.client.groups.SetWorkGroup)
+	_, err := callWithRetry(ctx, g.client, req, g.client.groups.SetWorkGroup)
 	return err
 }
 
@@ -86,7 +86,7 @@ type PartitionInfo struct {
 
 // Get returns a group, or ErrWorkGroupNotFound.
 func (g *WorkGroups) Get(ctx context.Context, name string) (*WorkGroupInfo, error) {
-	response, err := readAgain(ctx, g.client, &flotillav1.GetWorkGroupRequest{Namespace: g.namespace, Name: name}, g.client.groups.GetWorkGroup)
+	response, err := readWithRetry(ctx, g.client, &flotillav1.GetWorkGroupRequest{Namespace: g.namespace, Name: name}, g.client.groups.GetWorkGroup)
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func (g *WorkGroups) Get(ctx context.Context, name string) (*WorkGroupInfo, erro
 func (g *WorkGroups) List(ctx context.Context, prefix string) iter.Seq2[*WorkGroupInfo, error] {
 	return list(func(after *flotillav1.WorkGroupInfo) (*flotillav1.ListWorkGroupsResponse, error) {
 		req := &flotillav1.ListWorkGroupsRequest{Namespace: g.namespace, Prefix: prefix, After: after.GetName()}
-		return readAgain(ctx, g.client, req, g.client.groups.ListWorkGroups)
+		return readWithRetry(ctx, g.client, req, g.client.groups.ListWorkGroups)
 	}, (*flotillav1.ListWorkGroupsResponse).GetGroups, func(one *flotillav1.WorkGroupInfo) *WorkGroupInfo {
 		return &WorkGroupInfo{Name: one.GetName(), Settings: workGroupSettings(one.GetSettings()), WorkerCount: int(one.GetWorkers())}
 	})
@@ -122,6 +122,6 @@ func (g *WorkGroups) List(ctx context.Context, prefix string) iter.Seq2[*WorkGro
 // Delete deletes a group, and reports whether it existed. Its workers lose their partitions immediately.
 func (g *WorkGroups) Delete(ctx context.Context, name string) (bool, error) {
 	req := &flotillav1.DeleteWorkGroupRequest{Namespace: g.namespace, RequestId: g.client.ids.next(), Name: name}
-	response, err := tryAgain(ctx, g.client, req, g.client.groups.DeleteWorkGroup)
+	response, err := callWithRetry(ctx, g.client, req, g.client.groups.DeleteWorkGroup)
 	return response.GetDeleted(), err
 }

@@ -79,7 +79,7 @@ func (g *WorkGroups) Run(ctx context.Context, group string, opts *WorkOptions, w
 	w.opts.Worker, w.opts.TTL = cmp.Or(w.opts.Worker, rand.Text()), cmp.Or(w.opts.TTL, claimTTLDefault)
 	w.opts.Notice = cmp.Or(w.opts.Notice, w.opts.TTL/3)
 	if w.opts.Backoff == nil {
-		w.opts.Backoff = backoffOfWork
+		w.opts.Backoff = handlerBackoff
 	}
 	if w.opts.OnError == nil {
 		w.opts.OnError = func(p *Partition, err error) {
@@ -117,8 +117,8 @@ type runningPartition struct {
 	cancel context.CancelCauseFunc
 	// over is true once the handler has finished, and asked is true if the server requested a release.
 	over, asked bool
-	// rests is true during the retry delay.
-	rests atomic.Bool
+	// backingOff is true during the retry delay.
+	backingOff atomic.Bool
 }
 
 // member joins the group and works until the membership ends. again reports whether to rejoin.
@@ -126,7 +126,7 @@ func (w *worker) member(ctx context.Context) (again bool, err error) {
 	c := w.groups.client
 	leases := &Leases{client: c, namespace: w.groups.namespace}
 	var lease *Lease
-	err = c.persist(ctx, c.cfg.Timeout, c.newLasting(w.joined), func(ctx context.Context) (err error) {
+	err = c.persist(ctx, c.cfg.Timeout, c.newRetryLoop(w.joined), func(ctx context.Context) (err error) {
 		lease, err = leases.grantAndHold(ctx, w.opts.TTL, w.opts.Notice, nil)
 		return err
 	})
@@ -145,8 +145,8 @@ func (w *worker) member(ctx context.Context) (again bool, err error) {
 		Partitions: uint32(max(w.opts.Partitions, 0)), FormerToken: w.token,
 	}
 	var joined *flotillav1.JoinWorkGroupResponse
-	err = c.persist(leased, c.cfg.Timeout, c.newLasting(w.joined), func(ctx context.Context) (err error) {
-		joined, err = tryAgain(ctx, c, req, c.groups.JoinWorkGroup)
+	err = c.persist(leased, c.cfg.Timeout, c.newRetryLoop(w.joined), func(ctx context.Context) (err error) {
+		joined, err = callWithRetry(ctx, c, req, c.groups.JoinWorkGroup)
 		return err
 	})
 	if err != nil {
@@ -159,7 +159,7 @@ func (w *worker) member(ctx context.Context) (again bool, err error) {
 	defer cancel()
 	lost := lease.Err() != nil || errors.Is(err, ErrFencingTokenStale) || errors.Is(err, errNoProgress)
 	left := &flotillav1.LeaveWorkGroupRequest{Namespace: w.groups.namespace, RequestId: c.ids.next(), Name: w.group, Token: w.token, ForGood: w.opts.ForGood}
-	_, _ = tryAgain(leaving, c, left, c.groups.LeaveWorkGroup) // on failure, the worker leaves with its lease
+	_, _ = callWithRetry(leaving, c, left, c.groups.LeaveWorkGroup) // on failure, the worker leaves with its lease
 	return lost, orEnded(ctx, err)
 }
 
@@ -245,7 +245,7 @@ func (w *worker) watch(ctx context.Context, to chan<- assigned) {
 			return false
 		}
 	}
-	err := followVersions(ctx, c, c.newLasting(true), func(known *uint64, wait *durationpb.Duration) *flotillav1.AwaitAssignmentRequest {
+	err := followVersions(ctx, c, c.newRetryLoop(true), func(known *uint64, wait *durationpb.Duration) *flotillav1.AwaitAssignmentRequest {
 		return &flotillav1.AwaitAssignmentRequest{Namespace: w.groups.namespace, Name: w.group, Token: w.token, KnownVersion: known, Wait: wait}
 	}, c.groups.AwaitAssignment, func(response *flotillav1.AwaitAssignmentResponse) bool {
 		return bring(assigned{partitions: response.GetPartitions(), settings: workGroupSettings(response.GetSettings()), replaced: response.GetReplaced()})
@@ -290,30 +290,30 @@ func (w *worker) begin(ctx context.Context, p *flotillav1.Partition) {
 	w.running[p.GetToken()] = one
 	ended := w.ended
 	go func() {
-		w.persevere(working, one)
+		w.runPartition(working, one)
 		ended <- one
 	}()
 }
 
-// persevere retries a partition's handler until it succeeds or ctx is done.
-func (w *worker) persevere(ctx context.Context, p *runningPartition) {
+// runPartition retries a partition's handler until it succeeds or ctx is done.
+func (w *worker) runPartition(ctx context.Context, p *runningPartition) {
 	for failures := 1; ; failures++ {
 		begun := time.Now()
 		err := w.call(ctx, &p.Partition)
 		if err == nil || ctx.Err() != nil { // normal shutdown
 			return
 		}
-		if time.Since(begun) > workedWell {
+		if time.Since(begun) > handlerBackoffReset {
 			failures = 1 // it is another trouble than the last one
 		}
 		w.opts.OnError(&p.Partition, err)
-		p.rests.Store(true) // backoff does not count as a stall
+		p.backingOff.Store(true) // backoff does not count as a stall
 		pause(ctx, w.opts.Backoff(failures))
 		if ctx.Err() != nil {
 			return
 		}
 		p.Progress()
-		p.rests.Store(false)
+		p.backingOff.Store(false)
 	}
 }
 
@@ -323,8 +323,8 @@ func (w *worker) call(ctx context.Context, p *Partition) (err error) {
 	return w.work(ctx, p)
 }
 
-// workedWell is how long a handler must run for its backoff to reset.
-const workedWell = 5 * time.Minute
+// handlerBackoffReset is how long a handler must run for its backoff to reset.
+const handlerBackoffReset = 5 * time.Minute
 
 // end records that a handler has finished.
 func (w *worker) end(p *runningPartition) {
@@ -355,8 +355,8 @@ func (w *worker) release(ctx context.Context) {
 		return
 	}
 	req.RequestId = c.ids.next()
-	err := c.persist(ctx, c.cfg.Timeout, c.newLasting(true), func(ctx context.Context) error {
-		_, err := tryAgain(ctx, c, req, c.groups.ReleasePartitions)
+	err := c.persist(ctx, c.cfg.Timeout, c.newRetryLoop(true), func(ctx context.Context) error {
+		_, err := callWithRetry(ctx, c, req, c.groups.ReleasePartitions)
 		return err
 	})
 	if err != nil {
@@ -370,7 +370,7 @@ func (w *worker) release(ctx context.Context) {
 // reportProgress sends a progress report if every running handler has made progress.
 func (w *worker) reportProgress(ctx context.Context) bool {
 	for _, p := range w.running {
-		if !p.over && !p.rests.Load() && !p.moved.Load() {
+		if !p.over && !p.backingOff.Load() && !p.moved.Load() {
 			return false
 		}
 	}
@@ -378,7 +378,7 @@ func (w *worker) reportProgress(ctx context.Context) bool {
 	limited, cancel := context.WithTimeout(ctx, w.settings.ProgressWithin/8)
 	defer cancel()
 	req := &flotillav1.ReportProgressRequest{Namespace: w.groups.namespace, RequestId: c.ids.next(), Name: w.group, Token: w.token, ProgressWithin: durationpb.New(w.settings.ProgressWithin)}
-	if _, err := tryAgain(limited, c, req, c.groups.ReportProgress); err != nil {
+	if _, err := callWithRetry(limited, c, req, c.groups.ReportProgress); err != nil {
 		return false
 	}
 	for _, p := range w.running {

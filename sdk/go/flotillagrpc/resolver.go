@@ -50,7 +50,7 @@ func (b *builder) Scheme() string { return Scheme }
 // Build implements resolver.Builder.
 func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, _ resolver.BuildOptions) (resolver.Resolver, error) {
 	ctx, cancel := context.WithCancel(context.Background()) //nolint:forbidigo // it lives as long as the connection; Close ends it
-	r := &following{cancel: cancel, done: make(chan struct{})}
+	r := &serviceResolver{cancel: cancel, done: make(chan struct{})}
 	config := cc.ParseServiceConfig(`{"loadBalancingConfig": [{"` + policy + `": {}}]}`)
 	go func() {
 		defer close(r.done)
@@ -59,22 +59,22 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, _ resolv
 	return r, nil
 }
 
-// following watches a service for one connection.
-type following struct {
+// serviceResolver watches a service for one connection.
+type serviceResolver struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 }
 
 // ResolveNow implements resolver.Resolver. It does nothing, because changes are pushed.
-func (*following) ResolveNow(resolver.ResolveNowOptions) {}
+func (*serviceResolver) ResolveNow(resolver.ResolveNowOptions) {}
 
 // Close implements resolver.Resolver.
-func (r *following) Close() {
+func (r *serviceResolver) Close() {
 	r.cancel()
 	<-r.done
 }
 
-func (r *following) follow(ctx context.Context, b *builder, service string, cc resolver.ClientConn, config *serviceconfig.ParseResult) {
+func (r *serviceResolver) follow(ctx context.Context, b *builder, service string, cc resolver.ClientConn, config *serviceconfig.ParseResult) {
 	known := &table{zone: b.opts.Zone}
 	for pause := pauseFirst; ; pause = min(2*pause, pauseMax) {
 		err := r.watch(ctx, b, service, cc, config, known)
@@ -96,7 +96,7 @@ func (r *following) follow(ctx context.Context, b *builder, service string, cc r
 }
 
 // watch updates the connection's addresses until the registry returns an error.
-func (r *following) watch(ctx context.Context, b *builder, service string, cc resolver.ClientConn, config *serviceconfig.ParseResult, known *table) error {
+func (r *serviceResolver) watch(ctx context.Context, b *builder, service string, cc resolver.ClientConn, config *serviceconfig.ParseResult, known *table) error {
 	for instances, err := range b.registry.Watch(ctx, service) {
 		if err != nil {
 			return err

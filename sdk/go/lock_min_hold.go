@@ -19,21 +19,21 @@ func (o *claimOptions) checkLeast() error {
 	return nil
 }
 
-// keepsOut returns the end of the minimum hold time, and whether that is in the future.
-func (c *claim) keepsOut() (until time.Time, ok bool) {
+// minHoldUntil returns the end of the minimum hold time, and whether that is in the future.
+func (c *claim) minHoldUntil() (until time.Time, ok bool) {
 	until = c.since.Add(c.opts.atLeast)
 	return until, c.opts.atLeast > 0 && time.Now().Before(until)
 }
 
-// runOut schedules the release for the end of the minimum hold time. If the process exits first, the lease
+// releaseAt schedules the release for the end of the minimum hold time. If the process exits first, the lease
 // expires instead, so it is renewed once more if it would expire too early.
-func (c *claim) runOut(ctx context.Context, until time.Time) error {
+func (c *claim) releaseAt(ctx context.Context, until time.Time) error {
 	err := error(nil)
 	if c.lease.LostBy().Add(c.opts.notice).Before(until) {
 		asked := time.Now()
 		ttls, failed := c.leases.KeepAlive(ctx, c.lease.ID())
 		if err = failed; err == nil {
-			c.client.keeper.renewed(c.lease, asked, ttls[0])
+			c.client.renewer.renewed(c.lease, asked, ttls[0])
 			err = c.lease.Err()
 		}
 	}

@@ -19,8 +19,8 @@ import (
 
 // leaseServer is a scripted renewal server that runs on the synctest clock.
 type leaseServer struct {
-	t      *testing.T
-	keeper *keeper
+	t       *testing.T
+	renewer *leaseRenewer
 
 	mu       sync.Mutex
 	ends     map[int64]time.Time // of the leases that exist
@@ -36,8 +36,8 @@ type leaseServer struct {
 func newLeaseServer(t *testing.T, ttl time.Duration) *leaseServer {
 	t.Helper()
 	s := &leaseServer{t: t, ttl: ttl, ends: map[int64]time.Time{}, failing: map[string]error{}}
-	s.keeper = newKeeper(s.open)
-	t.Cleanup(s.keeper.close)
+	s.renewer = newLeaseRenewer(s.open)
+	t.Cleanup(s.renewer.close)
 	return s
 }
 
@@ -46,7 +46,7 @@ func (s *leaseServer) hold(namespace string, id int64) *Lease {
 	s.mu.Lock()
 	s.ends[id] = time.Now().Add(s.ttl)
 	s.mu.Unlock()
-	leases := &Leases{client: &Client{keeper: s.keeper}, namespace: namespace}
+	leases := &Leases{client: &Client{renewer: s.renewer}, namespace: namespace}
 	l, err := leases.hold(id, s.ttl, 0, time.Now())
 	require.NoError(s.t, err)
 	return l
@@ -169,21 +169,21 @@ func TestWaitersLeaseOutlastsAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer(t, 9*time.Second)
 		waits, gone, holds := s.hold("a", 1), s.hold("a", 2), s.hold("a", 3)
-		s.keeper.await(waits)
-		s.keeper.await(gone)
+		s.renewer.await(waits)
+		s.renewer.await(gone)
 		s.set(func() { s.down = errDown })
 		pass(time.Minute)
 		require.True(t, isLost(holds))
 		require.False(t, isLost(waits))
 		require.False(t, isLost(gone))
-		require.False(t, s.keeper.hold(waits), "nothing is known of it")
+		require.False(t, s.renewer.hold(waits), "nothing is known of it")
 		s.set(func() {
 			s.down = nil
 			delete(s.ends, 2)
 		})
 		<-gone.Lost()
 		require.ErrorIs(t, gone.Err(), ErrLeaseNotFound)
-		for !s.keeper.hold(waits) { // it is renewed soon
+		for !s.renewer.hold(waits) { // it is renewed soon
 			pass(10 * time.Millisecond)
 		}
 		s.set(func() { s.down = errDown })
@@ -219,7 +219,7 @@ func TestLostLeaseIsToldWithNotice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer(t, 9*time.Second)
 		other := s.hold("a", 1)
-		leases := &Leases{client: &Client{keeper: s.keeper}, namespace: "a"}
+		leases := &Leases{client: &Client{renewer: s.renewer}, namespace: "a"}
 		s.set(func() { s.ends[2] = time.Now().Add(s.ttl) })
 		l, err := leases.hold(2, s.ttl, 4*time.Second, time.Now())
 		require.NoError(t, err)
@@ -350,11 +350,11 @@ func TestClosedClientGivesItsLeasesUp(t *testing.T) {
 		pass(5 * time.Second)
 		s.set(func() { s.hanging = true })
 		pass(3 * time.Second)
-		s.keeper.close()
+		s.renewer.close()
 		require.True(t, isLost(l))
 		require.ErrorIs(t, l.Err(), ErrClosed)
-		_, err := (&Leases{client: &Client{keeper: s.keeper}}).hold(2, time.Second, 0, time.Now())
+		_, err := (&Leases{client: &Client{renewer: s.renewer}}).hold(2, time.Second, 0, time.Now())
 		require.ErrorIs(t, err, ErrClosed)
-		s.keeper.close()
+		s.renewer.close()
 	})
 }

@@ -78,7 +78,7 @@ func TestCallsThatAreTooLargeAreDivided(t *testing.T) {
 			})
 		}
 		all.Wait()
-		require.Greater(t, server.largest, 2, "they gathered")
+		require.Greater(t, server.largest, 2, "they batchItem")
 		require.Len(t, server.applied, 200)
 		for id, times := range server.applied {
 			require.Equal(t, 1, times, id)

@@ -22,13 +22,13 @@ const (
 //	    The server's timer starts later, so there is no new owner before then. A lease that is only used
 //	    for waiting is exempt: it protects nothing yet, and the server may keep it through an outage.
 //	H2: Each lease is renewed after a third of its TTL, so that two attempts can fail.
-type keeper struct {
+type leaseRenewer struct {
 	open func(context.Context) (renewalStream, error)
 
 	mu     sync.Mutex
-	leases keptLeases
-	// line is a FIFO queue of leases to renew. Leases that have since been released are skipped.
-	line    []*Lease
+	leases leaseHeap
+	// due is a FIFO queue of leases to renew. Leases that have since been released are skipped.
+	due     []*Lease
 	changed chan struct{} // signaled when the next deadline changes
 	running bool
 	closed  bool
@@ -37,10 +37,10 @@ type keeper struct {
 	done sync.WaitGroup
 }
 
-// keeping is a lease's renewal schedule. It is protected by leaseRenewer.mu.
-type keeping struct {
-	// place is the position in the heap, or -1 after removal.
-	place int
+// renewalState is a lease's renewal schedule. It is protected by leaseRenewer.mu.
+type renewalState struct {
+	// index is the position in the heap, or -1 after removal.
+	index int
 	// renewAt is the time of the next renewal, and lostAt is the local expiration time.
 	renewAt, lostAt time.Time
 	// awaiting disables lostAt while the lease is only used for waiting.
@@ -53,7 +53,7 @@ type keeping struct {
 }
 
 // next returns the lease's next deadline.
-func (k *keeping) next() time.Time {
+func (k *renewalState) next() time.Time {
 	lostAt := k.lostBy()
 	if k.renewing || lostAt.Before(k.renewAt) {
 		return lostAt
@@ -62,25 +62,25 @@ func (k *keeping) next() time.Time {
 }
 
 // lostBy returns when to report the lease as lost unless it is renewed.
-func (k *keeping) lostBy() time.Time {
+func (k *renewalState) lostBy() time.Time {
 	if k.awaiting {
 		return time.Unix(1<<40, 0) // effectively never
 	}
 	return k.lostAt
 }
 
-func newKeeper(open func(context.Context) (renewalStream, error)) *keeper {
-	return &keeper{open: open, changed: make(chan struct{}, 1), stop: func() {}}
+func newLeaseRenewer(open func(context.Context) (renewalStream, error)) *leaseRenewer {
+	return &leaseRenewer{open: open, changed: make(chan struct{}, 1), stop: func() {}}
 }
 
 // add starts renewing a lease. asked is when its grant or last renewal was sent.
-func (k *keeper) add(l *Lease, asked time.Time) error {
+func (k *leaseRenewer) add(l *Lease, asked time.Time) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.closed {
 		return unreachable(ErrClosed, false)
 	}
-	l.keeping = keeping{lostAt: asked.Add(l.ttl - l.notice), renewAt: asked.Add(firstRenewal(l.ttl))}
+	l.renewal = renewalState{lostAt: asked.Add(l.ttl - l.notice), renewAt: asked.Add(firstRenewal(l.ttl))}
 	heap.Push(&k.leases, l)
 	if !k.running {
 		k.running = true
@@ -88,21 +88,21 @@ func (k *keeper) add(l *Lease, asked time.Time) error {
 		k.stop = stop
 		k.done.Go(func() { k.run(ctx) })
 	}
-	if l.keeping.place == 0 {
+	if l.renewal.index == 0 {
 		k.signal()
 	}
 	return nil
 }
 
 // await disables local expiration until hold is called.
-func (k *keeper) await(l *Lease) {
-	k.change(l, func(p *keeping) { p.awaiting = true })
+func (k *leaseRenewer) await(l *Lease) {
+	k.change(l, func(p *renewalState) { p.awaiting = true })
 }
 
 // hold enables local expiration once the lease protects a resource. If too little time is left, it returns
 // false, and the lease must be renewed first.
-func (k *keeper) hold(l *Lease) (held bool) {
-	k.change(l, func(p *keeping) {
+func (k *leaseRenewer) hold(l *Lease) (held bool) {
+	k.change(l, func(p *renewalState) {
 		held = time.Until(p.lostAt) > (l.ttl-l.notice)/4 // always true if renewals are on schedule
 		p.awaiting = !held
 	})
@@ -110,38 +110,38 @@ func (k *keeper) hold(l *Lease) (held bool) {
 }
 
 // renewed records a separate renewal that was sent at asked. A TTL of 0 means that the lease is gone.
-func (k *keeper) renewed(l *Lease, asked time.Time, ttl time.Duration) {
+func (k *leaseRenewer) renewed(l *Lease, asked time.Time, ttl time.Duration) {
 	if ttl == 0 {
 		k.remove(l)
 		l.end(leaseLost(l.id, "does not exist or has expired", nil))
 		return
 	}
-	k.change(l, func(p *keeping) { p.lostAt = asked.Add(ttl - l.notice) })
+	k.change(l, func(p *renewalState) { p.lostAt = asked.Add(ttl - l.notice) })
 }
 
 // lostBy returns a lease's local expiration time.
-func (k *keeper) lostBy(l *Lease) time.Time {
+func (k *leaseRenewer) lostBy(l *Lease) time.Time {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return l.keeping.lostAt
+	return l.renewal.lostAt
 }
 
 // change updates a lease's schedule, unless the lease was removed.
-func (k *keeper) change(l *Lease, do func(*keeping)) {
+func (k *leaseRenewer) change(l *Lease, do func(*renewalState)) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if l.keeping.place < 0 {
+	if l.renewal.index < 0 {
 		return
 	}
-	do(&l.keeping)
-	heap.Fix(&k.leases, l.keeping.place)
-	if l.keeping.place == 0 {
+	do(&l.renewal)
+	heap.Fix(&k.leases, l.renewal.index)
+	if l.renewal.index == 0 {
 		k.signal()
 	}
 }
 
 // remove stops renewing a lease.
-func (k *keeper) remove(l *Lease) {
+func (k *leaseRenewer) remove(l *Lease) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.drop(l)
@@ -150,13 +150,13 @@ func (k *keeper) remove(l *Lease) {
 	}
 }
 
-func (k *keeper) drop(l *Lease) {
-	if l.keeping.place >= 0 {
-		heap.Remove(&k.leases, l.keeping.place)
+func (k *leaseRenewer) drop(l *Lease) {
+	if l.renewal.index >= 0 {
+		heap.Remove(&k.leases, l.renewal.index)
 	}
 }
 
-func (k *keeper) signal() {
+func (k *leaseRenewer) signal() {
 	select {
 	case k.changed <- struct{}{}:
 	default:
@@ -164,13 +164,13 @@ func (k *keeper) signal() {
 }
 
 // close drops all leases and waits for the goroutines to exit.
-func (k *keeper) close() {
+func (k *leaseRenewer) close() {
 	k.mu.Lock()
 	k.closed = true
 	given := k.leases
-	k.leases, k.line = nil, nil
+	k.leases, k.due = nil, nil
 	for _, l := range given {
-		l.keeping.place = -1
+		l.renewal.index = -1
 	}
 	k.stop()
 	k.mu.Unlock()
@@ -181,9 +181,9 @@ func (k *keeper) close() {
 }
 
 // run processes deadlines until no leases are left.
-func (k *keeper) run(ctx context.Context) {
+func (k *leaseRenewer) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
-	r := newRenewer(k.open)
+	r := newRenewalSender(k.open)
 	var worker sync.WaitGroup
 	worker.Go(func() { r.run(ctx) })
 	defer worker.Wait()
@@ -192,9 +192,9 @@ func (k *keeper) run(ctx context.Context) {
 	defer timer.Stop()
 	for busy := false; ; {
 		now := time.Now()
-		lost := k.sort(now)
+		lost := k.collectDue(now)
 		for _, l := range lost {
-			l.end(leaseLost(l.id, "could not be renewed in time", l.keeping.err))
+			l.end(leaseLost(l.id, "could not be renewed in time", l.renewal.err))
 		}
 		if !busy {
 			if due := k.nextRound(); len(due) > 0 {
@@ -214,14 +214,14 @@ func (k *keeper) run(ctx context.Context) {
 		case <-k.changed:
 		case outcomes := <-r.end:
 			busy = false
-			k.note(outcomes)
+			k.reschedule(outcomes)
 		}
 	}
 }
 
-// sort removes lost leases and queues due leases. If any lease is due, it also queues those that are almost
+// collectDue removes lost leases and queues due leases. If any lease is due, it also queues those that are almost
 // due.
-func (k *keeper) sort(now time.Time) (lost []*Lease) {
+func (k *leaseRenewer) collectDue(now time.Time) (lost []*Lease) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	begun := false
@@ -232,13 +232,13 @@ func (k *keeper) sort(now time.Time) (lost []*Lease) {
 			until = now.Add(l.ttl / earlyPart)
 		}
 		switch {
-		case !l.keeping.lostBy().After(now):
+		case !l.renewal.lostBy().After(now):
 			k.drop(l)
 			lost = append(lost, l)
-		case !l.keeping.renewing && !l.keeping.renewAt.After(until):
-			l.keeping.renewing = true
+		case !l.renewal.renewing && !l.renewal.renewAt.After(until):
+			l.renewal.renewing = true
 			heap.Fix(&k.leases, 0)
-			k.line = append(k.line, l)
+			k.due = append(k.due, l)
 			begun = true
 		default:
 			return lost
@@ -248,42 +248,42 @@ func (k *keeper) sort(now time.Time) (lost []*Lease) {
 }
 
 // nextRound dequeues the leases for one round.
-func (k *keeper) nextRound() (due []*Lease) {
+func (k *leaseRenewer) nextRound() (due []*Lease) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	n := 0
-	for n < len(k.line) && len(due) < renewalsMax {
-		if k.line[n].keeping.place >= 0 {
-			due = append(due, k.line[n])
+	for n < len(k.due) && len(due) < renewalsMax {
+		if k.due[n].renewal.index >= 0 {
+			due = append(due, k.due[n])
 		}
 		n++
 	}
-	if k.line = k.line[n:]; len(k.line) == 0 {
-		k.line = nil
+	if k.due = k.due[n:]; len(k.due) == 0 {
+		k.due = nil
 	}
 	return due
 }
 
 // wait returns the time until the next deadline. If no leases are left, it marks the renewer as stopped and
 // returns false.
-func (k *keeper) wait(now time.Time) (d time.Duration, ok bool) {
+func (k *leaseRenewer) wait(now time.Time) (d time.Duration, ok bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if len(k.leases) == 0 {
 		k.running = false
 		return 0, false
 	}
-	return k.leases[0].keeping.next().Sub(now), true
+	return k.leases[0].renewal.next().Sub(now), true
 }
 
-// note reschedules leases after a round.
-func (k *keeper) note(outcomes []renewal) {
+// reschedule reschedules leases after a round.
+func (k *leaseRenewer) reschedule(outcomes []renewal) {
 	k.mu.Lock()
 	var gone []*Lease
 	now := time.Now()
 	for _, o := range outcomes {
-		p := &o.lease.keeping
-		if p.place < 0 {
+		p := &o.lease.renewal
+		if p.index < 0 {
 			continue // released during the round
 		}
 		p.renewing = false
@@ -302,7 +302,7 @@ func (k *keeper) note(outcomes []renewal) {
 		default: // not sent in this round
 			p.renewAt = now
 		}
-		heap.Fix(&k.leases, p.place)
+		heap.Fix(&k.leases, p.index)
 	}
 	k.mu.Unlock()
 	for _, l := range gone {
@@ -320,34 +320,34 @@ func jitter(d time.Duration) time.Duration {
 	return mathrand.N(max(d, 1)) //nolint:gosec // not security-sensitive
 }
 
-// keptLeases implements heap.Interface, ordered by next deadline.
-type keptLeases []*Lease
+// leaseHeap implements heap.Interface, ordered by next deadline.
+type leaseHeap []*Lease
 
-func (h keptLeases) Len() int { return len(h) }
+func (h leaseHeap) Len() int { return len(h) }
 
-func (h keptLeases) Less(i, j int) bool {
-	return h[i].keeping.next().Before(h[j].keeping.next())
+func (h leaseHeap) Less(i, j int) bool {
+	return h[i].renewal.next().Before(h[j].renewal.next())
 }
 
-func (h keptLeases) Swap(i, j int) {
+func (h leaseHeap) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
-	h[i].keeping.place, h[j].keeping.place = i, j
+	h[i].renewal.index, h[j].renewal.index = i, j
 }
 
 // Push implements heap.Interface.
-func (h *keptLeases) Push(x any) {
+func (h *leaseHeap) Push(x any) {
 	if l, ok := x.(*Lease); ok {
-		l.keeping.place = len(*h)
+		l.renewal.index = len(*h)
 		*h = append(*h, l)
 	}
 }
 
 // Pop implements heap.Interface.
-func (h *keptLeases) Pop() any {
+func (h *leaseHeap) Pop() any {
 	last := len(*h) - 1
 	l := (*h)[last]
 	(*h)[last] = nil
 	*h = (*h)[:last]
-	l.keeping.place = -1
+	l.renewal.index = -1
 	return l
 }

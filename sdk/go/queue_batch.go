@@ -11,34 +11,34 @@ import (
 )
 
 const (
-	// gatheredMax is the maximum number of messages or receipts per request.
-	gatheredMax = 1000
-	// gatheredRequestsMax limits concurrent requests. Items accumulate only at this limit, so a single call is
+	// batchItemsMax is the maximum number of messages or receipts per request.
+	batchItemsMax = 1000
+	// batchRequestsMax limits concurrent requests. Items accumulate only at this limit, so a single call is
 	// never delayed.
-	gatheredRequestsMax = 2
+	batchRequestsMax = 2
 )
 
 // A batcher combines concurrent calls into one request.
-type gatherer[T comparable] struct {
+type batcher[T comparable] struct {
 	client *Client
 	// run sends a batch and must complete every item. Its context has the latest of the items' deadlines.
 	run      func(context.Context, []T)
 	bytesMax int
 
 	mu      sync.Mutex
-	waiting []gathered[T]
+	waiting []batchItem[T]
 	running int
 }
 
-type gathered[T comparable] struct {
+type batchItem[T comparable] struct {
 	one      T
 	bytes    int
 	deadline time.Time
 }
 
 // do queues an item and waits for done. If it gives up, the error reports whether the outcome is unknown.
-func (g *gatherer[T]) do(ctx context.Context, deadline time.Time, one T, bytes int, done <-chan struct{}) error {
-	g.add(ctx, gathered[T]{one, bytes, deadline})
+func (g *batcher[T]) do(ctx context.Context, deadline time.Time, one T, bytes int, done <-chan struct{}) error {
+	g.add(ctx, batchItem[T]{one, bytes, deadline})
 	timers := &g.client.pipelines[0].timers
 	timer, _ := timers.Get().(*time.Timer)
 	timer.Reset(time.Until(deadline))
@@ -59,29 +59,29 @@ func (g *gatherer[T]) do(ctx context.Context, deadline time.Time, one T, bytes i
 }
 
 // withdraw removes a queued item. It returns false if the item may have been sent.
-func (g *gatherer[T]) withdraw(one T) bool {
+func (g *batcher[T]) withdraw(one T) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	place := slices.IndexFunc(g.waiting, func(waits gathered[T]) bool { return waits.one == one })
-	if place >= 0 {
-		g.waiting = slices.Delete(g.waiting, place, place+1)
+	index := slices.IndexFunc(g.waiting, func(waits batchItem[T]) bool { return waits.one == one })
+	if index >= 0 {
+		g.waiting = slices.Delete(g.waiting, index, index+1)
 	}
-	return place >= 0
+	return index >= 0
 }
 
 // add queues an item. Canceling ctx does not cancel the batch.
-func (g *gatherer[T]) add(ctx context.Context, one gathered[T]) {
+func (g *batcher[T]) add(ctx context.Context, one batchItem[T]) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.waiting = append(g.waiting, one)
-	if g.running < gatheredRequestsMax {
+	if g.running < batchRequestsMax {
 		g.running++
 		go g.serve(context.WithoutCancel(ctx))
 	}
 }
 
 // serve sends batches until the queue is empty.
-func (g *gatherer[T]) serve(ctx context.Context) {
+func (g *batcher[T]) serve(ctx context.Context) {
 	for {
 		next, deadline := g.next()
 		if len(next) == 0 {
@@ -94,12 +94,12 @@ func (g *gatherer[T]) serve(ctx context.Context) {
 }
 
 // next dequeues a batch and returns it with its latest deadline.
-func (g *gatherer[T]) next() (next []T, deadline time.Time) {
+func (g *batcher[T]) next() (next []T, deadline time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	bytes := 0
 	for _, waits := range g.waiting {
-		if bytes += waits.bytes; len(next) == gatheredMax || len(next) > 0 && bytes > g.bytesMax {
+		if bytes += waits.bytes; len(next) == batchItemsMax || len(next) > 0 && bytes > g.bytesMax {
 			break
 		}
 		next = append(next, waits.one)
@@ -117,8 +117,8 @@ func (g *gatherer[T]) next() (next []T, deadline time.Time) {
 
 // inHalves splits and retries a batch that may contain an invalid item, so that the other items do not fail.
 func inHalves[T any](all []T, err error, again func([]T)) bool {
-	told, ok := errors.AsType[*Error](err)
-	if err == nil || len(all) < 2 || ok && told.Code != connect.CodeInvalidArgument {
+	apiErr, ok := errors.AsType[*Error](err)
+	if err == nil || len(all) < 2 || ok && apiErr.Code != connect.CodeInvalidArgument {
 		return false
 	}
 	again(all[:len(all)/2])

@@ -16,9 +16,9 @@ import (
 func TestPatientOperationsGoWithOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := &pipeline{wake: make(chan struct{}, 1), flying: make(map[uint64]*pending)}
+		p := &pipeline{wake: make(chan struct{}, 1), inFlight: make(map[uint64]*pending)}
 		enqueue := func(patient bool) {
-			require.NoError(t, p.enqueue(&pending{operation: &flotillav1.Operation{}, patient: patient}))
+			require.NoError(t, p.enqueue(&pending{operation: &flotillav1.Operation{}, deferrable: patient}))
 		}
 		taken := func() (ids []uint64) {
 			for _, call := range p.take(nil, messageOperationsMax, messageBytesMax) {
@@ -38,16 +38,16 @@ func TestPatientOperationsGoWithOthers(t *testing.T) {
 
 		<-time.After(time.Second)
 		enqueue(true)
-		<-time.After(patienceMax / 2)
+		<-time.After(deferMax / 2)
 		enqueue(true)
 		require.Empty(t, p.wake)
-		<-time.After(patienceMax / 2)
+		<-time.After(deferMax / 2)
 		<-p.wake
 		require.Equal(t, []uint64{5, 6}, taken(), "nothing came to go with")
 
-		clear(p.flying)
+		clear(p.inFlight)
 		enqueue(true)
-		p.back() // fall back from a blocked stream
+		p.requeue() // fall back from a blocked stream
 		require.Len(t, p.wake, 1)
 		require.Equal(t, []uint64{7}, taken())
 		<-time.After(time.Second)
@@ -60,12 +60,12 @@ func TestJoiningIsPatientBehindOthersOfTheClient(t *testing.T) {
 	c := &Client{cfg: Config{Timeout: time.Minute}}
 	lease := &Lease{id: 1, held: newHolding()}
 	join := func(name string, waits bool, then func()) (patient bool) {
-		joining := &claim{client: c, leases: &Leases{client: c, namespace: "n"}, name: name, waits: waits, lease: lease, line: line{
-			join: func(_ context.Context, _ string, _ int64, patiently bool) (uint64, bool, error) {
-				patient = patiently
+		joining := &claim{client: c, leases: &Leases{client: c, namespace: "n"}, name: name, waits: waits, lease: lease, ops: claimOps{
+			join: func(_ context.Context, _ string, _ int64, deferrable bool) (uint64, bool, error) {
+				patient = deferrable
 				return 1, then != nil, nil
 			},
-			question: func(uint64, bool) (*anypb.Any, error) {
+			waitRequest: func(uint64, bool) (*anypb.Any, error) {
 				then()
 				return nil, context.Canceled // stop waiting
 			},
@@ -80,5 +80,5 @@ func TestJoiningIsPatientBehindOthersOfTheClient(t *testing.T) {
 		require.False(t, join("b", true, nil), "another lock")
 	}))
 	require.False(t, join("a", true, nil), "nobody waits any more")
-	require.Empty(t, c.inLine.counts)
+	require.Empty(t, c.waiterCounts.counts)
 }

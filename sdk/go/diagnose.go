@@ -11,20 +11,20 @@ import (
 	"time"
 )
 
-// examineMax is the timeout for diagnosing a connection failure.
-const examineMax = 3 * time.Second
+// diagnoseTimeout is the timeout for diagnosing a connection failure.
+const diagnoseTimeout = 3 * time.Second
 
-// examine looks for a protocol or TLS mismatch after a server closed a connection without explanation. It sends
+// diagnose looks for a protocol or TLS mismatch after a server closed a connection without explanation. It sends
 // no credential or API request. It returns nil if it finds no cause.
-func (c *httpClient) examine(req *http.Request) error {
+func (c *httpClient) diagnose(req *http.Request) error {
 	if through, err := http.ProxyFromEnvironment(req); through != nil || err != nil {
 		return nil // the proxy could be the cause
 	}
-	ctx, cancel := context.WithTimeout(req.Context(), examineMax)
+	ctx, cancel := context.WithTimeout(req.Context(), diagnoseTimeout)
 	defer cancel()
 	address := addressOf(req.URL)
 	if req.URL.Scheme == "https" {
-		if err := c.handshake(ctx, address); mistakeOf(req.URL, err) != nil {
+		if err := c.handshake(ctx, address); configErrorOf(req.URL, err) != nil {
 			return err
 		}
 		return nil
@@ -32,10 +32,10 @@ func (c *httpClient) examine(req *http.Request) error {
 	if c.speaksHTTP2(ctx, address) {
 		return nil
 	}
-	if err := c.handshake(ctx, address); err == nil || isOfTLS(err) {
-		return &mistake{message: "the server at " + req.URL.Host + " requires TLS: use https:// in the URL"}
+	if err := c.handshake(ctx, address); err == nil || isTLSRejection(err) {
+		return &configError{message: "the server at " + req.URL.Host + " requires TLS: use https:// in the URL"}
 	}
-	if strings.HasPrefix(c.hear(ctx, address, "OPTIONS * HTTP/1.1\r\nHost: "+req.URL.Host+"\r\nConnection: close\r\n\r\n"), "HTTP/1.") {
+	if strings.HasPrefix(c.exchange(ctx, address, "OPTIONS * HTTP/1.1\r\nHost: "+req.URL.Host+"\r\nConnection: close\r\n\r\n"), "HTTP/1.") {
 		return errSpeaksHTTP1
 	}
 	return nil
@@ -54,23 +54,23 @@ func addressOf(u *url.URL) string {
 
 // speaksHTTP2 reports whether a server supports HTTP/2 without TLS.
 func (c *httpClient) speaksHTTP2(ctx context.Context, address string) bool {
-	answer := c.hear(ctx, address, http2Preface)
-	return len(answer) >= len(http2Settings) && answer[3] == http2Settings[3]
+	reply := c.exchange(ctx, address, http2Preface)
+	return len(reply) >= len(http2Settings) && reply[3] == http2Settings[3]
 }
 
-// hear sends raw bytes on a new connection and returns the start of the response.
-func (c *httpClient) hear(ctx context.Context, address, words string) string {
+// exchange sends raw bytes on a new connection and returns the start of the response.
+func (c *httpClient) exchange(ctx context.Context, address, words string) string {
 	conn, err := c.dial(ctx, address)
 	if err != nil {
 		return ""
 	}
 	defer conn.Close()
-	answer := make([]byte, len(http2Settings))
+	reply := make([]byte, len(http2Settings))
 	if _, err := io.WriteString(conn, words); err != nil {
 		return ""
 	}
-	n, _ := io.ReadFull(conn, answer)
-	return string(answer[:n])
+	n, _ := io.ReadFull(conn, reply)
+	return string(reply[:n])
 }
 
 // handshake attempts a TLS handshake. It also reads a byte, because a TLS 1.3 server rejects a client only

@@ -19,7 +19,7 @@ import (
 
 // A configError is a misconfiguration of the client, the server or a proxy. The request was not executed, and
 // retrying it will not help.
-type mistake struct {
+type configError struct {
 	message string
 	code    connect.Code // 0 is CodeFailedPrecondition
 	cause   error
@@ -27,7 +27,7 @@ type mistake struct {
 	final bool
 }
 
-func (m *mistake) Error() string {
+func (m *configError) Error() string {
 	if m.cause == nil {
 		return m.message
 	}
@@ -35,21 +35,21 @@ func (m *mistake) Error() string {
 }
 
 // Unwrap returns the underlying connection error, if any.
-func (m *mistake) Unwrap() error { return m.cause }
+func (m *configError) Unwrap() error { return m.cause }
 
-// mistakeOf returns the configuration error behind err. It returns nil for other failures, such as a server
+// configErrorOf returns the configuration error behind err. It returns nil for other failures, such as a server
 // that is down, a failed DNS lookup or a dropped connection.
-func mistakeOf(u *url.URL, err error) *mistake {
+func configErrorOf(u *url.URL, err error) *configError {
 	var (
-		made      *mistake
+		made      *configError
 		authority x509.UnknownAuthorityError
 		host      x509.HostnameError
 		invalid   x509.CertificateInvalidError
 		refused   *tls.CertificateVerificationError
 		noTLS     tls.RecordHeaderError
 	)
-	because := func(format string, about ...any) *mistake {
-		return &mistake{message: fmt.Sprintf(format, about...), cause: plainCause(err)}
+	because := func(format string, about ...any) *configError {
+		return &configError{message: fmt.Sprintf(format, about...), cause: plainCause(err)}
 	}
 	switch {
 	case err == nil:
@@ -66,7 +66,7 @@ func mistakeOf(u *url.URL, err error) *mistake {
 		return because("the certificate of %s is not valid", u.Host)
 	case errors.Is(err, http.ErrSchemeMismatch), errors.As(err, &noTLS):
 		return because("the server at %s does not use TLS; use http:// in the URL if you trust the network", u.Host)
-	case isOfTLS(err):
+	case isTLSRejection(err):
 		if strings.Contains(err.Error(), "certificate") {
 			return because("the server at %s requires a trusted client certificate; set one in Config.TLS", u.Host)
 		}
@@ -76,17 +76,17 @@ func mistakeOf(u *url.URL, err error) *mistake {
 	}
 }
 
-// isOfTLS reports whether err is a certificate error or a TLS alert that rejects this client.
-func isOfTLS(err error) bool {
+// isTLSRejection reports whether err is a certificate error or a TLS alert that rejects this client.
+func isTLSRejection(err error) bool {
 	if _, refused := errors.AsType[*tls.CertificateVerificationError](err); refused {
 		return true
 	}
-	var told *net.OpError
-	if !errors.As(err, &told) || told.Op != "remote error" || told.Err == nil {
+	var remote *net.OpError
+	if !errors.As(err, &remote) || remote.Op != "remote error" || remote.Err == nil {
 		return false
 	}
 	// The alert type is not exported. These alerts indicate server-side problems.
-	switch strings.TrimPrefix(told.Err.Error(), "tls: ") {
+	switch strings.TrimPrefix(remote.Err.Error(), "tls: ") {
 	case "internal error", "close notify", "user canceled":
 		return false
 	default:
@@ -102,29 +102,29 @@ func plainCause(err error) error {
 	return err
 }
 
-// answerMistake detects responses from a server other than Flotilla, or from a proxy that rejected the request.
+// responseConfigError detects responses from a server other than Flotilla, or from a proxy that rejected the request.
 // A proxy's report that the server is down or busy is not a configuration error.
-func answerMistake(u *url.URL, response *http.Response) *mistake {
+func responseConfigError(u *url.URL, response *http.Response) *configError {
 	kind, _, _ := mime.ParseMediaType(response.Header.Get("Content-Type"))
 	status := response.StatusCode
 	switch {
 	case strings.HasPrefix(kind, "application/grpc") && status < http.StatusInternalServerError, status == http.StatusUnsupportedMediaType:
-		return &mistake{message: fmt.Sprintf("the server at %s supports only gRPC and is not the Flotilla API (%s): this may be the etcd or peer port; the default API port is 7700", u.Host, response.Status)}
-	case (status == http.StatusNotFound || status == http.StatusMethodNotAllowed) && !isCallsError(response):
-		return &mistake{code: connect.CodeUnimplemented, message: fmt.Sprintf("the server at %s has no Flotilla API at this path (%s); is the URL correct?%s", u.Host, response.Status, pathAdvice(u))}
+		return &configError{message: fmt.Sprintf("the server at %s supports only gRPC and is not the Flotilla API (%s): this may be the etcd or peer port; the default API port is 7700", u.Host, response.Status)}
+	case (status == http.StatusNotFound || status == http.StatusMethodNotAllowed) && !isRPCError(response):
+		return &configError{code: connect.CodeUnimplemented, message: fmt.Sprintf("the server at %s has no Flotilla API at this path (%s); is the URL correct?%s", u.Host, response.Status, pathAdvice(u))}
 	case kind == "application/json" || strings.HasPrefix(kind, "application/connect+"):
 		return nil // Connect can handle this response
 	case status < http.StatusMultipleChoices:
 		if kind == "application/proto" || kind == "" {
 			return nil
 		}
-		return &mistake{message: fmt.Sprintf("the server at %s is not the Flotilla API: it returned content type %q", u.Host, kind)}
+		return &configError{message: fmt.Sprintf("the server at %s is not the Flotilla API: it returned content type %q", u.Host, kind)}
 	case status < http.StatusBadRequest:
-		return &mistake{message: fmt.Sprintf("%s returned a redirect (%s) to %q; use the direct URL of the API", u.Host, response.Status, redactURL(response.Header.Get("Location")))}
+		return &configError{message: fmt.Sprintf("%s returned a redirect (%s) to %q; use the direct URL of the API", u.Host, response.Status, redactURL(response.Header.Get("Location")))}
 	case status == http.StatusRequestEntityTooLarge:
-		return &mistake{code: connect.CodeResourceExhausted, final: true, message: fmt.Sprintf("a proxy at %s rejected the request as too large (%s); raise its request size limit", u.Host, response.Status)}
+		return &configError{code: connect.CodeResourceExhausted, final: true, message: fmt.Sprintf("a proxy at %s rejected the request as too large (%s); raise its request size limit", u.Host, response.Status)}
 	case status == http.StatusBadRequest:
-		return &mistake{message: fmt.Sprintf("the server at %s did not understand the request (%s)", u.Host, response.Status)}
+		return &configError{message: fmt.Sprintf("the server at %s did not understand the request (%s)", u.Host, response.Status)}
 	default:
 		return nil
 	}
@@ -133,9 +133,9 @@ func answerMistake(u *url.URL, response *http.Response) *mistake {
 // errorBytesMax limits how much of an error body is inspected.
 const errorBytesMax = 64 << 10
 
-// isCallsError distinguishes an RPC error, such as a missing lease, from an unknown path. Only RPC errors have
+// isRPCError distinguishes an RPC error, such as a missing lease, from an unknown path. Only RPC errors have
 // a string code.
-func isCallsError(response *http.Response) bool {
+func isRPCError(response *http.Response) bool {
 	if kind, _, _ := mime.ParseMediaType(response.Header.Get("Content-Type")); kind != "application/json" {
 		return false
 	}
@@ -147,11 +147,11 @@ func isCallsError(response *http.Response) bool {
 	if err != nil || len(begin) == errorBytesMax {
 		return true // inconclusive
 	}
-	var told struct {
+	var remote struct {
 		Code any `json:"code"`
 	}
-	_ = json.Unmarshal(begin, &told) // invalid JSON leaves Code unset
-	_, named := told.Code.(string)
+	_ = json.Unmarshal(begin, &remote) // invalid JSON leaves Code unset
+	_, named := remote.Code.(string)
 	return named
 }
 

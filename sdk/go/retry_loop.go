@@ -20,16 +20,16 @@ import (
 
 const (
 	// The range of the exponential backoff after a rejected request.
-	refusedPauseFirst = 100 * time.Millisecond
-	refusedPauseMax   = 10 * time.Second
+	rejectedBackoffFirst = 100 * time.Millisecond
+	rejectedBackoffMax   = 10 * time.Second
 	// unknownMax is how long a credential, tenant or namespace can be unknown before the error is permanent.
 	unknownMax = 5 * time.Minute
-	// troubleOver is the time without failures after which the backoff resets.
-	troubleOver = 15 * time.Second
+	// backoffResetAfter is the time without failures after which the backoff resets.
+	backoffResetAfter = 15 * time.Second
 )
 
 // A retryLoop holds the retry state of a long-running operation. It is not safe for concurrent use.
-type lasting struct {
+type retryLoop struct {
 	// worked is true after the first success. Several loops can share it.
 	worked *atomic.Bool
 	// health is notified of errors that block the operation.
@@ -42,99 +42,99 @@ type lasting struct {
 	unknownSince time.Time
 }
 
-// newLasting creates a retry loop. Set worked if the operation has succeeded before.
-func (c *Client) newLasting(worked bool) *lasting {
-	l := &lasting{worked: new(atomic.Bool), health: c.health}
+// newRetryLoop creates a retry loop. Set worked if the operation has succeeded before.
+func (c *Client) newRetryLoop(worked bool) *retryLoop {
+	l := &retryLoop{worked: new(atomic.Bool), health: c.health}
 	l.worked.Store(worked)
 	return l
 }
 
-// works records a success.
-func (l *lasting) works() {
+// succeeded records a success.
+func (l *retryLoop) succeeded() {
 	l.worked.Store(true)
 	l.failures, l.unknownSince = 0, time.Time{}
 	l.health.works(l)
 }
 
-// over clears the loop's error from the client's state when the operation ends.
-func (l *lasting) over() { l.health.works(l) }
+// finish clears the loop's error from the client's state when the operation ends.
+func (l *retryLoop) finish() { l.health.works(l) }
 
-// goesOn reports whether to retry after err, and with what delay.
-func (l *lasting) goesOn(err error) (pause time.Duration, ok bool) {
-	told, ok := errors.AsType[*Error](err)
+// shouldRetry reports whether to retry after err, and with what delay.
+func (l *retryLoop) shouldRetry(err error) (pause time.Duration, ok bool) {
+	apiErr, ok := errors.AsType[*Error](err)
 	if !ok {
 		return 0, false
 	}
 	now := time.Now()
-	if now.Sub(l.until) > troubleOver {
+	if now.Sub(l.until) > backoffResetAfter {
 		l.failures, l.unknownSince = 0, time.Time{}
 	}
 	defer func() { l.until = now.Add(pause) }()
 	l.failures++
 	after, passes := retryable(err)
-	if passes || told.Code == connect.CodeDeadlineExceeded { // the server may have been slow
+	if passes || apiErr.Code == connect.CodeDeadlineExceeded { // the server may have been slow
 		l.unknownSince = time.Time{}
 		return after + jitter(after/2) + backoffFirst + backoff(l.failures), true
 	}
-	switch refusalOf(told) {
-	case refusalLasts:
+	switch classify(apiErr) {
+	case classPermanent:
 		return 0, false
-	case refusalUnknown:
+	case classUnknown:
 		if l.unknownSince.IsZero() {
 			l.unknownSince = now
 		}
 		if now.Sub(l.unknownSince) > unknownMax {
 			return 0, false
 		}
-	case refusalPasses, refusalMended:
+	case classTemporary, classConfig:
 		l.unknownSince = time.Time{}
 	}
-	bound := min(refusedPauseFirst<<min(l.failures-1, 10), refusedPauseMax)
-	if refusalOf(told) != refusalPasses && !l.worked.Load() {
+	bound := min(rejectedBackoffFirst<<min(l.failures-1, 10), rejectedBackoffMax)
+	if classify(apiErr) != classTemporary && !l.worked.Load() {
 		return 0, false
 	}
 	l.health.fails(l, err)
-	return told.RetryAfter + bound/2 + jitter(bound/2), true
+	return apiErr.RetryAfter + bound/2 + jitter(bound/2), true
 }
 
-// refusalKind classifies a rejected request by whether a retry can help.
-type refusalKind int
+// errorClass classifies a rejected request by whether a retry can help.
+type errorClass int
 
 const (
-	// refusalLasts can never succeed.
-	refusalLasts refusalKind = iota
-	// refusalPasses resolves without a configuration change.
-	refusalPasses
-	// refusalMended lasts until the configuration is fixed.
-	refusalMended
-	// refusalUnknown is an unknown credential, tenant or namespace, which is temporary if the server is lagging.
-	refusalUnknown
+	// classPermanent can never succeed.
+	classPermanent errorClass = iota
+	// classTemporary resolves without a configuration change.
+	classTemporary
+	// classConfig lasts until the configuration is fixed.
+	classConfig
+	// classUnknown is an unknown credential, tenant or namespace, which is temporary if the server is lagging.
+	classUnknown
 )
 
-func refusalOf(e *Error) refusalKind {
+func classify(e *Error) errorClass {
 	switch e.Reason {
 	case flotillav1.Reason_REASON_TENANT_SUSPENDED, flotillav1.Reason_REASON_QUOTA_EXCEEDED, flotillav1.Reason_REASON_DISK_FULL,
 		flotillav1.Reason_REASON_INTERNAL, flotillav1.Reason_REASON_CANCELED:
-		return refusalPasses
+		return classTemporary
 	case flotillav1.Reason_REASON_PERMISSION_DENIED:
-		return refusalMended
+		return classConfig
 	case flotillav1.Reason_REASON_UNAUTHENTICATED, flotillav1.Reason_REASON_TENANT_NOT_FOUND, flotillav1.Reason_REASON_NAMESPACE_NOT_FOUND:
-		return refusalUnknown
+		return classUnknown
 	case flotillav1.Reason_REASON_UNSPECIFIED: // not from a Flotilla server
 		switch {
 		case e.Code == connect.CodeUnauthenticated:
-			return refusalUnknown
-		case e.mistake, e.Code == connect.CodePermissionDenied:
-			return refusalMended // a proxy or a certificate is wrong
+			return classUnknown
+		case e.misconfigured, e.Code == connect.CodePermissionDenied:
+			return classConfig // a proxy or a certificate is wrong
 		}
-		return refusalLasts
+		return classPermanent
 	default:
-		return refusalLasts
+		return classPermanent
 	}
 }
 
 // persist retries do until it succeeds, fails permanently, or ctx is done. limit is the timeout per attempt.
-func (c *Client) persist(ctx context.Context, limit time.Duration, l *lasting, do func(context.Context) error) error {
+func (c *Client) persist(ctx context.Context, limit time.Duration, l *retryLoop, do func(context.Context) error) error {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, limit)
 		err := do(attempt)
@@ -142,16 +142,16 @@ func (c *Client) persist(ctx context.Context, limit time.Duration, l *lasting, d
 		cancel()
 		if err == nil {
 			failures := l.failures
-			l.works()
+			l.succeeded()
 			l.failures = failures // a different request may still be failing
 			return nil
 		}
-		pause, again := l.goesOn(err)
+		pause, again := l.shouldRetry(err)
 		if late && !again {
 			pause, again = backoffFirst+backoff(l.failures), true
 		}
-		if !again || ctx.Err() != nil || !c.rest(ctx, pause) {
-			l.over()
+		if !again || ctx.Err() != nil || !c.backOff(ctx, pause) {
+			l.finish()
 			return c.stopped(ctx, err)
 		}
 	}

@@ -23,17 +23,17 @@ type renewalStream interface {
 	ended(err error)
 }
 
-// placedStream is a stream to an endpoint.
-type placedStream struct {
+// endpointStream is a stream to an endpoint.
+type endpointStream struct {
 	*connect.BidiStreamForClientSimple[flotillav1.KeepAliveStreamRequest, flotillav1.KeepAliveStreamResponse]
-	visitor visitor
+	tracker attemptTracker
 }
 
-func (s *placedStream) ended(err error) {
+func (s *endpointStream) ended(err error) {
 	if err != nil { // probe stream support again
-		s.visitor.all.support[s.visitor.place].streams.Store(false)
+		s.tracker.all.support[s.tracker.index].streams.Store(false)
 	}
-	s.visitor.ended(err)
+	s.tracker.ended(err)
 }
 
 // renewalCalls emulates a stream for one round, with a unary call per message.
@@ -41,7 +41,7 @@ type renewalCalls struct {
 	keepAlive func(context.Context, *flotillav1.KeepAliveRequest) (*flotillav1.KeepAliveResponse, error)
 	ctx       context.Context //nolint:containedctx // emulates the context of a stream
 	waiting   []*flotillav1.KeepAliveRequest
-	visitor   visitor
+	tracker   attemptTracker
 }
 
 func (c *renewalCalls) Send(request *flotillav1.KeepAliveStreamRequest) error {
@@ -58,16 +58,16 @@ func (c *renewalCalls) Receive() (*flotillav1.KeepAliveStreamResponse, error) {
 
 func (c *renewalCalls) CloseRequest() error  { return nil }
 func (c *renewalCalls) CloseResponse() error { return nil }
-func (c *renewalCalls) ended(err error)      { c.visitor.ended(err) }
+func (c *renewalCalls) ended(err error)      { c.tracker.ended(err) }
 
 // streamsTo reports whether streams to an endpoint are known to work. If not, it starts a probe.
-func (c *Client) streamsTo(place int) bool {
-	support := &c.endpoints.support[place]
+func (c *Client) streamsTo(index int) bool {
+	support := &c.endpoints.support[index]
 	if support.streams.Load() {
 		return true
 	}
-	if held, again := support.held(); !held || again {
-		c.pipelines[place].ask()
+	if held, again := support.blocked(); !held || again {
+		c.pipelines[index].probe()
 	}
 	return false
 }
@@ -75,13 +75,13 @@ func (c *Client) streamsTo(place int) bool {
 // openRenewals opens a stream to the current endpoint. Until streams are known to work, it uses unary calls, so
 // that a blocked stream cannot cost a lease.
 func (c *Client) openRenewals(ctx context.Context) (renewalStream, error) {
-	to := visitor{all: c.endpoints}
-	to.visit(c.endpoints.present())
-	if !c.streamsTo(to.place) {
-		return &renewalCalls{keepAlive: c.leases.KeepAlive, ctx: ctx, visitor: to}, nil
+	to := attemptTracker{all: c.endpoints}
+	to.start(c.endpoints.current())
+	if !c.streamsTo(to.index) {
+		return &renewalCalls{keepAlive: c.leases.KeepAlive, ctx: ctx, tracker: to}, nil
 	}
 	stream, err := c.leases.KeepAliveStream(ctx)
-	return &placedStream{BidiStreamForClientSimple: stream, visitor: to}, err
+	return &endpointStream{BidiStreamForClientSimple: stream, tracker: to}, err
 }
 
 const (
@@ -92,7 +92,7 @@ const (
 )
 
 // A renewalSender sends renewals in rounds. It reuses one stream, and reopens it after a failure.
-type renewer struct {
+type renewalSender struct {
 	open  func(context.Context) (renewalStream, error)
 	begin chan []*Lease  // the leases for a round
 	end   chan []renewal // the round's results
@@ -113,12 +113,12 @@ type renewal struct {
 
 const notAsked time.Duration = -1
 
-func newRenewer(open func(context.Context) (renewalStream, error)) *renewer {
-	return &renewer{open: open, begin: make(chan []*Lease, 1), end: make(chan []renewal, 1)}
+func newRenewalSender(open func(context.Context) (renewalStream, error)) *renewalSender {
+	return &renewalSender{open: open, begin: make(chan []*Lease, 1), end: make(chan []renewal, 1)}
 }
 
-func (r *renewer) run(ctx context.Context) {
-	defer r.hangUp()
+func (r *renewalSender) run(ctx context.Context) {
+	defer r.closeStream()
 	for {
 		select {
 		case <-ctx.Done():
@@ -130,34 +130,34 @@ func (r *renewer) run(ctx context.Context) {
 }
 
 // round renews leases once.
-func (r *renewer) round(ctx context.Context, leases []*Lease) []renewal {
+func (r *renewalSender) round(ctx context.Context, leases []*Lease) []renewal {
 	messages := messagesOf(leases)
 	outcomes := make([]renewal, 0, len(leases))
 	sent := time.Now()
-	err := r.ask(ctx, messages)
+	err := r.send(ctx, messages)
 	answered := 0
 	for err == nil && answered < min(len(messages), roundMessagesMax) {
-		if outcomes, err = r.hear(messages[answered], sent, outcomes); err == nil {
+		if outcomes, err = r.receive(messages[answered], sent, outcomes); err == nil {
 			answered++
 		}
 	}
 	if err == nil {
 		r.stream.ended(nil)
 		if _, calls := r.stream.(*renewalCalls); calls {
-			r.hangUp() // the next round may be able to use a stream
+			r.closeStream() // the next round may be able to use a stream
 		}
 		return appendUnanswered(outcomes, messages[answered:], sent, nil)
 	}
-	var told *Error
+	var apiErr *Error
 	if r.stream != nil && ctx.Err() == nil {
 		judged := err
-		if errors.As(err, &told) && told.Code == connect.CodeCanceled {
+		if errors.As(err, &apiErr) && apiErr.Code == connect.CodeCanceled {
 			judged = interrupted(context.DeadlineExceeded, context.DeadlineExceeded, true) // roundTimeout canceled it
 		}
 		r.stream.ended(judged)
 	}
-	r.hangUp()
-	if answered < len(messages) && errors.As(err, &told) && told.Reason != flotillav1.Reason_REASON_UNSPECIFIED {
+	r.closeStream()
+	if answered < len(messages) && errors.As(err, &apiErr) && apiErr.Reason != flotillav1.Reason_REASON_UNSPECIFIED {
 		// The server rejected only this message, so retry the others immediately.
 		outcomes = appendUnanswered(outcomes, messages[answered:answered+1], sent, err)
 		return appendUnanswered(outcomes, messages[answered+1:], sent, nil)
@@ -187,13 +187,13 @@ func messagesOf(leases []*Lease) [][]*Lease {
 		messages = slices.AppendSeq(messages, slices.Chunk(of, keepAliveIDsMax))
 	}
 	slices.SortFunc(messages, func(a, b []*Lease) int {
-		return cmp.Compare(a[0].keeping.failures, b[0].keeping.failures)
+		return cmp.Compare(a[0].renewal.failures, b[0].renewal.failures)
 	})
 	return messages
 }
 
-// ask sends the messages of a round.
-func (r *renewer) ask(ctx context.Context, messages [][]*Lease) error {
+// send sends the messages of a round.
+func (r *renewalSender) send(ctx context.Context, messages [][]*Lease) error {
 	if r.stream == nil {
 		ctx, cancel := context.WithCancel(ctx)
 		stream, err := r.open(ctx)
@@ -219,8 +219,8 @@ func (r *renewer) ask(ctx context.Context, messages [][]*Lease) error {
 	return nil
 }
 
-// hear reads the response to a message.
-func (r *renewer) hear(message []*Lease, sent time.Time, outcomes []renewal) ([]renewal, error) {
+// receive reads the response to a message.
+func (r *renewalSender) receive(message []*Lease, sent time.Time, outcomes []renewal) ([]renewal, error) {
 	defer r.limit()()
 	response, err := r.stream.Receive()
 	if err != nil {
@@ -237,7 +237,7 @@ func (r *renewer) hear(message []*Lease, sent time.Time, outcomes []renewal) ([]
 }
 
 // limit aborts the stream after roundTimeout, unless the returned function is called.
-func (r *renewer) limit() (callOff func()) {
+func (r *renewalSender) limit() (callOff func()) {
 	stream, cancel := r.stream, r.cancel
 	timer := time.AfterFunc(roundTimeout, func() {
 		cancel()
@@ -246,7 +246,7 @@ func (r *renewer) limit() (callOff func()) {
 	return func() { timer.Stop() }
 }
 
-func (r *renewer) hangUp() {
+func (r *renewalSender) closeStream() {
 	if r.stream == nil {
 		return
 	}

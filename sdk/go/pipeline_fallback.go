@@ -24,9 +24,9 @@ const (
 
 type batchCall func(context.Context, *flotillav1.BatchRequest) (*flotillav1.BatchResponse, error)
 
-// listen cancels a new stream if a proxy is buffering it. The server always responds to an empty operation
+// detectBuffering cancels a new stream if a proxy is buffering it. The server always responds to an empty operation
 // immediately. If that works in a unary call but not on the stream, the stream is blocked.
-func (p *pipeline) listen(ctx context.Context, end context.CancelCauseFunc, heard <-chan struct{}) {
+func (p *pipeline) detectBuffering(ctx context.Context, end context.CancelCauseFunc, heard <-chan struct{}) {
 	quiet := func(d time.Duration) bool {
 		timer := time.NewTimer(d)
 		defer timer.Stop()
@@ -41,13 +41,13 @@ func (p *pipeline) listen(ctx context.Context, end context.CancelCauseFunc, hear
 	if !quiet(silentMax) {
 		return
 	}
-	p.ask()
+	p.probe()
 	for n := 1; ; n++ {
 		asked := time.Now()
 		if p.reaches(ctx) {
 			if quiet(max(silentMax, 2*time.Since(asked))) {
-				p.support.seemsToHoldBack()
-				end(errHeldBack)
+				p.support.markMaybeBlocked()
+				end(errStreamsBlocked)
 			}
 			return
 		}
@@ -57,18 +57,18 @@ func (p *pipeline) listen(ctx context.Context, end context.CancelCauseFunc, hear
 	}
 }
 
-// ask sends an empty operation to test the stream, without waiting for the response.
-func (p *pipeline) ask() {
+// probe sends an empty operation to test the stream, without waiting for the response.
+func (p *pipeline) probe() {
 	_ = p.enqueue(&pending{
-		operation: new(flotillav1.Operation), deadline: time.Now().Add(restMax), answered: make(chan *flotillav1.OperationResult, 1),
+		operation: new(flotillav1.Operation), deadline: time.Now().Add(streamCloseTimeout), result: make(chan *flotillav1.OperationResult, 1),
 	}) // a full or closed pipeline needs no probe
 }
 
 // reaches reports whether the server responds to a unary call.
 func (p *pipeline) reaches(ctx context.Context) bool {
 	_, err := p.batch(ctx, &flotillav1.BatchRequest{Operations: []*flotillav1.Operation{{}}})
-	var told *Error
-	return err == nil || errors.As(fromConnect(err), &told) && told.Reason != flotillav1.Reason_REASON_UNSPECIFIED
+	var apiErr *Error
+	return err == nil || errors.As(fromConnect(err), &apiErr) && apiErr.Reason != flotillav1.Reason_REASON_UNSPECIFIED
 }
 
 // call sends operations in Batch calls while streams are blocked. The caller must have received from p.wake,
@@ -77,12 +77,12 @@ func (p *pipeline) call(ctx context.Context) {
 	defer p.signal()
 	slots := make(chan struct{}, callsMax)
 	for {
-		held, again := p.support.held()
+		held, again := p.support.blocked()
 		if !held {
 			return
 		}
 		if again { // probe in the background
-			p.support.tries()
+			p.support.postponeProbe()
 			p.done.Go(func() { p.tryStream(ctx) })
 		}
 		select {
@@ -92,10 +92,10 @@ func (p *pipeline) call(ctx context.Context) {
 		}
 		calls := p.take(nil, callOperationsMax, callBytesMax)
 		if len(calls) > 0 {
-			p.alight(calls)
+			p.detach(calls)
 			p.done.Go(func() {
 				defer func() { <-slots }()
-				p.bring(ctx, calls)
+				p.sendBatch(ctx, calls)
 			})
 			continue
 		}
@@ -108,18 +108,18 @@ func (p *pipeline) call(ctx context.Context) {
 	}
 }
 
-// alight removes calls from the set that expects responses on the stream.
-func (p *pipeline) alight(calls []*pending) {
+// detach removes calls from the set that expects responses on the stream.
+func (p *pipeline) detach(calls []*pending) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, call := range calls {
-		delete(p.flying, call.operation.GetId())
+		delete(p.inFlight, call.operation.GetId())
 	}
 }
 
 // tryStream checks whether streams are still blocked.
 func (p *pipeline) tryStream(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, restMax)
+	ctx, cancel := context.WithTimeout(ctx, streamCloseTimeout)
 	defer cancel()
 	s, err := p.open(ctx)
 	if err != nil {
@@ -132,12 +132,12 @@ func (p *pipeline) tryStream(ctx context.Context) {
 	if _, err := s.Receive(); err != nil {
 		return
 	}
-	p.support.answers()
+	p.support.markWorking()
 	_ = s.CloseRequest()
 }
 
-// bring sends operations in one Batch call and delivers the results.
-func (p *pipeline) bring(ctx context.Context, calls []*pending) {
+// sendBatch sends operations in one Batch call and delivers the results.
+func (p *pipeline) sendBatch(ctx context.Context, calls []*pending) {
 	request := &flotillav1.BatchRequest{Operations: make([]*flotillav1.Operation, len(calls))}
 	var latest time.Time
 	for i, call := range calls {
@@ -158,31 +158,31 @@ func (p *pipeline) bring(ctx context.Context, calls []*pending) {
 		err = unreachable(fmt.Errorf("received %d results for %d operations", len(response.GetResults()), len(calls)), true)
 	}
 	if err != nil {
-		if half := len(calls) / 2; half > 0 && (tooLarge(err) || isNotText(err)) { // the limit can be the tenant's or a proxy's
-			p.bring(ctx, calls[:half])
-			p.bring(ctx, calls[half:])
+		if half := len(calls) / 2; half > 0 && (tooLarge(err) || isInvalidUTF8(err)) { // the limit can be the tenant's or a proxy's
+			p.sendBatch(ctx, calls[:half])
+			p.sendBatch(ctx, calls[half:])
 			return
 		}
-		end := new(cut)
+		end := new(streamFailure)
 		for _, call := range calls {
 			call.err = broken(err, true, end)
-			close(call.answered)
+			close(call.result)
 		}
 		return
 	}
 	for i, call := range calls {
 		result := response.GetResults()[i]
 		if len(calls) > 1 && result.GetError().GetInfo().GetMetadata()["limit"] == "batch_answer_bytes_max" {
-			p.bring(ctx, calls[i:i+1]) // the other results filled the response
+			p.sendBatch(ctx, calls[i:i+1]) // the other results filled the response
 			continue
 		}
-		call.answered <- result
+		call.result <- result
 	}
 }
 
 // tooLarge reports whether a call was rejected because of its size.
 func tooLarge(err error) bool {
-	var told *Error
-	return errors.As(err, &told) && (told.Reason == flotillav1.Reason_REASON_TOO_LARGE ||
-		told.Reason == flotillav1.Reason_REASON_UNSPECIFIED && told.Code == connect.CodeResourceExhausted)
+	var apiErr *Error
+	return errors.As(err, &apiErr) && (apiErr.Reason == flotillav1.Reason_REASON_TOO_LARGE ||
+		apiErr.Reason == flotillav1.Reason_REASON_UNSPECIFIED && apiErr.Code == connect.CodeResourceExhausted)
 }

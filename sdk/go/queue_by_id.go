@@ -54,7 +54,7 @@ type MessageInfo struct {
 // Message looks up a message by the ID from Send, or returns ErrMessageNotFound. Like Cancel, Reschedule and
 // RedriveMessage, it scans the queue, so it is slower on long queues.
 func (q *Queue) Message(ctx context.Context, id uint64) (*MessageInfo, error) {
-	response, err := readAgain(ctx, q.client, &flotillav1.GetMessageRequest{Namespace: q.namespace, Queue: q.name, Id: id}, q.client.queues.GetMessage)
+	response, err := readWithRetry(ctx, q.client, &flotillav1.GetMessageRequest{Namespace: q.namespace, Queue: q.name, Id: id}, q.client.queues.GetMessage)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (q *Queue) Message(ctx context.Context, id uint64) (*MessageInfo, error) {
 // in flight.
 func (q *Queue) Cancel(ctx context.Context, id uint64) error {
 	req := &flotillav1.CancelMessageRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Id: id}
-	_, err := tryAgain(ctx, q.client, req, q.client.queues.CancelMessage)
+	_, err := callWithRetry(ctx, q.client, req, q.client.queues.CancelMessage)
 	return err
 }
 
@@ -94,13 +94,13 @@ func (q *Queue) Reschedule(ctx context.Context, id uint64, opts *RescheduleOptio
 	if opts != nil && !opts.At.IsZero() {
 		req.At = timestamppb.New(opts.At)
 	}
-	_, err := tryAgain(ctx, q.client, req, q.client.queues.RescheduleMessage)
+	_, err := callWithRetry(ctx, q.client, req, q.client.queues.RescheduleMessage)
 	return err
 }
 
 // RedriveMessage moves one dead letter to another queue, or to its source queue if to is empty.
 func (q *Queue) RedriveMessage(ctx context.Context, id uint64, to string) error {
 	req := &flotillav1.RedriveMessageRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Id: id, To: to}
-	_, err := tryAgain(ctx, q.client, req, q.client.queues.RedriveMessage)
+	_, err := callWithRetry(ctx, q.client, req, q.client.queues.RedriveMessage)
 	return err
 }

@@ -25,12 +25,12 @@ func TestWhatEndsWhatLasts(t *testing.T) {
 	}{
 		"an outage":                    {err: unreachable(errors.New("refused"), false), atFirst: forGood, later: forGood, pauseAtMost: 2 * time.Second},
 		"a change of leaders":          {err: told(flotillav1.Reason_REASON_NOT_LEADER), atFirst: forGood, later: forGood, pauseAtMost: 2 * time.Second},
-		"a tenant that is suspended":   {err: told(flotillav1.Reason_REASON_TENANT_SUSPENDED), atFirst: forGood, later: forGood, pauseAtMost: refusedPauseMax},
-		"a permission that is missing": {err: told(flotillav1.Reason_REASON_PERMISSION_DENIED), later: forGood, pauseAtMost: refusedPauseMax},
-		"a limit that is reached":      {err: told(flotillav1.Reason_REASON_QUOTA_EXCEEDED), atFirst: forGood, later: forGood, pauseAtMost: refusedPauseMax},
-		"a wrong certificate":          {err: &Error{Code: connect.CodeFailedPrecondition, mistake: true}, later: forGood, pauseAtMost: refusedPauseMax},
-		"an unknown credential":        {err: told(flotillav1.Reason_REASON_UNAUTHENTICATED), later: unknownMax, pauseAtMost: refusedPauseMax},
-		"an unknown namespace":         {err: told(flotillav1.Reason_REASON_NAMESPACE_NOT_FOUND), later: unknownMax, pauseAtMost: refusedPauseMax},
+		"a tenant that is suspended":   {err: told(flotillav1.Reason_REASON_TENANT_SUSPENDED), atFirst: forGood, later: forGood, pauseAtMost: rejectedBackoffMax},
+		"a permission that is missing": {err: told(flotillav1.Reason_REASON_PERMISSION_DENIED), later: forGood, pauseAtMost: rejectedBackoffMax},
+		"a limit that is reached":      {err: told(flotillav1.Reason_REASON_QUOTA_EXCEEDED), atFirst: forGood, later: forGood, pauseAtMost: rejectedBackoffMax},
+		"a wrong certificate":          {err: &Error{Code: connect.CodeFailedPrecondition, misconfigured: true}, later: forGood, pauseAtMost: rejectedBackoffMax},
+		"an unknown credential":        {err: told(flotillav1.Reason_REASON_UNAUTHENTICATED), later: unknownMax, pauseAtMost: rejectedBackoffMax},
+		"an unknown namespace":         {err: told(flotillav1.Reason_REASON_NAMESPACE_NOT_FOUND), later: unknownMax, pauseAtMost: rejectedBackoffMax},
 		"an invalid name":              {err: told(flotillav1.Reason_REASON_INVALID_FIELD)},
 		"a client that was closed":     {err: unreachable(ErrClosed, false)},
 		"no error of the server":       {err: errors.New("a bug")},
@@ -39,9 +39,9 @@ func TestWhatEndsWhatLasts(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				for worked, lasts := range map[bool]time.Duration{false: it.atFirst, true: it.later} {
-					l, begun, tries := new(Client).newLasting(worked), time.Now(), 0
+					l, begun, tries := new(Client).newRetryLoop(worked), time.Now(), 0
 					for time.Since(begun) < forGood {
-						pause, again := l.goesOn(it.err)
+						pause, again := l.shouldRetry(it.err)
 						if !again {
 							break
 						}

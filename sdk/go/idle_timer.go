@@ -24,21 +24,21 @@ func silenceMax(header http.Header) time.Duration {
 }
 
 // An idleTimer cancels a silent call. A proxy can keep a connection open after its backend has died.
-type listener struct {
+type idleTimer struct {
 	end context.CancelCauseFunc
-	// patience is the maximum wait for a message. 0 disables the timer.
-	patience time.Duration
-	timer    *time.Timer
+	// timeout is the maximum wait for a message. 0 disables the timer.
+	timeout time.Duration
+	timer   *time.Timer
 }
 
-// listen arms the timer.
-func (l *listener) listen() {
-	if l.patience > 0 {
-		l.timer = time.AfterFunc(l.patience, func() { l.end(errSilent) })
+// start arms the timer.
+func (l *idleTimer) start() {
+	if l.timeout > 0 {
+		l.timer = time.AfterFunc(l.timeout, func() { l.end(errSilent) })
 	}
 }
 
-func (l *listener) rest() {
+func (l *idleTimer) stop() {
 	if l.timer != nil {
 		l.timer.Stop()
 		l.timer = nil

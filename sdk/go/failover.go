@@ -1,0 +1,80 @@
+package flotilla
+
+import (
+	"errors"
+	"time"
+
+	"connectrpc.com/connect"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+)
+
+// A node that is partitioned from the cluster still responds, but only with errors. The client fails over as if
+// the node were down.
+const (
+	// leaderErrorsMax is the number of consecutive leader errors after which a call fails over.
+	leaderErrorsMax = 2
+	// failingMax is how long an endpoint can return only leader errors and timeouts before the client fails over.
+	// It is longer than a leader election.
+	failingMax = 2 * time.Second
+	// failoverEvery is the minimum interval between these failovers, which do not help if there is no leader at all.
+	failoverEvery = time.Second
+)
+
+// An attemptTracker reports the outcomes of a call's attempts to the endpoints.
+type attemptTracker struct {
+	all          *endpoints
+	index        int
+	leaderErrors int // consecutive leader errors from this endpoint
+}
+
+// start starts an attempt on an endpoint.
+func (v *attemptTracker) start(index int) {
+	if index != v.index {
+		v.index, v.leaderErrors = index, 0
+	}
+}
+
+// ended records the attempt's outcome. A nil error means that the endpoint reached the leader.
+func (v *attemptTracker) ended(err error) {
+	v.all.health.attempted(err)
+	if err == nil {
+		v.all.trust(v.index)
+		return
+	}
+	v.all.noteFailure(v.index, err)
+	var failed *Error
+	switch {
+	case !errors.As(err, &failed):
+	case failed.Reason == flotillav1.Reason_REASON_NOT_LEADER || failed.Reason == flotillav1.Reason_REASON_OUTCOME_UNKNOWN:
+		v.leaderErrors++
+		v.all.suspect(v.index, v.leaderErrors >= leaderErrorsMax)
+		return
+	case failed.Code == connect.CodeDeadlineExceeded:
+		v.all.suspect(v.index, false)
+	}
+	v.leaderErrors = 0
+}
+
+// trust records a success on an endpoint. It is on the hot path.
+func (e *endpoints) trust(index int) {
+	if e.failingSince[index].Load() != nil {
+		e.failingSince[index].Store(nil)
+	}
+}
+
+// suspect records a failure on an endpoint. It fails over if enough is set or the failures have lasted too long.
+func (e *endpoints) suspect(index int, enough bool) {
+	now := time.Now()
+	e.failingSince[index].CompareAndSwap(nil, &now)
+	since := e.failingSince[index].Load()
+	if !enough && (since == nil || now.Sub(*since) < failingMax) {
+		return
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if now.Sub(e.lastFailover) >= failoverEvery && e.moveOn(index) {
+		e.lastFailover = now
+		e.failingSince[index].Store(nil) // start afresh when it is next used
+	}
+}
