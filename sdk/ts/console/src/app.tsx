@@ -25,7 +25,7 @@ export function App() {
   return (
     <div class="app">
       <button type="button" class="skip" onClick={() => main.current?.focus()}>
-        Skip to the content
+        Skip to content
       </button>
       <header class="top">
         <a class="brand" href={href("")}>
@@ -80,16 +80,16 @@ function Content({ page }: { page: PageEntry | undefined }) {
   });
   if (error !== undefined) {
     return (
-      <Page title="This cannot be shown">
+      <Page title="Something went wrong">
         <Notice tone="bad">{String(error)}</Notice>
       </Page>
     );
   }
   if (page === undefined) {
     return (
-      <Page title="Nothing here">
+      <Page title="Page unavailable">
         <Empty>
-          {pageName.value === "" ? `This key may look at nothing in the namespace ${namespace.value}.` : "There is no such page."}
+          {pageName.value === "" ? `This key cannot view anything in namespace ${namespace.value}.` : "There is no such page."}
         </Empty>
       </Page>
     );
@@ -110,7 +110,7 @@ function Pulse() {
   return outage.value === undefined && !ended.value ? (
     <span class="pulse">Live</span>
   ) : (
-    <Badge tone="bad">{ended.value ? "Signed out" : "No answer"}</Badge>
+    <Badge tone="bad">{ended.value ? "Signed out" : "Disconnected"}</Badge>
   );
 }
 
@@ -118,7 +118,7 @@ function LinkRefused() {
   return typeof resuming.value !== "string" ? null : (
     <div class="outage">
       <Notice tone="bad">
-        The link did not sign in, so you are still {identity.value?.name}. {resuming.value}{" "}
+        The link failed. You are still signed in as {identity.value?.name}. {resuming.value}{" "}
         <button type="button" onClick={() => (resuming.value = false)}>
           Dismiss
         </button>
@@ -132,8 +132,8 @@ function Outage() {
     <div class="outage" role="status">
       {outage.value !== undefined && (
         <Notice tone="warn">
-          <strong>The cluster has not answered since {clock(outage.value)}.</strong> What you see is from before. The page goes on by
-          itself.
+          <strong>The cluster has not responded since {clock(outage.value)}.</strong> This data may be stale. The page will reconnect
+          automatically.
         </Notice>
       )}
     </div>

@@ -62,7 +62,7 @@ export async function signIn(typed: string, linked = false): Promise<void> {
   const before = identity.value;
   if (before !== undefined && audience === "tenants" && found.name !== before.name) {
     if (!linked) {
-      throw new Error(`This key is of the tenant ${found.name}, and the page shows ${before.name}. Sign out to change tenants.`);
+      throw new Error(`This key belongs to tenant ${found.name}, but the page shows ${before.name}. Sign out to change tenants.`);
     }
     // Drafts, open questions and histories are the other tenant's. Only a new page is sure to have none of them.
     store(text);
@@ -115,13 +115,13 @@ function forget(): void {
 function credentialIn(typed: string): string {
   const [text] = typed.match(/\bfl[ko]_[\w-]+|\bey[\w-]+\.[\w-]+\.[\w-]+/) ?? [];
   if (text === undefined) {
-    throw new Error(audience === "tenants" ? "An API key begins with flk_." : "An operator's token begins with flo_.");
+    throw new Error(audience === "tenants" ? "An API key begins with flk_." : "An operator token begins with flo_.");
   }
   if (audience === "tenants" && text.startsWith("flo_")) {
-    throw new Error("This is an operator's token. Operators have their console at /console of the operators' port.");
+    throw new Error("This is an operator token. The operator console is at /console on the ops port.");
   }
   if (audience === "operators" && text.startsWith("flk_")) {
-    throw new Error("This is a tenant's API key. Tenants have their console at /console of the API's port.");
+    throw new Error("This is a tenant API key. The tenant console is at /console on the API port.");
   }
   return text;
 }
@@ -141,7 +141,7 @@ async function identify(text: string): Promise<Identity> {
     return { name: tenant, permissions };
   } catch (error) {
     if (error instanceof UnavailableError) {
-      throw proxyError(error) ?? new Error("The cluster does not answer. Try again in a moment.");
+      throw proxyError(error) ?? new Error("The cluster is not responding. Try again in a moment.");
     }
     if (error instanceof FlotillaError && error.reason === "UNAUTHENTICATED") {
       if (text === stored()) {
@@ -149,8 +149,8 @@ async function identify(text: string): Promise<Identity> {
       }
       throw new Error(
         isToken(text)
-          ? "The token has ended, or is not of this cluster."
-          : "This key was refused: it is mistyped, has expired or was revoked.",
+          ? "The token has expired or belongs to another cluster."
+          : "This key was rejected: it is mistyped, has expired or was revoked.",
       );
     }
     throw error;

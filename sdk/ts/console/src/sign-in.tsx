@@ -12,7 +12,7 @@ export function SignIn() {
         {resuming.value === true ? <Waiting /> : <Form problem={resuming.value || undefined} />}
       </div>
       <a class="quiet small" href="licenses.txt">
-        Licences
+        Licenses
       </a>
     </main>
   );
@@ -24,7 +24,7 @@ export function SignInAgain() {
     <Dialog title="Sign in again">
       {/* It has the focus, so that somebody who goes on typing does not type into the field for the key. */}
       <p tabIndex={-1} autofocus>
-        The sign-in as <strong>{identity.value?.name}</strong> has ended. The page and all that you have typed are still there.
+        Your session as <strong>{identity.value?.name}</strong> has expired. This page and your unsaved changes have been kept.
       </p>
       <Form />
       <button type="button" onClick={signOut}>
@@ -53,7 +53,7 @@ function Form(props: { problem?: string | undefined }) {
   return (
     <form class="stack" onSubmit={submit}>
       <label class="field">
-        {audience === "tenants" ? "API key" : "Operator's token"}
+        {audience === "tenants" ? "API key" : "Operator token"}
         <input
           name="credential"
           type="password"
@@ -68,8 +68,8 @@ function Form(props: { problem?: string | undefined }) {
         Sign in
       </button>
       <p class="quiet small">
-        It stays in this tab's memory, and is stored nowhere. <code>flotilla {audience === "operators" && "operator "}console</code> prints
-        a link that signs in for 15 minutes.
+        Your credential is kept only in this tab's memory. <code>flotilla {audience === "operators" && "operator "}console</code> prints
+        a sign-in link that is valid for 15 minutes.
       </p>
     </form>
   );

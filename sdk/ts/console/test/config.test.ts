@@ -14,7 +14,7 @@ setUp({}, async () => {
 });
 
 const button = (page: Page, name: string) => page.getByRole("button", { name, exact: true });
-const text = (page: Page) => page.getByLabel("The document");
+const text = (page: Page) => page.getByLabel("Document content");
 const served = async (name: string) => (await cluster.client.configs.get(name))?.text();
 
 it("shows who changed what, and rolls back by keyboard", async (t) => {
@@ -23,7 +23,7 @@ it("shows who changed what, and rolls back by keyboard", async (t) => {
   await hers.configs.publish("limits", limits(500), { ...yaml, comment: "more for the sale" });
   await hers.configs.publish("limits", limits(900, "us"), { ...yaml, comment: "try another region", rollout: { percent: 10 } });
   const page = await open(t, "#/config");
-  await page.getByRole("row", { name: /limits version 2 version 3 to 10 % of callers .* Ada's laptop try another region/ }).waitFor();
+  await page.getByRole("row", { name: /limits version 2 version 3 to 10 % of clients .* Ada's laptop try another region/ }).waitFor();
   await inspect(page, "config-list");
   await press(page, page.getByRole("link", { name: "limits" }));
   await page.locator("ins", { hasText: "orders_max: 900" }).waitFor();
@@ -34,7 +34,7 @@ it("shows who changed what, and rolls back by keyboard", async (t) => {
   await page.getByRole("dialog").locator("del", { hasText: "orders_max: 500" }).waitFor();
   await inspect(page, "config-rollback");
   await press(page, button(page, "Roll back"));
-  await page.getByText("Version 1 is served again, as version 4.").waitFor();
+  await page.getByText("Version 1 was republished as version 4.").waitFor();
   assert.equal(await served("limits"), limits(100));
 });
 
@@ -47,7 +47,7 @@ it("rolls nothing back over a version that was not seen", async (t) => {
   const line = await page.locator("dialog .command code").innerText();
   await configs.publish("raced", "3");
   await button(page, "Roll back").click();
-  await page.getByText("was faster, and has published version 3").waitFor();
+  await page.getByText("has just published version 3").waitFor();
   await assert.rejects(cluster.shell(line));
   assert.equal(await served("raced"), "3");
   await cluster.shell(line.replace("--expect 2", "--expect 3"));
@@ -60,12 +60,12 @@ it("keeps the audience of a rollout unless it is changed, and shows warnings", a
   await configs.publish("staged", "zip: 1", yaml);
   await configs.publish("staged", "zip: 2", { ...yaml, rollout: { percent: 10, labels } });
   const page = await open(t, "#/config?name=staged");
-  const percent = page.getByLabel("Serve to, in %");
+  const percent = page.getByLabel("Rollout percentage");
   await button(page, "Edit").click();
   assert.equal(await percent.inputValue(), "10");
   await text(page).fill("zip: 01234");
   await button(page, "Review and publish").click();
-  await page.getByRole("dialog", { name: "to 10 % of callers with ring=canary" }).waitFor();
+  await page.getByRole("dialog", { name: "to 10 % of clients with ring=canary" }).waitFor();
   const sent = page.waitForRequest(/\/PublishConfig$/);
   await button(page, "Publish").click();
   assert.ok((await sent).postDataBuffer()?.includes("canary"), "a cluster that is being upgraded needs the audience");
@@ -88,7 +88,7 @@ it("tells the slower of two who edit, and keeps the work of both", async (t) => 
     [first, limits(200)],
     [second, limits(100, "us")],
   ] as const) {
-    await page.getByText("The whole document").waitFor();
+    await page.getByText("Full document").waitFor();
     assert.equal(await text(page).count(), 0, "editing begins by a click");
     await press(page, button(page, "Edit"));
     await text(page).fill(typed);
@@ -101,7 +101,7 @@ it("tells the slower of two who edit, and keeps the work of both", async (t) => 
   assert.equal(await text(second).inputValue(), limits(100, "us"));
   await inspect(second, "config-overtaken");
 
-  await press(second, button(second, "Take their changes into my text"));
+  await press(second, button(second, "Merge their changes"));
   await press(second, button(second, "Review and publish"));
   await press(second, button(second, "Publish"));
   await first.locator("ins", { hasText: "region: us" }).waitFor();
@@ -150,10 +150,10 @@ it("writes a new document, whose command does the same whatever it holds", async
   const page = await open(t, "#/config?ns=other");
   await press(page, button(page, "New document"));
   await page.keyboard.type(`${name}\n`);
-  await press(page, button(page, "Write it"));
+  await press(page, button(page, "Create it"));
   await text(page).fill(typed);
   await page.getByLabel("Type").selectOption("text/plain");
-  await page.getByLabel("Why").fill("--help 'me'");
+  await page.getByLabel("Comment").fill("--help 'me'");
   await button(page, "Review and publish").click();
   await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
   await press(page, page.getByRole("dialog").getByRole("button", { name: "Copy as command" }));

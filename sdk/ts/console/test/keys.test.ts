@@ -65,7 +65,7 @@ it("names the lease of a key, and the lock that goes with it", async (t) => {
   await kv.put("workers/7", "busy", { lease: lease.id });
   await locks.acquire("reports", { lease });
   const page = await open(t, "#/keys?key=workers/7");
-  await page.getByText(`It goes with the lease ${lease.id}, which ends in`).waitFor();
+  await page.getByText(`Attached to lease ${lease.id}, which expires in`).waitFor();
   assert.equal(await page.getByRole("link", { name: "reports" }).getAttribute("href"), "#/locks?name=reports");
 });
 
@@ -117,7 +117,7 @@ it("keeps markup, bytes, megabytes and text from right to left as they are", asy
 
   await item(page, "longlong").click();
   await page.locator("ins", { hasText: '"end": 2' }).waitFor();
-  await page.getByText("This is the beginning.").waitFor();
+  await page.getByText("The value is truncated.").waitFor();
   await inspect(page, "keys-odd");
 });
 
@@ -140,7 +140,7 @@ it("turns the pages of folders, and narrows to a prefix", async (t) => {
   assert.equal(await page.getByRole("treeitem").count(), 1 + 5 + 1 + 10);
   await item(page, "Previous 50").first().click();
   await item(page, "f00000/").waitFor();
-  await page.getByLabel("Keys that begin with").fill("f00007/k0003");
+  await page.getByLabel("Filter by key prefix").fill("f00007/k0003");
   await item(page, "k00039").waitFor();
   assert.equal(await page.getByRole("treeitem").count(), 10);
 });

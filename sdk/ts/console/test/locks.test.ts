@@ -33,13 +33,13 @@ async function claim(
 }
 
 const row = (page: Page, name: string) => page.getByRole("row").filter({ has: page.getByRole("link", { name, exact: true }) });
-const line = (page: Page) => page.getByRole("list", { name: "The line" }).getByRole("link");
+const line = (page: Page) => page.getByRole("list", { name: "Wait queue" }).getByRole("link");
 const commandOf = (page: Page) => page.locator(".command code").innerText();
 
 it("shows who holds what, and a hand-over as it happens, also after an outage", async (t) => {
   const shop = await space("shop");
   const page = await open(t, "#/locks?ns=shop");
-  await page.getByText("Nobody holds a lock").waitFor();
+  await page.getByText("No active locks").waitFor();
   await inspect(page, "locks-empty");
   assert.match(await cluster.shell((await commandOf(page)).replace("sleep 60", "$PROGRAM lock list -n shop")), /reports/);
 
@@ -63,22 +63,22 @@ it("shows who holds what, and a hand-over as it happens, also after an outage", 
   await row(page, "scheduler").getByText("10.0.0.8:8080").waitFor();
 
   await press(page, page.getByRole("link", { name: "reports" }));
-  await page.getByText("The lease ends in").waitFor();
+  await page.getByText("The lease expires in").waitFor();
   assert.equal(await page.getByRole("link", { name: "workers/7" }).getAttribute("href"), "#/keys?ns=shop&key=workers/7");
   const drawn = (await line(page).allTextContents()).map((text) => text.replace(/,.*/, ""));
-  assert.deepEqual(drawn, [`Holds token ${first.token}`, `Next token ${second.token}`, `No. 2shared token ${third.token}`]);
+  assert.deepEqual(drawn, [`Holder token ${first.token}`, `Next token ${second.token}`, `No. 2shared token ${third.token}`]);
   await cluster.shell(await commandOf(page));
   await page.getByText(`Passed from token ${first.token} to token ${second.token}`).waitFor();
   await inspect(page, "lock");
 
   await overOutage(page);
   await press(page, line(page).last());
-  await page.getByRole("heading", { name: "No. 1 in the line" }).waitFor();
+  await page.getByRole("heading", { name: "No. 1 in the wait queue" }).waitFor();
   await cluster.shell(await commandOf(page));
-  await page.getByText("Nobody waits.").waitFor();
+  await page.getByText("No waiters.").waitFor();
   await shop.leases.revoke(second.lease);
   await page.getByText(`No longer held by token ${second.token}`).waitFor();
-  await page.getByText("Nobody holds it").waitFor();
+  await page.getByText("This lock is not held").waitFor();
 });
 
 it("follows a leader's value, and keeps odd names and values as they are", async (t) => {
@@ -113,8 +113,8 @@ it("pages through a long line, and shows a key what it may see", async (t) => {
   const keyFor = async (...permissions: Permission[]) => (await cluster.client.tenant.createApiKey({ permissions })).secret;
 
   const looking = await open(t, "#/locks?ns=teams&name=us/import", { key: await keyFor({ actions: ["inspect"] }) });
-  await looking.getByText("129 callers wait.").waitFor();
-  await looking.getByText("take the permission lease").waitFor();
+  await looking.getByText("129 clients are waiting.").waitFor();
+  await looking.getByText("requires the lease permission").waitFor();
   for (let place = 12; place <= 100; place += 12) {
     await looking.getByRole("button", { name: "Next" }).click();
     await looking.getByText(`No. ${place}`, { exact: true }).waitFor();

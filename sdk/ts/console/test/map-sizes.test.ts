@@ -19,7 +19,7 @@ async function assertCheap(t: TestContext, of: Cluster, tabs: number): Promise<v
   const pages = [];
   for (let i = 0; i < tabs; i++) {
     pages.push(await open(t, "#/map", { operator: true, of }));
-    await pages[i]?.getByRole("heading", { name: "All is well" }).waitFor({ timeout: 600_000 });
+    await pages[i]?.getByRole("heading", { name: "Cluster is healthy" }).waitFor({ timeout: 600_000 });
   }
   const watched = await of.node(0).percentOfCore(() => setTimeout(60_000));
   await Promise.all(pages.map((page) => page.close()));
@@ -72,7 +72,7 @@ describe("the map of a large cluster", slow, () => {
     await large.shell("flotilla shard add 500 && flotilla shard add 483");
     const page = await open(t, "#/map", { operator: true, of: large });
     await page.getByText("1 to 20 of 1,000").waitFor();
-    await page.getByRole("heading", { name: "All is well" }).waitFor({ timeout: 600_000 });
+    await page.getByRole("heading", { name: "Cluster is healthy" }).waitFor({ timeout: 600_000 });
     await press(page, page.getByRole("button", { name: "Next" }));
     await page.getByText("21 to 40 of 1,000").waitFor();
     await page.locator(".map-dots").click({ position: { x: 2, y: 2 } });

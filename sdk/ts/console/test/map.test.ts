@@ -12,7 +12,7 @@ const details = (page: Page) => page.getByRole("region", { name: "Details" });
 
 async function openWell(t: TestContext, address = "#/map"): Promise<Page> {
   const page = await open(t, address, { operator: true });
-  await verdict(page, "All is well").waitFor();
+  await verdict(page, "Cluster is healthy").waitFor();
   return page;
 }
 
@@ -25,7 +25,7 @@ async function find(page: Page, what: string): Promise<void> {
 
 it("shows nodes by zone, and leads by keyboard to why a replica is where it is", async (t) => {
   const page = await openWell(t);
-  await page.getByText("4 nodes in 3 zones answer").waitFor();
+  await page.getByText("4 nodes in 3 zones are up").waitFor();
   await page.locator(".map-zone", { hasText: "Zone b" }).getByText("8 replicas").waitFor();
   assert.deepEqual(await page.locator(".map-zone", { hasText: "Zone a" }).locator(".map-node-head a").allInnerTexts(), ["n1", "n4"]);
   await inspect(page, "map");
@@ -82,7 +82,7 @@ it("shows a pause with what is planned, and a drain that waits for it", async (t
   await cluster.shell("flotilla placement replicas 2 3 --yes");
   await cluster.shell(await page.locator("code", { hasText: "resume" }).innerText());
   await card(page, "n4").getByText("drained").waitFor();
-  await verdict(page, "All is well").waitFor();
+  await verdict(page, "Cluster is healthy").waitFor();
 });
 
 it("shows a node that is killed, and does not call an outage well", async (t) => {
@@ -90,15 +90,15 @@ it("shows a node that is killed, and does not call an outage well", async (t) =>
   await cluster.node(2).kill();
   await verdict(page, /n3. is dead/).waitFor();
   await card(page, "n3").getByText("Dead for").waitFor();
-  await page.getByText("Every shard is served. 8 shards have too few working replicas.").waitFor();
+  await page.getByText("All shards are available. 8 shards have too few working replicas.").waitFor();
   await inspect(page, "map-dead");
   await cluster.node(2).start();
-  await verdict(page, "All is well").waitFor();
+  await verdict(page, "Cluster is healthy").waitFor();
   await overOutage(page, async () => {
-    await verdict(page, "The state of the cluster is not known").waitFor();
+    await verdict(page, "Cluster state is unknown").waitFor();
     await card(page, "n1").waitFor();
   });
-  await verdict(page, "All is well").waitFor();
+  await verdict(page, "Cluster is healthy").waitFor();
 });
 
 // A real cluster passes through these states too quickly, and takes no such names.
@@ -120,16 +120,16 @@ it("draws all that can be amiss or on its way, from a made-up answer", async (t)
   });
   await answerWith(page, answer);
   await press(page, page.getByRole("link", { name: "Map" }));
-  await verdict(page, /node-2. does not answer/).waitFor();
-  await card(page, second.name).getByText("no answer").waitFor();
+  await verdict(page, /node-2. is not responding/).waitFor();
+  await card(page, second.name).getByText("unreachable").waitFor();
   await page.locator(".map-node-head", { hasText: "<b>שלום</b>\\xe2\\x80\\xae" }).waitFor();
-  for (const words of ["4 of 12 replicas", "300 of 1,200 keys", /shard 2 on \S+ catches up/, /shard 5 on \S+ is being removed/, "25,000"]) {
+  for (const words of ["4 of 12 replicas", "300 of 1,200 keys", /shard 2 on \S+ is catching up/, /shard 5 on \S+ is being removed/, "25,000"]) {
     await page.getByText(words).waitFor();
   }
   await inspect(page, "map-amiss");
   await page.getByRole("link", { name: "shard 3 lags" }).click();
   await details(page).getByText("25,000 behind").waitFor();
-  await details(page).getByText("No step is known").first().waitFor();
+  await details(page).getByText("No recorded step").first().waitFor();
 
   third.state = "dead";
   await verdict(page, "8 shards have no quorum").waitFor();

@@ -29,7 +29,7 @@ it("makes no rate across a gap, or across totals that begin anew", () => {
 it("says why a queue is as it is", () => {
   const done = (n: number) => ({ delivered: n, acked: n, left: n });
   const cases: [string | undefined, Partial<Figures>, (second: number) => Partial<Sample>][] = [
-    ["nobody receives", {}, (s) => ({ waiting: s, sent: s })],
+    ["no consumers", {}, (s) => ({ waiting: s, sent: s })],
     ["waiting", {}, (s) => ({ waiting: s === 11 ? 9 : 0 })],
     ["stalled", { inFlight: 2n }, () => ({ waiting: 9 })],
     ["falling behind", {}, (s) => ({ waiting: 3 * s, sent: 5 * s, ...done(2 * s) })],
@@ -40,7 +40,7 @@ it("says why a queue is as it is", () => {
     ["stopped", { stopped: 1n }, () => ({})],
     ["full", { settings: { messagesMax: 9n, fifo: false } }, () => ({})],
     ["at its limit", { atLimit: true }, () => ({})],
-    ["groups wait", { oldestAt: undefined }, () => ({})],
+    ["groups blocked", { oldestAt: undefined }, () => ({})],
     ["working", { ready: 0n, inFlight: 1n }, () => ({})],
     ["nothing due", { ready: 0n, delayed: 1n }, () => ({})],
     ["empty", { ready: 0n }, () => ({})],

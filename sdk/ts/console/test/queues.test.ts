@@ -53,7 +53,7 @@ it("shows which queue grows and why, and keeps what it has drawn", async (t) => 
   await beforeEachPoll(t, page, () => Promise.all([work("thumbnails", 14, 4), work("mails", 6, 6), work("webhooks", 1, 3, "nack")]));
   await row(page, "thumbnails").getByText("falling behind").waitFor();
   await row(page, "thumbnails").getByText("growing").waitFor();
-  await row(page, "exports").getByText("nobody receives").waitFor();
+  await row(page, "exports").getByText("no consumers").waitFor();
   await row(page, "webhooks").getByText("failing").waitFor();
   await row(page, "payments").getByText("stopped").waitFor();
   await row(page, "mails").getByText("3 dead letters").waitFor();
@@ -63,7 +63,7 @@ it("shows which queue grows and why, and keeps what it has drawn", async (t) => 
   const beginning = async () => (await row(page, "thumbnails").getByRole("img").getAttribute("aria-label"))?.split(" to ")[0];
   const before = await beginning();
   await press(page, page.getByRole("link", { name: "thumbnails" }));
-  await page.getByText("Workers do not keep up").waitFor();
+  await page.getByText("Workers cannot keep up").waitFor();
   await page.getByRole("table", { name: "Next messages" }).getByText("customer-").first().waitFor();
   await inspect(page, "queue");
   assert.match(await cluster.shell(await page.locator(".command code").innerText()), /thumbnails/);
@@ -95,26 +95,26 @@ it("pages through dead letters, and sends back one, or all by name", async (t) =
   await press(page, button(page, "Next"));
   await page.getByText("11–20 of 1,013").waitFor();
 
-  await press(page, button(page, /^Send back \d/).first());
+  await press(page, button(page, /^Redrive \d/).first());
   await inspect(page, "queue-send-one");
   assert.match(await cluster.shell(await commandOf(page)), /^1 sent back/);
-  await press(page, page.getByRole("dialog").getByRole("button", { name: "Send back" }));
-  await page.getByText("somebody else has sent it back").waitFor();
+  await press(page, page.getByRole("dialog").getByRole("button", { name: "Redrive" }));
+  await page.getByText("already been redriven or deleted").waitFor();
   await page.keyboard.press("Escape");
   await page.getByText("11–20 of 1,012").waitFor();
-  await press(page, button(page, /^Send back \d/).nth(1));
-  await press(page, page.getByRole("dialog").getByRole("button", { name: "Send back" }));
-  await page.getByText(/Dead letter \d+ was sent back/).waitFor();
+  await press(page, button(page, /^Redrive \d/).nth(1));
+  await press(page, page.getByRole("dialog").getByRole("button", { name: "Redrive" }));
+  await page.getByText(/Dead letter \d+ was redriven/).waitFor();
   await page.getByText("11–20 of 1,011").waitFor();
   assert.deepEqual(await depths(queue), [2, 1011]);
 
-  await press(page, button(page, "Send all back…"));
-  const yes = page.getByRole("dialog").getByRole("button", { name: "Send all back" });
+  await press(page, button(page, "Redrive all…"));
+  const yes = page.getByRole("dialog").getByRole("button", { name: "Redrive all" });
   assert.ok(await yes.isDisabled());
   await inspect(page, "queue-send-all");
   await reach(page, page.getByRole("textbox"));
   await page.keyboard.type("mails/dead\n");
-  await page.getByText("1,011 dead letters were sent back.").waitFor();
+  await page.getByText("1,011 dead letters were redriven.").waitFor();
   await page.getByText("1–10 of 1,013").waitFor();
   assert.deepEqual(await depths(queue), [1013, 0]);
 });
@@ -133,10 +133,10 @@ it("sends letters back once if the server dies before it answers", async (t) => 
     };
     void page.route(/\/RedriveMessages$/, (route) => lose(route).then(resolve, reject), { times: 1 });
   });
-  await button(page, "Send all back…").click();
+  await button(page, "Redrive all…").click();
   await page.getByRole("textbox").fill("jobs/dead");
   await page.keyboard.press("Enter");
-  const [done, unknown] = [page.getByText("2 dead letters were sent back."), page.getByText("It is safe to try again")];
+  const [done, unknown] = [page.getByText("2 dead letters were redriven."), page.getByText("It is safe to try again")];
   await Promise.all([lost, done.or(unknown).waitFor()]);
   if (await unknown.isVisible()) {
     await page.getByRole("textbox").press("Enter");
@@ -156,12 +156,12 @@ it("keeps odd names, reasons and bodies as they are, and fetches a body once", a
   let fetched = 0;
   page.on("request", (request) => (fetched += Number(request.url().includes("/GetMessage"))));
   await page.getByRole("table").getByRole("link").first().click();
-  await page.getByText("3 B of bytes").waitFor();
+  await page.getByText("3 B (binary)").waitFor();
   await page.getByText("xéééé").waitFor();
   await inspect(page, "queue-odd");
 
   await press(page, button(page, /^Open message/).first());
-  await page.getByText("This is the beginning.").waitFor();
+  await page.getByText("The value is truncated.").waitFor();
   await inspect(page, "queue-message");
   assert.match(await cluster.shell(await commandOf(page)), /xé+the end/);
   await page.keyboard.press("Escape");
@@ -174,7 +174,7 @@ it("keeps odd names, reasons and bodies as they are, and fetches a body once", a
   assert.equal(fetched, 1);
   assert.equal((await queue.get()).counts.delivered, 4n, "looking delivers nothing");
 
-  await button(page, "Send all back…").click();
+  await button(page, "Redrive all…").click();
   assert.match(await cluster.shell(await commandOf(page)), /^4 sent back/);
   assert.deepEqual(await depths(queue), [5, 0]);
 });
@@ -186,7 +186,7 @@ it("offers a key what it may do, and no more", async (t) => {
 
   const looking = await open(t, "#/queues?ns=teams&name=us/mails/dead", { key: await keyFor({ actions: ["inspect"] }) });
   await looking.getByText("no such mailbox").waitFor();
-  assert.equal(await button(looking, /Send/).count(), 0);
+  assert.equal(await button(looking, /Redrive/).count(), 0);
 
   const page = await open(t, "#/queues", {
     key: await keyFor({ actions: ["queue-send", "queue-receive"], namespace: "teams", prefix: "eu/" }),
@@ -194,16 +194,16 @@ it("offers a key what it may do, and no more", async (t) => {
   await row(page, "eu/mails").waitFor();
   assert.equal(await row(page, "us/mails").count(), 0);
   await row(page, "eu/mails").getByRole("link").click();
-  await button(page, /^Send back \d/)
+  await button(page, /^Redrive \d/)
     .first()
     .click();
-  await page.getByRole("dialog").getByRole("button", { name: "Send back" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Redrive" }).click();
   await page.getByText("1–2 of 2").waitFor();
-  await button(page, "Send all back…").click();
+  await button(page, "Redrive all…").click();
   assert.match(await commandOf(page), /--to eu\/mails$/);
   await page.getByRole("textbox").fill("eu/mails/dead");
   await page.keyboard.press("Enter");
-  await page.getByText("2 dead letters were sent back.").waitFor();
+  await page.getByText("2 dead letters were redriven.").waitFor();
   assert.deepEqual(await depths(teams.queue("eu/mails")), [3, 0]);
 });
 
@@ -218,7 +218,7 @@ it("shows 10,000 queues within a second", slow, async (t) => {
   t.diagnostic(`first view of 10,000 queues: ${ms} ms`);
   await press(page, button(page, "Next"));
   await row(page, "q00099").waitFor();
-  await page.getByLabel("Queues that begin with").fill("q0999");
+  await page.getByLabel("Filter by name prefix").fill("q0999");
   await row(page, "q09999").waitFor();
   assert.ok(ms <= 1000, `${ms} ms`);
 });

@@ -74,7 +74,7 @@ export async function open(t: TestContext, address: string, { key, operator = fa
 }
 
 export async function signIn(page: Page, key: string): Promise<void> {
-  await page.getByLabel(/^(API key|Operator's token)$/).fill(key);
+  await page.getByLabel(/^(API key|Operator token)$/).fill(key);
   await page.keyboard.press("Enter");
 }
 
@@ -123,7 +123,7 @@ export async function press(page: Page, target: Locator): Promise<void> {
 
 /** overOutage kills the first node, waits until the page says so, starts it again, and waits until the page has healed. */
 export async function overOutage(page: Page, meanwhile?: () => Promise<void>): Promise<void> {
-  const told = page.getByText("The cluster has not answered since");
+  const told = page.getByText("The cluster has not responded since");
   await cluster.node(0).kill();
   try {
     await told.waitFor();

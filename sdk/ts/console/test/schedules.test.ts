@@ -31,21 +31,21 @@ it("pauses a schedule by keyboard, and resumes it by its command", async (t) => 
 
 it("draws what was sent and what is to come as a calendar", async (t) => {
   const page = await open(t, "#/schedules?name=nightly");
-  await page.getByRole("row", { name: /running by hand/ }).waitFor();
+  await page.getByRole("row", { name: /running manual run/ }).waitFor();
   assert.equal(await page.getByRole("table", { name: "Next runs" }).getByRole("row").count(), 1 + 5);
   await inspect(page, "schedule");
-  await press(page, page.getByRole("button", { name: "The month after" }));
-  await page.getByRole("cell", { name: "15 1 to come" }).waitFor();
+  await press(page, page.getByRole("button", { name: "Next month" }));
+  await page.getByRole("cell", { name: "15 1 upcoming" }).waitFor();
 });
 
 it("enters what was left out, also over an outage", async (t) => {
   const page = await open(t, "#/schedules?name=tick");
-  await page.getByText("the run before had not ended").first().waitFor();
+  await page.getByText("the previous run was still active").first().waitFor();
   await page.getByText(/^skipping runs: \d+ so far$/).waitFor();
   await page.getByText("an earlier message is still unacknowledged").waitFor();
   await overOutage(page);
-  await page.getByText("missed in a pause or an outage").first().waitFor();
-  await press(page, page.getByRole("link", { name: /left out/ }).first());
-  await page.getByRole("heading", { name: /^Ledger of \d{4}-\d\d-\d\d$/ }).waitFor();
+  await page.getByText("missed during a pause or outage").first().waitFor();
+  await press(page, page.getByRole("link", { name: /skipped/ }).first());
+  await page.getByRole("heading", { name: /^History for \d{4}-\d\d-\d\d$/ }).waitFor();
   await inspect(page, "schedule-left-out");
 });

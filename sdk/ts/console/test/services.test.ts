@@ -77,7 +77,7 @@ it("shows which instances fail and why, as it changes, also after an outage", as
   await inspect(page, "service");
   await press(page, page.getByRole("button", { name: "orders-5" }));
   await registry.deregister("orders", "orders-5");
-  await page.getByText("This instance is not registered any more.").waitFor();
+  await page.getByText("This instance is no longer registered.").waitFor();
   await page.keyboard.press("Escape");
 
   await page.evaluate('location.hash = "#/services?ns=shop&name=workers"');

@@ -21,7 +21,7 @@ it("names what is wrong with a credential, and takes one as people paste it", as
   const page = await open(t, "#/keys?key=secret", { key: null });
   for (const [typed, said] of [
     ["hello", "An API key begins with flk_."],
-    [cluster.operatorKey, "Operators have their console at /console of the operators' port."],
+    [cluster.operatorKey, "The operator console is at /console on the ops port."],
     [cluster.apiKey.slice(0, -1), "it is mistyped, has expired or was revoked"],
   ] as const) {
     await signIn(page, typed);
@@ -77,7 +77,7 @@ it("offers no change to a link that only looks", async (t) => {
   ]);
   for (const [address, shown] of [
     ["#/config", "limits"],
-    ["#/config?name=limits&version=1", "The whole document"],
+    ["#/config?name=limits&version=1", "Full document"],
     ["#/schedules", "@daily"],
     ["#/schedules?name=nightly", "Next runs"],
   ] as const) {
@@ -93,7 +93,7 @@ it("begins where a narrow key may look, and says why not elsewhere", async (t) =
   const { secret } = await cluster.client.tenant.createApiKey({ permissions: [{ actions: ["read"], namespace: "team", prefix: "app/" }] });
   const page = await open(t, "", { key: secret });
   await page.getByRole("treeitem", { name: "colour" }).waitFor();
-  await page.getByLabel("Keys that begin with").fill("other/");
+  await page.getByLabel("Filter by key prefix").fill("other/");
   await page.getByRole("alert").filter({ hasText: "other/" }).waitFor();
   await page.evaluate('location.hash = "#/queues"');
   await page.getByText("This page needs the permission inspect or queue-receive").waitFor();
@@ -130,9 +130,9 @@ it("asks nothing while its tab is hidden", async (t) => {
 it("leaves nothing of one tenant to the link of another, and says when a link is bad", async (t) => {
   const page = await open(t, "#/config?name=limits");
   await page.getByRole("button", { name: "Edit" }).click();
-  await page.getByLabel("The document").fill("a secret of acme");
+  await page.getByLabel("Document content").fill("a secret of acme");
   await page.evaluate('location.hash = "#token=ey.not.good"');
-  await page.getByText("The link did not sign in, so you are still acme.").waitFor();
+  await page.getByText("The link failed. You are still signed in as acme.").waitFor();
 
   const [key] = (await cluster.shell("flotilla tenant create other")).match(/flk_\w+/) ?? [];
   page.on("dialog", (warning) => warning.accept());

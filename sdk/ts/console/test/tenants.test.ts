@@ -46,7 +46,7 @@ it("goes to a tenant by name, and from there to where its load goes", async (t) 
   await reach(page, page.getByRole("searchbox"));
   await page.keyboard.type(" Acme\n");
   await page.locator(".stat", { hasText: "Write units" }).getByText("123", { exact: true }).waitFor();
-  await page.locator(".usage-limits dd", { hasText: "4,321" }).getByText("own").waitFor();
+  await page.locator(".usage-limits dd", { hasText: "4,321" }).getByText("custom").waitFor();
   await row(page, "API keys", markup).getByText("read, watch in default under config/").waitFor();
   await row(page, "Audit log", "SetTenantLimits").waitFor();
   await row(page, "Namespaces", "default").getByRole("link", { name: "n1" }).waitFor();
@@ -57,7 +57,7 @@ it("goes to a tenant by name, and from there to where its load goes", async (t) 
   const [shard = ""] = (await cluster.shell("flotilla placement explain acme/shop-21")).match(/^shard \d+/) ?? [];
   await press(page, row(page, "Namespaces", "shop-21").getByRole("link", { name: shard }));
   await page.getByRole("heading", { name: shard }).waitFor();
-  await page.getByText("It has the namespace acme/shop-21.").waitFor();
+  await page.getByText("Hosts namespace acme/shop-21.").waitFor();
 });
 
 it("says that there is no such tenant until there is, and keeps it over an outage", async (t) => {

@@ -12,7 +12,7 @@ it("shows a tenant what it has used and may use, also over an outage", async (t)
   const written = (n: string) => page.locator(".stat", { hasText: "Write units" }).getByText(n, { exact: true }).waitFor();
   await written("42");
   await page.getByText("4,321").waitFor();
-  await press(page, page.getByText("The figures by hour"));
+  await press(page, page.getByText("Hourly data"));
   await page.getByRole("table", { name: "Usage by hour" }).waitFor();
   const byHour = await page.getByRole("table", { name: "Usage by hour" }).locator("td:nth-child(4)").allInnerTexts();
   assert.equal(

@@ -119,10 +119,10 @@ function Question({ act, requestId }: { act: Act; requestId: string }) {
 
 function whyNot(error: unknown): string {
   if (error instanceof FlotillaError && error.outcomeUnknown) {
-    return "No answer came, so it may have been done. It is safe to try again here: it takes effect once.";
+    return "There was no response, so the change may have been applied. It is safe to try again here: it is applied only once.";
   }
   if (error instanceof FlotillaError && error.reason === "UNAUTHENTICATED") {
-    return "Your sign-in had ended. Try again now.";
+    return "Your session had expired. Try again now.";
   }
   return error instanceof Error ? error.message : String(error);
 }

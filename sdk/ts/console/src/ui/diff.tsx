@@ -7,19 +7,19 @@ import { count, counted, size } from "../format.js";
 export function Diff({ before, after }: { before: Uint8Array; after: Uint8Array }) {
   const found = useMemo(() => compare(before, after), [before, after]);
   if (found === "same") {
-    return <p class="quiet">They are the same.</p>;
+    return <p class="quiet">No differences.</p>;
   }
   if (found === "apart") {
     return (
       <p class="quiet">
-        They differ in too many places to be compared here: {size(before.length)} before, {size(after.length)} after.
+        There are too many differences to display: {size(before.length)} before, {size(after.length)} after.
       </p>
     );
   }
   return (
     <div class="value">
       <p class="quiet small">
-        {counted(found.added, "line")} added, {count(found.removed)} removed{found.cut && "; the first are shown"}
+        {counted(found.added, "line")} added, {count(found.removed)} removed{found.cut && " (truncated)"}
       </p>
       <div class="code diff" tabIndex={0}>
         {found.lines.map((line, i) => (

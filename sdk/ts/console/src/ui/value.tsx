@@ -45,7 +45,7 @@ export function Value({ of, name }: { of: Uint8Array; name: string }) {
       </pre>
       {more && (
         <p class="row quiet small">
-          This is the beginning.
+          The value is truncated.
           <button type="button" onClick={() => (letters.value += lettersAtOnce)}>
             Show more
           </button>

@@ -77,8 +77,8 @@ function Entry(props: { version: ConfigDocument; state: GetConfigResponse; shown
           <strong>Version {String(version)}</strong>
           {version === props.state.currentVersion && <Badge tone="good">served</Badge>}
           {version === props.state.rollout?.version && <Badge tone="busy">rolling out</Badge>}
-          {aborted && <Badge tone="warn">given up</Badge>}
-          {rollbackTo > 0n && <Badge>back to {String(rollbackTo)}</Badge>}
+          {aborted && <Badge tone="warn">aborted</Badge>}
+          {rollbackTo > 0n && <Badge>rollback to {String(rollbackTo)}</Badge>}
         </span>
         {comment && <Name of={comment} max={120} />}
         <span class="quiet small">
@@ -93,7 +93,7 @@ function RollingOut({ name, rollout, current }: { name: string; rollout: Rollout
   return (
     <Card title="Rollout">
       <p>
-        <strong>Version {String(rollout.version)}</strong> is served to <Reach of={rollout} />. The others get{" "}
+        <strong>Version {String(rollout.version)}</strong> is served to <Reach of={rollout} />. Other clients get{" "}
         {current === 0n ? "no document yet" : `version ${current}`}.
       </p>
       <Bar share={(rollout.percent ?? 100) / 100} />
@@ -112,7 +112,7 @@ function Absent({ name }: { name: string }) {
       {may("config-publish", name) && (
         <p class="config-centre">
           <button type="button" class="primary" onClick={() => beginDraft(name, undefined, 0n)}>
-            Write it
+            Create it
           </button>
         </p>
       )}

@@ -31,7 +31,7 @@ export function Documents() {
   });
   const tools = (
     <>
-      <Filter label="Names that begin with" actions={["config-read"]} />
+      <Filter label="Filter by name prefix" actions={["config-read"]} />
       {prefixesOf("config-publish").length > 0 && (
         <button type="button" onClick={() => (naming.value = true)}>
           New document
@@ -40,14 +40,14 @@ export function Documents() {
     </>
   );
   return (
-    <Page title="Configuration" lead="Documents that programs follow, with every version that they had." tools={tools}>
+    <Page title="Configuration" lead="Configuration documents and their version history." tools={tools}>
       <Card flush>
         <Loaded of={listed}>
           {({ rows, more }) => (
             <>
               {rows.length === 0 ? (
                 <Empty command={param("prefix") ? undefined : command("config publish", ["limits", "limits.yaml"])}>
-                  {param("prefix") ? "No document begins with this." : "There are no documents here."}
+                  {param("prefix") ? "No documents match this prefix." : "There are no documents here."}
                 </Empty>
               ) : (
                 <Table
@@ -68,8 +68,8 @@ export function Documents() {
                     },
                     { title: "Served", cell: ({ info }) => <Served info={info} /> },
                     { title: "Last change", cell: ({ newest }) => <When at={newest?.publishTime} /> },
-                    { title: "By", minor: true, cell: ({ newest }) => <Author of={newest?.author ?? ""} authors={authors} /> },
-                    { title: "Why", minor: true, cell: ({ newest }) => (newest?.comment ? <Name of={newest.comment} /> : <None />) },
+                    { title: "Author", minor: true, cell: ({ newest }) => <Author of={newest?.author ?? ""} authors={authors} /> },
+                    { title: "Comment", minor: true, cell: ({ newest }) => (newest?.comment ? <Name of={newest.comment} /> : <None />) },
                   ]}
                 />
               )}
@@ -113,7 +113,7 @@ function Naming({ onClose }: { onClose: () => void }) {
             Cancel
           </button>
           <button type="submit" class="primary">
-            Go on
+            Continue
           </button>
         </div>
       </form>

@@ -71,12 +71,12 @@ export function Editor(props: EditorProps) {
   };
   return (
     <div class={overtaken ? "columns" : undefined}>
-      <Card title={draft.expected === 0n ? "The first version" : `The version after ${draft.expected}`}>
+      <Card title={draft.expected === 0n ? "First version" : `New version after ${draft.expected}`}>
         <form class="stack" onSubmit={review}>
           <textarea
             ref={area}
             class="config-text"
-            aria-label="The document"
+            aria-label="Document content"
             value={draft.text}
             onInput={typed("text")}
             spellcheck={false}
@@ -84,7 +84,7 @@ export function Editor(props: EditorProps) {
           />
           <div class="row config-fields">
             <label class="field grow">
-              Why
+              Comment
               <input value={draft.comment} onInput={typed("comment")} maxLength={1024} dir="auto" />
             </label>
             <label class="field">
@@ -96,7 +96,7 @@ export function Editor(props: EditorProps) {
               </select>
             </label>
             <label class="field">
-              Serve to, in %
+              Rollout percentage
               <input type="number" required min={0} max={100} step="any" value={percent} onInput={typed("percent")} />
             </label>
           </div>
@@ -105,10 +105,10 @@ export function Editor(props: EditorProps) {
               It replaces version {String(state.rollout.version)}, which is served to <Reach of={state.rollout} />.
             </p>
           )}
-          {!allowed && <Notice tone="warn">The key that you are signed in with now may not publish this.</Notice>}
+          {!allowed && <Notice tone="warn">Your current API key cannot publish this document.</Notice>}
           <div class="row end">
             <button type="button" class={dropping.value ? "danger" : undefined} onClick={cancel}>
-              {dropping.value ? "Yes, drop my changes" : "Cancel"}
+              {dropping.value ? "Yes, discard my changes" : "Cancel"}
             </button>
             <button type="submit" class="primary" disabled={overtaken || !allowed}>
               Review and publish
@@ -139,13 +139,13 @@ function Overtaken({ name, draft, state: { newestVersion }, authors }: EditorPro
     document.querySelector("textarea")?.focus();
   };
   return (
-    <Card title="Somebody was faster">
+    <Card title="Edit conflict">
       <Loaded of={polled}>
         {() => (
           <>
             <Notice tone="bad">
               {theirs === undefined ? (
-                "The document has been deleted while you were editing."
+                "The document was deleted while you were editing."
               ) : (
                 <>
                   <strong>
@@ -155,17 +155,17 @@ function Overtaken({ name, draft, state: { newestVersion }, authors }: EditorPro
                   {theirs.comment && [": ", <Name key="why" of={theirs.comment} max={200} />]}.
                 </>
               )}{" "}
-              Your text is as you left it.
+              Your draft is unchanged.
             </Notice>
             {theirs && <Diff before={before} after={now} />}
-            {theirs && merged === false && <p class="quiet">You have changed the same place. Take over by hand what you want to keep.</p>}
+            {theirs && merged === false && <p class="quiet">Your changes overlap with theirs and must be merged manually.</p>}
             <div class="row end">
               <button type="button" onClick={() => goOn(draft.text)}>
-                Go on with my text alone
+                Keep only my changes
               </button>
               {merged !== false && (
                 <button type="button" class="primary" onClick={() => goOn(merged)}>
-                  Take their changes into my text
+                  Merge their changes
                 </button>
               )}
             </div>
@@ -208,7 +208,7 @@ function publish(name: string, draft: Draft, { rollout }: GetConfigResponse): vo
     body: (
       <>
         <Diff before={encode(draft.original)} after={encode(draft.text)} />
-        {rollout && <Notice tone="warn">This takes the place of version {String(rollout.version)}, which is being rolled out.</Notice>}
+        {rollout && <Notice tone="warn">This replaces version {String(rollout.version)}, which is being rolled out.</Notice>}
       </>
     ),
     command: `printf %s ${quoted(text)} | ${command("config publish", [name, "-"], flags)}`,

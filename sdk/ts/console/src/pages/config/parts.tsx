@@ -33,7 +33,7 @@ export function Reach({ of: { percent, labels } }: { of: Pick<Rollout, "percent"
   const needed = Object.entries(labels).map(([name, value]) => `${name}=${value}`);
   return (
     <>
-      {percent === undefined ? "all" : `${percent} % of`} {needed.length === 0 ? "callers" : "callers with "}
+      {percent === undefined ? "all" : `${percent} % of`} {needed.length === 0 ? "clients" : "clients with "}
       {needed.length > 0 && <Name of={needed.join(", ")} />}
     </>
   );

@@ -14,5 +14,5 @@ export async function readVersion(name: string, version: bigint, signal: AbortSi
 /** inOwnWords is the refusal of a publication for a person: the server's words for a rollout that has changed are for programs. */
 export function inOwnWords(error: unknown): unknown {
   const changed = error instanceof FlotillaError && error.reason === "ROLLOUT_DIFFERS";
-  return changed ? new Error("The rollout has changed meanwhile, so nothing was published. Close this, and look at it again.") : error;
+  return changed ? new Error("The rollout has changed, so nothing was published. Close this dialog and review it.") : error;
 }

@@ -50,7 +50,7 @@ export function Version({ name, number, state, others, authors }: VersionProps) 
           if (shown === undefined) {
             return (
               <Card>
-                <Empty>This version is not kept.</Empty>
+                <Empty>This version is no longer available.</Empty>
               </Card>
             );
           }
@@ -92,9 +92,9 @@ export function Version({ name, number, state, others, authors }: VersionProps) 
                 <Facts
                   of={{
                     Published: shown.publishTime && moment(msOf(shown.publishTime)),
-                    By: <Author of={shown.author} authors={authors} />,
+                    Author: <Author of={shown.author} authors={authors} />,
                     Type: <Name of={shown.contentType} />,
-                    Why: shown.comment && <Name of={shown.comment} max={1024} />,
+                    Comment: shown.comment && <Name of={shown.comment} max={1024} />,
                   }}
                 />
                 {earlier !== undefined && (
@@ -104,7 +104,7 @@ export function Version({ name, number, state, others, authors }: VersionProps) 
                   </>
                 )}
               </Card>
-              <Card title="The whole document">
+              <Card title="Full document">
                 <Value of={shown.body} name={name} />
                 <Command text={command("config get", [name], { version: String(shown.version) })} />
               </Card>
@@ -133,7 +133,7 @@ function rollBack(to: ConfigDocument, served: ConfigDocument | undefined, { newe
     body: (
       <>
         <p>
-          It is published again as a new version of <Name of={name} />, which all callers get at once. For them this changes:
+          This publishes a new version of <Name of={name} /> to all clients immediately, with these changes:
         </p>
         <Diff before={served?.body ?? new Uint8Array()} after={to.body} />
         {rollout && <Notice tone="warn">This ends the rollout of version {String(rollout.version)}.</Notice>}
@@ -148,16 +148,16 @@ function rollBack(to: ConfigDocument, served: ConfigDocument | undefined, { newe
       try {
         const made = await api.unary(ConfigService.method.rollbackConfig, { ...request, requestId });
         go(here({ version: undefined, from: undefined, before: undefined }));
-        return `Version ${version} is served again, as version ${made.version}.`;
+        return `Version ${version} was republished as version ${made.version}.`;
       } catch (error) {
         if (!(error instanceof ConflictError)) {
           throw inOwnWords(error);
         }
         const { versions } = await api.unary(ConfigService.method.listConfigVersions, { namespace: request.namespace, name, limit: 1 });
         const faster = versions[0]
-          ? `${versions[0].author} was faster, and has published version ${versions[0].version}`
+          ? `${versions[0].author} has just published version ${versions[0].version}`
           : "The document has been deleted";
-        throw new Error(`${faster}. Nothing was rolled back: look at it first.`);
+        throw new Error(`${faster}. Nothing was rolled back. Review the change first.`);
       }
     },
   });

@@ -50,7 +50,7 @@ export function KeyDetails({ name }: { name: Uint8Array }) {
               <Empty>There is no such key.</Empty>
             ) : (
               <>
-                {deleted && <Notice tone="warn">This key has been deleted. What you see is its last version.</Notice>}
+                {deleted && <Notice tone="warn">This key has been deleted. Its last version is shown.</Notice>}
                 <Facts
                   of={{
                     Version: count(entry.version),

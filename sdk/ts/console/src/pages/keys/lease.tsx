@@ -37,10 +37,10 @@ export function LeaseOfKey({ lease }: { lease: bigint }) {
   );
   return (
     <Notice tone="busy">
-      It goes with the lease <span class="mono">{String(lease)}</span>
+      Attached to lease <span class="mono">{String(lease)}</span>
       {times?.remainingTtl &&
         times.grantedTtl &&
-        `, which ends in ${span(msOf(times.remainingTtl))} unless it is renewed for another ${span(msOf(times.grantedTtl))}`}
+        `, which expires in ${span(msOf(times.remainingTtl))} unless it is renewed for another ${span(msOf(times.grantedTtl))}`}
       .
       {locks.map(({ name, election }) => (
         <div key={name}>

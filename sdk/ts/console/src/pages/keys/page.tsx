@@ -20,14 +20,14 @@ export function KeysPage() {
   return (
     <Page
       title="Keys"
-      lead="Each slash makes a folder. A dot marks what changes while you look."
-      tools={<Filter label="Keys that begin with" actions={["read"]} />}
+      lead="Slashes group keys into folders. A dot marks keys that changed while this page was open."
+      tools={<Filter label="Filter by key prefix" actions={["read"]} />}
     >
       <div class="keys">
         <Folders key={root} root={root} chosen={chosen} />
         {chosen === "" ? (
           <Card>
-            <Empty>Choose a key to see its value, what it hangs on, and how it has changed.</Empty>
+            <Empty>Select a key to see its value, lease and history.</Empty>
           </Card>
         ) : (
           <KeyDetails key={chosen} name={bytesOf(chosen)} />
@@ -54,7 +54,7 @@ function Folders({ root, chosen }: { root: Path; chosen: Path }) {
           ) : root === "" ? (
             <Empty command={command("kv put", ["greeting", "hello"])}>There are no keys yet.</Empty>
           ) : (
-            <Empty>No key begins with this.</Empty>
+            <Empty>No keys match this prefix.</Empty>
           )
         }
       </Loaded>

@@ -122,7 +122,7 @@ function Label({ row: { child, parent, turn }, seen }: { row: Row; seen: bigint 
       <span class="twist" />
       <span class="grow">{name}</span>
       {lease !== 0n && <span class="quiet small">lease</span>}
-      <span key={revision} class={revision > seen ? "revision changed" : "revision"} title="The revision of its last change">
+      <span key={revision} class={revision > seen ? "revision changed" : "revision"} title="Last modified revision">
         rev. {count(revision)}
       </span>
     </>

@@ -36,7 +36,7 @@ export function Lease({ id }: { id: bigint }) {
     { everyMs: (found) => pauseFor(found?.bytes ?? 0, 5000) },
   );
   if (!may("lease")) {
-    return <p class="quiet small">The lease's time and keys take the permission lease, which this key does not have.</p>;
+    return <p class="quiet small">Viewing the TTL and attached keys requires the lease permission.</p>;
   }
   const [left, ttl] = [times?.remainingTtl, times?.grantedTtl].map((time) => time && msOf(time));
   // The SDKs renew a lease after a third of its time.
@@ -46,7 +46,7 @@ export function Lease({ id }: { id: bigint }) {
       {left !== undefined && ttl !== undefined && (
         <div class="lock-lease">
           <p>
-            The lease ends in <strong>{span(left)}</strong> unless it is renewed for another {span(ttl)}.
+            The lease expires in <strong>{span(left)}</strong> unless it is renewed for another {span(ttl)}.
             {late && <strong> It has not been renewed for {span(ttl - left)}.</strong>}
           </p>
           <Bar share={left / ttl} tone={late ? "warn" : "good"} />

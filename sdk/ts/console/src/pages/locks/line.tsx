@@ -16,8 +16,8 @@ export function Line({ lock, chosen }: { lock: Lock; chosen: LockClaim }) {
   const end = from + pageSize;
   const untold = lock.waiterCount - lock.waiters.length;
   return (
-    <Card flush title="The line" tools={<span class="quiet small">First come, first served.</span>}>
-      <ol class="lock-line" aria-label="The line">
+    <Card flush title="Wait queue" tools={<span class="quiet small">First come, first served.</span>}>
+      <ol class="lock-line" aria-label="Wait queue">
         {claims.slice(from, end).map((claim, i) => {
           const place = from + i - lock.holders.length + 1;
           return (
@@ -25,7 +25,7 @@ export function Line({ lock, chosen }: { lock: Lock; chosen: LockClaim }) {
               <a href={here({ token: String(claim.token) })} aria-current={claim === chosen || undefined}>
                 <strong>
                   {place < 1 && <Icon name={lock.election ? "leader" : "locks"} />}
-                  {place < 1 ? (lock.election ? "Leads" : "Holds") : place === 1 ? "Next" : `No. ${place}`}
+                  {place < 1 ? (lock.election ? "Leader" : "Holder") : place === 1 ? "Next" : `No. ${place}`}
                   {claim.shared && <span class="quiet small">shared</span>}
                 </strong>{" "}
                 <span>

@@ -34,13 +34,13 @@ export function LockList() {
     { title: "Holder", cell: (lock) => <Holder lock={lock} value={leaderValue(lock)} /> },
     { title: "Token", number: true, minor: true, cell: ({ holders }) => String(holders[0]?.token) },
     { title: "Held for", number: true, minor: true, cell: ({ holders }) => <When at={holders[0]?.since} since /> },
-    { title: "Line", cell: (lock) => <Pips lock={lock} /> },
+    { title: "Waiters", cell: (lock) => <Pips lock={lock} /> },
   ];
   return (
     <Page
       title="Locks and elections"
-      lead={`Who holds what in ${namespace.value}, and who waits. A lock is listed while it is held.`}
-      tools={<Filter label="Names that begin with" actions={actions} />}
+      lead={`Holders and waiters in ${namespace.value}. Locks are listed only while they are held.`}
+      tools={<Filter label="Filter by name prefix" actions={actions} />}
     >
       <Loaded of={listed}>
         {({ locks, more }) => (
@@ -50,9 +50,9 @@ export function LockList() {
               {locks.length > 0 ? (
                 <Table label="Locks and elections" rows={locks} keyOf={({ name }) => name} columns={columns} />
               ) : shownPrefix(actions) === "" && param("after") === "" ? (
-                <Empty command={`${command("lock", ["reports"])} -- sleep 60`}>Nobody holds a lock or leads an election.</Empty>
+                <Empty command={`${command("lock", ["reports"])} -- sleep 60`}>No active locks or elections.</Empty>
               ) : (
-                <Empty>No lock that is held matches.</Empty>
+                <Empty>No held locks match this prefix.</Empty>
               )}
               <Pager next={more ? locks.at(-1)?.name : undefined} />
             </Card>
@@ -78,7 +78,7 @@ function Totals({ locks, partial }: { locks: readonly Lock[]; partial: boolean }
       <Stat label="Elections" note={note}>
         {count(elections.length)}
       </Stat>
-      <Stat label="Standing by to lead" note={note}>
+      <Stat label="Standby candidates" note={note}>
         {count(waiters(elections))}
       </Stat>
     </Stats>
@@ -86,7 +86,7 @@ function Totals({ locks, partial }: { locks: readonly Lock[]; partial: boolean }
 }
 
 function Holder({ lock: { holders, holderCount }, value }: { lock: Lock; value: Uint8Array | undefined }) {
-  const said = value?.length ? (textOf(value) ?? `${size(value.length)} of bytes`) : undefined;
+  const said = value?.length ? (textOf(value) ?? `${size(value.length)} (binary)`) : undefined;
   return (
     <>
       {said !== undefined && (
@@ -120,7 +120,7 @@ function Pips({ lock: { holderCount, waiterCount, permits, election } }: { lock:
           {count(waiterCount)} {election ? "standing by" : "waiting"}
         </strong>
       ) : (
-        <span class="quiet small">nobody waits</span>
+        <span class="quiet small">no waiters</span>
       )}
     </div>
   );

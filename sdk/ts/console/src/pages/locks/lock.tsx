@@ -29,14 +29,14 @@ export function LockDetails({ name }: { name: string }) {
               <Line lock={lock} chosen={chosen} />
             ) : (
               <Card>
-                <Empty>Nobody holds it, and nobody waits for it.</Empty>
+                <Empty>This lock is not held.</Empty>
               </Card>
             )}
             <div class="columns">
               {lock && chosen && <Claim lock={lock} claim={chosen} />}
               <div class="page">
                 {value !== undefined && (
-                  <Card title="The leader's value">
+                  <Card title="Leader value">
                     <Value of={value} name="leader" />
                   </Card>
                 )}
@@ -52,12 +52,12 @@ export function LockDetails({ name }: { name: string }) {
 
 function Summary({ lock: { election, holders, holderCount, waiterCount } }: { lock: Lock }) {
   const waiters = election
-    ? counted(waiterCount, "candidate stands", "candidates stand")
-    : counted(waiterCount, "caller waits", "callers wait");
+    ? counted(waiterCount, "candidate is standing", "candidates are standing")
+    : counted(waiterCount, "client is waiting", "clients are waiting");
   return (
     <>
-      {election ? "The leader has led" : holderCount > 1 ? `${count(holderCount)} hold it, the first` : "It has been held"} for{" "}
-      <When at={holders[0]?.since} since />. {waiterCount === 0 ? "Nobody waits." : `${waiters}${election ? " by" : ""}.`}
+      {election ? "Same leader" : holderCount > 1 ? `${count(holderCount)} holders, the oldest` : "Held"} for{" "}
+      <When at={holders[0]?.since} since />. {waiterCount === 0 ? "No waiters." : `${waiters}${election ? " by" : ""}.`}
     </>
   );
 }
@@ -65,13 +65,13 @@ function Summary({ lock: { election, holders, holderCount, waiterCount } }: { lo
 function Claim({ lock, claim }: { lock: Lock; claim: LockClaim }) {
   const waits = lock.waiters.includes(claim);
   return (
-    <Card title={waits ? `No. ${lock.waiters.indexOf(claim) + 1} in the line` : lock.election ? "The leader" : "The holder"}>
+    <Card title={waits ? `No. ${lock.waiters.indexOf(claim) + 1} in the wait queue` : lock.election ? "Leader" : "Holder"}>
       <Facts of={{ "Fencing token": String(claim.token), Lease: String(claim.lease), Since: <When at={claim.since} /> }} />
       <Lease key={String(claim.lease)} id={claim.lease} />
       <p class="quiet small">
         {waits
-          ? "An administrator can put it out of the line:"
-          : "An administrator can take it away. The next one in the line does not wait for this one to stop its work:"}
+          ? "An administrator can remove this waiter:"
+          : "An administrator can force-release the lock. The next holder may start before this one has stopped:"}
       </p>
       <Command text={command("lock force-release", [lock.name], { token: String(claim.token) })} />
     </Card>
@@ -81,7 +81,7 @@ function Claim({ lock, claim }: { lock: Lock; claim: LockClaim }) {
 function Changes({ changes }: { changes: readonly Change[] }) {
   const who = ({ first, count: n }: Some) => `token ${first.token}${n > 1 ? ` and ${count(n - 1)} more` : ""}`;
   return (
-    <Card title="Hand-overs since you opened this page">
+    <Card title="Handovers since you opened this page">
       <div class="lock-changes" role="log">
         {changes.length === 0 && <p class="quiet">None so far.</p>}
         {changes.map(({ at, came, went }) => (
@@ -90,7 +90,7 @@ function Changes({ changes }: { changes: readonly Change[] }) {
             {came && went
               ? `Passed from ${who(went)} to ${who(came)}`
               : came
-                ? `Taken by ${who(came)}`
+                ? `Acquired by ${who(came)}`
                 : went && `No longer held by ${who(went)}`}
           </p>
         ))}

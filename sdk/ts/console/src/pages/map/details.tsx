@@ -63,17 +63,17 @@ export function NodeDetails({ node, cluster, steps }: { node: Node; cluster: Clu
   const here = (step: PlacementStep) => step.nodeId === told.id;
   const [advice, verb] =
     told.state === "dead"
-      ? ["Start it again. If it is gone for good, this has its replicas replaced at once:", "node remove"]
+      ? ["Restart the node. If it is permanently lost, remove it to replace its replicas now:", "node remove"]
       : drain
-        ? ["To let it have replicas again:", "placement undrain"]
-        : ["To have its replicas go to other nodes:", "placement drain"];
+        ? ["To allow replicas on this node again:", "placement undrain"]
+        : ["To move its replicas to other nodes:", "placement drain"];
   return (
     <Panel title={node.name} state={<ConditionBadge of={node.condition} />}>
       <Facts
         of={{
           Zone: told.zone && <Name of={told.zone} />,
           "Dead for": told.deadSince && <When at={told.deadSince} since />,
-          Replicas: told.hosts ? count(replicas) : "none: it is a gateway",
+          Replicas: told.hosts ? count(replicas) : "none (gateway)",
           Leads: told.hosts && count(leads),
           "Reads/s": load && about(reads),
           "Writes/s": load && about(writes),
@@ -84,10 +84,10 @@ export function NodeDetails({ node, cluster, steps }: { node: Node; cluster: Clu
           "Last scrub": load?.scrubbedAt && <When at={load.scrubbedAt} />,
           Drain: drain && (
             <>
-              {count(drain.left)} of {counted(drain.replicas, "replica")} left; begun by <Name of={drain.by} /> <When at={drain.since} />
+              {count(drain.left)} of {counted(drain.replicas, "replica")} left; started by <Name of={drain.by} /> <When at={drain.since} />
             </>
           ),
-          Id: <span class="mono name">{told.id}</span>,
+          ID: <span class="mono name">{told.id}</span>,
         }}
       />
       <Loaded of={steps}>
@@ -120,7 +120,7 @@ function Why({ replica, taken }: { replica: Replica; taken: readonly PlacementSt
         <StepList steps={[added]} />
       ) : (
         <p class="quiet">
-          {id === 1n ? "It is the shard's first replica." : "No step is known: it came with the shard, or before the last 1,000 steps."}
+          {id === 1n ? "It is the shard's first replica." : "No recorded step: it was created with the shard, or before the last 1,000 steps."}
         </p>
       )}
       {replica.role === "leads" &&
@@ -150,14 +150,14 @@ export function ShardDetails({ shard, cluster, steps, of }: ShardProps) {
     <Panel title={`Shard ${shard.id}`} state={<ConditionBadge of={shard.condition} />}>
       {of !== "" && (
         <p>
-          It has the namespace{" "}
+          Hosts namespace{" "}
           <a href={href("tenants", { name: of.split("/")[0] })}>
             <Name of={of} />
           </a>
           .
         </p>
       )}
-      {shard.id === systemShard && <p class="quiet">The system shard keeps the catalog of nodes, tenants and keys.</p>}
+      {shard.id === systemShard && <p class="quiet">The system shard stores the catalog of nodes, tenants and keys.</p>}
       <Facts
         of={{
           "Reads/s": load && about(load.reads),
@@ -168,7 +168,7 @@ export function ShardDetails({ shard, cluster, steps, of }: ShardProps) {
       />
       {[...waits].map((reason) => (
         <Notice key={reason} tone="busy">
-          It waits: {spell(reason)}
+          Waiting: {spell(reason)}
         </Notice>
       ))}
       {moves.length > 0 && (
@@ -178,7 +178,7 @@ export function ShardDetails({ shard, cluster, steps, of }: ShardProps) {
           ))}
         </ul>
       )}
-      <h3>Why is this here?</h3>
+      <h3>Placement decisions</h3>
       <Loaded of={steps}>
         {({ taken, plan }) => (
           <>

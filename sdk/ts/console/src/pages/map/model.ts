@@ -82,7 +82,7 @@ function nodeOf(told: PlacementNode): Node {
 
 function nodeCondition({ state, silent, drain }: PlacementNode): Condition | undefined {
   if (state === "dead" || silent) {
-    return { tone: "bad", words: state === "dead" ? "dead" : "no answer" };
+    return { tone: "bad", words: state === "dead" ? "dead" : "unreachable" };
   }
   if (state === "full") {
     return { tone: "warn", words: "disk full" };
@@ -142,7 +142,7 @@ function shardCondition({ told, replicas, leader, hasQuorum, lacks }: Omit<Shard
     return { tone: "warn", words: "no leader" };
   }
   if (has("down") || (lacks > 0 && !has("comes"))) {
-    return { tone: "warn", words: lacks > 0 ? `lacks ${counted(lacks, "replica")}` : "a replica is down" };
+    return { tone: "warn", words: lacks > 0 ? `missing ${counted(lacks, "replica")}` : "a replica is down" };
   }
   if (has("lags")) {
     return { tone: "warn", words: "lags" };

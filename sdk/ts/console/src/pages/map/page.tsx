@@ -111,13 +111,13 @@ function Totals({ seen: { cluster, rates } }: { seen: Seen }) {
       <Stat label="Nodes up" tone={up < cluster.nodes.length ? "bad" : undefined} note={`${size(dataBytes)} of data`}>
         {part(up, cluster.nodes.length)}
       </Stat>
-      <Stat label="Shards served" tone={served < cluster.shards.size ? "warn" : undefined} note={counted(replicas, "replica")}>
+      <Stat label="Shards available" tone={served < cluster.shards.size ? "warn" : undefined} note={counted(replicas, "replica")}>
         {part(served, cluster.shards.size)}
       </Stat>
-      <Stat label="Reads a second" note={<Spark label="Reads lately" values={rates.map((rate) => rate.reads)} />}>
+      <Stat label="Reads per second" note={<Spark label="Recent reads" values={rates.map((rate) => rate.reads)} />}>
         {about(reads)}
       </Stat>
-      <Stat label="Writes a second" note={<Spark label="Writes lately" values={rates.map((rate) => rate.writes)} />}>
+      <Stat label="Writes per second" note={<Spark label="Recent writes" values={rates.map((rate) => rate.writes)} />}>
         {about(writes)}
       </Stat>
     </Stats>

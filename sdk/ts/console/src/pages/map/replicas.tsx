@@ -6,8 +6,8 @@ import type { Replica, Role } from "./model.js";
 export const roleWords: Readonly<Record<Role, string>> = {
   leads: "leads",
   follows: "follows",
-  comes: "comes",
-  goes: "goes",
+  comes: "is joining",
+  goes: "is leaving",
   lags: "lags",
   down: "is down",
 };

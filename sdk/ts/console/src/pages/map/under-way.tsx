@@ -18,9 +18,9 @@ const shownOfKind = 5;
 const replicaWords: Readonly<Record<string, string>> = {
   first: "starts",
   adding: "is being added",
-  catching_up: "catches up",
+  catching_up: "is catching up",
   caught_up: "has caught up",
-  promoting: "becomes a voter",
+  promoting: "is being promoted",
   removing: "is being removed",
 };
 
@@ -61,7 +61,7 @@ function Pause({ pause }: { pause: PlacementPause }) {
   return (
     <>
       <p>
-        <strong>{pause.lifted ? "Placement does what is due, and then pauses again." : "Placement is paused."}</strong>{" "}
+        <strong>{pause.lifted ? "Placement will pause again after the pending steps." : "Placement is paused."}</strong>{" "}
         <Name of={pause.by} /> paused it <When at={pause.since} />
         {pause.reason && ": "}
         <Name of={pause.reason} max={256} />
@@ -81,7 +81,7 @@ export function MoveItem({ move }: { move: NamespaceMove }) {
         "is being backed up"
       ) : (
         <>
-          {state === "given_up" ? "does not move" : fromShard === 0n ? "is being restored" : copying ? "moves" : "has moved"}
+          {state === "given_up" ? "is no longer moving" : fromShard === 0n ? "is being restored" : copying ? "is moving" : "has moved"}
           {fromShard !== 0n && [" from ", <ShardLink key="from" id={fromShard} />]} to <ShardLink id={toShard} />
         </>
       )}
@@ -97,10 +97,10 @@ export function UnderWay({ cluster, steps }: { cluster: Cluster; steps: Polled<S
   const planned = plan?.steps ?? [];
   return (
     <>
-      <Card title="On its way">
+      <Card title="In progress">
         {pause && <Pause pause={pause} />}
         {changes + waits.length + moves.length === 0 ? (
-          <p class="quiet">Nothing moves{plan && planned.length === 0 && " or is planned"}.</p>
+          <p class="quiet">No moves in progress{plan && planned.length === 0 && " or planned"}.</p>
         ) : (
           <ul class="map-list">
             {some(drains, "drain", (node) => {
@@ -124,7 +124,7 @@ export function UnderWay({ cluster, steps }: { cluster: Cluster; steps: Polled<S
             })}
             {some(moved, "move", ({ id, told }) => (
               <Item key={id}>
-                <ShardLink id={id} /> moves from <NodeLink node={cluster.nodesById.get(told.move?.fromNodeId ?? "")} /> to{" "}
+                <ShardLink id={id} /> is moving from <NodeLink node={cluster.nodesById.get(told.move?.fromNodeId ?? "")} /> to{" "}
                 <NodeLink node={cluster.nodesById.get(told.move?.toNodeId ?? "")} />
               </Item>
             ))}
@@ -141,7 +141,7 @@ export function UnderWay({ cluster, steps }: { cluster: Cluster; steps: Polled<S
               const others = new Set(list.map(({ shard }) => shard)).size - 1;
               return (
                 <Item key={reason} icon="busy">
-                  <ShardLink id={list[0]?.shard ?? 0} /> {others > 0 ? `and ${count(others)} more wait` : "waits"}: {spell(reason)}
+                  <ShardLink id={list[0]?.shard ?? 0} /> {others > 0 ? `and ${count(others)} more are waiting` : "is waiting"}: {spell(reason)}
                 </Item>
               );
             })}
@@ -161,7 +161,7 @@ export function UnderWay({ cluster, steps }: { cluster: Cluster; steps: Polled<S
             taken.length > 0 ? (
               <StepList steps={taken.slice(0, shownOfKind)} folded />
             ) : (
-              <p class="quiet">Placement has taken no step yet.</p>
+              <p class="quiet">No placement steps yet.</p>
             )
           }
         </Loaded>

@@ -23,7 +23,7 @@ function downWords(down: readonly Node[]): string {
   const [first] = down;
   if (down.length === 1 && first) {
     // The marks keep a name from turning the sentence around.
-    return `\u2068${spell(first.name)}\u2069 ${first.told.state === "dead" ? "is dead" : "does not answer"}`;
+    return `\u2068${spell(first.name)}\u2069 ${first.told.state === "dead" ? "is dead" : "is not responding"}`;
   }
   return `${count(down.length)} nodes are down`;
 }
@@ -35,16 +35,16 @@ function judge(cluster: Cluster): Judgement {
   const stuck = shards((shard) => !shard.hasQuorum);
   const leaderless = shards((shard) => shard.condition?.words === "no leader");
   const short = shards((shard) => shard.lacks > 0 && shard.condition?.tone === "warn");
-  const served = leaderless > 0 ? `${have(leaderless)} a quorum but no leader yet.` : "Every shard is served.";
+  const served = leaderless > 0 ? `${have(leaderless)} a quorum but no leader yet.` : "All shards are available.";
   if (stuck > 0) {
     const cause = down.length > 0 ? `${downWords(down)}. ` : "";
-    return { tone: "bad", headline: `${have(stuck)} no quorum`, detail: `${cause}Namespaces on a shard without a quorum take no writes.` };
+    return { tone: "bad", headline: `${have(stuck)} no quorum`, detail: `${cause}Shards without a quorum cannot accept writes.` };
   }
   if (down.length > 0) {
     return { tone: "bad", headline: downWords(down), detail: short > 0 ? `${served} ${have(short)} too few working replicas.` : served };
   }
   if (leaderless > 0) {
-    return { tone: "warn", headline: `${have(leaderless)} no leader`, detail: "Writes wait until the replicas have elected one." };
+    return { tone: "warn", headline: `${have(leaderless)} no leader`, detail: "Writes are blocked until a leader is elected." };
   }
   const full = nodes.filter((node) => node.told.state === "full").length;
   if (full > 0) {
@@ -60,7 +60,7 @@ function judge(cluster: Cluster): Judgement {
   if (changes > 0) {
     return {
       tone: "busy",
-      headline: changes === 1 ? "1 change is on its way" : `${count(changes)} changes are on their way`,
+      headline: changes === 1 ? "1 change is in progress" : `${count(changes)} changes are in progress`,
       detail: served,
     };
   }
@@ -69,9 +69,9 @@ function judge(cluster: Cluster): Judgement {
   }
   const detail =
     nodes.length === 1
-      ? "The only node serves every shard. It takes three nodes to survive the loss of one."
-      : `${count(nodes.length)} nodes in ${counted(zones.length, "zone")} answer, and every shard has a leader and all its replicas.`;
-  return { tone: "good", headline: "All is well", detail };
+      ? "A single node serves all shards. You need three nodes to tolerate a node failure."
+      : `${count(nodes.length)} nodes in ${counted(zones.length, "zone")} are up, and every shard has a leader and all its replicas.`;
+  return { tone: "good", headline: "Cluster is healthy", detail };
 }
 
 export function Verdict({ cluster, at }: { cluster: Cluster; at: number }) {
@@ -80,7 +80,7 @@ export function Verdict({ cluster, at }: { cluster: Cluster; at: number }) {
       ? judge(cluster)
       : {
           tone: "bad",
-          headline: "The state of the cluster is not known",
+          headline: "Cluster state is unknown",
           detail: `The node that serves this page is down, or has no quorum. The map is from ${clock(at)}; try another node's console.`,
         };
   const troubled = cluster.nodes.filter(({ condition }) => condition && condition.tone !== "busy");
@@ -107,7 +107,7 @@ export function Verdict({ cluster, at }: { cluster: Cluster; at: number }) {
         )}
         {troubled.length > 0 && (
           <p class="row">
-            Look at
+            Check
             {troubled.slice(0, nodesNamed).map((node) => (
               <NodeLink key={node.told.id} node={node} />
             ))}

@@ -132,7 +132,7 @@ function NodeCard({ node, chosen, marked, dots }: Props & { node: Node; dots: bo
       ) : told.load ? (
         <Meters load={told.load} />
       ) : (
-        <p class="map-absent quiet">Its load is not known.</p>
+        <p class="map-absent quiet">Load unknown.</p>
       )}
       {replicas.length > 0 && <Drawing replicas={replicas} marked={marked} />}
     </article>
@@ -153,7 +153,7 @@ function NodeLines({ nodes, chosen, marked }: Props & { nodes: readonly Node[] }
           const { told, replicas, condition } = node;
           const shared = node === chosen ? [] : replicas.filter(({ shard }) => marked?.has(shard));
           const shares = told.load && !node.down ? sharesOf(told.load) : [];
-          const words = shares.map(([name, share]) => `${name} ${share === undefined ? "not known" : percent(share)}`).join(", ");
+          const words = shares.map(([name, share]) => `${name} ${share === undefined ? "unknown" : percent(share)}`).join(", ");
           return (
             <li
               key={told.id}
@@ -170,7 +170,7 @@ function NodeLines({ nodes, chosen, marked }: Props & { nodes: readonly Node[] }
                 <Badge tone={condition.tone}>{condition.words}</Badge>
               ) : (
                 <>
-                  <span class="map-shares" role="img" aria-label={words || "load not known"} title={words}>
+                  <span class="map-shares" role="img" aria-label={words || "load unknown"} title={words}>
                     {shares.map(([name, share = 0]) => (
                       <Bar key={name} share={share} tone={share >= highShare ? "warn" : undefined} />
                     ))}

@@ -24,7 +24,7 @@ export function Charts({ history }: { history: History }) {
     <div class="columns">
       <Card title="Messages">
         <Chart
-          label="Messages that wait, are in flight and are delayed, over time"
+          label="Waiting, in-flight and delayed messages over time"
           times={times}
           spanMs={30_000}
           series={[
@@ -34,15 +34,15 @@ export function Charts({ history }: { history: History }) {
           ]}
         />
       </Card>
-      <Card title="Messages a second">
+      <Card title="Messages per second">
         <Chart
-          label="Messages a second that come in, go out and are given back, over time"
+          label="Incoming, outgoing and returned messages per second over time"
           times={times}
           spanMs={30_000}
           series={[
             series("In", ({ flow }) => flow?.sent),
             series("Out", ({ flow }) => flow?.left),
-            series("Given back", ({ flow }) => flow?.returned),
+            series("Returned", ({ flow }) => flow?.returned),
           ]}
         />
       </Card>

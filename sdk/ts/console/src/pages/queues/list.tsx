@@ -42,8 +42,8 @@ export function QueueList() {
   return (
     <Page
       title="Queues"
-      lead="Depths are drawn since you opened this page."
-      tools={<Filter label="Queues that begin with" actions={actions} />}
+      lead="Charts show depth since you opened this page."
+      tools={<Filter label="Filter by name prefix" actions={actions} />}
     >
       <Loaded of={listed}>
         {({ rows, more }) => (
@@ -53,7 +53,7 @@ export function QueueList() {
               {rows.length > 0 ? (
                 <Table label="Queues" rows={rows} keyOf={({ queue }) => queue.name} columns={columns} />
               ) : shownPrefix(actions) === "" && param("after") === "" ? (
-                <Empty command={command("queue send", ["mails", "hello"])}>There are no queues yet. The first message makes one.</Empty>
+                <Empty command={command("queue send", ["mails", "hello"])}>There are no queues yet. Send a message to create one.</Empty>
               ) : (
                 <Empty>No queue matches.</Empty>
               )}

@@ -52,7 +52,7 @@ export function MessageDialog({ queue, glimpse, onClose }: { queue: string; glim
         {(bytes) => (
           <>
             {bytes.length < glimpse.size && (
-              <Notice tone="warn">The message has left the queue. This is the beginning of its {size(glimpse.size)}.</Notice>
+              <Notice tone="warn">The message has left the queue. Only the start of its {size(glimpse.size)} is shown.</Notice>
             )}
             <Value of={bytes} name={`message-${id}`} />
           </>

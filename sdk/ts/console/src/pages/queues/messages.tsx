@@ -25,11 +25,11 @@ export function WaitingMessages(props: Props) {
     { title: "Body", cell: (message) => <Beginning of={message} /> },
     has(({ group }) => group) && { title: "Group", minor: true, cell: ({ group }) => <Name of={group} max={30} /> },
     has(({ priority }) => priority) && { title: "Priority", number: true, minor: true, cell: ({ priority }) => priority },
-    has(({ reason }) => reason) && { title: "Came back because", minor: true, cell: ({ reason }) => <Reason of={reason} /> },
+    has(({ reason }) => reason) && { title: "Last failure", minor: true, cell: ({ reason }) => <Reason of={reason} /> },
     { title: "Size", number: true, minor: true, cell: (message) => size(message.size) },
     { title: "Sent", number: true, cell: ({ sentAt }) => <When at={sentAt} /> },
   ];
-  return <Messages {...props} title="Next messages" columns={columns} tools={<span class="quiet small">Looking changes nothing.</span>} />;
+  return <Messages {...props} title="Next messages" columns={columns} tools={<span class="quiet small">Viewing does not affect delivery.</span>} />;
 }
 
 /** DeadLetters lists the letters in `queue`. `origin` is the queue on whose page they are shown, if that is another one. */
@@ -91,7 +91,7 @@ function Messages(props: Props & { title: string; tools: ComponentChildren; colu
               columns={[number, ...props.columns.filter((one) => one !== false)]}
             />
           ) : (
-            <Empty>{skip > 0 ? "There are no more." : "No message can be received now."}</Empty>
+            <Empty>{skip > 0 ? "No more messages." : "No messages are available."}</Empty>
           )
         }
       </Loaded>
@@ -110,7 +110,7 @@ function Beginning({ of: { body, size: whole } }: { of: Glimpse }) {
   const ends = body.length < whole ? [0, 1, 2, 3] : [0];
   const text = ends.map((less) => textOf(body.subarray(0, body.length - less))).find((one) => one !== undefined);
   if (!text) {
-    return <span class="quiet">{whole === 0 ? "(empty)" : `${size(whole)} of bytes`}</span>;
+    return <span class="quiet">{whole === 0 ? "(empty)" : `${size(whole)} (binary)`}</span>;
   }
   const letters = [...text.replace(/\s+/g, " ")];
   return (

@@ -44,7 +44,7 @@ export function QueueDetails({ name }: { name: string }) {
         {(one) =>
           one && (
             <>
-              <Notice tone={verdict?.tone ?? "busy"}>{verdict?.sentence ?? "It takes a few seconds to see how this queue moves."}</Notice>
+              <Notice tone={verdict?.tone ?? "busy"}>{verdict?.sentence ?? "Measuring this queue's throughput…"}</Notice>
               <Figures {...one} recent={recent} />
               <Charts history={history} />
               {one.queue.dead > 0n &&
@@ -52,7 +52,7 @@ export function QueueDetails({ name }: { name: string }) {
                   <DeadLetters queue={lettersOf(one.queue)} origin={name} total={one.queue.dead} peeked={letters} pager="letters" />
                 ) : (
                   <Notice tone="warn">
-                    This key may not look at <Name of={lettersOf(one.queue)} />, which has {counted(one.queue.dead, "dead letter")}.
+                    This key cannot view <Name of={lettersOf(one.queue)} />, which has {counted(one.queue.dead, "dead letter")}.
                   </Notice>
                 ))}
               {forLetters ? (
@@ -78,7 +78,7 @@ function Figures({ queue, recent: { flow } }: Seen & { recent: Recent }) {
       <Stat label="Oldest">
         <When at={queue.oldestAt} since />
       </Stat>
-      <Stat label="In / out a second">{flow ? `${about(flow.sent)} / ${about(flow.left)}` : "…"}</Stat>
+      <Stat label="In / out per second">{flow ? `${about(flow.sent)} / ${about(flow.left)}` : "…"}</Stat>
       <Stat label="Dead letters" tone={queue.dead > 0n ? "bad" : undefined}>
         {count(queue.dead)}
       </Stat>

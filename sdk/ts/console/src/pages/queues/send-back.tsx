@@ -24,29 +24,29 @@ export function SendBack({ queue, letter }: { queue: string; letter: Glimpse }) 
   const request = { namespace: namespace.value, queue, id, to: may("queue-send") ? "" : deadFrom };
   const question = () =>
     ask({
-      title: `Send dead letter ${id} back?`,
+      title: `Redrive dead letter ${id}?`,
       body: (
         <p>
-          It goes to <Name of={deadFrom} /> and is delivered again, with its deliveries counted anew.
+          It moves to <Name of={deadFrom} /> for redelivery, and its delivery count is reset.
         </p>
       ),
-      verb: "Send back",
+      verb: "Redrive",
       command: command("queue redrive", [queue], { message: String(id), to: request.to || undefined }),
       run: async (requestId) => {
         try {
           await api.unary(QueueService.method.redriveMessage, { ...request, requestId });
         } catch (error) {
           const gone = error instanceof FlotillaError && error.reason === "MESSAGE_NOT_FOUND";
-          throw gone ? new Error("It is not there any more: somebody else has sent it back or removed it.") : error;
+          throw gone ? new Error("The message has already been redriven or deleted.") : error;
         } finally {
           outdatePeeks();
         }
-        return `Dead letter ${id} was sent back.`;
+        return `Dead letter ${id} was redriven.`;
       },
     });
   return (
-    <button type="button" class="queue-act" aria-label={`Send back ${id}`} onClick={question}>
-      Send back
+    <button type="button" class="queue-act" aria-label={`Redrive ${id}`} onClick={question}>
+      Redrive
     </button>
   );
 }
@@ -59,29 +59,29 @@ export function SendAllBack({ queue, total, shown }: { queue: string; total: big
   const request = { namespace: namespace.value, queue, to };
   const question = () =>
     ask({
-      title: `Send ${counted(total, "dead letter")} back?`,
+      title: `Redrive ${counted(total, "dead letter")}?`,
       body: (
         <p>
           {to === "" ? (
             <>
-              Each letter in <Name of={queue} /> goes to the queue that it comes from
+              Each message in <Name of={queue} /> returns to its source queue
             </>
           ) : (
             <>
-              Each letter in <Name of={queue} />, wherever it comes from, goes to <Name of={to} />
+              Each message in <Name of={queue} />, regardless of its source, moves to <Name of={to} />
             </>
           )}{" "}
-          and is delivered again. The reasons are dropped. This cannot be taken back.
+          for redelivery. Failure reasons are cleared. This cannot be undone.
         </p>
       ),
-      verb: "Send all back",
+      verb: "Redrive all",
       confirm: queue,
       command: command("queue redrive", [queue], { to: to || undefined }),
       run: (requestId) => redrive(request, Number(total), requestId).finally(outdatePeeks),
     });
   return (
     <button type="button" onClick={question}>
-      Send all back…
+      Redrive all…
     </button>
   );
 }
@@ -92,7 +92,7 @@ export function SendAllBack({ queue, total, shown }: { queue: string; total: big
  */
 async function redrive(request: { namespace: string; queue: string; to: string }, total: number, id: string): Promise<string> {
   let moved = 0;
-  const said = () => `${counted(moved, "dead letter was", "dead letters were")} sent back.`;
+  const said = () => `${counted(moved, "dead letter was", "dead letters were")} redriven.`;
   for (let batch = 0, more = true; more && moved < total; batch++) {
     try {
       const limit = Math.min(batchMax, total - moved);
@@ -104,9 +104,9 @@ async function redrive(request: { namespace: string; queue: string; to: string }
         throw error;
       }
       if (error.reason === "INVALID_FIELD") {
-        return `${said()} The other messages come from no other queue, and stay.`;
+        return `${said()} The remaining messages have no source queue and were not moved.`;
       }
-      throw new Error(`${said()} The others were not: ${error.message}`);
+      throw new Error(`${said()} The rest failed: ${error.message}`);
     }
   }
   return said();

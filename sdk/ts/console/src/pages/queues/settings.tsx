@@ -10,7 +10,7 @@ import { lettersOf } from "./state.js";
 const time = (duration: Duration | undefined) => duration && (msOf(duration) < 1000 ? `${msOf(duration)} ms` : span(msOf(duration)));
 const limit = (n: number | bigint | undefined) => (n ? count(n) : undefined);
 const pace = (perSecond: number | undefined) =>
-  perSecond ? (perSecond >= 1 ? `${count(perSecond)} a second` : `one in ${span(1000 / perSecond)}`) : undefined;
+  perSecond ? (perSecond >= 1 ? `${count(perSecond)} per second` : `one every ${span(1000 / perSecond)}`) : undefined;
 
 /** Settings shows a queue's settings and its totals. Limits that are not set are left out. */
 export function Settings({ queue }: { queue: Queue }) {
@@ -21,23 +21,23 @@ export function Settings({ queue }: { queue: Queue }) {
         <Facts
           of={{
             Order: settings?.fifo
-              ? `first in, first out${settings.stops ? "; a group stops at a failure" : ""}`
-              : "by priority, groups in turn",
-            Visibility: time(settings?.visibility) ?? "30 s",
-            "Deliveries at most": limit(settings?.deliveriesMax) ?? "any number",
-            "Dead letters go to": (
+              ? `FIFO${settings.stops ? "; a group stops at a failure" : ""}`
+              : "by priority, fair across groups",
+            "Visibility timeout": time(settings?.visibility) ?? "30 s",
+            "Max deliveries": limit(settings?.deliveriesMax) ?? "unlimited",
+            "Dead-letter queue": (
               <a href={href("queues", { name: lettersOf(queue) })}>
                 <Name of={lettersOf(queue)} />
               </a>
             ),
-            Retention: time(settings?.retention) ?? "for good",
+            Retention: time(settings?.retention) ?? "forever",
             "Dedup window": time(settings?.dedupWindow) ?? "5 min",
             Delay: time(settings?.delay),
-            "Messages at most": limit(settings?.messagesMax),
-            "In flight at most": limit(settings?.inFlightMax),
+            "Max messages": limit(settings?.messagesMax),
+            "Max in flight": limit(settings?.inFlightMax),
             "Delivery rate": pace(settings?.deliveriesPerSecond),
-            "In flight for each group": limit(settings?.groupInFlightMax),
-            "Delivery rate for each group": pace(settings?.groupDeliveriesPerSecond),
+            "Max in flight per group": limit(settings?.groupInFlightMax),
+            "Delivery rate per group": pace(settings?.groupDeliveriesPerSecond),
           }}
         />
       </Card>
@@ -47,8 +47,8 @@ export function Settings({ queue }: { queue: Queue }) {
             Sent: count(counts?.sent ?? 0),
             Delivered: count(counts?.delivered ?? 0),
             Acknowledged: count(counts?.acked ?? 0),
-            "Given back": count(counts?.returned ?? 0),
-            "Given up": count(counts?.dead ?? 0),
+            Returned: count(counts?.returned ?? 0),
+            "Dead-lettered": count(counts?.dead ?? 0),
             Expired: limit(counts?.expired),
             Canceled: limit(counts?.canceled),
           }}

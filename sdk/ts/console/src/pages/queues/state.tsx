@@ -19,7 +19,7 @@ export function isForLetters(name: string, others: readonly Queue[] = []): boole
 /** judge is the verdict on a queue. That nobody receives from one of dead letters is as it should be. */
 export function judge(queue: Queue, recent: Recent, forLetters: boolean): Verdict | undefined {
   return forLetters && queue.ready > 0n && !recent.flow?.delivered
-    ? { label: "holds dead letters", sentence: "Other queues have given up on these messages. They stay here until they are sent back." }
+    ? { label: "holds dead letters", sentence: "These messages failed in other queues. They stay here until you redrive them." }
     : verdictOf(queue, recent);
 }
 

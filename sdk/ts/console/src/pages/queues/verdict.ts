@@ -28,18 +28,18 @@ export function verdictOf(queue: Figures, recent: Recent): Verdict | undefined {
 function faultOf(queue: Figures, { flow, trend, standing }: Recent): Verdict | undefined {
   const { ready, inFlight, delayed, stopped, settings } = queue;
   if (stopped > 0n) {
-    const sentence = `${counted(stopped, "group has", "groups have")} stopped at a message that had all its deliveries. Nothing behind that message is delivered until the group is resumed.`;
+    const sentence = `${counted(stopped, "group has", "groups have")} stopped at a message that ran out of delivery attempts. Later messages are blocked until you resume the group.`;
     return { tone: "bad", label: "stopped", sentence };
   }
   if (settings?.messagesMax && ready + inFlight + delayed >= settings.messagesMax) {
     return {
       tone: "bad",
       label: "full",
-      sentence: `It has reached its limit of ${counted(settings.messagesMax, "message")}, and refuses new ones.`,
+      sentence: `The queue has reached its limit of ${counted(settings.messagesMax, "message")} and rejects new messages.`,
     };
   }
   if (flow !== undefined && flow.returned > flow.acked && flow.returned * flow.ms >= 2500) {
-    const sentence = `Most deliveries fail: ${about(flow.returned)} a second are given back or run out of time, and ${about(flow.acked)} are acknowledged.`;
+    const sentence = `Most deliveries fail: ${about(flow.returned)} per second are nacked or time out, and ${about(flow.acked)} are acknowledged.`;
     return { tone: "bad", label: "failing", sentence };
   }
   if (ready === 0n) {
@@ -47,14 +47,14 @@ function faultOf(queue: Figures, { flow, trend, standing }: Recent): Verdict | u
   }
   const tone = trend === "grows" ? "warn" : "busy";
   if (queue.atLimit) {
-    const sentence = "Its own limit on messages in flight, or on deliveries a second, holds messages back. More workers would not help.";
+    const sentence = "The queue's concurrency or rate limit is delaying deliveries. More workers would not help.";
     return { tone, label: "at its limit", sentence };
   }
   if (queue.oldestAt === undefined) {
     const sentence = settings?.fifo
-      ? "Each group waits for its first message to be acknowledged or tried again. More workers would not help."
+      ? "Each group is waiting for its first message to be acknowledged or retried. More workers would not help."
       : "All groups that have messages are at their limits. More workers would not help.";
-    return { tone, label: "groups wait", sentence };
+    return { tone, label: "groups blocked", sentence };
   }
   if (flow === undefined || !standing || flow.delivered > 0 || flow.acked > 0) {
     return undefined;
@@ -65,41 +65,41 @@ function faultOf(queue: Figures, { flow, trend, standing }: Recent): Verdict | u
         label: "stalled",
         sentence: `Workers have ${counted(inFlight, "message")}, but none was acknowledged or received in the last ${span(flow.ms)}.`,
       }
-    : { tone: "warn", label: "nobody receives", sentence: `Messages wait, and nobody has received one in the last ${span(flow.ms)}.` };
+    : { tone: "warn", label: "no consumers", sentence: `Messages are waiting, but none was received in the last ${span(flow.ms)}.` };
 }
 
 function movementOf({ ready, inFlight, delayed }: Figures, { flow, trend }: Recent): Verdict | undefined {
   if (flow !== undefined) {
-    const rates = `${about(flow.sent)} messages a second come in, and ${about(flow.left)} go out`;
+    const rates = `${about(flow.sent)} messages per second in, ${about(flow.left)} out`;
     if (trend === "grows") {
       return flow.sent > flow.left
-        ? { tone: "warn", label: "falling behind", sentence: `Workers do not keep up: ${rates}.` }
+        ? { tone: "warn", label: "falling behind", sentence: `Workers cannot keep up: ${rates}.` }
         : {
             tone: "warn",
             label: "coming due",
-            sentence: "Delayed messages, or those that come back, arrive faster than they are received.",
+            sentence: "Delayed or retried messages are becoming due faster than workers receive them.",
           };
     }
     if (trend === "shrinks" && flow.left > flow.sent) {
       const ms = (Number(ready) / (flow.left - flow.sent)) * 1000;
-      return { tone: "good", label: "catching up", sentence: `At this pace nothing waits in ${span(ms)}: ${rates}.` };
+      return { tone: "good", label: "catching up", sentence: `At this rate, the backlog clears in ${span(ms)}: ${rates}.` };
     }
     if (trend !== undefined && flow.acked > 0) {
-      return { tone: "good", label: "flowing", sentence: `It does not grow: ${rates}.` };
+      return { tone: "good", label: "flowing", sentence: `The backlog is not growing: ${rates}.` };
     }
   }
   if (ready > 0n) {
     return (
       trend &&
       (flow?.delivered
-        ? { tone: "busy", label: "working", sentence: "Workers receive messages, and have not acknowledged one lately." }
+        ? { tone: "busy", label: "working", sentence: "Workers are receiving messages, but have not acknowledged any recently." }
         : { tone: "busy", label: "waiting", sentence: "Messages have just arrived." })
     );
   }
   if (inFlight > 0n) {
-    return { tone: "busy", label: "working", sentence: `Nothing waits, and workers have ${counted(inFlight, "message")}.` };
+    return { tone: "busy", label: "working", sentence: `No backlog. Workers are processing ${counted(inFlight, "message")}.` };
   }
   return delayed > 0n
     ? { label: "nothing due", sentence: `${counted(delayed, "message is", "messages are")} delayed, and none is due yet.` }
-    : { label: "empty", sentence: "No message waits, is in flight or is delayed." };
+    : { label: "empty", sentence: "The queue has no messages." };
 }

@@ -38,10 +38,10 @@ export function Calendar({ runs, coming, cut }: CalendarProps) {
   const comingDays = coming.map(dayOf);
   const tools = (
     <>
-      <button type="button" class="bare" aria-label="The month before" onClick={() => turned.value--}>
+      <button type="button" class="bare" aria-label="Previous month" onClick={() => turned.value--}>
         <Icon name="previous" />
       </button>
-      <button type="button" class="bare" aria-label="The month after" onClick={() => turned.value++}>
+      <button type="button" class="bare" aria-label="Next month" onClick={() => turned.value++}>
         <Icon name="next" />
       </button>
     </>
@@ -76,11 +76,11 @@ export function Calendar({ runs, coming, cut }: CalendarProps) {
       </table>
       <p class="row quiet small">
         <Mark tone="good" icon="good" says="sent" />
-        <Mark tone="warn" icon="warn" says="left out" />
-        <Mark icon="busy" says="to come" />
+        <Mark tone="warn" icon="warn" says="skipped" />
+        <Mark icon="busy" says="upcoming" />
         <span class="grow" />
         Times are in {Intl.DateTimeFormat().resolvedOptions().timeZone}.
-        {cut !== undefined && ` At most ${cut} entries back and ${cut} runs ahead are shown.`}
+        {cut !== undefined && ` At most ${cut} past entries and ${cut} future runs are shown.`}
       </p>
     </Card>
   );
@@ -98,8 +98,8 @@ function Day({ day, runs, due }: { day: string; runs: readonly ScheduleRun[]; du
         {Number(day.slice(8))}
       </span>
       {sent > 0 && <Mark tone="good" icon="good" number={count(sent)} says="sent" />}
-      {skipped.length > 0 && <Mark tone="warn" icon="warn" number={leftOut} says="left out" />}
-      {due > 0 && <Mark icon="busy" number={count(due)} says="to come" />}
+      {skipped.length > 0 && <Mark tone="warn" icon="warn" number={leftOut} says="skipped" />}
+      {due > 0 && <Mark icon="busy" number={count(due)} says="upcoming" />}
     </>
   );
   return runs.length === 0 ? (

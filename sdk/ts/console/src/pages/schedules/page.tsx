@@ -38,8 +38,8 @@ function Schedules() {
   return (
     <Page
       title="Schedules"
-      lead="Each sends a message to a queue when it is due."
-      tools={<Filter label="Names that begin with" actions={seenBy} />}
+      lead="Schedules send messages to queues at set times."
+      tools={<Filter label="Filter by name prefix" actions={seenBy} />}
     >
       <Card flush>
         <Loaded of={listed}>
@@ -49,7 +49,7 @@ function Schedules() {
                 <Empty
                   command={param("prefix") ? undefined : command("schedule put", ["nightly", "reports", "all"], { cron: "30 2 * * *" })}
                 >
-                  {param("prefix") ? "No schedule begins with this." : "There are no schedules here."}
+                  {param("prefix") ? "No schedules match this prefix." : "There are no schedules here."}
                 </Empty>
               ) : (
                 <Table
@@ -76,7 +76,7 @@ function Schedules() {
                           <When at={next} />
                         ),
                     },
-                    { title: "Change", number: true, cell: ({ schedule }) => <PauseButton of={schedule} /> },
+                    { title: "Action", number: true, cell: ({ schedule }) => <PauseButton of={schedule} /> },
                   ]}
                 />
               )}

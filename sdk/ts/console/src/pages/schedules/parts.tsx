@@ -54,12 +54,12 @@ export function State({ of: { paused, when }, next, skipping }: StateProps) {
   if (skipping) {
     return <Badge tone="warn">skipping runs: {count(skipping.count)} so far</Badge>;
   }
-  return when.case === undefined ? <None /> : next === undefined ? <Badge>over</Badge> : <Badge tone="good">active</Badge>;
+  return when.case === undefined ? <None /> : next === undefined ? <Badge>finished</Badge> : <Badge tone="good">active</Badge>;
 }
 
 /** catchingUp says what becomes of runs that a pause or an outage has kept from being sent. */
 export function catchingUp({ catchUp = 1 }: Schedule): string {
-  return catchUp === 0 ? "left out" : catchUp === 1 ? "the latest is run late" : `the latest ${catchUp} are run late`;
+  return catchUp === 0 ? "skipped" : catchUp === 1 ? "catch up on the latest" : `catch up on the latest ${catchUp}`;
 }
 
 export function PauseButton({ of: schedule }: { of: Schedule }) {
@@ -79,7 +79,7 @@ export function PauseButton({ of: schedule }: { of: Schedule }) {
       verb,
       body: (
         <p>
-          {resume ? "It sends again." : "It sends nothing until it is resumed. Messages that it has sent stay."} Runs that fall into the
+          {resume ? "Runs will resume." : "Runs stop until you resume the schedule. Sent messages are kept."} Runs missed during the
           pause: {catchingUp(schedule)}.
         </p>
       ),
@@ -88,7 +88,7 @@ export function PauseButton({ of: schedule }: { of: Schedule }) {
         await api.unary(ScheduleService.method.pauseSchedule, { ...request, requestId });
         return (
           <>
-            <Name of={name} /> {resume ? "runs again" : "is paused"}.
+            <Name of={name} /> {resume ? "has resumed" : "is paused"}.
           </>
         );
       },

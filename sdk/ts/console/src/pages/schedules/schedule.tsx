@@ -16,10 +16,10 @@ const runsMax = 100;
 const nextShown = 5;
 
 const overlaps = {
-  [Overlap.UNSPECIFIED]: "left out",
-  [Overlap.SKIP]: "left out",
-  [Overlap.QUEUE_ONE]: "one run waits",
-  [Overlap.ALLOW]: "sent all the same",
+  [Overlap.UNSPECIFIED]: "skipped",
+  [Overlap.SKIP]: "skipped",
+  [Overlap.QUEUE_ONE]: "one run is deferred",
+  [Overlap.ALLOW]: "allowed",
 };
 
 export function SchedulePage({ name }: { name: string }) {
@@ -67,7 +67,7 @@ export function SchedulePage({ name }: { name: string }) {
                     "Sends to": <QueueLink of={schedule} />,
                     "On overlap": overlaps[schedule.overlap],
                     "Missed runs": catchingUp(schedule),
-                    "Late by chance": schedule.jitter && `up to ${span(msOf(schedule.jitter))}`,
+                    Jitter: schedule.jitter && `up to ${span(msOf(schedule.jitter))}`,
                     Ends: schedule.endsAt && moment(msOf(schedule.endsAt)),
                     Group: schedule.group && <Name of={schedule.group} />,
                   }}
@@ -80,7 +80,7 @@ export function SchedulePage({ name }: { name: string }) {
                 </div>
                 <div class="page">
                   <NextRuns coming={coming} paused={schedule.paused} />
-                  <Card title="Its message">
+                  <Card title="Message">
                     <Value of={schedule.body} name={name} />
                   </Card>
                 </div>
@@ -97,7 +97,7 @@ function NextRuns({ coming, paused }: { coming: readonly number[]; paused: boole
   return (
     <Card flush title="Next runs">
       {coming.length === 0 ? (
-        <Empty>{paused ? "None while it is paused." : "It is never due again."}</Empty>
+        <Empty>{paused ? "None while it is paused." : "No future runs."}</Empty>
       ) : (
         <Table
           label="Next runs"
@@ -117,13 +117,13 @@ function Ledger({ runs }: { runs: readonly ScheduleRun[] }) {
   const day = param("day");
   const shown = day === "" ? runs : runs.filter((run) => isOn(run, day));
   return (
-    <Card flush title={day === "" ? "Ledger" : `Ledger of ${day}`} tools={day !== "" && <a href={here({ day: undefined })}>All days</a>}>
+    <Card flush title={day === "" ? "History" : `History for ${day}`} tools={day !== "" && <a href={here({ day: undefined })}>All days</a>}>
       {shown.length === 0 ? (
-        <Empty>{day === "" ? "It has not been due yet." : "Nothing is entered for this day."}</Empty>
+        <Empty>{day === "" ? "No runs yet." : "No runs on this day."}</Empty>
       ) : (
         <div class="schedule-ledger">
           <Table
-            label="Ledger"
+            label="History"
             rows={shown}
             keyOf={({ number }) => String(number)}
             columns={[
@@ -145,8 +145,8 @@ function dueOf({ dueAt, lastDueAt }: ScheduleRun): string {
 }
 
 const reasons: Readonly<Record<string, string>> = {
-  overlap: "the run before had not ended",
-  missed: "missed in a pause or an outage",
+  overlap: "the previous run was still active",
+  missed: "missed during a pause or outage",
   "queue full": "the queue was full",
 };
 
@@ -156,7 +156,7 @@ function Outcome({ of: run }: { of: ScheduleRun }) {
       <span class="row">
         <Badge tone="warn">
           {run.uncounted && "over "}
-          {count(run.count)} left out
+          {count(run.count)} skipped
         </Badge>
         {reasons[run.skipped] ?? run.skipped}
       </span>
@@ -166,9 +166,9 @@ function Outcome({ of: run }: { of: ScheduleRun }) {
   return (
     <span class="row">
       <Badge tone={run.waits || run.going ? "busy" : "good"}>
-        {run.waits ? "waits for the run before" : run.going ? "running" : "sent"}
+        {run.waits ? "waiting for the previous run" : run.going ? "running" : "sent"}
       </Badge>
-      {run.manual ? "by hand" : lateMs >= 2000 && `${span(lateMs)} late`}
+      {run.manual ? "manual run" : lateMs >= 2000 && `${span(lateMs)} late`}
     </span>
   );
 }

@@ -56,7 +56,7 @@ export function Instances({ all }: { all: readonly Instance[] }) {
         <>
           Instances{" "}
           {rows.length > 0 && (
-            <span class="quiet service-range">{`${count(from + 1)}–${count(end)} of ${count(found.length)}, the worst first`}</span>
+            <span class="quiet service-range">{`${count(from + 1)}–${count(end)} of ${count(found.length)}, least healthy first`}</span>
           )}
         </>
       }
@@ -130,7 +130,7 @@ function Details({ last, all, onClose }: { last: Instance; all: readonly Instanc
   const text = (of: string) => of && <Name of={of} max={4096} />;
   return (
     <Dialog title={text(instance.id)} onClose={onClose}>
-      {present === undefined && <Notice tone="warn">This instance is not registered any more.</Notice>}
+      {present === undefined && <Notice tone="warn">This instance is no longer registered.</Notice>}
       <Facts
         of={{
           Health: present && <StateBadge of={present} />,

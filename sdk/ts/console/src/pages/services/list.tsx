@@ -18,8 +18,8 @@ export function ServiceList() {
   return (
     <Page
       title="Services"
-      lead={`What is registered in ${namespace.value}. An instance is listed while it lives, and is healthy unless it is critical.`}
-      tools={<Filter label="Names that begin with" actions={actions} />}
+      lead={`Services registered in ${namespace.value}. Live instances count as healthy unless their status is critical.`}
+      tools={<Filter label="Filter by name prefix" actions={actions} />}
     >
       <Loaded of={listed}>
         {({ services, more }) => (

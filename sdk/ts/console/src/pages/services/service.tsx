@@ -44,11 +44,11 @@ export function ServiceDetails({ name }: { name: string }) {
 function Figures({ instances, tally: { passing = 0, warning = 0, critical = 0, doubtful = 0 } }: Service) {
   return (
     <>
-      {critical === instances.length && <Notice tone="bad">All instances are critical: callers find none that is healthy.</Notice>}
+      {critical === instances.length && <Notice tone="bad">All instances are critical, so clients cannot use this service.</Notice>}
       {doubtful > 0 && (
         <Notice tone="warn">
-          {counted(doubtful, "instance is", "instances are")} doubtful. So many leases ended together that the network is the more likely
-          reason, and the service's settings keep them listed for now.
+          {counted(doubtful, "instance is", "instances are")} doubtful. Many leases expired together, which suggests a problem with the
+          network. The service's settings keep these instances listed for now.
         </Notice>
       )}
       <Stats>
@@ -59,7 +59,7 @@ function Figures({ instances, tally: { passing = 0, warning = 0, critical = 0, d
         <Stat label="Warning, still used" tone={warning > 0 ? "warn" : undefined}>
           {count(warning)}
         </Stat>
-        <Stat label="Critical, left out" tone={critical > 0 ? "bad" : undefined}>
+        <Stat label="Critical, excluded" tone={critical > 0 ? "bad" : undefined}>
           {count(critical)}
         </Stat>
       </Stats>

@@ -41,13 +41,13 @@ const columns: readonly Column<APIKey>[] = [
       </>
     ),
   },
-  { title: "Allows", cell: (key) => <Allows of={key} /> },
+  { title: "Permissions", cell: (key) => <Allows of={key} /> },
   { title: "Last used", number: true, minor: true, cell: ({ lastUseTime }) => (lastUseTime ? <When at={lastUseTime} /> : "never") },
   {
-    title: "Ends",
+    title: "Expires",
     number: true,
     cell: ({ expireTime }) =>
-      expireTime === undefined ? "never" : msOf(expireTime) < Date.now() ? <Badge tone="warn">ended</Badge> : <When at={expireTime} />,
+      expireTime === undefined ? "never" : msOf(expireTime) < Date.now() ? <Badge tone="warn">expired</Badge> : <When at={expireTime} />,
   },
 ];
 

@@ -8,9 +8,9 @@ import { Card, Empty, Loaded } from "../../ui/page.js";
 import { Name, When } from "../../ui/values.js";
 
 const columns: readonly Column<AuditEntry>[] = [
-  { title: "When", cell: ({ time }) => <When at={time} /> },
-  { title: "Who", cell: ({ actor }) => <Name of={actor} /> },
-  { title: "What", cell: ({ act }) => act.replace(/^\w+\./, "") },
+  { title: "Time", cell: ({ time }) => <When at={time} /> },
+  { title: "Actor", cell: ({ actor }) => <Name of={actor} /> },
+  { title: "Action", cell: ({ act }) => act.replace(/^\w+\./, "") },
   { title: "Detail", minor: true, cell: ({ subject, detail }) => <Name of={[subject, detail].filter(Boolean).join(": ")} max={64} /> },
 ];
 
@@ -26,11 +26,11 @@ export function Audit({ tenant }: { tenant: Tenant }) {
     { everyMs: 60_000, keep: true },
   );
   return (
-    <Card flush title="Latest in the audit log">
+    <Card flush title="Recent audit entries">
       <Loaded of={listed}>
         {({ entries, nextPageToken }) =>
           entries.length === 0 ? (
-            <Empty>{nextPageToken ? "The latest entries are all about others." : "The audit log has nothing about this tenant."}</Empty>
+            <Empty>{nextPageToken ? "No recent entries for this tenant." : "No audit entries for this tenant."}</Empty>
           ) : (
             <Table label="Audit log" rows={entries.slice(0, shown)} keyOf={({ id }) => id} columns={columns} />
           )

@@ -34,7 +34,7 @@ export function Namespaces({ tenant: { name: tenant, namespaces: total } }: { te
     { everyMs: ({ pauseMs }) => pauseMs, keep: true },
   );
   return (
-    <Card flush title="Namespaces" tools={<span class="quiet small">A shard's load is that of all its tenants.</span>}>
+    <Card flush title="Namespaces" tools={<span class="quiet small">Shard load includes all of its tenants.</span>}>
       <Loaded of={listed}>
         {({ rows, next }) => (
           <>
@@ -52,20 +52,20 @@ export function Namespaces({ tenant: { name: tenant, namespaces: total } }: { te
                     cell: ({ name, shard, move }) => (
                       <>
                         {shard ? <a href={href("map", { of: `${tenant}/${name}` })}>shard&nbsp;{shard.id}</a> : <None />}{" "}
-                        {move && <Badge tone="busy">moves to {String(move.toShard)}</Badge>}
+                        {move && <Badge tone="busy">moving to {String(move.toShard)}</Badge>}
                       </>
                     ),
                   },
                   { title: "Leader", cell: ({ shard }) => (shard?.leader ? <NodeLink node={shard.leader} /> : <None />) },
-                  { title: "Shard's state", cell: ({ shard }) => (shard ? <ConditionBadge of={shard.condition} /> : <None />) },
+                  { title: "Shard state", cell: ({ shard }) => (shard ? <ConditionBadge of={shard.condition} /> : <None />) },
                   {
-                    title: "Shard's reads/s",
+                    title: "Shard reads/s",
                     number: true,
                     minor: true,
                     cell: ({ shard }) => (shard?.told.load ? about(shard.told.load.reads) : <None />),
                   },
                   {
-                    title: "Shard's writes/s",
+                    title: "Shard writes/s",
                     number: true,
                     minor: true,
                     cell: ({ shard }) => (shard?.told.load ? about(shard.told.load.writes) : <None />),

@@ -40,7 +40,7 @@ function TenantList() {
     keep: true,
   });
   return (
-    <Page title="Tenants" lead="Who uses this cluster." tools={<GoToTenant />}>
+    <Page title="Tenants" lead="All tenants in this cluster." tools={<GoToTenant />}>
       <Loaded of={listed}>
         {({ tenants, nextPageToken }) => (
           <Card flush>

@@ -52,7 +52,7 @@ function Details({ tenant }: { tenant: Tenant }) {
       {state !== TenantState.ACTIVE && !tenant.restoring && (
         <Notice tone="warn">
           <div class="stack">
-            <p>Its credentials are refused, and its data {purgeTime ? `is removed from ${moment(msOf(purgeTime))} on` : "stays"}.</p>
+            <p>Its credentials are disabled. Its data {purgeTime ? `will be deleted after ${moment(msOf(purgeTime))}` : "is kept"}.</p>
             <Command text={command("tenant resume", [name])} />
           </div>
         </Notice>

@@ -41,13 +41,13 @@ export function UsageCharts({ used: { usage, hours, at } }: { used: Used }) {
   return (
     <>
       <Stats>
-        <Stat label="Requests" note={`peak ${about(Math.max(...hours.map((hour) => of(hour, "requests"))))} an hour`}>
+        <Stat label="Requests" note={`peak ${about(Math.max(...hours.map((hour) => of(hour, "requests"))))} per hour`}>
           {about(total("requests"))}
         </Stat>
-        <Stat label="Read units" note="of up to 4 KiB each">
+        <Stat label="Read units" note="up to 4 KiB each">
           {about(total("readUnits"))}
         </Stat>
-        <Stat label="Write units" note="of up to 1 KiB each">
+        <Stat label="Write units" note="up to 1 KiB each">
           {about(total("writeUnits"))}
         </Stat>
         <Stat label="Traffic" note={`${size(total("bytesIn"))} in, ${size(total("bytesOut"))} out`}>
@@ -56,7 +56,7 @@ export function UsageCharts({ used: { usage, hours, at } }: { used: Used }) {
         <Stat label="Queue messages" note="sent and received">
           {about(total("messages"))}
         </Stat>
-        <Stat label="Watching" note="all watches together">
+        <Stat label="Watch time" note="across all watches">
           {span(total("watchSeconds") * 1000)}
         </Stat>
       </Stats>
@@ -75,12 +75,12 @@ export function UsageCharts({ used: { usage, hours, at } }: { used: Used }) {
           <Chart label="Bytes by hour" times={hours} format={bytes} series={[series("In", "bytesIn"), series("Out", "bytesOut")]} />
         </Card>
         <Card title="Stored">
-          <Chart label="Bytes stored" times={hours} format={bytes} series={[{ label: "Average of the hour", values: hours.map(stored) }]} />
+          <Chart label="Bytes stored" times={hours} format={bytes} series={[{ label: "Hourly average", values: hours.map(stored) }]} />
         </Card>
       </div>
       {active.length > 0 && (
         <details class="card usage-hours">
-          <summary>The figures by hour</summary>
+          <summary>Hourly data</summary>
           <Table
             label="Usage by hour"
             rows={active}

@@ -7,29 +7,29 @@ import { Badge } from "../../ui/values.js";
 
 type Limit = Exclude<keyof Limits, `$${string}`>;
 
-const groups = ["Rates, over all nodes", "What is stored", "One request", "On one node"] as const;
+const groups = ["Cluster-wide rates", "Storage", "Per request", "Per node"] as const;
 
 /** A limit that the API gains has to be given words here, or this does not compile. */
 const limitWords: Record<Limit, readonly [group: (typeof groups)[number], words: string, format?: (n: bigint) => string]> = {
-  requestsPerSecond: [groups[0], "Requests a second"],
-  requestsBurst: [groups[0], "Requests at once"],
-  bytesPerSecond: [groups[0], "Bytes a second", size],
-  bytesBurst: [groups[0], "Bytes at once", size],
+  requestsPerSecond: [groups[0], "Requests per second"],
+  requestsBurst: [groups[0], "Request burst"],
+  bytesPerSecond: [groups[0], "Bytes per second", size],
+  bytesBurst: [groups[0], "Byte burst", size],
   namespacesMax: [groups[1], "Namespaces"],
-  storedBytesMax: [groups[1], "Bytes in a namespace", size],
-  keysMax: [groups[1], "Keys in a namespace"],
-  leasesMax: [groups[1], "Leases in a namespace"],
-  messagesMax: [groups[1], "Messages in a queue"],
+  storedBytesMax: [groups[1], "Bytes per namespace", size],
+  keysMax: [groups[1], "Keys per namespace"],
+  leasesMax: [groups[1], "Leases per namespace"],
+  messagesMax: [groups[1], "Messages per queue"],
   historySeconds: [groups[1], "History", (n) => span(Number(n) * 1000)],
   keyBytesMax: [groups[2], "Key", size],
   valueBytesMax: [groups[2], "Value", size],
   requestBytesMax: [groups[2], "Whole request", size],
-  txnOperationsMax: [groups[2], "Operations in a transaction"],
-  batchOperationsMax: [groups[2], "Operations in a batch"],
-  rangeKeysMax: [groups[2], "Keys in an answer"],
+  txnOperationsMax: [groups[2], "Operations per transaction"],
+  batchOperationsMax: [groups[2], "Operations per batch"],
+  rangeKeysMax: [groups[2], "Keys per response"],
   connectionsMax: [groups[3], "Connections"],
   watchesMax: [groups[3], "Watches"],
-  watchStreamsMax: [groups[3], "Streams of watches"],
+  watchStreamsMax: [groups[3], "Watch streams"],
 };
 
 interface Props {
@@ -55,7 +55,7 @@ export function LimitsCard({ limits, plan, own, children }: Props) {
                   <div key={limit}>
                     <dt>{words}</dt>
                     <dd class="number">
-                      {own?.[limit] ? <Badge>own</Badge> : null} {limits?.[limit] ? format(limits[limit]) : "no limit"}
+                      {own?.[limit] ? <Badge>custom</Badge> : null} {limits?.[limit] ? format(limits[limit]) : "no limit"}
                     </dd>
                   </div>
                 ))}

@@ -13,7 +13,7 @@ export function UsagePage() {
   return (
     <Page
       title="Usage"
-      lead={`What ${identity.value?.name} has used in the last ${shownPeriod()}, in all its namespaces.`}
+      lead={`Usage by ${identity.value?.name} in the last ${shownPeriod()}, across all of its namespaces.`}
       tools={<PeriodChoice />}
     >
       <Loaded of={used}>{(value) => <UsageCharts used={value} />}</Loaded>
