@@ -23,12 +23,12 @@ type Address struct {
 }
 
 // addressForms are what people can write.
-const addressForms = "write a path, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or azblob://CONTAINER/PREFIX"
+const addressForms = "expected a path, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or azblob://CONTAINER/PREFIX"
 
 // ParseAddress reads an address as people write it. Its errors say what to write instead.
 func ParseAddress(text string) (Address, error) {
 	if strings.TrimSpace(text) == "" {
-		return Address{}, errors.New("the address of the backups is empty: " + addressForms)
+		return Address{}, errors.New("the backup location is empty: " + addressForms)
 	}
 	scheme, rest, isURL := strings.Cut(strings.TrimSpace(text), "://")
 	if !isURL {
@@ -38,17 +38,17 @@ func ParseAddress(text string) (Address, error) {
 	switch scheme = strings.ToLower(scheme); scheme {
 	case "file":
 		if rest = strings.TrimPrefix(rest, "localhost"); !strings.HasPrefix(rest, "/") {
-			return Address{}, fmt.Errorf("%s is on another machine: write file:///PATH, or just the path", text)
+			return Address{}, fmt.Errorf("%s is on another machine: use file:///PATH or a plain path", text)
 		}
 		dir, err := url.PathUnescape(rest)
 		if err != nil {
-			return Address{}, fmt.Errorf("%s is no address: %w", text, err)
+			return Address{}, fmt.Errorf("invalid address %s: %w", text, err)
 		}
 		return Address{dir: filepath.Clean(dir)}, nil
 	case buckets.SchemeS3, buckets.SchemeGCS, buckets.SchemeAzure:
 		return parseBucket(scheme, rest)
 	default:
-		return Address{}, fmt.Errorf("no backups are kept at %s: %s", text, addressForms)
+		return Address{}, fmt.Errorf("unsupported backup location %s: %s", text, addressForms)
 	}
 }
 
@@ -56,17 +56,17 @@ func ParseAddress(text string) (Address, error) {
 func parseBucket(scheme, rest string) (a Address, err error) {
 	u, err := url.Parse(scheme + "://" + rest)
 	if wrong, ok := errors.AsType[*url.Error](err); ok {
-		return a, fmt.Errorf("%s is no address: %w", wrong.URL, wrong.Err)
+		return a, fmt.Errorf("invalid address %s: %w", wrong.URL, wrong.Err)
 	}
 	switch {
 	case u.User != nil:
-		return a, fmt.Errorf("an address has no password, which others could read: the environment has it, or the files of the cloud's own tools")
+		return a, fmt.Errorf("the address must not contain a password: set credentials in the environment, or in the cloud provider's configuration files")
 	case u.Hostname() == "":
-		return a, fmt.Errorf("%s names no bucket: write %s://BUCKET/PREFIX", u, scheme)
+		return a, fmt.Errorf("%s has no bucket name: expected %s://BUCKET/PREFIX", u, scheme)
 	case u.Port() != "":
-		return a, fmt.Errorf("%s begins with a server instead of a bucket: write %s://BUCKET/PREFIX?endpoint=http://%s", u, scheme, u.Host)
+		return a, fmt.Errorf("%s starts with a server instead of a bucket: use %s://BUCKET/PREFIX?endpoint=http://%s", u, scheme, u.Host)
 	case u.Fragment != "":
-		return a, fmt.Errorf("%s has a #: write %%23 for it", u)
+		return a, fmt.Errorf("%s contains a #: escape it as %%23", u)
 	}
 	a.bucket = url.URL{Scheme: scheme, Host: u.Host, Path: strings.TrimSuffix(path.Clean("/"+u.Path), "/"), RawQuery: u.RawQuery}
 	return a, nil
@@ -81,14 +81,14 @@ var (
 func parseDir(text string) (string, error) {
 	switch {
 	case strings.ContainsFunc(text, unicode.IsControl):
-		return "", fmt.Errorf("%q has a character that nobody sees, such as the end of a line of Windows: leave it out", text)
+		return "", fmt.Errorf("%q contains a control character, such as a Windows line ending: remove it", text)
 	case windowsPath.MatchString(text):
-		return "", fmt.Errorf("%s is a path of Windows, which this machine does not have: write it as it is called here, or ./%s if that is its name", text, text)
+		return "", fmt.Errorf("%s is a Windows path: use a path on this machine, or ./%s if that is the directory's name", text, text)
 	case halfURL.MatchString(text):
 		return "", fmt.Errorf("%s has no // after the colon: %s", text, addressForms)
 	case text != "~" && !strings.HasPrefix(text, "~/"):
 		if strings.HasPrefix(text, "~") {
-			return "", fmt.Errorf("%s is someone's home: write its whole path, or ./%s if that is its name", text, text)
+			return "", fmt.Errorf("cannot expand the home directory in %s: use the full path, or ./%s if that is the directory's name", text, text)
 		}
 		return filepath.Clean(text), nil
 	}

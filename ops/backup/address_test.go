@@ -38,24 +38,24 @@ func TestAddresses(t *testing.T) {
 		require.Equal(t, want, a.String(), text)
 	}
 	for text, want := range map[string]string{
-		"":                         "is empty: write a path, s3://BUCKET/PREFIX",
+		"":                         "is empty: expected a path, s3://BUCKET/PREFIX",
 		" \t":                      "is empty",
-		"backups\r":                "a character that nobody sees",
-		`C:\backups`:               "is a path of Windows",
-		"d:/backups":               "is a path of Windows",
-		`\\server\backups`:         "is a path of Windows",
-		"~anna/backups":            "write its whole path",
+		"backups\r":                "a control character",
+		`C:\backups`:               "is a Windows path",
+		"d:/backups":               "is a Windows path",
+		`\\server\backups`:         "is a Windows path",
+		"~anna/backups":            "use the full path",
 		"s3:ships/backups":         "has no // after the colon",
 		"s3:/ships":                "has no // after the colon",
-		"s3://":                    "names no bucket",
-		"s3:///backups":            "names no bucket",
+		"s3://":                    "has no bucket name",
+		"s3:///backups":            "has no bucket name",
 		"s3://minio:9000/ships":    "s3://BUCKET/PREFIX?endpoint=http://minio:9000",
-		"s3://key:secret@ships":    "has no password",
-		"s3://ships/#1":            "write %23",
-		"s3://ships/%zz":           "is no address",
+		"s3://key:secret@ships":    "must not contain a password",
+		"s3://ships/#1":            "escape it as %23",
+		"s3://ships/%zz":           "invalid address",
 		"file://server/backups":    "is on another machine",
 		"file://backups":           "is on another machine",
-		"https://ships.s3.aws.com": "no backups are kept at https://ships.s3.aws.com: write a path",
+		"https://ships.s3.aws.com": "unsupported backup location https://ships.s3.aws.com: expected a path",
 	} {
 		_, err := ParseAddress(text)
 		require.ErrorContains(t, err, want, text)

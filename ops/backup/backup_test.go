@@ -92,14 +92,14 @@ func TestDamagedFilesAreRefused(t *testing.T) {
 		want string
 	}{
 		"a part is missing":        {file: second, want: "is missing"},
-		"a part is cut off":        {file: first, edit: func(data []byte) []byte { return data[:len(data)/2] }, want: "is cut off"},
-		"a part is empty":          {file: first, edit: func([]byte) []byte { return nil }, want: "is cut off"},
+		"a part is cut off":        {file: first, edit: func(data []byte) []byte { return data[:len(data)/2] }, want: "is truncated"},
+		"a part is empty":          {file: first, edit: func([]byte) []byte { return nil }, want: "is truncated"},
 		"a bit of a part":          {file: second, edit: func(data []byte) []byte { data[len(data)/2] ^= 1; return data }, want: "is damaged"},
 		"a part is longer":         {file: second, edit: func(data []byte) []byte { return append(data, 0) }, want: "is damaged"},
-		"a foreign manifest":       {file: manifest, edit: func([]byte) []byte { return []byte(`{"name": "left-pad"}`) }, want: "no manifest of a backup"},
+		"a foreign manifest":       {file: manifest, edit: func([]byte) []byte { return []byte(`{"name": "left-pad"}`) }, want: "not a backup manifest"},
 		"the manifest is no JSON":  {file: manifest, edit: func(data []byte) []byte { return data[:len(data)-20] }, want: "is damaged"},
-		"a digit of the manifest":  {file: manifest, edit: replace(`"revision":"7"`, `"revision":"8"`), want: "its checksum is wrong"},
-		"the manifest is missing":  {file: manifest, want: "cut short"},
+		"a digit of the manifest":  {file: manifest, edit: replace(`"revision":"7"`, `"revision":"8"`), want: "checksum mismatch"},
+		"the manifest is missing":  {file: manifest, want: "is incomplete"},
 		"a manifest from upstream": {file: manifest, edit: func([]byte) []byte { return newer }, want: "use a newer flotilla"},
 	} {
 		t.Run(name, func(t *testing.T) {

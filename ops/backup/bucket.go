@@ -44,7 +44,7 @@ const (
 	atOnce = 8
 )
 
-var errQuiet = errors.New("it does not answer in time")
+var errQuiet = errors.New("the request timed out")
 
 // try repeats an operation on a file until it succeeds, the store refuses it, or there were enough attempts. do may call take for
 // the time that it needs to transfer bytes.
@@ -115,7 +115,7 @@ func (b *bucket) Read(ctx context.Context, name string) (data []byte, err error)
 		return err
 	})
 	if notThere(err) {
-		return nil, fmt.Errorf("there is no %s: %w", b.address.Folder(name), fs.ErrNotExist)
+		return nil, fmt.Errorf("cannot find %s: %w", b.address.Folder(name), fs.ErrNotExist)
 	}
 	return data, err
 }

@@ -171,10 +171,10 @@ func TestIntegrationStoreInTrouble(t *testing.T) {
 		"errors":                 {first: answers(http.StatusInternalServerError, "InternalError"), times: 5},
 		"cut connections":        {first: cut, times: 5},
 		"half an answer":         {first: half, times: 5},
-		"errors without end":     {first: answers(http.StatusInternalServerError, "InternalError"), times: forever, want: "InternalError said the store: see whether the store is well"},
-		"not allowed":            {first: answers(http.StatusForbidden, "AccessDenied"), times: forever, want: "have to list, read, write and delete objects of ships"},
+		"errors without end":     {first: answers(http.StatusInternalServerError, "InternalError"), times: forever, want: "InternalError said the store: check that the storage service is available"},
+		"not allowed":            {first: answers(http.StatusForbidden, "AccessDenied"), times: forever, want: "need permission to list, read, write and delete objects in ships"},
 		"a wrong key":            {first: answers(http.StatusForbidden, "SignatureDoesNotMatch"), times: forever, want: "set AWS_ACCESS_KEY_ID"},
-		"a clock that is behind": {first: answers(http.StatusForbidden, "RequestTimeTooSkewed"), times: forever, want: "set the clock"},
+		"a clock that is behind": {first: answers(http.StatusForbidden, "RequestTimeTooSkewed"), times: forever, want: "correct this machine's clock"},
 		"another region":         {first: answers(http.StatusMovedPermanently, "PermanentRedirect"), times: forever, want: "?region=REGION"},
 		"no bucket":              {first: answers(http.StatusNotFound, "NoSuchBucket"), times: forever, want: "create the bucket ships first"},
 	} {

@@ -75,7 +75,7 @@ func ask[Q, A any](ctx context.Context, limit time.Duration, call func(context.C
 	defer cancel()
 	answer, err := call(limited, req)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		return nil, connect.NewError(connect.CodeDeadlineExceeded, errors.New("the node does not answer"))
+		return nil, connect.NewError(connect.CodeDeadlineExceeded, errors.New("the node did not respond"))
 	}
 	return answer, err
 }

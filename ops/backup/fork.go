@@ -108,13 +108,13 @@ func (c *Carrier) findInHistory(ctx context.Context, id string, then forkPoint) 
 func (p forkPoint) among(end *End, oldest uint64) (revision uint64, err error) {
 	switch {
 	case p.revision > end.Revision:
-		return 0, fmt.Errorf("%s is at revision %d, and has had no %d yet", p.of, end.Revision, p.revision)
+		return 0, fmt.Errorf("%s is at revision %d, so revision %d does not exist yet", p.of, end.Revision, p.revision)
 	case p.revision > 0 && p.revision < oldest:
-		return 0, noHistoryError{fmt.Errorf("%s has no history from revision %d: it goes back to revision %d", p.of, p.revision, oldest)}
+		return 0, noHistoryError{fmt.Errorf("%s has no history for revision %d: its history starts at revision %d", p.of, p.revision, oldest)}
 	case p.revision > 0:
 		return p.revision, nil
 	case p.at.Sub(end.Time) > clocksApartMax: // such as a local time with a Z: to rewind to now would only delete the history
-		return 0, fmt.Errorf("%s is still to come: it is %s on the cluster", p.at.UTC().Format(time.RFC3339), end.Time.UTC().Format(time.RFC3339))
+		return 0, fmt.Errorf("%s is in the future: the cluster's time is %s", p.at.UTC().Format(time.RFC3339), end.Time.UTC().Format(time.RFC3339))
 	case p.at.IsZero() || !p.at.Before(end.Time):
 		return end.Revision, nil
 	}
@@ -132,7 +132,7 @@ func (p forkPoint) among(end *End, oldest uint64) (revision uint64, err error) {
 			return begins, nil
 		}
 	}
-	return 0, noHistoryError{fmt.Errorf("%s has no history from %s: it goes back to %s",
+	return 0, noHistoryError{fmt.Errorf("%s has no history for %s: its history starts at %s",
 		p.of, p.at.UTC().Format(time.RFC3339), first.Add(time.Second-1).UTC().Format(time.RFC3339))} // a moment that it has
 }
 

@@ -34,10 +34,10 @@ func TestForksOfWhatIsLost(t *testing.T) {
 		at       int64
 		want     string
 	}{
-		{revision: 39, want: "acme/live has no history from revision 39: it goes back to revision 40"},
-		{revision: 91, want: "acme/live is at revision 90, and has had no 91 yet"},
-		{at: 9011, want: "1970-01-01T02:30:11Z is still to come: it is 1970-01-01T02:30:00Z on the cluster"},
-		{at: 4999, want: "acme/live has no history from 1970-01-01T01:23:19Z: it goes back to 1970-01-01T01:23:21Z"},
+		{revision: 39, want: "acme/live has no history for revision 39: its history starts at revision 40"},
+		{revision: 91, want: "acme/live is at revision 90, so revision 91 does not exist yet"},
+		{at: 9011, want: "1970-01-01T02:30:11Z is in the future: the cluster's time is 1970-01-01T02:30:00Z"},
+		{at: 4999, want: "acme/live has no history for 1970-01-01T01:23:19Z: its history starts at 1970-01-01T01:23:21Z"},
 	} {
 		f := &outlined{}
 		at := time.Time{}

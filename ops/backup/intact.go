@@ -28,7 +28,7 @@ func (p partOf) fits(bytes int64) error {
 	if bytes == int64(p.Bytes) {
 		return nil
 	}
-	return &DamagedError{File: p.path(), Why: fmt.Sprintf("has %d bytes, and should have %d", bytes, p.Bytes)}
+	return &DamagedError{File: p.path(), Why: fmt.Sprintf("has %d bytes, expected %d", bytes, p.Bytes)}
 }
 
 // readBackMax is how many bytes of a backup are read to see whether they are as they were.
@@ -39,7 +39,7 @@ func intact(ctx context.Context, place Place, b *Found) (err error) {
 	if dir, ok := place.(Dir); ok {
 		// F2: its writer may have been killed before it synced the manifest's name. If the folder is gone, the checks below say so.
 		if err := fsync.Dir(filepath.Join(string(dir), b.Folder)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("make a backup durable: %w", advised(err))
+			return fmt.Errorf("sync the backup: %w", advised(err))
 		}
 	}
 	chain := b.chain
@@ -139,7 +139,7 @@ func (b *bucket) check(ctx context.Context, files []partOf) error {
 
 // allOf says what happens instead of an incremental backup.
 func allOf(tenant, namespace string) string {
-	return "all of " + tenant + "/" + namespace + " is backed up"
+	return "taking a full backup of " + tenant + "/" + namespace
 }
 
 // usable returns a backup if it can be restored, and nil if not, which it tells. Its error is that of the place.

@@ -74,7 +74,7 @@ func TestNothingGoesOnWithDamagedBackups(t *testing.T) {
 					third := next()
 					require.Empty(t, third.Base)
 					require.NoError(t, c.Verify(ctx, third))
-					require.ErrorContains(t, told, "all of acme/live is backed up, because the last backup cannot be restored: "+first.Folder+"/history-000001.zst")
+					require.ErrorContains(t, told, "taking a full backup of acme/live, because the last backup cannot be restored: "+first.Folder+"/history-000001.zst")
 				}
 			}
 		})

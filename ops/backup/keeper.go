@@ -47,7 +47,7 @@ type Keeper struct {
 // NewKeeper makes a keeper, and tells of it in metrics.
 func NewKeeper(carrier *Carrier, policy Policy, turn func() bool, now func() time.Time, metrics prometheus.Registerer, log *slog.Logger) *Keeper {
 	k := &Keeper{carrier: carrier, policy: policy, turn: turn, now: now, log: log, failures: prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "flotilla_backup_failures_total", Help: "Backups of the whole cluster that this node has tried in vain, or that lack something.",
+		Name: "flotilla_backup_failures_total", Help: "Cluster backups by this node that failed or were incomplete.",
 	})}
 	metrics.MustRegister(k.failures, k)
 	return k
@@ -55,7 +55,7 @@ func NewKeeper(carrier *Carrier, policy Policy, turn func() bool, now func() tim
 
 //nolint:gochecknoglobals // a constant in all but its type
 var ageDesc = prometheus.NewDesc("flotilla_backup_age_seconds",
-	"How old the newest backup of the whole cluster is, +Inf while there is none. Only the node that makes them tells.", nil, nil)
+	"Age of the newest cluster backup, or +Inf if there is none. Reported only by the node that takes backups.", nil, nil)
 
 // Describe implements prometheus.Collector.
 func (*Keeper) Describe(descs chan<- *prometheus.Desc) { descs <- ageDesc }
@@ -95,7 +95,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 			k.failures.Inc()
 			again = time.Now().Add(min(keeperLook<<min(failed, 20), keeperAgain))
 			failed++
-			k.log.Warn("the cluster is not backed up", "err", err, "again", again)
+			k.log.Warn("cluster backup failed", "err", err, "again", again)
 			continue
 		}
 		failed = 0
@@ -132,13 +132,13 @@ func (k *Keeper) look(ctx context.Context) error {
 		return err
 	}
 	k.last.Store(made.Time.UnixMilli())
-	k.log.Info("the cluster is backed up", "folder", made.Folder, "took", k.now().Sub(began))
+	k.log.Info("cluster backup completed", "folder", made.Folder, "took", k.now().Sub(began))
 	if len(made.Missing) > 0 {
 		k.failures.Inc()
-		k.log.Warn("the backup of the cluster lacks what could not be backed up", "folder", made.Folder, "missing", made.Missing)
+		k.log.Warn("cluster backup is incomplete", "folder", made.Folder, "missing", made.Missing)
 	}
 	if err := k.prune(ctx, made.Cluster()); err != nil && ctx.Err() == nil {
-		k.log.Warn("pruning old backups has failed, and is tried again after the next one", "err", err)
+		k.log.Warn("pruning old backups failed, and will be retried after the next backup", "err", err)
 	}
 	return nil
 }

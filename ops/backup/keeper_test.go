@@ -160,8 +160,8 @@ func TestKeeperPassesOverWhatItCannotRead(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, folders, 4)
 		require.Equal(t, 2, passed)
-		require.Contains(t, log.String(), "pruning old backups has failed")
-		require.NotContains(t, log.String(), "is not backed up")
+		require.Contains(t, log.String(), "pruning old backups failed")
+		require.NotContains(t, log.String(), "cluster backup failed")
 	})
 }
 

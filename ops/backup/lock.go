@@ -30,9 +30,9 @@ func CheckLock(a Address, lockFor time.Duration) error {
 	case lockFor < 0 || lockFor > lockForMax:
 		return errors.New("backups can be locked for up to ten years")
 	case !a.InBucket():
-		return fmt.Errorf("%s is a directory, whose files cannot be locked: name a bucket of S3 that has object lock", a)
+		return fmt.Errorf("%s is a directory, which cannot be locked: use an S3 bucket with Object Lock", a)
 	case a.bucket.Scheme != buckets.SchemeS3:
-		return fmt.Errorf("backups are not locked in %s://: name a bucket of S3 that has object lock", a.bucket.Scheme)
+		return fmt.Errorf("backups in %s:// cannot be locked: use an S3 bucket with Object Lock", a.bucket.Scheme)
 	}
 	return nil
 }
@@ -54,7 +54,7 @@ func OpenLockedPlace(ctx context.Context, a Address, lockFor time.Duration) (Pla
 func lockBucket(ctx context.Context, b *bucket, lockFor time.Duration, now func() time.Time) (Place, error) {
 	locks, can := b.objects.(buckets.Locks)
 	if can {
-		err := b.try(ctx, "ask for object lock of", "", func(ctx context.Context, _ func(int)) (err error) {
+		err := b.try(ctx, "read the Object Lock configuration of", "", func(ctx context.Context, _ func(int)) (err error) {
 			can, err = locks.CanLock(ctx)
 			return err
 		})
@@ -63,7 +63,7 @@ func lockBucket(ctx context.Context, b *bucket, lockFor time.Duration, now func(
 		}
 	}
 	if !can {
-		return nil, fmt.Errorf("the bucket %s has no object lock: turn that on, or name another one", b.address.bucket.Host)
+		return nil, fmt.Errorf("bucket %s does not have Object Lock: enable it, or use another bucket", b.address.bucket.Host)
 	}
 	return &lockedBucket{bucket: b, locks: locks, lockFor: lockFor, now: now}, nil
 }
@@ -113,7 +113,7 @@ func (b *lockedBucket) Write(ctx context.Context, name string, data []byte) erro
 	}
 	lock, err := b.lockOf(ctx, b.object(name))
 	if err == nil && !holds(lock, until) {
-		err = fmt.Errorf("%s does not show the lock that it was written with: the store has to have object lock, and the credentials s3:GetObjectRetention",
+		err = fmt.Errorf("cannot confirm the lock on %s: the store must support Object Lock, and the credentials must allow s3:GetObjectRetention",
 			b.address.Folder(name))
 	}
 	b.proven.Store(err == nil)

@@ -148,8 +148,8 @@ func TestIntegrationPlacesThatCannotLockAreRefused(t *testing.T) {
 	})
 	for address, want := range map[string]string{
 		t.TempDir():                      "is a directory",
-		"gs://ships?endpoint=" + without: "not locked in gs://",
-		"s3://ships?endpoint=" + without: "the bucket ships has no object lock",
+		"gs://ships?endpoint=" + without: "gs:// cannot be locked",
+		"s3://ships?endpoint=" + without: "bucket ships does not have Object Lock",
 	} {
 		at, err := ParseAddress(address)
 		require.NoError(t, err)
@@ -158,7 +158,7 @@ func TestIntegrationPlacesThatCannotLockAreRefused(t *testing.T) {
 	}
 	place, err := lockBucket(t.Context(), openStore(t, (&vault{deaf: true}).answer), time.Hour, time.Now)
 	require.NoError(t, err)
-	require.ErrorContains(t, place.Write(t.Context(), "folder/part", []byte("rows")), "does not show the lock")
+	require.ErrorContains(t, place.Write(t.Context(), "folder/part", []byte("rows")), "cannot confirm the lock")
 }
 
 // TestIntegrationBucketAsItWas has a backup that was deleted and overwritten since.
@@ -188,7 +188,7 @@ func TestIntegrationBucketAsItWas(t *testing.T) {
 	require.Len(t, list, 1)
 	require.NoError(t, list[0].Err)
 	require.NoError(t, (&Carrier{Place: before}).Verify(t.Context(), &list[0]))
-	require.ErrorContains(t, before.Remove(t.Context(), folder), "only read")
+	require.ErrorContains(t, before.Remove(t.Context(), folder), "read-only")
 	_, err = Open(t.Context(), openBucket(t, address+"&as_of=2030-01-01T13:30:00Z"), folder)
 	require.ErrorIs(t, err, ErrUnfinished)
 }

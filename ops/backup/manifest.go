@@ -117,7 +117,7 @@ func (m *Manifest) encode() ([]byte, error) {
 		text, err = json.Marshal(sealed{SHA256: sumOf(text), Manifest: text})
 	}
 	if err != nil {
-		return nil, fmt.Errorf("encode the manifest of a backup: %w", err)
+		return nil, fmt.Errorf("encode the backup manifest: %w", err)
 	}
 	return append(text, '\n'), nil
 }
@@ -135,17 +135,17 @@ func (e *DamagedError) Error() string {
 }
 
 // ErrUnfinished says that a folder has no manifest.
-var ErrUnfinished = errors.New("it has no " + manifestName + ", so it is no backup, or one that was cut short: delete it and make another one")
+var ErrUnfinished = errors.New("it has no " + manifestName + ", so it is incomplete or not a backup: delete it and take a new backup")
 
 // decode reads a manifest. The file is named in errors.
 func decode(file string, data []byte) (*Manifest, error) {
 	damaged := func(why string) error { return &DamagedError{File: file, Why: why} }
 	var s sealed
 	if json.Unmarshal(data, &s) != nil || len(s.Manifest) == 0 {
-		return nil, damaged("is damaged, or no manifest of a backup")
+		return nil, damaged("is damaged or not a backup manifest")
 	}
 	if sumOf(s.Manifest) != s.SHA256 {
-		return nil, damaged("is damaged: its checksum is wrong")
+		return nil, damaged("is damaged: checksum mismatch")
 	}
 	var format struct {
 		Format int             `json:"format"`
@@ -156,19 +156,19 @@ func decode(file string, data []byte) (*Manifest, error) {
 		known = packedFormat
 	}
 	if format.Format > known {
-		return nil, fmt.Errorf("%s is of format %d, and this version reads up to %d: use a newer flotilla", file, format.Format, known)
+		return nil, fmt.Errorf("%s has format %d, but this version supports only up to %d: use a newer flotilla", file, format.Format, known)
 	}
 	var m Manifest
 	if err := json.Unmarshal(s.Manifest, &m); err != nil || m.Format != known {
-		return nil, damaged("is no manifest of a backup")
+		return nil, damaged("is not a backup manifest")
 	}
 	for _, p := range m.files() {
 		if p.RowsBytes < 0 || p.RowsBytes > rowsBytesMax || strings.ContainsAny(p.Name, `/\`) {
-			return nil, damaged("names a part that no backup has")
+			return nil, damaged("lists an invalid part")
 		}
 	}
 	if strings.ContainsAny(m.Base+strings.Join(m.Members, ""), `/\`) {
-		return nil, damaged("names a folder that no backup has")
+		return nil, damaged("lists an invalid folder")
 	}
 	return &m, nil
 }

@@ -82,9 +82,9 @@ func (m *Move) look(ctx context.Context) (here *adminv1.SendNamespaceResponse, t
 	}
 	switch other := here.GetOtherClusterId(); {
 	case here.GetClusterId() == there.GetClusterId():
-		err = errors.New("both addresses lead to the same cluster: `flotilla placement move-namespace` moves a namespace to another shard")
+		err = errors.New("both addresses belong to the same cluster: to move a namespace to another shard, use `flotilla placement move-namespace`")
 	case other != "" && other != there.GetClusterId():
-		err = fmt.Errorf("%s/%s is served by the cluster %s, which is neither of these two", m.Tenant, m.Namespace, other)
+		err = fmt.Errorf("%s/%s is served by cluster %s, which is neither the source nor the destination", m.Tenant, m.Namespace, other)
 	}
 	return here, there, err
 }
@@ -97,7 +97,7 @@ func (m *Move) Prepare(ctx context.Context) error {
 		return err
 	}
 	if here.GetOtherClusterId() != "" {
-		return fmt.Errorf("%s/%s has been handed over already, so there is nothing to prepare: without --prepare, this command finishes the move", m.Tenant, m.Namespace)
+		return fmt.Errorf("%s/%s has already been handed over: run this command without --prepare to finish the move", m.Tenant, m.Namespace)
 	}
 	_, err = m.prepare(ctx, here)
 	return err
@@ -161,7 +161,7 @@ func (m *Move) checkKeys(ctx context.Context, from string) error {
 	}
 	for _, key := range old.GetApiKeys() {
 		if !slices.ContainsFunc(there.GetApiKeys(), func(k *flotillav1.APIKey) bool { return k.GetId() == key.GetId() }) {
-			return fmt.Errorf("the other cluster has a tenant %s already, without the API key %s: if it is the same customer, and the callers have keys there, add --without-keys",
+			return fmt.Errorf("tenant %s already exists in the other cluster, without the API key %s: if it is the same customer and its clients have keys there, add --without-keys",
 				m.Tenant, key.GetId())
 		}
 	}
@@ -174,7 +174,7 @@ func (m *Move) checkExpected(ctx context.Context, from string) error {
 	if err != nil && !isGone(err) || there.GetOtherClusterId() == from {
 		return err
 	}
-	return fmt.Errorf("the other cluster has a tenant %s already, and this one has no API key to compare: if it is the same customer, add --without-keys", m.Tenant)
+	return fmt.Errorf("tenant %s already exists in the other cluster, and has no API key here to compare: if it is the same customer, add --without-keys", m.Tenant)
 }
 
 // Run moves the namespace, or finishes a move that has stopped.
@@ -279,7 +279,7 @@ func (m *Move) giveUp(ctx context.Context, move string, failed error) error {
 	if _, err := m.send(ctx, adminv1.SendStep_SEND_STEP_UNDO, &adminv1.SendNamespaceRequest{Move: move}); err != nil {
 		return fmt.Errorf("the namespace may be unavailable until you run this command again, or with --undo: %w", failed)
 	}
-	return fmt.Errorf("the move has failed, and can be run again: %w", failed)
+	return fmt.Errorf("the move failed, and is safe to retry: %w", failed)
 }
 
 // Undo has the old cluster serve a namespace again whose move has not finished. It refuses if the new one may have served it. With
@@ -295,7 +295,7 @@ func (m *Move) Undo(ctx context.Context, force bool) error {
 		return err
 	}
 	if here.GetOtherClusterId() != "" && here.GetTicket() == "" {
-		return fmt.Errorf("%s/%s is served by the cluster %s, and no move is under way: move it from there", m.Tenant, m.Namespace, here.GetOtherClusterId())
+		return fmt.Errorf("%s/%s is served by cluster %s, and no move is in progress: start a move from that cluster", m.Tenant, m.Namespace, here.GetOtherClusterId())
 	}
 	_, err = m.send(ctx, adminv1.SendStep_SEND_STEP_UNDO, &adminv1.SendNamespaceRequest{Ticket: here.GetTicket()})
 	return err

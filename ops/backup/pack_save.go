@@ -101,7 +101,7 @@ func (s *saving) packedBase(ctx context.Context) (*Found, error) {
 	if err != nil || base == nil || base.Packed == nil || len(base.Packed.Mark) == 0 || !s.carrier.Keys.sameAs(base.Manifest) {
 		return nil, err
 	}
-	if base, err = s.carrier.usable(ctx, base, "making a full backup"); err != nil || base == nil {
+	if base, err = s.carrier.usable(ctx, base, "taking a full backup"); err != nil || base == nil {
 		return nil, err
 	}
 	chain, err := Chain(ctx, s.carrier.Place, base)
@@ -200,7 +200,7 @@ func (p *packing) add(ctx context.Context, pack *series, records []*adminv1.Pack
 		size := proto.Size(r)
 		rows, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(protowire.AppendVarint(pack.rows, uint64(size)), r)
 		if err != nil {
-			return fmt.Errorf("encode a record of a backup: %w", err)
+			return fmt.Errorf("encode a backup record: %w", err)
 		}
 		pack.rows, pack.first, pack.last = rows, cmp.Or(pack.first, r.GetName()), r.GetName()
 		if bytes, keys = bytes+size, keys+r.GetKeys(); len(rows) < packBytes {

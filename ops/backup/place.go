@@ -41,7 +41,7 @@ func OpenPlace(ctx context.Context, a Address) (Place, error) {
 	}
 	objects, err := buckets.Open(ctx, &url.URL{Scheme: a.bucket.Scheme, Host: a.bucket.Host, RawQuery: a.bucket.RawQuery})
 	if err != nil {
-		return nil, fmt.Errorf("use %s: %w", a, err)
+		return nil, fmt.Errorf("open %s: %w", a, err)
 	}
 	return &bucket{address: a, objects: objects, patience: patience{tries: 6, pause: time.Second, quiet: time.Minute}}, nil
 }
@@ -60,7 +60,7 @@ func (d Dir) Claim(_ context.Context, folder string) (bool, error) {
 		return false, nil
 	}
 	if err != nil {
-		return false, fmt.Errorf("make a directory for a backup: %w", advised(err))
+		return false, fmt.Errorf("create the backup directory: %w", advised(err))
 	}
 	return true, nil
 }
@@ -70,11 +70,11 @@ func (d Dir) Write(_ context.Context, name string, data []byte) (err error) {
 	path := filepath.Join(string(d), filepath.FromSlash(name))
 	if info, err := os.Stat(filepath.Dir(path)); err != nil || !info.IsDir() { // Claim has synced an existing folder
 		if err := fsync.MkdirAll(filepath.Dir(path)); err != nil {
-			return fmt.Errorf("make a directory for a backup: %w", advised(err))
+			return fmt.Errorf("create the backup directory: %w", advised(err))
 		}
 	}
 	if err := fsync.WriteFile(path, data); err != nil { // F2
-		return fmt.Errorf("write a file of a backup: %w", advised(err))
+		return fmt.Errorf("write a backup file: %w", advised(err))
 	}
 	return nil
 }
@@ -83,9 +83,9 @@ func (d Dir) Write(_ context.Context, name string, data []byte) (err error) {
 func advised(err error) error {
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		return fmt.Errorf("%w: make room there, or name another place", err)
+		return fmt.Errorf("%w: free up space, or use another location", err)
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		return fmt.Errorf("%w: let this user in there, or name another place", err)
+		return fmt.Errorf("%w: give this user access, or use another location", err)
 	default:
 		return err
 	}
@@ -134,7 +134,7 @@ func (d Dir) Folders(context.Context) (list []string, err error) {
 		}
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("there is no directory %s: %w", string(d), err)
+		return nil, fmt.Errorf("directory %s does not exist: %w", string(d), err)
 	}
 	return list, advised(err)
 }

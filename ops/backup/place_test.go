@@ -24,7 +24,7 @@ func TestFullDisk(t *testing.T) {
 	require.NoError(t, os.Symlink("/dev/full", filepath.Join(dir, "f", "part.tmp")))
 	err := Dir(dir).Write(t.Context(), "f/part", []byte("rows"))
 	require.ErrorIs(t, err, syscall.ENOSPC)
-	require.ErrorContains(t, err, "make room there")
+	require.ErrorContains(t, err, "free up space")
 	entries, err := os.ReadDir(filepath.Join(dir, "f"))
 	require.NoError(t, err)
 	require.Empty(t, entries)
@@ -46,7 +46,7 @@ func TestDirWithoutPermission(t *testing.T) {
 	_, err := dir.Folders(t.Context())
 	for _, err := range []error{err, dir.Write(t.Context(), "f/other", nil), dir.Write(t.Context(), "g/part", nil), dir.Remove(t.Context(), "f")} {
 		require.ErrorIs(t, err, fs.ErrPermission)
-		require.ErrorContains(t, err, "let this user in there")
+		require.ErrorContains(t, err, "give this user access")
 	}
 }
 

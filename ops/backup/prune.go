@@ -22,7 +22,7 @@ type Rules struct {
 }
 
 // ErrNoRules says that there is no rule that keeps anything.
-var ErrNoRules = errors.New("no rule says what to keep")
+var ErrNoRules = errors.New("no retention rule is set")
 
 // cutShortAfter is how long after its last file a folder without a manifest is taken for one that nobody writes to.
 const cutShortAfter = 24 * time.Hour
@@ -88,7 +88,7 @@ func PlanPrune(ctx context.Context, place Place, rules Rules, now time.Time) ([]
 		case damaged:
 			fate.Keep = []string{"damaged"} // there may be another copy of the file
 		case b.Err != nil:
-			return nil, fmt.Errorf("nothing is deleted, since it may be needed: %w", b.Err)
+			return nil, fmt.Errorf("nothing was deleted, because an unreadable backup may depend on the others: %w", b.Err)
 		case nameOf(b.Folder) != folderName(b.Tenant, b.Namespace):
 			fate.Keep = []string{"renamed"}
 		case rules.Cluster != "" && b.Cluster() != rules.Cluster:
@@ -204,7 +204,7 @@ func Prune(ctx context.Context, place Place, plan []Fate, progress func(done, al
 	})
 	for i, b := range gone {
 		if err := place.Remove(ctx, b.Folder); err != nil {
-			return fmt.Errorf("%d of %d backups are deleted: %w", i, len(gone), err)
+			return fmt.Errorf("deleted only %d of %d backups: %w", i, len(gone), err)
 		}
 		progress(uint64(i+1), uint64(len(gone)), "backups deleted")
 	}

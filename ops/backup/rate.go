@@ -23,7 +23,7 @@ var rateForm = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?) *(?:([kmgt])(i)?)?b?(?
 func (r *Rate) Set(text string) error {
 	found := rateForm.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))
 	if found == nil {
-		return fmt.Errorf("%q is no rate: write bytes a second, such as 20MB/s or 20MiB/s", text)
+		return fmt.Errorf("invalid rate %q: expected bytes per second, such as 20MB/s or 20MiB/s", text)
 	}
 	number, err := strconv.ParseFloat(found[1], 64)
 	if err != nil {
@@ -37,7 +37,7 @@ func (r *Rate) Set(text string) error {
 		number *= unit
 	}
 	if Rate(number) < rateMin {
-		return fmt.Errorf("%q is too slow for the cluster to wait: it takes at least %s", text, rateMin)
+		return fmt.Errorf("rate %q is too slow and would time out: use at least %s", text, rateMin)
 	}
 	*r = Rate(number)
 	return nil

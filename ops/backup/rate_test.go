@@ -21,7 +21,7 @@ func TestRates(t *testing.T) {
 		require.InEpsilon(t, float64(want), float64(r), 1e-9, text)
 	}
 	for text, want := range map[string]string{
-		"": "no rate", "fast": "no rate", "-1MB": "no rate", "20Mbit/s": "write bytes a second", "20MB/h": "no rate", "20": "at least 0.1MB/s", "0": "too slow",
+		"": "invalid rate", "fast": "invalid rate", "-1MB": "invalid rate", "20Mbit/s": "expected bytes per second", "20MB/h": "invalid rate", "20": "at least 0.1MB/s", "0": "too slow",
 	} {
 		var r Rate
 		require.ErrorContains(t, r.Set(text), want, text)

@@ -104,9 +104,9 @@ func (p partOf) read(ctx context.Context, place Place) ([]byte, error) {
 	case err != nil:
 		return nil, err
 	case len(data) < p.Bytes:
-		return nil, &DamagedError{File: name, Why: fmt.Sprintf("is cut off: it has %d of %d bytes", len(data), p.Bytes)}
+		return nil, &DamagedError{File: name, Why: fmt.Sprintf("is truncated: it has %d of %d bytes", len(data), p.Bytes)}
 	case sumOf(data) != p.SHA256:
-		return nil, &DamagedError{File: name, Why: "is damaged, or of another backup: its checksum is wrong"}
+		return nil, &DamagedError{File: name, Why: "is damaged or from another backup: checksum mismatch"}
 	}
 	return data, nil
 }
@@ -116,14 +116,14 @@ func (p partOf) decode(file []byte, keys Keys, decoder *zstd.Decoder) ([]byte, e
 	name := p.path()
 	data, err := keys.Unseal(file)
 	if errors.Is(err, ErrNoKey) {
-		return nil, fmt.Errorf("%s: %w: take the one of %s", name, err, strings.Join(p.of.EncryptedTo, " or "))
+		return nil, fmt.Errorf("%s: %w: use the private key for %s", name, err, strings.Join(p.of.EncryptedTo, " or "))
 	}
 	if err != nil {
 		return nil, &DamagedError{File: name, Why: "cannot be decrypted"}
 	}
 	rows, err := decoder.DecodeAll(data, nil)
 	if err != nil || len(rows) != p.RowsBytes || cut(rows, len(rows)) != len(rows) {
-		return nil, &DamagedError{File: name, Why: "has no rows of a backup"}
+		return nil, &DamagedError{File: name, Why: "does not contain valid backup rows"}
 	}
 	return rows, nil
 }

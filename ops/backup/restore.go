@@ -113,7 +113,7 @@ func (r *restore) align(ctx context.Context, source *restore, revision, keys uin
 			return nil
 		}
 		done += aligned.GetKeys()
-		r.progress(done, max(keys, done), "keys as they were")
+		r.progress(done, max(keys, done), "keys reverted")
 	}
 }
 
@@ -148,7 +148,7 @@ type Point struct {
 }
 
 // ErrNoBackup says that no backup has a moment.
-var ErrNoBackup = errors.New("no backup has this moment")
+var ErrNoBackup = errors.New("no backup covers this time")
 
 // PointAt finds a moment among the backups of a namespace. If it is that of a backup, After is nil.
 func PointAt(list []Found, at time.Time) (Point, error) {
@@ -172,9 +172,9 @@ func PointAt(list []Found, at time.Time) (Point, error) {
 	}
 	switch {
 	case oldest == nil:
-		return p, fmt.Errorf("%w: there is none of this namespace", ErrNoBackup)
+		return p, fmt.Errorf("%w: the namespace has no backups", ErrNoBackup)
 	case p.Before == nil:
-		return p, fmt.Errorf("%w: the oldest one, %s, is of %s", ErrNoBackup, oldest.Folder, oldest.Time.Format(time.RFC3339))
+		return p, fmt.Errorf("%w: the oldest backup, %s, was taken at %s", ErrNoBackup, oldest.Folder, oldest.Time.Format(time.RFC3339))
 	}
 	p.Revision, p.Time = p.Before.Revision, p.Before.Time
 	if p.Time.Equal(at) {
@@ -182,10 +182,10 @@ func PointAt(list []Found, at time.Time) (Point, error) {
 		return p, nil
 	}
 	if p.After == nil {
-		return p, fmt.Errorf("%w: the newest one, %s, is of %s; restore that, or make another one", ErrNoBackup, p.Before.Folder, p.Time.Format(time.RFC3339))
+		return p, fmt.Errorf("%w: the newest backup, %s, was taken at %s; restore it, or take a new backup", ErrNoBackup, p.Before.Folder, p.Time.Format(time.RFC3339))
 	}
 	if p.After.Source != p.Before.Source {
-		return p, fmt.Errorf("%w: the namespace was deleted and made again between %s and %s; restore one of them",
+		return p, fmt.Errorf("%w: the namespace was deleted and recreated between %s and %s; restore one of them",
 			ErrNoBackup, p.Before.Folder, p.After.Folder)
 	}
 	for _, m := range p.After.Moments {
@@ -282,7 +282,7 @@ func (c *Carrier) stagePoint(ctx context.Context, p Point, tenant, namespace str
 	}
 	err = r.align(ctx, later, p.Revision, p.Before.Keys)
 	if connect.CodeOf(err) == connect.CodeOutOfRange {
-		return nil, noHistoryError{fmt.Errorf("%s has no history from this moment: restore %s, or that one (%w)", p.After.Folder, p.Before.Folder, err)}
+		return nil, noHistoryError{fmt.Errorf("%s has no history for this time: restore either that backup or %s (%w)", p.After.Folder, p.Before.Folder, err)}
 	}
 	return r, err
 }
@@ -319,10 +319,10 @@ func Chain(ctx context.Context, place Place, b *Found) ([]*Found, error) {
 	for b.Base != "" {
 		base, err := Open(ctx, place, b.Base)
 		if err != nil {
-			return nil, fmt.Errorf("%s goes on with %s: %w", b.Folder, b.Base, err)
+			return nil, fmt.Errorf("%s depends on %s: %w", b.Folder, b.Base, err)
 		}
 		if base.Revision != b.Since || base.Source != b.Source || len(chain) == chainMax {
-			return nil, &DamagedError{File: b.Base + "/" + manifestName, Why: "is not the one that " + b.Folder + " goes on with"}
+			return nil, &DamagedError{File: b.Base + "/" + manifestName, Why: "is not the backup that " + b.Folder + " depends on"}
 		}
 		b = &Found{Folder: b.Base, Manifest: base}
 		chain = append(chain, b)

@@ -45,7 +45,7 @@ func TestChainsAreWhole(t *testing.T) {
 	require.NoError(t, dir.Remove(t.Context(), first.Folder))
 	_, err = backup.Chain(t.Context(), dir, third)
 	require.ErrorIs(t, err, backup.ErrUnfinished)
-	require.ErrorContains(t, err, second.Folder+" goes on with "+first.Folder)
+	require.ErrorContains(t, err, second.Folder+" depends on "+first.Folder)
 	list, err := backup.List(t.Context(), dir)
 	require.NoError(t, err)
 	require.Nil(t, backup.Latest(t.Context(), dir, list, "acme", "live"), "its first one is missing")
@@ -73,14 +73,14 @@ func TestPointsBetweenBackups(t *testing.T) {
 		between  bool
 		wrong    string
 	}{
-		{at: 99, wrong: "the oldest one"},
+		{at: 99, wrong: "the oldest backup"},
 		{at: 100, revision: 5},
 		{at: 120, revision: 5}, // nothing was written since
 		{at: 150, revision: 7, between: true},
 		{at: 199, revision: 9, between: true},
 		{at: 200, revision: 9},
-		{at: 250, wrong: "was deleted and made again"},
-		{at: 301, wrong: "the newest one"},
+		{at: 250, wrong: "was deleted and recreated"},
+		{at: 301, wrong: "the newest backup"},
 	} {
 		point, err := backup.PointAt(list, time.Unix(tt.at, 0))
 		if tt.wrong != "" {

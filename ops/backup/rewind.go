@@ -155,9 +155,9 @@ func (c *Carrier) stageRewind(ctx context.Context, w Rewind, last *adminv1.Rewin
 	}
 	switch made := p.Before.Time.Format(time.RFC3339); {
 	case !w.OrEarlier:
-		return nil, fmt.Errorf("%w, and no backup has that moment: --or-earlier takes the last one before it, of %s", err, made)
+		return nil, fmt.Errorf("%w, and no backup covers that time: add --or-earlier to use the last backup before it, taken at %s", err, made)
 	case !w.Again && isCloser(last, p.Before, w.At):
-		return nil, fmt.Errorf("%w, because it was rewound at %s. The backup of %s is no closer to the moment than that rewind: add --again to use it anyway",
+		return nil, fmt.Errorf("%w, because it was rewound at %s. The backup taken at %s is no closer to the requested time than that rewind: add --again to use it anyway",
 			err, last.GetTime().AsTime().Format(time.RFC3339), made)
 	}
 	return stage(Point{Before: p.Before, Revision: p.Before.Revision, Time: p.Before.Time}, true)
@@ -215,7 +215,7 @@ func (c *Carrier) usableBackups(ctx context.Context, w Rewind) ([]Found, error) 
 		return b.Cluster() != cluster || b.Time.Before(owner.GetTenant().GetCreateTime().AsTime())
 	})
 	if len(own) == 0 {
-		return nil, fmt.Errorf("all backups of %s/%s are of another cluster, or older than the tenant: name the folder of the one to take", w.Tenant, w.Namespace)
+		return nil, fmt.Errorf("all backups of %s/%s are from another cluster or older than the tenant: to use one, name its folder", w.Tenant, w.Namespace)
 	}
 	return own, nil
 }

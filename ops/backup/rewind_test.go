@@ -35,7 +35,7 @@ func TestRewindTakesOnlyOwnBackups(t *testing.T) {
 	c := &backup.Carrier{Cluster: &tellingCluster{fakeCluster{id: "here", created: time.Unix(150, 0)}}, Place: dir}
 	for want, w := range map[string]backup.Rewind{
 		"takes its own":             {Backups: []backup.Found{earlier, own, foreign}},
-		"name the folder":           {Backups: []backup.Found{earlier, foreign}},
+		"name its folder":           {Backups: []backup.Found{earlier, foreign}},
 		"takes the other cluster's": {Backups: []backup.Found{foreign}, Named: true},
 	} {
 		_, err := c.Rewind(t.Context(), w)

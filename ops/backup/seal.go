@@ -26,7 +26,7 @@ type Keys struct {
 const sealedHeader = "age-encryption.org/"
 
 // ErrNoKey says that no private key is there for a file that is encrypted.
-var ErrNoKey = errors.New("it is encrypted, and none of the private keys of --identity is for it")
+var ErrNoKey = errors.New("the file is encrypted, and no private key in --identity matches")
 
 // Seal encrypts a file, unless there are no public keys.
 func (k Keys) Seal(data []byte) ([]byte, error) {
@@ -40,7 +40,7 @@ func (k Keys) Seal(data []byte) ([]byte, error) {
 		err = errors.Join(err, w.Close())
 	}
 	if err != nil {
-		return nil, fmt.Errorf("encrypt a file of a backup: %w", err)
+		return nil, fmt.Errorf("encrypt a backup file: %w", err)
 	}
 	return file.Bytes(), nil
 }
@@ -58,7 +58,7 @@ func (k Keys) Unseal(file []byte) ([]byte, error) {
 		return nil, ErrNoKey
 	}
 	if err != nil {
-		return nil, fmt.Errorf("decrypt a file of a backup: %w", err)
+		return nil, fmt.Errorf("decrypt a backup file: %w", err)
 	}
 	return io.ReadAll(r)
 }
@@ -93,7 +93,7 @@ func ReadRecipients(texts []string) (keys []age.Recipient, err error) {
 		file, name := []byte(text), "the public key"
 		if key := strings.TrimSpace(text); !strings.HasPrefix(key, publicKey) && !strings.HasPrefix(key, privateKey) {
 			if file, err = os.ReadFile(text); err != nil {
-				return nil, fmt.Errorf("%w: give a public key, which begins with %s, or a file that has some", err, publicKey)
+				return nil, fmt.Errorf("%w: expected a public key that starts with %s, or a file of public keys", err, publicKey)
 			}
 			name = text
 		}
@@ -112,12 +112,12 @@ func ReadRecipients(texts []string) (keys []age.Recipient, err error) {
 func parseRecipients(file []byte) ([]age.Recipient, error) {
 	text := keyText(file)
 	if identities, err := age.ParseIdentities(strings.NewReader(text)); err == nil {
-		return nil, fmt.Errorf("a private key is only for restoring: keep it elsewhere, and give the public one, %s",
+		return nil, fmt.Errorf("a private key is only for restoring: store it elsewhere and use its public key, %s",
 			publicOf(identities[0]))
 	}
 	keys, err := age.ParseRecipients(strings.NewReader(text))
 	if err != nil {
-		return nil, fmt.Errorf("%w: a public key begins with %s, and age-keygen makes one", err, publicKey)
+		return nil, fmt.Errorf("%w: a public key starts with %s; create one with age-keygen", err, publicKey)
 	}
 	return keys, nil
 }
@@ -129,7 +129,7 @@ func publicOf(identity age.Identity) string {
 	case *age.HybridIdentity:
 		return key.Recipient().String()
 	default:
-		return "which begins with " + publicKey
+		return "which starts with " + publicKey
 	}
 }
 
@@ -137,7 +137,7 @@ func publicOf(identity age.Identity) string {
 func ReadIdentities(paths []string) (keys []age.Identity, err error) {
 	for _, path := range paths {
 		if strings.HasPrefix(path, privateKey) {
-			return nil, errors.New("a private key on the command line can be seen by others: write it to a file, and name that")
+			return nil, errors.New("a private key on the command line is visible to other users: save it to a file and pass the path")
 		}
 		file, err := os.ReadFile(path)
 		if err != nil {
@@ -159,7 +159,7 @@ func parseIdentities(file []byte) ([]age.Identity, error) {
 	}
 	keys, err := age.ParseIdentities(strings.NewReader(text))
 	if err != nil {
-		return nil, fmt.Errorf("%w: a private key begins with %s, and age-keygen has made it with the public one", err, privateKey)
+		return nil, fmt.Errorf("%w: a private key starts with %s; use the file that age-keygen created", err, privateKey)
 	}
 	return keys, nil
 }

@@ -92,17 +92,17 @@ func TestKeyFiles(t *testing.T) {
 		want    string
 		literal bool
 	}{
-		"the private key for backups":   {public: true, text: private, want: "give the public one, " + public},
-		"the private key as a word":     {public: true, literal: true, text: private, want: "give the public one, " + public},
+		"the private key for backups":   {public: true, text: private, want: "use its public key, " + public},
+		"the private key as a word":     {public: true, literal: true, text: private, want: "use its public key, " + public},
 		"half a public key":             {public: true, literal: true, text: public[:20], want: "the public key: "},
 		"no file":                       {public: true, literal: true, text: "nowhere", want: "no such file"},
-		"an empty file":                 {public: true, text: "", want: "age-keygen makes one"},
-		"the public key for restores":   {text: public, want: "a private key begins with AGE-SECRET-KEY-"},
+		"an empty file":                 {public: true, text: "", want: "create one with age-keygen"},
+		"the public key for restores":   {text: public, want: "a private key starts with AGE-SECRET-KEY-"},
 		"no file to restore":            {literal: true, text: "nowhere", want: "no such file"},
-		"the private key in the open":   {literal: true, text: private, want: "write it to a file"},
+		"the private key in the open":   {literal: true, text: private, want: "save it to a file"},
 		"a private key that is sealed":  {text: "age-encryption.org/v1\n-> scrypt", want: "decrypt it first"},
 		"a private key with a password": {text: "-----BEGIN AGE ENCRYPTED FILE-----\n", want: "decrypt it first"},
-		"an SSH key":                    {text: "-----BEGIN OPENSSH PRIVATE KEY-----\n", want: "a private key begins with AGE-SECRET-KEY-"},
+		"an SSH key":                    {text: "-----BEGIN OPENSSH PRIVATE KEY-----\n", want: "a private key starts with AGE-SECRET-KEY-"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

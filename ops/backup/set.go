@@ -99,7 +99,7 @@ func (c *Carrier) stateOf(ctx context.Context, set *Found) (state []byte, err er
 		}
 		size, n := binary.Uvarint(rows)
 		if state != nil || size != uint64(len(rows)-n) {
-			return nil, &DamagedError{File: set.Folder + "/" + manifestName, Why: "is no manifest of a set"}
+			return nil, &DamagedError{File: set.Folder + "/" + manifestName, Why: "is not the manifest of a tenant or cluster backup"}
 		}
 		state = rows[n:]
 	}
@@ -134,7 +134,7 @@ func (c *Carrier) newest(ctx context.Context, folders []string, cluster string) 
 		case err == nil && m.Cluster() == cluster:
 			return &Found{Folder: folder, Manifest: m}, nil
 		case err != nil && !errors.Is(err, ErrUnfinished) && c.Trouble != nil:
-			c.Trouble(fmt.Errorf("a backup is passed over: %w", err))
+			c.Trouble(fmt.Errorf("skipping an unreadable backup: %w", err))
 		}
 	}
 	return nil, nil
@@ -242,7 +242,7 @@ func WithMembers(ctx context.Context, place Place, list []Found) []Found {
 }
 
 func isMissing(member string, set *Found) error {
-	return &DamagedError{File: member, Why: "is missing, which " + set.Folder + " is made of"}
+	return &DamagedError{File: member, Why: "is missing, but " + set.Folder + " depends on it"}
 }
 
 // noneError is an ErrNoBackup that says of what a place, or a set, has none.

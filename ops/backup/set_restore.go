@@ -93,7 +93,7 @@ func (c *Carrier) planTenant(ctx context.Context, set *Found, there map[string]b
 
 // errOtherBackup refuses to restore a tenant from two backups.
 var errOtherBackup = connect.NewError(connect.CodeFailedPrecondition,
-	errors.New("it is being restored from another backup: name that one to go on, or delete the tenant"))
+	errors.New("it is being restored from another backup: specify that backup to resume, or delete the tenant"))
 
 // setWith finds the set of the same tenant whose state has a digest; nil if there is none that can be read.
 func (c *Carrier) setWith(ctx context.Context, like *Found, there map[string]bool, digest []byte) (*Found, error) {
@@ -155,7 +155,7 @@ func (c *Carrier) PlanCluster(ctx context.Context, set *Found, newKeys bool) ([]
 	crew := newCrew(c, 0)
 	err = each(ctx, names, func(ctx context.Context, i int, name string) error {
 		crew.mu.Lock() // as progress is told
-		c.progress(uint64(i), uint64(len(names)), "tenants looked at")
+		c.progress(uint64(i), uint64(len(names)), "tenants checked")
 		crew.mu.Unlock()
 		return crew.work(ctx, func(c *Carrier) error {
 			tenant, err := open(ctx, name)

@@ -168,12 +168,12 @@ func (s *saving) lastInstead(ctx context.Context, failed *MemberError, fits func
 	if err != nil {
 		return nil, errors.Join(failed, err)
 	}
-	instead := "the backup lacks it"
+	instead := "omitted from the backup"
 	if last != nil && !fits(last) {
 		last = nil
 	}
 	if last != nil {
-		instead = "its last backup is taken, " + last.Folder
+		instead = "using its last backup, " + last.Folder
 	}
 	if s.carrier.Trouble != nil {
 		s.carrier.Trouble(fmt.Errorf("%w: %s", failed, instead))
@@ -192,7 +192,7 @@ func (s *saving) last(ctx context.Context, tenant, namespace string) (*Found, er
 	if err != nil || last.Time.Before(owner.GetTenant().GetCreateTime().AsTime()) {
 		return nil, err
 	}
-	return s.carrier.usable(ctx, last, folderName(tenant, namespace)+" is left out")
+	return s.carrier.usable(ctx, last, folderName(tenant, namespace)+" is omitted")
 }
 
 // isOwn reports whether others can be backed up though this one cannot: the cluster has answered, and it is not the caller that it refuses.

@@ -46,20 +46,20 @@ func (e *StoreError) advice(a answer) string {
 	store := e.Address.bucket
 	switch {
 	case a.noBucket():
-		return "create the bucket " + store.Host + " first, or name another one"
+		return "create the bucket " + store.Host + " first, or use another bucket"
 	case a.Code == "RequestTimeTooSkewed":
-		return "set the clock of this machine"
+		return "correct this machine's clock"
 	case a.Status == http.StatusMovedPermanently, a.Code == "AuthorizationHeaderMalformed", a.Code == "IllegalLocationConstraintException":
-		return "the bucket is in another region: name it with ?region=REGION"
+		return "the bucket is in another region: add ?region=REGION"
 	case a.Status == http.StatusUnauthorized, a.Unauthenticated,
 		a.Code == "InvalidAccessKeyId", a.Code == "SignatureDoesNotMatch", a.Code == "ExpiredToken", a.Code == "InvalidToken", a.Code == "AuthenticationFailed":
-		return "the credentials are wrong or have expired: " + buckets.Credentials(store.Scheme)
+		return "the credentials are invalid or expired: " + buckets.Credentials(store.Scheme)
 	case a.Status == http.StatusForbidden:
-		return "the credentials are not allowed to: they have to list, read, write and delete objects of " + store.Host
+		return "the credentials need permission to list, read, write and delete objects in " + store.Host
 	case a.UnknownHost:
-		return "there is no such server: look at the address"
+		return "unknown host: check the address"
 	default:
-		return "see whether the store is well, and run this again"
+		return "check that the storage service is available, and try again"
 	}
 }
 

@@ -47,15 +47,15 @@ type Config struct {
 func (c Config) Validate() error {
 	switch {
 	case c.Callers < 1 || c.Callers > callersMax:
-		return fmt.Errorf("there must be 1 to %d callers", callersMax)
+		return fmt.Errorf("the number of callers must be 1 to %d", callersMax)
 	case c.Duration <= 0:
-		return errors.New("the duration must be more than 0")
+		return errors.New("the duration must be positive")
 	case c.Keys < 1 || c.Keys > keysMax:
-		return fmt.Errorf("there must be 1 to %d keys", keysMax)
+		return fmt.Errorf("the number of keys must be 1 to %d", keysMax)
 	case c.ValueBytes < 0 || c.ValueBytes > valueBytesMax:
-		return fmt.Errorf("a value must have 0 to %d bytes", valueBytesMax)
+		return fmt.Errorf("the value size must be 0 to %d bytes", valueBytesMax)
 	case int64(c.Keys)*int64(c.ValueBytes) > dataBytesMax:
-		return fmt.Errorf("%d keys with %d bytes each are more than %d GiB", c.Keys, c.ValueBytes, dataBytesMax>>30)
+		return fmt.Errorf("%d keys of %d bytes each exceed %d GiB", c.Keys, c.ValueBytes, dataBytesMax>>30)
 	case c.Rate != 0 && !(c.Rate >= 1 && c.Rate <= rateMax):
 		return fmt.Errorf("the rate must be 1 to %d, or 0 for no fixed rate", rateMax)
 	}

@@ -37,11 +37,11 @@ func Workloads() []Workload {
 	return []Workload{
 		{Name: "put", About: "write a key", operate: (*caller).put},
 		{Name: "get", About: "read a key, linearizably", Reads: true, operate: (*caller).get},
-		{Name: "put-get", About: "write a key, then read it and find that write", operate: (*caller).putGet},
-		{Name: "txn", About: "write a key if its revision is still the known one", prepare: (*caller).prepareSwap, operate: (*caller).swap},
+		{Name: "put-get", About: "write a key, then read it back", operate: (*caller).putGet},
+		{Name: "txn", About: "compare and swap a key by revision", prepare: (*caller).prepareSwap, operate: (*caller).swap},
 		{Name: "range", About: "read 100 keys in order, with their values", Reads: true, operate: (*caller).readRange},
-		{Name: "watch", About: "write a key, and wait until a watch shows it", prepare: (*caller).beginWatch, operate: (*caller).putWatched},
-		{Name: "lock", About: "take a lock that nobody else wants, and release it", prepare: (*caller).holdLease, operate: (*caller).lock},
+		{Name: "watch", About: "write a key, and wait for its watch event", prepare: (*caller).beginWatch, operate: (*caller).putWatched},
+		{Name: "lock", About: "acquire and release an uncontended lock", prepare: (*caller).holdLease, operate: (*caller).lock},
 		{Name: "queue", About: "send a message, receive one, and acknowledge it", operate: (*caller).passMessage},
 	}
 }
@@ -125,7 +125,7 @@ func (c *caller) swap(ctx context.Context) error {
 	case result.Results[0].KV != nil:
 		c.revision = result.Results[0].KV.ModRevision
 	}
-	return errors.New("the condition did not hold, as after a write whose answer was lost")
+	return errors.New("the condition failed, possibly because the response to an earlier write was lost")
 }
 
 func (c *caller) readRange(ctx context.Context) error {
@@ -217,7 +217,7 @@ func (c *caller) passMessage(ctx context.Context) error {
 		return err
 	}
 	if c.sent = false; len(got) == 0 {
-		return errors.New("there was no message, as after a receipt whose answer was lost")
+		return errors.New("no message was available, possibly because the response to an earlier receive was lost")
 	}
 	return got[0].Ack(ctx)
 }

@@ -118,13 +118,13 @@ func TestFailuresAndNamesArrive(t *testing.T) {
 	c, ok := objects.(*client)
 	require.True(t, ok)
 	_, err = c.ask(t.Context(), "/0/open", url.Values{}, nil, nil)
-	require.ErrorContains(t, err, "of another version")
+	require.ErrorContains(t, err, "have different versions")
 }
 
 func TestOnlyOwnSourcesAreBuilt(t *testing.T) {
 	t.Parallel()
 	root := filepath.Join(t.TempDir(), "clone")
-	require.ErrorContains(t, checkSources(root), "does not have the sources")
+	require.ErrorContains(t, checkSources(root), "source code is not on this machine")
 	require.NoError(t, os.MkdirAll(filepath.Join(root, "ops", "cmd", ProgramName), 0o755))
 	require.NoError(t, checkSources(root))
 	for _, dir := range []string{root, filepath.Dir(root)} {
@@ -141,5 +141,5 @@ func TestOnlyOwnSourcesAreBuilt(t *testing.T) {
 func TestMissingProgramIsExplained(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	_, err := Open(t.Context(), &url.URL{Scheme: SchemeS3, Host: "ships"})
-	require.ErrorContains(t, err, "needs the program flotilla-buckets beside flotilla or in PATH")
+	require.ErrorContains(t, err, "requires flotilla-buckets next to flotilla or in PATH")
 }

@@ -125,7 +125,7 @@ func (c *client) ask(ctx context.Context, verb string, query url.Values, data []
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return nil, errors.New(ProgramName + " is of another version than flotilla: install both from the same one")
+		return nil, errors.New(ProgramName + " and flotilla have different versions: install both from the same release")
 	}
 	if size, err := strconv.Atoi(response.Header.Get(sizeHeader)); err == nil && take != nil {
 		take(size)
@@ -145,5 +145,5 @@ func lost(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return &Failure{Text: fmt.Sprintf("%s has not answered: %v", ProgramName, err), Interrupted: true}
+	return &Failure{Text: fmt.Sprintf("%s did not respond: %v", ProgramName, err), Interrupted: true}
 }

@@ -31,7 +31,7 @@ type Lock struct {
 }
 
 // ErrNoLocks says that objects of this kind of store are not locked.
-var ErrNoLocks = errors.New("only stores that speak S3 lock backups")
+var ErrNoLocks = errors.New("only S3-compatible stores can lock backups")
 
 const (
 	verbCanLock     = "/1/can-lock"

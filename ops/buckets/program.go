@@ -51,7 +51,7 @@ func Program(ctx context.Context) (string, error) {
 	_, file, _, _ := runtime.Caller(0)
 	path, err := build(ctx, filepath.Join(filepath.Dir(file), "..", ".."))
 	if err != nil {
-		return "", fmt.Errorf("object storage needs the program %s beside flotilla or in PATH: take it from the release, or run "+
+		return "", fmt.Errorf("object storage requires %s next to flotilla or in PATH: install it from the release, or run "+
 			"'go install ./ops/cmd/%[1]s' in a clone (it cannot be built here: %w)", ProgramName, err)
 	}
 	return path, nil
@@ -91,7 +91,7 @@ func build(ctx context.Context, root string) (string, error) {
 // as this user.
 func checkSources(root string) error {
 	if _, err := os.Stat(filepath.Join(root, "ops", "cmd", ProgramName)); err != nil || !filepath.IsAbs(root) {
-		return errors.New("this machine does not have the sources")
+		return errors.New("the source code is not on this machine")
 	}
 	for dir := root; ; dir = filepath.Dir(dir) {
 		info, err := os.Stat(dir)

@@ -26,7 +26,7 @@ func Caller() (net.Conn, error) {
 	file := os.NewFile(callerFile, "caller")
 	conn, err := net.FileConn(file)
 	if err != nil {
-		return nil, errors.New("flotilla starts this program by itself, for backups in object storage: see 'flotilla backup --help'")
+		return nil, errors.New("this binary is started by flotilla for backups in object storage: see 'flotilla backup --help'")
 	}
 	return conn, file.Close() // the programs that give out credentials do not get it
 }
@@ -71,7 +71,7 @@ type operation func(w http.ResponseWriter, r *http.Request, objects Objects) err
 func (s *server) answer(w http.ResponseWriter, r *http.Request, do operation) (err error) {
 	defer func() { // some libraries fail hard at what an address says
 		if failure := recover(); failure != nil {
-			err = fmt.Errorf("the client library of the store cannot use this address (%v)", failure)
+			err = fmt.Errorf("the storage client library cannot use this address (%v)", failure)
 		}
 	}()
 	objects, err := s.bucket(r)

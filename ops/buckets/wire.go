@@ -53,7 +53,7 @@ func decodeFailure(trailer string) error {
 		err = json.Unmarshal(text, &f)
 	}
 	if err != nil {
-		return fmt.Errorf("read why %s has failed: %w", ProgramName, err)
+		return fmt.Errorf("decode the error from %s: %w", ProgramName, err)
 	}
 	return &f
 }

@@ -45,7 +45,7 @@ func (b *Bundle) add(name string, content []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.bytes+len(content) > bytesMax {
-		b.missing = append(b.missing, fmt.Sprintf("%s: a bundle has %d MiB at most", name, bytesMax>>20))
+		b.missing = append(b.missing, fmt.Sprintf("%s: the bundle is limited to %d MiB", name, bytesMax>>20))
 		return
 	}
 	b.files[name], b.bytes = content, b.bytes+len(content)

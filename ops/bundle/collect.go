@@ -60,13 +60,13 @@ func (b *Bundle) Collect(ctx context.Context, s Source) {
 		asking.Go(func() error {
 			files, err := s.inspect(ctx, m, ports)
 			if err != nil && m.url != "" {
-				b.Lacks("%s: all but status, readiness and metrics: %v", m.name, err)
+				b.Lacks("%s: everything except status, readiness and metrics: %v", m.name, err)
 				files = s.public(ctx, m.url)
 			} else if err != nil {
 				b.Lacks("%s: everything: %v", m.name, err)
 				files = map[string][]byte{"not-reached.txt": []byte(err.Error() + "\n")}
 				if s.Admin != nil {
-					b.finds("%s was not reached", m.name)
+					b.finds("%s is unreachable", m.name)
 				}
 			}
 			for name, content := range files {
@@ -88,7 +88,7 @@ func (b *Bundle) meet(ctx context.Context, s Source) (members []member, ports []
 		asking.Go(func() error {
 			status := &node.Status{}
 			if err := s.getJSON(ctx, url+"/status", answerMax, status); err != nil {
-				b.finds("%s does not answer: %v", url, err)
+				b.finds("%s did not respond: %v", url, err)
 				if reason, code, err := s.get(ctx, url+"/readyz", answerMax); err == nil && code == http.StatusServiceUnavailable {
 					b.add("ports/"+fileName(url)+"/ready.txt", reason) // all that a node tells while it waits for its cluster
 				}
@@ -115,7 +115,7 @@ func (b *Bundle) meet(ctx context.Context, s Source) (members []member, ports []
 			b.addJSON("cluster/nodes.json", status.Nodes)
 			b.addJSON("cluster/shards.json", status.Placements)
 		} else if status.ClusterID != first.ClusterID {
-			b.finds("%s and %s are of different clusters", first.Name, status.Name)
+			b.finds("%s and %s belong to different clusters", first.Name, status.Name)
 		}
 	}
 	for _, status := range slices.DeleteFunc(statuses, func(s *node.Status) bool { return s == nil }) {
@@ -123,7 +123,7 @@ func (b *Bundle) meet(ctx context.Context, s Source) (members []member, ports []
 			add(member{id: known.NodeID, name: known.Name})
 		}
 	}
-	s.Progress(fmt.Sprintf("%d of %d ports answer, and know of %d nodes", len(ports), len(s.URLs), len(members)))
+	s.Progress(fmt.Sprintf("%d of %d ports responded, listing %d nodes", len(ports), len(s.URLs), len(members)))
 	return members, ports
 }
 
@@ -137,7 +137,7 @@ func (s Source) inspect(ctx context.Context, m member, ports []string) (files ma
 		ports = append([]string{m.url}, slices.DeleteFunc(slices.Clone(ports), func(url string) bool { return url == m.url })...)
 	}
 	if s.Admin == nil {
-		return nil, errors.New("it takes an operator's credential, or this command on the node's own machine")
+		return nil, errors.New("use an operator credential, or run this command on the node's machine")
 	}
 	told, err := askAny(ctx, s, ports, long, adminv1connect.AdminServiceClient.InspectNode, &adminv1.InspectNodeRequest{NodeId: m.id, ProfileSeconds: s.ProfileSeconds})
 	return told.GetFiles(), err

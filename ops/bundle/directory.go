@@ -18,9 +18,9 @@ func (b *Bundle) AddDirectory(ctx context.Context, path string) {
 	var list strings.Builder
 	fmt.Fprintf(&list, "%s\n", path)
 	if since := datadir.HeldSince(path); since.IsZero() {
-		list.WriteString("No process holds it.\n")
+		list.WriteString("Not locked by any process.\n")
 	} else {
-		fmt.Fprintf(&list, "A process holds it since %s.\n", since.UTC().Format(time.RFC3339))
+		fmt.Fprintf(&list, "Locked by a process since %s.\n", since.UTC().Format(time.RFC3339))
 	}
 	if free, err := datadir.FreeBytes(path); err == nil {
 		if fmt.Fprintf(&list, "%d bytes are free.\n\n", free); free < (datadir.Watermark{}).WithDefaults().LowBytes {

@@ -21,13 +21,13 @@ func (b *Bundle) judgeNode(name string, files map[string][]byte) {
 		b.finds("%s is not ready: %s", name, ready)
 	}
 	if errors := bytes.Count(files["log.txt"], []byte(" level=ERROR ")); errors > 0 {
-		b.finds("%s has logged %d errors lately", name, errors)
+		b.finds("%s logged %d errors recently", name, errors)
 	}
 	var certificates []node.Certificate
 	_ = json.Unmarshal(files["certificates.json"], &certificates) // it may be missing
 	for _, c := range certificates {
 		if c.Ends.Sub(b.made) < node.CertificatesWarn {
-			b.finds("the certificate of %s (%s) ends at %s", name, c.Subject, c.Ends.UTC().Format(time.RFC3339))
+			b.finds("the certificate of %s (%s) expires at %s", name, c.Subject, c.Ends.UTC().Format(time.RFC3339))
 		}
 	}
 	var status node.Status
@@ -44,7 +44,7 @@ func (b *Bundle) judgeNode(name string, files map[string][]byte) {
 		}
 	}
 	if len(leaderless) > 0 {
-		b.finds("%s knows no leader of the shards %v: they may have no quorum", name, leaderless)
+		b.finds("%s sees no leader for shards %v: they may have no quorum", name, leaderless)
 	}
 	for _, other := range status.Nodes {
 		if other.State != "active" {
@@ -54,7 +54,7 @@ func (b *Bundle) judgeNode(name string, files map[string][]byte) {
 			b.finds("%s runs version %s, and %s runs %s", first.Name, first.Version, other.Name, other.Version)
 		}
 		if other.ClockSkewSeconds != nil && math.Abs(*other.ClockSkewSeconds) > skewSecondsMax {
-			b.finds("the clock of %s is %+.0f s from that of %s", other.Name, *other.ClockSkewSeconds, name)
+			b.finds("the clock of %s is off by %+.0f s relative to %s", other.Name, *other.ClockSkewSeconds, name)
 		}
 	}
 }
@@ -72,17 +72,17 @@ func (b *Bundle) summary() string {
 		}
 	}
 	wrong, missing := b.Notes()
-	section("What looks wrong:", wrong)
-	section("What is missing:", missing)
+	section("Possible problems:", wrong)
+	section("Not collected:", missing)
 	text.WriteString(`
-What is where:
-  cluster/     nodes and shards; placement with the operations under way, its history and its plan
+Contents:
+  cluster/     nodes and shards; running placement operations, history and plan
   nodes/NAME/  version, settings, status, readiness, metrics, certificates, the last lines of the log,
                goroutines, and profiles for 'go tool pprof'
-  data-dir/    the names of the files of a data directory, and its identity
+  data-dir/    the data directory's file names and identity
 
-It has names of nodes, tenants, namespaces, queues and operators, addresses and paths. It has no
-credentials, private keys, environment or command lines, and no keys or values of tenants.
+The bundle contains addresses, paths, and the names of nodes, tenants, namespaces, queues and operators.
+It contains no credentials, private keys, environment variables, command lines, or tenant keys and values.
 `)
 	return text.String()
 }

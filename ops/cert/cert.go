@@ -49,7 +49,7 @@ type Authority struct {
 // already.
 func NewAuthority(dir string, valid time.Duration, now func() time.Time) (Files, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return Files{}, fmt.Errorf("make the directory of certificates: %w", err)
+		return Files{}, fmt.Errorf("create the certificate directory: %w", err)
 	}
 	template, err := newTemplate(pkix.Name{CommonName: "flotilla authority"}, valid, now)
 	if err != nil {
@@ -67,13 +67,13 @@ func LoadAuthority(dir string, now func() time.Time) (*Authority, error) {
 	cert, key, err := readPair(files)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("read the authority: %w: name its --dir, or make one with 'flotilla cert ca'", err)
+		return nil, fmt.Errorf("read the CA: %w: pass its directory with --dir, or create one with 'flotilla cert ca'", err)
 	case err != nil:
-		return nil, fmt.Errorf("read the authority: %w", err)
+		return nil, fmt.Errorf("read the CA: %w", err)
 	case !cert.IsCA:
-		return nil, fmt.Errorf("%s is no authority", files.Cert)
+		return nil, fmt.Errorf("%s is not a CA certificate", files.Cert)
 	case now().After(cert.NotAfter):
-		return nil, fmt.Errorf("the authority in %s has expired at %s: make a new one in another directory", files.Cert, cert.NotAfter.Format(time.RFC3339))
+		return nil, fmt.Errorf("the CA in %s expired at %s: create a new CA in another directory", files.Cert, cert.NotAfter.Format(time.RFC3339))
 	}
 	return &Authority{dir: dir, cert: cert, key: key, now: now}, nil
 }
@@ -94,7 +94,7 @@ func (a *Authority) Node(name string, hosts []string, valid time.Duration) (File
 // node is the certificate of a node, to be signed.
 func (a *Authority) node(name string, hosts []string, valid time.Duration) (*x509.Certificate, error) {
 	if len(hosts) == 0 {
-		return nil, errors.New("a node's certificate needs at least one host that it is reached under")
+		return nil, errors.New("a node certificate requires at least one host name or IP address")
 	}
 	template, err := a.template(name, valid)
 	if err != nil {
@@ -124,7 +124,7 @@ func (a *Authority) Client(keyID, user string, valid time.Duration) (Files, erro
 	}
 	if user != "" {
 		if len(user) > commonNameBytesMax {
-			return Files{}, fmt.Errorf("%q is too long for a certificate, which takes %d bytes: leave the tenant out, or use a shorter namespace", user, commonNameBytesMax)
+			return Files{}, fmt.Errorf("%q is too long for a certificate (the limit is %d bytes): omit the tenant, or use a shorter namespace", user, commonNameBytesMax)
 		}
 		template.Subject.CommonName = user
 	}
@@ -141,7 +141,7 @@ var (
 // it may.
 func (a *Authority) template(name string, valid time.Duration) (*x509.Certificate, error) {
 	if !validName.MatchString(name) {
-		return nil, fmt.Errorf("%q is no name of a certificate: use up to 63 letters, digits, dots, dashes and underscores", name)
+		return nil, fmt.Errorf("invalid certificate name %q: use up to 63 letters, digits, dots, dashes and underscores", name)
 	}
 	template, err := newTemplate(pkix.Name{CommonName: name}, valid, a.now)
 	if err != nil {
@@ -156,11 +156,11 @@ func (a *Authority) template(name string, valid time.Duration) (*x509.Certificat
 
 func newTemplate(subject pkix.Name, valid time.Duration, now func() time.Time) (*x509.Certificate, error) {
 	if valid < time.Minute {
-		return nil, fmt.Errorf("a certificate of %s would end before it is used: take a minute or more", valid)
+		return nil, fmt.Errorf("a validity of %s is too short: use at least one minute", valid)
 	}
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
-		return nil, fmt.Errorf("draw a serial number: %w", err)
+		return nil, fmt.Errorf("generate a serial number: %w", err)
 	}
 	begin := now()
 	return &x509.Certificate{
@@ -174,7 +174,7 @@ func newTemplate(subject pkix.Name, valid time.Duration, now func() time.Time) (
 func write(files Files, template *x509.Certificate, by *Authority) (Files, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return Files{}, fmt.Errorf("make a key: %w", err)
+		return Files{}, fmt.Errorf("generate a key: %w", err)
 	}
 	if by == nil {
 		by = &Authority{cert: template, key: key}
@@ -201,7 +201,7 @@ func write(files Files, template *x509.Certificate, by *Authority) (Files, error
 func (a *Authority) sign(template *x509.Certificate, key *ecdsa.PublicKey) ([]byte, error) {
 	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, key, a.key)
 	if err != nil {
-		return nil, fmt.Errorf("make a certificate: %w", err)
+		return nil, fmt.Errorf("create a certificate: %w", err)
 	}
 	return der, nil
 }

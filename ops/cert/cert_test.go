@@ -127,7 +127,7 @@ func TestNodeIsRenewed(t *testing.T) {
 	require.ErrorContains(t, err, "neither an IP address nor a DNS name")
 	require.NoError(t, os.Rename(filepath.Join(dir, "ca.key"), files.Key))
 	_, err = a.RenewNode("n1", nil, year)
-	require.ErrorContains(t, err, "is not the key of")
+	require.ErrorContains(t, err, "does not match")
 	left, err := filepath.Glob(filepath.Join(dir, "*"))
 	require.NoError(t, err)
 	require.Len(t, left, 3, "something is left behind: %v", left)
@@ -169,9 +169,9 @@ func TestWrongRequestsAreRefused(t *testing.T) {
 	a, dir := newAuthority(t)
 	for _, name := range []string{"", "../n1", "a/b", "n 1", "-n"} {
 		_, err := a.Node(name, []string{"localhost"}, year)
-		require.ErrorContains(t, err, "is no name", name)
+		require.ErrorContains(t, err, "invalid certificate name", name)
 		_, err = a.Client(name, "", year)
-		require.ErrorContains(t, err, "is no name", name)
+		require.ErrorContains(t, err, "invalid certificate name", name)
 	}
 	_, err := a.Client("id", strings.Repeat("a", 65), year)
 	require.ErrorContains(t, err, "too long")
@@ -180,21 +180,21 @@ func TestWrongRequestsAreRefused(t *testing.T) {
 	_, err = a.Node("n", []string{"http://x:1"}, year)
 	require.ErrorContains(t, err, "neither an IP address nor a DNS name")
 	_, err = a.Client("id", "", time.Second)
-	require.ErrorContains(t, err, "a minute or more")
+	require.ErrorContains(t, err, "at least one minute")
 
 	_, err = LoadAuthority(t.TempDir(), time.Now)
 	require.ErrorContains(t, err, "flotilla cert ca")
 	_, err = LoadAuthority(dir, func() time.Time { return time.Now().Add(11 * year) })
-	require.ErrorContains(t, err, "has expired")
+	require.ErrorContains(t, err, "expired at")
 	_, otherDir := newAuthority(t)
 	otherKey, err := os.ReadFile(filepath.Join(otherDir, "ca.key"))
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "ca.key"), otherKey, 0o600))
 	_, err = LoadAuthority(dir, time.Now)
-	require.ErrorContains(t, err, "is not the key of")
+	require.ErrorContains(t, err, "does not match")
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "ca.key"), []byte("garbage"), 0o600))
 	_, err = LoadAuthority(dir, time.Now)
-	require.ErrorContains(t, err, "no private key")
+	require.ErrorContains(t, err, "no PEM private key")
 }
 
 func read(t *testing.T, files Files) *x509.Certificate {

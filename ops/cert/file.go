@@ -69,7 +69,7 @@ func readPair(files Files) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 		return nil, nil, fmt.Errorf("%s: %w", files.Key, err)
 	}
 	if !key.PublicKey.Equal(cert.PublicKey) {
-		return nil, nil, fmt.Errorf("%s is not the key of %s", files.Key, files.Cert)
+		return nil, nil, fmt.Errorf("the key %s does not match %s", files.Key, files.Cert)
 	}
 	return cert, key, nil
 }
@@ -77,7 +77,7 @@ func readPair(files Files) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 func parseCert(text []byte) (*x509.Certificate, error) {
 	block, _ := pem.Decode(text)
 	if block == nil || block.Type != "CERTIFICATE" {
-		return nil, errors.New("it holds no certificate in PEM")
+		return nil, errors.New("no PEM certificate found")
 	}
 	return x509.ParseCertificate(block.Bytes)
 }
@@ -85,7 +85,7 @@ func parseCert(text []byte) (*x509.Certificate, error) {
 func parseKey(text []byte) (*ecdsa.PrivateKey, error) {
 	block, _ := pem.Decode(text)
 	if block == nil || block.Type != "PRIVATE KEY" {
-		return nil, errors.New("it holds no private key in PEM")
+		return nil, errors.New("no PEM private key found")
 	}
 	key, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
@@ -93,7 +93,7 @@ func parseKey(text []byte) (*ecdsa.PrivateKey, error) {
 	}
 	ec, ok := key.(*ecdsa.PrivateKey)
 	if !ok {
-		return nil, fmt.Errorf("its key is a %T, not an ECDSA one", key)
+		return nil, fmt.Errorf("unsupported key type %T: expected ECDSA", key)
 	}
 	return ec, nil
 }

@@ -76,7 +76,7 @@ func TestAnOlderCopyIsAcceptedOnTheCommandLineAlone(t *testing.T) {
 	}}
 	// The invalid address ensures that no node starts.
 	require.Equal(t, exit.BadUsage, Main(t.Context(), env, []string{"serve", "--data-dir", t.TempDir(), "--listen-api", "7700"}))
-	require.Contains(t, stderr.String(), "FLOTILLA_ACCEPT_OLDER_COPY: this is for one start")
+	require.Contains(t, stderr.String(), "FLOTILLA_ACCEPT_OLDER_COPY: this setting applies to a single start")
 }
 
 func TestExitCodes(t *testing.T) {

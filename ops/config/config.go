@@ -75,11 +75,11 @@ func Fill(flags *pflag.FlagSet, lookupEnv func(string) (string, bool)) error {
 	var errs []error
 	set := func(f *pflag.Flag, value, source string) {
 		if _, refused := f.Annotations[commandLineAlone]; refused {
-			errs = append(errs, fmt.Errorf("%s: this is for one start, and can be given on the command line alone, as --%s", source, f.Name))
+			errs = append(errs, fmt.Errorf("%s: this setting applies to a single start, and is allowed only on the command line, as --%s", source, f.Name))
 			return
 		}
 		if leadingZero.MatchString(value) && isWhole(f) {
-			errs = append(errs, fmt.Errorf("%s: %s could be meant in tens or in eights: write it without the 0 before it", source, value))
+			errs = append(errs, fmt.Errorf("%s: %s could be decimal or octal: remove the leading 0", source, value))
 			return
 		}
 		if err := flags.Set(f.Name, spelled(f, value)); err != nil {
@@ -115,9 +115,9 @@ func Fill(flags *pflag.FlagSet, lookupEnv func(string) (string, bool)) error {
 		switch {
 		case !ok:
 		case f == file:
-			errs = append(errs, fmt.Errorf("%s: %s: a settings file cannot name another one", path, name))
+			errs = append(errs, fmt.Errorf("%s: %s: a settings file cannot include another file", path, name))
 		case line.list && !takesList:
-			errs = append(errs, fmt.Errorf("%s: %s takes one value, and no list", path, name))
+			errs = append(errs, fmt.Errorf("%s: %s must be a single value, not a list", path, name))
 		case !f.Changed:
 			set(f, line.value, path+": "+name)
 		}
@@ -164,27 +164,27 @@ func readLines(path string) (map[string]yaml.Node, error) {
 		return nil, err
 	}
 	if !utf8.Valid(data) {
-		return nil, fmt.Errorf("%s has characters that are not in UTF-8: save it as UTF-8", path)
+		return nil, fmt.Errorf("%s is not valid UTF-8: save it as UTF-8", path)
 	}
 	var document, next yaml.Node
 	documents := yaml.NewDecoder(bytes.NewReader(data))
 	if err := documents.Decode(&document); err != nil && !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("%s takes lines of the form name: value: %w", path, err)
+		return nil, fmt.Errorf("%s: expected lines of the form name: value: %w", path, err)
 	}
 	for documents.Decode(&next) == nil { // what is no YAML after the end of the document was never read
 		if !isEmpty(&next) {
-			return nil, fmt.Errorf("%s: line %d: there are settings after ---, and a file has one document: put them together", path, next.Line)
+			return nil, fmt.Errorf("%s: line %d: found settings after ---: merge them into one YAML document", path, next.Line)
 		}
 	}
 	if isEmpty(&document) {
 		return nil, nil
 	}
 	if document.Content[0].Kind != yaml.MappingNode {
-		return nil, fmt.Errorf("%s: line %d: a settings file has lines of the form name: value, such as listen_api: 127.0.0.1:7700", path, document.Content[0].Line)
+		return nil, fmt.Errorf("%s: line %d: expected lines of the form name: value, such as listen_api: 127.0.0.1:7700", path, document.Content[0].Line)
 	}
 	var lines map[string]yaml.Node
 	if err := document.Decode(&lines); err != nil {
-		return nil, fmt.Errorf("%s takes lines of the form name: value: %w", path, err)
+		return nil, fmt.Errorf("%s: expected lines of the form name: value: %w", path, err)
 	}
 	return lines, nil
 }
@@ -200,13 +200,13 @@ func valueOf(line *yaml.Node) (s setting, set bool, err error) {
 	case line.Kind == yaml.ScalarNode:
 		return setting{value: line.Value}, line.ShortTag() != "!!null", nil
 	case line.Kind != yaml.SequenceNode:
-		return s, false, errors.New("takes a value or a list, in the form name: value")
+		return s, false, errors.New("must be a value or a list, in the form name: value")
 	}
 	var parts []string
 	for _, part := range line.Content {
 		part = meant(part)
 		if part.Kind != yaml.ScalarNode {
-			return s, false, errors.New("takes a list of plain values")
+			return s, false, errors.New("must be a list of plain values")
 		}
 		if part.ShortTag() != "!!null" { // an item without a value, or ~
 			parts = append(parts, part.Value)

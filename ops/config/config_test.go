@@ -138,7 +138,7 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 		require.Equal(t, filepath.Join(home, "x"), *dir)
 		require.Equal(t, "~/x", *key, "it is no path")
 	}
-	for text, want := range map[string]string{"listen_api: a\nlisten-api: b\n": "listen_api is set twice", "listen_api: [[a]]\n": "line 1: listen_api takes a list of plain values"} {
+	for text, want := range map[string]string{"listen_api: a\nlisten-api: b\n": "listen_api is set twice", "listen_api: [[a]]\n": "line 1: listen_api must be a list of plain values"} {
 		require.ErrorContains(t, config.Fill(newSettings(t, "--config", yamlFile(t, text)).flags, env(nil)), want)
 	}
 }
@@ -151,21 +151,21 @@ func TestFilesThatSayTwoThings(t *testing.T) {
 		return config.Fill(newSettings(t, "--config", yamlFile(t, text)).flags, env(vars))
 	}
 	for text, want := range map[string]string{
-		"listen_api: [a, b]\n":                 "listen_api takes one value, and no list",
-		"listen_api: a\n---\ndata_shards: 7\n": "line 2: there are settings after ---",
-		"---\n---\nlisten_api: a\n":            "there are settings after ---",
-		"data_shards: 010\n":                   "data_shards: 010 could be meant in tens or in eights",
-		"config: other.yaml\n":                 "config: a settings file cannot name another one",
+		"listen_api: [a, b]\n":                 "listen_api must be a single value, not a list",
+		"listen_api: a\n---\ndata_shards: 7\n": "line 2: found settings after ---",
+		"---\n---\nlisten_api: a\n":            "found settings after ---",
+		"data_shards: 010\n":                   "data_shards: 010 could be decimal or octal",
+		"config: other.yaml\n":                 "config: a settings file cannot include another file",
 		"listen_api: z\xfcrich\n":              "save it as UTF-8",
-		"- listen_api: a\n":                    "line 1: a settings file has lines of the form name: value",
-		"listen_api\n":                         "a settings file has lines of the form name: value",
+		"- listen_api: a\n":                    "line 1: expected lines of the form name: value",
+		"listen_api\n":                         "expected lines of the form name: value",
 	} {
 		err := fill(text, nil)
 		require.ErrorContains(t, err, want, text)
 		require.NotContains(t, err.Error(), "unmarshal", "nobody knows the library: %s", text)
 	}
 	err := fill("", map[string]string{"FLOTILLA_DATA_SHARDS": "010"})
-	require.ErrorContains(t, err, "FLOTILLA_DATA_SHARDS: 010 could be meant")
+	require.ErrorContains(t, err, "FLOTILLA_DATA_SHARDS: 010 could be decimal or octal")
 	for _, text := range []string{"", "# nothing\n", "---\n", "---\ndata_shards: 0\n...\n", "data_shards: 0\n---\n"} {
 		require.NoError(t, fill(text, nil), "%q", text)
 	}

@@ -65,7 +65,7 @@ func join[T any](ctx context.Context, d *demo, l *line, who string, claim func(c
 		}
 		return err
 	})
-	return got, d.until(ctx, who+" is in line", func() (bool, error) {
+	return got, d.until(ctx, who+" is in the wait queue", func() (bool, error) {
 		err := l.refresh(ctx, d.ns)
 		return slices.ContainsFunc(slices.Concat(l.info.Holders, l.info.Waiters), func(c flotilla.LockClaim) bool { return c.Lease == lease.ID() }), err
 	})
@@ -92,7 +92,7 @@ func (l *line) draw(frame style, role, state string) []string {
 	}
 	blocks := [][]string{box(frame, thirdColumns+4, l.holder(), fmt.Sprintf("%s, token %d", role, l.info.Holders[0].Token), state)}
 	for i, waiter := range l.info.Waiters {
-		blocks = append(blocks, []string{"", faint.of(" ← ")}, box(faint, 13, l.names[waiter.Lease], "waits", faint.of("place %d", i+1)))
+		blocks = append(blocks, []string{"", faint.of(" ← ")}, box(faint, 13, l.names[waiter.Lease], "waits", faint.of("number %d", i+1)))
 	}
 	return beside(0, blocks...)
 }

@@ -124,7 +124,7 @@ func (c *cluster) signIn() error {
 // createTenant creates the demo's tenant, and returns its API key and the shard of its namespace.
 func (c *cluster) createTenant(ctx context.Context) (key string, shard shards.ShardID, err error) {
 	created, err := c.admin.CreateTenants(ctx, &adminv1.CreateTenantsRequest{
-		Tenants: []*adminv1.NewTenant{{Name: tenant, Description: "the shop of flotilla demo"}},
+		Tenants: []*adminv1.NewTenant{{Name: tenant, Description: "example shop for flotilla demo"}},
 	})
 	if err != nil {
 		return "", 0, fmt.Errorf("create the tenant: %w", err)

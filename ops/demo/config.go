@@ -12,7 +12,7 @@ import (
 func configScene() Scene {
 	return Scene{
 		Title:    "Configuration",
-		Sentence: "Programs follow a document while they run. A change reaches a canary first.",
+		Sentence: "Applications get configuration changes live. A canary gets them first.",
 		Commands: []string{
 			"flotilla config publish limits limits.json --label ring=canary",
 			"flotilla config rollout limits --promote",
@@ -62,12 +62,12 @@ func (d *demo) playConfig(ctx context.Context) (string, error) {
 		return number, err
 	}
 	reaches := func(version uint64, readers []reader) error {
-		return d.until(ctx, "the programs have the new version", func() (bool, error) {
+		return d.until(ctx, "the applications have the new version", func() (bool, error) {
 			return !slices.ContainsFunc(readers, func(r reader) bool { return r.limits.Version() != version }), nil
 		})
 	}
 
-	first, err := publish(100, flotilla.PublishOptions{Comment: "to begin with", Schema: new(documentSchema)})
+	first, err := publish(100, flotilla.PublishOptions{Comment: "initial limits", Schema: new(documentSchema)})
 	if err != nil {
 		return "", err
 	}
@@ -81,10 +81,10 @@ func (d *demo) playConfig(ctx context.Context) (string, error) {
 		s.readers = append(s.readers, r)
 	}
 	d.picture = s.draw
-	d.say(ctx, "Version %d is published with a schema, and three programs watch it.", first)
+	d.say(ctx, "Version %d is published with a schema, and three applications watch it.", first)
 	d.pause(ctx, beat)
 
-	second, err := publish(500, flotilla.PublishOptions{Comment: "more for the sale", Rollout: &flotilla.Rollout{Labels: map[string]string{"ring": "canary"}}})
+	second, err := publish(500, flotilla.PublishOptions{Comment: "raise the limit for the sale", Rollout: &flotilla.Rollout{Labels: map[string]string{"ring": "canary"}}})
 	if err != nil {
 		return "", err
 	}
@@ -107,17 +107,17 @@ func (d *demo) playConfig(ctx context.Context) (string, error) {
 	d.pause(ctx, beat)
 
 	if _, err := publish(-1, flotilla.PublishOptions{}); !errors.Is(err, flotilla.ErrInvalid) {
-		return "", notRefused("a version against the schema", err)
+		return "", notRefused("a version that violates the schema", err)
 	}
-	d.alarm(ctx, "A mistake is refused by the schema. No program ever sees it.")
+	d.alarm(ctx, "The schema rejects an invalid version. No application ever sees it.")
 	d.show(ctx)
-	return fmt.Sprintf("version %d rolled out, a mistake refused", second), nil
+	return fmt.Sprintf("version %d rolled out, a bad one rejected", second), nil
 }
 
 // notRefused is the error of a call that was to be refused, and has succeeded or failed in another way.
 func notRefused(what string, err error) error {
 	if err == nil {
-		return fmt.Errorf("%s was not refused", what)
+		return fmt.Errorf("%s was not rejected", what)
 	}
 	return fmt.Errorf("%s: %w", what, err)
 }

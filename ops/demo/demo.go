@@ -108,14 +108,14 @@ func (d *demo) play(ctx context.Context) error {
 		return err
 	}
 	scenes := Scenes()
-	if err := d.offerLinks(ctx, "begins with "+strings.ToLower(scenes[0].Title)); err != nil {
+	if err := d.offerLinks(ctx, "starts with "+strings.ToLower(scenes[0].Title)); err != nil {
 		return err
 	}
 	var results []string
 	for i, scene := range scenes {
-		next := "sums up"
+		next := "shows the summary"
 		if i+1 < len(scenes) {
-			next = "goes on to " + strings.ToLower(scenes[i+1].Title)
+			next = "continues with " + strings.ToLower(scenes[i+1].Title)
 		}
 		d.open(ctx, heading(scene.Title, i, len(scenes)), scene.Sentence, scene.Commands)
 		playing, over := context.WithCancel(ctx)
@@ -129,7 +129,7 @@ func (d *demo) play(ctx context.Context) error {
 		}
 		results = append(results, good.of("✓ ")+fit(scene.Title, 28)+result)
 	}
-	d.open(ctx, heading("That was Flotilla", len(scenes), len(scenes)), "For a node of your own, which keeps its data: "+accent.of("flotilla dev"), nil)
+	d.open(ctx, heading("That was Flotilla", len(scenes), len(scenes)), "To run your own node with persistent data: "+accent.of("flotilla dev"), nil)
 	d.picture = func() []string { return results }
 	return d.offerLinks(ctx, "stops the nodes and removes their data")
 }
@@ -148,7 +148,7 @@ func heading(title string, at, scenes int) string {
 
 // begin draws how the nodes come to have a copy of every shard, and creates the tenant.
 func (d *demo) begin(ctx context.Context) error {
-	d.open(ctx, heading("A cluster of three", -1, len(Scenes())), "Three nodes start in this process, and each gets a copy of every shard.", nil)
+	d.open(ctx, heading("A three-node cluster", -1, len(Scenes())), "Three nodes start in this process, each with a replica of every shard.", nil)
 	var seen view
 	d.picture = func() []string {
 		var boxes [][]string
@@ -167,7 +167,7 @@ func (d *demo) begin(ctx context.Context) error {
 	}
 	first := d.cluster.members[0]
 	d.cluster.start(ctx, first, nil)
-	if err := d.until(ctx, "the first node serves", func() (bool, error) { return first.serving.Load() != nil, nil }); err != nil {
+	if err := d.until(ctx, "the first node is ready", func() (bool, error) { return first.serving.Load() != nil, nil }); err != nil {
 		return err
 	}
 	for _, m := range d.cluster.members[1:] {
@@ -221,7 +221,7 @@ func (d *demo) connect(ctx context.Context) error {
 // chooseLeaders keeps the namespace's shard away from the node of the console. It tries until all nodes are fit to lead.
 func (d *demo) chooseLeaders(ctx context.Context) error {
 	var refusal error
-	err := d.until(ctx, "the leaders are chosen", func() (bool, error) {
+	err := d.until(ctx, "the leaders are elected", func() (bool, error) {
 		refusal = d.cluster.steer(ctx, d.shard)
 		return refusal == nil, nil
 	})
@@ -259,10 +259,10 @@ func (d *demo) links(ctx context.Context) ([]string, error) {
 		return nil, fmt.Errorf("get a token for the operators' console: %w", err)
 	}
 	return []string{
-		strong.of("The tenant's console") + faint.of(": keys, queues, locks, services"),
+		strong.of("Tenant console") + faint.of(": keys, queues, locks, services"),
 		accent.of("%s/console/", d.cluster.apiURL) + faint.of("#token=%s", token),
 		"",
-		strong.of("The operators' console") + faint.of(": nodes, shards, tenants"),
+		strong.of("Operator console") + faint.of(": nodes, shards, tenants"),
 		accent.of("%s/console/", d.cluster.opsURL) + faint.of("#token=%s", operator.GetToken()),
 	}, nil
 }

@@ -97,7 +97,7 @@ func TestWaitsEndAndSayForWhat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &stage{screen: &screen{out: io.Discard}}
 		err := s.until(t.Context(), "a node leads", func() (bool, error) { return false, nil })
-		require.EqualError(t, err, "wait until a node leads: it has not happened within 1m0s")
+		require.EqualError(t, err, "wait until a node leads: timed out after 1m0s")
 		broken := errors.New("broken")
 		require.ErrorIs(t, s.until(t.Context(), "a node leads", func() (bool, error) { return true, broken }), broken)
 	})

@@ -17,7 +17,7 @@ import (
 func discoveryScene() Scene {
 	return Scene{
 		Title:    "Registration and discovery",
-		Sentence: "An instance is listed while it lives, and callers find it by name.",
+		Sentence: "Instances stay registered while they run, and clients find them by name.",
 		Commands: []string{
 			"flotilla service register orders --port 8080 -- ./orders",
 			"flotilla service watch orders",
@@ -64,7 +64,7 @@ func (d *demo) playDiscovery(ctx context.Context) (string, error) {
 		return "", err
 	}
 	d.picture = s.draw
-	d.say(ctx, "Three servers register. A caller knows only the name of their service.")
+	d.say(ctx, "Three servers register. The client knows only the service name.")
 	if err := d.call(ctx, &s); err != nil {
 		return "", err
 	}
@@ -77,7 +77,7 @@ func (d *demo) playDiscovery(ctx context.Context) (string, error) {
 		return "", err
 	}
 	s.leaseLeft = failingTTL
-	d.alarm(ctx, "%s crashes without a word. Nobody renews its lease any more.", victim.name)
+	d.alarm(ctx, "%s crashes and stops renewing its lease.", victim.name)
 	err = d.until(ctx, "the instance is no longer listed", func() (_ bool, err error) {
 		if s.leaseLeft, err = d.leaseLeft(ctx, victim.lease); err != nil {
 			return false, err
@@ -88,12 +88,12 @@ func (d *demo) playDiscovery(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	d.confirm(ctx, "The lease has ended, and with it the entry. Calls go to the other %d.", len(s.listed))
+	d.confirm(ctx, "Its lease expires, which deregisters it. Calls go to the other %d.", len(s.listed))
 	if err := d.call(ctx, &s); err != nil {
 		return "", err
 	}
 	d.show(ctx)
-	return fmt.Sprintf("%d calls answered, a dead instance dropped", s.calls), nil
+	return fmt.Sprintf("%d calls served, a dead instance removed", s.calls), nil
 }
 
 // startInstance starts a server that lasts as long as the demo, and registers it.
@@ -178,11 +178,11 @@ func (s *discoveryState) draw() []string {
 		case s.address(in) == "":
 			frame, state = bad, bad.of("✗ GONE")
 		case in.crashed:
-			frame, state = bad, bad.of("✗ lease ends: %.1f s", s.leaseLeft.Seconds())
+			frame, state = bad, bad.of("✗ expires in %.1f s", s.leaseLeft.Seconds())
 		}
-		boxes = append(boxes, box(frame, thirdColumns, in.name, state, fmt.Sprintf("answered %d", in.answers), bar(frame, in.answers, callsPerRound, thirdColumns-4)))
+		boxes = append(boxes, box(frame, thirdColumns, in.name, state, fmt.Sprintf("served %d", in.answers), bar(frame, in.answers, callsPerRound, thirdColumns-4)))
 	}
 	caller := box(accent, pictureColumns, "caller",
-		faint.of("calls   ")+"GET http://"+service+"/", faint.of("finds   ")+strings.Join(names, ", "), faint.of("gets    ")+fmt.Sprintf("%d answers", s.calls))
+		faint.of("calls   ")+"GET http://"+service+"/", faint.of("finds   ")+strings.Join(names, ", "), faint.of("gets    ")+fmt.Sprintf("%d responses", s.calls))
 	return slices.Concat(caller, arrows(3), beside(2, boxes...))
 }

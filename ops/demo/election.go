@@ -13,7 +13,7 @@ import (
 func electionScene() Scene {
 	return Scene{
 		Title:    "Election",
-		Sentence: "One of many leads. A leader that hangs is replaced, and its writes refused.",
+		Sentence: "One host leads. If it hangs, it is replaced and its writes are rejected.",
 		Commands: []string{
 			"flotilla election campaign billing --value host-1 -- ./billing",
 			"flotilla election observe billing",
@@ -36,7 +36,7 @@ func (d *demo) playElection(ctx context.Context) (string, error) {
 		leaseLeft time.Duration
 	)
 	d.picture = func() []string {
-		frame, state := good, good.of("● at work")
+		frame, state := good, good.of("● working")
 		if hangs && hosts.holder() == first {
 			frame, state = bad, bad.of("✗ HANGS  ")+bar(bad, int(leaseLeft.Milliseconds()), int(failingTTL.Milliseconds()), 9)+fmt.Sprintf(" %.1f s", leaseLeft.Seconds())
 		}
@@ -50,7 +50,7 @@ func (d *demo) playElection(ctx context.Context) (string, error) {
 		case err == nil:
 			writes = append(writes, attempt+good.of("✓ written at revision %d", put.Revision))
 		case errors.Is(err, flotilla.ErrFencingTokenStale):
-			writes = append(writes, attempt+bad.of("✗ REFUSED: the token is stale"))
+			writes = append(writes, attempt+bad.of("✗ REJECTED: stale token"))
 		}
 		return err
 	}
@@ -83,7 +83,7 @@ func (d *demo) playElection(ctx context.Context) (string, error) {
 
 	lease.Release()
 	hangs, leaseLeft = true, failingTTL
-	d.alarm(ctx, "%s hangs, as in a long garbage collection, and its lease runs out.", first)
+	d.alarm(ctx, "%s hangs, as in a long GC pause, and its lease expires.", first)
 	err = d.until(ctx, "another host leads", func() (_ bool, err error) {
 		won := len(elected) > 0
 		if leaseLeft, err = d.leaseLeft(ctx, lease); err != nil {
@@ -102,9 +102,9 @@ func (d *demo) playElection(ctx context.Context) (string, error) {
 	d.pause(ctx, beat)
 
 	if err := write(first, former); !errors.Is(err, flotilla.ErrFencingTokenStale) {
-		return "", notRefused("a write of the former leader", err)
+		return "", notRefused("a write by the former leader", err)
 	}
-	d.alarm(ctx, "%s wakes up and writes as if it still led. It can do no harm.", first)
+	d.alarm(ctx, "%s wakes up and tries to write. Its stale token is rejected.", first)
 	d.show(ctx)
-	return hosts.holder() + " took over, a stale write refused", nil
+	return hosts.holder() + " took over, a stale write rejected", nil
 }

@@ -12,7 +12,7 @@ import (
 func lockScene() Scene {
 	return Scene{
 		Title:    "Lock",
-		Sentence: "One at a time holds the lock, and the others get it in the order they asked.",
+		Sentence: "A lock has one holder at a time. Waiters acquire it in arrival order.",
 		Commands: []string{
 			"flotilla lock invoices -- ./write-invoice",
 			"flotilla lock get invoices",
@@ -33,13 +33,13 @@ func (d *demo) playLock(ctx context.Context) (string, error) {
 	waiting := newLine(lockName)
 	var writes []string
 	d.picture = func() []string {
-		return slices.Concat(waiting.draw(good, "holds", good.of("● at work")), arrows(1),
+		return slices.Concat(waiting.draw(good, "holds", good.of("● working")), arrows(1),
 			box(accent, pictureColumns, "key "+invoiceKey, padded(writes, tills-1)...))
 	}
 	if _, err := d.ns.KV.Put(ctx, invoiceKey, []byte(strconv.Itoa(firstInvoice-1)), nil); err != nil {
 		return "", err
 	}
-	d.say(ctx, "Four tills each need the next invoice number, and ask for the lock.")
+	d.say(ctx, "Four tills each need the next invoice number, and request the lock.")
 	turns := make([]<-chan *flotilla.Lock, tills)
 	for i := range turns {
 		var err error
@@ -61,7 +61,7 @@ func (d *demo) playLock(ctx context.Context) (string, error) {
 				return "", err
 			}
 		}
-		err := d.until(ctx, "the next in line has the lock", func() (bool, error) { return len(turn) > 0, waiting.refresh(ctx, d.ns) })
+		err := d.until(ctx, "the next waiter has the lock", func() (bool, error) { return len(turn) > 0, waiting.refresh(ctx, d.ns) })
 		if err != nil {
 			return "", err
 		}
@@ -71,13 +71,13 @@ func (d *demo) playLock(ctx context.Context) (string, error) {
 			return "", err
 		}
 		if want := firstInvoice + len(writes); number != want {
-			return "", fmt.Errorf("%s got the number %d in place of %d", waiting.holder(), number, want)
+			return "", fmt.Errorf("%s got number %d, expected %d", waiting.holder(), number, want)
 		}
 		writes = append(writes, fmt.Sprintf("%s reads %d, writes %d with token %-8d", waiting.holder(), number-1, number, held.Token())+good.of("✓ written"))
 	}
-	d.confirm(ctx, "No number was given twice. %s still holds the lock, and %d waits.", waiting.holder(), waiting.info.WaiterCount)
+	d.confirm(ctx, "No number was issued twice. %s holds the lock, and %d is waiting.", waiting.holder(), waiting.info.WaiterCount)
 	d.show(ctx)
-	return fmt.Sprintf("%d holders, one after the other", len(writes)), nil
+	return fmt.Sprintf("%d holders, one at a time", len(writes)), nil
 }
 
 // nextInvoice reads a number and writes the next one, which is safe only under the lock.

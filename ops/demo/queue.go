@@ -15,7 +15,7 @@ import (
 func queueScene() Scene {
 	return Scene{
 		Title:    "Queue",
-		Sentence: "Workers empty a queue while the leading node is killed. Nothing gets lost.",
+		Sentence: "Workers drain a queue while the leader is killed. No message is lost.",
 		Commands: []string{
 			"flotilla queue consume mails -- ./send-mail",
 			"flotilla queue stats mails --watch",
@@ -109,11 +109,11 @@ func (d *demo) playQueue(ctx context.Context) (string, error) {
 	if _, err := d.leaderToKill(ctx); err != nil {
 		return "", err
 	}
-	d.say(ctx, "Three workers each record a mail and acknowledge it in one transaction.")
+	d.say(ctx, "Three workers record and acknowledge each email in one transaction.")
 	killed := make(chan struct{})
 	s.began = time.Now()
 	d.startMailWorkers(queue, killed)
-	if err := d.until(ctx, "the workers are under way", func() (bool, error) { return s.measure().once >= killAfter, nil }); err != nil {
+	if err := d.until(ctx, "the workers have started", func() (bool, error) { return s.measure().once >= killAfter, nil }); err != nil {
 		return "", err
 	}
 
@@ -125,7 +125,7 @@ func (d *demo) playQueue(ctx context.Context) (string, error) {
 	killedAt := time.Now()
 	d.cluster.kill(s.down)
 	close(killed)
-	d.alarm(ctx, "%s is killed: it hands nothing over, and its calls are cut off.", s.down.cfg.Name)
+	d.alarm(ctx, "%s is killed without a handover, and its connections drop.", s.down.cfg.Name)
 	if err := d.until(ctx, "the node is gone", func() (bool, error) { return s.nodes()[victim] == nil, nil }); err != nil {
 		return "", err
 	}
@@ -141,15 +141,15 @@ func (d *demo) playQueue(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	d.say(ctx, "The other two elect %s after %.1f s. The workers go on by themselves.", d.cluster.members[successor].cfg.Name, time.Since(killedAt).Seconds())
+	d.say(ctx, "The other two elect %s after %.1f s. The workers resume automatically.", d.cluster.members[successor].cfg.Name, time.Since(killedAt).Seconds())
 
 	if err := d.awaitEmpty(ctx, s, queue); err != nil {
 		return "", err
 	}
 	if s.final.open > 0 || s.final.twice > 0 {
-		return "", fmt.Errorf("of %d mails %d are lost, and %d were done twice", mails, s.final.open, s.final.twice)
+		return "", fmt.Errorf("of %d emails, %d were lost and %d were processed twice", mails, s.final.open, s.final.twice)
 	}
-	d.confirm(ctx, "%d mails were done exactly once. %d has a bad address: a dead letter.", s.final.once, s.final.dead)
+	d.confirm(ctx, "%d emails were done exactly once. %d had a bad address: a dead letter.", s.final.once, s.final.dead)
 	d.show(ctx)
 	result := fmt.Sprintf("%s killed: %d lost, %d done twice", s.down.cfg.Name, s.final.open, s.final.twice)
 	if d.enter != nil {
@@ -184,11 +184,11 @@ func sendMails(ctx context.Context, queue *flotilla.Queue) error {
 // console, because it has won an election or the user has steered, it has another one lead first.
 func (d *demo) leaderToKill(ctx context.Context) (leader int, err error) {
 	steered := false
-	err = d.until(ctx, "a node leads that does not serve the console", func() (bool, error) {
+	err = d.until(ctx, "the leader is not the console's node", func() (bool, error) {
 		leader = d.cluster.look(ctx).leader(d.shard)
 		if leader == consoleNode && !steered {
 			steered = true
-			d.say(ctx, "%s serves the console and has to stay, so it hands the shard over first.", d.cluster.members[leader].cfg.Name)
+			d.say(ctx, "%s must stay up to serve the console, so it transfers leadership first.", d.cluster.members[leader].cfg.Name)
 			return false, d.chooseLeaders(ctx)
 		}
 		return leader >= 0 && leader != consoleNode, nil
@@ -268,7 +268,7 @@ func (d *demo) bringBack(ctx context.Context, s *queueState, victim, witness int
 	s.down = nil
 	missed, _ := s.nodes().replica(witness, d.shard)
 	d.cluster.start(ctx, m, s.members[consoleNode])
-	d.say(ctx, "%s starts again from its disk.", m.cfg.Name)
+	d.say(ctx, "%s restarts from its disk.", m.cfg.Name)
 	err := d.until(ctx, m.cfg.Name+" has caught up", func() (bool, error) {
 		seen := s.nodes()
 		r, ok := seen.replica(victim, d.shard)
@@ -277,7 +277,7 @@ func (d *demo) bringBack(ctx context.Context, s *queueState, victim, witness int
 	if err != nil {
 		return err
 	}
-	d.confirm(ctx, "%s has caught up with the log. There are three copies again.", m.cfg.Name)
+	d.confirm(ctx, "%s has caught up with the log. There are three replicas again.", m.cfg.Name)
 	d.show(ctx)
 	return nil
 }
@@ -311,7 +311,7 @@ func (s *queueState) draw() []string {
 		}
 		rows = append(rows, row.String())
 	}
-	const paceLabel = "pace "
+	const paceLabel = "rate "
 	rows = append(padded(rows, mails/mailsPerRow),
 		fmt.Sprintf("%s %3d done once    %s %d dead letter    %s %3d %-7s    %d done twice",
 			good.of("%c", markOnce), t.once, bad.of("%c", markDead), t.dead, faint.of("%c", markOpen), t.open, open, t.twice),
@@ -327,7 +327,7 @@ func (s *queueState) drawNode(seen view, i int) []string {
 	case m == s.down:
 		return box(bad, thirdColumns, m.title(), bad.of("✗ KILLED"), "")
 	case !answers:
-		return box(faint, thirdColumns, m.title(), "no answer yet", "")
+		return box(faint, thirdColumns, m.title(), "no response yet", "")
 	}
 	frame, role := busy, busy.of("? has no leader")
 	for j, other := range seen {

@@ -13,7 +13,7 @@ import (
 func scheduleScene() Scene {
 	return Scene{
 		Title:    "Scheduling",
-		Sentence: "Each due time sends one message, however many workers wait for it.",
+		Sentence: "A schedule enqueues one message per run, however many workers are waiting.",
 		Commands: []string{
 			"flotilla schedule put stock jobs count --every 1s",
 			"flotilla schedule put nightly jobs sum --cron '30 2 * * *' --zone CET",
@@ -66,7 +66,7 @@ func (d *demo) playSchedule(ctx context.Context) (string, error) {
 			arrows(1),
 			box(good, pictureColumns, "runs of "+often.Name, padded(lines, runsDrawn)...))
 	}
-	d.say(ctx, "The cluster keeps the time, and three workers wait at the queue %s.", jobsQueue)
+	d.say(ctx, "The cluster runs the schedule, and three workers consume the queue %s.", jobsQueue)
 	var done []flotilla.ScheduleRun
 	err = d.until(ctx, "the schedule has run", func() (bool, error) {
 		done = slices.DeleteFunc(slices.Clone(ledger()), func(run flotilla.ScheduleRun) bool { return run.Going || run.Skipped != "" })
@@ -75,9 +75,9 @@ func (d *demo) playSchedule(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	d.confirm(ctx, "Each run is one message, and the ledger tells what became of it.")
+	d.confirm(ctx, "Each run is one message, and the run history shows its outcome.")
 	d.show(ctx)
-	return "a message for each due time, all in a ledger", nil
+	return "one message per run, each one recorded", nil
 }
 
 func drawRun(run flotilla.ScheduleRun) string {
@@ -87,7 +87,7 @@ func drawRun(run flotilla.ScheduleRun) string {
 	}
 	state := good.of("✓ done")
 	if run.Going {
-		state = busy.of("○ under way")
+		state = busy.of("○ running")
 	}
 	return due + fmt.Sprintf("message %-4d", run.MessageID) + faint.of("%-22s", fmt.Sprintf("sent after %d ms", run.SentAt.Sub(run.DueAt).Milliseconds())) + state
 }

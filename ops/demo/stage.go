@@ -30,7 +30,7 @@ const (
 )
 
 // errKeysEnded ends the demo when its terminal has no more input, as after Ctrl-D.
-var errKeysEnded = errors.New("the input has ended")
+var errKeysEnded = errors.New("end of input")
 
 // A stage is what scenes speak and wait through. One goroutine uses it.
 type stage struct {
@@ -163,7 +163,7 @@ func (s *stage) until(ctx context.Context, what string, done func() (bool, error
 	for range clock.Every(ctx, frameEvery) {
 		is, err := done()
 		if err == nil && !is && time.Since(began) > patience {
-			err = fmt.Errorf("it has not happened within %s", patience)
+			err = fmt.Errorf("timed out after %s", patience)
 		}
 		if err != nil {
 			return fmt.Errorf("wait until %s: %w", what, err)
@@ -186,7 +186,7 @@ func (s *stage) ask(ctx context.Context, next string, meanwhile func()) error {
 	case <-s.enter: // it has hurried the scene, whose result is yet to be seen
 	default:
 	}
-	s.prompt = strong.of("Enter") + " " + next + faint.of("   (Ctrl-C ends the demo) ")
+	s.prompt = strong.of("Enter") + " " + next + faint.of("   (Ctrl-C quits) ")
 	defer func() { s.prompt = "" }()
 	if !s.screen.isTerminal() {
 		s.screen.add(ctx, margin+s.prompt)

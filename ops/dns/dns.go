@@ -74,7 +74,7 @@ type Server struct {
 func Listen(ctx context.Context, address, domain string, services Services, log *slog.Logger) (*Server, error) {
 	domain = dns.CanonicalName(domain)
 	if _, ok := dns.IsDomainName(domain); !ok || domain == "." {
-		return nil, fmt.Errorf("%q is no domain such as flotilla or services.example.com", domain)
+		return nil, fmt.Errorf("invalid domain %q: expected a name such as flotilla or services.example.com", domain)
 	}
 	s := &Server{
 		services: services, domain: domain, log: log, serial: uint32(time.Now().Unix()), names: newNames(),
@@ -166,14 +166,14 @@ func (s *Server) ServeDNS(w dns.ResponseWriter, query *dns.Msg) {
 	}
 	packed, err := answer.Pack()
 	if err != nil { // as for a host name that none can be: whoever asks is not left to wait
-		s.log.Warn("a DNS answer cannot be written", "question", query.Question, "err", err)
+		s.log.Warn("cannot encode a DNS response", "question", query.Question, "err", err)
 		packed, err = new(dns.Msg).SetRcode(query, dns.RcodeServerFailure).Pack()
 	}
 	if err == nil {
 		_, err = w.Write(packed)
 	}
 	if err != nil {
-		s.log.Debug("a DNS answer was not sent", "err", err)
+		s.log.Debug("cannot send a DNS response", "err", err)
 	}
 }
 
@@ -205,14 +205,14 @@ func (s *Server) answer(query, answer *dns.Msg, r request) {
 	instances, err := s.lookUp(ctx, serviceOf(inner))
 	switch {
 	case err != nil && !errors.Is(err, flotilla.ErrInvalid): // which is a name that no service can have
-		s.log.Warn("a DNS query found no answer", "name", name, "err", err)
+		s.log.Warn("cannot resolve a DNS query", "name", name, "err", err)
 		answer.Rcode = dns.RcodeServerFailure
 	case len(instances) > 0:
 		s.answerService(ctx, instances, answer, r)
 	default:
 		exists, err := s.isParent(ctx, inner)
 		if err != nil {
-			s.log.Warn("it is not known whether a name has services below it", "name", name, "err", err)
+			s.log.Warn("cannot check for services under a name", "name", name, "err", err)
 			answer.Rcode = dns.RcodeServerFailure
 		} else if !exists {
 			answer.Rcode = dns.RcodeNameError
@@ -243,7 +243,7 @@ func (s *Server) answerService(ctx context.Context, instances []flotilla.Instanc
 			// A resolver that keeps an alias answers all questions about the service with it, also those for ports.
 			answer.Answer = []dns.RR{&dns.CNAME{Hdr: header(r.Name, dns.TypeCNAME, 0), Target: alias}}
 		case len(addresses) == 0 && err != nil:
-			s.log.Warn("the hosts of a service cannot be looked up", "name", r.Name, "err", err)
+			s.log.Warn("cannot resolve the hosts of a service", "name", r.Name, "err", err)
 			answer.Rcode = dns.RcodeServerFailure
 		default:
 			r.fill(answer, s.addressRecords(r.Name, r.Qtype, addresses))
@@ -375,7 +375,7 @@ func wait(places chan struct{}) (done func(), err error) {
 	case places <- struct{}{}:
 		return func() { <-places }, nil
 	default:
-		return nil, errors.New("too many queries wait for other servers")
+		return nil, errors.New("too many queries are waiting for upstream servers")
 	}
 }
 

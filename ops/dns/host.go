@@ -32,7 +32,7 @@ type found struct {
 }
 
 // errOutside says that a name is outside of the domain, and that there is nobody to ask.
-var errOutside = errors.New("the name is outside of the domain, and there is no resolver to ask")
+var errOutside = errors.New("the name is outside the domain, and no resolver is configured")
 
 // ParseResolver completes the address of a resolver, which may leave out the port.
 func ParseResolver(text string) (string, error) {
@@ -41,7 +41,7 @@ func ParseResolver(text string) (string, error) {
 	}
 	address, err := netip.ParseAddrPort(text)
 	if err != nil || address.Port() == 0 {
-		return "", fmt.Errorf("%q is not the address of a resolver, such as 10.0.0.2 or 10.0.0.2:53", text)
+		return "", fmt.Errorf("invalid resolver %q: expected an address such as 10.0.0.2 or 10.0.0.2:53", text)
 	}
 	return address.String(), nil
 }
@@ -88,7 +88,7 @@ func (s *Server) addressesOfHost(ctx context.Context, host string, kind uint16, 
 	case !inside:
 		return s.resolve(ctx, host, kind)
 	case aliases == 0:
-		return nil, fmt.Errorf("%s: instances name one another's services", host)
+		return nil, fmt.Errorf("%s: instances refer to each other's services in a loop", host)
 	}
 	if address, ok := parseLiteral(inner); ok {
 		return []found{{address, s.ttl()}}, nil
@@ -121,11 +121,11 @@ func (s *Server) resolve(ctx context.Context, host string, kind uint16) ([]found
 		answer, err := exchange(ctx, query, resolver, len(s.Resolvers)-i)
 		switch {
 		case err != nil:
-			errs = append(errs, fmt.Errorf("ask %s for %s: %w", resolver, host, err))
+			errs = append(errs, fmt.Errorf("query %s for %s: %w", resolver, host, err))
 		case answer.Rcode == dns.RcodeSuccess || answer.Rcode == dns.RcodeNameError:
 			return s.addressesIn(answer), nil
 		default:
-			errs = append(errs, fmt.Errorf("ask %s for %s: it answers %s", resolver, host, dns.RcodeToString[answer.Rcode]))
+			errs = append(errs, fmt.Errorf("query %s for %s: got %s", resolver, host, dns.RcodeToString[answer.Rcode]))
 		}
 	}
 	return nil, errors.Join(errs...)

@@ -311,25 +311,25 @@ func TestUnusableFilesAreRefused(t *testing.T) {
 		crowd["key"][name(2, uint64(i), "")] = written(fmt.Sprint(i), 2, 2, 1, 7, "")
 	}
 	for want, path := range map[string]string{
-		"is empty":                      file(nil),
-		"its checksum is wrong":         file(slices.Concat(whole, make([]byte, 32))),
-		"is cut off":                    file(whole[:len(whole)/2/4096*4096]),
-		"something is behind":           file(slices.Concat(whole, []byte("more"))),
-		"is no database of etcd":        file([]byte("PK\x03\x04" + strings.Repeat("zip", 5000))),
-		"is no database of etcd (":      file([]byte("a note")),
-		"none of etcd 3":                write(t, rows{"logs": nil, "conf": nil}),
-		"in use by another process":     used,
-		"member/snap/db, which is its":  member,
-		"the newest writes may be in":   member,
-		"`flotilla backup restore`":     folder,
-		"is a directory":                t.TempDir(),
-		"has no keys":                   write(t, rows{"meta": nil, "key": nil}),
-		"has a key of 5000 bytes":       write(t, one(written(strings.Repeat("k", 5000), 2, 2, 1, 0, ""))),
-		"has a value of 5000000 bytes":  write(t, one(written("k", 2, 2, 1, 0, strings.Repeat("v", 5_000_000)))),
-		"cannot be read":                write(t, one([]byte("no message"))),
-		"with more than 10000 keys":     write(t, crowd),
-		"a lease -7 of 60 s":            write(t, rows{"meta": nil, "key": {name(2, 0, ""): written("a", 2, 2, 1, 0, "")}, "lease": {leaseName(-7): leaseOf(-7, 60)}}),
-		"a compact revision cannot be ": write(t, rows{"meta": {"scheduledCompactRev": []byte("7")}, "key": nil}),
+		"is empty":                         file(nil),
+		"checksum mismatch":                file(slices.Concat(whole, make([]byte, 32))),
+		"is truncated":                     file(whole[:len(whole)/2/4096*4096]),
+		"unexpected data after":            file(slices.Concat(whole, []byte("more"))),
+		"is not an etcd database":          file([]byte("PK\x03\x04" + strings.Repeat("zip", 5000))),
+		"is not an etcd database (":        file([]byte("a note")),
+		"not from etcd 3":                  write(t, rows{"logs": nil, "conf": nil}),
+		"in use by another process":        used,
+		"member/snap/db, is not enough":    member,
+		"the latest writes may be only in": member,
+		"`flotilla backup restore`":        folder,
+		"is a directory":                   t.TempDir(),
+		"has no keys":                      write(t, rows{"meta": nil, "key": nil}),
+		"has a key of 5000 bytes":          write(t, one(written(strings.Repeat("k", 5000), 2, 2, 1, 0, ""))),
+		"has a value of 5000000 bytes":     write(t, one(written("k", 2, 2, 1, 0, strings.Repeat("v", 5_000_000)))),
+		"cannot be read":                   write(t, one([]byte("no message"))),
+		"with more than 10000 keys":        write(t, crowd),
+		"TTL (ID -7, 60 s)":                write(t, rows{"meta": nil, "key": {name(2, 0, ""): written("a", 2, 2, 1, 0, "")}, "lease": {leaseName(-7): leaseOf(-7, 60)}}),
+		"a compact revision cannot be ":    write(t, rows{"meta": {"scheduledCompactRev": []byte("7")}, "key": nil}),
 	} {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()
@@ -384,7 +384,7 @@ func TestMissingChangesAreNoticed(t *testing.T) {
 		for _, keysAtOnce := range []uint64{1, 1000} {
 			_, _, _, err := read(write(t, rows{"meta": compacted, "key": content}), keysAtOnce)
 			require.ErrorAs(t, err, new(*UnusableError), "%x", missing)
-			require.ErrorContains(t, err, "was copied while its etcd wrote to it")
+			require.ErrorContains(t, err, "was copied while etcd was writing to it")
 		}
 	}
 }

@@ -26,11 +26,11 @@ const (
 )
 
 // advice is what to do about a file that cannot be used.
-const advice = "make a snapshot with `etcdctl snapshot save FILE`, and use that"
+const advice = "take a snapshot with `etcdctl snapshot save FILE`, and use that"
 
 // asSnapshot is the same for what was copied from a member's data directory: only etcd knows how its log goes on with its database. It has to be
 // started without --force-new-cluster, which forgets the end of the log.
-const asSnapshot = "If the etcd runs, " + advice + "; if not, start it again first, or one with a copy of the whole data directory: `etcd --data-dir COPY`"
+const asSnapshot = "If etcd is running, " + advice + ". Otherwise, first restart it, or start etcd on a copy of the whole data directory: `etcd --data-dir COPY`"
 
 // File is an open database of etcd.
 type File struct {
@@ -88,7 +88,7 @@ func Open(path string) (*File, error) {
 	case errors.Is(err, fs.ErrPermission):
 		return nil, err
 	case err != nil:
-		return nil, f.unusable("is no database of etcd (%v): %s", err, advice)
+		return nil, f.unusable("is not an etcd database (%v): %s", err, advice)
 	}
 	if err := f.read(f.check); err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -99,14 +99,14 @@ func Open(path string) (*File, error) {
 // directory says what to name in the place of a directory.
 func (f *File) directory() error {
 	if _, err := os.Stat(filepath.Join(f.path, "manifest.json")); err == nil {
-		return f.unusable("is a backup of a namespace: restore it with `flotilla backup restore`")
+		return f.unusable("is a Flotilla backup: restore it with `flotilla backup restore`")
 	}
 	inside := filepath.Join(f.path, "member", "snap", "db")
 	if _, err := os.Stat(inside); err == nil {
-		return f.unusable("is the data directory of a member. It is not enough to name %s, which is its database: the newest writes may be in the log alone. %s",
+		return f.unusable("is the data directory of an etcd member. Its database, %s, is not enough, because the latest writes may be only in the WAL. %s",
 			inside, asSnapshot)
 	}
-	return f.unusable("is a directory: name the file of a snapshot")
+	return f.unusable("is a directory: specify a snapshot file")
 }
 
 // CheckSnapshot refuses a file that has no checksum, with an *UnusableError: it is a copy of a member's database, not what `etcdctl snapshot
@@ -115,7 +115,7 @@ func (f *File) CheckSnapshot() error {
 	if f.summed {
 		return nil
 	}
-	return f.unusable("has no checksum, so it is no snapshot but a copy of a member's database, which lacks the writes that are in the log alone. %s", asSnapshot)
+	return f.unusable("has no checksum, so it is a copy of a member's database rather than a snapshot, and lacks the writes that are only in the WAL. %s", asSnapshot)
 }
 
 // Close closes the file.
@@ -135,13 +135,13 @@ func (f *File) read(with func(tx *bolt.Tx) error) (err error) {
 // check sees that the file is whole, as far as that is known at once, and etcd's.
 func (f *File) check(tx *bolt.Tx) error {
 	if f.bytes < tx.Size() {
-		return f.unusable("is cut off, it has %d of %d bytes: get another copy", f.bytes, tx.Size())
+		return f.unusable("is truncated (%d of %d bytes): get another copy", f.bytes, tx.Size())
 	}
 	if f.bytes%sectorBytes != 0 {
-		return f.damaged("something is behind the database")
+		return f.damaged("unexpected data after the database")
 	}
 	if tx.Bucket(bucketKey) == nil || tx.Bucket(bucketMeta) == nil {
-		return f.unusable("is a database, but none of etcd 3: %s", advice)
+		return f.unusable("is a database, but not from etcd 3: %s", advice)
 	}
 	return nil
 }
@@ -173,7 +173,7 @@ func (f *File) verify(goOn func() error) error {
 		return fmt.Errorf("read a snapshot: %w", err)
 	}
 	if !bytes.Equal(sum.Sum(nil), want[:]) {
-		return f.damaged("its checksum is wrong")
+		return f.damaged("checksum mismatch")
 	}
 	return nil
 }

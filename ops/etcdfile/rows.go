@@ -137,19 +137,19 @@ func (r *reader) survey(tx *bolt.Tx) error {
 		}
 	}
 	if err == nil && r.changes == 0 && r.Revision == 1 {
-		return r.unusable("has no keys; if they were written by etcd's v2 API, move them to v3 first")
+		return r.unusable("has no keys; if they were written with the etcd v2 API, migrate them to v3 first")
 	}
 	return err
 }
 
 // fits refuses what no namespace can have.
 func (r *reader) fits(c *change) error {
-	const todo = "delete it, compact, and make another snapshot"
+	const todo = "delete it, compact, and take a new snapshot"
 	if n, most := len(c.key), mvcc.HardLimits.KeyBytesMax; n > most {
-		return r.unusable("has a key of %d bytes, which begins with %.40q, and keys have up to %d: %s", n, c.key, most, todo)
+		return r.unusable("has a key of %d bytes that starts with %.40q, but the limit is %d: %s", n, c.key, most, todo)
 	}
 	if n, most := len(c.value), mvcc.HardLimits.ValueBytesMax; n > most {
-		return r.unusable("has a value of %d bytes, of the key %.200q, and values have up to %d: %s", n, c.key, most, todo)
+		return r.unusable("has a value of %d bytes in key %.200q, but the limit is %d: %s", n, c.key, most, todo)
 	}
 	return nil
 }
@@ -241,7 +241,7 @@ func (r *reader) attach(tx *bolt.Tx, c *change) error {
 		return nil
 	}
 	if r.leaseKeys[c.lease]++; r.leaseKeys[c.lease] > machine.LeaseKeysMax {
-		return r.unusable("has a lease with more than %d keys, %x: attach some of them to others, and make another snapshot", machine.LeaseKeysMax, c.lease)
+		return r.unusable("has a lease with more than %d keys (%x): attach some of them to other leases, and take a new snapshot", machine.LeaseKeysMax, c.lease)
 	}
 	return r.row(machine.LeaseKeyRow(c.lease, c.key))
 }
@@ -257,7 +257,7 @@ func (r *reader) leases(tx *bolt.Tx) error {
 			return r.damaged(fmt.Sprintf("lease %x cannot be read", name))
 		}
 		if id <= 0 || ttl < 1 || ttl > machine.LeaseTTLSecondsMax {
-			return r.unusable("has a lease %d of %d s, which cannot be here: revoke it, and make another snapshot", id, ttl)
+			return r.unusable("has a lease with an unsupported ID or TTL (ID %d, %d s): revoke it, and take a new snapshot", id, ttl)
 		}
 		r.Leases++
 		return r.row(machine.LeaseRow(id, uint64(ttl), r.leaseKeys[id]))

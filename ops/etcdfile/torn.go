@@ -19,7 +19,7 @@ import (
 // What a compaction has left can still be incomplete, so such a file is only for who knows that it was not written to.
 
 func (f *File) torn(revision uint64) error {
-	return f.unusable("was copied while its etcd wrote to it: it lacks something of revision %d or before. %s", revision, asSnapshot)
+	return f.unusable("was copied while etcd was writing to it: data is missing at or before revision %d. %s", revision, asSnapshot)
 }
 
 // sequence is where a look through all changes in their order is (T1).

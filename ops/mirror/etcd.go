@@ -78,10 +78,10 @@ func NewEtcd(cfg EtcdConfig) (*Etcd, error) {
 	for i, endpoint := range cfg.Endpoints {
 		at, err := url.Parse(endpoint)
 		if err != nil || at.Host == "" || at.Scheme != "http" && at.Scheme != "https" {
-			return nil, fmt.Errorf("%q is no URL of an etcd, such as http://127.0.0.1:2379", endpoint)
+			return nil, fmt.Errorf("invalid etcd endpoint %q: expected a URL such as http://127.0.0.1:2379", endpoint)
 		}
 		if i > 0 && !strings.HasPrefix(cfg.Endpoints[0], at.Scheme+":") {
-			return nil, errors.New("all members must be reached by https, or none")
+			return nil, errors.New("the endpoints must not mix http and https")
 		}
 		if at.Scheme == "https" {
 			transport = credentials.NewTLS(cfg.TLS)
@@ -98,7 +98,7 @@ func NewEtcd(cfg EtcdConfig) (*Etcd, error) {
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: aliveAfter, Timeout: aliveAfter}),
 		grpc.WithUnaryInterceptor(e.identify))
 	if err != nil {
-		return nil, fmt.Errorf("make a client of an etcd: %w", err)
+		return nil, fmt.Errorf("create the etcd client: %w", err)
 	}
 	e.conn, e.kv, e.leases, e.watch, e.auth = conn, pb.NewKVClient(conn), pb.NewLeaseClient(conn), pb.NewWatchClient(conn), pb.NewAuthClient(conn)
 	return e, nil
@@ -261,7 +261,7 @@ func (e *Etcd) watchFrom(ctx context.Context, prefix string, from uint64, take f
 		case answer.GetCompactRevision() > 0:
 			return errCompacted
 		case answer.GetCanceled():
-			return status.Error(codes.Unavailable, "the etcd has ended the watch: "+answer.GetCancelReason())
+			return status.Error(codes.Unavailable, "etcd canceled the watch: "+answer.GetCancelReason())
 		}
 		events := make([]*flotilla.Event, 0, len(answer.GetEvents()))
 		for _, event := range answer.GetEvents() {

@@ -63,11 +63,11 @@ type FullError struct {
 }
 
 func (e *FullError) Error() string {
-	return fmt.Sprintf("nothing was changed: the key %q is another one there, or only there, and a mirror would overwrite or delete it", e.Key)
+	return fmt.Sprintf("nothing was changed: the key %q differs in the destination or exists only there, so the mirror would overwrite or delete it", e.Key)
 }
 
 // errStartOver says that To has to be compared with From again.
-var errStartOver = errors.New("both sides have to be compared again")
+var errStartOver = errors.New("the source and destination must be compared again")
 
 // Run has To follow From until ctx ends, and then brings it to what From has at that moment. It returns that revision, and how many keys
 // there are.
@@ -280,7 +280,7 @@ func (m *Mirror) settle(ctx context.Context) (c Comparison, err error) {
 			return c, err
 		}
 	}
-	return c, errors.New("both sides are not the same: something else writes to the one that follows")
+	return c, errors.New("the source and destination differ: another client is writing to the destination")
 }
 
 // passes reports whether an error may be over in a moment.

@@ -35,8 +35,8 @@ type Store interface {
 }
 
 var (
-	errCompacted = errors.New("what has changed meanwhile is compacted")
-	errNoLease   = errors.New("a lease has ended")
+	errCompacted = errors.New("the pending changes have been compacted")
+	errNoLease   = errors.New("a lease has expired or was revoked")
 )
 
 // anyKey is a key with a prefix, whether it exists or not.

@@ -15,9 +15,9 @@ func (r *Report) choose(left []*Report, lost func(Other) bool, empty []uint) (ob
 	for _, other := range left {
 		switch {
 		case other.ClusterID != r.ClusterID:
-			return []string{fmt.Sprintf("the report of node %s is of another cluster, %s", other.Node, other.ClusterID)}
+			return []string{fmt.Sprintf("the report of node %s is from another cluster, %s", other.Node, other.ClusterID)}
 		case !slices.ContainsFunc(r.Others, func(o Other) bool { return o.NodeID == other.NodeID }):
-			return []string{fmt.Sprintf("node %s is no other node of the cluster: leave its report out", other.Node)}
+			return []string{fmt.Sprintf("node %s is not one of this node's peers: omit its report", other.Node)}
 		}
 	}
 	for i := range r.Others {
@@ -37,11 +37,11 @@ func (r *Report) choose(left []*Report, lost func(Other) bool, empty []uint) (ob
 		case best.Replica == 0 && !isSystem && slices.Contains(empty, uint(s.Shard)):
 			s.Empty, best.Replica = true, shards.FirstReplica
 		case best.Replica == 0:
-			obstacles = append(obstacles, fmt.Sprintf("node %s has no replica of shard %d that could go on, and %s had: name what such a node has with --with; if there is none, and no backup, --empty %d gives up what was on the shard",
+			obstacles = append(obstacles, fmt.Sprintf("node %s has no usable replica of shard %d, which was on %s: pass the report of such a node with --with; if there is no such node and no backup, --empty %d discards the shard's data",
 				r.Node, s.Shard, anyOf(s.OtherVoters), s.Shard))
 			continue
 		case isSystem && from != r:
-			obstacles = append(obstacles, fmt.Sprintf("node %s has more of the system shard than node %s: begin with that one", from.Node, r.Node))
+			obstacles = append(obstacles, fmt.Sprintf("node %s has more of the system shard than node %s: recover it first", from.Node, r.Node))
 		}
 		s.Kept, s.KeptReplica = from.NodeID, best.Replica
 	}
@@ -59,7 +59,7 @@ func (r *Report) objections(left []*Report, lost func(Other) bool) []string {
 	var living, names []string // what answers, and who would vote
 	for _, other := range r.Others {
 		if other.Answers && !lost(other) {
-			living = append(living, fmt.Sprintf("%s answers at %s", other.Name, other.Address))
+			living = append(living, fmt.Sprintf("%s responds at %s", other.Name, other.Address))
 		}
 		if other.Left || other.Answers && !lost(other) {
 			names = append(names, other.Name)
@@ -68,13 +68,13 @@ func (r *Report) objections(left []*Report, lost func(Other) bool) []string {
 	needed := slices.ContainsFunc(r.Shards, func(s Shard) bool { return s.lacksQuorum(withoutDamaged(names, left, s.Shard)) })
 	switch {
 	case !needed && len(names) == 0:
-		return []string{fmt.Sprintf("node %s needs nobody else for a quorum: start it as always", r.Node)}
+		return []string{fmt.Sprintf("node %s has a quorum on its own: start it normally", r.Node)}
 	case !needed && len(living) == 0:
-		return []string{fmt.Sprintf("with node %s, %s has a quorum of every shard: start them as always, and nothing is lost", r.Node, strings.Join(names, " and "))}
+		return []string{fmt.Sprintf("node %s and %s together have a quorum of every shard: start them normally, and nothing is lost", r.Node, strings.Join(names, " and "))}
 	case !needed:
-		return []string{strings.Join(living, ", ") + ", and with this node every shard has a quorum: start it as always, and nothing is lost. If what answers is not the node, name it with --lost"}
+		return []string{strings.Join(living, ", ") + ", and with this node every shard has a quorum: start it normally, and nothing is lost. If a different process is responding, name the node with --lost"}
 	case len(living) > 0:
-		return []string{strings.Join(living, ", ") + ", and no node may run while the cluster is recovered: stop it. If what answers is not the node, name it with --lost"}
+		return []string{strings.Join(living, ", ") + ", but no node may run during a recovery: stop it. If a different process is responding, name the node with --lost"}
 	default:
 		return nil
 	}
@@ -108,11 +108,11 @@ func (s *Shard) lacksQuorum(others []string) bool {
 func (r *Report) follow(before *Report) (obstacles []string) {
 	switch {
 	case before.Recovered == "":
-		return []string{"the report that --after names is not of a recovery that is done: take what the first node printed when it was recovered"}
+		return []string{"the --after report is not from a completed recovery: use the output from recovering the first node"}
 	case r.ClusterID == before.Recovered && !r.Begun:
-		return []string{fmt.Sprintf("node %s is of the recovered cluster already: start it as always", r.Node)}
+		return []string{fmt.Sprintf("node %s already belongs to the recovered cluster: start it normally", r.Node)}
 	case r.ClusterID != before.ClusterID && r.ClusterID != before.Recovered:
-		return []string{fmt.Sprintf("node %s is of cluster %s, and the report that --after names of %s", r.Node, r.ClusterID, before.ClusterID)}
+		return []string{fmt.Sprintf("node %s belongs to cluster %s, but the --after report is from %s", r.Node, r.ClusterID, before.ClusterID)}
 	}
 	for i := range r.Others {
 		other := &r.Others[i]
@@ -129,20 +129,20 @@ func (r *Report) follow(before *Report) (obstacles []string) {
 		switch {
 		case s.Kept != r.NodeID:
 		case s.Replica != s.KeptReplica:
-			obstacles = append(obstacles, fmt.Sprintf("shard %d was to go on from replica %d here, which is gone", s.Shard, s.KeptReplica))
+			obstacles = append(obstacles, fmt.Sprintf("shard %d was to be recovered from replica %d on this node, but that replica is gone", s.Shard, s.KeptReplica))
 		default:
 			kept++
 		}
 	}
 	if kept == 0 && len(obstacles) == 0 {
-		return []string{fmt.Sprintf("the recovered cluster needs nothing that node %s has: start it with an empty data directory, and it joins as a new node", r.Node)}
+		return []string{fmt.Sprintf("the recovered cluster needs nothing from node %s: start it with an empty data directory to join as a new node", r.Node)}
 	}
 	return obstacles
 }
 
 func anyOf(nodes []string) string {
 	if len(nodes) == 0 {
-		return "no node that is known"
+		return "no known node"
 	}
 	return strings.Join(nodes, " or ")
 }

@@ -37,15 +37,15 @@ func TestObstacles(t *testing.T) {
 		{name: "one still votes", report: Report{Shards: []Shard{has(1, 2, 9, "n2")}, Others: []Other{node("n2"), node("n3")}}},
 		{
 			name: "alone", report: Report{Shards: []Shard{has(1, 2, 9), has(2, 2, 9)}},
-			says: "node n1 needs nobody else for a quorum: start it as always",
+			says: "node n1 has a quorum on its own: start it normally",
 		},
 		{
 			name: "the others have no replicas", report: Report{Shards: []Shard{has(1, 2, 9)}, Others: []Other{node("n2")}},
-			says: "node n1 needs nobody else",
+			says: "node n1 has a quorum on its own",
 		},
 		{
 			name: "one lives", report: Report{Shards: []Shard{has(1, 2, 9, "n2", "n3")}, Others: []Other{living("n2"), node("n3")}},
-			says: "n2 answers at n2:7701, and with this node every shard has a quorum",
+			says: "n2 responds at n2:7701, and with this node every shard has a quorum",
 		},
 		{
 			name: "something else has its address", lost: "n2",
@@ -53,16 +53,16 @@ func TestObstacles(t *testing.T) {
 		},
 		{
 			name: "one lives, and is too few", report: Report{Shards: []Shard{has(1, 2, 9, "n2", "n3", "n4", "n5")}, Others: []Other{living("n2"), node("n3")}},
-			says: "n2 answers at n2:7701, and no node may run while the cluster is recovered: stop it",
+			says: "n2 responds at n2:7701, but no node may run during a recovery: stop it",
 		},
 		{
 			name: "a shard is elsewhere", report: Report{Shards: []Shard{has(1, 2, 9, "n2", "n3"), has(2, 0, 0, "n2", "n3")}, Others: []Other{node("n2"), node("n3")}},
-			says: "node n1 has no replica of shard 2 that could go on, and n2 or n3 had",
+			says: "node n1 has no usable replica of shard 2, which was on n2 or n3",
 		},
 		{
 			name: "a shard is on one that lives", empty: 2,
 			report: Report{Shards: []Shard{has(1, 2, 9, "n2", "n3"), has(2, 0, 0, "n2", "n3", "n4")}, Others: []Other{living("n2"), node("n3")}},
-			says:   "n2 answers at n2:7701, and no node may run while the cluster is recovered",
+			says:   "n2 responds at n2:7701, but no node may run during a recovery",
 		},
 		{
 			name: "a shard is nowhere", empty: 2,
@@ -70,28 +70,28 @@ func TestObstacles(t *testing.T) {
 		},
 		{
 			name: "the system shard is nowhere", empty: 1, report: Report{Shards: []Shard{has(1, 0, 0, "n2", "n3")}, Others: []Other{node("n2"), node("n3")}},
-			says: "node n1 has no replica of shard 1 that could go on",
+			says: "node n1 has no usable replica of shard 1,",
 		},
 		{name: "it was cut short before its end", report: Report{Begun: true, Shards: []Shard{has(1, 2, 9)}}},
 		{
 			name: "two are a quorum", report: Report{Shards: []Shard{has(1, 2, 9, "n2", "n3")}, Others: []Other{node("n2"), node("n3")}},
 			left: []*Report{{Node: "n2", NodeID: "n2", Shards: []Shard{has(1, 2, 9, "n1", "n3")}}},
-			says: "with node n1, n2 has a quorum of every shard: start them as always",
+			says: "node n1 and n2 together have a quorum of every shard: start them normally",
 		},
 		{
 			name: "the other has more of the system shard", report: Report{Shards: []Shard{has(1, 2, 9, "n2", "n3", "n4", "n5")}, Others: []Other{node("n2"), node("n3")}},
 			left: []*Report{{Node: "n2", NodeID: "n2", Shards: []Shard{has(1, 3, 4, "n1", "n3", "n4", "n5")}}},
-			says: "node n2 has more of the system shard than node n1: begin with that one",
+			says: "node n2 has more of the system shard than node n1: recover it first",
 		},
 		{
 			name: "another cluster", report: Report{Shards: []Shard{has(1, 2, 9, "n2", "n3")}, Others: []Other{node("n2"), node("n3")}},
 			left: []*Report{{Node: "n2", NodeID: "n2", ClusterID: "other"}},
-			says: "the report of node n2 is of another cluster",
+			says: "the report of node n2 is from another cluster",
 		},
 		{
 			name: "its own report", report: Report{Shards: []Shard{has(1, 2, 9, "n2", "n3")}, Others: []Other{node("n2"), node("n3")}},
 			left: []*Report{{Node: "n1", NodeID: "n1"}},
-			says: "node n1 is no other node of the cluster",
+			says: "node n1 is not one of this node's peers",
 		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestEachShardGoesOnFromTheCopyThatHasMost(t *testing.T) {
 	}
 	require.Equal(t, map[uint64]string{1: "n1", 2: "n1", 3: "n2", 4: "n1", 5: "n2"}, kept)
 
-	require.Contains(t, second.follow(&first)[0], "is not of a recovery that is done")
+	require.Contains(t, second.follow(&first)[0], "is not from a completed recovery")
 	first.Recovered = "new"
 	require.Empty(t, second.follow(&first))
 	for i, s := range second.Shards {
@@ -134,7 +134,7 @@ func TestEachShardGoesOnFromTheCopyThatHasMost(t *testing.T) {
 	third := Report{ClusterID: "old", Node: "n3", NodeID: "n3", Shards: []Shard{has(1, 2, 9, "n1", "n4")}}
 	require.Contains(t, third.follow(&first)[0], "start it with an empty data directory")
 	second.Shards[2].Replica = 0
-	require.Contains(t, second.follow(&first)[0], "shard 3 was to go on from replica 13 here, which is gone")
+	require.Contains(t, second.follow(&first)[0], "shard 3 was to be recovered from replica 13 on this node, but that replica is gone")
 	second.ClusterID = "new"
-	require.Contains(t, second.follow(&first)[0], "start it as always")
+	require.Contains(t, second.follow(&first)[0], "start it normally")
 }

@@ -13,7 +13,7 @@ import (
 func checkOwner(path string, self int) error {
 	info, err := os.Stat(path)
 	if err != nil {
-		return fmt.Errorf("look at the data directory: %w", err)
+		return fmt.Errorf("check the data directory: %w", err)
 	}
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	if !ok || int(stat.Uid) == self {
@@ -23,5 +23,5 @@ func checkOwner(path string, self int) error {
 	if known, err := user.LookupId(owner[1:]); err == nil {
 		owner = known.Username
 	}
-	return &ObstacleError{[]string{fmt.Sprintf("the data directory %s belongs to %s, and what this writes has to, too: run it as 'sudo -u %s flotilla recover ...'", path, owner, owner)}}
+	return &ObstacleError{[]string{fmt.Sprintf("the data directory %s belongs to %s, who must also own the new files: run 'sudo -u %s flotilla recover ...'", path, owner, owner)}}
 }

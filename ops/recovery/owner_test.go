@@ -11,5 +11,5 @@ func TestDirectoryOfSomebodyElseIsRefused(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	require.NoError(t, checkOwner(dir, os.Geteuid()))
-	require.ErrorContains(t, checkOwner(dir, os.Geteuid()+1), "run it as 'sudo -u ")
+	require.ErrorContains(t, checkOwner(dir, os.Geteuid()+1), "run 'sudo -u ")
 }

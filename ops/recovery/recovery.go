@@ -79,7 +79,7 @@ func Open(ctx context.Context, cfg Config) (_ *Recovery, err error) {
 		return nil, err
 	}
 	if !known {
-		return nil, &ObstacleError{[]string{fmt.Sprintf("%s is not the data directory of a node: name the one that the node had with --data-dir", cfg.DataDir)}}
+		return nil, &ObstacleError{[]string{fmt.Sprintf("%s is not the data directory of a node: pass the node's directory with --data-dir", cfg.DataDir)}}
 	}
 	if err := checkOwner(cfg.DataDir, os.Geteuid()); err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func Open(ctx context.Context, cfg Config) (_ *Recovery, err error) {
 
 func (r *Recovery) open() (err error) {
 	if len(r.dir.Replicas()) == 0 {
-		return &ObstacleError{[]string{fmt.Sprintf("the data directory %s has no replicas, so there is nothing to recover from: recover a node that has some, and start this one with an empty directory", r.dir.Path())}}
+		return &ObstacleError{[]string{fmt.Sprintf("the data directory %s has no replicas to recover: recover a node that has replicas, and start this node with an empty directory", r.dir.Path())}}
 	}
 	var damaged []*host.DamagedLog
 	verify := func(state store.Stored) error {
@@ -241,9 +241,9 @@ func (r *Recovery) obstacles(directory *internalv1.Directory, knowsCatalog bool)
 	case r.cfg.After != nil:
 		return r.report.follow(r.cfg.After)
 	case follows:
-		return []string{"the recovery that was begun follows that of another node: name its file with --after again"}
+		return []string{"the interrupted recovery depends on another node's report: pass it with --after again"}
 	case !knowsCatalog:
-		return []string{fmt.Sprintf("node %s has no replica of the system shard that could go on, and without that nobody knows what the cluster was: begin with a node that has one, or restore a backup", r.report.Node)}
+		return []string{fmt.Sprintf("node %s has no usable replica of the system shard, which stores the cluster's metadata: start with a node that has one, or restore a backup", r.report.Node)}
 	case r.dir.IsRecovering() && directory.GetCluster().GetClusterId() == cluster:
 		for i := range r.report.Shards { // it was chosen, and is on record
 			s := &r.report.Shards[i]
@@ -270,7 +270,7 @@ func (r *Recovery) directory(ctx context.Context, knowsCatalog bool) (*internalv
 	}
 	records, err := cat.Records(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("read what the node knows of the cluster: %w", err)
+		return nil, fmt.Errorf("read the cluster metadata: %w", err)
 	}
 	return records.Directory, nil
 }

@@ -20,9 +20,9 @@ func TestWrongDirectoryIsRefused(t *testing.T) {
 		write func(t *testing.T, dir string)
 		says  string
 	}{
-		{name: "there is none", write: func(*testing.T, string) {}, says: "is not the data directory of a node: name the one that the node had with --data-dir"},
+		{name: "there is none", write: func(*testing.T, string) {}, says: "is not the data directory of a node: pass the node's directory with --data-dir"},
 		{
-			name: "a gateway's", says: "has no replicas, so there is nothing to recover from",
+			name: "a gateway's", says: "has no replicas to recover",
 			write: func(t *testing.T, dir string) {
 				t.Helper()
 				made, err := datadir.Open(dir, datadir.Options{})

@@ -36,7 +36,7 @@ func (r *Recovery) Run() error {
 		return err
 	}
 	if err := r.act(cluster); err != nil {
-		return fmt.Errorf("the recovery is not finished, and goes on when the command is run again: %w", errors.Join(err, context.Cause(r.ctx)))
+		return fmt.Errorf("the recovery is not finished; run the command again to resume it: %w", errors.Join(err, context.Cause(r.ctx)))
 	}
 	return nil
 }
@@ -66,7 +66,7 @@ func (r *Recovery) act(cluster string) error {
 	}
 	r.report.Recovered = cluster
 	if r.report.Directory, err = protojson.Marshal(directory); err != nil {
-		return fmt.Errorf("tell what other nodes have to know: %w", err)
+		return fmt.Errorf("encode the directory for the other nodes: %w", err)
 	}
 	if err := r.saveReport(); err != nil {
 		return err
@@ -103,7 +103,7 @@ func (r *Recovery) saveReport() error {
 		err = datadir.WriteSecret(filepath.Join(r.dir.Path(), ReportFile), append(text, '\n'))
 	}
 	if err != nil {
-		return fmt.Errorf("keep the report of the recovery: %w", err)
+		return fmt.Errorf("save the recovery report: %w", err)
 	}
 	return nil
 }
@@ -170,7 +170,7 @@ func (r *Recovery) settle(ctx context.Context, cluster string) (*internalv1.Dire
 	if err := cat.ChangeRecords(ctx, func(records *catalog.Records, change *catalog.Change) (subject, detail string, err error) {
 		return r.rewrite(records, change, cluster)
 	}); err != nil {
-		return nil, fmt.Errorf("change the catalog: %w", err)
+		return nil, fmt.Errorf("update the catalog: %w", err)
 	}
 	if err := r.planSkip(ctx, cat); err != nil {
 		return nil, err

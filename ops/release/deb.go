@@ -49,9 +49,9 @@ func (r *release) deb(b build) ([]byte, error) {
 		Section: "database", Homepage: homepage, License: "Apache-2.0",
 		Maintainer: "The Flotilla authors <flotillakv@users.noreply.github.com>",
 		Description: description + `
-Flotilla gives every tenant what an etcd cluster gives: keys with watches,
+Flotilla provides each tenant with an etcd-compatible store: keys, watches,
 leases, locks, elections, queues, services and configuration. This package
-has the node, its systemd unit and the command line.`,
+contains the server, its systemd unit and the CLI.`,
 		Overridables: nfpm.Overridables{
 			Depends: []string{"passwd", "init-system-helpers"}, Recommends: []string{"ca-certificates"},
 			Scripts: nfpm.Scripts{PreInstall: script("preinst"), PostInstall: script("postinst"), PreRemove: script("prerm"), PostRemove: script("postrm")},

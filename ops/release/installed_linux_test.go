@@ -88,7 +88,7 @@ func TestArchiveRuns(t *testing.T) {
 	program := filepath.Join(unpacked, "flotilla")
 	require.Contains(t, must(t, "env", "-i", program, "--version"), "flotilla v"+version+"+"+must(t, "git", "rev-parse", "HEAD")[:8])
 	printed, _ := try(t, "env", "-i", program, "backup", "list", "s3://ships?endpoint=http://127.0.0.1:1&anonymous=true")
-	require.Contains(t, printed, "it has no region", "which only the program for buckets knows")
+	require.Contains(t, printed, "no region is set", "which only the program for buckets knows")
 	const sizeMax = 60e6
 	size := len(read(t, program))
 	t.Logf("flotilla has %.1f MB", float64(size)/1e6)

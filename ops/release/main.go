@@ -18,7 +18,7 @@ import (
 )
 
 func main() {
-	platforms := flag.String("platforms", "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64", "what to build for, by comma")
+	platforms := flag.String("platforms", "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64", "comma-separated target platforms")
 	flag.Parse()
 	if flag.NArg() != 1 {
 		fmt.Fprintln(os.Stderr, "usage: release [-platforms linux/amd64,...] DIR")
@@ -52,7 +52,7 @@ func run(ctx context.Context, names []string, dir string, tell func(step string)
 	}
 	r := &release{stamp: s.stamp}
 	for _, p := range platforms {
-		tell("building for " + p.String() + ", which takes some minutes the first time")
+		tell("building for " + p.String() + ", which takes a few minutes the first time")
 		built, err := s.build(ctx, p)
 		if err != nil {
 			return err

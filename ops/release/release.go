@@ -71,7 +71,7 @@ func (r *release) write(dir string, tell func(step string)) error {
 			err = os.WriteFile(filepath.Join(dir, name), data, modeText)
 		}
 		if err != nil {
-			return fmt.Errorf("make %s: %w", name, err)
+			return fmt.Errorf("build %s: %w", name, err)
 		}
 		fmt.Fprintf(&sums, "%x  %s\n", sha256.Sum256(data), name)
 		tell(fmt.Sprintf("%s, %.1f MB", name, float64(len(data))/1e6))

@@ -204,6 +204,6 @@ func TestOtherPlatformsAreRefused(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"", "linux", "windows/amd64", "linux/386"} {
 		_, err := parsePlatforms([]string{"linux/amd64", name})
-		require.ErrorContains(t, err, "there are linux and darwin")
+		require.ErrorContains(t, err, "expected linux or darwin")
 	}
 }

@@ -32,7 +32,7 @@ func parsePlatforms(names []string) (platforms []platform, err error) {
 		var p platform
 		p.os, p.arch, _ = strings.Cut(strings.TrimSpace(name), "/")
 		if p.os != "linux" && p.os != "darwin" || p.arch != "amd64" && p.arch != "arm64" {
-			return nil, fmt.Errorf("%q is not a release platform: there are linux and darwin, each with /amd64 and /arm64", name)
+			return nil, fmt.Errorf("%q is not a release platform: expected linux or darwin, followed by /amd64 or /arm64", name)
 		}
 		platforms = append(platforms, p)
 	}
@@ -53,10 +53,10 @@ func checkOut(ctx context.Context, work string, tell func(string)) (*source, err
 	s := &source{root: filepath.Join(work, "source"), work: work}
 	top, err := output(ctx, "", nil, "git", "rev-parse", "--show-toplevel")
 	if err != nil {
-		return nil, fmt.Errorf("a release is made in a clone: %w", err)
+		return nil, fmt.Errorf("a release must be built in a Git clone: %w", err)
 	}
 	if changed, err := output(ctx, top, nil, "git", "status", "--porcelain"); err != nil || changed != "" {
-		tell("what is not committed is left out")
+		tell("uncommitted changes are not included")
 	}
 	head, err := output(ctx, top, nil, "git", "log", "-1", "--no-show-signature", "--format=%H %ct")
 	if err != nil {
@@ -64,7 +64,7 @@ func checkOut(ctx context.Context, work string, tell func(string)) (*source, err
 	}
 	var seconds int64
 	if _, err := fmt.Sscan(head, &s.commit, &seconds); err != nil {
-		return nil, fmt.Errorf("git says %q of the commit: %w", head, err)
+		return nil, fmt.Errorf("parse the git output %q: %w", head, err)
 	}
 	s.time = time.Unix(seconds, 0).UTC()
 	archive := filepath.Join(work, "source.tar")
@@ -174,7 +174,7 @@ func (s *source) npmPackage(ctx context.Context) ([]byte, error) {
 	}
 	packed, err := os.Open(filepath.Join(s.work, s.npmName()))
 	if err != nil {
-		return nil, fmt.Errorf("sdk/ts/package.json has to have the version %s: %w", s.version, err)
+		return nil, fmt.Errorf("sdk/ts/package.json must have version %s: %w", s.version, err)
 	}
 	defer packed.Close()
 	unpacked, err := gzip.NewReader(packed)

@@ -86,7 +86,7 @@ func runShell(ctx context.Context, command string, variables []string, output io
 func ParseSignal(name string) (syscall.Signal, error) {
 	signal := unix.SignalNum("SIG" + strings.TrimPrefix(strings.ToUpper(name), "SIG"))
 	if signal == 0 {
-		return 0, fmt.Errorf("%q is not the name of a signal, such as HUP or USR2", name)
+		return 0, fmt.Errorf("invalid signal %q: expected a name such as HUP or USR2", name)
 	}
 	return signal, nil
 }
@@ -101,7 +101,7 @@ type Reload struct {
 }
 
 // errNotRunning says that there is no process to signal.
-var errNotRunning = errors.New("the program does not run")
+var errNotRunning = errors.New("the application is not running")
 
 func (r Reload) run(ctx context.Context, output io.Writer, timeout time.Duration) error {
 	if r.Command != "" {
@@ -115,9 +115,9 @@ func (r Reload) run(ctx context.Context, output io.Writer, timeout time.Duration
 		return err
 	}
 	if err = syscall.Kill(pid, r.Signal); errors.Is(err, syscall.ESRCH) {
-		return fmt.Errorf("%w: process %d of %s has ended", errNotRunning, pid, r.PIDFile)
+		return fmt.Errorf("%w: process %d from %s has exited", errNotRunning, pid, r.PIDFile)
 	} else if err != nil {
-		return fmt.Errorf("signal process %d of %s: %w", pid, r.PIDFile, err)
+		return fmt.Errorf("signal process %d from %s: %w", pid, r.PIDFile, err)
 	}
 	return nil
 }
@@ -125,7 +125,7 @@ func (r Reload) run(ctx context.Context, output io.Writer, timeout time.Duration
 func readPID(path string) (int, error) {
 	file, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return 0, fmt.Errorf("%w: there is no %s", errNotRunning, path)
+		return 0, fmt.Errorf("%w: %s does not exist", errNotRunning, path)
 	} else if err != nil {
 		return 0, err
 	}
@@ -140,7 +140,7 @@ func readPID(path string) (int, error) {
 	}
 	pid, err := strconv.ParseInt(words[0], 10, 32)
 	if err != nil || pid <= 0 { // kill takes those for groups of processes
-		return 0, fmt.Errorf("%s does not begin with the number of a process", path)
+		return 0, fmt.Errorf("%s does not start with a process ID", path)
 	}
 	return int(pid), nil
 }

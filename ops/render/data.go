@@ -52,7 +52,7 @@ func keyOrDefault(c *call) any {
 func keys(c *call) any {
 	entries := c.ask(kindKeys)
 	if !isTrue(entries) {
-		return c.fail(missing("no key begins with %q; keysOrNone allows that", c.text(0)))
+		return c.fail(missing("no key starts with %q; use keysOrNone to allow that", c.text(0)))
 	}
 	return entries
 }
@@ -91,7 +91,7 @@ func service(c *call) any {
 	instances, _ := c.ask(kindService).([]any)
 	if len(instances) == 0 {
 		if instances = c.data.former[name]; len(instances) == 0 {
-			return c.fail(missing("%q has no healthy instance; serviceOrNone allows that", name))
+			return c.fail(missing("%q has no healthy instance; use serviceOrNone to allow that", name))
 		}
 		if c.data.instances[name] == nil {
 			c.data.vanished = append(c.data.vanished, name)
@@ -104,7 +104,7 @@ func service(c *call) any {
 func services(c *call) any {
 	names := c.ask(kindServices)
 	if !isTrue(names) {
-		return c.fail(missing("no service that begins with %q has a healthy instance", c.text(0)))
+		return c.fail(missing("no service with the prefix %q has a healthy instance", c.text(0)))
 	}
 	return names
 }

@@ -23,7 +23,7 @@ const (
 )
 
 var (
-	errTooLarge = fmt.Errorf("the text is larger than %d MiB", outputBytesMax>>20)
+	errTooLarge = fmt.Errorf("the output is larger than %d MiB", outputBytesMax>>20)
 	errTooLong  = fmt.Errorf("the template takes more than %d million steps", stepsMax/1_000_000)
 	// errBreak and errContinue pass from an action to the range around it.
 	errBreak    = errors.New("break")
@@ -185,7 +185,7 @@ func itemsOf(value any) (iter.Seq2[any, any], error) {
 		names := slices.Sorted(maps.Keys(value))
 		count, item = int64(len(names)), func(i int64) (any, any) { return names[i], value[names[i]] }
 	default:
-		return nil, fmt.Errorf("range takes a list, a table or a whole number, not %s", kindOf(value))
+		return nil, fmt.Errorf("range requires a list, a map or an integer, not %s", kindOf(value))
 	}
 	return func(yield func(any, any) bool) {
 		for i := range count {
@@ -202,7 +202,7 @@ func (e *execution) include(node *parse.TemplateNode, dot any) (err error) {
 		return fmt.Errorf("the template %q is not defined", node.Name)
 	}
 	if e.depth == depthMax {
-		return fmt.Errorf("templates include each other more than %d deep", depthMax)
+		return fmt.Errorf("templates are nested more than %d deep", depthMax)
 	}
 	var argument any
 	if node.Pipe != nil {
@@ -254,7 +254,7 @@ func (e *execution) command(words []parse.Node, dot any, piped []any) (any, erro
 func (e *execution) call(name string, words []parse.Node, dot any, piped []any) (any, error) {
 	f := e.functions[name]
 	if count := len(words) + len(piped); count < f.least || count > f.least && !f.variadic {
-		return nil, fmt.Errorf("wrong number of arguments: write %s %s", name, f.usage)
+		return nil, fmt.Errorf("wrong number of arguments: expected %s %s", name, f.usage)
 	}
 	args, steps := make([]any, 0, len(words)+len(piped)), 1
 	for _, word := range words {

@@ -116,29 +116,29 @@ func TestMistakesAreErrorsWithTheirPlace(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		`{{key "gone"}}`:                           `there is no key "gone"`,
-		`{{keys "none/"}}`:                         `no key begins with "none/"`,
+		`{{keys "none/"}}`:                         `no key starts with "none/"`,
 		`{{config "gone"}}`:                        `there is no configuration document "gone"`,
 		`{{range service "none"}}{{end}}`:          `"none" has no healthy instance`,
-		`{{services "x"}}`:                         `no service that begins with "x"`,
+		`{{services "x"}}`:                         `no service with the prefix "x"`,
 		`{{service "orders" | atLeast 4}}`:         "3 of the 4",
 		`{{service "orders" | where "zone" "eu"}}`: "there is no field zone",
 		`{{(config "shop").db.hots}}`:              "there is no field hots among [host pool user]",
-		`{{(config "shop").none}}`:                 "there is no value",
+		`{{(config "shop").none}}`:                 "the value is missing",
 		`{{(config "shop").hosts}}`:                "a list cannot be printed",
-		`{{print (env "NO")}}`:                     "there is no value",
+		`{{print (env "NO")}}`:                     "the value is missing",
 		`{{.name}}`:                                "a missing value has no field name",
-		`{{printf "%d" "a"}}`:                      "does not fit",
-		`{{printf "%s %s" "a"}}`:                   "does not fit",
-		`{{eq (key "count") 7}}`:                   "a text cannot be compared with a number",
-		`{{key}}`:                                  "write key KEY",
+		`{{printf "%d" "a"}}`:                      "does not match",
+		`{{printf "%s %s" "a"}}`:                   "does not match",
+		`{{eq (key "count") 7}}`:                   "a string cannot be compared with a number",
+		`{{key}}`:                                  "expected key KEY",
 		`{{kee "a"}}`:                              `function "kee" not defined`,
 		`{{key “a”}}`:                              "U+201C",
-		`{{range "a"}}{{end}}`:                     "range takes",
+		`{{range "a"}}{{end}}`:                     "range requires",
 		`{{index (service "orders") 3}}`:           "has no item 3",
-		`{{slice "abc" 2 1}}`:                      "is not within",
+		`{{slice "abc" 2 1}}`:                      "is out of range",
 		`{{div 1 0}}`:                              "division by zero",
-		`{{mul 4611686018427387904 2}}`:            "more than 64 bits",
-		`{{parseJSON "1 2"}}`:                      "goes on after",
+		`{{mul 4611686018427387904 2}}`:            "overflows 64 bits",
+		`{{parseJSON "1 2"}}`:                      "unexpected text after",
 		`{{fail "no zone"}}`:                       "no zone",
 		`{{template "gone"}}`:                      "is not defined",
 		`{{template "t"}}`:                         "more than 100 deep",
@@ -179,7 +179,7 @@ func TestTemplatesAsPeopleSaveThem(t *testing.T) {
 	}
 	for text, refusal := range map[string]string{
 		clean: "", windows: "", "\ufeff" + windows: "", inUTF16("\ufeff" + windows): "", strings.ReplaceAll(clean, "\n", "\r"): "",
-		inUTF16(clean): "UTF-16 without a byte-order mark", "a\ngr\xfc\xdf": ":2: the line is not in UTF-8",
+		inUTF16(clean): "UTF-16 without a byte order mark", "a\ngr\xfc\xdf": ":2: invalid UTF-8",
 		strings.Repeat("a", templateBytesMax+1): "larger than 1 MiB",
 	} {
 		path := filepath.Join(t.TempDir(), "100%d.tmpl")
@@ -212,7 +212,7 @@ func TestVariables(t *testing.T) {
 	for body, want := range map[string]string{
 		`{"a": {"b": 1}, "a_b": 2}`: `version 3 of "app": the fields "a.b" and "a_b" would both be A_B`,
 		`{"path": "/x"}`:            "--prefix", `{"ld": {"preload": "x"}}`: "--prefix", `{"1st": 1}`: "--prefix",
-		`{"a": "\u0000"}`: "zero byte", `[1]`: "--as-file", `{"a": [` + large + "," + large + `]}`: "128 KiB",
+		`{"a": "\u0000"}`: "NUL byte", `[1]`: "--as-file", `{"a": [` + large + "," + large + `]}`: "128 KiB",
 		strings.ReplaceAll(`{"a": L, "b": L, "c": L, "d": L, "e": L}`, "L", large): "512 KiB",
 	} {
 		_, err := variables("", body)

@@ -63,7 +63,7 @@ func readOld(path string) (content []byte, exists bool, err error) {
 	case err != nil:
 		return nil, false, err
 	case info.Size() > outputBytesMax:
-		return nil, false, fmt.Errorf("it is larger than the %d MiB that a template can write: remove it if it is the right file", outputBytesMax>>20)
+		return nil, false, fmt.Errorf("the existing file is larger than the %d MiB output limit: remove it if the path is correct", outputBytesMax>>20)
 	}
 	content, err = os.ReadFile(path)
 	return content, true, err
@@ -104,7 +104,7 @@ func stage(path, suffix string, content []byte, mode fs.FileMode) (*Staged, erro
 	s.Discard() // an earlier process may have had this number
 	file, err := os.OpenFile(s.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, first)
 	if err != nil {
-		return nil, fmt.Errorf("write into its directory: %w", err)
+		return nil, fmt.Errorf("write to its directory: %w", err)
 	}
 	if err := fsync.Close(file, fill(file, content, old, mode)); err != nil {
 		s.Discard()
@@ -139,7 +139,7 @@ func keepOwner(file *os.File, old fs.FileInfo) error {
 		return nil
 	}
 	if err := file.Chown(int(was.Uid), int(was.Gid)); err != nil {
-		return fmt.Errorf("keep its owner %d:%d, which takes running as that user or as root: %w", was.Uid, was.Gid, err)
+		return fmt.Errorf("preserve its owner %d:%d, which requires running as that user or as root: %w", was.Uid, was.Gid, err)
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func (s *Staged) Commit() error {
 		return nil // the file is replaced, so the reload must follow even if the directory could not be synced
 	}
 	if errors.Is(err, syscall.EBUSY) {
-		return fmt.Errorf("a file that is mounted cannot be replaced, so mount its directory: %w", err)
+		return fmt.Errorf("a mounted file cannot be replaced, so mount its directory instead: %w", err)
 	}
 	return err
 }

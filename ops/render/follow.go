@@ -26,10 +26,10 @@ type kind string
 // The kinds of dependencies, with their values.
 const (
 	kindKey      kind = "the key"                      // a string, or nil
-	kindKeys     kind = "the keys that begin with"     // a list of tables
+	kindKeys     kind = "the keys with the prefix"     // a list of tables
 	kindConfig   kind = "the configuration document"   // a document, or nil
 	kindService  kind = "the service"                  // a list of tables
-	kindServices kind = "the services that begin with" // a list of names
+	kindServices kind = "the services with the prefix" // a list of names
 )
 
 // A document is a configuration document: as it was published, and what it means.
@@ -183,7 +183,7 @@ func followServices(ctx context.Context, registry *flotilla.Registry, prefix str
 				names = append(names, info.Name)
 			}
 			if len(names) > dependenciesMax {
-				return fmt.Errorf("there are more than %d: give a longer prefix", dependenciesMax)
+				return fmt.Errorf("more than %d services match: use a longer prefix", dependenciesMax)
 			}
 		}
 		publish(names)

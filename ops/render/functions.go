@@ -151,7 +151,7 @@ func (c *call) whole(i int) int64 {
 	}
 	number, err := strconv.ParseInt(strings.TrimSpace(c.text(i)), 10, 64)
 	if err != nil {
-		c.fail(fmt.Errorf("argument %d is not a whole number", i+1))
+		c.fail(fmt.Errorf("argument %d is not an integer", i+1))
 	}
 	return number
 }
@@ -225,7 +225,7 @@ func index(c *call) any {
 		}
 		at := c.whole(i)
 		if at < 0 || at >= int64(size) {
-			return c.fail(fmt.Errorf("%s of %d has no item %d", kindOf(value), size, at))
+			return c.fail(fmt.Errorf("%s of length %d has no item %d", kindOf(value), size, at))
 		}
 		switch items := value.(type) {
 		case string:
@@ -247,7 +247,7 @@ func slice(c *call) any {
 		to = c.whole(2)
 	}
 	if from < 0 || from > to || to > int64(size) {
-		return c.fail(fmt.Errorf("%d to %d is not within a length of %d", from, to, size))
+		return c.fail(fmt.Errorf("%d to %d is out of range for length %d", from, to, size))
 	}
 	if text, ok := c.args[0].(string); ok {
 		return text[from:to]
@@ -275,7 +275,7 @@ func printf(c *call) any {
 	}
 	text := fmt.Sprintf(format, formatted...)
 	if strings.Contains(text, "%!") && !strings.Contains(format+fmt.Sprint(args...), "%!") { // how fmt reports mistakes
-		return c.fail(fmt.Errorf("the format %q does not fit its arguments", format))
+		return c.fail(fmt.Errorf("the format %q does not match its arguments", format))
 	}
 	return text
 }
@@ -291,7 +291,7 @@ func orDefault(c *call) any {
 func atLeast(c *call) any {
 	least, list := c.whole(0), c.list(1)
 	if int64(len(list)) < least {
-		return c.fail(missing("the list has %d of the %d items that it needs", len(list), least))
+		return c.fail(missing("the list has %d of the %d required items", len(list), least))
 	}
 	return list
 }
@@ -362,7 +362,7 @@ func split(c *call) any {
 func indent(c *call) any {
 	spaces, text := c.whole(0), c.text(1)
 	if spaces < 0 || spaces > 999 {
-		return c.fail(errors.New("it takes 0 to 999 spaces"))
+		return c.fail(errors.New("the indent must be 0 to 999 spaces"))
 	}
 	if !c.fits(len(text) + int(spaces)*(strings.Count(text, "\n")+1)) {
 		return nil
@@ -396,7 +396,7 @@ func divide(c *call) any {
 func calculate(c *call, operation func(result, a, b *big.Int) *big.Int) any {
 	result := operation(new(big.Int), big.NewInt(c.whole(0)), big.NewInt(c.whole(1)))
 	if !result.IsInt64() {
-		return c.fail(errors.New("the result has more than 64 bits"))
+		return c.fail(errors.New("the result overflows 64 bits"))
 	}
 	return result.Int64()
 }

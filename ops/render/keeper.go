@@ -115,7 +115,7 @@ func (k *keeper) rereadTemplates() {
 	for _, f := range k.files {
 		parsed, err := loadTemplate(f.Template)
 		if err != nil {
-			k.cfg.Report(fmt.Sprintf("%s keeps its former template: %v", f.Path, err))
+			k.cfg.Report(fmt.Sprintf("%s keeps its previous template: %v", f.Path, err))
 			continue
 		}
 		f.template = parsed
@@ -132,7 +132,7 @@ func (k *keeper) update(ctx context.Context) *round {
 	}()
 	for _, f := range k.files {
 		if err := k.updateFile(ctx, f, r); err != nil {
-			r.errs = append(r.errs, fmt.Errorf("%s is not written: %w", f.Path, err))
+			r.errs = append(r.errs, fmt.Errorf("%s was not written: %w", f.Path, err))
 		}
 	}
 	if len(r.due) == 0 {
@@ -160,7 +160,7 @@ func (k *keeper) updateFile(ctx context.Context, f *file, r *round) error {
 	}
 	if failed == nil {
 		for _, name := range read.vanished {
-			r.warnings = append(r.warnings, fmt.Sprintf("%s keeps the last instances of the service %q, which has no healthy one", f.Path, name))
+			r.warnings = append(r.warnings, fmt.Sprintf("%s keeps the last instances of the service %q, because none is healthy", f.Path, name))
 		}
 		if failed = k.write(ctx, f, path, content, r); failed == nil {
 			f.instances = read.instances
@@ -184,7 +184,7 @@ func (f *file) render(ctx context.Context, cfg *Config) ([]byte, *data, error) {
 	content, err := f.template.execute(ctx, read)
 	f.reader.finish(err == nil)
 	if err == nil && !f.AllowEmpty && len(bytes.TrimSpace(content)) == 0 {
-		err = fmt.Errorf("%s prints nothing; --allow-empty allows that", f.Template)
+		err = fmt.Errorf("%s produced no output; use --allow-empty to allow that", f.Template)
 	}
 	return content, read, err
 }
@@ -247,7 +247,7 @@ func mark(path string) error {
 // knows which version the program has read.
 func (k *keeper) undo(r *round, failure error) {
 	for _, name := range r.due {
-		state := "is not reloaded"
+		state := "was not reloaded"
 		i := slices.IndexFunc(r.replaced, func(done replacement) bool { return done.file.Path == name })
 		if i >= 0 && !errors.Is(failure, errNotRunning) { // a program that starts later should find the new file
 			state = r.replaced[i].undo()
@@ -261,14 +261,14 @@ func (done *replacement) undo() (state string) {
 	var err error
 	switch {
 	case done.former != nil:
-		state, err = "is put back as it was", done.former.Commit()
+		state, err = "was rolled back", done.former.Commit()
 	case done.file.Check != "": // the program may be waiting for its first file
-		return "is not reloaded"
+		return "was not reloaded"
 	default:
-		state, err = "is removed again, as it is new and has no check", os.Remove(done.path)
+		state, err = "was removed, because it is new and has no check", os.Remove(done.path)
 	}
 	if err != nil {
-		return fmt.Sprintf("cannot be put back (%v)", err)
+		return fmt.Sprintf("could not be rolled back (%v)", err)
 	}
 	done.file.instances = done.instances
 	return state

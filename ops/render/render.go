@@ -73,12 +73,12 @@ func (c Config) WithDefaults() Config {
 func (c Config) Validate() error {
 	errs := []error{ValidateTimes(c.Quiet, c.DelayMax, c.Timeout)}
 	if len(c.Files) == 0 || len(c.Files) > filesMax {
-		errs = append(errs, fmt.Errorf("one run takes 1 to %d templates", filesMax))
+		errs = append(errs, fmt.Errorf("specify 1 to %d templates", filesMax))
 	}
 	for _, f := range c.Files {
 		if f.Check != "" && !strings.Contains(f.Check, Placeholder) {
 			errs = append(errs, fmt.Errorf("%s: the check has no {} for the new file, so it would check the old one; "+
-				"a check of files in their places belongs in the reload, as in 'nginx -t && nginx -s reload'", f.Path))
+				"to check the installed files, use the reload command, as in 'nginx -t && nginx -s reload'", f.Path))
 		}
 		if (f.Reload.Signal == 0) != (f.Reload.PIDFile == "") || f.Reload.Signal != 0 && f.Reload.Command != "" {
 			errs = append(errs, fmt.Errorf("%s: a reload is either a command, or a signal together with a pid file", f.Path))

@@ -171,7 +171,7 @@ func TestManyChangesMakeOneReload(t *testing.T) {
 
 func TestBadDataLeavesTheFile(t *testing.T) {
 	for want, value := range map[string]any{
-		`there is no key "a"`: nil, "prints nothing": " \n", "0.tmpl:1:": "fail",
+		`there is no key "a"`: nil, "produced no output": " \n", "0.tmpl:1:": "fail",
 		`the key "a": not allowed`: &flotilla.Error{Code: connect.CodePermissionDenied, Message: "not allowed"},
 	} {
 		withRig(t, func(r *rig) {
@@ -184,7 +184,7 @@ func TestBadDataLeavesTheFile(t *testing.T) {
 			r.pass(time.Hour)
 			r.has("out", "1", 1)
 			r.has("other", "2", 1)
-			r.saidOnce("out is not written")
+			r.saidOnce("out was not written")
 			r.saidOnce(want)
 			r.set(kindKey, "a", "3")
 			r.pass(followPauseMax + QuietDefault)
@@ -201,7 +201,7 @@ func TestAnOutageIsNotAnEmptyAnswer(t *testing.T) {
 		r.run(File{Template: `{{keyOrDefault "a" "default"}}{{keyOrDefault "b" ""}}`, Path: "out"})
 		r.pass(time.Hour)
 		r.has("out", "old", 0)
-		r.saidOnce(`the server has not answered about the key "a"`)
+		r.saidOnce(`no response from the server for the key "a"`)
 		r.change("a", "1")
 		r.change("a", &flotilla.Error{Code: connect.CodeUnavailable})
 		r.change("b", "2")
@@ -251,7 +251,7 @@ func TestAFailedCheckIsTriedAgain(t *testing.T) {
 		r.pass(7 * time.Second)
 		r.has("it's out", "1", 1)
 		r.has("checks", "\n\n\n\n\n", 1) // the first version, and the second after 0, 1, 3 and 7 s
-		r.saidOnce("it's out is not written: the check failed (exit status 3): line 1 is wrong")
+		r.saidOnce("it's out was not written: the check failed (exit status 3): line 1 is wrong")
 		require.Empty(r.t, r.hidden())
 		r.write("mended", "")
 		r.pass(8 * time.Second)
@@ -274,7 +274,7 @@ func TestAFailedReloadPutsTheFileBack(t *testing.T) {
 		r.change("a", "2")
 		r.pass(3 * time.Second)
 		r.has("out", "1", 1)
-		r.saidOnce("out is put back as it was: the reload failed (exit status 1)")
+		r.saidOnce("out was rolled back: the reload failed (exit status 1)")
 		require.NoError(r.t, os.Remove("broken"))
 		r.change("a", "1") // the program may have read the second version
 		r.has("out", "1", 2)
@@ -288,7 +288,7 @@ func TestPuttingBackWritesNothing(t *testing.T) {
 		r.write("out", "old")
 		reload := Reload{Command: fmt.Sprintf("mkdir -p .out%s%d/full; false", stagedInfix, os.Getpid())}
 		err := r.renderer(File{Template: `{{key "a"}}`, Path: "out", Reload: reload}).Once(r.t.Context(), 0)
-		require.ErrorContains(r.t, err, "out is put back as it was")
+		require.ErrorContains(r.t, err, "out was rolled back")
 		r.has("out", "old", 0)
 	})
 }
@@ -338,7 +338,7 @@ func TestTemplatesAreReadAgain(t *testing.T) {
 			synctest.Wait()
 			r.has("out", "new 1", 0)
 		}
-		r.saidOnce("out keeps its former template")
+		r.saidOnce("out keeps its previous template")
 	})
 }
 

@@ -66,7 +66,7 @@ func (r *reader) ask(ctx context.Context, d dependency) (any, error) {
 		return value, nil
 	}
 	if len(r.seen) == dependenciesMax {
-		return nil, fmt.Errorf("the template asks for more than %d keys, documents and services: read many keys with one call of keys", dependenciesMax)
+		return nil, fmt.Errorf("the template depends on more than %d keys, documents and services: use the keys function to read many keys at once", dependenciesMax)
 	}
 	e := r.source.join(ctx, d, r)
 	late := time.NewTimer(time.Until(e.answerBy))
@@ -113,7 +113,7 @@ func (s *source) join(ctx context.Context, d dependency, r *reader) *entry {
 	if e == nil {
 		e = &entry{
 			answered: make(chan struct{}), answerBy: time.Now().Add(answerMax), readers: make(map[*reader]bool),
-			err: &flotilla.Error{Code: connect.CodeUnavailable, Message: fmt.Sprintf("the server has not answered about %s", d)},
+			err: &flotilla.Error{Code: connect.CodeUnavailable, Message: fmt.Sprintf("no response from the server for %s", d)},
 		}
 		ctx, e.stop = context.WithCancel(ctx)
 		s.entries[d] = e

@@ -38,12 +38,12 @@ func loadTemplate(path string) (*template, error) {
 		return nil, fmt.Errorf("read the template: %w", err)
 	}
 	if bytes.IndexByte(text, 0) >= 0 {
-		return nil, fmt.Errorf("the template %s has zero bytes, as UTF-16 without a byte-order mark does: save it as UTF-8", path)
+		return nil, fmt.Errorf("the template %s contains NUL bytes, and may be UTF-16 without a byte order mark: save it as UTF-8", path)
 	}
 	lines := strings.NewReplacer("\r\r\n", "\n", "\r\n", "\n", "\r", "\n").Replace(string(text))
 	for i, line := range strings.Split(lines, "\n") {
 		if !utf8.ValidString(line) {
-			return nil, fmt.Errorf("%s:%d: the line is not in UTF-8: save the template as UTF-8", path, i+1)
+			return nil, fmt.Errorf("%s:%d: invalid UTF-8: save the template as UTF-8", path, i+1)
 		}
 	}
 	return parseTemplate(path, lines)

@@ -29,10 +29,10 @@ func fromJSON(text []byte) (value any, err error) {
 	decoder := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(text, []byte("\ufeff"))))
 	decoder.UseNumber()
 	if err := decoder.Decode(&value); err != nil {
-		return nil, fmt.Errorf("the text is not JSON: %w", err)
+		return nil, fmt.Errorf("invalid JSON: %w", err)
 	}
 	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("the text goes on after its JSON value")
+		return nil, errors.New("unexpected text after the JSON value")
 	}
 	return withNumbers(value), nil
 }
@@ -70,7 +70,7 @@ func textOf(value any) (string, error) {
 	case int64, scalar, bool:
 		return fmt.Sprint(value), nil
 	case nil:
-		return "", errors.New("there is no value: give one with default")
+		return "", errors.New("the value is missing: provide one with default")
 	default:
 		return "", fmt.Errorf("%s cannot be printed: use range, join or toJSON", kindOf(value))
 	}
@@ -79,7 +79,7 @@ func textOf(value any) (string, error) {
 func kindOf(value any) string {
 	switch bare(value).(type) {
 	case string:
-		return "a text"
+		return "a string"
 	case int64, float64:
 		return "a number"
 	case bool:
@@ -87,7 +87,7 @@ func kindOf(value any) string {
 	case []any:
 		return "a list"
 	case map[string]any:
-		return "a table"
+		return "a map"
 	default:
 		return "a missing value"
 	}

@@ -27,7 +27,7 @@ var (
 // ValidatePrefix checks what the names of variables are to begin with.
 func ValidatePrefix(prefix string) error {
 	if !variableName.MatchString(prefix + "A") {
-		return fmt.Errorf("%q cannot begin the name of a variable: use letters, digits and _", prefix)
+		return fmt.Errorf("invalid variable prefix %q: use letters, digits and _", prefix)
 	}
 	return nil
 }
@@ -48,7 +48,7 @@ func Variables(documents []*flotilla.ConfigVersion, prefix string) ([]string, er
 	}
 	const overhead = 9 // a pointer, and the zero at the end
 	if len(strings.Join(variables, ""))+overhead*len(variables) > variablesBytesMax {
-		return nil, fmt.Errorf("the variables take more than %d KiB: use --as-file", variablesBytesMax>>10)
+		return nil, fmt.Errorf("the variables exceed %d KiB: use --as-file", variablesBytesMax>>10)
 	}
 	return variables, nil
 }
@@ -66,7 +66,7 @@ func (f *flattening) document(version *flotilla.ConfigVersion) error {
 	value, _ := valueOf(version) // nil unless it is JSON, YAML or TOML
 	table, ok := value.(map[string]any)
 	if !ok {
-		return errors.New("it is not a table in JSON, YAML or TOML, so it has no variables: use --as-file")
+		return errors.New("only a JSON, YAML or TOML map can be converted to variables: use --as-file")
 	}
 	return f.table("", table)
 }
@@ -74,7 +74,7 @@ func (f *flattening) document(version *flotilla.ConfigVersion) error {
 func (f *flattening) table(path string, table map[string]any) error {
 	for _, name := range slices.Sorted(maps.Keys(table)) {
 		if f.bytes += len(path) + len(name); f.bytes > outputBytesMax {
-			return fmt.Errorf("its names take more than %d MiB: use --as-file", outputBytesMax>>20)
+			return fmt.Errorf("its field names exceed %d MiB: use --as-file", outputBytesMax>>20)
 		}
 		var err error
 		switch value := table[name].(type) {
@@ -101,11 +101,11 @@ func (f *flattening) set(field, value string) error {
 	case taken:
 		return fmt.Errorf("the fields %q and %q would both be %s", other, field, name)
 	case !variableName.MatchString(name), reserved.MatchString(name):
-		return fmt.Errorf("the field %q cannot be the variable %q: rename it, or give a --prefix", field, name)
+		return fmt.Errorf("the field %q maps to the invalid or reserved variable %q: rename it, or use --prefix", field, name)
 	case strings.ContainsRune(value, 0):
-		return fmt.Errorf("the field %q has a zero byte, which a variable cannot", field)
+		return fmt.Errorf("the field %q contains a NUL byte, which is not allowed in a variable", field)
 	case len(name)+1+len(value) > variableBytesMax:
-		return fmt.Errorf("the field %q is larger than the 128 KiB of a variable: use --as-file", field)
+		return fmt.Errorf("the field %q exceeds the 128 KiB limit for a variable: use --as-file", field)
 	}
 	f.fields[name], f.values[name] = field, value
 	return nil

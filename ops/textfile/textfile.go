@@ -19,7 +19,7 @@ func Read(path string) ([]byte, error) {
 		return bytes.TrimPrefix(data, []byte("\ufeff")), nil
 	}
 	if len(data)%2 != 0 {
-		return nil, fmt.Errorf("%s begins as UTF-16, and has an odd number of bytes", path)
+		return nil, fmt.Errorf("%s has a UTF-16 byte order mark, but an odd number of bytes", path)
 	}
 	return unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().Bytes(data)
 }

@@ -23,28 +23,28 @@ func readPair(files Files, now time.Time) (*tls.Certificate, error) {
 	}
 	keyPEM, err := textfile.Read(files.Key.Value)
 	if err != nil {
-		return nil, files.Key.wrong(err, "copy the key from where the certificate was made")
+		return nil, files.Key.wrong(err, "copy the key from where the certificate was created")
 	}
 	chain := certificates(certPEM)
 	if len(chain) == 0 {
-		return nil, files.Cert.wrong(errors.New("it holds no certificate in PEM"), adviceMake)
+		return nil, files.Cert.wrong(errors.New("no PEM certificate found"), adviceMake)
 	}
 	if isEncrypted(keyPEM) {
-		return nil, files.Key.wrong(errors.New("the key is encrypted, and nobody can type its password when a node starts"),
-			"decrypt it with 'openssl pkey -in FILE -out NEW-FILE', and let nobody else read that")
+		return nil, files.Key.wrong(errors.New("the key is encrypted, and a node cannot prompt for its password"),
+			"decrypt it with 'openssl pkey -in FILE -out NEW-FILE', and restrict access to the new file")
 	}
 	certPEM, chain = ownFirst(chain, certPEM, keyPEM)
 	leaf, err := x509.ParseCertificate(chain[0])
 	if err != nil {
-		return nil, files.Cert.wrong(fmt.Errorf("its certificate cannot be read: %w", err), adviceMake)
+		return nil, files.Cert.wrong(fmt.Errorf("cannot parse the certificate: %w", err), adviceMake)
 	}
 	if err := checkServer(files.Cert, leaf, now); err != nil {
 		return nil, err
 	}
 	pair, err := tls.X509KeyPair(certPEM, keyPEM)
 	if err != nil {
-		return nil, files.Key.wrong(fmt.Errorf("it is not the key of %s: %w", files.Cert.Value, err),
-			"take both files of one certificate")
+		return nil, files.Key.wrong(fmt.Errorf("the key does not match %s: %w", files.Cert.Value, err),
+			"use a matching certificate and key")
 	}
 	return &pair, nil
 }
@@ -82,13 +82,13 @@ func isEncrypted(keyPEM []byte) bool {
 func checkServer(file Setting, leaf *x509.Certificate, now time.Time) error {
 	switch {
 	case now.After(leaf.NotAfter):
-		return file.wrong(fmt.Errorf("the certificate has expired at %s", leaf.NotAfter.UTC().Format(time.RFC3339)), adviceRenew(leaf))
+		return file.wrong(fmt.Errorf("the certificate expired at %s", leaf.NotAfter.UTC().Format(time.RFC3339)), adviceRenew(leaf))
 	case now.Before(leaf.NotBefore):
-		return file.wrong(fmt.Errorf("the certificate begins at %s", leaf.NotBefore.UTC().Format(time.RFC3339)), "set this machine's clock")
+		return file.wrong(fmt.Errorf("the certificate is not valid until %s", leaf.NotBefore.UTC().Format(time.RFC3339)), "check this machine's clock")
 	case isClientOnly(leaf):
-		return file.wrong(errors.New("the certificate is a client's"), adviceMake)
+		return file.wrong(errors.New("this is a client certificate"), adviceMake)
 	case len(leaf.DNSNames)+len(leaf.IPAddresses) == 0:
-		return file.wrong(errors.New("the certificate names no host that the node is reached under"), adviceMake)
+		return file.wrong(errors.New("the certificate has no host names or IP addresses"), adviceMake)
 	}
 	return nil
 }
@@ -117,15 +117,15 @@ func checkNode(files Files, pair *tls.Certificate, roots *x509.CertPool, now tim
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
 	})
 	if err != nil {
-		return files.Cert.wrong(fmt.Errorf("the certificate is not of the authority in %s: %w", files.CA.Value, err),
-			adviceAnew(leaf)+" in the directory of that authority")
+		return files.Cert.wrong(fmt.Errorf("the certificate cannot be verified with the CA in %s: %w", files.CA.Value, err),
+			adviceAnew(leaf)+" in that CA's directory")
 	}
 	return nil
 }
 
 // adviceRenew is the command that makes a certificate last longer.
 func adviceRenew(leaf *x509.Certificate) string {
-	return fmt.Sprintf("renew it with 'flotilla cert node %s --renew' where the authority is, and copy it here",
+	return fmt.Sprintf("renew it with 'flotilla cert node %s --renew' on the machine that has the CA, and copy it here",
 		cmp.Or(leaf.Subject.CommonName, "NAME"))
 }
 
@@ -138,7 +138,7 @@ func adviceAnew(leaf *x509.Certificate) string {
 	if len(hosts) == 0 {
 		hosts = []string{"HOST"}
 	}
-	return fmt.Sprintf("make one with 'flotilla cert node %s --host %s'",
+	return fmt.Sprintf("create one with 'flotilla cert node %s --host %s'",
 		cmp.Or(leaf.Subject.CommonName, "NAME"), strings.Join(hosts, ","))
 }
 
@@ -150,16 +150,16 @@ func readAuthority(file Setting, now time.Time) (pool *x509.CertPool, ends time.
 		return nil, time.Time{}, file.wrong(err, adviceCA)
 	}
 	pool, good := x509.NewCertPool(), 0
-	why := errors.New("it holds no certificate in PEM")
+	why := errors.New("no PEM certificate found")
 	for _, der := range certificates(text) {
 		c, err := x509.ParseCertificate(der)
 		switch {
 		case err != nil:
-			return nil, time.Time{}, file.wrong(fmt.Errorf("it holds a certificate that cannot be read: %w", err), adviceCA)
+			return nil, time.Time{}, file.wrong(fmt.Errorf("cannot parse a certificate: %w", err), adviceCA)
 		case !c.IsCA:
-			why = errors.New("it is no authority, but a certificate that one vouches for")
+			why = errors.New("this is not a CA certificate")
 		case now.After(c.NotAfter):
-			why = fmt.Errorf("the authority has expired at %s", c.NotAfter.UTC().Format(time.RFC3339))
+			why = fmt.Errorf("the CA expired at %s", c.NotAfter.UTC().Format(time.RFC3339))
 		default:
 			pool.AddCert(c)
 			good++

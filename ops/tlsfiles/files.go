@@ -40,9 +40,9 @@ type Files struct {
 func (f Files) Validate() error {
 	switch {
 	case (f.Cert.Value == "") != (f.Key.Value == ""):
-		return fmt.Errorf("%s and %s go together", f.Cert.Flag, f.Key.Flag)
+		return fmt.Errorf("%s and %s must be set together", f.Cert.Flag, f.Key.Flag)
 	case f.CA.Value != "" && f.Cert.Value == "":
-		return fmt.Errorf("%s needs %s", f.CA.Flag, f.Cert.Flag)
+		return fmt.Errorf("%s requires %s", f.CA.Flag, f.Cert.Flag)
 	}
 	return nil
 }
@@ -58,11 +58,11 @@ func InDir(dir, node Setting) (Files, error) {
 		case err != nil:
 			return Files{}, &FileError{Flag: dir.Flag, Path: dir.Value, Err: err, Advice: adviceMake}
 		case len(names) == 0:
-			return Files{}, &FileError{Flag: dir.Flag, Path: dir.Value, Err: errors.New("it holds no certificate of a node"), Advice: adviceMake}
+			return Files{}, &FileError{Flag: dir.Flag, Path: dir.Value, Err: errors.New("no node certificate found"), Advice: adviceMake}
 		case len(names) > 1:
 			return Files{}, &FileError{
-				Flag: dir.Flag, Path: dir.Value, Err: fmt.Errorf("it holds the certificates of %s", strings.Join(names, ", ")),
-				Advice: fmt.Sprintf("say which is this node's by %s", node.Flag),
+				Flag: dir.Flag, Path: dir.Value, Err: fmt.Errorf("found certificates for %s", strings.Join(names, ", ")),
+				Advice: fmt.Sprintf("select this node's certificate with %s", node.Flag),
 			}
 		}
 		name = names[0]
@@ -75,8 +75,8 @@ func InDir(dir, node Setting) (Files, error) {
 }
 
 const (
-	adviceMake = "make one with 'flotilla cert node NAME --host HOST'"
-	adviceCA   = "make one with 'flotilla cert ca'"
+	adviceMake = "create one with 'flotilla cert node NAME --host HOST'"
+	adviceCA   = "create one with 'flotilla cert ca'"
 )
 
 // A FileError is a file that is not what its flag needs.

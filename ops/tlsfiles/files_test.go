@@ -65,13 +65,13 @@ func TestFilesOfADirectory(t *testing.T) {
 	_, err := authority.Node("n2", []string{"n2.example"}, year)
 	require.NoError(t, err)
 	_, err = InDir(Setting{"--cert-dir", dir}, Setting{Flag: "--node-name"})
-	require.ErrorContains(t, err, "--cert-dir: "+dir+": it holds the certificates of n1, n2: say which is this node's by --node-name")
+	require.ErrorContains(t, err, "--cert-dir: "+dir+": found certificates for n1, n2: select this node's certificate with --node-name")
 	files, err := InDir(Setting{"--cert-dir", dir}, Setting{"--node-name", "n2"})
 	require.NoError(t, err)
 	require.Equal(t, filepath.Join(dir, "node-n2.key"), files.Key.Value)
 
 	_, err = InDir(Setting{"--cert-dir", t.TempDir()}, Setting{Flag: "--node-name"})
-	require.ErrorContains(t, err, "it holds no certificate of a node: make one with 'flotilla cert node")
+	require.ErrorContains(t, err, "no node certificate found: create one with 'flotilla cert node")
 	_, err = InDir(Setting{"--cert-dir", filepath.Join(dir, "none")}, Setting{Flag: "--node-name"})
 	require.ErrorIs(t, err, fs.ErrNotExist)
 	require.ErrorContains(t, err, "--cert-dir: open "+dir)
@@ -82,13 +82,13 @@ func TestSettingsThatNeedEachOther(t *testing.T) {
 	files := Files{Cert: Setting{Flag: "--cert-file"}, Key: Setting{Flag: "--key-file"}, CA: Setting{Flag: "--ca-file"}}
 	require.NoError(t, files.Validate())
 	_, err := Load(files, env())
-	require.ErrorContains(t, err, "--cert-file is missing: make one with")
+	require.ErrorContains(t, err, "--cert-file is missing: create one with")
 	files.CA.Value = "x"
 	require.ErrorContains(t, files.Validate(), "--ca-file needs --cert-file")
 	files.Cert.Value = "x"
-	require.ErrorContains(t, files.Validate(), "--cert-file and --key-file go together")
+	require.ErrorContains(t, files.Validate(), "--cert-file and --key-file must be set together")
 	_, err = Load(files, env())
-	require.ErrorContains(t, err, "go together")
+	require.ErrorContains(t, err, "must be set together")
 	files.Key.Value = "x"
 	require.NoError(t, files.Validate())
 }
@@ -127,7 +127,7 @@ func TestWrongFiles(t *testing.T) {
 				files := own(dir, "node-n1", "")
 				files.Key.Value = other.Key
 				return files
-			}, []string{"--key-file: ", "node-n2.key: it is not the key of ", "node-n1.crt", "take both files of one certificate"},
+			}, []string{"--key-file: ", "node-n2.key: the key does not match ", "node-n1.crt", "use a matching certificate and key"},
 		},
 		"key instead of the certificate": {
 			func(t *testing.T, dir string, _ *cert.Authority) Files {
@@ -135,34 +135,34 @@ func TestWrongFiles(t *testing.T) {
 				files := own(dir, "node-n1", "")
 				files.Cert.Value = files.Key.Value
 				return files
-			}, []string{"--cert-file: ", "it holds no certificate in PEM"},
+			}, []string{"--cert-file: ", "no PEM certificate found"},
 		},
 		"garbage in PEM": {
 			func(t *testing.T, dir string, _ *cert.Authority) Files {
 				t.Helper()
 				write(t, filepath.Join(dir, "node-n1.crt"), "CERTIFICATE", []byte("garbage"))
 				return own(dir, "node-n1", "")
-			}, []string{"--cert-file: ", "its certificate cannot be read"},
+			}, []string{"--cert-file: ", "cannot parse the certificate"},
 		},
 		"garbage authority": {
 			func(t *testing.T, dir string, _ *cert.Authority) Files {
 				t.Helper()
 				write(t, filepath.Join(dir, "ca.crt"), "CERTIFICATE", []byte("garbage"))
 				return own(dir, "node-n1", filepath.Join(dir, "ca.crt"))
-			}, []string{"--ca-file: ", "a certificate that cannot be read", "flotilla cert ca"},
+			}, []string{"--ca-file: ", "cannot parse a certificate", "flotilla cert ca"},
 		},
 		"empty authority": {
 			func(t *testing.T, dir string, _ *cert.Authority) Files {
 				t.Helper()
 				require.NoError(t, os.WriteFile(filepath.Join(dir, "ca.crt"), nil, 0o600))
 				return own(dir, "node-n1", filepath.Join(dir, "ca.crt"))
-			}, []string{"--ca-file: ", "it holds no certificate in PEM"},
+			}, []string{"--ca-file: ", "no PEM certificate found"},
 		},
 		"node as the authority": {
 			func(t *testing.T, dir string, _ *cert.Authority) Files {
 				t.Helper()
 				return own(dir, "node-n1", filepath.Join(dir, "node-n1.crt"))
-			}, []string{"--ca-file: ", "it is no authority"},
+			}, []string{"--ca-file: ", "this is not a CA certificate"},
 		},
 		"client": {
 			func(t *testing.T, dir string, a *cert.Authority) Files {
@@ -170,28 +170,28 @@ func TestWrongFiles(t *testing.T) {
 				_, err := a.Client("id", "", year)
 				require.NoError(t, err)
 				return own(dir, "client-id", "")
-			}, []string{"--cert-file: ", "the certificate is a client's", "flotilla cert node"},
+			}, []string{"--cert-file: ", "this is a client certificate", "flotilla cert node"},
 		},
 		"no hosts": {
 			func(t *testing.T, dir string, _ *cert.Authority) Files {
 				t.Helper()
 				selfMade(t, dir, func(c *x509.Certificate) { c.DNSNames = nil })
 				return own(dir, "self", "")
-			}, []string{"names no host"},
+			}, []string{"has no host names"},
 		},
 		"begins later": {
 			func(t *testing.T, dir string, _ *cert.Authority) Files {
 				t.Helper()
 				selfMade(t, dir, func(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Minute) })
 				return own(dir, "self", "")
-			}, []string{"the certificate begins at ", "set this machine's clock"},
+			}, []string{"the certificate is not valid until ", "check this machine's clock"},
 		},
 		"expired": {
 			func(t *testing.T, dir string, _ *cert.Authority) Files {
 				t.Helper()
 				selfMade(t, dir, func(c *x509.Certificate) { c.NotAfter = time.Date(2020, 1, 2, 3, 4, 5, 0, time.UTC) })
 				return own(dir, "self", "")
-			}, []string{"--cert-file: ", "self.crt: the certificate has expired at 2020-01-02T03:04:05Z: renew it with 'flotilla cert node n7 --renew'"},
+			}, []string{"--cert-file: ", "self.crt: the certificate expired at 2020-01-02T03:04:05Z: renew it with 'flotilla cert node n7 --renew'"},
 		},
 		"expired authority": {
 			func(t *testing.T, dir string, _ *cert.Authority) Files {
@@ -200,7 +200,7 @@ func TestWrongFiles(t *testing.T) {
 					c.IsCA, c.BasicConstraintsValid, c.NotAfter = true, true, time.Date(2020, 1, 2, 3, 4, 5, 0, time.UTC)
 				})
 				return own(dir, "node-n1", filepath.Join(dir, "self.crt"))
-			}, []string{"--ca-file: ", "self.crt: the authority has expired at 2020-01-02T03:04:05Z: make one with 'flotilla cert ca'"},
+			}, []string{"--ca-file: ", "self.crt: the CA expired at 2020-01-02T03:04:05Z: create one with 'flotilla cert ca'"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -223,12 +223,12 @@ func TestWrongFilesBetweenNodes(t *testing.T) {
 		files Files
 		says  []string
 	}{
-		"no authority": {own(dir, "node-n1", ""), []string{"nodes need the authority that vouches for them", "--cert-file"}},
+		"no authority": {own(dir, "node-n1", ""), []string{"TLS between nodes requires a CA", "--cert-file"}},
 		"of another authority": {
 			own(dir, "node-n1", filepath.Join(foreign, "ca.crt")),
 			[]string{
-				"--cert-file: ", "node-n1.crt: the certificate is not of the authority in " + foreign,
-				"'flotilla cert node n1 --host n1.example,127.0.0.1' in the directory of that authority",
+				"--cert-file: ", "node-n1.crt: the certificate cannot be verified with the CA in " + foreign,
+				"'flotilla cert node n1 --host n1.example,127.0.0.1' in that CA's directory",
 			},
 		},
 		"good for servers only": {

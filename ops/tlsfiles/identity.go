@@ -96,7 +96,7 @@ func (i *Identity) Etcd() *tls.Config {
 // later either.
 func (i *Identity) Nodes() (server, client *tls.Config, err error) {
 	if i.roots == nil {
-		return nil, nil, errors.New("nodes need the authority that vouches for them: name it beside " + i.files.Cert.Flag)
+		return nil, nil, errors.New("TLS between nodes requires a CA: specify it together with " + i.files.Cert.Flag)
 	}
 	err = i.keeper.demand(func(pair *tls.Certificate, now time.Time) error {
 		return checkNode(i.files, pair, i.roots, now)
@@ -122,7 +122,7 @@ func (i *Identity) Nodes() (server, client *tls.Config, err error) {
 func (i *Identity) CheckHost(setting Setting) error {
 	leaf := i.keeper.get().Leaf
 	if err := leaf.VerifyHostname(setting.Value); err != nil {
-		return fmt.Errorf("%s: the certificate in %s is not good for %q, under which others look for the node: %w: say %[1]s with a host that it is good for, or make another one with 'flotilla cert node --host %[3]s'",
+		return fmt.Errorf("%s: the certificate in %s is not valid for the advertised host %q: %w: set %[1]s to a host in the certificate, or create a new certificate with 'flotilla cert node --host %[3]s'",
 			setting.Flag, i.files.Cert.Value, setting.Value, err)
 	}
 	return nil

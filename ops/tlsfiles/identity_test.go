@@ -189,22 +189,22 @@ func TestBadReplacementIsNotTaken(t *testing.T) {
 		"half": {func(t *testing.T, files cert.Files) error {
 			t.Helper()
 			return os.WriteFile(files.Cert, []byte("-----BEGIN CERT"), 0o600)
-		}, "no certificate in PEM"},
+		}, "no PEM certificate"},
 		"half a pair": {func(t *testing.T, files cert.Files) error {
 			t.Helper()
 			return os.Rename(anotherNode(t, filepath.Dir(files.Cert)).Key, files.Key)
-		}, "is not the key of"},
+		}, "the key does not match"},
 		"of another authority": {func(t *testing.T, files cert.Files) error {
 			t.Helper()
 			dir, _ := newDir(t)
 			foreign := cert.NodeFiles(dir, "n1")
 			return errors.Join(os.Rename(foreign.Cert, files.Cert), os.Rename(foreign.Key, files.Key))
-		}, "not of the authority"},
+		}, "cannot be verified with the CA"},
 		"expired": {func(t *testing.T, files cert.Files) error {
 			t.Helper()
 			dir := selfMade(t, t.TempDir(), func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Hour) })
 			return errors.Join(os.Rename(filepath.Join(dir, "self.crt"), files.Cert), os.Rename(filepath.Join(dir, "self.key"), files.Key))
-		}, "has expired"},
+		}, "certificate expired"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -218,7 +218,7 @@ func TestBadReplacementIsNotTaken(t *testing.T) {
 				require.Equal(t, first, same)
 				all += logged
 			}
-			require.Equal(t, 1, strings.Count(all, "certificate cannot be replaced: the old one is kept"), all)
+			require.Equal(t, 1, strings.Count(all, "cannot reload the certificate: keeping the old one"), all)
 			require.Contains(t, all, test.says)
 
 			// It is taken when it is put right.

@@ -101,7 +101,7 @@ func (k *keeper) look(now time.Time) {
 	// Two files are not replaced at once: it is told only if they stay so.
 	if k.failed && seen.same(k.refused) {
 		k.told = true
-		k.log.Warn("certificate cannot be replaced: the old one is kept", "err", err, "not_after", k.current.Leaf.NotAfter)
+		k.log.Warn("cannot reload the certificate: keeping the old one", "err", err, "not_after", k.current.Leaf.NotAfter)
 		return
 	}
 	k.refused, k.failed, k.told = seen, true, false

@@ -34,7 +34,7 @@ func StartContention(ctx context.Context, s Stage, name string, callers int, kin
 		Name: name, needed: 30, unit: "calls", epoch: &r.epoch,
 		run:   func(ctx context.Context) { r.run(ctx, callers) },
 		count: func() int { return len(r.history) },
-		stuck: func() string { return fmt.Sprintf("the claims %v still wait", r.waits) },
+		stuck: func() string { return fmt.Sprintf("claims %v are still waiting", r.waits) },
 		rest: func(ctx context.Context) error {
 			before := r.awaits()
 			err := r.handOverAll(ctx)
@@ -46,7 +46,7 @@ func StartContention(ctx context.Context, s Stage, name string, callers int, kin
 				return err
 			}
 			if refused := r.refused(); len(refused) < len(kinds) {
-				return fmt.Errorf("no holder of some kinds was paused until others had the lock: writes refused: %v", refused)
+				return fmt.Errorf("fencing was not exercised for every kind of lock: rejected writes: %v", refused)
 			}
 			return nil
 		},
@@ -55,7 +55,7 @@ func StartContention(ctx context.Context, s Stage, name string, callers int, kin
 			for _, n := range r.refused() {
 				refused += n
 			}
-			return fmt.Sprintf("%d calls, %d writes with a stale token refused", len(r.history), refused)
+			return fmt.Sprintf("%d calls, %d writes with a stale token rejected", len(r.history), refused)
 		},
 		record: func(w io.Writer) { writeHistory(w, lineModel(), r.history) },
 	})
@@ -119,7 +119,7 @@ func (c *contention) handOver(ctx context.Context, kind LineKind) error {
 		go func() {
 			err := one.await(ctx, waitMax)
 			if err == nil && one.where != holding {
-				err = fmt.Errorf("the claim %d has lost its place", one.token)
+				err = fmt.Errorf("claim %d lost its position in the wait queue", one.token)
 			}
 			if err == nil {
 				err = one.leave(ctx)

@@ -47,10 +47,10 @@ func StartServices(ctx context.Context, s Stage) *Part {
 	return d.start(ctx, &Part{
 		Name: "services", needed: 11, unit: "changes", run: d.run, check: plainly(d.saw.check),
 		count:   func() int { return len(d.saw.looks) },
-		stuck:   func() string { return "an instance that has died was not seen to go" },
-		summary: func() string { return fmt.Sprintf("%d changes of instances", len(d.saw.looks)) },
+		stuck:   func() string { return "a dead instance was never seen to be removed" },
+		summary: func() string { return fmt.Sprintf("%d instance changes", len(d.saw.looks)) },
 		record: func(w io.Writer) {
-			list(w, "instances as they were found after a change", d.saw.looks)
+			list(w, "instances as read after each change", d.saw.looks)
 			list(w, "what each watcher saw", d.saw.states)
 		},
 	})
@@ -114,7 +114,7 @@ func (d *discovering) live(ctx context.Context, id int) {
 			err = registration.Update(ctx, func(i *flotilla.Instance) { i.Version = strconv.Itoa(changes) })
 		}
 		if err != nil && !passes(err) {
-			d.fail(fmt.Errorf("change the instance %d: %w", id, err))
+			d.fail(fmt.Errorf("update instance %d: %w", id, err))
 			return
 		}
 		if err == nil {
@@ -142,7 +142,7 @@ func (d *discovering) settle(ctx context.Context) {
 		_, err = space.Registry.Register(ctx, flotilla.Instance{Service: discovered, ID: "0", Address: "127.0.0.1", Version: "1000000"}, &flotilla.RegisterOptions{Lease: lease})
 	}
 	if err != nil {
-		d.fail(fmt.Errorf("register an instance that dies: %w", err))
+		d.fail(fmt.Errorf("register an expiring instance: %w", err))
 		return
 	}
 	lease.Release()
@@ -168,7 +168,7 @@ func (d *discovering) settle(ctx context.Context) {
 func (h *discoveryHistory) check() error {
 	for _, l := range h.looks {
 		if l.found != l.made {
-			return fmt.Errorf("the instance %d was found as of its change %d, after the change %d was acknowledged", l.instance, l.found, l.made)
+			return fmt.Errorf("instance %d was read at change %d after change %d was acknowledged", l.instance, l.found, l.made)
 		}
 	}
 	for watcher, states := range h.states {
@@ -176,7 +176,7 @@ func (h *discoveryHistory) check() error {
 		for _, state := range states {
 			for id, changes := range state {
 				if changes != 0 && changes < newest[id] {
-					return fmt.Errorf("the watcher %d saw the instance %d as of its change %d after %d", watcher, id, changes, newest[id])
+					return fmt.Errorf("watcher %d saw instance %d at change %d after %d", watcher, id, changes, newest[id])
 				}
 				newest[id] = max(newest[id], changes)
 			}

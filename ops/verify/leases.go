@@ -54,9 +54,9 @@ func StartLeases(ctx context.Context, s Stage) *Part {
 		Name: "leases", needed: 1, unit: "leases", run: l.run, rest: l.rest,
 		count: func() int { return len(l.ending) },
 		summary: func() string {
-			return fmt.Sprintf("%d leases left to end, %d held all the time", len(l.ending), len(l.held))
+			return fmt.Sprintf("%d leases left to expire, %d kept alive", len(l.ending), len(l.held))
 		},
-		record: func(w io.Writer) { list(w, "leases that nobody renews: key, TTL, asked for at", l.ending) },
+		record: func(w io.Writer) { list(w, "unrenewed leases: key, TTL, request time", l.ending) },
 	})
 }
 
@@ -101,7 +101,7 @@ func (l *leases) grant(ctx context.Context, space *flotilla.Namespace, name int,
 			l.ending = append(l.ending, e)
 			l.mu.Unlock()
 		case errors.Is(err, flotilla.ErrLeaseNotFound) && time.Now().Before(e.until()):
-			l.fail(violated("the lease of %s is gone %s before its TTL has passed", e.key, time.Until(e.until())))
+			l.fail(violated("the lease of %s expired %s early", e.key, time.Until(e.until())))
 		case errors.Is(err, flotilla.ErrLeaseNotFound): // it took so long
 		case !leaseOutage(err):
 			l.fail(err)
@@ -129,7 +129,7 @@ func (l *leases) look(ctx context.Context, kv *flotilla.KV) {
 		}
 		for _, e := range known {
 			if !left[e.key] && now.Before(e.until()) {
-				l.fail(violated("%s is gone %s before the TTL of its lease has passed", e.key, e.until().Sub(now)))
+				l.fail(violated("%s was deleted %s before its lease was due to expire", e.key, e.until().Sub(now)))
 			}
 		}
 		wait(ctx, 50*time.Millisecond)
@@ -177,16 +177,16 @@ func (l *leases) rest(ctx context.Context) error {
 			break
 		}
 		if ctx.Err() != nil {
-			return errors.Join(errors.New("leases that nobody renews were not seen to end"), err)
+			return errors.Join(errors.New("unrenewed leases were never seen to expire"), err)
 		}
 	}
 	for i, lease := range l.held {
 		_, err := kv.Get(ctx, heldKey(i), nil)
 		switch {
 		case lease.Err() != nil:
-			return fmt.Errorf("a lease could not be held: %w", lease.Err())
+			return fmt.Errorf("a lease could not be kept alive: %w", lease.Err())
 		case errors.Is(err, flotilla.ErrKeyNotFound):
-			return violated("%s is gone, and its lease is held", heldKey(i))
+			return violated("%s was deleted although its lease is alive", heldKey(i))
 		case err != nil:
 			return err
 		}

@@ -63,7 +63,7 @@ func StartQueueLimits(ctx context.Context, s Stage) *Part {
 		record: func(w io.Writer) {
 			list(w, "messages sent", l.saw.sent)
 			list(w, "deliveries", l.saw.held)
-			fmt.Fprintf(w, "# acknowledgements, begun and answered\n%v\n%v\n", l.saw.acks, l.saw.acked)
+			fmt.Fprintf(w, "# start and end times of acknowledgments\n%v\n%v\n", l.saw.acks, l.saw.acked)
 		},
 	})
 }
@@ -133,7 +133,7 @@ func (l *limiting) work(ctx context.Context, from *flotilla.Queue, random *rand.
 			}
 		}
 		if err != nil && !passes(err) && !errors.Is(err, flotilla.ErrReceiptStale) {
-			l.fail(fmt.Errorf("settle within limits: %w", err))
+			l.fail(fmt.Errorf("ack or nack in the limited queue: %w", err))
 		}
 	}
 }
@@ -166,7 +166,7 @@ func (h *limitHistory) checkInFlight(most int, counts func(limitedHold) bool) er
 	now := 0
 	for _, c := range changes {
 		if now += c.by; now > most {
-			return fmt.Errorf("%d messages were under way at %v, and %d may be", now, time.Duration(c.at), most)
+			return fmt.Errorf("%d messages were in flight at %v, but the limit is %d", now, time.Duration(c.at), most)
 		}
 	}
 	return nil
@@ -184,7 +184,7 @@ func (h *limitHistory) checkRate() error {
 			count++
 			span := time.Duration(hold.answered-first.asked) + limitedClockMistake
 			if most := limitedPerSecond * (1 + span.Seconds()); float64(count) > most {
-				return fmt.Errorf("there were %d deliveries in %v, and %.0f may be", count, span, most)
+				return fmt.Errorf("there were %d deliveries in %v, but the limit is %.0f", count, span, most)
 			}
 		}
 	}
@@ -195,7 +195,7 @@ func (h *limitHistory) checkUnique() error {
 	for _, first := range h.sent {
 		if first.duplicate {
 			if over, done := h.acked[first.id]; done && over < first.begun {
-				return fmt.Errorf("message %d kept another one out after it was acknowledged", first.id)
+				return fmt.Errorf("message %d still blocked a duplicate after it was acknowledged", first.id)
 			}
 			continue
 		}
@@ -205,7 +205,7 @@ func (h *limitHistory) checkUnique() error {
 		}
 		for _, next := range h.sent {
 			if !next.duplicate && next.key == first.key && next.id != first.id && next.begun > first.done && next.done < end {
-				return fmt.Errorf("messages %d and %d were there at once with the key %d", first.id, next.id, first.key)
+				return fmt.Errorf("messages %d and %d were queued at once with the unique key %d", first.id, next.id, first.key)
 			}
 		}
 	}
@@ -220,5 +220,5 @@ func (h *limitHistory) String() string {
 			duplicates++
 		}
 	}
-	return fmt.Sprintf("%d unique messages sent, %d kept out, %d deliveries within limits", len(h.sent)-duplicates, duplicates, len(h.held))
+	return fmt.Sprintf("%d unique messages sent, %d deduplicated, %d deliveries within limits", len(h.sent)-duplicates, duplicates, len(h.held))
 }

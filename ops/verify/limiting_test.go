@@ -24,14 +24,14 @@ func TestWrongLimitsAreFound(t *testing.T) {
 	}
 	require.NoError(t, right().check())
 	for want, spoil := range map[string]func(h *limitHistory){
-		"5 messages were under way": func(h *limitHistory) { h.held = append(h.held, limitedHold{"2", 0, second, 2 * second}) },
-		"3 messages were under way": func(h *limitHistory) { h.held[0].group = "1" },
+		"5 messages were in flight": func(h *limitHistory) { h.held = append(h.held, limitedHold{"2", 0, second, 2 * second}) },
+		"3 messages were in flight": func(h *limitHistory) { h.held[0].group = "1" },
 		"deliveries in": func(h *limitHistory) {
 			for range 3 * limitedPerSecond {
 				h.held = append(h.held, limitedHold{"2", 0, second, 0})
 			}
 		},
-		"were there at once":    func(h *limitHistory) { h.sent[2].done = 7 },
+		"were queued at once":   func(h *limitHistory) { h.sent[2].done = 7 },
 		"after it was acknowle": func(h *limitHistory) { h.sent[1].begun = 10 },
 	} {
 		h := right()

@@ -69,11 +69,11 @@ func search(ctx context.Context, model porcupine.Model, part []porcupine.Operati
 	// There is no order. It takes a second search to tell where the longest one ends.
 	_, info := porcupine.CheckOperationsVerbose(bounded, part, 0)
 	if beyond != nil {
-		return nil, violated("no order explains %d calls, the first of which is %s", len(part), describeCall(model, part[0]))
+		return nil, violated("no linearization explains %d calls, starting with %s", len(part), describeCall(model, part[0]))
 	}
 	var page bytes.Buffer
 	_ = porcupine.Visualize(model, info, &page) // the text says as much
-	return page.Bytes(), violated("no order of the calls explains %s", describeCall(model, unplaced(part, info)))
+	return page.Bytes(), violated("no linearization explains %s", describeCall(model, unplaced(part, info)))
 }
 
 // unplaced is the call that was answered first, of those that the longest order leaves out.
@@ -115,7 +115,7 @@ func describeCall(model porcupine.Model, op porcupine.Operation) string {
 		answered = "at " + time.Duration(op.Return).String()
 	}
 	what := strings.TrimSpace(model.DescribeOperation(op.Input, op.Output))
-	return fmt.Sprintf("[%s] called at %s, answered %s", what, time.Duration(op.Call), answered)
+	return fmt.Sprintf("[%s] called at %s, returned %s", what, time.Duration(op.Call), answered)
 }
 
 // writeHistory writes calls in the order of their beginnings, those of one group or name together.

@@ -195,7 +195,7 @@ func describe(in Input, out Output) string {
 	case in.Kind == Remove:
 		fmt.Fprintf(&b, ": %d deleted, revision %d", out.Count, out.Revision)
 	case in.Kind == Replace && !out.Done:
-		b.WriteString(": refused")
+		b.WriteString(": rejected")
 	default:
 		fmt.Fprintf(&b, ": revision %d", out.Revision)
 	}

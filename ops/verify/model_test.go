@@ -144,6 +144,6 @@ func TestWriteThatWasSaidNotToHappen(t *testing.T) {
 	read := []porcupine.Operation{{Input: Input{Kind: Get}, Output: Output{}}}
 	for _, e := range []*flotilla.Event{change("2", 3), change("", 3)} {
 		_, err := settle(read, []*flotilla.Event{e})
-		require.ErrorContains(t, err, "told otherwise")
+		require.ErrorContains(t, err, "contradicts the response")
 	}
 }

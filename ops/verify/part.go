@@ -127,7 +127,7 @@ func (p *Part) Finish(ctx context.Context, b Bounds) Finding {
 	}
 	count := p.Count()
 	if err == nil && count < p.needed {
-		err = fmt.Errorf("too few calls succeeded: %d %s of the %d that a verdict takes", count, p.unit, p.needed)
+		err = fmt.Errorf("too few calls succeeded: %d %s, but a verdict requires %d", count, p.unit, p.needed)
 	}
 	if f.Summary = fmt.Sprintf("%d %s", count, p.unit); ended {
 		f.Summary = p.summary()
@@ -165,7 +165,7 @@ func (p *Part) end(ctx context.Context, patience time.Duration) (ended bool, err
 	case <-ctx.Done():
 		p.crew.mu.Lock()
 		defer p.crew.mu.Unlock()
-		late := fmt.Sprintf("the calls did not come to an end within %s", patience)
+		late := fmt.Sprintf("the calls did not finish within %s", patience)
 		if p.stuck != nil {
 			late += ": " + p.stuck()
 		}

@@ -41,7 +41,7 @@ func TestOnlyWhatWasCheckedPasses(t *testing.T) {
 		"out of time":             {checks(read(1), Bounds{}), Inconclusive},
 		"out of memory":           {checks(read(7), Bounds{CheckTime: time.Hour, CheckBytes: 1}), Inconclusive},
 		"too few":                 {func(p *Part) { p.needed = 2 }, Inconclusive},
-		"did not come to an end":  {func(p *Part) { p.run = func(ctx context.Context) { <-ctx.Done() } }, Inconclusive},
+		"did not finish":          {func(p *Part) { p.run = func(ctx context.Context) { <-ctx.Done() } }, Inconclusive},
 		"the disk is full":        {func(p *Part) { p.run = func(context.Context) { p.crew.fail(errors.New("the disk is full")) } }, Inconclusive},
 		"sent twice":              {func(p *Part) { p.run = func(context.Context) { p.crew.fail(violated("sent twice")) } }, Violated},
 	} {

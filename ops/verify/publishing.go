@@ -42,10 +42,10 @@ func StartConfig(ctx context.Context, s Stage) *Part {
 	return p.start(ctx, &Part{
 		Name: "configuration", needed: 4, unit: "versions", run: p.run, check: plainly(p.saw.check),
 		count:   func() int { return len(p.saw.acknowledged) },
-		stuck:   func() string { return "not all who watch have seen the last version" },
+		stuck:   func() string { return "some watchers have not seen the last version" },
 		summary: func() string { return fmt.Sprintf("%d versions published", len(p.saw.acknowledged)) },
 		record: func(w io.Writer) {
-			fmt.Fprintf(w, "# versions as acknowledged, and as kept\n%v\n%v\n", p.saw.acknowledged, p.saw.kept)
+			fmt.Fprintf(w, "# acknowledged versions, and stored versions\n%v\n%v\n", p.saw.acknowledged, p.saw.kept)
 			list(w, "what each watcher saw", p.saw.seen)
 		},
 	})
@@ -147,13 +147,13 @@ func (p *publishing) settle(ctx context.Context) {
 		}
 		wait(ctx, 10*time.Millisecond)
 	}
-	p.fail(fmt.Errorf("somebody never saw the last version, %s", newest))
+	p.fail(fmt.Errorf("a watcher never saw the last version, %s", newest))
 }
 
 // check returns what configuration documents must never do.
 func (h *publishHistory) check() error {
 	if h.twice != 0 {
-		return fmt.Errorf("two have published the version %d", h.twice)
+		return fmt.Errorf("version %d was published twice", h.twice)
 	}
 	newest := uint64(0)
 	for version := range h.acknowledged {
@@ -161,19 +161,19 @@ func (h *publishHistory) check() error {
 	}
 	for version, body := range h.acknowledged {
 		if newest-version < versionsKept && h.kept[version] != body {
-			return fmt.Errorf("version %d was published as %s, and is %q", version, body, h.kept[version])
+			return fmt.Errorf("version %d was published as %s, but is stored as %q", version, body, h.kept[version])
 		}
 	}
 	for watcher, states := range h.seen {
 		last := 0
 		for _, state := range states {
 			if state[0] != state[1] {
-				return fmt.Errorf("the watcher %d saw %q beside %q", watcher, state[0], state[1])
+				return fmt.Errorf("watcher %d saw %q together with %q", watcher, state[0], state[1])
 			}
 			version := 0
 			_, _ = fmt.Sscan(state[0], &version) // there may be none yet
 			if version < last {
-				return fmt.Errorf("the watcher %d saw version %d after %d", watcher, version, last)
+				return fmt.Errorf("watcher %d saw version %d after %d", watcher, version, last)
 			}
 			last = version
 		}

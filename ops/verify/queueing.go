@@ -71,7 +71,7 @@ func StartQueue(ctx context.Context, s Stage) *Part {
 		record: func(w io.Writer) {
 			list(w, "messages sent, by group", q.saw.sent[:])
 			list(w, "deliveries", q.saw.deliveries)
-			list(w, "what was done with them", q.saw.settled)
+			list(w, "acks and nacks", q.saw.settled)
 			list(w, "dead letters", q.saw.dead)
 		},
 	})
@@ -159,7 +159,7 @@ func (q *queueing) settle(delivery int, ack bool, do func() error) {
 	s.done, s.refused = q.now(), errors.Is(err, flotilla.ErrReceiptStale)
 	s.known = err == nil || s.refused
 	if !s.known && !passes(err) {
-		q.fail(fmt.Errorf("settle a message: %w", err))
+		q.fail(fmt.Errorf("ack or nack a message: %w", err))
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -205,7 +205,7 @@ func (q *queueing) watchDrain(ctx context.Context) error {
 	for ; q.failure() == nil; wait(ctx, 100*time.Millisecond) {
 		info, err := q.spaces[0].Queue(queued).Info(ctx)
 		if err != nil {
-			return fmt.Errorf("the queue was not seen to get empty: %w", err)
+			return fmt.Errorf("the queue was never seen empty: %w", err)
 		}
 		if info.Ready+info.InFlight+info.Delayed == 0 {
 			q.saw.deadCounted = info.DeadLettered
@@ -224,12 +224,12 @@ func (h *queueHistory) check() error {
 	dead := make(map[string]bool)
 	for _, body := range h.dead {
 		if dead[body] {
-			return fmt.Errorf("%s is a dead letter twice", body)
+			return fmt.Errorf("%s was dead-lettered twice", body)
 		}
 		dead[body] = true
 	}
 	if uint64(len(h.dead)) != h.deadCounted {
-		return fmt.Errorf("there are %d dead letters, and %d were counted", len(h.dead), h.deadCounted)
+		return fmt.Errorf("there are %d dead letters, but %d were counted", len(h.dead), h.deadCounted)
 	}
 	settled := make(map[int][]queueSettled)
 	for _, s := range h.settled {
@@ -246,7 +246,7 @@ func (h *queueHistory) check() error {
 			for _, i := range byBody[body] {
 				if h.deliveries[i].answered < over {
 					ahead := fmt.Sprintf("%d/%d", group, n-1)
-					return fmt.Errorf("%s was received at %v, before the message ahead of it can have been over, at %v\n%s%s",
+					return fmt.Errorf("%s was received at %v, but the message ahead of it cannot have finished before %v\n%s%s",
 						body, time.Duration(h.deliveries[i].answered), time.Duration(over), h.story(ahead), h.story(body))
 				}
 			}
@@ -259,15 +259,15 @@ func (h *queueHistory) check() error {
 // story is all that was seen of a message, a line for each delivery and for what was done with it.
 func (h *queueHistory) story(body string) string {
 	var s strings.Builder
-	fmt.Fprintf(&s, "%s: is a dead letter: %t\n", body, slices.Contains(h.dead, body))
+	fmt.Fprintf(&s, "%s: dead letter: %t\n", body, slices.Contains(h.dead, body))
 	for i, d := range h.deliveries {
 		if d.body != body {
 			continue
 		}
-		fmt.Fprintf(&s, "  delivery %d: asked for at %v, received at %v\n", d.deliveries, time.Duration(d.asked), time.Duration(d.answered))
+		fmt.Fprintf(&s, "  delivery %d: requested at %v, received at %v\n", d.deliveries, time.Duration(d.asked), time.Duration(d.answered))
 		for _, did := range h.settled {
 			if did.delivery == i {
-				fmt.Fprintf(&s, "    from %v to %v: acknowledged: %t, answered: %t, refused: %t\n",
+				fmt.Fprintf(&s, "    from %v to %v: acknowledged: %t, outcome known: %t, rejected: %t\n",
 					time.Duration(did.begun), time.Duration(did.done), did.ack, did.known, did.refused)
 			}
 		}
@@ -285,7 +285,7 @@ func (h *queueHistory) checkMessage(body string, deliveries []int, settled map[i
 	for place, i := range deliveries {
 		d := h.deliveries[i]
 		if d.deliveries > queueDeliveries || place > 0 && d.deliveries == h.deliveries[deliveries[place-1]].deliveries {
-			return 0, fmt.Errorf("%s was delivered for the %d. time after %d", body, d.deliveries, place)
+			return 0, fmt.Errorf("%s has delivery count %d after %d earlier deliveries", body, d.deliveries, place)
 		}
 		next := int64(math.MaxInt64) // when somebody else has it for sure
 		for _, later := range deliveries[place+1:] {
@@ -293,7 +293,7 @@ func (h *queueHistory) checkMessage(body string, deliveries []int, settled map[i
 		}
 		for _, s := range settled[i] {
 			if s.known && !s.refused && s.begun > next {
-				return 0, fmt.Errorf("two had a valid receipt for %s at once", body)
+				return 0, fmt.Errorf("two consumers had a valid receipt for %s at once", body)
 			}
 			if s.ack && !s.refused {
 				if !dead {
@@ -311,9 +311,9 @@ func (h *queueHistory) checkMessage(body string, deliveries []int, settled map[i
 	}
 	switch {
 	case acked > 1 || acked == 1 && dead:
-		return 0, fmt.Errorf("%s was acknowledged %d times, and is a dead letter: %t", body, acked, dead)
+		return 0, fmt.Errorf("%s was acknowledged %d times (dead letter: %t)", body, acked, dead)
 	case acked == 0 && !dead && !maybe:
-		return 0, fmt.Errorf("%s is lost: it was delivered %d times, and nobody has acknowledged it", body, len(deliveries))
+		return 0, fmt.Errorf("%s is lost: it was delivered %d times and never acknowledged", body, len(deliveries))
 	}
 	return over, nil
 }

@@ -29,15 +29,15 @@ func TestWrongQueuesAreFound(t *testing.T) {
 	unseen.dead, unseen.deadCounted = []string{"0/0"}, 1
 	require.NoError(t, unseen.check())
 	for want, spoil := range map[string]func(h *queueHistory){
-		"lost":                    func(h *queueHistory) { h.settled = h.settled[:1] },
-		"two had a valid receipt": func(h *queueHistory) { h.settled = append(h.settled[:2:2], ack(0, 5*second)) },
-		"acknowledged 2 times":    func(h *queueHistory) { h.settled = append(h.settled, ack(1, 7*second)) },
-		"before the message ahead": func(h *queueHistory) {
+		"lost":                              func(h *queueHistory) { h.settled = h.settled[:1] },
+		"two consumers had a valid receipt": func(h *queueHistory) { h.settled = append(h.settled[:2:2], ack(0, 5*second)) },
+		"acknowledged 2 times":              func(h *queueHistory) { h.settled = append(h.settled, ack(1, 7*second)) },
+		"but the message ahead": func(h *queueHistory) {
 			h.deliveries = append(h.deliveries[:2:2], queueDelivery{"0/1", 1, second, 2 * second})
 		},
-		"were counted":           func(h *queueHistory) { h.deadCounted = 1 },
-		"is a dead letter: true": func(h *queueHistory) { h.dead, h.deadCounted = []string{"0/0"}, 1 },
-		"for the 4. time": func(h *queueHistory) {
+		"were counted":        func(h *queueHistory) { h.deadCounted = 1 },
+		"(dead letter: true)": func(h *queueHistory) { h.dead, h.deadCounted = []string{"0/0"}, 1 },
+		"delivery count 4": func(h *queueHistory) {
 			h.deliveries = append(h.deliveries, queueDelivery{"0/1", 4, 8 * second, 9 * second})
 		},
 	} {

@@ -95,18 +95,18 @@ type Progress struct {
 func (c Config) Validate() error {
 	for _, name := range c.Only {
 		if !slices.Contains(Primitives(), name) {
-			return fmt.Errorf("%q is none of %s", name, strings.Join(Primitives(), ", "))
+			return fmt.Errorf("unknown primitive %q: expected one of %s", name, strings.Join(Primitives(), ", "))
 		}
 	}
 	switch {
 	case c.Duration <= 0 || c.Duration > DurationMax:
-		return fmt.Errorf("the duration must be more than 0 and at most %s", DurationMax)
+		return fmt.Errorf("the duration must be positive and at most %s", DurationMax)
 	case !(c.Rate >= 1):
 		return errors.New("the rate must be at least 1")
 	case c.Patience <= 0 || c.Patience > 10*time.Minute:
-		return errors.New("the patience must be more than 0 and at most 10m")
+		return errors.New("the patience must be positive and at most 10m")
 	case c.CheckTime <= 0:
-		return errors.New("the checker's time must be more than 0")
+		return errors.New("the check time must be positive")
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ import (
 func Settled(ctx context.Context, kv *flotilla.KV, since uint64, history []porcupine.Operation) ([]porcupine.Operation, error) {
 	events, err := journal(ctx, kv, since)
 	if err != nil {
-		return nil, fmt.Errorf("read what was written: %w", err)
+		return nil, fmt.Errorf("read the write history: %w", err)
 	}
 	return settle(history, events)
 }
@@ -98,11 +98,11 @@ func (c *changes) claim(in Input, out Output) {
 // their writes had surely not happened.
 func (c *changes) unclaimed() error {
 	for w, revision := range c.written {
-		return violated("revision %d wrote %s to %s, and its caller was told otherwise", revision, w.value, w.key)
+		return violated("revision %d wrote %s to %s, which contradicts the response to the client", revision, w.value, w.key)
 	}
 	for key, revisions := range c.deleted {
 		if len(revisions) > 0 {
-			return violated("revision %d deleted %s, and its caller was told otherwise", revisions[0], key)
+			return violated("revision %d deleted %s, which contradicts the response to the client", revisions[0], key)
 		}
 	}
 	return nil

@@ -53,9 +53,11 @@ func StartWorkGroups(ctx context.Context, stage Stage) *Part {
 	s := &sharing{crew: stage.crew()}
 	return s.start(ctx, &Part{
 		Name: "work-groups", needed: 11, unit: "writes", run: s.run, check: plainly(s.saw.check),
-		count:   func() int { return len(s.saw.writes) },
-		stuck:   func() string { return "the last worker has not got all partitions" },
-		summary: func() string { return fmt.Sprintf("%d shifts, %d fenced writes", len(s.saw.shifts), len(s.saw.writes)) },
+		count: func() int { return len(s.saw.writes) },
+		stuck: func() string { return "the last worker was not assigned all partitions" },
+		summary: func() string {
+			return fmt.Sprintf("%d assignments, %d fenced writes", len(s.saw.shifts), len(s.saw.writes))
+		},
 		record: func(w io.Writer) {
 			list(w, "shifts", s.saw.shifts)
 			list(w, "fenced writes", s.saw.writes)
@@ -85,13 +87,13 @@ func (s *sharing) member(ctx context.Context, space *flotilla.Namespace, stay ti
 	defer context.AfterFunc(s.halted, cancel)()
 	err := space.WorkGroups.Run(ctx, sharedGroup, &flotilla.WorkOptions{Partitions: sharedPartitions, TTL: sharedTTL}, func(ctx context.Context, p *flotilla.Partition) error {
 		if err := s.work(ctx, space, p); err != nil {
-			s.fail(fmt.Errorf("share the work: %w", err))
+			s.fail(fmt.Errorf("run a work group member: %w", err))
 			<-ctx.Done()
 		}
 		return nil
 	})
 	if err != nil && !passes(err) {
-		s.fail(fmt.Errorf("share the work: %w", err))
+		s.fail(fmt.Errorf("run a work group member: %w", err))
 	}
 }
 
@@ -140,7 +142,7 @@ func (s *sharing) settle(ctx context.Context) {
 // check returns what a work group must never do.
 func (h *shareHistory) check() error {
 	if h.left > 0 {
-		return fmt.Errorf("%d partitions stay without an owner", h.left)
+		return fmt.Errorf("%d partitions remain without an owner", h.left)
 	}
 	slices.SortFunc(h.shifts, func(a, b shift) int {
 		return cmp.Or(cmp.Compare(a.partition, b.partition), cmp.Compare(a.begun, b.begun))
@@ -148,7 +150,7 @@ func (h *shareHistory) check() error {
 	for i := 1; i < len(h.shifts); i++ {
 		before, after := h.shifts[i-1], h.shifts[i]
 		if before.partition == after.partition && (after.begun < before.end || after.token <= before.token) {
-			return fmt.Errorf("the partition %d had two owners at once, %d and %d", after.partition, before.token, after.token)
+			return fmt.Errorf("partition %d had two owners at once, %d and %d", after.partition, before.token, after.token)
 		}
 	}
 	slices.SortFunc(h.writes, func(a, b fencedWrite) int {
@@ -156,7 +158,7 @@ func (h *shareHistory) check() error {
 	})
 	for i := 1; i < len(h.writes); i++ {
 		if before, after := h.writes[i-1], h.writes[i]; before.partition == after.partition && after.token < before.token {
-			return fmt.Errorf("the former owner %d has written to the partition %d after %d had", after.token, after.partition, before.token)
+			return fmt.Errorf("former owner %d wrote to partition %d after owner %d", after.token, after.partition, before.token)
 		}
 	}
 	return nil

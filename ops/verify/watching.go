@@ -26,13 +26,13 @@ func StartWatches(ctx context.Context, s Stage, padding int) *Part {
 		run: func(ctx context.Context) {
 			err := load.Run(ctx, c.halted.Done())
 			if errors.Is(err, flotilla.ErrRevisionInFuture) { // its callers know only revisions that they were told
-				err = violated("a revision that was acknowledged is gone: %w", err)
+				err = violated("an acknowledged revision was lost: %w", err)
 			}
 			if err != nil {
 				c.fail(err)
 			}
 		},
-		stuck: func() string { return "the watches have not shown the last write" },
+		stuck: func() string { return "the watches have not delivered the last write" },
 		record: func(w io.Writer) {
 			records, writes := load.Seen()
 			list(w, "acknowledged writes", writes)

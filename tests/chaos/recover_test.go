@@ -84,7 +84,7 @@ func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
 		seen := issue(t, c.Client(t, 0).Namespace(c.Info.Namespace), "lost")
 		found := look(t, c, 2)
 		require.Len(t, found.Obstacles, 1)
-		require.Contains(t, found.Obstacles[0], "with this node every shard has a quorum: start it as always")
+		require.Contains(t, found.Obstacles[0], "with this node every shard has a quorum: start it normally")
 
 		var old []string // the disks of the lost nodes, which somebody finds later
 		for _, node := range lost {
@@ -112,7 +112,7 @@ func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
 		require.Contains(t, recovered.Stdout, "Start it as usual")
 		again := c.Home.Run(t, "recover", "--data-dir", last.DataDir, "--yes")
 		require.NotZero(t, again.Code)
-		require.Contains(t, again.Stderr, "node n3 needs nobody else for a quorum: start it as always")
+		require.Contains(t, again.Stderr, "node n3 has a quorum on its own: start it normally")
 
 		last.Start(t) // with the --join that names a lost node
 		put(t, c, 2, "third")
@@ -232,7 +232,7 @@ func TestClusterIsRecoveredFromTwoNodes(t *testing.T) {
 			return c.Home.Run(t, append([]string{"recover", "--data-dir", c.Nodes[node].DataDir}, flags...)...)
 		}
 		refused := recoverNode(first, "--yes")
-		require.Contains(t, refused.Stderr, "that could go on")
+		require.Contains(t, refused.Stderr, "has no usable replica")
 
 		// Had the second one been lost, too, its shard would begin anew.
 		alone := filepath.Join(t.TempDir(), "alone")

@@ -112,7 +112,7 @@ func TestLargeClusterIsPacked(t *testing.T) {
 		run(fresh, notFound, "", "tenant get filler")
 
 		require.NoError(t, os.Truncate(filepath.Join(first.Path, "namespaces-000002.zst"), 10))
-		run(node, failed, "namespaces-000002.zst is cut off", "backup restore "+place+" acme-2/damaged --from acme/second")
+		run(node, failed, "namespaces-000002.zst is truncated", "backup restore "+place+" acme-2/damaged --from acme/second")
 		require.Empty(t, backUp().Base, "nothing builds on a damaged backup")
 	})
 }

@@ -129,7 +129,7 @@ func TestNamespaceIsBackedUp(t *testing.T) {
 			{args: "backup restore backups test/default", code: failed, want: "restore under another name, or delete it first"},
 			{args: "backup restore backups nobody/copy", code: notFound, want: "tenant"},
 			{args: "backup restore backups test", code: usage, want: "TENANT/NAMESPACE"},
-			{args: "backup restore nowhere test/other", code: usage, want: "there is no directory nowhere"},
+			{args: "backup restore nowhere test/other", code: usage, want: "directory nowhere does not exist"},
 			{args: "backup create test/nothing backups", code: notFound, want: "namespace"},
 			{args: "backup create test/copy backups", want: "test/copy is in backups"},
 			{args: "backup restore backups test/other", code: usage, want: "specify a backup, or select a namespace with --from"},

@@ -112,13 +112,13 @@ func TestNamespaceAsItWas(t *testing.T) {
 		require.Len(t, mails, tt.mails, tt.args)
 	}
 	for args, want := range map[string]string{
-		"backup restore backups test/other --at 2020-01-01":                     "the oldest one, test.default.",
-		"backup restore backups test/other --at 2100-01-01":                     "restore that, or make another one",
+		"backup restore backups test/other --at 2020-01-01":                     "the oldest backup, test.default.",
+		"backup restore backups test/other --at 2100-01-01":                     "restore it, or take a new backup",
 		"backup restore backups test/other --at yesterday":                      "invalid time",
-		"backup fork test/default test/other --revision 99999":                  "and has had no 99999 yet",
-		"backup fork test/default test/other --at 2020-01-01":                   "test/default has no history from 2020-01-01T00:00:00Z: it goes back to 20",
-		"backup rewind test/default --at 2100-01-01 --yes":                      "is still to come",
-		"backup rewind test/default backups --at 2100-01-01 --or-earlier --yes": "is still to come",
+		"backup fork test/default test/other --revision 99999":                  "so revision 99999 does not exist yet",
+		"backup fork test/default test/other --at 2020-01-01":                   "test/default has no history for 2020-01-01T00:00:00Z: its history starts at 20",
+		"backup rewind test/default --at 2100-01-01 --yes":                      "is in the future",
+		"backup rewind test/default backups --at 2100-01-01 --or-earlier --yes": "is in the future",
 		"backup fork test/default test/default":                                 "needs a different name",
 		"backup fork test/default test/forked":                                  "restore under another name, or delete it first",
 		"backup fork test/nothing test/other":                                   "namespace",

@@ -108,14 +108,14 @@ func TestIntegrationBundleTellsWhatIsWrongAndNoSecret(t *testing.T) {
 	}
 	require.Contains(t, files["cluster/placement.json"], `"n3"`)
 	require.Contains(t, files["cluster/history.json"], `"steps"`)
-	require.Contains(t, files["README.txt"], "What is missing:\n  nothing")
+	require.Contains(t, files["README.txt"], "Not collected:\n  nothing")
 
 	c.Nodes[1].Kill(t)
 	c.Nodes[2].Kill(t)
 	require.Eventually(t, func() bool { return c.Progress(0, 1).Leader == "" }, time.Minute, 20*time.Millisecond)
 	files = checked(c.Home.Run(t, bundle("--cpu-profile", "0", "--ops-url", c.OpsURL(0)+","+c.OpsURL(1))...))
-	require.Contains(t, files["README.txt"], "n1 knows no leader")
-	require.Contains(t, files["README.txt"], c.OpsURL(1)+" does not answer")
+	require.Contains(t, files["README.txt"], "n1 sees no leader")
+	require.Contains(t, files["README.txt"], c.OpsURL(1)+" did not respond")
 	require.Contains(t, files["nodes/n1/log.txt"], "level=INFO")
 	require.Contains(t, files, "nodes/n3/not-reached.txt")
 

@@ -37,7 +37,7 @@ func TestConfigRunRestartsItsProgram(t *testing.T) {
 	publishYAML(t, home, "app", "db: {port: 0}")
 	run.Await(t, "the check failed")
 	publishYAML(t, home, "app", "path: /nowhere")
-	run.Await(t, `the field "path" cannot be the variable "PATH"`)
+	run.Await(t, `the field "path" maps to the invalid or reserved variable "PATH"`)
 	require.Zero(t, home.Run(t, "config", "delete", "app").Code)
 	run.Await(t, `configuration document "app" not found`)
 	node.Kill(t)

@@ -120,7 +120,7 @@ func TestNamespaceIsRewound(t *testing.T) {
 
 		lease := p.grant()
 		last = p.put("event", "bad", lease)
-		require.Contains(t, operate(t, dev, failed, "backup rewind dev/default --at "+between), "no history from")
+		require.Contains(t, operate(t, dev, failed, "backup rewind dev/default --at "+between), "no history for")
 		require.Contains(t, operate(t, dev, failed, "backup rewind dev/default backups --at "+between), "--or-earlier")
 		require.Contains(t, p.values(0), "event")
 		operate(t, dev, done, "backup rewind dev/default backups --or-earlier --at "+between)
@@ -252,7 +252,7 @@ func TestNamespaceMovesBetweenClusters(t *testing.T) {
 			}
 			_, err = moveOf(at).Run(ctx)
 			require.NoError(t, err, step)
-			require.ErrorContains(t, moveOf(at).Prepare(ctx), "nothing to prepare")
+			require.ErrorContains(t, moveOf(at).Prepare(ctx), "has already been handed over")
 			at = 1 - at
 			servedBy(at)
 		}

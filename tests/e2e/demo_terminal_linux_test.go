@@ -35,8 +35,8 @@ func TestDemoOnATerminal(t *testing.T) {
 		t.Parallel()
 		s, end := start(t, "")
 		ctx := t.Context()
-		s.waitFor(t, "begins with configuration")
-		require.NotContains(t, s.text(), "Programs follow")
+		s.waitFor(t, "starts with configuration")
+		require.NotContains(t, s.text(), "Applications get")
 		links := consoleLinks.FindAllStringSubmatch(s.text(), -1)
 		client, err := flotilla.New(flotilla.Config{URL: links[0][1], APIKey: links[0][2]})
 		require.NoError(t, err)
@@ -49,14 +49,14 @@ func TestDemoOnATerminal(t *testing.T) {
 			}
 		}
 
-		goOn("goes on to registration", "goes on to election", "goes on to scheduling", "goes on to queue", " again")
+		goOn("continues with registration", "continues with election", "continues with scheduling", "continues with queue", " again")
 		require.Contains(t, s.text(), "KILLED")
 		dead, err := ns.Queue("mails/dead").Peek(ctx, 10)
 		require.NoError(t, err, "the link works while the node is down")
 		require.Len(t, dead, 1)
 		requireOperatorsLink(t, s)
 
-		goOn("goes on to lock", "sums up", "stops the nodes")
+		goOn("continues with lock", "shows the summary", "stops the nodes")
 		_, document, err := ns.Configs.Get(ctx, "limits", 0)
 		require.NoError(t, err)
 		require.EqualValues(t, 2, document.Newest)
@@ -93,7 +93,7 @@ func TestDemoOnATerminal(t *testing.T) {
 	t.Run("Ctrl-C ends it, and its script", func(t *testing.T) {
 		t.Parallel()
 		s, end := start(t, "")
-		s.waitFor(t, "begins with configuration")
+		s.waitFor(t, "starts with configuration")
 		s.press(t, ctrlC)
 		end()
 		require.NotContains(t, s.text(), "ended with")

@@ -124,7 +124,7 @@ func TestDemoLeavesNothingWhenItIsEnded(t *testing.T) {
 	}{
 		"SIGHUP while it starts":       {"Three nodes start", signal(syscall.SIGHUP), "exit status 129"},
 		"a closed pipe":                {"Three nodes start", func(r *demoRun) error { return r.out.Close() }, "exit status 141"},
-		"SIGTERM while a node is down": {"is killed: it hands", signal(syscall.SIGTERM), "exit status 143"},
+		"SIGTERM while a node is down": {"is killed without a handover", signal(syscall.SIGTERM), "exit status 143"},
 		"SIGTERM over and over": {"crashes", func(r *demoRun) error {
 			go func() {
 				for tick := time.Tick(5 * time.Millisecond); ; <-tick {

@@ -77,7 +77,7 @@ func TestSnapshotIsRestored(t *testing.T) {
 			{file: "etcd.db", to: "nobody/copy", code: notFound, want: "tenant"},
 			{file: "etcd.db", to: "copy", code: usage, want: "TENANT/NAMESPACE"},
 			{file: "nothing.db", to: "dev/other", code: usage, want: "nothing.db"},
-			{file: "damaged.db", to: "dev/other", code: failed, want: "damaged.db is damaged (its checksum is wrong)"},
+			{file: "damaged.db", to: "dev/other", code: failed, want: "damaged.db is damaged (checksum mismatch)"},
 			{file: "member.db", to: "dev/other", code: failed, want: "has no checksum"},
 		} {
 			result := dev.Home.Run(t, "etcd", "restore", tt.file, tt.to)

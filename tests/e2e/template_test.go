@@ -85,7 +85,7 @@ func TestTemplateFollowsDataOverAnOutage(t *testing.T) {
 	writeIn(t, home, "part", `{{key "motd"}}{{len (keysOrNone "hosts/")}}`)
 	got := home.With("FLOTILLA_API_KEY="+limited).Run(t, "template", "part:out", "--once")
 	require.Equal(t, 4, got.Code, got.Stderr)
-	require.Contains(t, got.Stderr, `the keys that begin with "hosts/"`)
+	require.Contains(t, got.Stderr, `the keys with the prefix "hosts/"`)
 	require.Equal(t, "two 5 2499 0001\n", textIn(home, "out"))
 }
 
@@ -107,13 +107,13 @@ func TestTemplateRefusesByName(t *testing.T) {
 		code int
 		says string
 	}{
-		{[]string{"empty:out"}, 1, "out is not written: empty prints nothing"},
+		{[]string{"empty:out"}, 1, "out was not written: empty produced no output"},
 		{[]string{"broken:out"}, 2, "broken:2: missing value for if"},
 		{[]string{"absent:out"}, 3, `"gone" has no healthy instance`},
 		{[]string{"new:out", "--check", "cat {}; false"}, 1, "the check failed (exit status 1): [::1]:80 passing"},
 		{[]string{"new:out", "--check", "sleep 600 <{}", "--command-timeout", "50ms"}, 1, "the check was killed after 50ms"},
-		{[]string{"new:out", "--reload", "false"}, 1, "out is put back as it was: the reload failed"},
-		{[]string{"new:out", "--reload", "sleep 600", "--command-timeout", "50ms"}, 1, "out is put back as it was: the reload was killed"},
+		{[]string{"new:out", "--reload", "false"}, 1, "out was rolled back: the reload failed"},
+		{[]string{"new:out", "--reload", "sleep 600", "--command-timeout", "50ms"}, 1, "out was rolled back: the reload was killed"},
 		{[]string{"new:out", "--check", "nginx -t"}, 2, "would check the old one"},
 		{[]string{"new:out", "--signal", "HUP"}, 2, "pid file"},
 		{[]string{"new:out", "--mode", "999"}, 2, "invalid mode"},

@@ -41,8 +41,8 @@ func checkAdvice(t *Tree) ([]Finding, error) {
 				for _, name := range severalWords.FindAllString(text[1], -1) {
 					if rpcs[name] {
 						findings = append(findings, Finding{
-							Path: f.Path, Line: i + 1, What: fmt.Sprintf("tells callers of the RPC %s", name),
-							Why: "most callers use the command line or an SDK, which call it otherwise: say it in words, or name the command",
+							Path: f.Path, Line: i + 1, What: fmt.Sprintf("error message mentions the RPC %s", name),
+							Why: "the CLI and the SDKs use other names: describe the action, or name the command",
 						})
 					}
 				}

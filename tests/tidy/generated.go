@@ -54,18 +54,18 @@ func compareDirs(want, got string) ([]Finding, error) {
 		what := ""
 		switch {
 		case errors.Is(wantErr, fs.ErrNotExist):
-			what = "is generated from nothing any more"
+			what = "no longer has a source"
 		case errors.Is(gotErr, fs.ErrNotExist):
 			what = "is missing"
 		case wantErr != nil || gotErr != nil:
 			return nil, errors.Join(wantErr, gotErr)
 		case !bytes.Equal(wanted, have):
-			what = "is not what the generator writes"
+			what = "differs from the generator's output"
 		}
 		if what != "" {
 			findings = append(findings, Finding{
 				Path: generatedDir + "/" + filepath.ToSlash(name), What: what,
-				Why: "the committed code must be made from the committed messages; run make generate",
+				Why: "generated code must match the committed proto files; run make generate",
 			})
 		}
 	}

@@ -36,7 +36,7 @@ func libraries() []library {
 				return under(path, "github.com/cockroachdb/pebble") && path != "github.com/cockroachdb/pebble/v2/vfs" // a general file system interface
 			},
 			allowed: func(dir string) bool { return under(dir, "shards/store") },
-			why:     "only shards/store knows how rows are kept, so that the storage engine can be changed in one place",
+			why:     "only shards/store knows how rows are stored, so that the storage engine can be changed in one place",
 		},
 		{
 			name:    "dragonboat",
@@ -44,7 +44,7 @@ func libraries() []library {
 			allowed: func(dir string) bool {
 				return under(dir, "shards/host") || dir == "shards/replica" || dir == "shards/raftlog" || dir == "shards/transport" || dir == "shards/shardstest"
 			},
-			why: "dragonboat has one maintainer: it stays behind shards, with the replica that it drives, the log that it writes and the transport that it speaks through, so that it can be replaced",
+			why: "dragonboat has a single maintainer, so it is confined to the host, replica, log and transport packages to keep it replaceable",
 		},
 	}
 }
@@ -58,8 +58,8 @@ func checkImports(t *Tree) ([]Finding, error) {
 		}
 		if roomOf(f.Dir()) == "" {
 			findings = append(findings, Finding{
-				Path: f.Path, What: "is in none of the rooms",
-				Why: "every package has its place in the import rules, see ARCHITECTURE.md",
+				Path: f.Path, What: "is not in any layer",
+				Why: "the import rules must cover every package; see ARCHITECTURE.md",
 			})
 			continue
 		}
@@ -99,7 +99,7 @@ func importProblems(module string, f *File, imported string) []Finding {
 	if roomOf(f.Dir()) == sdkRoom && !f.IsTest() && !free {
 		findings = append(findings, Finding{
 			What: fmt.Sprintf("%s imports %s", f.Dir(), imported),
-			Why:  "sdk/go needs proto/gen, connect and the standard library only, so that users get few dependencies with it",
+			Why:  "sdk/go depends only on proto/gen, connect and the standard library, to keep its users' dependencies small",
 		})
 	}
 	return findings
@@ -113,21 +113,21 @@ func lawBroken(dir, inner string) string {
 	case from == to:
 		return ""
 	case to == "":
-		return "every package has its place in the import rules, see ARCHITECTURE.md"
+		return "the import rules must cover every package; see ARCHITECTURE.md"
 	case to == testsRoom:
-		return "nobody imports tests: what the product needs does not live among its tests"
+		return "product code must not depend on tests"
 	case to == opsRoom:
-		return "nobody imports ops: it wires the other rooms together and knows them all"
+		return "no layer may import ops, which assembles all the other layers"
 	case to == sdkRoom:
 		if from == opsRoom {
 			return ""
 		}
-		return "sdk/go is for users; inside the platform only ops, whose commands are a client, may import it"
+		return "sdk/go is for clients; within the platform, only ops may import it"
 	case from == sdkRoom:
 		if to == "proto/gen" {
 			return ""
 		}
-		return "sdk/go needs proto/gen, connect and the standard library only, so that users get few dependencies with it"
+		return "sdk/go depends only on proto/gen, connect and the standard library, to keep its users' dependencies small"
 	case slices.Index(rooms(), to) > slices.Index(rooms(), from):
 		return "imports point one way: " + strings.Join(rooms(), " <- ")
 	}
@@ -164,7 +164,7 @@ func checkGoMod(t *Tree) ([]Finding, error) {
 		findings = append(findings, Finding{
 			Path: "go.mod", Line: r.Syntax.Start.Line,
 			What: "requires " + r.Mod.String() + " directly or as v1",
-			Why:  "dragonboat pins an untagged Pebble of 2022 under this path and does not build with v1; our state uses pebble/v2",
+			Why:  "dragonboat pins an untagged 2022 Pebble at this path and does not build with v1; the store uses pebble/v2",
 		})
 	}
 	return findings, nil

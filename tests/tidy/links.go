@@ -27,8 +27,8 @@ func checkLinks(t *Tree) ([]Finding, error) {
 			for _, found := range link.FindAllStringSubmatch(line, -1) {
 				if !t.leads(f, found[1], found[2]) {
 					findings = append(findings, Finding{
-						Path: f.Path, Line: n + 1, What: fmt.Sprintf("links to %q, which is not there", strings.Trim(found[0], "]()")),
-						Why: "whoever follows a link needs what is behind it: when a file or a heading is renamed, so are the links to it",
+						Path: f.Path, Line: n + 1, What: fmt.Sprintf("links to %q, which does not exist", strings.Trim(found[0], "]()")),
+						Why: "readers rely on links: update them when you rename a file or heading",
 					})
 				}
 			}

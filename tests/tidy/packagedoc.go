@@ -20,7 +20,7 @@ func checkPackageDocs(t *Tree) ([]Finding, error) {
 		if !slices.ContainsFunc(files, isDocumented) {
 			findings = append(findings, Finding{
 				Path: dir, What: "no file has a package comment that begins with \"Package " + files[0].Syntax.Name.Name + "\" or \"Command " + path.Base(dir) + "\"",
-				Why: "a reader must learn from the package comment what the package owns and what it never does",
+				Why: "the package comment explains what a package is responsible for",
 			})
 		}
 	}

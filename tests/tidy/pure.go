@@ -14,7 +14,7 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
-const whyPure = "this package must give the same answer on every replica (R4): time, ids and randomness come in as arguments"
+const whyPure = "this package must produce the same result on every replica (R4): pass times, IDs and random values as arguments"
 
 // purePackages are directories whose packages, and those inside, are pure.
 // Those that are not in the tree yet hold from their first file on.
@@ -160,7 +160,7 @@ func (v *pureVisitor) visit(node ast.Node, stack []ast.Node) bool {
 	case *ast.GoStmt:
 		v.report(node.Pos(), "starts a goroutine")
 	case *ast.ChanType:
-		v.report(node.Pos(), "has a channel")
+		v.report(node.Pos(), "uses a channel")
 	case *ast.SelectStmt:
 		v.report(node.Pos(), "selects between channels")
 	case *ast.RangeStmt:
@@ -178,9 +178,9 @@ func (v *pureVisitor) rangeOver(loop *ast.RangeStmt) {
 	}
 	switch over.Underlying().(type) {
 	case *types.Map:
-		v.report(loop.Pos(), "ranges over a map; sort the keys, or say in //tidy:order why the order does not matter")
+		v.report(loop.Pos(), "ranges over a map; sort the keys, or explain in //tidy:order why the order does not matter")
 	case *types.Chan:
-		v.report(loop.Pos(), "has a channel")
+		v.report(loop.Pos(), "uses a channel")
 	}
 }
 
@@ -197,7 +197,7 @@ func (v *pureVisitor) use(id *ast.Ident, stack []ast.Node) {
 		if v.excused[v.pkg.Fset.Position(id.Pos()).Line] || v.sorted(stack) {
 			return
 		}
-		v.report(id.Pos(), "uses maps.%s unsorted; wrap it in slices.Sorted, or say in //tidy:order why the order does not matter", fn.Name())
+		v.report(id.Pos(), "uses maps.%s unsorted; wrap it in slices.Sorted, or explain in //tidy:order why the order does not matter", fn.Name())
 		return
 	}
 	v.report(id.Pos(), "uses %s.%s", pkg, fn.Name())

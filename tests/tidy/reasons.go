@@ -34,8 +34,8 @@ func checkReasons(t *Tree) ([]Finding, error) {
 		match := reasonDeclared.FindStringSubmatch(line)
 		if match != nil && !used[match[1]] {
 			findings = append(findings, Finding{
-				Path: reasonsFile, Line: i + 1, What: fmt.Sprintf("no error has the reason %s", match[1]),
-				Why: "programs that wait for a reason which never comes wait in vain",
+				Path: reasonsFile, Line: i + 1, What: fmt.Sprintf("no error uses the reason %s", match[1]),
+				Why: "clients should not have to handle a reason that is never returned",
 			})
 		}
 	}

@@ -31,22 +31,22 @@ func checkStrays(t *Tree) ([]Finding, error) {
 			if !strays[first] {
 				strays[first] = true
 				findings = append(findings, Finding{
-					Path: first, What: "does not belong to the root of the tree",
-					Why: "a program that was tried there has left it behind, or a room is missing in the list of tests/tidy/strays.go",
+					Path: first, What: "does not belong in the repository root",
+					Why: "it is probably left over from a local run; if not, add it to the list in tests/tidy/strays.go",
 				})
 			}
 		case f.InTestdata(), strings.HasPrefix(f.Path, "docs/pictures/") && strings.HasSuffix(f.Path, ".png"):
 		case bytes.IndexByte(f.Data, 0) >= 0:
 			findings = append(findings, Finding{
-				Path: f.Path, What: "is no text",
-				Why: "what a tool makes is made anew, and what a test reads belongs to its testdata",
+				Path: f.Path, What: "is a binary file",
+				Why: "build output is not committed, and test input belongs in testdata",
 			})
 		default:
 			if at := apiKey.FindIndex(f.Data); at != nil && !f.IsTest() {
 				findings = append(findings, Finding{
 					Path: f.Path, Line: 1 + bytes.Count(f.Data[:at[0]], []byte("\n")),
-					What: fmt.Sprintf("holds an API key, %s...", f.Data[at[0]:at[0]+8]),
-					Why:  "a secret that is in the history once is there for good",
+					What: fmt.Sprintf("contains an API key, %s...", f.Data[at[0]:at[0]+8]),
+					Why:  "a committed secret stays in the history forever",
 				})
 			}
 		}

@@ -39,8 +39,8 @@ func checkOrphanTestdata(t *Tree) ([]Finding, error) {
 		}
 		if !used {
 			findings = append(findings, Finding{
-				Path: f.Path, What: "is read by no test of " + dir,
-				Why: "data that no test reads looks like a test and is none",
+				Path: f.Path, What: "is not read by any test in " + dir,
+				Why: "unused test data suggests coverage that does not exist",
 			})
 		}
 	}

@@ -29,7 +29,7 @@ func checkMarkers(t *Tree) ([]Finding, error) {
 			if m := marker.FindStringSubmatch(line); m != nil && m[2] == "" {
 				findings = append(findings, Finding{
 					Path: f.Path, Line: i + 1, What: m[1] + " without a reference like " + m[1] + "(#12)",
-					Why: "work that nobody tracks is never done: track it and name it, or finish it now",
+					Why: "untracked work is forgotten: reference an issue, or finish it now",
 				})
 			}
 		}
@@ -53,7 +53,7 @@ func checkChangelog(t *Tree) ([]Finding, error) {
 	const name = "CHANGELOG.md"
 	missing := Finding{
 		Path: name, What: "has no section ## [Unreleased]",
-		Why: "every change that operators or users notice is written down when it is made, not when it is released",
+		Why: "user-visible changes are recorded when they are made, not at release time",
 	}
 	f := t.File(name)
 	if f == nil {
@@ -71,7 +71,7 @@ func checkChangelog(t *Tree) ([]Finding, error) {
 // checkTestCommand compares the command that the README gives for testing with
 // the one that continuous integration runs.
 func checkTestCommand(t *Tree) ([]Finding, error) {
-	const why = "what a newcomer is told to run and what decides about a change must be the same command"
+	const why = "contributors and CI must run the same test command"
 	readme, ci := t.File("README.md"), t.File(".ci/run")
 	switch {
 	case readme == nil:

@@ -45,8 +45,8 @@ func checkWords(t *Tree) ([]Finding, error) {
 				}
 				findings = append(findings, Finding{
 					Path: f.Path, Line: t.line(id.Pos()),
-					What: fmt.Sprintf("%s says %q where the word is %q", id.Name, word, use),
-					Why:  "one thing has one word in this project, see the glossary in ARCHITECTURE.md",
+					What: fmt.Sprintf("%s uses %q instead of %q", id.Name, word, use),
+					Why:  "the project uses one term per concept; see the glossary in ARCHITECTURE.md",
 				})
 			}
 		}

@@ -18,7 +18,7 @@ func openAzure(ctx context.Context, u *url.URL) (buckets.Objects, error) {
 	usual := azureblob.NewDefaultServiceURLOptions()
 	account := cmp.Or(u.Query().Get("storage_account"), usual.AccountName)
 	if account == "" {
-		return nil, errors.New("it has no account: add ?storage_account=NAME, or set AZURE_STORAGE_ACCOUNT")
+		return nil, errors.New("no storage account is set: add ?storage_account=NAME, or set AZURE_STORAGE_ACCOUNT")
 	}
 	opener := azureblob.URLOpener{MakeClient: azureblob.NewDefaultClient, ServiceURLOptions: *usual}
 	if key := os.Getenv("AZURE_STORAGE_KEY"); key != "" && (usual.AccountName != "" || usual.SASToken == "") {

@@ -20,7 +20,7 @@ const (
 func Open(ctx context.Context, bucket *url.URL) (buckets.Objects, error) {
 	open, ok := map[string]buckets.Opener{buckets.SchemeS3: openS3, buckets.SchemeGCS: openGCS, buckets.SchemeAzure: openAzure}[bucket.Scheme]
 	if !ok {
-		return nil, fmt.Errorf("this version of %s knows no %s://", buckets.ProgramName, bucket.Scheme)
+		return nil, fmt.Errorf("this version of %s does not support %s://", buckets.ProgramName, bucket.Scheme)
 	}
 	if err := checkEndpoint(bucket.Query()); err != nil {
 		return nil, err
@@ -39,7 +39,7 @@ func checkEndpoint(q url.Values) error {
 		return nil
 	}
 	if at, err := url.Parse(endpoint); err != nil || at.Host == "" || at.Scheme != "http" && at.Scheme != "https" {
-		return fmt.Errorf("endpoint=%s is no URL of a server, such as endpoint=http://127.0.0.1:9000", endpoint)
+		return fmt.Errorf("invalid endpoint=%s: expected a URL such as endpoint=http://127.0.0.1:9000", endpoint)
 	}
 	return nil
 }

@@ -31,12 +31,12 @@ func openGCS(ctx context.Context, u *url.URL) (buckets.Objects, error) {
 		case name == "anonymous" && values[0] == "true":
 			opts = append(opts, option.WithoutAuthentication())
 		default:
-			return nil, fmt.Errorf("it cannot have %s=%s: there are endpoint=URL and anonymous=true", name, values[0])
+			return nil, fmt.Errorf("unsupported parameter %s=%s: expected endpoint=URL or anonymous=true", name, values[0])
 		}
 	}
 	service, err := storage.NewService(context.WithoutCancel(ctx), opts...) // which gets new credentials for as long as it is used
 	if err != nil {
-		return nil, fmt.Errorf("there are no credentials for it: %s (%w)", buckets.Credentials(buckets.SchemeGCS), err)
+		return nil, fmt.Errorf("no credentials found: %s (%w)", buckets.Credentials(buckets.SchemeGCS), err)
 	}
 	return &gcs{objects: service.Objects, bucket: u.Host}, nil
 }
@@ -74,7 +74,7 @@ func (g *gcs) List(ctx context.Context, prefix string, folders bool, from []byte
 	for _, o := range list.Items {
 		written, err := time.Parse(time.RFC3339, o.Updated)
 		if err != nil {
-			return p, fmt.Errorf("when %s was Written: %w", o.Name, err)
+			return p, fmt.Errorf("parse the modification time of %s: %w", o.Name, err)
 		}
 		p.Files = append(p.Files, buckets.File{Name: o.Name, Written: written, Bytes: int64(o.Size)})
 	}

@@ -36,7 +36,7 @@ func openS3(ctx context.Context, u *url.URL) (buckets.Objects, error) {
 	}
 	asOf, err := time.Parse(time.RFC3339, q.Get("as_of"))
 	if q.Has("as_of") && err != nil {
-		return nil, fmt.Errorf("as_of=%s is not a time such as 2026-12-20T11:42:00Z", q.Get("as_of"))
+		return nil, fmt.Errorf("invalid as_of=%s: expected a time such as 2026-12-20T11:42:00Z", q.Get("as_of"))
 	}
 	q.Del("as_of")
 	u.RawQuery = q.Encode()
@@ -46,15 +46,15 @@ func openS3(ctx context.Context, u *url.URL) (buckets.Objects, error) {
 	}
 	var client *s3.Client
 	if !bucket.As(&client) {
-		return nil, errors.New("it has no client of S3")
+		return nil, errors.New("cannot access the underlying S3 client")
 	}
 	opts := client.Options()
 	if opts.Region == "" {
-		return nil, errors.New("it has no region: add ?region=REGION, or set AWS_REGION")
+		return nil, errors.New("no region is set: add ?region=REGION, or set AWS_REGION")
 	}
 	if opts.Credentials != nil { // an anonymous client has none
 		if _, err := opts.Credentials.Retrieve(ctx); err != nil { // requests would tell this among much else
-			return nil, fmt.Errorf("there are no credentials for it: %s (%w)", buckets.Credentials(buckets.SchemeS3), err)
+			return nil, fmt.Errorf("no credentials found: %s (%w)", buckets.Credentials(buckets.SchemeS3), err)
 		}
 	}
 	// The library writes to the screen what goes wrong between its tries. The bucket is opened again to have it not.
@@ -111,7 +111,7 @@ func (b s3Bucket) upload(ctx context.Context, name string) (*s3.PutObjectInput, 
 	var in *transfermanager.UploadObjectInput // the library knows how an object is named that it will read
 	_, err := b.NewWriter(ctx, name, &blob.WriterOptions{ContentType: contentType, BeforeWrite: func(as func(any) bool) error {
 		if !as(&in) {
-			return errors.New("it has no request of S3")
+			return errors.New("cannot access the underlying S3 request")
 		}
 		return errNamed
 	}})

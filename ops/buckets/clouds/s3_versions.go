@@ -23,7 +23,7 @@ type s3AsOf struct {
 	at time.Time
 }
 
-var errAsOf = errors.New("an address with as_of is only read")
+var errAsOf = errors.New("an address with as_of is read-only")
 
 func (s3AsOf) Write(context.Context, string, []byte) error { return errAsOf }
 

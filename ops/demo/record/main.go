@@ -28,7 +28,7 @@ func record(ctx context.Context, path string) error {
 	t := &tape{now: time.Now}
 	env := &cli.Env{In: strings.NewReader(""), Out: t, Err: os.Stderr, Terminal: true, LookupEnv: func(string) (string, bool) { return "", false }}
 	if code := cli.Main(ctx, env, []string{"demo"}); code != 0 {
-		return fmt.Errorf("flotilla demo has ended with the exit code %d", code)
+		return fmt.Errorf("flotilla demo exited with code %d", code)
 	}
 	film, err := edit(t.frames)
 	if err != nil {

@@ -93,7 +93,7 @@ func edit(frames []frame) (film, error) {
 		f.length = filmMax
 	}
 	if f.still = slices.IndexFunc(f.frames, has(stillHas)); f.still < 0 {
-		return film{}, errors.New("no frame says \"" + stillHas + "\": choose another one for those who want no motion")
+		return film{}, errors.New("no frame contains \"" + stillHas + "\": choose another still frame for reduced motion")
 	}
 	return f, nil
 }

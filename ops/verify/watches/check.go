@@ -84,7 +84,7 @@ func (c *checker) form(r *Record) {
 		return
 	}
 	if len(r.Batches[0].Events) > 0 {
-		c.fail("%s: not begun: events come first", r.Name)
+		c.fail("%s: not started: events arrived before the confirmation", r.Name)
 	}
 	told, shown := uint64(0), uint64(0)
 	for _, b := range r.Batches {
@@ -93,13 +93,13 @@ func (c *checker) form(r *Record) {
 			rev := e.KV.ModRevision
 			switch {
 			case rev < r.beginning():
-				c.fail("%s: revision %d before the beginning, %d", r.Name, rev, r.beginning())
+				c.fail("%s: revision %d is before the start revision %d", r.Name, rev, r.beginning())
 			case rev < shown:
 				c.fail("%s: not ordered: revision %d after %d", r.Name, rev, shown)
 			case rev == shown && rev != inBatch:
 				c.fail("%s: not atomic: revision %d in two batches", r.Name, rev)
 			case rev <= told:
-				c.fail("%s: not bookmarkable: revision %d after %d was told", r.Name, rev, told)
+				c.fail("%s: not bookmarkable: revision %d after %d was reported", r.Name, rev, told)
 			case rev > b.Revision:
 				c.fail("%s: revision %d in a batch up to %d", r.Name, rev, b.Revision)
 			}
@@ -110,7 +110,7 @@ func (c *checker) form(r *Record) {
 			c.gather(r, e)
 		}
 		if b.Revision < told {
-			c.fail("%s: not bookmarkable: %d was told after %d", r.Name, b.Revision, told)
+			c.fail("%s: not bookmarkable: %d was reported after %d", r.Name, b.Revision, told)
 		}
 		told = max(told, b.Revision)
 	}
@@ -135,7 +135,7 @@ func (c *checker) gather(r *Record, e *flotilla.Event) {
 	case known == nil:
 		rev[e.KV.Key] = e
 	case known.Deleted != e.Deleted || !sameVersion(known.KV, e.KV):
-		c.fail("%s: %q at revision %d is not what another watch showed", r.Name, e.KV.Key, e.KV.ModRevision)
+		c.fail("%s: %q at revision %d differs from another watch", r.Name, e.KV.Key, e.KV.ModRevision)
 	}
 }
 
@@ -154,19 +154,19 @@ func (c *checker) replay(firstRevision, lastRevision uint64, last map[string]*fl
 	state := make(map[string]*flotilla.KeyValue)
 	for _, rev := range slices.Sorted(maps.Keys(c.history)) {
 		if rev > lastRevision {
-			c.fail("revision %d was shown, and the last is %d", rev, lastRevision)
+			c.fail("revision %d was delivered, but the last revision is %d", rev, lastRevision)
 		}
 	}
 	for rev := firstRevision; rev <= lastRevision; rev++ {
 		if len(c.history[rev]) == 0 {
-			c.fail("not reliable: no watch showed revision %d", rev)
+			c.fail("not reliable: no watch delivered revision %d", rev)
 		}
 		for key, e := range c.history[rev] {
 			was := state[key]
 			c.before[e] = was
 			if e.Deleted {
 				if was == nil {
-					c.fail("not right: %q did not exist when it was deleted at revision %d", key, rev)
+					c.fail("not correct: %q did not exist when it was deleted at revision %d", key, rev)
 				}
 				delete(state, key)
 				continue
@@ -176,7 +176,7 @@ func (c *checker) replay(firstRevision, lastRevision uint64, last map[string]*fl
 				create, version = was.CreateRevision, was.Version+1
 			}
 			if e.KV.CreateRevision != create || e.KV.Version != version {
-				c.fail("not right: %q at revision %d has version %d created at %d, and should have %d and %d",
+				c.fail("not correct: %q at revision %d has version %d created at %d, expected %d and %d",
 					key, rev, e.KV.Version, e.KV.CreateRevision, version, create)
 			}
 			state[key] = e.KV
@@ -184,12 +184,12 @@ func (c *checker) replay(firstRevision, lastRevision uint64, last map[string]*fl
 	}
 	for _, key := range slices.Sorted(maps.Keys(state)) {
 		if !sameVersion(state[key], last[key]) {
-			c.fail("not right: %q is not as the last event on it", key)
+			c.fail("not correct: %q does not match its last event", key)
 		}
 	}
 	for key := range last {
 		if state[key] == nil {
-			c.fail("not reliable: %q exists, and no watch showed it", key)
+			c.fail("not reliable: %q exists, but no watch delivered it", key)
 		}
 	}
 }
@@ -214,7 +214,7 @@ func (c *checker) complete(r *Record) {
 	for rev := r.beginning(); rev <= upTo; rev++ {
 		for key, e := range c.history[rev] {
 			if r.asksFor(e) && seen[e] == 0 {
-				c.fail("%s: not reliable: %q at revision %d is missing, told up to %d", r.Name, key, rev, upTo)
+				c.fail("%s: not reliable: %q at revision %d is missing, reported up to %d", r.Name, key, rev, upTo)
 			}
 		}
 	}
@@ -227,7 +227,7 @@ func (c *checker) previous(r *Record, e *flotilla.Event, was *flotilla.KeyValue)
 		return
 	}
 	if !r.Opts.PrevKV || !sameVersion(e.PrevKV, was) {
-		c.fail("%s: not right: the version before %q at revision %d", r.Name, e.KV.Key, e.KV.ModRevision)
+		c.fail("%s: not correct: the previous version of %q at revision %d", r.Name, e.KV.Key, e.KV.ModRevision)
 	}
 }
 
@@ -242,7 +242,7 @@ func (c *checker) durable(w Write) {
 	for key, e := range shown {
 		_, asked := w.Puts[key]
 		if asked = asked || e.Deleted && slices.Contains(w.Deleted, key); !asked {
-			c.fail("not durable: %q changed at revision %d, which another key's write has", key, w.Revision)
+			c.fail("not durable: %q changed at revision %d, which belongs to a write of another key", key, w.Revision)
 		}
 	}
 }

@@ -81,7 +81,7 @@ func TestCheckFindsPlantedMistakes(t *testing.T) {
 		{"an event is lost by one watch", "not reliable: \"a\" at revision 3 is missing", func(s *scene) {
 			s.onlyA.Batches[2].Events = nil
 		}},
-		{"an event is lost by all", "not reliable: no watch showed revision 5", func(s *scene) {
+		{"an event is lost by all", "not reliable: no watch delivered revision 5", func(s *scene) {
 			s.all.Batches[3].Events, s.onlyA.Batches[4].Events = nil, nil
 		}},
 		{"a part of a revision is lost", "not reliable: \"b\" at revision 3 is missing", func(s *scene) {
@@ -107,7 +107,7 @@ func TestCheckFindsPlantedMistakes(t *testing.T) {
 		{"a bookmark goes back", "not bookmarkable", func(s *scene) {
 			s.all.Batches[4].Revision = 4
 		}},
-		{"an event comes before the beginning", "before the beginning", func(s *scene) {
+		{"an event comes before the beginning", "before the start revision", func(s *scene) {
 			s.late.Opts.From = 4
 		}},
 		{"another key is shown", "not filtered", func(s *scene) {
@@ -116,27 +116,27 @@ func TestCheckFindsPlantedMistakes(t *testing.T) {
 		{"a filtered event is shown", "not filtered", func(s *scene) {
 			s.late.Batches[2].Events = []*flotilla.Event{deletion("a", 4)}
 		}},
-		{"another value is shown", "not what another watch showed", func(s *scene) {
+		{"another value is shown", "differs from another watch", func(s *scene) {
 			s.onlyA.Batches[1].Events = []*flotilla.Event{put("a", "x", 2, 2, 1)}
 		}},
-		{"a wrong previous value", "the version before \"a\" at revision 4", func(s *scene) {
+		{"a wrong previous value", "the previous version of \"a\" at revision 4", func(s *scene) {
 			s.onlyA.Batches[3].Events[0].PrevKV = s.all.Batches[1].Events[0].KV
 		}},
-		{"a previous value of a creation", "the version before \"a\" at revision 5", func(s *scene) {
+		{"a previous value of a creation", "the previous version of \"a\" at revision 5", func(s *scene) {
 			e := *s.onlyA.Batches[4].Events[0]
 			e.PrevKV = s.all.Batches[1].Events[0].KV
 			s.onlyA.Batches[4].Events[0] = &e
 		}},
-		{"a wrong version", "not right: \"a\" at revision 3 has version 7", func(s *scene) {
+		{"a wrong version", "not correct: \"a\" at revision 3 has version 7", func(s *scene) {
 			s.all.Batches[2].Events[0].KV.Version = 7
 		}},
-		{"the end is another", "\"b\" is not as the last event on it", func(s *scene) {
+		{"the end is another", "\"b\" does not match its last event", func(s *scene) {
 			s.last["b"] = s.last["a"]
 		}},
 		{"a key that nobody showed", "\"c\" exists", func(s *scene) {
 			s.last["c"] = &flotilla.KeyValue{Key: "c"}
 		}},
-		{"a revision from nowhere", "revision 6 was shown", func(s *scene) {
+		{"a revision from nowhere", "revision 6 was delivered", func(s *scene) {
 			s.all.Batches = append(s.all.Batches, batch(6, put("z", "", 6, 6, 1)))
 		}},
 		{"an acknowledged write is not there", "not durable: \"c\"", func(s *scene) {
@@ -145,7 +145,7 @@ func TestCheckFindsPlantedMistakes(t *testing.T) {
 		{"two writes have one revision", "not durable: \"b\" changed at revision 3", func(s *scene) {
 			s.writes = append(s.writes, Write{Revision: 3, Puts: map[string]string{"a": "2"}})
 		}},
-		{"a watch without a beginning", "not begun", func(s *scene) {
+		{"a watch without a beginning", "not started", func(s *scene) {
 			s.all.Batches = s.all.Batches[1:]
 			s.all.Opts.From = 2
 		}},

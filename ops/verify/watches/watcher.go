@@ -70,7 +70,7 @@ func (f *fullWatcher) waitFor(ctx context.Context, revision uint64) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fmt.Errorf("the watch of all keys has not come to the end: it is at revision %d of %d", seen, revision)
+			return fmt.Errorf("the watch of all keys has not caught up: it is at revision %d of %d", seen, revision)
 		}
 	}
 }
@@ -138,7 +138,7 @@ func (w *watcher) watch(ctx context.Context, r *Record) (resume uint64) {
 		switch {
 		case errors.As(err, &compacted):
 			if len(r.Batches) > 0 && compacted.CompactRevision <= r.Batches[len(r.Batches)-1].Revision {
-				w.wrong = fmt.Errorf("%s: overtaken by revision %d, which it had seen", r.Name, compacted.CompactRevision)
+				w.wrong = fmt.Errorf("%s: canceled by compaction at revision %d, which it had already seen", r.Name, compacted.CompactRevision)
 			}
 			w.overtaken++
 			resume = compacted.CompactRevision
