@@ -14,18 +14,18 @@ import (
 	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
-// An Address says where backups are: in a directory of this machine, or in a bucket of object storage. The zero value is nowhere.
+// An Address identifies a backup location: a local directory or a bucket. The zero value is no location.
 type Address struct {
-	// dir is the directory, unless it is a bucket.
+	// dir is empty for a bucket.
 	dir string
-	// bucket has the kind of store as its scheme, the bucket as its host, and what the names of all files begin with as its path.
+	// bucket has the form SCHEME://BUCKET/PREFIX.
 	bucket url.URL
 }
 
-// addressForms are what people can write.
+// addressForms lists the accepted forms, for error messages.
 const addressForms = "expected a path, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or azblob://CONTAINER/PREFIX"
 
-// ParseAddress reads an address as people write it. Its errors say what to write instead.
+// ParseAddress parses a path or a bucket URL. Its errors suggest a correction.
 func ParseAddress(text string) (Address, error) {
 	if strings.TrimSpace(text) == "" {
 		return Address{}, errors.New("the backup location is empty: " + addressForms)
@@ -52,7 +52,7 @@ func ParseAddress(text string) (Address, error) {
 	}
 }
 
-// parseBucket reads what follows the scheme of a bucket's address.
+// parseBucket parses the part of a bucket URL after the scheme.
 func parseBucket(scheme, rest string) (a Address, err error) {
 	u, err := url.Parse(scheme + "://" + rest)
 	if wrong, ok := errors.AsType[*url.Error](err); ok {
@@ -77,7 +77,7 @@ var (
 	halfURL     = regexp.MustCompile(`(?i)^(s3|gs|azblob|file):`)
 )
 
-// parseDir reads the path of a directory.
+// parseDir parses a directory path.
 func parseDir(text string) (string, error) {
 	switch {
 	case strings.ContainsFunc(text, unicode.IsControl):
@@ -92,14 +92,14 @@ func parseDir(text string) (string, error) {
 		}
 		return filepath.Clean(text), nil
 	}
-	home, err := os.UserHomeDir() // the shell has left this to us, as it does in quotes
+	home, err := os.UserHomeDir() // the shell does not expand a quoted ~
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", text, err)
 	}
 	return filepath.Join(home, text[1:]), nil
 }
 
-// String is the address as ParseAddress reads it.
+// String returns the address in a form that ParseAddress accepts.
 func (a Address) String() string {
 	switch {
 	case a.bucket.Host != "":
@@ -111,10 +111,10 @@ func (a Address) String() string {
 	}
 }
 
-// InBucket reports whether the place is in object storage.
+// InBucket reports whether the location is in object storage.
 func (a Address) InBucket() bool { return a.bucket.Host != "" }
 
-// Folder is the address of a folder of this place.
+// Folder returns the address of a folder in this location.
 func (a Address) Folder(name string) Address {
 	if a.bucket.Host == "" {
 		return Address{dir: filepath.Join(a.dir, name)}
@@ -123,7 +123,7 @@ func (a Address) Folder(name string) Address {
 	return a
 }
 
-// Split is the place that has this address as a folder, and the folder's name; empty if it can be none.
+// Split returns the parent location and the last path element, which is empty for a root.
 func (a Address) Split() (place Address, folder string) {
 	if a.bucket.Host == "" {
 		dir := a.dir

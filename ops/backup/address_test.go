@@ -63,7 +63,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// TestAddressesOfFolders lead back to where they are from.
+// Split reverses Folder.
 func TestAddressesOfFolders(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"backups", "/", ".", "s3://ships", "s3://ships/a/b?region=eu-west-1"} {
@@ -87,7 +87,7 @@ func TestAddressesOfFolders(t *testing.T) {
 	}
 }
 
-// FuzzAddress: what is taken for an address is shown so that it can be typed.
+// Every accepted address survives a round trip through String.
 func FuzzAddress(f *testing.F) {
 	for _, text := range []string{"backups", "~/x", "./s3:/x", "s3://ships/a b?region=x&endpoint=http://x", "file:///%7E", "gs://A/%2f", "azblob://[::1]/x", "./ "} {
 		f.Add(text)

@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/backup"
 )
 
-// rowsOf are so many rows of 1 MiB, which can hardly be compressed.
+// rowsOf returns incompressible rows of 1 MiB each.
 func rowsOf(n int) (rows []byte) {
 	for i := range n {
 		rows = binary.AppendUvarint(rows, 1<<20)
@@ -80,7 +80,7 @@ func TestBackupIsReadAsItWasWritten(t *testing.T) {
 	require.EqualValues(t, 7, list[1].Revision)
 }
 
-// TestDamagedFilesAreRefused, by their names.
+// The error names the damaged file.
 func TestDamagedFilesAreRefused(t *testing.T) {
 	t.Parallel()
 	original := t.TempDir()
@@ -136,10 +136,10 @@ func replace(old, with string) func([]byte) []byte {
 	return func(data []byte) []byte { return []byte(strings.Replace(string(data), old, with, 1)) }
 }
 
-// newer is a manifest of a version to come.
+// newer returns a manifest in a future format.
 var newer = backup.Seal([]byte(`{"format":2,"parts":"elsewhere"}`))
 
-// FuzzFiles reads a folder whose files are anything: it is refused, or has whole rows.
+// Arbitrary files are either rejected or yield whole rows.
 func FuzzFiles(f *testing.F) {
 	dir := backup.Dir(f.TempDir())
 	w, err := backup.Create(f.Context(), dir, backup.Keys{}, "acme", "live", time.Unix(1, 0))
@@ -154,7 +154,7 @@ func FuzzFiles(f *testing.F) {
 	f.Add(manifest, part, false)
 	f.Add([]byte(`{"format":1,"parts":[{"name":"p","rows_bytes":9}]}`), part, true)
 	f.Fuzz(func(t *testing.T, manifest, part []byte, seal bool) {
-		if seal { // whatever it says, it was meant so
+		if seal { // give it a valid checksum
 			manifest = backup.Seal(backup.WithPart(manifest, part))
 		}
 		files := memory{"f/manifest.json": manifest}
@@ -175,7 +175,7 @@ func FuzzFiles(f *testing.F) {
 	})
 }
 
-// memory is a place without a disk.
+// memory is an in-memory Place.
 type memory map[string][]byte
 
 func (m memory) Write(_ context.Context, name string, data []byte) error {

@@ -16,55 +16,54 @@ import (
 	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
-// bucket is a place in object storage. What is written there is seen whole or not at all: each of the stores shows an object
-// once it has all of it, and then to everybody.
+// bucket is a Place in object storage. All supported stores write objects atomically, and make them visible to
+// all readers at once.
 type bucket struct {
 	address Address
 	objects buckets.Objects
-	patience
-	// reached says that the store has answered, so that it is worth waiting for.
+	retryPolicy
+	// reached is set once the store has responded. Network errors are retried only after that.
 	reached atomic.Bool
 }
 
-// patience is how long a store is waited for. Its client library tries a few times within each of our tries, as the store's
-// documentation asks; ours are for what takes longer.
-type patience struct {
-	// tries is how often something is tried.
+// retryPolicy covers longer outages. Within each attempt, the store's client library does its own retries.
+type retryPolicy struct {
+	// tries is the maximum number of attempts.
 	tries int
-	// pause is what lies between the first two tries. The next ones are twice as long each.
+	// pause is the first backoff. It doubles after each attempt.
 	pause time.Duration
-	// quiet is for how long a try may bring nothing.
+	// quiet is the timeout of an attempt, excluding transfer time.
 	quiet time.Duration
 }
 
 const (
-	// slowestBytes is what a store has to take or give in a second, besides.
+	// slowestBytes is the minimum transfer rate, in bytes per second.
 	slowestBytes = 64 << 10
-	// atOnce is how many files are read or removed at a time where there are many.
+	// atOnce is the concurrency limit for reading or removing files.
 	atOnce = 8
 )
 
-var errQuiet = errors.New("the request timed out")
+var errTimeout = errors.New("the request timed out")
 
-// try repeats an operation on a file until it succeeds, the store refuses it, or there were enough attempts. do may call take for
-// the time that it needs to transfer bytes.
+// try retries a file operation until it succeeds, fails permanently or runs out of attempts. do may call take
+// to extend its timeout for a transfer of that size.
 func (b *bucket) try(ctx context.Context, doing, file string, do func(ctx context.Context, take func(bytes int)) error) error {
 	for tried, pause := 1, b.pause; ; tried, pause = tried+1, 2*pause {
 		attempt, cancel := context.WithCancelCause(ctx)
-		timer := time.AfterFunc(b.quiet, func() { cancel(errQuiet) })
+		timer := time.AfterFunc(b.quiet, func() { cancel(errTimeout) })
 		err := do(attempt, func(bytes int) { timer.Reset(b.quiet + time.Duration(bytes)*time.Second/slowestBytes) })
 		timer.Stop()
 		if err != nil && context.Cause(attempt) != nil {
 			err = context.Cause(attempt)
 		}
 		cancel(nil)
-		if err == nil || answerOf(err).Status != 0 {
+		if err == nil || failureOf(err).Status != 0 {
 			b.reached.Store(true)
 		}
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		if tried == b.tries || !b.passes(err) {
+		if tried == b.tries || !b.isTransient(err) {
 			return &StoreError{Address: b.address, Doing: doing, File: file, Err: err}
 		}
 		select {
@@ -75,25 +74,25 @@ func (b *bucket) try(ctx context.Context, doing, file string, do func(ctx contex
 	}
 }
 
-// passes reports whether an error may be over in a moment.
-func (b *bucket) passes(err error) bool {
-	if a := answerOf(err); a.Status != 0 {
+// isTransient reports whether an error is worth retrying.
+func (b *bucket) isTransient(err error) bool {
+	if a := failureOf(err); a.Status != 0 {
 		return a.Status >= http.StatusInternalServerError && a.Status != http.StatusNotImplemented ||
 			a.Status == http.StatusTooManyRequests || a.Status == http.StatusRequestTimeout || a.Code == "RequestTimeout"
 	}
-	if errors.Is(err, errQuiet) {
+	if errors.Is(err, errTimeout) {
 		return true
 	}
-	return b.reached.Load() && answerOf(err).Interrupted // else it may never have been there
+	return b.reached.Load() && failureOf(err).Interrupted // a store that never responded may not exist
 }
 
-// object is the whole name of a file.
+// object returns the object key of a file.
 func (b *bucket) object(name string) string {
 	return strings.TrimPrefix(b.address.bucket.Path+"/", "/") + name
 }
 
-// Claim implements Place. A store has no folders to make, so another backup that begins at the same moment is seen once it has a file:
-// the cluster lets nobody back a namespace up twice at a time.
+// Claim implements Place. Object storage has no folders, so a concurrent backup is detected only once it has
+// written a file. That is enough, because the cluster allows only one backup of a namespace at a time.
 func (b *bucket) Claim(ctx context.Context, folder string) (bool, error) {
 	files := 0
 	err := b.pages(ctx, folder+"/", false, func(p buckets.Page) { files += len(p.Files) })
@@ -114,15 +113,15 @@ func (b *bucket) Read(ctx context.Context, name string) (data []byte, err error)
 		data, err = b.objects.Read(ctx, b.object(name), take)
 		return err
 	})
-	if notThere(err) {
+	if isMissingObject(err) {
 		return nil, fmt.Errorf("cannot find %s: %w", b.address.Folder(name), fs.ErrNotExist)
 	}
 	return data, err
 }
 
-// notThere reports whether the file does not exist, though the bucket does.
-func notThere(err error) bool {
-	a := answerOf(err)
+// isMissingObject reports whether the bucket exists but the file does not.
+func isMissingObject(err error) bool {
+	a := failureOf(err)
 	return a.Status == http.StatusNotFound && !a.noBucket()
 }
 
@@ -136,7 +135,7 @@ func (b *bucket) Folders(ctx context.Context) (list []string, err error) {
 	return list, err
 }
 
-// pages visits a list page by page.
+// pages lists a folder, and calls visit for each page.
 func (b *bucket) pages(ctx context.Context, folder string, folders bool, visit func(buckets.Page)) error {
 	for from := []byte(nil); ; {
 		var p buckets.Page
@@ -183,10 +182,10 @@ func (b *bucket) Remove(ctx context.Context, folder string) error {
 	return group.Wait()
 }
 
-// removeObject removes a file, if it is there.
+// removeObject removes an object if it exists.
 func (b *bucket) removeObject(ctx context.Context, object string) error {
 	err := b.try(ctx, "delete", strings.TrimPrefix(object, b.object("")), func(ctx context.Context, _ func(int)) error { return b.objects.Remove(ctx, object) })
-	if notThere(err) {
+	if isMissingObject(err) {
 		return nil
 	}
 	return err

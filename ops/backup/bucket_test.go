@@ -23,12 +23,11 @@ import (
 	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
-// TestMain has the libraries of stores find what these tests say, and look nowhere else for credentials. What an address has them ask that is not
-// on this machine is refused by a proxy here.
+// TestMain restricts the cloud libraries to test credentials. A local proxy rejects requests to other hosts.
 func TestMain(m *testing.M) {
-	path := "" // only integration tests may build the program for buckets
+	path := "" // only integration tests may build flotilla-buckets
 	if integration.Enabled() {
-		program, err := buckets.Program(context.Background()) // a build may have to download, which the proxy would refuse
+		program, err := buckets.Program(context.Background()) // the proxy would block the build's downloads
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
@@ -53,7 +52,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// openStore opens a bucket of a local server that speaks S3. What comes first may answer a request in its place.
+// openStore opens a bucket on a local S3 server. The given handler can intercept requests.
 func openStore(t *testing.T, first func(w http.ResponseWriter, r *http.Request) (answered bool)) *bucket {
 	t.Helper()
 	return openBucket(t, "s3://ships/backups?endpoint="+startStore(t, first))
@@ -85,14 +84,14 @@ func openBucket(t *testing.T, address string) *bucket {
 	return b
 }
 
-// refuse answers as S3 does.
+// refuse writes an S3 error response.
 func refuse(w http.ResponseWriter, status int, code string) bool {
 	w.WriteHeader(status)
 	fmt.Fprintf(w, "<Error><Code>%s</Code><Message>said the store</Message></Error>", code)
 	return true
 }
 
-// testPlace tests what backups need of a place.
+// testPlace tests the Place contract.
 func testPlace(t *testing.T, place Place) {
 	t.Helper()
 	ctx := t.Context()
@@ -101,7 +100,7 @@ func testPlace(t *testing.T, place Place) {
 	free, err := place.Claim(ctx, "acme.live.2")
 	require.NoError(t, err)
 	require.True(t, free)
-	large := bytes.Repeat([]byte("rows"), 17<<18) // more than S3 takes at once from its library
+	large := bytes.Repeat([]byte("rows"), 17<<18) // above the library's multipart threshold
 	for name, data := range map[string][]byte{
 		"acme.live.1/manifest.json": []byte("{}"), "acme.live.1/part-000001.zst": large, "acme.live.2/part-000001.zst": nil, "acme.live.10/x": []byte("x"),
 	} {
@@ -139,7 +138,7 @@ func TestIntegrationS3IsPlace(t *testing.T) {
 	testPlace(t, openStore(t, nil))
 }
 
-// TestIntegrationStoreInTrouble: what passes is waited for, and what does not is told with what to do.
+// Transient errors are retried, and permanent errors suggest a fix.
 func TestIntegrationStoreInTrouble(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -204,7 +203,7 @@ func TestIntegrationStoreInTrouble(t *testing.T) {
 	}
 }
 
-// TestIntegrationQuietStore: one that does not answer is not waited for without end, and a backup that is stopped leaves no half of a file.
+// Requests to an unresponsive store time out, and a canceled backup leaves no partial file.
 func TestIntegrationQuietStore(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -217,7 +216,7 @@ func TestIntegrationQuietStore(t *testing.T) {
 				return false
 			}
 			asked <- true
-			_, _ = io.Copy(io.Discard, r.Body) // else the server does not see that the caller is gone
+			_, _ = io.Copy(io.Discard, r.Body) // otherwise the server does not notice the disconnect
 			<-r.Context().Done()
 			return true
 		}), asked
@@ -229,7 +228,7 @@ func TestIntegrationQuietStore(t *testing.T) {
 	b, _ = open(10)
 	b.quiet, b.tries = 50*time.Millisecond, 2
 	_, err := b.Read(t.Context(), "f/part")
-	require.ErrorIs(t, err, errQuiet)
+	require.ErrorIs(t, err, errTimeout)
 
 	b, asked := open(1)
 	b.quiet = time.Hour
@@ -243,13 +242,13 @@ func TestIntegrationQuietStore(t *testing.T) {
 	require.ErrorIs(t, err, fs.ErrNotExist)
 }
 
-// TestIntegrationManyBackupsInPages are all found.
+// Listing follows pagination.
 func TestIntegrationManyBackupsInPages(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
 	pages := 0
 	b := openStore(t, func(_ http.ResponseWriter, r *http.Request) bool {
-		if q := r.URL.Query(); q.Has("list-type") { // a store may give less than it was asked for
+		if q := r.URL.Query(); q.Has("list-type") { // a store may return a short page
 			q.Set("max-keys", "7")
 			r.URL.RawQuery = q.Encode()
 			pages++
@@ -273,7 +272,7 @@ func TestIntegrationManyBackupsInPages(t *testing.T) {
 	require.Equal(t, 8, pages)
 }
 
-// TestIntegrationDamageInStores is seen without reading, by one list for all backups of a namespace.
+// Damage is detected with one list request per namespace, without reading files.
 func TestIntegrationDamageInStores(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)

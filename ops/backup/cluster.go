@@ -13,7 +13,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// Cluster is what backups need of AdminService: a client of it is one.
+// Cluster is the part of an AdminService client that backups use.
 type Cluster interface {
 	BeginBackup(ctx context.Context, req *adminv1.BeginBackupRequest) (*adminv1.BeginBackupResponse, error)
 	ReadBackup(ctx context.Context, req *adminv1.ReadBackupRequest) (*adminv1.ReadBackupResponse, error)
@@ -34,67 +34,67 @@ type Cluster interface {
 	RestoreOperators(ctx context.Context, req *adminv1.RestoreOperatorsRequest) (*adminv1.RestoreOperatorsResponse, error)
 }
 
-// A Carrier carries backups between a cluster and a place.
-type Carrier struct {
+// A Copier copies data between a cluster and a backup location.
+type Copier struct {
 	Cluster Cluster
 	Place   Place
-	// Keys encrypt what is written to the place, and decrypt what is read.
+	// Keys encrypt and decrypt the backup files.
 	Keys Keys
-	// Limit is how many bytes a second that is at most, before they are compressed; nil for as many as can be.
+	// Limit limits the uncompressed bytes per second. Nil means unlimited.
 	Limit *rate.Limiter
-	// Progress is told how much is done, and of how much; nil for nobody.
+	// Progress receives the completed and total amounts, and their unit. It may be nil.
 	Progress func(done, all uint64, what string)
-	// Trouble is told once what keeps the cluster from answering, while it is tried again; nil for nobody.
+	// Trouble receives non-fatal errors. An outage of the cluster is reported only once. It may be nil.
 	Trouble func(err error)
 
-	// large are the places for backups that have more than largeBytes; nil for as many as there are.
+	// large is a semaphore for backups of more than largeBytes. Nil means unlimited.
 	large chan struct{}
-	// verified are the packs that Verify has found whole: each belongs to all sets that build on its own.
+	// verified holds the packs that Verify has checked, because the sets of a chain share them.
 	verified map[string]bool
-	// reached says that the cluster has answered, told that somebody knows that it does not now.
-	reached, told bool
+	// reached is set once the cluster was reachable, and reported once an outage was passed to Trouble.
+	reached, reported bool
 }
 
-func (c *Carrier) progress(done, all uint64, what string) {
+func (c *Copier) progress(done, all uint64, what string) {
 	if c.Progress != nil {
 		c.Progress(done, all, what)
 	}
 }
 
-// goneOn is for how long a backup or a restore tries to go on when a node fails: the cluster keeps it as long.
-const goneOn = 45 * time.Second
+// retryFor is how long a call is retried after a node fails. The cluster keeps a backup or restore that long.
+const retryFor = 45 * time.Second
 
-// answerMax is how long a node has for an answer, before another one is asked: it may hang. Calls take a second or two, and most parts
-// have 1 MiB. But the last one has all leases, up to 30 MB. So once two nodes had their time, the last try has all that is left of goneOn,
-// which is enough at 10 Mbit/s.
-const answerMax = 10 * time.Second
+// callTimeout is how long a node has to respond before another is tried. Most parts are 1 MiB and take a second
+// or two, but the last part contains all leases, up to 30 MB. After two timeouts, the last attempt therefore
+// gets the rest of retryFor, which is enough at 10 Mbit/s.
+const callTimeout = 10 * time.Second
 
-// ask makes a call with a time limit.
-func ask[Q, A any](ctx context.Context, limit time.Duration, call func(context.Context, *Q) (*A, error), req *Q) (*A, error) {
+// callWithin makes a call with a timeout.
+func callWithin[Q, A any](ctx context.Context, limit time.Duration, call func(context.Context, *Q) (*A, error), req *Q) (*A, error) {
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	answer, err := call(limited, req)
+	resp, err := call(limited, req)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
 		return nil, connect.NewError(connect.CodeDeadlineExceeded, errors.New("the node did not respond"))
 	}
-	return answer, err
+	return resp, err
 }
 
-// goOn makes a call that may be made twice, until it is answered.
-func goOn[Q, A any](ctx context.Context, c *Carrier, call func(context.Context, *Q) (*A, error), req *Q) (answer *A, err error) {
+// retry makes an idempotent call, and retries transient errors for up to retryFor.
+func retry[Q, A any](ctx context.Context, c *Copier, call func(context.Context, *Q) (*A, error), req *Q) (resp *A, err error) {
 	for began, wait := time.Now(), 50*time.Millisecond; ; wait = min(2*wait, time.Second) {
-		limit := answerMax
-		if left := goneOn - time.Since(began); left < 3*answerMax {
+		limit := callTimeout
+		if left := retryFor - time.Since(began); left < 3*callTimeout {
 			limit = left
 		}
-		answer, err = ask(ctx, limit, call, req)
-		way, lost := errors.AsType[*net.OpError](err)
-		c.reached = c.reached || !lost || way.Op != "dial" // else it may never have been there
-		if err == nil || !c.reached || !passes(err) || ctx.Err() != nil || time.Since(began)+wait >= goneOn {
-			return answer, err
+		resp, err = callWithin(ctx, limit, call, req)
+		netErr, lost := errors.AsType[*net.OpError](err)
+		c.reached = c.reached || !lost || netErr.Op != "dial" // a cluster that was never reached may not exist
+		if err == nil || !c.reached || !isTransient(err) || ctx.Err() != nil || time.Since(began)+wait >= retryFor {
+			return resp, err
 		}
-		if !c.told && time.Since(began) > time.Second && c.Trouble != nil {
-			c.told = true
+		if !c.reported && time.Since(began) > time.Second && c.Trouble != nil {
+			c.reported = true
 			c.Trouble(err)
 		}
 		select {
@@ -104,14 +104,14 @@ func goOn[Q, A any](ctx context.Context, c *Carrier, call func(context.Context, 
 	}
 }
 
-// passes reports whether an error may be over in a moment: one of the cluster that says so, or of the way there.
-func passes(err error) bool {
+// isTransient reports whether a cluster or network error is worth retrying.
+func isTransient(err error) bool {
 	switch connect.CodeOf(err) {
 	case connect.CodeUnavailable, connect.CodeResourceExhausted, connect.CodeDeadlineExceeded:
 		return true
-	case connect.CodeUnknown, connect.CodeCanceled: // what a connection ends with that is cut off
+	case connect.CodeUnknown, connect.CodeCanceled: // a dropped connection produces these codes
 		return !connect.IsWireError(err)
-	case connect.CodeInternal: // the cluster has said so, or a proxy has reset the call
+	case connect.CodeInternal: // from the cluster, or a stream reset by a proxy
 		_, reset := errors.AsType[streamError](err)
 		return reset
 	default:
@@ -119,7 +119,7 @@ func passes(err error) bool {
 	}
 }
 
-// streamError is how net/http says that a stream of HTTP/2 was reset: what it returns turns itself into any type that has these fields.
+// streamError matches an HTTP/2 stream reset. The net/http error converts itself to any type with these fields.
 type streamError struct {
 	StreamID uint32
 	Code     uint32

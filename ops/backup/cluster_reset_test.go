@@ -22,7 +22,7 @@ func (answering) ListTenants(context.Context, *adminv1.ListTenantsRequest) (*adm
 	return &adminv1.ListTenantsResponse{ClusterId: "here"}, nil
 }
 
-// TestResetStreamsPass: a proxy in front of the cluster resets a stream now and then, which ends no backup.
+// A backup survives a stream reset by a proxy.
 func TestResetStreamsPass(t *testing.T) {
 	t.Parallel()
 	_, admin := adminv1connect.NewAdminServiceHandler(answering{})
@@ -38,7 +38,7 @@ func TestResetStreamsPass(t *testing.T) {
 	t.Cleanup(server.Close)
 	for name, options := range map[string][]connect.ClientOption{"connect": nil, "grpc": {connect.WithGRPC()}} {
 		resets.Store(2)
-		c := &Carrier{Cluster: adminv1connect.NewAdminServiceClient(server.Client(), server.URL, options...)}
+		c := &Copier{Cluster: adminv1connect.NewAdminServiceClient(server.Client(), server.URL, options...)}
 		id, err := c.clusterID(t.Context())
 		require.NoError(t, err, name)
 		require.Equal(t, "here", id)

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestBackupsGoOn after what passes, and say at once that nobody is there or that the cluster has refused.
-func TestBackupsGoOn(t *testing.T) {
+// Transient errors are retried. A rejection, or a cluster that was never reachable, fails immediately.
+func TestTransientErrorsAreRetried(t *testing.T) {
 	t.Parallel()
 	refused := connect.NewError(connect.CodeFailedPrecondition, errors.New("refused"))
 	cut := connect.NewError(connect.CodeCanceled, &net.OpError{Op: "read", Err: errors.New("connection reset")})
@@ -31,7 +31,7 @@ func TestBackupsGoOn(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			calls := 0
-			_, err := goOn(t.Context(), &Carrier{}, func(context.Context, *int) (*int, error) {
+			_, err := retry(t.Context(), &Copier{}, func(context.Context, *int) (*int, error) {
 				calls++
 				return nil, tt.answers[calls-1]
 			}, nil)
@@ -41,7 +41,7 @@ func TestBackupsGoOn(t *testing.T) {
 	}
 }
 
-// TestBackupsLeaveNodesThatHang: another one is asked soon, and a large part has more time. Somebody has to answer in the end.
+// A hung node is abandoned quickly, a large part gets more time, and retries eventually stop.
 func TestBackupsLeaveNodesThatHang(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -51,22 +51,22 @@ func TestBackupsLeaveNodesThatHang(t *testing.T) {
 		refused bool
 	}{
 		"a node hangs":    {hang: 1, takes: time.Second, ends: 12 * time.Second},
-		"two nodes hang":  {hang: 2, takes: 24 * time.Second, ends: goneOn},
-		"all nodes hang":  {hang: 100, ends: goneOn, refused: true},
-		"a part is large": {takes: 24 * time.Second, ends: goneOn},
+		"two nodes hang":  {hang: 2, takes: 24 * time.Second, ends: retryFor},
+		"all nodes hang":  {hang: 100, ends: retryFor, refused: true},
+		"a part is large": {takes: 24 * time.Second, ends: retryFor},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				began, calls := time.Now(), 0
-				_, err := goOn(t.Context(), &Carrier{}, func(ctx context.Context, _ *int) (*int, error) {
+				_, err := retry(t.Context(), &Copier{}, func(ctx context.Context, _ *int) (*int, error) {
 					takes := tt.takes
 					if calls++; calls <= tt.hang {
 						takes = time.Hour
 					}
 					select {
 					case <-time.After(takes):
-						return nil, nil //nolint:nilnil // nobody looks at it
+						return nil, nil //nolint:nilnil // the result is unused
 					case <-ctx.Done():
 						return nil, connect.NewError(connect.CodeDeadlineExceeded, ctx.Err())
 					}

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Seal makes the file of a manifest that says anything.
+// Seal wraps arbitrary text in a manifest file with a valid checksum.
 func Seal(text []byte) []byte {
 	var compact json.RawMessage
 	if json.Unmarshal(text, &compact) != nil {
@@ -19,7 +19,7 @@ func Seal(text []byte) []byte {
 	return file
 }
 
-// WithPart has a manifest name a file as its parts.
+// WithPart makes a manifest list the given file as its parts.
 func WithPart(text, part []byte) []byte {
 	var m Manifest
 	if json.Unmarshal(text, &m) != nil {
@@ -32,7 +32,7 @@ func WithPart(text, part []byte) []byte {
 	return text
 }
 
-// WritePacks writes a packed set with one record of each kind, whatever they are.
+// WritePacks writes a packed set with one arbitrary record of each kind.
 func WritePacks(ctx context.Context, place Place, tenant, namespace []byte) (*Found, error) {
 	w, err := Create(ctx, place, Keys{}, "", "", time.Now())
 	if err != nil {

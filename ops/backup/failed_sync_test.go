@@ -18,7 +18,7 @@ func useSync(t *testing.T, sync func(*os.File) error) {
 	t.Cleanup(fsync.Replace(sync))
 }
 
-// writeBackup writes a small backup, and leaves what there is of it after an error.
+// writeBackup writes a small backup, and does not clean up after an error.
 func writeBackup(t *testing.T, dir Dir) (folder string, err error) {
 	t.Helper()
 	w, err := Create(t.Context(), dir, Keys{}, "acme", "live", noon)

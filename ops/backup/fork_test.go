@@ -12,7 +12,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// outlined is a cluster that tells how far the history of a namespace goes back, and restores nothing.
+// outlined is a cluster that reports the extent of a namespace's history, and cannot restore.
 type outlined struct{ fakeCluster }
 
 func (*outlined) ReadBackup(_ context.Context, req *adminv1.ReadBackupRequest) (*adminv1.ReadBackupResponse, error) {
@@ -26,7 +26,7 @@ func (*outlined) ReadBackup(_ context.Context, req *adminv1.ReadBackupRequest) (
 	return answer, nil
 }
 
-// TestForksOfWhatIsLost are refused before anything is copied, and told how far the history goes back.
+// A fork of compacted history fails before copying, and reports where the history starts.
 func TestForksOfWhatIsLost(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
@@ -44,7 +44,7 @@ func TestForksOfWhatIsLost(t *testing.T) {
 		if tt.at > 0 {
 			at = time.Unix(tt.at, 0)
 		}
-		_, _, err := (&backup.Carrier{Cluster: f}).Fork(t.Context(), "acme", "live", tt.revision, at, "acme", "then")
+		_, _, err := (&backup.Copier{Cluster: f}).Fork(t.Context(), "acme", "live", tt.revision, at, "acme", "then")
 		require.EqualError(t, err, tt.want)
 		require.NotErrorIs(t, err, backup.ErrNoBackup)
 		require.Empty(t, f.restored)

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// Import makes a namespace of rows that come from elsewhere than a backup, and returns the revision at which it goes on. Fill adds
-// them, each after its length, and answers with the state. While it has none to add it adds nil now and then, or the cluster takes it
-// that nobody goes on.
-func (c *Carrier) Import(
+// Import creates a namespace from external data, and returns its revision. fill passes length-prefixed rows to
+// add, and returns the state. While it has no rows, it must call add(nil) periodically to keep the restore
+// alive.
+func (c *Copier) Import(
 	ctx context.Context, tenant, namespace string, fill func(add func(rows []byte) error) (state []byte, err error),
 ) (revision uint64, err error) {
 	r, err := c.begin(ctx, tenant, namespace, nil)
@@ -18,7 +18,7 @@ func (c *Carrier) Import(
 	var waiting []byte
 	r.state, err = fill(func(rows []byte) error {
 		waiting = append(waiting, rows...)
-		if len(waiting) < restorePartBytes && time.Since(r.touched) < restoreTouched {
+		if len(waiting) < restorePartBytes && time.Since(r.touched) < keepAliveInterval {
 			return ctx.Err()
 		}
 		err := r.write(ctx, waiting)

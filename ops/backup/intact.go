@@ -13,33 +13,33 @@ import (
 	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
-// A backup that goes on with a damaged one cannot be restored either. So what the next one would go on with is looked at first, each time:
-// all files have to be there with the bytes that they should have. Those of a directory are read as well, as long as that is quick: nobody else
-// sees when a disk has changed them. `flotilla backup verify` reads everything.
+// An incremental backup with a damaged base cannot be restored, so the base is checked first: every file must
+// exist and have the right size. In a directory, up to readBackMax bytes are also read, because nothing else
+// detects disk corruption there. `flotilla backup verify` reads everything.
 
-// checker is a Place that looks at files in less time than it takes to read them.
+// checker is a Place that can check files without reading all of them.
 type checker interface {
-	// check returns a *DamagedError for the first file that is not as it was written.
+	// check returns a *DamagedError for the first damaged file.
 	check(ctx context.Context, files []partOf) error
 }
 
-// fits compares how large a file is with what it should be.
-func (p partOf) fits(bytes int64) error {
+// checkSize compares a file's size with the manifest.
+func (p partOf) checkSize(bytes int64) error {
 	if bytes == int64(p.Bytes) {
 		return nil
 	}
 	return &DamagedError{File: p.path(), Why: fmt.Sprintf("has %d bytes, expected %d", bytes, p.Bytes)}
 }
 
-// readBackMax is how many bytes of a backup are read to see whether they are as they were.
+// readBackMax is how many bytes of a base are read to verify their checksums.
 const readBackMax = 64 << 20
 
-// intact sees that a backup can be restored, with those that it goes on with, or that it is made of.
+// intact checks that a backup can be restored, including its bases and members.
 func intact(ctx context.Context, place Place, b *Found) (err error) {
 	if dir, ok := place.(Dir); ok {
-		// F2: its writer may have been killed before it synced the manifest's name. If the folder is gone, the checks below say so.
+		// F2: the writer may have been killed before it synced the folder. A missing folder is reported below.
 		if err := fsync.Dir(filepath.Join(string(dir), b.Folder)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("sync the backup: %w", advised(err))
+			return fmt.Errorf("sync the backup: %w", withAdvice(err))
 		}
 	}
 	chain := b.chain
@@ -52,7 +52,7 @@ func intact(ctx context.Context, place Place, b *Found) (err error) {
 		return err
 	}
 	if b.Packed != nil {
-		return membersThere(ctx, place, chain)
+		return checkPackedMembers(ctx, place, chain)
 	}
 	for _, folder := range b.Members {
 		member, err := Open(ctx, place, folder)
@@ -66,8 +66,8 @@ func intact(ctx context.Context, place Place, b *Found) (err error) {
 	return nil
 }
 
-// membersThere sees that the folders are there which packed sets name. To open them all would cost what there is, not what has changed.
-func membersThere(ctx context.Context, place Place, chain []*Found) error {
+// checkPackedMembers checks only that member folders exist, so that the cost does not grow with unchanged data.
+func checkPackedMembers(ctx context.Context, place Place, chain []*Found) error {
 	there, err := foldersOf(ctx, place)
 	for _, set := range chain {
 		if err == nil {
@@ -91,9 +91,9 @@ func check(ctx context.Context, place Place, files []partOf) error {
 
 func (d Dir) check(ctx context.Context, files []partOf) error {
 	read := 0
-	for _, f := range slices.Backward(files) { // the newest ones have not been read back before
+	for _, f := range slices.Backward(files) { // the newest files have never been checked
 		if info, err := os.Stat(filepath.Join(string(d), f.of.Folder, f.Name)); err == nil {
-			if err := f.fits(info.Size()); err != nil {
+			if err := f.checkSize(info.Size()); err != nil {
 				return err
 			}
 			if read += f.Bytes; read > readBackMax {
@@ -107,7 +107,7 @@ func (d Dir) check(ctx context.Context, files []partOf) error {
 	return ctx.Err()
 }
 
-// check lists the files of all backups of a namespace at once: stores want money for each list.
+// check lists all backups of a namespace together, because stores charge for each list request.
 func (b *bucket) check(ctx context.Context, files []partOf) error {
 	listed, there := make(map[string]bool), make(map[string]int64)
 	for _, f := range files {
@@ -130,20 +130,20 @@ func (b *bucket) check(ctx context.Context, files []partOf) error {
 		if !ok {
 			return &DamagedError{File: f.path(), Why: "is missing"}
 		}
-		if err := f.fits(bytes); err != nil {
+		if err := f.checkSize(bytes); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// allOf says what happens instead of an incremental backup.
-func allOf(tenant, namespace string) string {
+// fullBackupOf describes the fallback from an incremental backup.
+func fullBackupOf(tenant, namespace string) string {
 	return "taking a full backup of " + tenant + "/" + namespace
 }
 
-// usable returns a backup if it can be restored, and nil if not, which it tells. Its error is that of the place.
-func (c *Carrier) usable(ctx context.Context, b *Found, instead string) (*Found, error) {
+// usable returns b if it can be restored. Otherwise it reports why and returns nil. It fails if the store does.
+func (c *Copier) usable(ctx context.Context, b *Found, instead string) (*Found, error) {
 	if b == nil || b.intact {
 		return b, nil
 	}

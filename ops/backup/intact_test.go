@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/backup"
 )
 
-// damages are what can happen to a file.
+// damages lists ways to damage a file.
 func damages() map[string]func(path string, data []byte) error {
 	return map[string]func(string, []byte) error{
 		"removed":      func(path string, _ []byte) error { return os.Remove(path) },
@@ -22,7 +22,7 @@ func damages() map[string]func(path string, data []byte) error {
 	}
 }
 
-// damage does something to the history of a backup.
+// damage damages a backup's history.
 func damage(t *testing.T, dir backup.Dir, folder string, do func(string, []byte) error) {
 	t.Helper()
 	path := filepath.Join(string(dir), folder, "history-000001.zst")
@@ -31,8 +31,8 @@ func damage(t *testing.T, dir backup.Dir, folder string, do func(string, []byte)
 	require.NoError(t, do(path, data))
 }
 
-// TestNothingGoesOnWithDamagedBackups: the next backup of a namespace, of a tenant and of a cluster can be restored, and tells why it has all.
-func TestNothingGoesOnWithDamagedBackups(t *testing.T) {
+// A damaged base results in a restorable full backup and a warning, for a namespace, a tenant and a cluster.
+func TestDamagedBackupIsNoBase(t *testing.T) {
 	t.Parallel()
 	for name, do := range damages() {
 		t.Run(name, func(t *testing.T) {
@@ -40,7 +40,7 @@ func TestNothingGoesOnWithDamagedBackups(t *testing.T) {
 			ctx, dir := t.Context(), backup.Dir(t.TempDir())
 			f := &fakeCluster{tenants: map[string][]string{"acme": {"live"}}, large: "acme/live"}
 			var told error
-			c := &backup.Carrier{Cluster: f, Place: struct{ backup.Place }{dir}, Trouble: func(err error) { told = err }}
+			c := &backup.Copier{Cluster: f, Place: struct{ backup.Place }{dir}, Trouble: func(err error) { told = err }}
 			save := func() *backup.Found {
 				list, err := backup.List(ctx, dir)
 				require.NoError(t, err)
@@ -59,7 +59,7 @@ func TestNothingGoesOnWithDamagedBackups(t *testing.T) {
 				func() *backup.Found { return of(c.SaveTenant(ctx, "acme", true)) },
 				func() *backup.Found { set, _, err := c.SaveCluster(ctx, true); return of(set, err) },
 			} {
-				for _, place := range []backup.Place{dir, c.Place} { // also one that can only read
+				for _, place := range []backup.Place{dir, c.Place} { // with and without checker
 					c.Place, told = place, nil
 					first := save()
 					for first.Base != "" {
@@ -81,13 +81,13 @@ func TestNothingGoesOnWithDamagedBackups(t *testing.T) {
 	}
 }
 
-// TestSetsTakeNoDamagedBackups in the place of one that cannot be made.
+// A failed member does not fall back to a damaged backup.
 func TestSetsTakeNoDamagedBackups(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := backup.Dir(t.TempDir())
 		f := &fakeCluster{tenants: map[string][]string{"acme": {"live", "test"}}, large: "acme/live", refuses: make(map[string][]error)}
-		c := &backup.Carrier{Cluster: f, Place: dir}
+		c := &backup.Copier{Cluster: f, Place: dir}
 		set, err := c.SaveTenant(t.Context(), "acme", true)
 		require.NoError(t, err)
 		live, err := backup.Within(t.Context(), dir, set, "acme", "live")

@@ -14,12 +14,12 @@ import (
 	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
-// A bucket with object lock keeps files from being deleted until a time, by anybody.
+// S3 Object Lock prevents anyone from deleting a file before a given time.
 //
-// L1: all files that a backup needs are locked for at least as long as its manifest. So the manifest alone tells for how long a backup
-// can be restored, and whether those that it builds on have to be locked for longer.
+// L1: every file that a backup depends on is locked at least as long as its manifest. The manifest's lock
+// therefore shows how long the backup can be restored, and whether the locks of its bases must be extended.
 
-// lockForMax is the longest lock: nobody can take back one that was mistyped.
+// lockForMax limits the lock period, because a mistyped lock cannot be removed.
 const lockForMax = 10 * 365 * 24 * time.Hour
 
 // CheckLock returns an error if backups at an address cannot be locked for that long. 0 means no lock.
@@ -37,8 +37,8 @@ func CheckLock(a Address, lockFor time.Duration) error {
 	return nil
 }
 
-// OpenLockedPlace opens a place in which each backup that is written stays for at least so long; 0 is OpenPlace. It refuses a place that
-// cannot see to that.
+// OpenLockedPlace is like OpenPlace, but locks each new backup for at least lockFor, unless that is 0. It fails
+// if the location does not support locks.
 func OpenLockedPlace(ctx context.Context, a Address, lockFor time.Duration) (Place, error) {
 	if err := CheckLock(a, lockFor); err != nil {
 		return nil, err
@@ -68,20 +68,20 @@ func lockBucket(ctx context.Context, b *bucket, lockFor time.Duration, now func(
 	return &lockedBucket{bucket: b, locks: locks, lockFor: lockFor, now: now}, nil
 }
 
-// lockedBucket is a bucket that locks what is written to it.
+// lockedBucket is a bucket that locks every file that it writes.
 type lockedBucket struct {
 	*bucket
 	locks   buckets.Locks
 	lockFor time.Duration
 	now     func() time.Time
-	// begun has the lock of the first file of each folder that has no manifest yet.
+	// begun maps each unfinished folder to the lock expiry of its first file.
 	begun sync.Map
-	// proven says that the store has shown a lock that it was asked for.
+	// proven is set once a lock has been read back from the store.
 	proven atomic.Bool
 }
 
-// until is when a lock ends that begins now. It is rounded up, by a tenth and a day at most, so that the files that backups build on
-// need not be locked again for each of them.
+// until returns the expiry for a new lock. It rounds up by at most a tenth of the period or one day, so that
+// the locks of a base need not be extended for every incremental backup.
 func (b *lockedBucket) until() time.Time {
 	step := min(max(b.lockFor/10, time.Second), 24*time.Hour).Truncate(time.Second)
 	return b.now().Add(b.lockFor).Truncate(step).Add(step).UTC()
@@ -97,7 +97,7 @@ func (b *lockedBucket) Write(ctx context.Context, name string, data []byte) erro
 		if err == nil {
 			err = b.extendNeeded(ctx, m, until)
 		}
-		if err == nil && first != any(until) { // it has taken long
+		if err == nil && first != any(until) { // the expiry advanced during the backup
 			err = b.extendFiles(ctx, folder, until)
 		}
 		if err != nil {
@@ -122,7 +122,7 @@ func (b *lockedBucket) Write(ctx context.Context, name string, data []byte) erro
 
 func holds(lock buckets.Lock, until time.Time) bool { return lock.Strict && !lock.Until.Before(until) }
 
-// extendNeeded locks the backups that one needs until a time (L1).
+// extendNeeded extends the locks of the backups that m depends on (L1).
 func (b *lockedBucket) extendNeeded(ctx context.Context, m *Manifest, until time.Time) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(atOnce)
@@ -148,7 +148,7 @@ func (b *lockedBucket) extendNeeded(ctx context.Context, m *Manifest, until time
 	return group.Wait()
 }
 
-// needs are the folders of the backups that this one is restored with.
+// needs returns the folders of the backup's base and members.
 func (m *Manifest) needs() []string {
 	if m.Base == "" {
 		return m.Members
@@ -156,7 +156,7 @@ func (m *Manifest) needs() []string {
 	return append([]string{m.Base}, m.Members...)
 }
 
-// extendFiles locks the files of a folder until a time, but for its manifest.
+// extendFiles extends the locks of all files in a folder except the manifest.
 func (b *lockedBucket) extendFiles(ctx context.Context, folder string, until time.Time) error {
 	var files []buckets.File
 	if err := b.pages(ctx, folder+"/", false, func(p buckets.Page) { files = append(files, p.Files...) }); err != nil {
@@ -178,13 +178,13 @@ func (b *lockedBucket) extend(ctx context.Context, object string, until time.Tim
 	if err != nil || holds(lock, until) {
 		return err
 	}
-	if lock.Until.After(until) { // a lock of another mode, which cannot be shortened
+	if lock.Until.After(until) { // a lock in another mode cannot be shortened
 		until = lock.Until
 	}
 	return b.try(ctx, "lock", b.fileOf(object), func(ctx context.Context, _ func(int)) error { return b.locks.Extend(ctx, object, until) })
 }
 
-// Remove implements Place. It leaves what is locked, such as the files of a backup that has failed: the store would only hide them.
+// Remove implements Place. It skips a locked folder, such as a failed backup, which the store would only hide.
 func (b *lockedBucket) Remove(ctx context.Context, folder string) error {
 	b.begun.Delete(folder)
 	if until, err := b.LockedUntil(ctx, folder); err != nil || until.After(b.now()) {
@@ -193,7 +193,7 @@ func (b *lockedBucket) Remove(ctx context.Context, folder string) error {
 	return b.bucket.Remove(ctx, folder)
 }
 
-// fileOf is the name of an object within the place.
+// fileOf returns an object's name relative to the location.
 func (b *bucket) fileOf(object string) string { return object[len(b.object("")):] }
 
 func (b *bucket) lockOf(ctx context.Context, object string) (lock buckets.Lock, err error) {
@@ -211,10 +211,10 @@ func (b *bucket) lockOf(ctx context.Context, object string) (lock buckets.Lock, 
 // LockedUntil implements Place.
 func (Dir) LockedUntil(context.Context, string) (time.Time, error) { return time.Time{}, nil }
 
-// LockedUntil implements Place: by the manifest (L1), or by the last file of a folder without one.
+// LockedUntil implements Place. It uses the lock of the manifest (L1), or else of the newest file.
 func (b *bucket) LockedUntil(ctx context.Context, folder string) (until time.Time, err error) {
 	lock, err := b.lockOf(ctx, b.object(folder+"/"+manifestName))
-	if !notThere(err) {
+	if !isMissingObject(err) {
 		return lock.Until, err
 	}
 	var last buckets.File
@@ -232,7 +232,7 @@ func (b *bucket) LockedUntil(ctx context.Context, folder string) (until time.Tim
 	return lock.Until, err
 }
 
-// keepLocked keeps the backups of a plan that are locked. The store would accept their deletion, and hide them behind delete markers.
+// keepLocked marks locked backups as kept. Deleting them would succeed, but only hide them behind delete markers.
 func keepLocked(ctx context.Context, place Place, plan []Fate, now time.Time) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(atOnce)
@@ -248,6 +248,6 @@ func keepLocked(ctx context.Context, place Place, plan []Fate, now time.Time) er
 		}
 	}
 	err := group.Wait()
-	keepNeeded(plan) // L1 does not hold for locks that the bucket gives by default
+	keepNeeded(plan) // L1 does not hold for a bucket's default retention
 	return err
 }

@@ -20,11 +20,11 @@ import (
 	"github.com/flotillakv/flotilla/internal/integration"
 )
 
-// vault adds object lock to a local server that speaks S3.
+// vault adds Object Lock to a local S3 server.
 type vault struct {
 	mu    sync.Mutex
 	until map[string]string // by path
-	// deaf has it take locks and keep none.
+	// deaf makes it accept locks without storing them.
 	deaf bool
 }
 
@@ -54,7 +54,7 @@ func (v *vault) answer(w http.ResponseWriter, r *http.Request) (answered bool) {
 		w.Header().Set(mode, "COMPLIANCE")
 		w.Header().Set(date, v.until[r.URL.Path])
 	}
-	r.Header.Del(mode) // the server behind would keep them as they are now
+	r.Header.Del(mode) // the wrapped server would never update them
 	r.Header.Del(date)
 	return false
 }
@@ -66,7 +66,7 @@ func hasContentMD5(r *http.Request) bool {
 	return err == nil && r.Header.Get("Content-Md5") == base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// locksOf are the different locks of a folder's files.
+// locksOf returns the distinct locks of a folder's files.
 func (v *vault) locksOf(folder string) map[string]bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -79,7 +79,7 @@ func (v *vault) locksOf(folder string) map[string]bool {
 	return locks
 }
 
-// writeOne writes a backup of one row that builds on another one, if that is named.
+// writeOne writes a one-row backup, with an optional base.
 func writeOne(t *testing.T, place Place, now time.Time, base string, meanwhile func()) (folder string) {
 	t.Helper()
 	w, err := Create(t.Context(), place, Keys{}, "acme", "live", now)
@@ -96,7 +96,7 @@ func writeOne(t *testing.T, place Place, now time.Time, base string, meanwhile f
 	return w.Folder()
 }
 
-// TestIntegrationLockedBackups last as long as the last one that builds on them, and are pruned only after that.
+// A base stays locked, and is not pruned, as long as any backup that depends on it.
 func TestIntegrationLockedBackups(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -120,7 +120,7 @@ func TestIntegrationLockedBackups(t *testing.T) {
 	newest := writeOne(t, plain, now.Add(time.Hour), "", func() {})
 
 	kept := func(at time.Time) map[string]string {
-		plan, err := PlanPrune(t.Context(), struct{ Place }{plain}, Rules{Last: 1}, at) // wrapped, as commands have it
+		plan, err := PlanPrune(t.Context(), struct{ Place }{plain}, Rules{Last: 1}, at) // wrapped, as in the CLI
 		require.NoError(t, err)
 		why := make(map[string]string)
 		for _, b := range plan {
@@ -161,7 +161,7 @@ func TestIntegrationPlacesThatCannotLockAreRefused(t *testing.T) {
 	require.ErrorContains(t, place.Write(t.Context(), "folder/part", []byte("rows")), "cannot confirm the lock")
 }
 
-// TestIntegrationBucketAsItWas has a backup that was deleted and overwritten since.
+// as_of reads a backup that has since been deleted and overwritten.
 func TestIntegrationBucketAsItWas(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -187,7 +187,7 @@ func TestIntegrationBucketAsItWas(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, list, 1)
 	require.NoError(t, list[0].Err)
-	require.NoError(t, (&Carrier{Place: before}).Verify(t.Context(), &list[0]))
+	require.NoError(t, (&Copier{Place: before}).Verify(t.Context(), &list[0]))
 	require.ErrorContains(t, before.Remove(t.Context(), folder), "read-only")
 	_, err = Open(t.Context(), openBucket(t, address+"&as_of=2030-01-01T13:30:00Z"), folder)
 	require.ErrorIs(t, err, ErrUnfinished)

@@ -16,81 +16,80 @@ import (
 )
 
 const (
-	// Format is the version of the files that this version writes,
+	// Format is the version of the backup file format.
 	Format = 1
-	// packedFormat that of packed sets, which earlier versions would take for whole without their packs. It reads none of later ones.
+	// packedFormat is the newest readable version. It stops older releases from restoring a set without its packs.
 	packedFormat = 2
 )
 
 const manifestName = "manifest.json"
 
-// A Manifest says what a backup is.
+// A Manifest describes a backup.
 type Manifest struct {
-	// Format is the version of the files.
+	// Format is the file format version.
 	Format int `json:"format"`
-	// Tenant and Namespace are what was backed up. A set has no namespace, and that of a cluster no tenant either.
+	// Tenant and Namespace name the source. Namespace is empty for a set, and both are empty for a cluster set.
 	Tenant    string `json:"tenant"`
 	Namespace string `json:"namespace"`
-	// Members are the folders of the backups that a set is made of.
+	// Members lists the folders of the backups in a set.
 	Members []string `json:"members,omitempty"`
-	// Missing are the tenants, and TENANT/NAMESPACE, that a set lacks, as they could not be backed up.
+	// Missing lists each TENANT or TENANT/NAMESPACE of a set that could not be backed up.
 	Missing []string `json:"missing,omitempty"`
-	// Packed is nil unless it is a packed set, whose History is its packs.
+	// Packed is set only for a packed set. History then lists the packs.
 	Packed *Packing `json:"packed,omitempty"`
 	End
-	// EncryptedTo are the public keys that the parts are encrypted to; none if they are not.
+	// EncryptedTo lists the public keys of the recipients. It is empty for an unencrypted backup.
 	EncryptedTo []string `json:"encrypted_to,omitempty"`
-	// History are the files with what was written to keys, and Parts those with the rest, both in their order.
+	// History lists the files with key history, and Parts the other files, both in order.
 	History []Part `json:"history"`
 	Parts   []Part `json:"parts"`
 }
 
-// End is what is known of a backup once all is read.
+// End holds the metadata that is known only after the last part has been read.
 type End struct {
-	// Time is the moment whose state the backup has, and Revision the namespace's revision then.
+	// Time and Revision identify the state that the backup captured.
 	Time     time.Time `json:"time"`
 	Revision uint64    `json:"revision,string"`
-	// Keys is about how many keys there were.
+	// Keys is the approximate number of keys.
 	Keys uint64 `json:"keys,string"`
-	// State is the state of AdminService.ReadBackup.
+	// State is the opaque state from AdminService.ReadBackup.
 	State []byte `json:"state"`
-	// Source is the same in all backups of a namespace, and another one once it was deleted and made again. It begins with the id of
-	// the cluster, which is all that sets have: see Manifest.Cluster.
+	// Source identifies the namespace, and changes if it is deleted and recreated. It starts with the cluster ID.
+	// For a set, it is only the cluster ID. See Manifest.Cluster.
 	Source string `json:"source"`
-	// Base is the folder of the backup that has what was written to keys until Since, its revision; empty if this one
-	// has all.
+	// Base is the folder of the backup that has the history up to revision Since. It is empty for a full backup.
 	Base  string `json:"base,omitempty"`
 	Since uint64 `json:"since,omitempty,string"`
-	// Moments tell when the namespace had which revision.
+	// Moments maps times to revisions.
 	Moments []Moment `json:"moments,omitempty"`
 }
 
-// Moment says which revision was the newest at a time.
+// Moment records the current revision at a point in time.
 type Moment struct {
 	TimeMS   int64  `json:"t"`
 	Revision uint64 `json:"r"`
 }
 
-// Cluster is the id of the cluster that was backed up.
+// Cluster returns the ID of the source cluster.
 func (m *Manifest) Cluster() string {
 	id, _, _ := strings.Cut(m.Source, "/")
 	return id
 }
 
-// Part is a file with rows.
+// Part describes a file of rows.
 type Part struct {
 	Name string `json:"name"`
-	// Bytes is how large the file is, and RowsBytes what it is when it is not compressed.
+	// Bytes is the file size, and RowsBytes the uncompressed size.
 	Bytes     int `json:"bytes"`
 	RowsBytes int `json:"rows_bytes"`
-	// SHA256 is that of the file, in hexadecimal.
+	// SHA256 is the file's checksum, in hexadecimal.
 	SHA256 string `json:"sha256"`
 	// First and Last are the names of the first and the last record of a pack.
 	First string `json:"first,omitempty"`
 	Last  string `json:"last,omitempty"`
 }
 
-// Bytes is how large the files are together.
+// Bytes returns the total size of the files.
 func (m *Manifest) Bytes() (sum int) {
 	for _, p := range m.files() {
 		sum += p.Bytes
@@ -100,7 +99,7 @@ func (m *Manifest) Bytes() (sum int) {
 
 func (m *Manifest) files() []Part { return slices.Concat(m.History, m.Parts) }
 
-// sealed is the file: the manifest as it stands there, with its checksum.
+// sealed is the stored form of a manifest, with its checksum.
 type sealed struct {
 	SHA256   string          `json:"sha256"`
 	Manifest json.RawMessage `json:"manifest"`
@@ -122,11 +121,11 @@ func (m *Manifest) encode() ([]byte, error) {
 	return append(text, '\n'), nil
 }
 
-// A DamagedError says which file of a backup is not as it was written.
+// A DamagedError reports a missing or corrupt backup file.
 type DamagedError struct {
-	// File is its name.
+	// File is the file's name.
 	File string
-	// Why says what is wrong with it.
+	// Why describes the damage.
 	Why string
 }
 
@@ -134,10 +133,10 @@ func (e *DamagedError) Error() string {
 	return fmt.Sprintf("%s %s: restore another backup, or get another copy of this file", e.File, e.Why)
 }
 
-// ErrUnfinished says that a folder has no manifest.
+// ErrUnfinished means that a folder has no manifest.
 var ErrUnfinished = errors.New("it has no " + manifestName + ", so it is incomplete or not a backup: delete it and take a new backup")
 
-// decode reads a manifest. The file is named in errors.
+// decode parses and validates a manifest. file is used in errors.
 func decode(file string, data []byte) (*Manifest, error) {
 	damaged := func(why string) error { return &DamagedError{File: file, Why: why} }
 	var s sealed
@@ -186,24 +185,24 @@ func Open(ctx context.Context, place Place, folder string) (*Manifest, error) {
 	return decode(name, data)
 }
 
-// Found is a folder, and the backup in it or why there is none that can be used.
+// Found is a folder with either its manifest or the error from opening it.
 type Found struct {
 	Folder string
 	*Manifest
 	Err error
-	// Newest says that it was taken as the newest one, and not by its name. A restore that has begun with an earlier one goes on with
-	// that.
+	// Newest means that the backup was selected as the newest, not by name. An interrupted restore then resumes
+	// from the backup that it started with.
 	Newest bool
 
-	// chain is this one and those that it goes on with, if they were opened already.
+	// chain caches the result of Chain.
 	chain []*Found
-	// intact says that it was looked at whether it can be restored.
+	// intact is set once the backup has passed its integrity check.
 	intact bool
-	// unpacked is nil unless it lies in a packed set, whose folder it then has.
+	// unpacked is set for a backup inside a packed set. Folder is then the set's folder.
 	unpacked *unpacked
 }
 
-// List lists the backups of a place by tenant, namespace and time.
+// List returns the backups in a location, sorted by tenant, namespace and time.
 func List(ctx context.Context, place Place) ([]Found, error) {
 	folders, err := place.Folders(ctx)
 	if err != nil {
@@ -211,12 +210,12 @@ func List(ctx context.Context, place Place) ([]Found, error) {
 	}
 	slices.Sort(folders)
 	list, err := openAll(ctx, place, folders)
-	return slices.DeleteFunc(list, func(b Found) bool { // others' folders are none of ours
+	return slices.DeleteFunc(list, func(b Found) bool { // ignore unrelated folders
 		return b.Err != nil && strings.Count(b.Folder, ".") != 2 && nameOf(b.Folder) == ""
 	}), err
 }
 
-// openAll opens the backups in some folders. It fails if the place does.
+// openAll opens the backups in the given folders. It fails only if the store does.
 func openAll(ctx context.Context, place Place, folders []string) ([]Found, error) {
 	list := make([]Found, len(folders))
 	group, opening := errgroup.WithContext(ctx)

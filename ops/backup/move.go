@@ -13,7 +13,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// MovingCluster is what a move needs of the AdminService of both clusters.
+// MovingCluster is the part of an AdminService client that a Move uses.
 type MovingCluster interface {
 	Cluster
 	ListAPIKeys(ctx context.Context, req *adminv1.ListAPIKeysRequest) (*adminv1.ListAPIKeysResponse, error)
@@ -21,60 +21,60 @@ type MovingCluster interface {
 	ReceiveNamespace(ctx context.Context, req *adminv1.ReceiveNamespaceRequest) (*adminv1.ReceiveNamespaceResponse, error)
 }
 
-// A Move brings a namespace from one cluster to another while it is used. It keeps nothing itself: catalog/transfer.go has
-// the steps, and says why it may stop after any of them.
+// A Move transfers a live namespace to another cluster. It stores no state of its own. catalog/transfer.go
+// describes the steps, and why it is safe to stop after any of them.
 type Move struct {
 	Tenant, Namespace string
 	From, To          MovingCluster
-	// Address is what the old cluster tells callers about where the namespace is. Default the id of the new one.
+	// Address is where the old cluster redirects clients. It defaults to the ID of the new cluster.
 	Address string
-	// WithoutKeys accepts a tenant of the new cluster that lacks API keys of the old one.
+	// WithoutKeys allows the move even if the destination tenant lacks some of the source's API keys.
 	WithoutKeys bool
-	// AllowWiderAccess accepts a tenant of the new cluster that grants access which the old one does not.
+	// AllowWiderAccess allows the move even if the destination tenant grants more access than the source.
 	AllowWiderAccess bool
 	// Warn is called before anything is changed, if callers may lose access. An error cancels the move. It may be nil.
 	Warn func(warning string) error
-	// Carrier has the rate, and who is told of progress and trouble. Its cluster and its place are not used.
-	Carrier Carrier
+	// Carrier supplies the rate limit and the callbacks. Its Cluster and Place are ignored.
+	Carrier Copier
 
-	from, to Carrier
+	from, to Copier
 }
 
-// Moved is what came of a move.
+// Moved is the result of a move.
 type Moved struct {
-	// Revision is where the namespace went on in the new cluster, and Pause how long its callers waited. Both are 0 if an
-	// earlier run had come that far.
+	// Revision is the namespace's first revision in the new cluster, and Pause is how long clients were blocked.
+	// Both are 0 if an earlier run completed the handover.
 	Revision uint64
 	Pause    time.Duration
 }
 
 const (
-	// nearlyFor is how long the last part may have taken before callers have to wait for the rest, and nearlyMore how much
-	// longer after each one that took too long: distant or busy clusters never come as close.
-	nearlyFor  = 50 * time.Millisecond
-	nearlyMore = 25 * time.Millisecond
+	// Clients are paused once a catch-up round takes at most catchUpTarget. Each slower round raises the target by
+	// catchUpStep, because distant or busy clusters would never meet it.
+	catchUpTarget = 50 * time.Millisecond
+	catchUpStep   = 25 * time.Millisecond
 )
 
 func (m *Move) send(ctx context.Context, step adminv1.SendStep, req *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error) {
 	req.Tenant, req.Namespace, req.Step = m.Tenant, m.Namespace, step
-	return goOn(ctx, &m.from, m.From.SendNamespace, req)
+	return retry(ctx, &m.from, m.From.SendNamespace, req)
 }
 
 func (m *Move) receive(ctx context.Context, step adminv1.ReceiveStep, req *adminv1.ReceiveNamespaceRequest) (*adminv1.ReceiveNamespaceResponse, error) {
 	req.Tenant, req.Namespace, req.Step = m.Tenant, m.Namespace, step
-	return goOn(ctx, &m.to, m.To.ReceiveNamespace, req)
+	return retry(ctx, &m.to, m.To.ReceiveNamespace, req)
 }
 
-// lookHere asks the old cluster where the namespace is.
-func (m *Move) lookHere(ctx context.Context) (*adminv1.SendNamespaceResponse, error) {
+// querySource asks the old cluster where the namespace is.
+func (m *Move) querySource(ctx context.Context) (*adminv1.SendNamespaceResponse, error) {
 	m.from, m.to = m.Carrier, m.Carrier
 	m.from.Cluster, m.to.Cluster = m.From, m.To
 	return m.send(ctx, adminv1.SendStep_SEND_STEP_LOOK, &adminv1.SendNamespaceRequest{})
 }
 
-// look asks both clusters, and refuses if they are not the two of this move.
-func (m *Move) look(ctx context.Context) (here *adminv1.SendNamespaceResponse, there *adminv1.ReceiveNamespaceResponse, err error) {
-	if here, err = m.lookHere(ctx); err != nil {
+// queryBoth queries both clusters, and checks that they are the source and destination of this move.
+func (m *Move) queryBoth(ctx context.Context) (here *adminv1.SendNamespaceResponse, there *adminv1.ReceiveNamespaceResponse, err error) {
+	if here, err = m.querySource(ctx); err != nil {
 		return nil, nil, err
 	}
 	if there, err = m.receive(ctx, adminv1.ReceiveStep_RECEIVE_STEP_LOOK, &adminv1.ReceiveNamespaceRequest{}); err != nil {
@@ -89,10 +89,10 @@ func (m *Move) look(ctx context.Context) (here *adminv1.SendNamespaceResponse, t
 	return here, there, err
 }
 
-// Prepare has the new cluster know the tenant and its API keys, and send callers of the namespace to the old one. So they can be given
-// the addresses of both.
+// Prepare copies the tenant and its API keys to the new cluster, which then redirects the namespace's clients
+// to the old cluster. After that, clients can be configured with both addresses.
 func (m *Move) Prepare(ctx context.Context) error {
-	here, _, err := m.look(ctx)
+	here, _, err := m.queryBoth(ctx)
 	if err != nil {
 		return err
 	}
@@ -108,54 +108,54 @@ func (m *Move) prepare(ctx context.Context, here *adminv1.SendNamespaceResponse)
 	if err := m.warn(ctx, here); err != nil {
 		return "", err
 	}
-	if err := m.bringTenant(ctx, from); err != nil {
+	if err := m.copyTenant(ctx, from); err != nil {
 		return "", err
 	}
 	expected, err := m.receive(ctx, adminv1.ReceiveStep_RECEIVE_STEP_EXPECT, &adminv1.ReceiveNamespaceRequest{ClusterId: from})
 	return expected.GetTicket(), err
 }
 
-// bringTenant makes the tenant in the new cluster, without namespaces. One that is there stays as it is.
-func (m *Move) bringTenant(ctx context.Context, from string) error {
-	_, err := goOn(ctx, &m.to, m.To.GetTenant, &adminv1.GetTenantRequest{Tenant: m.Tenant})
+// copyTenant creates the tenant in the new cluster, without namespaces. An existing tenant is not changed.
+func (m *Move) copyTenant(ctx context.Context, from string) error {
+	_, err := retry(ctx, &m.to, m.To.GetTenant, &adminv1.GetTenantRequest{Tenant: m.Tenant})
 	missing := connect.CodeOf(err) == connect.CodeNotFound
 	if err != nil && !missing {
 		return err
 	}
-	exported, err := goOn(ctx, &m.from, m.From.ExportTenant, &adminv1.ExportTenantRequest{Tenant: m.Tenant})
+	exported, err := retry(ctx, &m.from, m.From.ExportTenant, &adminv1.ExportTenantRequest{Tenant: m.Tenant})
 	if err != nil {
 		return err
 	}
 	begin := &adminv1.BeginTenantRestoreRequest{Tenant: m.Tenant, State: exported.GetState()}
 	if !missing {
-		found, err := goOn(ctx, &m.to, m.To.BeginTenantRestore, &adminv1.BeginTenantRestoreRequest{Tenant: m.Tenant, State: begin.GetState(), DryRun: true})
-		if halfMade := err == nil && found.GetReplaces() && len(found.GetOtherBackup()) > 0; !halfMade { // an earlier run may have stopped there
+		found, err := retry(ctx, &m.to, m.To.BeginTenantRestore, &adminv1.BeginTenantRestoreRequest{Tenant: m.Tenant, State: begin.GetState(), DryRun: true})
+		if halfMade := err == nil && found.GetReplaces() && len(found.GetOtherBackup()) > 0; !halfMade { // by an interrupted run
 			if err := m.checkKeys(ctx, from); err != nil {
 				return err
 			}
 			return m.checkAccess(ctx)
 		}
 	}
-	if _, err := goOn(ctx, &m.to, m.To.BeginTenantRestore, begin); err != nil {
+	if _, err := retry(ctx, &m.to, m.To.BeginTenantRestore, begin); err != nil {
 		return err
 	}
-	_, err = goOn(ctx, &m.to, m.To.EndTenantRestore, &adminv1.EndTenantRestoreRequest{Tenant: m.Tenant, State: begin.GetState()})
+	_, err = retry(ctx, &m.to, m.To.EndTenantRestore, &adminv1.EndTenantRestoreRequest{Tenant: m.Tenant, State: begin.GetState()})
 	return err
 }
 
-// checkKeys refuses a tenant of the new cluster that would not let the namespace's callers in: it may be somebody else's.
+// checkKeys rejects a destination tenant that lacks the source's API keys. It may belong to another customer.
 func (m *Move) checkKeys(ctx context.Context, from string) error {
 	if m.WithoutKeys {
 		return nil
 	}
-	old, err := goOn(ctx, &m.from, m.From.ListAPIKeys, &adminv1.ListAPIKeysRequest{Tenant: m.Tenant})
+	old, err := retry(ctx, &m.from, m.From.ListAPIKeys, &adminv1.ListAPIKeysRequest{Tenant: m.Tenant})
 	if err != nil {
 		return err
 	}
 	if len(old.GetApiKeys()) == 0 {
 		return m.checkExpected(ctx, from)
 	}
-	there, err := goOn(ctx, &m.to, m.To.ListAPIKeys, &adminv1.ListAPIKeysRequest{Tenant: m.Tenant})
+	there, err := retry(ctx, &m.to, m.To.ListAPIKeys, &adminv1.ListAPIKeysRequest{Tenant: m.Tenant})
 	if err != nil {
 		return err
 	}
@@ -168,18 +168,18 @@ func (m *Move) checkKeys(ctx context.Context, from string) error {
 	return nil
 }
 
-// checkExpected is checkKeys for a tenant that has none: only a name that waits for this namespace shows that the two are the same.
+// checkExpected handles a tenant without API keys. The tenants match only if the destination expects the namespace.
 func (m *Move) checkExpected(ctx context.Context, from string) error {
-	there, err := goOn(ctx, &m.to, m.To.SendNamespace, &adminv1.SendNamespaceRequest{Tenant: m.Tenant, Namespace: m.Namespace, Step: adminv1.SendStep_SEND_STEP_LOOK})
+	there, err := retry(ctx, &m.to, m.To.SendNamespace, &adminv1.SendNamespaceRequest{Tenant: m.Tenant, Namespace: m.Namespace, Step: adminv1.SendStep_SEND_STEP_LOOK})
 	if err != nil && !isGone(err) || there.GetOtherClusterId() == from {
 		return err
 	}
 	return fmt.Errorf("tenant %s already exists in the other cluster, and has no API key here to compare: if it is the same customer, add --without-keys", m.Tenant)
 }
 
-// Run moves the namespace, or finishes a move that has stopped.
+// Run moves the namespace, or resumes an interrupted move.
 func (m *Move) Run(ctx context.Context) (moved Moved, err error) {
-	here, there, err := m.look(ctx)
+	here, there, err := m.queryBoth(ctx)
 	ticket := here.GetTicket()
 	if err != nil || here.GetOtherClusterId() != "" && ticket == "" {
 		return moved, err
@@ -189,8 +189,8 @@ func (m *Move) Run(ctx context.Context) (moved Moved, err error) {
 			return moved, err
 		}
 	}
-	if ticket != there.GetTicket() { // else it has arrived
-		if moved, err = m.carry(ctx, ticket, there.GetClusterId()); err != nil {
+	if ticket != there.GetTicket() { // not handed over yet
+		if moved, err = m.transfer(ctx, ticket, there.GetClusterId()); err != nil {
 			return moved, err
 		}
 	}
@@ -201,8 +201,8 @@ func (m *Move) Run(ctx context.Context) (moved Moved, err error) {
 	return moved, err
 }
 
-// carry copies the namespace and hands it over.
-func (m *Move) carry(ctx context.Context, ticket, to string) (moved Moved, err error) {
+// transfer copies the namespace and hands it over.
+func (m *Move) transfer(ctx context.Context, ticket, to string) (moved Moved, err error) {
 	var begun *adminv1.SendNamespaceResponse
 	err = whileOccupied(ctx, func() (err error) {
 		begun, err = m.send(ctx, adminv1.SendStep_SEND_STEP_BEGIN, &adminv1.SendNamespaceRequest{})
@@ -213,7 +213,7 @@ func (m *Move) carry(ctx context.Context, ticket, to string) (moved Moved, err e
 	}
 	defer func() {
 		if err != nil {
-			err = m.giveUp(ctx, begun.GetMove(), err)
+			err = m.abort(ctx, begun.GetMove(), err)
 		}
 	}()
 	r, err := m.to.beginAs(ctx, m.Tenant, m.Namespace, begun.GetState(), true)
@@ -240,10 +240,10 @@ func (m *Move) carry(ctx context.Context, ticket, to string) (moved Moved, err e
 	return Moved{Revision: opened.GetRevision(), Pause: time.Since(paused)}, err
 }
 
-// copyRows copies until little is missing, has the callers wait, and copies the rest. It returns when they began to wait.
+// copyRows copies until it has nearly caught up, pauses clients, and copies the rest. It returns when the pause began.
 func (m *Move) copyRows(ctx context.Context, move string, r *restore) (paused time.Time, err error) {
 	var from []byte
-	for nearly := nearlyFor; len(r.state) == 0; {
+	for target := catchUpTarget; len(r.state) == 0; {
 		began := time.Now()
 		part, err := m.send(ctx, adminv1.SendStep_SEND_STEP_READ, &adminv1.SendNamespaceRequest{Move: move, From: from})
 		if err != nil {
@@ -256,11 +256,11 @@ func (m *Move) copyRows(ctx context.Context, move string, r *restore) (paused ti
 		m.to.progress(part.GetKeysDone(), part.GetKeys(), "keys")
 		switch {
 		case !paused.IsZero():
-		case len(r.state) > 0: // an earlier run has paused it
+		case len(r.state) > 0: // paused by an earlier run
 			paused = began
 		case part.GetMore():
-		case time.Since(began) > nearly:
-			nearly += nearlyMore
+		case time.Since(began) > target:
+			target += catchUpStep
 		default:
 			paused, r.Limit = time.Now(), nil
 			if _, err := m.send(ctx, adminv1.SendStep_SEND_STEP_PAUSE, &adminv1.SendNamespaceRequest{Move: move}); err != nil {
@@ -271,9 +271,8 @@ func (m *Move) copyRows(ctx context.Context, move string, r *restore) (paused ti
 	return paused, nil
 }
 
-// giveUp has the old cluster serve the namespace again after a failure, which it does unless the move is committed, and adds to the
-// error where the namespace is.
-func (m *Move) giveUp(ctx context.Context, move string, failed error) error {
+// abort resumes service on the old cluster, unless the move is committed. It adds the outcome to the error.
+func (m *Move) abort(ctx context.Context, move string, failed error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 	if _, err := m.send(ctx, adminv1.SendStep_SEND_STEP_UNDO, &adminv1.SendNamespaceRequest{Move: move}); err != nil {
@@ -282,12 +281,12 @@ func (m *Move) giveUp(ctx context.Context, move string, failed error) error {
 	return fmt.Errorf("the move failed, and is safe to retry: %w", failed)
 }
 
-// Undo has the old cluster serve a namespace again whose move has not finished. It refuses if the new one may have served it. With
-// force it does not ask the new one: the caller knows that this will never serve the namespace.
+// Undo cancels an unfinished move and resumes service on the old cluster. It fails if the new cluster may have
+// served the namespace. force skips that check: the caller guarantees that the new cluster will never serve it.
 func (m *Move) Undo(ctx context.Context, force bool) error {
-	here, err := m.lookHere(ctx)
+	here, err := m.querySource(ctx)
 	if err == nil && here.GetTicket() != "" && !force {
-		if here, _, err = m.look(ctx); err == nil && here.GetTicket() != "" {
+		if here, _, err = m.queryBoth(ctx); err == nil && here.GetTicket() != "" {
 			_, err = m.receive(ctx, adminv1.ReceiveStep_RECEIVE_STEP_VOID, &adminv1.ReceiveNamespaceRequest{Ticket: here.GetTicket()})
 		}
 	}

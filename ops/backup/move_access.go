@@ -15,22 +15,22 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A tenant is copied to the new cluster once, and the two copies are separate from then on. A move must not undo what was revoked
-// in the old cluster since.
+// A tenant is copied to the new cluster once, and the copies are independent after that. A move must not
+// restore access that has since been revoked in the old cluster.
 
-// access is what one cluster grants to the callers of a tenant.
+// access holds a tenant's credentials and access settings in one cluster.
 type access struct {
 	*internalv1.TenantBackupState
 	createdMS uint64
 }
 
-func (m *Move) accessIn(ctx context.Context, c *Carrier) (access, error) {
+func (m *Move) accessIn(ctx context.Context, c *Copier) (access, error) {
 	a := access{TenantBackupState: &internalv1.TenantBackupState{}}
-	tenant, err := goOn(ctx, c, c.Cluster.GetTenant, &adminv1.GetTenantRequest{Tenant: m.Tenant})
+	tenant, err := retry(ctx, c, c.Cluster.GetTenant, &adminv1.GetTenantRequest{Tenant: m.Tenant})
 	if err != nil {
 		return a, err
 	}
-	exported, err := goOn(ctx, c, c.Cluster.ExportTenant, &adminv1.ExportTenantRequest{Tenant: m.Tenant})
+	exported, err := retry(ctx, c, c.Cluster.ExportTenant, &adminv1.ExportTenantRequest{Tenant: m.Tenant})
 	if err != nil {
 		return a, err
 	}
@@ -84,7 +84,7 @@ func widerKeys(here, there access) (wider []string) {
 	for _, key := range here.GetApiKeys() {
 		keys[key.GetId()] = key.GetRecord()
 	}
-	// A tenant is related if it is a copy of the other one, or its original. An unrelated tenant has only keys of its own.
+	// Two tenants are related if one is a copy of the other. Unrelated tenants never shared a key.
 	related := here.hasCopiedKey() || there.hasCopiedKey() ||
 		slices.ContainsFunc(there.GetApiKeys(), func(key *internalv1.APIKeyBackup) bool { return keys[key.GetId()] != nil })
 	for _, key := range there.GetApiKeys() {
@@ -118,7 +118,7 @@ func (m *Move) warn(ctx context.Context, here *adminv1.SendNamespaceResponse) er
 	if m.Warn == nil || here.GetNoAwsAccessKeys() {
 		return nil
 	}
-	keys, err := goOn(ctx, &m.from, m.From.ListAPIKeys, &adminv1.ListAPIKeysRequest{Tenant: m.Tenant})
+	keys, err := retry(ctx, &m.from, m.From.ListAPIKeys, &adminv1.ListAPIKeysRequest{Tenant: m.Tenant})
 	if err != nil || !slices.ContainsFunc(keys.GetApiKeys(), m.usesQueues) {
 		return err
 	}

@@ -6,38 +6,38 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// A folder for each of a million namespaces would take hours to write, and millions of files. So the set of a large cluster is packed:
+// One folder per namespace would mean hours of work and millions of files, so the set of a large cluster is packed:
 //
-//	_cluster.20261220T114231Z/tenants-000001.zst      tenants by name, as AdminService.ReadPacked answers them, each after its length
-//	                          namespaces-000001.zst   namespaces likewise: all rows of a small one, or the folder of a large one
+//	_cluster.20261220T114231Z/tenants-000001.zst      length-prefixed records from AdminService.ReadPacked, by name
+//	                          namespaces-000001.zst   likewise: a small namespace's rows, or a large one's folder
 //	                          part-000001.zst         the operators
-//	                          manifest.json           the first and last name of each pack, and the folders of the large ones
+//	                          manifest.json           each pack's name range, and the folders of large namespaces
 //
-// A set that builds on another one has only what was created, changed or deleted since. For each name the newest record counts.
+// An incremental set contains only the records that were created, changed or deleted. The newest record of a name wins.
 
 const (
-	// packFrom is from how many namespaces on a cluster is packed. Fewer take seconds anyway, and their folders can be copied one by one.
+	// packFrom is the namespace count at which packing starts. Smaller clusters take seconds, and keep copyable folders.
 	packFrom = 500
-	// packBytes is how many bytes of records a pack has, about. Restoring one tenant reads a pack or two of each set in a chain.
+	// packBytes is the target size of a pack. Restoring one tenant reads one or two packs per set in the chain.
 	packBytes = 2 << 20
 
-	// The packs of tenants and of namespaces begin with these names.
+	// File name prefixes of the two kinds of pack.
 	tenantPacks    = "tenants"
 	namespacePacks = "namespaces"
 )
 
-// Packing is what a packed set has besides its files.
+// Packing is the metadata of a packed set.
 type Packing struct {
-	// Mark is what the next set asks the cluster for changes with; empty if that one has to read everything.
+	// Mark is the point from which the next set requests changes. If it is empty, the next set is a full backup.
 	Mark []byte `json:"mark,omitempty"`
-	// Tenants and Namespaces are how many records its own packs have.
+	// Tenants and Namespaces count the records in this set's own packs.
 	Tenants    int `json:"tenants"`
 	Namespaces int `json:"namespaces"`
-	// Again are the tenants and namespaces that could not be read. The next set reads them, changed or not.
+	// Again lists the tenants and namespaces that could not be read. The next set reads them even if unchanged.
 	Again []string `json:"again,omitempty"`
 }
 
-// A packer is a Cluster that can be read in packs: a client of AdminService is one.
+// A packer is a Cluster that supports packed reads, as an AdminService client does.
 type packer interface {
 	MarkCluster(ctx context.Context, req *adminv1.MarkClusterRequest) (*adminv1.MarkClusterResponse, error)
 	ListChanged(ctx context.Context, req *adminv1.ListChangedRequest) (*adminv1.ListChangedResponse, error)

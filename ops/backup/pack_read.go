@@ -19,8 +19,8 @@ import (
 // afterAll sorts after every name.
 const afterAll = "\xff"
 
-// packsKept is how many packs are kept decoded for a chain of sets: one of each kind of each set, and a few more. With fewer, each
-// tenant of a restore would read all of these again.
+// packsKept returns the cache size for a chain: one pack of each kind per set, plus a few. With a smaller
+// cache, a restore would reread those packs for every tenant.
 func packsKept(sets int) int { return 2 * (sets + membersAtOnce) }
 
 // A packReader finds tenants and namespaces in packed sets. Safe for concurrent use.
@@ -33,12 +33,12 @@ type packReader struct {
 	chains map[string][]*Found
 }
 
-func (c *Carrier) newPackReader() *packReader {
-	packs, _ := simplelru.NewLRU[string, []*adminv1.Packed](packsKept(1), nil) // it refuses only sizes below 1
+func (c *Copier) newPackReader() *packReader {
+	packs, _ := simplelru.NewLRU[string, []*adminv1.Packed](packsKept(1), nil) // fails only for sizes below 1
 	return &packReader{place: c.Place, keys: c.Keys, packs: packs, chains: make(map[string][]*Found)}
 }
 
-// visit visits the records that count in a set, of the names from first to last, in no order.
+// visit calls visit with the effective record of each name from first to last, in no particular order.
 func (r *packReader) visit(ctx context.Context, set *Found, kind, first, last string, visit func(*adminv1.Packed)) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -46,7 +46,7 @@ func (r *packReader) visit(ctx context.Context, set *Found, kind, first, last st
 	if err != nil {
 		return err
 	}
-	// For a namespace that could not be read an older record counts, if it is of the same one: its name may have been another's.
+	// An unreachable namespace falls back to an older record, but only from the same source: names can be reused.
 	wanted := make(map[string]string)
 	for _, link := range slices.Backward(chain) {
 		for _, part := range link.packsOf(kind, first, last) {
@@ -76,7 +76,7 @@ func (r *packReader) visit(ctx context.Context, set *Found, kind, first, last st
 	return nil
 }
 
-// packsOf are the packs of a kind that may have names from first to last. Those of namespaces follow those of tenants.
+// packsOf returns the packs of a kind that overlap the name range. Namespace packs follow tenant packs.
 func (m *Manifest) packsOf(kind, first, last string) []Part {
 	split := sort.Search(len(m.History), func(i int) bool { return strings.HasPrefix(m.History[i].Name, namespacePacks) })
 	parts := m.History[:split]
@@ -87,7 +87,7 @@ func (m *Manifest) packsOf(kind, first, last string) []Part {
 	return parts[:sort.Search(len(parts), func(i int) bool { return parts[i].First > last })]
 }
 
-// chain is Chain, which opens each manifest once. It needs mu.
+// chain is a cached Chain. The caller must hold mu.
 func (r *packReader) chain(ctx context.Context, set *Found) ([]*Found, error) {
 	if chain := r.chains[set.Folder]; chain != nil {
 		return chain, nil
@@ -100,7 +100,7 @@ func (r *packReader) chain(ctx context.Context, set *Found) ([]*Found, error) {
 	return chain, err
 }
 
-// decoded are the records of a pack. It needs mu.
+// decoded returns the records of a pack. The caller must hold mu.
 func (r *packReader) decoded(ctx context.Context, part partOf) (records []*adminv1.Packed, err error) {
 	if records, ok := r.packs.Get(part.path()); ok {
 		return records, nil
@@ -123,7 +123,7 @@ func (r *packReader) decoded(ctx context.Context, part partOf) (records []*admin
 	return records, nil
 }
 
-// record finds a record of a set; nil if it has none.
+// record returns the named record of a set, or nil.
 func (r *packReader) record(ctx context.Context, set *Found, kind, name string) (found *adminv1.Packed, err error) {
 	err = r.visit(ctx, set, kind, name, name, func(record *adminv1.Packed) { found = record })
 	return found, err
@@ -136,15 +136,15 @@ func (r *packReader) tenants(ctx context.Context, set *Found) (names []string, e
 	return names, err
 }
 
-// unpacked is what a backup has that lies in a pack, and has no folder of its own.
+// unpacked holds a backup that is stored in a pack instead of its own folder.
 type unpacked struct {
 	record *adminv1.Packed
-	// in is the packed set, which reader reads.
+	// in is the packed set that contains it.
 	in     *Found
 	reader *packReader
 }
 
-// tenant is the set of a tenant as if it had a folder; nil if a packed set has none. Its members are TENANT/NAMESPACE, or folders.
+// tenant extracts a tenant's set from a packed set, or returns nil. Members are TENANT/NAMESPACE or folder names.
 func (r *packReader) tenant(ctx context.Context, set *Found, tenant string) (*Found, error) {
 	record, err := r.record(ctx, set, tenantPacks, tenant)
 	if err != nil || record == nil {
@@ -162,14 +162,14 @@ func (r *packReader) tenant(ctx context.Context, set *Found, tenant string) (*Fo
 	}
 	slices.Sort(m.Members)
 	for _, name := range set.Missing {
-		if strings.HasPrefix(name, tenant+"/") || strings.Contains(name, " ") { // or what cannot be told by name
+		if strings.HasPrefix(name, tenant+"/") || strings.Contains(name, " ") { // an entry with a space may affect any tenant
 			m.Missing = append(m.Missing, name)
 		}
 	}
 	return &Found{Folder: set.Folder, Manifest: m, unpacked: &unpacked{record, set, r}}, nil
 }
 
-// namespace is the backup of TENANT/NAMESPACE that a packed set has; nil if it has none.
+// namespace extracts the backup of TENANT/NAMESPACE from a packed set, or returns nil.
 func (r *packReader) namespace(ctx context.Context, set *Found, name string) (b *Found, err error) {
 	record, err := r.record(ctx, set, namespacePacks, name)
 	if err != nil || record == nil {
@@ -191,7 +191,7 @@ func (r *packReader) namespace(ctx context.Context, set *Found, name string) (b 
 			Moments: record.GetMoments(),
 		})
 	}
-	if len(set.Missing)+len(set.Packed.Again) == 0 && b.Time.Before(set.Time) { // it has not changed until then
+	if len(set.Missing)+len(set.Packed.Again) == 0 && b.Time.Before(set.Time) { // unchanged as of the set's time
 		b.Time = set.Time
 	}
 	return b, nil
@@ -206,9 +206,9 @@ func (b *Found) member(ctx context.Context, place Place, name string) (*Found, e
 	return b.unpacked.reader.namespace(ctx, b.unpacked.in, name)
 }
 
-// Unpack finds the backups of a namespace, or the sets of a tenant if the namespace is "", in the packed sets of a list. For each cluster it
-// returns the newest one, and unless at is zero the earlier ones back to that moment.
-func (c *Carrier) Unpack(ctx context.Context, list []Found, tenant, namespace string, at time.Time) (found []Found, err error) {
+// Unpack searches the packed sets in list for backups of a namespace, or of a tenant if namespace is "". It
+// returns the newest backup from each cluster and, unless at is zero, the earlier backups back to that time.
+func (c *Copier) Unpack(ctx context.Context, list []Found, tenant, namespace string, at time.Time) (found []Found, err error) {
 	sets := slices.DeleteFunc(slices.Clone(list), func(b Found) bool { return b.Err != nil || b.Packed == nil })
 	slices.SortFunc(sets, func(a, b Found) int { return b.Time.Compare(a.Time) })
 	reader, done := c.newPackReader(), make(map[string]bool)
@@ -232,8 +232,8 @@ func (c *Carrier) Unpack(ctx context.Context, list []Found, tenant, namespace st
 	return found, nil
 }
 
-// NewestSet is the function of that name, which also finds a tenant in packed sets.
-func (c *Carrier) NewestSet(ctx context.Context, tenant string) (*Found, error) {
+// NewestSet is like the function NewestSet, but also searches packed sets for the tenant.
+func (c *Copier) NewestSet(ctx context.Context, tenant string) (*Found, error) {
 	if tenant == "" {
 		return NewestSet(ctx, c.Place, "")
 	}
@@ -249,7 +249,7 @@ func (c *Carrier) NewestSet(ctx context.Context, tenant string) (*Found, error) 
 	if err != nil {
 		return nil, err
 	}
-	damaged := slices.DeleteFunc(slices.Clone(list[len(folders[tenant]):]), func(b Found) bool { return b.Err == nil }) // they may have the tenant
+	damaged := slices.DeleteFunc(slices.Clone(list[len(folders[tenant]):]), func(b Found) bool { return b.Err == nil }) // they may contain the tenant
 	list = slices.Concat(damaged, list[:len(folders[tenant])], packed)
 	slices.SortStableFunc(list, func(a, b Found) int {
 		return strings.Compare(a.Folder[len(nameOf(a.Folder)):], b.Folder[len(nameOf(b.Folder)):])

@@ -19,35 +19,35 @@ import (
 )
 
 const (
-	// readAtOnce is how many records are asked for at most.
+	// readAtOnce is the maximum number of records per request.
 	readAtOnce = 1000
-	// changedMax is how many names of what has changed are kept in memory. With more, everything is read.
+	// changedMax limits the changed names held in memory. Beyond it, a full backup is taken.
 	changedMax = 1_000_000
-	// againMax is how many names a manifest has of what could not be read. With more, the next set reads everything.
+	// againMax limits the unreadable names in a manifest. Beyond it, the next set is a full backup.
 	againMax = 1000
 )
 
-// packing is a packed set that is being made.
+// packing is a packed set in progress.
 type packing struct {
 	*saving
 	from packer
 	w    *Writer
 	mark []byte
-	// since is when the set began that it builds on; zero if there is none.
+	// since is the start time of the base set, or zero for a full backup.
 	since time.Time
 
-	// mu guards what large namespaces add, which are backed up several at a time.
+	// mu protects the fields below, because large namespaces are backed up concurrently.
 	mu      sync.Mutex
 	made    Packing
 	members members
-	// unnamed is how many could not be read beyond againMax.
+	// unnamed counts the failures beyond againMax.
 	unnamed int
 }
 
-// savePacked backs up all tenants as a packed set, with the state of the operators. It returns nil if the cluster is too small for
-// that, or of an earlier version.
+// savePacked backs up all tenants and the operators as a packed set. It returns nil if the cluster is too small
+// or too old for packing.
 func (s *saving) savePacked(ctx context.Context, operators []byte) (*Found, error) {
-	from, ok := s.carrier.Cluster.(packer)
+	from, ok := s.copier.Cluster.(packer)
 	if !ok {
 		return nil, nil
 	}
@@ -59,7 +59,7 @@ func (s *saving) savePacked(ctx context.Context, operators []byte) (*Found, erro
 	if base != nil {
 		req = &adminv1.MarkClusterRequest{Since: base.Packed.Mark}
 	}
-	marked, err := goOn(ctx, s.carrier, from.MarkCluster, req)
+	marked, err := retry(ctx, s.copier, from.MarkCluster, req)
 	if connect.CodeOf(err) == connect.CodeUnimplemented || err == nil && len(marked.GetMark()) == 0 {
 		return nil, nil
 	}
@@ -70,7 +70,7 @@ func (s *saving) savePacked(ctx context.Context, operators []byte) (*Found, erro
 	for _, shard := range marked.GetUnreachedShards() {
 		p.members.missing = append(p.members.missing, fmt.Sprintf("recent changes on shard %d", shard))
 	}
-	if p.w, err = Create(ctx, s.carrier.Place, s.carrier.Keys, "", "", began); err != nil {
+	if p.w, err = Create(ctx, s.copier.Place, s.copier.Keys, "", "", began); err != nil {
 		return nil, err
 	}
 	end := End{Time: began.UTC(), Source: s.cluster}
@@ -94,34 +94,34 @@ func (s *saving) savePacked(ctx context.Context, operators []byte) (*Found, erro
 	return set, nil
 }
 
-// packedBase is the set to build on; nil if the next one has everything. It does once those that build on the last such set are as
-// large as that one: so a restore reads at most twice what it needs, and what was deleted leaves the backups.
+// packedBase returns the base for the next set, or nil for a full backup. That is due once the increments are
+// as large as the last full backup, so a restore reads at most twice what it needs, and deleted data ages out.
 func (s *saving) packedBase(ctx context.Context) (*Found, error) {
-	base, err := s.carrier.newest(ctx, s.earlier[clusterName], s.cluster)
-	if err != nil || base == nil || base.Packed == nil || len(base.Packed.Mark) == 0 || !s.carrier.Keys.sameAs(base.Manifest) {
+	base, err := s.copier.newest(ctx, s.earlier[clusterName], s.cluster)
+	if err != nil || base == nil || base.Packed == nil || len(base.Packed.Mark) == 0 || !s.copier.Keys.sameAs(base.Manifest) {
 		return nil, err
 	}
-	if base, err = s.carrier.usable(ctx, base, "taking a full backup"); err != nil || base == nil {
+	if base, err = s.copier.usable(ctx, base, "taking a full backup"); err != nil || base == nil {
 		return nil, err
 	}
-	chain, err := Chain(ctx, s.carrier.Place, base)
+	chain, err := Chain(ctx, s.copier.Place, base)
 	if err != nil || len(chain) == chainMax || rowsBytes(partsOf(chain)) > 2*rowsBytes(partsOf(chain[:1]))+packBytes {
 		return nil, err
 	}
 	return base, nil
 }
 
-// changes are the names of what has changed, in order.
+// changes holds the sorted names of changed tenants and namespaces.
 type changes struct{ tenants, namespaces []string }
 
-// listChanged lists what has changed since a set; nil if that is too much.
+// listChanged returns the changes since base, or nil if there are too many.
 func (p *packing) listChanged(ctx context.Context, base *Found) (*changes, error) {
 	names := make(map[string]bool)
 	for _, name := range base.Packed.Again {
 		names[name] = true
 	}
 	for token, more := []byte(nil), true; more; more = len(token) > 0 {
-		page, err := goOn(ctx, p.carrier, p.from.ListChanged, &adminv1.ListChangedRequest{Since: base.Packed.Mark, Mark: p.mark, PageToken: token})
+		page, err := retry(ctx, p.copier, p.from.ListChanged, &adminv1.ListChangedRequest{Since: base.Packed.Mark, Mark: p.mark, PageToken: token})
 		if err != nil || len(names) > changedMax {
 			return nil, err
 		}
@@ -141,7 +141,7 @@ func (p *packing) listChanged(ctx context.Context, base *Found) (*changes, error
 	return changed, nil
 }
 
-// write writes what has changed, or everything if that is nil. Tenants come first, so none lacks a namespace that it had.
+// write writes the changes, or everything if changed is nil. Tenants go first, so that none misses a namespace.
 func (p *packing) write(ctx context.Context, changed *changes, operators []byte, end End) (_ *Manifest, err error) {
 	changed = cmp.Or(changed, &changes{})
 	if p.made.Tenants, err = p.writePacks(ctx, tenantPacks, changed.tenants); err != nil {
@@ -158,7 +158,7 @@ func (p *packing) write(ctx context.Context, changed *changes, operators []byte,
 	return finishSet(ctx, p.w, operators, p.members, end)
 }
 
-// writePacks writes the records of some names, or of all if they are nil, and returns how many there were.
+// writePacks writes the named records, or all records if names is nil, and returns their count.
 func (p *packing) writePacks(ctx context.Context, kind string, names []string) (count int, err error) {
 	pack := &series{name: kind, parts: &p.w.manifest.History}
 	for atOnce, after := readAtOnce, ""; names == nil || count < len(names); {
@@ -166,7 +166,7 @@ func (p *packing) writePacks(ctx context.Context, kind string, names []string) (
 		if names != nil {
 			req.Names = names[count:min(count+atOnce, len(names))]
 		}
-		page, err := goOn(ctx, p.carrier, p.from.ReadPacked, req)
+		page, err := retry(ctx, p.copier, p.from.ReadPacked, req)
 		if err != nil {
 			return 0, err
 		}
@@ -177,16 +177,16 @@ func (p *packing) writePacks(ctx context.Context, kind string, names []string) (
 		if err := p.add(ctx, pack, records); err != nil {
 			return 0, err
 		}
-		// What the cluster reads beyond a full answer is in vain.
+		// Adapt the limit, because the cluster discards records that do not fit in a response.
 		count, atOnce, after = count+len(records), min(2*len(records), readAtOnce), records[len(records)-1].GetName()
 		if kind == tenantPacks {
-			p.carrier.progress(uint64(count), uint64(max(len(names), count, int(p.all))), "tenants")
+			p.copier.progress(uint64(count), uint64(max(len(names), count, int(p.all))), "tenants")
 		}
 	}
 	return count, p.w.flush(ctx, pack)
 }
 
-// add adds records to packs, once the large namespaces among them have their folders.
+// add backs up the large namespaces to their own folders, and then appends the records to the pack.
 func (p *packing) add(ctx context.Context, pack *series, records []*adminv1.Packed) error {
 	large := slices.DeleteFunc(slices.Clone(records), func(r *adminv1.Packed) bool { return !r.GetAlone() })
 	if err := each(ctx, large, func(ctx context.Context, _ int, r *adminv1.Packed) error { return p.saveAlone(ctx, r) }); err != nil {
@@ -213,10 +213,10 @@ func (p *packing) add(ctx context.Context, pack *series, records []*adminv1.Pack
 	if pack.name == namespacePacks {
 		p.progress(uint64(len(records)-len(large)), keys, "keys")
 	}
-	return p.carrier.pace(ctx, bytes)
+	return p.copier.pace(ctx, bytes)
 }
 
-// saveAlone backs up a namespace in a folder of its own, and has its record say where, or why not.
+// saveAlone backs up a namespace to its own folder, and stores the folder or the failure in its record.
 func (p *packing) saveAlone(ctx context.Context, r *adminv1.Packed) error {
 	tenant, namespace, _ := strings.Cut(r.GetName(), "/")
 	made, err := p.namespace(ctx, tenant, namespace)
@@ -224,13 +224,13 @@ func (p *packing) saveAlone(ctx context.Context, r *adminv1.Packed) error {
 	case isGone(err):
 		r.Gone = true
 		return nil
-	case err != nil && !isOwn(ctx, err):
+	case err != nil && !isMemberFailure(ctx, err):
 		return err
 	case err != nil:
-		// A folder from before the last set may be older than what the packs have. So a set that has everything anew takes
-		// one, but counts as incomplete, and the sets before it are kept.
+		// A folder that predates the last set may be older than the packed data. A full set still uses it, but counts
+		// as incomplete, so that earlier sets are kept.
 		fits := func(last *Found) bool { return last.Source == r.GetSource() && !last.Time.Before(p.since) }
-		if made, err = p.lastInstead(ctx, &MemberError{Member: r.GetName(), Err: errors.Unwrap(err)}, fits); err != nil {
+		if made, err = p.fallBack(ctx, &MemberError{Member: r.GetName(), Err: errors.Unwrap(err)}, fits); err != nil {
 			return err
 		}
 		if r.Unreached = made == nil; made == nil {
@@ -244,7 +244,7 @@ func (p *packing) saveAlone(ctx context.Context, r *adminv1.Packed) error {
 	return nil
 }
 
-// failed notes that something could not be read, and whether the set has nothing in its place.
+// failed records a name that could not be read. missing means that the set has no substitute for it.
 func (p *packing) failed(name string, missing bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -25,18 +25,18 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// packedCluster answers with the records that a test gives it, a few at a time.
+// packedCluster returns the test's records in small pages.
 type packedCluster struct {
 	fakeCluster
 	records map[string]*adminv1.Packed
 	changed []string
 }
 
-func newPackedCarrier(t *testing.T) (*packedCluster, *backup.Carrier) {
+func newPackedCarrier(t *testing.T) (*packedCluster, *backup.Copier) {
 	t.Helper()
 	p := &packedCluster{fakeCluster: fakeCluster{id: "one"}, records: make(map[string]*adminv1.Packed)}
 	p.set(&adminv1.Packed{Name: "acme"})
-	return p, &backup.Carrier{Cluster: p, Place: backup.Dir(t.TempDir())}
+	return p, &backup.Copier{Cluster: p, Place: backup.Dir(t.TempDir())}
 }
 
 func (p *packedCluster) set(r *adminv1.Packed) {
@@ -66,7 +66,7 @@ func (p *packedCluster) ReadPacked(_ context.Context, req *adminv1.ReadPackedReq
 	return response, nil
 }
 
-func (p *packedCluster) save(t *testing.T, c *backup.Carrier) *backup.Found {
+func (p *packedCluster) save(t *testing.T, c *backup.Copier) *backup.Found {
 	t.Helper()
 	set, _, err := c.SaveCluster(t.Context(), true)
 	require.NoError(t, err)
@@ -74,8 +74,8 @@ func (p *packedCluster) save(t *testing.T, c *backup.Carrier) *backup.Found {
 	return set
 }
 
-// revisionIn is the revision that a set has of a namespace of acme; 0 if it has none.
-func revisionIn(t *testing.T, c *backup.Carrier, set *backup.Found, namespace string) uint64 {
+// revisionIn returns the revision of one of acme's namespaces in a set, or 0.
+func revisionIn(t *testing.T, c *backup.Copier, set *backup.Found, namespace string) uint64 {
 	t.Helper()
 	found, err := c.Unpack(t.Context(), []backup.Found{*set}, "acme", namespace, time.Time{})
 	require.NoError(t, err)
@@ -85,7 +85,7 @@ func revisionIn(t *testing.T, c *backup.Carrier, set *backup.Found, namespace st
 	return found[0].Revision
 }
 
-// TestUnreachedNamespaceIsReadAgain by the next set. Until then its older record counts, but never that of another one of its name.
+// Until the next set rereads it, an older record is used, but never from another namespace with the same name.
 func TestUnreachedNamespaceIsReadAgain(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
@@ -112,7 +112,7 @@ func TestUnreachedNamespaceIsReadAgain(t *testing.T) {
 	require.Empty(t, p.save(t, c).Base, "too many to name are read again with all others")
 }
 
-// TestPackedSetsBeginAnew once the changes are as large as the whole. They are made without the private key.
+// A full backup is taken once the increments are as large as the base. No private key is needed.
 func TestPackedSetsBeginAnew(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
@@ -155,7 +155,7 @@ func TestDamagedPackedSetIsNotSkipped(t *testing.T) {
 	require.ErrorContains(t, err, "is damaged")
 }
 
-// TestPackedSetsBeginAnewWithAnotherKey, so that nothing stays in clear text, or needs a private key that was thrown away.
+// A key change forces a full backup, so that no data stays unencrypted or needs a discarded key.
 func TestPackedSetsBeginAnewWithAnotherKey(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
@@ -180,8 +180,7 @@ func TestPackedSetsBeginAnewWithAnotherKey(t *testing.T) {
 	}
 }
 
-// TestFullSetThatTakesAnOldFolderIsIncomplete, as packs before it may have the namespace as it was later. It takes none of
-// another namespace that had the name.
+// Earlier packs may be newer than the folder. A folder from another namespace with the same name is never used.
 func TestFullSetThatTakesAnOldFolderIsIncomplete(t *testing.T) {
 	t.Parallel()
 	for source, revision := range map[string]uint64{"one/1": 1, "one/2": 0} {
@@ -196,7 +195,7 @@ func TestFullSetThatTakesAnOldFolderIsIncomplete(t *testing.T) {
 	}
 }
 
-// TestNewestRecordNeedsNoOlderPack, which may be damaged.
+// Older packs may be damaged.
 func TestNewestRecordNeedsNoOlderPack(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
@@ -208,7 +207,7 @@ func TestNewestRecordNeedsNoOlderPack(t *testing.T) {
 	require.EqualValues(t, 6, revisionIn(t, c, set, "live"))
 }
 
-// FuzzPacks reads a set whose packs have any records: it is refused, or what is found has whole rows.
+// Arbitrary records are either rejected or yield whole rows.
 func FuzzPacks(f *testing.F) {
 	for _, r := range []*adminv1.Packed{{Name: "acme"}, {Name: "acme/live", Rows: []byte("\x03row")}, {Name: "acme/live", Folder: "../x"}, {Name: "acme/live", Rows: []byte("\x09")}} {
 		record, err := proto.Marshal(r)
@@ -216,7 +215,7 @@ func FuzzPacks(f *testing.F) {
 		f.Add(record, record)
 	}
 	f.Fuzz(func(t *testing.T, tenant, namespace []byte) {
-		c := &backup.Carrier{Place: backup.Dir(t.TempDir())}
+		c := &backup.Copier{Place: backup.Dir(t.TempDir())}
 		set, err := backup.WritePacks(t.Context(), c.Place, tenant, namespace)
 		require.NoError(t, err)
 		_, _ = c.Unpack(t.Context(), []backup.Found{*set}, "acme", "", time.Time{}) // it must not panic
@@ -231,7 +230,7 @@ func FuzzPacks(f *testing.F) {
 	})
 }
 
-// TestPruneKeepsTheLastSetThatLacksNothing while a shard is down, though newer ones do not build on it.
+// While a shard is down, the last complete set is kept even if no newer set depends on it.
 func TestPruneKeepsTheLastSetThatLacksNothing(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
@@ -246,11 +245,11 @@ func TestPruneKeepsTheLastSetThatLacksNothing(t *testing.T) {
 	require.Equal(t, []string{"the last that lacks nothing"}, plan[0].Keep)
 }
 
-// TestNamespaceThatCannotBeBackedUpAlone keeps its newest copy, or is left out at once if it has moved to another cluster.
+// A failed large namespace keeps its newest copy. If it moved to another cluster, it is omitted without a retry.
 func TestNamespaceThatCannotBeBackedUpAlone(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
-	_, err := c.Save(t.Context(), "acme", "live", nil) // of revision 1
+	_, err := c.Save(t.Context(), "acme", "live", nil) // at revision 1
 	require.NoError(t, err)
 	p.set(&adminv1.Packed{Name: "acme/live", Source: "one/1", Revision: 5})
 	p.save(t, c)
@@ -281,7 +280,7 @@ func (p *countedPlace) Read(ctx context.Context, name string) ([]byte, error) {
 	return p.Place.Read(ctx, name)
 }
 
-// TestRestoreReadsEachPackOnce, also of a long chain in which every set has something of every tenant.
+// This must hold even for a long chain in which every set changes every tenant.
 func TestRestoreReadsEachPackOnce(t *testing.T) {
 	t.Parallel()
 	const sets = 60

@@ -15,26 +15,26 @@ import (
 	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
-// A Place keeps files by names such as "folder/file". All that backups need of it is what object storage has too.
+// A Place is a backup location. It stores files named "folder/file", and needs only object storage semantics.
 type Place interface {
-	// Claim takes a folder for a new backup, and returns false if it is another one's.
+	// Claim reserves a folder for a new backup. It returns false if the folder is taken.
 	Claim(ctx context.Context, folder string) (bool, error)
-	// Write writes a file, all of it or nothing.
+	// Write writes a file atomically.
 	Write(ctx context.Context, name string, data []byte) error
-	// Read reads a file. Its error is fs.ErrNotExist if there is none.
+	// Read reads a file, or returns fs.ErrNotExist.
 	Read(ctx context.Context, name string) ([]byte, error)
-	// Folders lists the folders that have files.
+	// Folders lists the folders that contain files.
 	Folders(ctx context.Context) ([]string, error)
-	// Written is when a file of a folder was last written.
+	// Written returns the time of the last write to a folder.
 	Written(ctx context.Context, folder string) (time.Time, error)
-	// LockedUntil is until when a folder cannot be removed; the zero time if it has no lock.
+	// LockedUntil returns when a folder's lock expires, or the zero time if it has no lock.
 	LockedUntil(ctx context.Context, folder string) (time.Time, error)
-	// Remove removes a folder with its files, the manifest first: what is left if it fails is none (F1). One that is not
-	// there is no error.
+	// Remove deletes a folder if it exists. It deletes the manifest first, so that a partly deleted folder is not
+	// mistaken for a backup (F1).
 	Remove(ctx context.Context, folder string) error
 }
 
-// OpenPlace opens the place at an address. A bucket has to be there, and a directory is made with the first file.
+// OpenPlace opens a backup location. A bucket must exist, but a directory is created on the first write.
 func OpenPlace(ctx context.Context, a Address) (Place, error) {
 	if a.bucket.Host == "" {
 		return Dir(a.dir), nil
@@ -43,10 +43,10 @@ func OpenPlace(ctx context.Context, a Address) (Place, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", a, err)
 	}
-	return &bucket{address: a, objects: objects, patience: patience{tries: 6, pause: time.Second, quiet: time.Minute}}, nil
+	return &bucket{address: a, objects: objects, retryPolicy: retryPolicy{tries: 6, pause: time.Second, quiet: time.Minute}}, nil
 }
 
-// Dir is a directory of this machine. It is made with the first file.
+// Dir is a Place in a local directory, which is created on the first write.
 type Dir string
 
 // Claim implements Place.
@@ -60,7 +60,7 @@ func (d Dir) Claim(_ context.Context, folder string) (bool, error) {
 		return false, nil
 	}
 	if err != nil {
-		return false, fmt.Errorf("create the backup directory: %w", advised(err))
+		return false, fmt.Errorf("create the backup directory: %w", withAdvice(err))
 	}
 	return true, nil
 }
@@ -70,17 +70,17 @@ func (d Dir) Write(_ context.Context, name string, data []byte) (err error) {
 	path := filepath.Join(string(d), filepath.FromSlash(name))
 	if info, err := os.Stat(filepath.Dir(path)); err != nil || !info.IsDir() { // Claim has synced an existing folder
 		if err := fsync.MkdirAll(filepath.Dir(path)); err != nil {
-			return fmt.Errorf("create the backup directory: %w", advised(err))
+			return fmt.Errorf("create the backup directory: %w", withAdvice(err))
 		}
 	}
 	if err := fsync.WriteFile(path, data); err != nil { // F2
-		return fmt.Errorf("write a backup file: %w", advised(err))
+		return fmt.Errorf("write a backup file: %w", withAdvice(err))
 	}
 	return nil
 }
 
-// advised adds to an error of the file system what people can do about it.
-func advised(err error) error {
+// withAdvice adds a suggested fix to a file system error.
+func withAdvice(err error) error {
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return fmt.Errorf("%w: free up space, or use another location", err)
@@ -94,18 +94,18 @@ func advised(err error) error {
 // Read implements Place.
 func (d Dir) Read(_ context.Context, name string) ([]byte, error) {
 	data, err := os.ReadFile(filepath.Join(string(d), filepath.FromSlash(name)))
-	return data, advised(err)
+	return data, withAdvice(err)
 }
 
 // Written implements Place.
 func (d Dir) Written(_ context.Context, folder string) (last time.Time, err error) {
 	path := filepath.Join(string(d), folder)
 	entries, err := os.ReadDir(path)
-	if info, err := os.Stat(path); err == nil && len(entries) == 0 { // it has been claimed
+	if info, err := os.Stat(path); err == nil && len(entries) == 0 { // claimed, but still empty
 		last = info.ModTime()
 	}
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil && info.ModTime().After(last) { // else it is gone, or has another name now
+		if info, err := e.Info(); err == nil && info.ModTime().After(last) { // skip deleted and renamed files
 			last = info.ModTime()
 		}
 	}
@@ -120,9 +120,9 @@ func (d Dir) Remove(_ context.Context, folder string) error {
 		err = fsync.Dir(path) // or a crash could leave the manifest without its parts
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("delete a backup: %w", advised(err))
+		return fmt.Errorf("delete a backup: %w", withAdvice(err))
 	}
-	return advised(os.RemoveAll(path))
+	return withAdvice(os.RemoveAll(path))
 }
 
 // Folders implements Place.
@@ -136,5 +136,5 @@ func (d Dir) Folders(context.Context) (list []string, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("directory %s does not exist: %w", string(d), err)
 	}
-	return list, advised(err)
+	return list, withAdvice(err)
 }

@@ -16,7 +16,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// TestFullDisk: the device that is always full stands for it. Nothing is left of the file.
+// A write to a full disk leaves no partial file.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -30,7 +30,7 @@ func TestFullDisk(t *testing.T) {
 	require.Empty(t, entries)
 }
 
-// TestDirWithoutPermission has this thread be nobody for files, since all doors are open to root.
+// The thread accesses files as the user nobody, because root bypasses permissions.
 func TestDirWithoutPermission(t *testing.T) {
 	dir := Dir(filepath.Join(t.TempDir(), "backups"))
 	require.NoError(t, dir.Write(t.Context(), "f/part", []byte("rows")))
@@ -50,12 +50,12 @@ func TestDirWithoutPermission(t *testing.T) {
 	}
 }
 
-// TestFailedBackupLeavesOthers: a backup that cannot even begin does not remove what was there before.
+// A backup that fails to start does not remove existing backups.
 func TestFailedBackupLeavesOthers(t *testing.T) {
 	t.Parallel()
 	dir := Dir(t.TempDir())
 	folder := made(t, dir, "acme/live", noon, "")
-	c := &Carrier{Cluster: ready{}, Place: unclaimable{dir}}
+	c := &Copier{Cluster: ready{}, Place: unclaimable{dir}}
 	_, err := c.Save(t.Context(), "acme", "live", nil)
 	require.ErrorIs(t, err, syscall.EIO)
 	_, err = Open(t.Context(), dir, folder)
@@ -66,7 +66,7 @@ type unclaimable struct{ Dir }
 
 func (unclaimable) Claim(context.Context, string) (bool, error) { return false, syscall.EIO }
 
-// ready is a cluster that lets backups begin and end.
+// ready is a cluster that only begins and ends backups.
 type ready struct{ Cluster }
 
 func (ready) BeginBackup(context.Context, *adminv1.BeginBackupRequest) (*adminv1.BeginBackupResponse, error) {

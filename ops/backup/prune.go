@@ -9,28 +9,28 @@ import (
 	"time"
 )
 
-// Rules say which backups are kept, for each cluster, and each tenant and namespace of it, by itself. A backup is kept if one of them keeps it.
+// Rules is a retention policy, applied separately to each cluster, tenant and namespace. Any rule can keep a backup.
 type Rules struct {
-	// Last is how many of the newest ones are kept.
+	// Last is the number of most recent backups to keep.
 	Last uint
-	// Within keeps backups that are at most this much older than the newest one. So nothing is removed once no more are made.
+	// Within is a maximum age relative to the newest backup, so nothing expires if backups stop.
 	Within time.Duration
-	// The others are of how many hours, days and so on the last backup is kept. Those without any do not count.
+	// These keep the last backup of that many hours, days and so on. Periods without a backup do not count.
 	Hourly, Daily, Weekly, Monthly, Yearly uint
-	// Cluster is the id of the cluster whose backups the rules are for, which keep all others; empty for those of all clusters.
+	// Cluster restricts pruning to the backups of the cluster with this ID. Empty means all clusters.
 	Cluster string
 }
 
-// ErrNoRules says that there is no rule that keeps anything.
+// ErrNoRules means that the rules would keep nothing.
 var ErrNoRules = errors.New("no retention rule is set")
 
-// cutShortAfter is how long after its last file a folder without a manifest is taken for one that nobody writes to.
-const cutShortAfter = 24 * time.Hour
+// abandonedAfter is how long after its last write a folder without a manifest counts as abandoned.
+const abandonedAfter = 24 * time.Hour
 
-// Fate is what becomes of a backup.
+// Fate is the pruning decision for a backup.
 type Fate struct {
 	Found
-	// Keep says why it is kept; it is removed if there is nothing.
+	// Keep lists the reasons to keep the backup. If it is empty, the backup is removed.
 	Keep []string
 }
 
@@ -58,9 +58,8 @@ func (r Rules) periods() []period {
 	}
 }
 
-// PlanPrune says what becomes of the backups of a place by the rules. Folders that are none of ours are not in the plan, and those
-// that somebody has given another name are kept. It fails if there is a backup of which it cannot tell what it needs. It returns
-// ErrNoRules if all would be removed.
+// PlanPrune decides which backups to keep. It ignores unrelated folders and keeps renamed backups. It fails if
+// it cannot determine a backup's dependencies, and returns ErrNoRules if the rules would keep nothing.
 func PlanPrune(ctx context.Context, place Place, rules Rules, now time.Time) ([]Fate, error) {
 	if rules == (Rules{Cluster: rules.Cluster}) || rules.Within < 0 {
 		return nil, ErrNoRules
@@ -82,7 +81,7 @@ func PlanPrune(ctx context.Context, place Place, rules Rules, now time.Time) ([]
 			if err != nil {
 				return nil, err
 			}
-			if now.Sub(written) < cutShortAfter {
+			if now.Sub(written) < abandonedAfter {
 				fate.Keep = []string{"being written"}
 			}
 		case damaged:
@@ -101,7 +100,7 @@ func PlanPrune(ctx context.Context, place Place, rules Rules, now time.Time) ([]
 	return plan, keepLocked(ctx, place, plan, now)
 }
 
-// apply has the rules keep backups.
+// apply marks the backups that the rules keep.
 func (r Rules) apply(plan []Fate) {
 	groups := make(map[string][]*Fate)
 	for i := range plan {
@@ -126,7 +125,7 @@ func (r Rules) apply(plan []Fate) {
 				}
 			}
 		}
-		// A packed set that has everything anew lacks the namespaces of a shard that is down, just when their backups are needed.
+		// A full packed set omits the namespaces of a shard that is down, which is when their backups matter most.
 		whole := slices.IndexFunc(group, func(b *Fate) bool { return len(b.Missing) == 0 })
 		if group[0].Packed != nil && whole > 0 && len(group[whole].Keep) == 0 {
 			group[whole].Keep = []string{"the last that lacks nothing"}
@@ -135,11 +134,11 @@ func (r Rules) apply(plan []Fate) {
 }
 
 func newestFirst(a, b *Fate) int {
-	return cmp.Or(b.Time.Compare(a.Time), cmp.Compare(b.Folder, a.Folder)) // some are made within a moment
+	return cmp.Or(b.Time.Compare(a.Time), cmp.Compare(b.Folder, a.Folder)) // times can be equal
 }
 
-// keepNeeded keeps what kept backups are restored with: what they go on with, and the members of sets. One that is being written may go
-// on with the newest that there was when it began.
+// keepNeeded keeps the bases and members of kept backups. A backup in progress has no manifest yet, so the
+// newest backup before it is kept as its possible base.
 func keepNeeded(plan []Fate) {
 	at := make(map[string]*Fate, len(plan))
 	for i := range plan {
@@ -170,8 +169,8 @@ func keepNeeded(plan []Fate) {
 		}
 		needed(b)
 		if errors.Is(b.Err, ErrUnfinished) {
-			seen := make(map[string]bool)                       // it may be any cluster's
-			for _, earlier := range slices.Backward(plan[:i]) { // they are in order
+			seen := make(map[string]bool)                       // its cluster is unknown
+			for _, earlier := range slices.Backward(plan[:i]) { // plan is sorted
 				if earlier.Err == nil && nameOf(earlier.Folder) == nameOf(b.Folder) && !seen[earlier.Cluster()] {
 					keep(earlier.Folder, "may be needed by "+b.Folder)
 					seen[earlier.Cluster()] = true
@@ -181,10 +180,10 @@ func keepNeeded(plan []Fate) {
 	}
 }
 
-// Prune removes what a plan does not keep. What needs others goes before them, so that all that is left can be restored if it fails.
+// Prune removes the backups that a plan does not keep. Dependents go first, so a failure leaves the rest restorable.
 func Prune(ctx context.Context, place Place, plan []Fate, progress func(done, all uint64, what string)) error {
 	gone := slices.DeleteFunc(slices.Clone(plan), func(b Fate) bool { return len(b.Keep) > 0 })
-	rank := func(b Fate) int { // sets of clusters, sets of tenants, namespaces, and files that are not backups
+	rank := func(b Fate) int { // cluster sets, tenant sets, namespaces, then unfinished folders
 		switch {
 		case b.Manifest == nil:
 			return 3

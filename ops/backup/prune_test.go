@@ -15,10 +15,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// noon is when the newest backups of these tests are made, on a Sunday.
+// noon is the time of the newest test backup, on a Sunday.
 var noon = time.Date(2026, 12, 20, 12, 0, 0, 0, time.UTC)
 
-// made writes a backup that goes on with others, and returns its folder.
+// made writes a backup with dependencies, and returns its folder.
 func made(t *testing.T, place Place, name string, at time.Time, base string, members ...string) string {
 	t.Helper()
 	tenant, namespace, _ := strings.Cut(name, "/")
@@ -31,7 +31,7 @@ func made(t *testing.T, place Place, name string, at time.Time, base string, mem
 	return w.Folder()
 }
 
-// kept are the backups that rules keep, and why.
+// kept returns the backups that the rules keep, with the reasons.
 func kept(t *testing.T, place Place, rules Rules) map[string]string {
 	t.Helper()
 	plan, err := PlanPrune(t.Context(), place, rules, noon.Add(time.Hour))
@@ -48,7 +48,7 @@ func kept(t *testing.T, place Place, rules Rules) map[string]string {
 func TestRulesKeepBackups(t *testing.T) {
 	t.Parallel()
 	place := Dir(t.TempDir())
-	for i := range 50 { // two a day, at noon and before
+	for i := range 50 { // two per day, at noon and earlier
 		made(t, place, "acme/live", noon.Add(-time.Duration(i)*12*time.Hour), "")
 	}
 	made(t, place, "acme/old", noon.AddDate(-1, 0, 0), "")
@@ -80,7 +80,7 @@ func TestRulesKeepBackups(t *testing.T) {
 	}
 }
 
-// TestPruneKeepsWhatIsNeeded by what it keeps, and touches nothing else.
+// Pruning keeps dependencies and ignores unrelated folders.
 func TestPruneKeepsWhatIsNeeded(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -127,7 +127,7 @@ func TestPruneKeepsWhatIsNeeded(t *testing.T) {
 	require.ErrorContains(t, err, "use a newer flotilla")
 }
 
-// failing is a place that removes only so many folders.
+// failing is a Place that fails after a number of removals.
 type failing struct {
 	Dir
 	left int
@@ -135,7 +135,7 @@ type failing struct {
 
 var errFailing = errors.New("the disk is gone")
 
-// TestPruneThatFails leaves nothing that misses what it needs.
+// An interrupted prune leaves no backup without its dependencies.
 func TestPruneThatFails(t *testing.T) {
 	t.Parallel()
 	for left := range 7 {

@@ -11,15 +11,15 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// A Rate is how many bytes a second go between a cluster and a place, as they are before they are compressed; 0 is as many as can.
+// A Rate is a transfer limit in uncompressed bytes per second. 0 means unlimited.
 type Rate float64
 
-// rateMin is the least: a cluster gives a backup up that takes a minute for the next part.
+// rateMin is the lowest rate. The cluster abandons a backup if a part takes a minute.
 const rateMin Rate = 100e3
 
 var rateForm = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?) *(?:([kmgt])(i)?)?b?(?:/s|ps)?$`)
 
-// Set reads a rate such as 20MB/s, 20M or 20MiB. It is that of pflag.Value.
+// Set implements pflag.Value. It parses a rate such as 20MB/s, 20M or 20MiB.
 func (r *Rate) Set(text string) error {
 	found := rateForm.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))
 	if found == nil {
@@ -43,7 +43,7 @@ func (r *Rate) Set(text string) error {
 	return nil
 }
 
-// String is a rate as Set reads it.
+// String returns the rate in a form that Set accepts.
 func (r Rate) String() string {
 	if r == 0 {
 		return ""
@@ -54,16 +54,16 @@ func (r Rate) String() string {
 // Type implements pflag.Value.
 func (Rate) Type() string { return "rate" }
 
-// Limiter keeps to a rate; it is nil for 0.
+// Limiter returns a limiter for the rate, or nil if the rate is 0.
 func (r Rate) Limiter() *rate.Limiter {
 	if r == 0 {
 		return nil
 	}
-	return rate.NewLimiter(rate.Limit(r), int(rateMin)) // so little at once that nobody notices
+	return rate.NewLimiter(rate.Limit(r), int(rateMin)) // a small burst, to keep the load even
 }
 
-// pace waits until the rate allows to transfer more bytes.
-func (c *Carrier) pace(ctx context.Context, bytes int) error {
+// pace waits until the rate limit allows that many bytes.
+func (c *Copier) pace(ctx context.Context, bytes int) error {
 	for c.Limit != nil && bytes > 0 {
 		n := min(bytes, c.Limit.Burst())
 		if err := c.Limit.WaitN(ctx, n); err != nil {

@@ -28,7 +28,7 @@ func TestRates(t *testing.T) {
 	}
 }
 
-// FuzzRate: what is taken for a rate can be shown and typed again.
+// Every accepted rate survives a round trip through String.
 func FuzzRate(f *testing.F) {
 	for _, text := range []string{"20MB/s", "1.5 GiB", "9999999999999999999999t", "1e9"} {
 		f.Add(text)
@@ -44,7 +44,7 @@ func FuzzRate(f *testing.F) {
 	})
 }
 
-// slowly is a cluster whose backup has some parts.
+// slowly is a cluster whose backup has several parts.
 type slowly struct {
 	Cluster
 	parts int
@@ -63,17 +63,17 @@ func (*slowly) WriteRestore(context.Context, *adminv1.WriteRestoreRequest) (*adm
 	return &adminv1.WriteRestoreResponse{}, nil
 }
 
-// TestRateHolds on the way to files and back.
+// The rate limit applies to both backups and restores.
 func TestRateHolds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := &Carrier{Cluster: &slowly{parts: 20}, Limit: Rate(1 << 20).Limiter()}
+		c := &Copier{Cluster: &slowly{parts: 20}, Limit: Rate(1 << 20).Limiter()}
 		began := time.Now()
 		require.NoError(t, c.read(t.Context(), "id", nil, func(*adminv1.ReadBackupResponse) error { return nil }, new(End)))
 		require.InDelta(t, 20, time.Since(began).Seconds(), 1)
 		began = time.Now()
 		for range 10 {
-			require.NoError(t, (&restore{Carrier: c}).write(t.Context(), make([]byte, 1<<20)))
+			require.NoError(t, (&restore{Copier: c}).write(t.Context(), make([]byte, 1<<20)))
 		}
 		require.InDelta(t, 10, time.Since(began).Seconds(), 1)
 	})

@@ -12,12 +12,12 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Rows yields all rows of a backup as rowsOf does.
+// Rows yields the rows of a backup in chunks of about the given size.
 func (b *Found) Rows(ctx context.Context, place Place, keys Keys, bytes int) iter.Seq2[[]byte, error] {
 	return rowsOf(ctx, place, keys, partsOf([]*Found{b}), bytes)
 }
 
-// partOf is a part of a backup.
+// partOf is a Part and the backup that it belongs to.
 type partOf struct {
 	Part
 	of *Found
@@ -25,7 +25,7 @@ type partOf struct {
 
 func (p partOf) path() string { return p.of.Folder + "/" + p.Name }
 
-// partsOf are the parts of the last backup of a chain, and the history of all, in the order in which they are restored.
+// partsOf returns a chain's files in restore order: all history, then the other parts of the last backup.
 func partsOf(chain []*Found) (parts []partOf) {
 	for _, link := range chain {
 		for _, p := range link.History {
@@ -39,7 +39,7 @@ func partsOf(chain []*Found) (parts []partOf) {
 	return parts
 }
 
-// rowsBytes is how many bytes the rows of parts have.
+// rowsBytes returns the total uncompressed size of parts.
 func rowsBytes(parts []partOf) (sum int) {
 	for _, p := range parts {
 		sum += p.RowsBytes
@@ -47,8 +47,8 @@ func rowsBytes(parts []partOf) (sum int) {
 	return sum
 }
 
-// rowsOf yields the rows of parts in pieces of about the given size, in bytes. Each piece has whole rows. It ends with a
-// *DamagedError at a part that is not as it was written, before any row of it, or with ErrNoKey.
+// rowsOf yields chunks of whole rows, of about the given size. It stops with ErrNoKey, or with a *DamagedError
+// before yielding any row of a damaged part.
 func rowsOf(ctx context.Context, place Place, keys Keys, parts []partOf, bytes int) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		decoder, err := newDecoder()
@@ -82,7 +82,7 @@ func newDecoder() (*zstd.Decoder, error) {
 	return decoder, nil
 }
 
-// rows are the rows of a part.
+// rows reads and decodes a part.
 func (p partOf) rows(ctx context.Context, place Place, keys Keys, decoder *zstd.Decoder) ([]byte, error) {
 	if p.of.unpacked != nil {
 		return p.of.unpacked.record.GetRows(), nil
@@ -94,7 +94,7 @@ func (p partOf) rows(ctx context.Context, place Place, keys Keys, decoder *zstd.
 	return p.decode(file, keys, decoder)
 }
 
-// read reads the file of a part that is as it was written.
+// read reads a part's file and verifies its checksum.
 func (p partOf) read(ctx context.Context, place Place) ([]byte, error) {
 	name := p.path()
 	data, err := place.Read(ctx, name)
@@ -111,7 +111,7 @@ func (p partOf) read(ctx context.Context, place Place) ([]byte, error) {
 	return data, nil
 }
 
-// decode is the rows that a file has.
+// decode decrypts and decompresses a part's file.
 func (p partOf) decode(file []byte, keys Keys, decoder *zstd.Decoder) ([]byte, error) {
 	name := p.path()
 	data, err := keys.Unseal(file)
@@ -128,7 +128,7 @@ func (p partOf) decode(file []byte, keys Keys, decoder *zstd.Decoder) ([]byte, e
 	return rows, nil
 }
 
-// verify says what is wrong with a part. Without a private key the checksum of one that is encrypted has to do.
+// verify checks a part. Without a private key, only the checksum of an encrypted part is checked.
 func (p partOf) verify(ctx context.Context, place Place, keys Keys) error {
 	file, err := p.read(ctx, place)
 	if err != nil || len(p.of.EncryptedTo) > 0 && len(keys.With) == 0 {
@@ -143,7 +143,7 @@ func (p partOf) verify(ctx context.Context, place Place, keys Keys) error {
 	return err
 }
 
-// cut is how many bytes the first rows have that are as many bytes together, or a few more; 0 if they are none.
+// cut returns the first row boundary at or after bytes, at most len(rows). It returns 0 for malformed rows.
 func cut(rows []byte, bytes int) (n int) {
 	for n < len(rows) && n < bytes {
 		size, prefix := binary.Uvarint(rows[n:])

@@ -13,37 +13,37 @@ import (
 )
 
 const (
-	// restorePartBytes is how much goes to the cluster at a time: others' writes wait for it some milliseconds.
+	// restorePartBytes is the size of a restore request. Each delays other writes by a few milliseconds.
 	restorePartBytes = 256 << 10
-	// restoreTouched is how often a restore has to hear of its caller while another one is worked on.
-	restoreTouched = 15 * time.Second
+	// keepAliveInterval is how often an idle backup or restore is kept alive.
+	keepAliveInterval = 15 * time.Second
 )
 
-// restore is a namespace that is being made.
+// restore is a namespace restore in progress.
 type restore struct {
-	*Carrier
+	*Copier
 	id      string
 	parts   uint64
 	touched time.Time
 	state   []byte
 	base    []byte
-	// replaces says that it takes the place of a namespace that is used.
+	// replaces means that it will replace a live namespace.
 	replaces bool
 }
 
-func (c *Carrier) begin(ctx context.Context, tenant, namespace string, state []byte) (*restore, error) {
+func (c *Copier) begin(ctx context.Context, tenant, namespace string, state []byte) (*restore, error) {
 	return c.beginAs(ctx, tenant, namespace, state, false)
 }
 
-func (c *Carrier) beginAs(ctx context.Context, tenant, namespace string, state []byte, replaces bool) (*restore, error) {
-	begun, err := goOn(ctx, c, c.Cluster.BeginRestore, &adminv1.BeginRestoreRequest{Tenant: tenant, Namespace: namespace, State: state, Replaces: replaces})
+func (c *Copier) beginAs(ctx context.Context, tenant, namespace string, state []byte, replaces bool) (*restore, error) {
+	begun, err := retry(ctx, c, c.Cluster.BeginRestore, &adminv1.BeginRestoreRequest{Tenant: tenant, Namespace: namespace, State: state, Replaces: replaces})
 	if err != nil {
 		return nil, err
 	}
-	return &restore{Carrier: c, id: begun.GetRestore(), touched: time.Now(), replaces: replaces}, nil
+	return &restore{Copier: c, id: begun.GetRestore(), touched: time.Now(), replaces: replaces}, nil
 }
 
-// writeAll brings rows in parts that hold nobody up for long.
+// writeAll sends rows in chunks of restorePartBytes.
 func (r *restore) writeAll(ctx context.Context, rows []byte) error {
 	for len(rows) > 0 {
 		n := cut(rows, restorePartBytes)
@@ -55,17 +55,17 @@ func (r *restore) writeAll(ctx context.Context, rows []byte) error {
 	return nil
 }
 
-// write brings the next rows.
+// write sends the next part.
 func (r *restore) write(ctx context.Context, rows []byte) error {
 	if err := r.pace(ctx, len(rows)); err != nil {
 		return err
 	}
-	_, err := goOn(ctx, r.Carrier, r.Cluster.WriteRestore, &adminv1.WriteRestoreRequest{Restore: r.id, Part: r.parts, Rows: rows})
+	_, err := retry(ctx, r.Copier, r.Cluster.WriteRestore, &adminv1.WriteRestoreRequest{Restore: r.id, Part: r.parts, Rows: rows})
 	r.parts, r.touched = r.parts+1, time.Now()
 	return err
 }
 
-// fill brings all that a backup has, and sees that another restore is not given up meanwhile; nil is none.
+// fill sends all rows of a backup. Meanwhile it keeps other alive, unless that is nil.
 func (r *restore) fill(ctx context.Context, b *Found, other *restore) error {
 	chain, err := Chain(ctx, r.Place, b)
 	if err != nil {
@@ -74,14 +74,14 @@ func (r *restore) fill(ctx context.Context, b *Found, other *restore) error {
 	r.state, r.base = b.State, chain[0].State
 	parts := partsOf(chain)
 	done, all := 0, rowsBytes(parts)
-	for rows, err := range rowsOf(ctx, attended{r.Place, []*restore{r, other}}, r.Keys, parts, restorePartBytes) {
+	for rows, err := range rowsOf(ctx, keepAlivePlace{r.Place, []*restore{r, other}}, r.Keys, parts, restorePartBytes) {
 		if err != nil {
 			return err
 		}
 		if err := r.write(ctx, rows); err != nil {
 			return err
 		}
-		if other != nil && time.Since(other.touched) > restoreTouched {
+		if other != nil && time.Since(other.touched) > keepAliveInterval {
 			if err := other.write(ctx, nil); err != nil {
 				return err
 			}
@@ -93,17 +93,17 @@ func (r *restore) fill(ctx context.Context, b *Found, other *restore) error {
 }
 
 func (r *restore) complete(ctx context.Context) error {
-	_, err := goOn(ctx, r.Carrier, r.Cluster.CompleteRestore, &adminv1.CompleteRestoreRequest{
+	_, err := retry(ctx, r.Copier, r.Cluster.CompleteRestore, &adminv1.CompleteRestoreRequest{
 		Restore: r.id, State: r.state, Base: r.base, Parts: r.parts,
 	})
 	return err
 }
 
-// align brings the keys to what they were at a revision of a source.
+// align sets the keys to their state at a revision of source.
 func (r *restore) align(ctx context.Context, source *restore, revision, keys uint64) error {
 	done := uint64(0)
 	for from := []byte(nil); ; {
-		aligned, err := goOn(ctx, r.Carrier, r.Cluster.AlignRestore, &adminv1.AlignRestoreRequest{
+		aligned, err := retry(ctx, r.Copier, r.Cluster.AlignRestore, &adminv1.AlignRestoreRequest{
 			Restore: r.id, Source: source.id, Revision: revision, From: from, Rewrite: r.replaces,
 		})
 		if err != nil {
@@ -118,14 +118,14 @@ func (r *restore) align(ctx context.Context, source *restore, revision, keys uin
 }
 
 func (r *restore) end(ctx context.Context, tenant, namespace string) (revision uint64, err error) {
-	ended, err := goOn(ctx, r.Carrier, r.Cluster.EndRestore, &adminv1.EndRestoreRequest{
+	ended, err := retry(ctx, r.Copier, r.Cluster.EndRestore, &adminv1.EndRestoreRequest{
 		Restore: r.id, Tenant: tenant, Namespace: namespace, State: r.state, Base: r.base, Parts: r.parts,
 	})
 	return ended.GetRevision(), err
 }
 
-// Restore makes a namespace from a backup, and returns the revision at which it goes on.
-func (c *Carrier) Restore(ctx context.Context, b *Found, tenant, namespace string) (revision uint64, err error) {
+// Restore creates a namespace from a backup, and returns its revision.
+func (c *Copier) Restore(ctx context.Context, b *Found, tenant, namespace string) (revision uint64, err error) {
 	r, err := c.begin(ctx, tenant, namespace, b.State)
 	if err != nil {
 		return 0, err
@@ -136,21 +136,21 @@ func (c *Carrier) Restore(ctx context.Context, b *Found, tenant, namespace strin
 	return r.end(ctx, tenant, namespace)
 }
 
-// Point is a moment of a namespace that lies between two backups: its keys are restored from the later one, as they were at a
-// revision, and the rest from the earlier one.
+// Point is a point in time between two backups. Keys are restored from the history in After, and everything
+// else from Before.
 type Point struct {
 	Before, After *Found
-	// Untold is the later one if After is nil only because its moments do not go back that far: keys may have been written in between.
+	// Untold is the later backup if After is nil only because its Moments start too late. Keys may have changed.
 	Untold *Found
-	// Revision is what the namespace had, and Time since when.
+	// Revision is the revision at that point, and Time is when it was recorded.
 	Revision uint64
 	Time     time.Time
 }
 
-// ErrNoBackup says that no backup has a moment.
+// ErrNoBackup means that no backup covers the requested time.
 var ErrNoBackup = errors.New("no backup covers this time")
 
-// PointAt finds a moment among the backups of a namespace. If it is that of a backup, After is nil.
+// PointAt locates a time among the backups of a namespace. After is nil if a backup matches it exactly.
 func PointAt(list []Found, at time.Time) (Point, error) {
 	var p Point
 	var oldest *Found
@@ -197,13 +197,13 @@ func PointAt(list []Found, at time.Time) (Point, error) {
 		if p.After.Revision != p.Revision && !slices.ContainsFunc(p.After.Moments, func(m Moment) bool { return m.TimeMS <= at.UnixMilli() }) {
 			p.Untold = p.After
 		}
-		p.After = nil // nothing is known to have been written to keys
+		p.After = nil // no known key changes
 	}
 	return p, nil
 }
 
-// Skipped checks the folders that may hold a backup of a namespace which is closer to a moment than the chosen point. The zero time means
-// the newest backup. It returns an error for a damaged backup, and otherwise a note on the last folder that was skipped.
+// Skipped looks for folders that may hold a backup closer to at than p. A zero at means the newest backup. It
+// returns an error for a damaged backup, and otherwise a note on the last skipped folder.
 func Skipped(list []Found, tenant, namespace string, p Point, at time.Time) (notes []string, err error) {
 	if p.Before != nil && p.Before.Time.Equal(at) {
 		return nil, nil
@@ -241,8 +241,8 @@ func Skipped(list []Found, tenant, namespace string, p Point, at time.Time) (not
 	return notes, nil
 }
 
-// RestorePoint makes a namespace that has the keys of a moment, and returns the revision at which it goes on.
-func (c *Carrier) RestorePoint(ctx context.Context, p Point, tenant, namespace string) (revision uint64, err error) {
+// RestorePoint creates a namespace with its keys as of p, and returns its revision.
+func (c *Copier) RestorePoint(ctx context.Context, p Point, tenant, namespace string) (revision uint64, err error) {
 	if p.After == nil {
 		return c.Restore(ctx, p.Before, tenant, namespace)
 	}
@@ -253,8 +253,8 @@ func (c *Carrier) RestorePoint(ctx context.Context, p Point, tenant, namespace s
 	return r.end(ctx, tenant, namespace)
 }
 
-// stagePoint makes a restore that is complete, and has the keys of a moment.
-func (c *Carrier) stagePoint(ctx context.Context, p Point, tenant, namespace string, replaces bool) (*restore, error) {
+// stagePoint prepares a complete restore with the keys as of p, without naming it.
+func (c *Copier) stagePoint(ctx context.Context, p Point, tenant, namespace string, replaces bool) (*restore, error) {
 	r, err := c.beginAs(ctx, tenant, namespace, p.Before.State, replaces)
 	if err != nil {
 		return nil, err
@@ -287,8 +287,8 @@ func (c *Carrier) stagePoint(ctx context.Context, p Point, tenant, namespace str
 	return r, err
 }
 
-// Verify reads all files of a backup, and of those that it goes on with, and says which one is not as it was written.
-func (c *Carrier) Verify(ctx context.Context, b *Found) error {
+// Verify reads every file of a backup and its bases, and returns an error for the first damaged file.
+func (c *Copier) Verify(ctx context.Context, b *Found) error {
 	chain, err := Chain(ctx, c.Place, b)
 	if err != nil {
 		return err
@@ -313,7 +313,7 @@ func (c *Carrier) Verify(ctx context.Context, b *Found) error {
 	return nil
 }
 
-// Chain is a backup and those that it goes on with, the first one first.
+// Chain returns a backup and its bases, oldest first.
 func Chain(ctx context.Context, place Place, b *Found) ([]*Found, error) {
 	chain := []*Found{b}
 	for b.Base != "" {

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/backup"
 )
 
-// link writes a backup that goes on with another one.
+// link writes an incremental backup.
 func link(t *testing.T, place backup.Place, at int64, end backup.End) *backup.Found {
 	t.Helper()
 	w, err := backup.Create(t.Context(), place, backup.Keys{}, "acme", "live", time.Unix(at, 0))
@@ -20,7 +20,7 @@ func link(t *testing.T, place backup.Place, at int64, end backup.End) *backup.Fo
 	return &backup.Found{Folder: w.Folder(), Manifest: m}
 }
 
-// TestChainsAreWhole: a backup that goes on with one that is missing, or was made anew, is refused by its name.
+// A missing or replaced base is reported by name.
 func TestChainsAreWhole(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
@@ -51,7 +51,7 @@ func TestChainsAreWhole(t *testing.T) {
 	require.Nil(t, backup.Latest(t.Context(), dir, list, "acme", "live"), "its first one is missing")
 }
 
-// TestPointsBetweenBackups are chosen by what was written when.
+// The recorded Moments determine the revision.
 func TestPointsBetweenBackups(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())

@@ -15,44 +15,44 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// Rewind is a moment to bring a namespace back to, in place.
+// Rewind is a request to revert a namespace in place.
 type Rewind struct {
 	Tenant, Namespace string
-	// Revision is one of its own history. If it is 0, At says when; if that is zero too, it is the newest backup.
+	// Revision is the target in the namespace's history. If it is 0, At is used, or else the newest backup.
 	Revision uint64
 	At       time.Time
 	// Ago is set if At was given relative to now. A repeated command then has the same Ago, and a later At.
 	Ago time.Duration
-	// Backups are those of the namespace, for a moment that its own history does not have. Unreadable folders are included.
+	// Backups are used if the history does not reach the target. The list includes unreadable folders.
 	Backups []Found
-	// Named says that the operator has named one backup. Only then may it be of another cluster, or of an earlier tenant of the name.
+	// Named means that the operator chose the backup. Only then may it be from another cluster or an earlier tenant.
 	Named bool
-	// OrEarlier takes the last backup before At if no history has that moment.
+	// OrEarlier falls back to the last backup before At if no history covers that time.
 	OrEarlier bool
-	// Again rewinds even if the last rewind was to the same moment.
+	// Again rewinds even if the last rewind had the same target.
 	Again bool
-	// Confirm is called before a copy is made, and again if that source fails and another one is tried. An error cancels the rewind.
-	// It may be nil.
+	// Confirm, if not nil, is called before copying, and again before each fallback to another source. An error
+	// cancels the rewind.
 	Confirm func(Rewound) error
 }
 
-// Rewound is what a namespace was brought back to, or is about to be.
+// Rewound describes a planned or completed rewind.
 type Rewound struct {
-	// Was is the revision whose keys it has. Before the rewind it is 0 if it is not known yet.
+	// Was is the revision that the keys are restored from. In a plan, it is 0 if not yet known.
 	Was uint64
-	// GoesOn is its current revision; 0 if it is not known.
+	// GoesOn is the namespace's current revision, or 0 if unknown.
 	GoesOn uint64
-	// Point is the moment among the backups; nil if the keys are from its own history.
+	// Point locates the target among the backups. It is nil if the namespace's own history is used.
 	Point *Point
-	// Earlier says that no history has the requested moment, so Point is the last backup before it.
+	// Earlier means that no history covers the target, so Point is the last backup before it.
 	Earlier bool
 	// Skipped explains why backups that are newer than Point are not used.
 	Skipped string
-	// Repeated is when an earlier run rewound the namespace to this moment. If it is set, nothing was changed.
+	// Repeated is the time of an earlier rewind to the same target. If it is set, nothing was changed.
 	Repeated time.Time
 }
 
-// request identifies the requested moment across runs of a command.
+// request identifies the target across runs of a command. The cluster stores this text.
 func (w *Rewind) request() string {
 	switch {
 	case w.Revision != 0:
@@ -66,7 +66,7 @@ func (w *Rewind) request() string {
 	}
 }
 
-// repeats reports whether the last rewind was for the same moment. A rewind without a moment resets the namespace each time.
+// repeats reports whether the last rewind had the same target. A rewind to the newest backup always runs.
 func (w *Rewind) repeats(last *adminv1.Rewind) bool {
 	if w.Again || w.Revision == 0 && w.At.IsZero() || last.GetRequest() != w.request() {
 		return false
@@ -81,9 +81,9 @@ func (w *Rewind) confirm(plan *Rewound) error {
 	return w.Confirm(*plan)
 }
 
-// Rewind makes a copy of a namespace as it was, in which every key has a new revision, and has that take its place. Until that last
-// step the namespace is served and stays as it is.
-func (c *Carrier) Rewind(ctx context.Context, w Rewind) (done Rewound, err error) {
+// Rewind replaces a namespace with a copy of a past state, in which every key has a new revision. Until then, the
+// namespace is served unchanged. A repeated rewind is detected only if c.Cluster has the SendNamespace method.
+func (c *Copier) Rewind(ctx context.Context, w Rewind) (done Rewound, err error) {
 	last, err := c.lastRewind(ctx, w.Tenant, w.Namespace)
 	if err != nil {
 		return done, err
@@ -102,7 +102,7 @@ func (c *Carrier) Rewind(ctx context.Context, w Rewind) (done Rewound, err error
 		record.KeysTime = timestamppb.New(w.At)
 	}
 	err = whileOccupied(ctx, func() error {
-		replaced, err := goOn(ctx, c, c.Cluster.ReplaceNamespace, &adminv1.ReplaceNamespaceRequest{
+		replaced, err := retry(ctx, c, c.Cluster.ReplaceNamespace, &adminv1.ReplaceNamespaceRequest{
 			Restore: r.id, Tenant: w.Tenant, Namespace: w.Namespace, State: r.state, Rewind: record,
 		})
 		done.GoesOn = replaced.GetRevision()
@@ -112,19 +112,19 @@ func (c *Carrier) Rewind(ctx context.Context, w Rewind) (done Rewound, err error
 }
 
 // lastRewind returns the last rewind of a namespace, or nil if there was none or the client cannot look it up.
-func (c *Carrier) lastRewind(ctx context.Context, tenant, namespace string) (*adminv1.Rewind, error) {
+func (c *Copier) lastRewind(ctx context.Context, tenant, namespace string) (*adminv1.Rewind, error) {
 	sender, ok := c.Cluster.(interface {
 		SendNamespace(ctx context.Context, req *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error)
 	})
 	if !ok {
 		return nil, nil
 	}
-	found, err := goOn(ctx, c, sender.SendNamespace, &adminv1.SendNamespaceRequest{Tenant: tenant, Namespace: namespace, Step: adminv1.SendStep_SEND_STEP_LOOK})
+	found, err := retry(ctx, c, sender.SendNamespace, &adminv1.SendNamespaceRequest{Tenant: tenant, Namespace: namespace, Step: adminv1.SendStep_SEND_STEP_LOOK})
 	return found.GetRewind(), err
 }
 
-// stageRewind makes the copy from the first source that has the moment: the namespace's own history, or its backups.
-func (c *Carrier) stageRewind(ctx context.Context, w Rewind, last *adminv1.Rewind, done *Rewound) (r *restore, err error) {
+// stageRewind prepares the copy from the namespace's own history if possible, and otherwise from its backups.
+func (c *Copier) stageRewind(ctx context.Context, w Rewind, last *adminv1.Rewind, done *Rewound) (r *restore, err error) {
 	if w.Revision != 0 || !w.At.IsZero() {
 		if r, err = c.stageFromHistory(ctx, w, last, done); !errors.As(err, new(noHistoryError)) || w.Revision != 0 || len(w.Backups) == 0 {
 			return r, err
@@ -135,10 +135,10 @@ func (c *Carrier) stageRewind(ctx context.Context, w Rewind, last *adminv1.Rewin
 	if at.IsZero() && len(usable) > 0 {
 		at = slices.MaxFunc(usable, func(a, b Found) int { return a.Time.Compare(b.Time) }).Time
 	}
-	p, among := PointAt(usable, at)
+	p, pointErr := PointAt(usable, at)
 	skipped, damaged := Skipped(w.Backups, w.Tenant, w.Namespace, p, w.At)
 	if damaged != nil || p.Before == nil {
-		return nil, errors.Join(err, cmp.Or(damaged, foreign, among))
+		return nil, errors.Join(err, cmp.Or(damaged, foreign, pointErr))
 	}
 	stage := func(p Point, earlier bool) (*restore, error) {
 		*done = Rewound{Was: p.Revision, Point: &p, Earlier: earlier, Skipped: strings.Join(skipped, "; ")}
@@ -147,10 +147,10 @@ func (c *Carrier) stageRewind(ctx context.Context, w Rewind, last *adminv1.Rewin
 		}
 		return c.stagePoint(ctx, p, w.Tenant, w.Namespace, true)
 	}
-	if among == nil {
-		p.After = cmp.Or(p.After, p.Untold) // whose history shows that nothing was written, or is refused
-		if r, among = stage(p, false); !errors.As(among, new(noHistoryError)) {
-			return r, among
+	if pointErr == nil {
+		p.After = cmp.Or(p.After, p.Untold) // its history confirms that nothing changed, or staging fails
+		if r, pointErr = stage(p, false); !errors.As(pointErr, new(noHistoryError)) {
+			return r, pointErr
 		}
 	}
 	switch made := p.Before.Time.Format(time.RFC3339); {
@@ -163,16 +163,16 @@ func (c *Carrier) stageRewind(ctx context.Context, w Rewind, last *adminv1.Rewin
 	return stage(Point{Before: p.Before, Revision: p.Before.Revision, Time: p.Before.Time}, true)
 }
 
-// isCloser reports whether the last rewind deleted the history of a moment, and restored keys that are no older than a backup.
+// isCloser reports whether the last rewind deleted the history for at, and restored keys no older than b.
 func isCloser(last *adminv1.Rewind, b *Found, at time.Time) bool {
 	return last.GetKeysTime() != nil && at.Before(last.GetTime().AsTime()) && b.Revision <= last.GetKeysRevision() &&
 		!at.Before(last.GetKeysTime().AsTime())
 }
 
 // stageFromHistory makes the copy from the namespace's own history.
-func (c *Carrier) stageFromHistory(ctx context.Context, w Rewind, last *adminv1.Rewind, done *Rewound) (r *restore, err error) {
+func (c *Copier) stageFromHistory(ctx context.Context, w Rewind, last *adminv1.Rewind, done *Rewound) (r *restore, err error) {
 	then := forkPoint{of: w.Tenant + "/" + w.Namespace, revision: w.Revision, at: w.At, rewound: last}
-	// This backup ends before the question, which may stay open for longer than the cluster waits.
+	// End this backup before prompting, because it could expire while the prompt is open.
 	err = whileOccupied(ctx, func() error {
 		id, end, err := c.beginFork(ctx, w.Tenant, w.Namespace)
 		if err != nil {
@@ -196,9 +196,9 @@ func (c *Carrier) stageFromHistory(ctx context.Context, w Rewind, last *adminv1.
 	return r, err
 }
 
-// usableBackups are the readable backups that this cluster has made since the tenant was created, or the named backup. Others may be of
-// somebody else who has the same name.
-func (c *Carrier) usableBackups(ctx context.Context, w Rewind) ([]Found, error) {
+// usableBackups returns the named backup, or else the readable backups that this cluster took after the tenant
+// was created. Other backups may belong to a different customer with the same name.
+func (c *Copier) usableBackups(ctx context.Context, w Rewind) ([]Found, error) {
 	own := slices.DeleteFunc(slices.Clone(w.Backups), func(b Found) bool { return b.Err != nil })
 	if w.Named || len(own) == 0 {
 		return own, nil
@@ -207,7 +207,7 @@ func (c *Carrier) usableBackups(ctx context.Context, w Rewind) ([]Found, error) 
 	if err != nil {
 		return nil, err
 	}
-	owner, err := goOn(ctx, c, c.Cluster.GetTenant, &adminv1.GetTenantRequest{Tenant: w.Tenant})
+	owner, err := retry(ctx, c, c.Cluster.GetTenant, &adminv1.GetTenantRequest{Tenant: w.Tenant})
 	if err != nil {
 		return nil, err
 	}
@@ -220,15 +220,14 @@ func (c *Carrier) usableBackups(ctx context.Context, w Rewind) ([]Found, error) 
 	return own, nil
 }
 
-// occupiedMax is how long a step waits for a namespace that is being backed up or moved: longer than the cluster keeps the backup of a
-// command that has died.
+// occupiedMax is how long to wait for another backup or move of the namespace. It outlasts an abandoned backup.
 const occupiedMax = 75 * time.Second
 
-// whileOccupied takes a step again while the cluster refuses it because something else is done with the namespace.
+// whileOccupied retries step while another operation is using the namespace.
 func whileOccupied(ctx context.Context, step func() error) error {
 	for began := time.Now(); ; {
 		err := step()
-		if !hasFact(err, "occupied") || time.Since(began) > occupiedMax {
+		if !hasMetadata(err, "occupied") || time.Since(began) > occupiedMax {
 			return err
 		}
 		select {
@@ -239,14 +238,14 @@ func whileOccupied(ctx context.Context, step func() error) error {
 	}
 }
 
-// hasFact reports whether the cluster has refused with a fact of this name.
-func hasFact(err error, name string) bool {
+// hasMetadata reports whether an error from the cluster has the given metadata key.
+func hasMetadata(err error, name string) bool {
 	refused, ok := errors.AsType[*connect.Error](err)
 	if !ok {
 		return false
 	}
 	for _, detail := range refused.Details() {
-		value, _ := detail.Value() // what cannot be read says nothing
+		value, _ := detail.Value() // ignore undecodable details
 		if info, ok := value.(interface{ GetMetadata() map[string]string }); ok && info.GetMetadata()[name] != "" {
 			return true
 		}

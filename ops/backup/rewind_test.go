@@ -14,25 +14,25 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// tellingCluster refuses a restore with the state of the backup that it is of.
-type tellingCluster struct{ fakeCluster }
+// echoingCluster rejects a restore with an error that contains the backup's state.
+type echoingCluster struct{ fakeCluster }
 
-func (*tellingCluster) BeginRestore(_ context.Context, req *adminv1.BeginRestoreRequest) (*adminv1.BeginRestoreResponse, error) {
+func (*echoingCluster) BeginRestore(_ context.Context, req *adminv1.BeginRestoreRequest) (*adminv1.BeginRestoreResponse, error) {
 	return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("takes "+string(req.GetState())))
 }
 
-func (*tellingCluster) SendNamespace(context.Context, *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error) {
+func (*echoingCluster) SendNamespace(context.Context, *adminv1.SendNamespaceRequest) (*adminv1.SendNamespaceResponse, error) {
 	return &adminv1.SendNamespaceResponse{}, nil
 }
 
-// TestRewindTakesOnlyOwnBackups, unless one is named: another cluster, or an earlier tenant, may have the same names.
+// Another cluster or an earlier tenant may use the same names, so its backups must be named explicitly.
 func TestRewindTakesOnlyOwnBackups(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	earlier := *link(t, dir, 100, backup.End{Source: "here/7", State: []byte("the earlier tenant's")})
 	own := *link(t, dir, 200, backup.End{Source: "here/8", State: []byte("its own")})
 	foreign := *link(t, dir, 300, backup.End{Source: "there/8", State: []byte("the other cluster's")})
-	c := &backup.Carrier{Cluster: &tellingCluster{fakeCluster{id: "here", created: time.Unix(150, 0)}}, Place: dir}
+	c := &backup.Copier{Cluster: &echoingCluster{fakeCluster{id: "here", created: time.Unix(150, 0)}}, Place: dir}
 	for want, w := range map[string]backup.Rewind{
 		"takes its own":             {Backups: []backup.Found{earlier, own, foreign}},
 		"name its folder":           {Backups: []backup.Found{earlier, foreign}},
@@ -43,8 +43,8 @@ func TestRewindTakesOnlyOwnBackups(t *testing.T) {
 	}
 }
 
-// TestMomentBeforeAllThatABackupTells is not taken for one at which nothing had been written.
-func TestMomentBeforeAllThatABackupTells(t *testing.T) {
+// A time before a backup's first Moment does not imply that nothing was written.
+func TestTimeBeforeFirstMoment(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	list := []backup.Found{
@@ -72,7 +72,7 @@ func (*rewoundCluster) BeginBackup(context.Context, *adminv1.BeginBackupRequest)
 
 func TestRelativeMomentRepeatsOnlyAcrossTheLastRewind(t *testing.T) {
 	t.Parallel()
-	c := &backup.Carrier{Cluster: &rewoundCluster{}}
+	c := &backup.Copier{Cluster: &rewoundCluster{}}
 	done, err := c.Rewind(t.Context(), backup.Rewind{At: time.Unix(999, 0), Ago: 3 * time.Minute})
 	require.NoError(t, err)
 	require.NotZero(t, done.Repeated)

@@ -12,28 +12,27 @@ import (
 )
 
 const (
-	// chainMax is how many backups go on with each other, at most: a restore reads all of them.
+	// chainMax limits the length of an incremental chain, because a restore reads all of it.
 	chainMax = 100
-	// momentsMax bounds the moments of a manifest.
+	// momentsMax limits the Moments in a manifest.
 	momentsMax = 5000
 )
 
-// Save backs a namespace up while it is used. If it goes on with an earlier backup, it leaves out the history that this has, as
-// long as the cluster has all that came since; nil is none. It goes on with none that cannot be restored, and has all then. What there is of
-// one that fails is removed.
-func (c *Carrier) Save(ctx context.Context, tenant, namespace string, earlier *Found) (made *Found, err error) {
+// Save backs up a live namespace. The backup is incremental if earlier is not nil, is intact, and the cluster
+// still has all history since then. Otherwise it is a full backup. A failed backup is removed.
+func (c *Copier) Save(ctx context.Context, tenant, namespace string, earlier *Found) (made *Found, err error) {
 	if earlier != nil && !c.Keys.sameAs(earlier.Manifest) {
 		earlier = nil
 	}
-	if earlier, err = c.usable(ctx, earlier, allOf(tenant, namespace)); err != nil {
+	if earlier, err = c.usable(ctx, earlier, fullBackupOf(tenant, namespace)); err != nil {
 		return nil, err
 	}
-	begun, err := goOn(ctx, c, c.Cluster.BeginBackup, &adminv1.BeginBackupRequest{Tenant: tenant, Namespace: namespace, RequestId: rand.Text()})
+	begun, err := retry(ctx, c, c.Cluster.BeginBackup, &adminv1.BeginBackupRequest{Tenant: tenant, Namespace: namespace, RequestId: rand.Text()})
 	if err != nil {
 		return nil, err
 	}
 	end := func(ctx context.Context) error {
-		_, err := goOn(ctx, c, c.Cluster.EndBackup, &adminv1.EndBackupRequest{Backup: begun.GetBackup()})
+		_, err := retry(ctx, c, c.Cluster.EndBackup, &adminv1.EndBackupRequest{Backup: begun.GetBackup()})
 		return err
 	}
 	w, err := Create(ctx, c.Place, c.Keys, tenant, namespace, time.Now())
@@ -41,12 +40,12 @@ func (c *Carrier) Save(ctx context.Context, tenant, namespace string, earlier *F
 		made, err = c.copy(ctx, begun.GetBackup(), w, earlier)
 	}
 	if err == nil {
-		if err := end(ctx); err != nil && c.Trouble != nil { // the backup is whole, and the cluster ends it in a minute
+		if err := end(ctx); err != nil && c.Trouble != nil { // the backup is complete, and expires on the cluster in a minute
 			c.Trouble(err)
 		}
 		return made, nil
 	}
-	// The namespace is free again, and half a backup is of no use. If this fails too, the cluster ends it in a minute.
+	// Release the namespace and discard the partial backup. If the release fails, the cluster does it in a minute.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 	_ = end(ctx)
@@ -56,7 +55,7 @@ func (c *Carrier) Save(ctx context.Context, tenant, namespace string, earlier *F
 	return nil, err
 }
 
-// Latest is the newest backup of a namespace that another one can go on with; nil if there is none.
+// Latest returns the newest backup of a namespace if it can serve as a base, and otherwise nil.
 func Latest(ctx context.Context, place Place, list []Found, tenant, namespace string) (latest *Found) {
 	for i := range list {
 		if b := &list[i]; b.Err == nil && b.Tenant == tenant && b.Namespace == namespace && (latest == nil || b.Time.After(latest.Time)) {
@@ -74,8 +73,8 @@ func Latest(ctx context.Context, place Place, list []Found, tenant, namespace st
 	return latest
 }
 
-// copy writes down what the cluster has.
-func (c *Carrier) copy(ctx context.Context, id string, w *Writer, earlier *Found) (*Found, error) {
+// copy reads a backup from the cluster and writes it to w.
+func (c *Copier) copy(ctx context.Context, id string, w *Writer, earlier *Found) (*Found, error) {
 	var end End
 	bytes, isLarge := 0, false
 	defer func() {
@@ -85,7 +84,7 @@ func (c *Carrier) copy(ctx context.Context, id string, w *Writer, earlier *Found
 	}()
 	err := c.read(ctx, id, earlier, func(part *adminv1.ReadBackupResponse) error {
 		if bytes += len(part.GetHistory()) + len(part.GetRows()); bytes > largeBytes && !isLarge && c.large != nil {
-			select { // the cluster keeps the backup meanwhile
+			select { // read keeps the backup alive meanwhile
 			case <-ctx.Done():
 				return ctx.Err()
 			case c.large <- struct{}{}:
@@ -104,18 +103,18 @@ func (c *Carrier) copy(ctx context.Context, id string, w *Writer, earlier *Found
 	return &Found{Folder: w.Folder(), Manifest: made}, err
 }
 
-// read reads a backup that has begun, part by part, and what is known at the end.
-func (c *Carrier) read(ctx context.Context, id string, earlier *Found, take func(*adminv1.ReadBackupResponse) error, end *End) error {
+// read passes each part of a started backup to take, and fills in end.
+func (c *Copier) read(ctx context.Context, id string, earlier *Found, take func(*adminv1.ReadBackupResponse) error, end *End) error {
 	req := &adminv1.ReadBackupRequest{Backup: id}
 	if earlier != nil {
 		req.Since = earlier.State
 	}
 	for {
-		part, err := goOn(ctx, c, c.Cluster.ReadBackup, req)
+		part, err := retry(ctx, c, c.Cluster.ReadBackup, req)
 		if err != nil {
 			return err
 		}
-		if err := attend(ctx, c.keepBackup(id, part), func() error { return take(part) }); err != nil {
+		if err := withKeepAlive(ctx, c.keepBackup(id, part), func() error { return take(part) }); err != nil {
 			return err
 		}
 		if err := c.pace(ctx, len(part.GetHistory())+len(part.GetRows())); err != nil {
@@ -129,7 +128,7 @@ func (c *Carrier) read(ctx context.Context, id string, earlier *Found, take func
 	}
 }
 
-// take adds what a part tells besides rows, and says whether that is all.
+// take records a part's metadata, and reports whether it is the last part.
 func (e *End) take(part *adminv1.ReadBackupResponse) (last bool) {
 	for _, m := range part.GetMoments() {
 		e.Moments = append(e.Moments, Moment{TimeMS: m.GetTime().AsTime().UnixMilli(), Revision: m.GetRevision()})
@@ -138,12 +137,12 @@ func (e *End) take(part *adminv1.ReadBackupResponse) (last bool) {
 		return false
 	}
 	e.Time, e.Revision, e.Keys = part.GetTime().AsTime(), part.GetRevision(), part.GetKeys()
-	e.State, e.Source, e.Moments = part.GetState(), part.GetSource(), thinned(e.Moments)
+	e.State, e.Source, e.Moments = part.GetState(), part.GetSource(), downsample(e.Moments)
 	return true
 }
 
-// thinned sorts moments, and leaves out every other one until there are not too many.
-func thinned(list []Moment) []Moment {
+// downsample sorts the list, and drops every second entry until at most momentsMax remain.
+func downsample(list []Moment) []Moment {
 	slices.SortFunc(list, func(a, b Moment) int {
 		return cmp.Or(cmp.Compare(a.TimeMS, b.TimeMS), cmp.Compare(a.Revision, b.Revision))
 	})

@@ -14,18 +14,18 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// Keys encrypt the files of backups, and decrypt them, as age does (age-encryption.org). The zero value does neither.
+// Keys encrypts and decrypts backup files with age (age-encryption.org). The zero value does neither.
 type Keys struct {
-	// To are the public keys of those who may read what is written.
+	// To holds the public keys to encrypt to.
 	To []age.Recipient
-	// With are the private keys to read with.
+	// With holds the private keys to decrypt with.
 	With []age.Identity
 }
 
-// sealedHeader is what each file begins with that age has encrypted.
+// sealedHeader is the prefix of every age-encrypted file.
 const sealedHeader = "age-encryption.org/"
 
-// ErrNoKey says that no private key is there for a file that is encrypted.
+// ErrNoKey means that no private key matches an encrypted file.
 var ErrNoKey = errors.New("the file is encrypted, and no private key in --identity matches")
 
 // Seal encrypts a file, unless there are no public keys.
@@ -45,7 +45,7 @@ func (k Keys) Seal(data []byte) ([]byte, error) {
 	return file.Bytes(), nil
 }
 
-// Unseal decrypts a file, unless it is not encrypted. It returns ErrNoKey if there is no key for it.
+// Unseal decrypts a file if it is encrypted. It returns ErrNoKey if no key matches.
 func (k Keys) Unseal(file []byte) ([]byte, error) {
 	if !bytes.HasPrefix(file, []byte(sealedHeader)) {
 		return file, nil
@@ -63,8 +63,8 @@ func (k Keys) Unseal(file []byte) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// recipients names the public keys, so that people find the private ones. Those that resist quantum computers have two
-// thousand letters, of which the first ones are enough.
+// recipients returns the public keys as text, to help operators find the private keys. Post-quantum keys are
+// truncated, because they have 2,000 characters.
 func (k Keys) recipients() (names []string) {
 	for _, key := range k.To {
 		name := fmt.Sprint(key)
@@ -76,8 +76,8 @@ func (k Keys) recipients() (names []string) {
 	return names
 }
 
-// sameAs reports whether a backup is encrypted to just these public keys. Nothing builds on one that is not: a restore would need the old
-// private key too, or all that has not changed would stay in clear text.
+// sameAs reports whether a backup is encrypted to exactly these keys. Only such a backup can be a base.
+// Otherwise a restore would also need the old private key, or unchanged data would stay unencrypted.
 func (k Keys) sameAs(m *Manifest) bool {
 	return slices.Equal(slices.Sorted(slices.Values(k.recipients())), slices.Sorted(slices.Values(m.EncryptedTo)))
 }
@@ -87,7 +87,7 @@ const (
 	privateKey = "AGE-SECRET-KEY-"
 )
 
-// ReadRecipients reads public keys. Each text is one, or the path of a file with some.
+// ReadRecipients parses public keys. Each text is a key or the path of a key file.
 func ReadRecipients(texts []string) (keys []age.Recipient, err error) {
 	for _, text := range texts {
 		file, name := []byte(text), "the public key"
@@ -103,7 +103,7 @@ func ReadRecipients(texts []string) (keys []age.Recipient, err error) {
 		}
 		keys = append(keys, some...)
 	}
-	if _, err := (Keys{To: keys}).Seal(nil); err != nil { // not all kinds go together
+	if _, err := (Keys{To: keys}).Seal(nil); err != nil { // some key types cannot be combined
 		return nil, err
 	}
 	return keys, nil
@@ -133,7 +133,7 @@ func publicOf(identity age.Identity) string {
 	}
 }
 
-// ReadIdentities reads the private keys of files.
+// ReadIdentities reads private keys from files.
 func ReadIdentities(paths []string) (keys []age.Identity, err error) {
 	for _, path := range paths {
 		if strings.HasPrefix(path, privateKey) {
@@ -164,7 +164,7 @@ func parseIdentities(file []byte) ([]age.Identity, error) {
 	return keys, nil
 }
 
-// keyText is a file with keys as age reads it: people's editors and shells add byte order marks, blanks and UTF-16.
+// keyText normalizes a key file for age. Editors and shells may add a byte order mark or spaces, or use UTF-16.
 func keyText(file []byte) string {
 	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), file)
 	if err != nil {

@@ -21,7 +21,7 @@ func newKey(tb testing.TB) *age.X25519Identity {
 	return key
 }
 
-// TestEncryptedBackup: whoever has no key can list it and find damage, and only who has one can read it.
+// Listing and verifying work without a key, but reading requires one.
 func TestEncryptedBackup(t *testing.T) {
 	t.Parallel()
 	dir, key := t.TempDir(), newKey(t)
@@ -40,9 +40,9 @@ func TestEncryptedBackup(t *testing.T) {
 		require.ErrorContains(t, err, key.Recipient().String(), name)
 	}
 
-	anybody := &backup.Carrier{Place: backup.Dir(dir)}
+	anybody := &backup.Copier{Place: backup.Dir(dir)}
 	require.NoError(t, anybody.Verify(t.Context(), &list[0]))
-	stranger := &backup.Carrier{Place: backup.Dir(dir), Keys: backup.Keys{With: []age.Identity{newKey(t)}}}
+	stranger := &backup.Copier{Place: backup.Dir(dir), Keys: backup.Keys{With: []age.Identity{newKey(t)}}}
 	require.ErrorIs(t, stranger.Verify(t.Context(), &list[0]), backup.ErrNoKey)
 	part := filepath.Join(dir, folder, "part-000002.zst")
 	data, err := os.ReadFile(part)
@@ -51,7 +51,7 @@ func TestEncryptedBackup(t *testing.T) {
 	require.ErrorContains(t, anybody.Verify(t.Context(), &list[0]), "part-000002.zst is damaged")
 }
 
-// TestKeyFiles are read as people save them, and refused with what to do.
+// Common file encodings are accepted, and errors suggest a fix.
 func TestKeyFiles(t *testing.T) {
 	t.Parallel()
 	key := newKey(t)
@@ -122,7 +122,7 @@ func TestKeyFiles(t *testing.T) {
 	}
 }
 
-// FuzzKeyFiles reads files that are anything: what is taken for a key is one, and no private key is told.
+// Only valid keys are accepted, and errors never contain a private key.
 func FuzzKeyFiles(f *testing.F) {
 	key := newKey(f)
 	f.Add([]byte("# comment\r\n" + key.String() + " \r\n"))

@@ -18,22 +18,22 @@ import (
 
 // A set is a backup of a whole tenant, or of a whole cluster:
 //
-//	acme.20261220T114231Z/part-000001.zst       what the catalog knows of the tenant, as AdminService.ExportTenant answers it
-//	                      manifest.json         the folders of the backups of its namespaces
-//	_cluster.20261220T114231Z/part-000001.zst   the operators, as AdminService.ExportOperators answers them
-//	                          manifest.json     the folders of the sets of its tenants
+//	acme.20261220T114231Z/part-000001.zst       the tenant's catalog records, from AdminService.ExportTenant
+//	                      manifest.json         the folders of its namespace backups
+//	_cluster.20261220T114231Z/part-000001.zst   the operators, from AdminService.ExportOperators
+//	                          manifest.json     the folders of its tenant sets
 //
-// Its members are backups like any other, each of a moment of its own. They are there before the set is (F1).
+// Members are ordinary backups, each taken at a different time. They are written before the set (F1).
 
 const (
-	// clusterName begins the folders of sets of a cluster: no tenant has this name.
+	// clusterName is the folder prefix of cluster sets. It is not a valid tenant name.
 	clusterName = "_cluster"
-	// folderTime is how the name of a folder ends.
+	// folderTime is the time layout of a folder's suffix.
 	folderTime = "20060102T150405Z"
-	// membersAtOnce is how many namespaces are worked on at the same time. An empty one waits for the disks of the cluster
-	// most of the time, which sync for several at once.
+	// membersAtOnce is the concurrency limit for namespaces. An empty namespace mostly waits for disk syncs, which
+	// concurrent requests share.
 	membersAtOnce = 8
-	// largeAtOnce is how many of them may have more than largeBytes: each holds parts of partBytes in memory, several times over.
+	// largeAtOnce limits the namespaces above largeBytes, because each buffers several times partBytes.
 	largeAtOnce = 2
 	largeBytes  = 1 << 20
 )
@@ -41,7 +41,7 @@ const (
 // IsSet reports whether this is a backup of a tenant, or of a cluster.
 func (m *Manifest) IsSet() bool { return m.Namespace == "" }
 
-// folderName is how the folder of a backup begins.
+// folderName returns the prefix of a backup's folder.
 func folderName(tenant, namespace string) string {
 	switch {
 	case tenant == "":
@@ -53,7 +53,7 @@ func folderName(tenant, namespace string) string {
 	}
 }
 
-// nameOf is how the folder of a backup begins, or "" for other folders.
+// nameOf returns the prefix of a backup's folder, or "" for an unrelated folder.
 func nameOf(folder string) string {
 	i := max(strings.LastIndexByte(folder, '.'), 0)
 	if _, err := time.Parse("."+folderTime, folder[i:]); err != nil {
@@ -62,8 +62,8 @@ func nameOf(folder string) string {
 	return folder[:i]
 }
 
-// saveSet writes a set whose members are there.
-func (c *Carrier) saveSet(ctx context.Context, cluster, tenant string, now time.Time, state []byte, members members) (*Found, error) {
+// saveSet writes a set whose members have been written.
+func (c *Copier) saveSet(ctx context.Context, cluster, tenant string, now time.Time, state []byte, members members) (*Found, error) {
 	w, err := Create(ctx, c.Place, c.Keys, tenant, "", now)
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func (c *Carrier) saveSet(ctx context.Context, cluster, tenant string, now time.
 	return set, nil
 }
 
-// finishSet writes what a set has besides its members, and its manifest.
+// finishSet writes a set's catalog state and manifest.
 func finishSet(ctx context.Context, w *Writer, state []byte, members members, end End) (*Manifest, error) {
 	w.manifest.Members, w.manifest.Missing = members.folders, members.missing
 	if err := w.Add(ctx, nil, append(binary.AppendUvarint(nil, uint64(len(state))), state...)); err != nil {
@@ -84,8 +84,8 @@ func finishSet(ctx context.Context, w *Writer, state []byte, members members, en
 	return w.Finish(ctx, end)
 }
 
-// stateOf reads what a set has besides its members.
-func (c *Carrier) stateOf(ctx context.Context, set *Found) (state []byte, err error) {
+// stateOf reads a set's catalog state.
+func (c *Copier) stateOf(ctx context.Context, set *Found) (state []byte, err error) {
 	if set.unpacked != nil {
 		return set.unpacked.record.GetState(), nil
 	}
@@ -106,7 +106,7 @@ func (c *Carrier) stateOf(ctx context.Context, set *Found) (state []byte, err er
 	return state, nil
 }
 
-// foldersByName are the folders of backups by how their names begin, the oldest first.
+// foldersByName groups the backup folders by prefix, oldest first.
 func foldersByName(ctx context.Context, place Place) (map[string][]string, error) {
 	folders, err := place.Folders(ctx)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -122,9 +122,9 @@ func foldersByName(ctx context.Context, place Place) (map[string][]string, error
 	return found, err
 }
 
-// newest opens the last one of some folders that a cluster has made, and that is not being written, or was cut short; nil if there is
-// none. Those that cannot be read are passed over, and told: whatever became of them, there is to be a next one.
-func (c *Carrier) newest(ctx context.Context, folders []string, cluster string) (*Found, error) {
+// newest returns the cluster's last complete backup among folders, or nil. Unreadable backups are reported and
+// skipped, so that they cannot block new backups.
+func (c *Copier) newest(ctx context.Context, folders []string, cluster string) (*Found, error) {
 	for _, folder := range slices.Backward(folders) {
 		m, err := Open(ctx, c.Place, folder)
 		_, unusable := errors.AsType[*StoreError](err)
@@ -140,10 +140,10 @@ func (c *Carrier) newest(ctx context.Context, folders []string, cluster string) 
 	return nil, nil
 }
 
-// A ClustersError says that several clusters have backed up to a place. The newest set of all may be that of a new cluster, which has
-// nothing yet.
+// A ClustersError means that a location has backups from several clusters. The newest set is not a safe
+// default, because it may be from a new, empty cluster.
 type ClustersError struct {
-	// Newest are the folders of the newest set of each, the newest first.
+	// Newest lists the folder of each cluster's newest set, newest first.
 	Newest []string
 }
 
@@ -151,8 +151,8 @@ func (e *ClustersError) Error() string {
 	return fmt.Sprintf("it has backups of %d clusters: %s", len(e.Newest), strings.Join(e.Newest, ", "))
 }
 
-// NewestSet finds the newest set of a tenant, or of a cluster if that is "". It returns ErrNoBackup if there is none, and a
-// *ClustersError if there are some of several clusters.
+// NewestSet returns the newest set of a tenant, or of the cluster if tenant is "". It returns ErrNoBackup if
+// there is none, and a *ClustersError if the sets are from several clusters.
 func NewestSet(ctx context.Context, place Place, tenant string) (*Found, error) {
 	folders, err := foldersByName(ctx, place)
 	if err != nil {
@@ -165,7 +165,7 @@ func NewestSet(ctx context.Context, place Place, tenant string) (*Found, error) 
 	return newestSet(list, tenant)
 }
 
-// newestSet chooses among the sets of a tenant, the oldest first.
+// newestSet selects from a list that is sorted oldest first.
 func newestSet(list []Found, tenant string) (*Found, error) {
 	var set *Found
 	var newest, clusters []string
@@ -193,8 +193,7 @@ func newestSet(list []Found, tenant string) (*Found, error) {
 	}
 }
 
-// Within finds the set of a tenant, or the backup of a namespace, among what a set is made of. It returns ErrNoBackup if it is not
-// there.
+// Within finds a tenant set or namespace backup among the members of a set, or returns ErrNoBackup.
 func Within(ctx context.Context, place Place, set *Found, tenant, namespace string) (*Found, error) {
 	for _, name := range []string{tenant, folderName(tenant, namespace)} {
 		if nameOf(set.Folder) == name {
@@ -213,18 +212,18 @@ func Within(ctx context.Context, place Place, set *Found, tenant, namespace stri
 	return set, nil
 }
 
-// WithMembers adds to a list what its sets are made of and it does not have. A member that is not there is listed with an error.
+// WithMembers appends the members of the listed sets, without duplicates. A missing member is listed with an error.
 func WithMembers(ctx context.Context, place Place, list []Found) []Found {
 	listed := make(map[string]bool, len(list))
 	for _, b := range list {
 		listed[b.Folder] = true
 	}
-	for i := 0; i < len(list); i++ { // it grows
+	for i := 0; i < len(list); i++ { // the loop appends to list
 		if list[i].Err != nil {
 			continue
 		}
 		needed := list[i].Members
-		if list[i].Packed != nil && list[i].Base != "" { // whose members are its own too
+		if list[i].Packed != nil && list[i].Base != "" { // a packed set inherits its base's members
 			needed = append(slices.Clip(needed), list[i].Base)
 		}
 		for _, folder := range needed {
@@ -245,47 +244,47 @@ func isMissing(member string, set *Found) error {
 	return &DamagedError{File: member, Why: "is missing, but " + set.Folder + " depends on it"}
 }
 
-// noneError is an ErrNoBackup that says of what a place, or a set, has none.
+// noneError is an ErrNoBackup that names what was not found.
 type noneError struct{ of string }
 
 func (e *noneError) Error() string { return "it has no backup of " + e.of }
 
 func (*noneError) Unwrap() error { return ErrNoBackup }
 
-// MemberError says which tenant or namespace a set fails with.
+// MemberError identifies the tenant or namespace of a set that failed.
 type MemberError struct {
 	// Member is a tenant, or TENANT/NAMESPACE.
 	Member string
-	// Err is why.
+	// Err is the cause.
 	Err error
 }
 
 func (e *MemberError) Error() string {
-	if answered, ok := errors.AsType[*connect.Error](e.Err); ok {
-		return e.Member + ": " + answered.Message()
+	if apiErr, ok := errors.AsType[*connect.Error](e.Err); ok {
+		return e.Member + ": " + apiErr.Message()
 	}
 	return e.Member + ": " + e.Err.Error()
 }
 
 func (e *MemberError) Unwrap() error { return e.Err }
 
-// A crew works on the namespaces of a set, some at the same time.
-type crew struct {
-	carrier *Carrier
-	places  chan struct{}
+// A pool processes the namespaces of a set with limited concurrency.
+type pool struct {
+	copier  *Copier
+	slots   chan struct{}
 	large   chan struct{}
 	trouble sync.Once
 
 	mu sync.Mutex
-	// done is how many namespaces are done, of all, and moved what was moved for them.
+	// done and all count namespaces. moved counts the keys or bytes copied.
 	done, all, moved uint64
 }
 
-func newCrew(c *Carrier, namespaces uint64) *crew {
-	return &crew{carrier: c, places: make(chan struct{}, membersAtOnce), large: make(chan struct{}, largeAtOnce), all: namespaces}
+func newPool(c *Copier, namespaces uint64) *pool {
+	return &pool{copier: c, slots: make(chan struct{}, membersAtOnce), large: make(chan struct{}, largeAtOnce), all: namespaces}
 }
 
-// each does something with all members of a list until one fails.
+// each calls do concurrently for the members of a list. The first error cancels the other calls.
 func each[M any](ctx context.Context, list []M, do func(ctx context.Context, i int, member M) error) error {
 	working, ctx := errgroup.WithContext(ctx)
 	working.SetLimit(membersAtOnce)
@@ -295,38 +294,38 @@ func each[M any](ctx context.Context, list []M, do func(ctx context.Context, i i
 	return working.Wait()
 }
 
-// work has one of the crew do something, once there is a place.
-func (c *crew) work(ctx context.Context, do func(*Carrier) error) error {
+// work waits for a slot, and calls do with a Copier of its own.
+func (c *pool) work(ctx context.Context, do func(*Copier) error) error {
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case c.places <- struct{}{}:
+	case c.slots <- struct{}{}:
 	}
-	defer func() { <-c.places }()
-	one, before := *c.carrier, uint64(0)
+	defer func() { <-c.slots }()
+	one, before := *c.copier, uint64(0)
 	one.large = c.large
 	one.Progress = func(done, _ uint64, what string) {
 		c.progress(0, max(done, before)-before, what)
 		before = max(done, before)
 	}
-	if told := c.carrier.Trouble; told != nil {
-		one.Trouble = func(err error) { c.trouble.Do(func() { told(err) }) }
+	if report := c.copier.Trouble; report != nil {
+		one.Trouble = func(err error) { c.trouble.Do(func() { report(err) }) }
 	}
 	return do(&one)
 }
 
-// expect says that there will be at least this many namespaces.
-func (c *crew) expect(namespaces int) {
+// expect raises the expected number of namespaces.
+func (c *pool) expect(namespaces int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.all = max(c.all, uint64(namespaces))
 }
 
-// progress tells how far all are together.
-func (c *crew) progress(namespaces, moved uint64, what string) {
+// progress adds to the combined progress and reports it.
+func (c *pool) progress(namespaces, moved uint64, what string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.done += namespaces
 	c.moved += moved
-	c.carrier.progress(c.done, max(c.all, c.done), fmt.Sprintf("namespaces, %d %s", c.moved, what))
+	c.copier.progress(c.done, max(c.all, c.done), fmt.Sprintf("namespaces, %d %s", c.moved, what))
 }

@@ -17,30 +17,30 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// TenantPlan is a tenant to make from its set.
+// TenantPlan describes how a tenant will be restored.
 type TenantPlan struct {
-	// Tenant is the name that it gets.
+	// Tenant is the name of the restored tenant.
 	Tenant string
 	// Set is its backup.
 	Set *Found
-	// Replaces says that there is a tenant of the name, which has nothing.
+	// Replaces means that an empty tenant with this name exists.
 	Replaces bool
-	// NewKey says that it gets a new API key in place of those that it had.
+	// NewKey means that one new API key replaces the tenant's old keys.
 	NewKey bool
-	// Restored are its namespaces that an earlier run has restored, in order.
+	// Restored is the sorted list of namespaces that an earlier run restored.
 	Restored []string
-	// Done says that it was restored from this set before, and let in. It stays as it is now.
+	// Done means that the tenant was already restored from this set and activated. It is left unchanged.
 	Done bool
 
 	state []byte
 }
 
-// Missing is how many namespaces are to be restored.
+// Missing returns the number of namespaces left to restore.
 func (p *TenantPlan) Missing() int { return max(len(p.Set.Members)-len(p.Restored), 0) }
 
-// PlanTenant looks at what there is of a tenant that is to be made from a set, and changes nothing. Its error says why it would be
-// refused.
-func (c *Carrier) PlanTenant(ctx context.Context, set *Found, tenant string, newKey bool) (*TenantPlan, error) {
+// PlanTenant plans the restore of a tenant, without changing anything. It fails if the restore would be
+// rejected.
+func (c *Copier) PlanTenant(ctx context.Context, set *Found, tenant string, newKey bool) (*TenantPlan, error) {
 	there, err := foldersOf(ctx, c.Place)
 	if err != nil {
 		return nil, err
@@ -48,7 +48,7 @@ func (c *Carrier) PlanTenant(ctx context.Context, set *Found, tenant string, new
 	return c.planTenant(ctx, set, there, tenant, newKey)
 }
 
-// foldersOf are the folders of a place, to look them up.
+// foldersOf returns the set of folders in a location.
 func foldersOf(ctx context.Context, place Place) (map[string]bool, error) {
 	folders, err := place.Folders(ctx)
 	there := make(map[string]bool, len(folders))
@@ -58,7 +58,7 @@ func foldersOf(ctx context.Context, place Place) (map[string]bool, error) {
 	return there, err
 }
 
-func (c *Carrier) planTenant(ctx context.Context, set *Found, there map[string]bool, tenant string, newKey bool) (*TenantPlan, error) {
+func (c *Copier) planTenant(ctx context.Context, set *Found, there map[string]bool, tenant string, newKey bool) (*TenantPlan, error) {
 	if err := checkMembers(set, there); err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func (c *Carrier) planTenant(ctx context.Context, set *Found, there map[string]b
 	if err != nil {
 		return nil, err
 	}
-	found, err := goOn(ctx, c, c.Cluster.BeginTenantRestore, &adminv1.BeginTenantRestoreRequest{
+	found, err := retry(ctx, c, c.Cluster.BeginTenantRestore, &adminv1.BeginTenantRestoreRequest{
 		Tenant: tenant, State: state, NewApiKey: newKey, DryRun: true,
 	})
 	if err != nil {
@@ -91,12 +91,12 @@ func (c *Carrier) planTenant(ctx context.Context, set *Found, there map[string]b
 	}, nil
 }
 
-// errOtherBackup refuses to restore a tenant from two backups.
+// errOtherBackup prevents a restore from mixing two backups.
 var errOtherBackup = connect.NewError(connect.CodeFailedPrecondition,
 	errors.New("it is being restored from another backup: specify that backup to resume, or delete the tenant"))
 
-// setWith finds the set of the same tenant whose state has a digest; nil if there is none that can be read.
-func (c *Carrier) setWith(ctx context.Context, like *Found, there map[string]bool, digest []byte) (*Found, error) {
+// setWith returns a readable set of the same tenant whose state has the given digest, or nil.
+func (c *Copier) setWith(ctx context.Context, like *Found, there map[string]bool, digest []byte) (*Found, error) {
 	reader := c.newPackReader()
 	for _, folder := range slices.Backward(slices.Sorted(maps.Keys(there))) {
 		if name := nameOf(folder); name != like.Tenant && name != clusterName {
@@ -121,21 +121,21 @@ func (c *Carrier) setWith(ctx context.Context, like *Found, there map[string]boo
 	return nil, nil
 }
 
-// checkMembers looks whether all members of a set are there.
+// checkMembers checks that all members of a set exist.
 func checkMembers(set *Found, there map[string]bool) error {
 	for _, member := range set.Members {
-		if !there[member] && !strings.Contains(member, "/") { // else it lies in a pack
+		if !there[member] && !strings.Contains(member, "/") { // a name with a slash is in a pack
 			return isMissing(member, set)
 		}
 	}
 	return nil
 }
 
-// refusedShown is how many refused tenants are told of, at most.
-const refusedShown = 20
+// rejectedShownMax limits the rejected tenants listed in an error.
+const rejectedShownMax = 20
 
-// PlanCluster looks at what there is of the tenants of a set. Its error names those that would be refused.
-func (c *Carrier) PlanCluster(ctx context.Context, set *Found, newKeys bool) ([]*TenantPlan, error) {
+// PlanCluster plans the restore of every tenant in a set. Its error lists the tenants that would be rejected.
+func (c *Copier) PlanCluster(ctx context.Context, set *Found, newKeys bool) ([]*TenantPlan, error) {
 	there, err := foldersOf(ctx, c.Place)
 	if err != nil {
 		return nil, err
@@ -151,13 +151,13 @@ func (c *Carrier) PlanCluster(ctx context.Context, set *Found, newKeys bool) ([]
 			return nil, err
 		}
 	}
-	plans, refused := make([]*TenantPlan, len(names)), make([]error, len(names))
-	crew := newCrew(c, 0)
+	plans, rejected := make([]*TenantPlan, len(names)), make([]error, len(names))
+	pool := newPool(c, 0)
 	err = each(ctx, names, func(ctx context.Context, i int, name string) error {
-		crew.mu.Lock() // as progress is told
+		pool.mu.Lock() // serializes the callbacks
 		c.progress(uint64(i), uint64(len(names)), "tenants checked")
-		crew.mu.Unlock()
-		return crew.work(ctx, func(c *Carrier) error {
+		pool.mu.Unlock()
+		return pool.work(ctx, func(c *Copier) error {
 			tenant, err := open(ctx, name)
 			if err != nil {
 				return err
@@ -165,51 +165,51 @@ func (c *Carrier) PlanCluster(ctx context.Context, set *Found, newKeys bool) ([]
 			tenant.Newest = set.Newest
 			plans[i], err = c.planTenant(ctx, tenant, there, tenant.Tenant, newKeys)
 			if code := connect.CodeOf(err); code == connect.CodeAlreadyExists || code == connect.CodeFailedPrecondition {
-				refused[i], err = err, nil // it is told with the others
+				rejected[i], err = err, nil // reported together below
 			}
 			return err
 		})
 	})
-	refused = slices.DeleteFunc(refused, func(err error) bool { return err == nil })
-	if more := len(refused) - refusedShown; more > 0 {
-		refused = append(refused[:refusedShown], fmt.Errorf("and %d more", more))
+	rejected = slices.DeleteFunc(rejected, func(err error) bool { return err == nil })
+	if more := len(rejected) - rejectedShownMax; more > 0 {
+		rejected = append(rejected[:rejectedShownMax], fmt.Errorf("and %d more", more))
 	}
-	return plans, errors.Join(err, errors.Join(refused...))
+	return plans, errors.Join(err, errors.Join(rejected...))
 }
 
-// RestoredTenant is what became of a TenantPlan.
+// RestoredTenant is the result of a TenantPlan.
 type RestoredTenant struct {
 	// Tenant is its name.
 	Tenant string
-	// Namespaces is how many it has of the backup.
+	// Namespaces is the number of namespaces restored.
 	Namespaces int
-	// APIKey is its new API key; empty if those that it had work again.
+	// APIKey is the new API key, or empty if the old keys were restored.
 	APIKey string
 }
 
-// RestoreTenants makes tenants. Each is let in once all of it is there, and told at once, one after the other: nobody else has its new
-// key. What there is of others when it fails is found by the next plan.
-func (c *Carrier) RestoreTenants(ctx context.Context, plans []*TenantPlan, tell func(RestoredTenant)) error {
+// RestoreTenants restores and activates each tenant, and then calls report immediately, because a new key cannot be
+// retrieved later. Calls of report are serialized. After a failure, the next plan finds the partly restored tenants.
+func (c *Copier) RestoreTenants(ctx context.Context, plans []*TenantPlan, report func(RestoredTenant)) error {
 	missing := 0
 	for _, plan := range plans {
 		missing += plan.Missing()
 	}
-	crew := newCrew(c, uint64(missing))
+	pool := newPool(c, uint64(missing))
 	return each(ctx, plans, func(ctx context.Context, _ int, plan *TenantPlan) error {
-		key, err := crew.restoreTenant(ctx, plan)
+		key, err := pool.restoreTenant(ctx, plan)
 		if err == nil {
-			crew.mu.Lock() // as progress is told
-			defer crew.mu.Unlock()
-			tell(RestoredTenant{Tenant: plan.Tenant, Namespaces: len(plan.Set.Members), APIKey: key})
+			pool.mu.Lock() // serializes the callbacks
+			defer pool.mu.Unlock()
+			report(RestoredTenant{Tenant: plan.Tenant, Namespaces: len(plan.Set.Members), APIKey: key})
 		}
 		return err
 	})
 }
 
-// restoreTenant makes a tenant, and returns its new API key if it has one.
-func (c *crew) restoreTenant(ctx context.Context, plan *TenantPlan) (apiKey string, err error) {
-	err = c.work(ctx, func(c *Carrier) error {
-		_, err := goOn(ctx, c, c.Cluster.BeginTenantRestore, &adminv1.BeginTenantRestoreRequest{
+// restoreTenant restores a tenant, and returns its new API key, if any.
+func (c *pool) restoreTenant(ctx context.Context, plan *TenantPlan) (apiKey string, err error) {
+	err = c.work(ctx, func(c *Copier) error {
+		_, err := retry(ctx, c, c.Cluster.BeginTenantRestore, &adminv1.BeginTenantRestoreRequest{
 			Tenant: plan.Tenant, State: plan.state, NewApiKey: plan.NewKey,
 		})
 		return err
@@ -232,8 +232,8 @@ func (c *crew) restoreTenant(ctx context.Context, plan *TenantPlan) (apiKey stri
 		hash := key.Hash()
 		end.NewApiKey, apiKey = &adminv1.NewAPIKey{Id: key.ID(), SecretHash: hash[:]}, text
 	}
-	err = c.work(ctx, func(c *Carrier) error {
-		_, err := goOn(ctx, c, c.Cluster.EndTenantRestore, end)
+	err = c.work(ctx, func(c *Copier) error {
+		_, err := retry(ctx, c, c.Cluster.EndTenantRestore, end)
 		return err
 	})
 	if err != nil {
@@ -243,8 +243,8 @@ func (c *crew) restoreTenant(ctx context.Context, plan *TenantPlan) (apiKey stri
 }
 
 // restoreNamespace restores a member of a tenant's set, unless an earlier run has.
-func (c *crew) restoreNamespace(ctx context.Context, plan *TenantPlan, folder string) error {
-	return c.work(ctx, func(one *Carrier) error {
+func (c *pool) restoreNamespace(ctx context.Context, plan *TenantPlan, folder string) error {
+	return c.work(ctx, func(one *Copier) error {
 		m, err := plan.Set.member(ctx, one.Place, folder)
 		if err != nil {
 			return err
@@ -260,13 +260,13 @@ func (c *crew) restoreNamespace(ctx context.Context, plan *TenantPlan, folder st
 	})
 }
 
-// RestoreOperators has the operators of a cluster's set work again. Those whose names others have are returned.
-func (c *Carrier) RestoreOperators(ctx context.Context, set *Found) (taken []string, err error) {
+// RestoreOperators restores the operators of a cluster set, and returns the names that were already taken.
+func (c *Copier) RestoreOperators(ctx context.Context, set *Found) (taken []string, err error) {
 	state, err := c.stateOf(ctx, set)
 	if err != nil {
 		return nil, err
 	}
-	restored, err := goOn(ctx, c, c.Cluster.RestoreOperators, &adminv1.RestoreOperatorsRequest{State: state})
+	restored, err := retry(ctx, c, c.Cluster.RestoreOperators, &adminv1.RestoreOperatorsRequest{State: state})
 	if err != nil {
 		return nil, fmt.Errorf("restore the operators: %w", err)
 	}

@@ -26,15 +26,15 @@ type fakeCluster struct {
 	backup.Cluster
 	id      string
 	tenants map[string][]string
-	// refuses says why a namespace cannot be backed up, each time that it is tried; the last answer is for all times to come.
+	// refuses holds the error for each attempt to back up a namespace. The last error repeats.
 	refuses map[string][]error
-	// large is a namespace that has something, or all.
+	// large names the namespace that has data, or all.
 	large string
-	// created is when all tenants were.
+	// created is the creation time of all tenants.
 	created time.Time
-	// there are namespaces that an earlier run has restored.
+	// there lists the namespaces that an earlier run restored.
 	there []string
-	// version is the state that tenants are in, and restoring the one that acme is being restored to.
+	// version is the tenants' current state, and restoring is the state that acme is being restored to.
 	version, restoring string
 
 	mu       sync.Mutex
@@ -47,7 +47,7 @@ func (f *fakeCluster) GetTenant(_ context.Context, req *adminv1.GetTenantRequest
 
 func (f *fakeCluster) ListTenants(_ context.Context, req *adminv1.ListTenantsRequest) (*adminv1.ListTenantsResponse, error) {
 	page := &adminv1.ListTenantsResponse{ClusterId: f.id}
-	if req.GetPageToken() == "" { // a page of those that go, and one of the others
+	if req.GetPageToken() == "" { // tenants that are being deleted get their own page
 		return &adminv1.ListTenantsResponse{Tenants: []*adminv1.Tenant{{Name: "going", State: adminv1.TenantState_TENANT_STATE_DELETING}}, NextPageToken: "going", ClusterId: f.id}, nil
 	}
 	for name := range f.tenants {
@@ -126,7 +126,7 @@ func membersOf(b *backup.Found) (names []string) {
 	return slices.Sorted(slices.Values(names))
 }
 
-// TestSetsWaitForNamespaces that move, leave out those that are deleted meanwhile, and name those that cannot be backed up.
+// A set waits for moving namespaces, omits deleted namespaces, and reports failures by name.
 func TestSetsWaitForNamespaces(t *testing.T) {
 	t.Parallel()
 	moves := connect.NewError(connect.CodeFailedPrecondition, errors.New("it is moving to shard 7"))
@@ -136,7 +136,7 @@ func TestSetsWaitForNamespaces(t *testing.T) {
 			tenants: map[string][]string{"acme": {"live", "moved", "old"}, "beta": {"default"}},
 			refuses: map[string][]error{"acme/moved": {moves, moves, nil}, "acme/old": {moves, gone}},
 		}
-		c := &backup.Carrier{Cluster: f, Place: backup.Dir(t.TempDir())}
+		c := &backup.Copier{Cluster: f, Place: backup.Dir(t.TempDir())}
 		set, err := c.SaveTenant(t.Context(), "acme", false)
 		require.NoError(t, err)
 		require.Equal(t, []string{"acme.live", "acme.moved"}, membersOf(set))
@@ -180,8 +180,7 @@ func TestSetsWaitForNamespaces(t *testing.T) {
 	})
 }
 
-// TestSetsNameWhatTheyLack: one namespace without a quorum does not keep all others from being backed up. A caller who is refused has no
-// backup of what is left.
+// A namespace without a quorum does not block the others. A rejected caller fails the whole backup.
 func TestSetsNameWhatTheyLack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -189,7 +188,7 @@ func TestSetsNameWhatTheyLack(t *testing.T) {
 			tenants: map[string][]string{"acme": {"live", "lost"}, "beta": {"default"}},
 			refuses: map[string][]error{"acme/lost": {connect.NewError(connect.CodeUnavailable, errors.New("shard 7 has no quorum"))}},
 		}
-		c := &backup.Carrier{Cluster: f, Place: backup.Dir(t.TempDir())}
+		c := &backup.Copier{Cluster: f, Place: backup.Dir(t.TempDir())}
 		set, _, err := c.SaveCluster(t.Context(), true)
 		require.NoError(t, err)
 		require.Equal(t, []string{"acme", "beta"}, membersOf(set))
@@ -204,13 +203,13 @@ func TestSetsNameWhatTheyLack(t *testing.T) {
 	})
 }
 
-// TestRestoreGoesOnWithItsSet, however many there are since it began. A tenant that is being restored stays in the sets of its cluster as
-// it was.
-func TestRestoreGoesOnWithItsSet(t *testing.T) {
+// A restore resumes from its original set even if newer sets exist. Meanwhile, cluster sets keep the tenant's
+// previous backup.
+func TestRestoreResumesFromItsSet(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	f := &fakeCluster{tenants: map[string][]string{"acme": {"live"}, "beta": {"default"}}, version: " 1"}
-	c := &backup.Carrier{Cluster: f, Place: backup.Dir(t.TempDir())}
+	c := &backup.Copier{Cluster: f, Place: backup.Dir(t.TempDir())}
 	first, err := c.SaveTenant(ctx, "acme", true)
 	require.NoError(t, err)
 	f.version = " 2"
@@ -237,7 +236,7 @@ func TestRestoreGoesOnWithItsSet(t *testing.T) {
 	require.ErrorContains(t, err, "acme: it is being restored from another backup", "somebody has named this one")
 }
 
-// slow is a place that takes a second for a file, and counts how many large ones are written at the same time.
+// slow is a Place that takes a second per file, and counts concurrent large writes.
 type slow struct {
 	backup.Dir
 	writing, most atomic.Int64
@@ -254,12 +253,12 @@ func (s *slow) Write(ctx context.Context, name string, data []byte) error {
 	return s.Dir.Write(ctx, name, data)
 }
 
-// TestFewLargeNamespacesAtOnce are backed up, since each takes memory.
+// Concurrency is limited because each large namespace uses memory.
 func TestFewLargeNamespacesAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		place := &slow{Dir: backup.Dir(t.TempDir())}
-		c := &backup.Carrier{Cluster: &fakeCluster{tenants: map[string][]string{"acme": {"a", "b", "c", "d", "e"}}, large: "all"}, Place: place}
+		c := &backup.Copier{Cluster: &fakeCluster{tenants: map[string][]string{"acme": {"a", "b", "c", "d", "e"}}, large: "all"}, Place: place}
 		set, err := c.SaveTenant(t.Context(), "acme", false)
 		require.NoError(t, err)
 		require.Len(t, set.Members, 5)
@@ -267,11 +266,11 @@ func TestFewLargeNamespacesAtOnce(t *testing.T) {
 	})
 }
 
-// TestSetsGoOn with earlier backups of what is large: the others are as soon written anew.
-func TestSetsGoOn(t *testing.T) {
+// Only large namespaces are backed up incrementally.
+func TestIncrementalSets(t *testing.T) {
 	t.Parallel()
 	f := &fakeCluster{tenants: map[string][]string{"acme": {"live", "test"}}, large: "acme/live"}
-	c := &backup.Carrier{Cluster: f, Place: backup.Dir(t.TempDir())}
+	c := &backup.Copier{Cluster: f, Place: backup.Dir(t.TempDir())}
 	for i, want := range []bool{false, true, true} {
 		set, err := c.SaveTenant(t.Context(), "acme", true)
 		require.NoError(t, err)
@@ -283,17 +282,17 @@ func TestSetsGoOn(t *testing.T) {
 	}
 }
 
-// TestClustersShareAPlace: none goes on with what another one has backed up, or takes it for its own, and nobody restores the newest of
-// all, which may be of a new cluster.
+// A cluster never uses another cluster's backups. A restore does not default to the newest set, which may be
+// from a new cluster.
 func TestClustersShareAPlace(t *testing.T) {
 	t.Parallel()
 	ctx, place := t.Context(), backup.Dir(t.TempDir())
 	tenants := map[string][]string{"acme": {"live"}}
-	before := &backup.Carrier{Cluster: &fakeCluster{id: "old", tenants: tenants, large: "acme/live"}, Place: place}
+	before := &backup.Copier{Cluster: &fakeCluster{id: "old", tenants: tenants, large: "acme/live"}, Place: place}
 	old, _, err := before.SaveCluster(ctx, true)
 	require.NoError(t, err)
 	require.Equal(t, "old", old.Cluster())
-	after := &backup.Carrier{Cluster: &fakeCluster{id: "new", tenants: tenants, large: "acme/live"}, Place: place}
+	after := &backup.Copier{Cluster: &fakeCluster{id: "new", tenants: tenants, large: "acme/live"}, Place: place}
 	made, _, err := after.SaveCluster(ctx, true)
 	require.NoError(t, err)
 	for _, tenant := range []string{"", "acme"} {
@@ -325,14 +324,13 @@ func TestClustersShareAPlace(t *testing.T) {
 	}
 }
 
-// TestSetsAreRestored: what is there already is left out, and what is not there is told before anything is done. Nobody reads in the
-// files what the catalog has.
+// A restore skips existing namespaces, and reports missing members before it starts. Catalog data is encrypted.
 func TestSetsAreRestored(t *testing.T) {
 	t.Parallel()
 	f := &fakeCluster{tenants: map[string][]string{"acme": {"live", "test"}, "beta": {"default"}}, there: []string{"test"}}
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
-	c := &backup.Carrier{Cluster: f, Place: backup.Dir(t.TempDir())}
+	c := &backup.Copier{Cluster: f, Place: backup.Dir(t.TempDir())}
 	c.Keys = backup.Keys{To: []age.Recipient{key.Recipient()}, With: []age.Identity{key}}
 	ctx := t.Context()
 	cluster, _, err := c.SaveCluster(ctx, false)

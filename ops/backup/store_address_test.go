@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/integration"
 )
 
-// use opens the place at an address, and does with it what backups do.
+// use opens a location and runs the operations that backups need.
 func use(ctx context.Context, address string) error {
 	a, err := ParseAddress(address)
 	if err != nil {
@@ -28,14 +28,14 @@ func use(ctx context.Context, address string) error {
 	if b, ok := place.(*bucket); ok {
 		b.tries = 1
 	}
-	folder := sumOf([]byte(address)) // others use the same bucket
+	folder := sumOf([]byte(address)) // the bucket is shared
 	err = place.Write(ctx, folder+"/part", []byte("rows"))
 	_, read := place.Read(ctx, folder+"/part")
 	_, listed := place.Folders(ctx)
 	return errors.Join(err, read, listed, place.Remove(ctx, folder))
 }
 
-// TestIntegrationAddressesEndNothing: whatever an address says, the store is used, or there is an error.
+// Any address either works or returns an error, without crashing.
 func TestIntegrationAddressesEndNothing(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -155,7 +155,7 @@ func TestIntegrationAddressesEndNothing(t *testing.T) {
 	}
 }
 
-// TestIntegrationLargeFilesAreOneRequest: of one that is cut short nothing stays in the bucket.
+// An interrupted upload must leave nothing in the bucket.
 func TestIntegrationLargeFilesAreOneRequest(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
@@ -175,7 +175,7 @@ func TestIntegrationLargeFilesAreOneRequest(t *testing.T) {
 	require.Equal(t, sumOf(data), sumOf(read))
 }
 
-// TestIntegrationAzureTakesTheKey for the account that the address names, as it advises.
+// The key applies to the account in the address, as the error message suggests.
 func TestIntegrationAzureTakesTheKey(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)

@@ -10,30 +10,30 @@ import (
 	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
-// answer is how a store has refused something; the zero value if it has not.
-type answer buckets.Failure
+// storeFailure holds the details of an object storage error. It is zero for other errors.
+type storeFailure buckets.Failure
 
-func answerOf(err error) answer {
+func failureOf(err error) storeFailure {
 	if failure, ok := errors.AsType[*buckets.Failure](err); ok {
-		return answer(*failure)
+		return storeFailure(*failure)
 	}
-	return answer{}
+	return storeFailure{}
 }
 
-// A StoreError says what object storage has not done, and what to do about it.
+// A StoreError describes a failed object storage operation, and suggests a fix.
 type StoreError struct {
-	// Address is the place, and File what it was about.
+	// Address, Doing and File identify the location, the operation and the file.
 	Address Address
 	Doing   string
 	File    string
-	// Err is what the client library of the store says.
+	// Err is the error from the store's client library.
 	Err error
 }
 
 func (e *StoreError) Unwrap() error { return e.Err }
 
 func (e *StoreError) Error() string {
-	a := answerOf(e.Err)
+	a := failureOf(e.Err)
 	why := strings.TrimSpace(a.Code + " " + a.Message)
 	if why == "" && a.Status != 0 {
 		why = http.StatusText(a.Status)
@@ -41,8 +41,8 @@ func (e *StoreError) Error() string {
 	return fmt.Sprintf("%s %s: %s: %s", e.Doing, e.Address.Folder(e.File), cmp.Or(why, a.Network, e.Err.Error()), e.advice(a))
 }
 
-// advice is what people can do about an answer.
-func (e *StoreError) advice(a answer) string {
+// advice suggests a fix for a failure.
+func (e *StoreError) advice(a storeFailure) string {
 	store := e.Address.bucket
 	switch {
 	case a.noBucket():
@@ -63,7 +63,7 @@ func (e *StoreError) advice(a answer) string {
 	}
 }
 
-// noBucket tells that it is the bucket that is not there, and not a file.
-func (a answer) noBucket() bool {
+// noBucket reports whether the bucket itself is missing.
+func (a storeFailure) noBucket() bool {
 	return a.Code == "NoSuchBucket" || a.Code == "ContainerNotFound" || a.Status == http.StatusNotFound && strings.Contains(a.Message, "bucket does not exist")
 }

@@ -20,13 +20,13 @@ import (
 	"github.com/flotillakv/flotilla/internal/integration"
 )
 
-// shelf is what the local servers of these tests keep, by name.
+// shelf holds the objects of the fake servers, by name.
 type shelf struct {
 	sync.Mutex
 	files map[string][]byte
 }
 
-// list is a page of at most two names and folders, and where the next one begins.
+// list returns a page of at most two names and folders, and the next page token.
 func (s *shelf) list(prefix, delimiter, from string) (files, folders []string, next string) {
 	for name := range s.files {
 		rest, ok := strings.CutPrefix(name, prefix)
@@ -48,7 +48,7 @@ func (s *shelf) list(prefix, delimiter, from string) (files, folders []string, n
 	return files, folders, next
 }
 
-// take answers what is the same for both: reading and deleting a file.
+// take serves reads and deletes, which are the same for both stores.
 func (s *shelf) take(w http.ResponseWriter, r *http.Request, name, missing string) {
 	data, ok := s.files[name]
 	switch {
@@ -65,7 +65,7 @@ func (s *shelf) take(w http.ResponseWriter, r *http.Request, name, missing strin
 	}
 }
 
-// serveGCS speaks as much of the JSON API of Google's store as backups need.
+// serveGCS implements the part of the Google Cloud Storage JSON API that backups use.
 func (s *shelf) serveGCS(w http.ResponseWriter, r *http.Request) {
 	s.Lock()
 	defer s.Unlock()
@@ -99,7 +99,7 @@ func (s *shelf) serveGCS(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveAzure speaks as much as that of the API of Microsoft's store.
+// serveAzure does the same for Azure Blob Storage.
 func (s *shelf) serveAzure(w http.ResponseWriter, r *http.Request) {
 	s.Lock()
 	defer s.Unlock()
@@ -110,7 +110,7 @@ func (s *shelf) serveAzure(w http.ResponseWriter, r *http.Request) {
 	case !ours:
 		w.Header().Set("X-Ms-Error-Code", "ContainerNotFound")
 		w.WriteHeader(http.StatusNotFound)
-	case r.Method == http.MethodPut && q.Get("comp") == "blocklist": // what was written in blocks is there from now on
+	case r.Method == http.MethodPut && q.Get("comp") == "blocklist": // commits the uploaded blocks
 		var list struct{ Latest []string }
 		_ = xml.NewDecoder(r.Body).Decode(&list)
 		s.files[name] = nil
@@ -142,7 +142,7 @@ func (s *shelf) serveAzure(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// TestIntegrationOtherStoresArePlaces, too: they have what backups need, and say when there is no bucket.
+// GCS and Azure meet the Place contract, and report a missing bucket.
 func TestIntegrationOtherStoresArePlaces(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)

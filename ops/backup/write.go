@@ -9,10 +9,10 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// partBytes is how many bytes of rows a part has, about.
+// partBytes is the target uncompressed size of a part.
 const partBytes = 16 << 20
 
-// rowsBytesMax is more than any part has: the last one has all leases at once.
+// rowsBytesMax is an upper bound on a part's size. The last part contains all leases.
 const rowsBytesMax = 256 << 20
 
 // A Writer writes a backup of a namespace.
@@ -26,16 +26,16 @@ type Writer struct {
 	encoder  *zstd.Encoder
 }
 
-// series are the parts of one kind.
+// series buffers the rows for one kind of part.
 type series struct {
 	name  string
 	rows  []byte
 	parts *[]Part
-	// first and last are the names of the records that rows has, if it is a pack.
+	// first and last are the name range of the buffered records, for a pack.
 	first, last string
 }
 
-// Create begins a backup of a namespace, at a moment that tells it from others. The rows are encrypted if there are keys for it.
+// Create starts a backup in a new folder named after now. The rows are encrypted if keys has recipients.
 func Create(ctx context.Context, place Place, keys Keys, tenant, namespace string, now time.Time) (*Writer, error) {
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
 	if err != nil {
@@ -49,16 +49,16 @@ func Create(ctx context.Context, place Place, keys Keys, tenant, namespace strin
 	for claimed := false; !claimed; now = now.Add(time.Second) {
 		w.folder = folderName(tenant, namespace) + "." + now.UTC().Format(folderTime)
 		if claimed, err = place.Claim(ctx, w.folder); err != nil {
-			return nil, err // and no Writer, which could discard what is another one's
+			return nil, err // a Writer could discard another backup's folder
 		}
 	}
 	return w, nil
 }
 
-// Folder is where the backup is.
+// Folder returns the backup's folder.
 func (w *Writer) Folder() string { return w.folder }
 
-// Add adds what was written to keys, and rows of the rest.
+// Add appends history rows and other rows.
 func (w *Writer) Add(ctx context.Context, history, rows []byte) error {
 	w.history.rows, w.rows.rows = append(w.history.rows, history...), append(w.rows.rows, rows...)
 	for _, s := range []*series{&w.history, &w.rows} {
@@ -71,7 +71,7 @@ func (w *Writer) Add(ctx context.Context, history, rows []byte) error {
 	return nil
 }
 
-// Discard removes what there is of a backup that will not be finished.
+// Discard removes an unfinished backup.
 func (w *Writer) Discard(ctx context.Context) error { return w.place.Remove(ctx, w.folder) }
 
 func (w *Writer) flush(ctx context.Context, s *series) error {
@@ -93,7 +93,7 @@ func (w *Writer) flush(ctx context.Context, s *series) error {
 	return nil
 }
 
-// Finish writes the manifest, with what is known at the end.
+// Finish flushes the remaining rows and writes the manifest.
 func (w *Writer) Finish(ctx context.Context, end End) (*Manifest, error) {
 	if err := errors.Join(w.flush(ctx, &w.history), w.flush(ctx, &w.rows)); err != nil {
 		return nil, err

@@ -1,6 +1,6 @@
-// Package bench measures the rate and the latency of the standard workloads against a running cluster, for `flotilla bench`.
-// workload.go says what an operation of each is, and latency.go keeps their times in a fixed amount of memory.
-// The comparison with etcd, which starts servers of its own, is tests/bench.
+// Package bench implements `flotilla bench`, which measures the throughput and latency of a running cluster.
+// workload.go defines the workloads, and latency.go records latencies in constant memory. For the comparison
+// with etcd, which starts its own servers, see tests/bench.
 package bench
 
 import (
@@ -26,20 +26,20 @@ const (
 	valueBytesMax = 1 << 20
 	dataBytesMax  = 4 << 30
 	rateMax       = 10_000_000
-	// operationTimeout is after how long an operation counts as failed.
+	// operationTimeout is the deadline of each operation.
 	operationTimeout = 10 * time.Second
-	// failedPause is how long a caller rests after an error that names no time, so that a node that is away is not flooded.
+	// failedPause is the backoff after an error without a retry delay, so that an unavailable node is not flooded.
 	failedPause = 50 * time.Millisecond
 )
 
-// Config is how workloads are run.
+// Config configures a run.
 type Config struct {
-	// Callers each make one operation after the other, for Duration.
+	// Callers is the number of clients. Each runs operations sequentially for Duration.
 	Callers  int
 	Duration time.Duration
-	// Keys is among how many keys they choose, and ValueBytes the size of values and messages.
+	// Keys is the number of distinct keys, and ValueBytes the size of values and messages.
 	Keys, ValueBytes int
-	// Rate is how many operations are due in a second; 0 is as many as are answered.
+	// Rate is the target number of operations per second. 0 means as fast as possible.
 	Rate float64
 }
 
@@ -62,18 +62,18 @@ func (c Config) Validate() error {
 	return nil
 }
 
-// A Bench runs workloads in a namespace that nobody else uses.
+// A Bench runs workloads in a dedicated namespace.
 type Bench struct {
 	cfg Config
-	// patient tries calls again and prepares the workloads. measured tries each call once, so that no refusal hides in a latency.
-	patient, measured *flotilla.Namespace
-	// values are cut from random bytes, which nothing can compress.
+	// retrying is used for setup. measured never retries, so that rejections are not hidden in latencies.
+	retrying, measured *flotilla.Namespace
+	// values is the incompressible data that values are sliced from.
 	values []byte
 }
 
-// New makes one. The client of measured must have AttemptsMax 1.
-func New(cfg Config, patient, measured *flotilla.Namespace) *Bench {
-	b := &Bench{cfg: cfg, patient: patient, measured: measured, values: make([]byte, 2*valueBytesMax)}
+// New creates a Bench. The client of measured must have AttemptsMax 1.
+func New(cfg Config, retrying, measured *flotilla.Namespace) *Bench {
+	b := &Bench{cfg: cfg, retrying: retrying, measured: measured, values: make([]byte, 2*valueBytesMax)}
 	_, _ = rand.NewChaCha8([32]byte{}).Read(b.values) // it does not fail
 	return b
 }
@@ -91,9 +91,9 @@ func (b *Bench) Load(ctx context.Context, loaded *atomic.Int64) error {
 			for key := first; key < min(first+batch, b.cfg.Keys); key++ {
 				txn.Then = append(txn.Then, flotilla.OpPut(keyName(key), c.value(), nil))
 			}
-			ctx, cancel := context.WithTimeout(loading, time.Minute) // it may have to wait for the tenant's rates
+			ctx, cancel := context.WithTimeout(loading, time.Minute) // it may be rate limited
 			defer cancel()
-			if _, err := b.patient.KV.Txn(ctx, txn); err != nil {
+			if _, err := b.retrying.KV.Txn(ctx, txn); err != nil {
 				return fmt.Errorf("write the keys: %w", err)
 			}
 			loaded.Add(int64(len(txn.Then)))
@@ -103,37 +103,37 @@ func (b *Bench) Load(ctx context.Context, loaded *atomic.Int64) error {
 	return errors.Join(all.Wait(), ctx.Err())
 }
 
-// A Sample is what happened in some time.
+// A Sample holds the measurements of one interval.
 type Sample struct {
 	Elapsed time.Duration
-	// Succeeded are the operations whose latencies are told. Refused are those that were over the tenant's rates, and Failed all others.
+	// Latencies cover only Succeeded. Refused counts rate-limited operations, and Failed all other errors.
 	Succeeded, Refused, Failed int
 	P50, P90, P99, P999, Max   time.Duration
 }
 
-// Rate is how many operations succeeded in a second.
+// Rate returns the successful operations per second.
 func (s Sample) Rate() float64 { return float64(s.Succeeded) / max(s.Elapsed.Seconds(), 1e-9) }
 
-// A Result is what happened in a whole run.
+// A Result holds the measurements of a whole run.
 type Result struct {
 	Sample
-	// Missed is how many operations were due at the fixed rate and were never begun, as all callers were busy.
+	// Missed counts the scheduled operations that never started because all callers were busy.
 	Missed int
-	// Troubles are why operations did not succeed, by reason.
+	// Troubles groups the errors by reason.
 	Troubles map[string]Trouble
 }
 
-// A Trouble is a reason for which operations did not succeed.
+// A Trouble summarizes the errors that have the same reason.
 type Trouble struct {
 	Count int
-	// Refusal is that they were over the tenant's rates.
+	// Refusal means that the operations were rate limited.
 	Refusal bool
-	// First is the error of the first one.
+	// First is the first error.
 	First error
 }
 
-// Run measures a workload, and tells of each second as it passes. If ctx ends it returns what was measured until then.
-func (b *Bench) Run(ctx context.Context, w Workload, tell func(Sample)) (Result, error) {
+// Run measures a workload, and calls report every second. If ctx is canceled, it returns the partial result.
+func (b *Bench) Run(ctx context.Context, w Workload, report func(Sample)) (Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	callers := make([]*caller, b.cfg.Callers)
@@ -156,7 +156,7 @@ func (b *Bench) Run(ctx context.Context, w Workload, tell func(Sample)) (Result,
 	go func() {
 		defer close(done)
 		calling.Wait()
-		pause(ctx, b.cfg.Duration-time.Since(r.began)) // at a fixed rate the last one is due before the end
+		pause(ctx, b.cfg.Duration-time.Since(r.began)) // at a fixed rate, the last operation starts early
 	}()
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -164,7 +164,7 @@ func (b *Bench) Run(ctx context.Context, w Workload, tell func(Sample)) (Result,
 		select {
 		case <-ticker.C:
 			now := time.Now()
-			tell(r.takeSecond(now.Sub(last)))
+			report(r.takeSecond(now.Sub(last)))
 			last = now
 		case <-done:
 			return r.result(), nil
@@ -176,7 +176,7 @@ func (b *Bench) Run(ctx context.Context, w Workload, tell func(Sample)) (Result,
 type run struct {
 	cfg   Config
 	began time.Time
-	// taken counts the turns of the fixed rate that callers have taken.
+	// taken counts the scheduled operations that callers have claimed.
 	taken atomic.Int64
 
 	mu            sync.Mutex
@@ -184,11 +184,11 @@ type run struct {
 	troubles      map[string]Trouble
 }
 
-// call makes operations until the time is over. At a fixed rate an operation's latency counts from when it was due, so that a
-// stall shows in all that it held up.
+// call runs operations until the run ends. At a fixed rate, latency is measured from the scheduled time, to
+// avoid coordinated omission.
 func (r *run) call(ctx context.Context, operate func(context.Context) error) {
 	end := r.began.Add(r.cfg.Duration)
-	// The first operation is made also if the caller begins late, or a run that was held up would measure nothing.
+	// Always run the first operation, so that a late start still measures something.
 	for due, first := time.Now(), true; (first || due.Before(end)) && ctx.Err() == nil; due, first = time.Now(), false {
 		if r.cfg.Rate > 0 {
 			if due = r.began.Add(time.Duration(float64(r.taken.Add(1)-1) / r.cfg.Rate * float64(time.Second))); !due.Before(end) {
@@ -202,14 +202,14 @@ func (r *run) call(ctx context.Context, operate func(context.Context) error) {
 		if ctx.Err() != nil {
 			return
 		}
-		// At a fixed rate a refusal does not put off the next operation: it is due when it is due.
+		// At a fixed rate, an error does not delay the next operation.
 		if rest := r.note(time.Since(due), err); err != nil && r.cfg.Rate == 0 {
 			pause(ctx, min(rest, time.Until(end)))
 		}
 	}
 }
 
-// note counts an operation. If that failed, it returns for how long its caller should rest.
+// note counts an operation, and returns the backoff if it failed.
 func (r *run) note(took time.Duration, err error) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -219,12 +219,12 @@ func (r *run) note(took time.Duration, err error) time.Duration {
 		return 0
 	}
 	reason, refusal, rest := "other", false, failedPause
-	if told, ok := errors.AsType[*flotilla.Error](err); ok {
-		if reason = told.Code.String(); told.Reason != flotillav1.Reason_REASON_UNSPECIFIED {
-			reason = strings.ToLower(strings.TrimPrefix(told.Reason.String(), "REASON_"))
+	if apiErr, ok := errors.AsType[*flotilla.Error](err); ok {
+		if reason = apiErr.Code.String(); apiErr.Reason != flotillav1.Reason_REASON_UNSPECIFIED {
+			reason = strings.ToLower(strings.TrimPrefix(apiErr.Reason.String(), "REASON_"))
 		}
-		if refusal = errors.Is(err, flotilla.ErrQuotaExceeded) && told.RetryAfter > 0; refusal {
-			reason, rest = "rate_limit", told.RetryAfter
+		if refusal = errors.Is(err, flotilla.ErrQuotaExceeded) && apiErr.RetryAfter > 0; refusal {
+			reason, rest = "rate_limit", apiErr.RetryAfter
 		}
 	}
 	trouble, known := r.troubles[reason]

@@ -102,7 +102,7 @@ func (c *caller) putGet(ctx context.Context) error {
 }
 
 func (c *caller) prepareSwap(ctx context.Context) error {
-	put, err := c.patient.KV.Put(ctx, c.own("txn"), c.value(), nil)
+	put, err := c.retrying.KV.Put(ctx, c.own("txn"), c.value(), nil)
 	if err == nil {
 		c.revision = put.Revision
 	}
@@ -146,7 +146,7 @@ func (c *caller) readRange(ctx context.Context) error {
 func (c *caller) beginWatch(ctx context.Context) error {
 	c.news, c.ended = make(chan struct{}, 1), make(chan error, 1)
 	go func() {
-		for batch, err := range c.patient.KV.WatchBatches(ctx, flotilla.OneKey(c.own("watch")), nil) {
+		for batch, err := range c.retrying.KV.WatchBatches(ctx, flotilla.OneKey(c.own("watch")), nil) {
 			if err != nil {
 				c.ended <- err
 				return
@@ -186,7 +186,7 @@ func (c *caller) awaitShown(ctx context.Context, revision uint64) error {
 }
 
 func (c *caller) holdLease(ctx context.Context) (err error) {
-	if c.lease, err = c.patient.Leases.Hold(ctx, leaseTTL, nil); err == nil {
+	if c.lease, err = c.retrying.Leases.Hold(ctx, leaseTTL, nil); err == nil {
 		context.AfterFunc(ctx, c.lease.Release)
 	}
 	return err

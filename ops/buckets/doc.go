@@ -1,10 +1,9 @@
-// Package buckets reads and writes objects in the stores of Amazon, Google and Microsoft, without linking their libraries: these
-// are larger than the rest of a node, and most nodes never use them. They are in a second program, flotilla-buckets
-// (package clouds), and this package has both ends of the line to it.
+// Package buckets accesses object storage without linking the cloud SDKs, which are larger than the rest of a
+// node and often unused. They live in a second binary, flotilla-buckets (package clouds). This package
+// implements both ends of the connection to it.
 //
-// program.go finds that program, or builds it. client.go starts it when there is something to ask, with one end of a
-// socket pair as its file 3, and speaks HTTP/2 over the other end: so many requests are on their way at once, and each can be
-// cancelled. server.go answers them. The program lives as long as the connection. It ends with its caller, or after a
-// minute without requests, and the next request starts it again. It has no port, and sees the caller's environment and
-// files, where the libraries look for credentials.
+// program.go finds or builds the binary. client.go starts it on demand, with one end of a socket pair as file
+// descriptor 3. The connection uses HTTP/2, so requests are concurrent and can be canceled. server.go handles
+// them. The process exits when the connection closes: with its parent, or after an idle minute. The next
+// request restarts it. It opens no port, and finds credentials in its parent's environment and files.
 package buckets

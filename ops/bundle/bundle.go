@@ -1,6 +1,6 @@
-// Package bundle collects what a support case needs into one archive, for `flotilla debug bundle`. It takes what it can get: whatever
-// fails becomes a line of the summary. collect.go asks the nodes, directory.go lists a data directory, and summary.go says what
-// looks wrong. What a node tells of itself is ops/node/inspect.go.
+// Package bundle collects diagnostics into an archive for `flotilla debug bundle`. Collection is best effort,
+// and the summary lists any failures. collect.go queries the nodes, directory.go lists a data directory, and
+// summary.go reports likely problems. The server side is ops/node/inspect.go.
 package bundle
 
 import (

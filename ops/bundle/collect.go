@@ -72,7 +72,7 @@ func (b *Bundle) Collect(ctx context.Context, s Source) {
 			for name, content := range files {
 				b.add(dir+"/"+fileName(name), content)
 			}
-			b.judgeNode(m.name, files)
+			b.diagnoseNode(m.name, files)
 			s.Progress(fmt.Sprintf("%s: %d files", m.name, len(files)))
 			return nil
 		})

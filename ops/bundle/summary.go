@@ -15,8 +15,8 @@ import (
 
 const skewSecondsMax = 2
 
-// judgeNode notes what looks wrong in the files of a node.
-func (b *Bundle) judgeNode(name string, files map[string][]byte) {
+// diagnoseNode records the likely problems in a node's files.
+func (b *Bundle) diagnoseNode(name string, files map[string][]byte) {
 	if ready := strings.TrimSpace(string(files["ready.txt"])); ready != "" && ready != "ready" {
 		b.finds("%s is not ready: %s", name, ready)
 	}
@@ -59,7 +59,7 @@ func (b *Bundle) judgeNode(name string, files map[string][]byte) {
 	}
 }
 
-// summary is the first file of the archive.
+// summary returns the first file of the archive.
 func (b *Bundle) summary() string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "Collected at %s by flotilla %s.\n", b.made.UTC().Format(time.RFC3339), version.String())

@@ -1,16 +1,13 @@
-// Package cert makes the certificates that a flotilla's listeners need: an
-// authority of one's own, what nodes show to clients and to each other, and
-// what clients of the etcd v3 API show instead of a password.
+// Package cert creates a private CA, node certificates, and client certificates for the etcd v3 API.
 //
-// An authority is two files of a directory, and so is each certificate:
+// Each is a pair of files in one directory:
 //
-//	ca.crt          ca.key            the authority; its key is for making others
-//	node-NAME.crt   node-NAME.key     a node's, good for the names it is reached by
-//	client-ID.crt   client-ID.key     a client's, whose common name is an API key's id
+//	ca.crt          ca.key            the CA, which signs the other certificates
+//	node-NAME.crt   node-NAME.key     a node certificate, valid for the node's host names
+//	client-ID.crt   client-ID.key     a client certificate, whose common name is an API key ID
 //
-// Keys are ECDSA on P-256, which everything that speaks TLS knows, and files of
-// keys are readable by their owner alone. Nothing is overwritten but the
-// certificate of a node that is renewed.
+// Keys use ECDSA P-256, which all TLS clients support. Key files are readable only by their owner. Files are
+// never overwritten, except when a node certificate is renewed.
 package cert
 
 import (

@@ -1,4 +1,4 @@
-// Package clock has things done at intervals.
+// Package clock runs loops at a fixed interval.
 package clock
 
 import (

@@ -1,10 +1,9 @@
-// Package config fills a command's flags from a YAML file and the environment.
-// A setting has one name in three spellings, derived and never typed:
+// Package config sets a command's flags from a YAML file and the environment. The variable name and the YAML
+// key are derived from the flag name:
 //
 //	--listen-api   FLOTILLA_LISTEN_API   listen_api: (YAML)
 //
-// A flag that is given wins over the environment, which wins over the file,
-// which wins over the default.
+// The order of precedence is command line, environment, file, default.
 package config
 
 import (

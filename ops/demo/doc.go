@@ -1,17 +1,17 @@
-// Package demo is what `flotilla demo` shows: three nodes in one process, and six scenes that use
-// them through the Go SDK, as programs would.
+// Package demo implements `flotilla demo`: three nodes in one process, and six scenes that use them through the
+// Go SDK.
 //
-// A scene acts, says what it has done, and gives the stage a function that draws its picture.
-// Whatever a picture shows is an answer of the cluster, or was counted by the programs that the
-// scene plays. A scene waits for the thing itself. The stage adds pauses for the eye on a
-// terminal, and no scene depends on them. A scene fails if the cluster breaks the promise that it shows.
+// A scene makes calls, narrates them, and gives the stage a function that draws its state. Everything on screen
+// comes from the cluster or from the scene's own clients. Scenes wait for conditions, and never depend on the
+// pauses that the stage adds on a terminal. A scene fails if the cluster violates the guarantee that it
+// demonstrates.
 //
-//   - demo.go has the order of the scenes, and the first and the last slide.
-//   - cluster.go starts, kills and asks the nodes.
-//   - stage.go is what scenes wait and speak through. screen.go brings slides to a terminal or a
-//     file, and draw.go has the boxes and bars.
-//   - config.go, discovery.go, election.go, schedule.go, queue.go and lock.go are the scenes.
-//     claims.go has the leases and the lines of waiters that several of them share.
+//   - demo.go orders the scenes, and has the first and last slides.
+//   - cluster.go starts, kills and queries the nodes.
+//   - stage.go handles waiting and narration. screen.go writes slides to a terminal or file, and draw.go draws
+//     boxes and bars.
+//   - config.go, discovery.go, election.go, schedule.go, queue.go and lock.go are the scenes. claims.go has
+//     their shared code for leases and wait queues.
 //
-// The program in record makes docs/pictures/demo.svg from a real run: `make picture-demo`.
+// `make picture-demo` records a real run to docs/pictures/demo.svg.
 package demo

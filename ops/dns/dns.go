@@ -1,12 +1,12 @@
-// Package dns answers DNS queries about the services of a registry, so that programs without a client library find
-// them. It knows the names of one domain alone, and asks no other server unless it is given Resolvers.
+// Package dns serves the service registry over DNS, for applications without a client library. It serves one
+// domain, and queries other servers only if Resolvers is set.
 //
 //	orders.flotilla.            A, AAAA: the addresses of the healthy instances
-//	orders.flotilla.            SRV: their ports and weights, too; also _orders._tcp.flotilla.
-//	10-0-0-7.addr.flotilla.     A, AAAA: what SRV records point to
+//	orders.flotilla.            SRV: their ports and weights; also _orders._tcp.flotilla.
+//	10-0-0-7.addr.flotilla.     A, AAAA: the targets of SRV records
 //
-// The answers to a question hold the same records, in a new order each time, for as long as nothing changes. Where not
-// all fit, a client gets those that it prefers: see prefer.
+// While a service is unchanged, each response has the same records in a new order. If they do not all fit, the
+// function prefer chooses a subset for each client.
 package dns
 
 import (

@@ -1,20 +1,20 @@
-// Package etcdfile reads databases of etcd 3: a file of `etcdctl snapshot save`, or a copy of a member's `db`.
+// Package etcdfile reads etcd 3 databases: a snapshot from `etcdctl snapshot save`, or a copy of a member's `db` file.
 //
-// Such a file is a bbolt database with these buckets, and others that are not about keys:
+// The file is a bbolt database. These buckets are relevant:
 //
 //	bucket  key                                  value
-//	key     revision (8 B) '_' place in it (8 B) mvccpb.KeyValue: a key that was written
-//	        the same and 't'                     mvccpb.KeyValue with the key alone: it was deleted
+//	key     revision (8 B) '_' sub-rev. (8 B)    mvccpb.KeyValue: a put
+//	        the same, followed by 't'            mvccpb.KeyValue with only the key: a delete
 //	lease   id (8 B)                             leasepb.Lease: 1 id, 2 TTL in seconds
-//	meta    scheduledCompactRev                  a revision as in bucket key: older ones cannot be read
+//	meta    scheduledCompactRev                  the oldest readable revision, encoded as in bucket key
 //	        finishedCompactRev                   the same, once unreadable versions are removed
-//	auth    authEnabled                          1 if there are users
+//	auth    authEnabled                          1 if authentication is enabled
 //
-// All numbers are big-endian. A snapshot has its SHA-256 after the database. An empty key only says that a
-// revision was reached; tools that raise the revision of a restored database write it.
+// Numbers are big-endian. A snapshot ends with its SHA-256. An empty key only marks a revision as reached, and is written
+// by tools that bump the revision of a restored database.
 //
-// What is copied from a member while it is used lacks something: see torn.go.
+// A file copied from a running member can be inconsistent. See torn.go.
 //
-// E1: only what is readable at the compact revision, or later, becomes a row. The file may
-// have more, because etcd compacts it bit by bit.
+// E1: only versions that are readable at or after the compact revision become rows. The file may contain older versions,
+// because etcd compacts incrementally.
 package etcdfile

@@ -17,41 +17,41 @@ import (
 )
 
 const (
-	// sectorBytes divides the size of a database, so that what is behind it is known.
+	// A database's size is a multiple of sectorBytes, which makes a trailing checksum detectable.
 	sectorBytes = 512
-	// lockWait is for how long a file is waited for that another process uses.
+	// lockWait is how long to wait for a file that another process has locked.
 	lockWait = 200 * time.Millisecond
-	// readBytes is how much is read at a time to sum it up.
+	// readBytes is the read size for computing the checksum.
 	readBytes = 1 << 20
 )
 
-// advice is what to do about a file that cannot be used.
+// advice is the suggested fix for an unusable file.
 const advice = "take a snapshot with `etcdctl snapshot save FILE`, and use that"
 
-// asSnapshot is the same for what was copied from a member's data directory: only etcd knows how its log goes on with its database. It has to be
-// started without --force-new-cluster, which forgets the end of the log.
+// asSnapshot is the advice for a copy from a member's data directory. Only etcd can replay its WAL. It must be
+// started without --force-new-cluster, which discards the end of the WAL.
 const asSnapshot = "If etcd is running, " + advice + ". Otherwise, first restart it, or start etcd on a copy of the whole data directory: `etcd --data-dir COPY`"
 
-// File is an open database of etcd.
+// File is an open etcd database.
 type File struct {
-	// Progress is told how much is done, and of how much; nil for nobody.
+	// Progress receives the completed and total amounts, and their unit. It may be nil.
 	Progress func(done, all uint64, what string)
 
 	path string
-	// bytes is the size of the database, without the checksum behind it, and summed says whether there is one.
+	// bytes is the database size without the checksum. summed is set if there is a checksum.
 	bytes  int64
 	summed bool
 	taken  time.Time
 	db     *bolt.DB
-	// keysAtOnce is how many keys are remembered at a time.
+	// keysAtOnce limits the keys held in memory.
 	keysAtOnce uint64
 }
 
-// An UnusableError says why no namespace can be made of a file.
+// An UnusableError explains why a file cannot be imported.
 type UnusableError struct {
 	// File is its path.
 	File string
-	// Why says what is wrong with it, and what to do.
+	// Why describes the problem and suggests a fix.
 	Why string
 }
 
@@ -63,8 +63,8 @@ func (f *File) unusable(format string, args ...any) error {
 
 func (f *File) damaged(what any) error { return f.unusable("is damaged (%v): %s", what, advice) }
 
-// Open opens a file. Its error is an *UnusableError if the file is not a database of etcd, or if an etcd has it open. The
-// database is not looked through yet.
+// Open opens a file without scanning it. It returns an *UnusableError if the file is not an etcd database, or
+// if etcd has it open.
 func Open(path string) (*File, error) {
 	f := &File{path: path, keysAtOnce: 2 << 20}
 	info, err := os.Stat(path)
@@ -96,7 +96,7 @@ func Open(path string) (*File, error) {
 	return f, nil
 }
 
-// directory says what to name in the place of a directory.
+// directory returns the error for a path that is a directory.
 func (f *File) directory() error {
 	if _, err := os.Stat(filepath.Join(f.path, "manifest.json")); err == nil {
 		return f.unusable("is a Flotilla backup: restore it with `flotilla backup restore`")
@@ -109,8 +109,8 @@ func (f *File) directory() error {
 	return f.unusable("is a directory: specify a snapshot file")
 }
 
-// CheckSnapshot refuses a file that has no checksum, with an *UnusableError: it is a copy of a member's database, not what `etcdctl snapshot
-// save` writes. Writes that the etcd has acknowledged may be in its log alone, and if it wrote meanwhile the copy is of no moment at all.
+// CheckSnapshot returns an *UnusableError if the file has no checksum, and so is a copy of a member's database. Such
+// a copy may lack acknowledged writes that are only in the WAL, and is inconsistent if etcd was writing to it.
 func (f *File) CheckSnapshot() error {
 	if f.summed {
 		return nil
@@ -121,7 +121,7 @@ func (f *File) CheckSnapshot() error {
 // Close closes the file.
 func (f *File) Close() error { return f.db.Close() }
 
-// read reads the database. One that is damaged makes its reader fail in any way, and touch memory that no file is behind.
+// read runs a read transaction. A damaged database can cause panics and memory faults, which become errors.
 func (f *File) read(with func(tx *bolt.Tx) error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -132,7 +132,7 @@ func (f *File) read(with func(tx *bolt.Tx) error) (err error) {
 	return f.db.View(with)
 }
 
-// check sees that the file is whole, as far as that is known at once, and etcd's.
+// check does a quick test that the file is a complete etcd database.
 func (f *File) check(tx *bolt.Tx) error {
 	if f.bytes < tx.Size() {
 		return f.unusable("is truncated (%d of %d bytes): get another copy", f.bytes, tx.Size())
@@ -146,8 +146,8 @@ func (f *File) check(tx *bolt.Tx) error {
 	return nil
 }
 
-// verify compares the file with the checksum behind it.
-func (f *File) verify(goOn func() error) error {
+// verify checks the file's trailing checksum.
+func (f *File) verify(keepAlive func() error) error {
 	if !f.summed {
 		return nil
 	}
@@ -160,7 +160,7 @@ func (f *File) verify(goOn func() error) error {
 	for done := int64(0); done < f.bytes; {
 		n, err := io.CopyN(sum, file, min(readBytes, f.bytes-done))
 		if err == nil {
-			err = goOn()
+			err = keepAlive()
 		}
 		if err != nil {
 			return fmt.Errorf("read a snapshot: %w", err)

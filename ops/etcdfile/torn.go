@@ -9,27 +9,27 @@ import (
 	"os"
 )
 
-// A file that is copied while its etcd writes to it has pages of different moments. Each may be whole, and all of them together still look like
-// a database, which lacks some keys. A snapshot has a checksum against that. Of a file without one it is seen that
+// A file copied while etcd is writing mixes pages from different times. It can look like a valid database and still
+// lack keys. A snapshot's checksum detects that. For a file without a checksum, these conditions are checked:
 //
-//	T1: there is each revision since the last compaction, and no change of it is missing before another one;
-//	T2: there is the version before each version that was written since then;
-//	T3: no page has a later revision than those that the tree has.
+//	T1: every revision since the last compaction is present, with no gaps between its changes.
+//	T2: every version written since then has its predecessor.
+//	T3: no page has a higher revision than the tree.
 //
-// What a compaction has left can still be incomplete, so such a file is only for who knows that it was not written to.
+// Compacted data can still be incomplete, so use such a file only if it was not being written during the copy.
 
 func (f *File) torn(revision uint64) error {
 	return f.unusable("was copied while etcd was writing to it: data is missing at or before revision %d. %s", revision, asSnapshot)
 }
 
-// sequence is where a look through all changes in their order is (T1).
+// sequence tracks the position in an ordered scan of all changes (T1).
 type sequence struct {
 	compacted, revision uint64
-	// next is the place of the next change of the revision.
+	// next is the expected sub-revision.
 	next uint32
 }
 
-// follows reports whether a change is the next one. A revision can be far above the one before if it has no key: see the comment of the package.
+// follows reports whether c is the expected next change. An empty key may skip revisions (see doc.go).
 func (s *sequence) follows(c *change) bool {
 	if c.revision <= s.compacted {
 		return true
@@ -44,10 +44,10 @@ func (s *sequence) follows(c *change) bool {
 	return c.sub == s.next-1
 }
 
-// lineage has the keys of which an earlier version has to be there (T2), with the change that tells so.
+// lineage maps each key that must have an earlier version to the change that implies it (T2).
 type lineage map[fingerprint]change
 
-// precedes takes the changes of keys from the last one to the first, and reports whether each is what the later ones say.
+// precedes is called with changes from newest to oldest, and reports whether c agrees with the later changes.
 func (l lineage) precedes(is fingerprint, c *change, compacted uint64) bool {
 	later, expected := l[is]
 	delete(l, is)
@@ -57,8 +57,8 @@ func (l lineage) precedes(is fingerprint, c *change, compacted uint64) bool {
 	return !expected || later.revision == c.revision || !c.deleted && c.created == later.created && c.version == later.version-1
 }
 
-// newest is the newest revision that any page of the file has, also one that is free (T3).
-func (f *File) newest(pageBytes int, goOn func() error) (newest uint64, err error) {
+// newest returns the highest revision on any page, including free pages (T3).
+func (f *File) newest(pageBytes int, keepAlive func() error) (newest uint64, err error) {
 	file, err := os.Open(f.path)
 	if err != nil {
 		return 0, err
@@ -74,7 +74,7 @@ func (f *File) newest(pageBytes int, goOn func() error) (newest uint64, err erro
 		}
 		newest = max(newest, newestOf(page, number))
 		if number%askedEvery == 0 {
-			if err := goOn(); err != nil {
+			if err := keepAlive(); err != nil {
 				return 0, err
 			}
 			f.progress(number*uint64(pageBytes), uint64(f.bytes), "bytes checked")
@@ -82,12 +82,12 @@ func (f *File) newest(pageBytes int, goOn func() error) (newest uint64, err erro
 	}
 }
 
-// newestOf is the newest revision that a page has, 0 if it has none. A page with rows is this, in the byte order of the machine:
+// newestOf returns the highest revision on a page, or 0. A leaf page has this layout, in native byte order:
 //
-//	8 B  its number           then for each row:  4 B  flags
-//	2 B  2                                        4 B  where its name begins, from here
-//	2 B  how many rows                            4 B  how long that is
-//	4 B  how many pages more                      4 B  how long the value is
+//	8 B  page number          then for each row:  4 B  flags
+//	2 B  flags (2)                                4 B  key offset, relative to this row
+//	2 B  row count                                4 B  key length
+//	4 B  overflow pages                           4 B  value length
 func newestOf(page []byte, number uint64) (newest uint64) {
 	const headBytes, leaf = 16, 2
 	order := binary.NativeEndian

@@ -1,5 +1,5 @@
-// Package lossy writes where nobody may read: to a pipe whose reader is stopped or gone,
-// or to a disk that is full. What cannot be written is lost, and who writes never waits.
+// Package lossy provides a writer that never blocks. It drops output that cannot be written, for example to a
+// stalled or closed pipe, or to a full disk.
 package lossy
 
 import (

@@ -1,8 +1,8 @@
-// Command manual writes the man pages of flotilla and its completions for shells into a directory, for `make release`:
+// Command manual writes the man pages and shell completions to a directory, for `make release`:
 //
 //	go run ./ops/manual DIR
 //
-// The pages are dated by SOURCE_DATE_EPOCH.
+// SOURCE_DATE_EPOCH sets the date of the pages.
 package main
 
 import (

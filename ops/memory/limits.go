@@ -1,4 +1,4 @@
-// Package memory finds out how much memory the process may use, and divides it among the parts of a node.
+// Package memory detects the process's memory limit, and divides it among the components of a node.
 package memory
 
 import (

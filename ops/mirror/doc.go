@@ -1,11 +1,11 @@
-// Package mirror lets a namespace follow an etcd that is in use, or an etcd a namespace.
+// Package mirror replicates a live etcd cluster to a namespace, or a namespace to etcd.
 //
-// A mirror first makes the keys of one side equal to those of the other at some revision, and then applies each change since. It
-// stores no progress: after any interruption it starts by comparing both sides.
+// A mirror first syncs the destination to one revision of the source, and then applies each later change. It
+// stores no progress, so it compares both sides again after any interruption.
 //
-// Y1: once both sides have been equal, and while nobody else writes to the following side, that side always equals the other one
-// at some revision, which only grows. Transactions with too many keys are applied in parts.
+// Y1: after the first sync, and as long as it has no other writers, the destination equals the source at some
+// revision, which never decreases. Transactions with too many keys are applied in parts.
 //
-// Leases have the same ids on both sides. The mirror keeps them alive for as long as they exist on the followed side. So
-// they have their whole TTL when it stops, and their holders find them.
+// Leases have the same IDs on both sides. The mirror renews them while they exist on the source, so their
+// holders find them with a full TTL when the mirror stops.
 package mirror

@@ -41,7 +41,7 @@ func newBackupTask(n *localNode, replicas *host.Host, api admin.Config) (run fun
 	if err := backup.CheckLock(address, cfg.LockFor); err != nil {
 		return nil, fmt.Errorf("--backup-lock-for: %w", err)
 	}
-	copier := &backup.Carrier{Limit: cfg.Rate.Limiter(), Trouble: func(err error) { n.log.Warn("a cluster backup ran into a problem", "err", err) }}
+	copier := &backup.Copier{Limit: cfg.Rate.Limiter(), Trouble: func(err error) { n.log.Warn("a cluster backup ran into a problem", "err", err) }}
 	if copier.Keys.To, err = backup.ReadRecipients(cfg.EncryptTo); err != nil {
 		return nil, fmt.Errorf("--backup-encrypt-to: %w", err)
 	}
@@ -58,7 +58,7 @@ func newBackupTask(n *localNode, replicas *host.Host, api admin.Config) (run fun
 	n.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "flotilla_backup_interval_seconds", Help: "Interval between cluster backups, set by --backup-every.",
 	}, cfg.Every.Seconds))
-	scheduler := backup.NewKeeper(copier, policy, leads, n.cfg.System.Now, n.metrics, n.log)
+	scheduler := backup.NewRunner(copier, policy, leads, n.cfg.System.Now, n.metrics, n.log)
 	return func(ctx context.Context) error {
 		ctx = buckets.WithProgress(ctx, func(line string) { n.log.Info("backups are waiting for a build", "progress", line) })
 		if address.InBucket() { // report a missing binary now, before this node becomes the leader

@@ -1,5 +1,5 @@
-// Package redact takes secrets out of texts that leave the operator's hands, as those of `flotilla debug bundle` do. It is the second
-// line of defence: the first is not to collect what holds secrets, such as the environment, command lines and the contents of files.
+// Package redact removes secrets from text that operators share, such as debug bundles. It is the second line
+// of defense. The first is not to collect the environment, command lines or file contents.
 package redact
 
 import (

@@ -1,10 +1,10 @@
-// Command release makes all that a release consists of, from the commit that is checked out:
+// Command release builds all release artifacts from the checked-out commit:
 //
 //	release [-platforms linux/amd64,...] DIR
 //
-// The same commit gives the same bytes on any machine. So it takes the sources from Git and not from the working tree, builds
-// without C and without anything of the environment that changes code, and gives all files the time of the commit. The version of
-// Go is the one thing left that matters, and `make release` names it.
+// Builds are reproducible. They take the sources from Git rather than the working tree, disable cgo, override
+// environment variables that affect the code, and use the commit time for all files. The only other input is
+// the Go version, which `make release` pins.
 package main
 
 import (

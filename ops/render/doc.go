@@ -1,17 +1,17 @@
-// Package render keeps files current that are made from keys, configuration documents and services. It is what
-// `flotilla template` does, and has the parts that `flotilla config run` shares with it.
+// Package render generates files from keys, configuration documents and services, and keeps them up to date. It
+// implements `flotilla template` and parts of `flotilla config run`.
 //
-// A change takes this way:
+// A change is processed in these steps:
 //
-//  1. follow.go hears of it from the SDK, and source.go wakes the files whose templates have asked for it.
+//  1. follow.go receives it from the SDK, and source.go notifies the files that depend on it.
 //  2. timer.go waits until changes have stopped.
 //  3. execute.go runs the template (template.go), with the functions of data.go and functions.go.
-//  4. file.go writes the result beside the file, command.go checks it, and file.go renames it.
-//  5. keeper.go, which directs all this, reloads once for all files that share a reload.
+//  4. file.go writes a temporary file, command.go checks it, and file.go renames it into place.
+//  5. updater.go drives these steps, and reloads once for all files that share a reload action.
 //
-// Its invariants:
+// Invariants:
 //
-//	W1: a file is replaced only by the whole output of a template that had a whole answer to each of its questions.
-//	W2: a reader of the file sees the old or the new content, also after a crash.
-//	W3: from before a file is replaced until its reload has succeeded, a mark beside it says that a reload is due.
+//	W1: a file is replaced only by the complete output of a template whose dependencies were all fully loaded.
+//	W2: readers see either the old or the new content, even after a crash.
+//	W3: a marker file records a pending reload, from before the file is replaced until the reload succeeds.
 package render

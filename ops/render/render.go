@@ -23,41 +23,41 @@ const (
 	TimeoutDefault  = 30 * time.Second
 )
 
-// filesMax is how many files one Renderer keeps.
+// filesMax limits the files of a Renderer.
 const filesMax = 100
 
-// A File is one that a template is written to.
+// A File is the destination of a template.
 type File struct {
-	// Template and Path are the paths of both.
+	// Template is the source path, and Path the destination.
 	Template, Path string
-	// Check is a command for sh that accepts or refuses the new file, whose path takes the place of Placeholder. Default none.
+	// Check is an optional shell command that validates the new file. Placeholder is replaced by the file's path.
 	Check string
-	// Reload follows each change. Files with the same one share it.
+	// Reload runs after each change, once for all files that have the same Reload.
 	Reload Reload
-	// Mode has its permissions. Default those that it has, or 0644 less the umask.
+	// Mode sets the permissions. It defaults to the existing mode, or 0644 less the umask.
 	Mode fs.FileMode
 	// AllowEmpty accepts an output that is empty or white space.
 	AllowEmpty bool
 }
 
-// Config says what a Renderer writes.
+// Config configures a Renderer.
 type Config struct {
 	Files []File
-	// Serve says as whom documents are read, for rollouts.
+	// Serve identifies this client for rollouts.
 	Serve flotilla.ServeOptions
-	// Quiet is for how long nothing must change before files are written, and DelayMax how long a change waits at most.
+	// Quiet is how long the data must be stable before files are written. DelayMax limits the total delay.
 	Quiet, DelayMax time.Duration
-	// Timeout is how long a check or a reload may take. Default TimeoutDefault.
+	// Timeout limits each check and reload. It defaults to TimeoutDefault.
 	Timeout time.Duration
-	// LookupEnv is what templates see of the environment. Default nothing.
+	// LookupEnv supplies environment variables to templates. By default there are none.
 	LookupEnv func(string) (string, bool)
-	// Output gets what reloads print. Default nobody.
+	// Output receives the output of reload commands. It may be nil.
 	Output io.Writer
-	// Report gets a line for each file that is written, each reload, and each new problem. Default nobody.
+	// Report receives a line for each write, reload and new problem. It may be nil.
 	Report func(line string)
 }
 
-// WithDefaults fills in what is not set.
+// WithDefaults fills in unset fields.
 func (c Config) WithDefaults() Config {
 	c.Timeout = cmp.Or(c.Timeout, TimeoutDefault)
 	if c.LookupEnv == nil {
@@ -69,7 +69,7 @@ func (c Config) WithDefaults() Config {
 	return c
 }
 
-// Validate reports all that is wrong with the settings. It does not look at files.
+// Validate reports all invalid settings. It does not access files.
 func (c Config) Validate() error {
 	errs := []error{ValidateTimes(c.Quiet, c.DelayMax, c.Timeout)}
 	if len(c.Files) == 0 || len(c.Files) > filesMax {
@@ -87,7 +87,7 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// ValidateTimes checks the times of a Timer and of commands.
+// ValidateTimes checks the Timer settings and the command timeout.
 func ValidateTimes(quiet, delayMax, timeout time.Duration) error {
 	switch {
 	case quiet < 0 || timeout <= 0:
@@ -99,15 +99,15 @@ func ValidateTimes(quiet, delayMax, timeout time.Duration) error {
 	}
 }
 
-// A Renderer writes files from templates. Call one of Run, Once and Preview, one time.
+// A Renderer writes files from templates. It supports a single call of Run, Once or Preview.
 type Renderer struct {
-	cfg     Config
-	source  *source
-	files   []*file
-	keepers []*keeper
+	cfg      Config
+	source   *source
+	files    []*file
+	updaters []*updater
 }
 
-// New reads the templates, and reports all that are wrong.
+// New parses the templates, and reports all errors.
 func New(cfg Config, ns *flotilla.Namespace) (*Renderer, error) {
 	return newRenderer(cfg, followIn(ns, &cfg.Serve))
 }
@@ -117,9 +117,9 @@ func newRenderer(cfg Config, follow follower) (*Renderer, error) {
 	errs := []error{r.cfg.Validate()}
 	for _, f := range cfg.Files {
 		parsed, err := loadTemplate(f.Template)
-		k := r.keeperFor(f.Reload)
-		added := &file{File: f, template: parsed, reader: r.source.newReader(k.changed)}
-		k.files, r.files, errs = append(k.files, added), append(r.files, added), append(errs, err)
+		u := r.updaterFor(f.Reload)
+		added := &file{File: f, template: parsed, reader: r.source.newReader(u.changed)}
+		u.files, r.files, errs = append(u.files, added), append(r.files, added), append(errs, err)
 	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
@@ -127,14 +127,14 @@ func newRenderer(cfg Config, follow follower) (*Renderer, error) {
 	return r, nil
 }
 
-// keeperFor returns the keeper of the files with a reload. A file without one has its own, so that it waits for no other.
-func (r *Renderer) keeperFor(reload Reload) *keeper {
-	if i := slices.IndexFunc(r.keepers, func(k *keeper) bool { return k.reload == reload && k.reloads() }); i >= 0 {
-		return r.keepers[i]
+// updaterFor returns the updater for a reload action. A file without a reload gets its own, so it never waits.
+func (r *Renderer) updaterFor(reload Reload) *updater {
+	if i := slices.IndexFunc(r.updaters, func(u *updater) bool { return u.reload == reload && u.reloads() }); i >= 0 {
+		return r.updaters[i]
 	}
-	k := &keeper{cfg: &r.cfg, reload: reload, changed: make(chan struct{}, 1), reread: make(chan struct{}, 1)}
-	r.keepers = append(r.keepers, k)
-	return k
+	u := &updater{cfg: &r.cfg, reload: reload, changed: make(chan struct{}, 1), reread: make(chan struct{}, 1)}
+	r.updaters = append(r.updaters, u)
+	return u
 }
 
 // CheckPaths reports the files that cannot be written, such as those without a directory. Call it before Run or Once.
@@ -162,35 +162,35 @@ func sameFile(a, b string) bool {
 	return errFirst == nil && errSecond == nil && os.SameFile(first, second)
 }
 
-// Run keeps the files current until the context ends, and returns nil then. It fails only if the API key or the namespace is unknown.
+// Run updates the files until ctx is done, and returns nil. It fails only for an unknown API key or namespace.
 func (r *Renderer) Run(ctx context.Context) error {
 	return r.following(ctx, func(ctx context.Context) error {
 		var running sync.WaitGroup
-		for _, k := range r.keepers {
-			running.Go(func() { k.run(ctx) })
+		for _, u := range r.updaters {
+			running.Go(func() { u.run(ctx) })
 		}
 		running.Wait()
 		return nil
 	})
 }
 
-// Reread has Run read the templates again, and write the files that differ. Any goroutine may call it.
+// Reread makes Run reread the templates and write the changed files. It is safe for concurrent use.
 func (r *Renderer) Reread() {
-	for _, k := range r.keepers {
+	for _, u := range r.updaters {
 		select {
-		case k.reread <- struct{}{}:
+		case u.reread <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// Once writes the files one time, and returns the errors of those that it could not. It tries again for as long as wait.
+// Once writes the files once. It retries for up to wait, and returns the remaining errors.
 func (r *Renderer) Once(ctx context.Context, wait time.Duration) error {
 	return r.following(ctx, func(ctx context.Context) error {
 		var running sync.WaitGroup
-		errs := make([]error, len(r.keepers))
-		for i, k := range r.keepers {
-			running.Go(func() { errs[i] = k.once(ctx, wait) })
+		errs := make([]error, len(r.updaters))
+		for i, u := range r.updaters {
+			running.Go(func() { errs[i] = u.once(ctx, wait) })
 		}
 		running.Wait()
 		return errors.Join(errs...)
@@ -212,7 +212,7 @@ func (r *Renderer) Preview(ctx context.Context, show func(f File, content []byte
 	})
 }
 
-// following calls do, and stops following all dependencies after it.
+// following calls do, and then stops all watches.
 func (r *Renderer) following(ctx context.Context, do func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var fatal error

@@ -1,4 +1,4 @@
-// Package textfile reads files of text as editors and shells write them.
+// Package textfile reads text files in the encodings that editors and shells produce.
 package textfile
 
 import (

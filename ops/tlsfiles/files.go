@@ -1,16 +1,14 @@
-// Package tlsfiles makes TLS configurations from the files that an operator
-// names, and reads a certificate again when its files change, so that it is
-// replaced without a restart. What is wrong with a file is told with the flag
-// that named it and with what to do.
+// Package tlsfiles builds TLS configurations from PEM files, and reloads a certificate when its files change.
+// Errors name the flag that specified the file, and suggest a fix.
 //
 //	files, err := tlsfiles.InDir(tlsfiles.Setting{Flag: "--cert-dir", Value: dir}, name)
 //	identity, err := tlsfiles.Load(files, tlsfiles.Env{Now: time.Now, Log: log})
 //	server, client, err := identity.Nodes() // ports between nodes
-//	api := identity.API()                   // ports whose callers show no certificate
-//	etcd := identity.Etcd()                 // callers may show one
+//	api := identity.API()                   // no client certificates
+//	etcd := identity.Etcd()                 // optional client certificates
 //
-// The authority is read once: to replace it, put both the old and the new one
-// into the file, restart each node, and replace the nodes' certificates.
+// The CA file is read only once. To rotate the CA, put both the old and the new CA in the file, restart each
+// node, and then replace the node certificates.
 package tlsfiles
 
 import (

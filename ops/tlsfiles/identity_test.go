@@ -131,7 +131,7 @@ func (r *rotation) serial() (serial, logged string) {
 // later is serial after the files were looked at again.
 func (r *rotation) later() (serial, logged string) {
 	r.t.Helper()
-	r.now = r.now.Add(lookInterval)
+	r.now = r.now.Add(checkInterval)
 	return r.serial()
 }
 

@@ -18,23 +18,22 @@ import (
 )
 
 const (
-	// answerMax is how long a call may take that does not wait, before another node is asked.
-	answerMax = 3 * time.Second
-	// waitMax is for how long one call waits for a lock: longer than any run lasts, so that who is
-	// not woken is noticed.
+	// callTimeout limits a non-blocking call before another node is tried.
+	callTimeout = 3 * time.Second
+	// waitMax limits a wait for a lock. It is longer than any run, so that a missed wakeup is detected.
 	waitMax = time.Hour
 )
 
-// lineClient takes locks and leaderships call by call, as programs do without the Go client. It asks
-// again, with the same request id, until it has learnt what became of a call.
+// lineClient uses locks and elections through raw RPCs, without the Go SDK. It retries with the same request ID
+// until it knows the outcome.
 type lineClient struct {
 	namespace string
-	locks     []flotillav1connect.LockServiceClient // of each node
+	locks     []flotillav1connect.LockServiceClient // one per node
 	elections []flotillav1connect.ElectionServiceClient
-	present   atomic.Int64 // which node is asked
-	ids       string       // what its request ids begin with
+	present   atomic.Int64 // the node in use
+	ids       string       // the request ID prefix
 	made      atomic.Int64
-	// awaits counts the calls that wait.
+	// awaits counts the blocking calls.
 	awaits atomic.Int64
 }
 
@@ -55,23 +54,23 @@ func newLineClient(t *Target, client *http.Client, first int, namespace string) 
 
 func (l *lineClient) requestID() string { return l.ids + strconv.FormatInt(l.made.Add(1), 10) }
 
-// join takes a place in the line, or waits for so long to hold. ok is false if it has got neither, or the
-// lease has ended.
+// join enters the wait queue, or waits up to long to acquire. ok is false if it did neither, or the lease is
+// gone.
 func (l *lineClient) join(ctx context.Context, in lineInput, lease int64, long time.Duration) (out lineOutput, ok bool, err error) {
 	var wait *durationpb.Duration
 	if long > 0 {
 		wait = durationpb.New(long)
 	}
 	id := l.requestID()
-	reason, err := l.ask(ctx, long+answerMax, func(ctx context.Context, node int) error {
-		var answer interface {
+	reason, err := l.ask(ctx, long+callTimeout, func(ctx context.Context, node int) error {
+		var resp interface {
 			GetToken() uint64
 			GetWaiting() bool
 			GetAhead() uint32
 		}
 		var err error
 		if in.kind == Election {
-			answer, err = l.elections[node].Campaign(ctx, &flotillav1.CampaignRequest{
+			resp, err = l.elections[node].Campaign(ctx, &flotillav1.CampaignRequest{
 				Namespace: l.namespace, RequestId: id, Name: in.name, Lease: lease, Value: []byte(strconv.Itoa(in.value)), Wait: wait, LineUp: wait == nil,
 			})
 		} else {
@@ -80,13 +79,13 @@ func (l *lineClient) join(ctx context.Context, in lineInput, lease int64, long t
 			if in.kind == Counted {
 				req.Permits = permits
 			}
-			answer, err = l.locks[node].AcquireLock(ctx, req)
+			resp, err = l.locks[node].AcquireLock(ctx, req)
 		}
 		if err != nil {
 			return err
 		}
-		out = lineOutput{token: answer.GetToken(), where: holding, ahead: int(answer.GetAhead())}
-		if answer.GetWaiting() {
+		out = lineOutput{token: resp.GetToken(), where: holding, ahead: int(resp.GetAhead())}
+		if resp.GetWaiting() {
 			out.where = waiting
 		}
 		return nil
@@ -94,18 +93,18 @@ func (l *lineClient) join(ctx context.Context, in lineInput, lease int64, long t
 	return out, reason == 0, err
 }
 
-// await waits for so long until a token holds.
+// await waits up to long for a token to be granted.
 func (l *lineClient) await(ctx context.Context, in lineInput, token uint64, long time.Duration) (where, error) {
-	var answer interface{ GetWaiting() bool }
-	reason, err := l.ask(ctx, long+answerMax, func(ctx context.Context, node int) (err error) {
+	var resp interface{ GetWaiting() bool }
+	reason, err := l.ask(ctx, long+callTimeout, func(ctx context.Context, node int) (err error) {
 		l.awaits.Add(1)
 		if in.kind == Election {
-			answer, err = l.elections[node].AwaitLeadership(ctx, &flotillav1.AwaitLeadershipRequest{
+			resp, err = l.elections[node].AwaitLeadership(ctx, &flotillav1.AwaitLeadershipRequest{
 				Namespace: l.namespace, Name: in.name, Token: token, Wait: durationpb.New(long),
 			})
 			return err
 		}
-		answer, err = l.locks[node].AwaitLock(ctx, &flotillav1.AwaitLockRequest{
+		resp, err = l.locks[node].AwaitLock(ctx, &flotillav1.AwaitLockRequest{
 			Namespace: l.namespace, Name: in.name, Token: token, Wait: durationpb.New(long),
 		})
 		return err
@@ -115,17 +114,17 @@ func (l *lineClient) await(ctx context.Context, in lineInput, token uint64, long
 		return untold, err
 	case reason != 0:
 		return gone, nil
-	case answer.GetWaiting():
+	case resp.GetWaiting():
 		return waiting, nil
 	default:
 		return holding, nil
 	}
 }
 
-// leave gives a token back; done is false if it had nothing any more.
+// leave releases a token. done is false if the claim was already gone.
 func (l *lineClient) leave(ctx context.Context, in lineInput, token uint64) (done bool, err error) {
 	id := l.requestID()
-	reason, err := l.ask(ctx, answerMax, func(ctx context.Context, node int) (err error) {
+	reason, err := l.ask(ctx, callTimeout, func(ctx context.Context, node int) (err error) {
 		if in.kind == Election {
 			_, err = l.elections[node].Resign(ctx, &flotillav1.ResignRequest{Namespace: l.namespace, RequestId: id, Name: in.name, Token: token})
 			return err
@@ -139,7 +138,7 @@ func (l *lineClient) leave(ctx context.Context, in lineInput, token uint64) (don
 // proclaim changes the value of a candidate.
 func (l *lineClient) proclaim(ctx context.Context, in lineInput, token uint64) (done bool, err error) {
 	id := l.requestID()
-	reason, err := l.ask(ctx, answerMax, func(ctx context.Context, node int) error {
+	reason, err := l.ask(ctx, callTimeout, func(ctx context.Context, node int) error {
 		_, err := l.elections[node].Proclaim(ctx, &flotillav1.ProclaimRequest{
 			Namespace: l.namespace, RequestId: id, Name: in.name, Token: token, Value: []byte(strconv.Itoa(in.value)),
 		})
@@ -148,8 +147,8 @@ func (l *lineClient) proclaim(ctx context.Context, in lineInput, token uint64) (
 	return reason == 0, err
 }
 
-// ask makes a call of one node after the other until one answers. The reason is why it has refused: the
-// token is stale, there is no such lease, or others hold what the caller would wait for no longer.
+// ask tries the nodes in order until one responds. It returns the reason for a rejection: a stale token, an
+// unknown lease, or a wait that timed out.
 func (l *lineClient) ask(ctx context.Context, long time.Duration, call func(ctx context.Context, node int) error) (flotillav1.Reason, error) {
 	for {
 		asked := l.present.Load()
@@ -164,7 +163,7 @@ func (l *lineClient) ask(ctx context.Context, long time.Duration, call func(ctx 
 		case reason == flotillav1.Reason_REASON_FENCING_TOKEN_STALE, reason == flotillav1.Reason_REASON_LEASE_NOT_FOUND,
 			reason == flotillav1.Reason_REASON_LOCK_HELD:
 			return reason, nil
-		case !passes(err):
+		case !isTransient(err):
 			return 0, fmt.Errorf("%s: %w", reason, err)
 		}
 		l.present.CompareAndSwap(asked, asked+1)
@@ -190,11 +189,11 @@ func reasonOf(err error) flotillav1.Reason {
 	return 0
 }
 
-// passes is whether an error comes of what the nodes suffer.
-func passes(err error) bool {
+// isTransient reports whether a node fault could explain an error.
+func isTransient(err error) bool {
 	code := connect.CodeOf(err)
-	if told, ok := errors.AsType[*flotilla.Error](err); ok {
-		code = told.Code
+	if apiErr, ok := errors.AsType[*flotilla.Error](err); ok {
+		code = apiErr.Code
 	}
 	switch code {
 	case connect.CodeInvalidArgument, connect.CodeFailedPrecondition, connect.CodeNotFound, connect.CodeAlreadyExists,

@@ -17,32 +17,31 @@ import (
 )
 
 const (
-	// pausedTTL is how long a claim outlives a caller that is paused, made call by call.
+	// pausedTTL is the lease TTL of a raw RPC claim, and so how long it outlives a paused caller.
 	pausedTTL = 2 * time.Second
-	// clientTTL is the same of one that the Go client has made.
+	// clientTTL is the lease TTL of an SDK claim.
 	clientTTL = 5 * time.Second
-	// callsOfTurn is about how many calls a claim takes.
-	callsOfTurn = 7
+	// callsPerClaim is the approximate number of calls for one claim.
+	callsPerClaim = 7
 )
 
-// contention is callers that contend for names of some kinds, in a namespace that nobody else
-// uses, and write down what they see.
+// contention runs callers that compete for locks or elections in a dedicated namespace, and records their
+// history.
 type contention struct {
-	*crew
+	*workerPool
 	kinds   []LineKind
-	clients []*lineClient // that begin with one node each
-	// epoch counts through sets of names, so that the histories that the checker looks at stay short.
+	clients []*lineClient // each starts with a different node
+	// epoch selects the current set of names. Rotating them keeps each checked history short.
 	epoch  atomic.Int64
-	claims atomic.Int64 // the last that was made
+	claims atomic.Int64 // the last claim number
 
-	// What follows is guarded by mu.
+	// mu protects the following fields.
 	history []porcupine.Operation
 	waits   map[int]string // the claims that wait for a lock
-	hurried map[string]int // how many were in a hurry, by name
+	hurried map[string]int // claims with a short timeout, by name
 }
 
-// run has so many callers at each node, and returns once they have been stopped and all that was
-// begun has come to its end.
+// run starts the given number of callers per node, and returns once they have stopped and finished their work.
 func (c *contention) run(ctx context.Context, callers int) {
 	if err := c.claimFirst(ctx); err != nil {
 		c.fail(err)
@@ -51,11 +50,11 @@ func (c *contention) run(ctx context.Context, callers int) {
 	for id := range callers * len(c.spaces) {
 		caller := &contender{
 			contention: c, id: id, space: c.spaces[id%len(c.spaces)], client: c.clients[id%len(c.clients)],
-			random: c.chance(600 + id),
+			random: c.newRand(600 + id),
 		}
 		calling.Go(func() {
-			for c.goesOn(ctx, callsOfTurn) {
-				if err := caller.turn(ctx); err != nil {
+			for c.proceed(ctx, callsPerClaim) {
+				if err := caller.contend(ctx); err != nil {
 					c.fail(err)
 					return
 				}
@@ -66,10 +65,10 @@ func (c *contention) run(ctx context.Context, callers int) {
 	calling.Wait()
 }
 
-// claimFirst makes the first claim, whose token is surely told: see withGaps.
+// claimFirst makes the first claim, whose token is always known. See withGaps.
 func (c *contention) claimFirst(ctx context.Context) error {
 	first := &contender{contention: c, space: c.spaces[0], client: c.clients[0]}
-	for c.goesOn(ctx, 1) {
+	for c.proceed(ctx, 1) {
 		t, err := first.take(ctx, c.newClaim(c.kinds[0], false, "first"), heldTTL, 0)
 		if err != nil {
 			return err
@@ -81,14 +80,14 @@ func (c *contention) claimFirst(ctx context.Context) error {
 	return nil
 }
 
-// newClaim is a claim to a name of a kind.
+// newClaim returns a new claim on a name.
 func (c *contention) newClaim(kind LineKind, alone bool, name string) lineInput {
 	claim := int(c.claims.Add(1))
 	return lineInput{kind: kind, claim: claim, alone: alone && kind == Shared, name: fmt.Sprintf("%s-%s", kind, name), value: 1000 * claim}
 }
 
-// mayHurry is whether one more may give up who waits for a name. Whether it ever stood in line it may
-// not learn, so each multiplies what the checker has to try.
+// mayHurry reports whether another claim on a name may use a short timeout. It may never learn whether it was
+// queued, so each such claim multiplies the checker's search space.
 func (c *contention) mayHurry(in lineInput) bool {
 	const most = 4
 	c.mu.Lock()
@@ -106,20 +105,20 @@ type contender struct {
 	random *rand.Rand
 }
 
-// tell records what a claim did since a call, and what its caller was told now.
-func (c *contender) tell(in lineInput, act act, call int64, out lineOutput) {
-	c.tellUntil(in, act, call, c.now(), out)
+// record adds an operation that started at call and returned now.
+func (c *contender) record(in lineInput, act act, call int64, out lineOutput) {
+	c.recordUntil(in, act, call, c.now(), out)
 }
 
-func (c *contender) tellUntil(in lineInput, act act, call, until int64, out lineOutput) {
+func (c *contender) recordUntil(in lineInput, act act, call, until int64, out lineOutput) {
 	in.act = act
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.history = append(c.history, porcupine.Operation{ClientId: c.id, Input: in, Call: call, Output: out, Return: until})
 }
 
-// turn makes a claim, holds what it gets, and gives it back.
-func (c *contender) turn(ctx context.Context) error {
+// contend makes a claim, holds it, and releases it.
+func (c *contender) contend(ctx context.Context) error {
 	in := c.newClaim(c.kinds[c.random.IntN(len(c.kinds))], c.random.IntN(3) == 0, strconv.FormatInt(c.epoch.Load(), 10))
 	if c.random.IntN(4) == 0 {
 		if err := c.look(ctx, in); err != nil {
@@ -132,25 +131,25 @@ func (c *contender) turn(ctx context.Context) error {
 	return c.byCalls(ctx, in)
 }
 
-// byCalls makes a claim call by call.
+// byCalls makes a claim through raw RPCs.
 func (c *contender) byCalls(ctx context.Context, in lineInput) error {
-	var patience time.Duration
+	var timeout time.Duration
 	if c.random.IntN(4) == 0 && c.mayHurry(in) {
-		patience = time.Duration(1 + c.random.Int64N(int64(time.Second)))
+		timeout = time.Duration(1 + c.random.Int64N(int64(time.Second)))
 	}
-	t, err := c.take(ctx, in, pausedTTL, patience)
+	t, err := c.take(ctx, in, pausedTTL, timeout)
 	if t == nil || err != nil {
 		return err
 	}
 	long := waitMax
 	switch {
 	case t.where != waiting:
-	case c.random.IntN(8) == 0: // it dies in line
+	case c.random.IntN(8) == 0: // die while waiting
 		t.lease.Release()
-	case c.random.IntN(6) == 0: // it gives up soon
+	case c.random.IntN(6) == 0: // time out early
 		long = time.Duration(c.random.Int64N(int64(200 * time.Millisecond)))
 	}
-	if t.where == waiting && c.random.IntN(3) == 0 { // it does not wait for its turn
+	if t.where == waiting && c.random.IntN(3) == 0 { // write without holding the lock
 		if err := t.write(ctx, t.in, &flotilla.Fence{Lock: t.in.name, Token: t.token}); err != nil {
 			return err
 		}
@@ -171,44 +170,44 @@ func (c *contender) byCalls(ctx context.Context, in lineInput) error {
 	return t.leave(ctx)
 }
 
-// taken is a claim that was made call by call, on a lease of its own.
+// taken is a raw RPC claim with its own lease.
 type taken struct {
 	*contender
 	in    lineInput
 	token uint64
 	where where
 	lease *flotilla.Lease
-	// ends is when the lease may end at the earliest.
+	// ends is the earliest time at which the lease can expire.
 	ends int64
 }
 
-// take joins a line, or waits for so long to hold. It returns nil if it has got neither.
-func (c *contender) take(ctx context.Context, in lineInput, ttl, patience time.Duration) (*taken, error) {
+// take enters the wait queue, or waits up to timeout to acquire. It returns nil if it did neither.
+func (c *contender) take(ctx context.Context, in lineInput, ttl, timeout time.Duration) (*taken, error) {
 	ends := c.now() + ttl.Nanoseconds()
 	lease, err := c.space.Leases.Hold(ctx, ttl, nil)
 	if err != nil {
 		return nil, unexplained(err)
 	}
 	call := c.now()
-	out, ok, err := c.client.join(ctx, in, lease.ID(), patience)
+	out, ok, err := c.client.join(ctx, in, lease.ID(), timeout)
 	switch {
 	case err != nil:
 		return nil, err
-	case !ok && patience > 0:
+	case !ok && timeout > 0:
 		return nil, c.forget(ctx, in, call, lease)
 	case !ok:
 		lease.Release()
 		return nil, nil
-	case patience > 0:
-		c.tell(in, joins, call, lineOutput{token: out.token})
-		c.tell(in, awaits, call, lineOutput{where: holding})
+	case timeout > 0:
+		c.record(in, joins, call, lineOutput{token: out.token})
+		c.record(in, awaits, call, lineOutput{where: holding})
 	default:
-		c.tell(in, joins, call, out)
+		c.record(in, joins, call, out)
 	}
 	return &taken{contender: c, in: in, token: out.token, where: out.where, lease: lease, ends: ends}, nil
 }
 
-// await waits for so long until the claim holds, or is gone.
+// await waits up to long for the claim to be granted or lost.
 func (t *taken) await(ctx context.Context, long time.Duration) (err error) {
 	t.mu.Lock()
 	t.waits[t.in.claim] = t.in.name
@@ -218,14 +217,14 @@ func (t *taken) await(ctx context.Context, long time.Duration) (err error) {
 	if err != nil {
 		return err
 	}
-	t.tell(t.in, awaits, call, lineOutput{where: t.where})
+	t.record(t.in, awaits, call, lineOutput{where: t.where})
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.waits, t.in.claim)
 	return nil
 }
 
-// work does what a holder does.
+// work acts as the holder.
 func (t *taken) work(ctx context.Context) error {
 	if t.random.IntN(4) == 0 {
 		t.believe(t.in, t.lease.Lost())
@@ -243,13 +242,13 @@ func (t *taken) work(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		t.tell(t.in, proclaims, call, lineOutput{done: done})
+		t.record(t.in, proclaims, call, lineOutput{done: done})
 	}
 	return nil
 }
 
-// pause stops the caller, with its renewals, until another one has what it held, if anybody still
-// comes. It goes on as if nothing had happened.
+// pause suspends the caller and its renewals until another caller takes over, if any is left. The caller then
+// continues as if it were still the holder.
 func (t *taken) pause(ctx context.Context) error {
 	t.lease.Release()
 	for epoch := t.epoch.Load(); ctx.Err() == nil; wait(ctx, 50*time.Millisecond) {
@@ -263,30 +262,30 @@ func (t *taken) pause(ctx context.Context) error {
 			continue
 		}
 		if len(out.holders) > 0 || t.stopped.Load() || epoch != t.epoch.Load() {
-			t.tell(t.in, looks, call, out)
+			t.record(t.in, looks, call, out)
 			break
 		}
 	}
 	return t.write(ctx, t.in, &flotilla.Fence{Lock: t.in.name, Token: t.token})
 }
 
-// leave gives the claim back. Who finds that it is gone knows that the lease has ended before.
+// leave releases the claim. If the claim is gone, its lease must have expired earlier.
 func (t *taken) leave(ctx context.Context) error {
 	call := t.now()
 	done, err := t.client.leave(ctx, t.in, t.token)
 	if err != nil {
 		return err
 	}
-	t.tell(t.in, leaves, call, lineOutput{done: done})
+	t.record(t.in, leaves, call, lineOutput{done: done})
 	if !done {
-		t.tellUntil(t.in, ends, t.ends, max(t.ends, t.now()), lineOutput{})
+		t.recordUntil(t.in, ends, t.ends, max(t.ends, t.now()), lineOutput{})
 	}
 	t.lease.Release()
 	return nil
 }
 
-// believe notes that a holder was not told of a loss, if it was not: so it held at this moment. The Go
-// client gets a little time to tell; if this process was held up meanwhile nothing is known.
+// believe records that the claim is held now, unless the SDK reports its loss within a grace period. It records
+// nothing if this process stalled meanwhile.
 func (c *contender) believe(in lineInput, lost <-chan struct{}) {
 	const little = 50 * time.Millisecond
 	at := c.now()
@@ -294,35 +293,35 @@ func (c *contender) believe(in lineInput, lost <-chan struct{}) {
 	case <-lost:
 	case <-time.After(little):
 		if c.now()-at < 2*little.Nanoseconds() {
-			c.tellUntil(in, awaits, at, at, lineOutput{where: holding})
+			c.recordUntil(in, awaits, at, at, lineOutput{where: holding})
 		}
 	}
 }
 
-// write writes with a fence. An outcome that is not known says nothing, for the line is as before.
+// write makes a fenced write. An unknown outcome is ignored, because a write does not change the wait queue.
 func (c *contender) write(ctx context.Context, in lineInput, fence *flotilla.Fence) error {
 	call := c.now()
 	_, err := c.space.KV.Put(ctx, in.name, []byte(strconv.Itoa(in.claim)), &flotilla.PutOptions{Fence: fence})
 	switch stale := errors.Is(err, flotilla.ErrFencingTokenStale); {
 	case err == nil, stale:
-		c.tell(in, writes, call, lineOutput{done: !stale})
+		c.record(in, writes, call, lineOutput{done: !stale})
 		return nil
 	default:
 		return unexplained(err)
 	}
 }
 
-// look notes how a line is.
+// look records the current holders and waiters.
 func (c *contender) look(ctx context.Context, in lineInput) error {
 	call := c.now()
 	out, err := c.read(ctx, in)
 	if err == nil {
-		c.tell(in, looks, call, out)
+		c.record(in, looks, call, out)
 	}
 	return unexplained(err)
 }
 
-// read reads a line, or who leads.
+// read returns the state of a lock or election.
 func (c *contender) read(ctx context.Context, in lineInput) (out lineOutput, err error) {
 	if in.kind == Election {
 		leader, err := c.space.Elections.Leader(ctx, in.name)
@@ -348,7 +347,7 @@ func tokensOf(claims []flotilla.LockClaim) []uint64 {
 	return tokens
 }
 
-// unexplained is an error that nothing explains which the nodes suffer.
+// unexplained returns err unless a node fault could explain it.
 func unexplained(err error) error {
 	if err == nil || leaseOutage(err) {
 		return nil

@@ -9,16 +9,15 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// held is a lock or a leadership that the Go client has taken.
+// held is a lock or leadership acquired through the Go SDK.
 type held interface {
 	Token() uint64
 	Fence() *flotilla.Fence
 	Lost() <-chan struct{}
 }
 
-// byClient makes a claim with the Go client: sometimes on a lease that the caller holds already, and
-// then sometimes with little patience. On a lease of the client's own a claim may come to stand in line more
-// than once, of which nobody learns.
+// byClient makes a claim through the Go SDK, sometimes with an existing lease and a short timeout. With an
+// SDK-managed lease, the claim may silently enter the wait queue more than once.
 func (c *contender) byClient(ctx context.Context, in lineInput) error {
 	var lease *flotilla.Lease
 	taking := ctx
@@ -40,7 +39,7 @@ func (c *contender) byClient(ctx context.Context, in lineInput) error {
 	switch {
 	case err == nil:
 	case errors.Is(err, flotilla.ErrLockHeld) && taking.Err() == nil && !flotilla.OutcomeUnknown(err):
-		c.tell(in, joins, call, lineOutput{where: gone})
+		c.record(in, joins, call, lineOutput{where: gone})
 		return nil
 	case errors.Is(err, flotilla.ErrLockHeld), errors.Is(err, flotilla.ErrLeaseNotFound), unexplained(err) == nil:
 		return c.forget(ctx, in, call, lease)
@@ -48,10 +47,10 @@ func (c *contender) byClient(ctx context.Context, in lineInput) error {
 		return err
 	}
 	if lease == nil {
-		c.tellEarlier(in, call)
+		c.recordEarlier(in, call)
 	}
-	c.tell(in, joins, call, lineOutput{token: h.Token()})
-	c.tell(in, awaits, call, lineOutput{where: holding})
+	c.record(in, joins, call, lineOutput{token: h.Token()})
+	c.record(in, awaits, call, lineOutput{where: holding})
 	for range 1 + c.random.IntN(3) {
 		if err := c.write(ctx, in, h.Fence()); err != nil {
 			return err
@@ -68,35 +67,35 @@ func (c *contender) byClient(ctx context.Context, in lineInput) error {
 	call = c.now()
 	err = release(ctx)
 	if err == nil {
-		c.tell(in, leaves, call, lineOutput{done: true})
+		c.record(in, leaves, call, lineOutput{done: true})
 		return nil
 	}
 	if errors.Is(err, flotilla.ErrLeaseNotFound) || errors.Is(err, flotilla.ErrFencingTokenStale) {
-		c.tell(in, leaves, call, lineOutput{})
-		c.tellUntil(in, ends, earliest, max(earliest, c.now()), lineOutput{})
+		c.record(in, leaves, call, lineOutput{})
+		c.recordUntil(in, ends, earliest, max(earliest, c.now()), lineOutput{})
 		return nil
 	}
-	c.tellUntil(in, ends, min(call, earliest), Never, lineOutput{})
+	c.recordUntil(in, ends, min(call, earliest), Never, lineOutput{})
 	return unexplained(err)
 }
 
-// tellEarlier notes that the client may have stood in line before it got its token: over an outage that outlasts
-// its lease, or all of that but the notice, it begins anew with another one.
-func (c *contender) tellEarlier(in lineInput, call int64) {
-	const outage = 10 * time.Second // they hardly come faster
+// recordEarlier records the claims that the SDK may have made before it got its token. The SDK starts over with
+// a new lease after an outage that outlasts the TTL, less the notice period.
+func (c *contender) recordEarlier(in lineInput, call int64) {
+	const outage = 10 * time.Second // roughly the shortest interval between outages
 	for took := time.Duration(c.now() - call); took > clientTTL/2; took -= outage {
 		earlier := in
 		earlier.claim = int(c.claims.Add(1))
-		c.tell(earlier, joins, call, lineOutput{})
-		c.tell(earlier, ends, call, lineOutput{})
+		c.record(earlier, joins, call, lineOutput{})
+		c.record(earlier, ends, call, lineOutput{})
 	}
 }
 
-// acquire takes a lock, or campaigns, and tells how it is given back. Some would not wait.
+// acquire locks or campaigns, sometimes without waiting, and returns a release function.
 func (c *contender) acquire(ctx context.Context, in lineInput, lease *flotilla.Lease) (held, func(context.Context) error, error) {
 	ttl := clientTTL
 	if lease != nil {
-		ttl = 0 // it has its own
+		ttl = 0 // the lease has its own TTL
 	}
 	if in.kind == Election {
 		campaign := c.space.Elections.Campaign
@@ -124,24 +123,24 @@ func (c *contender) acquire(ctx context.Context, in lineInput, lease *flotilla.L
 	return l, l.Release, nil
 }
 
-// proclaim changes a leader's value. One of unknown outcome may happen later.
+// proclaim changes a leader's value. If the outcome is unknown, it may take effect later.
 func (c *contender) proclaim(ctx context.Context, in lineInput, l *flotilla.Leadership) error {
 	in.value++
 	call := c.now()
 	err := l.Proclaim(ctx, []byte(strconv.Itoa(in.value)))
 	switch stale := errors.Is(err, flotilla.ErrFencingTokenStale); {
 	case err == nil, stale:
-		c.tell(in, proclaims, call, lineOutput{done: !stale})
+		c.record(in, proclaims, call, lineOutput{done: !stale})
 	case flotilla.OutcomeUnknown(err):
-		c.tellUntil(in, proclaims, call, Never, lineOutput{unknown: true})
+		c.recordUntil(in, proclaims, call, Never, lineOutput{unknown: true})
 	default:
 		return unexplained(err)
 	}
 	return nil
 }
 
-// forget notes that a claim may have been in line, and may even have held, of which its caller has
-// learnt nothing. Nothing is left of it once its lease has ended: one of the caller's is revoked.
+// forget records a claim that may have been queued or granted without its caller knowing. The claim ends with
+// its lease, which is revoked if it belongs to the caller.
 func (c *contender) forget(ctx context.Context, in lineInput, call int64, lease *flotilla.Lease) error {
 	until := int64(Never)
 	if lease != nil {
@@ -157,7 +156,7 @@ func (c *contender) forget(ctx context.Context, in lineInput, call int64, lease 
 		}
 		until = c.now()
 	}
-	c.tellUntil(in, joins, call, until, lineOutput{})
-	c.tellUntil(in, ends, call, until, lineOutput{})
+	c.recordUntil(in, joins, call, until, lineOutput{})
+	c.recordUntil(in, ends, call, until, lineOutput{})
 	return nil
 }

@@ -20,7 +20,7 @@ type Contention struct {
 // StartContention has so many callers at each node contend for names of some kinds. Elections cannot share a namespace
 // with locks, and locks can share it with nothing that takes a lock: see identify.
 func StartContention(ctx context.Context, s Stage, name string, callers int, kinds ...LineKind) *Contention {
-	r := &contention{crew: s.crew(), kinds: kinds, waits: make(map[int]string), hurried: make(map[string]int)}
+	r := &contention{workerPool: s.workerPool(), kinds: kinds, waits: make(map[int]string), hurried: make(map[string]int)}
 	client := &http.Client{
 		Transport:     &http.Transport{TLSClientConfig: s.Target.cfg.TLS.Clone(), Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 16, DialContext: s.Target.cfg.DialContext},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },

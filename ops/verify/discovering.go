@@ -22,7 +22,7 @@ const (
 
 // discovering is instances of a service, and those who look for them.
 type discovering struct {
-	*crew
+	*workerPool
 	saw discoveryHistory
 }
 
@@ -43,7 +43,7 @@ type discoveryLook struct{ instance, found, made int }
 
 // StartServices has instances of a service come, change and go, while others look for them.
 func StartServices(ctx context.Context, s Stage) *Part {
-	d := &discovering{crew: s.crew()}
+	d := &discovering{workerPool: s.workerPool()}
 	return d.start(ctx, &Part{
 		Name: "services", needed: 11, unit: "changes", run: d.run, check: plainly(d.saw.check),
 		count:   func() int { return len(d.saw.looks) },
@@ -97,10 +97,10 @@ func stateOf(instances []flotilla.Instance) (state discoveryState) {
 
 // live is the life of an instance. Whatever is changed about it is looked at through another node.
 func (d *discovering) live(ctx context.Context, id int) {
-	random := d.chance(200 + id)
+	random := d.newRand(200 + id)
 	space, other := d.spaces[id%len(d.spaces)], d.spaces[(id+1)%len(d.spaces)]
 	var registration *flotilla.Registration
-	for changes := 1; d.goesOn(ctx, 2); changes++ {
+	for changes := 1; d.proceed(ctx, 2); changes++ {
 		made := changes
 		var err error
 		switch act := random.IntN(10); {
@@ -113,7 +113,7 @@ func (d *discovering) live(ctx context.Context, id int) {
 		default:
 			err = registration.Update(ctx, func(i *flotilla.Instance) { i.Version = strconv.Itoa(changes) })
 		}
-		if err != nil && !passes(err) {
+		if err != nil && !isTransient(err) {
 			d.fail(fmt.Errorf("update instance %d: %w", id, err))
 			return
 		}

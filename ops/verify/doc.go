@@ -1,9 +1,9 @@
-// Package verify checks that a cluster keeps its promises: callers use each primitive at once, write down what they are told, and
-// that is held to a model. `flotilla verify` does so with a cluster as it is (run.go), and tests/linear while it breaks the nodes.
+// Package verify checks a cluster's consistency guarantees. Concurrent clients record a history for each primitive,
+// which is checked against a model. `flotilla verify` (run.go) uses a live cluster, and tests/linear injects faults.
 //
-// Each primitive is a Part (part.go), whose callers are a crew:
+// Each primitive is a Part (part.go), whose clients form a workerPool:
 //
-//	keys              keys.go, callers.go; the model is model.go, and settle.go finds out what became of writes
+//	keys              keys.go, callers.go; the model is model.go, and settle.go resolves unknown outcomes
 //	watches           watching.go, and the package watches
 //	leases            leases.go
 //	locks, elections  contention*.go, asking.go; the model is line.go, with identify.go
@@ -12,11 +12,10 @@
 //	configuration     publishing.go
 //	work groups       sharing.go
 //
-// For keys, locks and elections porcupine looks for one order of all calls, in which each takes effect between its start
-// and its end (linearize.go). A write whose outcome is not known may have happened at any time after its start. Writes that were
-// surely not applied, and reads that failed, say nothing and are left out.
+// For keys, locks and elections, porcupine checks linearizability (linearize.go). A write with an unknown outcome may
+// take effect at any time after it starts. Failed reads, and writes that were definitely not applied, are omitted.
 //
-// V1: Only what no outage and no delay can explain is a violation. What fails or does not come to an end makes a part inconclusive.
+// V1: a violation is a result that no outage or delay can explain. Errors and timeouts make a part inconclusive.
 //
-// V2: A part passes only if it came to its end, enough calls succeeded, and all of its history was checked.
+// V2: a part passes only if it finished, enough calls succeeded, and its whole history was checked.
 package verify

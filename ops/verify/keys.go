@@ -22,10 +22,10 @@ type Keys struct {
 
 // StartKeys has callers read and write through each node alone, and through clients that go from one node to the next.
 func StartKeys(ctx context.Context, s Stage) *Keys {
-	c, k := s.crew(), &Keys{Answered: make([]atomic.Int64, len(s.Target.pinned))}
+	c, k := s.workerPool(), &Keys{Answered: make([]atomic.Int64, len(s.Target.pinned))}
 	var answered atomic.Int64
 	w := &Workload{
-		Seed: s.Seed, Calls: math.MaxInt64, Rest: 10 * time.Millisecond, Timeout: answerMax, Start: c.began,
+		Seed: s.Seed, Calls: math.MaxInt64, Rest: 10 * time.Millisecond, Timeout: callTimeout, Start: c.began,
 		pace: func(ctx context.Context) { c.pace(ctx, 1) },
 	}
 	for i, space := range c.spaces {

@@ -26,7 +26,7 @@ const (
 // must be there at the end, and such as nobody renews, none of which may end before
 // its TTL has passed.
 type leases struct {
-	*crew
+	*workerPool
 	held   []*flotilla.Lease
 	ending []ending // guarded by mu
 }
@@ -49,7 +49,7 @@ func (e ending) until() time.Time { return e.asked.Add(e.ttl) }
 
 // StartLeases begins to grant leases and to look after them.
 func StartLeases(ctx context.Context, s Stage) *Part {
-	l := &leases{crew: s.crew()}
+	l := &leases{workerPool: s.workerPool()}
 	return l.start(ctx, &Part{
 		Name: "leases", needed: 1, unit: "leases", run: l.run, rest: l.rest,
 		count: func() int { return len(l.ending) },
@@ -76,7 +76,7 @@ func (l *leases) run(ctx context.Context) {
 	}
 	var work sync.WaitGroup
 	for i, space := range l.spaces {
-		work.Go(func() { l.grant(ctx, space, i, l.chance(400+i)) })
+		work.Go(func() { l.grant(ctx, space, i, l.newRand(400+i)) })
 		work.Go(func() { l.look(ctx, space.KV) })
 	}
 	work.Wait()
@@ -86,7 +86,7 @@ func heldKey(i int) string { return fmt.Sprintf("held/%d", i) }
 
 // grant grants one lease after the other through one node, each with a key.
 func (l *leases) grant(ctx context.Context, space *flotilla.Namespace, name int, random *rand.Rand) {
-	for n := 0; l.goesOn(ctx, 2); n++ {
+	for n := 0; l.proceed(ctx, 2); n++ {
 		e := ending{
 			key: fmt.Sprintf("ends/%d-%d", name, n), asked: time.Now(),
 			ttl: time.Duration(1+random.IntN(endingTTLMax)) * time.Second,
@@ -113,7 +113,7 @@ func (l *leases) grant(ctx context.Context, space *flotilla.Namespace, name int,
 // look reads the keys over and over through one node: one that is gone before its
 // lease's TTL has passed is a failure.
 func (l *leases) look(ctx context.Context, kv *flotilla.KV) {
-	for l.goesOn(ctx, 1) {
+	for l.proceed(ctx, 1) {
 		l.mu.Lock()
 		known := l.ending
 		l.mu.Unlock()

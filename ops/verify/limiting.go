@@ -28,7 +28,7 @@ const (
 
 // limiting is senders and workers of that queue, and all that they see. Times are in nanoseconds since the start.
 type limiting struct {
-	*crew
+	*workerPool
 	saw limitHistory
 }
 
@@ -56,7 +56,7 @@ type limitedHold struct {
 
 // StartQueueLimits has senders and workers share a queue with limits.
 func StartQueueLimits(ctx context.Context, s Stage) *Part {
-	l := &limiting{crew: s.crew(), saw: limitHistory{acks: make(map[uint64]int64), acked: make(map[uint64]int64)}}
+	l := &limiting{workerPool: s.workerPool(), saw: limitHistory{acks: make(map[uint64]int64), acked: make(map[uint64]int64)}}
 	return l.start(ctx, &Part{
 		Name: "queue-limits", needed: 5, unit: "messages", run: l.run, summary: l.saw.String, check: plainly(l.saw.check),
 		count: func() int { return len(l.saw.acked) },
@@ -74,13 +74,13 @@ func (l *limiting) run(ctx context.Context) {
 	var all sync.WaitGroup
 	for i := range 2 * len(l.spaces) {
 		queue := l.spaces[i%len(l.spaces)].Queue(limited)
-		all.Go(func() { l.send(ctx, queue, l.chance(200+i)) })
+		all.Go(func() { l.send(ctx, queue, l.newRand(200+i)) })
 	}
 	for i := range 3 * len(l.spaces) {
 		queue := l.spaces[i%len(l.spaces)].Queue(limited)
 		all.Go(func() {
-			random := l.chance(300 + i)
-			for l.goesOn(ctx, 2) {
+			random := l.newRand(300 + i)
+			for l.proceed(ctx, 2) {
 				l.work(ctx, queue, random)
 			}
 		})
@@ -89,13 +89,13 @@ func (l *limiting) run(ctx context.Context) {
 }
 
 func (l *limiting) send(ctx context.Context, to *flotilla.Queue, random *rand.Rand) {
-	for l.goesOn(ctx, 1) {
+	for l.proceed(ctx, 1) {
 		key := random.IntN(limitedKeys)
 		begun := l.now()
 		sent, err := to.Send(ctx, nil, &flotilla.SendOptions{
 			Group: strconv.Itoa(key % 2), UniqueKey: strconv.Itoa(key), UniqueUntil: flotilla.UntilDone,
 		})
-		if err != nil && !passes(err) {
+		if err != nil && !isTransient(err) {
 			l.fail(fmt.Errorf("send a unique message: %w", err))
 		}
 		if err == nil {
@@ -132,7 +132,7 @@ func (l *limiting) work(ctx context.Context, from *flotilla.Queue, random *rand.
 				l.mu.Unlock()
 			}
 		}
-		if err != nil && !passes(err) && !errors.Is(err, flotilla.ErrReceiptStale) {
+		if err != nil && !isTransient(err) && !errors.Is(err, flotilla.ErrReceiptStale) {
 			l.fail(fmt.Errorf("ack or nack in the limited queue: %w", err))
 		}
 	}

@@ -57,11 +57,11 @@ type Part struct {
 	// Name is that of the primitive.
 	Name string
 
-	// run has the callers work until the crew is stopped, and rest brings to an end what they left; it may be nil.
+	// run has the callers work until the pool is stopped, and rest brings to an end what they left; it may be nil.
 	run  func(context.Context)
 	rest func(context.Context) error
 	// count is how much has succeeded, in unit, of which needed make a verdict. stuck says what has not come to its end, and may be nil.
-	// Both are called with the crew's lock.
+	// Both are called with the pool's lock held.
 	count  func() int
 	unit   string
 	needed int
@@ -73,16 +73,16 @@ type Part struct {
 	// epoch counts through sets of names; nil if it always uses the same.
 	epoch *atomic.Int64
 
-	crew   *crew
-	cancel context.CancelFunc
-	done   chan struct{}
+	workerPool *workerPool
+	cancel     context.CancelFunc
+	done       chan struct{}
 }
 
-// start has the crew work on a part until that is finished, or ctx ends.
-func (c *crew) start(ctx context.Context, p *Part) *Part {
+// start runs the workers until the part is finished or ctx is done.
+func (c *workerPool) start(ctx context.Context, p *Part) *Part {
 	running, cancel := context.WithCancel(ctx)
 	c.halted, c.halt = context.WithCancel(running)
-	p.crew, p.cancel, p.done = c, cancel, make(chan struct{})
+	p.workerPool, p.cancel, p.done = c, cancel, make(chan struct{})
 	go func() {
 		defer close(p.done)
 		p.run(running)
@@ -102,13 +102,13 @@ func plainly(check func() error) func(context.Context, Bounds, *Finding) error {
 
 // Count is how much has succeeded so far.
 func (p *Part) Count() int {
-	p.crew.mu.Lock()
-	defer p.crew.mu.Unlock()
+	p.workerPool.mu.Lock()
+	defer p.workerPool.mu.Unlock()
 	return p.count()
 }
 
 // Enough reports whether there is no need to go on: enough has succeeded for a verdict, or the callers have given up.
-func (p *Part) Enough() bool { return p.Count() >= p.needed || p.crew.stopped.Load() }
+func (p *Part) Enough() bool { return p.Count() >= p.needed || p.workerPool.stopped.Load() }
 
 // Advance has the callers go on with other names, so that the histories that the checker looks at stay short.
 func (p *Part) Advance() {
@@ -159,19 +159,19 @@ func (p *Part) Finish(ctx context.Context, b Bounds) Finding {
 func (p *Part) end(ctx context.Context, patience time.Duration) (ended bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	p.crew.stop()
+	p.workerPool.stop()
 	select {
 	case <-p.done:
 	case <-ctx.Done():
-		p.crew.mu.Lock()
-		defer p.crew.mu.Unlock()
+		p.workerPool.mu.Lock()
+		defer p.workerPool.mu.Unlock()
 		late := fmt.Sprintf("the calls did not finish within %s", patience)
 		if p.stuck != nil {
 			late += ": " + p.stuck()
 		}
-		return false, errors.Join(errors.New(late), p.crew.err)
+		return false, errors.Join(errors.New(late), p.workerPool.err)
 	}
-	if err := p.crew.failure(); err != nil || p.rest == nil {
+	if err := p.workerPool.failure(); err != nil || p.rest == nil {
 		return true, err
 	}
 	return true, p.rest(ctx)

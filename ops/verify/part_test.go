@@ -42,13 +42,13 @@ func TestOnlyWhatWasCheckedPasses(t *testing.T) {
 		"out of memory":           {checks(read(7), Bounds{CheckTime: time.Hour, CheckBytes: 1}), Inconclusive},
 		"too few":                 {func(p *Part) { p.needed = 2 }, Inconclusive},
 		"did not finish":          {func(p *Part) { p.run = func(ctx context.Context) { <-ctx.Done() } }, Inconclusive},
-		"the disk is full":        {func(p *Part) { p.run = func(context.Context) { p.crew.fail(errors.New("the disk is full")) } }, Inconclusive},
-		"sent twice":              {func(p *Part) { p.run = func(context.Context) { p.crew.fail(violated("sent twice")) } }, Violated},
+		"the disk is full":        {func(p *Part) { p.run = func(context.Context) { p.workerPool.fail(errors.New("the disk is full")) } }, Inconclusive},
+		"sent twice":              {func(p *Part) { p.run = func(context.Context) { p.workerPool.fail(violated("sent twice")) } }, Violated},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := &Part{run: func(context.Context) {}, needed: 1, count: func() int { return 1 }, summary: func() string { return "" }, record: func(io.Writer) {}}
 			tt.spoil(p)
-			f := new(crew).start(t.Context(), p).Finish(t.Context(), Bounds{Patience: time.Minute})
+			f := new(workerPool).start(t.Context(), p).Finish(t.Context(), Bounds{Patience: time.Minute})
 			require.Equal(t, tt.want, f.Verdict, seen)
 			require.Contains(t, strings.Join(f.Seen, "\n"), seen)
 			require.Equal(t, tt.want == Violated, len(f.History) > 0)

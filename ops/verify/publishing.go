@@ -19,7 +19,7 @@ func publishedDocuments() []string { return []string{"one", "other"} }
 
 // publishing is those who publish documents over the version that they have read, and those who watch them.
 type publishing struct {
-	*crew
+	*workerPool
 	saw publishHistory
 }
 
@@ -37,7 +37,7 @@ type publishHistory struct {
 
 // StartConfig has documents published and watched.
 func StartConfig(ctx context.Context, s Stage) *Part {
-	p := &publishing{crew: s.crew()}
+	p := &publishing{workerPool: s.workerPool()}
 	p.saw.acknowledged, p.saw.seen = make(map[uint64]string), make([][][2]string, len(p.spaces))
 	return p.start(ctx, &Part{
 		Name: "configuration", needed: 4, unit: "versions", run: p.run, check: plainly(p.saw.check),
@@ -86,8 +86,8 @@ func (p *publishing) watch(ctx context.Context, configs *flotilla.Configs, watch
 }
 
 func (p *publishing) publish(ctx context.Context, space *flotilla.Namespace, publisher int) {
-	random := p.chance(300 + publisher)
-	for n := 0; p.goesOn(ctx, 2); n++ {
+	random := p.newRand(300 + publisher)
+	for n := 0; p.proceed(ctx, 2); n++ {
 		wait(ctx, time.Duration(random.IntN(400))*time.Millisecond)
 		_, info, err := space.Configs.Get(ctx, publishedDocuments()[0], 0)
 		if err != nil && !errors.Is(err, flotilla.ErrConfigNotFound) {
@@ -107,7 +107,7 @@ func (p *publishing) publish(ctx context.Context, space *flotilla.Namespace, pub
 			}
 			p.saw.acknowledged[version] = string(body)
 			p.mu.Unlock()
-		case !errors.Is(err, flotilla.ErrVersionMismatch) && !passes(err):
+		case !errors.Is(err, flotilla.ErrVersionMismatch) && !isTransient(err):
 			p.fail(fmt.Errorf("publish the documents: %w", err))
 			return
 		}

@@ -31,7 +31,7 @@ const (
 // queueing is producers and consumers of one queue, and all that they see. Times are in nanoseconds
 // since the start.
 type queueing struct {
-	*crew
+	*workerPool
 	saw queueHistory
 }
 
@@ -64,7 +64,7 @@ type queueSettled struct {
 
 // StartQueue has producers and consumers work on a queue that keeps the order of its groups.
 func StartQueue(ctx context.Context, s Stage) *Part {
-	q := &queueing{crew: s.crew()}
+	q := &queueing{workerPool: s.workerPool()}
 	return q.start(ctx, &Part{
 		Name: "queues", needed: 51, unit: "deliveries", run: q.run, rest: q.drain, summary: q.saw.String, check: plainly(q.saw.check),
 		count: func() int { return len(q.saw.deliveries) },
@@ -86,8 +86,8 @@ func (q *queueing) run(ctx context.Context) {
 	}
 	for i := range 4 * len(q.spaces) {
 		all.Go(func() {
-			random := q.chance(i)
-			for q.goesOn(ctx, 3) {
+			random := q.newRand(i)
+			for q.proceed(ctx, 3) {
 				q.consume(ctx, q.spaces[i%len(q.spaces)].Queue(queued), random, false)
 			}
 		})
@@ -99,14 +99,14 @@ func (q *queueing) run(ctx context.Context) {
 // sends it again: its id keeps a second one out.
 func (q *queueing) produce(ctx context.Context, group int) {
 	to := q.spaces[group%len(q.spaces)].Queue(queued)
-	random := q.chance(100 + group)
-	for n := 0; q.goesOn(ctx, 1); n++ {
+	random := q.newRand(100 + group)
+	for n := 0; q.proceed(ctx, 1); n++ {
 		body := fmt.Sprintf("%d/%d", group, n)
 		opts := &flotilla.SendOptions{Group: strconv.Itoa(group), DedupID: body}
 		var first *flotilla.SendResult
 		for first == nil && ctx.Err() == nil {
 			sent, err := to.Send(ctx, []byte(body), opts)
-			if err != nil && !passes(err) {
+			if err != nil && !isTransient(err) {
 				q.fail(fmt.Errorf("send %s: %w", body, err))
 				return
 			}
@@ -158,7 +158,7 @@ func (q *queueing) settle(delivery int, ack bool, do func() error) {
 	err := do()
 	s.done, s.refused = q.now(), errors.Is(err, flotilla.ErrReceiptStale)
 	s.known = err == nil || s.refused
-	if !s.known && !passes(err) {
+	if !s.known && !isTransient(err) {
 		q.fail(fmt.Errorf("ack or nack a message: %w", err))
 	}
 	q.mu.Lock()
@@ -173,7 +173,7 @@ func (q *queueing) drain(ctx context.Context) error {
 	var all sync.WaitGroup
 	for i := range 4 * len(q.spaces) {
 		all.Go(func() {
-			random := q.chance(1000 + i)
+			random := q.newRand(1000 + i)
 			for consumers.Err() == nil && q.failure() == nil {
 				q.consume(consumers, q.spaces[i%len(q.spaces)].Queue(queued), random, true)
 			}

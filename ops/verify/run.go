@@ -215,7 +215,7 @@ func (r *run) work(ctx context.Context) {
 			if over && !p.Enough() {
 				now.Short = append(now.Short, p.Name)
 			}
-			if p.crew.failure() != nil {
+			if p.workerPool.failure() != nil {
 				failed++
 			}
 			if seconds > 0 && seconds%epochSeconds == 0 {

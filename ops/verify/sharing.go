@@ -23,7 +23,7 @@ const (
 
 // sharing is the workers of a group, who come and go.
 type sharing struct {
-	*crew
+	*workerPool
 	saw shareHistory
 }
 
@@ -50,7 +50,7 @@ type fencedWrite struct {
 
 // StartWorkGroups has workers join and leave a group, and write to the partitions that they get.
 func StartWorkGroups(ctx context.Context, stage Stage) *Part {
-	s := &sharing{crew: stage.crew()}
+	s := &sharing{workerPool: stage.workerPool()}
 	return s.start(ctx, &Part{
 		Name: "work-groups", needed: 11, unit: "writes", run: s.run, check: plainly(s.saw.check),
 		count: func() int { return len(s.saw.writes) },
@@ -68,9 +68,9 @@ func StartWorkGroups(ctx context.Context, stage Stage) *Part {
 func (s *sharing) run(ctx context.Context) {
 	var workers sync.WaitGroup
 	for i, space := range s.spaces {
-		random := s.chance(500 + i)
+		random := s.newRand(500 + i)
 		workers.Go(func() {
-			for s.goesOn(ctx, 2) {
+			for s.proceed(ctx, 2) {
 				s.member(ctx, space, time.Duration(1+random.IntN(8))*time.Second)
 				wait(ctx, time.Duration(random.IntN(500))*time.Millisecond)
 			}
@@ -92,7 +92,7 @@ func (s *sharing) member(ctx context.Context, space *flotilla.Namespace, stay ti
 		}
 		return nil
 	})
-	if err != nil && !passes(err) {
+	if err != nil && !isTransient(err) {
 		s.fail(fmt.Errorf("run a work group member: %w", err))
 	}
 }
@@ -113,7 +113,7 @@ func (s *sharing) work(ctx context.Context, space *flotilla.Namespace, p *flotil
 			s.saw.writes = append(s.saw.writes, fencedWrite{p.Number, p.Token, put.Revision})
 			s.mu.Unlock()
 		case errors.Is(err, flotilla.ErrFencingTokenStale): // it learns the same in a moment
-		case !passes(err):
+		case !isTransient(err):
 			return err
 		}
 		wait(ctx, 150*time.Millisecond)

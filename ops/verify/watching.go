@@ -13,7 +13,7 @@ import (
 // StartWatches has writers, watchers and a compactor work in a namespace that nobody else uses. Some values are longer than others
 // by up to padding bytes.
 func StartWatches(ctx context.Context, s Stage, padding int) *Part {
-	c, made := s.crew(), 0
+	c, made := s.workerPool(), 0
 	load := watches.New(watches.Config{
 		Seed: s.Seed, Padding: padding, Pace: func(ctx context.Context) { c.pace(ctx, 1) },
 		KV: func() *flotilla.KV {

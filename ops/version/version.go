@@ -1,4 +1,4 @@
-// Package version tells which version of Flotilla the program is.
+// Package version reports the version of the Flotilla binary.
 package version
 
 import "runtime/debug"

@@ -1,7 +1,6 @@
-// Command bench measures Flotilla beside etcd: both as processes of their own
-// on this machine, under the same load from this process, in alternating short
-// slices, so that whatever else the machine does hits both. README.md says what
-// is measured and what the figures do not say.
+// Command bench compares Flotilla with etcd. Both run as local processes and get the same load in short
+// alternating slices, so that background noise affects them equally. README.md describes the measurements and
+// their limits.
 package main
 
 import (

@@ -1,5 +1,4 @@
-// Package conformance runs the same requests against etcd and against the etcd
-// v3 API of a Flotilla node, through etcd's own clients, and compares what both
-// answer, value by value and error by error. It is a module of its own, so that
-// the product does not require etcd's server.
+// Package conformance sends the same requests to etcd and to Flotilla through the official etcd clients, and
+// compares every response and error. It is a separate module, so that the product does not depend on the etcd
+// server.
 package conformance

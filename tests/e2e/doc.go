@@ -1,4 +1,3 @@
-// Package e2e uses the real program as its users do: the quick start, plain
-// HTTP, the command line, the RPC protocols, configuration, and what goes
-// wrong. Each file is one subject.
+// Package e2e tests the binary end to end: the quick start, plain HTTP, the CLI, the RPC protocols,
+// configuration and error handling. Each file covers one topic.
 package e2e

@@ -1,19 +1,14 @@
-// Package faultnet is a network between nodes on one machine that can be broken.
-// Each node listens on a loopback address of its own, see IP, and dials from it;
-// it tells the others not its own port but a relay in front of it. So the relay
-// knows who talks to whom, and each ordered pair of nodes is a link that can be
-// cut, delayed and throttled by itself:
+// Package faultnet injects network faults between nodes on one machine. Each node listens on and dials from its
+// own loopback address (see IP), and advertises a relay instead of its real port. The relay can therefore
+// identify both ends, and each direction between two nodes is a link that can be cut, delayed or throttled:
 //
 //	n1 (127.0.0.10) ──▶ relay of n2 ──▶ n2 (127.0.0.11)
-//	                    bytes from n1 to n2 take the link 0→1,
-//	                    the answers on the same connection the link 1→0
+//	                    bytes from n1 to n2 use the link 0→1,
+//	                    responses on the same connection use the link 1→0
 //
-// Bytes on a link that is cut are not lost: they wait, as TCP would send them
-// again, and go on when the link is whole. To lose some of a stream and go on with
-// the rest would be no network's fault, but one that TCP excludes. A connection
-// that is begun while one of its links is cut is accepted, because the relay's
-// operating system does that, but it carries nothing, and ends when the link is
-// whole: then whoever began it begins anew, or has given up.
+// A cut link holds its bytes until it is restored, because TCP retransmits and never skips part of a stream. A
+// connection opened during a cut is still accepted by the operating system. It carries no data, and is closed
+// when the link is restored, so that the client reconnects if it is still waiting.
 package faultnet
 
 import (

@@ -1,6 +1,5 @@
-// Package isolation holds one node to T1: nothing of one tenant is visible to
-// another, and no caller gets anything done without the permission for it. It walks all procedures
-// of all ports by their descriptors, so that a new one fails until its permission is
-// written down here; it compares the answers that a tenant gets on a node of its own with
-// those beside another tenant; and it looks for secrets where none may be.
+// Package isolation checks invariant T1 on one node: no tenant can see another tenant's data, and every call
+// requires its permission. The tests enumerate the RPCs of all ports from their descriptors, so a new RPC fails
+// until its permission is listed here. They also compare a tenant's responses with and without a neighbor, and
+// search for leaked secrets.
 package isolation

@@ -1,8 +1,7 @@
 // Package kubernetes tests the Helm chart in ops/deploy/helm. It needs Linux and Go.
 //
-// Helm is its Go module, and the API server is a real kube-apiserver, which is built from
-// source and keeps its data in a Flotilla node. The rest of Kubernetes is played by the tests:
-// they run the pods of StatefulSets and Jobs as processes on loopback addresses, with the rendered
-// arguments, variables, volumes and probes, and answer their DNS queries from the rendered Services.
-// Nothing here schedules pods, enforces disruption budgets or runs cert-manager.
+// The tests use Helm as a Go library, and a real kube-apiserver that is built from source and backed by
+// Flotilla. They simulate the rest of Kubernetes. Pods of StatefulSets and Jobs run as processes on loopback
+// addresses, with the rendered arguments, variables, volumes and probes. DNS is served from the rendered
+// Services. Scheduling, disruption budgets and cert-manager are not covered.
 package kubernetes

@@ -1,12 +1,9 @@
-// Package linear checks that what concurrent callers of real nodes see could have
-// happened one call after the other, each between its start and its end. The
-// callers and the models are those of ops/verify; this package adds callers of the etcd v3 API.
+// Package linear checks that real nodes are linearizable. It uses the clients and models of ops/verify, and
+// adds etcd v3 clients.
 //
-// Meanwhile clusters have faults, chosen by a seed (see allFaults): nodes are killed,
-// paused, cut off one way or both, slowed down, stopped, replaced, and their clocks
-// are set. `make chaos` does it for longer. Watches, leases, locks,
-// elections, queues, services, configuration and work groups are checked in the same cluster. Locks and elections have a
-// model of their own, the line of holders and waiters. Another test makes sure that the checker notices
-// nodes that serve stale reads, or let old holders write: see
-// shards/fault.
+// A seed selects the faults (see allFaults): kills, pauses, one-way and two-way partitions, slowdowns, stops,
+// node replacements and clock changes. `make chaos` runs them for longer. Watches, leases, locks, elections,
+// queues, services, configuration and work groups are checked in the same cluster. Locks and elections are
+// modeled as a queue of holders and waiters. Another test confirms that the checker detects stale reads and
+// writes by former lock holders. See shards/fault.
 package linear

@@ -1,4 +1,4 @@
 // Package monitoring tests the alerts and dashboards in ops/deploy/monitoring with a real Prometheus.
 //
-// The tests need the programs prometheus and promtool, which Debian has in the package prometheus.
+// The tests require prometheus and promtool, both in the Debian package prometheus.
 package monitoring

@@ -1,5 +1,5 @@
-// Command planes measures many Kubernetes control planes on one Flotilla cluster, on as many etcds, and on as many kines
-// that share one PostgreSQL. It needs Linux. README.md says what it does.
+// Command planes benchmarks many Kubernetes control planes on three backends: one Flotilla cluster, one etcd
+// each, and one kine each with a shared PostgreSQL. It requires Linux. See README.md.
 package main
 
 import (

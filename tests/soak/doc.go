@@ -1,11 +1,11 @@
-// Package soak has two tests that run for as long as FLOTILLA_SOAK says, side by side. `make soak` runs them.
+// Package soak has two tests that run in parallel for the duration in FLOTILLA_SOAK. `make soak` runs them.
 //
-// TestProgramsLiveThroughAnything runs a program each in Go, TypeScript and Python beside a server that is killed,
-// paused, cut off and refuses them in turn. Each has configuration, a registration, the addresses of a service, and jobs.
-// In the end each has what is current, all jobs were done, and memory is as it was.
+// TestProgramsLiveThroughAnything runs Go, TypeScript and Python applications against a server that is killed,
+// paused, partitioned and made to reject them. Each uses configuration, registration, discovery and a job queue. At
+// the end, their data must be current, all jobs must be done, and memory use must not have grown.
 //
-// TestClusterStaysFlat puts a steady load of all primitives on three nodes with TLS. They begin as the program that
-// FLOTILLA_BEFORE names, which must be built with the tag "faults", and are upgraded after a fifteenth of the run. Then
+// TestClusterStaysFlat puts a steady load of all primitives on three nodes with TLS. They start with the binary in
+// FLOTILLA_BEFORE, which must be built with the tag "faults", and are upgraded after a fifteenth of the run. Then
 // kills, full disks, slow disks, renewed certificates, namespace moves and restores follow in turn. Upgraded nodes scrub
 // continuously, and any report of damage or a mismatch fails the test. Restarts hide leaks, so the nodes have roles:
 //
@@ -13,11 +13,10 @@
 //	n2  joins again with an empty directory; it is not restarted after that
 //	n3  is killed, and its disk fills up
 //
-// The run has five parts. The first two are the warm-up, and no node may use more in the last one than in the third,
-// apart from the allowances in flat_test.go. A run of less than 25 minutes ends before the nodes are warm: it prints all
-// figures, and checks everything but flatness. With -artifacts, go test keeps each minute's profiles of the heap and the
-// goroutines, which show what has grown.
+// The run has five phases, of which two are warm-up. No node may use more resources in the last phase than in the
+// third, apart from the allowances in flat_test.go. A run shorter than 25 minutes prints all figures, but skips this
+// check because the nodes are not warm yet. With -artifacts, go test saves heap and goroutine profiles every minute.
 //
-// The disk of n3 is a tmpfs of 768 MiB. If the test may not mount one, it restarts n3 with a reserve that no disk has
-// instead of filling the disk, and says so.
+// The disk of n3 is a 768 MiB tmpfs. Without permission to mount it, the test logs that and simulates a full disk by
+// restarting n3 with a reserve larger than any disk.
 package soak

@@ -1,3 +1,3 @@
-// Package sqs tests SQS's protocol with the clients of others: AWS's SDKs for Go and JavaScript, which speak JSON, and Debian's
-// botocore, which speaks the query form. Each runs the same table of what Amazon documents. `make test-integration` installs them.
+// Package sqs runs one table of documented SQS behavior through the AWS SDKs for Go and JavaScript (JSON
+// protocol) and Debian's botocore (query protocol). `make test-integration` installs them.
 package sqs

@@ -8,15 +8,15 @@ import (
 
 var (
 	rpcDeclared = regexp.MustCompile(`(?m)^\s*rpc (\w+)\(`)
-	// told matches what callers are told of an error.
-	told = regexp.MustCompile(`\b(?:Advice|What|Message|advice):\s*("(?:[^"\\]|\\.)*")`)
+	// errorText matches the user-facing fields of an error.
+	errorText = regexp.MustCompile(`\b(?:Advice|What|Message|advice):\s*("(?:[^"\\]|\\.)*")`)
 	// quoted matches any string. It is used for the arguments of the catalog's stateError.
 	quoted = regexp.MustCompile(`("(?:[^"\\]|\\.)*")`)
-	// severalWords matches names that are no words of their own, as Leader and Put are.
+	// severalWords matches compound names. Names such as Leader and Put are also ordinary words.
 	severalWords = regexp.MustCompile(`\b[A-Z][a-z]+[A-Z]\w*\b`)
 )
 
-// checkAdvice looks for RPCs in what callers are told.
+// checkAdvice finds RPC names in error messages.
 func checkAdvice(t *Tree) ([]Finding, error) {
 	rpcs := make(map[string]bool)
 	for _, f := range t.Files {
@@ -28,12 +28,12 @@ func checkAdvice(t *Tree) ([]Finding, error) {
 	}
 	var findings []Finding
 	for _, f := range t.GoFiles() {
-		if f.Generated || f.IsTest() || roomOf(f.Dir()) == testsRoom {
+		if f.Generated || f.IsTest() || layerOf(f.Dir()) == testsLayer {
 			continue
 		}
 		continued := false
 		for i, line := range f.lines() {
-			messages := told
+			messages := errorText
 			if continued || strings.Contains(line, "stateError(") {
 				messages, continued = quoted, strings.HasSuffix(line, ",")
 			}

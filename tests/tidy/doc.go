@@ -1,9 +1,6 @@
-// Package tidy holds the rules of the repository that a machine can check: the
-// import rules, the pure packages, package comments, the words, and whether
-// generated files and documents agree with their sources. Each rule is a Check
-// and says in its findings why it exists; its test runs it over the tree and
-// over a small tree in testdata that breaks it, so that a rule which can no
-// longer fail is noticed.
+// Package tidy enforces the repository's conventions: import rules, pure packages, package comments,
+// terminology, and up-to-date generated files and documents. Each rule is a Check, whose findings explain its
+// purpose. Every check also runs on a small tree in testdata that violates it, to prove that it can fail.
 //
-// It owns no product code and is imported by nobody.
+// The package contains no product code, and nothing imports it.
 package tidy

@@ -7,17 +7,17 @@ import (
 	"strings"
 )
 
-// rooms in the order of the law: a room may import those before it.
-func rooms() []string {
+// layers returns the layers in dependency order. A layer may import only those before it.
+func layers() []string {
 	return []string{"internal", "proto/unary", "proto/gen", "tenancy", "shards", "catalog", "placement", "gateway", "ops"}
 }
 
 const (
-	sdkRoom = "sdk/go"
-	// grpcDir is the part of it that is for users of grpc-go, who have that already.
-	grpcDir   = "sdk/go/flotillagrpc"
-	testsRoom = "tests"
-	opsRoom   = "ops"
+	sdkLayer = "sdk/go"
+	// grpcDir may import grpc-go, because its users already depend on it.
+	grpcDir    = "sdk/go/flotillagrpc"
+	testsLayer = "tests"
+	opsLayer   = "ops"
 )
 
 // library is a third-party library that few packages may import.
@@ -56,7 +56,7 @@ func checkImports(t *Tree) ([]Finding, error) {
 		if f.Generated {
 			continue
 		}
-		if roomOf(f.Dir()) == "" {
+		if layerOf(f.Dir()) == "" {
 			findings = append(findings, Finding{
 				Path: f.Path, What: "is not in any layer",
 				Why: "the import rules must cover every package; see ARCHITECTURE.md",
@@ -78,11 +78,11 @@ func checkImports(t *Tree) ([]Finding, error) {
 }
 
 func importProblems(module string, f *File, imported string) []Finding {
-	if roomOf(f.Dir()) == testsRoom {
+	if layerOf(f.Dir()) == testsLayer {
 		return nil // tests may import anything
 	}
 	if inner, ok := strings.CutPrefix(imported, module+"/"); ok {
-		if why := lawBroken(f.Dir(), inner); why != "" {
+		if why := layerViolation(f.Dir(), inner); why != "" {
 			return []Finding{{What: fmt.Sprintf("%s imports %s", f.Dir(), inner), Why: why}}
 		}
 		return nil
@@ -93,10 +93,10 @@ func importProblems(module string, f *File, imported string) []Finding {
 			findings = append(findings, Finding{What: fmt.Sprintf("%s imports %s (%s)", f.Dir(), lib.name, imported), Why: lib.why})
 		}
 	}
-	// proto/gen brings protobuf along.
+	// proto/gen already depends on protobuf.
 	free := isStandard(imported) || under(imported, "connectrpc.com/connect") || under(imported, "google.golang.org/protobuf")
 	free = free || f.Dir() == grpcDir && under(imported, "google.golang.org/grpc")
-	if roomOf(f.Dir()) == sdkRoom && !f.IsTest() && !free {
+	if layerOf(f.Dir()) == sdkLayer && !f.IsTest() && !free {
 		findings = append(findings, Finding{
 			What: fmt.Sprintf("%s imports %s", f.Dir(), imported),
 			Why:  "sdk/go depends only on proto/gen, connect and the standard library, to keep its users' dependencies small",
@@ -105,53 +105,51 @@ func importProblems(module string, f *File, imported string) []Finding {
 	return findings
 }
 
-// lawBroken returns why a package in dir may not import the package in inner,
-// both relative to the module; empty when it may.
-func lawBroken(dir, inner string) string {
-	from, to := roomOf(dir), roomOf(inner)
+// layerViolation returns why dir may not import inner, or "" if it may. Both are relative to the module.
+func layerViolation(dir, inner string) string {
+	from, to := layerOf(dir), layerOf(inner)
 	switch {
 	case from == to:
 		return ""
 	case to == "":
 		return "the import rules must cover every package; see ARCHITECTURE.md"
-	case to == testsRoom:
+	case to == testsLayer:
 		return "product code must not depend on tests"
-	case to == opsRoom:
+	case to == opsLayer:
 		return "no layer may import ops, which assembles all the other layers"
-	case to == sdkRoom:
-		if from == opsRoom {
+	case to == sdkLayer:
+		if from == opsLayer {
 			return ""
 		}
 		return "sdk/go is for clients; within the platform, only ops may import it"
-	case from == sdkRoom:
+	case from == sdkLayer:
 		if to == "proto/gen" {
 			return ""
 		}
 		return "sdk/go depends only on proto/gen, connect and the standard library, to keep its users' dependencies small"
-	case slices.Index(rooms(), to) > slices.Index(rooms(), from):
-		return "imports point one way: " + strings.Join(rooms(), " <- ")
+	case slices.Index(layers(), to) > slices.Index(layers(), from):
+		return "imports point one way: " + strings.Join(layers(), " <- ")
 	}
 	return ""
 }
 
-// roomOf returns the room that a directory belongs to, or "".
-func roomOf(dir string) string {
-	for _, room := range append(rooms(), sdkRoom, testsRoom) {
-		if under(dir, room) {
-			return room
+// layerOf returns the layer that a directory belongs to, or "".
+func layerOf(dir string) string {
+	for _, layer := range append(layers(), sdkLayer, testsLayer) {
+		if under(dir, layer) {
+			return layer
 		}
 	}
 	return ""
 }
 
-// isStandard says whether an import path is of the standard library: its first
-// element has no dot.
+// isStandard reports whether an import path is in the standard library: its first element has no dot.
 func isStandard(imported string) bool {
 	first, _, _ := strings.Cut(imported, "/")
 	return !strings.Contains(first, ".")
 }
 
-// checkGoMod keeps the first Pebble out of the direct requirements.
+// checkGoMod rejects Pebble v1, and any direct requirement of its module path.
 func checkGoMod(t *Tree) ([]Finding, error) {
 	var findings []Finding
 	for _, r := range t.Mod.Require {

@@ -18,7 +18,7 @@ const reasonsFile = "proto/flotilla/v1/error.proto"
 func checkReasons(t *Tree) ([]Finding, error) {
 	used := map[string]bool{"REASON_UNSPECIFIED": true} // never sent: it says that a reason is missing
 	for _, f := range t.GoFiles() {
-		if f.Generated || f.IsTest() || roomOf(f.Dir()) == sdkRoom || roomOf(f.Dir()) == testsRoom {
+		if f.Generated || f.IsTest() || layerOf(f.Dir()) == sdkLayer || layerOf(f.Dir()) == testsLayer {
 			continue
 		}
 		for _, match := range reasonUsed.FindAllSubmatch(f.Data, -1) {

@@ -80,7 +80,7 @@ func requireCanFail(t *testing.T, check Check, root string) {
 	require.Equal(t, want, got)
 }
 
-// TestStateMachineLinksNoServer: what computes the same on every replica has no use for one, not even by way of generated code.
+// The deterministic state machine must not link server code, even through generated code.
 func TestStateMachineLinksNoServer(t *testing.T) {
 	t.Parallel()
 	linked := linkedBy(t, "shards/machine")
@@ -88,7 +88,7 @@ func TestStateMachineLinksNoServer(t *testing.T) {
 	require.NotContains(t, linked, "net/http")
 }
 
-// TestGatewayLinksNoEngine: it speaks to shards in the words of package shards, and only the node knows what runs them.
+// The gateway depends only on the types in package shards. Only the node knows their implementation.
 func TestGatewayLinksNoEngine(t *testing.T) {
 	t.Parallel()
 	linked := linkedBy(t, "gateway/...")

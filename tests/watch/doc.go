@@ -1,2 +1,2 @@
-// Package watch holds the watches of a node that is killed again and again to the rules of ops/verify/watches.
+// Package watch checks the guarantees in ops/verify/watches against a node that is killed repeatedly.
 package watch

@@ -1,5 +1,5 @@
-// Package clouds speaks to the object storage of Amazon, Google and Microsoft, through their libraries. Only the program
-// flotilla-buckets links it.
+// Package clouds accesses Amazon S3, Google Cloud Storage and Azure Blob Storage through their client
+// libraries. Only the flotilla-buckets binary links it.
 package clouds
 
 import (
@@ -27,9 +27,9 @@ func Open(ctx context.Context, bucket *url.URL) (buckets.Objects, error) {
 	}
 	objects, err := open(ctx, bucket)
 	if s3, ok := objects.(s3Bucket); ok {
-		return lockingS3{telling{objects}, s3}, err
+		return lockingS3{errorMapper{objects}, s3}, err
 	}
-	return telling{objects}, err
+	return errorMapper{objects}, err
 }
 
 // checkEndpoint refuses the address of a server that is none. The libraries see that late, and one of them by ending the program.

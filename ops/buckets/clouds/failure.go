@@ -16,28 +16,28 @@ import (
 	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
-// telling is a bucket whose errors are failures.
-type telling struct{ library buckets.Objects }
+// errorMapper wraps a bucket, and converts its errors to *buckets.Failure.
+type errorMapper struct{ library buckets.Objects }
 
-func (t telling) Write(ctx context.Context, name string, data []byte) error {
-	return failureOf(t.library.Write(ctx, name, data))
+func (m errorMapper) Write(ctx context.Context, name string, data []byte) error {
+	return failureOf(m.library.Write(ctx, name, data))
 }
 
-func (t telling) Read(ctx context.Context, name string, take func(bytes int)) ([]byte, error) {
-	data, err := t.library.Read(ctx, name, take)
+func (m errorMapper) Read(ctx context.Context, name string, take func(bytes int)) ([]byte, error) {
+	data, err := m.library.Read(ctx, name, take)
 	return data, failureOf(err)
 }
 
-func (t telling) Remove(ctx context.Context, name string) error {
-	return failureOf(t.library.Remove(ctx, name))
+func (m errorMapper) Remove(ctx context.Context, name string) error {
+	return failureOf(m.library.Remove(ctx, name))
 }
 
-func (t telling) List(ctx context.Context, prefix string, folders bool, from []byte) (buckets.Page, error) {
-	page, err := t.library.List(ctx, prefix, folders, from)
+func (m errorMapper) List(ctx context.Context, prefix string, folders bool, from []byte) (buckets.Page, error) {
+	page, err := m.library.List(ctx, prefix, folders, from)
 	return page, failureOf(err)
 }
 
-// failureOf finds the answer of a store in what its library returns.
+// failureOf extracts the store's response from a client library's error.
 func failureOf(err error) error {
 	if _, told := errors.AsType[*buckets.Failure](err); err == nil || told {
 		return err
@@ -58,7 +58,7 @@ func failureOf(err error) error {
 	if google, ok := errors.AsType[*googleapi.Error](err); ok {
 		f.Status, f.Message = google.Code, cmp.Or(google.Message, google.Body)
 	}
-	if f.Status < http.StatusMultipleChoices { // an answer that was cut off
+	if f.Status < http.StatusMultipleChoices { // a truncated response
 		f.Status = 0
 	}
 	if way, ok := errors.AsType[*net.OpError](err); ok {

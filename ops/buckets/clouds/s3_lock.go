@@ -15,7 +15,7 @@ import (
 
 // lockingS3 is a bucket of S3 with buckets.Locks, whose errors are failures. Its locks are in compliance mode.
 type lockingS3 struct {
-	telling
+	errorMapper
 	s3 s3Bucket
 }
 

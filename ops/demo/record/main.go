@@ -1,5 +1,5 @@
-// Command record plays `flotilla demo` as on a terminal, and writes what it shows to a file as an
-// animated SVG. `make picture-demo` runs it.
+// Command record runs `flotilla demo` and saves its terminal output as an animated SVG, for `make
+// picture-demo`.
 package main
 
 import (

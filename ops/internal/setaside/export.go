@@ -269,7 +269,7 @@ func (e *exporter) namespace(
 	progress(0)
 	source := fmt.Sprintf("%s/%d%s%s", cmp.Or(r.ClusterID, "unknown"), ns.ID, sourceMark, filepath.Base(r.Path))
 	for _, b := range e.finished[source] {
-		if b.Tenant == ns.Tenant && b.Namespace == ns.Name && (&backup.Carrier{Place: e.place}).Verify(ctx, b) == nil {
+		if b.Tenant == ns.Tenant && b.Namespace == ns.Name && (&backup.Copier{Place: e.place}).Verify(ctx, b) == nil {
 			return b.Folder, nil
 		}
 	}

@@ -1,17 +1,15 @@
-// Package watches holds what watches show to what must hold, over
-// concurrent writers, transactions, deletions, compaction, kill -9 and
-// reconnecting, in the manner in which etcd validates its own watches:
+// Package watches checks the watch guarantees, much as etcd's own tests do, under concurrent writes,
+// transactions, deletes, compaction, kill -9 and reconnects:
 //
-//	ordered       revisions never go back within a watch
-//	unique        no event is shown twice
-//	atomic        the events of a revision come in one batch
-//	reliable      nothing is left out between a watch's beginning and its end
-//	resumable     a watch from the revision after a batch goes on exactly there
-//	bookmarkable  no event follows at or below a revision that was told
-//	filtered      only keys and kinds that were asked for
-//	right         versions, creations, previous values are those of the history
-//	durable       every acknowledged write is shown at its revision, as written
+//	ordered       revisions never decrease within a watch
+//	unique        no event is delivered twice
+//	atomic        the events of a revision arrive in one batch
+//	reliable      no event is skipped between the start and end of a watch
+//	resumable     a watch from the revision after a batch resumes exactly there
+//	bookmarkable  no event arrives at or below a revision that was already reported
+//	filtered      only the requested keys and event types are delivered
+//	correct       versions, create revisions and previous values match the history
+//	durable       every acknowledged write is delivered unchanged at its revision
 //
-// check.go is these rules, over plain records; check_test.go plants a violation
-// of each.
+// check.go applies these rules to recorded events, and check_test.go injects a violation of each.
 package watches

@@ -1,5 +1,5 @@
-// Package testserver takes the place of the package of that name in the tests of Kubernetes' storage layer. Where that
-// starts an empty etcd for a test, this one connects to an empty namespace of a Flotilla cluster that runs already.
+// Package testserver replaces the package of the same name in the Kubernetes storage tests. Instead of starting
+// etcd for each test, it connects to an empty namespace of a running Flotilla cluster.
 package testserver
 
 import (

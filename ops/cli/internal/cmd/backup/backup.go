@@ -73,17 +73,17 @@ func backupToJSON(at location, folder string, m *backup.Manifest, err error) bac
 	return result
 }
 
-// newCarrier returns a carrier that copies between a cluster and a backup location, and shows its progress.
-func newCarrier(env *term.Env, client api.AdminClient, at location) *backup.Carrier {
-	return &backup.Carrier{
+// newCopier returns a Copier that transfers data between a cluster and a backup location, and shows its progress.
+func newCopier(env *term.Env, client api.AdminClient, at location) *backup.Copier {
+	return &backup.Copier{
 		Cluster: client, Place: at.Place, Keys: at.keys, Limit: at.rate.Limiter(), Progress: output.NewProgressBar(env).Draw,
 		Trouble: func(err error) { env.Notef("retrying: %s", exit.Describe(err)) },
 	}
 }
 
-// NewTransfer is like newCarrier, for copies that use no backup location. A rate of 0 is unlimited.
-func NewTransfer(env *term.Env, client api.AdminClient, rate backup.Rate) *backup.Carrier {
-	return newCarrier(env, client, location{rate: rate})
+// NewTransfer is like newCopier, for copies that use no backup location. A rate of 0 is unlimited.
+func NewTransfer(env *term.Env, client api.AdminClient, rate backup.Rate) *backup.Copier {
+	return newCopier(env, client, location{rate: rate})
 }
 
 // locationFlags configures access to a backup location.

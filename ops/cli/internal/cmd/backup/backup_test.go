@@ -93,8 +93,8 @@ func TestCreateFailsWithWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	place := backup.Dir(t.TempDir())
-	carrier := &backup.Carrier{Cluster: halfRestored{}, Place: place}
-	err := createSet(t.Context(), &output.Printer{Env: &term.Env{Out: &out, Err: io.Discard}}, carrier, location{Place: place}, nil, true)
+	copier := &backup.Copier{Cluster: halfRestored{}, Place: place}
+	err := createSet(t.Context(), &output.Printer{Env: &term.Env{Out: &out, Err: io.Discard}}, copier, location{Place: place}, nil, true)
 	require.EqualError(t, err, "the backup is incomplete: failed to back up beta")
 	require.Contains(t, out.String(), ": 1 tenants")
 	var listed bytes.Buffer

@@ -53,9 +53,9 @@ func (o *createOptions) run(ctx context.Context, client api.AdminClient, out *ou
 	if err != nil {
 		return err
 	}
-	carrier := newCarrier(out.Env, client, place)
+	copier := newCopier(out.Env, client, place)
 	if o.all || !strings.Contains(args[0], "/") {
-		return createSet(ctx, out, carrier, place, args[:len(args)-1], o.incremental)
+		return createSet(ctx, out, copier, place, args[:len(args)-1], o.incremental)
 	}
 	tenant, namespace, err := cmdline.ParseNamespace(args[0])
 	if err != nil {
@@ -69,7 +69,7 @@ func (o *createOptions) run(ctx context.Context, client api.AdminClient, out *ou
 		}
 		earlier = backup.Latest(ctx, place, list, tenant, namespace)
 	}
-	made, err := carrier.Save(ctx, tenant, namespace, earlier)
+	made, err := copier.Save(ctx, tenant, namespace, earlier)
 	if err != nil {
 		return err
 	}
@@ -88,14 +88,14 @@ func setArgs(all *bool) cobra.PositionalArgs {
 }
 
 // createSet backs up a tenant, or the cluster if no tenant is given.
-func createSet(ctx context.Context, out *output.Printer, carrier *backup.Carrier, place location, tenant []string, incremental bool) (err error) {
+func createSet(ctx context.Context, out *output.Printer, copier *backup.Copier, place location, tenant []string, incremental bool) (err error) {
 	var made *backup.Found
 	what, members, operators := "the cluster", "tenants", true
 	if len(tenant) == 0 {
-		made, operators, err = carrier.SaveCluster(ctx, incremental)
+		made, operators, err = copier.SaveCluster(ctx, incremental)
 	} else {
 		what, members = tenant[0], "namespaces"
-		made, err = carrier.SaveTenant(ctx, tenant[0], incremental)
+		made, err = copier.SaveTenant(ctx, tenant[0], incremental)
 	}
 	if err != nil {
 		return err
@@ -141,7 +141,7 @@ func (o *forkOptions) run(ctx context.Context, client api.AdminClient, out *outp
 	if o.toTenant == o.tenant && o.toNamespace == o.namespace {
 		return exit.Usagef("the fork needs a different name: use 'backup rewind' to roll back a namespace in place")
 	}
-	was, next, err := newCarrier(out.Env, client, location{}).Fork(ctx, o.tenant, o.namespace, o.revision, o.at.Time, o.toTenant, o.toNamespace)
+	was, next, err := newCopier(out.Env, client, location{}).Fork(ctx, o.tenant, o.namespace, o.revision, o.at.Time, o.toTenant, o.toNamespace)
 	if err != nil {
 		return err
 	}

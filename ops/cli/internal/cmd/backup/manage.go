@@ -102,11 +102,11 @@ func (o *verifyOptions) run(ctx context.Context, args []string) error {
 		return err
 	}
 	list = backup.WithMembers(ctx, at, list)
-	wrong, carrier := 0, newCarrier(o.out.Env, nil, at)
+	wrong, copier := 0, newCopier(o.out.Env, nil, at)
 	for i := range list {
 		b := &list[i]
 		if b.Err == nil {
-			b.Err = carrier.Verify(ctx, b)
+			b.Err = copier.Verify(ctx, b)
 		}
 		if b.Err != nil {
 			wrong++

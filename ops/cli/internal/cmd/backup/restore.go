@@ -108,7 +108,7 @@ func (r *restoreOptions) namespace(ctx context.Context, address, name string) er
 	if err != nil {
 		return err
 	}
-	revision, err := newCarrier(r.env, client, place).RestorePoint(ctx, point, tenant, namespace)
+	revision, err := newCopier(r.env, client, place).RestorePoint(ctx, point, tenant, namespace)
 	if err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func (r *restoreOptions) fromSets(ctx context.Context, place location, list []ba
 		}
 		return []backup.Found{*member}, nil
 	}
-	found, err := newCarrier(r.env, nil, place).Unpack(ctx, list, tenant, namespace, r.at.Time)
+	found, err := newCopier(r.env, nil, place).Unpack(ctx, list, tenant, namespace, r.at.Time)
 	if err != nil {
 		return nil, err
 	}
@@ -189,7 +189,7 @@ func (p *locationFlags) findSet(ctx context.Context, env *term.Env, address, ten
 	if at, err = p.open(ctx, address); err != nil {
 		return at, nil, err
 	}
-	set, err = newCarrier(env, nil, at).NewestSet(ctx, tenant)
+	set, err = newCopier(env, nil, at).NewestSet(ctx, tenant)
 	if several, ok := errors.AsType[*backup.ClustersError](err); ok {
 		paths := make([]string, len(several.Newest))
 		for i, folder := range several.Newest {
@@ -213,7 +213,7 @@ func (p *locationFlags) findSet(ctx context.Context, env *term.Env, address, ten
 	case !list[0].IsSet() || tenant == "" && list[0].Tenant != "":
 		return at, nil, none
 	case tenant != "" && list[0].Packed != nil:
-		if list, err = newCarrier(env, nil, at).Unpack(ctx, list, tenant, "", time.Time{}); err != nil || len(list) == 0 {
+		if list, err = newCopier(env, nil, at).Unpack(ctx, list, tenant, "", time.Time{}); err != nil || len(list) == 0 {
 			return at, nil, cmp.Or(err, none)
 		}
 		return at, &list[0], nil
@@ -252,8 +252,8 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 	if err != nil {
 		return err
 	}
-	carrier := newCarrier(r.env, client, place)
-	plans, err := planRestore(ctx, carrier, set, tenant, newKeys)
+	copier := newCopier(r.env, client, place)
+	plans, err := planRestore(ctx, copier, set, tenant, newKeys)
 	if err != nil {
 		return err
 	}
@@ -269,7 +269,7 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 		return errNotRestored
 	}
 	if r.all && !newKeys {
-		taken, err := carrier.RestoreOperators(ctx, set)
+		taken, err := copier.RestoreOperators(ctx, set)
 		if err != nil {
 			return err
 		}
@@ -278,16 +278,16 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 		}
 	}
 	restored := newRestoredList(r.env, r.admin.Out.JSON, newKeys, plans)
-	carrier.Progress = restored.bar.Draw
-	err = carrier.RestoreTenants(ctx, plans, restored.add)
+	copier.Progress = restored.bar.Draw
+	err = copier.RestoreTenants(ctx, plans, restored.add)
 	return errors.Join(restored.end(), err)
 }
 
-func planRestore(ctx context.Context, carrier *backup.Carrier, set *backup.Found, tenant string, newKeys bool) ([]*backup.TenantPlan, error) {
+func planRestore(ctx context.Context, copier *backup.Copier, set *backup.Found, tenant string, newKeys bool) ([]*backup.TenantPlan, error) {
 	if tenant == "" {
-		return carrier.PlanCluster(ctx, set, newKeys)
+		return copier.PlanCluster(ctx, set, newKeys)
 	}
-	plan, err := carrier.PlanTenant(ctx, set, tenant, newKeys)
+	plan, err := copier.PlanTenant(ctx, set, tenant, newKeys)
 	return []*backup.TenantPlan{plan}, err
 }
 

@@ -84,7 +84,7 @@ func (o *rewindOptions) run(ctx context.Context, args []string) (err error) {
 		}
 		return o.env.ConfirmDelete(ctx, *o.yes, "the later changes and the history of "+args[0])
 	}
-	done, err := newCarrier(o.env, client, place).Rewind(ctx, w)
+	done, err := newCopier(o.env, client, place).Rewind(ctx, w)
 	if err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ func backupsOf(ctx context.Context, env *term.Env, locations *locationFlags, add
 		}
 		return place, []backup.Found{*member}, nil
 	}
-	packed, err := newCarrier(env, nil, place).Unpack(ctx, list, tenant, namespace, w.At)
+	packed, err := newCopier(env, nil, place).Unpack(ctx, list, tenant, namespace, w.At)
 	if err != nil {
 		return place, nil, err
 	}

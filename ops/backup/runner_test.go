@@ -18,7 +18,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// deserted is a cluster without tenants, which may refuse to be backed up.
+// deserted is a cluster without tenants that can reject backups.
 type deserted struct {
 	backup.Cluster
 	id      string
@@ -38,7 +38,7 @@ func (*deserted) ExportOperators(context.Context, *adminv1.ExportOperatorsReques
 	return &adminv1.ExportOperatorsResponse{State: []byte("operators")}, nil
 }
 
-// figures are the metrics without labels, by name.
+// figures returns the unlabeled metrics by name.
 func figures(t *testing.T, metrics prometheus.Gatherer) map[string]float64 {
 	t.Helper()
 	families, err := metrics.Gather()
@@ -50,8 +50,8 @@ func figures(t *testing.T, metrics prometheus.Gatherer) map[string]float64 {
 	return found
 }
 
-// TestKeeperBacksUpInTime, on the node whose turn it is, whoever made the last backup, and tries again what fails.
-func TestKeeperBacksUpInTime(t *testing.T) {
+// Only the leader takes backups. It continues another node's schedule, and retries failures.
+func TestRunnerBacksUpInTime(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
@@ -60,7 +60,7 @@ func TestKeeperBacksUpInTime(t *testing.T) {
 		defer stop()
 		keep := func() prometheus.Gatherer {
 			metrics := prometheus.NewRegistry()
-			k := backup.NewKeeper(&backup.Carrier{Cluster: cluster, Place: dir}, backup.Policy{Every: time.Hour, Keep: backup.Rules{Within: 6 * time.Hour}}, mine.Load, time.Now, metrics, slog.New(slog.DiscardHandler))
+			k := backup.NewRunner(&backup.Copier{Cluster: cluster, Place: dir}, backup.Policy{Every: time.Hour, Keep: backup.Rules{Within: 6 * time.Hour}}, mine.Load, time.Now, metrics, slog.New(slog.DiscardHandler))
 			go func() { _ = k.Run(ctx) }()
 			return metrics
 		}
@@ -89,7 +89,7 @@ func TestKeeperBacksUpInTime(t *testing.T) {
 		pass(2 * time.Minute)
 		require.Equal(t, 2, sets())
 
-		again := keep() // the node was started again
+		again := keep() // simulate a restart
 		pass(30 * time.Minute)
 		require.Equal(t, 2, sets(), "it knows when the last one was made")
 		require.InDelta(t, 1860, figures(t, again)["flotilla_backup_age_seconds"], 62)
@@ -111,12 +111,12 @@ func TestKeeperBacksUpInTime(t *testing.T) {
 	})
 }
 
-// TestKeeperLeavesOtherClustersAlone: it does not take their backups for its own, however new they are, and removes none.
-func TestKeeperLeavesOtherClustersAlone(t *testing.T) {
+// Backups from other clusters neither affect the schedule nor get pruned.
+func TestRunnerLeavesOtherClustersAlone(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
-		old := &backup.Carrier{Cluster: &deserted{id: "old"}, Place: dir}
+		old := &backup.Copier{Cluster: &deserted{id: "old"}, Place: dir}
 		for range 2 {
 			_, _, err := old.SaveCluster(t.Context(), true)
 			require.NoError(t, err)
@@ -125,7 +125,7 @@ func TestKeeperLeavesOtherClustersAlone(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		policy := backup.Policy{Every: 48 * time.Hour, Keep: backup.Rules{Within: time.Hour}}
-		k := backup.NewKeeper(&backup.Carrier{Cluster: &deserted{id: "new"}, Place: dir}, policy, func() bool { return true }, time.Now, prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+		k := backup.NewRunner(&backup.Copier{Cluster: &deserted{id: "new"}, Place: dir}, policy, func() bool { return true }, time.Now, prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 		go func() { _ = k.Run(ctx) }()
 		time.Sleep(time.Minute) //nolint:forbidigo // the bubble's time
 		synctest.Wait()
@@ -136,8 +136,8 @@ func TestKeeperLeavesOtherClustersAlone(t *testing.T) {
 	})
 }
 
-// TestKeeperPassesOverWhatItCannotRead: the next backup is made, and the log tells that the old ones stay.
-func TestKeeperPassesOverWhatItCannotRead(t *testing.T) {
+// An unreadable backup does not block the next backup, and the pruning failure is logged.
+func TestRunnerPassesOverWhatItCannotRead(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	for folder, manifest := range map[string][]byte{
@@ -150,9 +150,9 @@ func TestKeeperPassesOverWhatItCannotRead(t *testing.T) {
 		defer stop()
 		var log bytes.Buffer
 		passed := 0
-		carrier := &backup.Carrier{Cluster: &deserted{}, Place: dir, Trouble: func(error) { passed++ }}
+		copier := &backup.Copier{Cluster: &deserted{}, Place: dir, Trouble: func(error) { passed++ }}
 		policy := backup.Policy{Every: time.Hour, Keep: backup.Rules{Within: time.Hour}}
-		k := backup.NewKeeper(carrier, policy, func() bool { return true }, time.Now, prometheus.NewRegistry(), slog.New(slog.NewTextHandler(&log, nil)))
+		k := backup.NewRunner(copier, policy, func() bool { return true }, time.Now, prometheus.NewRegistry(), slog.New(slog.NewTextHandler(&log, nil)))
 		go func() { _ = k.Run(ctx) }()
 		time.Sleep(90 * time.Minute) //nolint:forbidigo // the bubble's time
 		synctest.Wait()
@@ -165,8 +165,8 @@ func TestKeeperPassesOverWhatItCannotRead(t *testing.T) {
 	})
 }
 
-// TestKeeperWaitsForThePlace, which may come later than the node.
-func TestKeeperWaitsForThePlace(t *testing.T) {
+// The backup location may become available after the node starts.
+func TestRunnerWaitsForThePlace(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
@@ -179,7 +179,7 @@ func TestKeeperWaitsForThePlace(t *testing.T) {
 			}
 			return dir, nil
 		}}
-		k := backup.NewKeeper(&backup.Carrier{Cluster: &deserted{}}, policy, func() bool { return true }, time.Now, prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+		k := backup.NewRunner(&backup.Copier{Cluster: &deserted{}}, policy, func() bool { return true }, time.Now, prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 		go func() { _ = k.Run(ctx) }()
 		time.Sleep(time.Minute) //nolint:forbidigo // the bubble's time
 		synctest.Wait()

@@ -11,17 +11,17 @@ import (
 	"time"
 )
 
-// dueSuffix ends the name of the mark that says that a file's reload is due (W3).
+// dueSuffix is the suffix of the marker file for a pending reload (W3).
 const dueSuffix = ".flotilla-reload"
 
-// A keeper keeps the files current that share a reload. One goroutine uses it.
-type keeper struct {
+// An updater updates the files that share a reload action. It is not safe for concurrent use.
+type updater struct {
 	cfg    *Config
 	reload Reload
 	files  []*file
-	// changed and reread hold a token when data has changed, and when the templates are to be read again.
+	// changed signals new data, and reread a request to reread the templates.
 	changed, reread chan struct{}
-	// reported are the problems of the last round, which are not reported again while they last.
+	// reported holds the last round's problems, so that they are not reported again.
 	reported []string
 }
 
@@ -31,22 +31,22 @@ type file struct {
 
 	template *template
 	reader   *reader
-	// instances are those that it lists, by service.
+	// instances holds the instances in the current file, by service.
 	instances map[string][]any
 }
 
-// A round is one attempt to bring a keeper's files up to date.
+// A round is one attempt to update all files of an updater.
 type round struct {
 	replaced []replacement
-	// due are the files whose reload is due, with their marks.
+	// due lists the files with a pending reload, and marks their marker files.
 	due, marks []string
 	errs       []error
 	warnings   []string
-	// retry says that an error may pass although no data changes.
+	// retry means that an error may clear without a data change.
 	retry bool
 }
 
-// A replacement is what it takes to undo the replacement of a file.
+// A replacement holds the state needed to roll back a file.
 type replacement struct {
 	file *file
 	path string
@@ -55,39 +55,39 @@ type replacement struct {
 	instances map[string][]any
 }
 
-func (k *keeper) reloads() bool { return k.reload != Reload{} }
+func (u *updater) reloads() bool { return u.reload != Reload{} }
 
-func (k *keeper) run(ctx context.Context) {
-	k.removeAbandoned()
-	timer := NewTimer(k.cfg.Quiet, k.cfg.DelayMax)
+func (u *updater) run(ctx context.Context) {
+	u.removeAbandoned()
+	timer := NewTimer(u.cfg.Quiet, u.cfg.DelayMax)
 	for ctx.Err() == nil {
-		r := k.update(ctx)
+		r := u.update(ctx)
 		if ctx.Err() == nil {
-			k.reportProblems(r)
+			u.reportProblems(r)
 		}
 		timer.Done(r.retry)
-		k.await(ctx, timer, nil)
+		u.await(ctx, timer, nil)
 	}
 }
 
-func (k *keeper) once(ctx context.Context, wait time.Duration) error {
-	k.removeAbandoned()
-	timer := NewTimer(k.cfg.Quiet, k.cfg.DelayMax)
+func (u *updater) once(ctx context.Context, wait time.Duration) error {
+	u.removeAbandoned()
+	timer := NewTimer(u.cfg.Quiet, u.cfg.DelayMax)
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	for {
-		r := k.update(ctx)
+		r := u.update(ctx)
 		if len(r.errs) == 0 || waiting.Err() != nil {
 			return errors.Join(r.errs...)
 		}
-		k.reportProblems(r)
+		u.reportProblems(r)
 		timer.Done(r.retry)
-		k.await(ctx, timer, waiting.Done())
+		u.await(ctx, timer, waiting.Done())
 	}
 }
 
-func (k *keeper) removeAbandoned() {
-	for _, f := range k.files {
+func (u *updater) removeAbandoned() {
+	for _, f := range u.files {
 		if path, err := resolve(f.Path); err == nil {
 			removeAbandoned(path)
 		}
@@ -95,14 +95,14 @@ func (k *keeper) removeAbandoned() {
 }
 
 // await returns when it is time for the next round.
-func (k *keeper) await(ctx context.Context, timer *Timer, end <-chan struct{}) {
+func (u *updater) await(ctx context.Context, timer *Timer, end <-chan struct{}) {
 	for {
 		select {
-		case <-k.changed:
+		case <-u.changed:
 			timer.Changed()
 			continue
-		case <-k.reread:
-			k.rereadTemplates()
+		case <-u.reread:
+			u.rereadTemplates()
 		case <-timer.C:
 		case <-end:
 		case <-ctx.Done():
@@ -111,48 +111,48 @@ func (k *keeper) await(ctx context.Context, timer *Timer, end <-chan struct{}) {
 	}
 }
 
-func (k *keeper) rereadTemplates() {
-	for _, f := range k.files {
+func (u *updater) rereadTemplates() {
+	for _, f := range u.files {
 		parsed, err := loadTemplate(f.Template)
 		if err != nil {
-			k.cfg.Report(fmt.Sprintf("%s keeps its previous template: %v", f.Path, err))
+			u.cfg.Report(fmt.Sprintf("%s keeps its previous template: %v", f.Path, err))
 			continue
 		}
 		f.template = parsed
 	}
 }
 
-// update writes the files that differ, and reloads once for all of them. A file that fails does not hold back the others.
-func (k *keeper) update(ctx context.Context) *round {
+// update writes the changed files, and reloads once. A failed file does not block the others.
+func (u *updater) update(ctx context.Context) *round {
 	r := &round{}
 	defer func() {
 		for _, done := range r.replaced {
 			done.discard()
 		}
 	}()
-	for _, f := range k.files {
-		if err := k.updateFile(ctx, f, r); err != nil {
+	for _, f := range u.files {
+		if err := u.updateFile(ctx, f, r); err != nil {
 			r.errs = append(r.errs, fmt.Errorf("%s was not written: %w", f.Path, err))
 		}
 	}
 	if len(r.due) == 0 {
 		return r
 	}
-	// A reload is not cut off when this process is asked to end: the program might be left half way.
-	if err := k.reload.run(context.WithoutCancel(ctx), k.cfg.Output, k.cfg.Timeout); err != nil {
+	// Finish the reload even during shutdown, so that the application is not left half reloaded.
+	if err := u.reload.run(context.WithoutCancel(ctx), u.cfg.Output, u.cfg.Timeout); err != nil {
 		r.retry = true
-		k.undo(r, err)
+		u.undo(r, err)
 		return r
 	}
 	for _, mark := range r.marks {
-		_ = os.Remove(mark) // one that stays costs a reload
+		_ = os.Remove(mark) // a leftover marker only causes an extra reload
 	}
-	k.cfg.Report("reloaded for " + strings.Join(r.due, ", "))
+	u.cfg.Report("reloaded for " + strings.Join(r.due, ", "))
 	return r
 }
 
-func (k *keeper) updateFile(ctx context.Context, f *file, r *round) error {
-	content, read, failed := f.render(ctx, k.cfg)
+func (u *updater) updateFile(ctx context.Context, f *file, r *round) error {
+	content, read, failed := f.render(ctx, u.cfg)
 	path, err := resolve(f.Path)
 	if err != nil {
 		r.retry = true
@@ -162,14 +162,14 @@ func (k *keeper) updateFile(ctx context.Context, f *file, r *round) error {
 		for _, name := range read.vanished {
 			r.warnings = append(r.warnings, fmt.Sprintf("%s keeps the last instances of the service %q, because none is healthy", f.Path, name))
 		}
-		if failed = k.write(ctx, f, path, content, r); failed == nil {
+		if failed = u.write(ctx, f, path, content, r); failed == nil {
 			f.instances = read.instances
 		} else {
 			r.retry = true
 		}
 	}
 	mark := beside(path, dueSuffix)
-	if _, err := os.Lstat(mark); err == nil && k.reloads() && failed == nil {
+	if _, err := os.Lstat(mark); err == nil && u.reloads() && failed == nil {
 		r.due, r.marks = append(r.due, f.Path), append(r.marks, mark)
 	}
 	return failed
@@ -189,8 +189,8 @@ func (f *file) render(ctx context.Context, cfg *Config) ([]byte, *data, error) {
 	return content, read, err
 }
 
-// write checks the new content and replaces the file with it, unless the file has it already.
-func (k *keeper) write(ctx context.Context, f *file, path string, content []byte, r *round) error {
+// write checks the content and replaces the file, unless it is unchanged.
+func (u *updater) write(ctx context.Context, f *file, path string, content []byte, r *round) error {
 	old, existed, err := readOld(path)
 	if err != nil {
 		return err
@@ -207,17 +207,17 @@ func (k *keeper) write(ctx context.Context, f *file, path string, content []byte
 	}
 	defer staged.Discard()
 	if f.Check != "" {
-		if err := Check(ctx, f.Check, staged.Path, nil, k.cfg.Timeout); err != nil {
+		if err := Check(ctx, f.Check, staged.Path, nil, u.cfg.Timeout); err != nil {
 			return err
 		}
 	}
 	done := replacement{file: f, path: path, instances: f.instances}
-	if k.reloads() && existed { // copied now, because a full disk may be why the reload fails
+	if u.reloads() && existed { // copied now, because a full disk may be why the reload fails
 		if done.former, err = stage(path, formerSuffix, old, 0); err != nil {
 			return err
 		}
 	}
-	if k.reloads() { // Commit syncs the directory, and the mark with it
+	if u.reloads() { // Commit syncs the directory, including the marker
 		err = mark(beside(path, dueSuffix))
 	}
 	if err == nil {
@@ -228,11 +228,11 @@ func (k *keeper) write(ctx context.Context, f *file, path string, content []byte
 		return err
 	}
 	r.replaced = append(r.replaced, done)
-	k.cfg.Report("wrote " + f.Path)
+	u.cfg.Report("wrote " + f.Path)
 	return nil
 }
 
-// mark creates an empty file, unless there is one.
+// mark creates an empty file if it does not exist.
 func mark(path string) error {
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, os.ErrExist) {
@@ -243,26 +243,26 @@ func mark(path string) error {
 	return file.Close()
 }
 
-// undo puts the former files back after a reload has failed, so that the program can still start. The marks stay: nobody
-// knows which version the program has read.
-func (k *keeper) undo(r *round, failure error) {
+// undo rolls back the files after a failed reload, so that the application can still start. The markers stay,
+// because it is unknown which version the application has read.
+func (u *updater) undo(r *round, failure error) {
 	for _, name := range r.due {
 		state := "was not reloaded"
 		i := slices.IndexFunc(r.replaced, func(done replacement) bool { return done.file.Path == name })
-		if i >= 0 && !errors.Is(failure, errNotRunning) { // a program that starts later should find the new file
+		if i >= 0 && !errors.Is(failure, errNotRunning) { // an application that starts later needs the new file
 			state = r.replaced[i].undo()
 		}
 		r.errs = append(r.errs, fmt.Errorf("%s %s: %w", name, state, failure))
 	}
 }
 
-// undo reverts the replacement, and returns the state of the file in words.
+// undo rolls back the file, and describes the outcome.
 func (done *replacement) undo() (state string) {
 	var err error
 	switch {
 	case done.former != nil:
 		state, err = "was rolled back", done.former.Commit()
-	case done.file.Check != "": // the program may be waiting for its first file
+	case done.file.Check != "": // the application may be waiting for its first file
 		return "was not reloaded"
 	default:
 		state, err = "was removed, because it is new and has no check", os.Remove(done.path)
@@ -281,21 +281,21 @@ func (done *replacement) discard() {
 	}
 }
 
-// reportProblems reports those that are new, and when all are over.
-func (k *keeper) reportProblems(r *round) {
+// reportProblems reports new problems, and the recovery from all problems.
+func (u *updater) reportProblems(r *round) {
 	problems := r.warnings
 	for _, err := range r.errs {
 		problems = append(problems, strings.ReplaceAll(err.Error(), ": flotilla: ", ": "))
 	}
 	for _, problem := range problems {
-		if !slices.Contains(k.reported, problem) {
-			k.cfg.Report(problem)
+		if !slices.Contains(u.reported, problem) {
+			u.cfg.Report(problem)
 		}
 	}
-	if len(problems) == 0 && len(k.reported) > 0 {
-		for _, f := range k.files {
-			k.cfg.Report(f.Path + " is up to date")
+	if len(problems) == 0 && len(u.reported) > 0 {
+		for _, f := range u.files {
+			u.cfg.Report(f.Path + " is up to date")
 		}
 	}
-	k.reported = problems
+	u.reported = problems
 }

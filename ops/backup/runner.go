@@ -1,0 +1,181 @@
+package backup
+
+import (
+	"context"
+	"log/slog"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/flotillakv/flotilla/ops/clock"
+)
+
+// A Policy configures automatic cluster backups.
+type Policy struct {
+	// Every is the interval between backups.
+	Every time.Duration
+	// Keep is applied after each backup. The zero value keeps all backups.
+	Keep Rules
+	// Open opens the location if the Copier has none. The location may be unavailable when a node starts.
+	Open func(ctx context.Context) (Place, error)
+}
+
+const (
+	// pollInterval is how often a Runner checks whether a backup is due, and whether its node still leads.
+	pollInterval = time.Second
+	// backoffMax is the longest delay before a failed backup is retried.
+	backoffMax = 15 * time.Minute
+)
+
+// A Runner takes periodic cluster backups while its node is the leader. It reads the time of the last backup
+// from the backup location, so any node can take over.
+type Runner struct {
+	copier *Copier
+	policy Policy
+	// leads reports whether this node is responsible for backups.
+	leads func() bool
+	now   func() time.Time
+	log   *slog.Logger
+
+	// last is the time of the newest backup in Unix milliseconds, or 0 if unknown.
+	last     atomic.Int64
+	failures prometheus.Counter
+}
+
+// NewRunner creates a Runner and registers its metrics.
+func NewRunner(copier *Copier, policy Policy, leads func() bool, now func() time.Time, metrics prometheus.Registerer, log *slog.Logger) *Runner {
+	r := &Runner{copier: copier, policy: policy, leads: leads, now: now, log: log, failures: prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "flotilla_backup_failures_total", Help: "Cluster backups by this node that failed or were incomplete.",
+	})}
+	metrics.MustRegister(r.failures, r)
+	return r
+}
+
+//nolint:gochecknoglobals // effectively a constant
+var ageDesc = prometheus.NewDesc("flotilla_backup_age_seconds",
+	"Age of the newest cluster backup, or +Inf if there is none. Reported only by the node that takes backups.", nil, nil)
+
+// Describe implements prometheus.Collector.
+func (*Runner) Describe(descs chan<- *prometheus.Desc) { descs <- ageDesc }
+
+// Collect implements prometheus.Collector.
+func (r *Runner) Collect(metrics chan<- prometheus.Metric) {
+	if !r.leads() {
+		return
+	}
+	age := math.Inf(1)
+	if last := r.last.Load(); last > 0 {
+		age = r.now().Sub(time.UnixMilli(last)).Seconds()
+	}
+	metrics <- prometheus.MustNewConstMetric(ageDesc, prometheus.GaugeValue, age)
+}
+
+// Run takes backups when they are due, until ctx is done.
+func (r *Runner) Run(ctx context.Context) error {
+	tick := time.NewTicker(pollInterval)
+	defer tick.Stop()
+	var again time.Time // the earliest time for the next attempt
+	for failed := 0; ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+		switch {
+		case !r.leads():
+			r.last.Store(0)
+			failed, again = 0, time.Time{}
+			continue
+		case time.Now().Before(again):
+			continue
+		}
+		if err := r.backUpIfDue(ctx); ctx.Err() == nil && r.leads() && err != nil {
+			r.failures.Inc()
+			again = time.Now().Add(min(pollInterval<<min(failed, 20), backoffMax))
+			failed++
+			r.log.Warn("cluster backup failed", "err", err, "again", again)
+			continue
+		}
+		failed = 0
+	}
+}
+
+// backUpIfDue takes a backup if the interval has passed, and then prunes.
+func (r *Runner) backUpIfDue(ctx context.Context) error {
+	if r.copier.Place == nil {
+		place, err := r.policy.Open(ctx)
+		if err != nil {
+			return err
+		}
+		r.copier.Place = place
+	}
+	if r.last.Load() == 0 {
+		last, err := r.copier.lastOfCluster(ctx)
+		if err != nil {
+			return err
+		}
+		if last != nil {
+			r.last.Store(last.Time.UnixMilli())
+		}
+	}
+	if r.now().Before(time.UnixMilli(r.last.Load()).Add(r.policy.Every)) {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go r.watchLeadership(ctx, cancel)
+	began := r.now()
+	made, _, err := r.copier.SaveCluster(ctx, true)
+	if err != nil {
+		return err
+	}
+	r.last.Store(made.Time.UnixMilli())
+	r.log.Info("cluster backup completed", "folder", made.Folder, "took", r.now().Sub(began))
+	if len(made.Missing) > 0 {
+		r.failures.Inc()
+		r.log.Warn("cluster backup is incomplete", "folder", made.Folder, "missing", made.Missing)
+	}
+	if err := r.prune(ctx, made.Cluster()); err != nil && ctx.Err() == nil {
+		r.log.Warn("pruning old backups failed, and will be retried after the next backup", "err", err)
+	}
+	return nil
+}
+
+// prune removes the backups of a cluster that the policy does not keep.
+func (r *Runner) prune(ctx context.Context, cluster string) error {
+	rules := r.policy.Keep
+	if rules == (Rules{}) {
+		return nil
+	}
+	rules.Cluster = cluster
+	plan, err := PlanPrune(ctx, r.copier.Place, rules, r.now())
+	if err != nil {
+		return err
+	}
+	return Prune(ctx, r.copier.Place, plan, func(uint64, uint64, string) {})
+}
+
+// lastOfCluster returns this cluster's newest set, or nil. It ignores the sets of other clusters.
+func (c *Copier) lastOfCluster(ctx context.Context) (*Found, error) {
+	cluster, err := c.clusterID(ctx)
+	if err != nil {
+		return nil, err
+	}
+	folders, err := foldersByName(ctx, c.Place)
+	if err != nil {
+		return nil, err
+	}
+	return c.newest(ctx, folders[clusterName], cluster)
+}
+
+// watchLeadership calls end when this node stops leading.
+func (r *Runner) watchLeadership(ctx context.Context, end context.CancelFunc) {
+	for range clock.Every(ctx, pollInterval) {
+		if !r.leads() {
+			end()
+			return
+		}
+	}
+}
