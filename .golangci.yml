@@ -1,7 +1,7 @@
-# Each linter is here on purpose. What tests/tidy checks (imports between
-# rooms, pure packages, package comments) is not repeated here. Left out after a
-# try: contextcheck, which asks of the constructor of a long-lived thing that it
-# takes the context of the call that happens to make it.
+# Linters are enabled individually. tests/tidy separately checks imports between
+# layers, pure packages and package comments. contextcheck is disabled because
+# it requires a long-lived object to inherit the context of the call that
+# creates it.
 version: "2"
 
 run:
@@ -10,7 +10,7 @@ run:
 linters:
   default: none
   enable:
-    # Mistakes.
+    # Bugs.
     - bodyclose
     - durationcheck
     - errcheck
@@ -30,7 +30,7 @@ linters:
     # Contexts and time.
     - containedctx
     - noctx
-    # The house.
+    # Project conventions.
     - depguard
     - errname
     - forbidigo
@@ -56,7 +56,7 @@ linters:
         everywhere:
           deny:
             - pkg: github.com/stretchr/testify/assert
-              desc: use require, so that a test ends at its first failure
+              desc: use require, so that a test stops at its first failure
             - pkg: github.com/pkg/errors
               desc: use errors and fmt.Errorf with %w
             - pkg: math/rand$
@@ -64,8 +64,8 @@ linters:
     errcheck:
       check-type-assertions: true
       exclude-functions:
-        # Nothing can be done about a close after the work went wrong already;
-        # where a close can lose data its error is looked at by hand.
+        # A failed Close during cleanup cannot be handled. Where Close can lose
+        # data, the code checks its error explicitly.
         - (io.Closer).Close
         - (*os.File).Close
         - (net.Listener).Close
@@ -82,15 +82,15 @@ linters:
         - fmt.Fprintf
         - fmt.Fprintln
     exhaustive:
-      # A default case is an answer to "everything else".
+      # A default case covers the remaining values.
       default-signifies-exhaustive: true
     forbidigo:
       analyze-types: true
       forbid:
         - pattern: ^time\.Sleep$
-          msg: wait for the thing itself; use testing/synctest for time
+          msg: wait for a condition, or use testing/synctest
         - pattern: ^context\.(Background|TODO)$
-          msg: take the caller's context; only main makes one
+          msg: use the caller's context; only main creates one
         - pattern: ^slog\.(Default|SetDefault|Debug|Info|Warn|Error|Log)(Context)?$
           msg: take a *slog.Logger
         - pattern: ^fmt\.Print(f|ln)?$
@@ -99,15 +99,15 @@ linters:
           msg: return an error; only a broken invariant may halt the process
     gosec:
       excludes:
-        # Integer conversions: sizes and counts here are bounded where they
-        # come in, and the linter cannot see it.
+        # Integer conversions: sizes and counts are validated on input,
+        # which the linter cannot see.
         - G115
-        # Files named by the operator are what a server opens.
+        # A server has to open files that the operator specifies.
         - G304
     govet:
       enable-all: true
       disable:
-        # The order of fields follows the reader, not the padding.
+        # Fields are ordered for readability, not padding.
         - fieldalignment
         # Shadowing err in an inner scope is common and clear.
         - shadow
@@ -126,7 +126,7 @@ linters:
         - name: superfluous-else
         - name: unexported-return
         - name: unused-receiver
-          disabled: true # a method's receiver may be there for its interface
+          disabled: true # a method may exist only to satisfy an interface
         - name: var-naming
           arguments:
             - []
@@ -150,18 +150,18 @@ linters:
       # That function is the test itself, as with synctest.Test.
       - linters: [thelper]
         source: '(inprocess|fakeclock)\.Test\('
-      # Tests build their own contexts and odd values, write files as they
-      # like, and share tables.
+      # Tests may create contexts, use unusual values, write arbitrary files
+      # and share tables.
       - path: _test\.go$|^tests/
         linters: [gochecknoglobals, gosec, noctx, unparam]
       # A test may wait for a deadline that it set itself, and examples print.
       - path: _test\.go$|^tests/
         linters: [forbidigo]
         text: (context\.|fmt\.Print|panic)
-      # What the README shows stands there as people write it.
+      # The README's examples omit some error checks.
       - path: ^sdk/go/scenarios_test\.go$
         linters: [errcheck]
-      # main makes the first context.
+      # main creates the root context.
       - path: ^ops/cmd/
         linters: [forbidigo]
         text: context\.

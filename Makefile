@@ -1,4 +1,4 @@
-# What people do here, by name. `make help` lists it.
+# Development tasks. `make help` lists them.
 
 GO ?= go
 # Tools are built from the sources that ops/tools/go.mod pins. buf would take minutes to build, so it comes from npm.
@@ -6,38 +6,38 @@ BUF := ops/tools/node_modules/.bin/buf
 # These modules keep heavy dependencies such as etcd's server out of the product's go.mod.
 # Those that need Kubernetes take too long to build for continuous integration.
 NESTED := $(filter-out tests/kubernetes tests/planes,$(patsubst %/go.mod,%,$(wildcard tests/*/go.mod))) ops/release
-# The Go that releases are built with: another one makes other bytes. Go downloads it if it is not the one that is installed.
+# Releases pin the Go version, to be reproducible. Go downloads it if necessary.
 RELEASE_GO := go1.26.8
-# What `make release` builds for, and where it puts it.
+# The target platforms and output directory of `make release`.
 PLATFORMS ?= linux/amd64,linux/arm64,darwin/amd64,darwin/arm64
 RELEASE_DIR ?= bin/release
 # The TypeScript SDK.
 TS := sdk/ts
-# The Python SDK, and the Python that Debian's packages are for.
+# The Python SDK, and the interpreter that Debian's Python packages are installed for.
 PY := sdk/python
 PYTHON ?= /usr/bin/python3
 IN_PY := cd $(PY) && PYTHONPATH=src PYTHONDONTWRITEBYTECODE=1
-# The files of the console that the program embeds, which are made from $(TS)/console.
+# The console files that the binary embeds, built from $(TS)/console.
 CONSOLE_PAGE := $(CURDIR)/gateway/console/page
-# How long `make fuzz` stays with each fuzz test.
+# How long `make fuzz` runs each fuzz test.
 FUZZTIME ?= 30s
 # How long `make chaos-disk` starts new fault schedules.
 DISKTIME ?= 15m
-# How long `make soak` runs. It judges growth from 25m on.
+# How long `make soak` runs. Resource growth is checked only in runs of 25m or more.
 SOAKTIME ?= 30m
 # The released versions, which `make test-upgrade` upgrades from.
 RELEASED := 1871503 a75e774 d332e564
-# When the tests of a package are given up. Those that run clusters take minutes on a
-# machine with two slow cores, where they all share it: Go's own ten minutes are few.
+# The timeout per package. Cluster tests that share two slow cores can exceed
+# Go's default of ten minutes.
 TEST_TIMEOUT := 20m
-# Tests of clusters mostly wait for something: one package more than there are processors keeps these busy.
+# Cluster tests mostly wait, so run one more package than there are CPUs.
 PACKAGES := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
 
-# $(call need,PROGRAM,PACKAGE) installs a package of Debian's that tests need, unless its program is there.
+# $(call need,PROGRAM,PACKAGE) installs a Debian package unless PROGRAM is already in the PATH.
 need = command -v $(1) >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends $(2) >/dev/null; } || \
 	{ echo "install $(2), which the tests need"; exit 1; }
 
-# $(call need-modules,MODULES,PACKAGES) does the same for modules of Python.
+# $(call need-modules,MODULES,PACKAGES) does the same for Python modules.
 need-modules = $(PYTHON) -c 'import importlib.util, sys; sys.exit(not all(map(importlib.util.find_spec, sys.argv[1:])))' $(1) 2>/dev/null || \
 	{ apt-get update -qq && apt-get install -y -qq --no-install-recommends $(2) >/dev/null; } || \
 	{ echo "install $(2), which the tests need"; exit 1; }
@@ -67,7 +67,7 @@ GOTESTSUM := $(CURDIR)/bin/gotestsum
 GO_TEST = $(GOTESTSUM) --format pkgname --format-hide-empty-pkg -- -vet=off -p $(PACKAGES) -parallel $(PACKAGES) -timeout $(TEST_TIMEOUT) $(TESTFLAGS)
 # Listing the packages that have tests avoids building those that have none, such as the cloud clients.
 TESTED = $$($(GO) list -e -find -tags=faults -f '{{if or .TestGoFiles .XTestGoFiles}}{{.Dir}}{{end}}' ./...)
-# `make test` keeps its temporary files in memory, unless TMPDIR is set or there is too little room. That saves a quarter of a cluster
+# `make test` keeps its temporary files in memory, unless TMPDIR is set or space is short. That saves a quarter of a cluster
 # test's CPU time. The other targets use the disk.
 IN_MEMORY = $(if $(TMPDIR),,$(shell grep -s ' /dev/shm ' /proc/mounts | grep -qv noexec && \
 	df -Pk /dev/shm | awk 'NR == 2 && $$4 > 6 * 2^20 { print "TMPDIR=/dev/shm" }'))
@@ -101,13 +101,13 @@ faults-program:
 	@$(TEST_BUILD) $(GO) build -ldflags=-w -o $(FAULTS_PROGRAM) ./ops/cmd/flotilla
 
 .PHONY: setup
-setup: $(BUF) ## Download the modules and build the tools, so that the rest is quick
+setup: $(BUF) ## Download dependencies and build the tools
 	$(GO) mod download
 	$(GO) mod download -modfile=ops/tools/go.mod
 	$(LINT) version
 
 .PHONY: generate
-generate: $(BUF) ## Make the Go and TypeScript code of the messages in proto/flotilla, the console's files, the OpenAPI description, and Python's blocking classes
+generate: $(BUF) ## Generate the Go and TypeScript protobuf code, the console, the OpenAPI description and Python's blocking classes
 	$(BUF) generate
 	cd $(TS) && npm ci --no-audit --no-fund
 	$(BUF) generate --template $(TS)/buf.gen.yaml
@@ -208,23 +208,23 @@ test-python-hosts: ## Run the Python SDK under gevent, gunicorn, uvicorn, uWSGI 
 	$(IN_PY) $(PYTHON) -m unittest tests.hosts
 
 .PHONY: endure-python
-endure-python: ## Make a million calls with the Python SDK, and see that it does not grow; on Linux
+endure-python: ## Check the Python SDK for leaks over a million calls (Linux only)
 	@$(call need-modules,httpx,python3-httpx)
 	$(MAKE) program
 	$(IN_PY) $(PYTHON) -m tests.endurance 1000000
 
 .PHONY: test-openapi
-test-openapi: ## Build all of libopenapi's model of the API's description, which takes minutes to compile
+test-openapi: ## Validate the OpenAPI description with the full libopenapi model; takes minutes to compile
 	cd tests/openapi && $(GO) test -tags model .
 
 .PHONY: test-console
-test-console: ## Try the console with large lists, and keep it open for ten minutes; on a quiet machine with Linux
+test-console: ## Test the console with large lists and a ten-minute session; needs an idle Linux machine
 	$(MAKE) program
 	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npx tsc -p console/test
 	cd $(TS) && FLOTILLA_SLOW_TESTS=1 FLOTILLA_PROGRAM=$(CURDIR)/bin/flotilla node --test --test-concurrency=1 build/console/console/test/*.test.js
 
 .PHONY: pictures
-pictures: picture-console picture-demo ## Make the pictures of the console and the recording of the demo, in docs/pictures
+pictures: picture-console picture-demo ## Regenerate the console screenshots and the demo recording in docs/pictures
 
 .PHONY: picture-console
 picture-console:
@@ -246,11 +246,11 @@ test-race-clusters: $(GOTESTSUM) faults-program
 	@$(TEST_BUILD) CGO_ENABLED=1 $(TEST_ENV) $(GO_TEST) -race -run '^($(CONCURRENT_CLUSTERS)|$(CGO_TESTS))$$' ./tests/chaos ./ops/cli/internal/cmd/serve
 
 .PHONY: test-slow
-test-slow: ## Test at length: more crashes, longer histories, larger data
+test-slow: ## Run the slow tests: more crashes, longer histories, larger data
 	FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 60m -count 1 ./...
 
 .PHONY: chaos
-chaos: ## Kill, pause, cut off and replace the nodes of clusters, for an hour
+chaos: ## Kill, pause, partition and replace cluster nodes for an hour
 	FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v ./tests/linear ./tests/chaos
 	cd tests/conformance && FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v -parallel 4 -run 'TestRobustness|TestWatchesOutlive' .
 	FLOTILLA_REAL_PROCESSES=1 $(GO) test -timeout 30m -count 1 ./tests/e2e ./shards/host ./gateway/peer ./placement
@@ -262,7 +262,7 @@ chaos-disk: ## Run schedules of disk faults on simulated disks for DISKTIME (15m
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_PLANTED_BUGS=1 $(GO) test -timeout 60m -count 1 -v -run '^TestPlantedDiskBugs$$' ./tests/chaos
 
 .PHONY: test-upgrade
-test-upgrade: ## Replace the nodes of each release by this tree's, one by one and under load
+test-upgrade: ## Test a rolling upgrade from each release, under load
 	@set -e; before=$$(mktemp -d); trap 'rm -rf "$$before"' EXIT; \
 	for released in $(RELEASED); do \
 		echo "upgrade from $$released"; \
@@ -273,11 +273,11 @@ test-upgrade: ## Replace the nodes of each release by this tree's, one by one an
 	done
 
 .PHONY: release
-release: ## Make archives, packages, images and checksums of the last commit, in bin/release
+release: ## Build archives, packages, images and checksums from the last commit, in bin/release
 	cd ops/release && GOTOOLCHAIN=$(RELEASE_GO) $(GO) run . -platforms $(PLATFORMS) $(abspath $(RELEASE_DIR))
 
 .PHONY: test-release
-test-release: ## Make a release for this machine twice, and install and run all of it; as root on Debian
+test-release: ## Build a release twice, then install and run its artifacts; needs root on Debian
 	@$(call need,debootstrap,debootstrap)
 	@$(call need,systemd-nspawn,systemd-container)
 	@$(call need,ip,iproute2)
@@ -287,15 +287,15 @@ test-release: ## Make a release for this machine twice, and install and run all 
 		$(GO) test -timeout 40m -count 1 -v .
 
 .PHONY: test-chart
-test-chart: ## Render the Helm chart, show it to a kube-apiserver, and run what it says; the first build takes a quarter of an hour
+test-chart: ## Test the Helm chart against a kube-apiserver; the first build takes 15 minutes
 	cd tests/kubernetes && $(GO) test -vet=off -timeout 40m -count 1 -v ./...
 
 .PHONY: test-control-plane
-test-control-plane: ## Run kubeadm, kube-apiserver and k3s, from the PATH, on a node as docs/migrate/kubernetes.md says
+test-control-plane: ## Test docs/migrate/kubernetes.md with kubeadm, kube-apiserver and k3s from the PATH
 	cd tests/conformance && FLOTILLA_CONTROL_PLANE_TESTS=1 $(GO) test -vet=off -count 1 -v -run TestControlPlane .
 
 .PHONY: soak
-soak: ## Have a cluster and its clients live through faults and an upgrade for SOAKTIME (30m), and see that nothing grows
+soak: ## Run a cluster and its clients through faults and an upgrade for SOAKTIME (30m), and check for leaks
 	@$(call need-modules,httpx,python3-httpx)
 	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npx tsc -p test
 	@set -e; before=$$(mktemp -d); trap 'rm -rf "$$before"' EXIT; \
@@ -313,7 +313,7 @@ fuzz: ## Run each fuzz test for FUZZTIME (30s)
 	done
 
 .PHONY: tidy
-tidy: ## Check the rules of the repository: import rules, pure packages, documents
+tidy: ## Check the repository's conventions: imports, pure packages, documents
 	FLOTILLA_INTEGRATION=1 $(GO) test -count 1 ./tests/tidy
 
 .PHONY: check
@@ -321,24 +321,24 @@ check: lint ## Lint and test: run this before you send a change
 	$(MAKE) test
 
 .PHONY: bench-etcd
-bench-etcd: ## Measure flotilla beside etcd on this machine
+bench-etcd: ## Benchmark Flotilla against etcd on this machine
 	cd tests/bench && $(GO) run .
 
 .PHONY: bench-planes
-bench-planes: ## Measure a hundred control planes on Flotilla, on etcds and on kine; tests/planes/README.md says what it needs
+bench-planes: ## Benchmark 100 control planes on Flotilla, etcd and kine; see tests/planes/README.md
 	cd tests/planes && $(GO) run . -build $(PLANES_FLAGS)
 
 .PHONY: bench-plots
-bench-plots: ## Measure puts and gets beside etcd for six minutes, and draw them to docs/performance
+bench-plots: ## Benchmark puts and gets against etcd for six minutes, and plot them in docs/performance
 	cd tests/bench && $(GO) run . -workloads none -plots ../../docs/performance -rounds 4 -slice 1500ms $(if $(FLOTILLA_KEYS),-plots-keys $(FLOTILLA_KEYS))
 
 .PHONY: picture-demo
-picture-demo: ## Play flotilla demo for a minute, and record it to docs/pictures/demo.svg
+picture-demo: ## Record flotilla demo to docs/pictures/demo.svg; takes a minute
 	mkdir -p docs/pictures
 	$(GO) run ./ops/demo/record docs/pictures/demo.svg
 
 .PHONY: bench-ts
-bench-ts: ## Measure the TypeScript SDK beside npm's etcd3 on an etcd
+bench-ts: ## Benchmark the TypeScript SDK against the etcd3 npm package with etcd
 	cd tests/bench && $(GO) build -o $(CURDIR)/bin/etcd go.etcd.io/etcd/server/v3
 	$(MAKE) program
 	cd $(TS) && npm ci --no-audit --no-fund && npm run build && npm install --no-save --no-audit --no-fund etcd3@1.1.2

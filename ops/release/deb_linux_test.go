@@ -153,7 +153,7 @@ func TestLifeOfThePackage(t *testing.T) {
 	t.Log("removing stops the node, and purging keeps only its data")
 	d.run("dpkg --remove flotilla")
 	require.Equal(t, "0", d.run(pid))
-	require.Contains(t, d.run("dpkg --purge flotilla"), "Kept what is in /var/lib/flotilla, and")
+	require.Contains(t, d.run("dpkg --purge flotilla"), "Kept the files in /var/lib/flotilla, and")
 	d.run("rm -r /var/lib/flotilla; userdel flotilla")
 	require.Empty(t, d.files())
 }

@@ -211,7 +211,7 @@ func TestInstallLooksForStorageAndUpgradesKeepSecrets(t *testing.T) {
 
 	require.ErrorContains(t, s.upgrade(t, `persistence: {size: 40Gi}`)(), "--cascade=orphan")
 	require.ErrorContains(t, s.upgrade(t, `replicas: 1`)(), "cannot shrink below its replication")
-	for secret, says := range map[string]string{"flotilla-ca": "would refuse certificates of a new authority", "flotilla-operator": "would not know a new credential"} {
+	for secret, says := range map[string]string{"flotilla-ca": "would reject certificates from a new CA", "flotilla-operator": "would not accept a new credential"} {
 		secrets := s.CoreV1().Secrets(namespace)
 		was, err := secrets.Get(t.Context(), secret, metav1.GetOptions{})
 		require.NoError(t, err)

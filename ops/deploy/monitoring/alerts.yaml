@@ -3,7 +3,7 @@
 # The rules need no particular job name. If one Prometheus watches several clusters, give the targets of each a
 # label "cluster", as prometheus.yaml does.
 groups:
-  # For operators: these need /metrics of each node's operators' port.
+  # For operators: these need /metrics on each node's ops port.
   - name: flotilla-platform
     rules:
       - alert: FlotillaClusterDown
@@ -14,7 +14,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No node of the cluster answers Prometheus.
+          summary: Prometheus cannot scrape any node of the cluster.
           description: The cluster is down, or cannot be reached. No other alert about it can fire meanwhile.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaclusterdown
 
@@ -28,7 +28,7 @@ groups:
           severity: warning
         annotations:
           summary: Node {{ $labels.node_name }} is down.
-          description: It does not answer Prometheus, or the other nodes list it as dead. The loss of another node may cost shards their quorum.
+          description: Prometheus cannot scrape it, or the other nodes list it as dead. The loss of another node may cost shards their quorum.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillanodedown
 
       - alert: FlotillaNodeNotReady
@@ -37,7 +37,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Node {{ $labels.instance }} runs, but is not ready.
+          summary: Node {{ $labels.instance }} is running but not ready.
           description: Its /readyz gives the reason.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillanodenotready
 
@@ -63,7 +63,7 @@ groups:
           severity: critical
         annotations:
           summary: Shard {{ $labels.shard }} has no leader.
-          description: Its namespaces refuse writes and linearizable reads.
+          description: Its namespaces reject writes and linearizable reads.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillashardhasnoleader
 
       - alert: FlotillaShardsUnderReplicated
@@ -73,7 +73,7 @@ groups:
           severity: warning
         annotations:
           summary: Shards have fewer voters than they should.
-          description: The number of such shards is {{ $value }}, and placement has not repaired them.
+          description: Placement has not repaired {{ $value }} shard(s).
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillashardsunderreplicated
 
       # One change of leader counts twice, on the former leader and on the new one.
@@ -116,7 +116,7 @@ groups:
           severity: critical
         annotations:
           summary: Node {{ $labels.instance }} has damaged replicas that have not been replaced.
-          description: The number of such replicas is {{ $value }}. They do not vote, and wait for a healthy quorum of other nodes.
+          description: There are {{ $value }} damaged replica(s). They do not vote, and are waiting for a healthy quorum of other nodes.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillareplicadamaged
 
       - alert: FlotillaStoreDamaged
@@ -144,7 +144,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Placement has not looked at the cluster for ten minutes.
+          summary: Placement has not checked the cluster for ten minutes.
           description: Replicas of dead nodes are not replaced, and the count of under-replicated shards is stale.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaplacementstalled
 
@@ -196,7 +196,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Node {{ $labels.instance }} refuses writes because its disk is full.
+          summary: Node {{ $labels.instance }} rejects writes because its disk is full.
           description: Other nodes lead its shards while they have space, but they store the same data.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillanodereadonly
 
@@ -212,7 +212,7 @@ groups:
           description: It uses {{ $value | humanizePercentage }} of its limit.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillafiledescriptorslow
 
-      # Three weeks, so that a tool that renews certificates 30 days ahead has had its turn.
+      # Three weeks, so that a tool that renews certificates 30 days ahead can act first.
       - alert: FlotillaCertificateExpiresSoon
         expr: min without (port) (flotilla_node_certificate_end_timestamp_seconds) - time() < 21 * 86400
         for: 15m
@@ -220,7 +220,7 @@ groups:
           severity: warning
         annotations:
           summary: A certificate of {{ $labels.instance }} expires within three weeks.
-          description: The certificate, or its authority, has {{ $value | humanizeDuration }} left.
+          description: The certificate, or its CA, has {{ $value | humanizeDuration }} left.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillacertificateexpiressoon
 
       - alert: FlotillaCertificateExpiresNow
@@ -230,7 +230,7 @@ groups:
           severity: critical
         annotations:
           summary: A certificate of {{ $labels.instance }} expires within three days, or has expired.
-          description: Nodes and callers refuse a node whose certificate has expired.
+          description: Nodes and callers reject a node whose certificate has expired.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillacertificateexpiresnow
 
       - alert: FlotillaBackupTooOld
@@ -242,7 +242,7 @@ groups:
           severity: critical
         annotations:
           summary: The cluster has no recent backup.
-          description: The newest one is older than twice --backup-every, or there is none.
+          description: The newest backup is older than twice --backup-every, or there is none.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillabackuptooold
 
       - alert: FlotillaBackupsAbsent
@@ -253,7 +253,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: No node backs the cluster up.
+          summary: No node is taking cluster backups.
           description: The node that leads the system shard runs without --backup-to.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillabackupsabsent
 
@@ -268,7 +268,7 @@ groups:
           description: The log of the node that leads the system shard has the reasons.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillabackupsfailing
 
-      # Refusals and deadlines do not count: a tenant can cause those at will. Nor do a few errors in an idle cluster.
+      # Rejections and deadlines do not count: a tenant can cause those at will. Nor do a few errors in an idle cluster.
       - alert: FlotillaErrorRateHigh
         expr: |
           (sum by (cluster) (
@@ -285,8 +285,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Many calls fail through the platform's fault.
-          description: The share of such calls is {{ $value | humanizePercentage }}.
+          summary: Many calls are failing with server errors.
+          description: The error rate is {{ $value | humanizePercentage }}.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaerrorratehigh
 
       - alert: FlotillaRaftLogSlow
@@ -296,7 +296,7 @@ groups:
           severity: warning
         annotations:
           summary: Writes that {{ $labels.instance }} leads are slow to commit.
-          description: One log entry in a hundred takes {{ $value | humanizeDuration }} or longer. A disk or the network between nodes is slow.
+          description: The 99th percentile is {{ $value | humanizeDuration }}. A disk or the network between nodes is slow.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaraftlogslow
 
       - alert: FlotillaShardOverloaded
@@ -305,7 +305,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Shard {{ $labels.shard }} is close to the most writes that it can apply.
+          summary: Shard {{ $labels.shard }} is close to its write capacity.
           description: A replica is busy {{ $value | humanizePercentage }} of the time.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillashardoverloaded
 
@@ -327,11 +327,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Leases end late on the shards that {{ $labels.instance }} leads.
-          description: One in ten is {{ $value | humanizeDuration }} late or more, so locks and leaderships of dead programs are freed late.
+          summary: Leases expire late on the shards that {{ $labels.instance }} leads.
+          description: One in ten is {{ $value | humanizeDuration }} late or more, so locks and leaderships of dead clients are released late.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaleasesendlate
 
-  # For tenants: these need /v1/metrics. They take the maximum over targets, because every node gives the same answer.
+  # For tenants: these need /v1/metrics. They take the maximum over targets, because every node returns the same metrics.
   - name: flotilla-tenant
     rules:
       # Dead letter queues are left out: their messages are meant to wait.
@@ -348,7 +348,7 @@ groups:
           severity: warning
         annotations:
           summary: Messages wait too long in queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }}.
-          description: The oldest one that is ready was sent {{ $value | humanizeDuration }} ago.
+          description: The oldest ready message was sent {{ $value | humanizeDuration }} ago.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaqueuemessagesold
 
       # An empty queue without settings is forgotten, while its dead letters stay in NAME/dead.
@@ -363,7 +363,7 @@ groups:
           severity: warning
         annotations:
           summary: Queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }} has dead letters.
-          description: Their number is {{ $value }}.
+          description: It has {{ $value }} dead letter(s).
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaqueuehasdeadletters
 
       - alert: FlotillaQueueStopped
@@ -373,7 +373,7 @@ groups:
           severity: warning
         annotations:
           summary: Groups of queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }} have stopped.
-          description: Their number is {{ $value }}. They deliver nothing until they are resumed.
+          description: It has {{ $value }} stopped group(s). They deliver nothing until they are resumed.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaqueuestopped
 
       - alert: FlotillaQueueNearlyFull
@@ -383,7 +383,7 @@ groups:
           severity: warning
         annotations:
           summary: Queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }} is nearly full.
-          description: It holds {{ $value | humanizePercentage }} of messages_max. A full queue refuses new messages.
+          description: It holds {{ $value | humanizePercentage }} of messages_max. A full queue rejects new messages.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaqueuenearlyfull
 
       - alert: FlotillaNamespaceNearLimit
@@ -397,7 +397,7 @@ groups:
           severity: warning
         annotations:
           summary: Namespace {{ $labels.tenant }}/{{ $labels.ns }} is near its limit {{ $labels.limit }}.
-          description: It uses {{ $value | humanizePercentage }}. At the limit, writes that need more are refused.
+          description: It uses {{ $value | humanizePercentage }}. At the limit, writes that need more are rejected.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillanamespacenearlimit
 
       - alert: FlotillaTenantNearLimit
@@ -415,7 +415,7 @@ groups:
           severity: warning
         annotations:
           summary: Tenant {{ $labels.tenant }} is near its limit {{ $labels.limit }}.
-          description: It uses {{ $value | humanizePercentage }}. Requests beyond the limit are refused.
+          description: It uses {{ $value | humanizePercentage }}. Requests beyond the limit are rejected.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillatenantnearlimit
 
       - alert: FlotillaTenantMetricsIncomplete
@@ -436,6 +436,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Prometheus gets no metrics of tenant {{ $labels.tenant }}.
-          description: No other alert about the tenant can fire, and autoscalers that ask Prometheus see no queues.
+          summary: Prometheus cannot scrape the metrics of tenant {{ $labels.tenant }}.
+          description: No other alert about the tenant can fire, and autoscalers that query Prometheus see no queues.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillatenantmetricsdown

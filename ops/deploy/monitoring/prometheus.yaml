@@ -7,7 +7,7 @@ rule_files:
   - alerts.yaml
 
 scrape_configs:
-  # The operators' port of every node, gateways included. Start the nodes with a --listen-ops that Prometheus can reach.
+  # The ops port of every node, gateways included. Start the nodes with a --listen-ops that Prometheus can reach.
   - job_name: flotilla
     scheme: https
     tls_config:
@@ -17,7 +17,7 @@ scrape_configs:
         labels:
           cluster: production
 
-  # One tenant, with its own credential. Every node gives the same answer, so one target is enough: the load balancer.
+  # One tenant, with its own credential. Every node returns the same metrics, so one target is enough: the load balancer.
   - job_name: flotilla-tenant
     scheme: https
     metrics_path: /v1/metrics

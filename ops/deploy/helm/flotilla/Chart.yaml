@@ -1,6 +1,6 @@
 apiVersion: v2
 name: flotilla
-description: A multi-tenant key-value coordination platform that also speaks etcd's API
+description: A multi-tenant key-value coordination platform that also serves the etcd API
 type: application
 version: 0.2.0
 appVersion: 0.2.0

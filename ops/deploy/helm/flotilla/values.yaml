@@ -1,7 +1,7 @@
 # The manual is docs/operate/helm.md.
 
 image:
-  # The image is not published: push it to a registry of yours, and name it here.
+  # The image is not published: push it to your own registry, and set it here.
   repository: ghcr.io/flotillakv/flotilla
   # Default: the chart's appVersion.
   tag: ""
@@ -17,14 +17,14 @@ replicas: 3
 replication: 3
 
 persistence:
-  # Nodes cannot run without volumes, so false is refused.
+  # Nodes cannot run without volumes, so false is rejected.
   enabled: true
   size: 20Gi
   # "" is the default class, and "-" is for volumes that have no class.
   storageClass: ""
-  # Check at install that the class exists. That takes the permission to list StorageClasses.
+  # Check at install that the class exists. This requires permission to list StorageClasses.
   checkClass: true
-  # What happens to the volumes of pods that are scaled away: Retain or Delete. An uninstall keeps all volumes.
+  # What happens to the volumes of pods that a scale-down removes: Retain or Delete. An uninstall keeps all volumes.
   whenScaled: Retain
 
 # A node takes a quarter of its memory limit as cache, and up to 1.5 GiB for callers that read slowly.
@@ -43,27 +43,27 @@ spread:
   zones: preferred
 
 tls:
-  # Where the certificate of all ports comes from: helm (made at install), certManager or secret.
+  # Where the certificate of all ports comes from: helm (generated at install), certManager or secret.
   source: helm
-  # More names and addresses under which clients reach the nodes, for helm and certManager.
+  # Additional host names and IP addresses in the certificate, for helm and certManager.
   extraNames: []
   extraIPs: []
   helm:
     days: 1825
-    # Raise it to get a new certificate from the same authority.
+    # Raise it to get a new certificate from the same CA.
     generation: 1
   certManager:
-    # An issuer that fills in ca.crt, as {name: ..., kind: ClusterIssuer}. Default: an authority for this release alone.
+    # An issuer that fills in ca.crt, as {name: ..., kind: ClusterIssuer}. Default: a dedicated CA for this release.
     # Whoever can get a certificate from it for both server and client use can act as a node.
     issuerRef: {}
     duration: 2160h
-    # Nodes warn from 30 days before the end.
+    # Nodes warn 30 days before expiry.
     renewBefore: 1080h
   # For the source secret: a Secret with tls.crt, tls.key and ca.crt.
   existingSecret: ""
 
 operator:
-  # A Secret whose key "token" holds the first operator's credential. Default: one is made at install.
+  # A Secret whose key "token" holds the first operator's credential. Default: generated at install.
   existingSecret: ""
 
 # The etcd port. Kubernetes control planes log in with client certificates: see docs/migrate/kubernetes.md.
@@ -85,14 +85,14 @@ backup:
   # s3://..., gs://..., azblob://..., or /backups with existingClaim. Default: no backups.
   to: ""
   every: 1h
-  # 0 keeps them for ever.
+  # 0 keeps them forever.
   keepWithin: 30d
-  # Bytes a second, such as 20MB/s. Default: that of flotilla serve.
+  # Bytes per second, such as 20MB/s. Default: as for flotilla serve.
   rate: ""
-  # Public keys of age.
+  # age public keys.
   encryptTo: []
   # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID.
-  # Without one, the cloud's identity of the service account is used.
+  # Without one, the service account's cloud identity is used.
   existingSecret: ""
   # For gs://, the key of that Secret that holds the credentials file.
   googleCredentialsKey: ""
@@ -132,12 +132,12 @@ podMonitor:
 
 logLevel: info
 logFormat: json
-# More flags of flotilla serve, as --name=value.
+# Additional flags for flotilla serve, as --name=value.
 extraArgs: []
 extraEnv: []
-# More ports of the pods and the Services, as {name: leases, port: 2381}, for listeners that extraArgs opens.
+# Additional ports for the pods and the Services, as {name: leases, port: 2381}, for listeners that extraArgs opens.
 extraPorts: []
-# More volumes of the nodes' pods, in the syntax of Kubernetes.
+# Additional volumes for the node pods, in Kubernetes syntax.
 extraVolumes: []
 extraVolumeMounts: []
 

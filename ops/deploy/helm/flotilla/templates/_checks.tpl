@@ -34,7 +34,7 @@
     {{- if not (empty $storage.storageClass | ternary $default (has $storage.storageClass $classes)) -}}
       {{- $missing := empty $storage.storageClass | ternary "default StorageClass" (printf "StorageClass %q" $storage.storageClass) -}}
       {{- $remedy := empty $classes | ternary "Install a storage driver with a StorageClass" (printf "Set persistence.storageClass to one of: %s" (join ", " $classes)) -}}
-      {{- $faults = append $faults (printf "Kubernetes has no %s, so the pods would wait for storage for ever. %s. If you create the volumes yourself, set persistence.checkClass=false." $missing $remedy) -}}
+      {{- $faults = append $faults (printf "Kubernetes has no %s, so the pods would wait for storage forever. %s. If you create the volumes yourself, set persistence.checkClass=false." $missing $remedy) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
@@ -65,11 +65,11 @@
 {{- if and $tls.certManager.issuerRef (ne $tls.source "certManager") -}}
   {{- $faults = append $faults (printf "tls.certManager.issuerRef is set, but tls.source is %s: set tls.source=certManager, or leave the issuer out." $tls.source) -}}
 {{- else if and $tls.certManager.issuerRef (not $tls.certManager.issuerRef.name) -}}
-  {{- $faults = append $faults "tls.certManager.issuerRef has no name: name the issuer, or leave it out to get an authority for this release." -}}
+  {{- $faults = append $faults "tls.certManager.issuerRef has no name: name the issuer, or omit it to create a CA for this release." -}}
 {{- end -}}
 
 {{- if and $running (not $v.operator.existingSecret) (not (lookup "v1" "Secret" .Release.Namespace (include "flotilla.operatorSecret" .))) -}}
-  {{- $faults = append $faults (printf "the Secret %s is missing, and the running cluster would not know a new credential: put an owner's credential into a Secret under the key token, and name it in operator.existingSecret. If none is left, run 'flotilla operator recover --data-dir /var/lib/flotilla' in a pod." (include "flotilla.operatorSecret" .)) -}}
+  {{- $faults = append $faults (printf "the Secret %s is missing, and the running cluster would not accept a new credential: put an owner's credential into a Secret under the key token, and name it in operator.existingSecret. If none is left, run 'flotilla operator recover --data-dir /var/lib/flotilla' in a pod." (include "flotilla.operatorSecret" .)) -}}
 {{- end -}}
 
 {{/* A list of Secrets is an object even if it has no items, and Helm needs the permission for it anyway. */}}

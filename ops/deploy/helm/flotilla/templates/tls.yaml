@@ -8,7 +8,7 @@
   {{- $ca = buildCustomCert (get .data "tls.crt") (get .data "tls.key") -}}
 {{- else -}}
   {{- if lookup "v1" "Secret" .Release.Namespace (include "flotilla.tlsSecret" .) -}}
-    {{- fail (printf "the Secret %s-ca is missing, and running nodes would refuse certificates of a new authority: put it back, or delete the Secret %[1]s-tls too, upgrade, and then delete all pods at once" $name) -}}
+    {{- fail (printf "the Secret %s-ca is missing, and running nodes would reject certificates from a new CA: restore it, or delete the Secret %[1]s-tls too, upgrade, and then delete all pods at once" $name) -}}
   {{- end -}}
   {{- $ca = genCAWithKey (printf "%s authority" $name) 3650 (genPrivateKey "ecdsa") -}}
 {{- end -}}
