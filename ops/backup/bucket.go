@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"net/http"
 	"path"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/flotillakv/flotilla/ops/buckets"
+	"github.com/flotillakv/flotilla/ops/clock"
 )
 
 // bucket is a Place in object storage. All supported stores write objects atomically, and make them visible to
@@ -66,10 +68,8 @@ func (b *bucket) try(ctx context.Context, doing, file string, do func(ctx contex
 		if tried == b.tries || !b.isTransient(err) {
 			return &StoreError{Address: b.address, Doing: doing, File: file, Err: err}
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, pause) {
 			return context.Cause(ctx)
-		case <-time.After(pause):
 		}
 	}
 }
@@ -94,9 +94,8 @@ func (b *bucket) object(name string) string {
 // Claim implements Place. Object storage has no folders, so a concurrent backup is detected only once it has
 // written a file. That is enough, because the cluster allows only one backup of a namespace at a time.
 func (b *bucket) Claim(ctx context.Context, folder string) (bool, error) {
-	files := 0
-	err := b.pages(ctx, folder+"/", false, func(p buckets.Page) { files += len(p.Files) })
-	return files == 0, err
+	files, err := b.files(ctx, folder+"/")
+	return len(files) == 0, err
 }
 
 // Write implements Place.
@@ -153,16 +152,25 @@ func (b *bucket) pages(ctx context.Context, folder string, folders bool, visit f
 	}
 }
 
+// files lists the files whose names start with prefix.
+func (b *bucket) files(ctx context.Context, prefix string) (files []buckets.File, err error) {
+	err = b.pages(ctx, prefix, false, func(p buckets.Page) { files = append(files, p.Files...) })
+	return files, err
+}
+
+// newestFile returns the last file written to a folder, or the zero File if the folder is empty.
+func (b *bucket) newestFile(ctx context.Context, folder string) (buckets.File, error) {
+	files, err := b.files(ctx, folder+"/")
+	if len(files) == 0 {
+		return buckets.File{}, err
+	}
+	return slices.MaxFunc(files, func(x, y buckets.File) int { return x.Written.Compare(y.Written) }), err
+}
+
 // Written implements Place.
-func (b *bucket) Written(ctx context.Context, folder string) (last time.Time, err error) {
-	err = b.pages(ctx, folder+"/", false, func(p buckets.Page) {
-		for _, f := range p.Files {
-			if f.Written.After(last) {
-				last = f.Written
-			}
-		}
-	})
-	return last, err
+func (b *bucket) Written(ctx context.Context, folder string) (time.Time, error) {
+	last, err := b.newestFile(ctx, folder)
+	return last.Written, err
 }
 
 // Remove implements Place.
@@ -170,8 +178,8 @@ func (b *bucket) Remove(ctx context.Context, folder string) error {
 	if err := b.removeObject(ctx, b.object(folder+"/"+manifestName)); err != nil {
 		return err
 	}
-	var files []buckets.File
-	if err := b.pages(ctx, folder+"/", false, func(p buckets.Page) { files = append(files, p.Files...) }); err != nil {
+	files, err := b.files(ctx, folder+"/")
+	if err != nil {
 		return err
 	}
 	group, ctx := errgroup.WithContext(ctx)

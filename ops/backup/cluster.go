@@ -10,6 +10,7 @@ import (
 	"connectrpc.com/connect"
 	"golang.org/x/time/rate"
 
+	"github.com/flotillakv/flotilla/ops/clock"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
@@ -97,10 +98,7 @@ func retry[Q, A any](ctx context.Context, c *Copier, call func(context.Context, 
 			c.reported = true
 			c.Trouble(err)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(wait):
-		}
+		clock.Sleep(ctx, wait)
 	}
 }
 

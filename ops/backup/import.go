@@ -11,7 +11,7 @@ import (
 func (c *Copier) Import(
 	ctx context.Context, tenant, namespace string, fill func(add func(rows []byte) error) (state []byte, err error),
 ) (revision uint64, err error) {
-	r, err := c.begin(ctx, tenant, namespace, nil)
+	r, err := c.beginAs(ctx, tenant, namespace, nil, false)
 	if err != nil {
 		return 0, err
 	}

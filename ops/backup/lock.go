@@ -158,8 +158,8 @@ func (m *Manifest) needs() []string {
 
 // extendFiles extends the locks of all files in a folder except the manifest.
 func (b *lockedBucket) extendFiles(ctx context.Context, folder string, until time.Time) error {
-	var files []buckets.File
-	if err := b.pages(ctx, folder+"/", false, func(p buckets.Page) { files = append(files, p.Files...) }); err != nil {
+	files, err := b.files(ctx, folder+"/")
+	if err != nil {
 		return err
 	}
 	for _, f := range files {
@@ -217,14 +217,7 @@ func (b *bucket) LockedUntil(ctx context.Context, folder string) (until time.Tim
 	if !isMissingObject(err) {
 		return lock.Until, err
 	}
-	var last buckets.File
-	err = b.pages(ctx, folder+"/", false, func(p buckets.Page) {
-		for _, f := range p.Files {
-			if last.Name == "" || f.Written.After(last.Written) {
-				last = f
-			}
-		}
-	})
+	last, err := b.newestFile(ctx, folder)
 	if err != nil || last.Name == "" {
 		return until, err
 	}

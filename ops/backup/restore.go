@@ -31,10 +31,6 @@ type restore struct {
 	replaces bool
 }
 
-func (c *Copier) begin(ctx context.Context, tenant, namespace string, state []byte) (*restore, error) {
-	return c.beginAs(ctx, tenant, namespace, state, false)
-}
-
 func (c *Copier) beginAs(ctx context.Context, tenant, namespace string, state []byte, replaces bool) (*restore, error) {
 	begun, err := retry(ctx, c, c.Cluster.BeginRestore, &adminv1.BeginRestoreRequest{Tenant: tenant, Namespace: namespace, State: state, Replaces: replaces})
 	if err != nil {
@@ -126,7 +122,7 @@ func (r *restore) end(ctx context.Context, tenant, namespace string) (revision u
 
 // Restore creates a namespace from a backup, and returns its revision.
 func (c *Copier) Restore(ctx context.Context, b *Found, tenant, namespace string) (revision uint64, err error) {
-	r, err := c.begin(ctx, tenant, namespace, b.State)
+	r, err := c.beginAs(ctx, tenant, namespace, b.State, false)
 	if err != nil {
 		return 0, err
 	}

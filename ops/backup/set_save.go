@@ -12,6 +12,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/flotillakv/flotilla/ops/clock"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
@@ -258,10 +259,8 @@ func (s *saving) namespace(ctx context.Context, tenant, namespace string) (made 
 		if !isBusy(err) || time.Since(began) > busyFor {
 			return nil, &MemberError{Member: tenant + "/" + namespace, Err: err}
 		}
-		select { // a move or another backup is in progress
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, busyPause) { // a move or another backup is in progress
 			return nil, ctx.Err()
-		case <-time.After(busyPause):
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/flotillakv/flotilla/ops/clock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
@@ -156,7 +157,7 @@ func (b *Bench) Run(ctx context.Context, w Workload, report func(Sample)) (Resul
 	go func() {
 		defer close(done)
 		calling.Wait()
-		pause(ctx, b.cfg.Duration-time.Since(r.began)) // at a fixed rate, the last operation starts early
+		clock.Sleep(ctx, b.cfg.Duration-time.Since(r.began)) // at a fixed rate, the last operation starts early
 	}()
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -194,7 +195,7 @@ func (r *run) call(ctx context.Context, operate func(context.Context) error) {
 			if due = r.began.Add(time.Duration(float64(r.taken.Add(1)-1) / r.cfg.Rate * float64(time.Second))); !due.Before(end) {
 				return
 			}
-			pause(ctx, time.Until(due))
+			clock.Sleep(ctx, time.Until(due))
 		}
 		operating, cancel := context.WithTimeout(ctx, operationTimeout)
 		err := operate(operating)
@@ -204,7 +205,7 @@ func (r *run) call(ctx context.Context, operate func(context.Context) error) {
 		}
 		// At a fixed rate, an error does not delay the next operation.
 		if rest := r.note(time.Since(due), err); err != nil && r.cfg.Rate == 0 {
-			pause(ctx, min(rest, time.Until(end)))
+			clock.Sleep(ctx, min(rest, time.Until(end)))
 		}
 	}
 }
@@ -269,15 +270,4 @@ func (t *tally) miss(refusal bool) {
 func (t *tally) sample(elapsed time.Duration) Sample {
 	l := &t.latencies
 	return Sample{elapsed, l.count, t.refused, t.failed, l.quantile(0.5), l.quantile(0.9), l.quantile(0.99), l.quantile(0.999), l.longest}
-}
-
-// pause lets time pass, unless ctx ends.
-func pause(ctx context.Context, d time.Duration) {
-	if d <= 0 {
-		return
-	}
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

@@ -1,4 +1,4 @@
-// Package clock runs loops at a fixed interval.
+// Package clock provides intervals and sleeps that a context can cancel.
 package clock
 
 import (
@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Every yields at once, and again after each interval, until ctx ends.
+// Every yields immediately and then after each interval, until ctx is done.
 func Every(ctx context.Context, interval time.Duration) func(yield func() bool) {
 	return func(yield func() bool) {
 		ticker := time.NewTicker(interval)
@@ -18,5 +18,18 @@ func Every(ctx context.Context, interval time.Duration) func(yield func() bool) 
 			case <-ticker.C:
 			}
 		}
+	}
+}
+
+// Sleep waits for d. It returns false if ctx is done first.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	if d <= 0 {
+		return ctx.Err() == nil
+	}
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/flotillakv/flotilla/ops/clock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/shards"
 )
@@ -209,10 +210,7 @@ func (d *demo) startMailWorkers(queue *flotilla.Queue, killed <-chan struct{}) {
 			}
 		}
 		if d.screen.isTerminal() {
-			select {
-			case <-time.After(mailTakes):
-			case <-ctx.Done():
-			}
+			clock.Sleep(ctx, mailTakes)
 		}
 		_, err := d.ns.KV.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{flotilla.OpAdd(sentPrefix+m.Attributes["mail"], 1, nil), flotilla.OpAck(m)}})
 		return err

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/flotillakv/flotilla/ops/clock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -110,8 +111,8 @@ func (m *Mirror) Compare(ctx context.Context) (c Comparison, err error) {
 	}
 	for look := 0; len(c.Different) > 0 && look < looks; look++ {
 		if look > 0 {
-			if err := wait(ctx, lookEvery); err != nil {
-				return c, err
+			if !clock.Sleep(ctx, lookEvery) {
+				return c, ctx.Err()
 			}
 		}
 		still := c.Different[:0]
@@ -130,13 +131,4 @@ func (m *Mirror) Compare(ctx context.Context) (c Comparison, err error) {
 		c.Different = still
 	}
 	return c, nil
-}
-
-func wait(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/flotillakv/flotilla/ops/clock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -124,7 +125,7 @@ func (m *Mirror) hold(ctx context.Context, pause time.Duration, err error) time.
 		m.Trouble(err)
 	}
 	pause = min(2*pause+100*time.Millisecond, againMax)
-	_ = wait(ctx, pause) // whoever asks looks whether it has ended
+	clock.Sleep(ctx, pause) // the caller checks ctx
 	return pause
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/flotillakv/flotilla/ops/clock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -139,9 +140,7 @@ func (s *source) keep(ctx context.Context, d dependency, e *entry) {
 		}
 		s.failed(d, e, fmt.Errorf("%s: %w", d, err))
 		answered()
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, pause) {
 			return
 		}
 	}

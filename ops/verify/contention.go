@@ -13,6 +13,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/flotillakv/flotilla/ops/clock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -58,7 +59,7 @@ func (c *contention) run(ctx context.Context, callers int) {
 					c.fail(err)
 					return
 				}
-				wait(ctx, time.Duration(caller.random.Int64N(int64(50*time.Millisecond))))
+				clock.Sleep(ctx, time.Duration(caller.random.Int64N(int64(50*time.Millisecond))))
 			}
 		})
 	}
@@ -251,7 +252,7 @@ func (t *taken) work(ctx context.Context) error {
 // continues as if it were still the holder.
 func (t *taken) pause(ctx context.Context) error {
 	t.lease.Release()
-	for epoch := t.epoch.Load(); ctx.Err() == nil; wait(ctx, 50*time.Millisecond) {
+	for epoch := t.epoch.Load(); ctx.Err() == nil; clock.Sleep(ctx, 50*time.Millisecond) {
 		t.pace(ctx, 1)
 		call := t.now()
 		out, err := t.read(ctx, t.in)

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/flotillakv/flotilla/ops/clock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -152,7 +153,7 @@ func (c *contender) forget(ctx context.Context, in lineInput, call int64, lease 
 			if ctx.Err() != nil || unexplained(err) != nil {
 				return err
 			}
-			wait(ctx, 20*time.Millisecond)
+			clock.Sleep(ctx, 20*time.Millisecond)
 		}
 		until = c.now()
 	}

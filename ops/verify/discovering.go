@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/flotillakv/flotilla/ops/clock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -120,7 +121,7 @@ func (d *discovering) live(ctx context.Context, id int) {
 		if err == nil {
 			d.look(ctx, other.Registry, id, made)
 		}
-		wait(ctx, time.Duration(50+random.IntN(300))*time.Millisecond)
+		clock.Sleep(ctx, time.Duration(50+random.IntN(300))*time.Millisecond)
 	}
 }
 
@@ -159,7 +160,7 @@ func (d *discovering) settle(ctx context.Context) {
 		if left == 0 || failed != nil {
 			return
 		}
-		wait(ctx, 10*time.Millisecond)
+		clock.Sleep(ctx, 10*time.Millisecond)
 	}
 	d.fail(errors.New("a dead instance is still listed"))
 }

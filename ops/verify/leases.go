@@ -11,6 +11,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/flotillakv/flotilla/ops/clock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -106,7 +107,7 @@ func (l *leases) grant(ctx context.Context, space *flotilla.Namespace, name int,
 		case !leaseOutage(err):
 			l.fail(err)
 		}
-		wait(ctx, time.Duration(random.IntN(400))*time.Millisecond)
+		clock.Sleep(ctx, time.Duration(random.IntN(400))*time.Millisecond)
 	}
 }
 
@@ -132,7 +133,7 @@ func (l *leases) look(ctx context.Context, kv *flotilla.KV) {
 				l.fail(violated("%s was deleted %s before its lease was due to expire", e.key, e.until().Sub(now)))
 			}
 		}
-		wait(ctx, 50*time.Millisecond)
+		clock.Sleep(ctx, 50*time.Millisecond)
 	}
 }
 
@@ -171,7 +172,7 @@ func askedToWait(err error) bool {
 // rest waits until all leases have ended that nobody renews. The others must be there.
 func (l *leases) rest(ctx context.Context) error {
 	kv := l.spaces[0].KV
-	for ; ; wait(ctx, 100*time.Millisecond) {
+	for ; ; clock.Sleep(ctx, 100*time.Millisecond) {
 		left, err := endingKeys(ctx, kv)
 		if err == nil && len(left) == 0 {
 			break
@@ -192,12 +193,4 @@ func (l *leases) rest(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// wait lets time pass, or returns when ctx ends.
-func wait(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

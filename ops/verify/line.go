@@ -17,7 +17,6 @@ const (
 	Shared                    // a lock that readers hold together
 	Counted                   // a lock that so many hold as it has permits
 	Election                  // a leadership, with a value
-	lineKinds
 )
 
 // String implements fmt.Stringer.

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/flotillakv/flotilla/ops/clock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -124,7 +125,7 @@ func (q *queueing) produce(ctx context.Context, group int) {
 			q.saw.sent[group] = n + 1
 			q.mu.Unlock()
 		}
-		wait(ctx, time.Duration(random.IntN(200))*time.Millisecond)
+		clock.Sleep(ctx, time.Duration(random.IntN(200))*time.Millisecond)
 	}
 }
 
@@ -142,7 +143,7 @@ func (q *queueing) consume(ctx context.Context, from *flotilla.Queue, random *ra
 		case act == 0: // as one that dies
 			continue
 		case act == 1: // as one that was paused, and goes on when others have the message
-			wait(ctx, queueVisibility+queueVisibility/2)
+			clock.Sleep(ctx, queueVisibility+queueVisibility/2)
 		case act < 4:
 			q.settle(place, false, func() error { return m.Nack(ctx, time.Duration(random.IntN(2))*100*time.Millisecond) })
 			continue
@@ -202,7 +203,7 @@ func (q *queueing) drain(ctx context.Context) error {
 
 // watchDrain returns once the queue is empty.
 func (q *queueing) watchDrain(ctx context.Context) error {
-	for ; q.failure() == nil; wait(ctx, 100*time.Millisecond) {
+	for ; q.failure() == nil; clock.Sleep(ctx, 100*time.Millisecond) {
 		info, err := q.spaces[0].Queue(queued).Info(ctx)
 		if err != nil {
 			return fmt.Errorf("the queue was never seen empty: %w", err)
