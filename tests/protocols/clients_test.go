@@ -139,7 +139,11 @@ func pipelineClient(f *fixture) client {
 		if err != nil {
 			return reasonOf(nil, err)
 		}
-		defer func() { _, _ = stream.CloseRequest(), stream.CloseResponse() }()
+		defer func() {
+			_ = stream.CloseRequest()
+			_, _ = stream.Receive() // waits for the server to end the stream
+			_ = stream.CloseResponse()
+		}()
 		_ = stream.Send(&flotillav1.PipelineRequest{Operations: operations}) // Receive returns the error
 		response, err := stream.Receive()
 		if err == nil && response.GetResults()[0].GetError() != nil {
