@@ -14,6 +14,34 @@ import (
 // diagnoseTimeout is the timeout for diagnosing a connection failure.
 const diagnoseTimeout = 3 * time.Second
 
+type diagnosis struct {
+	done     chan struct{}
+	found    error
+	canceled bool
+}
+
+// sharedDiagnosis runs one diagnosis of a server at a time. Requests that fail meanwhile wait for its result, because
+// a write would otherwise report an unknown outcome although the server never accepted the connection.
+func (c *httpClient) sharedDiagnosis(req *http.Request, s *server) error {
+	own := &diagnosis{done: make(chan struct{})}
+	for !s.diagnosis.CompareAndSwap(nil, own) {
+		if running := s.diagnosis.Load(); running != nil {
+			select {
+			case <-req.Context().Done():
+				return nil
+			case <-running.done:
+				if !running.canceled {
+					return running.found
+				}
+			}
+		}
+	}
+	defer close(own.done)
+	defer s.diagnosis.Store(nil)
+	own.found, own.canceled = c.diagnose(req), req.Context().Err() != nil
+	return own.found
+}
+
 // diagnose looks for a protocol or TLS mismatch after a server closed a connection without explanation. It sends
 // no credential or API request. It returns nil if it finds no cause.
 func (c *httpClient) diagnose(req *http.Request) error {

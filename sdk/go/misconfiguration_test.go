@@ -238,3 +238,18 @@ func TestAWatchWaitsForAMistakeToBeMended(t *testing.T) {
 		require.ErrorContains(t, heard[1], "authority")
 	})
 }
+
+// With TLS 1.3, a rejected certificate can look like a broken connection, so every call needs the result of the diagnosis.
+func TestConcurrentCallsShareADiagnosis(t *testing.T) {
+	t.Parallel()
+	kv := patient(t, mistakes(t)["no certificate of the client"].config)
+	errs := make(chan error, 20)
+	for range cap(errs) {
+		go func() { errs <- kv.Compact(t.Context(), 1) }()
+	}
+	for range cap(errs) {
+		err := <-errs
+		require.ErrorContains(t, err, "certificate")
+		require.False(t, flotilla.OutcomeUnknown(err), "%v", err)
+	}
+}

@@ -27,8 +27,8 @@ type httpClient struct {
 type server struct {
 	// responded is true if the last request got a response.
 	responded atomic.Bool
-	// diagnosing is held during a diagnosis. Other requests retry instead of waiting for it.
-	diagnosing sync.Mutex
+	// diagnosis is the one in progress, or nil.
+	diagnosis atomic.Pointer[diagnosis]
 	// http1Until is when to recheck a server that supports only HTTP/1.1, in Unix nanoseconds. It is 0 otherwise.
 	http1Until atomic.Int64
 	outage     outage
@@ -125,11 +125,10 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 	}
 	s.outage.failed(err)
 	// A single failure of a previously working server needs no diagnosis.
-	if answered || old || neverConnected(err) || !s.outage.mayDiagnose() || !s.diagnosing.TryLock() {
+	if answered || old || neverConnected(err) || !s.outage.mayDiagnose() {
 		return nil, err
 	}
-	found := c.diagnose(req)
-	s.diagnosing.Unlock()
+	found := c.sharedDiagnosis(req, s)
 	if found == nil {
 		return nil, err
 	}
