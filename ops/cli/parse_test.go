@@ -54,7 +54,7 @@ func TestWrongUsageIsToldApart(t *testing.T) {
 		"key and prefix":     {[]string{"kv", "delete", "a", "--prefix", "b"}, "either a key or --prefix"},
 		"not loopback":       {[]string{"dev", "--data-dir", t.TempDir(), "--listen-api", "0.0.0.0:0"}, "not encrypted"},
 		"not an address":     {[]string{"dev", "--data-dir", t.TempDir(), "--listen-ops", "7703"}, "host:port"},
-		"too many shards":    {[]string{"dev", "--data-dir", t.TempDir(), "--data-shards", "1000"}, "1 to 64"},
+		"too many shards":    {[]string{"dev", "--data-dir", t.TempDir(), "--data-shards", "1000"}, "between 1 and 64"},
 		"a setting unknown":  {[]string{"dev", "--config", "no/such.yaml"}, "no such file"},
 		"a node but no key":  {[]string{"kv", "get", "a", "--api-url", "http://127.0.0.1:1"}, "no"},
 		"a key that ended":   {[]string{"key", "create", "--expires", "-3h"}, "invalid --expires -3h0m0s: expected"},

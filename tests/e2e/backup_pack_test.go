@@ -86,7 +86,7 @@ func TestLargeClusterIsPacked(t *testing.T) {
 		require.Equal(t, struct{ Tenants, Namespaces int }{2, 2}, last.Packed)
 		require.Zero(t, last.Members)
 
-		run(node, done, "acme-2/now is as acme-2/default", "backup restore "+place+" acme-2/now --from acme-2/default")
+		run(node, done, "restored acme-2/now from acme-2/default", "backup restore "+place+" acme-2/now --from acme-2/default")
 		requireValue(node, other, "now", "k", "second")
 		run(node, done, "", "backup restore "+place+" acme-2/then --from acme-2/default --at "+idle.Time.Format(time.RFC3339Nano))
 		requireValue(node, other, "then", "k", "first")

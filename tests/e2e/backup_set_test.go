@@ -130,7 +130,7 @@ func TestTenantIsBackedUp(t *testing.T) {
 		result := run(node, done, "restoring copy", "backup restore "+made.Path+" copy --api-keys new -o json")
 		require.NoError(t, json.Unmarshal([]byte(result.Stdout), &restored))
 		requireData(t, node, restored[0].APIKey)
-		run(node, done, "acme/third is as acme/second was", "backup restore "+made.Path+" acme/third --from acme/second")
+		run(node, done, "restored acme/third from acme/second", "backup restore "+made.Path+" acme/third --from acme/second")
 
 		eve := strings.TrimSpace(run(node, done, "flo_eve_", "operator create eve --role viewer").Stdout)
 		run(node, done, "the cluster is in", "backup create --all --incremental "+place)

@@ -49,7 +49,7 @@ func TestPlacementIsSteered(t *testing.T) {
 			{args: "placement status", want: "◆ leader"},
 			{args: "placement drain nobody", code: notFound, want: "no such node"},
 			{args: "placement move-replica 99 n1 n2", code: notFound, want: "no such shard"},
-			{args: "placement move-replica 2 n1 n1", code: failed, want: "n1 has "},
+			{args: "placement move-replica 2 n1 n1", code: failed, want: "a replica of"},
 			{args: "placement replicas 2 4", code: failed, want: "choose an odd number"},
 			{args: "placement replicas 2 5", code: failed, want: "4 nodes could have a replica"},
 			{args: "placement status", want: "PROCESSOR"},

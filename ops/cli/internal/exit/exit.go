@@ -112,7 +112,7 @@ func NotFoundf(format string, parts ...any) error {
 type StatusError int
 
 func (s StatusError) Error() string {
-	return fmt.Sprintf("the command exited with status %d", int(s))
+	return fmt.Sprintf("the command ended with exit status %d", int(s))
 }
 
 var (

@@ -88,9 +88,7 @@ function Content({ page }: { page: PageEntry | undefined }) {
   if (page === undefined) {
     return (
       <Page title="Page unavailable">
-        <Empty>
-          {pageName.value === "" ? `This key cannot view anything in namespace ${namespace.value}.` : "There is no such page."}
-        </Empty>
+        <Empty>{pageName.value === "" ? `This key cannot view anything in namespace ${namespace.value}.` : "There is no such page."}</Empty>
       </Page>
     );
   }

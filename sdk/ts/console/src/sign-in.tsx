@@ -68,8 +68,8 @@ function Form(props: { problem?: string | undefined }) {
         Sign in
       </button>
       <p class="quiet small">
-        Your credential is kept only in this tab's memory. <code>flotilla {audience === "operators" && "operator "}console</code> prints
-        a sign-in link that is valid for 15 minutes.
+        Your credential is kept only in this tab's memory. <code>flotilla {audience === "operators" && "operator "}console</code> prints a
+        sign-in link that is valid for 15 minutes.
       </p>
     </form>
   );

@@ -123,7 +123,13 @@ it("draws all that can be amiss or on its way, from a made-up answer", async (t)
   await verdict(page, /node-2. is not responding/).waitFor();
   await card(page, second.name).getByText("unreachable").waitFor();
   await page.locator(".map-node-head", { hasText: "<b>שלום</b>\\xe2\\x80\\xae" }).waitFor();
-  for (const words of ["4 of 12 replicas", "300 of 1,200 keys", /shard 2 on \S+ is catching up/, /shard 5 on \S+ is being removed/, "25,000"]) {
+  for (const words of [
+    "4 of 12 replicas",
+    "300 of 1,200 keys",
+    /shard 2 on \S+ is catching up/,
+    /shard 5 on \S+ is being removed/,
+    "25,000",
+  ]) {
     await page.getByText(words).waitFor();
   }
   await inspect(page, "map-amiss");

@@ -39,7 +39,7 @@ func TestRewindWarnsOnOlderClusters(t *testing.T) {
 func TestListTellsWhatBackupsNeed(t *testing.T) {
 	t.Parallel()
 	require.Empty(t, stateText(backupJSON{}, ""))
-	require.Equal(t, "whole, encrypted, goes on with acme.live.1", stateText(backupJSON{Encrypted: true, Base: "acme.live.1"}, "whole"))
+	require.Equal(t, "whole, encrypted, based on acme.live.1", stateText(backupJSON{Encrypted: true, Base: "acme.live.1"}, "whole"))
 	require.Equal(t, "lacks acme/live and beta", stateText(backupJSON{Missing: []string{"acme/live", "beta"}}, ""))
 	require.Equal(t, "is damaged", stateText(backupJSON{Error: "is damaged", Encrypted: true}, "whole"))
 }

@@ -70,7 +70,7 @@ func stateText(b backupJSON, state string) string {
 		words = append(words, "encrypted")
 	}
 	if b.Base != "" {
-		words = append(words, "goes on with "+b.Base)
+		words = append(words, "based on "+b.Base)
 	}
 	if len(b.Missing) > 0 {
 		words = append(words, "lacks "+strings.Join(b.Missing, " and "))

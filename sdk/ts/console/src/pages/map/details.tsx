@@ -120,7 +120,9 @@ function Why({ replica, taken }: { replica: Replica; taken: readonly PlacementSt
         <StepList steps={[added]} />
       ) : (
         <p class="quiet">
-          {id === 1n ? "It is the shard's first replica." : "No recorded step: it was created with the shard, or before the last 1,000 steps."}
+          {id === 1n
+            ? "It is the shard's first replica."
+            : "No recorded step: it was created with the shard, or before the last 1,000 steps."}
         </p>
       )}
       {replica.role === "leads" &&

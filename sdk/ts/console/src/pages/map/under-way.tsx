@@ -141,7 +141,8 @@ export function UnderWay({ cluster, steps }: { cluster: Cluster; steps: Polled<S
               const others = new Set(list.map(({ shard }) => shard)).size - 1;
               return (
                 <Item key={reason} icon="busy">
-                  <ShardLink id={list[0]?.shard ?? 0} /> {others > 0 ? `and ${count(others)} more are waiting` : "is waiting"}: {spell(reason)}
+                  <ShardLink id={list[0]?.shard ?? 0} /> {others > 0 ? `and ${count(others)} more are waiting` : "is waiting"}:{" "}
+                  {spell(reason)}
                 </Item>
               );
             })}
@@ -158,11 +159,7 @@ export function UnderWay({ cluster, steps }: { cluster: Cluster; steps: Polled<S
       <Card title="Latest steps">
         <Loaded of={steps}>
           {({ taken }) =>
-            taken.length > 0 ? (
-              <StepList steps={taken.slice(0, shownOfKind)} folded />
-            ) : (
-              <p class="quiet">No placement steps yet.</p>
-            )
+            taken.length > 0 ? <StepList steps={taken.slice(0, shownOfKind)} folded /> : <p class="quiet">No placement steps yet.</p>
           }
         </Loaded>
       </Card>

@@ -29,7 +29,14 @@ export function WaitingMessages(props: Props) {
     { title: "Size", number: true, minor: true, cell: (message) => size(message.size) },
     { title: "Sent", number: true, cell: ({ sentAt }) => <When at={sentAt} /> },
   ];
-  return <Messages {...props} title="Next messages" columns={columns} tools={<span class="quiet small">Viewing does not affect delivery.</span>} />;
+  return (
+    <Messages
+      {...props}
+      title="Next messages"
+      columns={columns}
+      tools={<span class="quiet small">Viewing does not affect delivery.</span>}
+    />
+  );
 }
 
 /** DeadLetters lists the letters in `queue`. `origin` is the queue on whose page they are shown, if that is another one. */

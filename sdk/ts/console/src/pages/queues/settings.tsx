@@ -20,9 +20,7 @@ export function Settings({ queue }: { queue: Queue }) {
       <Card title="Settings">
         <Facts
           of={{
-            Order: settings?.fifo
-              ? `FIFO${settings.stops ? "; a group stops at a failure" : ""}`
-              : "by priority, fair across groups",
+            Order: settings?.fifo ? `FIFO${settings.stops ? "; a group stops at a failure" : ""}` : "by priority, fair across groups",
             "Visibility timeout": time(settings?.visibility) ?? "30 s",
             "Max deliveries": limit(settings?.deliveriesMax) ?? "unlimited",
             "Dead-letter queue": (

@@ -79,8 +79,8 @@ export function PauseButton({ of: schedule }: { of: Schedule }) {
       verb,
       body: (
         <p>
-          {resume ? "Runs will resume." : "Runs stop until you resume the schedule. Sent messages are kept."} Runs missed during the
-          pause: {catchingUp(schedule)}.
+          {resume ? "Runs will resume." : "Runs stop until you resume the schedule. Sent messages are kept."} Runs missed during the pause:{" "}
+          {catchingUp(schedule)}.
         </p>
       ),
       command: command(`schedule ${verb.toLowerCase()}`, [name]),
