@@ -25,6 +25,7 @@ const (
 	slotsPartsMax  = 64
 	slotsPartPages = 160
 
+	// PageBytes is the unit in which the cache allocates memory.
 	PageBytes    = 64 << 10
 	slotBytesMin = 64
 	slotBytesMax = 16 << 10
