@@ -145,7 +145,7 @@ func (q queues) follow(ctx context.Context, create *flotillav1.WatchCreate, visi
 	c := callerFrom(ctx)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	watches := q.exec.NewWatches(ctx, watch.StreamConfig{})
+	watches := q.exec.NewWatches(ctx, watch.StreamConfig{StillValid: q.resolver.auth.StillValid}) // checked before each event
 	defer watches.Close()
 	create.Namespace = c.namespace
 	watches.Create(ctx, create)

@@ -16,10 +16,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/catalog/catalogtest"
 	"github.com/flotillakv/flotilla/gateway/access"
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/internal/fakeclock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/shardstest"
@@ -58,9 +60,22 @@ var checks = []struct {
 	want outcomes
 }{
 	{"revocation during a wait", func(f *fixture, connect func() client) string {
-		defer func() { require.Zero(f.t, f.stored(), "the caller lost its position") }()
+		defer func() { require.Zero(f.t, f.stored(), "an etcd candidate's key is deleted") }()
 		return f.interrupt(connect(), func() { require.NoError(f.t, f.catalog.RevokeAPIKey(f.t.Context(), f.tenant, f.keyID)) })
 	}, unauthenticated},
+	// A receive checks its key once per second. etcd waits are watches, which also check before each event.
+	{"revocation just before a wait succeeds", func(f *fixture, connect func() client) string {
+		return f.interrupt(connect(), func() {
+			require.NoError(f.t, f.catalog.RevokeAPIKey(f.t.Context(), f.tenant, f.keyID))
+			for _, wake := range []route.Request{
+				&flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: []byte(leaderKey)}},
+				&flotillav1.SendMessagesRequest{Queue: queue, Messages: []*flotillav1.NewMessage{{Body: []byte("v")}}},
+			} {
+				_, err := route.Do[proto.Message](f.direct(), f.exec, wake)
+				require.NoError(f.t, err)
+			}
+		})
+	}, unauthenticated.except("native", ok).except("SQS", ok).except("pipeline", "UNAUTHENTICATED")},
 	{"suspension during a wait", func(f *fixture, connect func() client) string {
 		return f.interrupt(connect(), func() {
 			_, err := f.catalog.SuspendTenant(f.t.Context(), f.tenant)
@@ -140,6 +155,11 @@ var checks = []struct {
 	}, everywhere("0 bytes")},
 	// A pipeline buffers all of its results, however small, so it is closed instead.
 	{"a small response with a full buffer", withFullBuffer(func(c client) string { return c.write("small", "v") }), everywhere(ok).except("pipeline", "OUTCOME_UNKNOWN")},
+	{"a wait with a full buffer", func(f *fixture, connect func() client) string {
+		c := connect()
+		f.fillBuffer()
+		return strings.TrimPrefix(f.interrupt(c, func() {}), "returned early: ")
+	}, throttled.except("pipeline", "still waiting").except("SQS", empty)},
 	// SQS polls never fail for a limit. The messages are redelivered after their visibility timeout.
 	{"a large read with a full buffer", withFullBuffer(func(c client) string { return c.read("key") }), throttled.except("pipeline", "OUTCOME_UNKNOWN").except("SQS", empty)},
 	{
@@ -184,7 +204,7 @@ func (f *fixture) interrupt(c client, event func()) string {
 	select {
 	case outcome := <-done:
 		return "returned early: " + outcome
-	case <-time.After(3 * time.Second):
+	case <-time.After(2500 * time.Millisecond): // between two checks of the key
 	}
 	event()
 	select {

@@ -90,9 +90,10 @@ type client struct {
 const (
 	ok = "ok"
 	// empty is a successful receive without messages.
-	empty    = "empty"
-	queue    = "jobs"
-	longWait = 20 * time.Second
+	empty     = "empty"
+	queue     = "jobs"
+	leaderKey = "election/leader"
+	longWait  = 20 * time.Second
 )
 
 var uncompressed = connect.WithAcceptCompression("gzip", nil, nil)
@@ -224,7 +225,7 @@ func etcdClient(f *fixture, call func(method, path string, request proto.Message
 			return call(pb.KV_Range_FullMethodName, "kv/range", &pb.RangeRequest{Key: []byte(key)})
 		},
 		wait: func() string {
-			leader := []byte("election/leader")
+			leader := []byte(leaderKey)
 			if _, err := route.Do[proto.Message](f.direct(), f.exec, &flotillav1.PutRequest{Key: leader}); err != nil {
 				return err.Error()
 			}
