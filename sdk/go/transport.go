@@ -125,7 +125,7 @@ func (c *httpClient) Do(req *http.Request) (*http.Response, error) {
 	}
 	s.outage.failed(err)
 	// A single failure of a previously working server needs no diagnosis.
-	if answered || old || neverConnected(err) || !s.outage.mayDiagnose() {
+	if answered || old || neverConnected(err) || s.diagnosis.Load() == nil && !s.outage.mayDiagnose() {
 		return nil, err
 	}
 	found := c.sharedDiagnosis(req, s)
