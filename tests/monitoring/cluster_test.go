@@ -112,6 +112,7 @@ func TestIntegrationQueries(t *testing.T) {
 
 	// Without a quorum nobody may be told that a queue is empty.
 	c.Nodes[1].Kill(t)
+	c.Nodes[0].WaitOutput(t, "system shard is unreachable") // until then, authenticating an uncached key waits for a quorum
 	var asking sync.WaitGroup
 	var ofQueue int
 	ctx, giveUp := context.WithCancel(t.Context())
