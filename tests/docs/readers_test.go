@@ -183,7 +183,7 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 			"localhost:7703", "localhost:$OPS", "/var/lib/flotilla/operator", "n1/operator", "explain 7", "explain 1",
 			"placement move-namespace", "namespace create --tenant acme live; flotilla placement move-namespace",
 		},
-		goOn: map[string]goesOn{"status --watch": {shows: "leads"}},
+		goOn: map[string]goesOn{"status --watch": {shows: "LEADS"}},
 		leaves: map[string]string{
 			"...": "it is a part of a command", "placement drain": "two nodes are too few", "move-replica": "two nodes are too few",
 			"placement replicas": "two nodes are too few", "transfer-leader": "two nodes are too few",

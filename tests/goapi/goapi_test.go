@@ -28,10 +28,11 @@ const (
 	root   = "../.."
 )
 
-// allowed matches the changes that apidiff calls incompatible, but that every release makes.
+// allowed matches the changes that apidiff calls incompatible, but that are accepted.
 var allowed = regexp.MustCompile(strings.Join([]string{
 	`^proto/gen/\S+: \w+(Client|Handler|Server)\.\w+: added$`, // a new RPC
 	`^(shards/machine: Level|ops/version: Number): value changed`,
+	`^shards/fair: Room: changed from Room\[K comparable\] to Budget\[K\]$`, // apidiff does not follow generic aliases
 }, "|"))
 
 func TestIntegrationReleasedAPI(t *testing.T) {
