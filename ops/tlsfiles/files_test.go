@@ -84,7 +84,7 @@ func TestSettingsThatNeedEachOther(t *testing.T) {
 	_, err := Load(files, env())
 	require.ErrorContains(t, err, "--cert-file is missing: create one with")
 	files.CA.Value = "x"
-	require.ErrorContains(t, files.Validate(), "--ca-file needs --cert-file")
+	require.ErrorContains(t, files.Validate(), "--ca-file requires --cert-file")
 	files.Cert.Value = "x"
 	require.ErrorContains(t, files.Validate(), "--cert-file and --key-file must be set together")
 	_, err = Load(files, env())
