@@ -37,8 +37,12 @@ export function ask(act: Act): void {
 /** Acts draws the question that is open, and what was done last. */
 export function Acts() {
   useEffect(() => {
+    const shown = done.value;
     const timer = setTimeout(() => {
-      done.value = undefined;
+      // Effects are cleaned up after painting, so this timer can fire when a newer notice is already set.
+      if (done.value === shown) {
+        done.value = undefined;
+      }
     }, 8000);
     return () => clearTimeout(timer);
   }, [done.value]);
@@ -91,7 +95,7 @@ function Question({ act, requestId }: { act: Act; requestId: string }) {
               <strong>
                 <Name of={act.confirm} max={2000} />
               </strong>{" "}
-              to go on
+              to continue
             </span>
             <input
               autocomplete="off"
