@@ -24,7 +24,7 @@ const (
 	// everything describes unrestricted permissions.
 	everything = "everything"
 	// keeping is appended for credentials that may not delete namespaces.
-	keeping = " but to delete namespaces"
+	keeping = " except deleting namespaces"
 )
 
 // describeKey summarizes an API key's permissions and expiry.
@@ -34,7 +34,7 @@ func describeKey(key *APIKey) string {
 		text += keeping
 	}
 	if !key.Expire.IsZero() {
-		text += ", ends " + key.Expire.UTC().Format(time.RFC3339)
+		text += ", expires " + key.Expire.UTC().Format(time.RFC3339)
 	}
 	return text
 }
@@ -78,7 +78,7 @@ func describeIssuer(issuer *flotillav1.Issuer) (string, error) {
 	}
 	keys := "keys fetched"
 	if issuer.GetJwks() != "" {
-		keys = "keys given"
+		keys = "keys provided"
 	}
 	return fmt.Sprintf("%s for %s, %s: %s",
 		truncate(issuer.GetIssuer(), describedItemBytesMax), truncate(strconv.Quote(issuer.GetAudience()), describedItemBytesMax),

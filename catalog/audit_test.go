@@ -97,7 +97,7 @@ func TestAuditDetailsAreShort(t *testing.T) {
 	}
 	_, err = c.CreateAPIKey(t.Context(), catalog.APIKey{ID: "k3", Tenant: "acme", Permissions: many, Expire: clock.Now().Add(time.Hour)})
 	require.NoError(t, err)
-	require.Regexp(t, ", and 4[0-9] more, ends 2027-01-15T09:00:00Z$", lastDetail(t, c))
+	require.Regexp(t, ", and 4[0-9] more, expires 2027-01-15T09:00:00Z$", lastDetail(t, c))
 }
 
 // TestAuditOfKeys: a key that leaves nothing out allows everything, however that was
@@ -160,7 +160,7 @@ func TestAuditOfIssuers(t *testing.T) {
 		issuer.Rules = append(issuer.Rules, rule(claims, tenancy.Permission{Actions: tenancy.ActionRead, Prefix: []byte(fmt.Sprintf("%d/%s", i, strings.Repeat("x", 400)))}))
 	}
 	detail := set()
-	require.Contains(t, detail, ", keys given: ")
+	require.Contains(t, detail, ", keys provided: ")
 	require.NotContains(t, detail, "of-the-issuer")
 	require.Contains(t, detail, `and 15 more allows read in every namespace under "0/xx`)
 	require.True(t, strings.HasSuffix(detail, "; and 13 more"), detail)

@@ -83,7 +83,7 @@ func (c *backupCatalog) BeginBackup(ctx context.Context, tenant tenancy.TenantID
 		t.replace(moveKey(b.namespace), 0, &internalv1.NamespaceMoveRecord{
 			Tenant: string(tenant), Namespace: name, FromShardId: r.message.GetShardId(), Epoch: b.epoch,
 			State: moveCopying, SinceMs: b.since,
-			UntilMs: b.since + uint64(backupIdle.Milliseconds()), By: ActorOf(ctx), Reason: "it is backed up", RequestId: requestID,
+			UntilMs: b.since + uint64(backupIdle.Milliseconds()), By: ActorOf(ctx), Reason: "it is being backed up", RequestId: requestID,
 		})
 		return c.commitForTenant(ctx, &t, tenant, name, "backed up")
 	})

@@ -61,7 +61,7 @@ func (c *backupCatalog) SetMark(ctx context.Context, since *internalv1.ClusterMa
 		mark.Mark.Number, incremental = r.message.GetNumber(), cluster.GetNamespacesIndexed() && hasMark(r.message, since.GetMark())
 		var t change
 		t.replace(marksKey, r.revision, r.message)
-		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, "cluster", "all tenants are backed up, with their API keys and namespaces")
+		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, "cluster", "all tenants backed up, with their API keys and namespaces")
 	})
 	if err != nil {
 		return nil, false, err

@@ -50,13 +50,13 @@ func (c *clusterCatalog) RemoveShard(ctx context.Context, id shards.ShardID, sta
 				return nil
 			}
 			var t change
-			detail := "stays"
+			detail := "removal canceled"
 			s.message.Removal = nil
 			if !stays {
 				if left := staying(list); len(left) == 1 && left[0].id == id {
 					return ErrLastShard
 				}
-				detail = "taken away"
+				detail = "removal started"
 				s.message.Removal = &internalv1.ShardRemoval{SinceMs: c.nowMS(), By: ActorOf(ctx), Namespaces: s.message.GetNamespaces()}
 			}
 			t.replace(shardKey(id), s.revision, s.message)
@@ -126,7 +126,7 @@ func (c *clusterCatalog) EmptyShard(ctx context.Context, id shards.ShardID, afte
 	for _, name := range found {
 		tenant, namespace, _ := strings.Cut(name, "/")
 		target := emptiest(others)
-		err := c.moves.BeginMove(ctx, tenancy.TenantID(tenant), namespace, target.id, fmt.Sprintf("shard %d is taken away", id))
+		err := c.moves.BeginMove(ctx, tenancy.TenantID(tenant), namespace, target.id, fmt.Sprintf("shard %d is being removed", id))
 		if rejected, ok := errors.AsType[*refusal.Error](err); err != nil && (!ok || rejected.Reason != flotillav1.Reason_REASON_WRONG_STATE) {
 			return "", err
 		}
@@ -175,7 +175,7 @@ func (c *clusterCatalog) DropShard(ctx context.Context, id shards.ShardID) (done
 		t := records.Change()
 		t.PutPlacement(id, placed)
 		t.txn.removeAt(shardKey(id), r.revision)
-		if err := c.moves.logMoveStep(ctx, &t.txn, "remove", uint64(id), fmt.Sprintf("took shard %d away", id)); err != nil {
+		if err := c.moves.logMoveStep(ctx, &t.txn, "remove", uint64(id), fmt.Sprintf("removed shard %d", id)); err != nil {
 			return err
 		}
 		done = true

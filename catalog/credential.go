@@ -284,7 +284,7 @@ func (c *credentialCatalog) RotateAPIKey(ctx context.Context, id string, next AP
 		}
 		owned.message.ReplacedBy = next.ID
 		t.replace(apiKeyKey(id), owned.revision, owned.message)
-		c.audit(ctx, &t, of, id, fmt.Sprintf("API key ends %s, replaced by %s, which %s",
+		c.audit(ctx, &t, of, id, fmt.Sprintf("API key expires %s, replaced by %s, which %s",
 			timeOf(owned.message.GetExpireTimeMs()).UTC().Format(time.RFC3339), next.ID, describeKey(&next)))
 		if err := c.commit(ctx, &t); err != nil {
 			return err

@@ -90,7 +90,7 @@ func (c *credentialCatalog) renewTokenKey(ctx context.Context, list []*TokenKey)
 	for _, old := range list[min(1, len(list)):] {
 		t.remove(tokenKeyKey(old.ID))
 	}
-	if err := c.commitAudited(ctx, &t, tenancy.TenantRef{}, id, "key of tokens made"); err != nil {
+	if err := c.commitAudited(ctx, &t, tenancy.TenantRef{}, id, "token signing key created"); err != nil {
 		return nil, err
 	}
 	return tokenKeyOf(id, record)
@@ -122,7 +122,7 @@ func (c *credentialCatalog) MakePairKey(ctx context.Context) (auth.PairKey, erro
 		}
 		var t change
 		t.replace(pairKeyKey, 0, record)
-		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, pairKeyKey, "key of pairs made")
+		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, pairKeyKey, "master key for AWS access keys created")
 	})
 	if err != nil {
 		return auth.PairKey{}, err

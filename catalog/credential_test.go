@@ -91,9 +91,9 @@ func TestRotatedKeysKeepTheirLifetime(t *testing.T) {
 		stored, err := c.APIKey(t.Context(), test.next)
 		require.NoError(t, err)
 		require.Equal(t, made.Expire, stored.Expire, test.next)
-		told := "API key ends " + at(time.Minute).UTC().Format(time.RFC3339) + ", replaced by " + test.next + `, which allows read in "default"`
+		told := "API key expires " + at(time.Minute).UTC().Format(time.RFC3339) + ", replaced by " + test.next + `, which allows read in "default"`
 		if test.wants != 0 {
-			told += ", ends " + made.Expire.UTC().Format(time.RFC3339)
+			told += ", expires " + made.Expire.UTC().Format(time.RFC3339)
 		}
 		require.Equal(t, told, lastDetail(t, c))
 	}

@@ -69,7 +69,7 @@ func (c *etcdCatalog) OpenEtcdHome(ctx context.Context, home []byte, namespaces 
 		if err := addHome(owner.user, home); err != nil {
 			return err
 		}
-		return e.store(ctx, owner, fmt.Sprintf("keeps the keys that operators put under \"/%s/\"", home))
+		return e.store(ctx, owner, fmt.Sprintf("stores the keys that operators write under \"/%s/\"", home))
 	})
 }
 

@@ -91,7 +91,7 @@ func (c *etcdCatalog) GrantEtcdPermission(ctx context.Context, name string, p *i
 				return err
 			}
 		}
-		return e.storeRole(ctx, owner, role, fmt.Sprintf("allows under %q: read %t, write %t", p.GetPrefix(), p.GetRead(), p.GetWrite()))
+		return e.storeRole(ctx, owner, role, fmt.Sprintf("granted access under %q: read %t, write %t", p.GetPrefix(), p.GetRead(), p.GetWrite()))
 	})
 }
 
@@ -108,7 +108,7 @@ func (c *etcdCatalog) RevokeEtcdPermission(ctx context.Context, name string, pre
 			return ErrEtcdPermissionNotGranted
 		}
 		role.Permissions = slices.Delete(role.Permissions, at, at+1)
-		return e.storeRole(ctx, owner, role, fmt.Sprintf("no longer allows anything under %q", prefix))
+		return e.storeRole(ctx, owner, role, fmt.Sprintf("lost access under %q", prefix))
 	})
 }
 

@@ -175,7 +175,7 @@ func (c *etcdCatalog) DeleteEtcdUser(ctx context.Context, name string) error {
 			return e.store(ctx, owner, fmt.Sprintf("etcd user %q deleted; its tenant is kept while its roles cover keys", name))
 		}
 		e.deleteTenant(owner)
-		return e.store(ctx, owner, fmt.Sprintf("etcd user %q deleted, and its tenant with it", name))
+		return e.store(ctx, owner, fmt.Sprintf("etcd user %q and its tenant deleted", name))
 	})
 	switch {
 	case err != nil:

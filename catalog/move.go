@@ -74,7 +74,7 @@ func (c *moveCatalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, na
 		case !target.exists():
 			return cannotMove(fmt.Sprintf("there is no data shard %d", to))
 		case target.message.GetRemoval() != nil:
-			return cannotMove(fmt.Sprintf("shard %d is taken away", to))
+			return cannotMove(fmt.Sprintf("shard %d is being removed", to))
 		case r.message.GetShardId() == uint64(to):
 			return cannotMove(fmt.Sprintf("it is already on shard %d", to))
 		case present.exists():
@@ -88,7 +88,7 @@ func (c *moveCatalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, na
 			State: moveCopying, SinceMs: c.nowMS(),
 			UntilMs: uint64(c.now().Add(moveTimeout).UnixMilli()), By: ActorOf(ctx), Reason: reason,
 		})
-		return c.commitForTenant(ctx, &t, tenant, name, fmt.Sprintf("moves from shard %d to shard %d", r.message.GetShardId(), to))
+		return c.commitForTenant(ctx, &t, tenant, name, fmt.Sprintf("moving from shard %d to shard %d", r.message.GetShardId(), to))
 	})
 }
 
@@ -121,7 +121,7 @@ func (c *moveCatalog) CancelMove(ctx context.Context, tenant tenancy.TenantID, n
 	if err := c.LetStay(ctx, &Move{Namespace: id, Record: move.message}, cancelRowsMax); err != nil {
 		c.log.Info("cleanup of a canceled move failed, will retry", "namespace_id", uint64(id), "err", err)
 	}
-	return c.Note(ctx, refOf(tenant, owner.message), name, fmt.Sprintf("stays on shard %d", move.message.GetFromShardId()))
+	return c.Note(ctx, refOf(tenant, owner.message), name, fmt.Sprintf("move canceled; stays on shard %d", move.message.GetFromShardId()))
 }
 
 // cancelRowsMax limits the rows that a shard processes in one cleanup step.

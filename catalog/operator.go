@@ -83,7 +83,7 @@ func (c *operatorCatalog) CreateOperator(ctx context.Context, o Operator) (Opera
 		detail := fmt.Sprintf("operator created with the role %s", RoleName(o.Role))
 		if !o.Expire.IsZero() {
 			record.ExpireTimeMs = uint64(o.Expire.UnixMilli())
-			detail += ", ends " + o.Expire.UTC().Format(time.RFC3339)
+			detail += ", expires " + o.Expire.UTC().Format(time.RFC3339)
 		}
 		var t change
 		t.replace(operatorsKey, revision, nil)

@@ -379,7 +379,7 @@ func (c *restoreCatalog) vacate(
 	if err != nil {
 		return err
 	}
-	reason := fmt.Sprintf("restored namespace %d takes its place", by.Namespace)
+	reason := fmt.Sprintf("replaced by restored namespace %d", by.Namespace)
 	if !m.exists() {
 		pause := pauseTime // a rewind is reconciled meanwhile
 		if !how.replaces {

@@ -172,7 +172,7 @@ func (c *tenantCatalog) PatchTenantLimits(ctx context.Context, id tenancy.Tenant
 		if set.Weight != nil {
 			r.Weight = *set.Weight
 		}
-		return fmt.Sprintf("plan %s, own limits {%s}, weight %d",
+		return fmt.Sprintf("plan %s, limit overrides {%s}, weight %d",
 			cmp.Or(r.GetPlan(), tenancy.PlanUnlimited), limitsText(r.GetLimits()), max(r.GetWeight(), 1)), nil
 	})
 }

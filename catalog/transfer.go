@@ -173,9 +173,9 @@ func (c *transferCatalog) BeginDeparture(ctx context.Context, tenant tenancy.Ten
 		d.move.message = &internalv1.NamespaceMoveRecord{
 			Tenant: string(tenant), Namespace: name, FromShardId: d.namespace.message.GetShardId(), Epoch: d.namespace.message.GetEpoch(),
 			State: moveCopying, SinceMs: c.nowMS(),
-			UntilMs: idleDeadline(c.now()), By: ActorOf(ctx), Reason: "it moves to another cluster", Departure: departureCopying,
+			UntilMs: idleDeadline(c.now()), By: ActorOf(ctx), Reason: "it is moving to another cluster", Departure: departureCopying,
 		}
-		return c.writeDeparture(ctx, &d, "is copied to another cluster")
+		return c.writeDeparture(ctx, &d, "copying to another cluster")
 	})
 	if err == nil && d.stage() == departureCopying {
 		_, err = c.client.TakeMoveStep(ctx, d.at(0), &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW})
@@ -255,7 +255,7 @@ func (c *transferCatalog) CommitDeparture(ctx context.Context, tenant tenancy.Te
 		}
 		d.namespace.message.Elsewhere = to
 		d.move.message.Departure, d.move.message.UntilMs = departureCommitted, math.MaxInt64
-		return c.writeDeparture(ctx, &d, "moves to "+to.GetAddress())
+		return c.writeDeparture(ctx, &d, "moving to "+to.GetAddress())
 	})
 }
 
@@ -293,7 +293,7 @@ func (c *transferCatalog) EndDeparture(ctx context.Context, tenant tenancy.Tenan
 			ArrivalTicket: d.namespace.message.GetArrivalTicket(), // the previous cluster may not have finished its move
 		})
 		t.replace(clusterKey, cluster.revision, cluster.message)
-		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, fmt.Sprintf("has moved to %s, its data here is removed", away.GetAddress()))
+		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, fmt.Sprintf("moved to %s; removing its local data", away.GetAddress()))
 	})
 }
 
@@ -318,7 +318,7 @@ func (c *transferCatalog) UndoDeparture(ctx context.Context, tenant tenancy.Tena
 func (c *transferCatalog) abort(ctx context.Context, d *departing) error {
 	d.namespace.message.Elsewhere, d.namespace.message.Epoch = nil, d.move.message.GetEpoch()+abortEpochs
 	d.move.message.State = moveAborted
-	if err := c.writeDeparture(ctx, d, "stays in this cluster"); err != nil {
+	if err := c.writeDeparture(ctx, d, "move canceled; stays in this cluster"); err != nil {
 		return err
 	}
 	m := &Move{Namespace: d.id(), Record: d.move.message}

@@ -58,7 +58,7 @@ func (c *transferCatalog) Expect(ctx context.Context, tenant tenancy.TenantID, n
 		ticket = rand.Text()
 		away.Ticket, present.message.Elsewhere = ticket, away
 		t.replace(namespaceKey(tenant, name), present.revision, present.message)
-		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, "is expected from the cluster "+from)
+		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, "awaiting a move from the cluster "+from)
 	})
 	return ticket, err
 }
@@ -89,7 +89,7 @@ func (c *transferCatalog) Arrive(
 	}
 	return state.GetRevision(), c.restores.open(ctx, at, tenant, name, limits, naming{
 		highest: max(state.GetRevision(), state.GetFencingToken()), ticket: ticket,
-		audit: fmt.Sprintf("has come from the cluster %s, at revision %d", present.GetElsewhere().GetClusterId(), state.GetRevision()),
+		audit: fmt.Sprintf("moved from the cluster %s, at revision %d", present.GetElsewhere().GetClusterId(), state.GetRevision()),
 	})
 }
 

@@ -304,7 +304,7 @@ func (w *moving) copy(ctx context.Context) error {
 	return w.change(ctx, place, arrived)
 }
 
-var errMoveTime = errors.New("its time is over")
+var errMoveTime = errors.New("the move timed out")
 
 // follow has the shard note what changes, unless the namespace has left it already.
 func (w *moving) follow(ctx context.Context) error {

@@ -211,7 +211,7 @@ func TestNamespacesThatDoNotMove(t *testing.T) {
 	}
 	steps, _, err := b.Steps(ctx)
 	require.NoError(t, err)
-	require.Contains(t, steps[0].GetText(), "its time is over")
+	require.Contains(t, steps[0].GetText(), "the move timed out")
 
 	require.NoError(t, b.BeginMove(ctx, "acme", "live", to, ""))
 	b.turn(&dying{steps: b.Catalog, last: 7})
@@ -269,7 +269,7 @@ func TestBusyShardsAreRelieved(t *testing.T) {
 	require.Len(t, moves, 1)
 	require.Equal(t, "acme/live", moves[0].Name())
 	require.EqualValues(t, 5-route.Shard, moves[0].Record.GetToShardId())
-	require.Contains(t, moves[0].Record.GetReason(), "applies for 90 % of the time")
+	require.Contains(t, moves[0].Record.GetReason(), "is applying writes for 90 % of the time")
 }
 
 // stuck is three moves, two of them to a shard that does not answer.

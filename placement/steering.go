@@ -142,7 +142,7 @@ func (s *Steering) Undrain(ctx context.Context, name string) error {
 			return "", nil
 		}
 		node.Drain = nil
-		return "drained no more", nil
+		return "undrained", nil
 	})
 }
 
@@ -194,7 +194,7 @@ func (s *Steering) SetReplicas(ctx context.Context, shard shards.ShardID, replic
 			}
 		}
 		placed.Replication = uint32(replicas)
-		return fmt.Sprintf("%d replicas", replicas), nil
+		return fmt.Sprintf("replica count set to %d", replicas), nil
 	})
 }
 
@@ -205,14 +205,14 @@ func (s *Steering) Lead(ctx context.Context, shard shards.ShardID, node string) 
 			return "", refused(fmt.Sprintf("%s cannot lead shard %d", nodes[0].name, shard), err)
 		}
 		placed.LeaderNodeId = nodes[0].id
-		return "led by " + nodes[0].name, nil
+		return "leader set to " + nodes[0].name, nil
 	})
 }
 
 // NoteSnapshot writes to the audit log that the logs of a shard are shortened.
 func (s *Steering) NoteSnapshot(ctx context.Context, shard shards.ShardID) error {
 	return s.changeShard(ctx, shard, nil, func(*internalv1.PlacementRecord, plan.View, []named) (string, error) {
-		return "made durable, and its logs shortened", nil
+		return "snapshot and log compaction requested", nil
 	})
 }
 

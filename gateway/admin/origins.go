@@ -28,7 +28,7 @@ func (h *tenantHandler) SetOrigins(ctx context.Context, req *flotillav1.SetOrigi
 		}
 		var err error
 		if origins[i], err = intercept.ParseOrigin(text); err != nil {
-			return nil, &mvcc.InvalidError{Field: "origins", Message: "is invalid: " + err.Error()}
+			return nil, &mvcc.InvalidError{Field: "origins", Message: err.Error()}
 		}
 	}
 	return &flotillav1.SetOriginsResponse{Origins: origins}, h.catalog.SetOrigins(ctx, caller(ctx).Tenant, origins)

@@ -103,7 +103,7 @@ n1        a               2 █████████████████�
 n2        b               2 ████████████████████████      0                           active
 n3        c               1 ████████████                  0                           active
 
-NODE      PROCESSOR         MEMORY                     DISK
+NODE      CPU               MEMORY                     DISK
 n1         35 % ███░░░░░░░   12 % █░░░░░░░░░   180MiB    0 % ░░░░░░░░░░  1.2GiB of data, 48GiB free
 n2        100 % ██████████   95 % ██████████   1.0GiB   86 % █████████░  900GiB of data, 150GiB free
 

@@ -79,7 +79,7 @@ func New(env *Env) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "flotilla",
 		Short: "A multi-tenant key-value coordination platform",
-		Long: `Flotilla is a hosted API that gives every tenant the features of an etcd cluster.
+		Long: `Flotilla is a multi-tenant coordination service: a key-value store with watches, locks and queues.
 
 Start a local node, and use it from another terminal:
 

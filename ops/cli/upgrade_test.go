@@ -46,7 +46,7 @@ func TestPrintUpgrade(t *testing.T) {
 	require.Equal(t, `Feature level:  4
 Hold:           since 1970-01-01T00:00:00Z by operator:ann (until Friday)
 Upgrade:        to level 5, cannot be finalized until these nodes are upgraded: n2
-Going back:     possible, to a version that supports feature level 4
+Rollback:       possible, to a version that supports feature level 4
 
 NODE  STATE  VERSION  LEVEL
 n1    alive  v2       5

@@ -34,7 +34,7 @@ func MayDrain(v View, id string, fewerZones bool) error {
 	}
 	switch {
 	case others < most:
-		return fmt.Errorf("its shards have %d replicas, and %s could take them: start another node first", most, count(others, "other node"))
+		return fmt.Errorf("its shards have %s, and %s could take them: start another node first", count(most, "replica"), count(others, "other node"))
 	case !fewerZones && len(zones) < most && !zones[n.Record.GetZone()]:
 		return fmt.Errorf("it is the last node of zone %q, and its shards' %d replicas would be in %s: start another node there first, or allow fewer zones",
 			n.Record.GetZone(), most, count(len(zones), "zone"))

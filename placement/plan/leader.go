@@ -95,11 +95,11 @@ func (b *board) leaderStep(g *group) (Step, bool) {
 	var why string
 	switch {
 	case !decided:
-		why = "nobody is chosen"
+		why = "no leader is assigned"
 	case present.node.damaged():
 		why = present.node.name() + " has a damaged store"
 	case !mayLead(present):
-		why = fmt.Sprintf("%s is drained or about to stop, has no room, or is gone", present.node.name())
+		why = fmt.Sprintf("%s is drained, stopping, low on disk space or unavailable", present.node.name())
 	case b.view.Paused, b.busy(best.node) && !b.busy(present.node):
 		return Step{}, false
 	case b.gains(g, present.node, best.node.bears()):
@@ -107,7 +107,7 @@ func (b *board) leaderStep(g *group) (Step, bool) {
 		if present.node.leads == 1 {
 			shards = " shard"
 		}
-		why = fmt.Sprintf("%s leads %s, and this node %s", present.node.name(),
+		why = fmt.Sprintf("%s leads %s, and this node leads %s", present.node.name(),
 			b.duty(present.node, strconv.Itoa(present.node.leads)+shards), b.duty(best.node, strconv.Itoa(best.node.leads)))
 	default:
 		return Step{}, false

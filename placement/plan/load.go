@@ -111,10 +111,10 @@ func (b *board) gains(g *group, from *node, to float64) bool {
 func (b *board) duty(n *node, leads string) string {
 	var load []string
 	if b.measured && n.asked >= 1 {
-		load = append(load, fmt.Sprintf("%.0f operations a second", n.asked))
+		load = append(load, fmt.Sprintf("%.0f operations per second", n.asked))
 	}
 	if b.measured && n.applies >= 0.01 {
-		load = append(load, fmt.Sprintf("%s of a processor to apply", percent(n.applies)))
+		load = append(load, fmt.Sprintf("%s CPU applying writes", percent(n.applies)))
 	}
 	if len(load) == 0 {
 		return leads

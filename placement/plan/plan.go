@@ -56,9 +56,9 @@ func (b *board) nodeSteps() []Step {
 		switch {
 		case n.Record.GetState() == removed:
 		case n.Alive && noted:
-			steps = append(steps, Step{Kind: KindAlive, Node: n.ID, Name: n.name(), Reason: "it shows signs of life again"})
+			steps = append(steps, Step{Kind: KindAlive, Node: n.ID, Name: n.name(), Reason: "its heartbeats have resumed"})
 		case !n.Alive && !noted && b.view.Now.Sub(n.Since) >= b.policy.DeadAfter:
-			steps = append(steps, Step{Kind: KindDead, Node: n.ID, Name: n.name(), Reason: "its lease has ended"})
+			steps = append(steps, Step{Kind: KindDead, Node: n.ID, Name: n.name(), Reason: "its liveness lease has expired"})
 		}
 	}
 	return steps
@@ -82,7 +82,7 @@ func (b *board) levelSteps() []Step {
 	}
 	return []Step{{
 		Kind: KindLevel, Level: least.Record.GetLevel(),
-		Reason: fmt.Sprintf("all nodes know it, and %s knows no higher one", least.name()),
+		Reason: fmt.Sprintf("all nodes support it, and %s supports no higher level", least.name()),
 	}}
 }
 

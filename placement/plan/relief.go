@@ -53,7 +53,7 @@ func Relieve(list []Shard) (Relief, bool) {
 		goes := from.Load.Applying * math.Min(ns.Writes/from.Load.Writes, 1)
 		if busier := math.Max(from.Load.Applying-goes, to.Load.Applying+goes); busier <= least {
 			least = busier
-			best = Relief{ns.ID, from.ID, to.ID, fmt.Sprintf("shard %d applies for %s of the time, and shard %d for %s",
+			best = Relief{ns.ID, from.ID, to.ID, fmt.Sprintf("shard %d is applying writes for %s of the time, and shard %d for %s",
 				from.ID, percent(from.Load.Applying), to.ID, percent(to.Load.Applying))}
 		}
 	}

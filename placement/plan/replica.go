@@ -51,9 +51,9 @@ func (b *board) giveUp(g *group, system bool) (Step, bool) {
 		case m.node.lost:
 			return b.remove(g, m, whyLost(m.node)), true
 		case m.state != promoting && m.node.damaged():
-			return b.remove(g, m, "the store of its node is damaged"), true
+			return b.remove(g, m, "its node's store is damaged"), true
 		case m.state != promoting && m.node.dead() && b.candidate(g, system) != nil:
-			return b.remove(g, m, "its node died before it caught up, and another node can take it"), true
+			return b.remove(g, m, "its node died before it caught up, and another node can host it"), true
 		}
 	}
 	return Step{}, false
@@ -84,7 +84,7 @@ func (b *board) makeOdd(g *group) (Step, bool) {
 	if len(g.where(in(voter)))%2 == 1 || len(g.where(in(voter), notLost)) >= g.wanted || len(ready) == 0 {
 		return Step{}, false
 	}
-	return b.promote(g, ready[0], "an even number of voters survives no more failures than one less")
+	return b.promote(g, ready[0], "an even number of voters adds no fault tolerance")
 }
 
 // replaceVoter takes the first half of replacing a lost voter by one that has
@@ -96,7 +96,7 @@ func (b *board) replaceVoter(g *group) (Step, bool) {
 		return Step{}, false
 	}
 	if gone[0].node.Alive {
-		return b.promote(g, ready[0], fmt.Sprintf("it is to replace the one on %s, which still helps until then", gone[0].node.name()))
+		return b.promote(g, ready[0], fmt.Sprintf("it will replace the replica on %s, which keeps voting until then", gone[0].node.name()))
 	}
 	// Without a dead voter the living are a quorum if they are one with it.
 	return b.remove(g, gone[0], fmt.Sprintf("%s, and its replacement on %s has caught up", whyLost(gone[0].node), ready[0].node.name())), true
@@ -127,24 +127,24 @@ func (b *board) shrink(g *group) (Step, bool) {
 	ready = g.where(in(caughtUp), alive)
 	switch {
 	case m.state == caughtUp:
-		return b.remove(g, m, "the shard has replicas enough"), true
+		return b.remove(g, m, "the shard has enough replicas"), true
 	case m.node.dead() && (len(voters) > g.wanted || len(ready) > 0):
-		return b.remove(g, m, "its node is dead, and the shard has others enough"), true
+		return b.remove(g, m, "its node is dead, and the shard has enough other replicas"), true
 	case !g.complete():
 		return Step{}, false
 	case len(voters) > g.wanted:
-		return b.remove(g, m, "the shard has voters enough without it"), true
+		return b.remove(g, m, "the shard has enough voters without it"), true
 	case len(ready) == 0:
 		return Step{}, false
 	}
-	why := "which has more to bear"
+	why := "which has a higher load"
 	if !m.node.hasCapacity(0) {
-		why = "which has little disk or memory left"
+		why = "which is low on disk space or memory"
 	}
 	if m.node.ID == g.record.GetMove().GetFromNodeId() {
-		why = "as an operator wants it"
+		why = "as an operator requested"
 	}
-	return b.promote(g, ready[0], fmt.Sprintf("it is to replace the one on %s, %s", m.node.name(), why))
+	return b.promote(g, ready[0], fmt.Sprintf("it will replace the replica on %s, %s", m.node.name(), why))
 }
 
 // add adds a replica to a shard that has too few.
@@ -179,11 +179,11 @@ func deadFirst(list []member) []member {
 func whyLost(n *node) string {
 	switch {
 	case n.Record == nil:
-		return "its node is not known"
+		return "its node is unknown"
 	case n.Record.GetState() == removed:
 		return "its node was removed"
 	case !n.Record.GetHosts():
-		return "its node hosts no replicas any more"
+		return "its node no longer hosts replicas"
 	case n.Record.GetDrain() != nil:
 		return "its node is drained"
 	default:

@@ -233,5 +233,5 @@ func (m move) why() string {
 	if m.zones > 1 {
 		return fmt.Sprintf("zone %q has more of the shard's replicas", m.from.Record.GetZone())
 	}
-	return fmt.Sprintf("%s has %d replicas, and this node %d", m.from.name(), m.from.replicas, m.to.replicas)
+	return fmt.Sprintf("%s has %d replicas, and this node has %d", m.from.name(), m.from.replicas, m.to.replicas)
 }

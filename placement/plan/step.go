@@ -67,13 +67,13 @@ func (s Step) String() string {
 	case KindRemove:
 		what = fmt.Sprintf("remove replica %d of shard %d on %s", s.Replica, s.Shard, s.Name)
 	case KindLead:
-		what = fmt.Sprintf("have %s lead shard %d", s.Name, s.Shard)
+		what = fmt.Sprintf("make %s the leader of shard %d", s.Name, s.Shard)
 	case KindSettle:
 		what = fmt.Sprintf("end the move of shard %d to %s", s.Shard, s.Name)
 	case KindDead:
-		what = fmt.Sprintf("note that %s is dead", s.Name)
+		what = fmt.Sprintf("mark %s as dead", s.Name)
 	case KindAlive:
-		what = fmt.Sprintf("note that %s is alive", s.Name)
+		what = fmt.Sprintf("mark %s as alive", s.Name)
 	case KindPause:
 		what = "pause placement again"
 	case KindLevel:

@@ -18,17 +18,17 @@ func (b *board) bring(g *group) (Step, bool) {
 	var end string
 	switch {
 	case gone && there:
-		end = "the replica is there"
+		end = "the replica has moved"
 	case gone:
-		end = fmt.Sprintf("%s has no replica of the shard any more", from.name())
+		end = fmt.Sprintf("%s no longer has a replica of the shard", from.name())
 	case there && len(g.members) <= g.wanted:
 		end = fmt.Sprintf("the shard needs the replica on %s as well", from.name())
 	case to.lost || to.Record.GetState() != active || !there && !to.hasCapacity(g.load.Bytes):
-		end = fmt.Sprintf("%s takes no replicas", to.name())
+		end = fmt.Sprintf("%s cannot accept replicas", to.name())
 	case b.view.Now.After(time.UnixMilli(int64(move.GetUntilMs()))):
-		end = "its time is over"
+		end = "the move timed out"
 	case !there && b.mayCome(false) && b.takes(to, g, false):
-		return b.come(g, to, fmt.Sprintf("an operator wants the replica on %s there", from.name())), true
+		return b.come(g, to, fmt.Sprintf("an operator requested the move from %s", from.name())), true
 	default:
 		return Step{}, false // it waits for others
 	}

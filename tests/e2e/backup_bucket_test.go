@@ -54,7 +54,7 @@ func TestIntegrationEncryptedBackupsInABucket(t *testing.T) {
 		made = append(made, one)
 	}
 	require.Contains(t, local(done, "backup", "list", place).Stdout, made[0].Path)
-	require.Contains(t, local(done, "backup", "verify", made[0].Path).Stdout, "whole, encrypted")
+	require.Contains(t, local(done, "backup", "verify", made[0].Path).Stdout, "verified, encrypted")
 	require.Contains(t, run(failed, "backup", "restore", made[0].Path, "test/copy").Stderr, "--identity")
 	run(done, "backup", "restore", made[0].Path, "test/copy", "--identity", "key.txt")
 	require.Equal(t, keysAt(t, kv, 0), keysAt(t, c.Client(t, 0).Namespace("copy").KV, 0))

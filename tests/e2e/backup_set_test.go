@@ -145,7 +145,7 @@ func TestTenantIsBackedUp(t *testing.T) {
 		}
 		run(other, failed, "this backup was already restored", "backup restore "+place+" --all")
 		run(node, failed, "acme/default already exists", "backup restore "+place+" --all")
-		run(node, done, "whole", "backup verify "+place)
+		run(node, done, "verified", "backup verify "+place)
 
 		for _, tt := range []struct{ args, want string }{
 			{"backup create acme", "accepts 2 arg(s)"},

@@ -44,7 +44,7 @@ func TestCommandLine(t *testing.T) {
 		{args: "kv range --prefix a", want: "KEY"},
 		{args: "kv range --keys-only -o json", want: `"key":"b"`},
 		{args: "kv range --count", want: "2\n"},
-		{args: "kv txn --if absent(c) --then put~c~1 --else get~c", want: "ran then, revision 5"},
+		{args: "kv txn --if absent(c) --then put~c~1 --else get~c", want: "ran the --then branch, revision 5"},
 		{args: "kv txn --if absent(c) --then put~c~1 --else get~c -o json", want: `"succeeded":false`},
 		{args: "kv txn --then put~c~1 --then put~c~2", code: usage, want: "twice"},
 		{args: "kv txn --if nonsense", code: usage, want: "FIELD(KEY) RELATION VALUE"},

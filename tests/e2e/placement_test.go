@@ -52,7 +52,7 @@ func TestPlacementIsSteered(t *testing.T) {
 			{args: "placement move-replica 2 n1 n1", code: failed, want: "a replica of"},
 			{args: "placement replicas 2 4", code: failed, want: "choose an odd number"},
 			{args: "placement replicas 2 5", code: failed, want: "4 nodes could have a replica"},
-			{args: "placement status", want: "PROCESSOR"},
+			{args: "placement status", want: "CPU"},
 			{args: "placement snapshot 2", want: "DURABLE"},
 			{args: "placement snapshot 99", code: notFound, want: "no such shard"},
 			{args: "placement snapshot two", code: usage, want: "two"},

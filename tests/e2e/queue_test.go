@@ -95,7 +95,7 @@ func TestTransactionsOverEverything(t *testing.T) {
 	run(done, "Sun", "schedule", "next", "again")
 	run(failed, "fencing token", "kv", "txn", "--then", "unschedule again", "--then", "release none 7")
 	run(done, "again", "schedule", "list")
-	run(done, "ran then", "kv", "txn", "--then", "unschedule again")
+	run(done, "ran the --then branch", "kv", "txn", "--then", "unschedule again")
 	run(notFound, "no schedule", "schedule", "next", "again")
 	run(usage, "cron", "schedule", "put", "x", "jobs", "--cron", "61 * * * *")
 	run(notFound, `schedule "again" not found`, "schedule", "delete", "again")
@@ -158,7 +158,7 @@ func TestDeadLettersSayWhy(t *testing.T) {
 		run("queue", "nack", "mails", receipt, "--dead-letter", "--reason", "there is no such address")
 		require.Regexp(t, `FROM +DELIVERED +REASON\n.* mails +1 +there is no such address\n`, run("queue", "peek", "mails/dead"))
 		require.Contains(t, run("queue", "stats", "mails", "-o", "json"), `"dead":1`)
-		require.Equal(t, "1 sent back\n", run("queue", "redrive", "mails/dead"))
+		require.Equal(t, "1 redriven\n", run("queue", "redrive", "mails/dead"))
 	})
 }
 

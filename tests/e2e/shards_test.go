@@ -52,7 +52,7 @@ func TestShardsComeAndGo(t *testing.T) {
 		found, err := kv.Get(t.Context(), "key", nil)
 		require.NoError(t, err)
 		require.Equal(t, "value", string(found.Value))
-		require.Contains(t, run("placement history").Stdout, "took shard "+home+" away")
+		require.Contains(t, run("placement history").Stdout, "removed shard "+home)
 
 		// Nodes that start again do not bring them back, and drop what they had of them.
 		for _, node := range c.Nodes {

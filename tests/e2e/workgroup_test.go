@@ -110,7 +110,7 @@ func TestWorkersShare(t *testing.T) {
 		stopC := work("c", &flotilla.WorkOptions{Partitions: 8})
 		s.until(t, map[string]int{"a": 3, "b": 3, "c": 2})
 		shown := node.Home.Run(t, "workgroup", "show", "indexers").Stdout
-		require.Contains(t, shown, "a       works")
+		require.Contains(t, shown, "a       active")
 		require.Contains(t, shown, "###")
 		require.ErrorIs(t, ns.WorkGroups.Run(t.Context(), "indexers", &flotilla.WorkOptions{Partitions: 9}, nil), flotilla.ErrWorkGroupDiffers)
 		stopA()

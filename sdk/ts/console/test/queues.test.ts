@@ -97,7 +97,7 @@ it("pages through dead letters, and sends back one, or all by name", async (t) =
 
   await press(page, button(page, /^Redrive \d/).first());
   await inspect(page, "queue-send-one");
-  assert.match(await cluster.shell(await commandOf(page)), /^1 sent back/);
+  assert.match(await cluster.shell(await commandOf(page)), /^1 redriven/);
   await press(page, page.getByRole("dialog").getByRole("button", { name: "Redrive" }));
   await page.getByText("already been redriven or deleted").waitFor();
   await page.keyboard.press("Escape");
@@ -175,7 +175,7 @@ it("keeps odd names, reasons and bodies as they are, and fetches a body once", a
   assert.equal((await queue.get()).counts.delivered, 4n, "looking delivers nothing");
 
   await button(page, "Redrive all…").click();
-  assert.match(await cluster.shell(await commandOf(page)), /^4 sent back/);
+  assert.match(await cluster.shell(await commandOf(page)), /^4 redriven/);
   assert.deepEqual(await depths(queue), [5, 0]);
 });
 

@@ -68,7 +68,7 @@ func (o *listOptions) run(ctx context.Context, client api.AdminClient, out *outp
 			break
 		}
 	}
-	header := []string{"TIME", "ACTOR", "FROM", "ACT", "TENANT", "SUBJECT", "DETAIL"}
+	header := []string{"TIME", "ACTOR", "FROM", "ACTION", "TENANT", "SUBJECT", "DETAIL"}
 	return output.Rows(out, list, header, func(e *adminv1.AuditEntry) []string {
 		return []string{output.Timestamp(e.GetTime()), e.GetActor(), e.GetAddress(), e.GetAct(), e.GetTenant(), e.GetSubject(), term.Quote(e.GetDetail())}
 	})

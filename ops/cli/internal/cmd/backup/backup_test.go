@@ -39,9 +39,9 @@ func TestRewindWarnsOnOlderClusters(t *testing.T) {
 func TestListTellsWhatBackupsNeed(t *testing.T) {
 	t.Parallel()
 	require.Empty(t, stateText(backupJSON{}, ""))
-	require.Equal(t, "whole, encrypted, based on acme.live.1", stateText(backupJSON{Encrypted: true, Base: "acme.live.1"}, "whole"))
+	require.Equal(t, "verified, encrypted, based on acme.live.1", stateText(backupJSON{Encrypted: true, Base: "acme.live.1"}, "verified"))
 	require.Equal(t, "lacks acme/live and beta", stateText(backupJSON{Missing: []string{"acme/live", "beta"}}, ""))
-	require.Equal(t, "is damaged", stateText(backupJSON{Error: "is damaged", Encrypted: true}, "whole"))
+	require.Equal(t, "is damaged", stateText(backupJSON{Error: "is damaged", Encrypted: true}, "verified"))
 }
 
 // Each key is printed immediately, because the command may die before all tenants are restored.

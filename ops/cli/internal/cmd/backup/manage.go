@@ -112,7 +112,7 @@ func (o *verifyOptions) run(ctx context.Context, args []string) error {
 			wrong++
 		}
 	}
-	if err := printBackups(o.out, at, list, "whole"); err != nil {
+	if err := printBackups(o.out, at, list, "verified"); err != nil {
 		return err
 	}
 	if wrong > 0 {

@@ -135,7 +135,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 				named := known.Named[name]
 				rows = append(rows, []string{mark(name), name, strings.Join(append(slices.Clone(named.APIURLs), named.OpsURL), " "), named.Namespace})
 			}
-			return output.Table(env.Out, []string{"", "NAME", "TALKS TO", "NAMESPACE"}, rows)
+			return output.Table(env.Out, []string{"", "NAME", "ENDPOINT", "NAMESPACE"}, rows)
 		},
 	}
 }

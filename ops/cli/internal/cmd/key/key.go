@@ -144,7 +144,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		header := []string{"ID", "CREATED", "ENDS", "LAST USED", "ALLOWS", "DESCRIPTION"}
+		header := []string{"ID", "CREATED", "EXPIRES", "LAST USED", "ALLOWS", "DESCRIPTION"}
 		return output.Rows(out, response.GetApiKeys(), header, func(key *flotillav1.APIKey) []string {
 			return []string{
 				key.GetId(), output.Timestamp(key.GetCreateTime()), output.Timestamp(key.GetExpireTime()), output.Timestamp(key.GetLastUseTime()),
@@ -159,7 +159,7 @@ func allowsText(key *flotillav1.APIKey) string {
 	text := permissionsText(key.GetPermissions())
 	permissions, err := tenancy.ParsePermissions(key.GetPermissions())
 	if err == nil && key.GetKeepsNamespaces() && permissions.Allow(tenancy.ActionAdmin, "", tenancy.AllKeys()) {
-		text += " (but to delete namespaces)"
+		text += " (except deleting namespaces)"
 	}
 	return text
 }

@@ -237,7 +237,7 @@ func printTxn(out *output.Printer, result *flotilla.TxnResult) error {
 	if result.Succeeded {
 		branch = "then"
 	}
-	term.Writef(out.Out, "ran %s, revision %d\n", branch, result.Revision)
+	term.Writef(out.Out, "ran the --%s branch, revision %d\n", branch, result.Revision)
 	if len(rows) == 0 {
 		return nil
 	}

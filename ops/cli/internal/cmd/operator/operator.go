@@ -67,7 +67,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		header := []string{"NAME", "ROLE", "CREATED", "ENDS", "DESCRIPTION"}
+		header := []string{"NAME", "ROLE", "CREATED", "EXPIRES", "DESCRIPTION"}
 		return output.Rows(out, response.GetOperators(), header, func(o *adminv1.Operator) []string {
 			return []string{
 				o.GetName(), strings.ToLower(strings.TrimPrefix(o.GetRole().String(), "OPERATOR_ROLE_")),

@@ -207,7 +207,7 @@ func runExplain(ctx context.Context, client api.AdminClient, out *output.Printer
 }
 
 func explain(env *term.Env, placement *adminv1.GetPlacementResponse, s *adminv1.PlacementShard, past, next []*adminv1.PlacementStep) error {
-	term.Writef(env.Out, "shard %d should have %d replicas\n", s.GetId(), s.GetWanted())
+	term.Writef(env.Out, "shard %d should have %s\n", s.GetId(), countText(int(s.GetWanted()), "replica"))
 	for _, r := range s.GetReplicas() {
 		state := strings.ReplaceAll(r.GetState(), "_", " ")
 		if r.GetNodeId() == s.GetLeaderNodeId() {

@@ -123,7 +123,9 @@ func newReplicasCommand(env *term.Env) *cobra.Command {
 		Example: "  $ flotilla placement replicas 7 5 --wait",
 		PreRunE: cmdline.Arg(0, &id, cmdline.ParseShard),
 	}, &Operation{
-		Question: func(args []string) string { return fmt.Sprintf("Use %s replicas for shard %s?", args[1], args[0]) },
+		Question: func(args []string) string {
+			return fmt.Sprintf("Set shard %s's replica count to %s?", args[0], args[1])
+		},
 		Start: func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
 			n, err := strconv.ParseUint(args[1], 10, 16)
 			if err != nil {

@@ -180,7 +180,7 @@ func drawNodeLoads(text *strings.Builder, nodes []*adminv1.PlacementNode, widest
 		}
 		if !titled {
 			titled = true
-			fmt.Fprintf(text, "\n%-*s  %-*s  %-*s  %s\n", widest, "NODE", head, "PROCESSOR", head+len("  1023MiB"), "MEMORY", "DISK")
+			fmt.Fprintf(text, "\n%-*s  %-*s  %-*s  %s\n", widest, "NODE", head, "CPU", head+len("  1023MiB"), "MEMORY", "DISK")
 		}
 		term.Writef(text, "%-*s  %s  %s  %7s  %s  %s of data, %s free\n", widest, n.GetName(), level(load.GetProcessor()),
 			level(load.GetMemory()), output.ShortBytes(load.GetMemoryBytes()), level(load.GetDisk()), output.ShortBytes(load.GetDataBytes()), output.ShortBytes(load.GetDiskFreeBytes()))

@@ -113,11 +113,11 @@ func newRedriveCommand(env *term.Env) *cobra.Command {
 			if err := ns.Queue(args[0]).RedriveMessage(ctx, number, to); err != nil {
 				return err
 			}
-			return env.Println("1 sent back")
+			return env.Println("1 redriven")
 		}
 		moved, err := ns.Queue(args[0]).Redrive(ctx, to)
 		if err == nil || moved > 0 {
-			term.Writef(env.Out, "%d sent back\n", moved)
+			term.Writef(env.Out, "%d redriven\n", moved)
 		}
 		return err
 	})

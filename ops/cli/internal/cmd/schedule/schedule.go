@@ -222,22 +222,22 @@ reason.`,
 		}
 		rows := make([][]string, len(runs))
 		for i, r := range runs {
-			became := "sent"
+			outcome := "sent"
 			switch {
 			case r.Skipped != "":
-				became = fmt.Sprintf("%d left out up to %s: %s", r.Count, output.Time(r.LastDueAt), r.Skipped)
+				outcome = fmt.Sprintf("%d skipped through %s: %s", r.Count, output.Time(r.LastDueAt), r.Skipped)
 			case r.Going:
-				became = "going on"
+				outcome = "in progress"
 			}
 			if r.Manual {
-				became += ", asked for"
+				outcome += ", manual"
 			}
 			message := "-"
 			if r.MessageID != 0 {
 				message = output.Int(r.MessageID)
 			}
-			rows[i] = []string{output.Time(r.DueAt), message, became}
+			rows[i] = []string{output.Time(r.DueAt), message, outcome}
 		}
-		return output.Table(env.Out, []string{"DUE", "MESSAGE", "BECAME"}, rows)
+		return output.Table(env.Out, []string{"DUE", "MESSAGE", "OUTCOME"}, rows)
 	})
 }

@@ -173,7 +173,7 @@ func printTenant(out *output.Printer, t *adminv1.Tenant) error {
 		}
 		rows = append(rows, []string{string(field.Name()), value})
 	}
-	return out.PrintTable([]string{"WHAT", "VALUE"}, rows)
+	return out.PrintTable([]string{"FIELD", "VALUE"}, rows)
 }
 
 func newSuspendCommand(env *term.Env) *cobra.Command {

@@ -162,7 +162,7 @@ func printUpgrade(out *output.Printer, status *adminv1.UpgradeStatus) error {
 	default:
 		back = "possible until the last node is upgraded; `flotilla upgrade hold` keeps it possible"
 	}
-	if err := out.Printf("Feature level:  %d\nHold:           %s\nUpgrade:        %s\nGoing back:     %s\n\n", level, hold, progress, back); err != nil {
+	if err := out.Printf("Feature level:  %d\nHold:           %s\nUpgrade:        %s\nRollback:       %s\n\n", level, hold, progress, back); err != nil {
 		return err
 	}
 	return output.Rows(out, status.GetNodes(), []string{"NODE", "STATE", "VERSION", "LEVEL"}, func(n *adminv1.UpgradeNode) []string {

@@ -65,7 +65,7 @@ func printWorkGroup(env *term.Env, info *flotilla.WorkGroupInfo) error {
 		rows = append(rows, []string{name, state, since, output.Int(len(partitions)), strings.Repeat("#", min(share, barMax)), output.Ranges(partitions)})
 	}
 	for _, w := range info.Workers {
-		state, moving := "works", 0
+		state, moving := "active", 0
 		var partitions []int
 		for _, p := range w.Partitions {
 			if partitions = append(partitions, p.Number); p.Releasing {
@@ -78,14 +78,14 @@ func printWorkGroup(env *term.Env, info *flotilla.WorkGroupInfo) error {
 		case w.Replaced:
 			state = "being replaced"
 		case moving > 0:
-			state = fmt.Sprintf("gives up %d", moving)
+			state = fmt.Sprintf("releasing %d", moving)
 		}
 		row(term.Quote(w.Name), state, output.Time(w.Since), partitions)
 	}
 	if len(info.Free) > 0 {
-		row("-", "nobody", "-", info.Free)
+		row("-", "unassigned", "-", info.Free)
 	}
-	return output.Table(env.Out, []string{"WORKER", "STATE", "SINCE", "HAS", "SHARE", "PARTITIONS"}, rows)
+	return output.Table(env.Out, []string{"WORKER", "STATE", "SINCE", "COUNT", "SHARE", "PARTITIONS"}, rows)
 }
 
 func workGroupJSON(info *flotilla.WorkGroupInfo) map[string]any {
