@@ -41,7 +41,8 @@ func find(err error, requestID string) response {
 	}
 	converted := described.Proto()
 	return response{
-		code: connect.Code(described.Code), status: cmp.Or(described.HTTPStatus, httpStatus(described.Code)), message: converted.GetMessage(), info: converted.GetInfo(),
+		code: connect.Code(described.Code), status: cmp.Or(described.HTTPStatus, httpStatus(described.Code)),
+		message: refusal.Reword(converted.GetMessage()), info: converted.GetInfo(),
 	}
 }
 

@@ -239,7 +239,7 @@ func samples() []sample {
 		{
 			name: "a lease with others' keys", err: &tenancy.LeaseKeysError{Action: tenancy.ActionWrite},
 			code: connect.CodePermissionDenied, status: 403, reason: flotillav1.Reason_REASON_PERMISSION_DENIED,
-			message: `the credential lacks the permission "write" for something that the lease has`,
+			message: `the credential lacks the permission "write" for something attached to the lease`,
 		},
 		{
 			name: "tenant not found", err: tenancy.ErrTenantNotFound,

@@ -65,7 +65,7 @@ type Declaration[R proto.Message] struct {
 	Messages func(answer proto.Message) int
 	// Attributes visits the attributes of each message that a request sends, now or later: see Op.SetSender.
 	Attributes func(req R, visit func(map[string]string))
-	// Redact removes from a response what the caller may not see. It runs at the gateway.
+	// Redact edits a response at the gateway, to hide data from the caller or to reword stored errors.
 	Redact func(answer proto.Message, permissions tenancy.Permissions, namespace string)
 
 	// Bytes is how many bytes of keys and values a request has; nil is its size, or of requests to keys and leases that of a

@@ -34,13 +34,13 @@ func Procedure() *procedure.Procedure {
 	return &procedure.Procedure{
 		ID: ID,
 		Ops: []*procedure.Op{
-			procedure.Write(sending, send),
+			procedure.Write(reworded(sending), send),
 			procedure.WriteOnceReady(newer(billed(declare(2, receives, checkReceive)), receiveHasNewFields).FreeingSpace(), procedure.Poll[*flotillav1.ReceiveMessagesRequest, *flotillav1.ReceiveMessagesResponse]{
 				Await: awaitAfter, Keep: kept, Recall: recall,
 			}, receive),
-			procedure.Write(declare(3, receives, checkReceipts[*flotillav1.AckMessagesRequest]).FreeingSpace(), ack),
-			procedure.Write(newer(declare(4, receives, checkNack), explaining).FreeingSpace(), nack),
-			procedure.Write(declare(5, receives, checkExtend).FreeingSpace(), extend),
+			procedure.Write(reworded(declare(3, receives, checkReceipts[*flotillav1.AckMessagesRequest])).FreeingSpace(), ack),
+			procedure.Write(newer(reworded(declare(4, receives, checkNack)), explaining).FreeingSpace(), nack),
+			procedure.Write(reworded(declare(5, receives, checkExtend)).FreeingSpace(), extend),
 			procedure.Write(setting, set),
 			procedure.Write(declare(7, manages, checkNamed[*flotillav1.PurgeQueueRequest]).FreeingSpace(), purge),
 			procedure.Write(newer(accessed(declare(8, receives, checkRedrive), redriving), (*flotillav1.RedriveMessagesRequest).GetExisting), redrive),

@@ -1,6 +1,7 @@
 package queue_test
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -34,6 +35,8 @@ func TestStoredErrorsNeverChange(t *testing.T) {
 		many[long[:i+1]] = ""
 	}
 	acked := do[*flotillav1.AckMessagesResponse](n, &flotillav1.AckMessagesRequest{Queue: "q", Receipts: []string{"?"}})
+	// Clients read these texts as stored. All others must match a row in refusal.Reword.
+	plain := regexp.MustCompile(`must (have names|be 0|be within|be set with unique_until)|grant a new lease|split it`)
 	for _, test := range []struct{ got, want string }{
 		{send(n, &message{Attributes: map[string]string{"": ""}}), "attributes: must have names of 1 to 128 bytes"},
 		{send(n, &message{Attributes: many}), "33 is more than the limit message_attributes_max of 32: put some of them into the body"},
@@ -62,5 +65,8 @@ func TestStoredErrorsNeverChange(t *testing.T) {
 		{format(&tenancy.LeaseKeysError{Action: tenancy.ActionWrite}), `the credential lacks the permission "write" for something that the lease has: use another key, or a lease of your own`},
 	} {
 		require.Equal(t, test.want, test.got)
+		shown := refusal.Reword(test.got)
+		require.Equal(t, plain.MatchString(test.got), shown == test.got, shown)
+		require.Equal(t, shown, refusal.Reword(shown), "forwarded errors are reworded twice")
 	}
 }

@@ -2,7 +2,7 @@
 // nodes all use that declaration, and treat errors without one as internal. It has no retry policy.
 //
 // The state machine stores the errors of individual queue messages, so their text must never change.
-// TestStoredErrorsNeverChange in shards/queue lists them.
+// TestStoredErrorsNeverChange in shards/queue lists them, and Reword holds the text that clients see.
 package refusal
 
 import (
