@@ -8,24 +8,21 @@ type TenantID string
 // TenantNumber is a tenant's number, never used again for another; 0 is none.
 type TenantNumber uint64
 
-// TenantRef is one tenant among all that ever had its name: a name is free when its
-// tenant is gone. What outlives a tenant goes by this.
+// TenantRef identifies a tenant even if its name is later reused. Records that outlive a tenant use it.
 type TenantRef struct {
 	ID     TenantID
 	Number TenantNumber
 }
 
-// NamespaceID is a namespace's number inside the platform. Numbers are never
-// used again, so what is left of a deleted namespace can never be reached
-// through a new one of the same name.
+// NamespaceID is a namespace's internal number. IDs are never reused, so a new namespace with the same name
+// cannot reach deleted data.
 type NamespaceID uint64
 
 // SystemNamespace is the namespace in which the platform keeps its own state.
 const SystemNamespace NamespaceID = 1
 
-// LedgerNamespace is the namespace, on the system shard too, in which the platform
-// keeps what it counts: usage, and when credentials were used last. No node watches
-// it.
+// LedgerNamespace, also on the system shard, stores usage and the last use of each credential. No node
+// watches it.
 const LedgerNamespace NamespaceID = 2
 
 // SystemTenant is the tenant of the system namespace. No credential belongs to it.

@@ -13,44 +13,41 @@ import (
 )
 
 var (
-	// ErrUnauthenticated says that no credential was sent, or one that is
-	// malformed, unknown, expired or revoked. Which of these is not told.
+	// ErrUnauthenticated means that the credential is missing, malformed, unknown, expired or revoked. It does
+	// not reveal which.
 	ErrUnauthenticated = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_UNAUTHENTICATED, Code: codes.Unauthenticated,
 		What:   "the credential is missing or not valid",
 		Advice: "send \"Authorization: Bearer <API key or token>\" with a credential that is not expired or revoked",
 	}
-	// ErrIssuerUnreachable says that the keys of a token's issuer are not to be had
-	// now, so that the token was not looked at. Its sender is not told: it is told
-	// ErrUnauthenticated.
+	// ErrIssuerUnreachable means that a token was not checked because its issuer's keys are unavailable. The
+	// client gets ErrUnauthenticated.
 	ErrIssuerUnreachable = errors.New("the keys of the token's issuer cannot be fetched")
-	// ErrPermissionDenied says that the credential does not allow this.
+	// ErrPermissionDenied means that the credential lacks a permission.
 	ErrPermissionDenied = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
 		What:   "the credential does not allow this",
 		Advice: "use another key, or ask an administrator of the tenant",
 	}
-	// ErrKeepsNamespaces says that the credential was made by somebody who may not delete
-	// namespaces.
+	// ErrKeepsNamespaces means that the credential's creator may not delete namespaces.
 	ErrKeepsNamespaces = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
 		What:   "the credential may not delete namespaces, because its creator may not",
 		Advice: "ask an operator with the owner role to delete them, or to create a key that can (`flotilla key create --tenant`)",
 	}
-	// ErrTenantNotFound says that the tenant does not exist.
+	// ErrTenantNotFound means that the tenant does not exist.
 	ErrTenantNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_TENANT_NOT_FOUND, Code: codes.NotFound,
 		What:   "the tenant does not exist",
 		Advice: "check its name",
 	}
-	// ErrTenantSuspended says that the tenant is suspended or being deleted, so that
-	// its credentials are not let in.
+	// ErrTenantSuspended means that the tenant is suspended or being deleted, so its credentials are rejected.
 	ErrTenantSuspended = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_TENANT_SUSPENDED, Code: codes.PermissionDenied,
 		What:   "the tenant is suspended or being deleted",
 		Advice: "ask the operator",
 	}
-	// ErrNamespaceNotFound says that the tenant has no such namespace.
+	// ErrNamespaceNotFound means that the tenant has no such namespace.
 	ErrNamespaceNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_NAMESPACE_NOT_FOUND, Code: codes.NotFound,
 		What:   "the namespace does not exist",
@@ -58,7 +55,7 @@ var (
 	}
 )
 
-// AlreadyExistsError says that a record of this name is there already.
+// AlreadyExistsError means that a record with this name exists.
 type AlreadyExistsError struct {
 	// What is the kind of record, such as "namespace".
 	What string
@@ -70,7 +67,7 @@ func (e *AlreadyExistsError) Error() string {
 	return fmt.Sprintf("the %s %q already exists", e.What, e.Name)
 }
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *AlreadyExistsError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_ALREADY_EXISTS, Code: codes.AlreadyExists,
@@ -78,7 +75,7 @@ func (e *AlreadyExistsError) Told() refusal.Error {
 	}
 }
 
-// DeniedError is an ErrPermissionDenied that tells its caller, and nobody else, what was missing.
+// DeniedError is an ErrPermissionDenied that shows only the caller what was missing.
 type DeniedError struct {
 	// Action is the permission, on the keys or names of a namespace.
 	Action    Action
@@ -91,7 +88,7 @@ func (*DeniedError) Error() string { return ErrPermissionDenied.What }
 // Unwrap returns ErrPermissionDenied.
 func (*DeniedError) Unwrap() error { return ErrPermissionDenied }
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *DeniedError) Told() refusal.Error {
 	told := *ErrPermissionDenied
 	told.What = fmt.Sprintf("the credential lacks the permission %q on %s in the namespace %q", e.Action, e.Keys, e.Namespace)
@@ -99,8 +96,7 @@ func (e *DeniedError) Told() refusal.Error {
 	return told
 }
 
-// LeaseKeysError says that a lease has keys, or something else, for which the credential
-// lacks a permission. It is an ErrPermissionDenied.
+// LeaseKeysError is an ErrPermissionDenied for a key or other object attached to a lease.
 type LeaseKeysError struct {
 	// Action is the permission.
 	Action Action
@@ -113,11 +109,10 @@ func (e *LeaseKeysError) Error() string {
 // Unwrap returns ErrPermissionDenied.
 func (*LeaseKeysError) Unwrap() error { return ErrPermissionDenied }
 
-// Refusal marks the error as an answer: every replica refuses alike, and
-// nothing was changed.
+// Refusal marks the error as a deterministic rejection that changed nothing.
 func (*LeaseKeysError) Refusal() {}
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (*LeaseKeysError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
@@ -125,17 +120,16 @@ func (*LeaseKeysError) Told() refusal.Error {
 	}
 }
 
-// LimitFailedLogins is the limit of what fails to log in, by credential and address.
+// LimitFailedLogins names the limit on failed logins per credential and address.
 const LimitFailedLogins = "failed_logins_per_minute"
 
-// QuotaError says that a limit is reached, mostly one of the tenant.
+// QuotaError means that a limit, usually the tenant's, is reached.
 type QuotaError struct {
 	// Limit is the limit's name, such as "namespaces_max".
 	Limit string
 	// Value is the limit.
 	Value uint64
-	// RetryAfter is when to try again at the earliest; 0 when waiting alone
-	// does not help.
+	// RetryAfter is the minimum retry delay, or 0 if waiting does not help.
 	RetryAfter time.Duration
 }
 
@@ -143,11 +137,10 @@ func (e *QuotaError) Error() string {
 	return fmt.Sprintf("the limit %s of %d is reached", e.Limit, e.Value)
 }
 
-// Refusal marks the error as an answer: every replica refuses alike, and
-// nothing was changed.
+// Refusal marks the error as a deterministic rejection that changed nothing.
 func (*QuotaError) Refusal() {}
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *QuotaError) Told() refusal.Error {
 	advice := "use less, or ask the operator for a higher limit"
 	if e.Limit == LimitFailedLogins {
@@ -159,7 +152,7 @@ func (e *QuotaError) Told() refusal.Error {
 	}
 }
 
-// TooLargeError says that a request is larger than a limit of the tenant.
+// TooLargeError means that a request exceeds a tenant's size limit.
 type TooLargeError struct {
 	// Limit is the limit's name, such as "request_bytes_max".
 	Limit string
@@ -173,7 +166,7 @@ func (e *TooLargeError) Error() string {
 	return fmt.Sprintf("%d is more than the limit %s of %d", e.Value, e.Limit, e.Max)
 }
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *TooLargeError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_TOO_LARGE, Code: codes.InvalidArgument, HTTPStatus: 413,
@@ -182,9 +175,9 @@ func (e *TooLargeError) Told() refusal.Error {
 	}
 }
 
-// InvalidNameError says that something cannot have this name. See ValidateName.
+// InvalidNameError means that a name is not allowed. See ValidateName.
 type InvalidNameError struct {
-	// What is whose name it is, such as "namespace".
+	// What is the kind of object, such as "namespace".
 	What string
 	// Name is the name.
 	Name string
@@ -192,7 +185,7 @@ type InvalidNameError struct {
 	Reserved bool
 }
 
-// Error quotes no more of the name than a valid one could have.
+// Error truncates the name to the maximum valid length.
 func (e *InvalidNameError) Error() string {
 	name := e.Name
 	if len(name) > NameBytesMax {
@@ -209,24 +202,24 @@ func (e *InvalidNameError) Error() string {
 		name, article, e.What, NameBytesMax)
 }
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *InvalidNameError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_INVALID_FIELD, Code: codes.InvalidArgument, Facts: refusal.Facts{"field": e.What},
 	}
 }
 
-// WrongStateError says that a record is not in a state that allows what was asked.
+// WrongStateError means that a record's state does not allow the request.
 type WrongStateError struct {
 	// What is the kind of record and its name, such as `the tenant "acme"`.
 	What string
-	// State is how it is, such as "active".
+	// State is its state, such as "active".
 	State string
 }
 
 func (e *WrongStateError) Error() string { return fmt.Sprintf("%s is %s", e.What, e.State) }
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *WrongStateError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,

@@ -7,46 +7,43 @@ import (
 	"strings"
 )
 
-// Action is what may be done, as a set: ActionRead|ActionWrite is both. No single
-// action includes another.
+// Action is a set of permitted actions, such as ActionRead|ActionWrite. No action implies another.
 type Action uint16
 
 const (
-	// ActionRead is to read keys. A write that answers with what it replaced
-	// reads too.
+	// ActionRead allows reading keys, including previous values returned by writes.
 	ActionRead Action = 1 << iota
-	// ActionWrite is to put, delete and compact keys.
+	// ActionWrite allows puts, deletes and compaction.
 	ActionWrite
-	// ActionWatch is to watch keys, also those that are not there yet.
+	// ActionWatch allows watching keys, including future keys.
 	ActionWatch
-	// ActionLease is to grant, renew and revoke leases. It is asked for with
-	// AllKeys, because a lease may have any key of its namespace.
+	// ActionLease allows granting, renewing and revoking leases. It requires AllKeys, because any key can be
+	// attached to a lease.
 	ActionLease
-	// ActionLock is to take and give back locks and leaderships, by name.
+	// ActionLock allows acquiring and releasing locks and leadership, by name.
 	ActionLock
-	// ActionQueueSend is to send to queues, by name.
+	// ActionQueueSend allows sending to queues, by name.
 	ActionQueueSend
-	// ActionQueueReceive is to receive from queues, by name.
+	// ActionQueueReceive allows receiving from queues, by name.
 	ActionQueueReceive
-	// ActionAdmin is to administrate the tenant: its namespaces, credentials and
-	// usage. It is asked for with AllKeys of all namespaces.
+	// ActionAdmin allows managing the tenant's namespaces, credentials and usage. It requires AllKeys in all
+	// namespaces.
 	ActionAdmin
-	// ActionServiceRegister is to register instances of services, by name.
+	// ActionServiceRegister allows registering service instances, by name.
 	ActionServiceRegister
-	// ActionServiceResolve is to look up services, by name.
+	// ActionServiceResolve allows service lookups, by name.
 	ActionServiceResolve
-	// ActionConfigPublish is to publish configuration documents and to roll them out, by
-	// name.
+	// ActionConfigPublish allows publishing and rolling out configuration documents, by name.
 	ActionConfigPublish
-	// ActionConfigRead is to read configuration documents, by name.
+	// ActionConfigRead allows reading configuration documents, by name.
 	ActionConfigRead
-	// ActionWorkGroup is to take part in work groups, and to see to them, by name.
+	// ActionWorkGroup allows joining and managing work groups, by name.
 	ActionWorkGroup
-	// ActionInspect is to look at what the actions of inspected are for, by name, and to change nothing.
+	// ActionInspect allows read-only access to the objects of the inspected actions, by name.
 	ActionInspect
 )
 
-// inspected are the actions that allow to look and to change alike.
+// inspected are the actions that allow both reads and changes.
 const inspected = ActionLock | ActionQueueSend | ActionQueueReceive | ActionWorkGroup
 
 // AllActions allows everything. ActionInspect would add nothing to it, and credentials that are stored do not name it.
@@ -135,19 +132,18 @@ type Permission struct {
 	Actions Action
 	// Namespace is the namespace's name; empty is all of the tenant.
 	Namespace string
-	// Prefix is what the keys begin with; empty is every key.
+	// Prefix restricts the keys. Empty matches every key.
 	Prefix []byte
 }
 
-// Permissions allow what any one of them allows.
+// Permissions allow the union of their elements.
 type Permissions []Permission
 
 // FullAccess allows everything in the tenant.
 func FullAccess() Permissions { return Permissions{{Actions: AllActions}} }
 
-// Allow says whether every one of the actions is allowed on every key of the
-// span, each action by one permission. A span that several permissions cover
-// only together is not allowed.
+// Allow reports whether each action is allowed on the whole span by a single permission. Permissions do not
+// combine to cover a span.
 func (ps Permissions) Allow(actions Action, namespace string, keys Span) bool {
 	if actions == 0 {
 		return false
@@ -161,8 +157,8 @@ func (ps Permissions) Allow(actions Action, namespace string, keys Span) bool {
 	return missing == 0
 }
 
-// Reach says whether anything is allowed in a namespace but to administrate it. Who
-// may do nothing there is told nothing of it, not even how much it holds.
+// Reach reports whether any action other than admin is allowed in a namespace. Otherwise, even its size is
+// hidden.
 func (ps Permissions) Reach(namespace string) bool {
 	return slices.ContainsFunc(ps, func(p Permission) bool {
 		return p.Actions&^ActionAdmin != 0 && (p.Namespace == "" || p.Namespace == namespace)
@@ -186,8 +182,7 @@ func (p *Permission) covers(namespace string, keys Span) bool {
 	return len(keys.End) > 0 && bytes.Compare(keys.End, end) <= 0
 }
 
-// prefixEnd returns the first key after those with the prefix, nil when there
-// is none: after 0xff only longer keys of 0xff follow.
+// prefixEnd returns the first key after all keys with the prefix, or nil if the prefix is all 0xff.
 func prefixEnd(prefix []byte) []byte {
 	end := slices.Clone(prefix)
 	for i := len(end) - 1; i >= 0; i-- {

@@ -15,21 +15,20 @@ const PermissionsMax = 64
 const (
 	// prefixBytesMax is the longest prefix of a permission, in bytes: that of a key.
 	prefixBytesMax = 4 << 10
-	// prefixesBytesMax is how long all prefixes of a credential are together, in
-	// bytes. The platform keeps them in its own key space and its memory, and a token
-	// must have room for them.
+	// prefixesBytesMax limits the total bytes of a credential's prefixes. They are kept in the catalog and in
+	// memory, and must fit in a token.
 	prefixesBytesMax = 8 << 10
 )
 
-// InvalidPermissionError says what is wrong with the permissions of a request.
+// InvalidPermissionError describes invalid permissions in a request.
 type InvalidPermissionError struct {
-	// Message is what.
+	// Message is the problem.
 	Message string
 }
 
 func (e *InvalidPermissionError) Error() string { return "the permissions are not valid: " + e.Message }
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (*InvalidPermissionError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_INVALID_FIELD, Code: codes.InvalidArgument, Facts: refusal.Facts{"field": "permissions"},
@@ -77,10 +76,8 @@ func ParsePermissions(list []*flotillav1.Permission) (Permissions, error) {
 	return permissions, nil
 }
 
-// ParseNewPermissions reads permissions of a credential that is to be made, as
-// ParsePermissions does, and refuses those whose actions would never be allowed
-// because the namespace or the prefix leaves out what they need. Credentials that are
-// stored may have such.
+// ParseNewPermissions is ParsePermissions for a new credential. It also rejects actions that the namespace
+// or prefix makes unusable. Stored credentials may have such actions.
 func ParseNewPermissions(list []*flotillav1.Permission) (Permissions, error) {
 	permissions, err := ParsePermissions(list)
 	if err != nil {
@@ -111,8 +108,8 @@ func (ps Permissions) Proto() []*flotillav1.Permission {
 	return list
 }
 
-// Within reports whether others allow all that these do, each of these within one of
-// the others for each of its actions. Who may use all that ActionInspect shows may pass that on.
+// Within reports whether each action of each permission is covered by one of others. Holding all inspected
+// actions allows delegating ActionInspect.
 func (ps Permissions) Within(others Permissions) bool {
 	for _, p := range ps {
 		actions, keys := p.Actions, KeysWith(p.Prefix)
@@ -126,7 +123,7 @@ func (ps Permissions) Within(others Permissions) bool {
 	return true
 }
 
-// Limited is what the permissions allow of some actions; none if they allow none of them.
+// Limited restricts the permissions to some actions. The result may be empty.
 func (ps Permissions) Limited(actions Action) Permissions {
 	var limited Permissions
 	for _, p := range ps {

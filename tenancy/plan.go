@@ -43,19 +43,19 @@ func PlanLimits(plan string) (Limits, error) {
 	return Limits{}, &PlanNotFoundError{Plan: plan}
 }
 
-// PlanNotFoundError says that there is no plan of this name.
+// PlanNotFoundError means that no plan has this name.
 type PlanNotFoundError struct {
 	// Plan is the name.
 	Plan string
 }
 
-// Error quotes no more of the name than a valid one could have.
+// Error truncates the name to the maximum valid length.
 func (e *PlanNotFoundError) Error() string {
 	plan := e.Plan[:min(len(e.Plan), NameBytesMax)]
 	return fmt.Sprintf("unknown plan %q: expected one of %s", plan, strings.Join([]string{PlanFree, PlanStandard, PlanUnlimited}, ", "))
 }
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (*PlanNotFoundError) Told() refusal.Error {
 	return refusal.Error{Reason: flotillav1.Reason_REASON_PLAN_NOT_FOUND, Code: codes.InvalidArgument}
 }

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// logInterval is how often a stream that is in use is told of, at most: some last for weeks.
+	// logInterval is the minimum time between lines for an active stream, which can last weeks.
 	logInterval = time.Minute
 	// namespacesMax bounds the namespaces that a line names.
 	namespacesMax = 8
@@ -25,8 +25,8 @@ const (
 // A Log writes the lines. A nil one writes nothing, and costs nothing.
 type Log struct{ to io.Writer }
 
-// New makes a Log that writes whole lines to a writer, which must not hold up who writes; nil
-// if there is none.
+// New returns a Log that writes whole lines to a writer, which must not block. A nil writer gives a nil
+// Log.
 func New(to io.Writer) *Log {
 	if to == nil {
 		return nil
@@ -34,38 +34,36 @@ func New(to io.Writer) *Log {
 	return &Log{to}
 }
 
-// Line is what is logged of a call. It is public for what reads the log.
+// Line is a call's log entry. It is exported for log readers.
 type Line struct {
 	// Time is when the line was written.
 	Time      time.Time `json:"time"`
 	RequestID string    `json:"request_id,omitempty"`
-	// Tenant is empty for a caller who was not let in, and for operators.
+	// Tenant is empty for unauthenticated callers and operators.
 	Tenant tenancy.TenantID `json:"tenant,omitempty"`
 	// Credential is whose it was, as in the audit log.
 	Credential string `json:"credential,omitempty"`
-	// Namespace is the one that was asked for; several are divided by commas.
+	// Namespace lists the requested namespaces, separated by commas.
 	Namespace string `json:"namespace,omitempty"`
-	// Procedure is the name of the RPC, or method and kind of path of plain HTTP; "other" is
-	// what nobody serves.
+	// Procedure is the RPC name, the method and route for plain HTTP, or "other" if unknown.
 	Procedure string `json:"procedure"`
-	// Code is the outcome, as metrics have it; empty while the call goes on.
+	// Code is the outcome, as in metrics. It is empty for a running call.
 	Code       string  `json:"code,omitempty"`
 	HTTPStatus int     `json:"http_status,omitempty"`
 	Duration   float64 `json:"duration_seconds"`
-	// BytesIn and BytesOut are those of bodies or messages.
+	// BytesIn and BytesOut count body or message bytes.
 	BytesIn  int64 `json:"bytes_in"`
 	BytesOut int64 `json:"bytes_out"`
-	// Operations are those that a pipeline or a batch has brought, and Failed those of them that
-	// ended with an error.
+	// Operations counts the operations of a pipeline or batch, and Failed counts their errors.
 	Operations int64 `json:"operations,omitempty"`
 	Failed     int64 `json:"failed,omitempty"`
 	// Peer is the caller's address.
 	Peer string `json:"peer"`
-	// Open says that the call goes on; its numbers are those until now.
+	// Open marks a running call, whose counts are partial.
 	Open bool `json:"open,omitempty"`
 }
 
-// A Call is one on its way. A nil one notes nothing. Safe for concurrent use.
+// A Call tracks a running call. A nil Call is a no-op. Safe for concurrent use.
 type Call struct {
 	log                *Log
 	began              time.Time
@@ -73,7 +71,7 @@ type Call struct {
 	operations, failed atomic.Int64
 	loggedAt           atomic.Int64 // when the last line was written, in nanoseconds since began
 
-	mu         sync.Mutex // guards what follows
+	mu         sync.Mutex // guards the fields below
 	line       Line
 	namespaces []string
 }
@@ -99,12 +97,12 @@ func (c *Call) set(set func(*Line)) {
 	set(&c.line)
 }
 
-// By notes who makes the call: an actor of the audit log, and his tenant if he has one.
+// By records the caller's audit log actor and its tenant, if any.
 func (c *Call) By(tenant tenancy.TenantID, actor string) {
 	c.set(func(l *Line) { l.Tenant, l.Credential = tenant, actor })
 }
 
-// At notes where the call comes from, if a proxy has told better.
+// At records the client address that a proxy reported.
 func (c *Call) At(peer string) { c.set(func(l *Line) { l.Peer = peer }) }
 
 // Is notes which call it is.
@@ -131,7 +129,7 @@ func (c *Call) Asks(namespace string) {
 	}
 }
 
-// Answered counts an operation of those that the call has brought.
+// Answered counts a completed operation of the call.
 func (c *Call) Answered(failed bool) {
 	if c == nil {
 		return
@@ -151,7 +149,7 @@ func (c *Call) moved(bytes *atomic.Int64, n int) {
 	}
 }
 
-// write writes a line. What cannot be written is counted by the writer.
+// write writes a line. The writer counts dropped lines.
 func (c *Call) write(open bool) {
 	c.mu.Lock()
 	line := c.line

@@ -18,7 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// backupPartBytes is how large a part of a backup is, about.
+// backupPartBytes is the approximate size of a backup part.
 const backupPartBytes = 1 << 20
 
 // BeginBackup implements AdminService.
@@ -94,7 +94,7 @@ func (h *operatorHandler) BeginRestore(ctx context.Context, req *adminv1.BeginRe
 	return &adminv1.BeginRestoreResponse{Restore: strconv.FormatUint(uint64(id), 10)}, err
 }
 
-// restored reads who is to have what was backed up, and its state.
+// restored parses the target tenant and the state of a restore.
 func (h *operatorHandler) restored(ctx context.Context, name string, encoded []byte) (id tenancy.TenantID, limits tenancy.Limits, state *internalv1.BackupState, err error) {
 	if id, err = tenantID(name); err != nil {
 		return id, limits, nil, err
@@ -111,7 +111,7 @@ func backupState(field string, encoded []byte) (*internalv1.BackupState, error) 
 	return decodeOpaque(field, encoded, &internalv1.BackupState{})
 }
 
-// restoredParts reads what is said of a restore whose parts are there.
+// restoredParts parses the description of a fully uploaded restore.
 func restoredParts(state, base []byte, parts uint64) (what catalog.Restored, err error) {
 	if what.Backup, err = backupState("state", state); err != nil {
 		return what, err
@@ -190,8 +190,8 @@ func (h *operatorHandler) EndRestore(ctx context.Context, req *adminv1.EndRestor
 	return &adminv1.EndRestoreResponse{Revision: revision}, err
 }
 
-// encodeRows writes rows one after the other, each after its length, so that they can be cut between any two: first those that
-// are versions of keys, then the others.
+// encodeRows encodes length-prefixed rows, so that the output can be split between any two. Key versions
+// come first.
 func encodeRows(rows []*internalv1.MovedRow) (history, rest []byte, err error) {
 	for _, row := range rows {
 		to := &rest

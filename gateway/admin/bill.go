@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// billedMax is how many tenants a page has at most.
+	// billedMax limits the tenants per page.
 	billedMax = 10_000
-	// removedToken begins the page tokens of tenants that were removed, before a number. They come after those that exist.
+	// removedToken precedes the number in page tokens for removed tenants, which are listed last.
 	removedToken = "#"
 	// limitToken follows the number, before how many tenants the page should have.
 	limitToken = ":"

@@ -17,11 +17,11 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// farBehind is how many log entries a replica may lag until an operator is warned: it does not help soon if
-// another one fails.
+// farBehind is the replica lag, in log entries, that triggers a warning. Such a replica cannot take over
+// quickly.
 const farBehind = 10_000
 
-// loadTeller tells what nodes, shards and replicas have to do, as far as nodes have said.
+// loadTeller describes the reported load of nodes, shards and replicas.
 type loadTeller struct {
 	nodes map[string]*internalv1.LoadResponse
 	// replicas are by shard and node, and farthest is the last entry that any replica of a shard has applied.

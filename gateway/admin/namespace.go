@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// sentPartBytes is how large a part of a namespace is that goes to another cluster, about.
+// sentPartBytes is the approximate part size for a move to another cluster.
 const sentPartBytes = 512 << 10
 
 // named is a request that names a namespace of a tenant.
@@ -142,7 +142,7 @@ func (h *operatorHandler) look(ctx context.Context, tenant tenancy.TenantID, nam
 
 var errNoStep = &mvcc.InvalidError{Field: "step", Message: "is not supported by this server version"}
 
-// checkLine refuses a text that cannot stand in a record and in a message.
+// checkLine rejects text that is unsafe in a record or a message.
 func checkLine(field, text string) error {
 	if text == "" || len(text) > descriptionBytesMax || strings.ContainsFunc(text, unicode.IsControl) {
 		return &mvcc.InvalidError{Field: field, Message: "must be a single line of 1 to 256 bytes"}

@@ -23,7 +23,7 @@ const (
 	packedNameBytesMax = 256
 )
 
-// decodeOpaque reads what an earlier call has answered.
+// decodeOpaque decodes a value from an earlier response.
 func decodeOpaque[M proto.Message](field string, encoded []byte, into M) (M, error) {
 	if proto.Unmarshal(encoded, into) != nil {
 		return into, &mvcc.InvalidError{Field: field, Message: "is not a value that this cluster returned"}
@@ -138,7 +138,7 @@ func sourceOf(state *internalv1.BackupState) string {
 	return fmt.Sprintf("%s/%d", state.GetClusterId(), state.GetNamespaceId())
 }
 
-// momentsOf is when a namespace had which revision, by some of its rows and its counters, which may be nil.
+// momentsOf returns a namespace's revision times from some of its rows and its counters, which may be nil.
 func momentsOf(rows []*internalv1.MovedRow, counters *internalv1.NamespaceState) (list []*adminv1.Moment) {
 	for _, row := range rows {
 		for _, m := range machine.MomentsOf(row) {

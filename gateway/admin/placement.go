@@ -27,7 +27,7 @@ const (
 	namespacesAskedMax = 100
 )
 
-// A shardSet is the shards that an answer tells of; nil is all.
+// A shardSet selects the shards in a response. Nil selects all.
 type shardSet map[uint64]bool
 
 func (s shardSet) has(shard uint64) bool { return s == nil || s[shard] }
@@ -71,7 +71,7 @@ func (h *operatorHandler) GetPlacement(ctx context.Context, req *adminv1.GetPlac
 	return response, err
 }
 
-// shardsAskedFor finds the shards of the namespaces that a request names, and which of them has each one of its list.
+// shardsAskedFor returns the shards of the requested namespaces, as a set and by namespace.
 func (h *operatorHandler) shardsAskedFor(ctx context.Context, req *adminv1.GetPlacementRequest) (shardSet, map[string]uint64, error) {
 	names := req.GetNamespaces()
 	switch {
@@ -104,7 +104,7 @@ func (h *operatorHandler) shardsAskedFor(ctx context.Context, req *adminv1.GetPl
 	return only, byName, nil
 }
 
-// placementWaits tells what waits of some shards.
+// placementWaits lists the shards' blocked changes.
 func placementWaits(view plan.View, policy plan.Policy, only shardSet) []*adminv1.PlacementWait {
 	var waits []*adminv1.PlacementWait
 	for _, w := range plan.Waits(view, policy) {
@@ -138,7 +138,7 @@ func (h *operatorHandler) KeepShard(ctx context.Context, req *adminv1.KeepShardR
 	return &adminv1.KeepShardResponse{}, h.catalog.RemoveShard(ctx, shards.ShardID(req.GetShard()), true)
 }
 
-// namespaceMoves tells of the namespaces that go to some shards, or from them.
+// namespaceMoves lists the namespaces moving to or from the shards.
 func (h *operatorHandler) namespaceMoves(ctx context.Context, only shardSet) ([]*adminv1.NamespaceMove, error) {
 	moves, err := h.catalog.Moves(ctx)
 	var list []*adminv1.NamespaceMove
@@ -174,7 +174,7 @@ func (h *operatorHandler) CancelNamespaceMove(ctx context.Context, req *adminv1.
 	return &adminv1.CancelNamespaceMoveResponse{}, h.catalog.CancelMove(ctx, tenant, cmp.Or(req.GetNamespace(), "default"))
 }
 
-// placementTeller tells of a cluster what operators look at.
+// placementTeller describes a cluster for operators.
 type placementTeller struct {
 	view     plan.View
 	leader   func(shards.ShardID) string
@@ -187,7 +187,7 @@ func newPlacementTeller(view plan.View, leader func(shards.ShardID) string, give
 	return &placementTeller{view: view, leader: leader, load: newLoadTeller(given), nodes: make(map[string]*adminv1.PlacementNode)}
 }
 
-// answer tells of all nodes, and of some shards.
+// answer describes all nodes and the given shards.
 func (t *placementTeller) answer(only shardSet) *adminv1.GetPlacementResponse {
 	response := &adminv1.GetPlacementResponse{}
 	for _, n := range t.view.Nodes {
@@ -294,7 +294,7 @@ func (h *operatorHandler) PlanPlacement(ctx context.Context, req *adminv1.PlanPl
 	}
 	most := min(cmp.Or(int(req.GetLimit()), stepsAheadMax), stepsAheadMax)
 	response := &adminv1.PlanPlacementResponse{Score: plan.ScoreOf(view).String()}
-	view.Paused, view.Lifted = false, false // it tells what would be done
+	view.Paused, view.Lifted = false, false // plan as if not paused
 	steps, after := plan.LookAheadTo(view, h.policy, most+1)
 	if response.More = len(steps) > most; !response.More {
 		response.Waits = placementWaits(after, h.policy, nil)

@@ -77,8 +77,7 @@ func newTenant(ctx context.Context, asked *adminv1.NewTenant) (one catalog.NewTe
 	return one, secret, err
 }
 
-// checkLimits refuses limits beyond what the platform takes from anybody: they would
-// be told, and not hold.
+// checkLimits rejects limits above the hard limits, which would be reported but have no effect.
 func checkLimits(own *flotillav1.Limits) error {
 	for _, l := range []struct {
 		name        string
@@ -184,7 +183,7 @@ func (h *operatorHandler) GetTenant(ctx context.Context, req *adminv1.GetTenantR
 	return &adminv1.GetTenantResponse{Tenant: tenant}, err
 }
 
-// changeTenant does something to a tenant, and tells how it is then.
+// changeTenant changes a tenant and returns its new state.
 func changeTenant(name string, do func(tenancy.TenantID) (*catalog.Tenant, error)) (*adminv1.Tenant, error) {
 	id, err := tenantID(name)
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 const (
 	usageTimeDefault = 24 * time.Hour
 	usageTimeMax     = 31 * 24 * time.Hour
-	// usageNamespacesOfPage is of how many namespaces the shards are asked at once.
+	// usageNamespacesOfPage is the number of namespaces queried at once.
 	usageNamespacesOfPage = 1000
 )
 
@@ -52,7 +52,7 @@ func (h *operatorHandler) GetUsage(ctx context.Context, req *adminv1.GetUsageReq
 	return &adminv1.GetUsageResponse{Usage: usage}, err
 }
 
-// usageOfRemoved answers what a tenant has used that is gone.
+// usageOfRemoved returns the usage of a removed tenant.
 func (h *operatorHandler) usageOfRemoved(ctx context.Context, req *adminv1.GetUsageRequest) (*adminv1.GetUsageResponse, error) {
 	removed, err := h.catalog.RemovedTenant(ctx, tenancy.TenantNumber(req.GetNumber()))
 	if err != nil {
@@ -72,21 +72,20 @@ func (h *operatorHandler) usageOfRemoved(ctx context.Context, req *adminv1.GetUs
 	return &adminv1.GetUsageResponse{Usage: usageProto(byHour), Removed: removedTenantOf(removed)}, nil
 }
 
-// usageOf answers what a tenant has used: what gateways have written, and what its
-// namespaces store.
+// usageOf returns a tenant's usage: the gateways' counts and its namespaces' storage.
 func (a *administration) usageOf(ctx context.Context, tenant *catalog.Tenant, req *flotillav1.GetUsageRequest) (*flotillav1.GetUsageResponse, error) {
 	now := a.now()
 	first, last, err := usageHours(req, now)
 	if err != nil {
 		return nil, err
 	}
-	if tenant.Namespaces > usageNamespacesOfPage { // it takes a second for 100,000, and counts as one act
+	if tenant.Namespaces > usageNamespacesOfPage { // 100,000 take a second; count it as one action
 		if err := a.summing.Take(ctx, tenant.ID, shards.SystemShard); err != nil {
 			return nil, err
 		}
 		defer a.summing.End(tenant.ID)
 	}
-	// That of this node is to be fresh; what cannot be written now will be.
+	// Flush this node's counts first. A failed write is retried later.
 	_ = a.kv.Meter().Flush(ctx, tenant.Usage.Tenant)
 	byHour, err := a.catalog.Usage(ctx, tenant.Usage, first, last)
 	if err != nil {
@@ -109,8 +108,7 @@ func usageProto(byHour map[uint64]*flotillav1.Usage) *flotillav1.GetUsageRespons
 	return response
 }
 
-// usageHours are the first and the last hour that are asked for, since 1970. The time
-// ends at until, unless the request says another end.
+// usageHours returns the first and last requested hour since 1970. The end defaults to until.
 func usageHours(req *flotillav1.GetUsageRequest, until time.Time) (first, last uint64, err error) {
 	end := until
 	if req.GetEndTime() != nil {
@@ -131,13 +129,13 @@ func usageHours(req *flotillav1.GetUsageRequest, until time.Time) (first, last u
 	return uint64(start.Unix()) / 3600, uint64(end.Unix()) / 3600, nil
 }
 
-// addStored adds what the tenant's namespaces have stored, by hour.
+// addStored adds the hourly storage of the tenant's namespaces.
 func (a *administration) addStored(
 	ctx context.Context, byHour map[uint64]*flotillav1.Usage, tenant tenancy.TenantID, first, last uint64, now time.Time,
 ) error {
 	for after, again := "", 0; ; {
 		stored, next, err := a.storedOfPage(ctx, tenant, after, first, last, now)
-		if errors.As(err, new(*machine.WrongEpochError)) && again < usageAgainMax { // one has moved since it was listed
+		if errors.As(err, new(*machine.WrongEpochError)) && again < usageAgainMax { // a listed namespace has moved
 			again++
 			continue
 		}
@@ -156,10 +154,10 @@ func (a *administration) addStored(
 	}
 }
 
-// usageAgainMax is how often pages of namespaces are read again because some of them have moved.
+// usageAgainMax limits how often pages are reread because namespaces have moved.
 const usageAgainMax = 10
 
-// storedOfPage is what a page of the tenant's namespaces have stored, by hour, and the name to go on after.
+// storedOfPage returns the hourly storage of a page of namespaces, and the name to continue after.
 func (a *administration) storedOfPage(
 	ctx context.Context, tenant tenancy.TenantID, after string, first, last uint64, now time.Time,
 ) (byHour map[uint64]uint64, next string, err error) {

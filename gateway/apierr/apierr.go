@@ -15,7 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// response is an error as the API tells it.
+// response is an error in its API form.
 type response struct {
 	code    connect.Code
 	status  int
@@ -23,11 +23,10 @@ type response struct {
 	info    *flotillav1.ErrorInfo
 }
 
-// find returns what the API tells of err. requestID is told only with faults of the
-// platform.
+// find returns the API form of err. Only internal errors include requestID.
 func find(err error, requestID string) response {
 	if t, ok := errors.AsType[*publicError](err); ok {
-		err = t.cause // it was told already: the same again
+		err = t.cause // already converted
 	}
 	described, ok := explain(err)
 	if !ok {
@@ -46,10 +45,10 @@ func find(err error, requestID string) response {
 	}
 }
 
-// explain returns what callers are told of err: what it says itself, or the table. It is
-// false for a fault.
+// explain returns the error's own description, or its row in the table. It returns false for an internal
+// error.
 func explain(err error) (refusal.Error, bool) {
-	// An outcome that is unknown stays so, whatever refusal it came of.
+	// An unknown outcome takes precedence over any error that it wraps.
 	if !errors.Is(err, shards.ErrOutcomeUnknown) {
 		if described, ok := refusal.Of(err); ok {
 			return described, true
@@ -67,11 +66,9 @@ func explain(err error) (refusal.Error, bool) {
 	return refusal.Error{}, false
 }
 
-// ToConnect returns err as the API tells it, with flotilla.v1.ErrorInfo as a
-// detail; when there is a time to wait, also google.rpc.RetryInfo, and the header
-// Retry-After (in gRPC a trailer) for proxies and clients that know HTTP alone. The
-// id of the request is told with faults of the platform; empty is none. The result
-// unwraps to err, for logs.
+// ToConnect converts err to an API error with a flotilla.v1.ErrorInfo detail. A retry delay adds
+// google.rpc.RetryInfo and, for plain HTTP proxies and clients, a Retry-After header (a trailer in gRPC).
+// Internal errors include requestID, if set. The result unwraps to err, for logs.
 func ToConnect(err error, requestID string) *connect.Error {
 	a := find(err, requestID)
 	e := connect.NewError(a.code, &publicError{message: a.message, cause: err})
@@ -99,20 +96,19 @@ type publicError struct {
 func (t *publicError) Error() string { return t.message }
 func (t *publicError) Unwrap() error { return t.cause }
 
-// ToProto returns err as one operation of a batch or pipeline tells it: what
-// ToConnect tells, without its cost.
+// ToProto is a cheaper ToConnect for one operation of a batch or pipeline.
 func ToProto(err error, requestID string) *flotillav1.Error {
 	a := find(err, requestID)
 	return &flotillav1.Error{Code: uint32(a.code), Message: a.message, Info: a.info}
 }
 
-// FromProto is the error of one member of a batch as an error by itself.
+// FromProto converts the error of a batch element to a Go error.
 func FromProto(p *flotillav1.Error) error {
 	facts := make(refusal.Facts, len(p.GetInfo().GetMetadata()))
 	for name, value := range p.GetInfo().GetMetadata() {
 		facts[name] = value
 	}
-	finer := map[flotillav1.Reason]int{ // what it has lost on its way through the answer
+	finer := map[flotillav1.Reason]int{ // the response does not carry the HTTP status
 		flotillav1.Reason_REASON_RECEIPT_STALE: http.StatusGone, flotillav1.Reason_REASON_TOO_LARGE: http.StatusRequestEntityTooLarge,
 	}
 	return &refusal.Error{
@@ -120,7 +116,7 @@ func FromProto(p *flotillav1.Error) error {
 	}
 }
 
-// CodeOf returns the code with which the API tells err. It costs less than telling it.
+// CodeOf returns the API code of err without building the message.
 func CodeOf(err error) connect.Code {
 	if t, ok := errors.AsType[*publicError](err); ok {
 		err = t.cause
@@ -136,11 +132,10 @@ func CodeOf(err error) connect.Code {
 // platform.
 func ReasonOf(err error) flotillav1.Reason { return find(err, "").info.GetReason() }
 
-// IsInternal says whether err is a fault of the platform, which callers are not
-// told: whoever answers must log it.
+// IsInternal reports whether err is an internal error. Clients do not see its text, so the handler must log
+// it.
 func IsInternal(err error) bool { return ReasonOf(err) == flotillav1.Reason_REASON_INTERNAL }
 
-// HTTPStatus returns the status of plain HTTP. It is finer than the one that
-// the RPC code has: 412 for a precondition, 410 for a compacted revision, 413
-// for what is too large, 507 for a full disk.
+// HTTPStatus returns the plain HTTP status, which is more specific than the RPC code: 412 for a failed
+// precondition, 410 for a compacted revision, 413 for an oversized request, 507 for a full disk.
 func HTTPStatus(err error) int { return find(err, "").status }

@@ -12,10 +12,10 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// retryAfterHeader tells when to try again, in whole seconds.
+// retryAfterHeader holds the retry delay in whole seconds.
 const retryAfterHeader = "Retry-After"
 
-// ErrNoSuchPath says that there is nothing at the path of a request.
+// ErrNoSuchPath means that the request's path is unknown.
 var ErrNoSuchPath = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_UNIMPLEMENTED, Code: codes.Unimplemented, HTTPStatus: http.StatusNotFound,
 	What: "path not found",
@@ -23,7 +23,7 @@ var ErrNoSuchPath = &refusal.Error{
 		"and RPCs at /flotilla.v1.{Service}/{Method}; write a slash in the name of a queue or a lock as %2F; /openapi.json lists all paths",
 }
 
-// MethodError says that the method of a request is not one of its path.
+// MethodError means that the path does not support the method.
 type MethodError struct {
 	// Allow are the methods that are, as the header of this name lists them.
 	Allow string
@@ -33,21 +33,19 @@ type MethodError struct {
 
 func (e *MethodError) Error() string { return "the method is not allowed here: use one of " + e.Allow }
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *MethodError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_UNIMPLEMENTED, Code: codes.Unimplemented, HTTPStatus: http.StatusMethodNotAllowed, Advice: e.Hint,
 	}
 }
 
-// WriteHTTP answers a request of the plain HTTP surface with err: the message
-// flotilla.v1.Error as JSON, and the headers that HTTP has for it.
+// WriteHTTP writes err as a plain HTTP response: flotilla.v1.Error as JSON, and the matching headers.
 func WriteHTTP(w http.ResponseWriter, err error, requestID string) {
 	WriteHTTPStatus(w, err, requestID, HTTPStatus(err))
 }
 
-// WriteHTTPStatus is WriteHTTP with another status than the error's own, for
-// what HTTP sees differently.
+// WriteHTTPStatus is like WriteHTTP, but overrides the error's status.
 func WriteHTTPStatus(w http.ResponseWriter, err error, requestID string, status int) {
 	a := find(err, requestID)
 	body, encodeErr := protojson.Marshal(&flotillav1.Error{Code: uint32(a.code), Message: a.message, Info: a.info})
@@ -66,7 +64,7 @@ func WriteHTTPStatus(w http.ResponseWriter, err error, requestID string, status 
 	_, _ = w.Write(append(body, '\n')) // a caller that went away is not our error
 }
 
-// httpStatus is the status of an RPC's code, for errors that have no finer one.
+// httpStatus returns the default HTTP status for an RPC code.
 func httpStatus(code codes.Code) int {
 	switch code {
 	case codes.InvalidArgument, codes.OutOfRange:
@@ -94,7 +92,7 @@ func httpStatus(code codes.Code) int {
 	}
 }
 
-// wholeSeconds rounds up: HTTP knows no shorter wait, and 0 would be none.
+// wholeSeconds rounds up, because 0 would mean no delay.
 func wholeSeconds(d time.Duration) string {
 	return strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10)
 }

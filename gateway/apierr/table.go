@@ -11,24 +11,22 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// row says what one kind of error is at the API that does not say so itself.
+// row gives the API form of an error that does not declare its own.
 type row struct {
-	// match returns what is said about an error of this kind. It comes from that error
-	// and not from what wraps it, so that no caller reads what was meant for the log.
+	// match returns the message for an error of this kind. It ignores wrapping errors, whose text is only for
+	// the log.
 	match func(err error) (what string, ok bool)
-	// code is the RPC status, status the one of plain HTTP.
+	// code is the RPC status, and status the HTTP status.
 	code   connect.Code
 	status int
 	reason flotillav1.Reason
-	// advice is what to try, the last part of the message.
+	// advice ends the message with a suggested fix.
 	advice string
-	// retryAfter is when to try again at the earliest; 0 when trying again is no use,
-	// or is not safe.
+	// retryAfter is the minimum retry delay, or 0 if a retry is useless or unsafe.
 	retryAfter time.Duration
 }
 
-// statusClientGone is what servers log for a caller that went away; nobody
-// reads it.
+// statusClientGone is logged when the client has disconnected.
 const statusClientGone = 499
 
 // table is walked from the top; the first match counts.
@@ -60,9 +58,9 @@ var table = []row{
 		reason: flotillav1.Reason_REASON_CANCELED,
 		advice: "nothing was applied",
 	},
-	// What the RPC library refuses by itself.
+	// Errors from the RPC library.
 	{
-		// It takes it for a fault of the server.
+		// The library blames the server.
 		match: matchCutOff,
 		code:  connect.CodeInvalidArgument, status: http.StatusBadRequest,
 		reason: flotillav1.Reason_REASON_INVALID_FIELD,
@@ -74,7 +72,7 @@ var table = []row{
 		reason: flotillav1.Reason_REASON_INVALID_FIELD,
 	},
 	{
-		// It says ResourceExhausted, which means "try again later" here.
+		// The library's ResourceExhausted would suggest a retry.
 		match: matchCode(connect.CodeResourceExhausted),
 		code:  connect.CodeInvalidArgument, status: http.StatusRequestEntityTooLarge,
 		reason: flotillav1.Reason_REASON_TOO_LARGE,

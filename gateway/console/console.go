@@ -17,10 +17,10 @@ import (
 	"time"
 )
 
-// Path is where the console is on both ports.
+// Path is the console's path on both ports.
 const Path = "/console/"
 
-// Link is the address of the console of a port that signs in by a token. Browsers send what stands after the # to nobody.
+// Link returns a console URL that signs in with a token. Browsers never send the URL fragment.
 func Link(portURL, token string) string {
 	return strings.TrimRight(strings.TrimSpace(portURL), "/") + Path + "#token=" + token
 }
@@ -34,15 +34,15 @@ const (
 	Operators Audience = "operators"
 )
 
-// policy lets the page load its own files and call its own port, and nothing else. Without trusted types the browser
-// refuses to make markup of any text, so users' text stays text whatever the page does with it.
+// policy only lets the page load its own files and call its own port. With no trusted types allowed, the
+// browser never turns a string into markup, so user input stays text.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
 //go:embed page
 var page embed.FS
 
-// Mount has a mux serve the console at Path. No file is read before somebody asks for it.
+// Mount serves the console at Path. Files are read on first use.
 func Mount(mux *http.ServeMux, audience Audience) {
 	mux.HandleFunc("GET "+strings.TrimSuffix(Path, "/"), func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Location", strings.TrimPrefix(Path, "/")) // relative, for a proxy that has the port under a path
@@ -75,13 +75,13 @@ type file struct {
 func prepare(plain []byte) file {
 	var packed bytes.Buffer
 	packer := gzip.NewWriter(&packed)
-	_, _ = packer.Write(plain) // memory takes everything
+	_, _ = packer.Write(plain) // in-memory writes succeed
 	_ = packer.Close()
 	hash := sha256.Sum256(plain)
 	return file{plain: plain, packed: packed.Bytes(), hash: fmt.Sprintf("%x", hash[:12])}
 }
 
-// serve answers with one file. Browsers ask each time whether it has changed, so an upgrade shows at the next reload.
+// serve serves one file. Browsers always revalidate it, so an upgrade shows at the next reload.
 func serve(kind string, content func() []byte) http.Handler {
 	prepared := sync.OnceValue(func() file { return prepare(content()) })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -103,7 +103,7 @@ func serve(kind string, content func() []byte) http.Handler {
 	})
 }
 
-// takesGzip reads an Accept-Encoding header, in which a weight of 0 refuses a coding (RFC 9110, 12.5.3).
+// takesGzip parses an Accept-Encoding header, where a weight of 0 rejects a coding (RFC 9110, 12.5.3).
 func takesGzip(accepted string) bool {
 	for coding := range strings.SplitSeq(strings.ToLower(strings.ReplaceAll(accepted, " ", "")), ",") {
 		if name, weight, weighed := strings.Cut(coding, ";q="); name == "gzip" {

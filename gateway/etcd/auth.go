@@ -12,14 +12,13 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// authServer serves etcdserverpb.Auth. Logins are here, and what operators do with users and roles is in users.go.
+// authServer serves etcdserverpb.Auth. This file handles logins, and users.go manages users and roles.
 type authServer struct {
 	pb.UnimplementedAuthServer
 	*Server
 }
 
-// Authenticate implements Auth. It takes as long for a key that does not exist
-// as for a wrong secret, and says the same.
+// Authenticate implements Auth. An unknown key and a wrong secret have the same timing and error.
 func (s *authServer) Authenticate(ctx context.Context, req *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	text := req.GetPassword()
 	operator, err := s.resolver.operatorByKey(ctx, text)

@@ -21,9 +21,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// calls are the procedures of the server for callers in this process, who make them as on
-// a connection of gRPC: the same interceptors let them in, count and answer them. Their
-// context must have the peer that they speak for.
+// calls is an in-process gRPC connection to the server, with the same interceptors as a real connection.
+// Each call's context must carry the original peer.
 type calls struct {
 	server  *Server
 	unary   map[string]servedMethod[grpc.MethodDesc]
@@ -65,8 +64,7 @@ func incoming(ctx context.Context, method string) (context.Context, *responseMet
 	return grpc.NewContextWithServerTransportStream(ctx, t), t
 }
 
-// Invoke implements grpc.ClientConnInterface. A large answer counts as not taken until the
-// context ends.
+// Invoke implements grpc.ClientConnInterface. A large response counts as unread until the context is done.
 func (c *calls) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
 	m, ok := c.unary[method]
 	if !ok {
@@ -81,7 +79,7 @@ func (c *calls) Invoke(ctx context.Context, method string, request, response any
 		}
 	}
 	if err != nil {
-		return err //nolint:wrapcheck // it is told as it is
+		return err //nolint:wrapcheck // returned as is
 	}
 	if held, ok := answer.(heldMessage); ok {
 		context.AfterFunc(ctx, held.buffer.release)
@@ -90,8 +88,7 @@ func (c *calls) Invoke(ctx context.Context, method string, request, response any
 	return assign(response, answer)
 }
 
-// assign gives a message the fields of another one of its type, which must not be changed
-// any more.
+// assign shallow-copies a message of the same type. The source must not change afterward.
 func assign(into, from any) error {
 	to, ok := into.(proto.Message)
 	source, isMessage := from.(proto.Message)
@@ -136,7 +133,7 @@ type localStream struct {
 	answers  chan any
 	done     chan struct{} // the handler has returned err
 	err      error
-	// taken frees the answer that was received last.
+	// taken releases the last received response.
 	taken func()
 }
 
@@ -177,8 +174,7 @@ type clientSide struct{ *localStream }
 // Context implements grpc.ClientStream.
 func (s clientSide) Context() context.Context { return s.ctx }
 
-// Header implements grpc.ClientStream. It does not wait for the handler: streams tell nothing
-// there.
+// Header implements grpc.ClientStream. It does not wait, because streams send no headers.
 func (s clientSide) Header() (metadata.MD, error) { return nil, nil }
 
 // Trailer implements grpc.ClientStream.
@@ -190,8 +186,8 @@ func (s clientSide) CloseSend() error {
 	return nil
 }
 
-// SendMsg implements grpc.ClientStream. What comes after the end is dropped: RecvMsg tells of
-// it, and the JSON gateway would log an error for what its caller did.
+// SendMsg implements grpc.ClientStream. It drops messages after the stream ends, or the JSON gateway would
+// log an error. RecvMsg reports the end.
 func (s clientSide) SendMsg(m any) error {
 	select {
 	case s.requests <- m:
@@ -200,7 +196,7 @@ func (s clientSide) SendMsg(m any) error {
 	return nil
 }
 
-// RecvMsg implements grpc.ClientStream. What it gave out before counts as taken.
+// RecvMsg implements grpc.ClientStream. It marks the previous response as read.
 func (s clientSide) RecvMsg(m any) error {
 	if s.taken != nil {
 		s.taken()
@@ -240,8 +236,7 @@ func (s clientSide) receive(m, answer any) error {
 	return assign(m, answer)
 }
 
-// responseMetadata is the metadata of an answer. It implements grpc.ServerTransportStream, and a part of
-// grpc.ServerStream.
+// responseMetadata implements grpc.ServerTransportStream and part of grpc.ServerStream.
 type responseMetadata struct {
 	method string
 	mu     sync.Mutex
@@ -262,8 +257,8 @@ func (t *responseMetadata) SetHeader(md metadata.MD) error {
 // SendHeader implements grpc.ServerTransportStream.
 func (t *responseMetadata) SendHeader(md metadata.MD) error { return t.SetHeader(md) }
 
-// SetTrailer implements grpc.ServerTransportStream. Trailers are told like headers: those of
-// HTTP/1.1 are read by nobody, and no answer begins before they are known.
+// SetTrailer implements grpc.ServerTransportStream. Trailers are sent as headers: clients ignore HTTP/1.1
+// trailers, and they are known before the response starts.
 func (t *responseMetadata) SetTrailer(md metadata.MD) error { return t.SetHeader(md) }
 
 // all is the metadata that was set.
@@ -276,7 +271,7 @@ func (t *responseMetadata) all() metadata.MD {
 // retryAfterKey is in lower case, as metadata has it.
 const retryAfterKey = "retry-after"
 
-// setRetryAfter tells callers of HTTP when to try again, as they are told elsewhere.
+// setRetryAfter gives HTTP clients the retry delay, as the other protocols do.
 func (t *responseMetadata) setRetryAfter(err error) {
 	if refused, ok := refusal.Of(err); ok && refused.RetryAfter > 0 {
 		seconds := int(math.Ceil(refused.RetryAfter.Seconds()))

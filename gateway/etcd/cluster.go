@@ -17,7 +17,7 @@ type clusterServer struct {
 
 // Member is a node that serves the etcd v3 API.
 type Member struct {
-	// NodeID is the node's id, Name what its operator calls it.
+	// NodeID is the node's ID, and Name its display name.
 	NodeID, Name string
 	// URL is where clients reach it.
 	URL string
@@ -47,22 +47,22 @@ func (s *clusterServer) MemberList(ctx context.Context, _ *pb.MemberListRequest)
 var errPlacement = status.Error(codes.Unimplemented,
 	"flotilla: clients cannot change members: operators manage the cluster's nodes")
 
-// MemberAdd implements Cluster: it is refused.
+// MemberAdd implements Cluster. It always fails.
 func (*clusterServer) MemberAdd(context.Context, *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
 	return nil, errPlacement
 }
 
-// MemberRemove implements Cluster: it is refused.
+// MemberRemove implements Cluster. It always fails.
 func (*clusterServer) MemberRemove(context.Context, *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
 	return nil, errPlacement
 }
 
-// MemberUpdate implements Cluster: it is refused.
+// MemberUpdate implements Cluster. It always fails.
 func (*clusterServer) MemberUpdate(context.Context, *pb.MemberUpdateRequest) (*pb.MemberUpdateResponse, error) {
 	return nil, errPlacement
 }
 
-// MemberPromote implements Cluster: it is refused.
+// MemberPromote implements Cluster. It always fails.
 func (*clusterServer) MemberPromote(context.Context, *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
 	return nil, errPlacement
 }

@@ -18,9 +18,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// words are etcd's errors for refusals, by reason. Its clients find out what happened by
-// code and message, so both are etcd's own. What would be told as Unavailable by etcd is
-// told so here: its clients try writes again only when they were surely not sent.
+// words maps reasons to etcd errors. Clients match on code and message, so both must be etcd's own.
+// Unavailable is used where etcd uses it: its clients retry only writes that were definitely not sent.
 //
 //nolint:gochecknoglobals // a table that nothing changes
 var words = map[flotillav1.Reason]error{
@@ -43,7 +42,7 @@ var words = map[flotillav1.Reason]error{
 	flotillav1.Reason_REASON_NAMESPACE_NOT_FOUND: errNamespaceNotFound,
 }
 
-// row is an error of etcd for what its reason does not tell apart.
+// row maps an error whose reason is ambiguous to an etcd error.
 type row struct {
 	match func(error) bool
 	told  error
@@ -82,8 +81,8 @@ func as[E error](err error) bool {
 	return ok
 }
 
-// tooLarge matches what is over one of these limits. Of others, such as how much a request may
-// have to read, callers are told by name: that request is not too large.
+// tooLarge matches errors for these limits. Other limits, such as read limits, are reported by name,
+// because the request itself is not too large.
 func tooLarge(limits ...string) func(error) bool {
 	return func(err error) bool {
 		if e, ok := errors.AsType[*mvcc.TooLargeError](err); ok {
@@ -94,14 +93,13 @@ func tooLarge(limits ...string) func(error) bool {
 	}
 }
 
-// storesTooMuch tells quotas of what is stored from those that waiting helps with.
+// storesTooMuch distinguishes storage quotas from temporary limits.
 func storesTooMuch(err error) bool {
 	e, ok := errors.AsType[*tenancy.QuotaError](err)
 	return ok && (e.Limit == "stored_bytes_max" || e.Limit == "keys_max")
 }
 
-// toStatus returns err as etcd's clients are told. fault says that it is the
-// platform's: whoever answers must log it.
+// toStatus converts err for etcd clients. fault marks an internal error, which the handler must log.
 func toStatus(err error) (told error, fault bool) {
 	if err == nil {
 		return nil, false

@@ -12,16 +12,15 @@ import (
 	"go.etcd.io/etcd/api/v3/version"
 )
 
-// Whoever asks is told whether this node serves, and nothing of its tenants: load balancers
-// and probes have no credential.
+// Load balancers and probes have no credential, so these endpoints are public and reveal nothing about
+// tenants.
 
-// serveVersion tells the version of etcd that is spoken, by which installers and clients
-// choose what to ask.
+// serveVersion returns the emulated etcd version, which installers and clients use to detect features.
 func serveVersion(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusOK, version.Versions{Server: version.Version, Cluster: storageVersion, Storage: storageVersion})
 }
 
-// A check is one of those that etcd has under /livez and /readyz.
+// A check is an etcd health check under /livez or /readyz.
 type check struct {
 	name string
 	run  func() error
@@ -78,8 +77,7 @@ func serveChecks(w http.ResponseWriter, r *http.Request, checks []check) {
 	fmt.Fprintln(w, "ok")
 }
 
-// serveHealth is what came before /livez and /readyz, and is asked most: a node that is short
-// of disk has an alarm.
+// serveHealth serves the widely used predecessor of /livez and /readyz. Low disk space is an alarm.
 func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	health := struct {
 		Health string `json:"health"`
@@ -99,7 +97,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, code, health)
 }
 
-// writeJSON ends without a new line, as etcd does: some probes compare the whole.
+// writeJSON omits the final newline, as etcd does: some probes compare the body.
 func writeJSON(w http.ResponseWriter, code int, what any) {
 	text, _ := json.Marshal(what) // it has nothing but strings
 	w.Header().Set("Content-Type", "application/json")

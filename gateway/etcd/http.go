@@ -25,14 +25,13 @@ const (
 	headerTimeout = 10 * time.Second
 	// idleTimeout is after how long an idle connection is closed.
 	idleTimeout = 3 * time.Minute
-	// httpStreamsMax bounds the requests that are open on one connection of HTTP/2.
+	// httpStreamsMax limits the open requests per HTTP/2 connection.
 	httpStreamsMax = 1000
-	// bodyBytesMax bounds a body: the largest request, whose values are in base64, and what
-	// JSON puts around it.
+	// bodyBytesMax fits the largest request, with base64 values and JSON overhead.
 	bodyBytesMax = tenancy.RequestBytesRead/3*4 + recvOverheadBytes
 )
 
-// newHTTP makes the server of all that is not gRPC.
+// newHTTP returns the server for non-gRPC traffic.
 func (s *Server) newHTTP(life context.Context) *http.Server {
 	mux := http.NewServeMux()
 	procedures, err := s.newJSON(life)
@@ -87,8 +86,8 @@ func isGRPC(r *http.Request) bool {
 	return r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc")
 }
 
-// withPeer keeps who is on the other side of a connection, as grpc does, and the connection
-// for requests of gRPC, whose own peer does not lead to it.
+// withPeer stores the peer in the context, as grpc does. It also stores the connection, which gRPC requests
+// cannot reach through their peer.
 func withPeer(ctx context.Context, c net.Conn) context.Context {
 	p := &peer.Peer{Addr: c.RemoteAddr(), LocalAddr: c.LocalAddr()}
 	if secured, ok := c.(*tls.Conn); ok {
@@ -97,14 +96,14 @@ func withPeer(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(peer.NewContext(ctx, p), connectionKey{}, meter.ConnectionOf(p.Addr))
 }
 
-// bound serves a request whose body has a largest size, and a time to come in if it is to be
-// read before the answer; an answer must be taken.
+// bound limits the size of the request body, its read time unless it is streamed, and the time to read the
+// response.
 func (s *Server) bound(next http.Handler, w http.ResponseWriter, r *http.Request) {
 	ctx, leave := context.WithCancel(context.WithValue(intercept.WithResponse(r.Context(), w), requestKey{}, r))
 	defer leave()
 	r = r.WithContext(ctx)
 	if !asksInBody(r.URL.Path) {
-		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(intercept.TimeoutMax + intercept.ReadSlack)) // what cannot have one has none
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(intercept.TimeoutMax + intercept.ReadSlack)) // deadlines are optional
 	}
 	r.Body = &body{ctx: ctx, first: !asksInBody(r.URL.Path), LimitedReader: &io.LimitedReader{R: r.Body, N: bodyBytesMax + 1}, Closer: r.Body}
 	taken := &takenWriter{ResponseWriter: w, limit: s.cfg.StallMax, ctx: ctx, leave: leave}
@@ -112,19 +111,19 @@ func (s *Server) bound(next http.Handler, w http.ResponseWriter, r *http.Request
 	next.ServeHTTP(taken, r)
 }
 
-// asksInBody reports whether a path's requests go on while they are answered.
+// asksInBody reports whether a path streams requests during the response.
 func asksInBody(path string) bool { return path == "/v3/watch" || path == "/v3/lease/keepalive" }
 
-// body is a request's body, which may be refused as too large.
+// body is a request body with a size limit.
 type body struct {
 	ctx context.Context //nolint:containedctx // that of the request
-	// first says that it is read before it is answered. Others are read by goroutines that may outlast the request.
+	// first is set if the body is read before the response. Otherwise, its reader may outlive the request.
 	first bool
 	*io.LimitedReader
 	io.Closer
 }
 
-// errBodyTooLarge is told in the words of rpctypes.ErrGRPCRequestTooLarge.
+// errBodyTooLarge has the text of rpctypes.ErrGRPCRequestTooLarge.
 var errBodyTooLarge = errors.New("etcdserver: request is too large")
 
 // Read implements io.Reader.
@@ -136,14 +135,14 @@ func (b *body) Read(p []byte) (int, error) {
 	if err != nil && b.first {
 		intercept.HaveRead(b.ctx)
 	}
-	return n, err //nolint:wrapcheck // readers ask whether it is io.EOF
+	return n, err //nolint:wrapcheck // readers compare with io.EOF
 }
 
-// writeBytesMax is how much of an answer its caller has to take at a time.
+// writeBytesMax is how much of a response a client must read at a time.
 const writeBytesMax = 64 << 10
 
-// takenWriter ends an answer that its caller does not take. It reports no error, which the JSON
-// gateway would log: a caller who has left is none, and the request ends by its context.
+// takenWriter aborts a response that the client does not read. It returns no error, because the JSON
+// gateway would log it. The request is canceled through its context.
 type takenWriter struct {
 	http.ResponseWriter
 	ctx   context.Context //nolint:containedctx // that of the request
@@ -159,13 +158,13 @@ func (w *takenWriter) Write(p []byte) (int, error) {
 		rest = rest[len(part):]
 		w.send(func() error {
 			_, err := w.ResponseWriter.Write(part)
-			return err //nolint:wrapcheck // nobody is told
+			return err //nolint:wrapcheck // never shown
 		})
 	}
 	return len(p), nil
 }
 
-// FlushError is what http.ResponseController calls.
+// FlushError is called by http.ResponseController.
 func (w *takenWriter) FlushError() error {
 	if w.ctx.Err() == nil {
 		w.send(http.NewResponseController(w.ResponseWriter).Flush)
@@ -188,15 +187,14 @@ func (w *takenWriter) close() {
 	}
 }
 
-// connectionKey and requestKey are of what a call that came by HTTP has in its context: the
-// *meter.Connection and the *http.Request.
+// connectionKey and requestKey are the context keys for an HTTP call's *meter.Connection and *http.Request.
 type (
 	connectionKey struct{}
 	requestKey    struct{}
 )
 
-// namesThisMachine reports whether a request was made to an address, or to localhost. The name of a
-// page's own site may be made to lead here, and then a browser takes both for one site.
+// namesThisMachine reports whether the request's host is an IP address or localhost. Any other name could
+// be used for DNS rebinding.
 func namesThisMachine(r *http.Request) bool {
 	host := r.Host
 	if name, _, err := net.SplitHostPort(host); err == nil {

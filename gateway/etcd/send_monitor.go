@@ -12,8 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 )
 
-// sendMonitor watches over the sends of a stream, none of which ends by itself while
-// the caller does not read.
+// sendMonitor times a stream's sends, which block while the client does not read.
 type sendMonitor struct {
 	limit   time.Duration
 	stalled *time.Timer // fires when a message is on its way for too long

@@ -22,19 +22,18 @@ import (
 )
 
 const (
-	// snapshotPattern names the files of snapshots that are made ready.
+	// snapshotPattern names the temporary snapshot files.
 	snapshotPattern = "etcd-snapshot-*.db"
-	// snapshotsMax bounds the snapshots that a node makes at the same time:
-	// each reads a whole namespace. More wait for their turn.
+	// snapshotsMax limits concurrent snapshots per node, because each reads a whole namespace. Others wait.
 	snapshotsMax = 2
 	// snapshotPartBytes is how much of a snapshot is sent at once.
 	snapshotPartBytes = 64 << 10
 )
 
-// snapshots are those being made or sent: one of each tenant at a time, because a snapshot
-// takes disk space until its last part was sent.
+// snapshots tracks the snapshots in progress. Each tenant can have one, because a snapshot uses disk space
+// until it is fully sent.
 type snapshots struct {
-	// making holds a token for each that is made.
+	// making limits concurrent snapshot creation.
 	making chan struct{}
 
 	mu   sync.Mutex
@@ -45,8 +44,7 @@ func newSnapshots() *snapshots {
 	return &snapshots{making: make(chan struct{}, snapshotsMax), busy: make(map[tenancy.TenantID]struct{})}
 }
 
-// begin begins a snapshot of a tenant, or refuses with etcd's "too many
-// requests". It lasts until done is called.
+// begin reserves a tenant's snapshot until done is called, or returns etcd's "too many requests".
 func (s *snapshots) begin(tenant tenancy.TenantID) (done func(), _ error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -85,7 +83,7 @@ func (s *maintenanceServer) snapshot(stream grpc.ServerStreamingServer[pb.Snapsh
 	return s.sendSnapshot(file, s.header(c, revision), func(part *pb.SnapshotResponse) error { return g.send(stream, part) })
 }
 
-// awaitSnapshot makes a snapshot when it is its turn.
+// awaitSnapshot waits for a slot and takes a snapshot.
 func (s *maintenanceServer) awaitSnapshot(ctx context.Context, c *caller) (_ *os.File, revision uint64, err error) {
 	select {
 	case s.snapshots.making <- struct{}{}:
@@ -101,7 +99,7 @@ func (s *maintenanceServer) awaitSnapshot(ctx context.Context, c *caller) (_ *os
 	return s.makeSnapshot(ctx, c)
 }
 
-// makeSnapshot writes the database. Its file has no name any more.
+// makeSnapshot writes the database to an unlinked file.
 func (s *maintenanceServer) makeSnapshot(ctx context.Context, c *caller) (_ *os.File, revision uint64, err error) {
 	temporary, err := os.CreateTemp(s.cfg.TempDir, snapshotPattern)
 	if err != nil {
@@ -135,7 +133,7 @@ func (s *maintenanceServer) sendSnapshot(file *os.File, header *pb.ResponseHeade
 	}
 	left, sum := info.Size(), sha256.New()
 	for left > 0 {
-		// Send keeps the part for a while, so each is a new one.
+		// Send retains the buffer, so it cannot be reused.
 		part := make([]byte, min(left, snapshotPartBytes))
 		if _, err := io.ReadFull(file, part); err != nil {
 			return fmt.Errorf("read a snapshot: %w", err)
@@ -150,8 +148,7 @@ func (s *maintenanceServer) sendSnapshot(file *os.File, header *pb.ResponseHeade
 	return send(&pb.SnapshotResponse{Header: header, Blob: sum.Sum(nil), Version: storageVersion})
 }
 
-// removeSnapshots removes what a node left behind that ended while it made a
-// snapshot.
+// removeSnapshots removes files left by a node that exited during a snapshot.
 func removeSnapshots(dir string) error {
 	left, err := fs.Glob(os.DirFS(dir), snapshotPattern) // the directory's own name is no pattern
 	for _, name := range left {

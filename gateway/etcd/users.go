@@ -29,7 +29,7 @@ const (
 	grantedBytesMax = 512
 )
 
-// manage runs a procedure for an operator, and refuses it to tenants. It returns the header of the answer.
+// manage runs an operator-only procedure, and returns the response header.
 func (s *authServer) manage(ctx context.Context, what string, run func(*catalog.Catalog) error) (*pb.ResponseHeader, error) {
 	c := callerFrom(ctx)
 	if !c.operator {
@@ -45,7 +45,7 @@ func (s *authServer) AuthEnable(ctx context.Context, _ *pb.AuthEnableRequest) (*
 	return &pb.AuthEnableResponse{Header: header}, err
 }
 
-// AuthDisable implements Auth: it is refused.
+// AuthDisable implements Auth. It always fails.
 func (*authServer) AuthDisable(context.Context, *pb.AuthDisableRequest) (*pb.AuthDisableResponse, error) {
 	return nil, unmapped("AuthDisable", "the credential identifies the tenant")
 }
@@ -204,17 +204,17 @@ func (s *authServer) RoleRevokePermission(ctx context.Context, r *pb.AuthRoleRev
 	return &pb.AuthRoleRevokePermissionResponse{Header: header}, err
 }
 
-// unmapped refuses what etcd has and tenants do not.
+// unmapped rejects an etcd feature that tenants lack.
 func unmapped(what, advice string) error {
 	return status.Errorf(codes.Unimplemented, "flotilla: %s is not supported: %s", what, advice)
 }
 
 var errRoot = unmapped("a user or role named root", "use an operator instead: see `flotilla operator create` and --etcd-operators")
 
-// cut shortens a name that is looked up, so that one that is too long is not found like any other.
+// cut truncates a name for lookup, so that an overlong name is simply not found.
 func cut(name string) string { return name[:min(len(name), catalog.EtcdNameBytesMax+1)] }
 
-// checkName refuses a new name that could not be shown as it is.
+// checkName rejects a new name that cannot be displayed as is.
 func checkName(what, name string) error {
 	if len(name) > catalog.EtcdNameBytesMax || !utf8.ValidString(name) || strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return status.Errorf(codes.InvalidArgument, "flotilla: the name of a %s can have at most %d bytes of printable text", what, catalog.EtcdNameBytesMax)
@@ -222,8 +222,8 @@ func checkName(what, name string) error {
 	return nil
 }
 
-// checkUserName refuses a name that stands for somebody else in a certificate. Kamaji signs a certificate for each
-// user that it could add, and whoever creates a control plane can choose the name.
+// checkUserName rejects a name that has another identity in a certificate. Kamaji signs a certificate for
+// each user that it adds, and a control plane's creator chooses the name.
 func (s *authServer) checkUserName(name string) error {
 	switch {
 	case name == "":
@@ -239,7 +239,7 @@ func (s *authServer) checkUserName(name string) error {
 	return checkName("user", name)
 }
 
-// password is what is stored of a new password.
+// password returns a new password's stored form.
 func (s *authServer) password(ctx context.Context, text, hashed string) (catalog.EtcdPassword, error) {
 	if hashed != "" {
 		return catalog.EtcdPassword{}, unmapped("a pre-hashed password", "send the password itself")
@@ -252,7 +252,7 @@ func (s *authServer) password(ctx context.Context, text, hashed string) (catalog
 	return catalog.EtcdPassword{Salt: salt, SecretHash: secret.Hash()}, err
 }
 
-// prefixOf is the prefix that a range is, if it is one.
+// prefixOf converts a range to a prefix, if possible.
 func prefixOf(key, end []byte) (prefix []byte, ok bool) {
 	if isFromKey(end) && (len(key) == 0 || isFromKey(key)) {
 		return nil, true

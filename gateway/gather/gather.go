@@ -7,9 +7,8 @@ import (
 	"sync"
 )
 
-// A Gatherer has up to WorkersMax workers for each kind, which run while there is
-// something for them. It knows only the kinds that have some. Safe for concurrent
-// use.
+// A Gatherer runs up to WorkersMax workers for each kind while items are pending. It keeps no state for
+// idle kinds. Safe for concurrent use.
 type Gatherer[K comparable, T any] struct {
 	workersMax, itemsMax int
 
@@ -17,7 +16,7 @@ type Gatherer[K comparable, T any] struct {
 	queues map[K]*queue[T]
 }
 
-// queue is what waits of one kind.
+// queue holds one kind's pending items.
 type queue[T any] struct {
 	waiting []T
 	workers int
@@ -28,9 +27,8 @@ func New[K comparable, T any](workersMax, itemsMax int) *Gatherer[K, T] {
 	return &Gatherer[K, T]{workersMax: workersMax, itemsMax: itemsMax, queues: make(map[K]*queue[T])}
 }
 
-// Add has a worker take the items, in their order, with others that wait for one.
-// The worker that takes them works as the call says that began it, so work should
-// mean the same for all of a kind. It does not block.
+// Add queues items in order, to be batched with other pending items. A worker keeps the work function that
+// started it, so work should be equivalent within a kind. Add does not block.
 func (g *Gatherer[K, T]) Add(kind K, work func([]T), items ...T) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -50,7 +48,7 @@ func (g *Gatherer[K, T]) Add(kind K, work func([]T), items ...T) {
 	}
 }
 
-// take gives a worker what waits. A worker that gets nothing has ended.
+// take returns pending items. A worker that gets none must exit.
 func (g *Gatherer[K, T]) take(kind K, l *queue[T]) []T {
 	g.mu.Lock()
 	defer g.mu.Unlock()

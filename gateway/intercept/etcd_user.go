@@ -20,8 +20,8 @@ func (a *Authenticator) VouchedEtcdUser(ctx context.Context, tenant *catalog.Ten
 	return principal, err
 }
 
-// EtcdPassword turns the password of an etcd user into its API key; find looks up the user's tenant. The error is as that of
-// VouchedEtcdUser.
+// EtcdPassword resolves an etcd user's password to its API key. find looks up the user's tenant. Errors are
+// as for VouchedEtcdUser.
 func (a *Authenticator) EtcdPassword(
 	ctx context.Context, name, password, address string, find func(context.Context, string) (*catalog.Tenant, error),
 ) (key string, err error) {
@@ -36,7 +36,7 @@ func (a *Authenticator) EtcdPassword(
 			return "", err
 		}
 		user := tenant.EtcdUser
-		// Guesses that were sent together have all passed the guard before the first one failed.
+		// Concurrent guesses all pass the limiter before the first one fails.
 		secret, err := a.passwords.check(ctx, password, address, user, func() error { return a.limiter.admit(address, id) })
 		switch {
 		case err != nil:
@@ -48,7 +48,7 @@ func (a *Authenticator) EtcdPassword(
 	})
 }
 
-// DeriveSecret is auth.DeriveSecret for one caller at a time, so that passwords never take more than one processor.
+// DeriveSecret serializes calls to auth.DeriveSecret, so that password hashing uses at most one CPU.
 func (a *Authenticator) DeriveSecret(ctx context.Context, password string, salt []byte) (auth.PasswordSecret, error) {
 	return a.passwords.serialized(ctx, "", func() (auth.PasswordSecret, error) { return auth.DeriveSecret(password, salt) })
 }

@@ -11,19 +11,17 @@ import (
 )
 
 const (
-	// keyUseEvery is how often the use of one key is noted at most.
+	// keyUseEvery is the minimum time between records for a key.
 	keyUseEvery = 10 * time.Minute
-	// keysNotedMax bounds the keys that are remembered as noted: one that is
-	// forgotten is only noted more often.
+	// keysNotedMax limits the cache of recorded keys. An evicted key is just recorded more often.
 	keysNotedMax = 100_000
-	// keyUsesWaiting bounds the notes that wait to be written; what is beyond it is
-	// noted with the key's next use.
+	// keyUsesWaiting limits the pending records. A dropped record is retried on the key's next use.
 	keyUsesWaiting = 10_000
 	// keyUsesWriteEvery is how often notes are written.
 	keyUsesWriteEvery = 5 * time.Second
 	// keyUsesTimeout bounds one write.
 	keyUsesTimeout = 10 * time.Second
-	// keyUsesOfWrite is how many notes one write has at most.
+	// keyUsesOfWrite limits the records per write.
 	keyUsesOfWrite = 500
 )
 
@@ -32,19 +30,19 @@ type Ledger interface {
 	NoteKeyUses(ctx context.Context, ids []string, at time.Time) error
 }
 
-// KeyUses takes note of the API keys that are used. Safe for concurrent use.
+// KeyUses records when API keys are used. Safe for concurrent use.
 type KeyUses struct {
 	ledger Ledger
 	now    func() time.Time
 	log    *slog.Logger
 
 	mu sync.Mutex
-	// noted is when a key's use was noted last.
+	// noted holds each key's last recorded use.
 	noted   *simplelru.LRU[string, time.Time]
 	waiting []string
 }
 
-// NewKeyUses makes a KeyUses; Run writes down what it has noted.
+// NewKeyUses returns a KeyUses. Run stores its records.
 func NewKeyUses(ledger Ledger, now func() time.Time, log *slog.Logger) *KeyUses {
 	noted, _ := simplelru.NewLRU[string, time.Time](keysNotedMax, nil) // it fails for a size of 0 alone
 	return &KeyUses{ledger: ledger, now: now, log: log, noted: noted}
@@ -64,7 +62,7 @@ func (u *KeyUses) note(id string) {
 	}
 }
 
-// Run writes the notes down, until ctx ends.
+// Run stores the records until ctx is done.
 func (u *KeyUses) Run(ctx context.Context) error {
 	ticker := time.NewTicker(keyUsesWriteEvery)
 	defer ticker.Stop()
@@ -78,8 +76,7 @@ func (u *KeyUses) Run(ctx context.Context) error {
 	}
 }
 
-// write writes all notes that wait. What cannot be written is noted again with the
-// keys' next uses.
+// write stores all pending records. Failed records are retried on each key's next use.
 func (u *KeyUses) write(ctx context.Context) {
 	u.mu.Lock()
 	ids := u.waiting

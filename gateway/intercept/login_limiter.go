@@ -13,15 +13,14 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// pace is how often logins may fail: burst at once, and one more after each every.
+// pace is the allowed rate of failed logins: a burst, then one per interval.
 type pace struct {
 	burst int
 	every time.Duration
 }
 
-// One credential may fail 60 times a minute from one place, all credentials together
-// 1,200 times. So a forgotten client whose key was revoked keeps itself out, and not
-// all that is behind the same address.
+// Each source may fail 60 times per minute per credential, and 1,200 times in total. A client with a
+// revoked key therefore does not lock out others behind the same address.
 //
 //nolint:gochecknoglobals // constants in all but their type
 var (
@@ -29,19 +28,18 @@ var (
 	paceOfPlace      = pace{burst: 400, every: 50 * time.Millisecond}
 )
 
-// failuresKept bounds the places and credentials that are remembered, the last ones.
+// failuresKept is the size of the LRU cache of sources and credentials.
 const failuresKept = 65_536
 
-// A LoginLimiter rate-limits and counts failed logins by credential and place. A place is
-// an IPv4 address, or the 64 bits of an IPv6 address that a provider gives to one
-// customer. What has failed too often is refused before the credential is looked at,
-// so a right one tells nothing either. Safe for concurrent use.
+// A LoginLimiter rate-limits and counts failed logins by credential and source: an IPv4 address, or an IPv6
+// /64, which providers assign to one customer. It rejects a login before checking the credential, so a
+// correct guess reveals nothing. Safe for concurrent use.
 type LoginLimiter struct {
 	now    func() time.Time
 	failed *prometheus.CounterVec
 
 	mu sync.Mutex
-	// until is when the failures are forgotten, each of which moves it on.
+	// until is when the failures expire. Each failure extends it.
 	until *simplelru.LRU[suspect, time.Time]
 }
 
@@ -62,7 +60,7 @@ func NewLoginLimiter(now func() time.Time, reg prometheus.Registerer) *LoginLimi
 	return g
 }
 
-// admit refuses, with a *tenancy.QuotaError, what has failed too often.
+// admit returns a *tenancy.QuotaError after too many failures.
 func (g *LoginLimiter) admit(address, id string) error {
 	place, ok := placeOf(address)
 	if !ok {
@@ -112,7 +110,7 @@ func (g *LoginLimiter) move(who suspect, now time.Time, p pace) {
 	g.until.Add(who, until.Add(p.every))
 }
 
-// placeOf is where an address is, with or without a port.
+// placeOf returns the source of an address. The port is optional.
 func placeOf(address string) (netip.Prefix, bool) {
 	var ip netip.Addr
 	if with, err := netip.ParseAddrPort(address); err == nil {
@@ -129,8 +127,8 @@ func placeOf(address string) (netip.Prefix, bool) {
 	return place, err == nil
 }
 
-// limitLogins looks up who a credential stands for, unless it has failed too often from
-// this address. The id is the public part of the credential, or its hash; "" if it has neither.
+// limitLogins looks up a credential's identity, unless it has failed too often from this address. id is the
+// credential's public part, its hash, or "".
 func limitLogins[T any](g *LoginLimiter, address, id string, look func() (T, error)) (T, error) {
 	if err := g.admit(address, id); err != nil {
 		var none T

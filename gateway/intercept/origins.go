@@ -25,19 +25,17 @@ const (
 	anyOrigin = "*"
 	// tenantOrigins stands for the sites that each tenant names.
 	tenantOrigins = "tenants"
-	// allowOriginHeader tells a browser whose pages may see an answer.
+	// allowOriginHeader names the origin that may read a response.
 	allowOriginHeader = "Access-Control-Allow-Origin"
-	// preflightSeconds is how long a browser may go by the answer to a preflight: as long
-	// as Chrome does at most.
+	// preflightSeconds is how long a browser may cache a preflight response. It is Chrome's maximum.
 	preflightSeconds = "7200"
 )
 
-// Origins are the sites, such as https://app.example.com, whose pages may call the API from
-// a browser. What they may do there is up to the credentials that they send. The zero value
-// allows none.
+// Origins are the sites, such as https://app.example.com, that may call the API from a browser. Their
+// credentials still determine their permissions. The zero value allows none.
 type Origins struct {
 	allowed []string
-	// tenants says that each tenant may name sites of its own.
+	// tenants lets each tenant allow its own origins.
 	tenants bool
 }
 
@@ -91,19 +89,19 @@ func allows(list []string, origin string) bool {
 	})
 }
 
-// ofTenant is an answer that is given to the pages of its origin only if the caller's tenant
-// has named it. Who calls may be found out by another goroutine than the one that answers, as on
-// streams: that one alone touches the headers, when it writes them.
+// ofTenant is a response that its origin may read only if the caller's tenant allows that origin. On
+// streams, another goroutine may authenticate the caller, so only the responding goroutine touches the
+// headers.
 type ofTenant struct {
 	http.ResponseWriter
 	origin string
-	// kept says that the tenant has not named the origin.
+	// kept is set if the tenant disallows the origin.
 	kept atomic.Bool
 }
 
 type ofTenantKey struct{}
 
-// settle takes the origin out of headers that are about to be written.
+// settle removes the origin just before the headers are written.
 func (a *ofTenant) settle() {
 	if a.kept.Load() {
 		a.Header().Del(allowOriginHeader)
@@ -125,7 +123,7 @@ func (a *ofTenant) Write(p []byte) (int, error) {
 // Flush implements http.Flusher, which streams need.
 func (a *ofTenant) Flush() { _ = a.FlushError() }
 
-// FlushError is what http.ResponseController calls.
+// FlushError is called by http.ResponseController.
 func (a *ofTenant) FlushError() error {
 	a.settle()
 	return http.NewResponseController(a.ResponseWriter).Flush() //nolint:wrapcheck // it is the server's
@@ -134,17 +132,16 @@ func (a *ofTenant) FlushError() error {
 // Unwrap is for http.ResponseController.
 func (a *ofTenant) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 
-// errOrigin is for those who look why a browser does not let their page call: a credential, which a
-// browser never sends with this question, would not help.
+// errOrigin explains a failed preflight. An authentication error would mislead, because browsers never send
+// a credential with a preflight.
 var errOrigin = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
 	What: "browser requests from this origin are not allowed", Advice: "add the origin to --allow-origins on the nodes",
 }
 
-// Handler has browsers give a handler's answers to the pages of these origins, and answers
-// what they ask before a request that is not a plain one. Who will call is not known then: if
-// tenants name sites it says yes to all, and the Authenticator keeps the answer from those
-// that the tenant has not named.
+// Handler adds CORS headers for these origins and serves preflights. A preflight is anonymous, so if
+// tenants have their own origins, all preflights succeed. The Authenticator then hides the response from
+// origins that the tenant does not allow.
 func (o Origins) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		header := w.Header()
@@ -170,14 +167,14 @@ func (o Origins) Handler(next http.Handler) http.Handler {
 		}
 		header.Set(allowOriginHeader, origin)
 		if !asksBefore {
-			header.Set("Access-Control-Expose-Headers", "*") // which is every one, as no cookies are taken
+			header.Set("Access-Control-Expose-Headers", "*") // the wildcard works without cookies
 			if allowed {
 				next.ServeHTTP(w, r)
 				return
 			}
 			answer := &ofTenant{ResponseWriter: w, origin: origin}
 			next.ServeHTTP(answer, r.WithContext(context.WithValue(r.Context(), ofTenantKey{}, answer)))
-			answer.settle() // of an answer without a word the server writes the headers now
+			answer.settle() // an empty response has not written its headers yet
 			return
 		}
 		header.Set("Access-Control-Allow-Methods", "GET, HEAD, POST, PUT, DELETE")
@@ -187,8 +184,7 @@ func (o Origins) Handler(next http.Handler) http.Handler {
 	})
 }
 
-// keepFromOthers keeps the answer to a tenant's call from the pages of sites that it has not
-// named.
+// keepFromOthers hides a response from origins that the tenant does not allow.
 func (a *Authenticator) keepFromOthers(ctx context.Context, id tenancy.TenantID) error {
 	answer, ok := ctx.Value(ofTenantKey{}).(*ofTenant)
 	if !ok {

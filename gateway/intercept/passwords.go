@@ -20,12 +20,12 @@ import (
 // passwordsKept bounds the users whose last login is remembered.
 const passwordsKept = 4096
 
-// passwords checks the passwords of etcd users. Hashing one is slow on purpose, and clientv3 logs in again for each
-// stream that it opens. So a password that was right is remembered. A wrong one makes it forgotten, or guessing
-// would be fast too. Safe for concurrent use.
+// passwords checks the passwords of etcd users. Hashing is deliberately slow, and clientv3 logs in for each
+// stream, so correct passwords are cached. A wrong password evicts the entry, or guessing would be fast
+// too. Safe for concurrent use.
 type passwords struct {
-	// slot is held while a password is hashed. The places that callers come from get it one after the other, as tenants do for long
-	// reads, so whoever guesses holds up each other login by one hash.
+	// slot is held while hashing. Sources get it round-robin, as tenants do for long reads, so an attacker
+	// delays each other login by only one hash.
 	slot *turns.Turns
 
 	mu sync.Mutex
@@ -43,8 +43,8 @@ func newPasswords() *passwords {
 	return &passwords{slot: turns.New(1), right: right}
 }
 
-// check returns the secret of a user's password, or tenancy.ErrUnauthenticated. If it has to wait for a turn, it asks
-// admit afterwards whether to go on.
+// check returns the secret of a user's password, or tenancy.ErrUnauthenticated. After waiting for a slot,
+// it calls admit before continuing.
 func (p *passwords) check(ctx context.Context, password, address string, user *internalv1.EtcdUser, admit func() error) (auth.PasswordSecret, error) {
 	salt := string(user.GetSalt())
 	digest := sha256.Sum256([]byte(salt + password))
@@ -84,7 +84,7 @@ func (p *passwords) recall(salt string, digest [sha256.Size]byte) (auth.Password
 
 // serialized runs hash when no other call does. Operators have the address "".
 func (p *passwords) serialized(ctx context.Context, address string, hash func() (auth.PasswordSecret, error)) (auth.PasswordSecret, error) {
-	place, _ := placeOf(address) // those without one share a line
+	place, _ := placeOf(address) // unknown sources share a queue
 	line := tenancy.TenantID(place.String())
 	err := p.slot.Take(ctx, line, shards.SystemShard)
 	if busy, ok := errors.AsType[*shards.BusyError](err); ok {

@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// ForwardedFor is the header in which proxies tell whom they speak for, each of them
-// with the address that it was called from, behind those of the ones before.
+// ForwardedFor is the header to which each proxy appends its client's address.
 const ForwardedFor = "X-Forwarded-For"
 
 const (
@@ -21,13 +20,12 @@ const (
 	hopBytesMax = 64
 )
 
-// Proxies are the proxies, such as load balancers, whose word is taken for where a
-// request came from. The zero value believes nobody.
+// Proxies are the proxies, such as load balancers, that are trusted to report client addresses. The zero
+// value trusts none.
 type Proxies struct{ trusted []netip.Prefix }
 
-// ParseProxies reads addresses and ranges in CIDR notation. A range of all addresses
-// is refused: any caller could then say that it came from anywhere, so no limit of
-// failed logins would hold it, and the audit log would say what it likes.
+// ParseProxies parses addresses and CIDR ranges. It rejects a range of all addresses, because any caller
+// could then spoof its address to evade login limits and falsify the audit log.
 func ParseProxies(list []string) (Proxies, error) {
 	if len(list) > proxiesMax {
 		return Proxies{}, fmt.Errorf("too many proxies: got %d, the limit is %d", len(list), proxiesMax)
@@ -72,12 +70,10 @@ func (p Proxies) trusts(address netip.Addr) bool {
 	return false
 }
 
-// Client is the address of the client that a request came from: peer, the other side
-// of the connection, unless it is a proxy that is trusted. Then it is the last address
-// of forwarded, the lines of the header ForwardedFor, that is not such a proxy itself:
-// all that stands before it was written by somebody who may lie. If all are proxies,
-// it is the first of them. The search ends at anything that is not an address, with
-// what was found until then.
+// Client returns a request's client address. This is peer, unless peer is a trusted proxy. Then it is the
+// last untrusted address in forwarded, the lines of the ForwardedFor header, because earlier entries can be
+// forged. If all entries are proxies, it is the first. An invalid entry stops the search at the last
+// address found.
 func (p Proxies) Client(peer string, forwarded []string) string {
 	if len(p.trusted) == 0 {
 		return peer
@@ -108,12 +104,12 @@ func (p Proxies) Client(peer string, forwarded []string) string {
 // hops are the entries of a header's lines, from the last to the first.
 type hops struct {
 	lines []string
-	// line is what is left of the line that was begun, if one was.
+	// line is the rest of the current line.
 	line  string
 	begun bool
 }
 
-// last takes the last entry that is left. One that is too long is cut off.
+// last pops the last entry, and truncates it if it is too long.
 func (h *hops) last() (text string, ok bool) {
 	if !h.begun {
 		if len(h.lines) == 0 {
@@ -130,8 +126,8 @@ func (h *hops) last() (text string, ok bool) {
 	return tail[comma+1:], true
 }
 
-// parseHop reads an address, with or without a port; one of IPv6 may be in brackets.
-// A zone means nothing on another machine.
+// parseHop parses an address with an optional port and IPv6 brackets. A zone is meaningless on another
+// machine.
 func parseHop(text string) (netip.Addr, bool) {
 	text = strings.Trim(text, " \t")
 	if len(text) >= hopBytesMax {

@@ -12,39 +12,39 @@ import (
 )
 
 const (
-	// smallResponsesMax bounds what small answers take that nobody takes, of all tenants, in bytes. A tenant has a quarter of it at most.
+	// smallResponsesMax limits the bytes used by all small unread responses. A tenant gets at most a quarter.
 	smallResponsesMax = 256 << 20
-	// unreadBytes is about what one of them takes: the goroutine that sends it, and what HTTP/2 keeps of its stream.
+	// unreadBytes estimates the memory per response: its goroutine and its HTTP/2 stream state.
 	unreadBytes = 32 << 10
-	// sampledOf is how many there are for each one that is counted. That one counts for all of them.
+	// sampledOf is the number of responses that each sample represents.
 	sampledOf = 16
-	// closeFor is for how long all are counted once a tenant has no room left.
+	// closeFor is how long sampling is off after a tenant's buffer fills.
 	closeFor = 10 * time.Second
-	// takenAtOnce is how long sending may take if there is no room for the answer. A caller who reads its answers takes this one in an instant.
+	// takenAtOnce is the send timeout while the buffer is full. It is ample for a client that reads its responses.
 	takenAtOnce = 100 * time.Millisecond
 )
 
-// smallResponses bounds the small answers that callers do not take. On a connection of HTTP/2 there can be as many as it has streams, and
-// that no caller takes one shows only after its handler has returned. To look at each would take as long as some calls do, so some are looked
-// at, by chance. All get through whose callers take them, also if their tenant has no room left.
+// smallResponses limits small unread responses. Each HTTP/2 stream can hold one, which shows only after its
+// handler returns. Checking each response would cost as much as some calls, so they are sampled at random.
+// Responses that clients read always get through, even if the tenant's buffer is full.
 type smallResponses struct {
 	budget *unread.Answers
 	// closely is until when all are counted, in nanoseconds since 1970; 0 if they are not.
 	closely atomic.Int64
 }
 
-// noteTenant notes whose call it is. Those of nobody are not counted.
+// noteTenant records the tenant. Anonymous calls are not counted.
 func noteTenant(ctx context.Context, tenant tenancy.TenantID) {
 	if kept, ok := ctx.Value(responseKey{}).(*response); ok {
 		kept.tenant = tenant
 	}
 }
 
-// bufferedBytes is the size up to which an answer surely fits into the buffer of its stream, which has 4 KiB, also as JSON.
+// bufferedBytes is the largest response that always fits the stream's 4 KiB buffer, even as JSON.
 const bufferedBytes = 2 << 10
 
-// AnswerSmall prepares for an answer of this size, in bytes. Call it before writing an answer that has no hold of its own: if the
-// answer does not fit into the buffer of its stream, the handler cannot return until the caller takes it.
+// AnswerSmall prepares for a response of this size. Call it before writing a response that has no hold: if
+// it exceeds the stream's buffer, the handler blocks until the client reads it.
 func AnswerSmall(ctx context.Context, bytes int) {
 	if bytes <= bufferedBytes {
 		return
@@ -54,7 +54,7 @@ func AnswerSmall(ctx context.Context, bytes int) {
 	}
 }
 
-// beginSmall counts the answer, if it is one of those that are.
+// beginSmall counts the response if it is sampled.
 func (w *response) beginSmall() {
 	if w.small == nil || w.tenant == "" || w.looked {
 		return
@@ -71,11 +71,11 @@ func (w *response) beginSmall() {
 	if w.counted.Resize(weight*unreadBytes) != nil {
 		now := time.Now()
 		w.small.closely.Store(now.Add(closeFor).UnixNano())
-		_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(now.Add(takenAtOnce)) // what cannot have one has none
+		_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(now.Add(takenAtOnce)) // deadlines are optional
 	}
 }
 
-// endSmall waits until the caller has taken an answer that is counted.
+// endSmall waits until the client has read a sampled response.
 func (w *response) endSmall() {
 	if w.beginSmall(); w.counted != nil {
 		_ = http.NewResponseController(w.ResponseWriter).Flush() // a caller that went away is not our error

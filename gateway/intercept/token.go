@@ -16,8 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// tokensKept bounds the tokens that are remembered as verified, the last used ones:
-// to verify one takes longer than all the rest of a request's way in.
+// tokensKept is the size of the LRU cache of verified tokens. Verification costs more than the rest of
+// admission.
 const tokensKept = 16_384
 
 // tokenHash is the SHA-256 of a token, by which it is known without being kept.
@@ -27,12 +27,11 @@ type tokenHash = [sha256.Size]byte
 // long as the issuer's keys are kept.
 const issuerLookAgain = 10 * time.Minute
 
-// TokenIssuer is the issuer of the tokens that a cluster gives out.
+// TokenIssuer returns the issuer name in a cluster's own tokens.
 func TokenIssuer(clusterID string) string { return "flotilla:" + clusterID }
 
-// tokens verifies tokens: those that a gateway has given out, and those of tenants'
-// own issuers. It remembers those that it has verified by their hash, with what they
-// say alone: whether the key, the issuer and the tenant are let in is asked again.
+// tokens verifies tokens from gateways and from tenants' issuers. It caches only the verified claims, by
+// token hash. The key, issuer and tenant are checked on each use.
 type tokens struct {
 	issuer  string
 	records Records
@@ -43,14 +42,13 @@ type tokens struct {
 	verified *simplelru.LRU[tokenHash, *verified]
 }
 
-// verified is what a token was found to say.
+// verified holds a token's verified claims.
 type verified struct {
 	claims auth.Claims
 	// ofIssuer is the principal of a token of a tenant's issuer; nil for others.
 	ofIssuer *tenancy.Principal
 	expire   time.Time
-	// lookAgain is when it is to be verified again, if that is before expire: its
-	// issuer may have given up the key that signed it.
+	// lookAgain is when to reverify, if before expire. The issuer may have retired the signing key.
 	lookAgain time.Time
 }
 
@@ -59,8 +57,8 @@ func newTokens(cfg AuthConfig) *tokens {
 	return &tokens{issuer: TokenIssuer(cfg.ClusterID), records: cfg.Records, keys: cfg.Issuers, now: cfg.Now, verified: kept}
 }
 
-// limitedToken finds the principal of a token that was sent from an address: in the URL of
-// an event stream if events is true, where only tokens are let in that are made for it.
+// limitedToken returns the principal of a token sent from an address. If events is true, the token came in
+// an event stream's URL and must have been issued for that use.
 func (a *Authenticator) limitedToken(ctx context.Context, text, address string, events bool) (*tenancy.Principal, error) {
 	// A client that sends a token that has ended again and again keeps itself out,
 	// and not all that is behind the same address.
@@ -107,7 +105,7 @@ func (a *Authenticator) token(ctx context.Context, text string, hash tokenHash, 
 	return principal, nil
 }
 
-// verify finds out what a token says, mostly from memory.
+// verify returns a token's claims, usually from the cache.
 func (t *tokens) verify(ctx context.Context, text string, hash tokenHash) (*verified, error) {
 	now := t.now()
 	t.mu.Lock()
@@ -126,8 +124,8 @@ func (t *tokens) verify(ctx context.Context, text string, hash tokenHash) (*veri
 	return v, nil
 }
 
-// holds reports whether what was found of a token is still so: a tenant may have changed
-// its issuers since, or a key of ours may be gone.
+// holds reports whether a cached result is still valid. The tenant's issuers or our signing keys may have
+// changed.
 func (t *tokens) holds(ctx context.Context, v *verified) bool {
 	if v.ofIssuer == nil {
 		return true // its API key is looked at with each request
@@ -153,9 +151,8 @@ func (t *tokens) look(ctx context.Context, text string, now time.Time) (*verifie
 	return &verified{claims: claims, expire: claims.Expire, lookAgain: claims.Expire}, nil
 }
 
-// lookIssuer verifies a token that claims to be of a tenant's issuer. Who cannot prove
-// it is not told whether the tenant has that issuer: also if the keys cannot be fetched
-// the error wraps tenancy.ErrUnauthenticated.
+// lookIssuer verifies a token from a tenant's issuer. To hide whether the issuer exists, the error wraps
+// tenancy.ErrUnauthenticated even if the keys cannot be fetched.
 func (t *tokens) lookIssuer(ctx context.Context, text string, peeked auth.IssuerToken, now time.Time) (*verified, error) {
 	issuers, err := t.records.Issuers(ctx, peeked.Tenant)
 	if err != nil {

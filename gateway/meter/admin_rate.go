@@ -10,18 +10,17 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/quota"
 )
 
-// adminTenantsMax bounds the tenants whose acts are counted, the last ones that acted.
+// adminTenantsMax limits tracking to the most recently active tenants.
 const adminTenantsMax = 10_000
 
-// adminRate is how often the administrators of one tenant may act, on one node. Each
-// act is a change of the catalog, which all tenants share, and most leave an entry in
-// the audit log for ever.
+// adminRate limits a tenant's administrative actions per node. Each action changes the shared catalog, and
+// most add a permanent audit log entry.
 //
 //nolint:gochecknoglobals // a constant in all but its type
 var adminRate = quota.Rate{PerSecond: 5, Burst: 1_000}
 
-// adminLimiter holds tenants' administrators to a rate of their own: requests_per_second does
-// not count what they do to the tenant, so that who is over it can still revoke a key.
+// adminLimiter rate-limits administrative actions separately from requests_per_second, so that a throttled
+// tenant can still revoke a key.
 type adminLimiter struct {
 	mu     sync.Mutex
 	tenant *simplelru.LRU[tenancy.TenantRef, *quota.Bucket]

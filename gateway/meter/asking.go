@@ -14,13 +14,11 @@ import (
 )
 
 const (
-	// askAgain is after how long without an answer a home is asked again: an answer
-	// that is late is as good as the next.
+	// askAgain is the delay before a request to a silent home is repeated. A late response is still used.
 	askAgain = 250 * time.Millisecond
-	// silentMax is after how long without an answer it is done without.
+	// silentMax is how long until a silent home counts as down.
 	silentMax = time.Second
-	// askTimeout is how long an answer is waited for, and askingMax how many are, of
-	// one home.
+	// askTimeout is the request timeout, and askingMax limits pending requests per home.
 	askTimeout = 2 * time.Second
 	askingMax  = 16
 	// asksMax bounds the tenants of one message.
@@ -30,17 +28,17 @@ const (
 // peer is a node that is the home of tenants which are active here.
 type peer struct {
 	node string
-	// asking is how many asks are on their way. They are numbered: sent is the last
-	// one, and answered the last one that was answered or has failed.
+	// asking counts the requests in flight. sent is the number of the last one sent, and answered of the last
+	// one that completed or failed.
 	asking         int
 	sent, answered uint64
-	// asked is when the last one was sent, and silent since when none is answered.
+	// asked is the last send time, and silent is when responses stopped.
 	asked, silent time.Time
 	// down is set while the node is done without.
 	down bool
 }
 
-// round asks the homes of tenants, each once for all of them, and waits for none.
+// round sends each home one request for all its tenants, without waiting.
 func (m *Meter) round(ctx context.Context, tenants []*Tenant) {
 	now := m.cfg.Now()
 	byHome := make(map[string][]*Tenant)
@@ -62,16 +60,15 @@ func (m *Meter) round(ctx context.Context, tenants []*Tenant) {
 	}
 }
 
-// ask is one ask of a node.
+// ask is one quota request.
 type ask struct {
 	// number is 0 for none.
 	number uint64
-	// ahead is how many, with this one, are not answered yet.
+	// ahead counts pending requests, including this one.
 	ahead int64
 }
 
-// seize begins to ask a node, if it is time: then the ask has a number. down tells
-// that the node is done without.
+// seize starts and numbers a request to a node, if one is due. down means that the node is unavailable.
 func (m *Meter) seize(node string, now time.Time) (p *peer, n ask, down bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -98,7 +95,7 @@ func (m *Meter) seize(node string, now time.Time) (p *peer, n ask, down bool) {
 
 var errSilent = errors.New("the node is not responding")
 
-// release notes how an ask went.
+// release records the outcome.
 func (m *Meter) release(p *peer, number uint64, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -134,7 +131,7 @@ func isSilence(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.DeadlineExceeded
 }
 
-// ask asks a node for tenants, in as many messages as it takes.
+// ask requests quota for tenants, in as many messages as needed.
 func (m *Meter) ask(ctx context.Context, p *peer, n ask, tenants []*Tenant) {
 	var err error
 	for len(tenants) > 0 && err == nil {
@@ -175,7 +172,7 @@ func (m *Meter) askSome(ctx context.Context, node string, n ask, tenants []*Tena
 	return nil
 }
 
-// askOwn returns the home of the tenant; if it is on this node, it is asked.
+// askOwn returns the tenant's home, and requests quota if it is local.
 func (t *Tenant) askOwn(now time.Time) (home string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -203,8 +200,7 @@ func (t *Tenant) askOwn(now time.Time) (home string) {
 	return t.home
 }
 
-// ask is what the tenant's home is told and asked; nil if that is another node by
-// now.
+// ask builds the request for the tenant's home, or nil if the home has changed.
 func (t *Tenant) ask(node string, n ask) *internalv1.QuotaAsk {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -236,7 +232,7 @@ func (t *Tenant) asks(r *rates, ahead int64) (requests, bytes rateAsk) {
 	return of(&t.requests, r.requests), of(&t.bytes, r.bytes)
 }
 
-// granted takes over a home's answer, unless a later one came before.
+// granted applies a home's response, unless it is outdated.
 func (t *Tenant) granted(number uint64, requests, bytes rateGrant, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -276,7 +272,7 @@ func (t *Tenant) helpLocked(now time.Time) {
 	t.rest()
 }
 
-// rest has homes asked no more when there is nothing to ask or tell. It needs mu.
+// rest stops polling when there is nothing to request or report. It needs mu.
 func (t *Tenant) rest() {
 	if t.requests.isSettled() && t.bytes.isSettled() {
 		t.meter.setActive(t, false)

@@ -8,36 +8,35 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/quota"
 )
 
-// A lane is what a tenant has in hand of one rate. The totals are those of
-// quota.Ask, and are in parts of quota.Milli like all that has no other unit.
+// A lane holds a tenant's local tokens for one rate. Its totals are as in quota.Ask. The default unit is
+// 1/quota.Milli of a token.
 type lane struct {
-	// spent and limit are totals; what lies between them is in hand.
+	// spent and limit are totals. Their difference is available.
 	spent, limit atomic.Int64
-	// refused is what was wanted and refused since the last ask.
+	// refused is the demand rejected since the last request.
 	refused atomic.Int64
-	// low is what must be in hand for no ask to be urgent.
+	// low is the balance below which a refill is urgent.
 	low atomic.Int64
 	// retryAt is when the home expects to have a token again, in nanoseconds since
 	// 1970.
 	retryAt atomic.Int64
-	// ahead is up to which total may be spent on credit, because the home had that much
-	// when it answered last. Answers come late, and are to asks of what was wanted before.
+	// ahead is the total that may be spent on credit, based on the home's last reported balance. Grants lag
+	// behind demand.
 	ahead atomic.Int64
-	// idle tells that nothing is in hand because nothing was wanted: what comes next
-	// may be let in on credit.
+	// idle means that the lane is empty for lack of demand, so the next call may use credit.
 	idle atomic.Bool
 
-	// What follows is guarded by the tenant's mu.
+	// The tenant's mu guards the fields below.
 
-	// told is the total that was granted, by the home or by the gateway itself, and
-	// self is the part of the latter. The limit is more while there is credit.
+	// told is the total granted, and self is the part that the gateway granted itself. limit is higher while
+	// there is credit.
 	told, self int64
-	// asked is the total spent at the last ask, want what was asked for then, and
-	// before what was spent and refused in the time before it.
+	// asked is the total spent at the last request, want the amount requested, and before the amount spent or
+	// rejected in the preceding interval.
 	asked, want, before int64
-	// begins tells that the lane was idle until now.
+	// begins is set if the lane was idle until now.
 	begins bool
-	// level is how many tokens the home had at a time; zero is not known.
+	// level is the home's token count at a given time; zero is unknown.
 	level   float64
 	levelAt time.Time
 	// selfAt is until when the gateway has granted itself tokens; zero if it does not.
@@ -47,7 +46,7 @@ type lane struct {
 // tokens is a number of tokens in parts.
 func tokens(n int) int64 { return int64(n) * quota.Milli }
 
-// take spends n tokens if there is one in hand.
+// take spends n tokens if any is available.
 func (l *lane) take(n int) bool {
 	for {
 		spent := l.spent.Load()
@@ -63,7 +62,7 @@ func (l *lane) take(n int) bool {
 // has reports whether there is a token in hand.
 func (l *lane) has() bool { return l.spent.Load()+quota.Milli <= l.limit.Load() }
 
-// isLow reports whether more should be asked for at once.
+// isLow reports whether a refill is urgent.
 func (l *lane) isLow() bool { return l.limit.Load()-l.spent.Load() < l.low.Load() }
 
 // retryAfter is when there may be a token again.
@@ -71,8 +70,8 @@ func (l *lane) retryAfter(now time.Time) time.Duration {
 	return time.Duration(l.retryAt.Load() - now.UnixNano())
 }
 
-// lend begins to use a lane that was idle: what its home should have, but no more
-// than creditFor brings, may be spent before the home was asked.
+// lend activates an idle lane. Its credit is the home's estimated balance, up to the tokens that accrue in
+// creditFor.
 func (l *lane) lend(rate quota.Rate, now time.Time) {
 	credit := float64(creditOf(rate)) / quota.Milli
 	if !l.levelAt.IsZero() {
@@ -89,23 +88,23 @@ func (l *lane) lend(rate quota.Rate, now time.Time) {
 // mayLend reports whether there is credit.
 func (l *lane) mayLend() bool { return l.idle.Load() || l.ahead.Load() > l.limit.Load() }
 
-// creditOf is what may be spent on credit at most.
+// creditOf returns the credit limit.
 func creditOf(rate quota.Rate) int64 { return int64(max(rate.Over(creditFor), 1) * quota.Milli) }
 
 // learn notes how many tokens the home has.
 func (l *lane) learn(level float64, now time.Time) { l.level, l.levelAt = level, now }
 
-// ask notes what was spent, and returns what the home is told and asked. ahead is how
-// many asks, with this one, are not answered yet.
+// ask records the amount spent and builds the request to the home. ahead counts pending requests, including
+// this one.
 func (l *lane) ask(rate quota.Rate, urgent bool, ahead int64) quota.Ask {
 	spent := l.spent.Load()
 	demand := spent - l.asked + l.refused.Swap(0)
-	// What lasts until the answer to the next ask, if it goes on like this.
+	// Request enough to last until the next response at the current rate.
 	want := max((ahead+1)*demand, ahead*l.before)
 	if urgent {
 		want = max(want, 2*l.want)
 	}
-	if l.begins { // how much it will be nobody knows
+	if l.begins { // demand is still unknown
 		want, l.begins = max(want, creditOf(rate)), false
 	}
 	l.asked, l.before = spent, demand
@@ -113,7 +112,7 @@ func (l *lane) ask(rate quota.Rate, urgent bool, ahead int64) quota.Ask {
 	return quota.Ask{Spent: spent, Granted: l.told, Self: l.self, Want: l.want}
 }
 
-// grant takes over what the home has answered to the last ask.
+// grant applies the home's response to the last request.
 func (l *lane) grant(rate quota.Rate, granted int64, level float64, now time.Time) {
 	l.told, l.selfAt = granted, time.Time{}
 	l.learn(level, now)
@@ -152,7 +151,7 @@ func (l *lane) help(rate quota.Rate, part int, now time.Time) {
 	}
 }
 
-// forget makes the lane one of a rate without a limit.
+// forget resets the lane for an unlimited rate.
 func (l *lane) forget() {
 	spent := l.spent.Load()
 	l.told, l.asked, l.want, l.before = spent, spent, 0, 0
@@ -161,7 +160,7 @@ func (l *lane) forget() {
 	l.idle.Store(true)
 }
 
-// isSettled reports whether there is nothing to ask or to tell.
+// isSettled reports whether nothing is left to request or report.
 func (l *lane) isSettled() bool {
 	return l.idle.Load() && l.spent.Load() <= l.asked && l.asked <= l.told
 }

@@ -13,51 +13,46 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Ledger keeps what was counted: a *catalog.Catalog.
+// Ledger stores usage. It is a *catalog.Catalog.
 type Ledger interface {
 	WriteUsage(ctx context.Context, rows []catalog.UsageRow) error
 }
 
 const (
-	// flushEvery is how often what was counted is written.
+	// flushEvery is the interval between usage writes.
 	flushEvery = 10 * time.Second
 	// watchFlushes is with how many flushes tenants are written that have watches and
 	// do nothing.
 	watchFlushes = 6
-	// flushTimeout bounds one flush, and flushPause is how long one that is asked for
-	// may rely on the one before.
+	// flushTimeout limits one flush, and flushPause is the minimum time between on-demand flushes.
 	flushTimeout = 10 * time.Second
-	// lastFlushTimeout is the same for the last one, which a stop waits for.
+	// lastFlushTimeout limits the final flush, which delays shutdown.
 	lastFlushTimeout = time.Second
 	flushPause       = time.Second
 	// rowsMax bounds the rows that are kept in memory.
 	rowsMax = 400_000
 )
 
-// ledger brings what tenants have used to the Ledger: for each tenant and hour the
-// total of this process, written over and over while it grows. So a write that is
-// repeated counts nothing twice, and one that is lost is made good by the next.
+// ledger writes usage to the Ledger, as this process's running total per tenant and hour. A repeated write
+// therefore counts nothing twice, and the next write makes up for a lost one.
 //
-//	L1: what was taken from a tenant's counters is in a row, and a row that is not
-//	    written as it is stays until it is.
+// L1: usage taken from a tenant's counters is in a row, which is kept until its current value is written.
 type ledger struct {
 	kept Ledger // nil: nothing is kept
 	now  func() time.Time
 
-	// noting guards what follows: tenants that have used something since they were
-	// collected, and those with watches.
+	// noting guards the sets below: tenants with uncollected usage, and tenants with watches.
 	noting   waitlock.Mutex
 	used     []*Tenant
 	watching map[*Tenant]struct{}
 
-	// mu guards what follows, and is held for as long as a flush takes.
+	// mu guards the fields below, and is held during a flush.
 	mu   sync.Mutex
 	boot string
-	// generation is a part of the rows' names: rows that were forgotten begin anew
-	// under another one.
+	// generation is part of the row names. Dropped rows restart in a new generation.
 	generation int
 	hour       uint64 // which is counted
-	// rows are those of that hour, and unwritten those of any hour that are to be written.
+	// rows holds that hour's rows, and unwritten the pending rows of any hour.
 	rows, unwritten map[rowKey]*row
 	flushes         int
 }
@@ -67,14 +62,14 @@ type rowKey struct {
 	hour   uint64
 }
 
-// row is what this process has counted of a tenant in an hour.
+// row is a tenant's usage in one hour on this process.
 type row struct {
 	usage *flotillav1.Usage
 	boot  string
-	// begun tells that it was written once, and writes how often it is still to be.
+	// begun is set after the first write, and writes counts the writes still due.
 	begun  bool
 	writes int
-	// written is when it was last.
+	// written is the last write time.
 	written time.Time
 }
 
@@ -105,15 +100,15 @@ func (l *ledger) watch(t *Tenant) {
 	}
 }
 
-// next is how long it is until the next flush: the end of an hour is one, so that
-// each hour gets what is its own.
+// next returns the time until the next flush. Each hour ends with a flush, so that usage goes to the right
+// hour.
 func (l *ledger) next() time.Duration {
 	now := l.now()
 	return min(flushEvery, now.Truncate(time.Hour).Add(time.Hour).Sub(now))
 }
 
-// flush writes what was counted until now. Of tenants that only have watches it
-// writes it now and then, and at the end of an hour.
+// flush writes the usage so far. Tenants that only have watches are written occasionally, and at the end of
+// an hour.
 func (l *ledger) flush(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -135,7 +130,7 @@ func (l *ledger) flushAll(ctx context.Context) error {
 	return l.write(ctx, func(rowKey, *row) bool { return true })
 }
 
-// flushTenant writes what was counted for a tenant, unless it was a moment ago.
+// flushTenant writes a tenant's usage, unless it was just written.
 func (l *ledger) flushTenant(ctx context.Context, t *Tenant) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -146,7 +141,7 @@ func (l *ledger) flushTenant(ctx context.Context, t *Tenant) error {
 	})
 }
 
-// collect takes what tenants have used. It needs mu.
+// collect gathers the tenants' usage. It needs mu.
 func (l *ledger) collect(watching bool) {
 	if len(l.rows) >= rowsMax {
 		l.forget()
@@ -169,7 +164,7 @@ func (l *ledger) collect(watching bool) {
 	}
 }
 
-// take takes what a tenant has used into its row. It needs mu.
+// take moves a tenant's usage into its row. It needs mu.
 func (l *ledger) take(t *Tenant) {
 	used := t.used.take(l.now())
 	if isEmpty(used) || l.kept == nil {
@@ -201,15 +196,13 @@ func (l *ledger) rollOver() {
 	l.hour = hour
 }
 
-// forget drops the rows that are written, and has those that come begin anew under
-// another name. It needs mu.
+// forget drops the written rows and starts a new generation. It needs mu.
 func (l *ledger) forget() {
 	l.rows = make(map[rowKey]*row)
 	l.generation++
 }
 
-// write writes the rows that are to be written and chosen, in parts, up to the
-// first that fails. It needs mu.
+// write writes the chosen pending rows in batches, and stops at the first error. It needs mu.
 func (l *ledger) write(ctx context.Context, chosen func(rowKey, *row) bool) error {
 	if l.kept == nil {
 		return nil
@@ -223,8 +216,7 @@ func (l *ledger) write(ctx context.Context, chosen func(rowKey, *row) bool) erro
 		err := l.kept.WriteUsage(ctx, part)
 		for i, r := range rows {
 			if err != nil {
-				// It may still be applied, over what is written next: so that is
-				// written twice.
+				// The failed write may still overwrite the next one, so write twice.
 				r.writes = 2
 				continue
 			}

@@ -15,17 +15,17 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Remote asks the homes of tenants: a *peer.Pool.
+// Remote calls tenants' homes: a *peer.Pool.
 type Remote interface {
 	Take(ctx context.Context, node string, request *internalv1.TakeRequest) (*internalv1.TakeResponse, error)
 }
 
-// Directory tells which nodes there are: a *catalog.Directory.
+// Directory lists the nodes: a *catalog.Directory.
 type Directory interface {
 	Records() *internalv1.Directory
 }
 
-// Config is what a meter needs. Zero fields take the defaults.
+// Config configures a meter. Zero fields take the defaults.
 type Config struct {
 	// NodeID is this node.
 	NodeID string
@@ -33,13 +33,13 @@ type Config struct {
 	// is the home of all tenants.
 	Remote    Remote
 	Directory Directory
-	// Ledger keeps what was counted; nil keeps nothing.
+	// Ledger stores usage. It may be nil.
 	Ledger Ledger
 	// BootID names this process in the ledger; no two have the same.
 	BootID string
 	// Now is the clock. Default time.Now.
 	Now func() time.Time
-	// Log tells of homes that cannot be reached.
+	// Log reports unreachable homes.
 	Log *slog.Logger
 }
 
@@ -52,21 +52,21 @@ func (c Config) withDefaults() Config {
 }
 
 const (
-	// tick is how often homes are asked.
+	// tick is how often homes are polled.
 	tick = 50 * time.Millisecond
-	// creditFor is what is let in on credit, as a time in which it comes.
+	// creditFor is the credit limit, as time at the tenant's rate.
 	creditFor = 100 * time.Millisecond
-	// tenantsMax bounds the tenants that this gateway has seen within the last
-	// minute, and those whose home it is; others are refused for a while.
+	// tenantsMax limits the tenants seen in the last minute, and the tenants homed here. Others are
+	// temporarily rejected.
 	tenantsMax = 200_000
-	// sweepEvery is how often those that are idle are looked for.
+	// sweepEvery is the interval between idle checks.
 	sweepEvery = 10 * time.Second
-	// idleSweeps is after how many looks without use a tenant is dropped.
+	// idleSweeps is the number of sweeps until an idle tenant is dropped.
 	idleSweeps = 6
 )
 
-// A Meter admits and counts what comes to one gateway, and is the home of some
-// tenants. A nil Meter lets everything in. Safe for concurrent use.
+// A Meter admits and counts a gateway's requests, and is the home of some tenants. A nil Meter admits
+// everything. Safe for concurrent use.
 type Meter struct {
 	cfg          Config
 	metrics      *metrics
@@ -82,33 +82,31 @@ type Meter struct {
 	leases   atomic.Uint64
 
 	mu sync.Mutex
-	// active are the tenants that homes are asked for at each tick, and urgent
-	// those that should be asked for at once.
+	// active tenants are refilled at each tick, and urgent tenants immediately.
 	active map[*Tenant]struct{}
 	urgent []*Tenant
 	peers  map[string]*peer
-	// wake has Run look.
+	// wake wakes Run.
 	wake chan struct{}
-	// asking are the asks on their way.
+	// asking tracks pending requests.
 	asking sync.WaitGroup
 }
 
-// New makes a meter. Run must run for it to ask homes.
+// New returns a meter. Call Run to poll the homes.
 func New(cfg Config, reg prometheus.Registerer) *Meter {
 	m := &Meter{
 		cfg: cfg.withDefaults(), active: make(map[*Tenant]struct{}), peers: make(map[string]*peer), wake: make(chan struct{}, 1),
 	}
 	m.nodes.init(m.cfg)
 	m.ledger, m.adminLimiter = newLedger(m.cfg), newAdminLimiter()
-	// Totals of a process begin at 0, so its leases must not be those of the one
-	// before it.
+	// Totals restart at 0, so lease numbers must differ from the previous process's.
 	m.leases.Store(uint64(m.cfg.Now().UnixNano()))
 	m.metrics = newMetrics(reg, func() float64 { return float64(m.tenantsN.Load()) })
 	return m
 }
 
-// Tenant is a principal's tenant at this gateway, for one request or stream. The
-// error is a *shards.BusyError when there are too many of them.
+// Tenant returns a principal's tenant for one request or stream, or a *shards.BusyError if there are too
+// many tenants.
 func (m *Meter) Tenant(p *tenancy.Principal) (*Tenant, error) {
 	if m == nil {
 		return nil, nil //nolint:nilnil // a nil tenant counts nothing
@@ -128,7 +126,7 @@ func (m *Meter) Tenant(p *tenancy.Principal) (*Tenant, error) {
 	return t, nil
 }
 
-// Run asks the homes of tenants that are active until ctx ends.
+// Run polls the homes of active tenants until ctx is done.
 func (m *Meter) Run(ctx context.Context) error {
 	defer m.asking.Wait()
 	ticker := time.NewTicker(tick)
@@ -144,7 +142,7 @@ func (m *Meter) Run(ctx context.Context) error {
 			m.sweep()
 			continue
 		case <-m.wake:
-			if !ticking { // nobody was active for a while
+			if !ticking { // all tenants were idle
 				ticker.Reset(tick)
 				ticking = true
 			}
@@ -160,14 +158,14 @@ func (m *Meter) Run(ctx context.Context) error {
 	}
 }
 
-// Count writes down what tenants use until ctx ends, and then what is left.
+// Count stores usage until ctx is done, and then flushes the rest.
 func (m *Meter) Count(ctx context.Context) error {
 	timer := time.NewTimer(m.ledger.next())
 	defer timer.Stop()
 	for {
 		select {
 		case <-ctx.Done():
-			// Nobody is served any more, and nothing is to be lost.
+			// Serving has stopped. Flush so that no usage is lost.
 			if err := m.ledger.flushAll(context.WithoutCancel(ctx)); err != nil {
 				m.cfg.Log.Error("failed to store the last seconds of usage", "err", err)
 			}
@@ -181,8 +179,7 @@ func (m *Meter) Count(ctx context.Context) error {
 	}
 }
 
-// Flush writes down what a tenant has used at this gateway until now, or a second
-// ago.
+// Flush stores a tenant's usage at this gateway. It may omit the last second.
 func (m *Meter) Flush(ctx context.Context, tenant tenancy.TenantRef) error {
 	if m == nil {
 		return nil
@@ -194,7 +191,7 @@ func (m *Meter) Flush(ctx context.Context, tenant tenancy.TenantRef) error {
 	return m.ledger.flushTenant(ctx, t.(*Tenant)) //nolint:forcetypeassert,errcheck // the map has no others
 }
 
-// sweep drops the tenants and homes that nobody has used for a while.
+// sweep drops idle tenants and homes.
 func (m *Meter) sweep() {
 	now, sweeps := m.cfg.Now(), m.sweeps.Add(1)
 	m.tenants.Range(func(tenant, value any) bool {
@@ -212,14 +209,14 @@ func (m *Meter) sweep() {
 	})
 }
 
-// urge has homes asked for a tenant without waiting for the tick.
+// urge requests a tenant's quota without waiting for the tick.
 func (m *Meter) urge(a *Tenant) {
 	m.mu.Lock()
 	m.urgent = append(m.urgent, a)
 	m.mu.Unlock()
 	select {
 	case m.wake <- struct{}{}:
-	default: // it is about to look
+	default: // already woken
 	}
 }
 
@@ -247,7 +244,7 @@ func (m *Meter) idle() bool {
 	return len(m.active) == 0 && len(m.urgent) == 0
 }
 
-// setActive has homes asked for a tenant at each tick, or not any more.
+// setActive starts or stops polling for a tenant at each tick.
 func (m *Meter) setActive(a *Tenant, active bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -258,15 +255,15 @@ func (m *Meter) setActive(a *Tenant, active bool) {
 	}
 }
 
-// retryMin is how long a caller is asked to wait at least.
+// retryMin is the minimum retry delay.
 const retryMin = 10 * time.Millisecond
 
-// refuseRequests refuses for want of requests.
+// refuseRequests returns the request rate error.
 func refuseRequests(r *rates, wait time.Duration) *tenancy.QuotaError {
 	return &tenancy.QuotaError{Limit: limitRequests, Value: r.requests.PerSecond, RetryAfter: max(wait, retryMin)}
 }
 
-// refuseBytes refuses for want of bytes.
+// refuseBytes returns the byte rate error.
 func refuseBytes(r *rates, wait time.Duration) *tenancy.QuotaError {
 	return &tenancy.QuotaError{Limit: limitBytes, Value: r.bytes.PerSecond, RetryAfter: max(wait, retryMin)}
 }

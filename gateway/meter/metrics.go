@@ -9,7 +9,7 @@ const (
 	limitConnections = "connections_max"
 )
 
-// metrics are what a meter tells.
+// metrics holds a meter's metrics.
 type metrics struct {
 	requests, bytes, connections prometheus.Counter
 }

@@ -13,13 +13,13 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/quota"
 )
 
-// Server answers other gateways about the tenants whose home this node is.
+// Server grants other gateways quota for the tenants homed on this node.
 type Server struct {
 	internalv1grpc.UnimplementedQuotaServiceServer
 	meter *Meter
 }
 
-// Server is what the peer port serves.
+// Server returns the peer port's service.
 func (m *Meter) Server() *Server { return &Server{meter: m} }
 
 // Take implements QuotaService.
@@ -45,10 +45,10 @@ func (s *Server) Take(_ context.Context, request *internalv1.TakeRequest) (*inte
 	return response, nil
 }
 
-// errFull refuses to be the home of one more tenant.
+// errFull means that no more tenants can be homed here.
 var errFull = status.Error(codes.ResourceExhausted, "this node is the home of too many tenants")
 
-// askHome asks the home of a tenant, which may be forgotten at any moment.
+// askHome requests quota from a home, which may be dropped at any time.
 func (m *Meter) askHome(tenant tenancy.TenantRef, requests, bytes rateAsk, now time.Time) (ofRequests, ofBytes rateGrant, err error) {
 	for {
 		h := m.home(tenant)
@@ -61,10 +61,10 @@ func (m *Meter) askHome(tenant tenancy.TenantRef, requests, bytes rateAsk, now t
 	}
 }
 
-// totalMax bounds totals: far from what numbers can hold.
+// totalMax keeps totals far from overflow.
 const totalMax = 1 << 60
 
-// checkAsk refuses what no gateway asks.
+// checkAsk rejects invalid requests.
 func checkAsk(ask *internalv1.QuotaAsk) error {
 	if err := tenancy.ValidateName("tenant", ask.GetTenant()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
@@ -80,7 +80,7 @@ func checkAsk(ask *internalv1.QuotaAsk) error {
 	return nil
 }
 
-// askOf is an ask as a home understands it.
+// askOf decodes a request for a home.
 func askOf(node string, lease uint64, a *internalv1.RateAsk) rateAsk {
 	ask := rateAsk{
 		rate: quota.Rate{PerSecond: a.GetPerSecond(), Burst: a.GetBurst()},
@@ -96,7 +96,7 @@ func askOf(node string, lease uint64, a *internalv1.RateAsk) rateAsk {
 	return ask
 }
 
-// askProto is an ask as it is sent; nil for a rate without a limit.
+// askProto encodes a request, or returns nil for an unlimited rate.
 func askProto(a rateAsk) *internalv1.RateAsk {
 	if a.rate.Unlimited() {
 		return nil

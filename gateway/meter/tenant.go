@@ -8,13 +8,12 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/quota"
 )
 
-// A Tenant is one tenant at this gateway. A nil Tenant lets everything in. Safe
-// for concurrent use.
+// A Tenant is a tenant's state at this gateway. A nil Tenant admits everything. Safe for concurrent use.
 type Tenant struct {
 	meter *Meter
 	ref   tenancy.TenantRef
 	rates atomic.Pointer[rates]
-	// swept is how many sweeps there were when it was last used.
+	// swept is the sweep count at the last use.
 	swept atomic.Uint32
 	// direct is set while the tenant's tokens are spent from the home on this node;
 	// otherwise, while leased is set, from the lanes.
@@ -23,21 +22,21 @@ type Tenant struct {
 	urged  atomic.Bool
 
 	requests, bytes lane
-	// connections are those that are open.
+	// connections holds the open connections.
 	connections *connectionSet
 	used        counters
 
 	// mu guards the changes of direct and leased, and what follows.
 	mu sync.Mutex
-	// lease is the number under which homes know the lanes' totals.
+	// lease identifies the lanes' totals to homes.
 	lease uint64
 	view  *view // in which the home is
 	home  string
-	// answered is the number of the last ask that was answered, of that home.
+	// answered is the number of that home's last completed request.
 	answered uint64
 }
 
-// direct is the home of a tenant on this node, of which no other gateway asks.
+// direct is a local home that no other gateway uses.
 type direct struct {
 	home *home
 	view *view
@@ -59,9 +58,8 @@ func (t *Tenant) touch() {
 	}
 }
 
-// Admit admits requests, with the bytes that they have together, or refuses them with a
-// *tenancy.QuotaError and takes nothing. 0 requests are refused only while the
-// tenant owes bytes.
+// Admit admits requests with their total bytes, or returns a *tenancy.QuotaError and charges nothing. Zero
+// requests are rejected only while the tenant owes bytes.
 func (t *Tenant) Admit(requests, bytes int) error {
 	if t == nil {
 		return nil
@@ -89,14 +87,13 @@ func (t *Tenant) try(requests, bytes int) *tenancy.QuotaError {
 	return nil
 }
 
-// brought counts bytes of a request that was let in already.
+// brought counts bytes of an admitted request.
 func (t *Tenant) brought(bytes int) {
 	t.owe(bytes)
 	t.countRequest(0, bytes)
 }
 
-// Sent counts a message that a schedule has sent, like one of a caller. It refuses nothing: the tenant
-// owes the bytes.
+// Sent counts a scheduled message like a client's. It never rejects: the tenant owes the bytes.
 func (t *Tenant) Sent(bytes int) {
 	if t == nil {
 		return
@@ -107,8 +104,7 @@ func (t *Tenant) Sent(bytes int) {
 	t.countCost(cost)
 }
 
-// Answered counts the cost of what was let in, after the fact: if the tenant has
-// fewer bytes it owes them.
+// Answered charges for a completed request. The tenant owes any bytes beyond its balance.
 func (t *Tenant) Answered(cost Cost) {
 	if t == nil {
 		return
@@ -153,9 +149,9 @@ func (t *Tenant) take(r *rates, requests, bytes int) *tenancy.QuotaError {
 	}
 }
 
-// takeLeased spends what is in hand.
+// takeLeased spends local tokens.
 func (t *Tenant) takeLeased(r *rates, requests, bytes int) *tenancy.QuotaError {
-	// Bytes may be owed, so it is enough to look; what is refused takes nothing.
+	// Bytes may be owed, so a check suffices. Rejected requests cost nothing.
 	if !r.bytes.Unlimited() && !t.tries(&t.bytes, r.bytes, t.bytes.has) {
 		t.refused(requests, bytes)
 		return refuseBytes(r, t.bytes.retryAfter(t.meter.cfg.Now()))
@@ -174,18 +170,18 @@ func (t *Tenant) takeLeased(r *rates, requests, bytes int) *tenancy.QuotaError {
 	return nil
 }
 
-// tries tries what takes a token in hand, and once more if there may be credit.
+// tries calls try, and calls it again if credit may be available.
 func (t *Tenant) tries(l *lane, rate quota.Rate, try func() bool) bool {
 	return try() || t.lend(l, rate) && try()
 }
 
-// refused notes what was wanted of both rates: who comes again will want it.
+// refused records rejected demand for both rates, because clients will retry.
 func (t *Tenant) refused(requests, bytes int) {
 	t.requests.refused.Add(tokens(requests))
 	t.bytes.refused.Add(tokens(bytes))
 }
 
-// urge has the home asked at once.
+// urge requests an urgent refill.
 func (t *Tenant) urge() {
 	if !t.urged.Load() && t.urged.CompareAndSwap(false, true) {
 		t.meter.urge(t)
@@ -221,7 +217,7 @@ func (t *Tenant) ownHome() *home {
 	return t.meter.home(t.ref)
 }
 
-// look finds the home anew if there are other nodes than before. It needs mu.
+// look recomputes the home if the nodes have changed. It needs mu.
 func (t *Tenant) look() *view {
 	v := t.meter.nodes.now()
 	if t.view != v {
@@ -247,14 +243,13 @@ func (t *Tenant) lend(l *lane, rate quota.Rate) bool {
 	case l.mayLend():
 		l.limit.Store(l.ahead.Load())
 	default:
-		return true // somebody else did
+		return true // already done
 	}
 	t.urge()
 	return true
 }
 
-// droppable reports whether the tenant can be dropped, because nobody has used it for several
-// sweeps.
+// droppable reports whether the tenant has been idle for several sweeps.
 func (t *Tenant) droppable(sweeps uint32) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

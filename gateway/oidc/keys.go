@@ -23,10 +23,9 @@ import (
 const (
 	// keptFor is how long keys are used without being fetched again.
 	keptFor = 10 * time.Minute
-	// askEvery is how often an issuer is asked at most, also for a key that it has
-	// not, or when it does not answer.
+	// askEvery is the minimum time between fetches from an issuer, even after an unknown key or a failure.
 	askEvery = 30 * time.Second
-	// issuersKept bounds the issuers whose keys are kept, the last used ones.
+	// issuersKept is the size of the LRU cache of issuers.
 	issuersKept = 10_000
 	// fetchTimeout bounds one fetch, of two documents.
 	fetchTimeout = 5 * time.Second
@@ -36,15 +35,15 @@ const (
 	fetchesMax = 32
 )
 
-// Config is how keys are fetched.
+// Config configures key fetching.
 type Config struct {
-	// AllowPrivate lets issuers be at addresses that are not public.
+	// AllowPrivate allows issuers at non-public addresses.
 	AllowPrivate bool
-	// Transport makes the requests; nil is one that keeps to public addresses.
+	// Transport sends the requests. The default allows only public addresses.
 	Transport http.RoundTripper
 	// Now is the clock.
 	Now func() time.Time
-	// Log is told of issuers whose keys cannot be fetched, each every 30 s at most.
+	// Log reports failed fetches, at most every 30 s per issuer.
 	Log *slog.Logger
 }
 
@@ -61,18 +60,18 @@ type Keys struct {
 
 // issuer is the keys of one issuer.
 type issuer struct {
-	// asking has a token while it is asked, so that many tokens ask once.
+	// asking is held during a fetch, so that callers share it.
 	asking chan struct{}
 
 	mu    sync.Mutex
 	keys  *auth.IssuerKeys // nil before the first that were had
 	had   time.Time
 	asked time.Time
-	// failed tells that the last fetch was in vain.
+	// failed is set if the last fetch failed.
 	failed bool
 }
 
-// New makes the keys of no issuer yet.
+// New returns an empty key cache.
 func New(cfg Config) *Keys {
 	kept, _ := simplelru.NewLRU[string, *issuer](issuersKept, nil) // it fails for a size of 0 alone
 	transport := cfg.Transport
@@ -92,9 +91,9 @@ func New(cfg Config) *Keys {
 	}
 }
 
-// Find returns the keys of an issuer, which have one of this id unless the issuer
-// itself has not. The error is tenancy.ErrIssuerUnreachable, or that ctx has ended while
-// somebody else asked. Who asks does so to the end, for 5 s at most.
+// Find returns an issuer's keys, which include id if the issuer has it. It fails with
+// tenancy.ErrIssuerUnreachable, or if ctx is done during another caller's fetch. Its own fetch ignores ctx
+// and takes at most 5 s.
 func (k *Keys) Find(ctx context.Context, url, id string) (*auth.IssuerKeys, error) {
 	i := k.of(url)
 	if keys, known := i.usable(k.now(), id); known {
@@ -104,7 +103,7 @@ func (k *Keys) Find(ctx context.Context, url, id string) (*auth.IssuerKeys, erro
 		return nil, err
 	}
 	defer func() { <-i.asking }()
-	if keys, known := i.usable(k.now(), id); known { // somebody else has asked meanwhile
+	if keys, known := i.usable(k.now(), id); known { // another caller fetched them
 		return keys.orUnreachable()
 	}
 	fetched, err := k.fetch(ctx, url)
@@ -119,7 +118,7 @@ func (k *Keys) Find(ctx context.Context, url, id string) (*auth.IssuerKeys, erro
 	if i.keys == nil {
 		return nil, fmt.Errorf("%w: %w", tenancy.ErrIssuerUnreachable, err)
 	}
-	return i.keys, nil // old ones are better than none: tokens end by themselves
+	return i.keys, nil // stale keys beat none, and tokens expire anyway
 }
 
 // Failed reports whether the last fetch of an issuer's keys was in vain. Keys from before
@@ -136,8 +135,7 @@ func (k *Keys) Failed(url string) bool {
 	return i.failed
 }
 
-// begin waits until nobody else asks. A caller that has left already still asks if
-// nobody does.
+// begin waits for any running fetch. If there is none, even a canceled caller proceeds.
 func (i *issuer) begin(ctx context.Context) error {
 	select {
 	case i.asking <- struct{}{}:
@@ -173,8 +171,8 @@ func (h had) orUnreachable() (*auth.IssuerKeys, error) {
 	return h.IssuerKeys, nil
 }
 
-// usable is the keys, and whether they will do: they are fresh and have the one that
-// is wanted, or the issuer was asked so lately that it must be waited.
+// usable returns the keys and whether to use them: they are fresh and include id, or it is too early to
+// fetch again.
 func (i *issuer) usable(now time.Time, id string) (keys had, known bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -182,8 +180,8 @@ func (i *issuer) usable(now time.Time, id string) (keys had, known bool) {
 	return had{i.keys}, lately || i.keys != nil && now.Sub(i.had) < keptFor && i.keys.Has(id)
 }
 
-// fetch asks an issuer for its keys. It goes on when its caller has gone away: the
-// answer is for all who come in the time until the issuer may be asked again.
+// fetch fetches an issuer's keys. It continues if its caller is canceled, because all callers share the
+// result until the next fetch.
 func (k *Keys) fetch(ctx context.Context, issuer string) (*auth.IssuerKeys, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), fetchTimeout)
 	defer cancel()

@@ -8,9 +8,8 @@ import (
 	"syscall"
 )
 
-// publicOnly refuses connections to addresses that are not public: a tenant must not
-// have the platform talk to its own services. It sees the address that a name was
-// found to have, so a name that has changed meanwhile does not get by.
+// publicOnly rejects connections to non-public addresses, so that tenants cannot reach internal services.
+// It checks the resolved address, which prevents DNS rebinding.
 func publicOnly(_, address string, _ syscall.RawConn) error {
 	at, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -24,8 +23,7 @@ func publicOnly(_, address string, _ syscall.RawConn) error {
 	return nil
 }
 
-// specialSpaces are the addresses of the IANA registries of special purposes that
-// net/netip takes for public ones.
+// specialSpaces are the IANA special-purpose ranges that net/netip treats as public.
 //
 //nolint:gochecknoglobals // constants in all but their type
 var specialSpaces = []netip.Prefix{
@@ -37,7 +35,7 @@ var specialSpaces = []netip.Prefix{
 	netip.MustParsePrefix("203.0.113.0/24"),
 	netip.MustParsePrefix("198.18.0.0/15"), // benchmarks
 	netip.MustParsePrefix("240.0.0.0/4"),   // reserved
-	// What these hold is an IPv4 address, which may be any.
+	// These embed an arbitrary IPv4 address.
 	netip.MustParsePrefix("::/96"),
 	netip.MustParsePrefix("64:ff9b::/96"),
 	netip.MustParsePrefix("64:ff9b:1::/48"),

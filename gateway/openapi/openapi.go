@@ -20,7 +20,7 @@ import (
 
 //go:generate go run ./generate ../..
 
-// Path is where the API's port has the description.
+// Path is the description's path on the API port.
 const Path = "/openapi.json"
 
 //go:embed openapi.json.gz.base64
@@ -35,7 +35,7 @@ func Description() ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// Mount has a mux serve the description at Path, without a credential. It is unpacked when somebody first asks for it.
+// Mount serves the description at Path without authentication. It is decompressed on first use.
 func Mount(mux *http.ServeMux) {
 	var tag string
 	unpack := sync.OnceValues(func() ([]byte, error) {

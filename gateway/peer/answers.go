@@ -13,28 +13,24 @@ import (
 )
 
 const (
-	// unansweredMax and unansweredBytesMax bound what a stream has begun and not
-	// answered, in operations and queries, and in bytes of their requests. No more
-	// is read until some is, which holds all tenants up; so they must not be less
-	// than what a pool asks, the platform's part and one operation of any size
-	// included.
+	// unansweredMax and unansweredBytesMax limit a stream's pending operations and queries, and their request
+	// bytes. At the limit, reading stops for all tenants. They must therefore cover a pool's limits, including
+	// the platform's share and one operation of any size.
 	unansweredMax      = 48 << 10
 	unansweredBytesMax = 192 << 20
-	// unsentBytesMax is from how many bytes of answers that were not taken a
-	// stream reads no more.
+	// unsentBytesMax is the backlog of unsent response bytes at which a stream stops reading.
 	unsentBytesMax = 16 << 20
-	// unsentBytesHard is the limit for answers that the other node does not take: 256 MiB and one
-	// answer of the largest size. A stream that passes it is ended, because the answers to
-	// commands come while shards apply, where nothing can wait.
+	// unsentBytesHard limits unread responses to 256 MiB plus one maximum-size response. A stream that exceeds
+	// it is closed, because shards produce responses while applying and cannot block.
 	unsentBytesHard = 256<<20 + answerBytesMax
 )
 
 var errNotTaken = errors.New("the peer is not reading its responses")
 
-// answers gathers the answers of one stream, and bounds what it has begun.
+// answers collects a stream's responses and limits its pending work.
 type answers struct {
 	*unread.Queue[*internalv1.PeerAnswer]
-	closing atomic.Bool // is to be said
+	closing atomic.Bool // not yet announced
 }
 
 func newAnswers() *answers {
@@ -48,12 +44,12 @@ func (a *answers) awaitCapacity(ctx context.Context) error {
 	})
 }
 
-// sendable waits until there is room for one more answer to a query.
+// sendable waits for buffer space for one more query response.
 func (a *answers) sendable(ctx context.Context) error {
 	return a.Wait(ctx, func(l unread.Load) bool { return l.UnsentBytes < unsentBytesMax })
 }
 
-// add gives the answer to some of what was begun. It does not block.
+// add queues a response to pending work. It does not block.
 func (a *answers) add(answer *internalv1.PeerAnswer, count, bytes int) (size int) {
 	size = proto.Size(answer)
 	if size > answerBytesMax {
@@ -67,8 +63,7 @@ func (a *answers) add(answer *internalv1.PeerAnswer, count, bytes int) (size int
 	return size
 }
 
-// say has the other node told that this one lives, and whether it is about to
-// stop.
+// say queues a heartbeat, which reports whether this node is stopping.
 func (a *answers) say(closing bool) {
 	if closing {
 		a.closing.Store(true)
@@ -76,7 +71,7 @@ func (a *answers) say(closing bool) {
 	a.Sign()
 }
 
-// drain lets send return once all that was begun is answered and sent.
+// drain lets send return once all pending responses are sent.
 func (a *answers) drain(ctx context.Context) {
 	if err := a.Wait(ctx, func(l unread.Load) bool { return l.Begun == 0 }); err != nil {
 		a.End(err)
@@ -84,7 +79,7 @@ func (a *answers) drain(ctx context.Context) {
 	a.Close()
 }
 
-// send sends what is ready until the stream is drained or fails.
+// send sends responses until the stream is drained or fails.
 func (a *answers) send(send func(*internalv1.ExchangeResponse) error) error {
 	var message internalv1.ExchangeResponse
 	err := a.Send(messageBytes, func(ready []*internalv1.PeerAnswer) error {

@@ -21,42 +21,37 @@ import (
 )
 
 const (
-	// shortReadersMax is how many groups of look-ups of one shard are read at the
-	// same time for one stream: what comes meanwhile goes together. longReadersMax
-	// is the same for other queries, which go alone, of one tenant: while long reads
-	// wait for its turn, nobody else waits for them.
+	// shortReadersMax limits concurrent lookup batches per shard and stream. Later lookups join the next
+	// batch. longReadersMax limits other queries, which run singly. It is per tenant, so queued long reads
+	// block no other tenant.
 	shortReadersMax = 2
 	longReadersMax  = 8
-	// currentMax is how long a replica may take to become current: a caller is
-	// better off with another one then.
+	// currentMax is how long a replica may take to catch up before the caller should try another.
 	currentMax = time.Second
 )
 
-// readKey is what queries must have in common to share a state.
+// readKey groups queries that can share a view.
 type readKey struct {
 	shard       shards.ShardID
 	consistency shards.Consistency
-	tenant      tenancy.TenantID // of what may take long; empty for look-ups
+	tenant      tenancy.TenantID // for long reads; empty for lookups
 }
 
-// asked is the queries of one operation. Once they were given to a reader it
-// alone uses them.
+// asked holds one operation's queries. The reader that receives them owns them.
 type asked struct {
 	id       uint64
 	tenant   tenancy.TenantID
 	deadline time.Time
 	queries  []shards.Query
-	refused  []error // why a query cannot be asked; nil if all can
-	left     int     // how many have no answer
+	refused  []error // per-query errors; nil if all are valid
+	left     int     // pending queries
 	spans    []trace.Span
 	bytes    int // of the operation
-	// answered is the bytes of the answers, and answerBytesMax from when on no
-	// more are read.
+	// answered counts response bytes. Reading stops at answerBytesMax.
 	answered, answerBytesMax int
 }
 
-// ask has queries read: look-ups of keys with others of their shard, and what may
-// take longer by itself.
+// ask schedules queries. Key lookups are batched by shard, and longer reads run singly.
 func (x *exchange) ask(op *internalv1.PeerOperation, deadline time.Time) {
 	queries := op.GetQueries().GetQueries()
 	x.metrics.queries.Add(float64(len(queries)))
@@ -102,7 +97,7 @@ func (a *asked) ended(err error) {
 	}
 }
 
-// failed answers those queries of an operation that have no answer with an error.
+// failed fails an operation's remaining queries.
 func (x *exchange) failed(a *asked, err error) {
 	failed := encodeError(err)
 	if failed.GetKind() == internalv1.PeerErrorKind_PEER_ERROR_KIND_UNSPECIFIED {
@@ -113,10 +108,10 @@ func (x *exchange) failed(a *asked, err error) {
 	a.left = 0
 }
 
-// errUnread stands for the answer to a query that was not read.
+// errUnread is the result of a query that was not run.
 var errUnread = errors.New("not read")
 
-// answer answers one query.
+// answer completes one query.
 func (x *exchange) answer(a *asked, i int, response proto.Message, err error) {
 	message := &internalv1.PeerAnswer{Id: a.id, Query: uint32(i)}
 	if errors.Is(err, errUnread) {
@@ -127,7 +122,7 @@ func (x *exchange) answer(a *asked, i int, response proto.Message, err error) {
 	freed := 0
 	if a.left--; a.left == 0 {
 		freed = a.bytes
-		a.ended(nil) // why one was refused is in the span that asks
+		a.ended(nil) // the calling span records query errors
 	}
 	a.answered += x.answers.add(message, 1, freed)
 }
@@ -138,7 +133,7 @@ type place struct {
 	query int
 }
 
-// read answers the queries of several operations from one state.
+// read runs the queries of several operations on one view.
 func (x *exchange) read(key readKey, list []*asked) {
 	err := x.readTogether(key, list)
 	for _, a := range list {
@@ -176,7 +171,7 @@ func (x *exchange) readTogether(key readKey, list []*asked) (err error) {
 	late := time.AfterFunc(currentMax, tooLate)
 	defer late.Stop()
 	batch := shards.QueryBatch{
-		Tenant:      list[0].tenant, // of what may take long there is only one
+		Tenant:      list[0].tenant, // long reads are never batched
 		Consistency: key.consistency, Queries: make([]shards.Query, len(places)),
 		Begin: func(ctx context.Context) (func(), error) {
 			if !late.Stop() {
@@ -187,7 +182,7 @@ func (x *exchange) readTogether(key readKey, list []*asked) (err error) {
 		},
 		Room: func(_ context.Context, i int) error { return x.awaitCapacity(places[i].asked) },
 		Emit: func(i int, response proto.Message, err error) {
-			if state, ok := response.(*internalv1.NamespaceState); ok { // who asks may have no replica that knows
+			if state, ok := response.(*internalv1.NamespaceState); ok { // the caller may have no replica to ask
 				leader, _ := x.cfg.Local.Leader(key.shard)
 				state.Leader = &leader
 			}
@@ -200,8 +195,8 @@ func (x *exchange) readTogether(key readKey, list []*asked) (err error) {
 	return x.cfg.Local.QueryBatch(ctx, key.shard, &batch)
 }
 
-// awaitCapacity reports whether one more query of an operation may be read, and waits for
-// those to be sent that were. The first one always may, so that all are some time.
+// awaitCapacity reports whether an operation may run another query, and waits for earlier responses to be
+// sent. The first query always runs, to ensure progress.
 func (x *exchange) awaitCapacity(a *asked) error {
 	switch {
 	case a.answered > 0 && a.answered >= a.answerBytesMax:

@@ -20,22 +20,21 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// row is how one kind of error travels.
+// row encodes one kind of error.
 type row struct {
 	kind internalv1.PeerErrorKind
 	// encode reports whether the error is of this kind, and puts its facts into the
 	// message.
 	encode func(err error, into *internalv1.PeerError) bool
-	// decode makes the error again; nil if the message makes no sense.
+	// decode rebuilds the error, or returns nil if it is malformed.
 	decode func(from *internalv1.PeerError) error
 }
 
-// table is walked from the top by those who send an error; the first match
-// counts. What wraps an error does not travel: it is said in the text, for logs.
+// table is searched in order to encode an error, and the first match wins. Wrapping errors are sent only as
+// text, for logs.
 //
-// It needs a row for errors that gateways act on, and has one for each that the first
-// version knew, whose nodes know no others. All else that callers are told of travels as
-// what it says of itself, in the row of refusals.
+// It needs a row for each error that gateways act on, and keeps one for each error of the first version,
+// whose nodes know no others. All other client errors are sent as declared, through the refusal row.
 //
 //nolint:gochecknoglobals // a table that nothing changes
 var table = []row{
@@ -191,8 +190,7 @@ func decodeRefusal(from *internalv1.PeerError) error {
 	return &declared
 }
 
-// refusedError is a refusal of the state that was made on another node. To errors.Is it is
-// what this node declares with its reason.
+// refusedError is a state machine rejection from another node. errors.Is matches it by reason.
 type refusedError struct{ *refusal.StateError }
 
 // Is reports whether target has the same reason.
@@ -220,8 +218,8 @@ func encodeError(err error) *internalv1.PeerError {
 	return p
 }
 
-// decodeError makes an error again. One of a kind that is not known, and one that
-// was not in the table, is a fault of the node that it came from.
+// decodeError rebuilds an error. Unknown kinds, and errors without a row, become internal errors of the
+// sending node.
 func decodeError(node string, p *internalv1.PeerError) error {
 	for i := range table {
 		if table[i].kind != p.GetKind() {
@@ -236,7 +234,7 @@ func decodeError(node string, p *internalv1.PeerError) error {
 
 func microseconds(d time.Duration) uint64 { return uint64(max(0, d.Microseconds())) }
 
-// retryAfterMax bounds what another node may say.
+// retryAfterMax caps a peer's retry delay.
 const retryAfterMax = time.Hour
 
 func duration(us uint64) time.Duration {

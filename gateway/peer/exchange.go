@@ -21,7 +21,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// timeoutMax bounds what another node may say.
+// timeoutMax caps a peer's timeout.
 const timeoutMax = 5 * time.Minute
 
 type exchangeStream = grpc.BidiStreamingServer[internalv1.ExchangeRequest, internalv1.ExchangeResponse]
@@ -33,7 +33,7 @@ type exchange struct {
 	answers *answers
 	short   *gather.Gatherer[readKey, *asked]
 	long    *gather.Gatherer[readKey, *asked]
-	command internalv1.Command // reused to look at commands
+	command internalv1.Command // reused to check commands
 }
 
 // Exchange implements PeerService.
@@ -81,7 +81,7 @@ func (s *Server) Exchange(stream exchangeStream) error {
 	return nil
 }
 
-// receive begins operations as they come.
+// receive starts incoming operations.
 func (x *exchange) receive(stream exchangeStream) (err error) {
 	defer intercept.Recovered(&err)
 	for {
@@ -140,8 +140,8 @@ func (x *exchange) submit(op *internalv1.PeerOperation, deadline time.Time) {
 	}
 }
 
-// check looks whether a command is one that callers may send. One that is
-// malformed would halt every replica of the shard.
+// check verifies that callers may send a command. A malformed command would halt every replica of the
+// shard.
 func (x *exchange) check(command []byte) error {
 	x.command.Reset()
 	if err := proto.Unmarshal(command, &x.command); err != nil {

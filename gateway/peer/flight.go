@@ -39,14 +39,13 @@ func (f *flight) begin(op *operation) bool {
 	return true
 }
 
-// end counts an operation no more.
+// end stops counting an operation.
 func (f *flight) end(op *operation) {
 	f.operations.GiveBack(op.tenant, op.count())
 	f.bytes.GiveBack(op.tenant, op.bytes)
 }
 
-// landed counts operations no more that were taken off their lines. They are answered,
-// or will surely not be.
+// landed stops counting dequeued operations that have completed or never will.
 func (l *link) landed(ops []*operation) {
 	if len(ops) == 0 {
 		return
@@ -63,8 +62,7 @@ func (l *link) landed(ops []*operation) {
 	}
 }
 
-// forsake lets go of the session, if there is one, and begins to count anew for the
-// next one. It needs mu.
+// forsake detaches the session, if any, and resets the counts for the next one. It needs mu.
 func (l *link) forsake() *session {
 	s := l.session
 	if s != nil {

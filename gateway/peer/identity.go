@@ -9,15 +9,14 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Who a stream is meant for. An address may be another node's by now, even one of
-// another cluster, whose namespaces have the same numbers: what was asked of it
-// would be answered, and from the wrong data.
+// These identify a stream's target. An address may now belong to another node, even in a cluster with the
+// same namespace IDs, which would respond with the wrong data.
 const (
 	clusterHeader = "flotilla-cluster"
 	nodeHeader    = "flotilla-node"
 )
 
-// introduce says on each stream which node of which cluster it is for.
+// introduce adds the target cluster and node to each stream.
 func introduce(cluster, node string) grpc.StreamClientInterceptor {
 	return func(
 		ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
@@ -31,8 +30,8 @@ func introduced(ctx context.Context, cluster, node string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, clusterHeader, cluster, nodeHeader, node)
 }
 
-// admit refuses a stream that is meant for another node. It does so before the
-// header is sent, which the caller waits for: so nothing was asked yet.
+// admit rejects a stream meant for another node. It runs before the header that the caller waits for, so no
+// request has been sent.
 func (s *Server) admit(ctx context.Context) error {
 	if s.isStopping() {
 		return errStopping

@@ -16,16 +16,14 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A link is how one node is asked: the lines of those who wait, one goroutine that
-// writes what goes next, and the session that it is written to.
+// A link sends requests to one node. It has wait queues, a sender goroutine and a session.
 //
-// When a session cannot be begun the link is down: it refuses at once, so that
-// callers turn elsewhere, and tries again in the background, with pauses, for as
-// long as callers come.
+// If a session cannot be opened, the link is down. It fails fast so that callers try other nodes, and
+// reconnects in the background with backoff while calls keep arriving.
 type link struct {
 	cfg  *PoolConfig
 	node string
-	// ctx is that of all its streams; canceling it ends the link.
+	// ctx is shared by all streams. Canceling it closes the link.
 	ctx    context.Context //nolint:containedctx // the link's own life
 	cancel context.CancelCauseFunc
 
@@ -35,15 +33,14 @@ type link struct {
 	queue   *fair.Queue[tenancy.TenantID, *operation]
 	closed  error
 	session *session // nil if there is none
-	// flight is that of the session, or of the next one.
+	// flight belongs to the current or next session.
 	flight *flight
-	// down is why no session could be begun, nil if the last one could be; then
-	// none is tried before retryAt, and pause is what comes after that.
+	// down is the error from the last attempt to open a session. The next attempt waits until retryAt, and
+	// pause is the next backoff.
 	down    error
 	retryAt time.Time
 	pause   time.Duration
-	// watches is how many streams of watches are open. They have a connection of
-	// their own, nil until it is needed: see watchWindowBytes.
+	// watches counts open watch streams. They use a separate, lazily opened connection: see watchWindowBytes.
 	watches   int
 	watchConn *grpc.ClientConn
 	// ping is set when a session, or a sign of life on it, is wanted.
@@ -73,8 +70,7 @@ func newLink(ctx context.Context, cfg *PoolConfig, node string) (*link, error) {
 	return l, nil
 }
 
-// close ends the link: what waits fails with the error, and what was written and
-// is not answered has an unknown outcome.
+// close closes the link. Queued operations fail with err, and operations in flight have an unknown outcome.
 func (l *link) close(err error) {
 	l.mu.Lock()
 	l.closed = err
@@ -84,13 +80,13 @@ func (l *link) close(err error) {
 	l.workers.Wait()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	_ = l.conn.Close() // nothing is on it any more
+	_ = l.conn.Close() // it is unused now
 	if l.watchConn != nil {
 		_ = l.watchConn.Close() // its streams end
 	}
 }
 
-// work runs a worker of the link, which ends with its ctx, unless the link is closed.
+// work starts a worker that exits with the link's ctx, unless the link is closed.
 func (l *link) work(run func()) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -101,7 +97,7 @@ func (l *link) work(run func()) bool {
 	return true
 }
 
-// push puts an operation in its tenant's line. An error says that it was refused.
+// push adds an operation to its tenant's queue, or rejects it.
 func (l *link) push(op *operation) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -123,8 +119,7 @@ func (l *link) push(op *operation) error {
 	return nil
 }
 
-// reachable refuses while the link is down, and has it try again when it is time.
-// It needs mu.
+// reachable fails while the link is down, and triggers a reconnect when due. It needs mu.
 func (l *link) reachable() error {
 	switch {
 	case l.closed != nil:
@@ -138,7 +133,7 @@ func (l *link) reachable() error {
 	return l.down
 }
 
-// wake has the sender look again.
+// wake wakes the sender.
 func (l *link) wake() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -169,8 +164,8 @@ func (l *link) send() {
 	}
 }
 
-// next waits until there is something to write for which there is room, and takes
-// those operations that go next: none to ask for a sign of life, or to begin anew.
+// next waits for operations that fit the in-flight limits, and dequeues them. An empty result triggers a
+// ping or a reconnect.
 func (l *link) next(buf []*operation) ([]*operation, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -194,7 +189,7 @@ func (l *link) next(buf []*operation) ([]*operation, error) {
 	}
 }
 
-// failWaiting ends all that waits in line and was not written.
+// failWaiting fails all queued operations.
 func (l *link) failWaiting(err error) {
 	var ops []*operation
 	for {
@@ -209,7 +204,7 @@ func (l *link) failWaiting(err error) {
 	}
 }
 
-// endAll ends operations that were not written.
+// endAll fails unsent operations.
 func endAll(ops []*operation, err error) {
 	for _, op := range ops {
 		if op.take() {
@@ -218,7 +213,7 @@ func endAll(ops []*operation, err error) {
 	}
 }
 
-// leaveSession writes no more to the session. What it was asked is still answered.
+// leaveSession stops writing to the session. Pending requests still complete.
 func (l *link) leaveSession() {
 	l.mu.Lock()
 	s := l.forsake()
@@ -260,7 +255,7 @@ func (l *link) fall(cause error) {
 	l.pause = min(2*l.pause, pauseMax)
 }
 
-// begin begins a session on a connection, which is made if need be.
+// begin opens a session, connecting if necessary.
 func (l *link) begin(conn *grpc.ClientConn) (*session, error) {
 	stream, _, cancel, err := openStream(l.ctx, l, internalv1grpc.NewPeerServiceClient(conn).Exchange, nil)
 	if err != nil {

@@ -2,7 +2,7 @@ package peer
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// metrics is what a server counts.
+// metrics holds a server's metrics.
 type metrics struct {
 	streams   prometheus.Gauge
 	watches   prometheus.Gauge

@@ -26,16 +26,16 @@ type operation struct {
 	call  *shards.Call
 	group *group
 	bytes int
-	// parents are the spans that ask, see traces.ParentOf.
+	// parents are the calling spans: see traces.ParentOf.
 	parents []string
 
-	// flight is where it counts, from when it was taken off its line.
+	// flight counts the operation once it is dequeued.
 	flight *flight
-	// What follows is guarded by the session's mu.
+	// The session's mu guards the fields below.
 	sent bool // was written to the stream
 }
 
-// weight is that of the tenant's line, 0 if the operation does not say.
+// weight returns the tenant's queue weight, or 0 if unspecified.
 func (op *operation) weight() int {
 	if op.call == nil {
 		return 0
@@ -43,7 +43,7 @@ func (op *operation) weight() int {
 	return op.call.Weight
 }
 
-// count is how many commands or queries the operation is.
+// count returns the number of commands or queries.
 func (op *operation) count() int {
 	if op.call != nil {
 		return 1
@@ -51,7 +51,7 @@ func (op *operation) count() int {
 	return len(op.group.places)
 }
 
-// take reports whether the operation is still wanted: then it must be answered.
+// take reports whether the operation is still wanted, and so must be completed.
 func (op *operation) take() bool {
 	if op.call != nil {
 		return op.call.Take()
@@ -72,7 +72,7 @@ func (op *operation) encode(id uint64, now time.Time, into *internalv1.PeerOpera
 	into.Queries = op.group.queries
 }
 
-// fail ends an operation that surely was not applied.
+// fail fails an operation that was definitely not applied.
 func (op *operation) fail(err error) {
 	if op.call != nil {
 		op.call.Fail(err)
@@ -81,7 +81,7 @@ func (op *operation) fail(err error) {
 	op.group.end(err)
 }
 
-// lose ends an operation that was written to a stream and got no answer.
+// lose fails an operation that was sent but got no response.
 func (op *operation) lose(cause error) {
 	if op.call != nil {
 		op.call.Fail(fmt.Errorf("%w: %w", shards.ErrOutcomeUnknown, cause))
@@ -90,7 +90,7 @@ func (op *operation) lose(cause error) {
 	op.group.end(cause)
 }
 
-// answer takes one answer. It returns true when the operation has all.
+// answer handles a response, and reports whether it was the last.
 func (op *operation) answer(node string, a *internalv1.PeerAnswer) (complete bool) {
 	if op.call == nil {
 		return op.group.answer(node, a)
@@ -104,13 +104,12 @@ func (op *operation) answer(node string, a *internalv1.PeerAnswer) (complete boo
 	return true
 }
 
-// group is the queries of one operation. They are part of a batch, which may need
-// several.
+// group holds one operation's queries. A batch may need several groups.
 type group struct {
 	queries *internalv1.PeerQueries
 	// places are the numbers of the queries in the batch.
 	places []int
-	// over gets the error that ended the group, nil when all is answered.
+	// over receives the group's error, or nil on success.
 	over chan error
 
 	mu       sync.Mutex
@@ -141,8 +140,7 @@ func (g *group) wanted() bool {
 	return g.batch != nil
 }
 
-// end ends the group, unless it is over; then nothing of the batch is touched any
-// more.
+// end finishes the group if it is still running. It never touches the batch afterward.
 func (g *group) end(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -189,9 +187,8 @@ func (g *group) answer(node string, a *internalv1.PeerAnswer) (complete bool) {
 	return g.batch == nil
 }
 
-// prepare makes the next group of a batch: as many of its queries as fit into one.
-// Queries for which the tenant has no room are refused here. The group is empty when
-// no queries are left.
+// prepare builds a batch's next group from as many queries as fit. It rejects queries that exceed the
+// tenant's capacity. The group is empty if no queries remain.
 func prepare(ctx context.Context, batch *shards.QueryBatch) (*group, error) {
 	g := newGroup(batch)
 	for i := range batch.Queries {
@@ -216,12 +213,12 @@ func prepare(ctx context.Context, batch *shards.QueryBatch) (*group, error) {
 	return g, nil
 }
 
-// operationOverheadBytes is what an operation takes besides keys and values.
+// operationOverheadBytes is an operation's size without keys and values.
 const operationOverheadBytes = 128
 
-// bytesOf is about how many bytes a query takes.
+// bytesOf estimates a query's size.
 func bytesOf(q *shards.Query) int {
-	if get, ok := q.Request.(*flotillav1.GetRequest); ok { // what there is most of
+	if get, ok := q.Request.(*flotillav1.GetRequest); ok { // the common case
 		return operationOverheadBytes + len(get.GetKey())
 	}
 	return operationOverheadBytes + proto.Size(q.Request)

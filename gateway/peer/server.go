@@ -35,13 +35,12 @@ type Local interface {
 	Leader(shard shards.ShardID) (node string, term uint64)
 }
 
-// ServerConfig is how a node answers others. Zero fields take the defaults.
+// ServerConfig configures a peer server. Zero fields take the defaults.
 type ServerConfig struct {
-	// ClusterID and NodeID are who the node is. Streams that are meant for another
-	// are refused; without a NodeID none is.
+	// ClusterID and NodeID identify the node. If NodeID is set, streams meant for another node are rejected.
 	ClusterID, NodeID string
-	// TLS shows this node's certificate and asks for those of others; nil is no
-	// encryption. Whoever it lets in may do everything to every shard.
+	// TLS configures mutual TLS, and nil disables encryption. Any accepted peer has full access to every
+	// shard.
 	TLS *tls.Config
 	// Local is the shards of this node; nil for a node without.
 	Local Local
@@ -49,9 +48,9 @@ type ServerConfig struct {
 	Membership internalv1grpc.MembershipServiceServer
 	// Quota is served beside, if set.
 	Quota internalv1grpc.QuotaServiceServer
-	// DrainMax bounds how long a stop waits for what was begun. Default 5 s.
+	// DrainMax limits how long Stop waits for pending work. Default 5 s.
 	DrainMax time.Duration
-	// Tracing makes the spans of what is asked for spans of other nodes; nil is none.
+	// Tracing continues the traces of other nodes. It may be nil.
 	Tracing *traces.Tracer
 	Log     *slog.Logger
 }
@@ -67,7 +66,7 @@ func (c ServerConfig) withDefaults() ServerConfig {
 	return c
 }
 
-// A Server answers other nodes on the peer port.
+// A Server serves other nodes on the peer port.
 type Server struct {
 	internalv1grpc.UnimplementedPeerServiceServer
 	cfg      ServerConfig
@@ -101,7 +100,7 @@ func NewServer(cfg ServerConfig, reg prometheus.Registerer) *Server {
 	return s
 }
 
-// trace begins the span of what another node asks for one of its own, nil if nobody traces it.
+// trace starts a child of a peer's span, or returns nil if the call is not traced.
 func (s *Server) trace(ctx context.Context, parent, name string, shard uint64) trace.Span {
 	if parent == "" {
 		return nil
@@ -121,8 +120,8 @@ func (s *Server) Serve(listener net.Listener) error {
 	return nil
 }
 
-// Stop has other nodes ask elsewhere, answers what was begun, for a while and for
-// at most as long as ctx lasts, and ends the watches. The shards must still run.
+// Stop redirects peers, drains pending work until DrainMax or ctx expires, and closes the watches. The
+// shards must still be running.
 func (s *Server) Stop(ctx context.Context) {
 	s.stop.Do(func() { close(s.stopping) })
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.DrainMax)
@@ -132,7 +131,7 @@ func (s *Server) Stop(ctx context.Context) {
 	s.grpc.GracefulStop()
 }
 
-// errStopping refuses streams: nothing was begun.
+// errStopping rejects a stream before any work starts.
 var errStopping = status.Error(codes.Unavailable, "the node is stopping")
 
 // isStopping reports whether Stop was called.
@@ -161,7 +160,7 @@ func (s *Server) recoverUnary(ctx context.Context, req any, info *grpc.UnaryServ
 	return response, err
 }
 
-// recovered logs what is this node's fault.
+// recovered logs internal errors.
 func (s *Server) recovered(ctx context.Context, procedure string, handle func() error) error {
 	err := func() (err error) {
 		defer intercept.Recovered(&err)

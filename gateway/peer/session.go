@@ -11,19 +11,18 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// A session is one stream to a node, from its beginning to its end, and what the
-// node was asked on it and has not answered.
+// A session is one stream to a node, with its pending requests.
 //
-// The link's sender registers operations, writes them and says so; the receiver
-// answers them. What was being written when the stream ended is left for the
-// sender, who alone knows whether it was written (E1).
+// The link's sender registers, writes and confirms operations, and the receiver completes them. If the
+// stream ends during a write, the sender handles those operations, because only it knows whether they were
+// written (E1).
 type session struct {
 	node   string
 	stream internalv1grpc.PeerService_ExchangeClient
 	cancel func(error)
-	// landed is told, without mu, what is pending no more: each operation once.
+	// landed is called without mu, once for each finished operation.
 	landed func([]*operation)
-	// wake tells the sender that the session has ended, or takes no more.
+	// wake notifies the sender that the session is closed or closing.
 	wake func()
 
 	mu      sync.Mutex
@@ -32,11 +31,11 @@ type session struct {
 	ended   error
 	// closing is set when the node takes no more operations.
 	closing bool
-	// heard is when the node last said something, or was asked something again.
+	// heard is when the node last responded, or when requests resumed.
 	heard time.Time
 }
 
-// register gives the operations ids and counts them as asked.
+// register assigns IDs to operations and marks them pending.
 func (s *session) register(ops []*operation, ids []uint64) []uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,8 +47,8 @@ func (s *session) register(ops []*operation, ids []uint64) []uint64 {
 	return ids
 }
 
-// wrote tells what became of operations that were registered. Those that were not
-// written, and those whose session ended meanwhile, are ended.
+// wrote records the result of writing registered operations. It fails them if the write failed or the
+// session has ended.
 func (s *session) wrote(ops []*operation, ids []uint64, err error) {
 	s.mu.Lock()
 	ended := s.ended
@@ -72,7 +71,7 @@ func (s *session) wrote(ops []*operation, ids []uint64, err error) {
 	s.landed(lost)
 }
 
-// over tells why nothing is to be written any more, nil while it may.
+// over returns an error once the session accepts no more writes.
 func (s *session) over() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -93,7 +92,7 @@ func (s *session) hear() {
 	s.heard = time.Now()
 }
 
-// receive gives out answers until the stream ends, and then ends the session.
+// receive dispatches responses until the stream ends, then closes the session.
 func (s *session) receive() {
 	var answered []*operation
 	for {
@@ -111,8 +110,7 @@ func (s *session) receive() {
 	}
 }
 
-// answers gives out the answers of a message. It appends those operations that have
-// all of theirs.
+// answers dispatches a message's responses, and appends the completed operations.
 func (s *session) answers(message *internalv1.ExchangeResponse, answered []*operation) []*operation {
 	s.mu.Lock()
 	s.heard = time.Now()
@@ -132,9 +130,8 @@ func (s *session) answers(message *internalv1.ExchangeResponse, answered []*oper
 	return answered
 }
 
-// answered returns the operation that an answer is for, if it is still waited
-// for. A command has one answer, so it is forgotten before it gets it: nobody
-// else ends it then.
+// answered returns the pending operation for a response, if any. A command has one response, so it is
+// removed first to prevent double completion.
 func (s *session) answered(id uint64) *operation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,8 +142,7 @@ func (s *session) answered(id uint64) *operation {
 	return op
 }
 
-// forget takes an operation that is over off what the node was asked; false if it
-// was taken off before.
+// forget removes a finished operation. It returns false if it was already removed.
 func (s *session) forget(id uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -155,7 +151,7 @@ func (s *session) forget(id uint64) bool {
 	return ok
 }
 
-// end ends the session: everything that was written and not answered is lost.
+// end closes the session. All operations in flight are lost.
 func (s *session) end(err error) {
 	s.mu.Lock()
 	if s.ended != nil {
@@ -184,12 +180,11 @@ var (
 	errLate   = errors.New("it did not respond in time")
 )
 
-// lateAfter is how long after its deadline an operation that was asked still may
-// be answered: a command may be on its way in the log.
+// lateAfter is the grace period after a sent operation's deadline, since a command may already be in the
+// log.
 const lateAfter = time.Second
 
-// sweep ends what was not answered in time, and returns for how long the node has
-// been silent and how much is asked of it.
+// sweep fails overdue operations. It returns how long the node has been silent, and the pending count.
 func (s *session) sweep(now time.Time) (silent time.Duration, asked int) {
 	s.mu.Lock()
 	var late []*operation
@@ -208,7 +203,7 @@ func (s *session) sweep(now time.Time) (silent time.Duration, asked int) {
 	return silent, asked
 }
 
-// unreachable is why a node was not asked, or did not answer.
+// unreachable is the error for a node that could not be reached.
 func unreachable(node string, cause error) error {
 	return &shards.UnreachableError{Node: node, Cause: cause}
 }

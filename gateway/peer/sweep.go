@@ -7,29 +7,25 @@ import (
 )
 
 const (
-	// sweepInterval is how often a link that is asked something looks for what is
-	// late.
+	// sweepInterval is how often an active link checks for timeouts.
 	sweepInterval = 250 * time.Millisecond
-	// pingAfter is after how long without a word a node is asked for a sign of
-	// life.
+	// pingAfter is how long a node may be silent before it is pinged.
 	pingAfter = time.Second
 )
 
-// startSweeping has the link be looked after while something is asked of its node.
-// It needs mu.
+// startSweeping monitors the link while requests are pending. It needs mu.
 func (l *link) startSweeping() {
 	if l.sweeping || l.closed != nil {
 		return
 	}
 	l.sweeping = true
 	if l.session != nil {
-		l.session.hear() // it was not asked before
+		l.session.hear() // the link was idle
 	}
 	time.AfterFunc(sweepInterval, l.sweep)
 }
 
-// sweep ends what is late, asks for signs of life, and cuts the link when there
-// are none.
+// sweep fails overdue operations, pings the node, and cuts a silent link.
 func (l *link) sweep() {
 	l.mu.Lock()
 	s := l.session
@@ -58,13 +54,13 @@ func (l *link) sweep() {
 	}
 }
 
-// cut drops the connection with all its streams: its node stands still, or what is
-// between does. What waits turns elsewhere.
+// cut drops the connection and its streams when the node or network stalls. Waiting callers try other
+// nodes.
 func (l *link) cut() {
 	l.cfg.Log.Warn("node is not responding; closing the connection", "node_id", l.node)
 	conn, err := dial(l.cfg, l.node, windowBytes)
 	l.mu.Lock()
-	if err != nil || l.closed != nil { // it was made the same way before, so it does not fail
+	if err != nil || l.closed != nil { // the same call succeeded before
 		l.mu.Unlock()
 		if err == nil {
 			_ = conn.Close() // it was never used
@@ -73,7 +69,7 @@ func (l *link) cut() {
 	}
 	if l.watchConn != nil {
 		_ = l.watchConn.Close() // its streams end
-		l.watchConn = nil       // it is made when it is needed
+		l.watchConn = nil       // reopened on demand
 	}
 	if s := l.forsake(); s != nil {
 		s.cancel(errSilent)
@@ -86,8 +82,7 @@ func (l *link) cut() {
 	l.failWaiting(down)
 }
 
-// watching returns the connection for one more stream of watches, which ends with
-// done. Its node is asked for signs of life meanwhile.
+// watching returns the connection for a new watch stream. The node is pinged until done is called.
 func (l *link) watching() (conn *grpc.ClientConn, done func(), _ error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -17,9 +17,8 @@ const waitsIdleMax = time.Minute
 
 var errWaitsIdle = errors.New("the wait was abandoned")
 
-// waitSource is what a node was asked, and answers when there is an answer. It has one
-// stream, which is opened when somebody waits. When that ends all waits do, and may be
-// asked of another node.
+// waitSource holds the pending waits on one node. They share a stream that is opened on demand. If it ends,
+// all waits fail and may be retried on another node.
 type waitSource struct {
 	link *link
 
@@ -36,8 +35,8 @@ func newWaitSource(l *link) *waitSource {
 	return &waitSource{link: l, pending: make(map[uint64]*shards.Wait), changed: make(chan struct{}, 1)}
 }
 
-// Await has a node, which must lead the shard, answer a wait. An error says that it was
-// refused, and that Done will not be called. The parent is Submit's.
+// Await sends a wait to a node, which must lead the shard. After an error, Done is not called. parent is as
+// for Submit.
 func (p *Pool) Await(node string, shard shards.ShardID, w *shards.Wait, parent string) error {
 	l, err := p.link(node)
 	if err != nil {
@@ -79,7 +78,7 @@ func (s *waitSource) CancelWait(_ *shards.Wait, id uint64) bool {
 	return true
 }
 
-// wake has the writer look.
+// wake wakes the writer.
 func (s *waitSource) wake() {
 	select {
 	case s.changed <- struct{}{}:
@@ -87,7 +86,7 @@ func (s *waitSource) wake() {
 	}
 }
 
-// run opens the stream, and serves it until it ends or nobody waits any more.
+// run opens the stream and serves it until it ends or no waits remain.
 func (s *waitSource) run() {
 	err := s.serve()
 	s.mu.Lock()
@@ -116,7 +115,7 @@ func (s *waitSource) serve() error {
 	return s.write(ctx, stream)
 }
 
-// write writes what is to be begun and ended.
+// write sends new and canceled waits.
 func (s *waitSource) write(ctx context.Context, stream internalv1grpc.PeerService_AwaitClient) error {
 	idle := time.NewTicker(waitsIdleMax)
 	defer idle.Stop()
@@ -126,7 +125,7 @@ func (s *waitSource) write(ctx context.Context, stream internalv1grpc.PeerServic
 			return context.Cause(ctx)
 		case <-idle.C:
 			if s.idle() {
-				return errWaitsIdle // whoever comes meanwhile asks again
+				return errWaitsIdle // concurrent callers retry
 			}
 		case <-s.changed:
 		}
@@ -149,7 +148,7 @@ func (s *waitSource) next() *internalv1.AwaitRequest {
 	n := min(len(s.begin), messageOperations)
 	message := &internalv1.AwaitRequest{Waits: s.begin[:n:n]}
 	if s.begin = s.begin[n:]; len(s.begin) == 0 {
-		// One that was begun and is over is ended after it was written.
+		// A cancellation is always sent after its wait.
 		message.CancelIds, s.begin, s.cancel = s.cancel, nil, nil
 	}
 	return message
@@ -161,7 +160,7 @@ func (s *waitSource) idle() bool {
 	return len(s.pending) == 0
 }
 
-// receive gives out answers until the stream ends.
+// receive dispatches responses until the stream ends.
 func (s *waitSource) receive(stream internalv1grpc.PeerService_AwaitClient) error {
 	for {
 		message, err := stream.Recv()

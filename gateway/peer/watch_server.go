@@ -19,17 +19,15 @@ import (
 
 type watchStream = grpc.BidiStreamingServer[internalv1.WatchRequest, internalv1.WatchResponse]
 
-// watches is one stream of another node's caller's watches. The other node gives
-// each its id, and numbers from 0 or from 1 as its caller expects, so the id 0 is
-// as good as any here.
+// watches is a stream of forwarded watches. The other node assigns their IDs, starting at 0 or 1 as its
+// client expects, so 0 is a valid ID.
 type watches struct {
 	*Server
 	stream *watch.Stream
 	owner  watch.Owner
 }
 
-// Watch implements PeerService. Requests are carried out on a goroutine of their
-// own, answers sent on the RPC's.
+// Watch implements PeerService. A separate goroutine handles requests, and the RPC's sends responses.
 func (s *Server) Watch(stream watchStream) error {
 	if err := s.admit(stream.Context()); err != nil {
 		return err
@@ -119,7 +117,7 @@ func (w *watches) begin(ctx context.Context, p *internalv1.WatchBegin) error {
 	return w.stream.Create(hub, owner, spec)
 }
 
-// send sends what the watches have to tell until they or the stream end.
+// send sends responses until the watches or the stream end.
 func (w *watches) send(ctx context.Context, stream watchStream) error {
 	var answers []watch.Answer
 	var message internalv1.WatchResponse
@@ -141,11 +139,11 @@ func (w *watches) send(ctx context.Context, stream watchStream) error {
 			clear(message.GetAnswers())
 			message.Answers, bytes = message.GetAnswers()[:0], 0
 		}
-		clear(answers) // what was sent is not kept while nothing happens
+		clear(answers) // do not retain responses while idle
 	}
 }
 
-// sizeOf is about how many bytes an answer takes.
+// sizeOf estimates a response's size.
 func sizeOf(a *watch.Answer) int {
 	n := operationOverheadBytes
 	for _, e := range a.Events {

@@ -18,7 +18,7 @@ func encodeQuery(q *shards.Query) (*internalv1.PeerQuery, error) {
 	p := &internalv1.PeerQuery{
 		NamespaceId: uint64(q.Namespace), Epoch: q.Epoch, KeysMax: uint64(max(0, q.KeysMax)), BytesMax: uint64(max(0, q.BytesMax)),
 	}
-	if get, ok := q.Request.(*flotillav1.GetRequest); ok { // the most frequent one, without reflection
+	if get, ok := q.Request.(*flotillav1.GetRequest); ok { // the common case, without reflection
 		p.Request = &internalv1.PeerQuery_Get{Get: get}
 	} else if !mvcc.Choose(p, q.Request) {
 		return nil, fmt.Errorf("%T is not a query", q.Request)
@@ -26,16 +26,15 @@ func encodeQuery(q *shards.Query) (*internalv1.PeerQuery, error) {
 	return p, nil
 }
 
-// The most that another node may ask for in one answer: what the hard limits of
-// requests allow, and more than any tenant's limits should.
+// Limits on one response to a peer. They match the hard request limits, and should exceed any tenant's
+// limits.
 const (
 	rangeKeysMax  = 1_000_000
 	rangeBytesMax = 16 << 20
 	leasesMax     = 100_000
 )
 
-// decodeQuery is a query that another node asks, held to the hard limits: what
-// the other node checked is not trusted to be right.
+// decodeQuery decodes a peer's query and enforces the hard limits. It does not trust the peer's checks.
 func decodeQuery(p *internalv1.PeerQuery) (shards.Query, error) {
 	q := shards.Query{
 		Namespace: tenancy.NamespaceID(p.GetNamespaceId()), Epoch: p.GetEpoch(),
@@ -72,13 +71,13 @@ func bounded(asked, most uint64) int {
 	return int(asked)
 }
 
-// encodeAnswer puts an answer or an error into the message.
+// encodeAnswer encodes a response or an error.
 func encodeAnswer(into *internalv1.PeerAnswer, response proto.Message, err error) {
 	if err != nil {
 		into.Answer = &internalv1.PeerAnswer_Error{Error: encodeError(err)}
 		return
 	}
-	switch r := response.(type) { // the most frequent ones without reflection
+	switch r := response.(type) { // common cases, without reflection
 	case *flotillav1.GetResponse:
 		into.Answer = &internalv1.PeerAnswer_Get{Get: r}
 	case *flotillav1.PutResponse:
@@ -91,7 +90,7 @@ func encodeAnswer(into *internalv1.PeerAnswer, response proto.Message, err error
 	}
 }
 
-// decodeAnswer is the answer or the error in a message.
+// decodeAnswer decodes a response or an error.
 func decodeAnswer(node string, p *internalv1.PeerAnswer) (proto.Message, error) {
 	switch a := p.GetAnswer().(type) {
 	case *internalv1.PeerAnswer_Error:

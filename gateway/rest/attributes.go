@@ -15,16 +15,16 @@ import (
 )
 
 const (
-	// attributesHeader has the attributes of a message as a JSON object, in requests and in answers.
+	// attributesHeader holds a message's attributes as a JSON object, in requests and responses.
 	attributesHeader = "Flotilla-Attributes"
-	// omittedHeader says how many of them an answer leaves out.
+	// omittedHeader counts the attributes that a response omits.
 	omittedHeader = "Flotilla-Attributes-Omitted"
-	// attributesShownBytes bounds the header of an answer. nginx fails an answer whose headers have more than 4 KiB, and such
-	// a message could never be received through it.
+	// attributesShownBytes limits the response header. nginx fails responses with over 4 KiB of headers, which
+	// would make the message undeliverable.
 	attributesShownBytes = 2 << 10
 )
 
-// attributesOf returns those that a request gives its message; nil for none.
+// attributesOf returns a request's message attributes, or nil.
 func attributesOf(r *http.Request) (attributes map[string]string, _ error) {
 	values := r.Header.Values(attributesHeader)
 	if len(values) == 0 {
@@ -36,7 +36,7 @@ func attributesOf(r *http.Request) (attributes map[string]string, _ error) {
 	return attributes, nil
 }
 
-// showAttributes puts as many into the headers of an answer as fit: first those of schedules and traces, then the others by name.
+// showAttributes adds as many attributes to the headers as fit: schedule and trace attributes first, then by name.
 func showAttributes(header http.Header, attributes map[string]string) {
 	if len(attributes) == 0 {
 		return
@@ -58,7 +58,7 @@ func showAttributes(header http.Header, attributes map[string]string) {
 	}
 }
 
-// asciiJSON is a text as JSON in printable ASCII: clients read other bytes of headers as Latin-1, or refuse them.
+// asciiJSON encodes text as JSON in printable ASCII. Clients reject other header bytes, or read them as Latin-1.
 func asciiJSON(text string) string {
 	var b strings.Builder
 	b.WriteByte('"')

@@ -10,14 +10,14 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// keys are the keys that the parameters prefix, start and end name.
+// keys returns the range given by prefix, start and end.
 func (p *params) keys() *flotillav1.KeyRange {
 	return &flotillav1.KeyRange{Prefix: []byte(p.Get("prefix")), Start: []byte(p.Get("start")), End: []byte(p.Get("end"))}
 }
 
-// cursorOf says where a list goes on, in letters that shells and URLs leave as they are: the key to
-// go on from ends in a zero byte mostly, which shells drop. It says all that makes the list, so the
-// first request's other parameters need not be sent again.
+// cursorOf encodes where a list continues, in characters safe for shells and URLs. The next key usually
+// ends in a zero byte, which shells drop. The cursor includes the other parameters, so clients need not
+// repeat them.
 func cursorOf(request *flotillav1.RangeRequest, response *flotillav1.RangeResponse) (string, error) {
 	if !response.GetMore() {
 		return "", nil
@@ -29,7 +29,7 @@ func cursorOf(request *flotillav1.RangeRequest, response *flotillav1.RangeRespon
 	return base64.RawURLEncoding.EncodeToString(encoded), err
 }
 
-// applyCursor sets what a request reads to what follows the answer that gave the cursor.
+// applyCursor makes a request continue from its cursor.
 func applyCursor(request *flotillav1.RangeRequest, query *params) error {
 	if !query.Has("cursor") {
 		return nil

@@ -39,25 +39,25 @@ type Endpoint struct {
 	emptyNamespace bool
 	// metric names the endpoint in metrics and in the access log. The default is Path.
 	metric string
-	// hint is added to the refusal of a method.
+	// hint is added to a method error.
 	hint string
 }
 
-// An Operation is what one method does on an endpoint. One that takes GET also takes HEAD.
+// An Operation is one method on an endpoint. GET operations also accept HEAD.
 type Operation struct {
-	// Name is what generated clients call it. No other operation or RPC may have it.
+	// Name is used by generated clients. It must be unique among operations and RPCs.
 	Name   string
 	Method string
 	Doc    string
-	// Query are the parameters that it takes. All others are refused.
+	// Query lists the accepted parameters. Others are rejected.
 	Query []Param
 	// Headers are the headers of the request that it reads.
 	Headers []Param
 	// Body describes the request's body, which is taken as bytes. It is empty if there is none.
 	Body string
-	// Answers are all answers but errors.
+	// Answers lists successful responses.
 	Answers []Answer
-	// Stream means that the operation answers with server-sent events for as long as its caller likes.
+	// Stream means that the operation sends server-sent events until the client disconnects.
 	Stream bool
 
 	serve func(*Handler, http.ResponseWriter, *http.Request, target) error
@@ -92,7 +92,7 @@ const (
 	Span
 )
 
-// An Answer is one way in which an operation succeeds.
+// An Answer describes a successful response.
 type Answer struct {
 	Status  int
 	Doc     string
@@ -108,7 +108,7 @@ type Answer struct {
 // Endpoints returns the table that requests are routed by. Callers must not change it.
 func Endpoints() []Endpoint { return endpoints }
 
-// A target is what a request names, as its handler gets it.
+// A target is the resource that a request names.
 type target struct {
 	namespace string
 	// key is nil for the list of keys.
@@ -122,14 +122,14 @@ type target struct {
 	limits tenancy.Limits
 }
 
-// A match is where a request leads.
+// A match is a routing result.
 type match struct {
 	target
 	// endpoint is nil for an unknown path.
 	endpoint *Endpoint
 	// operation is nil if err is set.
 	operation *Operation
-	// err is reported only to a caller who is authenticated.
+	// err is reported only to authenticated callers.
 	err error
 }
 
@@ -145,7 +145,7 @@ func matchOf(r *http.Request) (m match) {
 	return m
 }
 
-// Route returns a path without what its caller has chosen, such as "/v1/ns/{namespace}/locks/{lock}", or "" for an unknown path.
+// Route returns a path's template, such as "/v1/ns/{namespace}/locks/{lock}", or "" for an unknown path.
 func Route(escapedPath string) string {
 	switch e, _ := endpointOf(escapedPath); {
 	case e == nil:

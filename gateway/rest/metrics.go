@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// serveMetrics answers with the metrics of the caller's tenant.
+// serveMetrics returns the metrics of the caller's tenant.
 func (h *Handler) serveMetrics(w http.ResponseWriter, r *http.Request, t target) error {
 	query := t.query
 	for _, name := range []string{"namespace", "queue", "prefix"} {

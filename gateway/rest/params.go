@@ -14,12 +14,11 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/timespan"
 )
 
-// headerOf is all that a header says, also if it comes in several lines.
+// headerOf joins all lines of a header.
 func headerOf(r *http.Request, name string) string { return strings.Join(r.Header.Values(name), ", ") }
 
-// fence is the parameter of a write that is to happen only while a lock is held, as
-// LOCK:TOKEN; nil if it is left out. It is not a header, because a version that did not know
-// the header would write all the same.
+// fence parses the LOCK:TOKEN parameter that makes a write depend on a lock, or returns nil. It is not a
+// header, because older versions would ignore it and write anyway.
 func (p *params) fence() *flotillav1.Fence {
 	if !p.Has("fence") {
 		return nil
@@ -55,8 +54,7 @@ func (p *params) duration(name string) *durationpb.Duration {
 }
 
 const (
-	// waitedMax is the longest time that a request really waits, whatever it says: nginx and other proxies give up
-	// after a minute, and their callers would see an error.
+	// waitedMax caps the requested wait, because nginx and other proxies time out after a minute.
 	waitedMax = 50 * time.Second
 	// waitMax is the longest wait that a request may name.
 	waitMax = time.Minute

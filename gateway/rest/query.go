@@ -12,13 +12,12 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// queryBytesShown bounds what an error repeats of a query, in bytes.
+// queryBytesShown limits the query bytes quoted in an error.
 const queryBytesShown = 64
 
-// QueryOf is the parameters of a request. Each stands there once, or says the same each
-// time; a list, whose name ends in [], may have several. What the library cannot decode
-// it leaves out, so that all keys would be meant where some were asked for: here it is an
-// error, a *mvcc.InvalidError.
+// QueryOf parses a request's parameters. Only lists, whose names end in [], may have differing values. A
+// malformed parameter is a *mvcc.InvalidError. The standard library would drop it, which could widen a
+// request to all keys.
 func QueryOf(r *http.Request) (url.Values, error) {
 	query := make(url.Values)
 	for part := range strings.SplitSeq(r.URL.RawQuery, "&") {
@@ -48,15 +47,14 @@ func badQuery(name, wrong string) error {
 	return &mvcc.InvalidError{Field: "query", Message: fmt.Sprintf("the parameter %q %s", name, wrong)}
 }
 
-// params are the parameters of a request. A handler reads all that it takes, and then looks at err: the first thing
-// that was wrong with one.
+// params holds a request's parameters. A handler reads them all and then checks err, the first error.
 type params struct {
 	url.Values
 	err error
 }
 
-// onlyParams are the parameters of a request that takes these. Others are refused: a
-// misspelled one would silently mean all keys, or the newest revision.
+// onlyParams parses parameters and rejects unknown names. A typo would otherwise silently select all keys,
+// or the newest revision.
 func onlyParams(r *http.Request, known []Param) *params {
 	query, err := QueryOf(r)
 	p := &params{query, err}

@@ -8,7 +8,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// endpoints are all paths of the surface. A request goes to the first one that fits. The texts are the public manual.
+// endpoints lists all plain HTTP paths. The first match wins. The texts are public documentation.
 //
 //nolint:gochecknoglobals // a table that nothing changes
 var endpoints = slices.Concat(keyEndpoints(), queueEndpoints(), lockEndpoints(), prometheusEndpoints())

@@ -15,17 +15,17 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// Unknown tells that a command may have been applied.
+// Unknown reports whether a command may have been applied.
 func Unknown(err error) bool { return errors.Is(err, shards.ErrOutcomeUnknown) }
 
-// OldRoute tells that a shard refused what came by an old route, which changed nothing.
+// OldRoute reports whether a shard rejected a stale route, which changes nothing.
 func OldRoute(err error) bool {
 	_, old := errors.AsType[*machine.WrongEpochError](err)
 	return old
 }
 
-// NotApplied tells that an attempt surely changed nothing and that another one may
-// do better: elsewhere, or a little later.
+// NotApplied reports whether an attempt definitely changed nothing, and may succeed later or on another
+// node.
 func NotApplied(err error) bool {
 	if Unknown(err) {
 		return false
@@ -39,10 +39,9 @@ func NotApplied(err error) bool {
 	return errors.Is(err, shards.ErrShardNotFound) || errors.Is(err, shards.ErrStopping)
 }
 
-// Conclude is what a caller is told whose last attempt ended with err, after one
-// whose outcome is unknown, if it is not nil: that one may have been applied,
-// whatever kept the last one from it. Only the state's own answer says more: it
-// would have been another one.
+// Conclude returns the caller's error, given the last attempt's err. A non-nil unknown means that an
+// earlier attempt may have been applied. Only a result from the state machine overrides it, since that
+// result would otherwise differ.
 func Conclude(err, unknown error) error {
 	if unknown == nil || err == nil || mvcc.IsRefusal(err) {
 		return err
@@ -50,8 +49,7 @@ func Conclude(err, unknown error) error {
 	return unknown
 }
 
-// Repeatable tells that applying a command twice is the same as once: those with a
-// request id, whose answers are kept, renewals of leases, and what is dropped.
+// Repeatable reports whether a command is idempotent: commands with a request ID, lease renewals and drops.
 func Repeatable(command *internalv1.Command) bool {
 	switch op := mvcc.Chosen(command).(type) {
 	case *flotillav1.KeepAliveRequest, *internalv1.DropNamespaceSlice, *internalv1.MoveNamespace:
@@ -68,27 +66,26 @@ func Repeatable(command *internalv1.Command) bool {
 // The pauses between attempts, which double.
 const (
 	pauseMin = 5 * time.Millisecond
-	// PauseMax is about the longest one.
+	// PauseMax is roughly the longest pause.
 	PauseMax = 200 * time.Millisecond
-	// followMax is how many attempts may go to other nodes at once, before there is
-	// a pause after all: nodes may name each other.
+	// followMax limits immediate redirects before a pause, because nodes may redirect to each other.
 	followMax = 3
 )
 
-// Next is what follows an attempt.
+// Next is the action after an attempt.
 type Next int
 
 const (
 	// Done leaves it at the attempt.
 	Done Next = iota
-	// Later makes another one after a pause.
+	// Later retries after a pause.
 	Later
-	// AtOnce makes one without a pause, as there is a hint whom to ask.
+	// AtOnce retries immediately, following a redirect.
 	AtOnce
 )
 
-// Do makes attempts until one is done or there is no time for another one, and returns the error of the last one. ctx gets
-// a deadline if it has none.
+// Do retries until an attempt is done or time runs out, and returns the last error. It adds a deadline if
+// ctx has none.
 func Do(ctx context.Context, attempt func(context.Context) (Next, error)) error {
 	ctx, cancel := WithDeadline(ctx)
 	defer cancel()
@@ -100,7 +97,7 @@ func Do(ctx context.Context, attempt func(context.Context) (Next, error)) error 
 	}
 }
 
-// A Pacer spreads the attempts of one request. The zero value is at its beginning.
+// A Pacer spaces out a request's attempts. The zero value is ready to use.
 type Pacer struct {
 	last     time.Duration
 	followed int

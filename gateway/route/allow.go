@@ -8,9 +8,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// allow checks what a principal may do against all that a request does, the
-// operations inside transactions included. The request was checked before, so
-// it is well-formed.
+// allow checks the principal's permissions for a validated request, including the operations in
+// transactions.
 func (a *admitted) allow() error {
 	for op, part := range machine.Parts(a.op, a.request) {
 		if err := op.Allow(a.principal, a.namespace, part); err != nil {
@@ -20,7 +19,7 @@ func (a *admitted) allow() error {
 	return nil
 }
 
-// allowResponse checks what only the answer tells: which keys a lease has.
+// allowResponse checks a lease's keys, which only the response reveals.
 func (a *admitted) allowResponse(response proto.Message) error {
 	lease, ok := response.(*flotillav1.GetLeaseResponse)
 	if !ok || len(lease.GetKeys()) == 0 {

@@ -10,14 +10,14 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// followerTimeout is how long a replica may take that follows, until another one is asked.
+// followerTimeout is how long to wait for a follower before trying another replica.
 const followerTimeout = 2 * time.Second
 
-// followerReader has queries answered by a replica that does not lead its shard, if there is one that is current: the one that
-// leads has enough to do. What reads a whole namespace asks that way.
+// followerReader sends queries to an up-to-date follower if possible, to offload the leader. It is used to
+// read whole namespaces.
 type followerReader struct{ *Router }
 
-// asked is who answers a request of the platform.
+// asked selects the querier for an internal request.
 func (r *Router) asked(request proto.Message) shards.Querier {
 	if export, ok := request.(*internalv1.ExportNamespace); ok && export.GetWhole() && r.cfg.Remote != nil {
 		return followerReader{r}
@@ -33,7 +33,7 @@ func (a followerReader) QueryBatch(ctx context.Context, shard shards.ShardID, ba
 			if a.once(ctx, node, shard, batch) == nil {
 				return nil
 			}
-			break // whatever it was, the others can tell
+			break // fall back on any error
 		}
 	}
 	return a.Router.QueryBatch(ctx, shard, batch)

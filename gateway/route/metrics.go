@@ -13,16 +13,16 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// Metrics are the figures of operations that come with others, on a stream or in a batch: the
-// call that brings them says nothing of how long each took. A nil one counts nothing.
+// Metrics measures each operation in a stream or batch, which call metrics cannot. A nil Metrics is a
+// no-op.
 type Metrics struct {
 	duration *prometheus.HistogramVec
-	// kinds are those of all operations, and of nil for calls that are none.
+	// kinds has an entry per operation, and a nil key for unknown calls.
 	kinds map[*procedure.Op]*operationKind
 }
 
-// operationKind is one kind of operation, with the histogram of each code, found once: there
-// are so many operations that looking for it would cost more than they do.
+// operationKind caches an operation's histogram for each code, because the lookup would cost more than the
+// operation.
 type operationKind struct {
 	name      string
 	histogram [codesMax]atomic.Pointer[prometheus.Observer]
@@ -31,13 +31,13 @@ type operationKind struct {
 // codesMax is one for each connect.Code, and 0 for success.
 const codesMax = connect.CodeUnauthenticated + 1
 
-// NewMetrics makes and registers them.
+// NewMetrics creates and registers the metrics.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "flotilla_gateway_operation_duration_seconds",
 			Help:    "Time from the arrival of a pipelined or batched operation to its response.",
-			Buckets: prometheus.ExponentialBuckets(0.000_25, 2, 18), // as those of requests
+			Buckets: prometheus.ExponentialBuckets(0.000_25, 2, 18), // same as for requests
 		}, []string{"operation", "code"}),
 		kinds: map[*procedure.Op]*operationKind{nil: {name: "unknown"}},
 	}
@@ -48,7 +48,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return m
 }
 
-// observe counts an operation, nil if it is none that this version knows.
+// observe counts an operation. op is nil if unknown to this version.
 func (m *Metrics) observe(op *procedure.Op, took time.Duration, err error) {
 	if m == nil {
 		return

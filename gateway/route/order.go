@@ -5,21 +5,17 @@ import (
 	"slices"
 )
 
-// An order keeps the single-key operations of one pipeline in their order per
-// key. Writes keep theirs among themselves, because they enter the shard's log
-// in the order of their submission to its leader; reads may overtake each other;
-// but a read must not overtake a write of its key, nor a write a read, nor a write
-// to one node, or by one route, a write to another.
+// An order keeps a pipeline's single-key operations in order per key. Writes stay ordered because they
+// enter the log in the order of submission to the leader, and reads may overtake each other. Reads and
+// writes of a key must not overtake each other, nor may writes that use different nodes or routes.
 //
-// A write that was refused may be tried again, unless a later one of its key was
-// not: it would be applied in the wrong order. So it waits for those that run,
-// and later ones wait for it.
+// A rejected write may be retried only if all later writes of its key were rejected too. It therefore waits
+// for running writes, and later writes wait for it.
 //
-// It knows only the keys of operations on their way. Not safe for concurrent
-// use.
+// It tracks only keys with operations in flight. Not safe for concurrent use.
 type order struct {
 	keys map[orderKey]*keyOrder
-	// spare is reused, because most keys come and go at once.
+	// spare is reused, because most keys are short-lived.
 	spare []*keyOrder
 	// places counts the operations.
 	places uint64
@@ -30,40 +26,36 @@ type orderKey struct {
 	key       string
 }
 
-// keyOrder is a key's operations on their way: of one kind at a time, while
-// the others wait in line.
+// keyOrder tracks a key's operations in flight. One kind runs at a time, and the others wait.
 type keyOrder struct {
-	writes  bool // whether those that run are writes
+	writes  bool // whether writes are running
 	node    string
 	epoch   uint64 // of their route
 	running int
-	// releasing is whether some of those that run are only about to be submitted,
-	// which others of the key must not overtake.
+	// releasing is set while released operations await submission. Others must not overtake them.
 	releasing bool
-	// again is how many of those that run were refused before.
+	// again counts the running retries.
 	again int
 	queue []*operation
-	// refused are writes that may be tried again, in their order.
+	// refused holds the retryable writes, in order.
 	refused []*operation
-	// passed is the place of the last write that is not to be tried again: those
-	// before it are not either.
+	// passed is the position of the last write that will not be retried. Earlier writes cannot be either.
 	passed uint64
 }
 
-// released is what the end of an operation has others do.
+// released lists the operations that a completion unblocks.
 type released struct {
-	// run may run now, in their order; submitted is to be called when they do.
+	// run may start now, in order. Call submitted afterward.
 	run []*operation
-	// again are writes that were refused and may be tried again, in their order.
+	// again holds the rejected writes to retry, in order.
 	again []*operation
-	// dropped are writes that were refused and may not.
+	// dropped holds the rejected writes to fail.
 	dropped []*operation
 }
 
 func newOrder() *order { return &order{keys: make(map[orderKey]*keyOrder)} }
 
-// begin reports whether the operation may run now; otherwise it is in line, and
-// a later end returns it.
+// begin reports whether the operation may run now. Otherwise it is queued, and a later end returns it.
 func (o *order) begin(op *operation) bool {
 	k, ok := o.keys[op.orderKey]
 	if !ok {
@@ -81,7 +73,7 @@ func (o *order) begin(op *operation) bool {
 	return true
 }
 
-// admits reports whether an operation may run beside those that do.
+// admits reports whether an operation may join those running.
 func (k *keyOrder) admits(op *operation) bool {
 	switch {
 	case len(k.queue) > 0 || len(k.refused) > 0 || k.again > 0 || k.releasing:
@@ -93,7 +85,7 @@ func (k *keyOrder) admits(op *operation) bool {
 	}
 }
 
-// end notes that an operation was answered.
+// end records an operation's completion.
 func (o *order) end(op *operation) released {
 	k := o.keys[op.orderKey]
 	k.running--
@@ -106,8 +98,7 @@ func (o *order) end(op *operation) released {
 	return o.proceed(op.orderKey, k)
 }
 
-// refuse notes that a write was refused, and may be tried again as far as it is
-// concerned.
+// refuse records that a write failed with a retryable error.
 func (o *order) refuse(op *operation) released {
 	k := o.keys[op.orderKey]
 	k.running--
@@ -120,15 +111,14 @@ func (o *order) refuse(op *operation) released {
 	return o.proceed(op.orderKey, k)
 }
 
-// submitted notes that those of a key that were released are on their way, writes
-// to a node, by the route of an epoch.
+// submitted records that a key's released operations were sent, and the node and epoch used for writes.
 func (o *order) submitted(key orderKey, node string, epoch uint64) released {
 	k := o.keys[key]
 	k.releasing, k.node, k.epoch = false, node, epoch
 	return o.proceed(key, k)
 }
 
-// proceed tells what runs next, if nothing does.
+// proceed returns the next operations if none is running.
 func (o *order) proceed(key orderKey, k *keyOrder) (next released) {
 	switch {
 	case k.running > 0 || k.releasing:

@@ -38,7 +38,7 @@ type Pipeline struct {
 
 	gathered *gather.Gatherer[readGroup, *operation]
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	order *order
 	led   leaderHints
 

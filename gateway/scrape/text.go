@@ -9,7 +9,7 @@ import (
 	queues "github.com/flotillakv/flotilla/shards/queue"
 )
 
-// ContentType is that of an answer.
+// ContentType is the response format.
 const ContentType = "text/plain; version=0.0.4; charset=utf-8"
 
 // text writes a report. The label of a namespace is "ns", because Prometheus in Kubernetes sets "namespace" itself.

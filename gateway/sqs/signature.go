@@ -18,26 +18,26 @@ import (
 
 const (
 	algorithm = "AWS4-HMAC-SHA256"
-	// stampLayout is how the time of a signature is written.
+	// stampLayout is the format of a signature's timestamp.
 	stampLayout = "20060102T150405Z"
 	// skewMax is how far that time may be from the node's.
 	skewMax = 15 * time.Minute
-	// presignedMax is how long a signed URL may be good.
+	// presignedMax is the maximum lifetime of a signed URL.
 	presignedMax = 7 * 24 * time.Hour
 )
 
-// A signature is what a request says of how it was signed.
+// A signature holds a request's signing parameters.
 type signature struct {
 	accessKeyID string
 	// scope is the day, the region, the service and "aws4_request".
 	scope []string
-	// headers are the names of the signed ones, with semicolons between them.
+	// headers lists the signed headers, separated by semicolons.
 	headers string
 	stamp   string
 	sum     string
 }
 
-// signatureOf reads the signature of a request, and refuses it if it is malformed, old, or for another region or service.
+// signatureOf parses a request's signature, and rejects it if it is malformed, old, or for another region or service.
 func signatureOf(r *http.Request, region string, now time.Time) (signature, error) {
 	parts, err := partsOf(r)
 	if err != nil {
@@ -61,7 +61,7 @@ func signatureOf(r *http.Request, region string, now time.Time) (signature, erro
 	switch {
 	case !slices.Contains(signed, "host"):
 		return s, wrongSignature.with("'Host' or ':authority' must be a 'SignedHeader' in the AWS Authorization.")
-	case r.Header.Get(targetHeader) != "" && !slices.Contains(signed, "x-amz-target"): // else a signed Receive could be sent again as a Purge
+	case r.Header.Get(targetHeader) != "" && !slices.Contains(signed, "x-amz-target"): // or a signed Receive could be replayed as a Purge
 		return s, wrongSignature.with("'X-Amz-Target' must be a 'SignedHeader' in the AWS Authorization.")
 	case s.scope[0] != at.Format("20060102"):
 		return s, wrongSignature.with("Date in Credential scope does not match YYYYMMDD from ISO-8601 version of date from HTTP.")
@@ -103,7 +103,7 @@ func partsOf(r *http.Request) (map[string]string, error) {
 	return parts, nil
 }
 
-// checkTime refuses a signature whose time is over or has not come. The SDKs correct their clocks by these words.
+// checkTime rejects an expired or future signature. AWS SDKs match this text to correct their clocks.
 func checkTime(at time.Time, expires string, now time.Time) error {
 	good := skewMax
 	if expires != "" {
@@ -121,7 +121,7 @@ func checkTime(at time.Time, expires string, now time.Time) error {
 	return nil
 }
 
-// verify refuses a request that was not signed with the secret, or was changed since.
+// verify rejects a request that was altered, or not signed with the secret.
 func (s signature) verify(r *http.Request, body []byte, secret string) error {
 	key := []byte("AWS4" + secret)
 	for _, part := range s.scope {

@@ -10,10 +10,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// BytesMax bounds the answers of all tenants, in bytes. It is the same on all machines:
-// a tenant has a quarter of it at most, which is two of the largest answers of the etcd
-// API, and what can be answered must not depend on the node that a caller happens to
-// reach. Only callers that take no answers bring it about, and their streams end.
+// BytesMax limits the unread response bytes of all tenants. A tenant gets at most a quarter, which fits two
+// of the largest etcd responses. It is the same on all machines, so that success does not depend on the
+// node. Only clients that stop reading reach it, and their streams are closed.
 const BytesMax = 1 << 30
 
 // Answers counts the bytes of answers that were not taken, by tenant. A tenant that has
@@ -31,12 +30,12 @@ type Answers struct {
 	byTenant map[tenancy.TenantID]*Part
 }
 
-// New makes a count with this bound, in bytes.
+// New returns a counter with this byte limit.
 func New(bytesMax int) *Answers {
 	return &Answers{max: int64(bytesMax), byTenant: make(map[tenancy.TenantID]*Part)}
 }
 
-// Open returns the tenant's part, for one more user, who closes it.
+// Open returns the tenant's part. The caller must close it.
 func (a *Answers) Open(tenant tenancy.TenantID) *Part {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -49,23 +48,23 @@ func (a *Answers) Open(tenant tenancy.TenantID) *Part {
 	return own
 }
 
-// small is what each tenant may have while there is any room.
+// small is each tenant's allowance while any space is free.
 func (a *Answers) small() int64 { return a.max / 16384 }
 
-// Bytes is what all have.
+// Bytes returns the total.
 func (a *Answers) Bytes() int { return int(a.total.Load()) }
 
-// A Part is what one tenant has.
+// A Part is one tenant's usage.
 type Part struct {
 	answers *Answers
 	tenant  tenancy.TenantID
 	users   int // guarded by answers.mu
 
-	taking sync.Mutex   // of those who add to bytes
-	bytes  atomic.Int64 // never more than they have in answers.total
+	taking sync.Mutex   // serializes additions
+	bytes  atomic.Int64 // never exceeds its share of answers.total
 }
 
-// Close ends one use of the part, which has given back what it took.
+// Close releases a reference. Its user must have returned its bytes.
 func (c *Part) Close() {
 	a := c.answers
 	a.mu.Lock()
@@ -75,8 +74,8 @@ func (c *Part) Close() {
 	}
 }
 
-// Take counts more bytes, unless there is no room for them. What is refused is never counted, not
-// even for a moment: others could be refused for it.
+// Take reserves bytes if they fit. Rejected bytes are never counted, even briefly, since that could fail
+// other callers.
 func (c *Part) Take(bytes int) bool {
 	n, a := int64(bytes), c.answers
 	c.taking.Lock()
@@ -99,7 +98,7 @@ func (c *Part) GiveBack(bytes int) {
 	c.answers.total.Add(-int64(bytes))
 }
 
-// Max is how many bytes the tenant may have now.
+// Max returns the tenant's current byte limit.
 func (c *Part) Max() int {
 	a := c.answers
 	free := int(a.max - a.total.Load())

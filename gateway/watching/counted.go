@@ -8,7 +8,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// counted is what counts the watches of a stream; they are of one tenant.
+// counted meters a stream's watches, which share one tenant.
 type counted struct {
 	operation atomic.Pointer[meter.Operation]
 
@@ -23,7 +23,7 @@ func (c *counted) begin(operation meter.Operation) {
 	}
 }
 
-// record counts what answers tell.
+// record meters responses.
 func (c *counted) record(answers []watch.Answer) {
 	operation := c.operation.Load()
 	if operation == nil {

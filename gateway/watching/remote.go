@@ -22,8 +22,7 @@ type remote struct {
 	lost    error                // likewise
 }
 
-// beginAway has a node serve a watch, the one whose turn it is in the attempt, and
-// waits until it does.
+// beginAway starts a watch on the node selected by attempt, and waits until it is running.
 func (w *Watches) beginAway(ctx context.Context, a *awayWatch, attempt int) error {
 	hosts := w.nodes.router.Hosts(a.Shard)
 	if len(hosts) == 0 {
@@ -53,7 +52,7 @@ func (w *Watches) beginAway(ctx context.Context, a *awayWatch, attempt int) erro
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	select {
-	case err := <-began: // it came all the same
+	case err := <-began: // it started anyway
 		return err
 	default:
 	}
@@ -98,7 +97,7 @@ func (w *Watches) open(ctx context.Context, node string, owner watch.Owner) (*re
 	return rem, nil
 }
 
-// receive brings a node's answers to the stream until the source ends.
+// receive relays a node's responses until the source ends.
 func (w *Watches) receive(rem *remote) {
 	for {
 		err := rem.relay.Ready(w.ctx)
@@ -116,7 +115,7 @@ func (w *Watches) receive(rem *remote) {
 			notify()
 		}
 		w.resume(moved)
-		// What only answers requests is little, and its caller may have more.
+		// Control responses are small, so the caller may receive more.
 		if put && slices.ContainsFunc(answers, func(a watch.Answer) bool { return len(a.Events) > 0 }) {
 			err = rem.relay.Taken(w.ctx)
 		}
@@ -127,9 +126,8 @@ func (w *Watches) receive(rem *remote) {
 	}
 }
 
-// note keeps what answers say of the watches. It returns those that are for the
-// caller, how to tell those who wait for a watch to begin, and the watches that
-// have to move.
+// note updates the watches from responses. It returns the responses for the caller, callbacks for pending
+// watch creations, and the watches that must move.
 func (w *Watches) note(rem *remote, answers []watch.Answer) (kept []watch.Answer, callbacks []func(), moved []*awayWatch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -148,7 +146,7 @@ func (w *Watches) note(rem *remote, answers []watch.Answer) (kept []watch.Answer
 		case answer.Canceled:
 			delete(rem.watches, answer.WatchID)
 			if !a.canceled && (a.Leaves(answer.Err) || retry.NotApplied(answer.Err)) {
-				if a.given == 0 && a.ahead == 0 { // what did not concern it may be compacted elsewhere
+				if a.given == 0 && a.ahead == 0 { // other nodes may have compacted unrelated revisions
 					a.next = max(a.next, answer.Resume)
 				}
 				w.strand(a)
@@ -166,8 +164,8 @@ func (w *Watches) note(rem *remote, answers []watch.Answer) (kept []watch.Answer
 	return kept, callbacks, moved
 }
 
-// noteBegun notes that a watch has begun on a node, or was refused there. It
-// returns how to tell it to who waits. It needs mu.
+// noteBegun records that a node started or rejected a watch, and returns a callback for the waiter. It
+// needs mu.
 func (w *Watches) noteBegun(rem *remote, a *awayWatch, answer *watch.Answer) (notify func()) {
 	began, err := a.began, answer.Err
 	a.began = nil
@@ -186,14 +184,13 @@ func (w *Watches) noteBegun(rem *remote, a *awayWatch, answer *watch.Answer) (no
 	return func() { began <- err }
 }
 
-// strand takes a watch off the node that served it. It needs mu.
+// strand detaches a watch from its node. It needs mu.
 func (w *Watches) strand(a *awayWatch) {
 	a.remote = nil
 	w.limbo.Adopt(a.spec.ID)
 }
 
-// passes notes what an answer of a watch gives, and leaves out events that were
-// given before the watch moved.
+// passes records a response's progress, and drops events delivered before the watch moved.
 func (a *awayWatch) passes(answer *watch.Answer) bool {
 	if answer.IsProgress() {
 		a.asked = false

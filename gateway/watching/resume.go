@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// resumeMax is for how long a watch that was lost may look for another node.
+	// resumeMax is how long a lost watch may look for another node.
 	resumeMax = 30 * time.Second
-	// resumersMax is how many watches of a caller do so at the same time.
+	// resumersMax limits a caller's concurrent resumptions.
 	resumersMax = 16
-	// resumingMax is how many watches begin at a time where their namespace has moved to. All of them come at once,
-	// and so do the writes that have waited, which go before.
+	// resumingMax limits concurrent resumptions after a namespace moves. All watches arrive at once, along
+	// with the blocked writes, which take priority.
 	resumingMax = 4
-	// slotTimeout is how long the turn of one of them lasts at most.
+	// slotTimeout limits how long a watch holds a slot.
 	slotTimeout = 100 * time.Millisecond
 )
 
@@ -53,8 +53,7 @@ func (w *Watches) lose(rem *remote, err error) {
 	w.resume(moved)
 }
 
-// resume has watches that nobody serves served again, from where they were, in the
-// background.
+// resume resumes detached watches from their last position, in the background.
 func (w *Watches) resume(list []*awayWatch) {
 	if len(list) == 0 || w.ctx.Err() != nil {
 		return
@@ -83,8 +82,8 @@ func (w *Watches) resumeOne(ctx context.Context, a *awayWatch) {
 	}
 }
 
-// goOn has a node serve a watch. If its namespace has moved it waits for its turn first, which takes nothing of the time
-// that there is for that.
+// goOn resumes a watch. After a namespace move it first waits for a slot, which does not count toward its
+// timeout.
 func (w *Watches) goOn(ctx context.Context, a *awayWatch) error {
 	if a.moved {
 		end, err := w.nodes.acquireSlot(w.ctx)
@@ -109,8 +108,8 @@ func (w *Watches) goOn(ctx context.Context, a *awayWatch) error {
 	})
 }
 
-// acquireSlot waits until one more watch may begin where its namespace has moved to. A node that does not answer holds up no
-// other watch for longer than slotTimeout.
+// acquireSlot waits for a slot to resume a watch after a move. An unresponsive node delays other watches by
+// at most slotTimeout.
 func (n *Nodes) acquireSlot(ctx context.Context) (end func(), err error) {
 	select {
 	case n.resuming <- struct{}{}:
@@ -145,7 +144,7 @@ func (w *Watches) leaves(a *watch.Answer) bool {
 	return true
 }
 
-// isBack reports whether an answer says that a watch has begun which goes on here.
+// isBack reports whether a response confirms a locally resumed watch.
 func (w *Watches) isBack(a *watch.Answer) bool {
 	if !a.Created || a.Canceled {
 		return false
@@ -157,7 +156,7 @@ func (w *Watches) isBack(a *watch.Answer) bool {
 	return back
 }
 
-// comeBack has a watch go on at a replica of this node, which is alone.
+// comeBack resumes a watch locally when this node has no peers.
 func (w *Watches) comeBack(ctx context.Context, a *awayWatch) error {
 	hub, err := w.nodes.router.WatchesHere(ctx, a.Shard)
 	if err != nil {

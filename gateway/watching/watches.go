@@ -43,45 +43,43 @@ type Watches struct {
 	ctx    context.Context //nolint:containedctx // the watches' own life
 	cancel context.CancelFunc
 
-	// mu comes before the stream's own.
+	// mu is locked before the stream's.
 	mu sync.Mutex
 	// remotes are the open sources, by node.
 	remotes map[string]*remote
-	// limbo has the watches that nobody serves yet; nil until there is one.
+	// limbo holds the unassigned watches. It is created on first use.
 	limbo *watch.Relay
-	// away are the watches that other nodes serve, or are to, by id.
+	// away holds the active and pending remote watches, by ID.
 	away map[int64]*awayWatch
-	// owners are those of the namespaces that this node's replicas have.
+	// owners holds the owners of the locally hosted namespaces.
 	owners map[tenancy.NamespaceID]Place
-	// back are watches that go on here, and whose caller knows already that they have begun.
+	// back holds locally resumed watches whose creation was already reported.
 	back    map[int64]bool
 	workers sync.WaitGroup
 }
 
-// awayWatch is one watch that another node serves, or is to.
+// awayWatch is an active or pending remote watch.
 type awayWatch struct {
 	Place
-	// spec says what it shows; its id is set.
+	// spec defines the watch. Its ID is set.
 	spec watch.Spec
-	// remote is who serves it; nil while it moves.
+	// remote serves the watch; nil during a move.
 	remote *remote
-	// began gets the first answer while somebody waits for it; then it is nil.
+	// began receives the first response. It is nil without a waiter.
 	began chan error
-	// resumed is set when its caller knows already that it has begun.
+	// resumed is set if the creation was already reported.
 	resumed bool
-	// next is the revision to go on from. Of its events the first ones were given
-	// already, so many as given says; ahead is how many of these are yet to come
-	// once more.
+	// next is the revision to resume from. given counts its events that were already delivered, and ahead
+	// counts the duplicates still expected.
 	next         mvcc.Revision
 	given, ahead int
-	// asked is set when its caller wants to know how far it came.
+	// asked is set while a progress request is pending.
 	asked bool
 	// canceled is set when its caller wants it no more.
 	canceled bool
 }
 
-// NewWatches makes a stream of watches, which must be closed. What runs for them
-// ends with ctx too.
+// NewWatches returns a watch stream, which must be closed. Its goroutines also exit with ctx.
 func (n *Nodes) NewWatches(ctx context.Context, cfg watch.StreamConfig) *Watches {
 	w := &Watches{
 		nodes: n, progress: cfg.ProgressInterval, unasked: cfg.Unasked,
@@ -94,12 +92,11 @@ func (n *Nodes) NewWatches(ctx context.Context, cfg watch.StreamConfig) *Watches
 	return w
 }
 
-// CountFor has the watches counted for the tenant of a request that was admitted. They
-// are all of one tenant, so the first one is enough.
+// CountFor bills the watches to an admitted request's tenant. They share a tenant, so one call suffices.
 func (w *Watches) CountFor(operation meter.Operation) { w.counted.begin(operation) }
 
-// Begin begins a watch where it can be served, and tries again while there is
-// time. A watch that has begun is answered with Created; a refusal is only returned.
+// Begin starts a watch on a suitable node, retrying until the deadline. Success sends a Created response,
+// but an error is only returned.
 func (w *Watches) Begin(ctx context.Context, from Place, spec watch.Spec) error {
 	defer w.counted.watches(w.Len)
 	var away *awayWatch
@@ -130,7 +127,7 @@ func (w *Watches) Begin(ctx context.Context, from Place, spec watch.Spec) error 
 	return err
 }
 
-// after is what follows an attempt to begin a watch, which may be next if it has failed.
+// after returns the action after an attempt to start a watch. A failure may return next.
 func (w *Watches) after(at *Place, next retry.Next, err error) retry.Next {
 	if err == nil || !at.Leaves(err) && !w.nodes.router.TriesAgain(err) {
 		return retry.Done
@@ -150,7 +147,7 @@ func (w *Watches) beginHere(ctx context.Context, from Place, spec watch.Spec) er
 	return w.stream.Create(hub, from.Owner, spec)
 }
 
-// take gives a watch that is to be served elsewhere its id.
+// take assigns an ID to a remote watch.
 func (w *Watches) take(from Place, spec watch.Spec) (*awayWatch, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -170,7 +167,7 @@ func (w *Watches) take(from Place, spec watch.Spec) (*awayWatch, error) {
 	return a, nil
 }
 
-// drop gives up a watch that did not begin, nil for none.
+// drop discards a watch that did not start, if any.
 func (w *Watches) drop(a *awayWatch) {
 	if a == nil {
 		return
@@ -181,22 +178,20 @@ func (w *Watches) drop(a *awayWatch) {
 	w.limbo.Free(a.spec.ID)
 }
 
-// Refuse answers a request to begin a watch with an error, in its place among the
-// answers.
+// Refuse queues an error response to a create request, in order.
 func (w *Watches) Refuse(id int64, err error) { w.stream.Refuse(id, err) }
 
-// Room waits until one more request may be carried out: see watch.Stream. Front
-// doors call it before they read each, if they read many.
+// Room waits for capacity for another request: see watch.Stream. Streaming protocols call it before each
+// read.
 func (w *Watches) Room(ctx context.Context) error { return w.stream.Room(ctx) }
 
-// Len is how many watches there are.
+// Len returns the number of watches.
 func (w *Watches) Len() int { return w.stream.Watches() }
 
 // EndAfter is watch.Stream.EndAfter.
 func (w *Watches) EndAfter(err error) { w.stream.EndAfter(err) }
 
-// Cancel ends a watch at its caller's wish. It is answered with Canceled; if there is no
-// such watch, with watch.ErrWatchNotFound.
+// Cancel cancels a watch. The response is Canceled, or watch.ErrWatchNotFound for an unknown watch.
 func (w *Watches) Cancel(id int64) {
 	w.mu.Lock()
 	a := w.away[id]
@@ -207,7 +202,7 @@ func (w *Watches) Cancel(id int64) {
 	}
 	a.canceled = true
 	rem := a.remote
-	if rem == nil { // it moves: nobody else will answer
+	if rem == nil { // moving, so no node will respond
 		w.finish(a, nil)
 	}
 	w.mu.Unlock()
@@ -216,14 +211,14 @@ func (w *Watches) Cancel(id int64) {
 	}
 }
 
-// finish ends a watch that nobody serves. It needs mu.
+// finish ends an unassigned watch. It needs mu.
 func (w *Watches) finish(a *awayWatch, err error) {
 	delete(w.away, a.spec.ID)
 	w.limbo.Finish(a.spec.ID, a.next, err)
 }
 
-// Progress asks how far a watch came, 0 for all of the stream: see watch.Answer.
-// The answer comes when all that happened before was given out.
+// Progress requests a watch's progress, or the whole stream's for 0: see watch.Answer. The response follows
+// all earlier events.
 func (w *Watches) Progress(id int64) {
 	if id == 0 {
 		w.stream.ProgressAll()
@@ -240,12 +235,12 @@ func (w *Watches) Progress(id int64) {
 	rem := a.remote
 	w.mu.Unlock()
 	if rem != nil {
-		_ = rem.source.Progress(id) // if it is lost, it is asked for again
+		_ = rem.source.Progress(id) // a lost request is repeated
 	}
 }
 
-// speakAway has one of the watches that other nodes serve tell how far it came: the one
-// that begins first, as one that begins in the future has nothing to tell.
+// speakAway requests progress from the remote watch that starts earliest, because a future watch has none
+// to report.
 func (w *Watches) speakAway() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -261,10 +256,9 @@ func (w *Watches) speakAway() {
 	}
 }
 
-// Next waits for answers and appends them to dst. It is for one goroutine. Its
-// error is that of End, or of a credential that holds no more, once the watches
-// have told so themselves, or that of ctx. Watches that this node's replicas can serve no
-// more go on elsewhere.
+// Next waits for responses and appends them to dst. Only one goroutine may call it. It returns ctx's error
+// or, after the watches have reported it, the error of End or of an invalid credential. Watches fail over
+// if local replicas can no longer serve them.
 func (w *Watches) Next(ctx context.Context, dst []watch.Answer) ([]watch.Answer, error) {
 	had := len(dst)
 	for {
@@ -287,11 +281,11 @@ func (w *Watches) Next(ctx context.Context, dst []watch.Answer) ([]watch.Answer,
 	}
 }
 
-// End ends all watches with an error, such as shards.ErrStopping. Next gives out
-// what they have to say about it, and then the error.
+// End fails all watches with an error, such as shards.ErrStopping. Next returns their final responses, and
+// then the error.
 func (w *Watches) End(err error) { w.stream.End(err) }
 
-// Close frees the watches. Nobody may call Next any more.
+// Close frees the watches. Do not call Next afterward.
 func (w *Watches) Close() {
 	w.cancel()
 	w.stream.Close()

@@ -10,10 +10,10 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// The checks of a request are a list of rules: cmp.Or returns the first of them that refuses it. What follows are rules that
-// several procedures have, each with its own bounds.
+// A request is validated by a list of rules, and cmp.Or returns the first error. Procedures share the rules
+// below, each with its own limits.
 
-// Require refuses a field unless its rule holds, which is formatted as by fmt.Sprintf.
+// Require rejects a field unless holds is true. rule is a fmt.Sprintf format.
 func Require(holds bool, field, rule string, args ...any) error {
 	if holds {
 		return nil
@@ -21,7 +21,7 @@ func Require(holds bool, field, rule string, args ...any) error {
 	return mvcc.Invalid(field, rule, args...)
 }
 
-// CheckSize refuses what is larger than a bound that the error names.
+// CheckSize rejects a size above the named limit.
 func CheckSize(limit string, size, most int, advice string) error {
 	if size > most {
 		return refusal.TooLarge(limit, size, most, advice)
@@ -29,7 +29,7 @@ func CheckSize(limit string, size, most int, advice string) error {
 	return nil
 }
 
-// CheckName refuses an empty name, and one that is too long.
+// CheckName rejects an empty or overlong name.
 func CheckName(field, name string, bytesMax int) error {
 	if name != "" && len(name) <= bytesMax {
 		return nil
@@ -37,14 +37,14 @@ func CheckName(field, name string, bytesMax int) error {
 	return mvcc.Invalid(field, "must have 1 to %d bytes", bytesMax)
 }
 
-// paged is a request that lists what begins with a prefix, one page after the other.
+// paged is a paginated request to list by prefix.
 type paged interface {
 	GetPrefix() string
 	GetAfter() string
 	GetLimit() uint32
 }
 
-// CheckPage refuses to list too much at once, and by names that none can have.
+// CheckPage rejects oversized pages and overlong names.
 func CheckPage(req paged, most uint32, nameBytesMax int) error {
 	if req.GetLimit() > most {
 		return mvcc.Invalid("limit", "must be 1 to %d, or 0 for the maximum", most)
@@ -63,7 +63,7 @@ func CheckPrefix(req paged, nameBytesMax int) error {
 // waitMax is the longest that a caller may wait with one request.
 const waitMax = time.Hour
 
-// CheckWait refuses to wait for too long.
+// CheckWait rejects a wait above waitMax.
 func CheckWait(req interface{ GetWait() *durationpb.Duration }) error {
 	if Within(req.GetWait(), 0, waitMax) {
 		return nil
@@ -71,7 +71,7 @@ func CheckWait(req interface{ GetWait() *durationpb.Duration }) error {
 	return mvcc.Invalid("wait", "must be 0 s to %.0f s: repeat the request to wait longer", waitMax.Seconds())
 }
 
-// CheckDuration refuses a time that is not within its bounds.
+// CheckDuration rejects a duration that is out of bounds.
 func CheckDuration(field string, d *durationpb.Duration, least, most time.Duration) error {
 	if Within(d, least, most) {
 		return nil
@@ -79,12 +79,12 @@ func CheckDuration(field string, d *durationpb.Duration, least, most time.Durati
 	return mvcc.Invalid(field, "must be %s to %s", Spell(least), Spell(most))
 }
 
-// Within reports whether a duration is absent or within the bounds. A malformed one is out of any bounds.
+// Within reports whether a duration is absent, or valid and within the bounds.
 func Within(d *durationpb.Duration, least, most time.Duration) bool {
 	return d == nil || d.CheckValid() == nil && d.AsDuration() >= least && d.AsDuration() <= most
 }
 
-// Spell is a bound as people say it.
+// Spell formats a limit for display.
 func Spell(d time.Duration) string {
 	for _, unit := range []struct {
 		size time.Duration

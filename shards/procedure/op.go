@@ -17,26 +17,25 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Declaration is what the platform has to know of an operation whose request is an R.
+// Declaration describes an operation with request type R.
 type Declaration[R proto.Message] struct {
-	// Number tells it apart from the procedure's others. It is stored: it never changes
-	// meaning.
+	// Number identifies it within the procedure. It is stored, so its meaning never changes.
 	Number uint8
-	// Level is the feature level from which on every node knows it.
+	// Level is the feature level that introduced it.
 	Level uint32
-	// LevelOf is the feature level that a request takes because of what is in it, if that can be more than Level; nil if it
-	// cannot.
+	// LevelOf returns the feature level that a request's fields require. It is nil if that never exceeds
+	// Level.
 	LevelOf func(R) uint32
-	// Access is all that a request touches. One that does a single thing to keys has an Action instead, which takes no
-	// slice: on its Span, else on its Key, else on all keys. If it asks for what it replaces it reads, too.
+	// Access lists the permissions that a request needs. Simple key operations set Action instead, to avoid a slice.
+	// Action applies to Span, Key or all keys, in that order. Returning previous values also requires read.
 	Access func(R) []Access
 	Action tenancy.Action
 	Span   func(R) tenancy.Span
-	// Key is the key that a request is about, nil for one that may be about several. Requests with the same key keep
-	// their order.
+	// Key returns a request's key, and is nil for multi-key operations. Requests with the same key keep their
+	// order.
 	Key func(R) []byte
-	// Fill puts into a request what replicas might not agree on, such as the rules of a time zone,
-	// before it is checked; nil if there is no such thing.
+	// Fill, if set, runs before validation and adds data that replicas might disagree on, such as time zone
+	// rules.
 	Fill func(R, Filling) error
 	// Preflight runs at the gateway after authorization, for checks that are slow or on which replicas could disagree.
 	// It rejects the request, or records in it which data it used, because that may change before it is applied.
@@ -45,44 +44,42 @@ type Declaration[R proto.Message] struct {
 	Ask       func(R) proto.Message
 	// Reveals returns the stored data that Preflight's result exposes, which the caller must have access to. It may be nil.
 	Reveals func(req R, answer proto.Message) []Access
-	// Check refuses a request for its form. CheckWithin takes its place where what is written is held to the tenant's limits.
+	// Check validates a request's structure. CheckWithin replaces it for writes subject to the tenant's limits.
 	Check       func(R) error
 	CheckWithin func(R, mvcc.Limits) error
-	// FreesSpace lets it in on a node that is short of disk, and in a namespace that holds as
-	// much as it may.
+	// FreesSpace allows it on a nearly full disk, and in a namespace at its quota.
 	FreesSpace bool
-	// Inspects says that it only shows how things are: tenancy.ActionInspect on the same names allows it too.
+	// Inspects means that it only shows state, so tenancy.ActionInspect on the same names also allows it.
 	Inspects bool
-	// Sends says that it sends to a queue that the request does not name, or shows what is to be sent there: so it
-	// takes the permission for that, which Caller tells.
+	// Sends means that it sends to a queue that the request does not name, or shows messages for it. Caller
+	// checks that permission.
 	Sends bool
-	// Audit returns what the tenant's audit log says of it once it is done: the subject, and what
-	// became of that. It is nil for operations that are not logged, and the subject is empty if
-	// nothing was changed. The answer is nil if it was too large to be kept for a repeated request.
+	// Audit, if set, returns the subject and detail of the audit log entry for a completed operation. The
+	// subject is empty if nothing changed. The response is nil for a retry whose original response was too
+	// large to store.
 	Audit func(req R, answer proto.Message) (subject, detail string)
-	// Messages is how many messages of queues it has sent or received, which is what they are billed
-	// by; nil for operations that do neither.
+	// Messages, if set, returns the number of queue messages sent or received, for billing.
 	Messages func(answer proto.Message) int
 	// Attributes visits the attributes of each message that a request sends, now or later: see Op.SetSender.
 	Attributes func(req R, visit func(map[string]string))
 	// Redact edits a response at the gateway, to hide data from the caller or to reword stored errors.
 	Redact func(answer proto.Message, permissions tenancy.Permissions, namespace string)
 
-	// Bytes is how many bytes of keys and values a request has; nil is its size, or of requests to keys and leases that of a
-	// number.
+	// Bytes returns a request's key and value bytes. The default is its size, or numberBytes for key and lease
+	// requests.
 	Bytes func(R) int
 
-	// What follows is of requests to keys and leases alone: see Request.
+	// Only key and lease requests use these fields: see Request.
 
-	// Reads says that it changes nothing.
+	// Reads marks a read-only operation.
 	Reads bool
-	// StoresNothing says that it adds no value, so it is accepted while a node has room for deletions only.
+	// StoresNothing means that it adds no value, so a node that accepts only deletions allows it.
 	StoresNothing bool
 	// Limits selects the tenant limits that the command carries.
 	Limits Limits
-	// FenceLevel is the feature level from which on replicas look at its fence; 0 if they always have.
+	// FenceLevel is the feature level from which replicas check its fence, or 0 if they always did.
 	FenceLevel uint32
-	// EndsLease says that it ends a lease, with all that is attached to it.
+	// EndsLease means that it revokes a lease and everything attached.
 	EndsLease bool
 
 	// Deprecated: Use Preflight.
@@ -97,7 +94,7 @@ type Declaration[R proto.Message] struct {
 type Limits uint8
 
 const (
-	// MaxStored is how much the namespace may hold.
+	// MaxStored is the namespace's storage quota.
 	MaxStored Limits = 1 << iota
 	// MaxMessages is how many messages a queue may hold.
 	MaxMessages
@@ -105,27 +102,27 @@ const (
 	History
 )
 
-// Use is what an operation is billed for besides the bytes of its request.
+// Use is an operation's billable usage, apart from request bytes.
 type Use struct {
-	// Returned is how many bytes of what is stored the answer has; -1 if none were asked for.
+	// Returned counts the stored bytes in the response, or is -1 if none were requested.
 	Returned int
-	// Deleted is how many keys were deleted.
+	// Deleted counts the deleted keys.
 	Deleted uint64
-	// Messages is how many messages were sent or received.
+	// Messages counts the messages sent or received.
 	Messages int
 }
 
 // A QuoteError is a Preflight error that quotes stored data.
 type QuoteError struct {
-	// Quoting is for those who have the Access, and Plain for others.
+	// Quoting is for callers with Access, and Plain for others.
 	Quoting, Plain error
 	Access         []Access
 }
 
-// Error is the plain one.
+// Error returns Plain's text.
 func (e *QuoteError) Error() string { return e.Plain.Error() }
 
-// A Filling is what requests are filled in with.
+// A Filling is the input to Declaration.Fill.
 type Filling struct {
 	Now time.Time
 	// Caller names the credential, as the audit log does.
@@ -144,17 +141,17 @@ func (d Declaration[R]) Inspecting() Declaration[R] {
 	return d
 }
 
-// Op is one operation. Its functions take requests of its own type alone.
+// Op is one operation. Its functions accept only its own request type.
 type Op struct {
 	Level      uint32
 	FreesSpace bool
-	// Inspects and Sends are those of the Declaration.
+	// Inspects and Sends are as in Declaration.
 	Inspects, Sends bool
 	// Key returns the single key that a request touches, nil if there is none or may be several.
 	Key func(proto.Message) []byte
 	// Fill is nil if there is nothing to fill in.
 	Fill func(proto.Message, Filling) error
-	// Check refuses a request for its form, and CheckWithin also holds what it writes to the tenant's limits.
+	// Check validates a request's structure. CheckWithin also enforces the tenant's limits.
 	Check       func(proto.Message) error
 	CheckWithin func(proto.Message, mvcc.Limits) error
 	// Preflight may be nil. Ask returns nil if Preflight needs no read.
@@ -162,15 +159,15 @@ type Op struct {
 	Ask       func(proto.Message) proto.Message
 	// Reveals is Declaration.Reveals.
 	Reveals func(req, answer proto.Message) []Access
-	// Audit is nil for operations that no audit log tells of.
+	// Audit is nil for operations that are not audited.
 	Audit func(req, answer proto.Message) (subject, detail string)
 	// Redact is Declaration.Redact, and may be nil.
 	Redact func(answer proto.Message, permissions tenancy.Permissions, namespace string)
-	// Bytes is how many bytes of keys and values a request has, and Use what else it is billed for.
+	// Bytes returns a request's key and value bytes, and Use its other billable usage.
 	Bytes func(proto.Message) int
 	Use   func(req, answer proto.Message) Use
-	// IsCall says that the operation travels and is logged as an internal.v1.Call, as those of procedures do. Others
-	// have commands of their own.
+	// IsCall means that it is sent and logged as an internal.v1.Call, like all procedure operations. Others
+	// have their own commands.
 	IsCall bool
 	// StoresNothing, Limits and FenceLevel come from the Declaration. A call carries all limits.
 	StoresNothing bool
@@ -197,32 +194,29 @@ type Op struct {
 	beside []protowire.Number
 	apply  func(Tx, proto.Message) (proto.Message, error)
 	read   func(Rows, proto.Message) (proto.Message, error)
-	// awaits is what a Wait waits for, and look reads it; both are nil for other operations.
+	// awaits returns a Wait's signal name, and look runs its read. Both are nil otherwise.
 	awaits func(proto.Message) []byte
 	look   func(Rows, proto.Message) (answer proto.Message, ready bool, err error)
 	line   *line
 	poll   *poll
 }
 
-// Write declares an operation that may change something. Its error is a refusal, or a
-// failure of storage.
+// Write declares an operation that may change state. Its error is a rejection or a storage failure.
 func Write[R, A proto.Message](d Declaration[R], apply func(Tx, R) (A, error)) *Op {
 	op := declared[R, A](d)
 	op.apply = func(tx Tx, req proto.Message) (proto.Message, error) { return answered(apply(tx, typed[R](req))) }
 	return op
 }
 
-// Read declares an operation that changes nothing, and is answered by any replica that is
-// current.
+// Read declares a read-only operation, which any up-to-date replica can serve.
 func Read[R, A proto.Message](d Declaration[R], read func(Rows, R) (A, error)) *Op {
 	op := declared[R, A](d)
 	op.read = func(rows Rows, req proto.Message) (proto.Message, error) { return answered(read(rows, typed[R](req))) }
 	return op
 }
 
-// Wait declares a read whose answer may be worth waiting for, which it says by ready. Whoever
-// waits is told what there is once it is ready: the operation is read again whenever its
-// name is signalled (see Tx.Signal). It must stay cheap with any number of others that wait.
+// Wait declares a read that can block until it reports ready. It reruns whenever its name is signaled (see
+// Tx.Signal), so it must stay cheap with any number of waiters.
 func Wait[R, A proto.Message](d Declaration[R], name func(R) []byte, read func(Rows, R) (answer A, ready bool, err error)) *Op {
 	op := declared[R, A](d)
 	op.awaits = func(req proto.Message) []byte { return name(typed[R](req)) }
@@ -237,20 +231,16 @@ func Wait[R, A proto.Message](d Declaration[R], name func(R) []byte, read func(R
 	return op
 }
 
-// A Line is how callers wait for what a write, whose answer is an A, could not give them at
-// once.
+// A Line defines how callers wait when a write with response type A cannot succeed immediately.
 type Line[R, A proto.Message] struct {
-	// Wait is how long the caller would wait.
+	// Wait returns the caller's wait timeout.
 	Wait func(R) time.Duration
-	// Await is the request of a Wait whose answer is an A, too; nil if there is nothing to
-	// wait for.
+	// Await returns a Wait request that also responds with an A, or nil if no wait is needed.
 	Await func(R, A) proto.Message
-	// Again is for a caller who was to wait, was cut off, and has sent the request again under
-	// its id. It has him wait on for his first answer, or refuses if there is nothing to wait
-	// for any more.
+	// Again handles a disconnected waiter's retry with the same request ID. It resumes the original wait, or
+	// fails if there is nothing left to wait for.
 	Again func(Tx, R, A) error
-	// Leave is the request of a write that takes back what this one did, for a caller that
-	// waits no longer; its answer is not looked at.
+	// Leave returns the write that undoes this one when the caller stops waiting. Its response is ignored.
 	Leave func(R, A) proto.Message
 	// Late is the error for a caller whose wait has ended without success.
 	Late error
@@ -277,15 +267,15 @@ func WriteInLine[R, A proto.Message](d Declaration[R], l Line[R, A], apply func(
 	return op
 }
 
-// A Poll is how callers wait for what a write, whose answer is an A, did not find: it is done again
-// once it may find something. The request says by `wait` for how long.
+// A Poll defines how a write with response type A that found nothing is repeated once it may succeed. The
+// request's `wait` field is the timeout.
 type Poll[R, A proto.Message] struct {
 	// Await is the request of a Wait that is ready then; nil if the write has found something.
 	Await func(R, A) proto.Message
-	// Keep returns the part of an answer that is remembered in case the request is sent again, as
-	// long answers are not kept. It is nil if nothing was done: the request is then tried anew.
+	// Keep returns the part of a response to store for retries, since large responses are not stored. It
+	// returns nil if nothing changed, so that a retry runs again.
 	Keep func(A) A
-	// Recall returns the whole answer from the part that Keep returned.
+	// Recall rebuilds the response from the result of Keep.
 	Recall func(Tx, R, A) (A, error)
 }
 
@@ -295,7 +285,7 @@ type poll struct {
 	recall func(tx Tx, req, kept proto.Message) (proto.Message, error)
 }
 
-// WriteOnceReady declares an operation that takes something if there is any.
+// WriteOnceReady declares a write that consumes items when available.
 func WriteOnceReady[R, A proto.Message](d Declaration[R], p Poll[R, A], apply func(Tx, R) (A, error)) *Op {
 	op := Write(d, apply)
 	op.poll = &poll{
@@ -400,10 +390,10 @@ func answered[A proto.Message](answer A, err error) (proto.Message, error) {
 	return answer, nil
 }
 
-// Request returns a request that says nothing yet.
+// Request returns an empty request.
 func (o *Op) Request() proto.Message { return o.request.New().Interface() }
 
-// Allow refuses a principal that may not do all that a request does.
+// Allow checks a principal's permissions for a request.
 func (o *Op) Allow(p *tenancy.Principal, namespace string, req proto.Message) error {
 	if o.access != nil {
 		touched := o.access(req)
@@ -413,7 +403,7 @@ func (o *Op) Allow(p *tenancy.Principal, namespace string, req proto.Message) er
 		return AllowEach(p, namespace, touched)
 	}
 	action := o.action
-	// Who watches sees what was there before in any case.
+	// Watchers can see previous values anyway.
 	if writes, ok := req.(interface{ GetPrevKv() bool }); ok && writes.GetPrevKv() && action&tenancy.ActionWrite != 0 {
 		action |= tenancy.ActionRead
 	}
@@ -439,7 +429,7 @@ func (o *Op) SetSender(req proto.Message, sender func() string) {
 	})
 }
 
-// LevelFor is the feature level from which on every node knows all that a request says.
+// LevelFor returns the feature level that a request requires.
 func (o *Op) LevelFor(req proto.Message) uint32 {
 	if o.levelOf == nil {
 		return o.Level
@@ -456,12 +446,11 @@ func (o *Op) TouchesLease(req proto.Message) bool {
 	return o.IsCall || o.endsLease || ok && attaches.GetLease() != 0
 }
 
-// Waits says that the operation is a Wait.
+// Waits reports whether this is a Wait.
 func (o *Op) Waits() bool { return o.awaits != nil }
 
-// Queue says how the caller of a request waits after its answer: for how long at most, with
-// which request, and with which one it gives up. await is nil if there is nothing to wait
-// for.
+// Queue returns how the caller waits after a response: the timeout, the wait request, and the request that
+// gives up. await is nil if no wait is needed.
 func (o *Op) Queue(req, answer proto.Message) (wait time.Duration, await, leave proto.Message, late error) {
 	if o.line == nil {
 		return 0, nil, nil, nil
@@ -472,8 +461,7 @@ func (o *Op) Queue(req, answer proto.Message) (wait time.Duration, await, leave 
 	return o.line.wait(req), await, o.line.leave(req, answer), o.line.late
 }
 
-// Poll is the request of a Wait after which a request is worth doing again that was answered so;
-// nil if it has what it is for.
+// Poll returns the Wait request to run before repeating req, or nil if the response is final.
 func (o *Op) Poll(req, answer proto.Message) proto.Message {
 	if o.poll == nil {
 		return nil
@@ -487,8 +475,8 @@ func (o *Op) Poll(req, answer proto.Message) proto.Message {
 // isNil reports whether there is no message, or a typed nil.
 func isNil(m proto.Message) bool { return m == nil || !m.ProtoReflect().IsValid() }
 
-// Call is a request as it travels and is logged. What says where it goes, and that it
-// is the same as another one, stands beside it.
+// Call encodes a request for forwarding and the log. Routing and deduplication fields are kept outside the
+// payload.
 func (o *Op) Call(req proto.Message) (*internalv1.Call, error) {
 	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(req)
 	if err == nil {
@@ -517,7 +505,7 @@ func besideCall(request protoreflect.MessageDescriptor) (numbers []protowire.Num
 	return numbers
 }
 
-// without takes fields out of an encoded message, in place.
+// without removes fields from an encoded message, in place.
 func without(message []byte, numbers []protowire.Number) ([]byte, error) {
 	kept := message[:0]
 	for len(message) > 0 {
@@ -533,12 +521,12 @@ func without(message []byte, numbers []protowire.Number) ([]byte, error) {
 	return kept, nil
 }
 
-// Packed is an answer as callers get it who may get any: it is not looked into.
+// Packed wraps a response in an Any without decoding it.
 func (o *Op) Packed(a *internalv1.CallAnswer) *anypb.Any {
 	return &anypb.Any{TypeUrl: "type.googleapis.com/" + string(o.answer.Descriptor().FullName()), Value: a.GetAnswer()}
 }
 
-// Answer is what an answer says.
+// Answer decodes a response.
 func (o *Op) Answer(a *internalv1.CallAnswer) (proto.Message, error) {
 	return decode(o.answer, a.GetAnswer())
 }
@@ -551,7 +539,7 @@ func decode(kind protoreflect.MessageType, encoded []byte) (proto.Message, error
 	return message, nil
 }
 
-// encode is the same on every replica: answers are kept.
+// encode is deterministic, because responses are stored.
 func encode(answer proto.Message, err error) (*internalv1.CallAnswer, error) {
 	if err != nil {
 		return nil, err
@@ -563,6 +551,6 @@ func encode(answer proto.Message, err error) (*internalv1.CallAnswer, error) {
 	return &internalv1.CallAnswer{Answer: encoded}, nil
 }
 
-// ErrUnknown says that a call is none that this version knows, or is malformed. No node
-// sends one; in the log a newer version wrote it.
+// ErrUnknown means that a call is unknown or malformed. Nodes never send such calls, so one in the log is
+// from a newer version.
 var ErrUnknown = errors.New("a call that this version does not know")

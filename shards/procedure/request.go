@@ -2,11 +2,11 @@ package procedure
 
 import "google.golang.org/protobuf/proto"
 
-// numberBytes is what a request counts for that has a revision, or the id of a lease.
+// numberBytes is the billed size of a request with a revision or lease ID.
 const numberBytes = 8
 
-// Request declares a request to keys or leases. It is a command or a query of its own, and not a Call. The answer is
-// billed as use says, which is nil if it returns nothing that is stored.
+// Request declares a key or lease request, which has its own command or query instead of a Call. use bills
+// the response, and is nil if no stored data is returned.
 func Request[R, A proto.Message](d Declaration[R], use func(R, A) Use) *Op {
 	op := declared[R, A](d)
 	op.IsCall, op.StoresNothing, op.Limits, op.FenceLevel = false, d.StoresNothing, d.Limits|d.Tells, d.FenceLevel

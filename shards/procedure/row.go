@@ -14,16 +14,16 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// ErrBadRow says that the rows of a procedure do not fit together, which only a fault can bring.
+// ErrBadRow means that a procedure's rows are inconsistent, which is an internal error.
 var ErrBadRow = errors.New("the rows of a procedure are malformed")
 
-// failure is what Fail throws.
+// failure is Fail's panic value.
 type failure struct{ error }
 
-// Fail ends the operation that runs, because its rows cannot be read or written, or make no sense. Nobody can do anything about that
-// but the machine, which gets the error from the table, and halts. So operations have only refusals to return.
+// Fail aborts the running operation because its rows are inaccessible or corrupt. The table returns the
+// error to the state machine, which halts. Operations therefore return only rejections.
 func Fail(err error) {
-	panic(failure{err}) //nolint:forbidigo // caught below, by whoever has begun the operation
+	panic(failure{err}) //nolint:forbidigo // recovered by catch
 }
 
 // Try runs a part of a procedure, and returns the error that it has failed with.
@@ -33,7 +33,7 @@ func Try(run func()) (err error) {
 	return nil
 }
 
-// catch is deferred by those who begin operations.
+// catch must be deferred around each operation.
 func catch(err *error) {
 	switch thrown := recover().(type) {
 	case nil:
@@ -68,7 +68,7 @@ func ReadRow[T any, M record[T]](rows Reader, key []byte) M {
 	return DecodeRow[T, M](row)
 }
 
-// OrNew is a message that was read, or an empty one if there is none.
+// OrNew returns message, or an empty message if it is nil.
 func OrNew[T any](message *T) *T {
 	if message == nil {
 		return new(T)
@@ -107,7 +107,7 @@ func NumberedKey(kind byte, name string, number uint64, more int) []byte {
 	return binary.BigEndian.AppendUint64(key, number)
 }
 
-// SplitNumbered takes such a key apart, without its kind.
+// SplitNumbered parses such a key, without its kind.
 func SplitNumbered(key []byte) (name string, number uint64, rest []byte) {
 	end := bytes.IndexByte(key, NameEnd)
 	if end < 0 || len(key) < end+9 {
@@ -116,7 +116,7 @@ func SplitNumbered(key []byte) (name string, number uint64, rest []byte) {
 	return string(key[:end]), binary.BigEndian.Uint64(key[end+1:]), key[end+9:]
 }
 
-// pageBytesMax is from how many bytes of rows on a page ends.
+// pageBytesMax is the size in row bytes at which a page ends.
 const pageBytesMax = 1 << 20
 
 // A Named is a row that stands under a name.
@@ -125,8 +125,8 @@ type Named[M any] struct {
 	Row  M
 }
 
-// ReadPage reads the rows that a request lists, whose keys are a byte and a name, in the order of the names: as many as it
-// says, or most, or fewer if they are large. It reports whether there are more.
+// ReadPage reads a page of rows keyed by kind and name, in name order. It returns the requested number
+// (default most), or fewer if they are large, and reports whether more remain.
 func ReadPage[T any, M record[T]](rows Rows, kind byte, req paged, most int) (page []Named[M], more bool) {
 	key := func(name string) []byte { return append([]byte{kind}, name...) }
 	span := tenancy.KeysWith(key(req.GetPrefix()))
@@ -148,5 +148,5 @@ func ReadPage[T any, M record[T]](rows Rows, kind byte, req paged, most int) (pa
 	return page, false
 }
 
-// Time is a time in milliseconds since 1970 as the API tells it.
+// Time converts Unix milliseconds to an API timestamp.
 func Time(ms uint64) *timestamppb.Timestamp { return timestamppb.New(time.UnixMilli(int64(ms))) }

@@ -2,17 +2,17 @@ package procedure
 
 import "iter"
 
-// Reader reads the rows of one procedure in one namespace. Byte slices are valid until the
-// next call. None of the methods here returns an error of storage: see Fail.
+// Reader reads one procedure's rows in one namespace. Byte slices are valid until the next call. Its
+// methods return no storage errors: see Fail.
 type Reader interface {
 	// Row returns one row; ok is false when there is none.
 	Row(key []byte) (value []byte, ok bool)
 }
 
-// Caller is what the one may do who has asked for an operation.
+// Caller exposes the permissions of an operation's caller.
 type Caller interface {
-	// MaySend reports whether that is to send to a queue, which only what is stored tells: see Declaration.Sends.
-	// Where nobody has asked, and a procedure was woken, it is every one.
+	// MaySend reports whether the caller may send to a queue named in stored data: see Declaration.Sends. It
+	// is always true when a timer fires.
 	MaySend(queue string) bool
 }
 
@@ -38,76 +38,71 @@ func Spend(rows Rows, steps int) {
 // DecodeStepBytes is how many bytes of a row can be decoded in one step of Spend, if the row has many small fields.
 const DecodeStepBytes = 128
 
-// Tx is a command's transaction. Nothing that it does is stored before the operation has
-// succeeded, so one that refuses has nothing to undo; its reads see what it has written.
+// Tx is a command's transaction. Writes are stored only if the operation succeeds, so a rejection needs no
+// undo. Reads see earlier writes.
 //
-// What it stores is stored in the order in which the operation first looks at each row, and a move of the namespace notes
-// that order: so replicas of two versions agree only if that stays as it was released.
+// Rows are stored in the order of first access, and a namespace move records that order. Replicas of
+// different versions agree only if the order stays as released.
 type Tx interface {
 	Reader
 	Caller
 	// SetRow writes a row, and keeps the value.
 	SetRow(key, value []byte)
-	// AddRow is SetRow for a row that was never there, such as one under a new token: it reads nothing.
+	// AddRow is SetRow without the read, for a row that never existed, such as one for a new token.
 	AddRow(key, value []byte)
-	// DeleteRow removes a row; one that is absent is no error.
+	// DeleteRow removes a row if it exists.
 	DeleteRow(key []byte)
-	// Next returns the first row whose key is in [start, end), as it was before the transaction;
-	// ok is false when there is none. It is one step however many rows there are, unless very many
-	// were removed just after start. The bytes are the caller's.
+	// Next returns the first row in [start, end) as of before the transaction, or false. It takes one step,
+	// unless many rows just after start were deleted. The caller owns the bytes.
 	Next(start, end []byte) (key, value []byte, ok bool)
 	// Of is the same transaction for another procedure.
 	Of(procedure byte) Tx
-	// Hang has the procedure told, in the commit in which the lease ends, that it has: see
-	// Procedure.LeaseEnded. It refuses with mvcc.ErrLeaseNotFound, and, unless the procedure
-	// was woken or told that a lease has ended, when the lease is full or the caller may not
-	// touch all that it has.
+	// Hang attaches a name to a lease, so that Procedure.LeaseEnded runs in the commit that ends it. It can
+	// return mvcc.ErrLeaseNotFound. Except in Wake and LeaseEnded, it also fails if the lease is full or the
+	// caller lacks permission for its attachments.
 	Hang(lease int64, name []byte) error
-	// Unhang takes back what Hang did.
+	// Unhang undoes Hang.
 	Unhang(lease int64, name []byte)
 	// NextToken is a fencing token that is greater than all before it in the namespace.
 	NextToken() uint64
-	// Signal has those look again who wait for the name, once the command is committed: see
-	// Wait. It may reach them twice, and says nothing by itself.
+	// Signal wakes the name's waiters after the commit: see Wait. It carries no data, and may arrive twice.
 	Signal(name []byte)
-	// SignalSome is Signal for what only some of the waiting callers can have. The others wait on, and look again
-	// within about a second if the first ones did nothing.
+	// SignalSome is like Signal, but wakes only some waiters. If those do nothing, the others recheck within
+	// about a second.
 	SignalSome(name []byte, most int)
-	// WakeAt has the procedure woken when the shard's clock has come to a moment, or soon
-	// after: see Procedure.Wake. Moments and names together tell timers apart.
+	// WakeAt sets a timer that calls Procedure.Wake at or soon after a shard clock time. The time and name
+	// together identify the timer.
 	WakeAt(clockMS uint64, name []byte)
-	// LetSleep takes back what WakeAt did. What is left undone has to be looked at when it
-	// wakes.
+	// LetSleep cancels a WakeAt timer. Wake must handle any timer that was not canceled.
 	LetSleep(clockMS uint64, name []byte)
 	// WakeOn and LetSleepOn are the same for a moment of the calendar, in milliseconds since 1970: no
 	// time in which the shard was not served puts it off.
 	WakeOn(timeMS uint64, name []byte)
 	LetSleepOn(timeMS uint64, name []byte)
-	// Applied reports whether a request with this id was carried out. That is known for as long as
-	// answers are kept for those who send a request again.
+	// Applied reports whether a request with this ID was applied. This is known while responses are stored for
+	// retries.
 	Applied(requestID string) bool
-	// SetApplied has a request count as carried out, with an empty answer.
+	// SetApplied marks a request as applied, with an empty response.
 	SetApplied(requestID string)
-	// Whole says that the operation is one of several that happen together: if one member of a
-	// batch is refused all of it is.
+	// Whole reports whether the operation is part of a transaction, where one rejected element fails the whole
+	// batch.
 	Whole() bool
-	// Level is the feature level that the shard has come to, or that the command takes. An operation that is to store something else
-	// than in a former version does so from a level on, since all replicas have to store the same.
+	// Level is the feature level that the shard has reached, or that the command requires. Any change to
+	// stored data must depend on a level, so that all replicas agree.
 	Level() uint32
-	// MessagesMax is how many messages a queue may hold by the tenant's limits; 0 is no bound.
+	// MessagesMax is the tenant's limit on messages per queue, or 0 for none.
 	MessagesMax() uint64
-	// Full reports whether the namespace holds as much as it may, so that nothing should be added that
-	// nobody asks for. An operation that somebody asks for is refused by itself.
+	// Full reports whether the namespace is at its quota, so background work should add nothing. Client
+	// requests are rejected automatically.
 	Full() bool
-	// PutOff tells a procedure that is woken, and would begin something that nobody asks for, whether to look again
-	// later, and when, in milliseconds since 1970: the tenant is suspended, or has used up its rate. It is asked once for
-	// each thing that is begun.
+	// PutOff reports whether to defer background work, and until when in Unix milliseconds, because the tenant
+	// is suspended or throttled. Call it once per item started.
 	PutOff() (untilMS uint64, off bool)
 	// Sent counts a message that a procedure has sent when it was woken, for the tenant's bill. Messages
 	// that callers send are counted by Declaration.Messages.
 	Sent(bytes int)
-	// ClockMS is the shard's clock, in milliseconds: what lasts is measured by it. It stands
-	// still while the shard is not served.
+	// ClockMS is the shard clock in milliseconds, which measures durations. It pauses while the shard is
+	// unavailable.
 	ClockMS() uint64
 	// TimeMS is the command's time, in milliseconds since 1970.
 	TimeMS() uint64

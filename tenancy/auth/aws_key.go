@@ -31,8 +31,8 @@ func NewPairKey(random []byte) (PairKey, error) {
 	return PairKey{random}, nil
 }
 
-// Secret returns the secret of an API key's pair. The hash of the key's own secret goes into it, so a key that gets the id
-// of a former one has another pair.
+// Secret derives an API key's AWS secret access key. It includes the hash of the key's secret, so a reused
+// key ID gets a different result.
 func (k PairKey) Secret(id string, secretHash []byte) string {
 	mac := hmac.New(sha256.New, k.key)
 	mac.Write([]byte(id))
@@ -49,7 +49,7 @@ func (k PairKey) LogValue() slog.Value { return slog.StringValue(k.String()) }
 // AccessKeyID returns the public half of an API key's pair.
 func AccessKeyID(id string) string { return pairScheme + strings.ToUpper(id) }
 
-// ParseAccessKeyID returns the id of the API key; ok is false if AccessKeyID never makes the text.
+// ParseAccessKeyID returns the API key ID, or false if the text is not from AccessKeyID.
 func ParseAccessKeyID(text string) (id string, ok bool) {
 	id = strings.ToLower(strings.TrimPrefix(text, pairScheme))
 	if !ValidID(id) || AccessKeyID(id) != text {

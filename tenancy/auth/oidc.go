@@ -31,24 +31,23 @@ const (
 	issuerTimeMax = 253_402_300_799
 	// issuerKeysMax bounds the keys of one issuer.
 	issuerKeysMax = 64
-	// rsaBitsMin is the shortest RSA key that is believed, rsaBitsMax the longest: the
-	// time to verify grows with the square of it, and who makes it long does not pay.
+	// rsaBitsMin and rsaBitsMax limit RSA key sizes. Verification time is quadratic in the size, and the
+	// issuer does not pay for it.
 	rsaBitsMin = 2048
 	rsaBitsMax = 8192
-	// AudiencePrefix begins the audience of the tokens of tenants' own issuers; the
-	// tenant's name follows. So a token that was made for one tenant is never taken
-	// for another's.
+	// AudiencePrefix plus the tenant's name is the audience for tokens from that tenant's issuers, so a token
+	// is never valid for another tenant.
 	AudiencePrefix = "flotilla:"
 )
 
-// ed25519Name is what RFC 9864 calls the algorithm that was EdDSA.
+// ed25519Name is the RFC 9864 name for EdDSA.
 const ed25519Name = "Ed25519"
 
-func init() { //nolint:gochecknoinits // the library takes names in no other way
+func init() { //nolint:gochecknoinits // the only way to register a name
 	jwt.RegisterSigningMethod(ed25519Name, func() jwt.SigningMethod { return jwt.SigningMethodEdDSA })
 }
 
-// IssuerToken is what a token of a tenant's own issuer says, before it is verified.
+// IssuerToken holds the unverified claims of a token from a tenant's issuer.
 type IssuerToken struct {
 	// Tenant is whose issuer it would be of.
 	Tenant tenancy.TenantID
@@ -58,8 +57,8 @@ type IssuerToken struct {
 	KeyID string
 }
 
-// PeekIssuerToken reads whom a token claims to be for and from, to find out who could
-// verify it. Nothing of it may be believed yet. The error is ErrBadToken.
+// PeekIssuerToken reads a token's audience and issuer to select a verifier. The result is untrusted. The
+// error is ErrBadToken.
 func PeekIssuerToken(text string) (IssuerToken, error) {
 	if len(text) > tokenBytesMax {
 		return IssuerToken{}, ErrBadToken
@@ -91,8 +90,7 @@ func PeekIssuerToken(text string) (IssuerToken, error) {
 // IssuerKeys are the public keys of an issuer.
 type IssuerKeys struct{ set jose.JSONWebKeySet }
 
-// ParseIssuerKeys reads a JSON Web Key Set. Keys of kinds that are not known, and
-// those that are not for signatures, are left out.
+// ParseIssuerKeys parses a JSON Web Key Set. It skips unknown key types and non-signing keys.
 func ParseIssuerKeys(text []byte) (*IssuerKeys, error) {
 	var set struct {
 		Keys []json.RawMessage `json:"keys"`
@@ -119,8 +117,7 @@ func ParseIssuerKeys(text []byte) (*IssuerKeys, error) {
 	return keys, nil
 }
 
-// Has reports whether there is a key of this id. Without an id there is one if it is
-// the only one.
+// Has reports whether a key has this ID. An empty ID matches a sole key.
 func (k *IssuerKeys) Has(id string) bool { return k.find(id) != nil }
 
 func (k *IssuerKeys) find(id string) *jose.JSONWebKey {
@@ -160,10 +157,9 @@ func algorithmsOf(key any) []string {
 	return nil
 }
 
-// VerifyIssuerToken reads a token that must be of a tenant's issuer: signed by one of
-// its keys, by an algorithm of that key, for its audience, and in its time give or
-// take 60 s. It tells what the token allows and until when. The error wraps
-// ErrBadToken; it is tenancy.ErrPermissionDenied if no rule matches the claims.
+// VerifyIssuerToken checks a token's signature, algorithm, audience and validity period (with 60 s of
+// leeway) against a tenant's issuer. It returns the permissions and expiry. The error wraps ErrBadToken, or
+// is tenancy.ErrPermissionDenied if no rule matches the claims.
 func VerifyIssuerToken(text string, issuer *flotillav1.Issuer, keys *IssuerKeys, now time.Time) (tenancy.Permissions, time.Time, error) {
 	if len(text) > tokenBytesMax {
 		return nil, time.Time{}, ErrBadToken
@@ -207,9 +203,8 @@ func VerifyIssuerToken(text string, issuer *flotillav1.Issuer, keys *IssuerKeys,
 	return permissions, expire.Add(issuerSkew), nil
 }
 
-// timesFit reports whether the times of a token are within some ten thousand years of
-// 1970. Numbers that are larger by far would be taken for other times, which may have
-// passed; and who counts milliseconds does not get a token that never ends.
+// timesFit reports whether a token's times are within about ten thousand years of 1970. Larger values could
+// overflow, and an expiry given in milliseconds would never be reached.
 func timesFit(claims jwt.MapClaims) bool {
 	for _, name := range []string{"exp", "nbf", "iat"} {
 		if seconds, ok := claims[name].(float64); ok && math.Abs(seconds) > issuerTimeMax {
@@ -238,8 +233,7 @@ func matchClaims(wanted map[string]string, claims jwt.MapClaims) bool {
 	return true
 }
 
-// matchText reports whether a text is what a pattern says; a * at its end stands for
-// anything.
+// matchText matches text against a pattern, in which a trailing * matches anything.
 func matchText(pattern, text string) bool {
 	if prefix, open := strings.CutSuffix(pattern, "*"); open {
 		return strings.HasPrefix(text, prefix)
@@ -256,25 +250,25 @@ const (
 	issuerClaimBytes   = 512
 )
 
-// InvalidIssuerError says what is wrong with an issuer.
+// InvalidIssuerError describes an invalid issuer.
 type InvalidIssuerError struct {
 	// Field is the field that is wrong.
 	Field string
-	// Message is what it takes.
+	// Message states the rule.
 	Message string
 }
 
 func (e *InvalidIssuerError) Error() string { return e.Field + " " + e.Message }
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *InvalidIssuerError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_INVALID_FIELD, Code: codes.InvalidArgument, Facts: refusal.Facts{"field": e.Field},
 	}
 }
 
-// CheckIssuer checks an issuer of a tenant, and fills its audience in. The error is
-// an *InvalidIssuerError, or one of tenancy.
+// CheckIssuer validates a tenant's issuer and sets its audience. It returns an *InvalidIssuerError or a
+// tenancy error.
 func CheckIssuer(tenant tenancy.TenantID, issuer *flotillav1.Issuer) error {
 	if err := tenancy.ValidateName("issuer", issuer.GetName()); err != nil {
 		return err

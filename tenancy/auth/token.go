@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// TokenTTLMax is the longest life of a token that the platform gives out.
+	// TokenTTLMax is the maximum lifetime of a token that the platform issues.
 	TokenTTLMax = 15 * time.Minute
 	// TokenAudience is whom these tokens are for.
 	TokenAudience = "flotilla"
-	// EventsAudience is whom those are for that may stand in the URL of an event stream.
+	// EventsAudience is the audience of tokens for event stream URLs.
 	EventsAudience = "flotilla-events"
 	// tokenBytesMax is the longest token that is looked at, in bytes.
 	tokenBytesMax = 16 << 10
@@ -27,9 +27,8 @@ const (
 	tokenSkew = 2 * time.Second
 )
 
-// ErrBadToken says that a text is not an acceptable token: not a JWT, of another
-// issuer or audience, not in its time, with another algorithm, or not signed by a
-// known key. It wraps tenancy.ErrUnauthenticated.
+// ErrBadToken means that a token is not a JWT, is outside its validity period, or has the wrong issuer,
+// audience, algorithm or signing key. It wraps tenancy.ErrUnauthenticated.
 var ErrBadToken = fmt.Errorf("%w: the token is not valid", tenancy.ErrUnauthenticated)
 
 // TokenKey signs tokens.
@@ -40,8 +39,7 @@ type TokenKey struct {
 	Private ed25519.PrivateKey
 }
 
-// GenerateTokenKey makes a key from 42 bytes of random. The seed is what to keep of
-// it.
+// GenerateTokenKey creates a key from 42 random bytes. Store the seed.
 func GenerateTokenKey(random io.Reader) (id string, seed []byte, err error) {
 	var bits [idBytes + ed25519.SeedSize]byte
 	if _, err := io.ReadFull(random, bits[:]); err != nil {
@@ -60,21 +58,21 @@ func NewTokenKey(id string, seed []byte) (TokenKey, error) {
 
 // Public is the public half of the key.
 func (k TokenKey) Public() ed25519.PublicKey {
-	public, _ := k.Private.Public().(ed25519.PublicKey) // it is nothing else
+	public, _ := k.Private.Public().(ed25519.PublicKey) // always this type
 	return public
 }
 
-// Claims are what a token says.
+// Claims are a token's contents.
 type Claims struct {
 	// Tenant is whose data it is about.
 	Tenant tenancy.TenantID
-	// KeyID is the API key that it was given out for, and ends with.
+	// KeyID is the API key that the token depends on.
 	KeyID string
-	// Permissions are what it allows; none is what the key does.
+	// Permissions default to the key's permissions if empty.
 	Permissions tenancy.Permissions
-	// Events says that it is for the URL of an event stream, and for nothing else.
+	// Events restricts the token to event stream URLs.
 	Events bool
-	// Issued and Expire are when it begins and ends.
+	// Issued and Expire are the validity period.
 	Issued, Expire time.Time
 }
 
@@ -91,9 +89,8 @@ type tokenPermission struct {
 	Prefix    []byte         `json:"prefix,omitempty"`
 }
 
-// SignToken makes a token. The issuer is the cluster that gives it out. The error is a
-// *tenancy.InvalidPermissionError if the permissions make the token longer than any
-// that is let in.
+// SignToken creates a token. issuer names the cluster. It returns a *tenancy.InvalidPermissionError if the
+// permissions make the token too long.
 func SignToken(key TokenKey, issuer string, c Claims) (string, error) {
 	claims := tokenClaims{
 		RegisteredClaims: registered(issuer, c.KeyID, TokenAudience, c.Issued, c.Expire),
@@ -115,10 +112,9 @@ func SignToken(key TokenKey, issuer string, c Claims) (string, error) {
 	return text, nil
 }
 
-// VerifyToken reads a token that SignToken made. Only EdDSA is an algorithm, and
-// only find says which keys there are: nothing else of the header is believed. Find's
-// error is returned as it is unless it is tenancy.ErrUnauthenticated; all others wrap
-// ErrBadToken.
+// VerifyToken verifies a token from SignToken. It accepts only EdDSA and keys from find, and trusts nothing
+// else in the header. Errors from find are returned as is, except tenancy.ErrUnauthenticated. All others
+// wrap ErrBadToken.
 func VerifyToken(text, issuer string, now time.Time, find func(id string) (ed25519.PublicKey, error)) (Claims, error) {
 	var claims tokenClaims
 	if err := verify(text, &claims, issuer, now, find, TokenAudience, EventsAudience); err != nil {
@@ -177,12 +173,12 @@ func verify(text string, claims jwt.Claims, issuer string, now time.Time, find f
 		return unknown
 	}
 	if err != nil {
-		return ErrBadToken // what was wrong is nobody's business
+		return ErrBadToken // do not reveal the cause
 	}
 	issued, _ := claims.GetIssuedAt() // registered claims have no errors
 	expire, _ := claims.GetExpirationTime()
 	if issued == nil || expire.Sub(issued.Time) > TokenTTLMax {
-		return ErrBadToken // not one of ours, whoever signed it
+		return ErrBadToken // we never issue such a token
 	}
 	return nil
 }
@@ -194,6 +190,6 @@ func isCritical(token *jwt.Token) bool {
 	return critical
 }
 
-// IsToken reports whether a credential looks like a token and not like a key: it begins as most
-// do, which have no white space in front of their first name, or has the three parts of one.
+// IsToken reports whether a credential looks like a token rather than a key: it has the usual JWT prefix,
+// or three parts.
 func IsToken(text string) bool { return strings.HasPrefix(text, "ey") || strings.Count(text, ".") == 2 }

@@ -17,31 +17,28 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// Error is what callers are told of an error, and an error that needs no more than
-// that. Errors that are looked at by what they know have types of their own, and
-// say it in a method:
+// Error is the client-facing form of an error, and can be used as an error itself. Errors with fields that
+// code inspects have their own types, and implement:
 //
 //	Told() refusal.Error
 type Error struct {
-	// Reason says why to programs.
+	// Reason is machine-readable.
 	Reason flotillav1.Reason
 	// Code is the status of an RPC.
 	Code codes.Code
-	// HTTPStatus is the one of plain HTTP where it is finer than that of the code;
-	// else 0.
+	// HTTPStatus, if not 0, overrides the code's status for plain HTTP.
 	HTTPStatus int
-	// What says what is wrong; "" is what the error itself says.
+	// What describes the problem. It defaults to the error's text.
 	What string
-	// Advice is what to try.
+	// Advice suggests a fix.
 	Advice string
 	// Facts are for programs, by their names: texts and numbers.
 	Facts Facts
-	// RetryAfter is when to try again at the earliest; 0 when that is no use, or
-	// is not safe.
+	// RetryAfter is the minimum retry delay, or 0 if a retry is useless or unsafe.
 	RetryAfter time.Duration
 }
 
-// Facts are what a program may use, by their names.
+// Facts is machine-readable metadata.
 type Facts map[string]any
 
 func (e *Error) Error() string { return e.What }
@@ -49,10 +46,10 @@ func (e *Error) Error() string { return e.What }
 // Told returns the error itself.
 func (e *Error) Told() Error { return *e }
 
-// domain tells Flotilla's reasons from those of others.
+// domain identifies Flotilla's reasons.
 const domain = "flotilla"
 
-// Proto is the error as the API tells it.
+// Proto returns the error's API form.
 func (e *Error) Proto() *flotillav1.Error {
 	message := e.What
 	if e.Advice != "" {
@@ -71,12 +68,12 @@ func (e *Error) Proto() *flotillav1.Error {
 	return &flotillav1.Error{Code: uint32(e.Code), Message: validText(message), Info: info}
 }
 
-// validText makes a text fit for a proto message, which takes UTF-8 only: one bad
-// byte that a caller sent must not spoil the answers beside it.
+// validText converts text to UTF-8, which protobuf requires. One bad input byte must not fail the other
+// responses in a batch.
 func validText(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
 
-// Of returns what callers are told of the first error that err is or wraps and that
-// says so. It does not speak of what wraps that one, which is for the log.
+// Of returns the first client-facing description in err's chain. It omits wrapping errors, whose text is
+// for the log.
 func Of(err error) (described Error, ok bool) {
 	found, ok := errors.AsType[interface {
 		error
@@ -92,18 +89,17 @@ func Of(err error) (described Error, ok bool) {
 	return described, true
 }
 
-// StateError is a refusal of the state machine: an answer, which every replica gives
-// alike, and after which everything is as it was.
+// StateError is a rejection by the state machine. It is the same on every replica, and changes nothing.
 type StateError struct {
 	described Error
-	// of is the declaration that this one adds facts to, or nil.
+	// of is the error that With was called on, or nil.
 	of error
 }
 
-// ByState declares a refusal of the state machine.
+// ByState declares a state machine rejection.
 func ByState(described Error) *StateError { return &StateError{described: described} }
 
-// With returns the refusal with facts. It is the declared one to errors.Is.
+// With returns a copy with metadata. errors.Is matches it to the original.
 func (e *StateError) With(facts Facts) *StateError {
 	described := e.described
 	described.Facts = facts
@@ -112,16 +108,16 @@ func (e *StateError) With(facts Facts) *StateError {
 
 func (e *StateError) Error() string { return e.described.What }
 
-// Unwrap returns what was declared.
+// Unwrap returns the original error.
 func (e *StateError) Unwrap() error { return e.of }
 
-// Told returns what callers are told.
+// Told returns the client-facing error.
 func (e *StateError) Told() Error { return e.described }
 
-// Refusal marks the error as an answer.
+// Refusal marks the error as a rejection.
 func (*StateError) Refusal() {}
 
-// TooLarge refuses what is larger than a bound that is the same for all tenants.
+// TooLarge returns the error for a size limit that all tenants share.
 func TooLarge(limit string, value, most int, advice string) error {
 	return ByState(Error{
 		Reason: flotillav1.Reason_REASON_TOO_LARGE, Code: codes.InvalidArgument, HTTPStatus: 413,

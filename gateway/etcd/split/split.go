@@ -23,25 +23,23 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// prefaceBytes is how much of a connection is looked at: "PRI" begins HTTP/2, and no method
-// of HTTP/1.1.
+// prefaceBytes is the number of bytes to peek at: "PRI" starts HTTP/2, but no HTTP/1.1 method.
 const (
 	preface      = "PRI"
 	prefaceBytes = len(preface)
 )
 
-// A Splitter is the transport credentials of a gRPC server: grpc has them look at each new
-// connection on a goroutine of its own, within its ConnectionTimeout.
+// A Splitter acts as a gRPC server's transport credentials, so grpc calls it for each new connection, on a
+// separate goroutine and within ConnectionTimeout.
 type Splitter struct {
 	tls    *tls.Config
 	others *others
 	failed *func(client, reason string) // a pointer keeps Splitter comparable
-	// life ends when the server begins to stop: who has said nothing by then is not waited for.
+	// life is canceled at shutdown, which drops clients that have sent nothing yet.
 	life context.Context //nolint:containedctx // that of the server
 }
 
-// New makes a Splitter that decrypts connections, if there is a configuration for it. life ends
-// when the server begins to stop.
+// New returns a Splitter, which terminates TLS if config is set. life is canceled at shutdown.
 func New(life context.Context, config *tls.Config) *Splitter {
 	s := &Splitter{life: life, others: &others{conns: make(chan net.Conn), closed: make(chan struct{})}}
 	if config != nil {
@@ -63,7 +61,7 @@ func watchOffers(config *tls.Config) *tls.Config {
 			c.grpc = !slices.Contains(hello.SupportedProtos, "http/1.1")
 		}
 		if inner == nil {
-			return nil, nil //nolint:nilnil // which tls takes for the configuration that it has
+			return nil, nil //nolint:nilnil // tls then uses its existing configuration
 		}
 		chosen, err := inner(hello)
 		if chosen != nil {
@@ -75,14 +73,13 @@ func watchOffers(config *tls.Config) *tls.Config {
 	return watched
 }
 
-// Listener is what the gRPC server is to serve instead of a listener.
+// Listener wraps the gRPC server's listener.
 func (s *Splitter) Listener(l net.Listener) net.Listener {
 	s.others.address = l.Addr()
 	return listener{l}
 }
 
-// Others has the connections that are not gRPC's. It is for one HTTP server, whose own TLS
-// configuration must be nil.
+// Others returns the non-gRPC connections, for one HTTP server whose TLS configuration must be nil.
 func (s *Splitter) Others() net.Listener { return s.others }
 
 // ServerHandshake implements credentials.TransportCredentials.
@@ -95,11 +92,11 @@ func (s *Splitter) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo
 	if s.tls != nil {
 		return s.decrypt(a, c)
 	}
-	release := context.AfterFunc(s.life, func() { _ = c.SetDeadline(time.Unix(1, 0)) }) // one that is closed needs none
+	release := context.AfterFunc(s.life, func() { _ = c.SetDeadline(time.Unix(1, 0)) }) // fails only if closed
 	defer release()
 	n, err := io.ReadAtLeast(c.Conn, c.first[:], prefaceBytes)
 	if err != nil {
-		return nil, nil, io.EOF // as grpc wants it told of probes that say nothing
+		return nil, nil, io.EOF // grpc expects this for silent probes
 	}
 	c.rest = c.first[:n]
 	if string(c.rest[:prefaceBytes]) == preface {
@@ -115,7 +112,7 @@ func (s *Splitter) decrypt(a *accepted, c *begun) (net.Conn, credentials.AuthInf
 		if s.failed != nil && s.life.Err() == nil {
 			(*s.failed)(c.RemoteAddr().String(), err.Error())
 		}
-		return nil, nil, err //nolint:wrapcheck // grpc says what it was about
+		return nil, nil, err //nolint:wrapcheck // grpc adds context
 	}
 	state := secured.ConnectionState()
 	if c.grpc && state.NegotiatedProtocol == "h2" {
@@ -126,7 +123,7 @@ func (s *Splitter) decrypt(a *accepted, c *begun) (net.Conn, credentials.AuthInf
 	return nil, nil, s.handOver(a, secured)
 }
 
-// rejectPlaintext answers a caller that speaks HTTP without TLS, as net/http does.
+// rejectPlaintext responds to an HTTP client without TLS, as net/http does.
 func rejectPlaintext(err error) {
 	var plain tls.RecordHeaderError
 	if !errors.As(err, &plain) || plain.Conn == nil {
@@ -138,7 +135,7 @@ func rejectPlaintext(err error) {
 	}
 }
 
-// handOver gives a connection to the HTTP server. Its error tells grpc so.
+// handOver passes a connection to the HTTP server. Its error informs grpc.
 func (s *Splitter) handOver(a *accepted, c net.Conn) error {
 	a.gone = true
 	_ = c.SetDeadline(time.Time{}) // the server sets its own; a connection that is closed needs none
@@ -173,13 +170,13 @@ type listener struct{ net.Listener }
 func (l listener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
-		return nil, err //nolint:wrapcheck // grpc asks it whether it is temporary
+		return nil, err //nolint:wrapcheck // grpc checks if it is temporary
 	}
 	return &accepted{Conn: c}, nil
 }
 
-// accepted is a connection as grpc has accepted it. Once it has gone to the HTTP server grpc
-// still takes back the deadline that it had set, which must not be the server's.
+// accepted is a connection that grpc accepted. grpc resets its deadline even after the handover, which must
+// not affect the HTTP server's deadline.
 type accepted struct {
 	net.Conn
 	gone bool
@@ -193,12 +190,12 @@ func (c *accepted) SetDeadline(t time.Time) error {
 	return c.Conn.SetDeadline(t) //nolint:wrapcheck // it is the connection's own
 }
 
-// begun is a connection whose first bytes were read, which it gives out once more.
+// begun is a connection that replays the peeked bytes.
 type begun struct {
 	net.Conn
 	first [16]byte
 	rest  []byte // of first
-	// grpc says that the client would not speak HTTP/1.1.
+	// grpc is set if the client does not offer HTTP/1.1.
 	grpc bool
 }
 

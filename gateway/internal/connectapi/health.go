@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	// The services that are told of.
+	// The reported services.
 	_ "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	_ "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )

@@ -24,10 +24,10 @@ const introduction = "The Flotilla API port serves two APIs. Both accept an API 
 	"**Streams** cannot be described in OpenAPI 3.1, so clients generated from this document cannot read them. Streaming RPCs list their messages in " +
 	"`x-flotilla-stream`: use gRPC or Connect stubs for them. Plain HTTP watches use server-sent events, described in `x-flotilla-watch`."
 
-// An object is one of JSON. Its members are written in the order of their names.
+// An object is a JSON object. Its members are sorted by name.
 type object = map[string]any
 
-// A document is the description while it is made.
+// A document is the description being built.
 type document struct {
 	comments comments
 	paths    map[string]object
@@ -128,7 +128,7 @@ func content(contentType string, schema object) object {
 
 func header(doc string) object { return object{"description": doc, "schema": object{"type": "string"}} }
 
-// commonHeaders are those that any answer may have.
+// commonHeaders returns the headers of any response.
 func commonHeaders() object {
 	headers := object{}
 	for _, name := range []string{intercept.RequestIDHeader, meter.ReadUnitsHeader, meter.WriteUnitsHeader} {
@@ -143,7 +143,7 @@ func failure(schema, doc string) object {
 	return object{"description": doc, "headers": headers, "content": content("application/json", ref("schemas", schema))}
 }
 
-// described adds a text to a schema, before the one that it has of its type.
+// described prepends text to a schema's description.
 func described(schema object, doc string) object {
 	ofType, _ := schema["description"].(string)
 	schema["description"] = strings.TrimSpace(doc + " " + ofType)
@@ -161,7 +161,7 @@ func uint32Schema() object {
 	return object{"type": "integer", "format": "int64", "minimum": 0, "maximum": uint32(1<<32 - 1)}
 }
 
-// base64Schema says the same twice: contentEncoding is the word of OpenAPI 3.1, and format is the one that generators read.
+// base64Schema sets both contentEncoding, for OpenAPI 3.1, and format, which generators read.
 func base64Schema() object {
 	return object{"type": "string", "format": "byte", "contentEncoding": "base64"}
 }

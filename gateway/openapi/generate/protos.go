@@ -70,7 +70,7 @@ func (d *document) unary(method protoreflect.MethodDescriptor) object {
 	}
 }
 
-// stream describes the bodies as bytes, which they are: a client that took them for one JSON value would fail.
+// stream describes the bodies as bytes, because parsing them as one JSON value would fail.
 func (d *document) stream(method protoreflect.MethodDescriptor) object {
 	kind, requests := "server", "The request is one %s"
 	if method.IsStreamingClient() {

@@ -18,16 +18,16 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// T is what a test has, and a property that is tested.
+// T is implemented by tests and property tests.
 type T interface {
 	require.TestingT
 	Helper()
 }
 
-// leasesMax is the greatest id of a lease that is there.
+// leasesMax is the highest existing lease ID.
 const leasesMax = 10
 
-// A Timer is one that is set.
+// A Timer is a pending timer.
 type Timer struct {
 	// AtMS is by the shard's clock, or since 1970 if Calendar is set.
 	AtMS     uint64
@@ -40,40 +40,40 @@ type Namespace struct {
 	// Rows are by their keys, and Hung the leases of names that hang on some.
 	Rows map[string][]byte
 	Hung map[string]int64
-	// Clock is the shard's, in milliseconds, Time is that since 1970, and Timers are those that are set.
+	// Clock is the shard clock and Time is Unix time, in milliseconds. Timers holds the pending timers.
 	Clock  uint64
 	Time   uint64
 	Timers map[Timer]bool
-	// Signals are those of the last call, Told is how many waiting callers can have something by them, and Reads how many rows it has
-	// looked at.
+	// Signals, Told and Reads describe the last call: its signals, the waiters that they can satisfy, and the
+	// rows read.
 	Signals []string
 	Told    int
 	Reads   int
-	// Part says that requests are parts of a transaction.
+	// Part runs requests as parts of a transaction.
 	Part bool
-	// Most is how many messages a queue may hold, and NoRoom that the namespace holds as much as it may.
+	// Most limits the messages per queue. NoRoom simulates a namespace at its quota.
 	Most   uint64
 	NoRoom bool
 	// Barred is a queue that the caller may not send to.
 	Barred string
-	// OldLevel is the feature level that the shard has come to; 0 is the newest.
+	// OldLevel is the shard's feature level, or 0 for the newest.
 	OldLevel uint32
 
-	// first is that of the procedure that is tested. It has the clock, the tokens and what is kept
-	// for all, and others are those of procedures that it uses.
+	// first belongs to the procedure under test, and holds the shared clock, tokens and responses. others
+	// belong to its dependencies.
 	first     *Namespace
 	others    []*Namespace
 	procedure *procedure.Procedure
 	table     *procedure.Table
 	token     uint64
-	// kept are the answers to requests with ids.
+	// kept holds responses by request ID.
 	kept map[string]*internalv1.CallAnswer
-	// stored are the rows before the command, and undo takes back what it has done.
+	// stored holds the rows before the command, and undo reverts the command.
 	stored map[string][]byte
 	undo   []func()
 }
 
-// New makes one with nothing in it, for a procedure and those that it uses.
+// New returns an empty namespace for a procedure and its dependencies.
 func New(p *procedure.Procedure, uses ...*procedure.Procedure) *Namespace {
 	empty := func(p *procedure.Procedure) *Namespace {
 		return &Namespace{procedure: p, Rows: map[string][]byte{}, Hung: map[string]int64{}, Timers: map[Timer]bool{}}
@@ -170,7 +170,7 @@ func (n *Namespace) SetRow(key, value []byte) {
 	n.Rows[string(key)] = value
 }
 
-// AddRow implements procedure.Tx. It fails if the row is there, which no machine finds out.
+// AddRow implements procedure.Tx. Unlike the state machine, it fails if the row exists.
 func (n *Namespace) AddRow(key, value []byte) {
 	if _, there := n.Rows[string(key)]; there {
 		procedure.Fail(fmt.Errorf("%w: %q is added, and there", procedure.ErrBadRow, key))
@@ -184,7 +184,7 @@ func (n *Namespace) DeleteRow(key []byte) {
 	delete(n.Rows, string(key))
 }
 
-// keep has undo bring back what a map has under a key.
+// keep saves a map entry for undo.
 func keep[K comparable, V any](n *Namespace, in map[K]V, key K) {
 	before, ok := in[key]
 	n.undo = append(n.undo, func() {
@@ -266,7 +266,7 @@ func (n *Namespace) TimeMS() uint64 { return n.first.Time }
 // Signal implements procedure.Tx.
 func (n *Namespace) Signal(name []byte) { n.first.Signals = append(n.first.Signals, string(name)) }
 
-// Do runs a request as the machine does: what is refused leaves nothing.
+// Do runs a request as the machine does. A rejection changes nothing.
 func (n *Namespace) Do(t T, req proto.Message) (proto.Message, error) {
 	t.Helper()
 	op := n.table.Op(req)
@@ -301,7 +301,7 @@ func (n *Namespace) Do(t T, req proto.Message) (proto.Message, error) {
 	return op.Answer(answer)
 }
 
-// Ready reports whether a waiting request would be answered now.
+// Ready reports whether a waiting request would return now.
 func (n *Namespace) Ready(t T, req proto.Message) bool {
 	t.Helper()
 	op := n.table.Op(req)
@@ -329,7 +329,7 @@ func (n *Namespace) EndLease(t T, lease int64) {
 	}
 }
 
-// Pass lets time pass, and wakes as the machine does.
+// Pass advances time and fires the due timers.
 func (n *Namespace) Pass(t T, clockMS uint64) {
 	t.Helper()
 	n.Signals, n.Told = nil, 0
@@ -339,7 +339,7 @@ func (n *Namespace) Pass(t T, clockMS uint64) {
 	}
 }
 
-// wake wakes whoever is due first, and is false if nobody is.
+// wake fires the earliest due timer, or returns false.
 func (n *Namespace) wake(t T) bool {
 	t.Helper()
 	var whose *Namespace
@@ -364,7 +364,7 @@ func (n *Namespace) wake(t T) bool {
 	return true
 }
 
-// Must runs a request that is not refused.
+// Must runs a request that must succeed.
 func Must[A proto.Message](t T, n *Namespace, req proto.Message) A {
 	t.Helper()
 	answer, err := n.Do(t, req)
