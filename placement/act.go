@@ -93,8 +93,8 @@ func (a *Agent) do(ctx context.Context, act action, placed *internalv1.Placement
 	}
 }
 
-// start starts a replica. One whose log is gone has promised what it does not
-// know any more: it is replaced, unless it is the only one there is.
+// start starts a replica. A replica without its log has forgotten its promises, so it is replaced unless it
+// is the only one.
 func (a *Agent) start(ctx context.Context, act action, placed *internalv1.PlacementRecord) error {
 	err := a.host.StartReplica(shards.ReplicaSpec{Shard: act.shard, Replica: act.replica, First: act.verb == verbFirst})
 	if !errors.As(err, new(*shards.LogMissingError)) {
@@ -126,8 +126,7 @@ func (a *Agent) giveUp(ctx context.Context, act action) error {
 	})
 }
 
-// mustGo reports whether a replica is to be replaced, because of its history, and nobody has
-// noted it yet.
+// mustGo reports whether a replica's history requires a replacement that is not yet recorded.
 func mustGo(placed *internalv1.PlacementRecord, here shards.ReplicaStatus) bool {
 	return here.Verdict == shards.VerdictOutvoted && slices.ContainsFunc(placed.GetReplicas(), func(r *internalv1.ReplicaRecord) bool {
 		return r.GetReplicaId() == here.Replica && r.GetState() != internalv1.ReplicaState_REPLICA_STATE_REMOVING
@@ -187,8 +186,7 @@ func (a *Agent) transfer(ctx context.Context, act action) (acted bool, err error
 	return true, nil
 }
 
-// note moves a replica's record from one state to the next, unless somebody else
-// has moved it.
+// note advances a replica's recorded state, unless it has already changed.
 func (a *Agent) note(ctx context.Context, act action, from, to internalv1.ReplicaState) error {
 	return a.edit(ctx, act, func(r *internalv1.ReplicaRecord) bool {
 		if r.GetState() != from {
@@ -211,7 +209,7 @@ func (a *Agent) edit(ctx context.Context, act action, edit func(*internalv1.Repl
 	})
 }
 
-// strike takes a replica that the group does not have any more off the record.
+// strike deletes the record of a replica that has left the group.
 func (a *Agent) strike(ctx context.Context, act action) error {
 	return a.placements.ChangePlacement(ctx, act.shard, func(placed *internalv1.PlacementRecord) bool {
 		before := len(placed.GetReplicas())

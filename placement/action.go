@@ -37,22 +37,21 @@ type action struct {
 type local struct {
 	replica uint64 // 0 for none
 	leads   bool
-	// fresh tells that it leads for so short a time that the one before may have
-	// died without anybody knowing.
+	// fresh means that it became leader so recently that its predecessor may have died undetected.
 	fresh bool
 }
 
 // agentView is what an agent acts upon: who it is, and whom it holds for fit.
 type agentView struct {
 	self string
-	// alive tells of a node whether it shows signs of life.
+	// alive reports whether a node sends heartbeats.
 	alive func(node string) bool
 }
 
 // next is the next action for a shard, from its placement and what runs here.
 func (o agentView) next(shard shards.ShardID, placed *internalv1.PlacementRecord, here local) action {
 	if placed == nil {
-		return action{} // nobody has said anything about the shard
+		return action{} // the shard has no placement
 	}
 	act := o.ownReplica(placed, here)
 	if act.verb == "" && here.leads {

@@ -21,13 +21,12 @@ const (
 	nameBytesMax    = 64
 	addressBytesMax = 512
 	nodesMax        = 1000
-	// goneMax bounds the records of nodes that were removed and have no replicas
-	// any more. They are kept to tell such a node, should it come back, that it
-	// was: a forgotten one joins anew, and drops what it has.
+	// goneMax limits the records of removed nodes without replicas. They inform a returning node of its
+	// removal. A forgotten node joins as new and drops its data.
 	goneMax = 100
 )
 
-// checkJoin refuses what cannot be written down.
+// checkJoin validates a join request.
 func checkJoin(req *Joining) error {
 	n := req.Node
 	for _, field := range []struct {
@@ -108,8 +107,7 @@ func (m *Membership) admit(ctx context.Context, records *catalog.Records, req *J
 	return change, nil
 }
 
-// gone lists the nodes that were removed and have no replicas any more, those that
-// joined first first.
+// gone lists the removed nodes without replicas, in join order.
 func gone(d *internalv1.Directory) []string {
 	needed := make(map[string]bool)
 	for _, placed := range d.GetPlacements() {
@@ -138,7 +136,7 @@ func joined(known, said *internalv1.NodeRecord, now time.Time) *internalv1.NodeR
 	return node
 }
 
-// admitKnown refuses a node that must not come back, or that runs elsewhere.
+// admitKnown rejects a node that must not return, or that runs elsewhere.
 func (m *Membership) admitKnown(ctx context.Context, known *internalv1.NodeRecord, req *Joining, bell *doorbell) error {
 	switch {
 	case known == nil:
@@ -156,9 +154,8 @@ func (m *Membership) admitKnown(ctx context.Context, known *internalv1.NodeRecor
 	return nil
 }
 
-// replaces returns the nodes that a node takes the place of, as it has their name.
-// A name is free when nobody answers as the node that had it: it is dead, or was
-// started again with an empty directory.
+// replaces returns the nodes of the same name that a node replaces. A name is free if its node no longer
+// responds, because it died or restarted with an empty directory.
 func (m *Membership) replaces(ctx context.Context, records *catalog.Records, req *Joining, bell *doorbell) (list []string, err error) {
 	for _, id := range slices.Sorted(maps.Keys(records.Directory.GetNodes())) {
 		other := records.Directory.GetNodes()[id]
@@ -191,7 +188,7 @@ type doorbell struct {
 // ringTimeout is how long a node may take to say who it is.
 const ringTimeout = 2 * time.Second
 
-// ring returns what the node at an address says; nil if nobody answers.
+// ring returns the hello response from an address, or nil.
 func (b *doorbell) ring(ctx context.Context, address string) *internalv1.HelloResponse {
 	if answer, ok := b.answers[address]; ok || address == "" {
 		return answer

@@ -62,14 +62,12 @@ type Placements interface {
 	ChangePlacement(ctx context.Context, shard shards.ShardID, edit func(*internalv1.PlacementRecord) bool) error
 }
 
-// Agent does on its node what the placements ask for.
+// Agent carries out placements on its node.
 //
-// A1: it acts upon a placement that it has read for that very action. What the
-// directory knows only tells it when to look, as it may be old.
+// A1: it rereads the placement for each action. The directory may be stale, so it only triggers checks.
 //
-// A2: the record follows the Raft group: it is changed after the group was, and a
-// change that is found made is not made again. So a crash between the two is
-// repaired by whoever leads next.
+// A2: the record changes after the Raft group does, and completed changes are not repeated. The next leader
+// therefore repairs a crash between the two.
 type Agent struct {
 	self       string
 	host       Host
@@ -115,7 +113,7 @@ func NewAgent(self string, host Host, placements Placements, directory *catalog.
 	}
 }
 
-// Lost tells of a replica that an earlier process ran here, and this one cannot start.
+// Lost reports a replica from an earlier process that this process cannot start.
 func (a *Agent) Lost(shard shards.ShardID, replica uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -124,7 +122,7 @@ func (a *Agent) Lost(shard shards.ShardID, replica uint64) {
 	}
 }
 
-// found takes back what Lost told.
+// found undoes Lost.
 func (a *Agent) found(shard shards.ShardID, replica uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -280,6 +278,6 @@ func (a *Agent) end(id shards.ShardID, acted bool, err error) {
 	}
 }
 
-// failuresBeforeLog is after how many failures in a row an operator is told, once: a
-// change of leader causes one or two.
+// failuresBeforeLog is the number of consecutive failures before one is logged. A leader change causes one
+// or two.
 const failuresBeforeLog = 5

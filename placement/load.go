@@ -22,18 +22,17 @@ const (
 	loadEvery = 10 * time.Second
 	// loadFresh is how old it may be for an operator who looks.
 	loadFresh = 2 * time.Second
-	// loadKept is how long a node's last word holds that answers no more.
+	// loadKept is how long a silent node's last report is used.
 	loadKept = time.Minute
-	// loadTimeout is how long nodes have to answer.
+	// loadTimeout is the load request timeout.
 	loadTimeout = time.Second
 )
 
 // LoadFunc asks a node for its load.
 type LoadFunc func(ctx context.Context, node string) (*internalv1.LoadResponse, error)
 
-// Loads are what the nodes have to do, as they said last. They are asked, all at once, when somebody wants
-// to know; it is written down nowhere. Of a node that does not answer, or is of a version that does not
-// know the question, nothing is known, which all can do with.
+// Loads holds the nodes' last load reports. It queries all nodes concurrently on demand, and persists
+// nothing. Unresponsive and older nodes have no report, which all callers tolerate.
 type Loads struct {
 	directory *catalog.Directory
 	ask       LoadFunc
@@ -41,7 +40,7 @@ type Loads struct {
 	// mu guards what follows.
 	mu       sync.Mutex
 	reported map[string]reportedLoad // by node id
-	silent   map[string]bool         // the ids of those that did not answer in the last round
+	silent   map[string]bool         // IDs of the nodes that missed the last round
 	asked    time.Time               // when the last round began
 	asking   chan struct{}           // closed at the end of the round that is under way; nil if none is
 }
@@ -56,8 +55,8 @@ func NewLoads(directory *catalog.Directory, ask LoadFunc) *Loads {
 	return &Loads{directory: directory, ask: ask, reported: make(map[string]reportedLoad)}
 }
 
-// Known is what is known at this moment, by node id. It has nodes asked if that is ten seconds old, and waits for
-// their answers only if it has none.
+// Known returns the current reports by node ID. It refreshes them after ten seconds, but waits only if it
+// has none.
 func (l *Loads) Known(ctx context.Context) map[string]*internalv1.LoadResponse {
 	if known := l.known(); len(known) > 0 {
 		l.begin(ctx, loadEvery)
@@ -71,8 +70,8 @@ func (l *Loads) Fresh(ctx context.Context) map[string]*internalv1.LoadResponse {
 	return l.ofLately(ctx, loadFresh)
 }
 
-// Silent is the set of nodes, by id, that did not answer when they were last asked. The dead are not asked.
-// The caller must not change it.
+// Silent returns the IDs of the nodes that missed the last round, which skips dead nodes. The result is
+// read-only.
 func (l *Loads) Silent() map[string]bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -99,8 +98,8 @@ func (l *Loads) known() map[string]*internalv1.LoadResponse {
 	return known
 }
 
-// begin asks the nodes, unless the last round is younger than age. The channel that it returns is closed when
-// they have answered.
+// begin queries the nodes, unless the last round is younger than age. The returned channel is closed when
+// the round ends.
 func (l *Loads) begin(ctx context.Context, age time.Duration) <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -113,7 +112,7 @@ func (l *Loads) begin(ctx context.Context, age time.Duration) <-chan struct{} {
 		return done
 	}
 	l.asked, l.asking = time.Now(), done
-	// Others may wait for the same answers, and it ends soon by itself.
+	// Other callers may share the round, and it has its own timeout.
 	go l.round(context.WithoutCancel(ctx), done)
 	return done
 }
@@ -134,7 +133,7 @@ func (l *Loads) round(ctx context.Context, done chan struct{}) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			switch {
-			case status.Code(err) == codes.Unimplemented: // an earlier version, which does answer
+			case status.Code(err) == codes.Unimplemented: // an older version, but alive
 			case err != nil || load.GetNodeId() != id: // another one may have its address by now
 				silent[id] = true
 			default:
@@ -186,8 +185,7 @@ func addLoad(view *plan.View, said map[string]*internalv1.LoadResponse) {
 func nodeLoad(said *internalv1.LoadResponse) *plan.NodeLoad {
 	free := said.GetDiskFreeBytes() - min(said.GetDiskFreeBytes(), said.GetDiskReserveBytes())
 	load := &plan.NodeLoad{Processor: said.GetProcessor(), DiskBytes: said.GetDataBytes() + free, Damaged: said.GetStoreDamaged()}
-	// What others have on the disk counts as little as what they leave: a small node on a disk that is nearly
-	// full may have room enough.
+	// Ignore other users of the disk: a small node on a nearly full disk may have enough space.
 	load.Disk = partOf(said.GetDataBytes(), load.DiskBytes)
 	load.Memory = partOf(said.GetMemoryBytes(), said.GetMemoryLimitBytes())
 	return load

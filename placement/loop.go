@@ -25,7 +25,7 @@ const (
 	loopTimeout = 10 * time.Second
 )
 
-// Leaders tells who leads a shard; it is host.Host.
+// Leaders reports shard leaders. It is host.Host.
 type Leaders interface {
 	Leader(shard shards.ShardID) (node string, term uint64)
 }
@@ -120,7 +120,7 @@ func (l *Loop) runOnce(ctx context.Context, seen *sightings) {
 		err := l.take(ctx, records, step, seen.place)
 		switch {
 		case errors.Is(err, catalog.ErrConflict):
-			return // somebody was faster: look again
+			return // lost a race: check again
 		case err != nil:
 			l.log.Warn("placement step failed", "step", string(step.Kind), "shard_id", step.Shard, "err", err)
 			return

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
 )
 
-// HelloFunc asks who answers at a peer address.
+// HelloFunc identifies the node at a peer address.
 type HelloFunc func(ctx context.Context, address string, request *internalv1.HelloRequest) (*internalv1.HelloResponse, error)
 
 // Membership is the service by which nodes meet.
@@ -32,7 +32,7 @@ func NewMembership(self Self, cat *catalog.Catalog, directory *catalog.Directory
 	return &Membership{self: self, catalog: cat, directory: directory, hello: hello, now: now, log: log}
 }
 
-// Hello implements MembershipServiceServer. It needs nobody else.
+// Hello implements MembershipServiceServer from local state.
 func (m *Membership) Hello(context.Context, *internalv1.HelloRequest) (*internalv1.HelloResponse, error) {
 	return &internalv1.HelloResponse{
 		ClusterId: m.self.ClusterID, NodeId: m.self.NodeID, BootId: m.self.BootID,
@@ -40,8 +40,7 @@ func (m *Membership) Hello(context.Context, *internalv1.HelloRequest) (*internal
 	}, nil
 }
 
-// joinAttemptsMax bounds how often a join is tried again because somebody else
-// changed the records.
+// joinAttemptsMax limits a join's retries after conflicts.
 const joinAttemptsMax = 16
 
 // Joining is a node that comes.
@@ -60,14 +59,13 @@ type RefusedError struct{ Why string }
 
 func (e *RefusedError) Error() string { return e.Why }
 
-// rejectJoin is an answer that an operator must see to.
+// rejectJoin returns an error that needs an operator.
 func rejectJoin(format string, args ...any) error {
 	return &RefusedError{Why: fmt.Sprintf(format, args...)}
 }
 
-// Join writes a node into the catalog, as a new one or as one that started again,
-// and returns what it needs to begin. It refuses with *RefusedError; after any
-// other error it is worth trying again.
+// Join registers a new or restarted node in the catalog, and returns its initial directory. A *RefusedError
+// is permanent. Other errors can be retried.
 func (m *Membership) Join(ctx context.Context, node Joining) (*internalv1.Directory, error) {
 	if err := checkJoin(&node); err != nil {
 		return nil, err

@@ -7,8 +7,8 @@ import (
 	"github.com/flotillakv/flotilla/placement/plan"
 )
 
-// metrics are what the loop tells of itself. A node that does not lead the system
-// shard tells what was when it last did.
+// metrics holds the loop's metrics. They keep their last values when the node stops leading the system
+// shard.
 type metrics struct {
 	steps           map[plan.Kind]prometheus.Counter
 	underReplicated prometheus.Gauge

@@ -62,9 +62,9 @@ type Moves interface {
 	BeginMove(ctx context.Context, tenant tenancy.TenantID, name string, to shards.ShardID, reason string) error
 }
 
-// Mover moves namespaces between shards while they are served, as machine.moveNamespace tells. It works on the
-// node that leads the system shard. How far a move is stands in the catalog and on the two shards, so the next one
-// goes on wherever this one stops, and two that work at the same time do no harm.
+// Mover moves live namespaces between shards: see machine.moveNamespace. It runs on the system shard's
+// leader. Progress is stored in the catalog and on both shards, so another Mover can resume at any point,
+// and two can safely run at once.
 type Mover struct {
 	self    string
 	leaders Leaders
@@ -137,7 +137,7 @@ func (m *Mover) nudge() {
 	}
 }
 
-// isBackup reports whether a namespace is being backed up, which is somebody else's work for as long as he goes on.
+// isBackup reports whether the move is a backup that its client is still running.
 func (m *Mover) isBackup(move catalog.Move) bool {
 	copying := move.Record.GetState() == internalv1.NamespaceMoveState_NAMESPACE_MOVE_STATE_COPYING
 	return copying && move.Record.GetToShardId() == 0 && uint64(m.now().UnixMilli()) <= move.Record.GetUntilMs()
@@ -239,7 +239,7 @@ func (w *moving) tidy(ctx context.Context) error {
 type moving struct {
 	*Mover
 	*catalog.Move
-	// left says that the namespace is not served any more where it was.
+	// left means that the source no longer serves the namespace.
 	left   bool
 	keptAt time.Time
 }

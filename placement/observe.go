@@ -54,15 +54,13 @@ func (s *sightings) view(records *catalog.Records, now time.Time) plan.View {
 	return v
 }
 
-// ViewOf is the cluster as the records alone tell it: to those who have not watched it, as the
-// loop has.
+// ViewOf builds a view from the records alone, without the loop's observations.
 func ViewOf(records *catalog.Records, now time.Time) plan.View {
 	return new(sightings).view(records, now)
 }
 
-// newSighting is of a node that this loop has not heard of before. Of those that
-// it finds at its first look it believes the loop before: who is not noted as dead
-// has been alive, nobody knows how long.
+// newSighting starts tracking a node. The first pass trusts the previous loop: a node not marked as dead
+// has been alive for an unknown time.
 func newSighting(node *internalv1.NodeRecord, first bool, now time.Time) *sighting {
 	s := &sighting{seen: now, aliveSince: now}
 	if first && node.GetDeadSinceMs() == 0 {
@@ -71,8 +69,7 @@ func newSighting(node *internalv1.NodeRecord, first bool, now time.Time) *sighti
 	return s
 }
 
-// observe notes whether a node shows its sign of life, and tells since when it does, or
-// does not.
+// observe records whether a node is alive, and returns since when that state has held.
 func (s *sighting) observe(node *internalv1.NodeRecord, shown bool, now time.Time) (alive bool, since time.Time) {
 	dead := node.GetDeadSinceMs() != 0
 	switch {

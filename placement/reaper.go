@@ -176,7 +176,7 @@ func (r *Reaper) drop(ctx context.Context, list []catalog.Purge, rows uint32) (e
 	return empty, more
 }
 
-// forget tells the catalog that the data of namespaces is gone, and reports whether it has taken note of any.
+// forget records in the catalog that namespaces are purged, and reports whether any was recorded.
 func (r *Reaper) forget(ctx context.Context, list []catalog.Purge) bool {
 	if len(list) == 0 {
 		return false

@@ -17,9 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// Steering is what operators ask of placement. It writes their wishes into the records, where
-// the loop finds them, whichever node runs it and however often that changes. What could not
-// be done is refused with the reason, and nothing is changed.
+// Steering stores operators' placement requests in the records, where the loop finds them on whichever node
+// it runs. Impossible requests are rejected with a reason, and change nothing.
 type Steering struct {
 	catalog *catalog.Catalog
 	loads   *Loads
@@ -31,7 +30,7 @@ func NewSteering(cat *catalog.Catalog, loads *Loads, now func() time.Time) *Stee
 	return &Steering{cat, loads, now}
 }
 
-// refused is why something is not done, as callers are told.
+// refused returns a client-facing rejection.
 func refused(what string, why error) error {
 	switch {
 	case why == nil:
@@ -44,7 +43,7 @@ func refused(what string, why error) error {
 	}
 }
 
-// View is the cluster as placement sees it now, and who has paused it; nil if nobody has.
+// View returns placement's current view, and the pause record or nil.
 func (s *Steering) View(ctx context.Context) (plan.View, *internalv1.PlacementPause, error) {
 	records, err := s.catalog.Records(ctx)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// LevelError refuses a command that not every node knows yet: the cluster is
-// being upgraded, the upgrade is held, or its nodes are older than the caller. Nothing was applied.
+// LevelError rejects a command that some nodes do not support: an upgrade is running or held, or the nodes
+// are older than the client. Nothing was applied.
 type LevelError struct {
 	// Needs is the feature level of the command, Has the cluster's.
 	Needs, Has uint32
@@ -23,7 +23,7 @@ func (e *LevelError) Error() string {
 	return fmt.Sprintf("the command needs feature level %d, and the cluster is at %d", e.Needs, e.Has)
 }
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (*LevelError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_UNIMPLEMENTED, Code: codes.Unimplemented,
@@ -40,8 +40,8 @@ var (
 		Advice:     "nothing was applied, try again",
 		RetryAfter: 100 * time.Millisecond,
 	}
-	// ErrDiskFull says that the node's disk is nearly full, that writes are
-	// refused until there is room, and that nothing was applied.
+	// ErrDiskFull means that the disk is nearly full, so writes are rejected until space is freed. Nothing was
+	// applied.
 	ErrDiskFull = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_DISK_FULL, Code: codes.ResourceExhausted, HTTPStatus: 507,
 		What:       "the node's disk is nearly full",
@@ -77,7 +77,7 @@ func (e *NotLeaderError) Error() string {
 	return fmt.Sprintf("shard %d is led by replica %d", e.Shard, e.Leader)
 }
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *NotLeaderError) Told() refusal.Error {
 	described := refusal.Error{
 		Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,
@@ -104,7 +104,7 @@ func (e *BusyError) Error() string {
 	return fmt.Sprintf("too many requests are waiting on shard %d (the %s queue is full)", e.Shard, e.Queue)
 }
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *BusyError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.ResourceExhausted,
@@ -130,7 +130,7 @@ func (e *UnreachableError) Error() string {
 	return fmt.Sprintf("node %s cannot be reached: %v", e.Node, e.Cause)
 }
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (*UnreachableError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,
@@ -139,13 +139,12 @@ func (*UnreachableError) Told() refusal.Error {
 	}
 }
 
-// LogMissingError refuses to start a replica whose log is gone, or the end of it: it
-// has voted and acknowledged what it no longer knows, so it must never come back.
-// Another replica has to take its place.
+// LogMissingError prevents a replica with a missing or truncated log from starting. It has forgotten its
+// votes and acknowledgments, so it must be replaced and never return.
 type LogMissingError struct {
 	Shard   ShardID
 	Replica uint64
-	// Partly tells that there is an older copy of the log.
+	// Partly means that an older copy of the log exists.
 	Partly bool
 }
 
@@ -157,14 +156,14 @@ func (e *LogMissingError) Error() string {
 		"If no other node has the shard, run 'flotilla recover' to continue with the remaining data", e.Replica, e.Shard)
 }
 
-// DifferError refuses what needs a replica that a quorum agrees with.
+// DifferError rejects requests that need a replica matching a quorum.
 type DifferError struct{ Shard ShardID }
 
 func (e *DifferError) Error() string {
 	return fmt.Sprintf("the replicas of shard %d have different histories, and no quorum agrees: restore all data directories from copies taken while all nodes were stopped", e.Shard)
 }
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (*DifferError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_NOT_LEADER, Code: codes.Unavailable,

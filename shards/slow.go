@@ -23,9 +23,8 @@ const (
 	slowLinesOfTenantMax = 3
 )
 
-// A SlowLog tells the log which operations took long, and where their time went. It writes a
-// few lines a second, and says how many it left out. A nil one tells nothing. Safe for
-// concurrent use.
+// A SlowLog logs slow operations with a time breakdown. It writes a few lines per second, and counts the
+// rest. A nil SlowLog is a no-op. Safe for concurrent use.
 type SlowLog struct {
 	threshold time.Duration
 	log       *slog.Logger
@@ -54,7 +53,7 @@ func NewSlowLog(threshold time.Duration, log *slog.Logger, reg prometheus.Regist
 	return l
 }
 
-// Counts reports whether an operation that took so long is to be told.
+// Counts reports whether this duration counts as slow.
 func (l *SlowLog) Counts(took time.Duration) bool { return l != nil && took >= l.threshold }
 
 // Tell writes a line about an operation that counts, with what describe returns, unless there
@@ -72,8 +71,7 @@ func (l *SlowLog) Tell(tenant tenancy.TenantID, took time.Duration, describe fun
 	l.log.LogAttrs(context.Background(), slog.LevelWarn, "slow operation", attrs...) //nolint:forbidigo // its caller may have gone
 }
 
-// admit reports whether there is room for a line about a tenant, and how many were left out
-// before it.
+// admit reports whether a line may be logged for a tenant, and how many were dropped before it.
 func (l *SlowLog) admit(tenant tenancy.TenantID, second int64) (leftOut int, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -96,8 +94,7 @@ func (t Times) Attrs() []slog.Attr {
 	return []slog.Attr{slog.Duration("queued", t.Queued), slog.Duration("logged", t.Logged), slog.Duration("applied", t.Applied)}
 }
 
-// TellCall tells of a call, if it was slow, and another node has sent it, or the platform
-// itself. t are its Times.
+// TellCall logs a slow call from another node or from the platform itself. t holds its Times.
 func (l *SlowLog) TellCall(shard ShardID, c *Call, t Times) {
 	took := t.Queued + t.Logged + t.Applied
 	if !l.Counts(took) || c.TellsSlow {
@@ -148,9 +145,8 @@ func describeCommand(command []byte) (operation string, namespace uint64) {
 	return operation, namespace
 }
 
-// Attrs are the times as they stand in a log, of queries that took so long in all. What is left
-// was spent at the other node, if there is one; else with reading, and waiting for callers who
-// do not take their answers.
+// Attrs returns the log attributes for queries with this total duration. The remainder was spent on the
+// other node, if any, or else on reading and waiting for slow clients.
 func (t ReadTimes) Attrs(took time.Duration) []slog.Attr {
 	left := max(took-t.Current-t.Turn, 0)
 	attrs := []slog.Attr{slog.Duration("current", t.Current), slog.Duration("turn", t.Turn)}
@@ -160,7 +156,7 @@ func (t ReadTimes) Attrs(took time.Duration) []slog.Attr {
 	return append(attrs, slog.Duration("read", left))
 }
 
-// TellBatch is TellCall for queries that were answered together.
+// TellBatch is TellCall for a batch of queries.
 func (l *SlowLog) TellBatch(shard ShardID, b *QueryBatch, took time.Duration) {
 	if !l.Counts(took) || b.TellsSlow {
 		return

@@ -23,13 +23,13 @@ type Host struct {
 
 	// mu guards the rest.
 	mu sync.Mutex
-	// down refuses everything but watches.
+	// down fails all calls except watches.
 	down error
-	// leaderless refuses what needs a quorum.
+	// leaderless fails calls that need a quorum.
 	leaderless error
 	// ended is closed to end the watches.
 	ended chan struct{}
-	// hang keeps the answers of watches back.
+	// hang withholds watch responses.
 	hang bool
 	// blind keeps those of looks back.
 	blind bool
@@ -54,7 +54,7 @@ func (h *Host) SetLeaderless(err error) {
 	h.leaderless = err
 }
 
-// refuses is the error that a call gets, if any.
+// refuses returns a call's injected error, if any.
 func (h *Host) refuses(c shards.Consistency) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -88,7 +88,7 @@ func (h *Host) SetBlind(blind bool) {
 	h.blind = blind
 }
 
-// looks reports whether a request is a look that is not answered.
+// looks reports whether a request is a read that should hang.
 func (h *Host) looks(request proto.Message) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

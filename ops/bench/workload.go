@@ -28,7 +28,7 @@ type Workload struct {
 
 	// prepare is not measured, and may be nil. What it begins ends with its context.
 	prepare func(*caller, context.Context) error
-	// operate fails unless the answer is the right one.
+	// operate fails on an incorrect response.
 	operate func(*caller, context.Context) error
 }
 
@@ -53,7 +53,7 @@ type caller struct {
 	random *rand.Rand
 
 	revision uint64 // of the key that it swaps
-	// shown is the last revision that its watch has shown, of which news tells. ended tells why it shows no more.
+	// shown is the watch's last revision, and news signals changes to it. ended reports why the watch stopped.
 	shown atomic.Uint64
 	news  chan struct{}
 	ended chan error
@@ -203,7 +203,7 @@ func (c *caller) lock(ctx context.Context) error {
 	return err
 }
 
-// passMessage sends no more while it has not received, so that refusals do not fill the queue.
+// passMessage receives before it sends again, so that errors do not fill the queue.
 func (c *caller) passMessage(ctx context.Context) error {
 	queue := c.measured.Queue("bench")
 	if !c.sent {

@@ -112,7 +112,7 @@ func (c *client) List(ctx context.Context, prefix string, folders bool, from []b
 	return p, err
 }
 
-// ask sends a request, and returns the body of its answer.
+// ask sends a request and returns the response body.
 func (c *client) ask(ctx context.Context, verb string, query url.Values, data []byte, take func(bytes int)) ([]byte, error) {
 	query.Set("bucket", c.bucket)
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+ProgramName+verb+"?"+query.Encode(), bytes.NewReader(data))
@@ -140,7 +140,7 @@ func (c *client) ask(ctx context.Context, verb string, query url.Values, data []
 	return body, nil
 }
 
-// lost is the error of a request that the program has not answered. The next request starts it again.
+// lost is the error when the helper binary does not respond. The next request restarts it.
 func lost(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// Locks are what a store does that can keep objects from being deleted, by anybody, until a time. What Open returns has these
-// methods, and refuses them with ErrNoLocks for all stores but those that speak S3.
+// Locks prevents anyone from deleting objects until a given time. The result of Open implements it, but
+// returns ErrNoLocks for stores other than S3.
 type Locks interface {
 	// CanLock reports whether the bucket has object lock.
 	CanLock(ctx context.Context) (bool, error)
 	// WriteLocked writes an object with a lock.
 	WriteLocked(ctx context.Context, name string, data []byte, until time.Time) error
-	// LockOf tells the lock of an object.
+	// LockOf returns an object's lock.
 	LockOf(ctx context.Context, name string) (Lock, error)
 	// Extend locks an object for longer.
 	Extend(ctx context.Context, name string, until time.Time) error
@@ -26,7 +26,7 @@ type Locks interface {
 // A Lock is until when an object cannot be deleted. The zero value is none.
 type Lock struct {
 	Until time.Time `json:"until"`
-	// Strict says that nobody can lift it, not even the bucket's owner.
+	// Strict means that not even the bucket's owner can remove it.
 	Strict bool `json:"strict"`
 }
 
@@ -70,7 +70,7 @@ func (c *client) Extend(ctx context.Context, name string, until time.Time) error
 	return err
 }
 
-// locking answers the requests of all four verbs.
+// locking serves all four lock verbs.
 func locking(w http.ResponseWriter, r *http.Request, objects Objects) (err error) {
 	locks, ok := objects.(Locks)
 	if !ok {

@@ -28,7 +28,7 @@ const (
 
 type progressKey struct{}
 
-// WithProgress returns a context under which a build of the program tells how it goes, in whole sentences.
+// WithProgress returns a context that reports the helper binary's build progress, in full sentences.
 func WithProgress(ctx context.Context, tell func(line string)) context.Context {
 	return context.WithValue(ctx, progressKey{}, tell)
 }
@@ -87,8 +87,8 @@ func build(ctx context.Context, root string) (string, error) {
 	}
 }
 
-// checkSources refuses sources that are gone, or that somebody else may have put in their place: what is built from them runs
-// as this user.
+// checkSources rejects sources that are missing, or that another user could have replaced. The built binary
+// runs as this user.
 func checkSources(root string) error {
 	if _, err := os.Stat(filepath.Join(root, "ops", "cmd", ProgramName)); err != nil || !filepath.IsAbs(root) {
 		return errors.New("the source code is not on this machine")

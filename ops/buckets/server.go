@@ -31,7 +31,7 @@ func Caller() (net.Conn, error) {
 	return conn, file.Close() // the programs that give out credentials do not get it
 }
 
-// Serve answers the requests of a caller until the connection ends.
+// Serve handles requests until the connection closes.
 func Serve(caller net.Conn, open Opener) {
 	s := &server{open: open}
 	mux := http.NewServeMux()

@@ -21,13 +21,13 @@ const (
 const (
 	// sizeHeader says how many bytes a read will bring, while the store still sends them.
 	sizeHeader = "Object-Bytes"
-	// failureTrailer has a Failure. It comes last, as a read can fail after its size was told.
+	// failureTrailer holds a Failure. It is a trailer because a read can fail after sending its size.
 	failureTrailer = "Failure"
-	// textMax is how much of a store's words a failure keeps: a proxy in its place may answer with a whole page.
+	// textMax limits a store's error text, because a proxy may respond with a whole page.
 	textMax = 2000
 )
 
-// protocols is HTTP/2 without TLS: nobody else has the socket.
+// protocols is HTTP/2 without TLS, since the socket is private.
 func protocols() *http.Protocols {
 	var p http.Protocols
 	p.SetUnencryptedHTTP2(true)

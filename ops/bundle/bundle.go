@@ -79,10 +79,10 @@ func (b *Bundle) Notes() (wrong, missing []string) {
 	return slices.Compact(slices.Sorted(slices.Values(b.wrong))), slices.Compact(slices.Sorted(slices.Values(b.missing)))
 }
 
-// Empty reports whether there is nothing but notes. Nobody may add to it any more.
+// Empty reports whether the bundle has only notes. All additions must be finished.
 func (b *Bundle) Empty() bool { return len(b.files) == 0 }
 
-// Write writes it as a compressed tar archive of one directory, with the summary first. Nobody may add to it any more.
+// Write writes a compressed tar archive of one directory, summary first. All additions must be finished.
 func (b *Bundle) Write(to io.Writer) error {
 	compressed := gzip.NewWriter(to)
 	archive := tar.NewWriter(compressed)
@@ -110,5 +110,5 @@ func (b *Bundle) Name() string { return "flotilla-bundle-" + b.made.UTC().Format
 
 var notOfNames = regexp.MustCompile(`[^\w.-]|^\.|^$`)
 
-// fileName is a name that a node has told, as one part of a path.
+// fileName converts a name from a node to a path element.
 func fileName(told string) string { return notOfNames.ReplaceAllString(told, "_") }

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// answerMax is how long a node may take to answer, beside the time of its profile.
+	// answerMax is a node's response timeout, excluding profiling time.
 	answerMax = 15 * time.Second
 	// askedMax is how many are asked at a time.
 	askedMax = 8
@@ -35,9 +35,9 @@ type Source struct {
 	}
 	// Admin calls a port as an operator; nil without a credential.
 	Admin func(url string) adminv1connect.AdminServiceClient
-	// ProfileSeconds is for how long nodes profile their use of the processors.
+	// ProfileSeconds is the duration of the CPU profiles.
 	ProfileSeconds uint32
-	// Progress is told of each step, from several goroutines.
+	// Progress is called for each step, concurrently.
 	Progress func(string)
 }
 
@@ -90,7 +90,7 @@ func (b *Bundle) meet(ctx context.Context, s Source) (members []member, ports []
 			if err := s.getJSON(ctx, url+"/status", answerMax, status); err != nil {
 				b.finds("%s did not respond: %v", url, err)
 				if reason, code, err := s.get(ctx, url+"/readyz", answerMax); err == nil && code == http.StatusServiceUnavailable {
-					b.add("ports/"+fileName(url)+"/ready.txt", reason) // all that a node tells while it waits for its cluster
+					b.add("ports/"+fileName(url)+"/ready.txt", reason) // the only output of a node waiting for its cluster
 				}
 			} else {
 				statuses[i] = status
@@ -143,7 +143,7 @@ func (s Source) inspect(ctx context.Context, m member, ports []string) (files ma
 	return told.GetFiles(), err
 }
 
-// public is what a port tells everybody, also that of an earlier version.
+// public fetches a port's public endpoints, even from older versions.
 func (s Source) public(ctx context.Context, url string) map[string][]byte {
 	files := make(map[string][]byte)
 	for name, path := range map[string]string{"status.json": "/status", "ready.txt": "/readyz", "metrics.txt": "/metrics"} {

@@ -37,13 +37,13 @@ func EnvName(flag string) string {
 // YAMLName is the YAML key of a flag.
 func YAMLName(flag string) string { return strings.ReplaceAll(flag, "-", "_") }
 
-// commandLineAlone marks flags that Fill refuses to fill.
+// commandLineAlone marks flags that Fill must not set.
 const commandLineAlone = "flotilla_command_line_alone"
 
 // ForOneStart has a flag be given on the command line alone: what is in the environment or
 // a file stays there, and would hold for every later start.
 func ForOneStart(flags *pflag.FlagSet, name string) {
-	_ = flags.SetAnnotation(name, commandLineAlone, nil) // it fails without such a flag, which has nothing to refuse
+	_ = flags.SetAnnotation(name, commandLineAlone, nil) // fails only if the flag does not exist
 }
 
 const notFromEnvironment = "flotilla_not_from_environment"

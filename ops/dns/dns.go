@@ -31,12 +31,11 @@ import (
 const (
 	// lookupMax is how long the first query about a service may wait for the registry.
 	lookupMax = 2 * time.Second
-	// lookupsMax is how many queries may wait at a time, and as many about names that are not known. More are told to come again.
+	// lookupsMax limits waiting queries, and separately those for unknown names. Further clients must retry.
 	lookupsMax = 1000
-	// datagramMax is the size of the largest answer over UDP: larger ones can be cut into fragments on their way, which
-	// many networks drop.
+	// datagramMax limits UDP responses. Larger ones can be fragmented, and many networks drop fragments.
 	datagramMax = 1232
-	// recordMin is the size of the smallest record that is answered, the one of an IPv4 address.
+	// recordMin is the size of the smallest record served, an A record.
 	recordMin = 16
 	// stopMax is how long queries may take that were begun when the server stops.
 	stopMax = time.Second
@@ -49,15 +48,15 @@ type Services interface {
 
 // A Server answers queries over UDP and TCP. Its fields must not be changed once it runs.
 type Server struct {
-	// TTL is for how long others may keep an answer, also one that says that there is nothing. The default is 0: an
-	// instance that is gone is gone from the answers at once.
+	// TTL is how long responses, including negative ones, may be cached. The default is 0, so that removed
+	// instances disappear immediately.
 	TTL time.Duration
-	// Resolvers are the addresses and ports of servers that look up the names of hosts outside the domain, for instances
-	// that have such a name as their address. The next one is asked if one does not answer. Without any, such a service is
-	// answered with the name alone, which only resolvers can follow and programs cannot.
+	// Resolvers are the servers (address and port) that resolve instance host names outside the domain, tried
+	// in order. Without any, the response contains only the name, which resolvers can follow but applications
+	// cannot.
 	Resolvers []string
-	// Directory lists the services, so that a name that has services below it can be told from one that does not exist. It
-	// may be nil: then only names of services exist.
+	// Directory lists the services, to distinguish their parent names from nonexistent names. If it is nil,
+	// only service names exist.
 	Directory Directory
 
 	services Services
@@ -127,12 +126,12 @@ func (s *Server) Run(ctx context.Context) error {
 	return err
 }
 
-// A request is a question with what the answer depends on besides.
+// A request is a DNS question with its context.
 type request struct {
 	dns.Question
 	// client is the address that asks.
 	client []byte
-	// size is how many bytes the answer may have.
+	// size is the response limit in bytes.
 	size int
 	udp  bool
 }
@@ -165,7 +164,7 @@ func (s *Server) ServeDNS(w dns.ResponseWriter, query *dns.Msg) {
 		answer.Ns = []dns.RR{s.authority()}
 	}
 	packed, err := answer.Pack()
-	if err != nil { // as for a host name that none can be: whoever asks is not left to wait
+	if err != nil { // such as an invalid host name; do not leave the client waiting
 		s.log.Warn("cannot encode a DNS response", "question", query.Question, "err", err)
 		packed, err = new(dns.Msg).SetRcode(query, dns.RcodeServerFailure).Pack()
 	}
@@ -240,7 +239,7 @@ func (s *Server) answerService(ctx context.Context, instances []flotilla.Instanc
 		addresses, alias, err := s.addressesOf(ctx, instances, r.Qtype, r.client, aliasesMax)
 		switch {
 		case alias != "":
-			// A resolver that keeps an alias answers all questions about the service with it, also those for ports.
+			// A resolver uses a cached alias for all queries about the service, including ports.
 			answer.Answer = []dns.RR{&dns.CNAME{Hdr: header(r.Name, dns.TypeCNAME, 0), Target: alias}}
 		case len(addresses) == 0 && err != nil:
 			s.log.Warn("cannot resolve the hosts of a service", "name", r.Name, "err", err)
@@ -288,8 +287,8 @@ func (s *Server) serviceRecords(name string, instances []flotilla.Instance) (rec
 	return records, extra
 }
 
-// fill answers with all records, or with those that fit, in a new order each time. Over UDP the client is told to
-// come by TCP for the others; over TCP there is nothing more that it could do.
+// fill adds as many records as fit, in random order. A truncated UDP response directs the client to TCP.
+// Over TCP, the rest is omitted.
 func (r request) fill(answer *dns.Msg, records []dns.RR) {
 	all := len(records)
 	if most := r.size / recordMin; all > most {

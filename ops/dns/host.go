@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// hostsMax is how many hosts are looked up for an answer.
+	// hostsMax limits the host lookups per response.
 	hostsMax = 16
 	// aliasesMax is how many services may be named by the instances of one another until the one with addresses.
 	aliasesMax = 4
@@ -31,7 +31,7 @@ type found struct {
 	ttl     uint32
 }
 
-// errOutside says that a name is outside of the domain, and that there is nobody to ask.
+// errOutside means that a name is outside the domain, and no resolver is set.
 var errOutside = errors.New("the name is outside the domain, and no resolver is configured")
 
 // ParseResolver completes the address of a resolver, which may leave out the port.
@@ -46,9 +46,9 @@ func ParseResolver(text string) (string, error) {
 	return address.String(), nil
 }
 
-// addressesOf are the addresses of instances. Programs take an alias alone for no answer, so the names of hosts are
-// looked up here. If all instances have names that cannot be, one of these is the alias: resolvers can follow it. An
-// error says that some could not be looked up.
+// addressesOf returns the addresses of instances. It resolves host names, because applications treat a bare
+// alias as no result. If no name can be resolved, one becomes the alias, for resolvers to follow. An error
+// means that some lookups failed.
 func (s *Server) addressesOf(ctx context.Context, instances []flotilla.Instance, kind uint16, client []byte, aliases int) (list []found, alias string, err error) {
 	var hosts []string
 	for n := range instances {
@@ -104,14 +104,14 @@ func (s *Server) addressesOfHost(ctx context.Context, host string, kind uint16, 
 	return list, err
 }
 
-// resolve asks the resolvers for the addresses of a host, one after the other until one answers.
+// resolve looks up a host's addresses, trying each resolver until one responds.
 func (s *Server) resolve(ctx context.Context, host string, kind uint16) ([]found, error) {
 	done, err := wait(s.looking)
 	if err != nil {
 		return nil, err
 	}
 	defer done()
-	if kind != dns.TypeAAAA { // a question for an alias is answered by whether there is one
+	if kind != dns.TypeAAAA { // an alias query only needs to know if one exists
 		kind = dns.TypeA
 	}
 	query := new(dns.Msg).SetQuestion(host, kind)
@@ -146,7 +146,7 @@ func exchange(ctx context.Context, query *dns.Msg, resolver string, left int) (*
 	return answer, err
 }
 
-// addressesIn are the addresses of an answer, at the end of whichever aliases.
+// addressesIn returns a response's addresses, after any aliases.
 func (s *Server) addressesIn(answer *dns.Msg) []found {
 	var list []found
 	ttl := s.ttl()

@@ -22,13 +22,13 @@ type Found struct {
 	Revision, CompactRevision uint64
 	// Keys and LiveBytes are the keys at the newest revision, and the bytes of them and their values.
 	Keys, LiveBytes uint64
-	// Leases are all leases, and Loose the keys whose lease is not there any more: nothing ends them.
+	// Leases counts all leases. Loose counts keys whose lease is gone, which never expire.
 	Leases, Loose uint64
 	// Users says that etcd asked its callers who they are.
 	Users bool
 }
 
-// askedEvery is after how many rows whoever takes them is asked whether to go on.
+// askedEvery is the number of rows between cancellation checks.
 const askedEvery = 10_000
 
 // Rows makes a namespace of the file: it adds its rows, each after its length, as backups have them, and returns the state that
@@ -142,7 +142,7 @@ func (r *reader) survey(tx *bolt.Tx) error {
 	return err
 }
 
-// fits refuses what no namespace can have.
+// fits enforces a namespace's hard limits.
 func (r *reader) fits(c *change) error {
 	const todo = "delete it, compact, and take a new snapshot"
 	if n, most := len(c.key), mvcc.HardLimits.KeyBytesMax; n > most {

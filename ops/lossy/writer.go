@@ -20,14 +20,14 @@ type Writer struct {
 	ended  chan struct{} // closed when all is written
 	torn   bool          // the last line was written in part; run's own
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	waiting []byte
 	lost    int // lines, since the last notice
 	closed  bool
 }
 
-// New makes a writer, which must be closed. notice makes the line that tells how many
-// were lost, once lines can be written again.
+// New returns a writer, which must be closed. notice formats the count of dropped lines once writing
+// resumes.
 func New(to io.Writer, notice func(lines int) []byte) *Writer {
 	w := &Writer{to: to, notice: notice, wake: make(chan struct{}, 1), ended: make(chan struct{})}
 	go w.run()

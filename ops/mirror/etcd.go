@@ -33,7 +33,7 @@ import (
 type EtcdConfig struct {
 	// Endpoints are URLs of its members, such as http://10.0.0.5:2379.
 	Endpoints []string
-	// User and Password are empty if it asks nobody who he is.
+	// User and Password are empty without authentication.
 	User, Password string
 	// TLS is for endpoints with https; nil trusts this machine's authorities.
 	TLS *tls.Config
@@ -49,7 +49,7 @@ type Etcd struct {
 	user   pb.AuthenticateRequest
 
 	mu sync.Mutex
-	// token is what says who calls; empty while it is not known, or if nobody is asked.
+	// token is the auth token. It is empty before login, or without authentication.
 	token string
 	open  bool
 }
@@ -58,7 +58,7 @@ const (
 	// pageBytes is how much a page of a range should have, and pageKeysMax how many keys it has at most.
 	pageBytes   = 4 << 20
 	pageKeysMax = 10_000
-	// aliveAfter is after how long without an answer a member is asked whether it is there still.
+	// aliveAfter is how long a member may be silent before it is pinged.
 	aliveAfter = 10 * time.Second
 )
 
@@ -128,7 +128,7 @@ func (e *Etcd) identify(ctx context.Context, method string, req, reply any, conn
 	return call(named, method, req, reply, conn, opts...)
 }
 
-// forget forgets the token that was refused, unless there is another one already.
+// forget discards a rejected token, unless it was already replaced.
 func (e *Etcd) forget(refused []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -197,7 +197,7 @@ func rangeOf(prefix string) (start, end []byte) {
 func (e *Etcd) Range(ctx context.Context, prefix string, revision uint64, keysOnly bool) iter.Seq2[*flotilla.KeyValue, error] {
 	return func(yield func(*flotilla.KeyValue, error) bool) {
 		start, end := rangeOf(prefix)
-		for limit := 100; ; { // etcd bounds no answer, and values may be large
+		for limit := 100; ; { // etcd does not limit response sizes
 			page, err := e.kv.Range(ctx, &pb.RangeRequest{
 				Key: start, RangeEnd: end, Revision: int64(revision), Limit: int64(limit), KeysOnly: keysOnly,
 			})
@@ -333,7 +333,7 @@ func (e *Etcd) KeepAlive(ctx context.Context, ids []int64) error {
 	go func() {
 		for _, id := range ids {
 			if stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) != nil {
-				return // receiving tells why
+				return // Recv returns the cause
 			}
 		}
 	}()

@@ -40,11 +40,11 @@ type Mirror struct {
 	Prefix string
 	// Overwrite allows to change and delete what To has already.
 	Overwrite bool
-	// Compared is told how many keys were compared, from 1 each time that both sides are; nil for nobody.
+	// Compared, if set, receives the number of keys compared. Each comparison starts at 1.
 	Compared func(keys uint64)
-	// Follows is told once To is as From was at a revision, and follows it from then on; nil for nobody.
+	// Follows, if set, is called once To matches From at a revision and starts following it.
 	Follows func(revision uint64)
-	// Trouble is told what holds the mirror up, while it tries again; nil for nobody.
+	// Trouble, if set, receives the errors that the mirror retries.
 	Trouble func(err error)
 
 	mu sync.Mutex
@@ -119,7 +119,7 @@ func (m *Mirror) Run(ctx context.Context) (last Comparison, err error) {
 	}
 }
 
-// hold tells what is in the way, and waits longer than the last time.
+// hold reports an error and backs off.
 func (m *Mirror) hold(ctx context.Context, pause time.Duration, err error) time.Duration {
 	if m.Trouble != nil && !errors.Is(err, errStartOver) {
 		m.Trouble(err)
@@ -143,7 +143,7 @@ func (m *Mirror) interruptible(ctx context.Context, do func(context.Context) err
 	return err
 }
 
-// check sees that both sides are there, and refuses to write where there is anything else.
+// check verifies that both sides are reachable, and that the target has no other data.
 func (m *Mirror) check(ctx context.Context) error {
 	revision, err := m.From.Revision(ctx, m.Prefix)
 	if err != nil {
@@ -268,7 +268,7 @@ func (m *Mirror) follow(ctx context.Context, applied *uint64) error {
 	return ctx.Err()
 }
 
-// settleMax is how often To is written to until nothing differs. If it takes more somebody else writes there.
+// settleMax limits the passes to make To match. Needing more means that To has another writer.
 const settleMax = 4
 
 func (m *Mirror) settle(ctx context.Context) (c Comparison, err error) {
@@ -295,14 +295,14 @@ func passes(err error) bool {
 	}
 	switch code {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Aborted, codes.Canceled,
-		codes.Internal: // also what a proxy ends a call with, so that etcd's own client goes on too
+		codes.Internal: // proxies return this, so the etcd client also retries it
 		return true
 	default:
 		return false
 	}
 }
 
-// keepAlive keeps the leases of To alive that From has. While From does not answer it keeps all.
+// keepAlive renews the leases in To that From has, or all of them while From is unreachable.
 func (m *Mirror) keepAlive(ctx context.Context) {
 	for renewed := time.Now(); ; {
 		select {
@@ -340,8 +340,8 @@ func (m *Mirror) keptLeases() []int64 {
 	return slices.Collect(maps.Keys(m.leases))
 }
 
-// neededLeases are those that To needs at a revision: all, as who has one without keys may go on with it there, or with a prefix those
-// that its keys have, as the others may be somebody else's. A key that gets another one later brings it along.
+// neededLeases returns the leases that To needs at a revision. Without a prefix that is all of them, since clients may
+// use a lease without keys. With a prefix, it is only those of its keys. Leases attached later are copied on demand.
 func (m *Mirror) neededLeases(ctx context.Context, revision uint64) (ids []int64, err error) {
 	if m.Prefix == "" {
 		ids, err = m.From.Leases(ctx)
@@ -360,8 +360,8 @@ func (m *Mirror) neededLeases(ctx context.Context, revision uint64) (ids []int64
 	return slices.Sorted(maps.Keys(needed)), nil
 }
 
-// takeLeases has To have the leases that it needs, and renews no others. Those that have ended end by themselves: what they had is
-// deleted as From tells.
+// takeLeases grants the needed leases in To, and stops renewing the others. Those expire on their own, and
+// From's events delete their keys.
 func (m *Mirror) takeLeases(ctx context.Context, revision uint64) error {
 	ids, err := m.neededLeases(ctx, revision)
 	if err != nil {
@@ -399,7 +399,7 @@ func (m *Mirror) letLeasesEnd(ctx context.Context) {
 		asking.Go(func() error {
 			m.mu.Lock()
 			ttl, kept := m.leases[id]
-			delete(m.leases, id) // before it is asked for: it may be granted anew meanwhile
+			delete(m.leases, id) // before the lookup, since it may be granted again
 			m.mu.Unlock()
 			if there, err := m.From.TTL(ctx, id); kept && (err != nil || there > 0) {
 				m.mu.Lock()

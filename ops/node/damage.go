@@ -111,7 +111,7 @@ func (s *storage) repairLogs(context.Context) (func() error, error) {
 	return noStop, nil
 }
 
-// findDamaged records which replicas have no log. It deletes the damaged files if there is none any more.
+// findDamaged records which replicas have no log. It deletes the damaged files once none remain.
 func (s *storage) findDamaged() {
 	for _, r := range s.dir.Replicas() {
 		if !s.host.HasLog(r.Shard, r.Replica) {

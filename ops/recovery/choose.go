@@ -8,9 +8,9 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// choose has each shard go on from the copy that has most, here or on the other nodes that are left,
-// and returns what stands against it. lost are the nodes that are lost though something answers
-// at their address, and empty the shards that may begin anew if there is no copy.
+// choose selects each shard's most complete replica among the surviving nodes, and returns any obstacles.
+// lost marks nodes as lost even if their address responds. empty lists the shards that may restart empty if
+// no replica remains.
 func (r *Report) choose(left []*Report, lost func(Other) bool, empty []uint) (obstacles []string) {
 	for _, other := range left {
 		switch {
@@ -56,7 +56,7 @@ func (r *Report) choose(left []*Report, lost func(Other) bool, empty []uint) (ob
 
 // objections say why the nodes that are there need no recovery, or cannot be had yet.
 func (r *Report) objections(left []*Report, lost func(Other) bool) []string {
-	var living, names []string // what answers, and who would vote
+	var living, names []string // responding nodes, and voters
 	for _, other := range r.Others {
 		if other.Answers && !lost(other) {
 			living = append(living, fmt.Sprintf("%s responds at %s", other.Name, other.Address))

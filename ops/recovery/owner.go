@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// checkOwner refuses to work on a directory of somebody else's, as root could: the node would find
-// files there that it may not read.
+// checkOwner rejects another user's directory. Running as root would create files there that the node
+// cannot read.
 func checkOwner(path string, self int) error {
 	info, err := os.Stat(path)
 	if err != nil {

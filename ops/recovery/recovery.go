@@ -29,10 +29,9 @@ import (
 type Config struct {
 	// DataDir is the data directory of a node that is stopped.
 	DataDir string
-	// Lost are names or ids of nodes that are lost for good, though something answers at their
-	// address.
+	// Lost lists the names or IDs of permanently lost nodes whose addresses still respond.
 	Lost []string
-	// Empty are shards that begin anew with nothing in them if no copy is left.
+	// Empty lists the shards that restart empty if no replica remains.
 	Empty []uint
 	// With are the reports of other nodes that are left, and After is that of a recovery which was made
 	// on one of them and is to be followed; nil if there is none.
@@ -51,7 +50,7 @@ const (
 	// and the catalog may take to change.
 	lookTimeout = 10 * time.Minute
 	actTimeout  = 5 * time.Minute
-	// dialTimeout is how long another node may take to answer.
+	// dialTimeout is the timeout for reaching another node.
 	dialTimeout = time.Second
 	// atOnce is how many shards are changed at a time.
 	atOnce = 16
@@ -65,7 +64,7 @@ type Recovery struct {
 	host    *host.Host
 	standIn host.StandIn
 	report  Report
-	// failed ends what is under way when a replica cannot go on.
+	// failed cancels the recovery when a replica halts.
 	failed context.CancelCauseFunc
 	ctx    context.Context //nolint:containedctx // it ends with Close, or when a replica halts
 }
@@ -234,7 +233,7 @@ func (r *Recovery) look() error {
 	return nil
 }
 
-// obstacles chooses from which copy each shard goes on, and says what stands against it.
+// obstacles selects each shard's replica, and returns anything that blocks recovery.
 func (r *Recovery) obstacles(directory *internalv1.Directory, knowsCatalog bool) []string {
 	cluster, follows := r.dir.Recovering()
 	switch {

@@ -20,9 +20,8 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// Run has the node go on without those that are lost, and returns when it can be started. It returns
-// *ObstacleError, with nothing changed, if the report has obstacles. After any other error the
-// next recovery goes on from where this one ended.
+// Run prepares the node to start without the lost nodes. If the report has obstacles, it returns
+// *ObstacleError and changes nothing. After any other error, the next recovery resumes this one.
 func (r *Recovery) Run() error {
 	if len(r.report.Obstacles) > 0 {
 		return &ObstacleError{r.report.Obstacles}
@@ -108,7 +107,7 @@ func (r *Recovery) saveReport() error {
 	return nil
 }
 
-// outlive makes the replicas here that go on the only members of their groups.
+// outlive makes the selected local replicas their groups' only members.
 func (r *Recovery) outlive(ctx context.Context) error {
 	var (
 		changing sync.WaitGroup
@@ -144,7 +143,7 @@ func (r *Recovery) dropEmptied(ctx context.Context) error {
 	return nil
 }
 
-// givenUp are the replicas here of shards that go on elsewhere.
+// givenUp lists local replicas of shards recovered elsewhere.
 func (r *Recovery) givenUp() []datadir.Replica {
 	return slices.DeleteFunc(r.dir.Replicas(), func(replica datadir.Replica) bool {
 		s := r.report.shard(uint64(replica.Shard))

@@ -91,7 +91,7 @@ func ParseSignal(name string) (syscall.Signal, error) {
 	return signal, nil
 }
 
-// A Reload tells a program that its files have changed, by a command or by a signal. The zero value does nothing.
+// A Reload notifies an application of changed files, by command or signal. The zero value does nothing.
 type Reload struct {
 	// Command is for sh.
 	Command string

@@ -38,7 +38,7 @@ type execution struct {
 	template  *template
 	data      *data
 	functions map[string]function
-	// stopped returns an error once the result is not wanted any more.
+	// stopped returns an error after cancellation.
 	stopped func() error
 
 	out bytes.Buffer

@@ -280,7 +280,7 @@ func printf(c *call) any {
 	return text
 }
 
-// orDefault keeps false and 0, which somebody has set on purpose.
+// orDefault keeps false and 0, which are deliberate values.
 func orDefault(c *call) any {
 	if c.args[1] == nil || c.args[1] == "" {
 		return c.args[0]

@@ -17,7 +17,7 @@ import (
 const (
 	// dependenciesMax is how many keys, prefixes, documents and services one template may ask for.
 	dependenciesMax = 1000
-	// answerMax is how long a template waits for the first answer about a dependency.
+	// answerMax is how long a template waits for a dependency's first value.
 	answerMax = 30 * time.Second
 	// followPauseMax is the longest pause before a dependency is followed again after an error.
 	followPauseMax = 10 * time.Second
@@ -39,7 +39,7 @@ type source struct {
 // An entry is the state of one dependency.
 type entry struct {
 	stop context.CancelFunc
-	// answered is closed with the first value or error, which nobody awaits beyond answerBy.
+	// answered is closed on the first value or error. answerBy is the deadline for that.
 	answered chan struct{}
 	answerBy time.Time
 
@@ -55,13 +55,13 @@ type reader struct {
 	source *source
 	// changed gets a token when something changes that the template has read.
 	changed chan<- struct{}
-	// seen has the answers of the present execution, so that it gets the same one each time it asks.
+	// seen caches the current execution's values, so that repeated lookups agree.
 	seen map[dependency]any
 	// lastGood has those of the last execution that succeeded.
 	lastGood map[dependency]any
 }
 
-// ask returns the value of a dependency. The first question begins to follow it, until ctx ends, and waits for the answer.
+// ask returns a dependency's value. The first call starts watching it until ctx is done, and waits for the value.
 func (r *reader) ask(ctx context.Context, d dependency) (any, error) {
 	if value, ok := r.seen[d]; ok {
 		return value, nil
@@ -83,7 +83,7 @@ func (r *reader) ask(ctx context.Context, d dependency) (any, error) {
 	return e.value, e.err
 }
 
-// finish ends an execution, and stops following what is not needed any more. One that failed has not asked for all it needs.
+// finish ends an execution and stops watching unused dependencies. A failed execution has not looked them all up.
 func (r *reader) finish(succeeded bool) {
 	if succeeded {
 		r.lastGood = r.seen

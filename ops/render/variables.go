@@ -11,7 +11,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// Systems refuse to start a program with a larger environment. That has to be known before the one that runs is stopped.
+// The OS rejects a larger environment. This must be detected before the running process is stopped.
 const (
 	variableBytesMax  = 128<<10 - 1
 	variablesBytesMax = 512 << 10

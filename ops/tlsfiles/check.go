@@ -78,7 +78,7 @@ func isEncrypted(keyPEM []byte) bool {
 	}
 }
 
-// checkServer refuses what no client would accept from a server.
+// checkServer rejects a certificate that no client would accept.
 func checkServer(file Setting, leaf *x509.Certificate, now time.Time) error {
 	switch {
 	case now.After(leaf.NotAfter):
@@ -93,14 +93,14 @@ func checkServer(file Setting, leaf *x509.Certificate, now time.Time) error {
 	return nil
 }
 
-// isClientOnly tells that a certificate names its uses, and a server is none.
+// isClientOnly reports whether a certificate's usages exclude servers.
 func isClientOnly(leaf *x509.Certificate) bool {
 	return len(leaf.ExtKeyUsage) > 0 && !slices.ContainsFunc(leaf.ExtKeyUsage, func(use x509.ExtKeyUsage) bool {
 		return use == x509.ExtKeyUsageServerAuth || use == x509.ExtKeyUsageAny
 	})
 }
 
-// checkNode refuses what other nodes would not accept from a node.
+// checkNode rejects a certificate that peers would not accept.
 func checkNode(files Files, pair *tls.Certificate, roots *x509.CertPool, now time.Time) error {
 	leaf := pair.Leaf
 	if err := transport.VerifyNode(tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}}); err != nil {

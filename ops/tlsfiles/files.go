@@ -88,7 +88,7 @@ type FileError struct {
 }
 
 func (e *FileError) Error() string {
-	if _, ok := errors.AsType[*os.PathError](e.Err); ok { // it tells the path itself
+	if _, ok := errors.AsType[*os.PathError](e.Err); ok { // it includes the path
 		return fmt.Sprintf("%s: %v: %s", e.Flag, e.Err, e.Advice)
 	}
 	return fmt.Sprintf("%s: %s: %v: %s", e.Flag, e.Path, e.Err, e.Advice)

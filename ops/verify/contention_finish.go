@@ -62,7 +62,7 @@ func StartContention(ctx context.Context, s Stage, name string, callers int, kin
 	return c
 }
 
-// refused is how many writes were refused for their fence.
+// refused counts the writes rejected by their fence.
 func (c *contention) refused() map[LineKind]int {
 	refused := make(map[LineKind]int)
 	for _, op := range c.history {
@@ -99,8 +99,8 @@ func (c *contention) awaits() (n int64) {
 	return n
 }
 
-// handOver has a caller pause that holds a lock, and others wait who ask once. Each gets the lock in its
-// turn. Then the first one goes on, with its old token.
+// handOver pauses a lock holder while others wait with a single request. Each acquires the lock in order.
+// The first then resumes with its stale token.
 func (c *contention) handOver(ctx context.Context, kind LineKind) error {
 	var line []*taken
 	for ttl := pausedTTL; len(line) <= c.waiters(); {

@@ -135,7 +135,7 @@ func (d *discovering) look(ctx context.Context, registry *flotilla.Registry, id,
 	d.saw.looks = append(d.saw.looks, discoveryLook{id, stateOf(instances)[id], made})
 }
 
-// settle has an instance die whose lease nobody renews, and waits until all who watch have seen the end.
+// settle lets an instance's lease expire, and waits until all watchers have seen it.
 func (d *discovering) settle(ctx context.Context) {
 	space := d.spaces[0]
 	lease, err := space.Leases.Hold(ctx, dyingTTL, nil)

@@ -16,7 +16,7 @@ import (
 // Keys is a Part whose callers read and write keys.
 type Keys struct {
 	*Part
-	// Answered counts the answers of each node to callers who ask no other.
+	// Answered counts each node's responses to the callers pinned to it.
 	Answered []atomic.Int64
 }
 
@@ -64,7 +64,7 @@ func StartKeys(ctx context.Context, s Stage) *Keys {
 	return k
 }
 
-// counting is a port that counts its answers.
+// counting is a port that counts responses.
 type counting struct {
 	Port
 	answered *atomic.Int64

@@ -19,20 +19,19 @@ const (
 	heldLeases = 5
 	// heldTTL outlasts what the nodes suffer, so a lease that is held is never lost.
 	heldTTL = 90 * time.Second
-	// endingTTLMax is how long leases last that nobody renews, in seconds.
+	// endingTTLMax is the maximum TTL of unrenewed leases, in seconds.
 	endingTTLMax = 6
 )
 
-// leases are leases of two sorts: such as are held, which
-// must be there at the end, and such as nobody renews, none of which may end before
-// its TTL has passed.
+// leases checks that renewed leases survive the run, and that unrenewed leases never expire before their
+// TTL.
 type leases struct {
 	*workerPool
 	held   []*flotilla.Lease
 	ending []ending // guarded by mu
 }
 
-// ending is a lease that nobody renews, with a key.
+// ending is an unrenewed lease with a key.
 type ending struct {
 	key string
 	ttl time.Duration
@@ -169,7 +168,7 @@ func askedToWait(err error) bool {
 	return ok && answered.Code == connect.CodeResourceExhausted && answered.RetryAfter > 0
 }
 
-// rest waits until all leases have ended that nobody renews. The others must be there.
+// rest waits until all unrenewed leases expire. The others must still exist.
 func (l *leases) rest(ctx context.Context) error {
 	kv := l.spaces[0].KV
 	for ; ; clock.Sleep(ctx, 100*time.Millisecond) {

@@ -37,11 +37,11 @@ type limiting struct {
 type limitHistory struct {
 	sent []uniqueSent
 	held []limitedHold
-	// acks are the first attempts to acknowledge each message, and acked is when one was answered.
+	// acks holds each message's first ack attempt, and acked when an ack returned.
 	acks, acked map[uint64]int64
 }
 
-// uniqueSent is a message whose sender got an answer. If it is a duplicate id is that of the one that has kept it out.
+// uniqueSent is a send that got a response. For a duplicate, id is the original message's.
 type uniqueSent struct {
 	key         int
 	id          uint64
@@ -49,7 +49,7 @@ type uniqueSent struct {
 	begun, done int64
 }
 
-// limitedHold is a delivery, which was surely under way from when it was answered until its end.
+// limitedHold is a delivery that was definitely in flight from its response until its end.
 type limitedHold struct {
 	group                string
 	asked, answered, end int64
@@ -213,7 +213,7 @@ func (h *limitHistory) checkUnique() error {
 	return nil
 }
 
-// String tells what there was, so that a run in which nothing happened is noticed.
+// String summarizes the activity, so that an empty run is noticed.
 func (h *limitHistory) String() string {
 	duplicates := 0
 	for _, sent := range h.sent {

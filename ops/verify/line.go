@@ -36,8 +36,8 @@ const (
 	leaves               // it gives up what it has, or its place
 	writes               // a write carries its token as a fence
 	proclaims            // it changes its value
-	ends                 // its lease may end, of which nobody is told
-	looks                // somebody reads the line, or who leads
+	ends                 // its lease may expire silently
+	looks                // reads the wait queue or leader
 )
 
 // lineInput is what a caller asked for.
@@ -47,14 +47,14 @@ type lineInput struct {
 	kind LineKind
 	// claim is the number that the claim has in the history: its caller may never learn the token.
 	claim int
-	alone bool // shares the lock with nobody
+	alone bool // exclusive
 	value int  // of a candidate
-	// silent is not 0 if nobody was told of the claim: see identify. It is how many such claims, alone or not as this one, can be in line at a
-	// time, so that the token is another one's if there are as many.
+	// silent is nonzero if no caller learned of the claim: see identify. It limits how many such claims of the
+	// same mode can be queued at once. At that limit, the token belongs to another claim.
 	silent int
 }
 
-// where is what a caller was told of its place in the line.
+// where is a caller's reported state in the wait queue.
 type where int
 
 const (
@@ -64,13 +64,13 @@ const (
 	holding
 )
 
-// lineOutput is what the caller was told.
+// lineOutput is the caller's response.
 type lineOutput struct {
 	token uint64 // of joins; 0 if it is not known
-	where where  // of joins and awaits; a claim is gone from the first if it was refused for having to wait
-	ahead int    // of joins that were told where: how many waited before
-	done  bool   // leaves, writes and proclaims: it was not refused
-	// unknown is that a proclamation may have been refused, or happen later.
+	where where  // for joins and awaits; gone if the claim was rejected instead of waiting
+	ahead int    // for joins with a position: the waiters ahead
+	done  bool   // leaves, writes and proclaims: it succeeded
+	// unknown means that a proclamation may have failed, or may apply later.
 	unknown bool
 	// holders and waiters are the tokens that were seen in the line, and value is that of who leads.
 	holders, waiters []uint64
@@ -80,10 +80,10 @@ type lineOutput struct {
 // place is a claim in the line.
 type place struct {
 	claim int
-	token uint64 // 0 if nobody was told
+	token uint64 // 0 if unreported
 	alone bool
 	value int
-	// silent is that nobody was told of it.
+	// silent marks an unreported claim.
 	silent bool
 }
 
@@ -116,7 +116,7 @@ func (l line) find(claim int) int {
 	return slices.IndexFunc(l.places, func(p place) bool { return p.claim == claim })
 }
 
-// where is the same as its caller is told.
+// where returns a claim's reported state.
 func (l line) where(kind LineKind, claim int) where {
 	switch i := l.find(claim); {
 	case i < 0:
@@ -147,7 +147,7 @@ func (l line) miss(claim int) line {
 	return l
 }
 
-// step reports whether a caller may be told so, and how the line is afterwards.
+// step reports whether a response is legal, and returns the next state.
 func (l line) step(in lineInput, out lineOutput) (bool, line) {
 	switch in.act {
 	case joins:
@@ -172,7 +172,7 @@ func (l line) step(in lineInput, out lineOutput) (bool, line) {
 	}
 }
 
-// silent is how many are in line of whom nobody was told, and who share the lock or do not.
+// silent counts the queued unreported claims of the given mode.
 func (l line) silent(alone bool) (n int) {
 	for _, p := range l.places {
 		if p.silent && p.alone == alone {

@@ -47,7 +47,7 @@ func linearize(ctx context.Context, model porcupine.Model, history []porcupine.O
 	return errors.Join(slices.DeleteFunc(errs, func(err error) bool { return !isViolation(err) })...)
 }
 
-// search does so for one part. Once it is beyond its bounds the model refuses every step, which ends the search.
+// search checks one part. Past its bounds, the model rejects every step, which ends the search.
 func search(ctx context.Context, model porcupine.Model, part []porcupine.Operation, b Bounds) (picture []byte, beyond error) {
 	steps, bounded := 0, model
 	bounded.Partition = nil
@@ -66,7 +66,7 @@ func search(ctx context.Context, model porcupine.Model, part []porcupine.Operati
 	if beyond != nil {
 		return nil, beyond
 	}
-	// There is no order. It takes a second search to tell where the longest one ends.
+	// No valid order exists. A second search finds where the longest one ends.
 	_, info := porcupine.CheckOperationsVerbose(bounded, part, 0)
 	if beyond != nil {
 		return nil, violated("no linearization explains %d calls, starting with %s", len(part), describeCall(model, part[0]))
@@ -76,7 +76,7 @@ func search(ctx context.Context, model porcupine.Model, part []porcupine.Operati
 	return page.Bytes(), violated("no linearization explains %s", describeCall(model, unplaced(part, info)))
 }
 
-// unplaced is the call that was answered first, of those that the longest order leaves out.
+// unplaced returns the earliest completed call that the longest order omits.
 func unplaced(part []porcupine.Operation, info porcupine.LinearizationInfo) porcupine.Operation {
 	var longest []int
 	for _, order := range info.PartialLinearizations()[0] {

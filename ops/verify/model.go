@@ -39,8 +39,7 @@ const (
 // Writes is whether the kind may change something.
 func (k Kind) Writes() bool { return k >= Put }
 
-// Input is what a caller asked for. Every write has a value of its own, so
-// that a value tells which write it comes from.
+// Input is a caller's request. Every write has a unique value that identifies it.
 type Input struct {
 	Kind  Kind
 	Group int
@@ -59,7 +58,7 @@ type Version struct {
 	Revision uint64 // its mod revision
 }
 
-// Output is what the caller was told.
+// Output is the caller's response.
 type Output struct {
 	Unknown  bool // the outcome of a write is not known; settle finds it out
 	Done     bool // replace and swap: the condition held
@@ -99,7 +98,7 @@ func as[T any](value any) T {
 	return typed
 }
 
-// step reports whether the group may answer so, and how it is afterwards.
+// step reports whether a response is legal, and returns the next state.
 func step(s state, in Input, out Output) (bool, state) {
 	switch in.Kind {
 	case Get:

@@ -33,7 +33,7 @@ type Finding struct {
 	History, Picture []byte
 }
 
-// seenMax bounds what is told of one part: one mistake shows many times.
+// seenMax limits a part's findings, since one bug shows many times.
 const seenMax = 10
 
 // Bounds limit the end of a Part.
@@ -52,7 +52,7 @@ func violated(format string, parts ...any) error { return violationError{fmt.Err
 
 func isViolation(err error) bool { return errors.As(err, new(violationError)) }
 
-// A Part is the callers of one primitive, who go on until it is finished.
+// A Part runs one primitive's callers until it is finished.
 type Part struct {
 	// Name is that of the primitive.
 	Name string
@@ -66,7 +66,7 @@ type Part struct {
 	unit   string
 	needed int
 	stuck  func() string
-	// check, which may be nil, summary and record look at the history once nobody adds to it.
+	// check (optional), summary and record examine the completed history.
 	check   func(context.Context, Bounds, *Finding) error
 	summary func() string
 	record  func(io.Writer)
@@ -107,10 +107,10 @@ func (p *Part) Count() int {
 	return p.count()
 }
 
-// Enough reports whether there is no need to go on: enough has succeeded for a verdict, or the callers have given up.
+// Enough reports whether enough calls have succeeded for a verdict, or the callers have given up.
 func (p *Part) Enough() bool { return p.Count() >= p.needed || p.workerPool.stopped.Load() }
 
-// Advance has the callers go on with other names, so that the histories that the checker looks at stay short.
+// Advance switches the callers to new names, to keep the checked histories short.
 func (p *Part) Advance() {
 	if p.epoch != nil {
 		p.epoch.Add(1)

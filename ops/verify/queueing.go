@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// queued is a queue that is first in, first out, and deadLetters has what nobody could deal with.
+	// queued is a FIFO queue, and deadLetters is its dead-letter queue.
 	queued      = "work"
 	deadLetters = "work/dead"
 	// queueGroups are groups of the queue, each with a producer of its own.
@@ -47,19 +47,19 @@ type queueHistory struct {
 	deadCounted uint64
 }
 
-// queueDelivery is a message that somebody has received.
+// queueDelivery is a received message.
 type queueDelivery struct {
 	body            string
 	deliveries      int
 	asked, answered int64
 }
 
-// queueSettled is what somebody did with one of the deliveries.
+// queueSettled records how a delivery was settled.
 type queueSettled struct {
 	delivery    int // its place in the history
 	ack         bool
 	begun, done int64
-	// known is false if no answer came, and refused tells that the receipt was stale.
+	// known is false without a response. refused means that the receipt was stale.
 	known, refused bool
 }
 
@@ -142,7 +142,7 @@ func (q *queueing) consume(ctx context.Context, from *flotilla.Queue, random *ra
 		case well: // it acknowledges
 		case act == 0: // as one that dies
 			continue
-		case act == 1: // as one that was paused, and goes on when others have the message
+		case act == 1: // simulate a consumer that pauses until after redelivery
 			clock.Sleep(ctx, queueVisibility+queueVisibility/2)
 		case act < 4:
 			q.settle(place, false, func() error { return m.Nack(ctx, time.Duration(random.IntN(2))*100*time.Millisecond) })
@@ -280,7 +280,7 @@ func (h *queueHistory) story(body string) string {
 func (h *queueHistory) checkMessage(body string, deliveries []int, settled map[int][]queueSettled, dead bool) (over int64, err error) {
 	slices.SortFunc(deliveries, func(a, b int) int { return cmp.Compare(h.deliveries[a].deliveries, h.deliveries[b].deliveries) })
 	acked, maybe := 0, false
-	if over = math.MaxInt64; dead { // it was over after its last delivery, of which the answer may have been late or lost
+	if over = math.MaxInt64; dead { // it ended after its last delivery, whose response may have been late or lost
 		over = 0
 	}
 	for place, i := range deliveries {
@@ -288,7 +288,7 @@ func (h *queueHistory) checkMessage(body string, deliveries []int, settled map[i
 		if d.deliveries > queueDeliveries || place > 0 && d.deliveries == h.deliveries[deliveries[place-1]].deliveries {
 			return 0, fmt.Errorf("%s has delivery count %d after %d earlier deliveries", body, d.deliveries, place)
 		}
-		next := int64(math.MaxInt64) // when somebody else has it for sure
+		next := int64(math.MaxInt64) // when it was surely redelivered
 		for _, later := range deliveries[place+1:] {
 			next = min(next, h.deliveries[later].answered)
 		}
@@ -319,7 +319,7 @@ func (h *queueHistory) checkMessage(body string, deliveries []int, settled map[i
 	return over, nil
 }
 
-// String tells what there was, so that a run in which nothing happened is noticed.
+// String summarizes the activity, so that an empty run is noticed.
 func (h *queueHistory) String() string {
 	sent := 0
 	for _, n := range h.sent {

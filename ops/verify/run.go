@@ -33,7 +33,7 @@ type primitive struct {
 	start  func(context.Context, Stage) *Part
 }
 
-// primitives are all that there are. Whoever starts keys is told of them.
+// primitives lists all primitives. keys receives the started Keys.
 func primitives(keys func(*Keys)) []primitive {
 	return []primitive{
 		{"keys", 25, "", func(ctx context.Context, s Stage) *Part {
@@ -72,13 +72,13 @@ func Primitives() (names []string) {
 type Config struct {
 	// Only are the primitives to check; all if there are none.
 	Only []string
-	// Duration is for how long calls are made. While too few have succeeded it goes on, for up to Patience.
+	// Duration is how long calls are made. It is extended by up to Patience if too few succeed.
 	Duration time.Duration
 	// Rate is about how many calls are made in a second at most.
 	Rate float64
 	Seed uint64
 	Bounds
-	// Progress is told once a second how the run goes.
+	// Progress is called once per second.
 	Progress func(Progress)
 }
 
@@ -87,7 +87,7 @@ type Progress struct {
 	Elapsed time.Duration
 	// Succeeded is the sum of what the parts count.
 	Succeeded int
-	// Short are the parts for which the run goes on after its duration, and Ending those that are being finished.
+	// Short lists the parts that extend the run, and Ending the parts that are finishing.
 	Short, Ending []string
 }
 
@@ -115,8 +115,8 @@ func (c Config) chosen(keys func(*Keys)) []primitive {
 	return slices.DeleteFunc(primitives(keys), func(p primitive) bool { return len(c.Only) > 0 && !slices.Contains(c.Only, p.name) })
 }
 
-// Suffixes tell which new namespaces a run needs: one for each, whose name ends with it. Watches and locks need one to
-// themselves, because their models count on revisions and tokens without gaps.
+// Suffixes returns the name suffix of each new namespace that a run needs. Watches and locks need their
+// own, because their models rely on consecutive revisions and tokens.
 func (c Config) Suffixes() (suffixes []string) {
 	for _, p := range c.chosen(nil) {
 		suffixes = append(suffixes, p.suffix)
@@ -133,7 +133,7 @@ type Report struct {
 	// Verdict is the worst of the findings.
 	Verdict  Verdict
 	Findings []Finding
-	// Answered is how many calls on keys each URL has answered itself. If one has answered none, the run does not pass.
+	// Answered counts the key calls that each URL served itself. The run fails if any count is zero.
 	Answered []int64
 }
 
@@ -182,12 +182,12 @@ type run struct {
 	cfg   Config
 	began time.Time
 	parts []*Part
-	// reached is whether each of the urls has answered.
+	// reached records which urls have responded.
 	urls    []string
 	reached []atomic.Bool
 }
 
-// reach asks one node alone until it answers. Most callers go on to other nodes, and would not notice one that is missing.
+// reach calls one node until it responds. Most callers fail over, and would not notice a missing node.
 func (r *run) reach(ctx context.Context, node int, kv *flotilla.KV) {
 	for range clock.Every(ctx, time.Second) {
 		if _, err := kv.Get(ctx, "no such key", nil); err == nil || errors.Is(err, flotilla.ErrKeyNotFound) {

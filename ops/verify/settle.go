@@ -14,8 +14,8 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// Settled is a history with the writes of unknown outcome as the journal of the namespace tells them. since is a revision that the
-// namespace had before the history began.
+// Settled resolves a history's writes of unknown outcome from the namespace's journal. since is a revision
+// from before the history began.
 func Settled(ctx context.Context, kv *flotilla.KV, since uint64, history []porcupine.Operation) ([]porcupine.Operation, error) {
 	events, err := journal(ctx, kv, since)
 	if err != nil {
@@ -43,7 +43,7 @@ func journal(ctx context.Context, kv *flotilla.KV, since uint64) ([]*flotilla.Ev
 	return nil, errors.New("the watch ended before the journal did")
 }
 
-// changes is what a journal tells of writes.
+// changes holds a journal's writes.
 type changes struct {
 	written map[written]uint64 // and at which revision
 	deleted map[string][]uint64
@@ -94,8 +94,7 @@ func (c *changes) claim(in Input, out Output) {
 	}
 }
 
-// unclaimed is an error if there are changes left that nobody made: callers were told that
-// their writes had surely not happened.
+// unclaimed fails if any change has no caller, which means that a write reported as rejected was applied.
 func (c *changes) unclaimed() error {
 	for w, revision := range c.written {
 		return violated("revision %d wrote %s to %s, which contradicts the response to the client", revision, w.value, w.key)
@@ -108,11 +107,9 @@ func (c *changes) unclaimed() error {
 	return nil
 }
 
-// settle finds out what became of the writes of unknown outcome. The checker would have
-// to try each of them at every moment after its call, and each one doubles its work: on a
-// slow machine, where calls are lost by the dozen, it would not come to an end. What it is
-// told instead does not make it more lenient: it still has to find the place of each
-// write among what the callers saw.
+// settle resolves the writes of unknown outcome. Each would double the checker's work, because it could
+// apply at any time after its call, so on a slow machine the check would never finish. This does not weaken
+// the check, which must still order each write among the observed results.
 func settle(history []porcupine.Operation, events []*flotilla.Event) ([]porcupine.Operation, error) {
 	found, err := changesOf(events, history)
 	if err != nil {
@@ -133,8 +130,7 @@ func settle(history []porcupine.Operation, events []*flotilla.Event) ([]porcupin
 		told[in.Group] = append(told[in.Group], write{out.Revision, op.Call, op.Return})
 		found.claim(in, out)
 	}
-	// Deletions of a key that nobody was told of are alike but for the time of their
-	// calls, so the first one may have been the first.
+	// Unacknowledged deletions of a key differ only in call time, so match them in that order.
 	slices.SortFunc(lost, func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) })
 	for _, op := range lost {
 		in := as[Input](op.Input)
@@ -157,14 +153,14 @@ func settle(history []porcupine.Operation, events []*flotilla.Event) ([]porcupin
 	return settled, found.unclaimed()
 }
 
-// write is a write of which a caller was told.
+// write is an acknowledged write.
 type write struct {
 	revision       uint64
 	call, answered int64
 }
 
-// between is when a write at a revision has happened: after the call of each earlier one,
-// and before a later one was answered.
+// between bounds the time of a write at a revision: after each earlier write's call, and before any later
+// one returned.
 func between(call int64, revision uint64, told []write) (from, to int64) {
 	from, to = call, Never
 	for _, w := range told {

@@ -32,7 +32,7 @@ type sharing struct {
 type shareHistory struct {
 	shifts []shift
 	writes []fencedWrite
-	// left is how many partitions nobody had in the end, while there was a worker.
+	// left counts the partitions that ended unassigned despite a live worker.
 	left int
 }
 

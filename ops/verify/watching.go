@@ -10,8 +10,8 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// StartWatches has writers, watchers and a compactor work in a namespace that nobody else uses. Some values are longer than others
-// by up to padding bytes.
+// StartWatches runs writers, watchers and a compactor in a dedicated namespace. Values vary in length by up
+// to padding bytes.
 func StartWatches(ctx context.Context, s Stage, padding int) *Part {
 	c, made := s.workerPool(), 0
 	load := watches.New(watches.Config{
@@ -25,7 +25,7 @@ func StartWatches(ctx context.Context, s Stage, padding int) *Part {
 		Name: "watches", needed: watches.Needed, unit: "writes", count: load.Count, summary: load.String, check: plainly(load.Check),
 		run: func(ctx context.Context) {
 			err := load.Run(ctx, c.halted.Done())
-			if errors.Is(err, flotilla.ErrRevisionInFuture) { // its callers know only revisions that they were told
+			if errors.Is(err, flotilla.ErrRevisionInFuture) { // callers use only revisions from responses
 				err = violated("an acknowledged revision was lost: %w", err)
 			}
 			if err != nil {

@@ -8,8 +8,7 @@ import (
 	"time"
 )
 
-// What operators ask for is refused if it could not be done, or would leave a shard weaker
-// than it is, with the reason in words.
+// Operator requests are rejected with an explanation if they are impossible, or would weaken a shard.
 
 // MayDrain reports whether all replicas of a node can go to others. With fewerZones those may
 // be of fewer zones than the cluster has now.

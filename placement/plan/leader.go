@@ -9,14 +9,12 @@ import (
 	"strconv"
 )
 
-// leadersMax bounds the leaders that are chosen anew in one plan.
+// leadersMax limits the leader changes per plan.
 const leadersMax = 4
 
-// leaderSteps chooses who leads the shards of more than one voter: each node has
-// about as much to do, which is as many shards if load is alike or not known. A leader
-// is changed only if it cannot lead any more, or if that clearly evens things out, so
-// that leaders do not go back and forth: see gains. Shards that have another step wait
-// for their turn.
+// leaderSteps balances the leaders of multi-voter shards by load, or by count if load is equal or unknown.
+// To avoid flapping, a leader changes only if it can no longer lead or the balance clearly improves: see
+// gains. Shards with another step are skipped.
 func (b *board) leaderSteps(changed map[uint64]bool) []Step {
 	b.share(0)
 	least := math.MaxFloat64
@@ -49,7 +47,7 @@ func (b *board) unevenlyLed(least float64) iter.Seq[*group] {
 			g := &b.groups[i]
 			m, ok := leaderOf(g)
 			if ok && m.node.fit && !b.gains(g, m.node, least) {
-				continue // nobody bears so little that it would be worth it
+				continue // no node is idle enough to gain from it
 			}
 			if !yield(g) {
 				return

@@ -8,11 +8,11 @@ import (
 	"strings"
 )
 
-// NodeLoad is what a node has to do and has room for, as parts of what it could, from 0 to 1.
+// NodeLoad is a node's utilization, as fractions from 0 to 1.
 type NodeLoad struct {
 	// Processor and Memory are what it uses of both.
 	Processor, Memory float64
-	// Disk is what its data takes of the room that it could have, which is DiskBytes.
+	// Disk is its data size as a fraction of DiskBytes, the available space.
 	Disk      float64
 	DiskBytes uint64
 	// Damaged is set while its store is damaged and not yet replaced.
@@ -42,8 +42,7 @@ const (
 	processorBusy = 0.85
 )
 
-// What leading a shard costs is told in what it costs if nobody asks anything of it, about a quarter
-// of a percent of a processor.
+// The unit of cost is leading an idle shard, about 0.25% of a CPU.
 const (
 	writesForOne = 50  // that cost as much, a second
 	readsForOne  = 100 // likewise
@@ -54,8 +53,7 @@ const (
 	// triflePart is which part of what is usual for the node a shard must cost at least to be given away: the
 	// others hardly matter beside one that has very much to do.
 	triflePart = 0.1
-	// leastGain is what must be gained in any case. Two leaders more gain 1 if nobody asks anything of them, and
-	// one more nothing.
+	// leastGain is the minimum gain. A difference of two idle leaders gains 1, and of one gains nothing.
 	leastGain = 0.5
 )
 
@@ -95,7 +93,7 @@ func (b *board) take(g *group, n *node) {
 	n.asked -= g.load.Writes + g.load.Reads
 }
 
-// bears is what a node's leaders and replicas cost it, told as weights are.
+// bears returns the cost of a node's leaders and replicas, in weight units.
 func (n *node) bears() float64 { return n.leading + n.applies/applyingOne }
 
 // gains reports whether a shard is better led by another node, whose load is to, than by the one that leads it: that one
@@ -122,8 +120,8 @@ func (b *board) duty(n *node, leads string) string {
 	return fmt.Sprintf("%s (%s)", leads, strings.Join(load, ", "))
 }
 
-// busy reports whether a node's processors have no time to spare, as far as is known. One that does not say what is
-// read from it would seem to have ever less to do, the more it leads.
+// busy reports whether a node's CPUs are known to be saturated. A node that does not report reads would
+// seem less loaded the more it leads.
 func (b *board) busy(n *node) bool {
 	return b.measured && (n.Load == nil || n.Load.Processor >= processorBusy)
 }
@@ -160,9 +158,8 @@ func Lacks(n Node) string { return (&node{Node: n}).lacks() }
 
 func percent(part float64) string { return fmt.Sprintf("%.0f %%", math.Floor(100*part)) }
 
-// reliefSteps have replicas leave the nodes that are short of disk or memory, one of each and as many at a time as
-// moves. Those go first that take most. Where the nodes with room are in the wrong zones a replica stays: to lose
-// a zone would be worse.
+// reliefSteps moves the largest replica off each node that is low on disk or memory, within the move limit.
+// A replica stays if the only capacity is in the wrong zones, because losing a zone is worse.
 func (b *board) reliefSteps(changed map[uint64]bool) []Step {
 	if !b.findGivers() {
 		return nil

@@ -64,9 +64,8 @@ func (b *board) nodeSteps() []Step {
 	return steps
 }
 
-// levelSteps raises the feature level to what every node knows, dead ones
-// included: they come back as they were. One that has been dead for so long that
-// nothing of it is left does not count: it is refused if it comes back too old.
+// levelSteps raises the feature level to the highest that all nodes support, including dead nodes, which
+// may return. A long-dead node with nothing left does not count, and is rejected if it returns too old.
 func (b *board) levelSteps() []Step {
 	if b.view.LevelHeld {
 		return nil

@@ -149,8 +149,8 @@ func (b *board) moveStep(changed map[uint64]bool) (Step, bool) {
 	return Step{}, false
 }
 
-// movable reports whether a move of one of its replicas could be worth it. least is the smallest number of replicas that a
-// node has: see newMove. Most shards are told apart by it, in a fraction of the time.
+// movable cheaply rules out most shards for which no move can help. least is the lowest replica count of
+// any node: see newMove.
 func (g *group) movable(least int) bool {
 	for i, m := range g.members {
 		if m.node.replicas-least > 1 || sharing(g.members[:i], m.node) > 0 {

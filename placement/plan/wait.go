@@ -30,7 +30,7 @@ func Waits(v View, p Policy) []Wait {
 		reason := "placement is paused"
 		if !v.Paused || g.changing() {
 			if _, ok := b.replicaStep(g, system); ok {
-				continue // it goes on at once
+				continue // not blocked
 			}
 			reason = b.waitsFor(g, system)
 		}
@@ -154,8 +154,8 @@ func (g *group) isOn(n *node) bool {
 	return slices.ContainsFunc(g.members, func(m member) bool { return m.node.ID == n.ID })
 }
 
-// drainProblem says which shard would have to stay on a node that is drained, as no other node has room for it; "" if
-// there is none. The replicas are given away one after the other, as placement would do it.
+// drainProblem names a shard that no other node has capacity for if n is drained, or returns "". It assigns
+// the replicas one by one, as placement would.
 func (b *board) drainProblem(n *node) string {
 	for i := range b.groups {
 		g := &b.groups[i]

@@ -185,7 +185,7 @@ func shareLeaders(on [][]int, leads []int) {
 // ErrNotRecorded says that there is no cluster in what was given.
 var ErrNotRecorded = errors.New("it has no nodes or no shards: pass the output of `flotilla placement status -o json`")
 
-// Recorded is a cluster as AdminService tells of it. Its time is that of the last thing that it tells of.
+// Recorded builds a view from an AdminService response, as of its latest timestamp.
 func Recorded(told *adminv1.GetPlacementResponse) (plan.View, error) {
 	if len(told.GetNodes()) == 0 || len(told.GetShards()) == 0 {
 		return plan.View{}, ErrNotRecorded
@@ -255,7 +255,7 @@ func recordedNode(n *adminv1.PlacementNode, now time.Time) (plan.Node, error) {
 	node := plan.Node{ID: n.GetId(), Alive: !dead, Since: now.Add(-time.Hour), Record: &internalv1.NodeRecord{
 		Name: n.GetName(), Zone: n.GetZone(), Hosts: n.GetHosts(), State: internalv1.NodeState(state),
 	}}
-	if dead { // what it was before is not told
+	if dead { // the prior state is unknown
 		node.Since, node.Record.State, node.Record.DeadSinceMs = n.GetDeadSince().AsTime(), active, uint64(n.GetDeadSince().AsTime().UnixMilli())
 	}
 	if d := n.GetDrain(); d != nil {

@@ -101,8 +101,8 @@ type crowd struct {
 	draw        func(n int) int
 }
 
-// settle finds out which nodes the events are about, in the order in which they happen, so that what
-// cannot be is refused before anything was simulated.
+// settle resolves the events' nodes in time order, to reject impossible events before the simulation
+// starts.
 func settle(v plan.View, events []Event, draw func(n int) int) ([]happening, error) {
 	c := &crowd{draw: draw}
 	for _, n := range v.Nodes {

@@ -39,7 +39,7 @@ type Config struct {
 	ShardBytes, BytesPerSecond uint64
 	// Draw is chance: a number from 0 up to below n.
 	Draw func(n int) int
-	// Progress is told now and then how far the simulation is, and ends it with an error. May be nil.
+	// Progress, if set, is called periodically. An error stops the simulation.
 	Progress func(at time.Duration) error
 }
 
@@ -77,7 +77,7 @@ type cluster struct {
 	planAt  time.Duration // never if there is nothing to plan for
 	stillAt time.Duration // since when placement cannot work; never if it can
 	changed time.Duration // when something last did
-	// measured says that nodes tell their load.
+	// measured is set if nodes report load.
 	measured bool
 	tally    tally
 	result   *Result
@@ -133,7 +133,7 @@ func (w *works) Pop() any {
 	return last
 }
 
-// Run simulates. What cannot be is refused before it begins.
+// Run validates the configuration and simulates it.
 func Run(config Config) (*Result, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
@@ -268,7 +268,7 @@ func (c *cluster) happen(h happening) {
 // hotWrites is what a hot shard has to do, in commands a second. The others have next to nothing.
 const hotWrites = 5000
 
-// heat has some shards be busy. From then on nodes tell their load, and have time to spare.
+// heat makes shards busy. Nodes then report their load, and have spare CPU.
 func (c *cluster) heat(hot []int) {
 	c.measured = true
 	for _, i := range hot {
@@ -279,7 +279,7 @@ func (c *cluster) heat(hot []int) {
 	}
 }
 
-// busiest tells which part of all that is written the node has that leads the busiest shards.
+// busiest returns the node that leads the most writes, and its share of them.
 func (c *cluster) busiest() (name string, part float64) {
 	all, byNode := 0.0, make(map[string]float64)
 	for _, s := range c.view.Shards {
@@ -315,7 +315,7 @@ func (c *cluster) setNodeUp(i int, up bool) {
 	})
 }
 
-// drain does what the command does, unless that would refuse it.
+// drain acts like the drain command, including its checks.
 func (c *cluster) drain(i int) {
 	n := c.view.Nodes[i]
 	v := c.view
@@ -433,8 +433,7 @@ func (c *cluster) put(i int, record *internalv1.PlacementRecord) {
 	c.serve(i)
 }
 
-// serve has the nodes of a shard begin with what is next, if they are not at it, or give it up if
-// they cannot go on.
+// serve starts a shard's next change if none is running, or abandons one that cannot continue.
 func (c *cluster) serve(i int) {
 	s := &c.shards[i]
 	r := c.nextOf(c.view.Shards[i].Record)
@@ -518,7 +517,7 @@ func (c *cluster) goOn() {
 	c.stillAt = never
 }
 
-// remark notes something that the figures do not tell.
+// remark adds a note to the result.
 func (c *cluster) remark(format string, args ...any) {
 	c.result.Notes = append(c.result.Notes, fmt.Sprintf(format, args...))
 }

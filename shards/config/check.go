@@ -32,19 +32,19 @@ var (
 		Reason: flotillav1.Reason_REASON_CONFIG_NOT_FOUND, Code: codes.NotFound,
 		What: "there is no configuration document with this name and version", Advice: "see `flotilla config list` and `flotilla config history`",
 	})
-	// ErrVersion refuses to publish over a version that the author has not seen.
+	// ErrVersion rejects publishing over a version that the author has not seen.
 	ErrVersion = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.Aborted, HTTPStatus: 412,
 		What: "another version of the document was published concurrently", Advice: "nothing was published; read the latest version, reapply your change, and try again",
 	})
-	// errSchema refuses a body that was checked against another schema than the document has by now. In a
-	// transaction an operation before it may have changed that.
+	// errSchema rejects a body that was validated against an outdated schema. An earlier operation in a
+	// transaction may have changed it.
 	errSchema = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.Aborted, HTTPStatus: 412,
 		What:   "the document's schema has changed since the body was checked",
 		Advice: "nothing was published; try again, and if the same transaction changes the schema, include the new schema in each operation on the document",
 	})
-	// ErrRollout refuses what names another rollout than there is.
+	// ErrRollout rejects a request for a different rollout.
 	ErrRollout = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_ROLLOUT_DIFFERS, Code: codes.FailedPrecondition, HTTPStatus: 409,
 		What:   "the request does not match the document's current rollout",
@@ -77,7 +77,7 @@ func checkComment(comment string) error {
 }
 
 func checkRollout(r *flotillav1.Rollout) error {
-	return cmp.Or( // NaN is refused, too
+	return cmp.Or( // also rejects NaN
 		procedure.Require(r.GetPercent() >= 0 && r.GetPercent() <= 100, "rollout.percent", "must be 0 to 100"),
 		checkLabels("rollout.labels", r.GetLabels()),
 	)

@@ -58,7 +58,7 @@ func preflightPublish(req *flotillav1.PublishConfigRequest, answer proto.Message
 	return checkMeaning(req)
 }
 
-// checkAgainst refuses what does not satisfy a schema; an empty one is none.
+// checkAgainst validates against a schema, unless the schema is empty.
 func checkAgainst(schema string, meaning []byte) error {
 	if schema == "" {
 		return nil
@@ -92,8 +92,8 @@ func askVersion(req *flotillav1.RollbackConfigRequest) proto.Message {
 	return &flotillav1.GetConfigRequest{Name: req.GetName(), Version: req.GetVersion()}
 }
 
-// revealedVersion is the document if it has a schema: whether a version satisfies that tells what is in it, and who publishes chooses the
-// schema.
+// revealedVersion requires access to a document that has a schema. A publisher could otherwise probe a
+// version's content with chosen schemas.
 func revealedVersion(req *flotillav1.RollbackConfigRequest, answer proto.Message) []procedure.Access {
 	if present, _ := answer.(*flotillav1.GetConfigResponse); present.GetSchema() == "" {
 		return nil
@@ -109,7 +109,7 @@ func preflightRollback(req *flotillav1.RollbackConfigRequest, answer proto.Messa
 	present, _ := answer.(*flotillav1.GetConfigResponse)
 	req.CheckedSchema = present.GetSchemaSerial()
 	back := present.GetDocument()
-	if back == nil { // that is refused where it is known for sure
+	if back == nil { // the state machine decides this case
 		return nil
 	}
 	if _, err := document.Parse(back.GetContentType(), back.GetBody()); errors.Is(err, document.ErrEmpty) { // a former version took it

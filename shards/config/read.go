@@ -34,7 +34,7 @@ func get(rows procedure.Rows, req *flotillav1.GetConfigRequest) (*flotillav1.Get
 	return answer, nil
 }
 
-// fetchBytesMax is how much the documents of one answer have together.
+// fetchBytesMax limits the total size of the documents in a response.
 const fetchBytesMax = 4 << 20
 
 // fetch is ready when something is served in another version than the caller has.

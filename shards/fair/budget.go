@@ -13,9 +13,8 @@ func Fits(held, more, used, tenantMax, capacity int) bool {
 	return held+more <= min(tenantMax, Share(capacity-used-more, capacity))
 }
 
-// A Budget is something bounded of which tenants K hold parts, each for a while. Its
-// tenants keep to F3, and the platform to F4. What somebody takes while all of it is
-// free is given whatever its size. The caller locks.
+// A Budget is a limited resource that tenants K borrow from. F3 applies to tenants, and F4 to the platform.
+// An unused budget grants a request of any size. The caller must synchronize access.
 type Budget[K comparable] struct {
 	max, tenantMax int
 	platform       K

@@ -6,7 +6,7 @@ package fair
 
 import "errors"
 
-// Full says what refused an item; nothing was queued.
+// These errors name the limit hit. Nothing was queued.
 var (
 	// ErrTenantFull is that the tenant holds what it may; the more others hold, the
 	// less that is.
@@ -104,9 +104,8 @@ func New[K comparable, T any](cfg Config, platform K) *Queue[K, T] {
 // Len is the number of items that wait.
 func (q *Queue[K, T]) Len() int { return q.items }
 
-// Push adds an item at the end of its tenant's line, or refuses it with
-// ErrTenantFull or ErrQueueFull. The line has the weight from then on; 0 is the one
-// that it has, and 1 for a new line. Cost must be positive.
+// Push appends an item to its tenant's queue, or returns ErrTenantFull or ErrQueueFull. It sets the queue's
+// weight; 0 keeps the current weight, initially 1. Cost must be positive.
 func (q *Queue[K, T]) Push(key K, weight int, item T, cost int) error {
 	l := q.queues[key]
 	if err := q.checkCapacity(key, l, cost); err != nil {
@@ -150,9 +149,8 @@ func (q *Queue[K, T]) Take(dst []T, itemsMax, costMax int) []T {
 	return q.TakeIf(dst, itemsMax, costMax, func(T) bool { return true })
 }
 
-// TakeIf is Take of those items that may go, of which each is asked once, when it is
-// its turn. A line whose next item may not is put aside until it is resumed, and holds
-// nobody up.
+// TakeIf is like Take, but calls may once for each item as it comes up. If that returns false, the item's
+// queue is paused until resumed, without blocking others.
 func (q *Queue[K, T]) TakeIf(dst []T, itemsMax, costMax int, may func(T) bool) []T {
 	taken := 0
 	for first := true; q.next != nil && itemsMax > 0; {

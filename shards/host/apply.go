@@ -59,7 +59,7 @@ func (r *measuredReplica) Update(entries []statemachine.Entry) ([]statemachine.E
 		r.shard.load.count(r.Work())
 	}
 	if len(applied) == 1 && applied[0].Result.Value == 1 {
-		runtime.Gosched() // the engine has work left that would hold up the answer of a lone caller
+		runtime.Gosched() // the engine's remaining work would delay a lone caller's response
 	}
 	return applied, err //nolint:wrapcheck // it is the engine's, and halts the replica
 }

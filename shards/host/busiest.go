@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// busiestCounted is how many namespaces of a shard are counted at a time, and busiestReported how many of them
-	// are told. With so many, one that has more than a fiftieth of the writes is surely among them.
+	// busiestCounted and busiestReported are the numbers of namespaces tracked and reported per shard. Any
+	// namespace with over 2% of the writes is always tracked.
 	busiestCounted  = 64
 	busiestReported = 5
 )
 
-// busiest finds the namespaces of a shard that have the most writes, in the same room however many there are. A
-// namespace that is not counted takes the place of the one with the least, and its count: so a count may be too
-// great by that, and none that is large is missed.
+// busiest finds a shard's most written namespaces in constant space. An untracked namespace replaces the
+// one with the lowest count, and inherits it. Counts may be too high by that much, but no large count is
+// missed.
 type busiest struct {
 	counts map[tenancy.NamespaceID]int
 	rates  map[tenancy.NamespaceID]float64
@@ -67,7 +67,7 @@ func (b *busiest) measure(passed time.Duration, first bool) {
 	clear(b.counts)
 }
 
-// report tells the busiest ones. weight is that of all measurements.
+// report lists the busiest. weight is the total of all measurements.
 func (b *busiest) report(weight float64) []shards.NamespaceLoad {
 	if weight <= 0 {
 		return nil

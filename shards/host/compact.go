@@ -108,7 +108,7 @@ func (h *Host) agedBefore(backlog machine.Backlog) uint64 {
 	return before
 }
 
-// compactSlice waits for a turn, proposes one slice, and reports whether to go on.
+// compactSlice waits for a slot, proposes a slice, and reports whether to continue.
 func (h *Host) compactSlice(ctx context.Context, s *shard) bool {
 	select {
 	case h.slices <- struct{}{}:
@@ -156,7 +156,7 @@ func (c *compactor) next(backlog machine.Backlog, agedBefore uint64, events, lev
 	return command
 }
 
-// handleResponse takes the answer to that command, nil for none, and reports whether to go on.
+// handleResponse handles that command's response or nil, and reports whether to continue.
 func (c *compactor) handleResponse(answer proto.Message, agedBefore uint64) bool {
 	purged, ok := answer.(*internalv1.PurgeSliceResponse)
 	if !ok {

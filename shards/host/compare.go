@@ -16,18 +16,14 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Raft has replicas agree on a log, and trusts that each has applied that one. A replica
-// whose disk was put back to another moment than the others' has not: it has entries that
-// they never heard of, and passes over theirs. So each replica compares its history (see
-// machine.History) with the other voters', before it serves anything and then now and
-// again, and judges itself: if a quorum agrees on another history, it serves nothing more
-// and takes no part any more until it is replaced. If replicas differ and there is no such
-// quorum, nobody can tell who is right: then the shard serves no writes and no linearizable
-// reads.
+// Raft assumes that each replica has applied the agreed log. A replica whose disk was restored to a
+// different time has not: it has entries that the others lack, and skips theirs. Each replica therefore
+// compares its history (see machine.History) with the other voters', before serving and periodically. If a
+// quorum agrees on another history, the replica stops serving and participating until it is replaced. If
+// replicas differ without such a quorum, the shard serves no writes or linearizable reads.
 //
-// Such a replica may never become current: where its entries are of other terms than the
-// others', it refuses theirs, and they refuse its own if it leads. So neither who compares
-// itself needs to be current, nor who tells that both differ.
+// Such a replica may never catch up, because each side rejects the other's entries where their terms
+// differ. Neither side therefore needs to be up to date to detect a difference.
 
 // Asker asks the replica of a shard on another node, once.
 type Asker func(ctx context.Context, node string, shard shards.ShardID, request proto.Message) (proto.Message, error)
@@ -35,8 +31,8 @@ type Asker func(ctx context.Context, node string, shard shards.ShardID, request 
 const (
 	// compareEvery is how often a replica that applies entries compares itself.
 	compareEvery = 5 * time.Second
-	// compareTimeout bounds the asking of one other replica, and examineTimeout how long
-	// one that starts waits for enough answers: then it serves, and goes on asking.
+	// compareTimeout limits a request to one replica. examineTimeout limits the wait for enough responses at
+	// startup, after which the replica serves and keeps asking.
 	compareTimeout = time.Second
 	examineTimeout = 3 * time.Second
 	// currentTimeout is how long one that is asked tries to be current.
@@ -45,7 +41,7 @@ const (
 	giveWayPauseMax = time.Hour
 )
 
-// admits tells why a replica may not serve, if so.
+// admits fails if the replica must not serve.
 func (s *shard) admits(c shards.Consistency) error {
 	switch s.currentVerdict() {
 	case shards.VerdictOutvoted:
@@ -59,7 +55,7 @@ func (s *shard) admits(c shards.Consistency) error {
 	return nil
 }
 
-// reportHistory answers another replica that compares itself.
+// reportHistory serves another replica's comparison request.
 func (h *Host) reportHistory(ctx context.Context, s *shard, req *internalv1.HistoryRequest) (*internalv1.HistoryResponse, error) {
 	waiting, cancel := context.WithTimeout(ctx, currentTimeout)
 	defer cancel()
@@ -106,12 +102,11 @@ func (h *Host) examine(ctx context.Context, s *shard) error {
 	}
 }
 
-// compare has a replica judge itself. It is false if too few have answered: then the
-// verdict stays as it was.
+// compare updates a replica's verdict. If too few voters respond, it keeps the verdict and returns false.
 func (h *Host) compare(ctx context.Context, s *shard) (known bool) {
 	first, last := s.replica.Known()
 	if first == 0 || h.cfg.Ask == nil {
-		return true // there is nothing to compare, or nobody to compare with
+		return true // no history, or no other voters
 	}
 	voters := h.voters(ctx, s.id)
 	ballot := h.askVotes(ctx, s, voters, first, last)
@@ -141,8 +136,8 @@ func (h *Host) compare(ctx context.Context, s *shard) (known bool) {
 	return true
 }
 
-// voters are the members of a shard's group whose histories count: if it does not tell them
-// soon, those that this node's replica knows of.
+// voters returns the members whose histories count. If the group does not respond soon, it uses the local
+// replica's list.
 func (h *Host) voters(ctx context.Context, id shards.ShardID) []shards.Member {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
@@ -232,9 +227,8 @@ func (h *Host) askVote(ctx context.Context, s *shard, node string, first, last u
 	}
 }
 
-// voteOf is what an answer says of a replica that knows its history from the index first
-// on. mine is what it knows at the answer's index: 0 if it has gone on so far meanwhile
-// that it does not any more.
+// voteOf interprets a response for a replica that knows its history from index first. mine is its history
+// at the response's index, or 0 if it has since been discarded.
 func voteOf(response *internalv1.HistoryResponse, first, mine uint64) vote {
 	applied := response.GetAppliedIndex()
 	switch {
@@ -251,8 +245,7 @@ func voteOf(response *internalv1.HistoryResponse, first, mine uint64) vote {
 	}
 }
 
-// tallyVotes counts the votes of all voters. known is false where too few have answered to
-// tell anything.
+// tallyVotes counts the votes. known is false if too few voters responded.
 func tallyVotes(votes []vote) (verdict shards.Verdict, known bool) {
 	count := make(map[vote]int)
 	for _, v := range votes {
@@ -274,9 +267,8 @@ func tallyVotes(votes []vote) (verdict shards.Verdict, known bool) {
 	return shards.VerdictAgrees, false
 }
 
-// giveWay has a replica hear nobody for a moment that leads, and is not able to have anything
-// agreed on since it started. Another one leads then; and if the others go on without what
-// this one has, they can tell it so.
+// giveWay briefly isolates a leader that has committed nothing since it started. Another replica takes
+// over, and the others can then report whether this one has diverged.
 func (h *Host) giveWay(ctx context.Context, s *shard) {
 	term, applied := s.term.Load(), s.replica.AppliedIndex()
 	if !s.leads() || s.caughtUp.Load() || time.Now().Before(s.giveWayAt) {
@@ -287,7 +279,7 @@ func (h *Host) giveWay(ctx context.Context, s *shard) {
 	if s.reader.current(waiting) == nil || !s.leads() || s.term.Load() != term || s.replica.AppliedIndex() != applied {
 		return
 	}
-	// The others may as well be away, or on their way to this one's state, which a new leader begins anew.
+	// The others may just be down, or still catching up, which a new leader would restart.
 	s.giveWayPause = min(max(2*s.giveWayPause, 2*compareEvery), giveWayPauseMax)
 	s.giveWayAt = time.Now().Add(s.giveWayPause)
 	h.log.Warn("no other replica agrees with the leader, transferring leadership", "shard_id", uint64(s.id), "replica_id", s.replicaID)

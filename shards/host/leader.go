@@ -11,15 +11,13 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// Raft's times in ticks (Config.RTT). An election begins after 12 to 24 of them
-// without a word from the leader, so a follower outlives a pause of 360 ms that
-// is nobody's death, and a leader that died is followed by another within three
-// quarters of a second; within one and a half, if those that are left have voted
-// against each other once. Heartbeats are most of what an idle node does.
+// Raft timeouts, in ticks (Config.RTT). An election starts after 12 to 24 ticks of silence, so followers
+// tolerate a 360 ms pause. A dead leader is replaced within 0.75 s, or 1.5 s after a split vote. Heartbeats
+// are most of an idle node's work.
 const (
 	electionTicks  = 12
 	heartbeatTicks = 3
-	// A node without peers waits for nobody.
+	// A node without peers need not wait.
 	loneElectionTicks = 4
 	// settleTicks is how long a proposal of an earlier term may still come to
 	// be applied, once the replica has caught up with the new leader.
@@ -70,9 +68,8 @@ func (h *Host) publishLeader(s *shard) {
 	}
 }
 
-// endBlindWatches ends the watches on a replica that has had no leader for long, once.
-// Those who ask for them begin again elsewhere; or here, if nobody else has a leader
-// either.
+// endBlindWatches closes a replica's watches, once, after a long time without a leader. They resume
+// elsewhere, or here if no replica has a leader.
 func (h *Host) endBlindWatches(s *shard) {
 	since := s.leaderless.Load()
 	if since != 0 && time.Since(time.Unix(0, since)) > shards.LeaderlessMax && s.blindSince.Swap(since) != since {
@@ -96,12 +93,10 @@ func (h *Host) settleDeposed(ctx context.Context) {
 	}
 }
 
-// settle ends the waiting for entries that this replica proposed while it led.
-// Raft does not tell what became of them: those that the new leader has are
-// applied by the time that this replica is current in its term, and answered by
-// that; whether one that is not will ever be is unknown. Waiting for the end of
-// the proposal timeout instead would keep callers, and the proposer's senders,
-// for seconds after each change of leader.
+// settle resolves the entries that this replica proposed as leader, whose outcome Raft does not report.
+// Once it has caught up in the new term, those that the new leader has are applied and completed. The rest
+// have an unknown outcome. Waiting for the proposal timeout would block callers and the proposer's senders
+// for seconds after each leader change.
 func (h *Host) settle(ctx context.Context, s *shard) {
 	defer s.settling.Store(false)
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.ProposeTimeout)

@@ -40,7 +40,7 @@ func (h *Host) expireLeases(ctx context.Context) {
 		case <-ctx.Done():
 			for _, s := range h.running() {
 				if s.replica.NextExpiry() != replica.NoExpiry {
-					h.proposeExpiry(s, 0, nil, nil, more) // so that the clock goes on from here
+					h.proposeExpiry(s, 0, nil, nil, more) // so the clock resumes from here
 				}
 			}
 			return

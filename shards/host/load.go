@@ -117,7 +117,7 @@ func (*Host) measureDisk(s *shard) {
 	}
 }
 
-// Loads tells what this node's replicas have to do, by shard.
+// Loads returns the load of this node's replicas, by shard.
 func (h *Host) Loads() []shards.Load {
 	running := h.running()
 	list := make([]shards.Load, len(running))

@@ -24,8 +24,7 @@ func (h *Host) rejects(m *raftpb.Message) bool {
 	if err != nil || s.replicaID != m.To {
 		return false
 	}
-	// One that leads would keep the others from agreeing on anything; it hands over once it
-	// hears nobody.
+	// As leader it would block the others. It steps down once it is isolated.
 	if s.lost.Load() || s.deaf.Load() || s.currentVerdict() == shards.VerdictOutvoted {
 		return true
 	}
@@ -47,7 +46,7 @@ func (h *Host) rejects(m *raftpb.Message) bool {
 	select {
 	case h.lost <- s:
 		s.lost.Store(true)
-	default: // the next heartbeat tells it again
+	default: // the next heartbeat repeats it
 	}
 	return true
 }
@@ -82,9 +81,8 @@ func (h *Host) retire(s *shard) {
 	h.distrust(s.id, s.replicaID)
 }
 
-// Distrust ends a replica, if it runs, and has it not start: it has forgotten what it
-// promised, as its disk was put back to an older copy. StartReplica refuses it until
-// DropReplica.
+// Distrust stops a replica that has forgotten its promises because its disk was restored from an older
+// copy. StartReplica rejects it until DropReplica.
 func (h *Host) Distrust(shard shards.ShardID, replica uint64) {
 	h.changing.Lock()
 	defer h.changing.Unlock()
@@ -115,10 +113,9 @@ func (h *Host) stopReplica(s *shard) {
 	}
 }
 
-// Isolate keeps what other nodes send from the replicas of these shards, and lets it in to
-// all others. A replica that hears nobody gives no vote, acknowledges nothing and is not
-// elected, unless it is the only voter. So it does no harm until it is known whether it may
-// take part.
+// Isolate blocks incoming messages for these shards, and unblocks all others. An isolated replica cannot
+// vote, acknowledge or be elected, unless it is the only voter. It is therefore harmless until it is
+// verified.
 func (h *Host) Isolate(shards []shards.ShardID) { h.engine.Gate.Isolate(shards) }
 
 func (h *Host) isRetired(shard shards.ShardID, replica uint64) bool {

@@ -45,14 +45,14 @@ func (h *Host) maintain(ctx context.Context) {
 }
 
 const (
-	// reclaimEvery is how often it is looked whether deletions hide much room.
+	// reclaimEvery is the interval between checks for reclaimable space.
 	reclaimEvery = time.Second
-	// reclaimBackoff is for how many times as long as it took to give room back nothing more is
-	// done, for requests to have the disk; there is no rest while the disk is nearly full.
+	// reclaimBackoff is the pause after reclaiming, as a multiple of its duration, to leave the disk to
+	// requests. A nearly full disk skips the pause.
 	reclaimBackoff = 4
 )
 
-// reclaimSpace has the store give back the room of what was deleted, range by range.
+// reclaimSpace frees the space of deleted data, range by range.
 func (h *Host) reclaimSpace(ctx context.Context) {
 	for wait := reclaimEvery; ; {
 		pause(ctx, wait)
@@ -155,11 +155,11 @@ var errNotShortened = errors.New("the Raft engine postponed the request")
 
 // shorten flushes the state and drops the log before it, but for what the option keeps.
 func (h *Host) shorten(ctx context.Context, s *shard, option dragonboat.SnapshotOption) (Shortened, error) {
-	s.shortening.Lock() // the engine refuses a second one
+	s.shortening.Lock() // the engine allows only one
 	defer s.shortening.Unlock()
 	applied, index := s.replica.AppliedBytes(), s.replica.AppliedIndex()
 	done := Shortened{Replica: s.replicaID, Durable: index}
-	first := s.firstLogIndex() // before the engine drops anything: it may do so until its answer is here
+	first := s.firstLogIndex() // read first: the engine may drop entries until it responds
 	if err := h.flushAhead(ctx); err != nil {
 		return done, fmt.Errorf("the state cannot be written: %w", err)
 	}
@@ -211,10 +211,9 @@ func droppedBy(option dragonboat.SnapshotOption, first, durable uint64) uint64 {
 	return last - first + 1
 }
 
-// flushAhead writes the state to disk while the shards go on. The engine has a shard apply
-// nothing for as long as it flushes the state before it cuts the log, which takes a large part
-// of a second if all that memory holds has to be written: so as little as possible is left for
-// then. The first flush takes that long, and the second writes what came meanwhile.
+// flushAhead flushes the state while the shards keep running. The engine stops applying during its own
+// flush before log compaction, which can take most of a second, so little should be left for it. The first
+// flush writes the bulk, and the second writes what arrived meanwhile.
 func (h *Host) flushAhead(ctx context.Context) error {
 	for range 2 {
 		if err := h.Store().Flush(ctx); err != nil {
@@ -231,8 +230,8 @@ func (h *Host) raiseLevel(ctx context.Context, s *shard) {
 	}
 }
 
-// proposeMaintenance returns the answer to a command, or nil if it has to be tried again later. It does not wait for
-// long, so that a shard without a quorum does not hold up the others.
+// proposeMaintenance returns a command's response, or nil if it must be retried later. Its timeout is
+// short, so that a shard without a quorum does not delay the others.
 func (h *Host) proposeMaintenance(ctx context.Context, s *shard, command *internalv1.Command) proto.Message {
 	ctx, cancel := context.WithTimeout(ctx, max(h.cfg.MaintenanceInterval, 100*time.Millisecond))
 	defer cancel()

@@ -40,14 +40,14 @@ type Copy struct {
 }
 
 const (
-	// lastChangeMax is how long Inspect waits for the last change of members in the log to be applied: one that was refused never is.
+	// lastChangeMax is how long Inspect waits for the log's last membership change to apply. A rejected change never does.
 	lastChangeMax = 10 * time.Second
 	// replayBytes is how much of the log is read at a time.
 	replayBytes = 4 << 20
 )
 
-// Inspect tells what this node's replica has, once it has applied what it knows to be committed. It
-// is for a node that reaches no others.
+// Inspect describes the local replica after it has applied its committed entries. It is for a node that
+// cannot reach its peers.
 func (h *Host) Inspect(ctx context.Context, id shards.ShardID) (Copy, error) {
 	s, err := h.shard(id)
 	if err != nil {
@@ -114,13 +114,13 @@ func (s *shard) lastWrite() time.Time {
 	return time.Time{}
 }
 
-// A replay is how far a replica comes when it applies what its log has committed. The state may be there from the start, as it is
-// on disk, but the engine learns the members anew from the log.
+// A replay is the point that a replica reaches by applying its committed log. The state may already be on
+// disk, but the engine relearns the membership from the log.
 type replay struct {
 	// command is the index of the last command; 0 is none.
 	command uint64
-	// members is the index of the last change of members that is known to have been made, as it began the group or a later change
-	// names it as the one before. changed says that there is such a later one, which was made unless the engine refused it.
+	// members is the index of the last membership change known to be applied, because it created the group or a later
+	// change builds on it. changed means that such a later change exists, which applied unless the engine rejected it.
 	members uint64
 	changed bool
 }
@@ -160,7 +160,7 @@ func (r *replay) add(entry *raftpb.Entry) error {
 	switch {
 	case change.Initialize:
 		r.members, r.changed = entry.Index, false
-	case change.ConfigChangeId >= r.members: // else another change came first, and this one was refused
+	case change.ConfigChangeId >= r.members: // otherwise it lost to another change
 		r.members, r.changed = change.ConfigChangeId, true
 	}
 	return nil

@@ -16,10 +16,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// QueryBatch answers queries from this node's replica of a shard. They share one
-// ReadIndex round and one iterator, but for those that turn out to be long and have
-// to wait for their turn: see turns.Turns. Errors are those of Read, and of Begin; that too
-// many long reads wait is a query's own error, a *shards.BusyError.
+// QueryBatch runs queries on the local replica. They share one ReadIndex round and iterator, except for
+// long reads that must wait for a slot: see turns.Turns. It returns the errors of Read and Begin. If too
+// many long reads wait, the individual query gets a *shards.BusyError.
 func (h *Host) QueryBatch(ctx context.Context, id shards.ShardID, b *shards.QueryBatch) error {
 	s, err := h.shard(id)
 	if err != nil {
@@ -63,8 +62,8 @@ func (h *Host) Query(ctx context.Context, id shards.ShardID, ns tenancy.Namespac
 	return shards.Ask(ctx, h, id, tenancy.SystemTenant, c, shards.Query{Namespace: ns, Request: request})
 }
 
-// serveLong answers one query when its turn has come. The replica was current when
-// the others were answered, so it is current enough; but it may be gone meanwhile.
+// serveLong runs a query once it has a slot. The batch already confirmed that the replica is up to date,
+// but it may have been removed since.
 func (h *Host) serveLong(ctx context.Context, s *shard, b *shards.QueryBatch, i int) error {
 	var lost error
 	began := shards.Now()
@@ -90,8 +89,8 @@ func (h *Host) serveLong(ctx context.Context, s *shard, b *shards.QueryBatch, i 
 	return lost
 }
 
-// serveBatch answers the queries that are not answered yet. Those that are long it
-// leaves, and returns their places. It also leaves those that meet damage, and returns that error.
+// serveBatch runs the remaining queries. It skips long reads and returns their indexes. It also skips
+// queries that hit corruption, and returns that error.
 func (v *View) serveBatch(ctx context.Context, b *shards.QueryBatch, t *turns.Turns) (long []int, fault error) {
 	if b.Begin != nil {
 		end, err := b.Begin(ctx)
@@ -123,7 +122,7 @@ func (v *View) serveBatch(ctx context.Context, b *shards.QueryBatch, t *turns.Tu
 	return long, fault
 }
 
-// serveShort answers one query, or says that it is long.
+// serveShort runs a query, or reports that it is long.
 func (v *View) serveShort(ctx context.Context, b *shards.QueryBatch, i int, t *turns.Turns) (proto.Message, error) {
 	q := &b.Queries[i]
 	if _, one := q.Request.(*flotillav1.GetRequest); one { // what there is most of
@@ -135,8 +134,8 @@ func (v *View) serveShort(ctx context.Context, b *shards.QueryBatch, i int, t *t
 	return t.Briefly(ctx, b.Tenant, func(interrupted func() error) (proto.Message, error) { return v.serve(q, interrupted) })
 }
 
-// serve answers a query from this state. Its error may be a refusal. A long read
-// asks interrupted now and then, and ends with its error.
+// serve runs a query on this state. Its error may be a rejection. A long read calls interrupted
+// periodically, and stops with its error.
 func (v *View) serve(q *shards.Query, interrupted func() error) (proto.Message, error) {
 	switch req := q.Request.(type) { // also of a namespace that is moving, and not served
 	case *internalv1.ExportNamespace:

@@ -31,8 +31,7 @@ type reader struct {
 	mu   sync.Mutex
 	next *round        // the round that gathers reads; nil when none waits
 	wake chan struct{} // holds one token while next waits
-	// changed holds a token once the leader has changed: what was asked of the
-	// one before may never be answered.
+	// changed signals a leader change. Requests to the previous leader may never complete.
 	changed chan struct{}
 	closed  bool
 	// closing is closed with the reader.
@@ -41,9 +40,8 @@ type reader struct {
 	done sync.WaitGroup
 }
 
-// After how long a follower asks again, at first and at most: its question, or the
-// answer, may have been lost on the way, as it mostly is on a replica that has just
-// joined. It includes applying what was committed before.
+// A follower's initial and maximum retry delays. The request or response may be lost, as is usual on a new
+// replica. The delay includes applying earlier commits.
 const (
 	readIndexRetryMin = 250 * time.Millisecond
 	readIndexRetryMax = time.Second
@@ -89,8 +87,7 @@ func (r *reader) current(ctx context.Context) error {
 	}
 }
 
-// close refuses new reads, serves those that wait, and returns when the
-// reader's goroutine ended.
+// close rejects new reads, serves the waiting reads, and waits for the reader's goroutine to exit.
 func (r *reader) close() {
 	r.mu.Lock()
 	if !r.closed {
@@ -121,12 +118,11 @@ func (r *reader) leaderChanged() {
 	}
 }
 
-// readIndex runs one round. Raft drops the request until the leader committed
-// an entry of its term, so it is tried again for a while; nothing can be
-// applied twice by it.
+// readIndex runs one round. Raft drops the request until the leader has committed an entry in its term, so
+// it is retried for a while, which is safe.
 //
-// The answer to any of a round's questions will do. So one that takes long stays open beside the next ones: where
-// each takes longer than the patience with it, as under a leader with a slow disk, the round would never end.
+// A response to any attempt completes the round, so earlier attempts stay open. Otherwise, the round would
+// never finish if each took longer than the retry delay, as with a slow leader disk.
 func (r *reader) readIndex() error {
 	r.metrics.readRounds.Inc()
 	giveUp := time.Now().Add(r.timeout)
@@ -196,7 +192,7 @@ func (r *reader) readIndexOnce(patience time.Duration, late *lateResponses) erro
 
 // lateResponses are the questions of one round that are still open. The zero value has none, and its channels are nil.
 type lateResponses struct {
-	// completed holds a token once one of them is answered.
+	// completed signals the first response.
 	completed chan struct{}
 	ended     chan struct{}
 }

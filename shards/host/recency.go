@@ -37,9 +37,9 @@ func (s *shard) makeCurrent(ctx context.Context) error {
 	return nil
 }
 
-// isCurrent reports whether the replica is known to have applied all that was acknowledged. On a node without peers nobody
-// else acknowledges anything, and this replica does once it has applied it: so once it has caught up with its log, reads
-// need not ask Raft.
+// isCurrent reports whether the replica is known to have applied all acknowledged writes. Without peers,
+// only this replica acknowledges writes, after applying them. Once it has replayed its log, reads can
+// therefore skip Raft.
 func (s *shard) isCurrent() bool { return s.alone && s.caughtUp.Load() && s.leads() }
 
 // quorumDue is how long a replica without a leader is to wait for one yet. ok is false
@@ -81,19 +81,17 @@ func (s *shard) presentable(ctx context.Context) error {
 	return nil
 }
 
-// Presentable reports whether this node's replica of a shard answers serializable reads
-// at once.
+// Presentable reports whether the local replica can serve serializable reads immediately.
 func (h *Host) Presentable(id shards.ShardID) bool {
 	s, err := h.shard(id)
 	return err == nil && (s.caughtUp.Load() || s.isStale())
 }
 
-// Watches returns the watches of this node's replica of a shard once new ones may begin
-// there, or shards.ErrShardNotFound. They show what the replica applies, whether it leads or
-// not; so it catches up before: else a watch could show what was acknowledged before it
-// began, or be told of a revision below one that its caller has seen. One that has had
-// no leader for long cannot know. If within is not 0 and the replica takes longer,
-// the error is a *shards.NotLeaderError, and the caller should ask another replica.
+// Watches returns the local replica's watch hub once it accepts new watches, or shards.ErrShardNotFound.
+// Followers serve watches too, so the replica catches up first. Otherwise, a watch could show earlier
+// writes, or report a revision below one that its caller has seen. A replica that has long had no leader
+// cannot check this. If within is nonzero and expires, the error is a *shards.NotLeaderError, and the
+// caller should try another replica.
 func (h *Host) Watches(ctx context.Context, id shards.ShardID, within time.Duration) (*watch.Hub, error) {
 	s, err := h.shard(id)
 	if err != nil {

@@ -88,7 +88,7 @@ type shard struct {
 	examine   func(context.Context) error
 	// mismatch is set while the replica's rows are known to differ from others: see rows.go.
 	mismatch atomic.Pointer[store.Mismatch]
-	// deaf is whether the replica hears nobody for a moment: see giveWay.
+	// deaf is set while the replica is isolated: see giveWay.
 	deaf atomic.Bool
 	// giveWayAt is when it may be so again, and giveWayPause how long that took the last time; they are compareAll's own.
 	giveWayAt    time.Time
@@ -111,7 +111,7 @@ type shard struct {
 // leads reports whether this replica leads its shard, as far as it knows.
 func (s *shard) leads() bool { return s.leader.Load() == s.replicaID }
 
-// close ends what serves the replica: no caller waits for it any more.
+// close stops serving the replica and releases waiting callers.
 func (s *shard) close(err error) {
 	s.proposer.close()
 	s.reader.close()
@@ -129,9 +129,8 @@ type Markers interface {
 	DistrustReplica(shard shards.ShardID, replica uint64) error
 }
 
-// StartReplica starts a replica, unless it runs. It returns once the replica has
-// its log, which it may yet have to replay or to be sent. A replica whose log is
-// gone is refused with a *shards.LogMissingError.
+// StartReplica starts a replica if it is not running. It returns once the log is open, possibly before
+// replay or catch-up. A missing log is a *shards.LogMissingError.
 func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 	h.changing.Lock()
 	defer h.changing.Unlock()
@@ -176,7 +175,7 @@ func (h *Host) StartReplica(spec shards.ReplicaSpec) error {
 		return fmt.Errorf("start shard %d: %w", spec.Shard, err)
 	}
 	h.engine.Registry.Add(uint64(spec.Shard), spec.Replica, h.cfg.NodeID)
-	// It is known before it starts: the engine tells of leaders from then on.
+	// Register it first: the engine reports leaders as soon as it starts.
 	h.mu.Lock()
 	if h.ended {
 		h.mu.Unlock()
@@ -221,8 +220,8 @@ func (h *Host) loadState(s *shard) (uint64, error) {
 	return 0, err
 }
 
-// forgetRemoval lets a shard begin anew where its first replica was removed once, as after the loss of all others. The engine
-// keeps a directory for each replica, marks it when the replica is removed, and would refuse it for good.
+// forgetRemoval lets a shard restart where its first replica was once removed, as after losing all others.
+// The engine marks a removed replica's directory, and would reject it forever.
 func (h *Host) forgetRemoval(spec shards.ReplicaSpec) error {
 	marked, err := fs.Glob(os.DirFS(h.cfg.Dir), snapshotsPattern(spec))
 	if err != nil {
@@ -247,13 +246,13 @@ func (h *Host) startReplica(s *shard, ranBefore, first bool) error {
 	joins := !first && !ranBefore
 	election, heartbeat := uint64(electionTicks), uint64(heartbeatTicks)
 	if s.alone {
-		election, heartbeat = loneElectionTicks, 1 // nobody hears it
+		election, heartbeat = loneElectionTicks, 1 // it has no peers
 	}
 	return h.node.StartOnDiskReplica(members, joins, create, config.Config{
 		ReplicaID: s.replicaID, ShardID: uint64(s.id), IsNonVoting: s.replicaID != shards.FirstReplica,
 		ElectionRTT: election, HeartbeatRTT: heartbeat,
 		CheckQuorum: true, PreVote: true, OrderedConfigChange: true,
-		// boundLog is earlier, and holds up nobody.
+		// boundLog runs earlier, without blocking.
 		SnapshotEntries: 8 * h.cfg.SnapshotEntries, CompactionOverhead: logOverheadEntriesMore,
 		MaxInMemLogSize: 64 << 20, // of entries that are not applied yet
 	})
@@ -296,9 +295,8 @@ func (h *Host) forget(s *shard, err error) {
 	h.metrics.forget(s.id, s.gauges)
 }
 
-// DropReplica stops a replica, if it runs, and removes its log, its state and
-// its mark. It must not be a member of its group any more: what it promised is
-// forgotten.
+// DropReplica stops a replica and removes its log, state and mark. It must have left its group, because its
+// promises are forgotten.
 func (h *Host) DropReplica(ctx context.Context, id shards.ShardID, replicaID uint64) error {
 	h.changing.Lock()
 	defer h.changing.Unlock()
@@ -339,7 +337,7 @@ func (h *Host) Replicas() []shards.ReplicaStatus {
 	return list
 }
 
-// ShardStatus tells of this node's replica of a shard, if it has one.
+// ShardStatus describes the local replica of a shard, if any.
 func (h *Host) ShardStatus(id shards.ShardID) (shards.ReplicaStatus, bool) {
 	s, err := h.shard(id)
 	if err != nil {
@@ -383,7 +381,7 @@ func (h *Host) waitReady(ctx context.Context, s *shard) error {
 		if _, leaderless := errors.AsType[*shards.NotLeaderError](err); err != nil && !leaderless {
 			return err
 		}
-		// The engine may tell of the leader a moment later.
+		// The engine may report the leader slightly later.
 		if err == nil && s.leader.Load() != 0 {
 			return nil
 		}

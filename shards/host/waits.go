@@ -15,18 +15,16 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Who waits for a lock, or a message, is parked at the shard's leader: he is a few hundred
-// bytes there, and no goroutine. The leader applies what he waits for before anybody else
-// does, and looks then whether there is an answer. It does so for many at a time, and never
-// without a signal.
+// Waits for locks and messages are parked at the shard's leader, which applies changes first. Each uses a
+// few hundred bytes and no goroutine. The leader rechecks them in batches, and only after a signal.
 
 const (
 	// waitsMax bounds the waits at a node, of which a tenant has a quarter at most.
 	waitsMax = 1 << 20
 	// checksMax is how many waits are looked at in one state.
 	checksMax = 512
-	// waitResponseBytesMax is how large an answer may be that is brought to whoever waits. Thousands may get one at
-	// the same time: what is larger they read by themselves.
+	// waitResponseBytesMax limits the responses pushed to waiters, since thousands may wake at once. Waiters
+	// read larger responses themselves.
 	waitResponseBytesMax = 32 << 10
 	// checkTimeout bounds how long the leader may take to become current for new waits.
 	checkTimeout = time.Second
@@ -43,7 +41,7 @@ func newWaitBudget() *waitBudget {
 	return &waitBudget{shares: fair.NewBudget(waitsMax, tenancy.SystemTenant)}
 }
 
-// take takes room for a wait, and refuses if the tenant has too many.
+// take reserves a wait, or fails if the tenant has too many.
 func (r *waitBudget) take(shard shards.ShardID, tenant tenancy.TenantID) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -82,7 +80,7 @@ type waits struct {
 	checker  sync.WaitGroup
 }
 
-// A parked wait is one that has no answer yet. What it has besides is guarded by the mu of its waits.
+// A parked wait has no response yet. The mu of its waits guards its other fields.
 type parked struct {
 	*shards.Wait
 	waits      *waits
@@ -95,8 +93,8 @@ type parked struct {
 // A parkedQueue is those who wait for the same, whoever has waited longest first.
 type parkedQueue struct{ first, last *parked }
 
-// placesMax is how many others somebody is let past in a line who has waited for longer at a former leader. Most
-// have not, and after a change of leaders very many may come at once.
+// placesMax limits how many positions a waiter gains for time spent at a former leader. Most gain none, and
+// very many may arrive after a leader change.
 const placesMax = 1000
 
 // add puts a wait behind those who have waited for longer.
@@ -122,8 +120,7 @@ func newWaits(room *waitBudget, read func(fresh bool, read func(*View) error) er
 	return &waits{budget: room, read: read, parked: make(map[machine.Signal]*parkedQueue), later: make(map[machine.Signal]struct{})}
 }
 
-// Await asks a wait of the replica on this node, which must lead the shard. An error says
-// that it was refused, and that Done will not be called.
+// Await starts a wait on the local replica, which must be the leader. After an error, Done is not called.
 func (h *Host) Await(id shards.ShardID, w *shards.Wait) error {
 	s, err := h.shard(id)
 	if err != nil {
@@ -257,12 +254,10 @@ func (w *waits) recheck(line *parkedQueue, most int) {
 	}
 }
 
-// othersAfter is how long who was told first of something that many wait for has to take it,
-// before another one is told.
+// othersAfter is how long a woken waiter has to act before the next one is woken.
 const othersAfter = time.Second
 
-// leaveRest has one more of those looked at who still wait for the same, later: whoever was told
-// may be gone. It needs mu.
+// leaveRest schedules a check of another waiter for the signal, in case the woken one is gone. It needs mu.
 func (w *waits) leaveRest(s machine.Signal) {
 	if _, planned := w.later[s]; planned || w.parked[s] == nil || w.ended != nil {
 		return
@@ -289,7 +284,7 @@ func (w *waits) startChecking() {
 	}
 }
 
-// check looks for answers for as long as there is somebody to look for.
+// check evaluates waits until none is due.
 func (w *waits) check() {
 	for {
 		due, fresh := w.take()
@@ -327,7 +322,7 @@ type question struct {
 	request   string
 }
 
-// respond answers those for whom there is an answer.
+// respond completes the waits that are ready.
 func (w *waits) respond(due []*parked, fresh bool) {
 	answers, errs := make([]*internalv1.CallAnswer, len(due)), make([]error, len(due))
 	err := w.read(fresh, func(v *View) error {
@@ -374,8 +369,8 @@ func (w *waits) respond(due []*parked, fresh bool) {
 	}
 }
 
-// longest is who gets the answer that was found for a wait. Who asks the same and has waited longer goes first:
-// else those who have just come would take from him what only one can have. It needs mu.
+// longest returns the oldest wait with the same request, which gets the response. Otherwise, new waiters
+// could starve it. It needs mu.
 func (w *waits) longest(one *parked) *parked {
 	line := w.parked[one.signal]
 	if line == nil || line.first.Call.GetOperation() != one.Call.GetOperation() || !bytes.Equal(line.first.Call.GetRequest(), one.Call.GetRequest()) {

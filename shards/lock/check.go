@@ -14,7 +14,7 @@ const (
 	nameBytesMax = 1024
 	// valueBytesMax is the longest value of a candidate, in bytes.
 	valueBytesMax = 4096
-	// listMax is the most locks in one answer.
+	// listMax limits the locks per response.
 	listMax = 1000
 	// holdersMax is how many can hold a lock together. All of them can be served at once when a
 	// lock is given back.

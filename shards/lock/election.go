@@ -34,7 +34,7 @@ func resignAfter(req *flotillav1.CampaignRequest, answer *flotillav1.CampaignRes
 	}
 }
 
-// awaitLeadership answers as campaign would have, had nobody led.
+// awaitLeadership responds like an uncontended campaign.
 func awaitLeadership(rows procedure.Rows, req *flotillav1.AwaitLeadershipRequest) (answer *flotillav1.CampaignResponse, ready bool, err error) {
 	leads, err := holds(rows, req)
 	return &flotillav1.CampaignResponse{Token: req.GetToken(), Waiting: !leads}, leads && !req.GetUntilLost(), err
@@ -76,7 +76,7 @@ func leader(rows procedure.Rows, req *flotillav1.LeaderRequest) (answer *flotill
 	return answer, ready, nil
 }
 
-// requireElection refuses the line of a lock, and lets pass that nobody leads.
+// requireElection rejects a lock's wait queue, but accepts a vacant name.
 func requireElection(l *internalv1.LockLine) error {
 	if l.GetFirst() != 0 && !l.GetElection() {
 		return differs(l)

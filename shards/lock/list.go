@@ -6,7 +6,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// waitersListedMax is how many of those who wait for a lock are told.
+// waitersListedMax limits the waiters listed per lock.
 const waitersListedMax = 100
 
 func lockProto(name string, l *internalv1.LockLine) *flotillav1.Lock {

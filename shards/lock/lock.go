@@ -44,7 +44,7 @@ func releaseAfter(req *flotillav1.AcquireLockRequest, answer *flotillav1.Acquire
 // other request has it, because no other claim has the token.
 func leaveID(token uint64) string { return fmt.Sprintf("leave the line: %d", token) }
 
-// await answers as acquire would have, had the lock been free.
+// await responds like an uncontended acquire.
 func await(rows procedure.Rows, req *flotillav1.AwaitLockRequest) (answer *flotillav1.AcquireLockResponse, ready bool, err error) {
 	held, err := holds(rows, req)
 	return &flotillav1.AcquireLockResponse{Token: req.GetToken(), Waiting: !held}, held && !req.GetUntilLost(), err
@@ -59,8 +59,8 @@ type ofClaim interface {
 // claimOf is what is signalled when the claim begins to hold the lock, or leaves.
 func claimOf[R ofClaim](req R) []byte { return hungName(req.GetName(), req.GetToken()) }
 
-// holds reports whether a claim that has to be there holds the lock. The refusal if it is not there is what
-// a caller gets who waits for its loss.
+// holds reports whether a claim holds the lock. A missing claim is an error, which is how callers that wait
+// for its loss learn of it.
 func holds(rows procedure.Reader, req ofClaim) (bool, error) {
 	c := readClaim(rows, req.GetName(), req.GetToken())
 	if c == nil {
@@ -99,7 +99,7 @@ func forceRelease(tx procedure.Tx, req *flotillav1.ForceReleaseLockRequest) (*fl
 	return response, nil
 }
 
-// forced is what the audit log tells of a lock that was taken from its holders.
+// forced returns the audit log entry for a force-released lock.
 func forced(req *flotillav1.ForceReleaseLockRequest, answer proto.Message) (subject, detail string) {
 	response, known := answer.(*flotillav1.ForceReleaseLockResponse)
 	if !known {
@@ -115,8 +115,7 @@ func forced(req *flotillav1.ForceReleaseLockRequest, answer proto.Message) (subj
 		len(response.GetReleased()), response.GetReleased()[0].GetToken())
 }
 
-// CheckFence refuses with mvcc.ErrFencingTokenStale unless the lock is held, or the election
-// led, under the fencing token.
+// CheckFence returns mvcc.ErrFencingTokenStale unless the token holds the lock or leadership.
 func CheckFence(rows procedure.Reader, f *flotillav1.Fence) error {
 	if len(f.GetLock()) > nameBytesMax || !readClaim(rows, f.GetLock(), f.GetToken()).GetHolds() {
 		return mvcc.ErrFencingTokenStale

@@ -13,7 +13,7 @@ import (
 type claimQueue struct {
 	tx   procedure.Tx
 	name string
-	// LockLine is empty if nobody holds the lock.
+	// LockLine is empty if the lock is free.
 	*internalv1.LockLine
 	// turned says that others hold the lock than before, or that who leads says something else.
 	turned bool
@@ -78,7 +78,7 @@ type place struct {
 	ahead   uint32
 }
 
-// claim takes the lock, or a place in the line for it. It refuses if it gets neither.
+// claim acquires the lock or joins its wait queue, and otherwise fails.
 func (w *wish) claim(tx procedure.Tx, name string, held error) (place, error) {
 	l := openQueue(tx, name)
 	if l.GetHolders() == 0 {
@@ -87,7 +87,7 @@ func (w *wish) claim(tx procedure.Tx, name string, held error) (place, error) {
 		return place{}, differs(l.LockLine)
 	}
 	p := place{ahead: l.GetWaiters()}
-	p.waiting = p.ahead > 0 || !l.admits(w.shared) // nobody overtakes
+	p.waiting = p.ahead > 0 || !l.admits(w.shared) // no overtaking
 	switch {
 	case p.waiting && !w.waits:
 		return place{}, held
@@ -102,9 +102,8 @@ func (w *wish) claim(tx procedure.Tx, name string, held error) (place, error) {
 	return p, nil
 }
 
-// lapseSpare is how much longer than its caller waits a claim stands in line. Mostly it was
-// taken out by then; but whoever had to do it may be gone, and the lock would come to a claim
-// that nobody knows of.
+// lapseSpare is how long a claim stays queued after its caller's timeout. It is usually removed earlier,
+// but if that fails, the lock must not go to an abandoned claim.
 const lapseSpare = 10 * time.Second
 
 // join puts a new claim at the end of the line.
@@ -197,8 +196,8 @@ func (l *claimQueue) settle() {
 	}
 }
 
-// waitOn has a claim stand in line for as long as its caller waits, who was cut off and has come
-// again. Who has waited to the end is late, as he was told the first time.
+// waitOn keeps a claim queued for a caller that reconnects. A caller whose wait already timed out gets the
+// same error again.
 func waitOn(tx procedure.Tx, name string, token uint64, wait time.Duration, late error) error {
 	c := readClaim(tx, name, token)
 	switch {
@@ -215,8 +214,7 @@ func waitOn(tx procedure.Tx, name string, token uint64, wait time.Duration, late
 	return nil
 }
 
-// release gives up what a token has, and serves the line. It refuses a token of the other kind,
-// whose holder has mistaken it.
+// release releases a token's claim and serves the wait queue. It rejects a token of the wrong kind.
 func release(tx procedure.Tx, name string, token uint64, election bool) error {
 	c := readClaim(tx, name, token)
 	if c == nil {

@@ -9,29 +9,29 @@ import (
 )
 
 var (
-	// ErrHeld refuses to take a lock that somebody has.
+	// ErrHeld means that the lock is already held.
 	ErrHeld = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_LOCK_HELD, Code: codes.FailedPrecondition, HTTPStatus: 409,
 		What: "the lock is held", Advice: "nothing was changed; wait longer (`wait`) or try again later; `flotilla lock get` shows the holder",
 	})
-	// ErrLed refuses a leadership that somebody has.
+	// ErrLed means that the election has a leader.
 	ErrLed = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_LOCK_HELD, Code: codes.FailedPrecondition, HTTPStatus: 409,
 		What: "another candidate is the leader", Advice: "nothing was changed; wait longer (`wait`) or try again later; `flotilla election get` shows the leader",
 	})
-	// ErrDiffers refuses what goes with another kind of lock than the name stands for now.
+	// ErrDiffers means that the name is in use by another kind of lock.
 	ErrDiffers = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_LOCK_DIFFERS, Code: codes.FailedPrecondition, HTTPStatus: 409,
 		What:   "the name is in use by another kind of lock",
 		Advice: "nothing was changed; use another name, or the kind and number of permits in the error's metadata",
 	})
-	// ErrOfLeader refuses to give back as a lock what is a leadership, or a candidacy.
+	// ErrOfLeader rejects releasing a leadership or candidacy as a lock.
 	ErrOfLeader = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_LOCK_DIFFERS, Code: codes.FailedPrecondition, HTTPStatus: 409,
 		What: "the fencing token belongs to an election, not a lock", Advice: "nothing was changed; resign instead",
 		Facts: refusal.Facts{"kind": "election"},
 	})
-	// ErrOfLock refuses to resign from what is a lock.
+	// ErrOfLock rejects resigning from a lock.
 	ErrOfLock = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_LOCK_DIFFERS, Code: codes.FailedPrecondition, HTTPStatus: 409,
 		What: "the fencing token belongs to a lock, not an election", Advice: "nothing was changed; release the lock instead",

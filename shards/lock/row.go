@@ -26,7 +26,7 @@ func claimKey(name string, token uint64) []byte {
 // hungName is what a claim is to its lease.
 func hungName(name string, token uint64) []byte { return claimKey(name, token)[1:] }
 
-// readQueue returns the line of a lock, nil if nobody holds it.
+// readQueue returns a lock's wait queue, or nil if it is free.
 func readQueue(rows procedure.Reader, name string) *internalv1.LockLine {
 	return procedure.ReadRow[internalv1.LockLine](rows, queueKey(name))
 }

@@ -89,14 +89,12 @@ func (m *Machine) nextPurge(b Batch, id tenancy.NamespaceID) (*namespace, error)
 	return nil, nil
 }
 
-// noteAge remembers, at a namespace's first write in an age bucket, which
-// revision it had before: compacting to it keeps all that was readable since.
-// The row of one whose revisions are to stay readable for longer than others'
-// lies in a later bucket, by as much: then whoever compacts need not know of it.
+// noteAge records a namespace's previous revision at its first write in an age bucket. Compacting to it
+// keeps everything readable since. A longer history limit shifts the row to a correspondingly later bucket,
+// so the compactor need not know the limit.
 //
-// When that time changes, the first write after it begins anew: what was readable
-// at that moment, or later, is kept for as long as is said now. Rows from before
-// that come late find that it was compacted further already.
+// If the limit changes, the next write starts over: revisions readable from then on are kept for the new
+// duration. Older rows that come due later find the compaction already done.
 //
 // The row also has moments: see noteMoment.
 func (m *Machine) noteAge(b Batch, ns *namespace, before mvcc.Revision, historySeconds uint64) error {

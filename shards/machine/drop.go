@@ -14,12 +14,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// dropNamespaceSlice removes a namespace. The rows of its own go at once, for
-// they lie together; of those that lie among other namespaces' the slice looks at
-// some. What stays is its epoch, and that it was dropped: a command that comes late
-// would else find an empty namespace and bring it back to life. Kept answers to its
-// requests are in rows that namespaces share, and are forgotten like others': nobody
-// asks for them.
+// dropNamespaceSlice removes a namespace. Its contiguous rows are deleted at once, and each slice scans
+// part of the shared tables. The epoch and a tombstone remain, or a late command would recreate the
+// namespace. Its stored responses are in shared rows, and expire as usual.
 func (m *Machine) dropNamespaceSlice(b Batch, c *internalv1.Command, req *internalv1.DropNamespaceSlice) (proto.Message, error) {
 	id := tenancy.NamespaceID(c.GetNamespaceId())
 	if id == shardRows {
@@ -73,9 +70,8 @@ func (m *Machine) beginDrop(b Batch, ns *namespace, drop *internalv1.NamespaceDr
 	return m.unlistPurge(b, ns.id)
 }
 
-// dropRows removes what the shard's own tables have of a namespace, and looks at
-// budget rows for that. It goes on where it came to before: to look from the
-// beginning would step over all that was removed already.
+// dropRows removes a namespace from the shard's tables, scanning up to budget rows. It resumes where it
+// stopped, to avoid stepping over earlier deletions.
 func (m *Machine) dropRows(b Batch, ns *namespace, budget int) (removed uint64, err error) {
 	if ns.drop.GetDone() {
 		return 0, nil
@@ -104,7 +100,7 @@ func (m *Machine) dropRows(b Batch, ns *namespace, budget int) (removed uint64, 
 			ns.drop.AgeBucket = next
 		case ns.drop.GetMoved():
 			ns.drop.AgeBucket = noBucket
-		default: // of the timers of one that is gone for good nobody hears any more
+		default: // a deleted namespace's timers never fire
 			ns.drop = &internalv1.NamespaceDrop{Done: true}
 			return removed, nil
 		}

@@ -11,10 +11,9 @@ import (
 // levelHistory is from which level on a shard keeps its history.
 const levelHistory = 4
 
-// History tells what the shard has lived through from any other life: a hash over all
-// entries applied since it is kept, and over what each command made of its namespace.
-// Two replicas that have applied the same index differ if it differs, however they store
-// what they have. 0 is a shard that does not keep it yet.
+// History is a hash of all entries applied since tracking began, and of each command's effect on its
+// namespace. Replicas with different hashes at the same index have diverged, regardless of storage layout.
+// It is 0 before tracking begins.
 func (m *Machine) History() uint64 { return m.shard.GetHistory() }
 
 // lived adds an entry to the history, after its commands.

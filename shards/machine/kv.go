@@ -27,14 +27,13 @@ type scope struct {
 	alone bool
 	// tx is the transaction that runs.
 	tx *tx
-	// kept is what is remembered of the answer, if that is not all of it, and forgets says that it
-	// is nothing.
+	// kept is set if only part of the response is stored, and forgets if none of it is.
 	kept    *internalv1.CallAnswer
 	forgets bool
 }
 
-// alone is where the machine does what follows by itself, such as when a lease ends. Nothing is
-// refused there for want of room or permissions, but for messages that schedules would send.
+// alone returns the scope for the machine's own work, such as lease expiry. Quotas and permissions do not
+// apply, except to messages from schedules.
 func (m *Machine) alone(b Batch, ns *namespace) *scope {
 	return &scope{m: m, batch: b, id: ns.id, ns: ns, alone: true, messagesMax: ns.messagesMax}
 }
@@ -45,9 +44,8 @@ type mutation interface {
 	GetRequestId() string
 }
 
-// mutate runs a command that changes a namespace: it checks the ownership,
-// answers a request that was applied before from its kept answer, and keeps
-// the answer of a new one.
+// mutate runs a command that changes a namespace. It checks ownership, returns the stored response for a
+// retry, and stores the response of a new request.
 func mutate[R mutation, A proto.Message](
 	m *Machine, b Batch, c *internalv1.Command, req R, kind requestKind,
 	apply func(*scope, R) (A, error),
@@ -99,8 +97,7 @@ func mutate[R mutation, A proto.Message](
 	return response, nil
 }
 
-// errNotKept refuses what is to be answered only if it was applied before. Its callers are told why
-// that is.
+// errNotKept rejects a replay-only request that was never applied. Clients get the underlying reason.
 var errNotKept = &mvcc.InvalidError{Field: "request_id", Message: "does not belong to an applied request"}
 
 // changed notes what follows from a change of a namespace's counters. historySeconds is for how
@@ -118,8 +115,7 @@ func (m *Machine) changed(b Batch, ns *namespace, before mvcc.State, historySeco
 	return m.account(b, ns, before.LiveBytes)
 }
 
-// owned returns the counters of a command's namespace, or refuses the command
-// because its route is old.
+// owned returns the counters of a command's namespace, or rejects a stale route.
 func (m *Machine) owned(b Batch, id tenancy.NamespaceID, epoch uint64) (*namespace, error) {
 	if id == shardRows && m.shard.GetLevel() >= levelFairAnswers {
 		return nil, &mvcc.InvalidError{Field: "namespace_id", Message: "must be set"}
@@ -139,8 +135,8 @@ func (m *Machine) owned(b Batch, id tenancy.NamespaceID, epoch uint64) (*namespa
 	if err := ns.claim(epoch); err != nil {
 		return nil, err
 	}
-	// Also if the command is refused: were the new epoch in memory alone, a
-	// replica that starts again would judge older commands differently (R4).
+	// Store the new epoch even if the command is rejected, or a restarted replica would treat older commands
+	// differently (R4).
 	m.namespaces.touch(ns)
 	return ns, m.wakeUp(b, ns)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// leaseName tells a lease from all others of the shard.
+// leaseName identifies a lease within the shard.
 type leaseName struct {
 	ns tenancy.NamespaceID
 	id int64
@@ -53,8 +53,8 @@ func newLeaseTable() *leaseTable {
 	return &leaseTable{byName: make(map[leaseName]leaseSlot), within: make(map[leaseName]keysDigest)}
 }
 
-// load reads the table from the rows. clock tells by how much the clock of a namespace is ahead of the shard's, and
-// whether its leases rest.
+// load reads the table from the rows. clock returns a namespace's offset from the shard clock, and whether
+// its leases are paused.
 func (t *leaseTable) load(rows Rows, clock func(tenancy.NamespaceID) (ahead int64, rests bool, err error)) error {
 	defer heap.Init(&t.queue)
 	for from := []byte(nil); ; {
@@ -85,7 +85,7 @@ func (t *leaseTable) load(rows Rows, clock func(tenancy.NamespaceID) (ahead int6
 	}
 }
 
-// errLeasesRest has load go on with the next namespace, so that a start does not read the leases of all that sleep.
+// errLeasesRest makes load skip a namespace, so that startup does not read sleeping namespaces' leases.
 var errLeasesRest = errors.New("the namespace's leases are paused")
 
 // find returns a lease, nil if there is none. It is valid until the next add;
@@ -181,8 +181,7 @@ func (t *leaseTable) putBack(held *heldLease) {
 	heap.Push(&t.queue, leasePlace{held.DeadlineMS, held.name, t.byName[held.name]})
 }
 
-// setWithin notes that all keys of a lease are among a caller's; the zero digest says
-// that it is not known any more.
+// setWithin records that a lease's keys are all within a caller's. The zero digest means unknown.
 func (t *leaseTable) setWithin(name leaseName, keys keysDigest) {
 	if keys == (keysDigest{}) {
 		delete(t.within, name)

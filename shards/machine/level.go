@@ -18,8 +18,8 @@ const Level = 10
 // levelAccounting is from which level on a shard accounts for stored bytes.
 const levelAccounting = 2
 
-// levelFairAnswers is from which level on namespaces share the room for kept answers
-// to request ids. Before it the oldest on the shard are forgotten first.
+// levelFairAnswers is the level from which namespaces share response storage fairly. Below it, the shard's
+// oldest responses are evicted first.
 const levelFairAnswers = 3
 
 // LevelQuotas is from which level on commands say how much a namespace may hold.
@@ -93,7 +93,7 @@ const LevelValuesApart = 9
 // LevelSleep is from which level on namespaces can be put to sleep.
 const LevelSleep = 9
 
-// LevelRewinds is from which level on a restore can replace a namespace that is used: nodes before it do not write all its keys anew.
+// LevelRewinds is the level from which a restore can replace a live namespace. Older nodes do not rewrite all its keys.
 const LevelRewinds = 9
 
 // LevelDepartures is from which level on namespaces can move between clusters: gateways before it do not know that another cluster serves one.

@@ -10,15 +10,13 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// stateFormat is the version of what this package stores. A shard written by
-// a newer version is refused, never guessed at.
+// stateFormat is the version of this package's stored data. A shard with a newer version is rejected.
 const stateFormat = 1
 
-// Result is the answer to one command: a response message of flotilla.v1 or
-// internal.v1, or a refusal.
+// Result is a command's outcome: a flotilla.v1 or internal.v1 response, or a rejection.
 type Result struct {
 	Response proto.Message
-	// Err is nil or a refusal (mvcc.IsRefusal); nothing was changed then.
+	// Err is nil or a rejection (mvcc.IsRefusal), which changes nothing.
 	Err error
 }
 
@@ -30,11 +28,11 @@ type Change struct {
 	Dropped bool
 }
 
-// A Machine applies log entries. Its memory is a cache of rows, which Load
-// builds anew: the counters of some namespaces, the index of kept answers, whose
-// size is bounded, the backlog of maintenance, and all leases, which tenants' limits bound.
+// A Machine applies log entries. Its memory is a cache that Load rebuilds from rows: some namespaces'
+// counters, the bounded index of stored responses, the maintenance backlog, and all leases, which tenant
+// limits bound.
 //
-// Not safe for concurrent use: entries are applied one after the other.
+// Not safe for concurrent use: entries are applied sequentially.
 type Machine struct {
 	shard      internalv1.ShardState
 	namespaces *namespaceCache
@@ -177,7 +175,7 @@ func (m *Machine) Finish(b Batch, dst []Change) ([]Change, error) {
 	return dst, b.SetRow(TableState, shardRows, nil, value)
 }
 
-// Work tells what the last batch that was finished had to do, until the next one is.
+// Work returns the last finished batch's work, valid until the next batch finishes.
 func (m *Machine) Work() []Work { return m.namespaces.work }
 
 // TakeSignals appends to dst who has to look again, once the batch is readable.
@@ -188,10 +186,9 @@ func (m *Machine) TakeSignals(dst []Signal) []Signal {
 	return dst
 }
 
-// applyCommand runs one command. Its error is never a refusal.
+// applyCommand runs one command. Rejections are in the Result.
 func (m *Machine) applyCommand(b Batch, raw []byte) (Result, error) {
-	// A command's messages become part of its answer's life no longer than
-	// this call, so the envelope is reused; what it holds is made anew.
+	// The envelope does not outlive this call, so it is reused. Its contents are allocated for each command.
 	m.command.Reset()
 	if err := proto.Unmarshal(raw, &m.command); err != nil {
 		return Result{}, fmt.Errorf("%w: %w", ErrBadEntry, err)

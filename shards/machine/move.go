@@ -124,7 +124,7 @@ func (m *Machine) moveNamespace(b Batch, c *internalv1.Command, req *internalv1.
 	return step.response, err
 }
 
-// notNow refuses a step that another one has to come before.
+// notNow rejects an out-of-order step.
 func notNow(why string) error {
 	return &mvcc.InvalidError{Field: "step", Message: "cannot run now: " + why}
 }
@@ -242,7 +242,7 @@ func (s *moveStep) open() error {
 	s.ns.drop = nil
 	s.ns.limits, s.ns.messagesMax = mvcc.Quota{}, 0 // a replica that restarted after the drop has none (R4)
 	s.enter(&internalv1.NamespaceMove{Stage: stageComing})
-	s.ns.notified = true // nobody can be watching
+	s.ns.notified = true // it has no watches
 	return nil
 }
 
@@ -253,7 +253,7 @@ func (s *moveStep) arrive() error {
 		return nil
 	case s.ns.move.GetStage() != stageComing || s.epoch != s.ns.epoch:
 		return notNow("the namespace is not moving to this shard")
-	case !bytes.Equal(s.req.GetFrom(), s.ns.move.GetPlace()): // somebody else has brought other parts
+	case !bytes.Equal(s.req.GetFrom(), s.ns.move.GetPlace()): // another mover sent other parts
 		s.response.To = s.ns.move.GetPlace()
 		return nil
 	case s.req.GetState() == nil:

@@ -42,7 +42,7 @@ var errBadChange = errors.New("a tracked change cannot be read")
 // exportedRowsMax is how many rows one export looks at, at most.
 const exportedRowsMax = 20_000
 
-// Export answers with the next part of a namespace that is followed, or has left.
+// Export returns the next part of a namespace that is being followed or has left.
 func Export(from Stored, id tenancy.NamespaceID, req *internalv1.ExportNamespace) (*internalv1.ExportNamespaceResponse, error) {
 	var state internalv1.NamespaceState
 	if err := readState(from, id, &state); err != nil {
@@ -111,7 +111,7 @@ func (e *export) add(row *internalv1.MovedRow) {
 	e.bytes -= movedRowOverheadBytes + len(row.GetKey()) + len(row.GetValue())
 }
 
-// first goes on with the first pass.
+// first continues the first pass.
 func (e *export) first() error {
 	for i, table := range exportedTables {
 		if uint32(table) != e.place.GetTable() {
@@ -337,7 +337,7 @@ func (e *export) change(noted []byte) error {
 	return nil
 }
 
-// answers exports kept answers to requests.
+// answers exports the stored responses.
 func (e *export) answers() error {
 	forgotten := forgottenAnswers{e.state.GetAnswersForgottenIndex(), e.state.GetAnswersForgotten()}
 	it := e.from.Rows(TableRequests, shardRows, answersKey(e.place.GetEntry()), nil)
@@ -371,7 +371,7 @@ func (e *export) answers() error {
 	return closeExport(it)
 }
 
-// leave exports the counters of a namespace that has left: nothing of it changes any more.
+// leave exports the final counters of a namespace that has left.
 func (e *export) leave() error {
 	if e.state.GetMove().GetStage() == stageLeft {
 		e.response.State = e.state

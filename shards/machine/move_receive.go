@@ -9,7 +9,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// checkRows refuses rows that no export makes, before any of them is written.
+// checkRows rejects invalid rows before any is written.
 func checkRows(req *internalv1.MoveNamespace) error {
 	for _, row := range req.GetRows() {
 		if !isMoved(row) {

@@ -13,12 +13,12 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A namespace that is restored from a backup comes to its shard as one that moves does. What it has was exported
-// long ago, maybe, and others have seen what came after that, which is lost:
+// A restored namespace arrives like a moved one. However, its data may be old, and clients have seen later
+// changes that are now lost.
 //
-// B1: its revisions and fencing tokens go on above all that can have been given out since, also by a namespace
-// that was restored before, from whatever backup. So they are never less than a thousand for each millisecond since 1970:
-// no namespace that was restored ever comes up with that. Nor are they less than where a new namespace of its number begins (B2).
+// B1: its revisions and fencing tokens continue above any issued since, even after an earlier restore from
+// any backup. They start at no less than 1,000 per millisecond since 1970, a rate that no namespace
+// reaches, and no lower than for a new namespace with its ID (B2).
 
 const (
 	// restoreRaise is by how much they are raised at least,
@@ -33,8 +33,8 @@ func IsHistory(row *internalv1.MovedRow) bool {
 	return table == TableVersions || table == TableEvents
 }
 
-// Restored turns rows of a backup into those that a shard takes. It refuses what no backup has. rested is for how many age buckets the
-// history was only in the backup: it stays readable for that much longer.
+// Restored validates backup rows and converts them for a shard. rested is the number of age buckets spent
+// in the backup, by which the history's retention is extended.
 func Restored(rows []*internalv1.MovedRow, rested uint64) ([]*internalv1.MovedRow, error) {
 	taken := rows[:0]
 	for _, row := range rows {
@@ -74,9 +74,9 @@ func notOfBackup(field, what string) error {
 	return &mvcc.InvalidError{Field: field, Message: fmt.Sprintf("contains %s that is not valid in a backup", what)}
 }
 
-// RestoredState makes of the counters of a backup, which was made at a moment, those that the namespace of a number goes on
-// with. Its history begins where that of the first backup does which it goes on with, and whose counters base are; of one that
-// has all itself they are its own.
+// RestoredState derives a restored namespace's counters from a backup's counters and time. Its history
+// starts where the underlying full backup's does. base holds that backup's counters, which for a full
+// backup are its own.
 func RestoredState(id tenancy.NamespaceID, backup, base *internalv1.NamespaceState, made, now time.Time, rested uint64) (*internalv1.NamespaceState, error) {
 	begins, _ := BeginsAt(id)
 	lowest := max(restoreRaiseMS*uint64(max(now.UnixMilli(), 0)), uint64(begins))
@@ -88,7 +88,7 @@ func RestoredState(id tenancy.NamespaceID, backup, base *internalv1.NamespaceSta
 		return nil, notOfBackup("base", "a revision")
 	}
 	state := proto.CloneOf(backup)
-	// Of what was lost before an earlier restore nothing is known any more.
+	// Nothing is known about data lost before an earlier restore.
 	state.PurgedRevision, state.CompactRevision = base.GetPurgedRevision(), max(base.GetCompactRevision(), backup.GetRestoredRevision())
 	state.BackupRevision, state.RestoredRevision = backup.GetRevision(), max(backup.GetRevision()+raise, lowest)
 	state.Revision = state.GetRestoredRevision()
@@ -102,8 +102,8 @@ func RestoredState(id tenancy.NamespaceID, backup, base *internalv1.NamespaceSta
 	return state, nil
 }
 
-// ArrivedState makes of the counters with which a namespace has left another cluster those that it goes on with. Nothing was lost, so
-// its revisions, fencing tokens and leases go on where they were.
+// ArrivedState derives the counters of a namespace moved from another cluster. Nothing was lost, so its
+// revisions, fencing tokens and leases continue unchanged.
 func ArrivedState(left *internalv1.NamespaceState, now time.Time) (*internalv1.NamespaceState, error) {
 	if left.GetMove().GetStage() != stageLeft || left.GetRevision() == 0 || left.GetRevision() > math.MaxInt64 ||
 		left.GetPurgedRevision() > left.GetCompactRevision() || left.GetCompactRevision() > left.GetRevision() {

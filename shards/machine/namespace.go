@@ -20,7 +20,7 @@ import (
 // 200 bytes each. A namespace at rest falls out and costs its row alone.
 const namespacesCachedMax = 32_768
 
-// WrongEpochError refuses a command whose route is old: the namespace moved.
+// WrongEpochError rejects a command with a stale route: the namespace moved.
 type WrongEpochError struct {
 	// Epoch is the one that this shard knows.
 	Epoch uint64
@@ -32,10 +32,10 @@ func (e *WrongEpochError) Error() string {
 	return fmt.Sprintf("the namespace is at epoch %d here: the route is stale", e.Epoch)
 }
 
-// Refusal marks the error as a refusal.
+// Refusal marks it as a rejection.
 func (e *WrongEpochError) Refusal() {}
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (*WrongEpochError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_SHARD_MOVING, Code: codes.Unavailable,
@@ -59,11 +59,10 @@ type namespace struct {
 	byteMS, accountedMS uint64
 	// token is the fencing_token of it.
 	token uint64
-	// limits are those that came with the last command that may add something, and messagesMax is
-	// theirs for queues: for what is done when nobody asks.
+	// limits and messagesMax come from the last command that could add data. Background work uses them.
 	limits      mvcc.Quota
 	messagesMax uint64
-	// forgotten is which of its kept answers are.
+	// forgotten marks its evicted responses.
 	forgotten forgottenAnswers
 	// drop is how far its removal has come; nil if it was not dropped. Then all else
 	// but the epoch and forgotten is as if it never was.
@@ -74,9 +73,9 @@ type namespace struct {
 	clockAhead int64
 	// changedIn is the mark under which the shard lists it as changed; 0 if it does not.
 	changedIn uint64
-	// notified is whether those who watch it were told that it is not here any more.
+	// notified is set once its watches know that it has left.
 	notified bool
-	// asleep and sleeps are those of internal.v1.NamespaceState. fellAsleep says that its watches have yet to be told.
+	// asleep and sleeps are as in internal.v1.NamespaceState. fellAsleep is set until its watches are notified.
 	asleep, fellAsleep bool
 	sleeps             uint64
 	// commands is how many it has got since the counters were stored.
@@ -97,9 +96,8 @@ func (n *namespace) claim(epoch uint64) error {
 	return nil
 }
 
-// DecodeNamespaceState decodes a namespace's row for those who read the stored
-// state: a namespace without a row is NewState, and one that was dropped, or
-// moves, is refused with a *WrongEpochError.
+// DecodeNamespaceState decodes a namespace's row for readers. A missing row gives NewState, and a dropped
+// or moving namespace gives a *WrongEpochError.
 func DecodeNamespaceState(row []byte) (state mvcc.State, epoch uint64, err error) {
 	var rec internalv1.NamespaceState
 	if err := proto.Unmarshal(row, &rec); err != nil {
@@ -184,7 +182,7 @@ type namespaceCache struct {
 	byID  map[tenancy.NamespaceID]*namespace
 	used  *list.List // of *namespace, the last used in front
 	dirty []*namespace
-	// work is what the last flush has told.
+	// work is the last flush's result.
 	work []Work
 }
 

@@ -98,8 +98,8 @@ var (
 	)
 )
 
-// keysProcedure has those operations on keys that travel as calls. So one more takes its row here, and no command or answer
-// of its own. Its number is stored.
+// keysProcedure holds the key operations that are sent as calls. A new one needs only a row here, not its
+// own command or response. Its number is stored.
 func keysProcedure() *procedure.Procedure {
 	return &procedure.Procedure{ID: 7, Ops: []*procedure.Op{
 		procedure.Write(procedure.Declaration[*flotillav1.AddRequest]{
@@ -218,7 +218,7 @@ func replaced(req interface{ GetPrevKv() bool }, before ...*flotillav1.KeyValue)
 	return procedure.Use{Returned: bytesOf(before...)}
 }
 
-// listLeasesMax is the most ids in one answer.
+// listLeasesMax limits the IDs per response.
 const listLeasesMax = 10_000
 
 func checkListLeases(req *flotillav1.ListLeasesRequest) error {

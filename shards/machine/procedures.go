@@ -34,7 +34,7 @@ func Ops() []*procedure.Op { return procedures.Ops() }
 // OnLeases returns the procedures that hang something on leases.
 func OnLeases() []*procedure.Procedure { return procedures.OnLeases() }
 
-// CheckRequestID refuses a request whose id is too long.
+// CheckRequestID rejects an overlong request ID.
 func CheckRequestID(req proto.Message) error {
 	if named, ok := req.(interface{ GetRequestId() string }); ok {
 		return checkRequestID(named.GetRequestId())
@@ -51,7 +51,7 @@ func CallFreesSpace(call *internalv1.Call) bool {
 // Awaited is the name that a call waits for; Signal.Name is one of these.
 func Awaited(call *internalv1.Call) ([]byte, error) { return procedures.Awaited(call) }
 
-// CheckCall refuses a call of another node that the machine could not run, or answer.
+// CheckCall rejects a peer's call that the machine could not run.
 func CheckCall(call *internalv1.Call, reads bool) error {
 	if err := procedures.Check(call, reads); err != nil && !errors.Is(err, procedure.ErrUnknown) {
 		return err
@@ -61,7 +61,7 @@ func CheckCall(call *internalv1.Call, reads bool) error {
 	return nil
 }
 
-// ReadCall answers a call that changes nothing. It calls interrupted periodically, if that is not nil, and stops with its error.
+// ReadCall runs a read-only call. It calls interrupted periodically, if set, and stops with its error.
 func ReadCall(rows Rows, ns tenancy.NamespaceID, interrupted func() error, call *internalv1.Call) (*internalv1.CallAnswer, error) {
 	work := &readWork{interrupted: interrupted}
 	answer, err := procedures.Read(call, work.over(rows, ns, call))
@@ -101,9 +101,9 @@ func runCall(s *scope, call *internalv1.Call) (*internalv1.CallAnswer, error) {
 	return answer, tx.commit()
 }
 
-// callAgain is for who sends a call again, of whose answer this was kept.
+// callAgain handles a retried call, given its stored response.
 func callAgain(s *scope, call *internalv1.Call, kept *internalv1.CallAnswer) (*internalv1.CallAnswer, error) {
-	s.quota = mvcc.Quota{} // for what there is room already
+	s.quota = mvcc.Quota{} // its space is already counted
 	tx := s.begin()
 	answer, err := procedures.Again(call, kept, func(id byte) procedure.Tx { return tx.of(id) })
 	if err != nil {

@@ -15,21 +15,19 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// How many answers to mutations with request ids a shard keeps, and how long at
-// most. These bounds decide what is stored, so all replicas must share them.
+// Limits on the number and age of a shard's stored responses. They determine stored state, so all replicas
+// must share them.
 const (
 	answersKeptMax = 1 << 19
 	answerKeptMS   = 10 * 60 * 1000
-	// answersOutlivedMax bounds how many answers an entry forgets for their age, but
-	// for those of the last row: after an idle time there may be very many.
+	// answersOutlivedMax limits the responses that one entry expires, rounded up to a whole row. An idle
+	// period can leave very many.
 	answersOutlivedMax = 4096
-	// answerBytesMax bounds a kept answer; of a larger one only the revision
-	// is kept.
+	// answerBytesMax limits a stored response. Above it, only the revision is stored.
 	answerBytesMax = 4096
 )
 
-// requestKind says which command a kept answer belongs to. The numbers are
-// stored.
+// requestKind is the command type of a stored response. The numbers are stored.
 type requestKind uint32
 
 const (
@@ -44,8 +42,8 @@ const (
 	kindCall requestKind = 7
 )
 
-// AlreadyAppliedError answers a retry whose first attempt was applied when the
-// answer was too large to be kept, or belongs to another kind of request.
+// AlreadyAppliedError is returned for a retry of an applied request whose response was too large to store,
+// or is of another kind.
 type AlreadyAppliedError struct {
 	// Revision is the namespace's revision after the first attempt.
 	Revision mvcc.Revision
@@ -55,10 +53,10 @@ func (e *AlreadyAppliedError) Error() string {
 	return fmt.Sprintf("a write with this request ID was applied at revision %d", e.Revision)
 }
 
-// Refusal marks the error as a refusal: the retry changed nothing.
+// Refusal marks it as a rejection: the retry changed nothing.
 func (e *AlreadyAppliedError) Refusal() {}
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *AlreadyAppliedError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_ALREADY_APPLIED, Code: codes.AlreadyExists,
@@ -66,18 +64,18 @@ func (e *AlreadyAppliedError) Told() refusal.Error {
 	}
 }
 
-// RequestIDReusedError refuses a request whose id came with another one, or from a caller
-// who may write other keys.
+// RequestIDReusedError rejects an ID that was used for another request, or by a caller with other write
+// permissions.
 type RequestIDReusedError struct{}
 
 func (*RequestIDReusedError) Error() string {
 	return "the request ID was already used for a different request, or by a caller with different permissions"
 }
 
-// Refusal marks the error as a refusal.
+// Refusal marks it as a rejection.
 func (*RequestIDReusedError) Refusal() {}
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (*RequestIDReusedError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_REQUEST_ID_REUSED, Code: codes.FailedPrecondition, HTTPStatus: 422,

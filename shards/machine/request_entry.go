@@ -5,20 +5,20 @@ import (
 	"slices"
 )
 
-// keptEntry is a log entry whose row holds kept answers.
+// keptEntry is a log entry with stored responses.
 type keptEntry struct {
 	index uint64
 	// atMS is when they were kept: by the shard's clock, or by the machine's time if that was
 	// below levelTime.
 	atMS    uint64
 	byClock bool
-	// stored is the bytes of all answers in the row, kept of those that are kept; see
-	// answerBytes. Invariant: 0 < kept <= stored.
+	// stored counts the bytes of all the row's responses, and kept those not evicted: see answerBytes.
+	// Invariant: 0 < kept <= stored.
 	stored, kept  int
-	responseLists []*responseList // those of its answers; some may have forgotten theirs
+	responseLists []*responseList // its responses' lists; some may have evicted theirs
 }
 
-// outlived reports whether its answers are old enough to be forgotten.
+// outlived reports whether its responses have expired.
 func (e *keptEntry) outlived(now moment) bool {
 	if e.byClock {
 		return e.atMS+answerKeptMS < now.clockMS
@@ -26,7 +26,7 @@ func (e *keptEntry) outlived(now moment) bool {
 	return e.atMS+answerKeptMS < now.timeMS
 }
 
-// keptEntries is the entries with kept answers, oldest first.
+// keptEntries lists entries with responses, oldest first.
 type keptEntries struct {
 	all  []keptEntry // some of them gone: kept is 0
 	head int         // those before it are gone
@@ -75,8 +75,8 @@ func (k *keptEntries) cut(e *keptEntry) {
 	e.stored = e.kept
 }
 
-// What may be stored that is forgotten, as multiples of what is kept: of all answers,
-// and of a row's. Most rows of namespaces that write alike go before they are cut.
+// Limits on evicted bytes still on disk, as multiples of live bytes: overall, and per row. With similar
+// write rates, most rows are deleted before they are cut.
 const (
 	storedSlack = 2
 	rowSlack    = 4

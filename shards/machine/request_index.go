@@ -12,24 +12,21 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// requestIndex finds the kept answers. In memory is only where an answer is: the
-// answers are in one row for each log entry, so keeping those of a whole group
-// commit costs one row.
+// requestIndex locates stored responses. Memory holds only their positions. Each log entry has one row of
+// responses, so a group commit costs one row.
 //
-// While a shard keeps too many, the namespace that keeps the most forgets its oldest.
-// So one that keeps less than an equal share of what the shard may keep forgets none
-// for that. What it forgets lies among others' answers:
+// While the shard has too many, the namespace with the most evicts its oldest. A namespace below its equal
+// share therefore loses none. Evicted responses share rows with live ones:
 //
-//	I1: a namespace has forgotten its answers that come before those which
-//	    answers_forgotten_index and answers_forgotten of its state tell, and those
-//	    whose rows are gone.
-//	I2: a row goes with the last kept answer in it. While half of all that is stored
-//	    is forgotten, a row of which most is forgotten is cut: it is written anew
-//	    without that.
+// I1: a namespace's responses are evicted if they precede answers_forgotten_index and answers_forgotten in
+// its state, or if their row is gone.
 //
-// By I1 the rows tell all that the index knows, and a namespace that writes stores
-// its state anyway. By I2 what is stored is bounded by what was kept within ten
-// minutes, and as most of a row goes when it is cut, an answer is seldom written twice.
+// I2: a row is deleted with its last live response. While half of all stored bytes are evicted, mostly
+// evicted rows are cut, that is, rewritten without those responses.
+//
+// By I1, the index can be rebuilt from the rows, and a namespace that writes stores its state anyway. By
+// I2, storage is bounded by the live responses of the last ten minutes. A cut drops most of a row, so a
+// response is rarely written twice.
 type requestIndex struct {
 	responseLists
 	entries keptEntries
@@ -50,9 +47,8 @@ func newRequestIndex(max int) *requestIndex {
 	return &requestIndex{responseLists: newKeepers(), max: max}
 }
 
-// find returns the kept answer to a request, or nil if none with its id was applied
-// within what is kept. It refuses another request, and a caller who may have been refused
-// the first time.
+// find returns the stored response for a request ID, or nil. It rejects a different request, and a caller
+// that might not have been allowed to make the original.
 func (r *requestIndex) find(rows Rows, asked *asked) (proto.Message, error) {
 	number, ok := r.at[asked.digest]
 	if !ok {
@@ -84,13 +80,13 @@ func (r *requestIndex) find(rows Rows, asked *asked) (proto.Message, error) {
 	return nil, fmt.Errorf("a stored response of entry %d is missing", entry)
 }
 
-// applied reports whether the answer to a request is kept.
+// applied reports whether a request's response is stored.
 func (r *requestIndex) applied(digest requestDigest) bool {
 	_, ok := r.at[digest]
 	return ok
 }
 
-// keep remembers the answer to a request of the present entry.
+// keep stores a response for the current entry.
 func (r *requestIndex) keep(ns tenancy.NamespaceID, asked *asked, revision mvcc.Revision, response proto.Message) {
 	digest := asked.digest // or all of asked would be kept
 	a := &internalv1.RequestAnswer{
@@ -98,16 +94,14 @@ func (r *requestIndex) keep(ns tenancy.NamespaceID, asked *asked, revision mvcc.
 		Request: asked.hash(r.key), Writable: asked.writable,
 	}
 	if proto.Size(response) <= answerBytesMax {
-		// Encoding a message that was just built cannot fail; if it did, the
-		// answer would count as too large.
+		// Encoding a new message cannot fail. If it did, the response would count as too large.
 		a.Response, _ = proto.MarshalOptions{Deterministic: true}.Marshal(response)
 	}
 	r.pending = append(r.pending, pendingAnswer{ns, a})
 	r.at[asked.digest] = noAnswer
 }
 
-// adopt keeps an answer that has come from another shard with its namespace, for as long as if it had
-// been given now.
+// adopt stores a response that moved here with its namespace, and restarts its retention.
 func (r *requestIndex) adopt(ns tenancy.NamespaceID, answer *internalv1.RequestAnswer) {
 	digest := requestDigest(answer.GetDigest())
 	if !r.applied(digest) { // it was here before
@@ -116,8 +110,8 @@ func (r *requestIndex) adopt(ns tenancy.NamespaceID, answer *internalv1.RequestA
 	}
 }
 
-// endEntry stores the answers of the present entry and forgets old ones: fairly from
-// levelFairAnswers on, before it as if all were of one namespace.
+// endEntry stores the current entry's responses and evicts old ones: fairly from levelFairAnswers on, and
+// otherwise oldest first.
 func (r *requestIndex) endEntry(b Batch, namespaces *namespaceCache, index uint64, now moment) error {
 	if len(r.pending) == 0 {
 		return nil
@@ -178,8 +172,7 @@ func (r *requestIndex) pendingRow(now moment) *internalv1.RequestAnswers {
 	return row
 }
 
-// admit adds the answers in an entry's row but for those that are forgotten. It must
-// be the newest entry.
+// admit indexes the live responses in an entry's row. It must be the newest entry.
 func (r *requestIndex) admit(entry uint64, row *internalv1.RequestAnswers, forgotten map[tenancy.NamespaceID]forgottenAnswers) {
 	e := keptEntry{index: entry, atMS: row.GetTimeMs() + row.GetClockMs(), byClock: row.GetClockMs() != 0}
 	for _, group := range groupsOf(row) {
@@ -213,8 +206,7 @@ func (r *requestIndex) admit(entry uint64, row *internalv1.RequestAnswers, forgo
 	r.entries.push(e)
 }
 
-// forgetOutlived forgets the answers of the oldest entries that are too old, and
-// once it has forgotten most of them no other entry's.
+// forgetOutlived evicts expired responses entry by entry, oldest first, until their count reaches most.
 func (r *requestIndex) forgetOutlived(b Batch, now moment, most int) error {
 	for before := r.count; before-r.count < most; {
 		e := r.entries.oldest()
@@ -234,11 +226,11 @@ func (r *requestIndex) forgetOutlived(b Batch, now moment, most int) error {
 	return nil
 }
 
-// forgetOfMost forgets the oldest answers of the namespace that keeps the most, as
-// many as it keeps more than the next one, and of one entry.
+// forgetOfMost evicts the oldest responses of the namespace with the most, up to its lead over the next,
+// and from one entry only.
 func (r *requestIndex) forgetOfMost(b Batch, namespaces *namespaceCache) error {
 	one, most := r.most(), min(r.ahead(), r.count-r.max)
-	if one.ns == shardRows { // which has no place to tell what is forgotten in a row
+	if one.ns == shardRows { // it cannot record partial eviction of a row
 		most = math.MaxInt
 	}
 	forgotten, bytes := r.forget(one, most)
@@ -260,7 +252,7 @@ func (r *requestIndex) forgetOfMost(b Batch, namespaces *namespaceCache) error {
 	return nil
 }
 
-// cut writes an entry's row anew without the answers that are forgotten.
+// cut rewrites an entry's row without its evicted responses.
 func (r *requestIndex) cut(b Batch, e *keptEntry) error {
 	value, err := readAnswers(b, e.index)
 	if err != nil {

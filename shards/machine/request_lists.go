@@ -6,17 +6,17 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// keptAnswer is where one answer is, and which is the next one of its namespace.
-// There are as many as the shard keeps answers, so it has no pointers.
+// keptAnswer locates a response, and links to its namespace's next one. It has no pointers, because there
+// is one per stored response.
 type keptAnswer struct {
 	digest requestDigest
 	entry  uint64 // the entry whose row holds it
 	next   uint32 // its number among all; noAnswer after the newest
-	bytes  uint32 // as answerBytes tells
+	bytes  uint32 // see answerBytes
 }
 
-// keptAnswers is answers by number. They lie in blocks, for a slice that grows as far as
-// this one would be copied again and again while there are writes.
+// keptAnswers holds responses by number. It uses blocks, because a slice this large would be copied
+// repeatedly during writes.
 type keptAnswers struct {
 	blocks []*[answersOfBlock]keptAnswer
 	count  uint32
@@ -37,33 +37,31 @@ func (a *keptAnswers) grow() uint32 {
 	return number
 }
 
-// forgottenAnswers is which answers of a namespace are forgotten: those in the entries
-// before one, and in this one as many as upTo, the first ones.
+// forgottenAnswers marks a namespace's evicted responses: all before entry, and the first upTo in it.
 type forgottenAnswers struct{ entry, upTo uint64 }
 
-// noAnswer is the number of no answer.
+// noAnswer is the null response number.
 const noAnswer = 0
 
-// responseList is a namespace that keeps answers, oldest first. One without any is gone
-// for good: if its namespace keeps answers again, there is another.
+// responseList holds a namespace's stored responses, oldest first. An empty list is discarded and never
+// reused.
 type responseList struct {
-	// ns is shardRows for the answers that were kept below levelFairAnswers.
+	// ns is shardRows for responses stored below levelFairAnswers.
 	ns             tenancy.NamespaceID
 	count          int
 	oldest, newest uint32
-	// forgotten is how many answers before the oldest one, in the same entry, are
-	// forgotten.
+	// forgotten counts the evicted responses that precede the oldest in its entry.
 	forgotten uint64
 	place     int // in the queue
 }
 
-// responseLists is the kept answers of each namespace, and who keeps the most.
+// responseLists holds each namespace's list, and tracks the longest.
 type responseLists struct {
 	byNamespace map[tenancy.NamespaceID]*responseList
 	queue       responseListHeap
-	at          map[requestDigest]uint32 // the answer's number; noAnswer in the present entry
+	at          map[requestDigest]uint32 // response number; noAnswer in the current entry
 	answers     keptAnswers
-	free        uint32 // a chain of answers that are forgotten
+	free        uint32 // head of the free list
 	count       int
 }
 
@@ -75,8 +73,7 @@ func newKeepers() responseLists {
 	}
 }
 
-// of returns the keeper of a namespace, a new one if need be. It must add answers
-// and then be moved.
+// of finds or creates a namespace's list. The caller must add responses and then reposition it.
 func (k *responseLists) of(ns tenancy.NamespaceID) *responseList {
 	one := k.byNamespace[ns]
 	if one == nil {
@@ -97,7 +94,7 @@ func (k *responseLists) moved(one *responseList) {
 	delete(k.byNamespace, one.ns)
 }
 
-// most is the keeper of the most answers.
+// most returns the longest list.
 func (k *responseLists) most() *responseList { return k.queue[0] }
 
 func (k *responseLists) add(one *responseList, answer keptAnswer) {
@@ -119,14 +116,13 @@ func (k *responseLists) add(one *responseList, answer keptAnswer) {
 	k.count++
 }
 
-// has says whether a keeper of answers in an entry still has those. What it has
-// forgotten is older than what it keeps.
+// has reports whether a list still has its responses from an entry. Eviction is oldest first.
 func (k *responseLists) has(one *responseList, entry uint64) bool {
 	return one.count > 0 && k.answers.at(one.oldest).entry <= entry
 }
 
-// forget forgets the oldest answers of a keeper, as many at most and of one entry, and
-// returns what is forgotten then, and the bytes of the answers.
+// forget evicts up to most of a list's oldest responses, from one entry. It returns the new eviction mark
+// and the bytes freed.
 func (k *responseLists) forget(one *responseList, most int) (f forgottenAnswers, bytes int) {
 	f = forgottenAnswers{entry: k.answers.at(one.oldest).entry, upTo: one.forgotten}
 	for ; most > 0 && one.count > 0 && k.answers.at(one.oldest).entry == f.entry; most-- {
@@ -149,8 +145,7 @@ func (k *responseLists) forget(one *responseList, most int) (f forgottenAnswers,
 	return f, bytes
 }
 
-// firstOf is the place of the first answer that a namespace keeps among its own in an
-// entry, if it keeps any of those.
+// firstOf returns the index of the first live response among a namespace's responses in an entry, if any.
 func (k *responseLists) firstOf(ns tenancy.NamespaceID, entry uint64) (first uint64, ok bool) {
 	one := k.byNamespace[ns]
 	if one == nil || !k.has(one, entry) {
@@ -162,7 +157,7 @@ func (k *responseLists) firstOf(ns tenancy.NamespaceID, entry uint64) (first uin
 	return one.forgotten, true
 }
 
-// ahead is how many answers who keeps the most has more than the next, at least 1.
+// ahead returns the longest list's lead over the next, at least 1.
 func (k *responseLists) ahead() int {
 	next := 0
 	for _, one := range k.queue[1:min(3, len(k.queue))] {

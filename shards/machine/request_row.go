@@ -49,8 +49,7 @@ func dropAnswers(b Batch, entry uint64) error {
 	return nil
 }
 
-// groupsOf is the answers in a row by namespace: shardRows for those of which it is
-// not known.
+// groupsOf groups a row's responses by namespace, using shardRows if it is unknown.
 func groupsOf(row *internalv1.RequestAnswers) []*internalv1.NamespaceAnswers {
 	if len(row.GetAnswers()) > 0 {
 		return []*internalv1.NamespaceAnswers{{NamespaceId: uint64(shardRows), Answers: row.GetAnswers()}}
@@ -58,12 +57,11 @@ func groupsOf(row *internalv1.RequestAnswers) []*internalv1.NamespaceAnswers {
 	return row.GetNamespaces()
 }
 
-// answerBytes is about what an answer takes in a row.
+// answerBytes estimates a response's stored size.
 func answerBytes(a *internalv1.RequestAnswer) int { return 32 + len(a.GetResponse()) }
 
-// cutAnswers appends a row to dst without the answers that are forgotten. firstOf
-// tells the place of the first one to keep of a namespace's. They are not decoded: a
-// row is cut while other commands wait.
+// cutAnswers appends a row to dst without its evicted responses. firstOf returns a namespace's first live
+// index. Responses are not decoded, because other commands are waiting.
 func cutAnswers(dst, row []byte, firstOf func(tenancy.NamespaceID) (first uint64, ok bool)) ([]byte, error) {
 	for len(row) > 0 {
 		number, field, value, err := nextField(row)
@@ -159,7 +157,7 @@ func (r *requestIndex) load(rows Rows) error {
 	})
 }
 
-// loadForgotten reads which answers a namespace has forgotten.
+// loadForgotten reads a namespace's eviction mark.
 func loadForgotten(rows Rows, forgotten map[tenancy.NamespaceID]forgottenAnswers, ns tenancy.NamespaceID) error {
 	if _, known := forgotten[ns]; known {
 		return nil

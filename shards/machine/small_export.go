@@ -20,11 +20,11 @@ const (
 	// smallBytes and smallRows are the most that a small namespace has, history included.
 	smallBytes = 256 << 10
 	smallRows  = 4000
-	// smallAnswerBytes is where an answer ends, also if what was read is in part thrown away as too large.
+	// smallAnswerBytes limits a response, counting data that was read but discarded as too large.
 	smallAnswerBytes = 1 << 20
 )
 
-// ExportSmall answers with all rows of the first of some namespaces, as Export does for a backup.
+// ExportSmall returns all rows of the leading namespaces in a list, as Export does for a backup.
 func ExportSmall(from Stored, req *internalv1.ExportSmall) (*internalv1.ExportSmallResponse, error) {
 	if len(req.GetEpochs()) != len(req.GetNamespaceIds()) {
 		return nil, &mvcc.InvalidError{Field: "epochs", Message: "must have one entry per namespace"}

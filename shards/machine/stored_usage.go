@@ -16,8 +16,8 @@ import (
 // StoredHoursMax is the most hours that one StoredUsageRequest asks for.
 const StoredHoursMax = 10_000
 
-// StoredUsage answers how much a namespace stored in some hours. It refuses with
-// *mvcc.InvalidError or *mvcc.TooLargeError, and one that was dropped with *WrongEpochError.
+// StoredUsage returns a namespace's hourly storage. It can fail with *mvcc.InvalidError,
+// *mvcc.TooLargeError or, if the namespace was dropped, *WrongEpochError.
 func StoredUsage(rows Rows, ns tenancy.NamespaceID, req *internalv1.StoredUsageRequest) (*internalv1.StoredUsageResponse, error) {
 	u, err := newStoredUsage(rows, req.GetStartHour(), req.GetEndHour(), req.GetNowMs())
 	if err != nil {
@@ -41,7 +41,7 @@ func StoredUsage(rows Rows, ns tenancy.NamespaceID, req *internalv1.StoredUsageR
 	return response, nil
 }
 
-// StoredRuns are the runs of an answer of StoredUsage, also of one that has hours.
+// StoredRuns returns a StoredUsage response as runs, even if it lists hours.
 func StoredRuns(response *internalv1.StoredUsageResponse) []*internalv1.StoredRun {
 	runs := response.GetRuns()
 	for _, hour := range response.GetHours() {
@@ -50,8 +50,8 @@ func StoredRuns(response *internalv1.StoredUsageResponse) []*internalv1.StoredRu
 	return runs
 }
 
-// StoredTotals answers with the sums of what StoredUsage tells of some namespaces. Hours in which one rests cost nothing.
-// It asks interrupted before each namespace, and ends with its error.
+// StoredTotals sums StoredUsage over namespaces. Idle hours cost nothing. It calls interrupted before each
+// namespace, and stops with its error.
 func StoredTotals(rows Rows, interrupted func() error, req *internalv1.StoredTotalsRequest) (*internalv1.StoredTotalsResponse, error) {
 	u, err := newStoredUsage(rows, req.GetStartHour(), req.GetEndHour(), req.GetNowMs())
 	if err != nil {
@@ -75,15 +75,15 @@ func StoredTotals(rows Rows, interrupted func() error, req *internalv1.StoredTot
 	return response, nil
 }
 
-// storedUsage is what answers one request.
+// storedUsage serves one request.
 type storedUsage struct {
 	// start is the first hour that is asked for, and end the one after the last.
 	start, end uint64
 	// accountedFrom is since when the shard accounts, and asked how late it is, in milliseconds since 1970.
 	accountedFrom, asked uint64
-	// emit is told that so much was stored in each of the hours from start on and before end, in their order.
+	// emit is called in order with the storage used in each hour of [start, end).
 	emit func(start, end, byteSeconds uint64)
-	// state is the namespace's row. It counts until from, and all is answered until now.
+	// state is the namespace's row, which counts up to from. The response extends to now.
 	state     internalv1.NamespaceState
 	from, now uint64
 }
@@ -102,7 +102,7 @@ func newStoredUsage(rows Rows, start, end, now uint64) (*storedUsage, error) {
 	return &storedUsage{start: start, end: end, accountedFrom: shard.GetAccountedFromMs(), asked: cmp.Or(now, shard.GetTimeMs())}, nil
 }
 
-// of tells what a namespace has stored.
+// of emits a namespace's storage.
 func (u *storedUsage) of(rows Rows, ns tenancy.NamespaceID) error {
 	if err := readState(rows, ns, &u.state); err != nil {
 		return err
@@ -154,7 +154,7 @@ func (u *storedUsage) since(hour uint64) uint64 {
 	return counted + u.state.GetLiveBytes()*(min(u.now, (hour+1)*hourMS)-begin)
 }
 
-// past tells the hours that have rows, and those between them.
+// past emits the hours that have rows, and the gaps between.
 func (u *storedUsage) past(rows Rows, ns tenancy.NamespaceID) error {
 	end := min(u.end, u.from/hourMS)
 	if u.start >= end {
@@ -180,8 +180,8 @@ func (u *storedUsage) past(rows Rows, ns tenancy.NamespaceID) error {
 	return err
 }
 
-// heldBefore is what was held when an hour began, as the last row before it tells.
-// It looks back further and further: mostly the row is near.
+// heldBefore returns the size at the start of an hour, from the preceding row. It widens the search
+// gradually, since the row is usually near.
 func heldBefore(rows Rows, ns tenancy.NamespaceID, hour uint64) (held uint64, err error) {
 	for back := uint64(dayHours); ; back *= 8 {
 		found, start := false, hour-min(back, hour)

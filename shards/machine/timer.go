@@ -72,7 +72,7 @@ func (s *scope) setTimer(t timer) (err error) {
 	return nil
 }
 
-// forgetTimers has it looked anew which timers there are.
+// forgetTimers forces a rescan of the timers.
 func (m *Machine) forgetTimers(from uint64) {
 	m.timers = [2]timerQueue{{0, from}, {calendar, from}}
 }
@@ -253,7 +253,7 @@ func (m *Machine) wakeOne(b Batch, key []byte) error {
 
 func (m *Machine) wake(b Batch, id tenancy.NamespaceID, whose byte, name []byte) error {
 	ns, err := m.namespaces.get(b, id)
-	if err != nil || !ns.here() { // there is nothing to wake any more
+	if err != nil || !ns.here() { // nothing left to wake
 		return err
 	}
 	if err := m.wakeUp(b, ns); err != nil {

@@ -125,7 +125,7 @@ func (t *tx) store(row *heldRow) (err error) {
 	return nil
 }
 
-// hang stores that something hangs on a lease, or does not any more.
+// hang stores or removes a lease attachment.
 func (s *scope) hang(h hanging) (err error) {
 	key := appendAttachedKey(nil, h.lease, append([]byte{h.held.procedure}, h.held.name...))
 	held := s.m.leases.find(leaseName{s.id, h.lease})

@@ -101,7 +101,7 @@ func checkKeyRange(r *flotillav1.KeyRange, lim Limits) error {
 	return nil
 }
 
-// checkPreconditionForm refuses conditions that cannot hold together.
+// checkPreconditionForm rejects contradictory conditions.
 func checkPreconditionForm(p *flotillav1.Precondition) error {
 	absent := p.GetMustNotExist() || p != nil && p.ModRevision != nil && p.GetModRevision() == 0
 	present := p.GetMustExist() || p.GetModRevision() > 0

@@ -2,8 +2,7 @@ package mvcc
 
 import flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 
-// CheckWatch checks the form of a request. A watch of a range that can hold no
-// key is refused: it could never show anything.
+// CheckWatch validates a request. It rejects an empty range, which could never have events.
 func CheckWatch(req *flotillav1.WatchCreate, lim Limits) error {
 	switch target := req.GetTarget().(type) {
 	case *flotillav1.WatchCreate_Key:

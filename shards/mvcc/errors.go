@@ -11,16 +11,15 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// Refusal is an error that is an answer: the request was understood, was not
-// carried out, and changed nothing. Every replica refuses alike. Any other
-// error says that storage failed.
+// Refusal is a deterministic rejection: the request was understood but not applied, and changed nothing.
+// Any other error is a storage failure.
 type Refusal interface {
 	error
-	// Refusal marks the error as an answer.
+	// Refusal marks the error as a rejection.
 	Refusal()
 }
 
-// IsRefusal says whether err is a refusal, or wraps one.
+// IsRefusal reports whether err is or wraps a Refusal.
 func IsRefusal(err error) bool {
 	var refusal Refusal
 	return errors.As(err, &refusal)
@@ -57,8 +56,7 @@ var (
 		Reason: flotillav1.Reason_REASON_LEASE_EXISTS, Code: codes.AlreadyExists,
 		What: "a lease with this ID already exists", Advice: "use another ID, or let the server choose one",
 	})
-	// ErrFencingTokenStale says that the lock or leadership is not held under the
-	// fencing token: not any more, not yet, or never.
+	// ErrFencingTokenStale means that the token does not currently hold the lock or leadership.
 	ErrFencingTokenStale = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_FENCING_TOKEN_STALE, Code: codes.FailedPrecondition, HTTPStatus: 412,
 		What: "the fencing token does not hold the lock", Advice: "stop acting as the holder",
@@ -78,10 +76,10 @@ func (e *RevisionMismatchError) Error() string {
 	return fmt.Sprintf("the key's mod_revision is %d, not the expected one", e.Actual)
 }
 
-// Refusal marks the error as an answer.
+// Refusal marks the error as a rejection.
 func (*RevisionMismatchError) Refusal() {}
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *RevisionMismatchError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_REVISION_MISMATCH, Code: codes.Aborted, HTTPStatus: 412,
@@ -99,10 +97,10 @@ func (e *CompactedError) Error() string {
 	return fmt.Sprintf("the revision is compacted; the compact revision is %d", e.CompactRevision)
 }
 
-// Refusal marks the error as an answer.
+// Refusal marks the error as a rejection.
 func (*CompactedError) Refusal() {}
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *CompactedError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_REVISION_COMPACTED, Code: codes.OutOfRange, HTTPStatus: 410,
@@ -120,10 +118,10 @@ func (e *FutureRevisionError) Error() string {
 	return fmt.Sprintf("the revision is in the future; the namespace is at revision %d", e.Revision)
 }
 
-// Refusal marks the error as an answer.
+// Refusal marks the error as a rejection.
 func (*FutureRevisionError) Refusal() {}
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *FutureRevisionError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_REVISION_IN_FUTURE, Code: codes.OutOfRange,
@@ -148,18 +146,17 @@ func Invalid(field, format string, args ...any) error {
 
 func (e *InvalidError) Error() string { return e.Field + ": " + e.Message }
 
-// Refusal marks the error as an answer.
+// Refusal marks the error as a rejection.
 func (*InvalidError) Refusal() {}
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *InvalidError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_INVALID_FIELD, Code: codes.InvalidArgument, Facts: refusal.Facts{"field": e.Field},
 	}
 }
 
-// TooLargeError says that a request, or what it would take to answer it, is
-// larger than a limit.
+// TooLargeError means that a request, or the work to serve it, exceeds a limit.
 type TooLargeError struct {
 	// Limit is the limit's name, such as "key_bytes_max".
 	Limit string
@@ -173,10 +170,10 @@ func (e *TooLargeError) Error() string {
 	return fmt.Sprintf("%d is more than the limit %s of %d", e.Value, e.Limit, e.Max)
 }
 
-// Refusal marks the error as an answer.
+// Refusal marks the error as a rejection.
 func (*TooLargeError) Refusal() {}
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (e *TooLargeError) Told() refusal.Error { return (*tenancy.TooLargeError)(e).Told() }
 
 // DuplicateKeyError says that one path through a transaction writes a key
@@ -185,10 +182,10 @@ type DuplicateKeyError struct{}
 
 func (*DuplicateKeyError) Error() string { return "the transaction writes a key twice" }
 
-// Refusal marks the error as an answer.
+// Refusal marks the error as a rejection.
 func (*DuplicateKeyError) Refusal() {}
 
-// Told is what callers are told of it.
+// Told returns the client-facing error.
 func (*DuplicateKeyError) Told() refusal.Error {
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_DUPLICATE_KEY, Code: codes.InvalidArgument,

@@ -7,15 +7,15 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// ReadTxn runs a transaction that only reads, and has neither a fence nor a request id. It answers and refuses as Txn does.
-// interrupted is as in ReadLimits, with all ranges of the transaction taken together.
+// ReadTxn runs a read-only transaction without a fence or request ID. Results and errors match Txn's.
+// interrupted is as in ReadLimits, across all the transaction's ranges.
 func ReadTxn(r Reader, st *State, interrupted func() error, req *flotillav1.TxnRequest) (*flotillav1.TxnResponse, error) {
 	t := Begin(readOnly{r}, st, nil)
 	t.asking = newAsking(interrupted)
 	return committed(t, req, (*Transaction).Run)
 }
 
-// readOnly is a Reader in the place of a Writer that nobody writes to.
+// readOnly adapts a Reader to a Writer that is never written.
 type readOnly struct{ Reader }
 
 var errReadOnly = errors.New("a read-only transaction attempted a write")

@@ -11,16 +11,16 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// lettersSuffix is behind the name of a queue in that of the one for its dead letters, if nobody has set another.
+// lettersSuffix is appended to a queue's name to form its default dead-letter queue.
 const lettersSuffix = "/dead"
 
-// deadLetterQueue is the queue that gets dead letters: who says of a message that it shall never come again must neither lose it nor get
-// it again, also where nobody has set one.
+// deadLetterQueue returns the configured or default dead-letter queue. An explicitly dead-lettered message
+// must never be lost or redelivered.
 func (q *queue) deadLetterQueue() string {
 	return cmp.Or(q.GetSettings().GetDeadLetterQueue(), q.name+lettersSuffix)
 }
 
-// bury sends a message to the queue of dead letters, which has always room for it.
+// bury moves a message to the dead-letter queue, ignoring its size limit.
 func (q *queue) bury(m *internalv1.QueueMessage) {
 	q.change()
 	q.Counts.Dead++
@@ -103,7 +103,7 @@ func redrive(tx procedure.Tx, req *flotillav1.RedriveMessagesRequest) (*flotilla
 			continue
 		}
 		name := cmp.Or(req.GetTo(), m.GetMessage().GetDeadFrom())
-		if name == "" || name == req.GetQueue() { // somebody has sent it here: it goes behind the others
+		if name == "" || name == req.GetQueue() { // it was sent here directly: move it to the back
 			left++
 			dead.turnBack(l, m)
 			continue

@@ -63,7 +63,7 @@ func (q *queue) group(name string) *group {
 	return g
 }
 
-// groupLeft is how many messages the limits of a group let somebody receive now.
+// groupLeft returns how many deliveries a group's limits allow now.
 func (q *queue) groupLeft(g *group) uint64 {
 	inFlight := uint64(0)
 	for _, l := range q.lanesOf(g.name) {
@@ -86,7 +86,7 @@ func (q *queue) laneToChange(id laneID) *lane {
 	return q.lane(id)
 }
 
-// leftFor is how many messages of a lane the limits of its group let somebody receive now.
+// leftFor returns how many deliveries a lane's group limits allow now.
 func (q *queue) leftFor(l *lane) uint64 {
 	if !q.limitsGroups() {
 		return math.MaxUint64
@@ -148,7 +148,7 @@ func (q *queue) saveRate(g *group, p pace) {
 // wakeGroup has messages received that the rate of their group has kept back.
 func (q *queue) wakeGroup(name string) {
 	q.change()
-	if !q.limitsGroups() || q.groupBounds().perSecond == 0 { // it has none any more
+	if !q.limitsGroups() || q.groupBounds().perSecond == 0 { // its limit was removed
 		q.tx.DeleteRow(q.groupKey(name))
 		return
 	}
@@ -163,7 +163,7 @@ func (q *queue) relist() {
 	q.tx.WakeAt(q.tx.ClockMS(), q.laneTimer(timerLanes, laneID{}))
 }
 
-// wakeLanes goes on with that from a lane on.
+// wakeLanes continues from the given lane.
 func (q *queue) wakeLanes(from laneID) {
 	q.change()
 	for range wakesMax {

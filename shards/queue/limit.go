@@ -8,11 +8,11 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// A queue and each of its groups may have limits for the messages under way, and for deliveries a second (Q5). What has
-// none has no room, and pays nothing for those that do.
+// A queue and each group may limit messages in flight and deliveries per second (Q5). Without limits, there
+// is no capacity record and no overhead.
 //
-// A queue without room keeps its rings, and is not ready. The lanes of a group without room are in no ring, so nobody
-// steps over them.
+// A queue at its limit keeps its rings, but is not ready. The lanes of a group at its limit leave their
+// rings, so receives never scan them.
 
 // levelLimits is from which feature level on limits hold. Before it they may be stored.
 const levelLimits = 9
@@ -103,7 +103,7 @@ func (r capacity) opened(left uint64) uint64 {
 	return min(max(left, expected)-expected, r.waited-min(r.waited, r.left))
 }
 
-// capacityBefore is the queue's room as the last operation has left it.
+// capacityBefore returns the queue's capacity after the last operation.
 func (q *queue) capacityBefore() capacity {
 	left := uint64(math.MaxUint64)
 	if q.GetRoom() != nil {
@@ -112,10 +112,10 @@ func (q *queue) capacityBefore() capacity {
 	return capacity{left: left, waited: q.GetReady()}
 }
 
-// left is how many messages the queue's limits let somebody receive now.
+// left returns how many deliveries the queue's limits allow now.
 func (q *queue) left() uint64 { return q.bounds().left(q.GetInFlight(), q.GetRoom(), q.tx.ClockMS()) }
 
-// atLimit reports whether the limits let nobody receive a message, as the last operation has left it.
+// atLimit reports whether the last operation left no capacity for deliveries.
 func (q *queue) atLimit() bool { return q.GetRoom() != nil && q.GetRoom().GetLeft() == 0 }
 
 // saveCapacity notes what the limits leave, and returns how many waiting receivers can have a message.
@@ -143,7 +143,7 @@ func (q *queue) saveCapacity() int {
 	return int(max(min(left, q.GetReady()), told) - told)
 }
 
-// dropCapacity forgets the room of a queue without limits.
+// dropCapacity clears the capacity of an unlimited queue.
 func (q *queue) dropCapacity() {
 	if q.GetRoom().GetWakeMs() != 0 {
 		q.tx.LetSleep(q.GetRoom().GetWakeMs(), q.timer(timerRate, 0))
@@ -151,7 +151,7 @@ func (q *queue) dropCapacity() {
 	q.Room = nil
 }
 
-// wakeForCapacity has a room looked at, unless that is planned for an earlier moment.
+// wakeForCapacity schedules a capacity check, unless an earlier one is scheduled.
 func (q *queue) wakeForCapacity(r *internalv1.QueueRoom, clockMS uint64, timer []byte) {
 	if r.GetWakeMs() != 0 && r.GetWakeMs() <= clockMS {
 		return

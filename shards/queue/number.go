@@ -13,9 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// No row says where the message of a number is: each message would pay for that, and hardly anybody asks. So a read searches the
-// queue, outside of the log, before a request that changes one message is written there. The request names the row that was found,
-// and is refused, to be tried again, if the message has moved meanwhile.
+// Messages are not indexed by ID, because lookups are rare and every message would pay for the index.
+// Instead, a read searches the queue before a request that changes one message is proposed. The request
+// names the row found, and fails with a retryable error if the message has since moved.
 
 // levelNumbers is from which feature level on single messages are known by their numbers.
 const levelNumbers = 9
@@ -104,7 +104,7 @@ func (q *queue) spotOf(found []byte, id uint64) *spot {
 	return s
 }
 
-// underWay reports whether somebody has the message.
+// underWay reports whether the message is in flight.
 func (q *queue) underWay(s *spot) bool {
 	if s.delayed {
 		return false
@@ -127,7 +127,7 @@ func getMessage(rows procedure.Rows, req *flotillav1.GetMessageRequest) (*flotil
 	}
 	s := q.spotOf(found, req.GetId())
 	response := &flotillav1.GetMessageResponse{Message: m.GetMessage(), State: flotillav1.MessageState_MESSAGE_STATE_READY, FoundAt: found}
-	response.Message.Deliveries++ // as who receives it is told
+	response.Message.Deliveries++ // as its consumer sees it
 	switch {
 	case s.delayed:
 		response.State = flotillav1.MessageState_MESSAGE_STATE_DELAYED
@@ -140,7 +140,7 @@ func getMessage(rows procedure.Rows, req *flotillav1.GetMessageRequest) (*flotil
 	return response, nil
 }
 
-// searching is a declaration whose requests are told where their messages are.
+// searching adds the message's location to an operation's requests.
 func searching[R numbered](d procedure.Declaration[R], deliveredMessage func(req R, found []byte)) procedure.Declaration[R] {
 	d.Level = levelNumbers
 	d.Fill = func(req R, _ procedure.Filling) error {

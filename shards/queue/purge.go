@@ -71,7 +71,7 @@ func remove(tx procedure.Tx, name string, life uint64) {
 	tx.SetRow(progress, from)
 }
 
-// removed ends what goes on for a row of a life that is over.
+// removed cleans up after a purged row.
 func (q *queue) removed(kind byte, name, value []byte) {
 	switch kind {
 	case messageRows, delayedRows, momentRows:

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// lanesScannedMax bounds the lanes that are looked at to tell of a queue.
+// lanesScannedMax limits the lanes scanned to describe a queue.
 const lanesScannedMax = 100
 
 func get(rows procedure.Rows, req *flotillav1.GetQueueRequest) (*flotillav1.GetQueueResponse, error) {

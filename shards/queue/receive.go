@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// A delivery is messages that somebody received at once, as an operation finds it.
+// A delivery is an operation's view of messages that were received together.
 type delivery struct {
 	number uint64
 	*internalv1.QueueDelivery
@@ -56,7 +56,7 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 	left := q.left()
 	if len(q.GetRings()) == 0 || left == 0 {
 		if q.GetInFlight() > 0 && q.needsRecount() {
-			q.change() // a wrong count may be all that holds messages back, and nobody else may use the queue
+			q.change() // a wrong count alone may block messages, and there may be no other caller
 			s.save()
 		}
 		return response, nil
@@ -178,8 +178,8 @@ func (q *queue) begin(d *delivery) error {
 	return nil
 }
 
-// kept is what is remembered of an answer: a receipt tells the delivery. Nothing was done if there
-// was nothing to receive, and who asks again may have more luck.
+// kept returns the stored part of a response: one receipt identifies the delivery. An empty receive changed
+// nothing, so a retry runs again.
 func kept(answer *flotillav1.ReceiveMessagesResponse) *flotillav1.ReceiveMessagesResponse {
 	if len(answer.GetMessages()) == 0 {
 		return nil
@@ -187,7 +187,7 @@ func kept(answer *flotillav1.ReceiveMessagesResponse) *flotillav1.ReceiveMessage
 	return &flotillav1.ReceiveMessagesResponse{Messages: []*flotillav1.Message{{Receipt: answer.GetMessages()[0].GetReceipt()}}}
 }
 
-// recall is an answer that was remembered, with the messages that are still under way.
+// recall rebuilds a stored response with the messages still in flight.
 func recall(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest, kept *flotillav1.ReceiveMessagesResponse) (*flotillav1.ReceiveMessagesResponse, error) {
 	response := &flotillav1.ReceiveMessagesResponse{}
 	q := openQueue(tx, req.GetQueue())
@@ -200,7 +200,7 @@ func recall(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest, kept *floti
 	return response, nil
 }
 
-// await is ready when somebody could receive a message.
+// await is ready when a message can be received.
 func await(rows procedure.Rows, req *flotillav1.AwaitMessagesRequest) (answer *flotillav1.AwaitMessagesResponse, ready bool, err error) {
 	q := openQueue(rows, req.GetQueue())
 	ready = len(q.GetRings()) > 0 && !q.atLimit()

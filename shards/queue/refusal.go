@@ -18,7 +18,7 @@ import (
 const fullFor = time.Second
 
 var (
-	// ErrReceiptStale refuses a receipt whose delivery is over.
+	// ErrReceiptStale rejects a receipt whose delivery ended.
 	ErrReceiptStale = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_RECEIPT_STALE, Code: codes.FailedPrecondition, HTTPStatus: 410,
 		What:   "the receipt names no delivery that is under way: the message was acknowledged or given back, or its time was over",
@@ -26,12 +26,12 @@ var (
 	})
 	errNoReceipt = &mvcc.InvalidError{Field: "receipt", Message: "is none that comes with a message when it is received"}
 	errNoLetters = &mvcc.InvalidError{Field: "dead_letter", Message: "requires the queue to have a dead_letter_queue, because its name is too long for the suffix /dead"}
-	// ErrMessageNotFound refuses the number of a message that is not there.
+	// ErrMessageNotFound means that no message has this ID.
 	ErrMessageNotFound = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_MESSAGE_NOT_FOUND, Code: codes.NotFound,
 		What: "the queue has no message with this ID", Advice: "it was acknowledged, deleted or moved to another queue, or never existed",
 	})
-	// ErrMessageInFlight refuses to change a message that somebody has.
+	// ErrMessageInFlight rejects changes to a message in flight.
 	ErrMessageInFlight = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_MESSAGE_IN_FLIGHT, Code: codes.FailedPrecondition, HTTPStatus: 409,
 		What: "the message is in flight, or is waiting for a lease to end", Advice: "nothing was changed; use its receipt, or try again once it returns to the queue",
@@ -43,7 +43,7 @@ var (
 	})
 	errKeepsOrder  = &mvcc.InvalidError{Field: "delay", Message: "cannot be set for individual messages in a FIFO queue"}
 	errFromNowhere = &mvcc.InvalidError{Field: "to", Message: "must be set, because the message has no source queue"}
-	// ErrVersionMismatch refuses a request that was made for other settings than the queue has.
+	// ErrVersionMismatch rejects a request for another version of the queue's settings.
 	ErrVersionMismatch = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, HTTPStatus: 412,
 		What: "the queue's version does not match the request", Advice: "nothing was changed; read the queue again",
@@ -53,7 +53,7 @@ var (
 		What: "the target queue of the next dead letter does not exist", Advice: "nothing was changed; create that queue, or choose another target",
 		Facts: refusal.Facts{"state": "is not there"},
 	})
-	// ErrNotEmpty refuses to change the order of messages that are there.
+	// ErrNotEmpty rejects changing the ordering of a non-empty queue.
 	ErrNotEmpty = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, HTTPStatus: 409,
 		What: "fifo, and the delay of a FIFO queue, can be changed only while the queue is empty", Advice: "nothing was changed; use another queue, or wait until this one is empty",

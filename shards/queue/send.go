@@ -46,7 +46,7 @@ func Send(tx procedure.Tx, name string, m *flotillav1.NewMessage, owner []byte) 
 	return result.GetId(), nil
 }
 
-// CheckMessage refuses a message to a queue that no queue would take.
+// CheckMessage rejects a message that no queue would accept.
 func CheckMessage(name string, m *flotillav1.NewMessage) error {
 	if err := checkName("queue", name); err != nil {
 		return err
@@ -55,7 +55,7 @@ func CheckMessage(name string, m *flotillav1.NewMessage) error {
 	return err
 }
 
-// send adds a message. If it refuses nothing has changed.
+// send adds a message. An error changes nothing.
 func (q *queue) send(m *flotillav1.NewMessage, owner []byte) (*flotillav1.SendResult, error) {
 	when, err := q.checkNew(m)
 	if err != nil {
@@ -115,10 +115,10 @@ func (q *queue) send(m *flotillav1.NewMessage, owner []byte) (*flotillav1.SendRe
 // has it until then, as if received.
 const leftPlaces = 3 << 62
 
-// leaveBehindMS is when such a message is sent whose lease goes on: after a hundred years.
+// leaveBehindMS is the delay of such a message if its lease never ends: 100 years.
 const leaveBehindMS = 100 * 365 * 24 * 3600 * 1000
 
-// leaveBehind has a message wait for the end of a lease. If it refuses nothing has changed.
+// leaveBehind holds a message until a lease ends. An error changes nothing.
 func (q *queue) leaveBehind(m *internalv1.QueueMessage, lease int64) (receipt string, err error) {
 	id := laneID{m.GetMessage().GetPriority(), m.GetMessage().GetGroup()}
 	d := &delivery{q.tx.NextToken(), &internalv1.QueueDelivery{Lease: lease, WakeMs: q.tx.ClockMS() + leaveBehindMS}}
@@ -164,7 +164,7 @@ func (q *queue) leave(m *internalv1.QueueMessage) {
 	q.notifyOwner(m)
 }
 
-// notifyOwner tells the owner of a message that it is gone.
+// notifyOwner reports a message's removal to its owner.
 func (q *queue) notifyOwner(m *internalv1.QueueMessage) {
 	if owner := m.GetOwner(); len(owner) > 0 {
 		q.tx.Of(owner[0]).WakeAt(q.tx.ClockMS(), owner[1:])
@@ -172,7 +172,7 @@ func (q *queue) notifyOwner(m *internalv1.QueueMessage) {
 	}
 }
 
-// checkNotFull refuses a message for which there is none.
+// checkNotFull fails if the queue is full.
 func (q *queue) checkNotFull() error {
 	for _, bound := range []uint64{q.GetSettings().GetMessagesMax(), q.tx.MessagesMax()} {
 		if bound > 0 && q.messages() >= bound {

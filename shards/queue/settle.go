@@ -50,8 +50,8 @@ func extend(tx procedure.Tx, req *flotillav1.ExtendMessagesRequest) (*flotillav1
 	return &flotillav1.ExtendMessagesResponse{Results: results}, err
 }
 
-// settleEach does something to each message that a receipt names, after which its delivery is over
-// or goes on. Receipts that name none have their own answers.
+// settleEach applies do to each receipt's message, and ends its delivery if over is set. Invalid receipts
+// get individual errors.
 func settleEach(
 	tx procedure.Tx, name string, receipts []string, over bool, do func(*queue, *internalv1.QueueDelivered),
 ) ([]*flotillav1.ReceiptResult, error) {
@@ -82,8 +82,7 @@ func settleEach(
 	return results, nil
 }
 
-// find finds the message that a receipt names, in deliveries that were found before or are added
-// to them. It refuses with ErrReceiptStale.
+// find locates a receipt's message, using deliveries as a cache. It can return ErrReceiptStale.
 func (q *queue) find(deliveries *[]*delivery, receipt string) (d *delivery, at int, err error) {
 	number, named, ok := ofReceipt(receipt)
 	if !ok {
@@ -123,7 +122,7 @@ func (q *queue) goOn(d *delivery) {
 		return
 	}
 	first := slices.MinFunc(d.GetMessages(), byDue).GetDueMs()
-	if first < d.GetWakeMs() { // else it is looked at too early, and then goes on
+	if first < d.GetWakeMs() { // otherwise the timer fires early and is reset
 		q.tx.LetSleep(d.GetWakeMs(), q.timer(timerVisibility, d.number))
 		d.WakeMs = first
 		q.tx.WakeAt(first, q.timer(timerVisibility, d.number))
@@ -141,7 +140,7 @@ func (q *queue) end(d *delivery) {
 	q.tx.DeleteRow(q.deliveryKey(d.number))
 }
 
-// takeBack takes a message from whoever had received it, and returns the key of its row.
+// takeBack takes a message back from its consumer, and returns its row key.
 func (q *queue) takeBack(given *internalv1.QueueDelivered) []byte {
 	if given.GetPlace() >= leftPlaces {
 		q.Delayed--
@@ -159,10 +158,10 @@ func (q *queue) takeBack(given *internalv1.QueueDelivered) []byte {
 	return q.messageKey(l.id, given.GetPlace())
 }
 
-// levelReasons is from which feature level on messages tell why they came back.
+// levelReasons is the feature level that introduced failure reasons.
 const levelReasons = 9
 
-// The reasons that nobody has given. Replicas store them, so another wording takes a feature level of its own.
+// Built-in reasons. Replicas store them, so rewording them requires a new feature level.
 const (
 	reasonLease   = "the lease ended of who had received it"
 	reasonLate    = "nobody acknowledged it in time"
@@ -172,7 +171,7 @@ const (
 // A comeback is how a message comes back from who had received it.
 type comeback struct {
 	delayMS uint64
-	// untried says that nobody has tried, so the delivery does not count.
+	// untried marks an unprocessed delivery, which does not count.
 	untried bool
 	// dies says that the message is to be a dead letter.
 	dies   bool
@@ -253,7 +252,7 @@ func (q *queue) exhausted(m *internalv1.QueueMessage) bool {
 	return most > 0 && m.GetMessage().GetDeliveries() >= most
 }
 
-// leaseEnded gives back what somebody has received on a lease that ends.
+// leaseEnded releases the messages received under an ended lease.
 func leaseEnded(tx procedure.Tx, hung []byte) {
 	name, life, number := procedure.SplitNumbered(hung)
 	s := &session{tx: tx}
@@ -265,7 +264,7 @@ func leaseEnded(tx procedure.Tx, hung []byte) {
 	if d == nil {
 		return
 	}
-	if tx.Level() >= levelLimits { // a message that has expired changes nothing else, and its room would be lost
+	if tx.Level() >= levelLimits { // an expired message changes nothing else, and its capacity would leak
 		q.change()
 	}
 	for _, given := range d.GetMessages() {

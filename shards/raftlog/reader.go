@@ -116,8 +116,8 @@ func (r *Reader) IterateEntries(entries []raftpb.Entry, size, shard, replica, lo
 	return r.logs.IterateEntries(entries, size, shard, replica, low, high, sizeMax)
 }
 
-// Quarantine renames the store's directory, durably, and returns the new path. The next start creates an empty store, so
-// none of the replicas has a log any more.
+// Quarantine durably renames the store's directory and returns the new path. The next start creates an
+// empty store, so all replicas lose their logs.
 func (r *Reader) Quarantine() (string, error) {
 	from := r.logs[0].dir.path("")
 	for n := 1; ; n++ {

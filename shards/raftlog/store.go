@@ -61,7 +61,7 @@ type store struct {
 
 var errClosed = errors.New("the Raft log is closed")
 
-// save stores what replicas have to remember before they go on.
+// save persists the state that replicas need to proceed.
 func (s *store) save(updates []raftpb.Update) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()

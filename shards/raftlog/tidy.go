@@ -158,7 +158,7 @@ func (s *store) moveFrom(g *segment) error {
 	})
 }
 
-// someOf returns entries that lie in a segment, as many as are moved at once, with room for their bytes.
+// someOf returns one batch of a segment's entries to move, with buffers for their bytes.
 func (s *store) someOf(g *segment) (entries []moved) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

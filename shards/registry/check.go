@@ -31,13 +31,13 @@ const (
 )
 
 var (
-	// ErrNoInstance refuses what is about an instance that is gone.
+	// ErrNoInstance means that the instance no longer exists.
 	ErrNoInstance = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_INSTANCE_NOT_FOUND, Code: codes.NotFound,
 		What:   "the service has no such instance: its lease has ended, it was deregistered, or another process has registered under its id",
 		Advice: "register it again if it is still running",
 	})
-	// ErrTaken refuses to register again under an id that another process has now.
+	// ErrTaken rejects re-registering an ID that another process now has.
 	ErrTaken = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_NAME_TAKEN, Code: codes.AlreadyExists,
 		What:   "another process has registered with the same instance ID",
@@ -66,8 +66,8 @@ func checkName(name string) error {
 
 func checkID(id string) error { return procedure.CheckName("id", id, idBytesMax) }
 
-// checkAddress refuses what people write with an address that does not belong to it, and what no caller
-// could look up or connect to.
+// checkAddress rejects addresses with extra parts, and addresses that clients could not resolve or connect
+// to.
 func checkAddress(address string) error {
 	ip, err := netip.ParseAddr(address)
 	switch {

@@ -24,11 +24,10 @@ type Listener interface {
 	Applied(header machine.Header, results []machine.Result)
 	// Signaled delivers whom the entries have signalled, likewise.
 	Signaled(signals []machine.Signal)
-	// Halted tells that the replica cannot go on: its state is intact up to
-	// the entry before, and the process should end and start again.
+	// Halted reports that the replica cannot continue. Its state is intact up to the previous entry, and the
+	// process should restart.
 	Halted(err error)
-	// Unsent tells why a snapshot did not reach another replica, which will be
-	// sent another one.
+	// Unsent reports a failed snapshot transfer. Another snapshot will be sent.
 	Unsent(err error)
 }
 
@@ -74,8 +73,8 @@ type Replica struct {
 	hashes hashes
 }
 
-// New makes a replica over a shard's store. It moves the clock with the entries
-// that it applies, and tells the hub's watches what they change.
+// New creates a replica over a shard's store. Applied entries advance the clock and notify the hub's
+// watches.
 func New(shard *store.Shard, clock *Clock, listener Listener, watches *watch.Hub) *Replica {
 	r := &Replica{
 		shard: shard, machine: machine.New(), clock: clock,
@@ -95,7 +94,7 @@ func (r *Replica) AppliedBytes() int64 { return r.bytes.Load() }
 // AppliedEvents is how many changes of keys they have made.
 func (r *Replica) AppliedEvents() int64 { return r.events.Load() }
 
-// NoExpiry is what NextExpiry tells of a shard without leases.
+// NoExpiry is NextExpiry's result for a shard without leases.
 const NoExpiry = math.MaxUint64
 
 // NextExpiry is until when, by the shard's clock in milliseconds, surely no
@@ -123,11 +122,10 @@ func (r *Replica) Backlog() machine.Backlog {
 	return machine.Backlog{}
 }
 
-// Work tells what the last batch of Update had to do. It is for the goroutine that calls Update.
+// Work returns the last Update's work. Only the goroutine that calls Update may use it.
 func (r *Replica) Work() []machine.Work { return r.machine.Work() }
 
-// noteTime tells those who look from outside how late it is in the shard, what that
-// means for its leases, and its level.
+// noteTime publishes the shard's time, lease expiry and level to other goroutines.
 func (r *Replica) noteTime() {
 	r.clockMS.Store(r.machine.Clock())
 	r.timeMS.Store(r.machine.Now())

@@ -33,13 +33,13 @@ var ErrNotFound = refusal.ByState(refusal.Error{
 	What: "there is no schedule with this name", Advice: "see `flotilla schedule list`",
 })
 
-// ErrQueueDenied refuses to show a schedule, or to have it send, to who may not send to its queue.
+// ErrQueueDenied means that viewing or running a schedule requires permission to send to its queue.
 var ErrQueueDenied = refusal.ByState(refusal.Error{
 	Reason: flotillav1.Reason_REASON_PERMISSION_DENIED, Code: codes.PermissionDenied,
 	What: `the credential lacks the permission "queue-send" for the queue of the schedule`, Advice: "use another key",
 })
 
-// checkQueue refuses a caller who may not send to the queue of a schedule.
+// checkQueue requires permission to send to the schedule's queue.
 func checkQueue(caller procedure.Caller, s *flotillav1.Schedule) error {
 	if !caller.MaySend(s.GetQueue()) {
 		return ErrQueueDenied

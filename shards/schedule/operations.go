@@ -19,7 +19,7 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 	if s == nil {
 		s = &schedule{tx: tx, name: wanted.GetName(), ScheduleState: &internalv1.ScheduleState{Life: tx.NextToken(), MadeMs: tx.TimeMS()}}
 	} else {
-		// What has come due before goes by what held then, and is not late by chance any more.
+		// Runs that are already due use the old settings, without jitter.
 		s.Schedule.Jitter = nil
 		if !s.GetSchedule().GetPaused() {
 			s.run()
@@ -62,8 +62,7 @@ func sameTimes(a, b *flotillav1.Schedule) bool {
 // clockSlackMS is how far clocks of nodes may be apart that take turns.
 const clockSlackMS = 3600 * 1000
 
-// checkJitter refuses to have a run so late that the next one is due: it would be taken for one that was
-// missed.
+// checkJitter rejects jitter that could delay a run past the next one, so that it would count as missed.
 func (s *schedule) checkJitter() error {
 	jitter := uint64(s.GetSchedule().GetJitter().AsDuration().Milliseconds())
 	if jitter == 0 || s.GetNextMs() == 0 {
@@ -150,7 +149,7 @@ func get(rows procedure.Rows, req *flotillav1.GetScheduleRequest) (*flotillav1.G
 	return describe(rows, state, cmp.Or(int(req.GetNext()), 5)), checkQueue(rows, state.GetSchedule())
 }
 
-// describe tells of a schedule with as many of its next due times.
+// describe returns a schedule with its next due times.
 func describe(rows procedure.Reader, state *internalv1.ScheduleState, next int) *flotillav1.GetScheduleResponse {
 	t := storedTimes(state)
 	info := &flotillav1.GetScheduleResponse{Schedule: state.GetSchedule(), Skipping: skipping(rows, state)}

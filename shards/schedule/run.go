@@ -87,8 +87,8 @@ func (s *schedule) begin(dueMS uint64) {
 	}
 }
 
-// start sends the message of a run that nobody asks for, which may have an entry already. If there is no room, or the
-// queue does not take it, the time is left out.
+// start sends a scheduled run's message. The run may already have an entry. It is skipped if the namespace
+// is full or the queue rejects it.
 func (s *schedule) start(dueMS, number uint64) {
 	why := skippedNamespaceFull
 	if !s.tx.Full() {
@@ -108,7 +108,7 @@ func (s *schedule) start(dueMS, number uint64) {
 	}
 }
 
-// send sends the message of a run. It refuses what the queue does not take.
+// send sends a run's message, or returns the queue's error.
 func (s *schedule) send(dueMS, number uint64, manual bool) (message uint64, err error) {
 	m := s.message(dueMS)
 	var owner []byte
@@ -157,7 +157,7 @@ func (s *schedule) ended(run uint64) {
 	s.sendQueued()
 }
 
-// sendQueued sends the run that waits for others to end, once they have and the schedule goes on.
+// sendQueued sends the queued run once earlier runs finish, unless the schedule is paused.
 func (s *schedule) sendQueued() {
 	queued, number := s.GetQueuedMs(), s.GetQueuedRun()
 	if queued == 0 || len(s.GetGoing()) > 0 || s.GetSchedule().GetPaused() {

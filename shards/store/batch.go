@@ -21,25 +21,23 @@ const (
 
 const batchBytesKept = 4 << 20 // of a batch's memory, for the next one
 
-// A Batch collects changes of a shard that Commit makes visible at once. Its
-// reads see its own writes over what was committed when it first read. One
-// batch of a shard is open at a time (S4); not safe for concurrent use.
+// A Batch collects a shard's changes, which Commit makes visible atomically. Reads see its own writes on
+// top of the state at its first read. A shard has one open batch at a time (S4). Not safe for concurrent
+// use.
 //
-// Byte slices it returns are valid until the next call.
+// Returned byte slices are valid until the next call.
 //
-// Applying a command is a lookup and two writes, mostly of keys that the batch
-// has not touched before. So writes go to an unindexed Pebble batch, which is
-// an append, and the overlay remembers what they were. A lookup asks one
-// long-lived iterator over the committed state and the overlay. Only when a
-// range is read, or a version that the overlay cannot tell, is the batch
-// indexed: from then on Pebble merges it with the committed state, and each
-// write costs a skip-list insertion more. DESIGN.md has the figures.
+// A command is typically one lookup and two writes, on keys new to the batch. Writes are therefore appended
+// to an unindexed Pebble batch and recorded in the overlay. Lookups use the overlay and one long-lived
+// iterator over the committed state. The batch is indexed only for a range read, or a version that the
+// overlay cannot resolve. Pebble then merges it with the committed state, and each write also costs a
+// skip-list insertion. DESIGN.md has the figures.
 type Batch struct {
 	shard *Shard
 	*batchMemory
 
-	// writes is the Pebble batch; indexed tells its kind. plain is what it was
-	// before it was indexed: the overlay shares its bytes.
+	// writes is the Pebble batch, and indexed is its kind. plain is its unindexed predecessor, whose bytes the
+	// overlay shares.
 	writes, plain *pebble.Batch
 	indexed       bool
 	// events are written and deleted apart, and join the rest when it is committed or indexed. Pebble's memtable
@@ -265,8 +263,7 @@ func (b *Batch) usable(table Table) error {
 	return checkPlain(table)
 }
 
-// set reserves room for a row in the batch; its key and value are then written
-// in place.
+// set reserves space for a row, whose key and value are then written in place.
 func (b *Batch) set(keyBytes, valueBytes int) (*pebble.DeferredBatchOp, error) {
 	if err := b.checkCapacity(keyBytes + valueBytes); err != nil {
 		return nil, err

@@ -43,7 +43,7 @@ func (b *Batch) index() error {
 	return nil
 }
 
-// mergedState is for lookups that the overlay cannot tell.
+// mergedState serves lookups that the overlay cannot.
 func (b *Batch) mergedState() (*pebble.Iterator, error) {
 	if err := b.index(); err != nil {
 		return nil, err
@@ -257,7 +257,7 @@ func (b *Batch) noteHead(hash uint64, prefix []byte, rev mvcc.Revision, stored [
 	heads := b.shard.store.heads
 	head, err := mvcc.HeadOf(rev, stored)
 	if err != nil {
-		head = mvcc.Head{} // whoever reads it is told
+		head = mvcc.Head{} // readers get the error
 	}
 	heads.Put(heads.Key(prefix, hash), head)
 }

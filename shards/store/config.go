@@ -50,11 +50,9 @@ type Config struct {
 	// Logger takes the log. Default: none.
 	Logger *slog.Logger
 
-	// OnFatal is called once when the database cannot go on, for example
-	// because its manifest cannot be written. It must not call the store; it
-	// should end the process, which loses nothing that the Raft log does not
-	// have. Pebble's goroutine never goes on after it, so calls to the store
-	// may block forever. Default: panic.
+	// OnFatal is called once on a fatal database error, such as a failed manifest write. It must not call the
+	// store, and should exit the process. The Raft log has any lost data. Pebble's goroutine never resumes, so
+	// calls to the store may block forever. Default: panic.
 	OnFatal func(error)
 	// Exit, if set, is called instead of OnFatal when the disk fails a write or a sync. It is a failstop.ExitFunc.
 	Exit func(error)
@@ -95,7 +93,7 @@ func (c Config) WithDefaults() Config {
 	}
 	if c.OnFatal == nil {
 		c.OnFatal = func(err error) {
-			panic(err) //nolint:forbidigo // the process must not go on, and nobody else is there to end it
+			panic(err) //nolint:forbidigo // the process must exit, and there is no other handler
 		}
 	}
 	return c

@@ -65,7 +65,7 @@ func (b *Batch) hide(ns tenancy.NamespaceID, start, end []byte) error {
 	return nil
 }
 
-// fewKeys lists the keys between two, if they are few. Deleted rows count too, by their room: the search would step over all of them.
+// fewKeys lists a range's keys if there are few. Deleted rows count by size, because the scan would step over them.
 func (b *Batch) fewKeys(start, end []byte) (keys [][]byte, few bool, err error) {
 	if onDisk, err := b.shard.store.db.EstimateDiskUsage(start, end); err != nil || onDisk > fewRowsBytes {
 		return nil, false, err

@@ -88,7 +88,7 @@ func (e *TooLargeError) Error() string {
 	return fmt.Sprintf("a %s of %d bytes is larger than %d", e.What, e.Bytes, e.BytesMax)
 }
 
-// FatalError says that the database cannot go on.
+// FatalError is an unrecoverable database error.
 type FatalError struct {
 	Reason string
 }

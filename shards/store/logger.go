@@ -21,15 +21,15 @@ func (l *engineLogger) Errorf(format string, args ...any) {
 	l.store.log.Error("storage engine", slog.String("text", fmt.Sprintf(format, args...)))
 }
 
-// Fatalf implements pebble.Logger. Pebble relies on it not returning, and may
-// hold its locks: so it tells the owner and blocks this goroutine for good.
+// Fatalf implements pebble.Logger. It must not return, and Pebble may hold locks, so it notifies the owner
+// and blocks forever.
 func (l *engineLogger) Fatalf(format string, args ...any) {
 	l.store.fail(&FatalError{Reason: fmt.Sprintf(format, args...)})
 	select {}
 }
 
-// fail tells the owner, once, that the database cannot go on, and ends the
-// waiting for flushes. While the database is being opened Open tells it.
+// fail reports a fatal error to the owner, once, and releases flush waiters. During startup, Open returns
+// it instead.
 func (s *Store) fail(err error) {
 	s.fatalOnce.Do(func() {
 		s.flusher.fail(err)

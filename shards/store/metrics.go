@@ -10,7 +10,7 @@ type Metrics struct {
 	CacheBytes int64 `json:"cache_bytes"`
 	// CacheBytesMax is what they may take while all memtables are full.
 	CacheBytesMax int64 `json:"cache_bytes_max"`
-	// CacheHits counts block reads that the block cache answered.
+	// CacheHits counts reads served by the block cache.
 	CacheHits int64 `json:"cache_hits"`
 	// CacheMisses counts those that it did not.
 	CacheMisses int64 `json:"cache_misses"`
@@ -28,7 +28,7 @@ type Metrics struct {
 	// in shape.
 	CompactionDebtBytes uint64 `json:"compaction_debt_bytes"`
 
-	// ReclaimedBytes is the room of what was deleted that Reclaim gave back.
+	// ReclaimedBytes is the space that Reclaim has freed.
 	ReclaimedBytes uint64 `json:"reclaimed_bytes"`
 
 	// ReadAmplification is in how many places a read must look at worst.

@@ -8,10 +8,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Left alone, a compaction takes a whole processor and as much of the disk as it can for seconds, and then nothing.
-// Requests that fit a node on average queue up meanwhile. So while batches are committed, compactions rest between
-// short spells of work. The deeper L0 is, the shorter they rest, so there is no rate to set, and they work without a rest
-// long before writers would have to wait.
+// An unpaced compaction saturates a CPU and the disk for seconds, so requests queue up even at a
+// sustainable load. While batches are being committed, compactions therefore pause between short bursts.
+// Pauses shrink as L0 deepens, so there is no rate to set, and they stop long before writes would stall.
 const (
 	// spell is how long a compaction works before it rests.
 	spell = 2 * time.Millisecond

@@ -17,10 +17,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// What is deleted takes room until Pebble compacts the tables that it is in, and Pebble
-// goes by how much is written: a purge of a gigabyte writes a few tombstones, which may
-// stay in memory, or on top of the tree, for days. So the store notes how much deletions
-// hide, and Reclaim has the ranges compacted in which that is a large part.
+// Deleted data uses space until Pebble compacts its tables, which depends on write volume. Purging a
+// gigabyte writes a few tombstones, which may sit in memory or the top level for days. The store therefore
+// tracks deleted bytes, and Reclaim compacts ranges with a large share of them.
 
 const (
 	// Less than this is not worth a compaction; the second figure is for a disk that is
@@ -43,7 +42,7 @@ const (
 	// ranges that one look measures.
 	garbageRangesMax = 4096
 	measuredMax      = 64
-	// sweepEvery is how often it is looked for entries that nobody will miss.
+	// sweepEvery is how often insignificant entries are evicted.
 	sweepEvery = 10 * time.Second
 )
 
@@ -51,7 +50,7 @@ const (
 type garbageNote struct {
 	ns    tenancy.NamespaceID
 	bytes int64
-	// dropped tells that it is all of it, however much that is.
+	// dropped means that the whole range was deleted.
 	dropped bool
 }
 
@@ -80,7 +79,7 @@ func (r garbageRange) bounds() (start, end []byte) {
 // hidden is what is known of a range.
 type hidden struct {
 	bytes int64
-	// dropped tells that the range has to be measured first.
+	// dropped means that the range must be measured first.
 	dropped     bool
 	first, last time.Time // when something was noted
 	// due is from how many bytes on it is worth another look, notBefore from when on.
@@ -116,7 +115,7 @@ func (g *garbage) note(shard uint32, notes []garbageNote, now time.Time) {
 	}
 }
 
-// at is the entry of a range, nil for a namespace that there is no room for. It needs mu.
+// at returns a range's entry, or nil if no more namespaces fit. It needs mu.
 func (g *garbage) at(r garbageRange, now time.Time) *hidden {
 	h := g.ranges[r]
 	if h == nil {
@@ -133,7 +132,7 @@ func (g *garbage) at(r garbageRange, now time.Time) *hidden {
 	return h
 }
 
-// sweep makes room for other namespaces: what is small counts for its shard all the same.
+// sweep evicts small namespace entries. They still count toward their shard.
 func (g *garbage) sweep(now time.Time) (swept bool) {
 	if now.Sub(g.swept) < sweepEvery {
 		return false
@@ -236,11 +235,11 @@ func (c *candidate) worth(urgent bool) bool {
 	return gain >= reclaimBytesMin && gain >= c.usage/reclaimShare
 }
 
-// remainder is what is written again when a measured range is compacted, for which there has to
-// be room before the rest is given back.
+// remainder is the live data that compacting a measured range rewrites. That much space must be free
+// beforehand.
 func (c *candidate) remainder() int64 { return max(0, c.usage-c.bytes) }
 
-// freeBytes is the room on the disk, as far as the file system tells.
+// freeBytes returns the free space that the file system reports.
 func (s *Store) freeBytes() int64 {
 	disk, err := s.cfg.FS.GetDiskUsage(s.cfg.Dir)
 	if err != nil {
@@ -249,9 +248,8 @@ func (s *Store) freeBytes() int64 {
 	return int64(min(disk.AvailBytes, math.MaxInt64))
 }
 
-// Reclaim gives the room back that deletions hide in at most one range, and reports whether
-// there was one. On a disk that is nearly full, which is urgent, it does so for less, and
-// begins with the range that takes the least room meanwhile.
+// Reclaim frees deleted space in at most one range, and reports whether it did. If urgent, as on a nearly
+// full disk, it uses a lower threshold and starts with the range that needs the least temporary space.
 func (s *Store) Reclaim(ctx context.Context, urgent bool) (worked bool, err error) {
 	if s.Damage() != nil {
 		return false, nil
@@ -282,7 +280,7 @@ func (s *Store) reclaimOne(ctx context.Context, urgent bool) (worked bool, err e
 		s.garbage.measured(&list[i], int64(usage), now)
 	}
 	list = slices.DeleteFunc(list, func(c candidate) bool { return !c.worth(urgent) })
-	if len(list) > 0 { // it takes some room itself
+	if len(list) > 0 { // it needs space itself
 		room := s.freeBytes()/2 - int64(s.db.Metrics().MemTable.Size)
 		list = slices.DeleteFunc(list, func(c candidate) bool { return c.remainder() > room })
 	}
@@ -371,8 +369,8 @@ func (g *garbage) putOff(r garbageRange, until time.Time) {
 	}
 }
 
-// steps divides a range into parts that are compacted one after the other, so that each
-// takes little room and who closes the store waits for one only.
+// steps splits a range into parts that are compacted in sequence, to limit temporary space and the delay of
+// Close.
 func (s *Store) steps(start, end []byte) ([]pebble.KeyRange, error) {
 	levels, err := s.db.SSTables(pebble.WithKeyRangeFilter(start, end))
 	if err != nil {

@@ -19,7 +19,7 @@ type Shard struct {
 	lower, upper []byte
 }
 
-// valid refuses writes under a number that is none.
+// valid rejects writes under an invalid ID.
 func (sh *Shard) valid() error {
 	if sh.number == invalidShard {
 		return &InvalidShardError{Shard: sh.id}

@@ -54,13 +54,13 @@ type Store struct {
 	placeholder bool
 	// rewriting is the input of the last blob rewrite that began. Pebble runs one at a time.
 	rewriting atomic.Pointer[pebble.BlobFileInfo]
-	// unopened takes why the database cannot go on while it is being opened.
+	// unopened receives a fatal error during Open.
 	unopened chan error
 
 	mu sync.RWMutex // guards what follows; see the package's comment on locks
-	// opened tells that Open has come to its end.
+	// opened is set once Open has finished.
 	opened bool
-	// closed refuses new users; users counts those that Close waits for.
+	// closed rejects new users. users counts those that Close waits for.
 	closed bool
 	users  sync.WaitGroup
 	// snapshots are the open ones. Close closes them: who prepared one may
@@ -163,7 +163,7 @@ func (s *Store) open() error {
 	return nil
 }
 
-// openDatabase opens Pebble's part, which never returns when it cannot go on.
+// openDatabase opens Pebble, which never returns after a fatal error.
 func (s *Store) openDatabase(dir string) error {
 	ended := make(chan error, 1)
 	go func() {
@@ -190,8 +190,8 @@ func (s *Store) openDatabase(dir string) error {
 	}
 }
 
-// KeepValuesApart has larger values written to files of their own from now on, which compactions of keys leave
-// alone: most of what they write is values else. Versions of this program before it cannot open the store any more.
+// KeepValuesApart stores large values in separate files from now on, so that compactions, whose output is
+// otherwise mostly values, skip them. Older versions can no longer open the store.
 func (s *Store) KeepValuesApart() error {
 	if err := s.acquire(); err != nil {
 		return err
@@ -206,8 +206,7 @@ func (s *Store) KeepValuesApart() error {
 	return nil
 }
 
-// rejectNewer refuses a database whose files are newer than a format: a
-// Pebble that knows theirs would open it and go on writing it.
+// rejectNewer rejects a database with a newer format, which Pebble might otherwise open and write to.
 func rejectNewer(files vfs.FS, dir string, newest pebble.FormatMajorVersion) error {
 	names, err := files.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -40,8 +40,7 @@ const (
 	rowsBytes = 256 << 10
 	// rowsBytesMax bounds the rows of a frame: the last one can be large.
 	rowsBytesMax = rowsBytes + RowBytesMax + 64
-	// payloadBytesMax leaves room for what zstd adds to data that it cannot
-	// compress.
+	// payloadBytesMax allows for zstd's overhead on incompressible data.
 	payloadBytesMax = rowsBytesMax + rowsBytesMax/64 + 1024
 )
 

@@ -32,7 +32,7 @@ func (t semaphore) take(stop <-chan struct{}) (free func(), err error) {
 type throttle struct {
 	bytesPerSecond int64 // 0 is no bound
 
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards the fields below
 	next time.Time  // when the bytes admitted so far are paid for
 }
 

@@ -7,14 +7,14 @@ import (
 )
 
 const (
-	// complaintPause is how long the same complaint is not told again.
+	// complaintPause is how long a repeated message is suppressed.
 	complaintPause = 30 * time.Second
 	// complaintsMax bounds what is remembered. A cluster has fewer nodes.
 	complaintsMax = 1024
 )
 
-// complaints tell which nodes are not reached, and why, without repeating
-// themselves: the library tries again and again.
+// complaints logs unreachable nodes and the cause. It suppresses duplicates, since the library keeps
+// retrying.
 type complaints struct {
 	log *slog.Logger
 

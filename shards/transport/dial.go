@@ -51,8 +51,7 @@ func (t *Transport) connect(ctx context.Context, target string, k kind) (*sender
 		return nil, t.unreached(target, address, why, err)
 	}
 	tune(raw)
-	// The library's context ends when it stops: then whoever waits for a slow
-	// node must not hold it up (X4).
+	// The library cancels its context at shutdown, which a wait for a slow node must not delay (X4).
 	release := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	conn, err := t.introduce(ctx, raw, address, hello{kind: k, cluster: t.cfg.ClusterID, from: t.cfg.NodeID, to: target})
 	if err != nil {
@@ -109,7 +108,7 @@ func (t *Transport) introduce(ctx context.Context, raw net.Conn, address string,
 	return conn, conn.SetDeadline(time.Time{})
 }
 
-// unreached counts and tells why a node is not reached.
+// unreached counts and logs a failure to reach a node.
 func (t *Transport) unreached(target, address string, why reason, err error) error {
 	t.metrics.unreached(why)
 	failed := &ConnectError{NodeID: target, Address: address, Err: err, reason: why}

@@ -33,8 +33,7 @@ const (
 	batchBytesMax = 64<<20 + 4<<20
 	chunkBytesMax = 4 << 20
 
-	// growBytes is how much room a frame gets before it has come: more is made
-	// as its bytes arrive.
+	// growBytes is a frame's initial buffer size. The buffer grows as data arrives.
 	growBytes = 1 << 20
 	// keepBytesMax is the largest buffer that is kept for the next frame.
 	keepBytesMax = 4 << 20
@@ -102,8 +101,7 @@ func (f *frameReader) next() ([]byte, error) {
 	return f.buf, nil
 }
 
-// fill reads a payload, and makes room for it as it comes: a length alone takes
-// no memory.
+// fill reads a payload and grows the buffer as it arrives, so a length alone uses no memory.
 func (f *frameReader) fill(size int) error {
 	if cap(f.buf) > keepBytesMax {
 		f.buf = nil

@@ -77,7 +77,7 @@ type hello struct {
 	cluster, from, to string
 }
 
-// answer is what is said to a hello.
+// answer is the response to a hello.
 type answer struct {
 	verdict verdict
 	words   string
@@ -89,7 +89,7 @@ var (
 	errIDLength = errors.New("invalid ID length")
 )
 
-// versionError is a hello or an answer of another version.
+// versionError is a handshake version mismatch.
 type versionError struct{ theirs uint16 }
 
 func (e *versionError) Error() string {
@@ -128,7 +128,7 @@ func readHello(r io.Reader) (hello, error) {
 	return hello{kind: kind(b[10]), cluster: ids[:c], from: ids[c : c+f], to: ids[c+f : c+f+t]}, nil
 }
 
-// encode is the answer as it is sent. Words that are too long are cut.
+// encode returns the wire format, truncating long text.
 func (a answer) encode() []byte {
 	words := a.words[:min(len(a.words), wordsBytesMax)]
 	b := newHead(byte(a.verdict))
@@ -137,7 +137,7 @@ func (a answer) encode() []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// readAnswer reads no byte more than the answer has.
+// readAnswer never reads past the response.
 func readAnswer(r io.Reader) (answer, error) {
 	b := make([]byte, answerHeadBytes+wordsBytesMax+checksumBytes)
 	err := readHead(r, b[:answerHeadBytes])

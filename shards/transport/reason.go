@@ -16,8 +16,8 @@ import (
 type reason string
 
 const (
-	reasonFull      reason = "full"      // no room for another connection
-	reasonTimeout   reason = "timeout"   // the other side did not answer in time
+	reasonFull      reason = "full"      // connection limit reached
+	reasonTimeout   reason = "timeout"   // the peer did not respond in time
 	reasonTLS       reason = "tls"       // no TLS, or no certificate that is good here
 	reasonMalformed reason = "malformed" // something else than this protocol
 	reasonClosed    reason = "closed"    // the other side closed it in the middle
@@ -26,7 +26,7 @@ const (
 	reasonNode      reason = "node"
 	reasonKind      reason = "kind"
 	reasonAddress   reason = "address" // no address of the node is known
-	reasonDial      reason = "dial"    // nobody takes connections at its address
+	reasonDial      reason = "dial"    // nothing listens at its address
 	reasonStopping  reason = "stopping"
 )
 
@@ -80,8 +80,7 @@ func (e *ConnectError) Error() string {
 
 func (e *ConnectError) Unwrap() error { return e.Err }
 
-// refusal is a hello that is not welcome, in the words of the side that was
-// reached.
+// refusal is a rejected hello, with the receiver's explanation.
 type refusal struct {
 	verdict verdict
 	words   string
@@ -105,7 +104,7 @@ func (v verdict) reason() reason {
 	}
 }
 
-// reasonOf tells why a handshake went wrong.
+// reasonOf classifies a handshake error.
 func reasonOf(err error) reason {
 	if refused, ok := errors.AsType[*refusal](err); ok {
 		return refused.verdict.reason()
@@ -127,7 +126,7 @@ func reasonOf(err error) reason {
 	return reasonMalformed
 }
 
-// isTLS tells an error of TLS from one of what is carried in it.
+// isTLS distinguishes TLS errors from payload errors.
 func isTLS(err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
 		return true // an alert that the other side sent; it has no type

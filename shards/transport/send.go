@@ -50,7 +50,7 @@ func (s *sender) Close() {
 	s.open.Dec()
 }
 
-// frame returns room for a frame, by the largest size of its payload.
+// frame returns a frame buffer for the given maximum payload size.
 func (s *sender) frame(payload int) []byte {
 	if cap(s.buf) > keepBytesMax {
 		s.buf = nil

@@ -22,7 +22,7 @@ const (
 	// keeps a snapshot that has begun for 15 minutes.
 	messagesIdle = 2 * time.Minute
 	snapshotIdle = 15 * time.Minute
-	// lingerBytesMax is how much of a refused side is read until it has heard why.
+	// lingerBytesMax limits the bytes drained from a rejected peer.
 	lingerBytesMax = 16 << 10
 )
 
@@ -160,7 +160,7 @@ func (t *Transport) ended(err error) error {
 	return err
 }
 
-// isDamage tells what should never arrive from a connection that broke.
+// isDamage distinguishes corrupt data from a broken connection.
 func isDamage(err error) bool {
 	if errors.Is(err, errMalformed) {
 		return true // whatever the decoder says
@@ -169,9 +169,8 @@ func isDamage(err error) bool {
 	return !network && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, net.ErrClosed)
 }
 
-// linger lets the side that was refused hear why: were the connection closed
-// while there is something to read, it might find it reset instead. The
-// deadline of the handshake still holds.
+// linger lets a rejected peer read the reason. Closing with unread data could reset the connection instead.
+// The handshake deadline still applies.
 func linger(conn net.Conn) {
 	if half, ok := conn.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
 		_, _ = io.CopyN(io.Discard, conn, lingerBytesMax)

@@ -109,7 +109,7 @@ func (t *Transport) accept(ctx context.Context) {
 	}
 }
 
-// take serves a connection, if there is room for it.
+// take serves a connection, if the limit allows.
 func (t *Transport) take(ctx context.Context, conn net.Conn) {
 	if !t.keep(conn) {
 		t.metrics.refused(reasonFull)

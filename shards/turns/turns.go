@@ -17,25 +17,23 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Turns keeps reads that visit many keys from taking all processors: such a long
-// read needs a turn, and waits in line for one. What a read will visit cannot be
-// told from its request: a range may hold three keys or a million, and a limit says
-// nothing of what is deleted in it. So each begins without, and has to have a turn
-// when it has visited as much as short reads may: when it asks for the shortAsks-th
-// time whether to go on (mvcc.ReadLimits.Interrupted). If none is free it ends, which
-// wastes less than a millisecond, and begins anew with one. Short reads never wait.
+// Turns keeps long reads from using all CPUs, by making each wait for a slot. A request does not reveal its
+// cost: a range may hold three keys or a million, and a limit ignores deleted keys. Each read therefore
+// starts without a slot, and needs one at its shortAsks-th interruption check
+// (mvcc.ReadLimits.Interrupted). If none is free, it aborts, wasting under a millisecond, and restarts with
+// a slot. Short reads never wait.
 //
-// A read that counts a million keys would keep its turn for a large part of a second. So
-// the same happens once more at the longAsks-th time: the read is vast, exchanges its turn
-// for one of those that vast reads share, and begins anew if it has to wait for that.
+// Counting a million keys would hold a slot for much of a second. At the longAsks-th check, a read
+// therefore becomes vast: it trades its slot for one in a second pool, and restarts if it has to wait.
 //
-//	U1: at most max reads have a turn, half as many a vast one, and at most one of
-//	    each tenant has either.
-//	U2: a tenant's reads get their turns in the order in which they came, and
-//	    tenants that wait get theirs one after the other. So a tenant's read waits
-//	    for one long read of each other tenant, whatever these ask, and for no
-//	    vast one unless it, or one before it in its tenant's line, is vast.
-//	U3: a tenant has a line exactly while it has a turn or waits for one.
+// U1: at most max reads have a slot, half as many have a vast slot, and each tenant has at most one of
+// either.
+//
+// U2: a tenant's reads get slots in arrival order, and tenants are served round-robin. A read thus waits
+// for one long read per other tenant, and for a vast read only if it or an earlier read of its tenant is
+// vast.
+//
+// U3: a tenant has a wait queue exactly while it holds or waits for a slot.
 type Turns struct {
 	max  int
 	vast *Turns // nil in the turns of vast reads
@@ -80,8 +78,8 @@ func New(most int) *Turns {
 	return &Turns{max: most, vast: vast, lines: make(map[tenancy.TenantID]*tenantQueue)}
 }
 
-// shortAsks is how often a short read asks whether to go on, and longAsks how often a long
-// one does with its turn, which takes some milliseconds.
+// shortAsks and longAsks limit the interruption checks of a short and a long read. The latter takes a few
+// milliseconds.
 const (
 	shortAsks = 8
 	longAsks  = 128
@@ -155,7 +153,7 @@ type turn struct {
 	vast   bool // it has the turn of a vast read
 }
 
-// goOn answers the read whether to go on: ErrLong if it is vast and finds no turn for that.
+// goOn is the interruption check. It returns ErrLong if a vast read gets no slot.
 func (h *turn) goOn(ctx context.Context) error {
 	if h.asks++; h.asks >= longAsks && !h.vast {
 		h.turns.yieldSlot(h.tenant)
@@ -174,7 +172,7 @@ func (h *turn) end() {
 	h.turns.End(h.tenant)
 }
 
-// yieldSlot gives a tenant's turn to others. Its own reads go on waiting until End.
+// yieldSlot releases a tenant's slot. Its own reads keep waiting until End.
 func (t *Turns) yieldSlot(tenant tenancy.TenantID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -185,14 +183,14 @@ func (t *Turns) yieldSlot(tenant tenancy.TenantID) {
 	}
 }
 
-// A long read that gives way is told by how long it takes to come back whether others
-// want the processor: from crowdedAfter on it stays away as long again, up to restMax.
+// A long read detects CPU contention by how long a yield takes. From crowdedAfter on, it pauses for as long
+// again, up to restMax.
 const (
 	crowdedAfter = 100 * time.Microsecond
 	restMax      = 5 * time.Millisecond
 )
 
-// giveWay lets those go first who have waited for the processor.
+// giveWay yields to goroutines waiting for the CPU.
 func giveWay(ctx context.Context) {
 	start := time.Now()
 	runtime.Gosched()

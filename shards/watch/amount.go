@@ -20,12 +20,11 @@ func (a *amount) Add(bytes int64) int64 {
 	return a.own.Add(bytes)
 }
 
-// capacityTenants is how many tenants with all that one may have fill the room of all.
+// capacityTenants is the total capacity, in multiples of the tenant limit.
 const capacityTenants = 4
 
-// most is how much a tenant may have now, up to tenantMax: its share of what is free, where
-// the room is tenantMax for each of capacityTenants. It is negative if nothing is
-// free.
+// most returns a tenant's share of the free capacity, up to tenantMax. The total is tenantMax times
+// capacityTenants. It is negative if nothing is free.
 func (a *amount) most(tenantMax int64) int64 {
 	capacity := capacityTenants * tenantMax
 	free := capacity - a.all.Load()

@@ -21,11 +21,11 @@ import (
 type Answer struct {
 	// WatchID is the watch; with All it is 0.
 	WatchID int64
-	// All tells that the notice of progress is for all watches of the stream.
+	// All marks a progress notification for the whole stream.
 	All bool
-	// Created tells that the watch has begun.
+	// Created means that the watch started.
 	Created bool
-	// Canceled tells that the watch has ended.
+	// Canceled means that the watch ended.
 	Canceled bool
 	// Err is why it ended: *mvcc.CompactedError, ErrWatchNotFound for a request
 	// that named no watch of the stream, ErrWatchIDInUse, or what else kept it
@@ -33,27 +33,24 @@ type Answer struct {
 	Err error
 	// Resume is, of a watch that ended, the revision to begin again from.
 	Resume mvcc.Revision
-	// Revision is the one up to which all events of the watch were given, those
-	// of this answer included, unless Fragment is set. Of a notice for all
-	// watches it holds for each; it is 0 if they are of several namespaces.
+	// Revision is the revision through which all events were delivered, including these, unless Fragment is
+	// set. With All, it applies to each watch, or is 0 if they span namespaces.
 	Revision mvcc.Revision
 	// Latest is the newest revision of the namespace that this node has seen;
 	// at least Revision, unless the watch begins in the future.
 	Latest mvcc.Revision
-	// Fragment tells that more events of Revision follow in the watch's next
-	// answer.
+	// Fragment means that the watch's next response has more events of Revision.
 	Fragment bool
-	// PrevKV tells that the watch asked for the versions before its events.
+	// PrevKV means that the watch requested previous values.
 	PrevKV bool
 	// Events are the changes, in their order.
 	Events []*Event
-	// Lost is, of a watch that ended with an error, how to begin it again; nil if
-	// it cannot go on in the midst of a revision.
+	// Lost describes how to resume a failed watch. It is nil if the watch cannot resume mid-revision.
 	Lost *Lost
 
-	source  *watcher // whose events they are, until the answer is complete
+	source  *watcher // the events' watch, until the response is complete
 	charged int64    // to the account, as being sent
-	// history tells that they were read, and can be read again.
+	// history marks events that can be reread from storage.
 	history bool
 }
 
@@ -64,7 +61,7 @@ type Lost struct {
 	Spec Spec
 }
 
-// IsProgress reports whether the answer is a notice of progress.
+// IsProgress reports whether this is a progress notification.
 func (a *Answer) IsProgress() bool { return !a.Created && !a.Canceled && len(a.Events) == 0 }
 
 // lacksPrevious reports whether versions before the events are still to be read.

@@ -5,14 +5,12 @@ import (
 	"fmt"
 )
 
-// waitingAnswersMax is how many answers to requests may wait for the caller to
-// take them, as in etcd, before no more requests are read. Answers that nobody
-// asked for, as those of watches that end, are one for each watch at most.
+// waitingAnswersMax is the number of unread responses at which reading requests stops, as in etcd.
+// Unsolicited responses, such as cancellations, add at most one per watch.
 const waitingAnswersMax = 16
 
-// Room waits until the stream has room for the answer to one more request. Who
-// reads requests, which is one goroutine, calls it before each, so that a caller
-// that asks and takes no answers is not heard any more. Its error is that of ctx.
+// Room waits until the stream can buffer another response. The single goroutine that reads requests calls
+// it before each, to stall clients that do not read. It returns only ctx's error.
 func (s *Stream) Room(ctx context.Context) error {
 	for {
 		s.mu.Lock()
@@ -29,8 +27,7 @@ func (s *Stream) Room(ctx context.Context) error {
 	}
 }
 
-// signalCapacity tells Room that answers were taken, or that no more are given. It
-// needs mu.
+// signalCapacity wakes Room when responses are read or the stream ends. It needs mu.
 func (s *Stream) signalCapacity() {
 	select {
 	case s.capacity <- struct{}{}:

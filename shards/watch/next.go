@@ -12,18 +12,15 @@ import (
 var errStreamClosed = errors.New("the stream of watches is closed")
 
 const (
-	// answersMax bounds the answers that one call of Next gives, and
-	// nextBytesMax their bytes.
+	// answersMax and nextBytesMax limit the responses and bytes per call of Next.
 	answersMax   = 64
 	nextBytesMax = 512 << 10
 )
 
-// Next waits until the stream has something to tell and appends it to dst. The
-// answers of each watch come in their order. It is for one goroutine alone. What
-// it gave out counts to the tenant's account until it is called again, or Close.
+// Next waits for responses and appends them to dst, in order for each watch. Only one goroutine may call
+// it. The responses count against the tenant until the next call or Close.
 //
-// Its error is that of End, once all answers were given out, or says that ctx
-// has ended.
+// It returns ctx's error, or the error of End after the last response.
 func (s *Stream) Next(ctx context.Context, dst []Answer) ([]Answer, error) {
 	had := len(dst)
 	s.wasSent()
@@ -103,8 +100,7 @@ func (s *Stream) gather(dst []Answer, had int) (_ []Answer, history *watcher, er
 	return dst, nil, nil
 }
 
-// takeFrom appends the next answers of a live watch, events at most once and
-// last. It needs mu.
+// takeFrom appends a live watch's next responses. Only the last can have events. It needs mu.
 func (s *Stream) takeFrom(w *watcher, dst []Answer) (_ []Answer, bytes int) {
 	dst = s.appendProgress(w, dst)
 	defer func() {
@@ -153,7 +149,7 @@ func (s *Stream) readOn(w *watcher, dst []Answer) []Answer {
 	}
 	if err != nil {
 		s.cancel(w, err)
-		return dst // the next turn tells so
+		return dst // the next pass reports it
 	}
 	s.mu.Lock()
 	if w.ended {
@@ -170,8 +166,7 @@ func (s *Stream) readOn(w *watcher, dst []Answer) []Answer {
 		a.history = true
 		s.charge(&a)
 		w.inHand = a.lacksPrevious() // events that others see too
-		// What was answered while the history was read comes first: a notice for all watches knows
-		// nothing of these events.
+		// Responses queued during the history read go first: stream-wide progress does not cover these events.
 		dst = append(s.giveAnswers(dst), a)
 	}
 	joins := w.behind && p.done && !w.inHand
@@ -200,10 +195,10 @@ func (s *Stream) postponed(w *watcher) bool {
 	return true
 }
 
-// answersKept is how many places for answers an idle stream keeps.
+// answersKept is an idle stream's response buffer capacity.
 const answersKept = 64
 
-// giveAnswers moves the answers that are there to dst. It needs mu.
+// giveAnswers moves pending responses to dst. It needs mu.
 func (s *Stream) giveAnswers(dst []Answer) []Answer {
 	if dst = append(dst, s.answers...); len(s.answers) > 0 {
 		s.signalCapacity()
@@ -227,8 +222,8 @@ func (f *feed) join(w *watcher) {
 	}
 }
 
-// goLive puts a watch that is behind into the index. What the index will not
-// give it any more is left for the history, up to historyTo. Both locks are held.
+// goLive adds a lagging watch to the index. Events that it missed, up to historyTo, come from the history.
+// Both locks are held.
 func (f *feed) goLive(w *watcher) {
 	if f.matched == 0 {
 		return // it does not know either: the watch stays behind for now

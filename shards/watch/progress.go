@@ -21,16 +21,15 @@ type allProgress struct {
 	feed     *feed // of one of the watches
 	mixed    bool  // the watches are of several namespaces
 	ahead    bool  // one begins later than what has happened
-	tries    int   // how often it was prepared anew, because watches had passed it
+	tries    int   // restarts because watches had passed it
 }
 
-// allTriesMax is how often a notice for all watches is prepared anew. Without an end, a
-// stream whose watches are given more all the time would do nothing else.
+// allTriesMax limits the restarts of a stream-wide progress notification, which a busy stream would
+// otherwise repeat forever.
 const allTriesMax = 3
 
-// Progress asks how far a watch came. It is answered with a notice when all that
-// happened before was given out; with ErrWatchNotFound if there is no such watch. One
-// that begins later than what has happened is not answered.
+// Progress requests a watch's progress. The notification follows all earlier events. An unknown watch gets
+// ErrWatchNotFound, and a watch that starts in the future gets no response.
 func (s *Stream) Progress(id int64) {
 	s.mu.Lock()
 	w := s.watches[id]
@@ -42,7 +41,7 @@ func (s *Stream) Progress(id int64) {
 	s.askProgress(w.feed, []*watcher{w})
 }
 
-// askProgress has watches of one feed tell how far they came.
+// askProgress requests progress from one feed's watches.
 func (s *Stream) askProgress(f *feed, watches []*watcher) {
 	f.mark(func(matched mvcc.Revision) {
 		s.mu.Lock()
@@ -86,9 +85,8 @@ func (s *Stream) appendProgress(w *watcher, dst []Answer) []Answer {
 // asked reports whether a notice is due for the watch, now or later.
 func (w *watcher) asked() bool { return w.progressAt != 0 || w.all == allWaiting }
 
-// ProgressAll asks for one notice for all watches of the stream. It comes when
-// each has given out all that happened before; then no older event follows. It tells no
-// revision if there is none that holds for all.
+// ProgressAll requests one progress notification for the whole stream. It follows all earlier events of
+// every watch. It has no revision if none applies to all watches.
 func (s *Stream) ProgressAll() {
 	s.mu.Lock()
 	if s.all.running || s.ended != nil {
@@ -143,8 +141,8 @@ func (s *Stream) askAll(f *feed, watches []*watcher) {
 	})
 }
 
-// joinAll adds a watch that begins to the notice that is being prepared: else
-// that could tell of revisions which the watch has yet to show. It needs mu.
+// joinAll adds a new watch to the pending notification, which could otherwise cover its undelivered
+// revisions. It needs mu.
 func (s *Stream) joinAll(w *watcher) {
 	if !s.all.running {
 		return
@@ -167,9 +165,8 @@ func (s *Stream) leaveAll(w *watcher) {
 	}
 }
 
-// finishAll gives out the notice. Nobody may be told of a revision below one that was
-// given out, and watches go on while the others are waited for: one that is alone is as
-// far as it was given events; several are asked once more.
+// finishAll sends the notification, whose revision must not be below one already delivered. Watches may
+// have advanced while waiting: a single watch reports its latest revision, and several are asked again.
 func (s *Stream) finishAll() {
 	revision := s.all.revision
 	if s.all.mixed || s.all.ahead {
@@ -222,8 +219,7 @@ func (s *Stream) restartAll() {
 	}
 }
 
-// tick has the watches that asked for it, and were silent since the last tick,
-// tell how far they came.
+// tick sends progress for watches that opted in and were idle since the last tick.
 func (s *Stream) tick() {
 	silent := make(map[*feed][]*watcher)
 	s.mu.Lock()

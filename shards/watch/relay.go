@@ -36,15 +36,14 @@ type Relay struct {
 	// What follows is guarded by the stream's mu.
 	watches map[int64]*relayed
 	lost    bool // see Lose
-	asked   bool // an answer for all is waited for
+	asked   bool // awaiting stream-wide progress
 	gave    bool // something that Next has not taken
 }
 
 // relayed is one watch of a relay.
 type relayed struct {
 	relay *Relay
-	// resume is the revision to begin again from, and sent that of the last
-	// answer.
+	// resume is the revision to resume from, and sent is the last response's.
 	resume, sent mvcc.Revision
 }
 
@@ -115,7 +114,7 @@ func (r *Relay) forget(id int64) {
 	}
 }
 
-// fullPause is how long a relay waits before it looks again whether there is room.
+// fullPause is how often a relay rechecks a full buffer.
 const fullPause = 20 * time.Millisecond
 
 // Ready waits until the tenant's streams have sent enough for more to come.
@@ -136,8 +135,8 @@ func (r *Relay) Ready(ctx context.Context) error {
 	}
 }
 
-// Put has Next give out answers. Those of watches that have ended, or are another
-// relay's, are left out. It returns false if none are left.
+// Put queues responses for Next, dropping those of ended watches and other relays. It returns false if none
+// remain.
 func (r *Relay) Put(answers []Answer) (put bool) {
 	s := r.stream
 	s.mu.Lock()
@@ -245,8 +244,7 @@ func (s *Stream) dropRelay(r *Relay) {
 	}
 }
 
-// notifyAll takes a relay's part of a notice for all watches: 0 if it has no
-// revision to tell. It needs mu.
+// notifyAll records a relay's revision for stream-wide progress, or 0 for none. It needs mu.
 func (r *Relay) notifyAll(revision mvcc.Revision) {
 	s := r.stream
 	if !r.asked {
@@ -263,9 +261,8 @@ func (r *Relay) notifyAll(revision mvcc.Revision) {
 	}
 }
 
-// askRelays has the relays that have watches take part in a notice for all; it
-// returns how many do. Those that nobody serves now make it one without a
-// revision. It needs mu.
+// askRelays requests stream-wide progress from the relays with watches, and returns their count. An
+// unserved relay leaves it without a revision. It needs mu.
 func (s *Stream) askRelays() (parts int) {
 	for _, r := range s.relays {
 		switch {
@@ -281,7 +278,7 @@ func (s *Stream) askRelays() (parts int) {
 	return parts
 }
 
-// tookAnswers tells the relays that Next took what they gave. It needs mu.
+// tookAnswers notifies the relays that Next read their responses. It needs mu.
 func (s *Stream) tookAnswers() {
 	for _, r := range s.relays {
 		if r.gave {

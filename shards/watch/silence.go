@@ -8,7 +8,7 @@ import (
 // SilenceMax is StreamConfig.SilenceMax for callers: many proxies end what is silent for 30 s.
 const SilenceMax = 15 * time.Second
 
-// speaks notes that the stream tells something.
+// speaks records stream activity.
 func (s *Stream) speaks() {
 	if s.cfg.SilenceMax <= 0 {
 		return
@@ -19,8 +19,7 @@ func (s *Stream) speaks() {
 	s.silenceLimit = latest - rand.N(max(1, latest-s.cfg.SilenceMax*2/3)) //nolint:gosec // spreads load, guards nothing
 }
 
-// breakSilence has one watch tell how far it came if the stream was silent for long. One
-// that begins later than what has happened has nothing to tell.
+// breakSilence requests one watch's progress on a long-idle stream. A future watch has none to report.
 func (s *Stream) breakSilence() {
 	if s.cfg.SilenceMax <= 0 || time.Since(s.spoke) < s.silenceLimit {
 		return
@@ -33,8 +32,8 @@ func (s *Stream) breakSilence() {
 	}
 }
 
-// speaker is a watch that may tell how far it came; nil if there is none. It is the one
-// that knows least, as one that begins in the future has nothing to tell.
+// speaker returns a watch to report progress, or nil. It picks the earliest, since a future watch has none
+// to report.
 func (s *Stream) speaker() (speaker *watcher) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,21 +13,19 @@ import (
 
 // StreamConfig is how a stream behaves. Zero fields take the defaults.
 type StreamConfig struct {
-	// ProgressInterval is after how long without an answer a watch that asked
-	// for it is told how far it came, give or take a tenth. Default 10 min.
+	// ProgressInterval is the idle time, ±10%, before a watch that opted in gets a progress notification.
+	// Default 10 min.
 	ProgressInterval time.Duration
-	// SilenceMax is how long the stream may tell nothing before one of its watches tells
-	// how far it came, so that nobody on the way to the caller takes the stream for dead. It
-	// does so up to a third earlier, by chance: not all streams speak at once. 0 is for ever.
+	// SilenceMax is the idle time before the stream sends a progress notification, so that proxies keep it
+	// open. Jitter shortens it by up to a third. 0 disables it.
 	SilenceMax time.Duration
 	// Unasked lets a watch do that which did not ask for notices of progress.
 	Unasked bool
 	// SpeakAway has a watch do that which another node serves, if there is none here. It
 	// must not block; nil if there are no others.
 	SpeakAway func()
-	// StillValid returns an error once the caller's credential holds no more:
-	// then all watches end with it. It is asked before answers are given out,
-	// and every second, so it should be cheap. Default: always valid.
+	// StillValid fails once the caller's credential is invalid, which ends all watches. It runs before
+	// responses are delivered and every second, so it should be cheap. Default: always valid.
 	StillValid func(context.Context) error
 	// FromZero numbers the watches from 0, and not from 1.
 	FromZero bool
@@ -50,7 +48,7 @@ type Stream struct {
 	cfg StreamConfig
 	// wake holds a token when Next may have something to do.
 	wake chan struct{}
-	// capacity holds a token when Room may have room.
+	// capacity wakes Room.
 	capacity chan struct{}
 	// The timers of notices of progress, and of the credential; nil if they are
 	// not needed. Next alone uses them.
@@ -67,17 +65,15 @@ type Stream struct {
 	answers []Answer   // to be given out before any events
 	ready   []*watcher // watches with something to give out, each once
 	all     allProgress
-	// reported is what the last notice for all watches told that had a revision, and reportedFor of which
-	// namespace.
+	// reported is the last revision reported for the whole stream, and reportedFor is its namespace.
 	reported    mvcc.Revision
 	reportedFor tenancy.NamespaceID
 	timed       bool  // some watch asked for notices of progress
-	ended       error // given out after the last answer
-	// relays bring the answers of watches that other nodes serve, which are
-	// relayed, by id; nil while there are none.
+	ended       error // returned after the last response
+	// relays carry the responses of remote watches, which relayed holds by ID. Nil while there are none.
 	relays  []*Relay
 	relayed map[int64]*relayed
-	// endsWith is the error that the stream ends with when it has no watches; nil if it goes on then.
+	// endsWith, if set, ends the stream once it has no watches.
 	endsWith error
 	// expected is how many watches are on their way to another place, which count as there.
 	expected int
@@ -105,7 +101,7 @@ func NewStream(cfg StreamConfig) *Stream {
 
 // Owner is whose watch it is.
 type Owner struct {
-	// Tenant is who answers for it.
+	// Tenant is the owning tenant.
 	Tenant tenancy.TenantID
 	// WatchesMax is how many the tenant may have on this node; 0 is any number.
 	WatchesMax int
@@ -115,10 +111,9 @@ type Owner struct {
 	Namespace tenancy.NamespaceID
 }
 
-// Create begins a watch on a namespace of the hub's shard. It is answered with
-// Created, and its events follow. Errors are ErrWatchIDInUse,
-// *tenancy.QuotaError, and those of the hub's end or of reading; then there is
-// no watch and no answer.
+// Create starts a watch on a namespace of the hub's shard. A Created response precedes its events. It can
+// fail with ErrWatchIDInUse, *tenancy.QuotaError, or a hub or read error, and then creates no watch or
+// response.
 func (s *Stream) Create(hub *Hub, owner Owner, spec Spec) error {
 	if err := s.join(hub, owner); err != nil {
 		return err
@@ -231,14 +226,12 @@ func (f *feed) know() error {
 	return nil
 }
 
-// Refuse answers a request to create a watch with an error, in its place among
-// the answers.
+// Refuse queues an error response to a create request, in order.
 func (s *Stream) Refuse(id int64, err error) {
 	s.answer(Answer{WatchID: id, Created: true, Canceled: true, Err: err})
 }
 
-// Cancel ends a watch at its caller's wish. It is answered with Canceled, with
-// ErrWatchNotFound if there is none.
+// Cancel cancels a watch. The response is Canceled, with ErrWatchNotFound for an unknown watch.
 func (s *Stream) Cancel(id int64) {
 	s.mu.Lock()
 	w := s.watches[id]
@@ -248,7 +241,7 @@ func (s *Stream) Cancel(id int64) {
 	}
 }
 
-// answer answers a request, unless the stream has ended.
+// answer queues a response, unless the stream has ended.
 func (s *Stream) answer(a Answer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -283,8 +276,7 @@ func (s *Stream) end(w *watcher, err error) {
 	s.leaveAll(w)
 }
 
-// leave gives back what the watch holds of its feed. It has ended: nobody gives
-// it anything more.
+// leave releases the feed of an ended watch, which receives no more events.
 func (w *watcher) leave() {
 	f := w.feed
 	f.mu.Lock()
@@ -313,7 +305,7 @@ func (s *Stream) Expect() (arrived func()) {
 	return func() { change(-1) }
 }
 
-// EndAfter has the stream end with an error once it has no watches any more: Next gives it out after the last answer.
+// EndAfter ends the stream once it has no watches. Next returns err after the last response.
 func (s *Stream) EndAfter(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -321,8 +313,7 @@ func (s *Stream) EndAfter(err error) {
 	s.signal()
 }
 
-// End ends all watches with an error. Next gives out their last answers, and
-// then the error.
+// End fails all watches. Next returns their final responses, and then the error.
 func (s *Stream) End(err error) {
 	s.mu.Lock()
 	if s.ended == nil {
@@ -341,7 +332,7 @@ func (s *Stream) End(err error) {
 	}
 }
 
-// Close ends the stream. Nobody may call Next any more.
+// Close ends the stream. Do not call Next afterward.
 func (s *Stream) Close() {
 	s.End(errStreamClosed)
 	s.leaveAccount()

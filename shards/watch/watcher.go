@@ -21,11 +21,10 @@ type Spec struct {
 	PrevKV bool
 	// NoPut and NoDelete leave out writes, or deletions.
 	NoPut, NoDelete bool
-	// Fragment lets the events of one revision be split over several answers.
+	// Fragment allows splitting a revision's events across responses.
 	Fragment bool
-	// Resumes says that everything before From was seen. A namespace that has not come
-	// that far was put back to an earlier moment: the watch is refused with an
-	// *mvcc.CompactedError, so that its caller starts over.
+	// Resumes means that the caller saw everything before From. If the namespace is behind that, it was rolled
+	// back, and an *mvcc.CompactedError makes the caller start over.
 	Resumes bool
 	// Progress asks for a notice of progress when nothing happened for a while.
 	Progress bool
@@ -60,24 +59,23 @@ type watcher struct {
 	// Guarded by stream.mu.
 	next      position
 	historyTo mvcc.Revision
-	// historyFrom is where a watch that is behind goes on after its buffer.
+	// historyFrom is where a lagging watch continues after its buffer.
 	historyFrom mvcc.Revision
 	buffer      []*Event
 	bytes       int // of buffer
 	behind      bool
 	ended       bool
 	queued      bool // in stream.ready
-	reported    bool // an answer was given since the last tick
+	reported    bool // responded since the last tick
 	inHand      bool // Next may give some of the events back that it took
-	// progressAt is a revision to tell of, once all before it was given out; 0
-	// is none.
+	// progressAt is a revision to report after all earlier events, or 0.
 	progressAt mvcc.Revision
-	// sent is the revision of the last answer.
+	// sent is the last response's revision.
 	sent mvcc.Revision
-	// seen is up to where its caller says to know everything: a watch that begins in
-	// the future, or on a replica that is behind, has nothing to tell below.
+	// seen is the last revision that the caller claims to know. A future watch, or one on a lagging replica,
+	// reports nothing below it.
 	seen mvcc.Revision
-	// all tells how far the watch is in a notice for the whole stream.
+	// all is the watch's state in a stream-wide progress request.
 	all   allState
 	allAt mvcc.Revision
 }
@@ -103,8 +101,7 @@ func (w *watcher) readsHistory() bool {
 	return w.next.revision <= w.historyTo
 }
 
-// hold adds events to the buffer, which may keep the slice; it refuses what does
-// not fit.
+// hold buffers events if they fit. It may retain the slice.
 func (w *watcher) hold(events []*Event) bool {
 	size := 0
 	for _, e := range events {
@@ -125,9 +122,8 @@ func (w *watcher) hold(events []*Event) bool {
 	return true
 }
 
-// bytesMax is how much may wait for the watch now. A watch of much traffic is not to fall behind
-// for a moment's delay: then its events are read from disk, which costs more than all else that is
-// done for them. So it may have what is free; but those that take nothing leave room to the others.
+// bytesMax returns the watch's current buffer limit. A busy watch may use free capacity, because falling
+// behind means expensive disk reads. Stalled watches must still leave space for the others.
 func (w *watcher) bytesMax() int {
 	cfg := &w.feed.hub.cfg
 	free := w.account.bytes.most(int64(cfg.TenantBytesMax)) - w.account.bytes.Load()
@@ -137,7 +133,7 @@ func (w *watcher) bytesMax() int {
 	return min(cfg.WatchBytesMax, max(int(free), cfg.TenantBytesMax/guaranteedWatches))
 }
 
-// guaranteedWatches is how many watches fill a tenant's room with what each may have in any case.
+// guaranteedWatches is the number of guaranteed shares in a tenant's buffer.
 const guaranteedWatches = 16
 
 // fall turns a live watch to the history. seen is the revision up to which the
@@ -167,11 +163,10 @@ func (w *watcher) releaseBuffer() {
 	w.buffer, w.bytes = nil, 0
 }
 
-// answerBytesMax is when an answer is full. It holds at least one revision, or
-// one event if it may be split.
+// answerBytesMax is a response's target size. It holds at least one revision, or one event if fragmented.
 const answerBytesMax = 64 << 10
 
-// take gives out the first events of the buffer, as many as make an answer.
+// take removes one response's worth of events from the buffer.
 func (w *watcher) take() []*Event {
 	n, bytes := 0, 0
 	for n < len(w.buffer) {
@@ -224,7 +219,7 @@ func (w *watcher) resume() mvcc.Revision {
 	return w.next.revision
 }
 
-// lost is what Answer.Lost tells of the watch.
+// lost builds the watch's Answer.Lost.
 func (w *watcher) lost(err error) *Lost {
 	if err == nil || w.next.sub != 0 {
 		return nil

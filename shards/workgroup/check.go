@@ -28,13 +28,13 @@ var (
 		Reason: flotillav1.Reason_REASON_WORK_GROUP_NOT_FOUND, Code: codes.NotFound,
 		What: "there is no work group with this name", Advice: "set `partitions` to create it",
 	})
-	// ErrDiffers refuses to join a group that has another number of partitions.
+	// ErrDiffers rejects joining a group with a different partition count.
 	ErrDiffers = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_WORK_GROUP_DIFFERS, Code: codes.FailedPrecondition, HTTPStatus: 409,
 		What:   "the work group has a different number of partitions",
 		Advice: "nothing was changed; use the number in the error's metadata, or change the group with `flotilla workgroup set`",
 	})
-	// ErrTaken refuses to join again under a name that another process has now.
+	// ErrTaken rejects rejoining under a name that another process now has.
 	ErrTaken = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_NAME_TAKEN, Code: codes.AlreadyExists,
 		What:   "another process has joined the work group under the worker's name",

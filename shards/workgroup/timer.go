@@ -41,10 +41,10 @@ func wake(tx procedure.Tx, timer []byte) {
 	g.settle()
 }
 
-// A worker is held to report progress only once it knows that it has to, and within which time: when it
-// joins it is told, and its reports say what it knows. Its row keeps that.
+// A progress timeout applies only once the worker knows it. The worker learns it on joining, and echoes it
+// in its reports. Its row stores that value.
 
-// recordSettings notes what a worker is told that joins.
+// recordSettings stores the settings sent to a new worker.
 func (g *group) recordSettings(token uint64) {
 	if within := g.progressWithin(); within != 0 {
 		g.expect(token, &internalv1.WorkGroupProgress{WithinMs: within})

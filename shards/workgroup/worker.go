@@ -82,7 +82,7 @@ func (g *group) begin(w *internalv1.WorkGroupWorker, token uint64, lease int64) 
 	g.expectProgress(token)
 }
 
-// pass has the successor of a worker take its place if that has nothing any more.
+// pass replaces a worker with its successor once it owns nothing.
 func (g *group) pass(w *internalv1.WorkGroupWorker) {
 	for p, owner := range g.GetOwners() {
 		if owner == w.GetNumber() && g.GetTokens()[p] != 0 {
@@ -93,7 +93,7 @@ func (g *group) pass(w *internalv1.WorkGroupWorker) {
 	g.succeed(w)
 }
 
-// succeed ends a worker, whose lease has nothing of it any more, and begins its successor.
+// succeed replaces a worker, already detached from its lease, with its successor.
 func (g *group) succeed(w *internalv1.WorkGroupWorker) {
 	g.dismiss(w.GetToken())
 	token, lease := w.GetNextToken(), w.GetNextLease()
@@ -176,7 +176,7 @@ func leaseEnded(tx procedure.Tx, name []byte) {
 	}
 }
 
-// end ends a worker, or one that waits to take its place. The lease has nothing of it any more.
+// end removes a worker or its waiting successor, already detached from its lease.
 func (g *group) end(w *internalv1.WorkGroupWorker, next, forGood bool) {
 	switch grace := uint64(g.GetSettings().GetGrace().AsDuration().Milliseconds()); {
 	case next:

@@ -121,7 +121,7 @@ func run(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// say tells what is going on.
+// say prints progress.
 func say(format string, args ...any) {
 	fmt.Fprintln(os.Stderr, time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
 }

@@ -35,8 +35,7 @@ func isDocumented(f *File) bool {
 	return hasWordPrefix(doc, "Package "+f.Syntax.Name.Name)
 }
 
-// hasWordPrefix says whether text begins with prefix, followed by white space,
-// and goes on.
+// hasWordPrefix reports whether text is prefix, followed by white space and more text.
 func hasWordPrefix(text, prefix string) bool {
 	rest, ok := strings.CutPrefix(text, prefix)
 	return ok && len(rest) > 1 && strings.ContainsAny(rest[:1], " \n") && strings.TrimSpace(rest) != ""

@@ -32,7 +32,7 @@ func Open(ctx context.Context, bucket *url.URL) (buckets.Objects, error) {
 	return errorMapper{objects}, err
 }
 
-// checkEndpoint refuses the address of a server that is none. The libraries see that late, and one of them by ending the program.
+// checkEndpoint rejects an invalid server address. The libraries detect it late, and one of them exits the process.
 func checkEndpoint(q url.Values) error {
 	endpoint := q.Get("endpoint")
 	if endpoint == "" {

@@ -42,7 +42,7 @@ func openS3(ctx context.Context, u *url.URL) (buckets.Objects, error) {
 	u.RawQuery = q.Encode()
 	bucket, err := new(s3blob.URLOpener).OpenBucketURL(ctx, u)
 	if err != nil {
-		return nil, cmp.Or(errors.Unwrap(err), err) // without the address, which is told already
+		return nil, cmp.Or(errors.Unwrap(err), err) // the address is already reported
 	}
 	var client *s3.Client
 	if !bucket.As(&client) {
@@ -53,7 +53,7 @@ func openS3(ctx context.Context, u *url.URL) (buckets.Objects, error) {
 		return nil, errors.New("no region is set: add ?region=REGION, or set AWS_REGION")
 	}
 	if opts.Credentials != nil { // an anonymous client has none
-		if _, err := opts.Credentials.Retrieve(ctx); err != nil { // requests would tell this among much else
+		if _, err := opts.Credentials.Retrieve(ctx); err != nil { // requests would bury this error
 			return nil, fmt.Errorf("no credentials found: %s (%w)", buckets.Credentials(buckets.SchemeS3), err)
 		}
 	}
@@ -84,8 +84,8 @@ type s3Bucket struct {
 // errNamed ends a write of the library.
 var errNamed = errors.New("the name is known")
 
-// Write sends a file in one request. The library would send large ones in parts, and what there is of them when the program ends stays in the
-// bucket, where nobody sees it and the store wants money for it.
+// Write uploads a file in one request. An interrupted multipart upload would leave hidden parts in the
+// bucket, which are still billed.
 func (b s3Bucket) Write(ctx context.Context, name string, data []byte) error {
 	in, err := b.upload(ctx, name)
 	if err == nil {

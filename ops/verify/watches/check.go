@@ -17,11 +17,11 @@ type Record struct {
 	Name string
 	Keys flotilla.KeyRange
 	Opts flotilla.WatchOptions
-	// Batches are what it yielded, in order; the first tells its beginning.
+	// Batches are its results, in order. The first marks its start.
 	Batches []*flotilla.WatchBatch
 }
 
-// Write is what a writer was told that it had done.
+// Write is an acknowledged write.
 type Write struct {
 	Revision uint64
 	// Puts are the keys that it wrote; Deleted those that it removed, if they
@@ -61,7 +61,7 @@ type checker struct {
 	errs   []error
 }
 
-// errorsMax bounds what is told: one mistake shows in many watches.
+// errorsMax limits the report, since one bug affects many watches.
 const errorsMax = 20
 
 func (c *checker) fail(format string, args ...any) {

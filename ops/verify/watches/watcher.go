@@ -127,7 +127,7 @@ func (w *watcher) choose(resume uint64) *Record {
 	return r
 }
 
-// watch records one watch, and returns the revision to go on from.
+// watch records one watch and returns its resume revision.
 func (w *watcher) watch(ctx context.Context, r *Record) (resume uint64) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(100+w.random.IntN(1500))*time.Millisecond)
 	defer cancel()

@@ -27,7 +27,7 @@ type extent struct {
 	wrong                  error
 }
 
-// check refuses what is too large to be written out, or too deep.
+// check rejects documents that expand too much or nest too deeply.
 func (w writtenOut) check(document *yaml.Node) error {
 	switch whole := w.of(document); {
 	case whole.wrong != nil:
@@ -43,7 +43,7 @@ func (w writtenOut) check(document *yaml.Node) error {
 	}
 }
 
-// unique refuses a name that is there twice. The library would name each pair of them.
+// unique rejects duplicate keys. The library would report every pair.
 func unique(table *yaml.Node) error {
 	lines := make(map[string]int, len(table.Content)/2)
 	for i := 0; i < len(table.Content); i += 2 {
@@ -59,7 +59,7 @@ func unique(table *yaml.Node) error {
 	return nil
 }
 
-// checkNames refuses TOML whose tables have too many names, counted by their equals signs.
+// checkNames rejects TOML tables with too many keys, counted by equals signs.
 func checkNames(text []byte) error {
 	compared, inTable, tables := 0, 0, make(map[string]bool)
 	add := func(names int) { compared = min(compared+min(names*names, comparedMax+1), comparedMax+1) }
@@ -81,7 +81,7 @@ func checkNames(text []byte) error {
 
 func (w writtenOut) of(node *yaml.Node) extent {
 	if node.Kind == yaml.AliasNode {
-		return w[node.Alias] // nothing if it stands within what it stands for, which is refused later
+		return w[node.Alias] // zero for a recursive alias, which is rejected later
 	}
 	whole := extent{bytes: len(node.Value) + 1}
 	if node.Kind == yaml.MappingNode {

@@ -14,10 +14,9 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6/kind"
 )
 
-// A small schema can keep a processor busy for hours: it refers to itself twice, lists thousands of
-// values for each of thousands of items, or has a pattern for long texts. So all that takes time is
-// counted, before it is done. The library has no such count. It does look at the format of a value early,
-// though, which is where the count comes in, and leaves constants and enumerations to an extension.
+// A small schema can use hours of CPU: through double recursion, large enums over many items, or patterns
+// on long strings. All costly work is therefore counted in advance. The library has no budget, so the count
+// hooks into its early format check, and an extension handles constants and enums.
 
 const (
 	// budgetMax is what a check may cost. A unit takes some 100 ns.
@@ -213,7 +212,7 @@ func (p *pattern) MatchString(text string) bool {
 	return p.Regexp.MatchString(text)
 }
 
-// checkNumbers refuses numbers that no program can read anyway. The path says where that is.
+// checkNumbers rejects numbers that no application can read, and returns their path.
 func checkNumbers(value any) (path string, err error) {
 	switch v := value.(type) {
 	case json.Number:

@@ -176,16 +176,16 @@ func decode(kind string, text []byte) (value any, err error) {
 	return value, nil
 }
 
-// ErrEmpty refuses what an upload that failed leaves, or a template without its values. Programs would take it for settings that are all zero.
+// ErrEmpty rejects the result of a failed upload or an unfilled template. Applications would read it as all-zero settings.
 var ErrEmpty = errors.New("is empty: publish {} as JSON for a document without settings")
 
-// isEmpty reports whether a YAML document has comments and marks alone, and not even a null that somebody has typed.
+// isEmpty reports whether a YAML document has only comments and markers, without even an explicit null.
 func isEmpty(document *yaml.Node) bool {
 	return len(document.Content) == 1 && document.Content[0].ShortTag() == "!!null" && document.Content[0].Value == "" && document.Content[0].Kind == yaml.ScalarNode
 }
 
-// asTyped has names and dates be the text that was typed: JSON knows no other names, and has no dates. It refuses values
-// that would be others in JSON.
+// asTyped keeps keys and dates as written, since JSON has only string keys and no dates. It rejects values
+// that JSON would alter.
 func asTyped(node *yaml.Node) error {
 	if err := checkValue(node); err != nil {
 		return err
@@ -202,7 +202,7 @@ func asTyped(node *yaml.Node) error {
 	return nil
 }
 
-// checkValue refuses a value that JSON cannot have as it was typed.
+// checkValue rejects a value that JSON cannot hold as written.
 func checkValue(node *yaml.Node) error {
 	switch tag := node.ShortTag(); tag {
 	case "", "!!str", "!!int", "!!bool", "!!null", "!!map", "!!seq", "!!merge", "!!timestamp":
@@ -227,7 +227,7 @@ const depthMax = 200
 
 var errTooDeep = fmt.Errorf("has lists or tables nested more than %d deep", depthMax)
 
-// checkDepth refuses JSON that is too deep.
+// checkDepth rejects deeply nested JSON.
 func checkDepth(text []byte) error {
 	if depthOf(text) > depthMax {
 		return errTooDeep
@@ -255,7 +255,7 @@ func depthOf(text []byte) (deepest int) {
 	return deepest
 }
 
-// finite refuses numbers that JSON does not have, and what is too deep. The path says where that is.
+// finite rejects non-finite numbers and deep nesting, and returns their path.
 func finite(value any, depth int) (path string, err error) {
 	if depth > depthMax {
 		return "", errTooDeep

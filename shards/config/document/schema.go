@@ -71,7 +71,7 @@ func (s *Schema) Check(meaning []byte) (err error) {
 	if err != nil {
 		return err
 	}
-	// Each failure tells where it is, which takes the more memory the deeper that is.
+	// Each failure stores its path, so deeper failures use more memory.
 	const shallow = 10
 	s.budget.left = budgetMax * shallow / max(shallow, depthOf(meaning))
 	defer s.budget.end(&err)
@@ -96,7 +96,7 @@ func forSchemas(text []byte) (any, error) {
 // reasonBytesMax is how much a reason says: it may quote the document, and list all that is allowed.
 const reasonBytesMax = 500
 
-// reasonOf tells where the first problem is, and what it is.
+// reasonOf describes the first problem and its location.
 func reasonOf(err error) string {
 	wrong, ok := errors.AsType[*jsonschema.ValidationError](err)
 	if !ok {

@@ -28,9 +28,8 @@ func (d *Disk) Crash(rng *rand.Rand) *Disk {
 	return &Disk{d.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng})}
 }
 
-// HoldRestores is the configuration of a store on the real disk that stops in the midst
-// of the first snapshot which it restores: begun is closed then, and it goes on when
-// release is called.
+// HoldRestores configures an on-disk store that pauses during its first snapshot restore. It then closes
+// begun, and resumes when release is called.
 func HoldRestores(cfg store.Config) (held store.Config, begun <-chan struct{}, release func()) {
 	files := &heldRestores{FS: vfs.Default, begun: make(chan struct{}), released: make(chan struct{})}
 	cfg.FS = files
