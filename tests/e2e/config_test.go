@@ -61,7 +61,7 @@ func TestProgramsStartWithWhatWasSaved(t *testing.T) {
 		again, err := flotilla.Watch(t.Context(), configs, "limits", &flotilla.WatchConfigOptions[limits]{SaveIn: opts.SaveIn, OnError: func(err error) { told = err }})
 		require.NoError(t, err)
 		defer again.Close()
-		require.ErrorContains(t, told, "limits.saved is not used")
+		require.ErrorContains(t, told, "limits.saved: unexpected end of JSON input")
 		require.Equal(t, 30, again.Value().Max)
 	})
 }
