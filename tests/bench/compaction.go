@@ -104,7 +104,10 @@ func (b *bench) measureCompaction(ctx context.Context) error {
 	}
 	b.report.Compaction = r
 	r.print(b.out)
-	return nil
+	return b.diagnose(ctx, "compaction", info.OpsURL, func() error {
+		_, err := b.loadCompacted(ctx, "profile", namespaces, true, info.OpsURL)
+		return err
+	})
 }
 
 // fillHistory writes a few keys again and again, and returns the last revision.

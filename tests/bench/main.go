@@ -21,8 +21,8 @@ func main() {
 	context.AfterFunc(ctx, stop)
 	var err error
 	switch {
-	case len(os.Args) == 2 && os.Args[1] == loudCommand:
-		err = runLoud(ctx, os.Stdin, os.Stdout)
+	case len(os.Args) == 2 && os.Args[1] == noisyCommand:
+		err = runNoisy(ctx, os.Stdin, os.Stdout)
 	case len(os.Args) == 2 && os.Args[1] == waitersCommand:
 		err = runWaiters(ctx, os.Stdin, os.Stdout)
 	case len(os.Args) > 1 && os.Args[1] == natsCommand:

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,8 +23,9 @@ const (
 	floodLimit   = 2_000
 	floodFactor  = 10
 	floodCallers = 200
-	// rangeCallers run maximal ranges over rangedKeys, without a limit of their rate.
-	rangeCallers = 4
+	// scanCallers read all rangedKeys without a rate limit, and as many list all listedQueues.
+	scanCallers  = 4
+	listedQueues = 2_000
 	rangedKeys   = 20_000
 	// neighbourWatches are open on the ranged keys, some of which change.
 	neighbourWatches = 10_000
@@ -31,16 +33,23 @@ const (
 	neighbourSlice = 5 * time.Second
 )
 
-// neighboursResult is what a quiet tenant notices of two loud ones.
+// neighboursResult is a quiet tenant's latency at one load of the noisy tenants.
 type neighboursResult struct {
-	Alone  quietResult `json:"alone"`
-	Beside quietResult `json:"beside"`
-	// Apart is while the loud ones are of another server on the same machine: what is
-	// noticed then is noticed of the machine, and no server can do anything about it.
-	Apart quietResult `json:"apart"`
-	// Loud is what the loud ones did beside the quiet one, and LoudApart on theirs.
-	Loud      loudResult `json:"loud"`
-	LoudApart loudResult `json:"loud_apart"`
+	Percent int            `json:"percent"`
+	Alone   neighboursCase `json:"alone"`
+	Beside  neighboursCase `json:"beside"`
+	// Apart has the noisy tenants on a second server. It shows contention for the machine, which no server can prevent.
+	Apart neighboursCase `json:"apart"`
+	// Before has all tenants on the binary of -before.
+	Before *neighboursCase `json:"before,omitempty"`
+}
+
+// neighboursCase is the result for one placement of the tenants.
+type neighboursCase struct {
+	quietResult
+	Noisy noisyResult `json:"noisy"`
+
+	slices []quietCalls
 }
 
 // quietResult is what the quiet tenant saw in some slices: of all its calls, and of
@@ -54,49 +63,62 @@ type quietResult struct {
 	Failed    int       `json:"failed"`
 }
 
-// measureNeighbours measures a quiet tenant in turns alone, beside one that floods
-// at ten times its limit and one that runs maximal ranges with ten thousand watches
-// open, and while those are of another server.
+// measureNeighbours measures a quiet tenant at each load of the noisy tenants.
 func (b *bench) measureNeighbours(ctx context.Context) error {
-	ours, err := b.startNeighbours(ctx, "neighbours")
+	ours, err := b.startNeighbours(ctx, "neighbours", b.opts.flotillaPath)
 	if err != nil {
 		return err
 	}
 	defer ours.close()
-	theirs, err := b.startNeighbours(ctx, "neighbours-apart")
+	theirs, err := b.startNeighbours(ctx, "neighbours-apart", cmp.Or(b.opts.beforePath, b.opts.flotillaPath))
 	if err != nil {
 		return err
 	}
 	defer theirs.close()
-	r := &neighboursResult{}
-	count := max(1, int(b.opts.neighbours/neighbourSlice))
-	slice := b.opts.neighbours / time.Duration(count)
-	var alone, beside, apart []quietCalls
-	for i := range count {
-		b.progress.say("neighbours: slice %d of %d", i+1, count)
-		calls, err := ours.beQuiet(ctx, slice)
+	for _, percent := range b.opts.neighbourLoads {
+		ours.noisy.Percent, theirs.noisy.Percent = percent, percent
+		r, err := b.alternateNeighbours(ctx, ours, theirs)
 		if err != nil {
 			return err
 		}
-		alone = append(alone, calls)
-		if calls, err = ours.beQuietBeside(ctx, ours, slice, &r.Loud); err != nil {
-			return err
-		}
-		beside = append(beside, calls)
-		if calls, err = ours.beQuietBeside(ctx, theirs, slice, &r.LoudApart); err != nil {
-			return err
-		}
-		apart = append(apart, calls)
+		b.report.Neighbours = append(b.report.Neighbours, r)
+		r.print(b.out)
 	}
-	r.Alone, r.Beside, r.Apart = resultOfQuiet(alone), resultOfQuiet(beside), resultOfQuiet(apart)
-	b.report.Neighbours = r
-	b.report.printNeighbours(b.out)
-	return nil
+	if b.opts.plotFile != "" && b.opts.steady == 0 {
+		if err := b.report.drawNeighbours(b.opts.plotFile); err != nil {
+			return err
+		}
+	}
+	return b.diagnose(ctx, "neighbours", ours.opsURL, func() error { return ours.measure(ctx, ours, profileLoad, &neighboursCase{}) })
 }
 
-// startNeighbours starts a server with the three tenants.
-func (b *bench) startNeighbours(ctx context.Context, name string) (*neighbours, error) {
-	s, err := b.makeSide(name, b.opts.flotillaPath, newFlotillaSide)
+// alternateNeighbours measures all cases in alternating slices.
+func (b *bench) alternateNeighbours(ctx context.Context, ours, theirs *neighbours) (*neighboursResult, error) {
+	r := &neighboursResult{Percent: ours.noisy.Percent}
+	type placement struct {
+		quiet, noisy *neighbours
+		result       *neighboursCase
+	}
+	cases := []placement{{ours, nil, &r.Alone}, {ours, ours, &r.Beside}, {ours, theirs, &r.Apart}}
+	if b.opts.beforePath != "" {
+		r.Before = &neighboursCase{}
+		cases = append(cases, placement{theirs, theirs, r.Before})
+	}
+	count := max(1, int(b.opts.neighbours/neighbourSlice))
+	for i := range count {
+		b.progress.say("neighbors at %d%%: slice %d of %d", r.Percent, i+1, count)
+		for _, c := range cases {
+			if err := c.quiet.measure(ctx, c.noisy, b.opts.neighbours/time.Duration(count), c.result); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return r, nil
+}
+
+// startNeighbours starts a server with all tenants.
+func (b *bench) startNeighbours(ctx context.Context, name, path string) (*neighbours, error) {
+	s, err := b.makeSide(name, path, newFlotillaSide)
 	if err != nil {
 		return nil, err
 	}
@@ -115,8 +137,8 @@ func (b *bench) startNeighbours(ctx context.Context, name string) (*neighbours, 
 		s.close()
 		return nil, err
 	}
-	n.side = s
-	n.loud.APIURL, n.loud.EtcdAddress = info.APIURL, s.etcdAddress
+	n.side, n.opsURL = s, info.OpsURL
+	n.noisy.APIURL, n.noisy.EtcdAddress = info.APIURL, s.etcdAddress
 	if err := n.preload(ctx); err != nil {
 		n.close()
 		return nil, err
@@ -124,29 +146,39 @@ func (b *bench) startNeighbours(ctx context.Context, name string) (*neighbours, 
 	return n, nil
 }
 
-// beQuietBeside makes the quiet tenant's load while the loud ones of a server make
-// theirs, which is added to what they did.
-func (n *neighbours) beQuietBeside(ctx context.Context, others *neighbours, during time.Duration, did *loudResult) (quietCalls, error) {
-	loud, err := startLoud(ctx, others.loud)
-	if err != nil {
-		return quietCalls{}, err
+// measure adds one slice to a result. The noisy tenants run on others, unless it is nil.
+func (n *neighbours) measure(ctx context.Context, others *neighbours, during time.Duration, result *neighboursCase) error {
+	quiet := func() error {
+		calls, err := n.beQuiet(ctx, during)
+		result.slices = append(result.slices, calls)
+		result.quietResult = resultOfQuiet(result.slices)
+		return err
 	}
-	calls, err := n.beQuiet(ctx, during)
-	if err != nil {
-		return calls, errors.Join(err, loud.kill())
+	if others == nil {
+		return quiet()
 	}
-	var result loudResult
-	err = loud.end(&result)
-	did.add(result)
-	return calls, err
+	clients, err := startNoisy(ctx, others.noisy)
+	if err != nil {
+		return err
+	}
+	before, err := others.side.server.usage()
+	if err = errors.Join(err, quiet()); err != nil {
+		return errors.Join(err, clients.kill())
+	}
+	after, err := others.side.server.usage()
+	var work noisyResult
+	err = errors.Join(err, clients.end(&work))
+	work.CPU = after.CPU - before.CPU
+	result.Noisy.add(work)
+	return err
 }
 
-// neighbours are three tenants of one node. The loud ones are called from a process
-// of their own: see loud.go.
+// neighbours is a node with one quiet tenant and three noisy ones, whose clients are in noisy.go.
 type neighbours struct {
-	side           *side
-	quiet, ranging *flotilla.Client
-	loud           loudConfig
+	side                    *side
+	opsURL                  string
+	quiet, ranging, listing *flotilla.Client
+	noisy                   noisyConfig
 }
 
 func connectNeighbours(ctx context.Context, info devInfo, data string) (*neighbours, error) {
@@ -158,12 +190,16 @@ func connectNeighbours(ctx context.Context, info devInfo, data string) (*neighbo
 		&adminv1.NewTenant{Name: "quiet", Plan: "standard"},
 		&adminv1.NewTenant{Name: "flood", Plan: "standard", Limits: &flotillav1.Limits{RequestsPerSecond: floodLimit, RequestsBurst: floodLimit}},
 		&adminv1.NewTenant{Name: "ranges", Plan: "unlimited"},
+		&adminv1.NewTenant{Name: "listings", Plan: "unlimited"},
 	)
 	if err != nil {
 		return nil, err
 	}
-	n := &neighbours{loud: loudConfig{FloodKey: keys[1], RangesKey: keys[2]}}
+	n := &neighbours{noisy: noisyConfig{FloodKey: keys[1], RangesKey: keys[2], ListingsKey: keys[3]}}
 	if n.quiet, err = connectOnce(info.APIURL, keys[0]); err != nil {
+		return nil, err
+	}
+	if n.listing, err = connectOnce(info.APIURL, keys[3]); err != nil {
 		return nil, err
 	}
 	n.ranging, err = connectOnce(info.APIURL, keys[2])
@@ -178,6 +214,7 @@ func connectOnce(url, key string) (*flotilla.Client, error) {
 func (n *neighbours) close() {
 	_ = n.quiet.Close() // of no interest
 	_ = n.ranging.Close()
+	_ = n.listing.Close()
 	n.side.close()
 }
 
@@ -185,6 +222,9 @@ func (n *neighbours) preload(ctx context.Context) error {
 	kv, value := n.ranging.Namespace("default").KV, make([]byte, 256)
 	return inParallel(ctx, 64, rangedKeys, func(ctx context.Context, i int) error {
 		_, err := kv.Put(ctx, rangedKey(i), value, nil)
+		if err == nil && i < listedQueues {
+			_, err = n.listing.Namespace("default").Queue(rangedKey(i)).Send(ctx, value, nil)
+		}
 		return err
 	})
 }

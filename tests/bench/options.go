@@ -61,6 +61,8 @@ type options struct {
 	steadyRate  float64
 	steadyAlone bool
 
+	neighbourLoads []int
+
 	kubernetes           int
 	kubernetesTime       time.Duration
 	kubernetesSearch     time.Duration
@@ -77,7 +79,7 @@ type options struct {
 
 func parseOptions(args []string, usage io.Writer) (options, error) {
 	o := options{spread: spreadEven}
-	var names, callers string
+	var names, callers, loads string
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.SetOutput(usage)
 	f.StringVar(&names, "workloads", workloadNames(false), "what to measure, by comma; none for nothing. "+workloadNames(true)+" are measured only when they are named: all would take a third longer")
@@ -107,7 +109,8 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.IntVar(&o.compaction, "compaction", 0, "also measure a node with so many namespaces that are each compacted by their own caller, under load")
 	f.IntVar(&o.namespaces, "namespaces", 0, "also measure a node with so many namespaces of 10 keys")
 	f.IntVar(&o.tenants, "tenants", 0, "also measure a node with so many tenants, each with a namespace and a key")
-	f.DurationVar(&o.neighbours, "neighbours", 0, "also measure for so long what a quiet tenant notices of two loud ones, and as long alone, in slices of some seconds")
+	f.DurationVar(&o.neighbours, "neighbours", 0, "also measure a quiet tenant next to three noisy ones, for this long in each case")
+	f.StringVar(&loads, "neighbour-loads", "100", "comma-separated loads for -neighbours, in percent of the standard number of callers and watches")
 	f.IntVar(&o.fleet, "fleet", 0, "also list, bill, back up and restart a cluster of -nodes with so many tenants, and with a tenth of them")
 	f.StringVar(&o.fleetSteps, "fleet-steps", fleetStepNames, "what -fleet does, in this order")
 	f.StringVar(&o.fleetDir, "fleet-dir", "", "keep the clusters of -fleet in this `directory`, so that the next run need not fill them again")
@@ -115,7 +118,7 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.DurationVar(&o.steady, "steady", 0, "also put keys for so long at half of the rate that each server can take, and note the longest waits")
 	f.BoolVar(&o.steadyAlone, "steady-alone", false, "make the load of -steady for Flotilla only")
 	f.Float64Var(&o.steadyRate, "steady-rate", 0, "puts a second of -steady, in place of half of what each server can take")
-	f.StringVar(&o.plotFile, "plot", "", "file to draw the waits of -steady to, as .svg or .png")
+	f.StringVar(&o.plotFile, "plot", "", "file for the plot of -steady (.svg or .png) or -neighbours (.svg)")
 	f.IntVar(&o.leases, "leases", 0, "also measure a node that keeps so many leases of 10 s alive, and when leases end")
 	f.DurationVar(&o.leaseTime, "lease-time", 30*time.Second, "for how long the leases of -leases are kept alive while it is measured")
 	f.IntVar(&o.waiters, "waiters", 0, "also measure a node on which so many wait for one lock, and how it passes from one to the next")
@@ -143,10 +146,11 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	if f.NArg() > 0 {
 		return o, fmt.Errorf("unexpected argument %q", f.Arg(0))
 	}
-	var wrongNames, wrongCallers error
+	var wrongNames, wrongCallers, wrongLoads error
 	o.workloads, wrongNames = parseWorkloads(names)
-	o.callers, wrongCallers = parseCounts(callers)
-	return o, errors.Join(wrongNames, wrongCallers, o.validate())
+	o.callers, wrongCallers = parseCounts("callers", callers)
+	o.neighbourLoads, wrongLoads = parseCounts("neighbour-loads", loads)
+	return o, errors.Join(wrongNames, wrongCallers, wrongLoads, o.validate())
 }
 
 func (o *options) validate() error {
@@ -263,12 +267,12 @@ func parseWorkloads(list string) ([]workload, error) {
 	return chosen, nil
 }
 
-func parseCounts(list string) ([]int, error) {
+func parseCounts(name, list string) ([]int, error) {
 	var counts []int
 	for text := range strings.SplitSeq(list, ",") {
 		n, err := strconv.Atoi(strings.TrimSpace(text))
 		if err != nil || n <= 0 {
-			return nil, fmt.Errorf("-callers: %q is not a positive number", text)
+			return nil, fmt.Errorf("-%s: %q is not a positive number", name, text)
 		}
 		counts = append(counts, n)
 	}

@@ -201,14 +201,14 @@ func (r *report) pointsOf(c chart, workload string) []comparison {
 	return points
 }
 
-// newPanel is a plot of both servers.
-func newPanel(points []comparison, c chart, m measure) (*plot.Plot, error) {
+// newAxes returns an empty plot.
+func newAxes(yLabel string) *plot.Plot {
 	p := plot.New()
 	p.BackgroundColor = nil
 	p.Title.TextStyle = writing("ink", 10)
 	p.Title.TextStyle.XAlign, p.Title.TextStyle.YAlign = draw.XCenter, draw.YTop
 	p.Title.Padding = 4
-	p.Y.Label.Text = m.name
+	p.Y.Label.Text = yLabel
 	for _, axis := range []*plot.Axis{&p.X, &p.Y} {
 		axis.Label.TextStyle.Font, axis.Label.TextStyle.Color = writing("faint", 9).Font, inkNamed("faint")
 		axis.Tick.Label.Font, axis.Tick.Label.Color = writing("faint", 9).Font, inkNamed("faint")
@@ -218,7 +218,23 @@ func newPanel(points []comparison, c chart, m measure) (*plot.Plot, error) {
 	grid.Vertical.Color = nil
 	grid.Horizontal = draw.LineStyle{Color: inkNamed("line"), Width: 0.5}
 	p.Add(grid)
+	return p
+}
 
+// addLine draws a line in the style of a side, and returns its marks.
+func addLine(p *plot.Plot, xys plotter.XYs, side int) (*plotter.Scatter, error) {
+	line, dots, err := plotter.NewLinePoints(xys)
+	if err != nil {
+		return nil, err
+	}
+	line.Color, line.Width, dots.GlyphStyle = sideInk(side), 1.5, sideMark(side)
+	p.Add(line, dots)
+	return dots, nil
+}
+
+// newPanel is a plot of both servers.
+func newPanel(points []comparison, c chart, m measure) (*plot.Plot, error) {
+	p := newAxes(m.name)
 	var ticks plot.ConstantTicks
 	var lines both[plotter.XYs]
 	for _, point := range points {
@@ -229,12 +245,9 @@ func newPanel(points []comparison, c chart, m measure) (*plot.Plot, error) {
 		}
 	}
 	for i, xys := range lines.list() {
-		line, dots, err := plotter.NewLinePoints(xys)
-		if err != nil {
+		if _, err := addLine(p, xys, i); err != nil {
 			return nil, err
 		}
-		line.Color, line.Width, dots.GlyphStyle = sideInk(i), 1.5, sideMark(i)
-		p.Add(line, dots)
 	}
 	p.X.Scale, p.X.Tick.Marker = plot.LogScale{}, ticks
 	return p, nil

@@ -55,6 +55,29 @@ func fetchProfile(ctx context.Context, s *side, path string) error {
 	return download(ctx, fmt.Sprintf("%s?seconds=%d", url, profileSeconds), path)
 }
 
+// diagnose writes a node's CPU profile, allocation profile and execution trace during an unmeasured load, if -profile
+// is set.
+func (b *bench) diagnose(ctx context.Context, name, opsURL string, load func() error) error {
+	if b.opts.profileDir == "" {
+		return nil
+	}
+	if err := os.MkdirAll(b.opts.profileDir, 0o755); err != nil {
+		return err
+	}
+	files := map[string]string{"profile": "-cpu.pprof", "allocs": "-allocs.pprof", "trace": ".trace"}
+	fetched := make(chan error, len(files))
+	for kind, suffix := range files {
+		go func() {
+			fetched <- download(ctx, fmt.Sprintf("%s/debug/pprof/%s?seconds=%d", opsURL, kind, profileSeconds), filepath.Join(b.opts.profileDir, name+suffix))
+		}()
+	}
+	err := load()
+	for range files {
+		err = errors.Join(err, <-fetched)
+	}
+	return err
+}
+
 // fetchHeap writes a profile of what a node holds in memory.
 func fetchHeap(ctx context.Context, info devInfo, dir, name string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {

@@ -50,7 +50,7 @@ type report struct {
 	Services   *servicesResult     `json:"services,omitempty"`
 	Fleet      []fleetResult       `json:"fleet,omitempty"`
 	Tenants    *tenantsResult      `json:"tenants,omitempty"`
-	Neighbours *neighboursResult   `json:"neighbours,omitempty"`
+	Neighbours []*neighboursResult `json:"neighbours,omitempty"`
 
 	Kubernetes *both[kubernetesResult] `json:"kubernetes,omitempty"`
 	// Plots are the points of -plots.
