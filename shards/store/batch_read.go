@@ -140,7 +140,7 @@ func (n *namespaceBatch) Version(key []byte, at mvcc.Revision) (mvcc.Revision, [
 	if err != nil {
 		return 0, nil, false, err
 	}
-	rev, ok, err := findVersion(it, b.key)
+	rev, ok, err := findOlderVersion(it, b.key, at)
 	switch {
 	case err != nil:
 		return 0, nil, false, err

@@ -1,7 +1,9 @@
 package store
 
 import (
+	"bytes"
 	"errors"
+	"math"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -21,6 +23,27 @@ func findVersion(it *pebble.Iterator, key []byte) (rev mvcc.Revision, ok bool, e
 		return 0, false, errNotAVersion
 	}
 	return rev, true, nil
+}
+
+// findOlderVersion is findVersion for an iterator that may be on the same key's version at revision at+1, as it is
+// while history is purged. One step then replaces a seek through every level.
+func findOlderVersion(it *pebble.Iterator, key []byte, at mvcc.Revision) (rev mvcc.Revision, ok bool, err error) {
+	if at == math.MaxUint64 || !it.Valid() {
+		return findVersion(it, key)
+	}
+	current := func() (mvcc.Revision, bool) {
+		_, rev, ok := decodeVersion(it.Key())
+		return rev, ok && len(it.Key()) == len(key) && bytes.HasPrefix(it.Key(), key[:len(key)-versionSuffixBytes])
+	}
+	if rev, ok := current(); ok && rev == at+1 {
+		if !it.Next() {
+			return 0, false, it.Error()
+		}
+		if rev, ok := current(); ok {
+			return rev, true, nil
+		}
+	}
+	return findVersion(it, key)
 }
 
 var errNotAVersion = errors.New("invalid row in the versions table")
