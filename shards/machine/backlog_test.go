@@ -147,6 +147,26 @@ func TestMaintenanceDoesNotSearchWhereItHasRemoved(t *testing.T) {
 	require.GreaterOrEqual(t, len(slices.Compact(starts)), 2*namespaces, "each search begins at the row that was removed last")
 }
 
+func TestDropSkipsTheAgeRowsOfEarlierDrops(t *testing.T) {
+	t.Parallel()
+	const namespaces = 10
+	s := newShard(t)
+	s.writeEach(hourMS, 1, namespaces, 1)
+	drop := func(ns uint64) *internalv1.Command {
+		return &internalv1.Command{NamespaceId: ns, Epoch: 2, Operation: &internalv1.Command_DropNamespaceSlice{
+			DropNamespaceSlice: &internalv1.DropNamespaceSlice{RowsMax: 10},
+		}}
+	}
+	for ns := uint64(1); ns < namespaces; ns++ {
+		require.NoError(t, s.entry(hourMS, drop(ns))[0].Err)
+	}
+	batch := scannedBatch{s.rows.NewBatch(), new(scans)}
+	defer func() { require.NoError(t, batch.Close()) }()
+	_, err := s.machine.Apply(batch, s.index+1, encodeEntry(t, hourMS, drop(namespaces)), nil)
+	require.NoError(t, err)
+	require.Equal(t, string(machine.AppendAgeKey(nil, hourMS/machine.AgeBucketMS, namespaces-1)), slices.Min(batch.starts[machine.TableAges]))
+}
+
 // TestOtherNamespacesCostNothing at a replica's start or in an export, whether their history has aged or not.
 func TestOtherNamespacesCostNothing(t *testing.T) {
 	t.Parallel()

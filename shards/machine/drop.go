@@ -165,6 +165,11 @@ func (m *Machine) dropAge(b Batch, ns tenancy.NamespaceID, bucket uint64) (next 
 	if err != nil || len(first) == 0 {
 		return 0, false, err
 	}
+	if bytes.Equal(from, m.backlog.oldest.key()) { // the next drop need not step over the rows of earlier drops
+		if m.backlog.oldest, err = decodeAge(first[0]); err != nil {
+			return 0, false, err
+		}
+	}
 	next, found = max(binary.BigEndian.Uint64(first[0]), bucket+1), bytes.Equal(first[0], own)
 	if found {
 		if err := b.DeleteRow(TableAges, shardRows, own); err != nil {
