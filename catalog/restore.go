@@ -28,6 +28,9 @@ type restoreCatalog struct {
 	backups     *backupCatalog
 	etcd        *etcdCatalog
 	credentials *credentialCatalog
+
+	// started lists the restores that this node has started, and that may still be running. allocator.mu protects it.
+	started []tenancy.NamespaceID
 }
 
 // A restore writes to a new namespace number that has only a purge record, so an abandoned restore is cleaned up
@@ -35,7 +38,7 @@ type restoreCatalog struct {
 // data. The namespace then settles as it does after a move.
 
 const (
-	// restoresCounted limits the purge records that are scanned when choosing a shard.
+	// restoresCounted limits the running restores that are counted when choosing a shard.
 	restoresCounted = 1000
 	// vacantTime limits how long requests to an empty namespace are blocked while it is replaced.
 	vacantTime = 5 * time.Second
@@ -121,21 +124,33 @@ func (c *restoreCatalog) beginRestore(
 		})
 		return c.commit(ctx, &t)
 	})
+	if err == nil && len(c.started) < restoresCounted {
+		c.started = append(c.started, id)
+	}
 	return id, err
 }
 
-// countRestores adds running restores to the shards' namespace counts, so that concurrent restores use different
-// shards.
+// countRestores adds this node's running restores to the shards' namespace counts, so that concurrent restores use
+// different shards. Listing the purge records instead would scan a tombstone for every recent restore and deletion.
 func (c *restoreCatalog) countRestores(ctx context.Context, list []shardRecord) error {
-	purges, err := c.Purges(ctx, restoresCounted)
-	for _, p := range purges {
+	purges, err := readEach[internalv1.PurgeRecord](ctx, c.store, c.started, purgeKey)
+	if err != nil {
+		return err
+	}
+	var running []tenancy.NamespaceID
+	for n, p := range purges {
+		if p.message.GetRestoreUntilMs() == 0 {
+			continue
+		}
+		running = append(running, c.started[n])
 		for i := range list {
-			if p.restored && list[i].id == p.Shard {
+			if uint64(list[i].id) == p.message.GetShardId() {
 				list[i].message.Namespaces++
 			}
 		}
 	}
-	return err
+	c.started = running
+	return nil
 }
 
 // restoredState returns the initial state of a namespace restored from backup, whose chain starts at base.
