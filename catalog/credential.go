@@ -17,6 +17,7 @@ import (
 // credentialCatalog manages API keys, OIDC issuers and the cluster's signing keys.
 type credentialCatalog struct {
 	*store
+	endedKeys queueHead
 }
 
 // apiKeysMax bounds the API keys of a tenant.

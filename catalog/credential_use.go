@@ -41,19 +41,19 @@ func (c *credentialCatalog) ForgetKeyUses(ctx context.Context) (more bool, err e
 	var ended change // in the system namespace
 	uses := &flotillav1.TxnRequest{}
 	due := span{prefix: endedKeysPrefix, before: fmt.Sprintf("%016x", c.now().Add(-keyUseNoteMax).UnixMilli()), limit: usesForgottenMax}
-	more, err = c.list(ctx, due, func(name string, _ *flotillav1.KeyValue) error {
+	names, err := c.endedKeys.names(ctx, c.store, due)
+	for _, name := range names {
 		_, id, _ := strings.Cut(name, "-")
 		uses.Success = append(uses.Success, deleteOp(keyUseKey(id)))
 		ended.remove(endedKeysPrefix + name)
-		return nil
-	})
+	}
 	if err != nil || len(uses.GetSuccess()) == 0 {
 		return false, err
 	}
 	if _, err = c.proposeIn(ctx, tenancy.LedgerNamespace, &internalv1.Command{Operation: &internalv1.Command_Txn{Txn: uses}}); err != nil {
 		return false, fmt.Errorf("delete last-use times of API keys: %w", err)
 	}
-	return more, c.commit(ctx, &ended)
+	return len(names) == usesForgottenMax, c.commit(ctx, &ended)
 }
 
 // NoteKeyUses records the last-use time of up to 500 API keys. It skips deleted keys.

@@ -16,6 +16,7 @@ type purgeCatalog struct {
 	allocator *allocator
 	client    *shardClient
 	usage     *usageCatalog
+	due       queueHead
 }
 
 // Deleting a namespace removes its record immediately, which frees the name. The data is purged later by the
@@ -34,6 +35,8 @@ type Purge struct {
 	restored bool
 	// byMonth selects monthly instead of hourly ledger rows for the storage usage.
 	byMonth bool
+	// usageSaved is set by SaveStoredUsage.
+	usageSaved bool
 }
 
 // DeleteNamespaces atomically deletes namespaces. It returns tenancy.ErrTenantNotFound or
@@ -65,7 +68,7 @@ func (c *purgeCatalog) DeleteNamespaces(ctx context.Context, tenant tenancy.Tena
 			list[i] = ownedNamespace{of, names[i], r}
 		}
 		var t change
-		if err := c.unlist(ctx, &t, list); err != nil {
+		if _, err := c.unlist(ctx, &t, list); err != nil {
 			return err
 		}
 		for _, name := range names {
@@ -86,22 +89,22 @@ type ownedNamespace struct {
 
 func (n ownedNamespace) id() tenancy.NamespaceID { return tenancy.NamespaceID(n.message.GetId()) }
 
-// unlist adds writes to t that delete namespace records and schedule their purges.
-func (c *purgeCatalog) unlist(ctx context.Context, t *change, list []ownedNamespace) error {
+// unlist adds writes to t that delete namespace records and schedule their purges, which it returns.
+func (c *purgeCatalog) unlist(ctx context.Context, t *change, list []ownedNamespace) (purges []Purge, err error) {
 	if len(list) == 0 {
-		return nil
+		return nil, nil
 	}
 	cluster, err := c.readCluster(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	shardRecords, err := c.dataShards(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	moves, err := readEach[internalv1.NamespaceMoveRecord](ctx, c.store, list, func(n ownedNamespace) string { return moveKey(n.id()) })
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for i, n := range list {
 		beginAbove(cluster.message, n.message, c.now())
@@ -109,6 +112,7 @@ func (c *purgeCatalog) unlist(ctx context.Context, t *change, list []ownedNamesp
 		purge := purgeOf(n.tenant, n.message, cluster.message.GetLevel())
 		t.endMove(n.id(), moves[i], purge)
 		t.put(purgeKey(n.id()), purge)
+		purges = append(purges, pendingPurge(n.id(), purge))
 		for i := range shardRecords {
 			if s := &shardRecords[i]; uint64(s.id) == n.message.GetShardId() {
 				s.chosen = true
@@ -122,7 +126,7 @@ func (c *purgeCatalog) unlist(ctx context.Context, t *change, list []ownedNamesp
 		}
 	}
 	t.replace(clusterKey, cluster.revision, cluster.message)
-	return nil
+	return purges, nil
 }
 
 // purgeOf returns the purge record for a namespace, in a cluster with at least the given feature level.
@@ -133,6 +137,22 @@ func purgeOf(tenant tenancy.TenantRef, r *internalv1.NamespaceRecord, level uint
 	}
 }
 
+// needsUsage reports whether the storage usage still has to be saved. An abandoned batch restore has no tenant to bill.
+func (p *Purge) needsUsage() bool { return !p.Copy && !p.usageSaved && p.Tenant.ID != "" }
+
+// SaveStoredUsage writes the storage usage of deleted namespaces to the ledger in batches. On success, it marks the
+// elements of list, so that DropSlice does not need a write for each. It reads all namespaces concurrently.
+func (c *purgeCatalog) SaveStoredUsage(ctx context.Context, list []Purge) error {
+	deleted := slices.DeleteFunc(slices.Clone(list), func(p Purge) bool { return p.restored || !p.needsUsage() })
+	if err := c.usage.keepStoredUsage(ctx, deleted...); err != nil {
+		return err
+	}
+	for i := range list {
+		list[i].usageSaved = !list[i].restored
+	}
+	return nil
+}
+
 // DropSlice deletes up to rowsMax rows of a deleted namespace, and reports whether more remain. It first writes
 // the namespace's storage usage to the ledger. It returns ErrRestoring during a restore.
 func (c *purgeCatalog) DropSlice(ctx context.Context, p Purge, rowsMax uint32) (more bool, err error) {
@@ -141,7 +161,7 @@ func (c *purgeCatalog) DropSlice(ctx context.Context, p Purge, rowsMax uint32) (
 			return false, err
 		}
 	}
-	if !p.Copy {
+	if p.needsUsage() {
 		if err := c.usage.keepStoredUsage(ctx, p); err != nil {
 			return false, err
 		}

@@ -20,7 +20,7 @@ var errNotDue = errors.New("the tenant is not due for removal")
 // DueTenants lists up to limit deleted tenants whose grace period is over.
 func (c *purgeCatalog) DueTenants(ctx context.Context, limit uint64) ([]tenancy.TenantID, error) {
 	now := c.nowMS()
-	names, err := c.names(ctx, span{prefix: duePrefix, before: fmt.Sprintf("%016x", now+1), limit: limit})
+	names, err := c.due.names(ctx, c.store, span{prefix: duePrefix, before: fmt.Sprintf("%016x", now+1), limit: limit})
 	var list []tenancy.TenantID
 	for _, name := range names {
 		if _, tenant, ok := strings.Cut(name, "-"); ok {
@@ -40,6 +40,12 @@ func (c *purgeCatalog) EraseTenant(ctx context.Context, tenant tenancy.TenantID)
 // EraseTenants is EraseTenant for as many due tenants as fit in one transaction. It returns the fully removed
 // tenants.
 func (c *purgeCatalog) EraseTenants(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, err error) {
+	gone, _, err = c.EraseBatch(ctx, tenants)
+	return gone, err
+}
+
+// EraseBatch is EraseTenants, but also returns the purges that it has scheduled.
+func (c *purgeCatalog) EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, purges []Purge, err error) {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
 	err = retryConflicts(ctx, func() error {
@@ -56,15 +62,15 @@ func (c *purgeCatalog) EraseTenants(ctx context.Context, tenants []tenancy.Tenan
 				gone = append(gone, e.of.ID)
 			}
 		}
-		if err := c.unlist(ctx, &t, namespaces); err != nil {
+		if purges, err = c.unlist(ctx, &t, namespaces); err != nil {
 			return err
 		}
 		return c.commit(ctx, &t)
 	})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return gone, nil
+	return gone, purges, nil
 }
 
 // An erasure is a batch of a due tenant's records.

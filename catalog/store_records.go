@@ -90,17 +90,20 @@ func (st *store) eachPurge(ctx context.Context, s span, visit func(Purge)) error
 		if err != nil {
 			return fmt.Errorf("invalid purge key in the catalog: %w", err)
 		}
-		r := found.message
-		purge := Purge{
-			Route:    Route{Namespace: tenancy.NamespaceID(id), Shard: shards.ShardID(r.GetShardId()), Epoch: r.GetEpoch()},
-			Tenant:   tenancy.TenantRef{ID: tenancy.TenantID(r.GetTenant()), Number: tenancy.TenantNumber(r.GetTenantNumber())},
-			restored: r.GetRestoreUntilMs() != 0, byMonth: r.GetStoredByMonth(),
-		}
-		if r.GetCopyShardId() != 0 { // purge the copy first
-			purge.Then, purge.Shard, purge.Copy = purge.Shard, shards.ShardID(r.GetCopyShardId()), true
-		}
-		visit(purge)
+		visit(pendingPurge(tenancy.NamespaceID(id), found.message))
 		return nil
 	})
 	return err
+}
+
+func pendingPurge(id tenancy.NamespaceID, r *internalv1.PurgeRecord) Purge {
+	purge := Purge{
+		Route:    Route{Namespace: id, Shard: shards.ShardID(r.GetShardId()), Epoch: r.GetEpoch()},
+		Tenant:   tenancy.TenantRef{ID: tenancy.TenantID(r.GetTenant()), Number: tenancy.TenantNumber(r.GetTenantNumber())},
+		restored: r.GetRestoreUntilMs() != 0, byMonth: r.GetStoredByMonth(),
+	}
+	if r.GetCopyShardId() != 0 { // purge the copy first
+		purge.Then, purge.Shard, purge.Copy = purge.Shard, shards.ShardID(r.GetCopyShardId()), true
+	}
+	return purge
 }

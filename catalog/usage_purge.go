@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -28,30 +30,45 @@ func deletedOf(name string) tenancy.NamespaceID {
 	return tenancy.NamespaceID(id)
 }
 
-// keepStoredUsage copies a deleted namespace's storage usage to the ledger, before the purge deletes it. It is
-// idempotent, and does nothing once the purge has started.
-func (c *usageCatalog) keepStoredUsage(ctx context.Context, p Purge) error {
+// keepStoredUsage copies the storage usage of deleted namespaces to the ledger, before their purges delete it. It
+// is idempotent, and skips a namespace whose purge has started.
+func (c *usageCatalog) keepStoredUsage(ctx context.Context, list ...Purge) error {
+	rows := make([][]UsageRow, len(list))
+	var reading errgroup.Group
+	for i, p := range list {
+		reading.Go(func() (err error) {
+			rows[i], err = c.storedUsageRows(ctx, p)
+			return err
+		})
+	}
+	if err := reading.Wait(); err != nil {
+		return err
+	}
+	for part := range slices.Chunk(slices.Concat(rows...), UsageRowsMax) {
+		if err := c.WriteUsage(ctx, part); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *usageCatalog) storedUsageRows(ctx context.Context, p Purge) ([]UsageRow, error) {
 	now := uint64(max(c.now().UnixMilli(), 0))
 	last := now / hourMS
 	stored, err := responseAs[*internalv1.StoredUsageResponse](c.client.query(ctx, p.Shard, p.Namespace, &internalv1.StoredUsageRequest{
 		StartHour: last - min(last, usageHours), EndHour: last + 1, NowMs: now, Runs: true,
 	}))
 	if _, dropped := errors.AsType[*machine.WrongEpochError](err); dropped {
-		return nil
+		return nil, nil
 	}
 	if err != nil {
-		return fmt.Errorf("read the storage usage of namespace %d: %w", p.Namespace, err)
+		return nil, fmt.Errorf("read the storage usage of namespace %d: %w", p.Namespace, err)
 	}
 	rowsOf, runs := rowsByHour, machine.StoredRuns(stored)
 	if p.byMonth {
 		rowsOf = rowsByMonth
 	}
-	for part := range slices.Chunk(rowsOf(UsageRow{Tenant: p.Tenant, Boot: fmt.Sprint(deletedBoot, uint64(p.Namespace))}, runs), UsageRowsMax) {
-		if err := c.WriteUsage(ctx, part); err != nil {
-			return err
-		}
-	}
-	return nil
+	return rowsOf(UsageRow{Tenant: p.Tenant, Boot: fmt.Sprint(deletedBoot, uint64(p.Namespace))}, runs), nil
 }
 
 func rowsByHour(like UsageRow, runs []*internalv1.StoredRun) (rows []UsageRow) {

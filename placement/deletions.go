@@ -23,7 +23,8 @@ type Deletions interface {
 // bulkDeletions are Deletions that remove many in one step, and keep the indexes of a large cluster.
 type bulkDeletions interface {
 	Deletions
-	EraseTenants(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, err error)
+	EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, purges []catalog.Purge, err error)
+	SaveStoredUsage(ctx context.Context, list []catalog.Purge) error
 	PurgedAll(ctx context.Context, list []catalog.Purge) error
 	Index(ctx context.Context) (more bool, err error)
 	ForgetChanges(ctx context.Context) (more bool, err error)
@@ -41,17 +42,17 @@ func inBulk(d Deletions) bulkDeletions {
 // oneByOne makes bulkDeletions of others, which have no indexes.
 type oneByOne struct{ Deletions }
 
-func (d oneByOne) EraseTenants(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, err error) {
+func (d oneByOne) EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, purges []catalog.Purge, err error) {
 	for _, tenant := range tenants {
 		done, err := d.EraseTenant(ctx, tenant)
 		if err != nil {
-			return gone, err
+			return gone, nil, err
 		}
 		if done {
 			gone = append(gone, tenant)
 		}
 	}
-	return gone, nil
+	return gone, nil, nil
 }
 
 func (d oneByOne) PurgedAll(ctx context.Context, list []catalog.Purge) error {
@@ -62,6 +63,8 @@ func (d oneByOne) PurgedAll(ctx context.Context, list []catalog.Purge) error {
 	}
 	return nil
 }
+
+func (oneByOne) SaveStoredUsage(context.Context, []catalog.Purge) error { return nil }
 
 func (oneByOne) Index(context.Context) (more bool, err error) { return false, nil }
 

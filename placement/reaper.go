@@ -8,6 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -28,9 +31,13 @@ const (
 	slicesAtOnce = 50
 	// reaperTimeout bounds one slice.
 	reaperTimeout = 10 * time.Second
-	// purgesAtOnce is how many tenants are erased together, and of how many namespaces the first slices are removed side by side.
-	// Together these are as large as one other slice: most namespaces need no second.
+	// purgesAtOnce is the batch size for tenants, and for the namespaces of one shard. The namespaces of a batch share sliceRows.
 	purgesAtOnce = 50
+	// batchSlices is how many slices a namespace gets in its batch. Most need one, but even an empty namespace needs one
+	// for every three hours of history on its shard.
+	batchSlices = 8
+	// shardsAtOnce limits the shards that are purged concurrently.
+	shardsAtOnce = 8
 	// largeAtOnce is how many namespaces get more slices in one turn. They are chosen by chance, so that some that cannot be
 	// removed now do not keep the others.
 	largeAtOnce = 16
@@ -48,11 +55,21 @@ type Reaper struct {
 	leaders   Leaders
 	deletions bulkDeletions
 	log       *slog.Logger
+	purged    prometheus.Counter
 }
 
 // NewReaper makes the reaper of the node self.
 func NewReaper(self string, leaders Leaders, deletions Deletions, log *slog.Logger) *Reaper {
-	return &Reaper{self: self, leaders: leaders, deletions: inBulk(deletions), log: log}
+	return &Reaper{self: self, leaders: leaders, deletions: inBulk(deletions), log: log, purged: prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "flotilla_placement_purged_namespaces_total",
+		Help: "Deleted namespaces whose data was removed while this node led the system shard.",
+	})}
+}
+
+// WithMetrics registers the reaper's metrics, and returns r.
+func (r *Reaper) WithMetrics(reg prometheus.Registerer) *Reaper {
+	reg.MustRegister(r.purged)
+	return r
 }
 
 // Run works while this node leads the system shard, until ctx ends.
@@ -67,24 +84,33 @@ func (r *Reaper) Run(ctx context.Context) error {
 			pause(ctx, reaperPause)
 		} else {
 			took := time.Since(began)
-			pause(ctx, min(max(reaperEvery, idleBackoff*min(took, before)), reaperEveryMax))
+			pause(ctx, backoff(min(took, before)))
 			before = took
 		}
 	}
 	return nil
 }
 
+// backoff returns the interval between listings that take the given time.
+func backoff(listing time.Duration) time.Duration {
+	return min(max(reaperEvery, idleBackoff*listing), reaperEveryMax)
+}
+
 // runOnce removes some slices. It reports whether there may be more.
 func (r *Reaper) runOnce(ctx context.Context) (busy bool) {
+	began := time.Now()
 	purges, err := bounded(ctx, func(ctx context.Context) ([]catalog.Purge, error) { return r.deletions.Purges(ctx, purgesSeen) })
 	if err != nil {
 		r.log.Debug("cannot list deleted namespaces", "err", err)
 		return false
 	}
+	// The listing slows down with every recent deletion. Each task gets time in proportion, so that listings remain a small
+	// part of the work.
+	budget := backoff(time.Since(began))
 	emptied, busy := r.purge(ctx, purges)
 	// While small namespaces fill the list, tenants would add to it faster than it empties. Large or stuck ones keep no tenant waiting.
 	if len(purges) < purgesSeen || emptied < purgesSeen/2 {
-		erased, err := r.erase(ctx)
+		erased, err := r.erase(ctx, budget)
 		if busy = busy || erased; err != nil {
 			r.log.Debug("cannot remove deleted tenants", "err", err)
 		}
@@ -96,7 +122,7 @@ func (r *Reaper) runOnce(ctx context.Context) (busy bool) {
 		"number index":                       r.deletions.Index,
 		"changes before old backups":         r.deletions.ForgetChanges,
 	} {
-		more, err := bounded(ctx, slice)
+		more, err := repeat(ctx, budget, func() (bool, error) { return bounded(ctx, slice) })
 		if err != nil {
 			r.log.Debug("catalog cleanup failed", "of", what, "err", err)
 		}
@@ -105,26 +131,53 @@ func (r *Reaper) runOnce(ctx context.Context) (busy bool) {
 	return busy
 }
 
-// erase takes some tenants whose time has come from the catalog. It reports whether there may be more.
-func (r *Reaper) erase(ctx context.Context) (busy bool, err error) {
+// repeat runs step until it has no more work, fails, or has used its time budget.
+func repeat(ctx context.Context, budget time.Duration, step func() (more bool, err error)) (more bool, err error) {
+	for began := time.Now(); ; pause(ctx, reaperPause) {
+		if more, err = step(); !more || err != nil || time.Since(began) >= budget || ctx.Err() != nil {
+			return more, err
+		}
+	}
+}
+
+// erase removes due tenants page by page, and reports whether it made progress. The small namespaces of one page are purged
+// while the next page is erased. Any that remain are found by the next listing.
+func (r *Reaper) erase(ctx context.Context, budget time.Duration) (busy bool, err error) {
+	var purging sync.WaitGroup
+	defer purging.Wait()
+	_, err = repeat(ctx, budget, func() (bool, error) {
+		purges, erased, err := r.erasePage(ctx)
+		busy = busy || erased
+		purging.Wait()
+		purging.Go(func() { r.purgeSmall(ctx, purges) })
+		return erased, err
+	})
+	return busy, err
+}
+
+// erasePage removes a page of due tenants from the catalog, and returns the purges of their namespaces.
+func (r *Reaper) erasePage(ctx context.Context) (purges []catalog.Purge, erased bool, err error) {
 	due, err := bounded(ctx, func(ctx context.Context) ([]tenancy.TenantID, error) { return r.deletions.DueTenants(ctx, purgesSeen) })
 	for part := range slices.Chunk(shuffled(due), purgesAtOnce) {
-		erase := func(ctx context.Context) ([]tenancy.TenantID, error) { return r.deletions.EraseTenants(ctx, part) }
-		gone, err := bounded(ctx, erase)
-		if err != nil { // so that one that always fails does not keep all others
+		erase := func(ctx context.Context) error {
+			gone, scheduled, err := r.deletions.EraseBatch(ctx, part)
+			for _, tenant := range gone {
+				r.log.Info("tenant removed", "tenant", string(tenant))
+			}
+			purges = append(purges, scheduled...)
+			return err
+		}
+		err := inTime(ctx, erase)
+		if err != nil { // a tenant that always fails must not block the others
 			part = part[:1]
-			gone, err = bounded(ctx, erase)
+			err = inTime(ctx, erase)
 		}
 		if err != nil {
-			return busy, err
+			return purges, erased, err
 		}
-		for _, tenant := range gone {
-			r.log.Info("tenant removed", "tenant", string(tenant))
-		}
-		busy = true
-		pause(ctx, reaperPause)
+		erased = true
 	}
-	return busy, err
+	return purges, erased, err
 }
 
 func shuffled[T any](list []T) []T {
@@ -135,12 +188,8 @@ func shuffled[T any](list []T) []T {
 // purge removes the first slices of namespaces, and more of some large ones. It returns how many needed only the first, and
 // whether it got on with any.
 func (r *Reaper) purge(ctx context.Context, list []catalog.Purge) (emptied int, busy bool) {
-	var large []catalog.Purge
-	for part := range slices.Chunk(shuffled(list), purgesAtOnce) {
-		empty, more := r.drop(ctx, part, sliceRows/purgesAtOnce)
-		busy, large = r.forget(ctx, empty) || busy, append(large, more...)
-		emptied += len(empty)
-	}
+	emptied, large := r.purgeSmall(ctx, list)
+	busy, large = emptied > 0, shuffled(large)
 	for i := range min(len(large), largeAtOnce) {
 		var empty []catalog.Purge
 		more := large[i : i+1]
@@ -150,6 +199,48 @@ func (r *Reaper) purge(ctx context.Context, list []catalog.Purge) (emptied int, 
 		busy = r.forget(ctx, empty) || len(more) > 0 || busy
 	}
 	return emptied, busy
+}
+
+// purgeSmall purges namespaces in batches, one batch per shard at a time. It returns how many it finished, and those that
+// need more slices.
+func (r *Reaper) purgeSmall(ctx context.Context, list []catalog.Purge) (emptied int, large []catalog.Purge) {
+	byShard := make(map[shards.ShardID][]catalog.Purge)
+	for _, p := range shuffled(list) {
+		byShard[p.Shard] = append(byShard[p.Shard], p)
+	}
+	var mu sync.Mutex
+	var purging errgroup.Group
+	purging.SetLimit(shardsAtOnce)
+	for _, own := range byShard {
+		purging.Go(func() error {
+			for batch := range slices.Chunk(own, purgesAtOnce) {
+				finished, more := r.purgeBatch(ctx, batch)
+				if finished+len(more) == 0 { // the shard may be down, and each batch would wait for its timeout
+					break
+				}
+				mu.Lock()
+				emptied, large = emptied+finished, append(large, more...)
+				mu.Unlock()
+			}
+			return nil
+		})
+	}
+	_ = purging.Wait() // failures are logged
+	return emptied, large
+}
+
+// purgeBatch is purgeSmall for one batch.
+func (r *Reaper) purgeBatch(ctx context.Context, batch []catalog.Purge) (emptied int, large []catalog.Purge) {
+	if err := inTime(ctx, func(ctx context.Context) error { return r.deletions.SaveStoredUsage(ctx, batch) }); err != nil {
+		r.log.Debug("cannot save the usage of deleted namespaces in a batch", "err", err) // DropSlice saves it instead
+	}
+	for n := 0; n < batchSlices && len(batch) > 0; n++ {
+		var empty []catalog.Purge
+		if empty, batch = r.drop(ctx, batch, sliceRows/purgesAtOnce); r.forget(ctx, empty) {
+			emptied += len(empty)
+		}
+	}
+	return emptied, batch
 }
 
 // drop removes a slice of each of some namespaces, side by side, and pauses. Those with which that fails are in neither list.
@@ -184,8 +275,14 @@ func (r *Reaper) forget(ctx context.Context, list []catalog.Purge) bool {
 	err := inTime(ctx, func(ctx context.Context) error { return r.deletions.PurgedAll(ctx, list) })
 	if err != nil {
 		r.log.Debug("cannot remove the records of purged namespaces", "err", err)
+		return false
 	}
-	return err == nil
+	for _, p := range list {
+		if !p.Copy {
+			r.purged.Inc()
+		}
+	}
+	return true
 }
 
 // inTime bounds the time of one step.

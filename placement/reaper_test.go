@@ -247,11 +247,11 @@ func TestReaperPassesOverWhatCannotBeReached(t *testing.T) {
 // atomicErasing fails to erase any tenant of a list if it fails with one, as a transaction does.
 type atomicErasing struct{ oneByOne }
 
-func (d atomicErasing) EraseTenants(ctx context.Context, tenants []tenancy.TenantID) ([]tenancy.TenantID, error) {
+func (d atomicErasing) EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, purges []catalog.Purge, err error) {
 	if slices.Contains(tenants, stuckTenant) {
-		return nil, errDown
+		return nil, nil, errDown
 	}
-	return d.oneByOne.EraseTenants(ctx, tenants)
+	return d.oneByOne.EraseBatch(ctx, tenants)
 }
 
 func TestTenantThatCannotBeErasedKeepsNoOther(t *testing.T) {

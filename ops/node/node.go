@@ -210,7 +210,7 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 		}
 		repair := &storeRepair{localNode: local, storage: n.storage, scrubs: n.scrubs, catalog: cat, agent: agent}
 		tasks = append(tasks, agent.Run, n.scrubs.files.Run, n.scrubs.rows.Run, repair.run,
-			placement.NewReaper(id, host, cat, log).Run, placement.NewMover(id, host, cat, n.load.cluster, cfg.System.Now, log).Run)
+			placement.NewReaper(id, host, cat, log).WithMetrics(local.metrics).Run, placement.NewMover(id, host, cat, n.load.cluster, cfg.System.Now, log).Run)
 	}
 	if host != nil && cfg.Backups.To != "" {
 		backUp, err := newBackupTask(local, host, n.adminConfig())
