@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -325,11 +326,11 @@ func (t *change) endMove(id tenancy.NamespaceID, move record[*internalv1.Namespa
 	}
 }
 
-// checkAllHandedOver is checkHandedOver for all namespaces of a tenant.
-func (c *moveCatalog) checkAllHandedOver(ctx context.Context, tenant tenancy.TenantID) error {
+// checkAllHandedOver is checkHandedOver for all namespaces of the given tenants.
+func (c *moveCatalog) checkAllHandedOver(ctx context.Context, tenants ...tenancy.TenantID) error {
 	moves, err := c.Moves(ctx)
 	for _, m := range moves {
-		if m.Record.GetTenant() == string(tenant) && m.Record.GetDeparture() == departureCommitted {
+		if slices.Contains(tenants, tenancy.TenantID(m.Record.GetTenant())) && m.Record.GetDeparture() == departureCommitted {
 			return stateError(fmt.Sprintf("the move of %s to another cluster is not finished", m.Name()), "run `flotilla namespace move` again, or with --undo")
 		}
 	}

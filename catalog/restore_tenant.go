@@ -129,22 +129,31 @@ func (c *restoreCatalog) beginTenantRestore(ctx context.Context, t TenantRestore
 	if err != nil {
 		return err
 	}
-	is, was := present.message, t.Backup.GetRecord()
+	is := present.message
 	if !present.exists() {
 		is.CreateTimeMs = c.nowMS()
 		placer.number(is)
 	}
-	is.Plan, is.Limits, is.Weight, is.Description, is.Origins = was.GetPlan(), was.GetLimits(), was.GetWeight(), was.GetDescription(), was.GetOrigins()
-	is.State = TenantSuspended
-	is.Restore = &internalv1.TenantRestore{
-		Backup: t.Digest, FirstNamespaceId: placer.cluster.message.GetNextNamespaceId(), Suspended: was.GetState() == TenantSuspended,
-	}
+	t.begin(is, placer.cluster.message.GetNextNamespaceId())
 	var change change
 	change.replace(tenantKey(t.ID), present.revision, is)
 	change.put(issuersKey(t.ID), t.Backup.GetIssuers())
 	placer.finish(&change)
+	return c.commitAudited(ctx, &change, refOf(t.ID, is), string(t.ID), "being restored from "+t.source())
+}
+
+// begin copies the backup's settings to a tenant's record, and marks the tenant as being restored.
+func (t *TenantRestore) begin(is *internalv1.TenantRecord, firstNamespace uint64) {
+	was := t.Backup.GetRecord()
+	is.Plan, is.Limits, is.Weight, is.Description, is.Origins = was.GetPlan(), was.GetLimits(), was.GetWeight(), was.GetDescription(), was.GetOrigins()
+	is.State = TenantSuspended
+	is.Restore = &internalv1.TenantRestore{Backup: t.Digest, FirstNamespaceId: firstNamespace, Suspended: was.GetState() == TenantSuspended}
+}
+
+// source describes the backup for the audit log.
+func (t *TenantRestore) source() string {
 	made := time.UnixMilli(int64(t.Backup.GetTimeMs())).UTC().Format(time.RFC3339)
-	return c.commitAudited(ctx, &change, refOf(t.ID, is), string(t.ID), fmt.Sprintf("being restored from a backup of %s of %s", t.Backup.GetTenant(), made))
+	return fmt.Sprintf("a backup of %s of %s", t.Backup.GetTenant(), made)
 }
 
 // restoredNamespaces lists the namespaces of a tenant that were restored since its own restore began.
@@ -215,23 +224,34 @@ func (c *restoreCatalog) endTenantRestore(ctx context.Context, t TenantRestore) 
 	if more = len(missing) > keysOfChangeMax; more {
 		missing = missing[:keysOfChangeMax]
 	}
-	for _, key := range missing {
-		r := proto.CloneOf(key.GetRecord())
-		r.Tenant = string(t.ID)
-		change.replace(apiKeyKey(key.GetId()), 0, r)
-		change.put(tenantAPIKeyKey(t.ID, key.GetId()), nil)
-	}
+	putRestoredKeys(&change, t.ID, missing)
 	is.ApiKeys = uint64(len(ids) + len(missing))
 	if !more {
 		if err := c.etcd.restoreEtcdUser(ctx, &change, t, is); err != nil {
 			return false, err
 		}
-		is.Restore.Done = true
-		if !is.GetRestore().GetSuspended() {
-			is.State = TenantActive
-		}
+		finishRestore(is)
 		c.audit(ctx, &change, refOf(t.ID, is), string(t.ID), fmt.Sprintf("restored, with %d API keys", is.GetApiKeys()))
 	}
 	change.replace(tenantKey(t.ID), owner.revision, is)
 	return more, c.commit(ctx, &change)
+}
+
+// putRestoredKeys adds API keys to t, on the condition that their IDs are free.
+func putRestoredKeys(t *change, tenant tenancy.TenantID, keys []*internalv1.APIKeyBackup) {
+	for _, key := range keys {
+		r := &internalv1.APIKeyRecord{}
+		proto.Merge(r, key.GetRecord())
+		r.Tenant = string(tenant)
+		t.replace(apiKeyKey(key.GetId()), 0, r)
+		t.put(tenantAPIKeyKey(tenant, key.GetId()), nil)
+	}
+}
+
+// finishRestore marks a tenant as restored, and activates it unless it was suspended.
+func finishRestore(r *internalv1.TenantRecord) {
+	r.Restore.Done = true
+	if !r.GetRestore().GetSuspended() {
+		r.State = TenantActive
+	}
 }

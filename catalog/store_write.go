@@ -37,6 +37,8 @@ type change struct {
 	// changed lists the tenants and namespaces that the next incremental backup must include.
 	changed []string
 	err     error // the first encoding error
+	// revision is set by a successful commit.
+	revision uint64
 }
 
 // expect makes the commit conditional on a record's revision. 0 means that the record must not exist.
@@ -142,6 +144,7 @@ func (st *store) commitUnder(ctx context.Context, t *change, mark knownMark) err
 	if !txn.GetSucceeded() {
 		return ErrConflict
 	}
+	t.revision = txn.GetRevision()
 	return nil
 }
 

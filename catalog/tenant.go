@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -227,11 +228,51 @@ func (c *tenantCatalog) DeleteTenant(ctx context.Context, id tenancy.TenantID, g
 		if err := c.moves.checkAllHandedOver(ctx, id); err != nil {
 			return "", err
 		}
-		due := c.now().Add(grace)
-		r.State, r.PurgeTimeMs = TenantDeleting, uint64(due.UnixMilli())
-		t.put(dueKey(r.GetPurgeTimeMs(), id), nil)
-		return "deleted; its data is removed after " + due.UTC().Format(time.RFC3339), nil
+		return scheduleRemoval(t, id, r, c.now().Add(grace)), nil
 	})
+}
+
+// tenantsDeletedMax limits the tenants of one DeleteTenants. Each uses up to five operations.
+const tenantsDeletedMax = 200
+
+// DeleteTenants is DeleteTenant for up to 200 tenants, in one transaction. It skips tenants that do not exist or
+// are already being deleted, and returns the others.
+func (c *tenantCatalog) DeleteTenants(ctx context.Context, ids []tenancy.TenantID, grace time.Duration) (deleted []tenancy.TenantID, err error) {
+	if len(ids) > tenantsDeletedMax {
+		return nil, &mvcc.TooLargeError{Limit: "tenants", Value: uint64(len(ids)), Max: tenantsDeletedMax}
+	}
+	ids = slices.Compact(slices.Sorted(slices.Values(ids)))
+	err = retryConflicts(ctx, func() error {
+		records, err := readEach[internalv1.TenantRecord](ctx, c.store, ids, tenantKey)
+		if err != nil {
+			return err
+		}
+		var t change
+		deleted = nil
+		for i, id := range ids {
+			if r := records[i]; r.exists() && r.message.GetState() != TenantDeleting {
+				detail := scheduleRemoval(&t, id, r.message, c.now().Add(grace))
+				t.replace(tenantKey(id), r.revision, r.message)
+				c.audit(ctx, &t, refOf(id, r.message), string(id), detail)
+				deleted = append(deleted, id)
+			}
+		}
+		if err := c.moves.checkAllHandedOver(ctx, deleted...); err != nil || len(deleted) == 0 {
+			return err
+		}
+		return c.commit(ctx, &t)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return deleted, nil
+}
+
+// scheduleRemoval marks a tenant's record as deleted, and returns the detail for the audit log.
+func scheduleRemoval(t *change, id tenancy.TenantID, r *internalv1.TenantRecord, due time.Time) string {
+	r.State, r.PurgeTimeMs = TenantDeleting, uint64(due.UnixMilli())
+	t.put(dueKey(r.GetPurgeTimeMs(), id), nil)
+	return "deleted; its data is removed after " + due.UTC().Format(time.RFC3339)
 }
 
 func wrongState(id tenancy.TenantID, r *internalv1.TenantRecord) error {

@@ -87,6 +87,7 @@ var roles = map[string]catalog.Role{
 	adminv1connect.AdminServiceSuspendTenantProcedure:       catalog.RoleOperator,
 	adminv1connect.AdminServiceResumeTenantProcedure:        catalog.RoleOperator,
 	adminv1connect.AdminServiceDeleteTenantProcedure:        catalog.RoleOwner,
+	adminv1connect.AdminServiceDeleteTenantsProcedure:       catalog.RoleOwner,
 	adminv1connect.AdminServiceCreateNamespacesProcedure:    catalog.RoleOperator,
 	adminv1connect.AdminServiceListNamespacesProcedure:      catalog.RoleViewer,
 	adminv1connect.AdminServiceDeleteNamespacesProcedure:    catalog.RoleOwner,
@@ -147,6 +148,7 @@ var roles = map[string]catalog.Role{
 	adminv1connect.AdminServiceExportTenantProcedure:       catalog.RoleOperator,
 	adminv1connect.AdminServiceBeginTenantRestoreProcedure: catalog.RoleOwner,
 	adminv1connect.AdminServiceEndTenantRestoreProcedure:   catalog.RoleOwner,
+	adminv1connect.AdminServiceRestoreTenantsProcedure:     catalog.RoleOwner,
 	adminv1connect.AdminServiceExportOperatorsProcedure:    catalog.RoleOwner,
 	adminv1connect.AdminServiceRestoreOperatorsProcedure:   catalog.RoleOwner,
 }

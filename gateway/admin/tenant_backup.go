@@ -71,20 +71,26 @@ func restoredTenant(name string, state []byte) (restore catalog.TenantRestore, e
 
 // EndTenantRestore implements AdminService.
 func (h *operatorHandler) EndTenantRestore(ctx context.Context, req *adminv1.EndTenantRestoreRequest) (*adminv1.EndTenantRestoreResponse, error) {
-	restore, err := restoredTenant(req.GetTenant(), req.GetState())
+	restore, err := h.restoredWithKey(req.GetTenant(), req.GetState(), req.GetNewApiKey())
 	if err != nil {
 		return nil, err
 	}
-	if key := req.GetNewApiKey(); key != nil {
+	return &adminv1.EndTenantRestoreResponse{}, h.catalog.EndTenantRestore(ctx, restore)
+}
+
+// restoredWithKey is restoredTenant, but replaces the tenant's credentials with key unless that is nil.
+func (h *operatorHandler) restoredWithKey(name string, state []byte, key *adminv1.NewAPIKey) (catalog.TenantRestore, error) {
+	restore, err := restoredTenant(name, state)
+	if err == nil && key != nil {
 		if !auth.ValidID(key.GetId()) || len(key.GetSecretHash()) != auth.HashBytes {
-			return nil, &mvcc.InvalidError{Field: "new_api_key", Message: "must contain an API key ID and the SHA-256 of its secret"}
+			return restore, &mvcc.InvalidError{Field: "new_api_key", Message: "must contain an API key ID and the SHA-256 of its secret"}
 		}
 		restore.Backup.Record.EtcdUser = nil // its certificate is one of the old credentials
 		restore.Keys = []*internalv1.APIKeyBackup{{Id: key.GetId(), Record: &internalv1.APIKeyRecord{
 			SecretHash: key.GetSecretHash(), CreateTimeMs: uint64(h.now().UnixMilli()),
 		}}}
 	}
-	return &adminv1.EndTenantRestoreResponse{}, h.catalog.EndTenantRestore(ctx, restore)
+	return restore, err
 }
 
 // ExportOperators implements AdminService.

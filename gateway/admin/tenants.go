@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/flotillakv/flotilla/catalog"
@@ -224,15 +225,24 @@ func (h *operatorHandler) ResumeTenant(ctx context.Context, req *adminv1.ResumeT
 
 // DeleteTenant implements AdminService.
 func (h *operatorHandler) DeleteTenant(ctx context.Context, req *adminv1.DeleteTenantRequest) (*adminv1.DeleteTenantResponse, error) {
-	grace := graceDefault
-	if req.GetGrace() != nil {
-		grace = req.GetGrace().AsDuration()
-	}
-	if grace < 0 || grace > catalog.GraceMax {
-		return nil, &mvcc.InvalidError{Field: "grace", Message: fmt.Sprintf("must be 0 to %d days", catalog.GraceMax/(24*time.Hour))}
+	grace, err := gracePeriod(req.GetGrace())
+	if err != nil {
+		return nil, err
 	}
 	tenant, err := changeTenant(req.GetTenant(), func(id tenancy.TenantID) (*catalog.Tenant, error) { return h.catalog.DeleteTenant(ctx, id, grace) })
 	return &adminv1.DeleteTenantResponse{Tenant: tenant}, err
+}
+
+// gracePeriod validates the grace period of a deletion, and applies the default.
+func gracePeriod(requested *durationpb.Duration) (time.Duration, error) {
+	grace := graceDefault
+	if requested != nil {
+		grace = requested.AsDuration()
+	}
+	if grace < 0 || grace > catalog.GraceMax {
+		return 0, &mvcc.InvalidError{Field: "grace", Message: fmt.Sprintf("must be 0 to %d days", catalog.GraceMax/(24*time.Hour))}
+	}
+	return grace, nil
 }
 
 // CreateNamespaces implements AdminService.

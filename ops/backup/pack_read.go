@@ -142,6 +142,8 @@ type unpacked struct {
 	// in is the packed set that contains it.
 	in     *Found
 	reader *packReader
+	// bytes is the size of a tenant's records, including those of its namespaces.
+	bytes int
 }
 
 // tenant extracts a tenant's set from a packed set, or returns nil. Members are TENANT/NAMESPACE or folder names.
@@ -151,7 +153,9 @@ func (r *packReader) tenant(ctx context.Context, set *Found, tenant string) (*Fo
 		return nil, err
 	}
 	m := &Manifest{Tenant: tenant, End: End{Time: set.Time, Source: set.Source}}
+	size := len(record.GetState())
 	if err := r.visit(ctx, set, namespacePacks, tenant+"/", tenant+"/"+afterAll, func(namespace *adminv1.Packed) {
+		size += len(namespace.GetState()) + len(namespace.GetRows())
 		if folder := namespace.GetFolder(); folder != "" {
 			m.Members = append(m.Members, folder)
 		} else {
@@ -166,7 +170,7 @@ func (r *packReader) tenant(ctx context.Context, set *Found, tenant string) (*Fo
 			m.Missing = append(m.Missing, name)
 		}
 	}
-	return &Found{Folder: set.Folder, Manifest: m, unpacked: &unpacked{record, set, r}}, nil
+	return &Found{Folder: set.Folder, Manifest: m, unpacked: &unpacked{record, set, r, size}}, nil
 }
 
 // namespace extracts the backup of TENANT/NAMESPACE from a packed set, or returns nil.

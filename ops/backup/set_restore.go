@@ -33,6 +33,8 @@ type TenantPlan struct {
 	Done bool
 
 	state []byte
+	// batched means that the tenant is small and new, so it can be restored in a batch.
+	batched bool
 }
 
 // Missing returns the number of namespaces left to restore.
@@ -153,21 +155,23 @@ func (c *Copier) PlanCluster(ctx context.Context, set *Found, newKeys bool) ([]*
 	}
 	plans, rejected := make([]*TenantPlan, len(names)), make([]error, len(names))
 	pool := newPool(c, 0)
-	err = each(ctx, names, func(ctx context.Context, i int, name string) error {
+	step := 1
+	if set.Packed != nil {
+		step = batchTenants
+	}
+	err = each(ctx, slices.Collect(slices.Chunk(names, step)), func(ctx context.Context, n int, part []string) error {
 		pool.mu.Lock() // serializes the callbacks
-		c.progress(uint64(i), uint64(len(names)), "tenants checked")
+		c.progress(uint64(n*step), uint64(len(names)), "tenants checked")
 		pool.mu.Unlock()
-		return pool.work(ctx, func(c *Copier) error {
-			tenant, err := open(ctx, name)
-			if err != nil {
-				return err
+		return pool.work(ctx, func(c *Copier) (err error) {
+			tenants := make([]*Found, len(part))
+			for i, name := range part {
+				if tenants[i], err = open(ctx, name); err != nil {
+					return err
+				}
+				tenants[i].Newest = set.Newest
 			}
-			tenant.Newest = set.Newest
-			plans[i], err = c.planTenant(ctx, tenant, there, tenant.Tenant, newKeys)
-			if code := connect.CodeOf(err); code == connect.CodeAlreadyExists || code == connect.CodeFailedPrecondition {
-				rejected[i], err = err, nil // reported together below
-			}
-			return err
+			return c.planTenants(ctx, tenants, there, newKeys, plans[n*step:], rejected[n*step:])
 		})
 	})
 	rejected = slices.DeleteFunc(rejected, func(err error) bool { return err == nil })
@@ -175,6 +179,26 @@ func (c *Copier) PlanCluster(ctx context.Context, set *Found, newKeys bool) ([]*
 		rejected = append(rejected[:rejectedShownMax], fmt.Errorf("and %d more", more))
 	}
 	return plans, errors.Join(err, errors.Join(rejected...))
+}
+
+// planTenants stores each tenant's plan in plans, or the reason why it cannot be restored in rejected.
+func (c *Copier) planTenants(ctx context.Context, sets []*Found, there map[string]bool, newKeys bool, plans []*TenantPlan, rejected []error) error {
+	batched, err := c.planBatch(ctx, sets, newKeys)
+	if err != nil {
+		return err
+	}
+	for i, set := range sets {
+		if plans[i] = batched[set.Tenant]; plans[i] != nil {
+			continue
+		}
+		plans[i], err = c.planTenant(ctx, set, there, set.Tenant, newKeys)
+		if code := connect.CodeOf(err); code == connect.CodeAlreadyExists || code == connect.CodeFailedPrecondition {
+			rejected[i] = err
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // RestoredTenant is the result of a TenantPlan.
@@ -195,23 +219,38 @@ func (c *Copier) RestoreTenants(ctx context.Context, plans []*TenantPlan, report
 		missing += plan.Missing()
 	}
 	pool := newPool(c, uint64(missing))
-	return each(ctx, plans, func(ctx context.Context, _ int, plan *TenantPlan) error {
-		key, err := pool.restoreTenant(ctx, plan)
-		if err == nil {
-			pool.mu.Lock() // serializes the callbacks
-			defer pool.mu.Unlock()
-			report(RestoredTenant{Tenant: plan.Tenant, Namespaces: len(plan.Set.Members), APIKey: key})
+	done := func(plan *TenantPlan, apiKey string) {
+		pool.mu.Lock() // serializes the callbacks
+		defer pool.mu.Unlock()
+		report(RestoredTenant{Tenant: plan.Tenant, Namespaces: len(plan.Set.Members), APIKey: apiKey})
+	}
+	return each(ctx, batchesOf(plans), func(ctx context.Context, _ int, left []*TenantPlan) (err error) {
+		for sent := 0; len(left) > 0 && len(left) != sent && left[0].batched; { // while the calls make progress
+			sent = len(left)
+			if left, err = pool.restoreBatch(ctx, left, done); err != nil {
+				return err
+			}
 		}
-		return err
+		for _, plan := range left {
+			apiKey, err := pool.restoreTenant(ctx, plan)
+			if err != nil {
+				return err
+			}
+			done(plan, apiKey)
+		}
+		return nil
 	})
 }
 
 // restoreTenant restores a tenant, and returns its new API key, if any.
 func (c *pool) restoreTenant(ctx context.Context, plan *TenantPlan) (apiKey string, err error) {
 	err = c.work(ctx, func(c *Copier) error {
-		_, err := retry(ctx, c, c.Cluster.BeginTenantRestore, &adminv1.BeginTenantRestoreRequest{
+		found, err := retry(ctx, c, c.Cluster.BeginTenantRestore, &adminv1.BeginTenantRestoreRequest{
 			Tenant: plan.Tenant, State: plan.state, NewApiKey: plan.NewKey,
 		})
+		if plan.batched && found.GetDone() { // a batch's response was lost, and the retry reached an older node
+			return errors.New("it was restored in the meantime: run the restore again to continue")
+		}
 		return err
 	})
 	if err != nil {
@@ -224,13 +263,8 @@ func (c *pool) restoreTenant(ctx context.Context, plan *TenantPlan) (apiKey stri
 		return "", err
 	}
 	end := &adminv1.EndTenantRestoreRequest{Tenant: plan.Tenant, State: plan.state}
-	if plan.NewKey {
-		key, text, err := auth.GenerateAPIKey(rand.Reader)
-		if err != nil {
-			return "", err
-		}
-		hash := key.Hash()
-		end.NewApiKey, apiKey = &adminv1.NewAPIKey{Id: key.ID(), SecretHash: hash[:]}, text
+	if end.NewApiKey, apiKey, err = plan.newAPIKey(); err != nil {
+		return "", err
 	}
 	err = c.work(ctx, func(c *Copier) error {
 		_, err := retry(ctx, c, c.Cluster.EndTenantRestore, end)
@@ -240,6 +274,19 @@ func (c *pool) restoreTenant(ctx context.Context, plan *TenantPlan) (apiKey stri
 		return "", &MemberError{Member: plan.Tenant, Err: err}
 	}
 	return apiKey, nil
+}
+
+// newAPIKey generates an API key and its text, if the plan requires a new key.
+func (p *TenantPlan) newAPIKey() (*adminv1.NewAPIKey, string, error) {
+	if !p.NewKey {
+		return nil, "", nil
+	}
+	key, text, err := auth.GenerateAPIKey(rand.Reader)
+	if err != nil {
+		return nil, "", err
+	}
+	hash := key.Hash()
+	return &adminv1.NewAPIKey{Id: key.ID(), SecretHash: hash[:]}, text, nil
 }
 
 // restoreNamespace restores a member of a tenant's set, unless an earlier run has.

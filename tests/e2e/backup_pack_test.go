@@ -105,6 +105,7 @@ func TestLargeClusterIsPacked(t *testing.T) {
 		fresh := process.Dev(t)
 		run(fresh, done, "acme-2", "backup restore "+place+" --all --yes")
 		acme.requireThere(t, fresh)
+		run(fresh, done, "RestoreTenants", "audit list --tenant acme -o json")
 		requireValue(fresh, late, "default", "k", "second")
 		requireValue(fresh, other, "large", "k", large)
 		_, err := clientOf(t, fresh, other).Namespace("doomed").KV.Get(t.Context(), "k", nil)

@@ -71,6 +71,7 @@ func acts(a *tenant, second string) []act {
 		{"AdminService.DeleteOperator", &adminv1.DeleteOperatorRequest{Name: "bootstrap"}, nil, "it is the last owner"},
 		{"AdminService.ExportTenant", &adminv1.ExportTenantRequest{Tenant: a.name + "-2"}, []string{a.name + "-2"}, ""},
 		{"AdminService.ExportTenant", &adminv1.ExportTenantRequest{Tenant: a.name}, nil, "it is deleted"},
+		{"AdminService.DeleteTenants", &adminv1.DeleteTenantsRequest{Tenants: []string{a.name, a.name + "-2"}}, []string{a.name + "-2"}, ""},
 		{"AdminService.MarkCluster", &adminv1.MarkClusterRequest{}, []string{"cluster"}, ""},
 		{"AdminService.ExportOperators", &adminv1.ExportOperatorsRequest{}, []string{"operators"}, ""},
 		{"AdminService.RemoveNode", &adminv1.RemoveNodeRequest{Node: "n1"}, nil, "it is the only node"},
@@ -97,6 +98,7 @@ func ofClusters() []string {
 		"AdminService.ListChanged", "AdminService.ReadPacked", // they take the mark of MarkCluster
 		"AdminService.CompleteRestore", "AdminService.AlignRestore", "AdminService.BeginTenantRestore", "AdminService.EndTenantRestore", "AdminService.RestoreOperators",
 		"AdminService.ReplaceNamespace", "AdminService.SendNamespace", "AdminService.ReceiveNamespace",
+		"AdminService.RestoreTenants", // see TestLargeClusterIsPacked
 	}
 }
 

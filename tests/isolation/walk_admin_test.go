@@ -25,6 +25,7 @@ func walkAdmin() map[string]catalog.Role {
 		"AdminService.SuspendTenant":       operator,
 		"AdminService.ResumeTenant":        operator,
 		"AdminService.DeleteTenant":        owner,
+		"AdminService.DeleteTenants":       owner,
 		"AdminService.CreateNamespaces":    operator,
 		"AdminService.ListNamespaces":      viewer,
 		"AdminService.DeleteNamespaces":    owner,
@@ -81,6 +82,7 @@ func walkAdmin() map[string]catalog.Role {
 		"AdminService.ExportTenant":        operator,
 		"AdminService.BeginTenantRestore":  owner,
 		"AdminService.EndTenantRestore":    owner,
+		"AdminService.RestoreTenants":      owner,
 		"AdminService.ExportOperators":     owner,
 		"AdminService.RestoreOperators":    owner,
 	}

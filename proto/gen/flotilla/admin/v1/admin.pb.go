@@ -1174,6 +1174,107 @@ func (x *DeleteTenantResponse) GetTenant() *Tenant {
 	return nil
 }
 
+// DeleteTenantsRequest is the request for DeleteTenants.
+type DeleteTenantsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The names.
+	Tenants []string `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	// See DeleteTenantRequest.
+	Grace         *durationpb.Duration `protobuf:"bytes,2,opt,name=grace,proto3" json:"grace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteTenantsRequest) Reset() {
+	*x = DeleteTenantsRequest{}
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteTenantsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteTenantsRequest) ProtoMessage() {}
+
+func (x *DeleteTenantsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteTenantsRequest.ProtoReflect.Descriptor instead.
+func (*DeleteTenantsRequest) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *DeleteTenantsRequest) GetTenants() []string {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
+func (x *DeleteTenantsRequest) GetGrace() *durationpb.Duration {
+	if x != nil {
+		return x.Grace
+	}
+	return nil
+}
+
+// DeleteTenantsResponse is the response from DeleteTenants.
+type DeleteTenantsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenants that this call deleted, sorted by name.
+	Deleted       []string `protobuf:"bytes,1,rep,name=deleted,proto3" json:"deleted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteTenantsResponse) Reset() {
+	*x = DeleteTenantsResponse{}
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteTenantsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteTenantsResponse) ProtoMessage() {}
+
+func (x *DeleteTenantsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteTenantsResponse.ProtoReflect.Descriptor instead.
+func (*DeleteTenantsResponse) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *DeleteTenantsResponse) GetDeleted() []string {
+	if x != nil {
+		return x.Deleted
+	}
+	return nil
+}
+
 // CreateNamespacesRequest names the namespaces to create.
 type CreateNamespacesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1187,7 +1288,7 @@ type CreateNamespacesRequest struct {
 
 func (x *CreateNamespacesRequest) Reset() {
 	*x = CreateNamespacesRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[17]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1199,7 +1300,7 @@ func (x *CreateNamespacesRequest) String() string {
 func (*CreateNamespacesRequest) ProtoMessage() {}
 
 func (x *CreateNamespacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[17]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1212,7 +1313,7 @@ func (x *CreateNamespacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespacesRequest.ProtoReflect.Descriptor instead.
 func (*CreateNamespacesRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CreateNamespacesRequest) GetTenant() string {
@@ -1240,7 +1341,7 @@ type CreateNamespacesResponse struct {
 
 func (x *CreateNamespacesResponse) Reset() {
 	*x = CreateNamespacesResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[18]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1252,7 +1353,7 @@ func (x *CreateNamespacesResponse) String() string {
 func (*CreateNamespacesResponse) ProtoMessage() {}
 
 func (x *CreateNamespacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[18]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1265,7 +1366,7 @@ func (x *CreateNamespacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespacesResponse.ProtoReflect.Descriptor instead.
 func (*CreateNamespacesResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CreateNamespacesResponse) GetNamespaces() []*v1.Namespace {
@@ -1290,7 +1391,7 @@ type ListNamespacesRequest struct {
 
 func (x *ListNamespacesRequest) Reset() {
 	*x = ListNamespacesRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[19]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1302,7 +1403,7 @@ func (x *ListNamespacesRequest) String() string {
 func (*ListNamespacesRequest) ProtoMessage() {}
 
 func (x *ListNamespacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[19]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1315,7 +1416,7 @@ func (x *ListNamespacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNamespacesRequest.ProtoReflect.Descriptor instead.
 func (*ListNamespacesRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListNamespacesRequest) GetTenant() string {
@@ -1352,7 +1453,7 @@ type ListNamespacesResponse struct {
 
 func (x *ListNamespacesResponse) Reset() {
 	*x = ListNamespacesResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[20]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1364,7 +1465,7 @@ func (x *ListNamespacesResponse) String() string {
 func (*ListNamespacesResponse) ProtoMessage() {}
 
 func (x *ListNamespacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[20]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1377,7 +1478,7 @@ func (x *ListNamespacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNamespacesResponse.ProtoReflect.Descriptor instead.
 func (*ListNamespacesResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListNamespacesResponse) GetNamespaces() []*v1.Namespace {
@@ -1407,7 +1508,7 @@ type DeleteNamespacesRequest struct {
 
 func (x *DeleteNamespacesRequest) Reset() {
 	*x = DeleteNamespacesRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[21]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1419,7 +1520,7 @@ func (x *DeleteNamespacesRequest) String() string {
 func (*DeleteNamespacesRequest) ProtoMessage() {}
 
 func (x *DeleteNamespacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[21]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1432,7 +1533,7 @@ func (x *DeleteNamespacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespacesRequest.ProtoReflect.Descriptor instead.
 func (*DeleteNamespacesRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DeleteNamespacesRequest) GetTenant() string {
@@ -1458,7 +1559,7 @@ type DeleteNamespacesResponse struct {
 
 func (x *DeleteNamespacesResponse) Reset() {
 	*x = DeleteNamespacesResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[22]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1470,7 +1571,7 @@ func (x *DeleteNamespacesResponse) String() string {
 func (*DeleteNamespacesResponse) ProtoMessage() {}
 
 func (x *DeleteNamespacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[22]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1483,7 +1584,7 @@ func (x *DeleteNamespacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespacesResponse.ProtoReflect.Descriptor instead.
 func (*DeleteNamespacesResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 // CreateAPIKeyRequest is the request for CreateAPIKey.
@@ -1499,7 +1600,7 @@ type CreateAPIKeyRequest struct {
 
 func (x *CreateAPIKeyRequest) Reset() {
 	*x = CreateAPIKeyRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[23]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1511,7 +1612,7 @@ func (x *CreateAPIKeyRequest) String() string {
 func (*CreateAPIKeyRequest) ProtoMessage() {}
 
 func (x *CreateAPIKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[23]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1524,7 +1625,7 @@ func (x *CreateAPIKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAPIKeyRequest.ProtoReflect.Descriptor instead.
 func (*CreateAPIKeyRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CreateAPIKeyRequest) GetTenant() string {
@@ -1556,7 +1657,7 @@ type CreateAPIKeyResponse struct {
 
 func (x *CreateAPIKeyResponse) Reset() {
 	*x = CreateAPIKeyResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[24]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1568,7 +1669,7 @@ func (x *CreateAPIKeyResponse) String() string {
 func (*CreateAPIKeyResponse) ProtoMessage() {}
 
 func (x *CreateAPIKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[24]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1581,7 +1682,7 @@ func (x *CreateAPIKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAPIKeyResponse.ProtoReflect.Descriptor instead.
 func (*CreateAPIKeyResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CreateAPIKeyResponse) GetApiKey() *v1.APIKey {
@@ -1616,7 +1717,7 @@ type ListAPIKeysRequest struct {
 
 func (x *ListAPIKeysRequest) Reset() {
 	*x = ListAPIKeysRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[25]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1628,7 +1729,7 @@ func (x *ListAPIKeysRequest) String() string {
 func (*ListAPIKeysRequest) ProtoMessage() {}
 
 func (x *ListAPIKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[25]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1641,7 +1742,7 @@ func (x *ListAPIKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAPIKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListAPIKeysRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListAPIKeysRequest) GetTenant() string {
@@ -1662,7 +1763,7 @@ type ListAPIKeysResponse struct {
 
 func (x *ListAPIKeysResponse) Reset() {
 	*x = ListAPIKeysResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[26]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1674,7 +1775,7 @@ func (x *ListAPIKeysResponse) String() string {
 func (*ListAPIKeysResponse) ProtoMessage() {}
 
 func (x *ListAPIKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[26]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1687,7 +1788,7 @@ func (x *ListAPIKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAPIKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListAPIKeysResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListAPIKeysResponse) GetApiKeys() []*v1.APIKey {
@@ -1710,7 +1811,7 @@ type RotateAPIKeyRequest struct {
 
 func (x *RotateAPIKeyRequest) Reset() {
 	*x = RotateAPIKeyRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[27]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1722,7 +1823,7 @@ func (x *RotateAPIKeyRequest) String() string {
 func (*RotateAPIKeyRequest) ProtoMessage() {}
 
 func (x *RotateAPIKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[27]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1735,7 +1836,7 @@ func (x *RotateAPIKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateAPIKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateAPIKeyRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RotateAPIKeyRequest) GetTenant() string {
@@ -1769,7 +1870,7 @@ type RotateAPIKeyResponse struct {
 
 func (x *RotateAPIKeyResponse) Reset() {
 	*x = RotateAPIKeyResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[28]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1781,7 +1882,7 @@ func (x *RotateAPIKeyResponse) String() string {
 func (*RotateAPIKeyResponse) ProtoMessage() {}
 
 func (x *RotateAPIKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[28]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1794,7 +1895,7 @@ func (x *RotateAPIKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateAPIKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateAPIKeyResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RotateAPIKeyResponse) GetApiKey() *v1.APIKey {
@@ -1838,7 +1939,7 @@ type RevokeAPIKeyRequest struct {
 
 func (x *RevokeAPIKeyRequest) Reset() {
 	*x = RevokeAPIKeyRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[29]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1850,7 +1951,7 @@ func (x *RevokeAPIKeyRequest) String() string {
 func (*RevokeAPIKeyRequest) ProtoMessage() {}
 
 func (x *RevokeAPIKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[29]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1863,7 +1964,7 @@ func (x *RevokeAPIKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeAPIKeyRequest.ProtoReflect.Descriptor instead.
 func (*RevokeAPIKeyRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RevokeAPIKeyRequest) GetTenant() string {
@@ -1889,7 +1990,7 @@ type RevokeAPIKeyResponse struct {
 
 func (x *RevokeAPIKeyResponse) Reset() {
 	*x = RevokeAPIKeyResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[30]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1901,7 +2002,7 @@ func (x *RevokeAPIKeyResponse) String() string {
 func (*RevokeAPIKeyResponse) ProtoMessage() {}
 
 func (x *RevokeAPIKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[30]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1914,7 +2015,7 @@ func (x *RevokeAPIKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeAPIKeyResponse.ProtoReflect.Descriptor instead.
 func (*RevokeAPIKeyResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 // GetUsageRequest is the request for GetUsage.
@@ -1933,7 +2034,7 @@ type GetUsageRequest struct {
 
 func (x *GetUsageRequest) Reset() {
 	*x = GetUsageRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[31]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1945,7 +2046,7 @@ func (x *GetUsageRequest) String() string {
 func (*GetUsageRequest) ProtoMessage() {}
 
 func (x *GetUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[31]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1958,7 +2059,7 @@ func (x *GetUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsageRequest.ProtoReflect.Descriptor instead.
 func (*GetUsageRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetUsageRequest) GetTenant() string {
@@ -1995,7 +2096,7 @@ type GetUsageResponse struct {
 
 func (x *GetUsageResponse) Reset() {
 	*x = GetUsageResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[32]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2007,7 +2108,7 @@ func (x *GetUsageResponse) String() string {
 func (*GetUsageResponse) ProtoMessage() {}
 
 func (x *GetUsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[32]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2020,7 +2121,7 @@ func (x *GetUsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsageResponse.ProtoReflect.Descriptor instead.
 func (*GetUsageResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GetUsageResponse) GetUsage() *v1.GetUsageResponse {
@@ -2068,7 +2169,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[33]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2080,7 +2181,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[33]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2093,7 +2194,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *AuditEntry) GetId() string {
@@ -2188,7 +2289,7 @@ type ListAuditRequest struct {
 
 func (x *ListAuditRequest) Reset() {
 	*x = ListAuditRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[34]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2200,7 +2301,7 @@ func (x *ListAuditRequest) String() string {
 func (*ListAuditRequest) ProtoMessage() {}
 
 func (x *ListAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[34]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2213,7 +2314,7 @@ func (x *ListAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListAuditRequest) GetTenant() string {
@@ -2271,7 +2372,7 @@ type ListAuditResponse struct {
 
 func (x *ListAuditResponse) Reset() {
 	*x = ListAuditResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[35]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2283,7 +2384,7 @@ func (x *ListAuditResponse) String() string {
 func (*ListAuditResponse) ProtoMessage() {}
 
 func (x *ListAuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[35]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2296,7 +2397,7 @@ func (x *ListAuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListAuditResponse) GetEntries() []*AuditEntry {
@@ -2332,7 +2433,7 @@ type Operator struct {
 
 func (x *Operator) Reset() {
 	*x = Operator{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[36]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2344,7 +2445,7 @@ func (x *Operator) String() string {
 func (*Operator) ProtoMessage() {}
 
 func (x *Operator) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[36]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2357,7 +2458,7 @@ func (x *Operator) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operator.ProtoReflect.Descriptor instead.
 func (*Operator) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Operator) GetName() string {
@@ -2406,7 +2507,7 @@ type CreateOperatorRequest struct {
 
 func (x *CreateOperatorRequest) Reset() {
 	*x = CreateOperatorRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[37]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2418,7 +2519,7 @@ func (x *CreateOperatorRequest) String() string {
 func (*CreateOperatorRequest) ProtoMessage() {}
 
 func (x *CreateOperatorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[37]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2431,7 +2532,7 @@ func (x *CreateOperatorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateOperatorRequest.ProtoReflect.Descriptor instead.
 func (*CreateOperatorRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CreateOperatorRequest) GetOperator() *Operator {
@@ -2454,7 +2555,7 @@ type CreateOperatorResponse struct {
 
 func (x *CreateOperatorResponse) Reset() {
 	*x = CreateOperatorResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[38]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2466,7 +2567,7 @@ func (x *CreateOperatorResponse) String() string {
 func (*CreateOperatorResponse) ProtoMessage() {}
 
 func (x *CreateOperatorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[38]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2479,7 +2580,7 @@ func (x *CreateOperatorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateOperatorResponse.ProtoReflect.Descriptor instead.
 func (*CreateOperatorResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CreateOperatorResponse) GetOperator() *Operator {
@@ -2505,7 +2606,7 @@ type ListOperatorsRequest struct {
 
 func (x *ListOperatorsRequest) Reset() {
 	*x = ListOperatorsRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[39]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2517,7 +2618,7 @@ func (x *ListOperatorsRequest) String() string {
 func (*ListOperatorsRequest) ProtoMessage() {}
 
 func (x *ListOperatorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[39]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2530,7 +2631,7 @@ func (x *ListOperatorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperatorsRequest.ProtoReflect.Descriptor instead.
 func (*ListOperatorsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{39}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 // ListOperatorsResponse is the response from ListOperators.
@@ -2544,7 +2645,7 @@ type ListOperatorsResponse struct {
 
 func (x *ListOperatorsResponse) Reset() {
 	*x = ListOperatorsResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[40]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2556,7 +2657,7 @@ func (x *ListOperatorsResponse) String() string {
 func (*ListOperatorsResponse) ProtoMessage() {}
 
 func (x *ListOperatorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[40]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2569,7 +2670,7 @@ func (x *ListOperatorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperatorsResponse.ProtoReflect.Descriptor instead.
 func (*ListOperatorsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{40}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ListOperatorsResponse) GetOperators() []*Operator {
@@ -2590,7 +2691,7 @@ type DeleteOperatorRequest struct {
 
 func (x *DeleteOperatorRequest) Reset() {
 	*x = DeleteOperatorRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[41]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2602,7 +2703,7 @@ func (x *DeleteOperatorRequest) String() string {
 func (*DeleteOperatorRequest) ProtoMessage() {}
 
 func (x *DeleteOperatorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[41]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2615,7 +2716,7 @@ func (x *DeleteOperatorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteOperatorRequest.ProtoReflect.Descriptor instead.
 func (*DeleteOperatorRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{41}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DeleteOperatorRequest) GetName() string {
@@ -2634,7 +2735,7 @@ type DeleteOperatorResponse struct {
 
 func (x *DeleteOperatorResponse) Reset() {
 	*x = DeleteOperatorResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[42]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2646,7 +2747,7 @@ func (x *DeleteOperatorResponse) String() string {
 func (*DeleteOperatorResponse) ProtoMessage() {}
 
 func (x *DeleteOperatorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[42]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2659,7 +2760,7 @@ func (x *DeleteOperatorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteOperatorResponse.ProtoReflect.Descriptor instead.
 func (*DeleteOperatorResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{42}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 // ExchangeTokenRequest is empty.
@@ -2671,7 +2772,7 @@ type ExchangeTokenRequest struct {
 
 func (x *ExchangeTokenRequest) Reset() {
 	*x = ExchangeTokenRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[43]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2683,7 +2784,7 @@ func (x *ExchangeTokenRequest) String() string {
 func (*ExchangeTokenRequest) ProtoMessage() {}
 
 func (x *ExchangeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[43]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2696,7 +2797,7 @@ func (x *ExchangeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeTokenRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{43}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 // ExchangeTokenResponse is the response from ExchangeToken.
@@ -2712,7 +2813,7 @@ type ExchangeTokenResponse struct {
 
 func (x *ExchangeTokenResponse) Reset() {
 	*x = ExchangeTokenResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[44]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2724,7 +2825,7 @@ func (x *ExchangeTokenResponse) String() string {
 func (*ExchangeTokenResponse) ProtoMessage() {}
 
 func (x *ExchangeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[44]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2737,7 +2838,7 @@ func (x *ExchangeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeTokenResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{44}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ExchangeTokenResponse) GetToken() string {
@@ -2765,7 +2866,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[45]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2777,7 +2878,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[45]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2790,7 +2891,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{45}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RemoveNodeRequest) GetNode() string {
@@ -2809,7 +2910,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[46]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2821,7 +2922,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[46]
+	mi := &file_flotilla_admin_v1_admin_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2834,7 +2935,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{46}
+	return file_flotilla_admin_v1_admin_proto_rawDescGZIP(), []int{48}
 }
 
 var File_flotilla_admin_v1_admin_proto protoreflect.FileDescriptor
@@ -2915,7 +3016,12 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12/\n" +
 	"\x05grace\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05grace\"I\n" +
 	"\x14DeleteTenantResponse\x121\n" +
-	"\x06tenant\x18\x01 \x01(\v2\x19.flotilla.admin.v1.TenantR\x06tenant\"G\n" +
+	"\x06tenant\x18\x01 \x01(\v2\x19.flotilla.admin.v1.TenantR\x06tenant\"a\n" +
+	"\x14DeleteTenantsRequest\x12\x18\n" +
+	"\atenants\x18\x01 \x03(\tR\atenants\x12/\n" +
+	"\x05grace\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05grace\"1\n" +
+	"\x15DeleteTenantsResponse\x12\x18\n" +
+	"\adeleted\x18\x01 \x03(\tR\adeleted\"G\n" +
 	"\x17CreateNamespacesRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\"R\n" +
@@ -3029,7 +3135,7 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\x19OPERATOR_ROLE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14OPERATOR_ROLE_VIEWER\x10\x01\x12\x1a\n" +
 	"\x16OPERATOR_ROLE_OPERATOR\x10\x02\x12\x17\n" +
-	"\x13OPERATOR_ROLE_OWNER\x10\x032\xdc3\n" +
+	"\x13OPERATOR_ROLE_OWNER\x10\x032\xa75\n" +
 	"\fAdminService\x12b\n" +
 	"\rCreateTenants\x12'.flotilla.admin.v1.CreateTenantsRequest\x1a(.flotilla.admin.v1.CreateTenantsResponse\x12a\n" +
 	"\vListTenants\x12%.flotilla.admin.v1.ListTenantsRequest\x1a&.flotilla.admin.v1.ListTenantsResponse\"\x03\x90\x02\x01\x12[\n" +
@@ -3037,7 +3143,8 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\x0fSetTenantLimits\x12).flotilla.admin.v1.SetTenantLimitsRequest\x1a*.flotilla.admin.v1.SetTenantLimitsResponse\x12b\n" +
 	"\rSuspendTenant\x12'.flotilla.admin.v1.SuspendTenantRequest\x1a(.flotilla.admin.v1.SuspendTenantResponse\x12_\n" +
 	"\fResumeTenant\x12&.flotilla.admin.v1.ResumeTenantRequest\x1a'.flotilla.admin.v1.ResumeTenantResponse\x12_\n" +
-	"\fDeleteTenant\x12&.flotilla.admin.v1.DeleteTenantRequest\x1a'.flotilla.admin.v1.DeleteTenantResponse\x12k\n" +
+	"\fDeleteTenant\x12&.flotilla.admin.v1.DeleteTenantRequest\x1a'.flotilla.admin.v1.DeleteTenantResponse\x12b\n" +
+	"\rDeleteTenants\x12'.flotilla.admin.v1.DeleteTenantsRequest\x1a(.flotilla.admin.v1.DeleteTenantsResponse\x12k\n" +
 	"\x10CreateNamespaces\x12*.flotilla.admin.v1.CreateNamespacesRequest\x1a+.flotilla.admin.v1.CreateNamespacesResponse\x12j\n" +
 	"\x0eListNamespaces\x12(.flotilla.admin.v1.ListNamespacesRequest\x1a).flotilla.admin.v1.ListNamespacesResponse\"\x03\x90\x02\x01\x12k\n" +
 	"\x10DeleteNamespaces\x12*.flotilla.admin.v1.DeleteNamespacesRequest\x1a+.flotilla.admin.v1.DeleteNamespacesResponse\x12_\n" +
@@ -3099,7 +3206,8 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"ReadPacked\x12$.flotilla.admin.v1.ReadPackedRequest\x1a%.flotilla.admin.v1.ReadPackedResponse\x12_\n" +
 	"\fExportTenant\x12&.flotilla.admin.v1.ExportTenantRequest\x1a'.flotilla.admin.v1.ExportTenantResponse\x12q\n" +
 	"\x12BeginTenantRestore\x12,.flotilla.admin.v1.BeginTenantRestoreRequest\x1a-.flotilla.admin.v1.BeginTenantRestoreResponse\x12k\n" +
-	"\x10EndTenantRestore\x12*.flotilla.admin.v1.EndTenantRestoreRequest\x1a+.flotilla.admin.v1.EndTenantRestoreResponse\x12h\n" +
+	"\x10EndTenantRestore\x12*.flotilla.admin.v1.EndTenantRestoreRequest\x1a+.flotilla.admin.v1.EndTenantRestoreResponse\x12e\n" +
+	"\x0eRestoreTenants\x12(.flotilla.admin.v1.RestoreTenantsRequest\x1a).flotilla.admin.v1.RestoreTenantsResponse\x12h\n" +
 	"\x0fExportOperators\x12).flotilla.admin.v1.ExportOperatorsRequest\x1a*.flotilla.admin.v1.ExportOperatorsResponse\x12k\n" +
 	"\x10RestoreOperators\x12*.flotilla.admin.v1.RestoreOperatorsRequest\x1a+.flotilla.admin.v1.RestoreOperatorsResponseB\xcd\x01\n" +
 	"\x15com.flotilla.admin.v1B\n" +
@@ -3118,7 +3226,7 @@ func file_flotilla_admin_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_admin_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_flotilla_admin_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_flotilla_admin_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_flotilla_admin_v1_admin_proto_goTypes = []any{
 	(TenantState)(0),                    // 0: flotilla.admin.v1.TenantState
 	(OperatorRole)(0),                   // 1: flotilla.admin.v1.OperatorRole
@@ -3139,318 +3247,327 @@ var file_flotilla_admin_v1_admin_proto_goTypes = []any{
 	(*ResumeTenantResponse)(nil),        // 16: flotilla.admin.v1.ResumeTenantResponse
 	(*DeleteTenantRequest)(nil),         // 17: flotilla.admin.v1.DeleteTenantRequest
 	(*DeleteTenantResponse)(nil),        // 18: flotilla.admin.v1.DeleteTenantResponse
-	(*CreateNamespacesRequest)(nil),     // 19: flotilla.admin.v1.CreateNamespacesRequest
-	(*CreateNamespacesResponse)(nil),    // 20: flotilla.admin.v1.CreateNamespacesResponse
-	(*ListNamespacesRequest)(nil),       // 21: flotilla.admin.v1.ListNamespacesRequest
-	(*ListNamespacesResponse)(nil),      // 22: flotilla.admin.v1.ListNamespacesResponse
-	(*DeleteNamespacesRequest)(nil),     // 23: flotilla.admin.v1.DeleteNamespacesRequest
-	(*DeleteNamespacesResponse)(nil),    // 24: flotilla.admin.v1.DeleteNamespacesResponse
-	(*CreateAPIKeyRequest)(nil),         // 25: flotilla.admin.v1.CreateAPIKeyRequest
-	(*CreateAPIKeyResponse)(nil),        // 26: flotilla.admin.v1.CreateAPIKeyResponse
-	(*ListAPIKeysRequest)(nil),          // 27: flotilla.admin.v1.ListAPIKeysRequest
-	(*ListAPIKeysResponse)(nil),         // 28: flotilla.admin.v1.ListAPIKeysResponse
-	(*RotateAPIKeyRequest)(nil),         // 29: flotilla.admin.v1.RotateAPIKeyRequest
-	(*RotateAPIKeyResponse)(nil),        // 30: flotilla.admin.v1.RotateAPIKeyResponse
-	(*RevokeAPIKeyRequest)(nil),         // 31: flotilla.admin.v1.RevokeAPIKeyRequest
-	(*RevokeAPIKeyResponse)(nil),        // 32: flotilla.admin.v1.RevokeAPIKeyResponse
-	(*GetUsageRequest)(nil),             // 33: flotilla.admin.v1.GetUsageRequest
-	(*GetUsageResponse)(nil),            // 34: flotilla.admin.v1.GetUsageResponse
-	(*AuditEntry)(nil),                  // 35: flotilla.admin.v1.AuditEntry
-	(*ListAuditRequest)(nil),            // 36: flotilla.admin.v1.ListAuditRequest
-	(*ListAuditResponse)(nil),           // 37: flotilla.admin.v1.ListAuditResponse
-	(*Operator)(nil),                    // 38: flotilla.admin.v1.Operator
-	(*CreateOperatorRequest)(nil),       // 39: flotilla.admin.v1.CreateOperatorRequest
-	(*CreateOperatorResponse)(nil),      // 40: flotilla.admin.v1.CreateOperatorResponse
-	(*ListOperatorsRequest)(nil),        // 41: flotilla.admin.v1.ListOperatorsRequest
-	(*ListOperatorsResponse)(nil),       // 42: flotilla.admin.v1.ListOperatorsResponse
-	(*DeleteOperatorRequest)(nil),       // 43: flotilla.admin.v1.DeleteOperatorRequest
-	(*DeleteOperatorResponse)(nil),      // 44: flotilla.admin.v1.DeleteOperatorResponse
-	(*ExchangeTokenRequest)(nil),        // 45: flotilla.admin.v1.ExchangeTokenRequest
-	(*ExchangeTokenResponse)(nil),       // 46: flotilla.admin.v1.ExchangeTokenResponse
-	(*RemoveNodeRequest)(nil),           // 47: flotilla.admin.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),          // 48: flotilla.admin.v1.RemoveNodeResponse
-	(*timestamppb.Timestamp)(nil),       // 49: google.protobuf.Timestamp
-	(*v1.Limits)(nil),                   // 50: flotilla.v1.Limits
-	(*v1.Error)(nil),                    // 51: flotilla.v1.Error
-	(*durationpb.Duration)(nil),         // 52: google.protobuf.Duration
-	(*v1.Namespace)(nil),                // 53: flotilla.v1.Namespace
-	(*v1.CreateAPIKeyRequest)(nil),      // 54: flotilla.v1.CreateAPIKeyRequest
-	(*v1.APIKey)(nil),                   // 55: flotilla.v1.APIKey
-	(*v1.AWSPair)(nil),                  // 56: flotilla.v1.AWSPair
-	(*v1.RotateAPIKeyRequest)(nil),      // 57: flotilla.v1.RotateAPIKeyRequest
-	(*v1.GetUsageRequest)(nil),          // 58: flotilla.v1.GetUsageRequest
-	(*v1.GetUsageResponse)(nil),         // 59: flotilla.v1.GetUsageResponse
-	(*RemovedTenant)(nil),               // 60: flotilla.admin.v1.RemovedTenant
-	(*ListUsageRequest)(nil),            // 61: flotilla.admin.v1.ListUsageRequest
-	(*ListRemovedTenantsRequest)(nil),   // 62: flotilla.admin.v1.ListRemovedTenantsRequest
-	(*GetUpgradeRequest)(nil),           // 63: flotilla.admin.v1.GetUpgradeRequest
-	(*HoldUpgradeRequest)(nil),          // 64: flotilla.admin.v1.HoldUpgradeRequest
-	(*FinalizeUpgradeRequest)(nil),      // 65: flotilla.admin.v1.FinalizeUpgradeRequest
-	(*GetPlacementRequest)(nil),         // 66: flotilla.admin.v1.GetPlacementRequest
-	(*PlanPlacementRequest)(nil),        // 67: flotilla.admin.v1.PlanPlacementRequest
-	(*ListPlacementStepsRequest)(nil),   // 68: flotilla.admin.v1.ListPlacementStepsRequest
-	(*PausePlacementRequest)(nil),       // 69: flotilla.admin.v1.PausePlacementRequest
-	(*ApplyPlacementRequest)(nil),       // 70: flotilla.admin.v1.ApplyPlacementRequest
-	(*ResumePlacementRequest)(nil),      // 71: flotilla.admin.v1.ResumePlacementRequest
-	(*DrainNodeRequest)(nil),            // 72: flotilla.admin.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 73: flotilla.admin.v1.UndrainNodeRequest
-	(*MoveReplicaRequest)(nil),          // 74: flotilla.admin.v1.MoveReplicaRequest
-	(*SetShardReplicasRequest)(nil),     // 75: flotilla.admin.v1.SetShardReplicasRequest
-	(*TransferLeaderRequest)(nil),       // 76: flotilla.admin.v1.TransferLeaderRequest
-	(*MoveNamespaceRequest)(nil),        // 77: flotilla.admin.v1.MoveNamespaceRequest
-	(*AddShardsRequest)(nil),            // 78: flotilla.admin.v1.AddShardsRequest
-	(*RemoveShardRequest)(nil),          // 79: flotilla.admin.v1.RemoveShardRequest
-	(*KeepShardRequest)(nil),            // 80: flotilla.admin.v1.KeepShardRequest
-	(*CancelNamespaceMoveRequest)(nil),  // 81: flotilla.admin.v1.CancelNamespaceMoveRequest
-	(*SnapshotShardRequest)(nil),        // 82: flotilla.admin.v1.SnapshotShardRequest
-	(*InspectNodeRequest)(nil),          // 83: flotilla.admin.v1.InspectNodeRequest
-	(*CheckNodeRequest)(nil),            // 84: flotilla.admin.v1.CheckNodeRequest
-	(*BeginBackupRequest)(nil),          // 85: flotilla.admin.v1.BeginBackupRequest
-	(*ReadBackupRequest)(nil),           // 86: flotilla.admin.v1.ReadBackupRequest
-	(*EndBackupRequest)(nil),            // 87: flotilla.admin.v1.EndBackupRequest
-	(*BeginRestoreRequest)(nil),         // 88: flotilla.admin.v1.BeginRestoreRequest
-	(*WriteRestoreRequest)(nil),         // 89: flotilla.admin.v1.WriteRestoreRequest
-	(*CompleteRestoreRequest)(nil),      // 90: flotilla.admin.v1.CompleteRestoreRequest
-	(*AlignRestoreRequest)(nil),         // 91: flotilla.admin.v1.AlignRestoreRequest
-	(*EndRestoreRequest)(nil),           // 92: flotilla.admin.v1.EndRestoreRequest
-	(*ReplaceNamespaceRequest)(nil),     // 93: flotilla.admin.v1.ReplaceNamespaceRequest
-	(*SendNamespaceRequest)(nil),        // 94: flotilla.admin.v1.SendNamespaceRequest
-	(*ReceiveNamespaceRequest)(nil),     // 95: flotilla.admin.v1.ReceiveNamespaceRequest
-	(*SleepNamespaceRequest)(nil),       // 96: flotilla.admin.v1.SleepNamespaceRequest
-	(*WakeNamespaceRequest)(nil),        // 97: flotilla.admin.v1.WakeNamespaceRequest
-	(*MarkClusterRequest)(nil),          // 98: flotilla.admin.v1.MarkClusterRequest
-	(*ListChangedRequest)(nil),          // 99: flotilla.admin.v1.ListChangedRequest
-	(*ReadPackedRequest)(nil),           // 100: flotilla.admin.v1.ReadPackedRequest
-	(*ExportTenantRequest)(nil),         // 101: flotilla.admin.v1.ExportTenantRequest
-	(*BeginTenantRestoreRequest)(nil),   // 102: flotilla.admin.v1.BeginTenantRestoreRequest
-	(*EndTenantRestoreRequest)(nil),     // 103: flotilla.admin.v1.EndTenantRestoreRequest
-	(*ExportOperatorsRequest)(nil),      // 104: flotilla.admin.v1.ExportOperatorsRequest
-	(*RestoreOperatorsRequest)(nil),     // 105: flotilla.admin.v1.RestoreOperatorsRequest
-	(*ListUsageResponse)(nil),           // 106: flotilla.admin.v1.ListUsageResponse
-	(*ListRemovedTenantsResponse)(nil),  // 107: flotilla.admin.v1.ListRemovedTenantsResponse
-	(*GetUpgradeResponse)(nil),          // 108: flotilla.admin.v1.GetUpgradeResponse
-	(*HoldUpgradeResponse)(nil),         // 109: flotilla.admin.v1.HoldUpgradeResponse
-	(*FinalizeUpgradeResponse)(nil),     // 110: flotilla.admin.v1.FinalizeUpgradeResponse
-	(*GetPlacementResponse)(nil),        // 111: flotilla.admin.v1.GetPlacementResponse
-	(*PlanPlacementResponse)(nil),       // 112: flotilla.admin.v1.PlanPlacementResponse
-	(*ListPlacementStepsResponse)(nil),  // 113: flotilla.admin.v1.ListPlacementStepsResponse
-	(*PausePlacementResponse)(nil),      // 114: flotilla.admin.v1.PausePlacementResponse
-	(*ApplyPlacementResponse)(nil),      // 115: flotilla.admin.v1.ApplyPlacementResponse
-	(*ResumePlacementResponse)(nil),     // 116: flotilla.admin.v1.ResumePlacementResponse
-	(*DrainNodeResponse)(nil),           // 117: flotilla.admin.v1.DrainNodeResponse
-	(*UndrainNodeResponse)(nil),         // 118: flotilla.admin.v1.UndrainNodeResponse
-	(*MoveReplicaResponse)(nil),         // 119: flotilla.admin.v1.MoveReplicaResponse
-	(*SetShardReplicasResponse)(nil),    // 120: flotilla.admin.v1.SetShardReplicasResponse
-	(*TransferLeaderResponse)(nil),      // 121: flotilla.admin.v1.TransferLeaderResponse
-	(*MoveNamespaceResponse)(nil),       // 122: flotilla.admin.v1.MoveNamespaceResponse
-	(*AddShardsResponse)(nil),           // 123: flotilla.admin.v1.AddShardsResponse
-	(*RemoveShardResponse)(nil),         // 124: flotilla.admin.v1.RemoveShardResponse
-	(*KeepShardResponse)(nil),           // 125: flotilla.admin.v1.KeepShardResponse
-	(*CancelNamespaceMoveResponse)(nil), // 126: flotilla.admin.v1.CancelNamespaceMoveResponse
-	(*SnapshotShardResponse)(nil),       // 127: flotilla.admin.v1.SnapshotShardResponse
-	(*InspectNodeResponse)(nil),         // 128: flotilla.admin.v1.InspectNodeResponse
-	(*CheckNodeResponse)(nil),           // 129: flotilla.admin.v1.CheckNodeResponse
-	(*BeginBackupResponse)(nil),         // 130: flotilla.admin.v1.BeginBackupResponse
-	(*ReadBackupResponse)(nil),          // 131: flotilla.admin.v1.ReadBackupResponse
-	(*EndBackupResponse)(nil),           // 132: flotilla.admin.v1.EndBackupResponse
-	(*BeginRestoreResponse)(nil),        // 133: flotilla.admin.v1.BeginRestoreResponse
-	(*WriteRestoreResponse)(nil),        // 134: flotilla.admin.v1.WriteRestoreResponse
-	(*CompleteRestoreResponse)(nil),     // 135: flotilla.admin.v1.CompleteRestoreResponse
-	(*AlignRestoreResponse)(nil),        // 136: flotilla.admin.v1.AlignRestoreResponse
-	(*EndRestoreResponse)(nil),          // 137: flotilla.admin.v1.EndRestoreResponse
-	(*ReplaceNamespaceResponse)(nil),    // 138: flotilla.admin.v1.ReplaceNamespaceResponse
-	(*SendNamespaceResponse)(nil),       // 139: flotilla.admin.v1.SendNamespaceResponse
-	(*ReceiveNamespaceResponse)(nil),    // 140: flotilla.admin.v1.ReceiveNamespaceResponse
-	(*SleepNamespaceResponse)(nil),      // 141: flotilla.admin.v1.SleepNamespaceResponse
-	(*WakeNamespaceResponse)(nil),       // 142: flotilla.admin.v1.WakeNamespaceResponse
-	(*MarkClusterResponse)(nil),         // 143: flotilla.admin.v1.MarkClusterResponse
-	(*ListChangedResponse)(nil),         // 144: flotilla.admin.v1.ListChangedResponse
-	(*ReadPackedResponse)(nil),          // 145: flotilla.admin.v1.ReadPackedResponse
-	(*ExportTenantResponse)(nil),        // 146: flotilla.admin.v1.ExportTenantResponse
-	(*BeginTenantRestoreResponse)(nil),  // 147: flotilla.admin.v1.BeginTenantRestoreResponse
-	(*EndTenantRestoreResponse)(nil),    // 148: flotilla.admin.v1.EndTenantRestoreResponse
-	(*ExportOperatorsResponse)(nil),     // 149: flotilla.admin.v1.ExportOperatorsResponse
-	(*RestoreOperatorsResponse)(nil),    // 150: flotilla.admin.v1.RestoreOperatorsResponse
+	(*DeleteTenantsRequest)(nil),        // 19: flotilla.admin.v1.DeleteTenantsRequest
+	(*DeleteTenantsResponse)(nil),       // 20: flotilla.admin.v1.DeleteTenantsResponse
+	(*CreateNamespacesRequest)(nil),     // 21: flotilla.admin.v1.CreateNamespacesRequest
+	(*CreateNamespacesResponse)(nil),    // 22: flotilla.admin.v1.CreateNamespacesResponse
+	(*ListNamespacesRequest)(nil),       // 23: flotilla.admin.v1.ListNamespacesRequest
+	(*ListNamespacesResponse)(nil),      // 24: flotilla.admin.v1.ListNamespacesResponse
+	(*DeleteNamespacesRequest)(nil),     // 25: flotilla.admin.v1.DeleteNamespacesRequest
+	(*DeleteNamespacesResponse)(nil),    // 26: flotilla.admin.v1.DeleteNamespacesResponse
+	(*CreateAPIKeyRequest)(nil),         // 27: flotilla.admin.v1.CreateAPIKeyRequest
+	(*CreateAPIKeyResponse)(nil),        // 28: flotilla.admin.v1.CreateAPIKeyResponse
+	(*ListAPIKeysRequest)(nil),          // 29: flotilla.admin.v1.ListAPIKeysRequest
+	(*ListAPIKeysResponse)(nil),         // 30: flotilla.admin.v1.ListAPIKeysResponse
+	(*RotateAPIKeyRequest)(nil),         // 31: flotilla.admin.v1.RotateAPIKeyRequest
+	(*RotateAPIKeyResponse)(nil),        // 32: flotilla.admin.v1.RotateAPIKeyResponse
+	(*RevokeAPIKeyRequest)(nil),         // 33: flotilla.admin.v1.RevokeAPIKeyRequest
+	(*RevokeAPIKeyResponse)(nil),        // 34: flotilla.admin.v1.RevokeAPIKeyResponse
+	(*GetUsageRequest)(nil),             // 35: flotilla.admin.v1.GetUsageRequest
+	(*GetUsageResponse)(nil),            // 36: flotilla.admin.v1.GetUsageResponse
+	(*AuditEntry)(nil),                  // 37: flotilla.admin.v1.AuditEntry
+	(*ListAuditRequest)(nil),            // 38: flotilla.admin.v1.ListAuditRequest
+	(*ListAuditResponse)(nil),           // 39: flotilla.admin.v1.ListAuditResponse
+	(*Operator)(nil),                    // 40: flotilla.admin.v1.Operator
+	(*CreateOperatorRequest)(nil),       // 41: flotilla.admin.v1.CreateOperatorRequest
+	(*CreateOperatorResponse)(nil),      // 42: flotilla.admin.v1.CreateOperatorResponse
+	(*ListOperatorsRequest)(nil),        // 43: flotilla.admin.v1.ListOperatorsRequest
+	(*ListOperatorsResponse)(nil),       // 44: flotilla.admin.v1.ListOperatorsResponse
+	(*DeleteOperatorRequest)(nil),       // 45: flotilla.admin.v1.DeleteOperatorRequest
+	(*DeleteOperatorResponse)(nil),      // 46: flotilla.admin.v1.DeleteOperatorResponse
+	(*ExchangeTokenRequest)(nil),        // 47: flotilla.admin.v1.ExchangeTokenRequest
+	(*ExchangeTokenResponse)(nil),       // 48: flotilla.admin.v1.ExchangeTokenResponse
+	(*RemoveNodeRequest)(nil),           // 49: flotilla.admin.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),          // 50: flotilla.admin.v1.RemoveNodeResponse
+	(*timestamppb.Timestamp)(nil),       // 51: google.protobuf.Timestamp
+	(*v1.Limits)(nil),                   // 52: flotilla.v1.Limits
+	(*v1.Error)(nil),                    // 53: flotilla.v1.Error
+	(*durationpb.Duration)(nil),         // 54: google.protobuf.Duration
+	(*v1.Namespace)(nil),                // 55: flotilla.v1.Namespace
+	(*v1.CreateAPIKeyRequest)(nil),      // 56: flotilla.v1.CreateAPIKeyRequest
+	(*v1.APIKey)(nil),                   // 57: flotilla.v1.APIKey
+	(*v1.AWSPair)(nil),                  // 58: flotilla.v1.AWSPair
+	(*v1.RotateAPIKeyRequest)(nil),      // 59: flotilla.v1.RotateAPIKeyRequest
+	(*v1.GetUsageRequest)(nil),          // 60: flotilla.v1.GetUsageRequest
+	(*v1.GetUsageResponse)(nil),         // 61: flotilla.v1.GetUsageResponse
+	(*RemovedTenant)(nil),               // 62: flotilla.admin.v1.RemovedTenant
+	(*ListUsageRequest)(nil),            // 63: flotilla.admin.v1.ListUsageRequest
+	(*ListRemovedTenantsRequest)(nil),   // 64: flotilla.admin.v1.ListRemovedTenantsRequest
+	(*GetUpgradeRequest)(nil),           // 65: flotilla.admin.v1.GetUpgradeRequest
+	(*HoldUpgradeRequest)(nil),          // 66: flotilla.admin.v1.HoldUpgradeRequest
+	(*FinalizeUpgradeRequest)(nil),      // 67: flotilla.admin.v1.FinalizeUpgradeRequest
+	(*GetPlacementRequest)(nil),         // 68: flotilla.admin.v1.GetPlacementRequest
+	(*PlanPlacementRequest)(nil),        // 69: flotilla.admin.v1.PlanPlacementRequest
+	(*ListPlacementStepsRequest)(nil),   // 70: flotilla.admin.v1.ListPlacementStepsRequest
+	(*PausePlacementRequest)(nil),       // 71: flotilla.admin.v1.PausePlacementRequest
+	(*ApplyPlacementRequest)(nil),       // 72: flotilla.admin.v1.ApplyPlacementRequest
+	(*ResumePlacementRequest)(nil),      // 73: flotilla.admin.v1.ResumePlacementRequest
+	(*DrainNodeRequest)(nil),            // 74: flotilla.admin.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 75: flotilla.admin.v1.UndrainNodeRequest
+	(*MoveReplicaRequest)(nil),          // 76: flotilla.admin.v1.MoveReplicaRequest
+	(*SetShardReplicasRequest)(nil),     // 77: flotilla.admin.v1.SetShardReplicasRequest
+	(*TransferLeaderRequest)(nil),       // 78: flotilla.admin.v1.TransferLeaderRequest
+	(*MoveNamespaceRequest)(nil),        // 79: flotilla.admin.v1.MoveNamespaceRequest
+	(*AddShardsRequest)(nil),            // 80: flotilla.admin.v1.AddShardsRequest
+	(*RemoveShardRequest)(nil),          // 81: flotilla.admin.v1.RemoveShardRequest
+	(*KeepShardRequest)(nil),            // 82: flotilla.admin.v1.KeepShardRequest
+	(*CancelNamespaceMoveRequest)(nil),  // 83: flotilla.admin.v1.CancelNamespaceMoveRequest
+	(*SnapshotShardRequest)(nil),        // 84: flotilla.admin.v1.SnapshotShardRequest
+	(*InspectNodeRequest)(nil),          // 85: flotilla.admin.v1.InspectNodeRequest
+	(*CheckNodeRequest)(nil),            // 86: flotilla.admin.v1.CheckNodeRequest
+	(*BeginBackupRequest)(nil),          // 87: flotilla.admin.v1.BeginBackupRequest
+	(*ReadBackupRequest)(nil),           // 88: flotilla.admin.v1.ReadBackupRequest
+	(*EndBackupRequest)(nil),            // 89: flotilla.admin.v1.EndBackupRequest
+	(*BeginRestoreRequest)(nil),         // 90: flotilla.admin.v1.BeginRestoreRequest
+	(*WriteRestoreRequest)(nil),         // 91: flotilla.admin.v1.WriteRestoreRequest
+	(*CompleteRestoreRequest)(nil),      // 92: flotilla.admin.v1.CompleteRestoreRequest
+	(*AlignRestoreRequest)(nil),         // 93: flotilla.admin.v1.AlignRestoreRequest
+	(*EndRestoreRequest)(nil),           // 94: flotilla.admin.v1.EndRestoreRequest
+	(*ReplaceNamespaceRequest)(nil),     // 95: flotilla.admin.v1.ReplaceNamespaceRequest
+	(*SendNamespaceRequest)(nil),        // 96: flotilla.admin.v1.SendNamespaceRequest
+	(*ReceiveNamespaceRequest)(nil),     // 97: flotilla.admin.v1.ReceiveNamespaceRequest
+	(*SleepNamespaceRequest)(nil),       // 98: flotilla.admin.v1.SleepNamespaceRequest
+	(*WakeNamespaceRequest)(nil),        // 99: flotilla.admin.v1.WakeNamespaceRequest
+	(*MarkClusterRequest)(nil),          // 100: flotilla.admin.v1.MarkClusterRequest
+	(*ListChangedRequest)(nil),          // 101: flotilla.admin.v1.ListChangedRequest
+	(*ReadPackedRequest)(nil),           // 102: flotilla.admin.v1.ReadPackedRequest
+	(*ExportTenantRequest)(nil),         // 103: flotilla.admin.v1.ExportTenantRequest
+	(*BeginTenantRestoreRequest)(nil),   // 104: flotilla.admin.v1.BeginTenantRestoreRequest
+	(*EndTenantRestoreRequest)(nil),     // 105: flotilla.admin.v1.EndTenantRestoreRequest
+	(*RestoreTenantsRequest)(nil),       // 106: flotilla.admin.v1.RestoreTenantsRequest
+	(*ExportOperatorsRequest)(nil),      // 107: flotilla.admin.v1.ExportOperatorsRequest
+	(*RestoreOperatorsRequest)(nil),     // 108: flotilla.admin.v1.RestoreOperatorsRequest
+	(*ListUsageResponse)(nil),           // 109: flotilla.admin.v1.ListUsageResponse
+	(*ListRemovedTenantsResponse)(nil),  // 110: flotilla.admin.v1.ListRemovedTenantsResponse
+	(*GetUpgradeResponse)(nil),          // 111: flotilla.admin.v1.GetUpgradeResponse
+	(*HoldUpgradeResponse)(nil),         // 112: flotilla.admin.v1.HoldUpgradeResponse
+	(*FinalizeUpgradeResponse)(nil),     // 113: flotilla.admin.v1.FinalizeUpgradeResponse
+	(*GetPlacementResponse)(nil),        // 114: flotilla.admin.v1.GetPlacementResponse
+	(*PlanPlacementResponse)(nil),       // 115: flotilla.admin.v1.PlanPlacementResponse
+	(*ListPlacementStepsResponse)(nil),  // 116: flotilla.admin.v1.ListPlacementStepsResponse
+	(*PausePlacementResponse)(nil),      // 117: flotilla.admin.v1.PausePlacementResponse
+	(*ApplyPlacementResponse)(nil),      // 118: flotilla.admin.v1.ApplyPlacementResponse
+	(*ResumePlacementResponse)(nil),     // 119: flotilla.admin.v1.ResumePlacementResponse
+	(*DrainNodeResponse)(nil),           // 120: flotilla.admin.v1.DrainNodeResponse
+	(*UndrainNodeResponse)(nil),         // 121: flotilla.admin.v1.UndrainNodeResponse
+	(*MoveReplicaResponse)(nil),         // 122: flotilla.admin.v1.MoveReplicaResponse
+	(*SetShardReplicasResponse)(nil),    // 123: flotilla.admin.v1.SetShardReplicasResponse
+	(*TransferLeaderResponse)(nil),      // 124: flotilla.admin.v1.TransferLeaderResponse
+	(*MoveNamespaceResponse)(nil),       // 125: flotilla.admin.v1.MoveNamespaceResponse
+	(*AddShardsResponse)(nil),           // 126: flotilla.admin.v1.AddShardsResponse
+	(*RemoveShardResponse)(nil),         // 127: flotilla.admin.v1.RemoveShardResponse
+	(*KeepShardResponse)(nil),           // 128: flotilla.admin.v1.KeepShardResponse
+	(*CancelNamespaceMoveResponse)(nil), // 129: flotilla.admin.v1.CancelNamespaceMoveResponse
+	(*SnapshotShardResponse)(nil),       // 130: flotilla.admin.v1.SnapshotShardResponse
+	(*InspectNodeResponse)(nil),         // 131: flotilla.admin.v1.InspectNodeResponse
+	(*CheckNodeResponse)(nil),           // 132: flotilla.admin.v1.CheckNodeResponse
+	(*BeginBackupResponse)(nil),         // 133: flotilla.admin.v1.BeginBackupResponse
+	(*ReadBackupResponse)(nil),          // 134: flotilla.admin.v1.ReadBackupResponse
+	(*EndBackupResponse)(nil),           // 135: flotilla.admin.v1.EndBackupResponse
+	(*BeginRestoreResponse)(nil),        // 136: flotilla.admin.v1.BeginRestoreResponse
+	(*WriteRestoreResponse)(nil),        // 137: flotilla.admin.v1.WriteRestoreResponse
+	(*CompleteRestoreResponse)(nil),     // 138: flotilla.admin.v1.CompleteRestoreResponse
+	(*AlignRestoreResponse)(nil),        // 139: flotilla.admin.v1.AlignRestoreResponse
+	(*EndRestoreResponse)(nil),          // 140: flotilla.admin.v1.EndRestoreResponse
+	(*ReplaceNamespaceResponse)(nil),    // 141: flotilla.admin.v1.ReplaceNamespaceResponse
+	(*SendNamespaceResponse)(nil),       // 142: flotilla.admin.v1.SendNamespaceResponse
+	(*ReceiveNamespaceResponse)(nil),    // 143: flotilla.admin.v1.ReceiveNamespaceResponse
+	(*SleepNamespaceResponse)(nil),      // 144: flotilla.admin.v1.SleepNamespaceResponse
+	(*WakeNamespaceResponse)(nil),       // 145: flotilla.admin.v1.WakeNamespaceResponse
+	(*MarkClusterResponse)(nil),         // 146: flotilla.admin.v1.MarkClusterResponse
+	(*ListChangedResponse)(nil),         // 147: flotilla.admin.v1.ListChangedResponse
+	(*ReadPackedResponse)(nil),          // 148: flotilla.admin.v1.ReadPackedResponse
+	(*ExportTenantResponse)(nil),        // 149: flotilla.admin.v1.ExportTenantResponse
+	(*BeginTenantRestoreResponse)(nil),  // 150: flotilla.admin.v1.BeginTenantRestoreResponse
+	(*EndTenantRestoreResponse)(nil),    // 151: flotilla.admin.v1.EndTenantRestoreResponse
+	(*RestoreTenantsResponse)(nil),      // 152: flotilla.admin.v1.RestoreTenantsResponse
+	(*ExportOperatorsResponse)(nil),     // 153: flotilla.admin.v1.ExportOperatorsResponse
+	(*RestoreOperatorsResponse)(nil),    // 154: flotilla.admin.v1.RestoreOperatorsResponse
 }
 var file_flotilla_admin_v1_admin_proto_depIdxs = []int32{
-	49,  // 0: flotilla.admin.v1.Tenant.create_time:type_name -> google.protobuf.Timestamp
+	51,  // 0: flotilla.admin.v1.Tenant.create_time:type_name -> google.protobuf.Timestamp
 	0,   // 1: flotilla.admin.v1.Tenant.state:type_name -> flotilla.admin.v1.TenantState
-	49,  // 2: flotilla.admin.v1.Tenant.purge_time:type_name -> google.protobuf.Timestamp
-	50,  // 3: flotilla.admin.v1.Tenant.own_limits:type_name -> flotilla.v1.Limits
-	50,  // 4: flotilla.admin.v1.Tenant.limits:type_name -> flotilla.v1.Limits
+	51,  // 2: flotilla.admin.v1.Tenant.purge_time:type_name -> google.protobuf.Timestamp
+	52,  // 3: flotilla.admin.v1.Tenant.own_limits:type_name -> flotilla.v1.Limits
+	52,  // 4: flotilla.admin.v1.Tenant.limits:type_name -> flotilla.v1.Limits
 	4,   // 5: flotilla.admin.v1.CreateTenantsRequest.tenants:type_name -> flotilla.admin.v1.NewTenant
-	50,  // 6: flotilla.admin.v1.NewTenant.limits:type_name -> flotilla.v1.Limits
+	52,  // 6: flotilla.admin.v1.NewTenant.limits:type_name -> flotilla.v1.Limits
 	6,   // 7: flotilla.admin.v1.CreateTenantsResponse.results:type_name -> flotilla.admin.v1.CreatedTenant
-	51,  // 8: flotilla.admin.v1.CreatedTenant.error:type_name -> flotilla.v1.Error
+	53,  // 8: flotilla.admin.v1.CreatedTenant.error:type_name -> flotilla.v1.Error
 	2,   // 9: flotilla.admin.v1.CreatedTenant.tenant:type_name -> flotilla.admin.v1.Tenant
 	2,   // 10: flotilla.admin.v1.ListTenantsResponse.tenants:type_name -> flotilla.admin.v1.Tenant
 	2,   // 11: flotilla.admin.v1.GetTenantResponse.tenant:type_name -> flotilla.admin.v1.Tenant
-	50,  // 12: flotilla.admin.v1.SetTenantLimitsRequest.limits:type_name -> flotilla.v1.Limits
+	52,  // 12: flotilla.admin.v1.SetTenantLimitsRequest.limits:type_name -> flotilla.v1.Limits
 	2,   // 13: flotilla.admin.v1.SetTenantLimitsResponse.tenant:type_name -> flotilla.admin.v1.Tenant
 	2,   // 14: flotilla.admin.v1.SuspendTenantResponse.tenant:type_name -> flotilla.admin.v1.Tenant
 	2,   // 15: flotilla.admin.v1.ResumeTenantResponse.tenant:type_name -> flotilla.admin.v1.Tenant
-	52,  // 16: flotilla.admin.v1.DeleteTenantRequest.grace:type_name -> google.protobuf.Duration
+	54,  // 16: flotilla.admin.v1.DeleteTenantRequest.grace:type_name -> google.protobuf.Duration
 	2,   // 17: flotilla.admin.v1.DeleteTenantResponse.tenant:type_name -> flotilla.admin.v1.Tenant
-	53,  // 18: flotilla.admin.v1.CreateNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
-	53,  // 19: flotilla.admin.v1.ListNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
-	54,  // 20: flotilla.admin.v1.CreateAPIKeyRequest.key:type_name -> flotilla.v1.CreateAPIKeyRequest
-	55,  // 21: flotilla.admin.v1.CreateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
-	56,  // 22: flotilla.admin.v1.CreateAPIKeyResponse.aws:type_name -> flotilla.v1.AWSPair
-	55,  // 23: flotilla.admin.v1.ListAPIKeysResponse.api_keys:type_name -> flotilla.v1.APIKey
-	57,  // 24: flotilla.admin.v1.RotateAPIKeyRequest.key:type_name -> flotilla.v1.RotateAPIKeyRequest
-	55,  // 25: flotilla.admin.v1.RotateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
-	55,  // 26: flotilla.admin.v1.RotateAPIKeyResponse.replaced:type_name -> flotilla.v1.APIKey
-	56,  // 27: flotilla.admin.v1.RotateAPIKeyResponse.aws:type_name -> flotilla.v1.AWSPair
-	58,  // 28: flotilla.admin.v1.GetUsageRequest.usage:type_name -> flotilla.v1.GetUsageRequest
-	59,  // 29: flotilla.admin.v1.GetUsageResponse.usage:type_name -> flotilla.v1.GetUsageResponse
-	60,  // 30: flotilla.admin.v1.GetUsageResponse.removed:type_name -> flotilla.admin.v1.RemovedTenant
-	49,  // 31: flotilla.admin.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
-	49,  // 32: flotilla.admin.v1.ListAuditRequest.start_time:type_name -> google.protobuf.Timestamp
-	35,  // 33: flotilla.admin.v1.ListAuditResponse.entries:type_name -> flotilla.admin.v1.AuditEntry
-	1,   // 34: flotilla.admin.v1.Operator.role:type_name -> flotilla.admin.v1.OperatorRole
-	49,  // 35: flotilla.admin.v1.Operator.create_time:type_name -> google.protobuf.Timestamp
-	49,  // 36: flotilla.admin.v1.Operator.expire_time:type_name -> google.protobuf.Timestamp
-	38,  // 37: flotilla.admin.v1.CreateOperatorRequest.operator:type_name -> flotilla.admin.v1.Operator
-	38,  // 38: flotilla.admin.v1.CreateOperatorResponse.operator:type_name -> flotilla.admin.v1.Operator
-	38,  // 39: flotilla.admin.v1.ListOperatorsResponse.operators:type_name -> flotilla.admin.v1.Operator
-	49,  // 40: flotilla.admin.v1.ExchangeTokenResponse.expire_time:type_name -> google.protobuf.Timestamp
-	3,   // 41: flotilla.admin.v1.AdminService.CreateTenants:input_type -> flotilla.admin.v1.CreateTenantsRequest
-	7,   // 42: flotilla.admin.v1.AdminService.ListTenants:input_type -> flotilla.admin.v1.ListTenantsRequest
-	9,   // 43: flotilla.admin.v1.AdminService.GetTenant:input_type -> flotilla.admin.v1.GetTenantRequest
-	11,  // 44: flotilla.admin.v1.AdminService.SetTenantLimits:input_type -> flotilla.admin.v1.SetTenantLimitsRequest
-	13,  // 45: flotilla.admin.v1.AdminService.SuspendTenant:input_type -> flotilla.admin.v1.SuspendTenantRequest
-	15,  // 46: flotilla.admin.v1.AdminService.ResumeTenant:input_type -> flotilla.admin.v1.ResumeTenantRequest
-	17,  // 47: flotilla.admin.v1.AdminService.DeleteTenant:input_type -> flotilla.admin.v1.DeleteTenantRequest
-	19,  // 48: flotilla.admin.v1.AdminService.CreateNamespaces:input_type -> flotilla.admin.v1.CreateNamespacesRequest
-	21,  // 49: flotilla.admin.v1.AdminService.ListNamespaces:input_type -> flotilla.admin.v1.ListNamespacesRequest
-	23,  // 50: flotilla.admin.v1.AdminService.DeleteNamespaces:input_type -> flotilla.admin.v1.DeleteNamespacesRequest
-	25,  // 51: flotilla.admin.v1.AdminService.CreateAPIKey:input_type -> flotilla.admin.v1.CreateAPIKeyRequest
-	27,  // 52: flotilla.admin.v1.AdminService.ListAPIKeys:input_type -> flotilla.admin.v1.ListAPIKeysRequest
-	29,  // 53: flotilla.admin.v1.AdminService.RotateAPIKey:input_type -> flotilla.admin.v1.RotateAPIKeyRequest
-	31,  // 54: flotilla.admin.v1.AdminService.RevokeAPIKey:input_type -> flotilla.admin.v1.RevokeAPIKeyRequest
-	33,  // 55: flotilla.admin.v1.AdminService.GetUsage:input_type -> flotilla.admin.v1.GetUsageRequest
-	61,  // 56: flotilla.admin.v1.AdminService.ListUsage:input_type -> flotilla.admin.v1.ListUsageRequest
-	62,  // 57: flotilla.admin.v1.AdminService.ListRemovedTenants:input_type -> flotilla.admin.v1.ListRemovedTenantsRequest
-	36,  // 58: flotilla.admin.v1.AdminService.ListAudit:input_type -> flotilla.admin.v1.ListAuditRequest
-	39,  // 59: flotilla.admin.v1.AdminService.CreateOperator:input_type -> flotilla.admin.v1.CreateOperatorRequest
-	41,  // 60: flotilla.admin.v1.AdminService.ListOperators:input_type -> flotilla.admin.v1.ListOperatorsRequest
-	43,  // 61: flotilla.admin.v1.AdminService.DeleteOperator:input_type -> flotilla.admin.v1.DeleteOperatorRequest
-	45,  // 62: flotilla.admin.v1.AdminService.ExchangeToken:input_type -> flotilla.admin.v1.ExchangeTokenRequest
-	47,  // 63: flotilla.admin.v1.AdminService.RemoveNode:input_type -> flotilla.admin.v1.RemoveNodeRequest
-	63,  // 64: flotilla.admin.v1.AdminService.GetUpgrade:input_type -> flotilla.admin.v1.GetUpgradeRequest
-	64,  // 65: flotilla.admin.v1.AdminService.HoldUpgrade:input_type -> flotilla.admin.v1.HoldUpgradeRequest
-	65,  // 66: flotilla.admin.v1.AdminService.FinalizeUpgrade:input_type -> flotilla.admin.v1.FinalizeUpgradeRequest
-	66,  // 67: flotilla.admin.v1.AdminService.GetPlacement:input_type -> flotilla.admin.v1.GetPlacementRequest
-	67,  // 68: flotilla.admin.v1.AdminService.PlanPlacement:input_type -> flotilla.admin.v1.PlanPlacementRequest
-	68,  // 69: flotilla.admin.v1.AdminService.ListPlacementSteps:input_type -> flotilla.admin.v1.ListPlacementStepsRequest
-	69,  // 70: flotilla.admin.v1.AdminService.PausePlacement:input_type -> flotilla.admin.v1.PausePlacementRequest
-	70,  // 71: flotilla.admin.v1.AdminService.ApplyPlacement:input_type -> flotilla.admin.v1.ApplyPlacementRequest
-	71,  // 72: flotilla.admin.v1.AdminService.ResumePlacement:input_type -> flotilla.admin.v1.ResumePlacementRequest
-	72,  // 73: flotilla.admin.v1.AdminService.DrainNode:input_type -> flotilla.admin.v1.DrainNodeRequest
-	73,  // 74: flotilla.admin.v1.AdminService.UndrainNode:input_type -> flotilla.admin.v1.UndrainNodeRequest
-	74,  // 75: flotilla.admin.v1.AdminService.MoveReplica:input_type -> flotilla.admin.v1.MoveReplicaRequest
-	75,  // 76: flotilla.admin.v1.AdminService.SetShardReplicas:input_type -> flotilla.admin.v1.SetShardReplicasRequest
-	76,  // 77: flotilla.admin.v1.AdminService.TransferLeader:input_type -> flotilla.admin.v1.TransferLeaderRequest
-	77,  // 78: flotilla.admin.v1.AdminService.MoveNamespace:input_type -> flotilla.admin.v1.MoveNamespaceRequest
-	78,  // 79: flotilla.admin.v1.AdminService.AddShards:input_type -> flotilla.admin.v1.AddShardsRequest
-	79,  // 80: flotilla.admin.v1.AdminService.RemoveShard:input_type -> flotilla.admin.v1.RemoveShardRequest
-	80,  // 81: flotilla.admin.v1.AdminService.KeepShard:input_type -> flotilla.admin.v1.KeepShardRequest
-	81,  // 82: flotilla.admin.v1.AdminService.CancelNamespaceMove:input_type -> flotilla.admin.v1.CancelNamespaceMoveRequest
-	82,  // 83: flotilla.admin.v1.AdminService.SnapshotShard:input_type -> flotilla.admin.v1.SnapshotShardRequest
-	83,  // 84: flotilla.admin.v1.AdminService.InspectNode:input_type -> flotilla.admin.v1.InspectNodeRequest
-	84,  // 85: flotilla.admin.v1.AdminService.CheckNode:input_type -> flotilla.admin.v1.CheckNodeRequest
-	85,  // 86: flotilla.admin.v1.AdminService.BeginBackup:input_type -> flotilla.admin.v1.BeginBackupRequest
-	86,  // 87: flotilla.admin.v1.AdminService.ReadBackup:input_type -> flotilla.admin.v1.ReadBackupRequest
-	87,  // 88: flotilla.admin.v1.AdminService.EndBackup:input_type -> flotilla.admin.v1.EndBackupRequest
-	88,  // 89: flotilla.admin.v1.AdminService.BeginRestore:input_type -> flotilla.admin.v1.BeginRestoreRequest
-	89,  // 90: flotilla.admin.v1.AdminService.WriteRestore:input_type -> flotilla.admin.v1.WriteRestoreRequest
-	90,  // 91: flotilla.admin.v1.AdminService.CompleteRestore:input_type -> flotilla.admin.v1.CompleteRestoreRequest
-	91,  // 92: flotilla.admin.v1.AdminService.AlignRestore:input_type -> flotilla.admin.v1.AlignRestoreRequest
-	92,  // 93: flotilla.admin.v1.AdminService.EndRestore:input_type -> flotilla.admin.v1.EndRestoreRequest
-	93,  // 94: flotilla.admin.v1.AdminService.ReplaceNamespace:input_type -> flotilla.admin.v1.ReplaceNamespaceRequest
-	94,  // 95: flotilla.admin.v1.AdminService.SendNamespace:input_type -> flotilla.admin.v1.SendNamespaceRequest
-	95,  // 96: flotilla.admin.v1.AdminService.ReceiveNamespace:input_type -> flotilla.admin.v1.ReceiveNamespaceRequest
-	96,  // 97: flotilla.admin.v1.AdminService.SleepNamespace:input_type -> flotilla.admin.v1.SleepNamespaceRequest
-	97,  // 98: flotilla.admin.v1.AdminService.WakeNamespace:input_type -> flotilla.admin.v1.WakeNamespaceRequest
-	98,  // 99: flotilla.admin.v1.AdminService.MarkCluster:input_type -> flotilla.admin.v1.MarkClusterRequest
-	99,  // 100: flotilla.admin.v1.AdminService.ListChanged:input_type -> flotilla.admin.v1.ListChangedRequest
-	100, // 101: flotilla.admin.v1.AdminService.ReadPacked:input_type -> flotilla.admin.v1.ReadPackedRequest
-	101, // 102: flotilla.admin.v1.AdminService.ExportTenant:input_type -> flotilla.admin.v1.ExportTenantRequest
-	102, // 103: flotilla.admin.v1.AdminService.BeginTenantRestore:input_type -> flotilla.admin.v1.BeginTenantRestoreRequest
-	103, // 104: flotilla.admin.v1.AdminService.EndTenantRestore:input_type -> flotilla.admin.v1.EndTenantRestoreRequest
-	104, // 105: flotilla.admin.v1.AdminService.ExportOperators:input_type -> flotilla.admin.v1.ExportOperatorsRequest
-	105, // 106: flotilla.admin.v1.AdminService.RestoreOperators:input_type -> flotilla.admin.v1.RestoreOperatorsRequest
-	5,   // 107: flotilla.admin.v1.AdminService.CreateTenants:output_type -> flotilla.admin.v1.CreateTenantsResponse
-	8,   // 108: flotilla.admin.v1.AdminService.ListTenants:output_type -> flotilla.admin.v1.ListTenantsResponse
-	10,  // 109: flotilla.admin.v1.AdminService.GetTenant:output_type -> flotilla.admin.v1.GetTenantResponse
-	12,  // 110: flotilla.admin.v1.AdminService.SetTenantLimits:output_type -> flotilla.admin.v1.SetTenantLimitsResponse
-	14,  // 111: flotilla.admin.v1.AdminService.SuspendTenant:output_type -> flotilla.admin.v1.SuspendTenantResponse
-	16,  // 112: flotilla.admin.v1.AdminService.ResumeTenant:output_type -> flotilla.admin.v1.ResumeTenantResponse
-	18,  // 113: flotilla.admin.v1.AdminService.DeleteTenant:output_type -> flotilla.admin.v1.DeleteTenantResponse
-	20,  // 114: flotilla.admin.v1.AdminService.CreateNamespaces:output_type -> flotilla.admin.v1.CreateNamespacesResponse
-	22,  // 115: flotilla.admin.v1.AdminService.ListNamespaces:output_type -> flotilla.admin.v1.ListNamespacesResponse
-	24,  // 116: flotilla.admin.v1.AdminService.DeleteNamespaces:output_type -> flotilla.admin.v1.DeleteNamespacesResponse
-	26,  // 117: flotilla.admin.v1.AdminService.CreateAPIKey:output_type -> flotilla.admin.v1.CreateAPIKeyResponse
-	28,  // 118: flotilla.admin.v1.AdminService.ListAPIKeys:output_type -> flotilla.admin.v1.ListAPIKeysResponse
-	30,  // 119: flotilla.admin.v1.AdminService.RotateAPIKey:output_type -> flotilla.admin.v1.RotateAPIKeyResponse
-	32,  // 120: flotilla.admin.v1.AdminService.RevokeAPIKey:output_type -> flotilla.admin.v1.RevokeAPIKeyResponse
-	34,  // 121: flotilla.admin.v1.AdminService.GetUsage:output_type -> flotilla.admin.v1.GetUsageResponse
-	106, // 122: flotilla.admin.v1.AdminService.ListUsage:output_type -> flotilla.admin.v1.ListUsageResponse
-	107, // 123: flotilla.admin.v1.AdminService.ListRemovedTenants:output_type -> flotilla.admin.v1.ListRemovedTenantsResponse
-	37,  // 124: flotilla.admin.v1.AdminService.ListAudit:output_type -> flotilla.admin.v1.ListAuditResponse
-	40,  // 125: flotilla.admin.v1.AdminService.CreateOperator:output_type -> flotilla.admin.v1.CreateOperatorResponse
-	42,  // 126: flotilla.admin.v1.AdminService.ListOperators:output_type -> flotilla.admin.v1.ListOperatorsResponse
-	44,  // 127: flotilla.admin.v1.AdminService.DeleteOperator:output_type -> flotilla.admin.v1.DeleteOperatorResponse
-	46,  // 128: flotilla.admin.v1.AdminService.ExchangeToken:output_type -> flotilla.admin.v1.ExchangeTokenResponse
-	48,  // 129: flotilla.admin.v1.AdminService.RemoveNode:output_type -> flotilla.admin.v1.RemoveNodeResponse
-	108, // 130: flotilla.admin.v1.AdminService.GetUpgrade:output_type -> flotilla.admin.v1.GetUpgradeResponse
-	109, // 131: flotilla.admin.v1.AdminService.HoldUpgrade:output_type -> flotilla.admin.v1.HoldUpgradeResponse
-	110, // 132: flotilla.admin.v1.AdminService.FinalizeUpgrade:output_type -> flotilla.admin.v1.FinalizeUpgradeResponse
-	111, // 133: flotilla.admin.v1.AdminService.GetPlacement:output_type -> flotilla.admin.v1.GetPlacementResponse
-	112, // 134: flotilla.admin.v1.AdminService.PlanPlacement:output_type -> flotilla.admin.v1.PlanPlacementResponse
-	113, // 135: flotilla.admin.v1.AdminService.ListPlacementSteps:output_type -> flotilla.admin.v1.ListPlacementStepsResponse
-	114, // 136: flotilla.admin.v1.AdminService.PausePlacement:output_type -> flotilla.admin.v1.PausePlacementResponse
-	115, // 137: flotilla.admin.v1.AdminService.ApplyPlacement:output_type -> flotilla.admin.v1.ApplyPlacementResponse
-	116, // 138: flotilla.admin.v1.AdminService.ResumePlacement:output_type -> flotilla.admin.v1.ResumePlacementResponse
-	117, // 139: flotilla.admin.v1.AdminService.DrainNode:output_type -> flotilla.admin.v1.DrainNodeResponse
-	118, // 140: flotilla.admin.v1.AdminService.UndrainNode:output_type -> flotilla.admin.v1.UndrainNodeResponse
-	119, // 141: flotilla.admin.v1.AdminService.MoveReplica:output_type -> flotilla.admin.v1.MoveReplicaResponse
-	120, // 142: flotilla.admin.v1.AdminService.SetShardReplicas:output_type -> flotilla.admin.v1.SetShardReplicasResponse
-	121, // 143: flotilla.admin.v1.AdminService.TransferLeader:output_type -> flotilla.admin.v1.TransferLeaderResponse
-	122, // 144: flotilla.admin.v1.AdminService.MoveNamespace:output_type -> flotilla.admin.v1.MoveNamespaceResponse
-	123, // 145: flotilla.admin.v1.AdminService.AddShards:output_type -> flotilla.admin.v1.AddShardsResponse
-	124, // 146: flotilla.admin.v1.AdminService.RemoveShard:output_type -> flotilla.admin.v1.RemoveShardResponse
-	125, // 147: flotilla.admin.v1.AdminService.KeepShard:output_type -> flotilla.admin.v1.KeepShardResponse
-	126, // 148: flotilla.admin.v1.AdminService.CancelNamespaceMove:output_type -> flotilla.admin.v1.CancelNamespaceMoveResponse
-	127, // 149: flotilla.admin.v1.AdminService.SnapshotShard:output_type -> flotilla.admin.v1.SnapshotShardResponse
-	128, // 150: flotilla.admin.v1.AdminService.InspectNode:output_type -> flotilla.admin.v1.InspectNodeResponse
-	129, // 151: flotilla.admin.v1.AdminService.CheckNode:output_type -> flotilla.admin.v1.CheckNodeResponse
-	130, // 152: flotilla.admin.v1.AdminService.BeginBackup:output_type -> flotilla.admin.v1.BeginBackupResponse
-	131, // 153: flotilla.admin.v1.AdminService.ReadBackup:output_type -> flotilla.admin.v1.ReadBackupResponse
-	132, // 154: flotilla.admin.v1.AdminService.EndBackup:output_type -> flotilla.admin.v1.EndBackupResponse
-	133, // 155: flotilla.admin.v1.AdminService.BeginRestore:output_type -> flotilla.admin.v1.BeginRestoreResponse
-	134, // 156: flotilla.admin.v1.AdminService.WriteRestore:output_type -> flotilla.admin.v1.WriteRestoreResponse
-	135, // 157: flotilla.admin.v1.AdminService.CompleteRestore:output_type -> flotilla.admin.v1.CompleteRestoreResponse
-	136, // 158: flotilla.admin.v1.AdminService.AlignRestore:output_type -> flotilla.admin.v1.AlignRestoreResponse
-	137, // 159: flotilla.admin.v1.AdminService.EndRestore:output_type -> flotilla.admin.v1.EndRestoreResponse
-	138, // 160: flotilla.admin.v1.AdminService.ReplaceNamespace:output_type -> flotilla.admin.v1.ReplaceNamespaceResponse
-	139, // 161: flotilla.admin.v1.AdminService.SendNamespace:output_type -> flotilla.admin.v1.SendNamespaceResponse
-	140, // 162: flotilla.admin.v1.AdminService.ReceiveNamespace:output_type -> flotilla.admin.v1.ReceiveNamespaceResponse
-	141, // 163: flotilla.admin.v1.AdminService.SleepNamespace:output_type -> flotilla.admin.v1.SleepNamespaceResponse
-	142, // 164: flotilla.admin.v1.AdminService.WakeNamespace:output_type -> flotilla.admin.v1.WakeNamespaceResponse
-	143, // 165: flotilla.admin.v1.AdminService.MarkCluster:output_type -> flotilla.admin.v1.MarkClusterResponse
-	144, // 166: flotilla.admin.v1.AdminService.ListChanged:output_type -> flotilla.admin.v1.ListChangedResponse
-	145, // 167: flotilla.admin.v1.AdminService.ReadPacked:output_type -> flotilla.admin.v1.ReadPackedResponse
-	146, // 168: flotilla.admin.v1.AdminService.ExportTenant:output_type -> flotilla.admin.v1.ExportTenantResponse
-	147, // 169: flotilla.admin.v1.AdminService.BeginTenantRestore:output_type -> flotilla.admin.v1.BeginTenantRestoreResponse
-	148, // 170: flotilla.admin.v1.AdminService.EndTenantRestore:output_type -> flotilla.admin.v1.EndTenantRestoreResponse
-	149, // 171: flotilla.admin.v1.AdminService.ExportOperators:output_type -> flotilla.admin.v1.ExportOperatorsResponse
-	150, // 172: flotilla.admin.v1.AdminService.RestoreOperators:output_type -> flotilla.admin.v1.RestoreOperatorsResponse
-	107, // [107:173] is the sub-list for method output_type
-	41,  // [41:107] is the sub-list for method input_type
-	41,  // [41:41] is the sub-list for extension type_name
-	41,  // [41:41] is the sub-list for extension extendee
-	0,   // [0:41] is the sub-list for field type_name
+	54,  // 18: flotilla.admin.v1.DeleteTenantsRequest.grace:type_name -> google.protobuf.Duration
+	55,  // 19: flotilla.admin.v1.CreateNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
+	55,  // 20: flotilla.admin.v1.ListNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
+	56,  // 21: flotilla.admin.v1.CreateAPIKeyRequest.key:type_name -> flotilla.v1.CreateAPIKeyRequest
+	57,  // 22: flotilla.admin.v1.CreateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
+	58,  // 23: flotilla.admin.v1.CreateAPIKeyResponse.aws:type_name -> flotilla.v1.AWSPair
+	57,  // 24: flotilla.admin.v1.ListAPIKeysResponse.api_keys:type_name -> flotilla.v1.APIKey
+	59,  // 25: flotilla.admin.v1.RotateAPIKeyRequest.key:type_name -> flotilla.v1.RotateAPIKeyRequest
+	57,  // 26: flotilla.admin.v1.RotateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
+	57,  // 27: flotilla.admin.v1.RotateAPIKeyResponse.replaced:type_name -> flotilla.v1.APIKey
+	58,  // 28: flotilla.admin.v1.RotateAPIKeyResponse.aws:type_name -> flotilla.v1.AWSPair
+	60,  // 29: flotilla.admin.v1.GetUsageRequest.usage:type_name -> flotilla.v1.GetUsageRequest
+	61,  // 30: flotilla.admin.v1.GetUsageResponse.usage:type_name -> flotilla.v1.GetUsageResponse
+	62,  // 31: flotilla.admin.v1.GetUsageResponse.removed:type_name -> flotilla.admin.v1.RemovedTenant
+	51,  // 32: flotilla.admin.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
+	51,  // 33: flotilla.admin.v1.ListAuditRequest.start_time:type_name -> google.protobuf.Timestamp
+	37,  // 34: flotilla.admin.v1.ListAuditResponse.entries:type_name -> flotilla.admin.v1.AuditEntry
+	1,   // 35: flotilla.admin.v1.Operator.role:type_name -> flotilla.admin.v1.OperatorRole
+	51,  // 36: flotilla.admin.v1.Operator.create_time:type_name -> google.protobuf.Timestamp
+	51,  // 37: flotilla.admin.v1.Operator.expire_time:type_name -> google.protobuf.Timestamp
+	40,  // 38: flotilla.admin.v1.CreateOperatorRequest.operator:type_name -> flotilla.admin.v1.Operator
+	40,  // 39: flotilla.admin.v1.CreateOperatorResponse.operator:type_name -> flotilla.admin.v1.Operator
+	40,  // 40: flotilla.admin.v1.ListOperatorsResponse.operators:type_name -> flotilla.admin.v1.Operator
+	51,  // 41: flotilla.admin.v1.ExchangeTokenResponse.expire_time:type_name -> google.protobuf.Timestamp
+	3,   // 42: flotilla.admin.v1.AdminService.CreateTenants:input_type -> flotilla.admin.v1.CreateTenantsRequest
+	7,   // 43: flotilla.admin.v1.AdminService.ListTenants:input_type -> flotilla.admin.v1.ListTenantsRequest
+	9,   // 44: flotilla.admin.v1.AdminService.GetTenant:input_type -> flotilla.admin.v1.GetTenantRequest
+	11,  // 45: flotilla.admin.v1.AdminService.SetTenantLimits:input_type -> flotilla.admin.v1.SetTenantLimitsRequest
+	13,  // 46: flotilla.admin.v1.AdminService.SuspendTenant:input_type -> flotilla.admin.v1.SuspendTenantRequest
+	15,  // 47: flotilla.admin.v1.AdminService.ResumeTenant:input_type -> flotilla.admin.v1.ResumeTenantRequest
+	17,  // 48: flotilla.admin.v1.AdminService.DeleteTenant:input_type -> flotilla.admin.v1.DeleteTenantRequest
+	19,  // 49: flotilla.admin.v1.AdminService.DeleteTenants:input_type -> flotilla.admin.v1.DeleteTenantsRequest
+	21,  // 50: flotilla.admin.v1.AdminService.CreateNamespaces:input_type -> flotilla.admin.v1.CreateNamespacesRequest
+	23,  // 51: flotilla.admin.v1.AdminService.ListNamespaces:input_type -> flotilla.admin.v1.ListNamespacesRequest
+	25,  // 52: flotilla.admin.v1.AdminService.DeleteNamespaces:input_type -> flotilla.admin.v1.DeleteNamespacesRequest
+	27,  // 53: flotilla.admin.v1.AdminService.CreateAPIKey:input_type -> flotilla.admin.v1.CreateAPIKeyRequest
+	29,  // 54: flotilla.admin.v1.AdminService.ListAPIKeys:input_type -> flotilla.admin.v1.ListAPIKeysRequest
+	31,  // 55: flotilla.admin.v1.AdminService.RotateAPIKey:input_type -> flotilla.admin.v1.RotateAPIKeyRequest
+	33,  // 56: flotilla.admin.v1.AdminService.RevokeAPIKey:input_type -> flotilla.admin.v1.RevokeAPIKeyRequest
+	35,  // 57: flotilla.admin.v1.AdminService.GetUsage:input_type -> flotilla.admin.v1.GetUsageRequest
+	63,  // 58: flotilla.admin.v1.AdminService.ListUsage:input_type -> flotilla.admin.v1.ListUsageRequest
+	64,  // 59: flotilla.admin.v1.AdminService.ListRemovedTenants:input_type -> flotilla.admin.v1.ListRemovedTenantsRequest
+	38,  // 60: flotilla.admin.v1.AdminService.ListAudit:input_type -> flotilla.admin.v1.ListAuditRequest
+	41,  // 61: flotilla.admin.v1.AdminService.CreateOperator:input_type -> flotilla.admin.v1.CreateOperatorRequest
+	43,  // 62: flotilla.admin.v1.AdminService.ListOperators:input_type -> flotilla.admin.v1.ListOperatorsRequest
+	45,  // 63: flotilla.admin.v1.AdminService.DeleteOperator:input_type -> flotilla.admin.v1.DeleteOperatorRequest
+	47,  // 64: flotilla.admin.v1.AdminService.ExchangeToken:input_type -> flotilla.admin.v1.ExchangeTokenRequest
+	49,  // 65: flotilla.admin.v1.AdminService.RemoveNode:input_type -> flotilla.admin.v1.RemoveNodeRequest
+	65,  // 66: flotilla.admin.v1.AdminService.GetUpgrade:input_type -> flotilla.admin.v1.GetUpgradeRequest
+	66,  // 67: flotilla.admin.v1.AdminService.HoldUpgrade:input_type -> flotilla.admin.v1.HoldUpgradeRequest
+	67,  // 68: flotilla.admin.v1.AdminService.FinalizeUpgrade:input_type -> flotilla.admin.v1.FinalizeUpgradeRequest
+	68,  // 69: flotilla.admin.v1.AdminService.GetPlacement:input_type -> flotilla.admin.v1.GetPlacementRequest
+	69,  // 70: flotilla.admin.v1.AdminService.PlanPlacement:input_type -> flotilla.admin.v1.PlanPlacementRequest
+	70,  // 71: flotilla.admin.v1.AdminService.ListPlacementSteps:input_type -> flotilla.admin.v1.ListPlacementStepsRequest
+	71,  // 72: flotilla.admin.v1.AdminService.PausePlacement:input_type -> flotilla.admin.v1.PausePlacementRequest
+	72,  // 73: flotilla.admin.v1.AdminService.ApplyPlacement:input_type -> flotilla.admin.v1.ApplyPlacementRequest
+	73,  // 74: flotilla.admin.v1.AdminService.ResumePlacement:input_type -> flotilla.admin.v1.ResumePlacementRequest
+	74,  // 75: flotilla.admin.v1.AdminService.DrainNode:input_type -> flotilla.admin.v1.DrainNodeRequest
+	75,  // 76: flotilla.admin.v1.AdminService.UndrainNode:input_type -> flotilla.admin.v1.UndrainNodeRequest
+	76,  // 77: flotilla.admin.v1.AdminService.MoveReplica:input_type -> flotilla.admin.v1.MoveReplicaRequest
+	77,  // 78: flotilla.admin.v1.AdminService.SetShardReplicas:input_type -> flotilla.admin.v1.SetShardReplicasRequest
+	78,  // 79: flotilla.admin.v1.AdminService.TransferLeader:input_type -> flotilla.admin.v1.TransferLeaderRequest
+	79,  // 80: flotilla.admin.v1.AdminService.MoveNamespace:input_type -> flotilla.admin.v1.MoveNamespaceRequest
+	80,  // 81: flotilla.admin.v1.AdminService.AddShards:input_type -> flotilla.admin.v1.AddShardsRequest
+	81,  // 82: flotilla.admin.v1.AdminService.RemoveShard:input_type -> flotilla.admin.v1.RemoveShardRequest
+	82,  // 83: flotilla.admin.v1.AdminService.KeepShard:input_type -> flotilla.admin.v1.KeepShardRequest
+	83,  // 84: flotilla.admin.v1.AdminService.CancelNamespaceMove:input_type -> flotilla.admin.v1.CancelNamespaceMoveRequest
+	84,  // 85: flotilla.admin.v1.AdminService.SnapshotShard:input_type -> flotilla.admin.v1.SnapshotShardRequest
+	85,  // 86: flotilla.admin.v1.AdminService.InspectNode:input_type -> flotilla.admin.v1.InspectNodeRequest
+	86,  // 87: flotilla.admin.v1.AdminService.CheckNode:input_type -> flotilla.admin.v1.CheckNodeRequest
+	87,  // 88: flotilla.admin.v1.AdminService.BeginBackup:input_type -> flotilla.admin.v1.BeginBackupRequest
+	88,  // 89: flotilla.admin.v1.AdminService.ReadBackup:input_type -> flotilla.admin.v1.ReadBackupRequest
+	89,  // 90: flotilla.admin.v1.AdminService.EndBackup:input_type -> flotilla.admin.v1.EndBackupRequest
+	90,  // 91: flotilla.admin.v1.AdminService.BeginRestore:input_type -> flotilla.admin.v1.BeginRestoreRequest
+	91,  // 92: flotilla.admin.v1.AdminService.WriteRestore:input_type -> flotilla.admin.v1.WriteRestoreRequest
+	92,  // 93: flotilla.admin.v1.AdminService.CompleteRestore:input_type -> flotilla.admin.v1.CompleteRestoreRequest
+	93,  // 94: flotilla.admin.v1.AdminService.AlignRestore:input_type -> flotilla.admin.v1.AlignRestoreRequest
+	94,  // 95: flotilla.admin.v1.AdminService.EndRestore:input_type -> flotilla.admin.v1.EndRestoreRequest
+	95,  // 96: flotilla.admin.v1.AdminService.ReplaceNamespace:input_type -> flotilla.admin.v1.ReplaceNamespaceRequest
+	96,  // 97: flotilla.admin.v1.AdminService.SendNamespace:input_type -> flotilla.admin.v1.SendNamespaceRequest
+	97,  // 98: flotilla.admin.v1.AdminService.ReceiveNamespace:input_type -> flotilla.admin.v1.ReceiveNamespaceRequest
+	98,  // 99: flotilla.admin.v1.AdminService.SleepNamespace:input_type -> flotilla.admin.v1.SleepNamespaceRequest
+	99,  // 100: flotilla.admin.v1.AdminService.WakeNamespace:input_type -> flotilla.admin.v1.WakeNamespaceRequest
+	100, // 101: flotilla.admin.v1.AdminService.MarkCluster:input_type -> flotilla.admin.v1.MarkClusterRequest
+	101, // 102: flotilla.admin.v1.AdminService.ListChanged:input_type -> flotilla.admin.v1.ListChangedRequest
+	102, // 103: flotilla.admin.v1.AdminService.ReadPacked:input_type -> flotilla.admin.v1.ReadPackedRequest
+	103, // 104: flotilla.admin.v1.AdminService.ExportTenant:input_type -> flotilla.admin.v1.ExportTenantRequest
+	104, // 105: flotilla.admin.v1.AdminService.BeginTenantRestore:input_type -> flotilla.admin.v1.BeginTenantRestoreRequest
+	105, // 106: flotilla.admin.v1.AdminService.EndTenantRestore:input_type -> flotilla.admin.v1.EndTenantRestoreRequest
+	106, // 107: flotilla.admin.v1.AdminService.RestoreTenants:input_type -> flotilla.admin.v1.RestoreTenantsRequest
+	107, // 108: flotilla.admin.v1.AdminService.ExportOperators:input_type -> flotilla.admin.v1.ExportOperatorsRequest
+	108, // 109: flotilla.admin.v1.AdminService.RestoreOperators:input_type -> flotilla.admin.v1.RestoreOperatorsRequest
+	5,   // 110: flotilla.admin.v1.AdminService.CreateTenants:output_type -> flotilla.admin.v1.CreateTenantsResponse
+	8,   // 111: flotilla.admin.v1.AdminService.ListTenants:output_type -> flotilla.admin.v1.ListTenantsResponse
+	10,  // 112: flotilla.admin.v1.AdminService.GetTenant:output_type -> flotilla.admin.v1.GetTenantResponse
+	12,  // 113: flotilla.admin.v1.AdminService.SetTenantLimits:output_type -> flotilla.admin.v1.SetTenantLimitsResponse
+	14,  // 114: flotilla.admin.v1.AdminService.SuspendTenant:output_type -> flotilla.admin.v1.SuspendTenantResponse
+	16,  // 115: flotilla.admin.v1.AdminService.ResumeTenant:output_type -> flotilla.admin.v1.ResumeTenantResponse
+	18,  // 116: flotilla.admin.v1.AdminService.DeleteTenant:output_type -> flotilla.admin.v1.DeleteTenantResponse
+	20,  // 117: flotilla.admin.v1.AdminService.DeleteTenants:output_type -> flotilla.admin.v1.DeleteTenantsResponse
+	22,  // 118: flotilla.admin.v1.AdminService.CreateNamespaces:output_type -> flotilla.admin.v1.CreateNamespacesResponse
+	24,  // 119: flotilla.admin.v1.AdminService.ListNamespaces:output_type -> flotilla.admin.v1.ListNamespacesResponse
+	26,  // 120: flotilla.admin.v1.AdminService.DeleteNamespaces:output_type -> flotilla.admin.v1.DeleteNamespacesResponse
+	28,  // 121: flotilla.admin.v1.AdminService.CreateAPIKey:output_type -> flotilla.admin.v1.CreateAPIKeyResponse
+	30,  // 122: flotilla.admin.v1.AdminService.ListAPIKeys:output_type -> flotilla.admin.v1.ListAPIKeysResponse
+	32,  // 123: flotilla.admin.v1.AdminService.RotateAPIKey:output_type -> flotilla.admin.v1.RotateAPIKeyResponse
+	34,  // 124: flotilla.admin.v1.AdminService.RevokeAPIKey:output_type -> flotilla.admin.v1.RevokeAPIKeyResponse
+	36,  // 125: flotilla.admin.v1.AdminService.GetUsage:output_type -> flotilla.admin.v1.GetUsageResponse
+	109, // 126: flotilla.admin.v1.AdminService.ListUsage:output_type -> flotilla.admin.v1.ListUsageResponse
+	110, // 127: flotilla.admin.v1.AdminService.ListRemovedTenants:output_type -> flotilla.admin.v1.ListRemovedTenantsResponse
+	39,  // 128: flotilla.admin.v1.AdminService.ListAudit:output_type -> flotilla.admin.v1.ListAuditResponse
+	42,  // 129: flotilla.admin.v1.AdminService.CreateOperator:output_type -> flotilla.admin.v1.CreateOperatorResponse
+	44,  // 130: flotilla.admin.v1.AdminService.ListOperators:output_type -> flotilla.admin.v1.ListOperatorsResponse
+	46,  // 131: flotilla.admin.v1.AdminService.DeleteOperator:output_type -> flotilla.admin.v1.DeleteOperatorResponse
+	48,  // 132: flotilla.admin.v1.AdminService.ExchangeToken:output_type -> flotilla.admin.v1.ExchangeTokenResponse
+	50,  // 133: flotilla.admin.v1.AdminService.RemoveNode:output_type -> flotilla.admin.v1.RemoveNodeResponse
+	111, // 134: flotilla.admin.v1.AdminService.GetUpgrade:output_type -> flotilla.admin.v1.GetUpgradeResponse
+	112, // 135: flotilla.admin.v1.AdminService.HoldUpgrade:output_type -> flotilla.admin.v1.HoldUpgradeResponse
+	113, // 136: flotilla.admin.v1.AdminService.FinalizeUpgrade:output_type -> flotilla.admin.v1.FinalizeUpgradeResponse
+	114, // 137: flotilla.admin.v1.AdminService.GetPlacement:output_type -> flotilla.admin.v1.GetPlacementResponse
+	115, // 138: flotilla.admin.v1.AdminService.PlanPlacement:output_type -> flotilla.admin.v1.PlanPlacementResponse
+	116, // 139: flotilla.admin.v1.AdminService.ListPlacementSteps:output_type -> flotilla.admin.v1.ListPlacementStepsResponse
+	117, // 140: flotilla.admin.v1.AdminService.PausePlacement:output_type -> flotilla.admin.v1.PausePlacementResponse
+	118, // 141: flotilla.admin.v1.AdminService.ApplyPlacement:output_type -> flotilla.admin.v1.ApplyPlacementResponse
+	119, // 142: flotilla.admin.v1.AdminService.ResumePlacement:output_type -> flotilla.admin.v1.ResumePlacementResponse
+	120, // 143: flotilla.admin.v1.AdminService.DrainNode:output_type -> flotilla.admin.v1.DrainNodeResponse
+	121, // 144: flotilla.admin.v1.AdminService.UndrainNode:output_type -> flotilla.admin.v1.UndrainNodeResponse
+	122, // 145: flotilla.admin.v1.AdminService.MoveReplica:output_type -> flotilla.admin.v1.MoveReplicaResponse
+	123, // 146: flotilla.admin.v1.AdminService.SetShardReplicas:output_type -> flotilla.admin.v1.SetShardReplicasResponse
+	124, // 147: flotilla.admin.v1.AdminService.TransferLeader:output_type -> flotilla.admin.v1.TransferLeaderResponse
+	125, // 148: flotilla.admin.v1.AdminService.MoveNamespace:output_type -> flotilla.admin.v1.MoveNamespaceResponse
+	126, // 149: flotilla.admin.v1.AdminService.AddShards:output_type -> flotilla.admin.v1.AddShardsResponse
+	127, // 150: flotilla.admin.v1.AdminService.RemoveShard:output_type -> flotilla.admin.v1.RemoveShardResponse
+	128, // 151: flotilla.admin.v1.AdminService.KeepShard:output_type -> flotilla.admin.v1.KeepShardResponse
+	129, // 152: flotilla.admin.v1.AdminService.CancelNamespaceMove:output_type -> flotilla.admin.v1.CancelNamespaceMoveResponse
+	130, // 153: flotilla.admin.v1.AdminService.SnapshotShard:output_type -> flotilla.admin.v1.SnapshotShardResponse
+	131, // 154: flotilla.admin.v1.AdminService.InspectNode:output_type -> flotilla.admin.v1.InspectNodeResponse
+	132, // 155: flotilla.admin.v1.AdminService.CheckNode:output_type -> flotilla.admin.v1.CheckNodeResponse
+	133, // 156: flotilla.admin.v1.AdminService.BeginBackup:output_type -> flotilla.admin.v1.BeginBackupResponse
+	134, // 157: flotilla.admin.v1.AdminService.ReadBackup:output_type -> flotilla.admin.v1.ReadBackupResponse
+	135, // 158: flotilla.admin.v1.AdminService.EndBackup:output_type -> flotilla.admin.v1.EndBackupResponse
+	136, // 159: flotilla.admin.v1.AdminService.BeginRestore:output_type -> flotilla.admin.v1.BeginRestoreResponse
+	137, // 160: flotilla.admin.v1.AdminService.WriteRestore:output_type -> flotilla.admin.v1.WriteRestoreResponse
+	138, // 161: flotilla.admin.v1.AdminService.CompleteRestore:output_type -> flotilla.admin.v1.CompleteRestoreResponse
+	139, // 162: flotilla.admin.v1.AdminService.AlignRestore:output_type -> flotilla.admin.v1.AlignRestoreResponse
+	140, // 163: flotilla.admin.v1.AdminService.EndRestore:output_type -> flotilla.admin.v1.EndRestoreResponse
+	141, // 164: flotilla.admin.v1.AdminService.ReplaceNamespace:output_type -> flotilla.admin.v1.ReplaceNamespaceResponse
+	142, // 165: flotilla.admin.v1.AdminService.SendNamespace:output_type -> flotilla.admin.v1.SendNamespaceResponse
+	143, // 166: flotilla.admin.v1.AdminService.ReceiveNamespace:output_type -> flotilla.admin.v1.ReceiveNamespaceResponse
+	144, // 167: flotilla.admin.v1.AdminService.SleepNamespace:output_type -> flotilla.admin.v1.SleepNamespaceResponse
+	145, // 168: flotilla.admin.v1.AdminService.WakeNamespace:output_type -> flotilla.admin.v1.WakeNamespaceResponse
+	146, // 169: flotilla.admin.v1.AdminService.MarkCluster:output_type -> flotilla.admin.v1.MarkClusterResponse
+	147, // 170: flotilla.admin.v1.AdminService.ListChanged:output_type -> flotilla.admin.v1.ListChangedResponse
+	148, // 171: flotilla.admin.v1.AdminService.ReadPacked:output_type -> flotilla.admin.v1.ReadPackedResponse
+	149, // 172: flotilla.admin.v1.AdminService.ExportTenant:output_type -> flotilla.admin.v1.ExportTenantResponse
+	150, // 173: flotilla.admin.v1.AdminService.BeginTenantRestore:output_type -> flotilla.admin.v1.BeginTenantRestoreResponse
+	151, // 174: flotilla.admin.v1.AdminService.EndTenantRestore:output_type -> flotilla.admin.v1.EndTenantRestoreResponse
+	152, // 175: flotilla.admin.v1.AdminService.RestoreTenants:output_type -> flotilla.admin.v1.RestoreTenantsResponse
+	153, // 176: flotilla.admin.v1.AdminService.ExportOperators:output_type -> flotilla.admin.v1.ExportOperatorsResponse
+	154, // 177: flotilla.admin.v1.AdminService.RestoreOperators:output_type -> flotilla.admin.v1.RestoreOperatorsResponse
+	110, // [110:178] is the sub-list for method output_type
+	42,  // [42:110] is the sub-list for method input_type
+	42,  // [42:42] is the sub-list for extension type_name
+	42,  // [42:42] is the sub-list for extension extendee
+	0,   // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_admin_v1_admin_proto_init() }
@@ -3474,7 +3591,7 @@ func file_flotilla_admin_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_admin_v1_admin_proto_rawDesc), len(file_flotilla_admin_v1_admin_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   47,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

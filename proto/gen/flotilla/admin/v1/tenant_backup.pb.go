@@ -428,6 +428,255 @@ func (*EndTenantRestoreResponse) Descriptor() ([]byte, []int) {
 	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{6}
 }
 
+// RestoreTenantsRequest is the request for RestoreTenants.
+type RestoreTenantsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Up to 1,000 tenants. One call restores about 75 tenants with one namespace and API key each.
+	Tenants []*TenantBackup `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	// If true, only checks the tenants. Their namespaces can be omitted.
+	DryRun        bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreTenantsRequest) Reset() {
+	*x = RestoreTenantsRequest{}
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreTenantsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreTenantsRequest) ProtoMessage() {}
+
+func (x *RestoreTenantsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreTenantsRequest.ProtoReflect.Descriptor instead.
+func (*RestoreTenantsRequest) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *RestoreTenantsRequest) GetTenants() []*TenantBackup {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
+func (x *RestoreTenantsRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+// TenantBackup is the backup of a small tenant, including its data.
+type TenantBackup struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant's name, which can differ from its name in the backup.
+	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The tenant's `state` from ReadPacked or ExportTenant.
+	State []byte `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
+	// See EndTenantRestoreRequest.
+	NewApiKey *NewAPIKey `protobuf:"bytes,3,opt,name=new_api_key,json=newApiKey,proto3" json:"new_api_key,omitempty"`
+	// All namespaces of the tenant.
+	Namespaces    []*NamespaceBackup `protobuf:"bytes,4,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantBackup) Reset() {
+	*x = TenantBackup{}
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantBackup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantBackup) ProtoMessage() {}
+
+func (x *TenantBackup) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantBackup.ProtoReflect.Descriptor instead.
+func (*TenantBackup) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *TenantBackup) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *TenantBackup) GetState() []byte {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *TenantBackup) GetNewApiKey() *NewAPIKey {
+	if x != nil {
+		return x.NewApiKey
+	}
+	return nil
+}
+
+func (x *TenantBackup) GetNamespaces() []*NamespaceBackup {
+	if x != nil {
+		return x.Namespaces
+	}
+	return nil
+}
+
+// NamespaceBackup is a full backup of a small namespace.
+type NamespaceBackup struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name, without the tenant.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The namespace's `state` from ReadPacked.
+	State []byte `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
+	// The namespace's `rows` from ReadPacked.
+	Rows          []byte `protobuf:"bytes,3,opt,name=rows,proto3" json:"rows,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NamespaceBackup) Reset() {
+	*x = NamespaceBackup{}
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NamespaceBackup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NamespaceBackup) ProtoMessage() {}
+
+func (x *NamespaceBackup) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NamespaceBackup.ProtoReflect.Descriptor instead.
+func (*NamespaceBackup) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *NamespaceBackup) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *NamespaceBackup) GetState() []byte {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *NamespaceBackup) GetRows() []byte {
+	if x != nil {
+		return x.Rows
+	}
+	return nil
+}
+
+// RestoreTenantsResponse is the response from RestoreTenants. A tenant is in neither list if its
+// name, an API key ID or an etcd name is in use. Use BeginTenantRestore for such a tenant.
+type RestoreTenantsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenants that this call or an earlier call restored from these backups.
+	Restored []string `protobuf:"bytes,1,rep,name=restored,proto3" json:"restored,omitempty"`
+	// The tenants that did not fit in the batch or, with `dry_run`, that can be restored. Use
+	// BeginTenantRestore for a tenant that does not fit even by itself.
+	Pending       []string `protobuf:"bytes,2,rep,name=pending,proto3" json:"pending,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreTenantsResponse) Reset() {
+	*x = RestoreTenantsResponse{}
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreTenantsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreTenantsResponse) ProtoMessage() {}
+
+func (x *RestoreTenantsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreTenantsResponse.ProtoReflect.Descriptor instead.
+func (*RestoreTenantsResponse) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *RestoreTenantsResponse) GetRestored() []string {
+	if x != nil {
+		return x.Restored
+	}
+	return nil
+}
+
+func (x *RestoreTenantsResponse) GetPending() []string {
+	if x != nil {
+		return x.Pending
+	}
+	return nil
+}
+
 // ExportOperatorsRequest is the request for ExportOperators.
 type ExportOperatorsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -437,7 +686,7 @@ type ExportOperatorsRequest struct {
 
 func (x *ExportOperatorsRequest) Reset() {
 	*x = ExportOperatorsRequest{}
-	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[7]
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -449,7 +698,7 @@ func (x *ExportOperatorsRequest) String() string {
 func (*ExportOperatorsRequest) ProtoMessage() {}
 
 func (x *ExportOperatorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[7]
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -462,7 +711,7 @@ func (x *ExportOperatorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportOperatorsRequest.ProtoReflect.Descriptor instead.
 func (*ExportOperatorsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{11}
 }
 
 // ExportOperatorsResponse is the response from ExportOperators.
@@ -477,7 +726,7 @@ type ExportOperatorsResponse struct {
 
 func (x *ExportOperatorsResponse) Reset() {
 	*x = ExportOperatorsResponse{}
-	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[8]
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -489,7 +738,7 @@ func (x *ExportOperatorsResponse) String() string {
 func (*ExportOperatorsResponse) ProtoMessage() {}
 
 func (x *ExportOperatorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[8]
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -502,7 +751,7 @@ func (x *ExportOperatorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportOperatorsResponse.ProtoReflect.Descriptor instead.
 func (*ExportOperatorsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExportOperatorsResponse) GetState() []byte {
@@ -523,7 +772,7 @@ type RestoreOperatorsRequest struct {
 
 func (x *RestoreOperatorsRequest) Reset() {
 	*x = RestoreOperatorsRequest{}
-	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[9]
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -535,7 +784,7 @@ func (x *RestoreOperatorsRequest) String() string {
 func (*RestoreOperatorsRequest) ProtoMessage() {}
 
 func (x *RestoreOperatorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[9]
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -548,7 +797,7 @@ func (x *RestoreOperatorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreOperatorsRequest.ProtoReflect.Descriptor instead.
 func (*RestoreOperatorsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RestoreOperatorsRequest) GetState() []byte {
@@ -571,7 +820,7 @@ type RestoreOperatorsResponse struct {
 
 func (x *RestoreOperatorsResponse) Reset() {
 	*x = RestoreOperatorsResponse{}
-	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[10]
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -583,7 +832,7 @@ func (x *RestoreOperatorsResponse) String() string {
 func (*RestoreOperatorsResponse) ProtoMessage() {}
 
 func (x *RestoreOperatorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[10]
+	mi := &file_flotilla_admin_v1_tenant_backup_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -596,7 +845,7 @@ func (x *RestoreOperatorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreOperatorsResponse.ProtoReflect.Descriptor instead.
 func (*RestoreOperatorsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{10}
+	return file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RestoreOperatorsResponse) GetRestored() []string {
@@ -645,7 +894,24 @@ const file_flotilla_admin_v1_tenant_backup_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
 	"secretHash\"\x1a\n" +
-	"\x18EndTenantRestoreResponse\"\x18\n" +
+	"\x18EndTenantRestoreResponse\"k\n" +
+	"\x15RestoreTenantsRequest\x129\n" +
+	"\atenants\x18\x01 \x03(\v2\x1f.flotilla.admin.v1.TenantBackupR\atenants\x12\x17\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"\xbe\x01\n" +
+	"\fTenantBackup\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\fR\x05state\x12<\n" +
+	"\vnew_api_key\x18\x03 \x01(\v2\x1c.flotilla.admin.v1.NewAPIKeyR\tnewApiKey\x12B\n" +
+	"\n" +
+	"namespaces\x18\x04 \x03(\v2\".flotilla.admin.v1.NamespaceBackupR\n" +
+	"namespaces\"O\n" +
+	"\x0fNamespaceBackup\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\fR\x05state\x12\x12\n" +
+	"\x04rows\x18\x03 \x01(\fR\x04rows\"N\n" +
+	"\x16RestoreTenantsResponse\x12\x1a\n" +
+	"\brestored\x18\x01 \x03(\tR\brestored\x12\x18\n" +
+	"\apending\x18\x02 \x03(\tR\apending\"\x18\n" +
 	"\x16ExportOperatorsRequest\"/\n" +
 	"\x17ExportOperatorsResponse\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\fR\x05state\"/\n" +
@@ -668,7 +934,7 @@ func file_flotilla_admin_v1_tenant_backup_proto_rawDescGZIP() []byte {
 	return file_flotilla_admin_v1_tenant_backup_proto_rawDescData
 }
 
-var file_flotilla_admin_v1_tenant_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_flotilla_admin_v1_tenant_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_flotilla_admin_v1_tenant_backup_proto_goTypes = []any{
 	(*ExportTenantRequest)(nil),        // 0: flotilla.admin.v1.ExportTenantRequest
 	(*ExportTenantResponse)(nil),       // 1: flotilla.admin.v1.ExportTenantResponse
@@ -677,18 +943,25 @@ var file_flotilla_admin_v1_tenant_backup_proto_goTypes = []any{
 	(*EndTenantRestoreRequest)(nil),    // 4: flotilla.admin.v1.EndTenantRestoreRequest
 	(*NewAPIKey)(nil),                  // 5: flotilla.admin.v1.NewAPIKey
 	(*EndTenantRestoreResponse)(nil),   // 6: flotilla.admin.v1.EndTenantRestoreResponse
-	(*ExportOperatorsRequest)(nil),     // 7: flotilla.admin.v1.ExportOperatorsRequest
-	(*ExportOperatorsResponse)(nil),    // 8: flotilla.admin.v1.ExportOperatorsResponse
-	(*RestoreOperatorsRequest)(nil),    // 9: flotilla.admin.v1.RestoreOperatorsRequest
-	(*RestoreOperatorsResponse)(nil),   // 10: flotilla.admin.v1.RestoreOperatorsResponse
+	(*RestoreTenantsRequest)(nil),      // 7: flotilla.admin.v1.RestoreTenantsRequest
+	(*TenantBackup)(nil),               // 8: flotilla.admin.v1.TenantBackup
+	(*NamespaceBackup)(nil),            // 9: flotilla.admin.v1.NamespaceBackup
+	(*RestoreTenantsResponse)(nil),     // 10: flotilla.admin.v1.RestoreTenantsResponse
+	(*ExportOperatorsRequest)(nil),     // 11: flotilla.admin.v1.ExportOperatorsRequest
+	(*ExportOperatorsResponse)(nil),    // 12: flotilla.admin.v1.ExportOperatorsResponse
+	(*RestoreOperatorsRequest)(nil),    // 13: flotilla.admin.v1.RestoreOperatorsRequest
+	(*RestoreOperatorsResponse)(nil),   // 14: flotilla.admin.v1.RestoreOperatorsResponse
 }
 var file_flotilla_admin_v1_tenant_backup_proto_depIdxs = []int32{
 	5, // 0: flotilla.admin.v1.EndTenantRestoreRequest.new_api_key:type_name -> flotilla.admin.v1.NewAPIKey
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	8, // 1: flotilla.admin.v1.RestoreTenantsRequest.tenants:type_name -> flotilla.admin.v1.TenantBackup
+	5, // 2: flotilla.admin.v1.TenantBackup.new_api_key:type_name -> flotilla.admin.v1.NewAPIKey
+	9, // 3: flotilla.admin.v1.TenantBackup.namespaces:type_name -> flotilla.admin.v1.NamespaceBackup
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_admin_v1_tenant_backup_proto_init() }
@@ -702,7 +975,7 @@ func file_flotilla_admin_v1_tenant_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_admin_v1_tenant_backup_proto_rawDesc), len(file_flotilla_admin_v1_tenant_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -54,6 +54,9 @@ const (
 	// AdminServiceDeleteTenantProcedure is the fully-qualified name of the AdminService's DeleteTenant
 	// RPC.
 	AdminServiceDeleteTenantProcedure = "/flotilla.admin.v1.AdminService/DeleteTenant"
+	// AdminServiceDeleteTenantsProcedure is the fully-qualified name of the AdminService's
+	// DeleteTenants RPC.
+	AdminServiceDeleteTenantsProcedure = "/flotilla.admin.v1.AdminService/DeleteTenants"
 	// AdminServiceCreateNamespacesProcedure is the fully-qualified name of the AdminService's
 	// CreateNamespaces RPC.
 	AdminServiceCreateNamespacesProcedure = "/flotilla.admin.v1.AdminService/CreateNamespaces"
@@ -212,6 +215,9 @@ const (
 	// AdminServiceEndTenantRestoreProcedure is the fully-qualified name of the AdminService's
 	// EndTenantRestore RPC.
 	AdminServiceEndTenantRestoreProcedure = "/flotilla.admin.v1.AdminService/EndTenantRestore"
+	// AdminServiceRestoreTenantsProcedure is the fully-qualified name of the AdminService's
+	// RestoreTenants RPC.
+	AdminServiceRestoreTenantsProcedure = "/flotilla.admin.v1.AdminService/RestoreTenants"
 	// AdminServiceExportOperatorsProcedure is the fully-qualified name of the AdminService's
 	// ExportOperators RPC.
 	AdminServiceExportOperatorsProcedure = "/flotilla.admin.v1.AdminService/ExportOperators"
@@ -241,6 +247,9 @@ type AdminServiceClient interface {
 	// DeleteTenant suspends a tenant and schedules its deletion. After the grace period, its data is
 	// purged in the background, and then its name can be reused. Role: owner.
 	DeleteTenant(context.Context, *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error)
+	// DeleteTenants is DeleteTenant for up to 200 tenants, in one transaction. It skips tenants that
+	// do not exist or are already being deleted, so it is safe to retry. Role: owner.
+	DeleteTenants(context.Context, *v1.DeleteTenantsRequest) (*v1.DeleteTenantsResponse, error)
 	// CreateNamespaces atomically creates up to 100 namespaces for a tenant. Role: operator.
 	CreateNamespaces(context.Context, *v1.CreateNamespacesRequest) (*v1.CreateNamespacesResponse, error)
 	// ListNamespaces lists a tenant's namespaces by name. Role: viewer.
@@ -389,6 +398,9 @@ type AdminServiceClient interface {
 	// EndTenantRestore restores the tenant's API keys with their original IDs and secrets. It
 	// activates the tenant, unless the tenant was suspended at the time of the backup. Role: owner.
 	EndTenantRestore(context.Context, *v1.EndTenantRestoreRequest) (*v1.EndTenantRestoreResponse, error)
+	// RestoreTenants atomically restores a batch of small tenants that do not exist, with their data
+	// and API keys. It is safe to retry. Role: owner.
+	RestoreTenants(context.Context, *v1.RestoreTenantsRequest) (*v1.RestoreTenantsResponse, error)
 	// ExportOperators returns the operator credentials for a backup. Role: owner.
 	ExportOperators(context.Context, *v1.ExportOperatorsRequest) (*v1.ExportOperatorsResponse, error)
 	// RestoreOperators restores operator credentials. Existing credentials are unchanged. Role:
@@ -449,6 +461,12 @@ func NewAdminServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			httpClient,
 			baseURL+AdminServiceDeleteTenantProcedure,
 			connect.WithSchema(adminServiceMethods.ByName("DeleteTenant")),
+			connect.WithClientOptions(opts...),
+		),
+		deleteTenants: unary.NewClient[v1.DeleteTenantsRequest, v1.DeleteTenantsResponse](
+			httpClient,
+			baseURL+AdminServiceDeleteTenantsProcedure,
+			connect.WithSchema(adminServiceMethods.ByName("DeleteTenants")),
 			connect.WithClientOptions(opts...),
 		),
 		createNamespaces: unary.NewClient[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse](
@@ -806,6 +824,12 @@ func NewAdminServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(adminServiceMethods.ByName("EndTenantRestore")),
 			connect.WithClientOptions(opts...),
 		),
+		restoreTenants: unary.NewClient[v1.RestoreTenantsRequest, v1.RestoreTenantsResponse](
+			httpClient,
+			baseURL+AdminServiceRestoreTenantsProcedure,
+			connect.WithSchema(adminServiceMethods.ByName("RestoreTenants")),
+			connect.WithClientOptions(opts...),
+		),
 		exportOperators: unary.NewClient[v1.ExportOperatorsRequest, v1.ExportOperatorsResponse](
 			httpClient,
 			baseURL+AdminServiceExportOperatorsProcedure,
@@ -830,6 +854,7 @@ type adminServiceClient struct {
 	suspendTenant       *unary.Client[v1.SuspendTenantRequest, v1.SuspendTenantResponse]
 	resumeTenant        *unary.Client[v1.ResumeTenantRequest, v1.ResumeTenantResponse]
 	deleteTenant        *unary.Client[v1.DeleteTenantRequest, v1.DeleteTenantResponse]
+	deleteTenants       *unary.Client[v1.DeleteTenantsRequest, v1.DeleteTenantsResponse]
 	createNamespaces    *unary.Client[v1.CreateNamespacesRequest, v1.CreateNamespacesResponse]
 	listNamespaces      *unary.Client[v1.ListNamespacesRequest, v1.ListNamespacesResponse]
 	deleteNamespaces    *unary.Client[v1.DeleteNamespacesRequest, v1.DeleteNamespacesResponse]
@@ -887,6 +912,7 @@ type adminServiceClient struct {
 	exportTenant        *unary.Client[v1.ExportTenantRequest, v1.ExportTenantResponse]
 	beginTenantRestore  *unary.Client[v1.BeginTenantRestoreRequest, v1.BeginTenantRestoreResponse]
 	endTenantRestore    *unary.Client[v1.EndTenantRestoreRequest, v1.EndTenantRestoreResponse]
+	restoreTenants      *unary.Client[v1.RestoreTenantsRequest, v1.RestoreTenantsResponse]
 	exportOperators     *unary.Client[v1.ExportOperatorsRequest, v1.ExportOperatorsResponse]
 	restoreOperators    *unary.Client[v1.RestoreOperatorsRequest, v1.RestoreOperatorsResponse]
 }
@@ -924,6 +950,11 @@ func (c *adminServiceClient) ResumeTenant(ctx context.Context, req *v1.ResumeTen
 // DeleteTenant calls flotilla.admin.v1.AdminService.DeleteTenant.
 func (c *adminServiceClient) DeleteTenant(ctx context.Context, req *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error) {
 	return c.deleteTenant.Call(ctx, req)
+}
+
+// DeleteTenants calls flotilla.admin.v1.AdminService.DeleteTenants.
+func (c *adminServiceClient) DeleteTenants(ctx context.Context, req *v1.DeleteTenantsRequest) (*v1.DeleteTenantsResponse, error) {
+	return c.deleteTenants.Call(ctx, req)
 }
 
 // CreateNamespaces calls flotilla.admin.v1.AdminService.CreateNamespaces.
@@ -1211,6 +1242,11 @@ func (c *adminServiceClient) EndTenantRestore(ctx context.Context, req *v1.EndTe
 	return c.endTenantRestore.Call(ctx, req)
 }
 
+// RestoreTenants calls flotilla.admin.v1.AdminService.RestoreTenants.
+func (c *adminServiceClient) RestoreTenants(ctx context.Context, req *v1.RestoreTenantsRequest) (*v1.RestoreTenantsResponse, error) {
+	return c.restoreTenants.Call(ctx, req)
+}
+
 // ExportOperators calls flotilla.admin.v1.AdminService.ExportOperators.
 func (c *adminServiceClient) ExportOperators(ctx context.Context, req *v1.ExportOperatorsRequest) (*v1.ExportOperatorsResponse, error) {
 	return c.exportOperators.Call(ctx, req)
@@ -1242,6 +1278,9 @@ type AdminServiceHandler interface {
 	// DeleteTenant suspends a tenant and schedules its deletion. After the grace period, its data is
 	// purged in the background, and then its name can be reused. Role: owner.
 	DeleteTenant(context.Context, *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error)
+	// DeleteTenants is DeleteTenant for up to 200 tenants, in one transaction. It skips tenants that
+	// do not exist or are already being deleted, so it is safe to retry. Role: owner.
+	DeleteTenants(context.Context, *v1.DeleteTenantsRequest) (*v1.DeleteTenantsResponse, error)
 	// CreateNamespaces atomically creates up to 100 namespaces for a tenant. Role: operator.
 	CreateNamespaces(context.Context, *v1.CreateNamespacesRequest) (*v1.CreateNamespacesResponse, error)
 	// ListNamespaces lists a tenant's namespaces by name. Role: viewer.
@@ -1390,6 +1429,9 @@ type AdminServiceHandler interface {
 	// EndTenantRestore restores the tenant's API keys with their original IDs and secrets. It
 	// activates the tenant, unless the tenant was suspended at the time of the backup. Role: owner.
 	EndTenantRestore(context.Context, *v1.EndTenantRestoreRequest) (*v1.EndTenantRestoreResponse, error)
+	// RestoreTenants atomically restores a batch of small tenants that do not exist, with their data
+	// and API keys. It is safe to retry. Role: owner.
+	RestoreTenants(context.Context, *v1.RestoreTenantsRequest) (*v1.RestoreTenantsResponse, error)
 	// ExportOperators returns the operator credentials for a backup. Role: owner.
 	ExportOperators(context.Context, *v1.ExportOperatorsRequest) (*v1.ExportOperatorsResponse, error)
 	// RestoreOperators restores operator credentials. Existing credentials are unchanged. Role:
@@ -1446,6 +1488,12 @@ func NewAdminServiceHandler(svc AdminServiceHandler, opts ...connect.HandlerOpti
 		AdminServiceDeleteTenantProcedure,
 		svc.DeleteTenant,
 		connect.WithSchema(adminServiceMethods.ByName("DeleteTenant")),
+		connect.WithHandlerOptions(opts...),
+	)
+	adminServiceDeleteTenantsHandler := connect.NewUnaryHandlerSimple(
+		AdminServiceDeleteTenantsProcedure,
+		svc.DeleteTenants,
+		connect.WithSchema(adminServiceMethods.ByName("DeleteTenants")),
 		connect.WithHandlerOptions(opts...),
 	)
 	adminServiceCreateNamespacesHandler := connect.NewUnaryHandlerSimple(
@@ -1803,6 +1851,12 @@ func NewAdminServiceHandler(svc AdminServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(adminServiceMethods.ByName("EndTenantRestore")),
 		connect.WithHandlerOptions(opts...),
 	)
+	adminServiceRestoreTenantsHandler := connect.NewUnaryHandlerSimple(
+		AdminServiceRestoreTenantsProcedure,
+		svc.RestoreTenants,
+		connect.WithSchema(adminServiceMethods.ByName("RestoreTenants")),
+		connect.WithHandlerOptions(opts...),
+	)
 	adminServiceExportOperatorsHandler := connect.NewUnaryHandlerSimple(
 		AdminServiceExportOperatorsProcedure,
 		svc.ExportOperators,
@@ -1831,6 +1885,8 @@ func NewAdminServiceHandler(svc AdminServiceHandler, opts ...connect.HandlerOpti
 			adminServiceResumeTenantHandler.ServeHTTP(w, r)
 		case AdminServiceDeleteTenantProcedure:
 			adminServiceDeleteTenantHandler.ServeHTTP(w, r)
+		case AdminServiceDeleteTenantsProcedure:
+			adminServiceDeleteTenantsHandler.ServeHTTP(w, r)
 		case AdminServiceCreateNamespacesProcedure:
 			adminServiceCreateNamespacesHandler.ServeHTTP(w, r)
 		case AdminServiceListNamespacesProcedure:
@@ -1945,6 +2001,8 @@ func NewAdminServiceHandler(svc AdminServiceHandler, opts ...connect.HandlerOpti
 			adminServiceBeginTenantRestoreHandler.ServeHTTP(w, r)
 		case AdminServiceEndTenantRestoreProcedure:
 			adminServiceEndTenantRestoreHandler.ServeHTTP(w, r)
+		case AdminServiceRestoreTenantsProcedure:
+			adminServiceRestoreTenantsHandler.ServeHTTP(w, r)
 		case AdminServiceExportOperatorsProcedure:
 			adminServiceExportOperatorsHandler.ServeHTTP(w, r)
 		case AdminServiceRestoreOperatorsProcedure:
@@ -1984,6 +2042,10 @@ func (UnimplementedAdminServiceHandler) ResumeTenant(context.Context, *v1.Resume
 
 func (UnimplementedAdminServiceHandler) DeleteTenant(context.Context, *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.DeleteTenant is not implemented"))
+}
+
+func (UnimplementedAdminServiceHandler) DeleteTenants(context.Context, *v1.DeleteTenantsRequest) (*v1.DeleteTenantsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.DeleteTenants is not implemented"))
 }
 
 func (UnimplementedAdminServiceHandler) CreateNamespaces(context.Context, *v1.CreateNamespacesRequest) (*v1.CreateNamespacesResponse, error) {
@@ -2212,6 +2274,10 @@ func (UnimplementedAdminServiceHandler) BeginTenantRestore(context.Context, *v1.
 
 func (UnimplementedAdminServiceHandler) EndTenantRestore(context.Context, *v1.EndTenantRestoreRequest) (*v1.EndTenantRestoreResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.EndTenantRestore is not implemented"))
+}
+
+func (UnimplementedAdminServiceHandler) RestoreTenants(context.Context, *v1.RestoreTenantsRequest) (*v1.RestoreTenantsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.RestoreTenants is not implemented"))
 }
 
 func (UnimplementedAdminServiceHandler) ExportOperators(context.Context, *v1.ExportOperatorsRequest) (*v1.ExportOperatorsResponse, error) {

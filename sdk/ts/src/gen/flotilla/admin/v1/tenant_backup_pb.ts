@@ -10,7 +10,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file flotilla/admin/v1/tenant_backup.proto.
  */
 export const file_flotilla_admin_v1_tenant_backup: GenFile = /*@__PURE__*/
-  fileDesc("CiVmbG90aWxsYS9hZG1pbi92MS90ZW5hbnRfYmFja3VwLnByb3RvEhFmbG90aWxsYS5hZG1pbi52MSIlChNFeHBvcnRUZW5hbnRSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCSI5ChRFeHBvcnRUZW5hbnRSZXNwb25zZRINCgVzdGF0ZRgBIAEoDBISCgpuYW1lc3BhY2VzGAIgAygJImAKGUJlZ2luVGVuYW50UmVzdG9yZVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEg0KBXN0YXRlGAIgASgMEhMKC25ld19hcGlfa2V5GAMgASgIEg8KB2RyeV9ydW4YBCABKAgiZgoaQmVnaW5UZW5hbnRSZXN0b3JlUmVzcG9uc2USEAoIcmVwbGFjZXMYASABKAgSEgoKbmFtZXNwYWNlcxgCIAMoCRIMCgRkb25lGAMgASgIEhQKDG90aGVyX2JhY2t1cBgEIAEoDCJrChdFbmRUZW5hbnRSZXN0b3JlUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSDQoFc3RhdGUYAiABKAwSMQoLbmV3X2FwaV9rZXkYAyABKAsyHC5mbG90aWxsYS5hZG1pbi52MS5OZXdBUElLZXkiLAoJTmV3QVBJS2V5EgoKAmlkGAEgASgJEhMKC3NlY3JldF9oYXNoGAIgASgMIhoKGEVuZFRlbmFudFJlc3RvcmVSZXNwb25zZSIYChZFeHBvcnRPcGVyYXRvcnNSZXF1ZXN0IigKF0V4cG9ydE9wZXJhdG9yc1Jlc3BvbnNlEg0KBXN0YXRlGAEgASgMIigKF1Jlc3RvcmVPcGVyYXRvcnNSZXF1ZXN0Eg0KBXN0YXRlGAEgASgMIjsKGFJlc3RvcmVPcGVyYXRvcnNSZXNwb25zZRIQCghyZXN0b3JlZBgBIAMoCRINCgV0YWtlbhgCIAMoCWIGcHJvdG8z");
+  fileDesc("CiVmbG90aWxsYS9hZG1pbi92MS90ZW5hbnRfYmFja3VwLnByb3RvEhFmbG90aWxsYS5hZG1pbi52MSIlChNFeHBvcnRUZW5hbnRSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCSI5ChRFeHBvcnRUZW5hbnRSZXNwb25zZRINCgVzdGF0ZRgBIAEoDBISCgpuYW1lc3BhY2VzGAIgAygJImAKGUJlZ2luVGVuYW50UmVzdG9yZVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEg0KBXN0YXRlGAIgASgMEhMKC25ld19hcGlfa2V5GAMgASgIEg8KB2RyeV9ydW4YBCABKAgiZgoaQmVnaW5UZW5hbnRSZXN0b3JlUmVzcG9uc2USEAoIcmVwbGFjZXMYASABKAgSEgoKbmFtZXNwYWNlcxgCIAMoCRIMCgRkb25lGAMgASgIEhQKDG90aGVyX2JhY2t1cBgEIAEoDCJrChdFbmRUZW5hbnRSZXN0b3JlUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSDQoFc3RhdGUYAiABKAwSMQoLbmV3X2FwaV9rZXkYAyABKAsyHC5mbG90aWxsYS5hZG1pbi52MS5OZXdBUElLZXkiLAoJTmV3QVBJS2V5EgoKAmlkGAEgASgJEhMKC3NlY3JldF9oYXNoGAIgASgMIhoKGEVuZFRlbmFudFJlc3RvcmVSZXNwb25zZSJaChVSZXN0b3JlVGVuYW50c1JlcXVlc3QSMAoHdGVuYW50cxgBIAMoCzIfLmZsb3RpbGxhLmFkbWluLnYxLlRlbmFudEJhY2t1cBIPCgdkcnlfcnVuGAIgASgIIpgBCgxUZW5hbnRCYWNrdXASDgoGdGVuYW50GAEgASgJEg0KBXN0YXRlGAIgASgMEjEKC25ld19hcGlfa2V5GAMgASgLMhwuZmxvdGlsbGEuYWRtaW4udjEuTmV3QVBJS2V5EjYKCm5hbWVzcGFjZXMYBCADKAsyIi5mbG90aWxsYS5hZG1pbi52MS5OYW1lc3BhY2VCYWNrdXAiPAoPTmFtZXNwYWNlQmFja3VwEgwKBG5hbWUYASABKAkSDQoFc3RhdGUYAiABKAwSDAoEcm93cxgDIAEoDCI7ChZSZXN0b3JlVGVuYW50c1Jlc3BvbnNlEhAKCHJlc3RvcmVkGAEgAygJEg8KB3BlbmRpbmcYAiADKAkiGAoWRXhwb3J0T3BlcmF0b3JzUmVxdWVzdCIoChdFeHBvcnRPcGVyYXRvcnNSZXNwb25zZRINCgVzdGF0ZRgBIAEoDCIoChdSZXN0b3JlT3BlcmF0b3JzUmVxdWVzdBINCgVzdGF0ZRgBIAEoDCI7ChhSZXN0b3JlT3BlcmF0b3JzUmVzcG9uc2USEAoIcmVzdG9yZWQYASADKAkSDQoFdGFrZW4YAiADKAliBnByb3RvMw");
 
 /**
  * ExportTenantRequest names a tenant.
@@ -228,6 +228,141 @@ export const EndTenantRestoreResponseSchema: GenMessage<EndTenantRestoreResponse
   messageDesc(file_flotilla_admin_v1_tenant_backup, 6);
 
 /**
+ * RestoreTenantsRequest is the request for RestoreTenants.
+ *
+ * @generated from message flotilla.admin.v1.RestoreTenantsRequest
+ */
+export type RestoreTenantsRequest = Message<"flotilla.admin.v1.RestoreTenantsRequest"> & {
+  /**
+   * Up to 1,000 tenants. One call restores about 75 tenants with one namespace and API key each.
+   *
+   * @generated from field: repeated flotilla.admin.v1.TenantBackup tenants = 1;
+   */
+  tenants: TenantBackup[];
+
+  /**
+   * If true, only checks the tenants. Their namespaces can be omitted.
+   *
+   * @generated from field: bool dry_run = 2;
+   */
+  dryRun: boolean;
+};
+
+/**
+ * Describes the message flotilla.admin.v1.RestoreTenantsRequest.
+ * Use `create(RestoreTenantsRequestSchema)` to create a new message.
+ */
+export const RestoreTenantsRequestSchema: GenMessage<RestoreTenantsRequest> = /*@__PURE__*/
+  messageDesc(file_flotilla_admin_v1_tenant_backup, 7);
+
+/**
+ * TenantBackup is the backup of a small tenant, including its data.
+ *
+ * @generated from message flotilla.admin.v1.TenantBackup
+ */
+export type TenantBackup = Message<"flotilla.admin.v1.TenantBackup"> & {
+  /**
+   * The tenant's name, which can differ from its name in the backup.
+   *
+   * @generated from field: string tenant = 1;
+   */
+  tenant: string;
+
+  /**
+   * The tenant's `state` from ReadPacked or ExportTenant.
+   *
+   * @generated from field: bytes state = 2;
+   */
+  state: Uint8Array;
+
+  /**
+   * See EndTenantRestoreRequest.
+   *
+   * @generated from field: flotilla.admin.v1.NewAPIKey new_api_key = 3;
+   */
+  newApiKey?: NewAPIKey | undefined;
+
+  /**
+   * All namespaces of the tenant.
+   *
+   * @generated from field: repeated flotilla.admin.v1.NamespaceBackup namespaces = 4;
+   */
+  namespaces: NamespaceBackup[];
+};
+
+/**
+ * Describes the message flotilla.admin.v1.TenantBackup.
+ * Use `create(TenantBackupSchema)` to create a new message.
+ */
+export const TenantBackupSchema: GenMessage<TenantBackup> = /*@__PURE__*/
+  messageDesc(file_flotilla_admin_v1_tenant_backup, 8);
+
+/**
+ * NamespaceBackup is a full backup of a small namespace.
+ *
+ * @generated from message flotilla.admin.v1.NamespaceBackup
+ */
+export type NamespaceBackup = Message<"flotilla.admin.v1.NamespaceBackup"> & {
+  /**
+   * The name, without the tenant.
+   *
+   * @generated from field: string name = 1;
+   */
+  name: string;
+
+  /**
+   * The namespace's `state` from ReadPacked.
+   *
+   * @generated from field: bytes state = 2;
+   */
+  state: Uint8Array;
+
+  /**
+   * The namespace's `rows` from ReadPacked.
+   *
+   * @generated from field: bytes rows = 3;
+   */
+  rows: Uint8Array;
+};
+
+/**
+ * Describes the message flotilla.admin.v1.NamespaceBackup.
+ * Use `create(NamespaceBackupSchema)` to create a new message.
+ */
+export const NamespaceBackupSchema: GenMessage<NamespaceBackup> = /*@__PURE__*/
+  messageDesc(file_flotilla_admin_v1_tenant_backup, 9);
+
+/**
+ * RestoreTenantsResponse is the response from RestoreTenants. A tenant is in neither list if its
+ * name, an API key ID or an etcd name is in use. Use BeginTenantRestore for such a tenant.
+ *
+ * @generated from message flotilla.admin.v1.RestoreTenantsResponse
+ */
+export type RestoreTenantsResponse = Message<"flotilla.admin.v1.RestoreTenantsResponse"> & {
+  /**
+   * The tenants that this call or an earlier call restored from these backups.
+   *
+   * @generated from field: repeated string restored = 1;
+   */
+  restored: string[];
+
+  /**
+   * The tenants that did not fit in the batch or, with `dry_run`, that can be restored. Use
+   * BeginTenantRestore for a tenant that does not fit even by itself.
+   *
+   * @generated from field: repeated string pending = 2;
+   */
+  pending: string[];
+};
+
+/**
+ * Describes the message flotilla.admin.v1.RestoreTenantsResponse.
+ * Use `create(RestoreTenantsResponseSchema)` to create a new message.
+ */
+export const RestoreTenantsResponseSchema: GenMessage<RestoreTenantsResponse> = /*@__PURE__*/
+  messageDesc(file_flotilla_admin_v1_tenant_backup, 10);
+
+/**
  * ExportOperatorsRequest is the request for ExportOperators.
  *
  * @generated from message flotilla.admin.v1.ExportOperatorsRequest
@@ -240,7 +375,7 @@ export type ExportOperatorsRequest = Message<"flotilla.admin.v1.ExportOperatorsR
  * Use `create(ExportOperatorsRequestSchema)` to create a new message.
  */
 export const ExportOperatorsRequestSchema: GenMessage<ExportOperatorsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_tenant_backup, 7);
+  messageDesc(file_flotilla_admin_v1_tenant_backup, 11);
 
 /**
  * ExportOperatorsResponse is the response from ExportOperators.
@@ -262,7 +397,7 @@ export type ExportOperatorsResponse = Message<"flotilla.admin.v1.ExportOperators
  * Use `create(ExportOperatorsResponseSchema)` to create a new message.
  */
 export const ExportOperatorsResponseSchema: GenMessage<ExportOperatorsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_tenant_backup, 8);
+  messageDesc(file_flotilla_admin_v1_tenant_backup, 12);
 
 /**
  * RestoreOperatorsRequest is the request for RestoreOperators.
@@ -283,7 +418,7 @@ export type RestoreOperatorsRequest = Message<"flotilla.admin.v1.RestoreOperator
  * Use `create(RestoreOperatorsRequestSchema)` to create a new message.
  */
 export const RestoreOperatorsRequestSchema: GenMessage<RestoreOperatorsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_tenant_backup, 9);
+  messageDesc(file_flotilla_admin_v1_tenant_backup, 13);
 
 /**
  * RestoreOperatorsResponse is the response from RestoreOperators.
@@ -311,5 +446,5 @@ export type RestoreOperatorsResponse = Message<"flotilla.admin.v1.RestoreOperato
  * Use `create(RestoreOperatorsResponseSchema)` to create a new message.
  */
 export const RestoreOperatorsResponseSchema: GenMessage<RestoreOperatorsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_tenant_backup, 10);
+  messageDesc(file_flotilla_admin_v1_tenant_backup, 14);
 
