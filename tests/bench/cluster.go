@@ -105,7 +105,7 @@ func probeReplicated(ctx context.Context, ops string, voters int) error {
 					have++
 				}
 			}
-			if have != voters {
+			if have != voters && len(placed.Replicas) > 0 { // a removed shard has no replicas
 				return fmt.Errorf("shard %d has %d of %d voters", placed.Shard, have, voters)
 			}
 		}

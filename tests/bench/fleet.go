@@ -24,9 +24,10 @@ import (
 
 const (
 	fleetKeys = 10
-	// fleetSome is how many tenants change between two backups, call at once, and are deleted.
-	fleetSome      = 1000
-	fleetMin       = 10 * fleetSome
+	// fleetSome is the largest sample of tenants that change between two backups, call at once, and are deleted.
+	fleetSome = 1000
+	// fleetPart is how many tenants are filled between two checkpoints.
+	fleetPart      = 10_000
 	fleetStateFile = "state.json"
 )
 
@@ -76,7 +77,7 @@ type fleetState struct {
 
 // measureFleet measures what operators do with a cluster of many tenants, and with one of a tenth of them.
 func (b *bench) measureFleet(ctx context.Context) error {
-	for _, tenants := range []int{b.opts.fleet / 10, b.opts.fleet} {
+	for _, tenants := range []int{max(b.opts.fleet/10, 1), b.opts.fleet} {
 		f := &fleet{bench: b, home: filepath.Join(cmp.Or(b.opts.fleetDir, b.dir), fmt.Sprintf("fleet-%d-on-%d", tenants, b.opts.nodes))}
 		f.result = &fleetResult{Tenants: tenants}
 		if err := f.measure(ctx); err != nil {
@@ -98,10 +99,10 @@ func (f *fleet) measure(ctx context.Context) (err error) {
 	if err := f.start(ctx, cluster); err != nil {
 		return err
 	}
-	if err := f.grow(ctx); err != nil {
-		return err
-	}
 	for name := range strings.SplitSeq(f.opts.fleetSteps, ",") {
+		if err := f.grow(ctx); err != nil { // the previous step may have deleted tenants
+			return err
+		}
 		if err := fleetSteps()[name](f, ctx); err != nil {
 			return err
 		}
@@ -225,9 +226,9 @@ func (f *fleet) command(ctx context.Context, what string, args ...string) (strin
 // tenantName scatters the names, as people's are: they say nothing of when a tenant came, or where it lies.
 func tenantName(number int) string { return fmt.Sprintf("t-%08x", uint32(number)*2654435761) }
 
-// someTenants are the numbers of fleetSome tenants that exist.
+// someTenants returns the numbers of a random sample of up to fleetSome existing tenants.
 func (f *fleet) someTenants() []int {
-	return slices.DeleteFunc(rand.Perm(len(f.Secrets)), func(i int) bool { return f.Secrets[i] == "" })[:fleetSome]
+	return slices.DeleteFunc(rand.Perm(len(f.Secrets)), func(i int) bool { return f.Secrets[i] == "" })[:min(fleetSome, f.result.Tenants)]
 }
 
 func (r *report) printFleet(out io.Writer) {

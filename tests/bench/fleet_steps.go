@@ -22,12 +22,13 @@ import (
 )
 
 // fleetStepNames are all steps, in their usual order.
-const fleetStepNames = "list,bill,backup,move,revoke,restart,wake,empty,expire,large"
+const fleetStepNames = "list,bill,backup,move,revoke,restart,wake,empty,expire,large,bulk"
 
 func fleetSteps() map[string]func(*fleet, context.Context) error {
 	return map[string]func(*fleet, context.Context) error{
 		"list": (*fleet).list, "bill": (*fleet).bill, "backup": (*fleet).backUp, "move": (*fleet).move, "revoke": (*fleet).revoke,
 		"restart": (*fleet).restart, "wake": (*fleet).wake, "empty": (*fleet).empty, "expire": (*fleet).expire, "large": (*fleet).large,
+		"bulk": (*fleet).bulk,
 	}
 }
 
@@ -67,6 +68,9 @@ func (f *fleet) grow(ctx context.Context) error {
 			n--
 		}
 	}
+	if n == 0 && f.Written == first {
+		return nil
+	}
 	f.Secrets = append(f.Secrets, make([]string, n)...)
 	f.progress.begin("create tenants", n, "tenants")
 	err := inParallel(ctx, tenantCreators, (n+tenantsPerCall-1)/tenantsPerCall, func(ctx context.Context, call int) error {
@@ -85,7 +89,7 @@ func (f *fleet) grow(ctx context.Context) error {
 	f.progress.begin("write their keys", len(f.Secrets)-f.Written, "tenants")
 	defer f.progress.end()
 	for f.Written < len(f.Secrets) { // in parts, so that an interrupted run loses little
-		part := min(fleetMin, len(f.Secrets)-f.Written)
+		part := min(fleetPart, len(f.Secrets)-f.Written)
 		if err := inParallel(ctx, tenantCallers, part, func(ctx context.Context, i int) error {
 			defer f.progress.add(1)
 			if f.Secrets[f.Written+i] == "" {
@@ -103,7 +107,7 @@ func (f *fleet) grow(ctx context.Context) error {
 // list reads pages from all over the list of tenants.
 func (f *fleet) list(ctx context.Context) error {
 	var times []time.Duration
-	for _, tenant := range f.someTenants()[:200] {
+	for _, tenant := range f.someTenants()[:min(200, f.result.Tenants)] {
 		began := time.Now()
 		if _, err := f.operator.ListTenants(ctx, &adminv1.ListTenantsRequest{PageToken: tenantName(tenant)}); err != nil {
 			return err
@@ -136,47 +140,88 @@ func (f *fleet) backUp(ctx context.Context) error {
 	if err := inParallel(ctx, tenantCallers, len(some), func(ctx context.Context, i int) error { return f.write(ctx, some[i]) }); err != nil {
 		return err
 	}
-	output, err := f.command(ctx, "a backup when a thousand have changed", "backup", "create", "--all", "--incremental", place)
-	if err != nil || !strings.Contains(output, fmt.Sprintf(" %d namespaces changed", fleetSome)) {
+	output, err := f.command(ctx, "a backup when up to 1,000 have changed", "backup", "create", "--all", "--incremental", place)
+	const packedFrom = 500 // only packed backups report their changes
+	if err != nil || f.result.Tenants >= packedFrom && !strings.Contains(output, fmt.Sprintf(" %d namespaces changed", len(some))) {
 		return errors.Join(err, fmt.Errorf("the backup says: %s", output))
 	}
 	_, err = f.command(ctx, "restoring one", "backup", "restore", place, fmt.Sprint("copy-", time.Now().Unix()), "--from", tenantName(some[0]), "--api-keys", "new")
 	return err
 }
 
-// move moves a namespace to shard 2, or to shard 3 if it is there already.
+// move moves a namespace to another shard.
 func (f *fleet) move(ctx context.Context) error {
-	name := tenantName(f.someTenants()[0]) + "/default"
-	_, err := f.command(ctx, "moving one", "placement", "move-namespace", name, "2", "--wait", "--yes")
-	if err != nil {
-		_, err = f.command(ctx, "moving one", "placement", "move-namespace", name, "3", "--wait", "--yes")
+	name, _, other, err := f.someNamespace(ctx)
+	if err == nil {
+		_, err = f.command(ctx, "moving one", "placement", "move-namespace", name, fmt.Sprint(other), "--wait", "--yes")
 	}
 	return err
 }
 
-// empty has a shard taken away until a thousand of its namespaces have moved, and then keeps it.
+// someNamespace returns a random namespace, its shard, and another data shard.
+func (f *fleet) someNamespace(ctx context.Context) (name string, own, other uint64, err error) {
+	tenant := tenantName(f.someTenants()[0])
+	placed, err := f.operator.GetPlacement(ctx, &adminv1.GetPlacementRequest{Tenant: tenant, Namespaces: []string{"default"}})
+	if err != nil {
+		return "", 0, 0, err
+	}
+	own = placed.GetNamespaceShards()["default"]
+	placed, err = f.operator.GetPlacement(ctx, &adminv1.GetPlacementRequest{})
+	for _, shard := range placed.GetShards() {
+		if shard.GetId() != own {
+			other = max(other, shard.GetId())
+		}
+	}
+	return tenant + "/default", own, other, err
+}
+
+// empty removes a shard, and cancels the removal once fleetSome namespaces have moved. A smaller shard is removed
+// completely, and then replaced.
 func (f *fleet) empty(ctx context.Context) error {
-	began := time.Now()
-	if _, err := f.operator.RemoveShard(ctx, &adminv1.RemoveShardRequest{Shard: loadedShard}); err != nil {
+	_, id, _, err := f.someNamespace(ctx)
+	if err != nil {
 		return err
 	}
-	f.progress.begin("empty a shard", fleetSome, "namespaces")
-	for moved := uint64(0); moved < fleetSome; <-time.After(200 * time.Millisecond) {
-		placed, err := f.operator.GetPlacement(ctx, &adminv1.GetPlacementRequest{})
-		if err != nil {
-			return err
-		}
-		for _, shard := range placed.GetShards() {
-			if r := shard.GetRemoval(); r != nil {
-				f.progress.add(int(r.GetNamespaces() - r.GetLeft() - moved))
-				moved = r.GetNamespaces() - r.GetLeft()
+	began := time.Now()
+	if _, err := f.operator.RemoveShard(ctx, &adminv1.RemoveShardRequest{Shard: id}); err != nil {
+		return err
+	}
+	removal, err := f.removal(ctx, id)
+	had := max(int(removal.GetNamespaces()), 1) // a tiny shard may be gone already
+	moved, goal := 0, min(had, fleetSome)
+	f.progress.begin("empty a shard", goal, "namespaces")
+	for moved < goal && err == nil {
+		err = persist(ctx, func() error {
+			<-time.After(200 * time.Millisecond)
+			removal, err := f.removal(ctx, id)
+			more := had - int(removal.GetLeft()) - moved
+			if err != nil || more <= 0 {
+				return errors.Join(errors.New("no namespace is leaving the shard"), err)
 			}
+			f.progress.add(more)
+			moved += more
+			return nil
+		})
+	}
+	if f.progress.end(); err != nil {
+		return err
+	}
+	f.note("namespaces moved per second", float64(moved)/time.Since(began).Seconds(), "")
+	if _, err = f.operator.KeepShard(ctx, &adminv1.KeepShardRequest{Shard: id}); connect.CodeOf(err) == connect.CodeNotFound {
+		_, err = f.operator.AddShards(ctx, &adminv1.AddShardsRequest{Count: 1})
+	}
+	return err
+}
+
+// removal returns the progress of a shard's removal, or nil once it is complete.
+func (f *fleet) removal(ctx context.Context, id uint64) (*adminv1.ShardRemoval, error) {
+	placed, err := f.operator.GetPlacement(ctx, &adminv1.GetPlacementRequest{})
+	for _, shard := range placed.GetShards() {
+		if shard.GetId() == id {
+			return shard.GetRemoval(), nil
 		}
 	}
-	f.progress.end()
-	f.note("moving a thousand", time.Since(began).Seconds(), "s")
-	_, err := f.operator.KeepShard(ctx, &adminv1.KeepShardRequest{Shard: loadedShard})
-	return err
+	return nil, err
 }
 
 // revoke measures how soon all nodes refuse a key that they have accepted.
@@ -228,7 +273,7 @@ func (f *fleet) restart(ctx context.Context) error {
 	var calls, failed atomic.Int64
 	defer callers.Wait()
 	defer over.Store(true)
-	for _, tenant := range f.someTenants()[:16] {
+	for _, tenant := range f.someTenants()[:min(16, f.result.Tenants)] {
 		client, err := flotilla.New(flotilla.Config{URLs: urls, APIKey: f.Secrets[tenant]})
 		if err != nil {
 			return err
@@ -294,7 +339,7 @@ func (f *fleet) wake(ctx context.Context) error {
 		}
 		return nil
 	})
-	f.note("a thousand wake at once", time.Since(began).Seconds(), "s")
+	f.note("up to 1,000 wake at once", time.Since(began).Seconds(), "s")
 	f.note("those that failed", float64(failed.Load()), "")
 	return err
 }
@@ -314,7 +359,7 @@ func (f *fleet) expire(ctx context.Context) error {
 		}
 		f.Secrets[tenant] = ""
 	}
-	f.note("removing a thousand", time.Since(began).Seconds(), "s")
+	f.note("removing up to 1,000", time.Since(began).Seconds(), "s")
 	return nil
 }
 

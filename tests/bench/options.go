@@ -197,8 +197,8 @@ func (o *options) validate() error {
 			errs = append(errs, fmt.Errorf("-fleet-steps has %q, and takes some of %s", name, fleetStepNames))
 		}
 	}
-	if o.fleet != 0 && o.fleet < fleetMin {
-		errs = append(errs, fmt.Errorf("-fleet takes at least %d", fleetMin))
+	if o.fleet < 0 {
+		errs = append(errs, errors.New("-fleet must not be negative"))
 	}
 	if o.namespaces < 0 || o.tenants < 0 || o.tenantKeys < 0 || o.neighbours < 0 || o.steady < 0 || o.steadyRate < 0 || o.leases < 0 || o.warmUp < 0 || o.pause < 0 || o.goMaxProcs < 0 {
 		errs = append(errs, errors.New("-namespaces, -tenants, -tenant-keys, -neighbours, -steady, -steady-rate, -leases, -warm-up, -pause and -gomaxprocs cannot be negative"))

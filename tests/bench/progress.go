@@ -51,7 +51,7 @@ func (p *progress) begin(task string, total int, unit string) {
 func (p *progress) add(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.done += n
+	p.done = min(p.done+n, p.total)
 	steps := 10
 	if p.terminal {
 		steps = 100
