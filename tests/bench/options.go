@@ -41,6 +41,7 @@ type options struct {
 
 	nodes       int
 	restart     bool
+	idle        time.Duration
 	namespaces  int
 	leases      int
 	compaction  int
@@ -104,6 +105,7 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.Var(&o.memoryLimit, "memory-limit", "GOMEMLIMIT of the servers, such as 1.8GB; also the limit of their -cgroup")
 	f.StringVar(&o.cgroup, "cgroup", "", "directory of a cgroup (v1 memory or v2) in which to make one per server")
 	f.DurationVar(&o.syncDelay, "sync-delay", 0, "hold up each sync to disk of the servers for so long, such as 2ms, as the volumes of clouds do")
+	f.DurationVar(&o.idle, "idle", 0, "also measure the CPU and memory of empty servers for this long")
 	f.BoolVar(&o.restart, "restart", false, "kill -9 the preloaded servers at the end and time how soon they serve again")
 	f.IntVar(&o.events, "events", 0, "also measure what a quiet tenant notices of a control plane that lists so many events each second")
 	f.IntVar(&o.compaction, "compaction", 0, "also measure a node with so many namespaces that are each compacted by their own caller, under load")
@@ -223,6 +225,9 @@ func (o *options) validate() error {
 	}
 	if o.kubernetesStockBytes < 1 || o.kubernetesStockBytes > stockBytesMax {
 		errs = append(errs, fmt.Errorf("-kubernetes-stock-bytes must be 1 to %d", stockBytesMax))
+	}
+	if o.idle < 0 {
+		errs = append(errs, errors.New("-idle cannot be negative"))
 	}
 	if o.scrub > 0 && o.nodes == 1 {
 		errs = append(errs, errors.New("-scrub requires -nodes 3"))

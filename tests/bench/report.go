@@ -38,6 +38,7 @@ type report struct {
 	Steady     *both[steadyResult] `json:"steady,omitempty"`
 	Watch      *watchRow           `json:"watch,omitempty"`
 	Memory     []memoryRow         `json:"memory,omitempty"`
+	Idle       *both[idleResult]   `json:"idle,omitempty"`
 	Restart    *both[restarted]    `json:"restart,omitempty"`
 	Namespaces *namespacesResult   `json:"namespaces,omitempty"`
 	Events     *eventsResult       `json:"events,omitempty"`
