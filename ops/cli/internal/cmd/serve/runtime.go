@@ -4,6 +4,7 @@ import (
 	"math"
 	"runtime"
 	"runtime/debug"
+	"sync"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	"github.com/flotillakv/flotilla/ops/memory"
@@ -20,7 +21,7 @@ const ballastBytes = 96 << 20
 //
 // GOGC=50 trades a little CPU time for memory. Most of a node's memory is outside the Go heap, which mainly holds
 // short-lived requests. With a small heap, the collector would run ten times per second under load and delay requests
-// each time. The ballast reduces that to a few times.
+// each time. The ballast reduces that to a few times. An idle node does not need that headroom: see trimIdleHeap.
 //
 // GOMAXPROCS is one more than the number of CPUs. The Go scheduler lets a busy goroutine run for up to 10 ms, which
 // delays a short request at every goroutine it passes through. With a spare thread, the kernel schedules instead, and
@@ -33,9 +34,12 @@ func TuneRuntime(env *term.Env, embedded *node.System, cfg *node.Config, nodes i
 		return func() {}
 	}
 	var ballast []byte
+	var trimming sync.WaitGroup
+	stop := make(chan struct{})
 	if _, chosen := env.LookupEnv("GOGC"); !chosen {
 		debug.SetGCPercent(50)
 		ballast = make([]byte, ballastBytes)
+		trimming.Go(func() { trimIdleHeap(stop, readHeap, debug.FreeOSMemory) })
 	}
 	if _, chosen := env.LookupEnv("GOMAXPROCS"); !chosen {
 		processors := runtime.GOMAXPROCS(0)
@@ -43,7 +47,11 @@ func TuneRuntime(env *term.Env, embedded *node.System, cfg *node.Config, nodes i
 		runtime.GOMAXPROCS(processors + 1)
 	}
 	tuneMemory(env, cfg, nodes, len(ballast))
-	return func() { runtime.KeepAlive(ballast) }
+	return func() {
+		close(stop)
+		trimming.Wait()
+		runtime.KeepAlive(ballast)
+	}
 }
 
 // Divisors of the available memory: 4 means a quarter. From 2 GiB, memtables and heads have their default sizes.
