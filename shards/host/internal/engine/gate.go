@@ -55,12 +55,8 @@ func (g *Gate) Create(cfg config.NodeHostConfig, messages raftio.MessageHandler,
 			if !g.passes() {
 				return
 			}
-			rejected := func(m raftpb.Message) bool { return g.isolates(m.ShardID) || g.hooks.Rejects(&m) }
-			if slices.ContainsFunc(batch.Requests, rejected) {
-				batch.Requests = slices.DeleteFunc(slices.Clone(batch.Requests), rejected)
-			}
 			now := time.Now()
-			batch.Requests = g.heartbeats.receive(batch.Requests, now)
+			batch.Requests = g.heartbeats.receive(g.admit(batch.Requests), now)
 			again := g.takeovers.receive(&batch, now)
 			messages(batch)
 			for _, takeover := range again {
@@ -72,6 +68,21 @@ func (g *Gate) Create(cfg config.NodeHostConfig, messages raftio.MessageHandler,
 		},
 	)
 	return &streamTransport{&filterTransport{transport, g.sends}, g.streams}
+}
+
+// admit returns the incoming messages that are not rejected. It does not modify the caller's slice.
+func (g *Gate) admit(messages []raftpb.Message) []raftpb.Message {
+	kept, dropped := messages, false
+	for i := range messages { // by index, or each message would be copied to the heap
+		rejected := g.isolates(messages[i].ShardID) || g.hooks.Rejects(&messages[i])
+		switch {
+		case rejected && !dropped:
+			kept, dropped = slices.Clone(messages[:i]), true
+		case !rejected && dropped:
+			kept = append(kept, messages[i])
+		}
+	}
+	return kept
 }
 
 // sends waits until a message may be sent. It returns false to drop the message.

@@ -1,0 +1,24 @@
+package engine
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/shards"
+)
+
+func TestGateCopiesMessagesOnlyToDropSome(t *testing.T) {
+	g := &Gate{hooks: Hooks{Rejects: func(m *raftpb.Message) bool { return m.ShardID == 2 }}}
+	g.Isolate([]shards.ShardID{4})
+	messages := []raftpb.Message{{ShardID: 1}, {ShardID: 2}, {ShardID: 3}, {ShardID: 4}, {ShardID: 5}}
+	original := slices.Clone(messages)
+
+	kept := g.admit(messages)
+	require.Equal(t, []raftpb.Message{{ShardID: 1}, {ShardID: 3}, {ShardID: 5}}, kept)
+	require.Equal(t, kept[1:], g.admit(messages[1:]))
+	require.Equal(t, original, messages)
+	require.Zero(t, testing.AllocsPerRun(10, func() { g.admit(kept) }))
+}
