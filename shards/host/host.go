@@ -57,6 +57,7 @@ type Host struct {
 	levelChanged chan struct{}
 	accounts     watch.Accounts
 	readSlots    *turns.Turns
+	scans        *scanPacer
 	slices       chan struct{} // limits the compaction slices in flight
 	waitBudget   *waitBudget
 	ctx          context.Context //nolint:containedctx // the host's own life
@@ -92,7 +93,8 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 		cfg: cfg, log: log, halted: make(map[shards.ShardID]*shard), markers: markers, metrics: newMetrics(reg),
 		shards: make(map[shards.ShardID]*shard), onHalt: onHalt, waitBudget: newWaitBudget(), deposed: make(chan *shard, 1024),
 		lost: make(chan *shard, 1024), retired: make(map[replicaKey]bool), levelChanged: make(chan struct{}, 1),
-		readSlots: turns.New(cfg.LongReadsMax), slices: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+		readSlots: turns.New(cfg.LongReadsMax), scans: newScanPacer(cfg.LongReadsMax),
+		slices: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 	}
 	h.store.Store(st)
 	h.metrics.watchReadSlots(h.readSlots)
@@ -235,6 +237,7 @@ func (h *Host) Submit(id shards.ShardID, c *shards.Call) error {
 	if needs := machine.LevelOf(c.Command); needs > h.level.Load() {
 		return &shards.LevelError{Needs: needs, Has: h.level.Load()}
 	}
+	h.scans.observe(c.Tenant)
 	return s.proposer.submit(c)
 }
 

@@ -31,6 +31,7 @@ func (h *Host) QueryBatch(ctx context.Context, id shards.ShardID, b *shards.Quer
 	defer func() { h.cfg.Slow.TellBatch(id, b, shards.Now().Since(began)) }()
 	s.metrics.queries.Add(float64(len(b.Queries)))
 	s.load.work.reads.Add(int64(len(b.Queries)))
+	h.scans.observe(b.Tenant)
 	var long []int
 	err = h.readFrom(ctx, s, b.Consistency, func(v *View) (err error) {
 		current = shards.Now()
@@ -38,7 +39,7 @@ func (h *Host) QueryBatch(ctx context.Context, id shards.ShardID, b *shards.Quer
 			s.metrics.readWait.Observe(current.Since(began).Seconds())
 		}
 		b.Times.Current += current.Since(began)
-		long, err = v.serveBatch(ctx, b, h.readSlots)
+		long, err = h.serveBatch(ctx, v, b)
 		return err
 	})
 	if current == 0 { // it did not come to that
@@ -75,7 +76,7 @@ func (h *Host) serveLong(ctx context.Context, s *shard, b *shards.QueryBatch, i 
 			return nil, lost
 		}
 		lost = h.readPresent(s, func(v *View) error {
-			response, err = v.serve(&b.Queries[i], interrupted)
+			response, err = h.scan(v, &b.Queries[i], interrupted)
 			if v.isAtFault(err) {
 				return err
 			}
@@ -91,7 +92,7 @@ func (h *Host) serveLong(ctx context.Context, s *shard, b *shards.QueryBatch, i 
 
 // serveBatch runs the remaining queries. It skips long reads and returns their indexes. It also skips
 // queries that hit corruption, and returns that error.
-func (v *View) serveBatch(ctx context.Context, b *shards.QueryBatch, t *turns.Turns) (long []int, fault error) {
+func (h *Host) serveBatch(ctx context.Context, v *View, b *shards.QueryBatch) (long []int, fault error) {
 	if b.Begin != nil {
 		end, err := b.Begin(ctx)
 		if err != nil {
@@ -109,7 +110,7 @@ func (v *View) serveBatch(ctx context.Context, b *shards.QueryBatch, t *turns.Tu
 				continue
 			}
 		}
-		response, err := v.serveShort(ctx, b, i, t)
+		response, err := h.serveShort(ctx, v, b, i)
 		switch {
 		case errors.Is(err, turns.ErrLong):
 			long = append(long, i)
@@ -123,7 +124,7 @@ func (v *View) serveBatch(ctx context.Context, b *shards.QueryBatch, t *turns.Tu
 }
 
 // serveShort runs a query, or reports that it is long.
-func (v *View) serveShort(ctx context.Context, b *shards.QueryBatch, i int, t *turns.Turns) (proto.Message, error) {
+func (h *Host) serveShort(ctx context.Context, v *View, b *shards.QueryBatch, i int) (proto.Message, error) {
 	q := &b.Queries[i]
 	if _, one := q.Request.(*flotillav1.GetRequest); one { // what there is most of
 		return v.serve(q, ctx.Err)
@@ -131,7 +132,12 @@ func (v *View) serveShort(ctx context.Context, b *shards.QueryBatch, i int, t *t
 	if b.Tenant == tenancy.SystemTenant { // the platform waits for no tenant
 		return v.serve(q, ctx.Err)
 	}
-	return t.Briefly(ctx, b.Tenant, func(interrupted func() error) (proto.Message, error) { return v.serve(q, interrupted) })
+	return h.readSlots.Briefly(ctx, b.Tenant, func(interrupted func() error) (proto.Message, error) { return h.scan(v, q, interrupted) })
+}
+
+// scan runs a tenant's query that may read many rows.
+func (h *Host) scan(v *View, q *shards.Query, interrupted func() error) (proto.Message, error) {
+	return h.scans.run(interrupted, func(interrupted func() error) (proto.Message, error) { return v.serve(q, interrupted) })
 }
 
 // serve runs a query on this state. Its error may be a rejection. A long read calls interrupted
