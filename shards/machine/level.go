@@ -111,6 +111,9 @@ const LevelReconcile = 10
 // LevelRowHashes is the level from which replicas hash their rows on request.
 const LevelRowHashes = 10
 
+// LevelBatchRestores is the level from which purge records may lack a tenant, as those of a batch restore do.
+const LevelBatchRestores = 10
+
 // fieldsOfLevels are the fields of internal.v1.Command that each level has brought, up to these numbers. Level 3
 // brought none.
 //
