@@ -21,7 +21,7 @@ type NamespaceID uint64
 // SystemNamespace is the namespace in which the platform keeps its own state.
 const SystemNamespace NamespaceID = 1
 
-// LedgerNamespace, also on the system shard, stores usage and the last use of each credential. No node
+// LedgerNamespace is also on the system shard. It stores usage and the last use of each credential. No node
 // watches it.
 const LedgerNamespace NamespaceID = 2
 
