@@ -65,7 +65,11 @@ type QueueState struct {
 	// Changes with the settings and notes. If 0, `life` serves as the version.
 	Version uint64 `protobuf:"varint,19,opt,name=version,proto3" json:"version,omitempty"`
 	// True if the queue has a notes row.
-	Noted         bool `protobuf:"varint,20,opt,name=noted,proto3" json:"noted,omitempty"`
+	Noted bool `protobuf:"varint,20,opt,name=noted,proto3" json:"noted,omitempty"`
+	// The status of the push target. Unset if there is no target.
+	Push *PushStatus `protobuf:"bytes,21,opt,name=push,proto3" json:"push,omitempty"`
+	// The number of in-flight messages with QueueDelivered.pushing set.
+	Pushing       uint32 `protobuf:"varint,22,opt,name=pushing,proto3" json:"pushing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -238,6 +242,20 @@ func (x *QueueState) GetNoted() bool {
 		return x.Noted
 	}
 	return false
+}
+
+func (x *QueueState) GetPush() *PushStatus {
+	if x != nil {
+		return x.Push
+	}
+	return nil
+}
+
+func (x *QueueState) GetPushing() uint32 {
+	if x != nil {
+		return x.Pushing
+	}
+	return 0
 }
 
 // QueueRoom is the limiter state of a queue, or the row of a group's rate limiter.
@@ -808,7 +826,11 @@ type QueueDelivered struct {
 	// It was received with ReceiveMessagesRequest.sqs_rules.
 	SqsRules bool `protobuf:"varint,10,opt,name=sqs_rules,json=sqsRules,proto3" json:"sqs_rules,omitempty"`
 	// Its position in its group, as in QueueMessage.turn. Set only if QueueLane.turns lists it.
-	Turn          uint64 `protobuf:"varint,11,opt,name=turn,proto3" json:"turn,omitempty"`
+	Turn uint64 `protobuf:"varint,11,opt,name=turn,proto3" json:"turn,omitempty"`
+	// True if the push target received it, so that the target's retry period applies.
+	Pushed bool `protobuf:"varint,12,opt,name=pushed,proto3" json:"pushed,omitempty"`
+	// True while its request to the push target is running.
+	Pushing       bool `protobuf:"varint,13,opt,name=pushing,proto3" json:"pushing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -920,6 +942,20 @@ func (x *QueueDelivered) GetTurn() uint64 {
 	return 0
 }
 
+func (x *QueueDelivered) GetPushed() bool {
+	if x != nil {
+		return x.Pushed
+	}
+	return false
+}
+
+func (x *QueueDelivered) GetPushing() bool {
+	if x != nil {
+		return x.Pushing
+	}
+	return false
+}
+
 // QueueDedup is the row of a deduplication ID or a unique key. A unique key uses only message_id.
 type QueueDedup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -988,7 +1024,7 @@ var File_flotilla_internal_v1_queue_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	" flotilla/internal/v1/queue.proto\x12\x14flotilla.internal.v1\x1a\x17flotilla/v1/queue.proto\"\xba\x05\n" +
+	" flotilla/internal/v1/queue.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/push.proto\x1a\x17flotilla/v1/queue.proto\"\x8a\x06\n" +
 	"\n" +
 	"QueueState\x126\n" +
 	"\bsettings\x18\x01 \x01(\v2\x1a.flotilla.v1.QueueSettingsR\bsettings\x12\x12\n" +
@@ -1016,7 +1052,9 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"priorities\x12\x1c\n" +
 	"\trecounted\x18\x12 \x01(\bR\trecounted\x12\x18\n" +
 	"\aversion\x18\x13 \x01(\x04R\aversion\x12\x14\n" +
-	"\x05noted\x18\x14 \x01(\bR\x05noted\"Q\n" +
+	"\x05noted\x18\x14 \x01(\bR\x05noted\x124\n" +
+	"\x04push\x18\x15 \x01(\v2 .flotilla.internal.v1.PushStatusR\x04push\x12\x18\n" +
+	"\apushing\x18\x16 \x01(\rR\apushing\"Q\n" +
 	"\tQueueRoom\x12\x12\n" +
 	"\x04left\x18\x01 \x01(\x04R\x04left\x12\x17\n" +
 	"\afull_ns\x18\x02 \x01(\x04R\x06fullNs\x12\x17\n" +
@@ -1068,7 +1106,7 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\rQueueDelivery\x12@\n" +
 	"\bmessages\x18\x01 \x03(\v2$.flotilla.internal.v1.QueueDeliveredR\bmessages\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x03R\x05lease\x12\x17\n" +
-	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\"\x96\x02\n" +
+	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\"\xc8\x02\n" +
 	"\x0eQueueDelivered\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12\x14\n" +
@@ -1081,7 +1119,9 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\bdated_ms\x18\t \x01(\x04R\adatedMs\x12\x1b\n" +
 	"\tsqs_rules\x18\n" +
 	" \x01(\bR\bsqsRules\x12\x12\n" +
-	"\x04turn\x18\v \x01(\x04R\x04turn\"^\n" +
+	"\x04turn\x18\v \x01(\x04R\x04turn\x12\x16\n" +
+	"\x06pushed\x18\f \x01(\bR\x06pushed\x12\x18\n" +
+	"\apushing\x18\r \x01(\bR\apushing\"^\n" +
 	"\n" +
 	"QueueDedup\x12\x1d\n" +
 	"\n" +
@@ -1115,22 +1155,24 @@ var file_flotilla_internal_v1_queue_proto_goTypes = []any{
 	(*QueueDedup)(nil),       // 7: flotilla.internal.v1.QueueDedup
 	(*v1.QueueSettings)(nil), // 8: flotilla.v1.QueueSettings
 	(*v1.QueueCounts)(nil),   // 9: flotilla.v1.QueueCounts
-	(*v1.Message)(nil),       // 10: flotilla.v1.Message
-	(v1.UniqueUntil)(0),      // 11: flotilla.v1.UniqueUntil
+	(*PushStatus)(nil),       // 10: flotilla.internal.v1.PushStatus
+	(*v1.Message)(nil),       // 11: flotilla.v1.Message
+	(v1.UniqueUntil)(0),      // 12: flotilla.v1.UniqueUntil
 }
 var file_flotilla_internal_v1_queue_proto_depIdxs = []int32{
 	8,  // 0: flotilla.internal.v1.QueueState.settings:type_name -> flotilla.v1.QueueSettings
 	2,  // 1: flotilla.internal.v1.QueueState.rings:type_name -> flotilla.internal.v1.QueueRing
 	9,  // 2: flotilla.internal.v1.QueueState.counts:type_name -> flotilla.v1.QueueCounts
 	1,  // 3: flotilla.internal.v1.QueueState.room:type_name -> flotilla.internal.v1.QueueRoom
-	10, // 4: flotilla.internal.v1.QueueMessage.message:type_name -> flotilla.v1.Message
-	11, // 5: flotilla.internal.v1.QueueMessage.unique_until:type_name -> flotilla.v1.UniqueUntil
-	6,  // 6: flotilla.internal.v1.QueueDelivery.messages:type_name -> flotilla.internal.v1.QueueDelivered
-	7,  // [7:7] is the sub-list for method output_type
-	7,  // [7:7] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	10, // 4: flotilla.internal.v1.QueueState.push:type_name -> flotilla.internal.v1.PushStatus
+	11, // 5: flotilla.internal.v1.QueueMessage.message:type_name -> flotilla.v1.Message
+	12, // 6: flotilla.internal.v1.QueueMessage.unique_until:type_name -> flotilla.v1.UniqueUntil
+	6,  // 7: flotilla.internal.v1.QueueDelivery.messages:type_name -> flotilla.internal.v1.QueueDelivered
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_queue_proto_init() }
@@ -1138,6 +1180,7 @@ func file_flotilla_internal_v1_queue_proto_init() {
 	if File_flotilla_internal_v1_queue_proto != nil {
 		return
 	}
+	file_flotilla_internal_v1_push_proto_init()
 	file_flotilla_internal_v1_queue_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

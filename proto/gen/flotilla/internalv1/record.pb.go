@@ -2391,8 +2391,10 @@ type APIKeyRecord struct {
 	ReplacedBy string `protobuf:"bytes,7,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
 	// If true, this key and credentials created with it cannot delete namespaces.
 	KeepsNamespaces bool `protobuf:"varint,8,opt,name=keeps_namespaces,json=keepsNamespaces,proto3" json:"keeps_namespaces,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// For a key created by rotation, the ID of the first key in the chain.
+	Origin        string `protobuf:"bytes,9,opt,name=origin,proto3" json:"origin,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *APIKeyRecord) Reset() {
@@ -2479,6 +2481,13 @@ func (x *APIKeyRecord) GetKeepsNamespaces() bool {
 		return x.KeepsNamespaces
 	}
 	return false
+}
+
+func (x *APIKeyRecord) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
 }
 
 // KeyUseRecord is the last use of an API key, in the ledger: key-uses/<id>. It is removed some time
@@ -2714,6 +2723,52 @@ func (x *PairKeyRecord) GetKey() []byte {
 	return nil
 }
 
+// SecretsKeyRecord is the key that encrypts stored secrets. Backups never contain it. Catalog key: secrets-key.
+type SecretsKeyRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 32 random bytes.
+	Key           []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SecretsKeyRecord) Reset() {
+	*x = SecretsKeyRecord{}
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SecretsKeyRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SecretsKeyRecord) ProtoMessage() {}
+
+func (x *SecretsKeyRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SecretsKeyRecord.ProtoReflect.Descriptor instead.
+func (*SecretsKeyRecord) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *SecretsKeyRecord) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
 // IssuersRecord lists a tenant's trusted OpenID Connect issuers. Catalog key: issuers/<tenant>.
 type IssuersRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2727,7 +2782,7 @@ type IssuersRecord struct {
 
 func (x *IssuersRecord) Reset() {
 	*x = IssuersRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2739,7 +2794,7 @@ func (x *IssuersRecord) String() string {
 func (*IssuersRecord) ProtoMessage() {}
 
 func (x *IssuersRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2752,7 +2807,7 @@ func (x *IssuersRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuersRecord.ProtoReflect.Descriptor instead.
 func (*IssuersRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *IssuersRecord) GetIssuers() []*v1.Issuer {
@@ -2799,7 +2854,7 @@ type PurgeRecord struct {
 
 func (x *PurgeRecord) Reset() {
 	*x = PurgeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2811,7 +2866,7 @@ func (x *PurgeRecord) String() string {
 func (*PurgeRecord) ProtoMessage() {}
 
 func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2824,7 +2879,7 @@ func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRecord.ProtoReflect.Descriptor instead.
 func (*PurgeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PurgeRecord) GetShardId() uint64 {
@@ -2921,7 +2976,7 @@ type NamespaceMoveRecord struct {
 
 func (x *NamespaceMoveRecord) Reset() {
 	*x = NamespaceMoveRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2933,7 +2988,7 @@ func (x *NamespaceMoveRecord) String() string {
 func (*NamespaceMoveRecord) ProtoMessage() {}
 
 func (x *NamespaceMoveRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2946,7 +3001,7 @@ func (x *NamespaceMoveRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceMoveRecord.ProtoReflect.Descriptor instead.
 func (*NamespaceMoveRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *NamespaceMoveRecord) GetTenant() string {
@@ -3059,7 +3114,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3071,7 +3126,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3084,7 +3139,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AuditRecord) GetEntry() *v11.AuditEntry {
@@ -3110,7 +3165,7 @@ type UsageRecord struct {
 
 func (x *UsageRecord) Reset() {
 	*x = UsageRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3122,7 +3177,7 @@ func (x *UsageRecord) String() string {
 func (*UsageRecord) ProtoMessage() {}
 
 func (x *UsageRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3135,7 +3190,7 @@ func (x *UsageRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRecord.ProtoReflect.Descriptor instead.
 func (*UsageRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *UsageRecord) GetUsage() *v1.Usage {
@@ -3167,7 +3222,7 @@ type StoredRun struct {
 
 func (x *StoredRun) Reset() {
 	*x = StoredRun{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3179,7 +3234,7 @@ func (x *StoredRun) String() string {
 func (*StoredRun) ProtoMessage() {}
 
 func (x *StoredRun) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3192,7 +3247,7 @@ func (x *StoredRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredRun.ProtoReflect.Descriptor instead.
 func (*StoredRun) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StoredRun) GetStartHour() uint64 {
@@ -3229,7 +3284,7 @@ type ShardRecord struct {
 
 func (x *ShardRecord) Reset() {
 	*x = ShardRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3241,7 +3296,7 @@ func (x *ShardRecord) String() string {
 func (*ShardRecord) ProtoMessage() {}
 
 func (x *ShardRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3254,7 +3309,7 @@ func (x *ShardRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRecord.ProtoReflect.Descriptor instead.
 func (*ShardRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ShardRecord) GetNamespaces() uint64 {
@@ -3286,7 +3341,7 @@ type ShardRemoval struct {
 
 func (x *ShardRemoval) Reset() {
 	*x = ShardRemoval{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3298,7 +3353,7 @@ func (x *ShardRemoval) String() string {
 func (*ShardRemoval) ProtoMessage() {}
 
 func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3311,7 +3366,7 @@ func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRemoval.ProtoReflect.Descriptor instead.
 func (*ShardRemoval) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ShardRemoval) GetSinceMs() uint64 {
@@ -3367,7 +3422,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3379,7 +3434,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3392,7 +3447,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ClusterRecord) GetNextNamespaceId() uint64 {
@@ -3480,7 +3535,7 @@ type UpgradeHold struct {
 
 func (x *UpgradeHold) Reset() {
 	*x = UpgradeHold{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3492,7 +3547,7 @@ func (x *UpgradeHold) String() string {
 func (*UpgradeHold) ProtoMessage() {}
 
 func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3505,7 +3560,7 @@ func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeHold.ProtoReflect.Descriptor instead.
 func (*UpgradeHold) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *UpgradeHold) GetSinceMs() uint64 {
@@ -3546,7 +3601,7 @@ type PlacementPause struct {
 
 func (x *PlacementPause) Reset() {
 	*x = PlacementPause{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3558,7 +3613,7 @@ func (x *PlacementPause) String() string {
 func (*PlacementPause) ProtoMessage() {}
 
 func (x *PlacementPause) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3571,7 +3626,7 @@ func (x *PlacementPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementPause.ProtoReflect.Descriptor instead.
 func (*PlacementPause) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PlacementPause) GetSinceMs() uint64 {
@@ -3641,13 +3696,15 @@ type NodeRecord struct {
 	Drain *NodeDrain `protobuf:"bytes,15,opt,name=drain,proto3" json:"drain,omitempty"`
 	// The highest feature level that its version supports, if a hold keeps `level` below that; otherwise 0.
 	SupportedLevel uint32 `protobuf:"varint,16,opt,name=supported_level,json=supportedLevel,proto3" json:"supported_level,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// True if the node sends requests to push targets.
+	Pushes        bool `protobuf:"varint,17,opt,name=pushes,proto3" json:"pushes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeRecord) Reset() {
 	*x = NodeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3659,7 +3716,7 @@ func (x *NodeRecord) String() string {
 func (*NodeRecord) ProtoMessage() {}
 
 func (x *NodeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3672,7 +3729,7 @@ func (x *NodeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRecord.ProtoReflect.Descriptor instead.
 func (*NodeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *NodeRecord) GetName() string {
@@ -3787,6 +3844,13 @@ func (x *NodeRecord) GetSupportedLevel() uint32 {
 	return 0
 }
 
+func (x *NodeRecord) GetPushes() bool {
+	if x != nil {
+		return x.Pushes
+	}
+	return false
+}
+
 // NodeDrain is a request to move all replicas off a node.
 type NodeDrain struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3802,7 +3866,7 @@ type NodeDrain struct {
 
 func (x *NodeDrain) Reset() {
 	*x = NodeDrain{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3814,7 +3878,7 @@ func (x *NodeDrain) String() string {
 func (*NodeDrain) ProtoMessage() {}
 
 func (x *NodeDrain) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3827,7 +3891,7 @@ func (x *NodeDrain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDrain.ProtoReflect.Descriptor instead.
 func (*NodeDrain) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *NodeDrain) GetSinceMs() uint64 {
@@ -3873,7 +3937,7 @@ type PlacementRecord struct {
 
 func (x *PlacementRecord) Reset() {
 	*x = PlacementRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3885,7 +3949,7 @@ func (x *PlacementRecord) String() string {
 func (*PlacementRecord) ProtoMessage() {}
 
 func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3898,7 +3962,7 @@ func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementRecord.ProtoReflect.Descriptor instead.
 func (*PlacementRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PlacementRecord) GetReplicas() []*ReplicaRecord {
@@ -3962,7 +4026,7 @@ type ReplicaMove struct {
 
 func (x *ReplicaMove) Reset() {
 	*x = ReplicaMove{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3974,7 +4038,7 @@ func (x *ReplicaMove) String() string {
 func (*ReplicaMove) ProtoMessage() {}
 
 func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3987,7 +4051,7 @@ func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaMove.ProtoReflect.Descriptor instead.
 func (*ReplicaMove) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReplicaMove) GetFromNodeId() string {
@@ -4044,7 +4108,7 @@ type PlacementStepRecord struct {
 
 func (x *PlacementStepRecord) Reset() {
 	*x = PlacementStepRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4056,7 +4120,7 @@ func (x *PlacementStepRecord) String() string {
 func (*PlacementStepRecord) ProtoMessage() {}
 
 func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4069,7 +4133,7 @@ func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementStepRecord.ProtoReflect.Descriptor instead.
 func (*PlacementStepRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PlacementStepRecord) GetTimeMs() uint64 {
@@ -4122,7 +4186,7 @@ type ReplicaRecord struct {
 
 func (x *ReplicaRecord) Reset() {
 	*x = ReplicaRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4134,7 +4198,7 @@ func (x *ReplicaRecord) String() string {
 func (*ReplicaRecord) ProtoMessage() {}
 
 func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4147,7 +4211,7 @@ func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRecord.ProtoReflect.Descriptor instead.
 func (*ReplicaRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{41}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReplicaRecord) GetReplicaId() uint64 {
@@ -4349,7 +4413,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
 	"\x06ticket\x18\x03 \x01(\tR\x06ticket\x12#\n" +
 	"\rvoided_ticket\x18\x04 \x01(\tR\fvoidedTicket\x12)\n" +
-	"\x10departure_ticket\x18\x05 \x01(\tR\x0fdepartureTicket\"\xbc\x02\n" +
+	"\x10departure_ticket\x18\x05 \x01(\tR\x0fdepartureTicket\"\xd4\x02\n" +
 	"\fAPIKeyRecord\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -4360,7 +4424,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\vpermissions\x18\x06 \x03(\v2\x17.flotilla.v1.PermissionR\vpermissions\x12\x1f\n" +
 	"\vreplaced_by\x18\a \x01(\tR\n" +
 	"replacedBy\x12)\n" +
-	"\x10keeps_namespaces\x18\b \x01(\bR\x0fkeepsNamespaces\"'\n" +
+	"\x10keeps_namespaces\x18\b \x01(\bR\x0fkeepsNamespaces\x12\x16\n" +
+	"\x06origin\x18\t \x01(\tR\x06origin\"'\n" +
 	"\fKeyUseRecord\x12\x17\n" +
 	"\atime_ms\x18\x01 \x01(\x04R\x06timeMs\"\xd4\x01\n" +
 	"\x0eOperatorRecord\x12\x1f\n" +
@@ -4374,6 +4439,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x04seed\x18\x01 \x01(\fR\x04seed\x12$\n" +
 	"\x0ecreate_time_ms\x18\x02 \x01(\x04R\fcreateTimeMs\"!\n" +
 	"\rPairKeyRecord\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\"$\n" +
+	"\x10SecretsKeyRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\"m\n" +
 	"\rIssuersRecord\x12-\n" +
 	"\aissuers\x18\x01 \x03(\v2\x13.flotilla.v1.IssuerR\aissuers\x12-\n" +
@@ -4446,7 +4513,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06lifted\x18\x04 \x01(\bR\x06lifted\"\x8c\x04\n" +
+	"\x06lifted\x18\x04 \x01(\bR\x06lifted\"\xa4\x04\n" +
 	"\n" +
 	"NodeRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -4467,7 +4534,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\fboot_time_ms\x18\x0e \x01(\x04R\n" +
 	"bootTimeMs\x125\n" +
 	"\x05drain\x18\x0f \x01(\v2\x1f.flotilla.internal.v1.NodeDrainR\x05drain\x12'\n" +
-	"\x0fsupported_level\x18\x10 \x01(\rR\x0esupportedLevel\"R\n" +
+	"\x0fsupported_level\x18\x10 \x01(\rR\x0esupportedLevel\x12\x16\n" +
+	"\x06pushes\x18\x11 \x01(\bR\x06pushes\"R\n" +
 	"\tNodeDrain\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1a\n" +
@@ -4549,7 +4617,7 @@ func file_flotilla_internal_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(NamespaceMoveStage)(0),     // 0: flotilla.internal.v1.NamespaceMoveStage
 	(TenantState)(0),            // 1: flotilla.internal.v1.TenantState
@@ -4582,29 +4650,30 @@ var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(*OperatorRecord)(nil),      // 28: flotilla.internal.v1.OperatorRecord
 	(*TokenKeyRecord)(nil),      // 29: flotilla.internal.v1.TokenKeyRecord
 	(*PairKeyRecord)(nil),       // 30: flotilla.internal.v1.PairKeyRecord
-	(*IssuersRecord)(nil),       // 31: flotilla.internal.v1.IssuersRecord
-	(*PurgeRecord)(nil),         // 32: flotilla.internal.v1.PurgeRecord
-	(*NamespaceMoveRecord)(nil), // 33: flotilla.internal.v1.NamespaceMoveRecord
-	(*AuditRecord)(nil),         // 34: flotilla.internal.v1.AuditRecord
-	(*UsageRecord)(nil),         // 35: flotilla.internal.v1.UsageRecord
-	(*StoredRun)(nil),           // 36: flotilla.internal.v1.StoredRun
-	(*ShardRecord)(nil),         // 37: flotilla.internal.v1.ShardRecord
-	(*ShardRemoval)(nil),        // 38: flotilla.internal.v1.ShardRemoval
-	(*ClusterRecord)(nil),       // 39: flotilla.internal.v1.ClusterRecord
-	(*UpgradeHold)(nil),         // 40: flotilla.internal.v1.UpgradeHold
-	(*PlacementPause)(nil),      // 41: flotilla.internal.v1.PlacementPause
-	(*NodeRecord)(nil),          // 42: flotilla.internal.v1.NodeRecord
-	(*NodeDrain)(nil),           // 43: flotilla.internal.v1.NodeDrain
-	(*PlacementRecord)(nil),     // 44: flotilla.internal.v1.PlacementRecord
-	(*ReplicaMove)(nil),         // 45: flotilla.internal.v1.ReplicaMove
-	(*PlacementStepRecord)(nil), // 46: flotilla.internal.v1.PlacementStepRecord
-	(*ReplicaRecord)(nil),       // 47: flotilla.internal.v1.ReplicaRecord
-	(*v1.Limits)(nil),           // 48: flotilla.v1.Limits
-	(*v1.Permission)(nil),       // 49: flotilla.v1.Permission
-	(v11.OperatorRole)(0),       // 50: flotilla.admin.v1.OperatorRole
-	(*v1.Issuer)(nil),           // 51: flotilla.v1.Issuer
-	(*v11.AuditEntry)(nil),      // 52: flotilla.admin.v1.AuditEntry
-	(*v1.Usage)(nil),            // 53: flotilla.v1.Usage
+	(*SecretsKeyRecord)(nil),    // 31: flotilla.internal.v1.SecretsKeyRecord
+	(*IssuersRecord)(nil),       // 32: flotilla.internal.v1.IssuersRecord
+	(*PurgeRecord)(nil),         // 33: flotilla.internal.v1.PurgeRecord
+	(*NamespaceMoveRecord)(nil), // 34: flotilla.internal.v1.NamespaceMoveRecord
+	(*AuditRecord)(nil),         // 35: flotilla.internal.v1.AuditRecord
+	(*UsageRecord)(nil),         // 36: flotilla.internal.v1.UsageRecord
+	(*StoredRun)(nil),           // 37: flotilla.internal.v1.StoredRun
+	(*ShardRecord)(nil),         // 38: flotilla.internal.v1.ShardRecord
+	(*ShardRemoval)(nil),        // 39: flotilla.internal.v1.ShardRemoval
+	(*ClusterRecord)(nil),       // 40: flotilla.internal.v1.ClusterRecord
+	(*UpgradeHold)(nil),         // 41: flotilla.internal.v1.UpgradeHold
+	(*PlacementPause)(nil),      // 42: flotilla.internal.v1.PlacementPause
+	(*NodeRecord)(nil),          // 43: flotilla.internal.v1.NodeRecord
+	(*NodeDrain)(nil),           // 44: flotilla.internal.v1.NodeDrain
+	(*PlacementRecord)(nil),     // 45: flotilla.internal.v1.PlacementRecord
+	(*ReplicaMove)(nil),         // 46: flotilla.internal.v1.ReplicaMove
+	(*PlacementStepRecord)(nil), // 47: flotilla.internal.v1.PlacementStepRecord
+	(*ReplicaRecord)(nil),       // 48: flotilla.internal.v1.ReplicaRecord
+	(*v1.Limits)(nil),           // 49: flotilla.v1.Limits
+	(*v1.Permission)(nil),       // 50: flotilla.v1.Permission
+	(v11.OperatorRole)(0),       // 51: flotilla.admin.v1.OperatorRole
+	(*v1.Issuer)(nil),           // 52: flotilla.v1.Issuer
+	(*v11.AuditEntry)(nil),      // 53: flotilla.admin.v1.AuditEntry
+	(*v1.Usage)(nil),            // 54: flotilla.v1.Usage
 }
 var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	11, // 0: flotilla.internal.v1.NamespaceState.drop:type_name -> flotilla.internal.v1.NamespaceDrop
@@ -4614,7 +4683,7 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	13, // 4: flotilla.internal.v1.NamespaceAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
 	13, // 5: flotilla.internal.v1.RequestAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
 	14, // 6: flotilla.internal.v1.RequestAnswers.namespaces:type_name -> flotilla.internal.v1.NamespaceAnswers
-	48, // 7: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
+	49, // 7: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
 	1,  // 8: flotilla.internal.v1.TenantRecord.state:type_name -> flotilla.internal.v1.TenantState
 	21, // 9: flotilla.internal.v1.TenantRecord.restore:type_name -> flotilla.internal.v1.TenantRestore
 	17, // 10: flotilla.internal.v1.TenantRecord.etcd_user:type_name -> flotilla.internal.v1.EtcdUser
@@ -4623,21 +4692,21 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	18, // 13: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
 	25, // 14: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
 	24, // 15: flotilla.internal.v1.NamespaceRecord.rewind:type_name -> flotilla.internal.v1.NamespaceRewind
-	49, // 16: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
-	50, // 17: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
-	51, // 18: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
+	50, // 16: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
+	51, // 17: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
+	52, // 18: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
 	3,  // 19: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
 	2,  // 20: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
-	52, // 21: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
-	53, // 22: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
-	36, // 23: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
-	38, // 24: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
-	41, // 25: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
-	40, // 26: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
+	53, // 21: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
+	54, // 22: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
+	37, // 23: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
+	39, // 24: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
+	42, // 25: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
+	41, // 26: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
 	4,  // 27: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
-	43, // 28: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
-	47, // 29: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
-	45, // 30: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
+	44, // 28: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
+	48, // 29: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
+	46, // 30: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
 	5,  // 31: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
 	32, // [32:32] is the sub-list for method output_type
 	32, // [32:32] is the sub-list for method input_type
@@ -4659,7 +4728,7 @@ func file_flotilla_internal_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_record_proto_rawDesc), len(file_flotilla_internal_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   42,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

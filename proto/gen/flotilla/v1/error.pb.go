@@ -148,6 +148,8 @@ const (
 	Reason_REASON_MESSAGE_NOT_FOUND Reason = 56
 	// The message is in flight, so it can only be changed with its receipt. Nothing was changed.
 	Reason_REASON_MESSAGE_IN_FLIGHT Reason = 57
+	// The queue has no push target.
+	Reason_REASON_PUSH_TARGET_NOT_FOUND Reason = 58
 )
 
 // Enum value maps for Reason.
@@ -210,65 +212,67 @@ var (
 		55: "REASON_NUMBER_OVERFLOW",
 		56: "REASON_MESSAGE_NOT_FOUND",
 		57: "REASON_MESSAGE_IN_FLIGHT",
+		58: "REASON_PUSH_TARGET_NOT_FOUND",
 	}
 	Reason_value = map[string]int32{
-		"REASON_UNSPECIFIED":          0,
-		"REASON_INTERNAL":             1,
-		"REASON_INVALID_FIELD":        2,
-		"REASON_TOO_LARGE":            3,
-		"REASON_DUPLICATE_KEY":        4,
-		"REASON_UNAUTHENTICATED":      5,
-		"REASON_PERMISSION_DENIED":    6,
-		"REASON_TENANT_NOT_FOUND":     7,
-		"REASON_NAMESPACE_NOT_FOUND":  8,
-		"REASON_ALREADY_EXISTS":       9,
-		"REASON_KEY_NOT_FOUND":        10,
-		"REASON_KEY_EXISTS":           11,
-		"REASON_REVISION_MISMATCH":    12,
-		"REASON_REVISION_COMPACTED":   13,
-		"REASON_REVISION_IN_FUTURE":   14,
-		"REASON_LEASE_NOT_FOUND":      15,
-		"REASON_FENCING_TOKEN_STALE":  16,
-		"REASON_NOT_LEADER":           17,
-		"REASON_SHARD_MOVING":         18,
-		"REASON_SHUTTING_DOWN":        19,
-		"REASON_SHARD_BUSY":           20,
-		"REASON_QUOTA_EXCEEDED":       21,
-		"REASON_DISK_FULL":            22,
-		"REASON_OUTCOME_UNKNOWN":      23,
-		"REASON_ALREADY_APPLIED":      24,
-		"REASON_DEADLINE_EXCEEDED":    25,
-		"REASON_CANCELED":             26,
-		"REASON_UNIMPLEMENTED":        27,
-		"REASON_API_KEY_NOT_FOUND":    28,
-		"REASON_LAST_API_KEY":         29,
-		"REASON_LEASE_EXISTS":         30,
-		"REASON_WATCH_NOT_FOUND":      31,
-		"REASON_STREAM_STALLED":       32,
-		"REASON_TENANT_SUSPENDED":     33,
-		"REASON_PLAN_NOT_FOUND":       34,
-		"REASON_OPERATOR_NOT_FOUND":   35,
-		"REASON_LAST_OWNER":           36,
-		"REASON_ISSUER_NOT_FOUND":     37,
-		"REASON_WRONG_STATE":          38,
-		"REASON_NODE_NOT_FOUND":       39,
-		"REASON_REQUEST_ID_REUSED":    41,
-		"REASON_LOCK_HELD":            42,
-		"REASON_LOCK_DIFFERS":         43,
-		"REASON_RECEIPT_STALE":        44,
-		"REASON_SCHEDULE_NOT_FOUND":   45,
-		"REASON_INSTANCE_NOT_FOUND":   46,
-		"REASON_NAME_TAKEN":           47,
-		"REASON_CONFIG_NOT_FOUND":     48,
-		"REASON_VERSION_MISMATCH":     49,
-		"REASON_ROLLOUT_DIFFERS":      50,
-		"REASON_WORK_GROUP_NOT_FOUND": 51,
-		"REASON_WORK_GROUP_DIFFERS":   52,
-		"REASON_SHARD_NOT_FOUND":      53,
-		"REASON_NOT_A_NUMBER":         54,
-		"REASON_NUMBER_OVERFLOW":      55,
-		"REASON_MESSAGE_NOT_FOUND":    56,
-		"REASON_MESSAGE_IN_FLIGHT":    57,
+		"REASON_UNSPECIFIED":           0,
+		"REASON_INTERNAL":              1,
+		"REASON_INVALID_FIELD":         2,
+		"REASON_TOO_LARGE":             3,
+		"REASON_DUPLICATE_KEY":         4,
+		"REASON_UNAUTHENTICATED":       5,
+		"REASON_PERMISSION_DENIED":     6,
+		"REASON_TENANT_NOT_FOUND":      7,
+		"REASON_NAMESPACE_NOT_FOUND":   8,
+		"REASON_ALREADY_EXISTS":        9,
+		"REASON_KEY_NOT_FOUND":         10,
+		"REASON_KEY_EXISTS":            11,
+		"REASON_REVISION_MISMATCH":     12,
+		"REASON_REVISION_COMPACTED":    13,
+		"REASON_REVISION_IN_FUTURE":    14,
+		"REASON_LEASE_NOT_FOUND":       15,
+		"REASON_FENCING_TOKEN_STALE":   16,
+		"REASON_NOT_LEADER":            17,
+		"REASON_SHARD_MOVING":          18,
+		"REASON_SHUTTING_DOWN":         19,
+		"REASON_SHARD_BUSY":            20,
+		"REASON_QUOTA_EXCEEDED":        21,
+		"REASON_DISK_FULL":             22,
+		"REASON_OUTCOME_UNKNOWN":       23,
+		"REASON_ALREADY_APPLIED":       24,
+		"REASON_DEADLINE_EXCEEDED":     25,
+		"REASON_CANCELED":              26,
+		"REASON_UNIMPLEMENTED":         27,
+		"REASON_API_KEY_NOT_FOUND":     28,
+		"REASON_LAST_API_KEY":          29,
+		"REASON_LEASE_EXISTS":          30,
+		"REASON_WATCH_NOT_FOUND":       31,
+		"REASON_STREAM_STALLED":        32,
+		"REASON_TENANT_SUSPENDED":      33,
+		"REASON_PLAN_NOT_FOUND":        34,
+		"REASON_OPERATOR_NOT_FOUND":    35,
+		"REASON_LAST_OWNER":            36,
+		"REASON_ISSUER_NOT_FOUND":      37,
+		"REASON_WRONG_STATE":           38,
+		"REASON_NODE_NOT_FOUND":        39,
+		"REASON_REQUEST_ID_REUSED":     41,
+		"REASON_LOCK_HELD":             42,
+		"REASON_LOCK_DIFFERS":          43,
+		"REASON_RECEIPT_STALE":         44,
+		"REASON_SCHEDULE_NOT_FOUND":    45,
+		"REASON_INSTANCE_NOT_FOUND":    46,
+		"REASON_NAME_TAKEN":            47,
+		"REASON_CONFIG_NOT_FOUND":      48,
+		"REASON_VERSION_MISMATCH":      49,
+		"REASON_ROLLOUT_DIFFERS":       50,
+		"REASON_WORK_GROUP_NOT_FOUND":  51,
+		"REASON_WORK_GROUP_DIFFERS":    52,
+		"REASON_SHARD_NOT_FOUND":       53,
+		"REASON_NOT_A_NUMBER":          54,
+		"REASON_NUMBER_OVERFLOW":       55,
+		"REASON_MESSAGE_NOT_FOUND":     56,
+		"REASON_MESSAGE_IN_FLIGHT":     57,
+		"REASON_PUSH_TARGET_NOT_FOUND": 58,
 	}
 )
 
@@ -455,7 +459,7 @@ const file_flotilla_v1_error_proto_rawDesc = "" +
 	"\x05Error\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12*\n" +
-	"\x04info\x18\x03 \x01(\v2\x16.flotilla.v1.ErrorInfoR\x04info*\xb6\f\n" +
+	"\x04info\x18\x03 \x01(\v2\x16.flotilla.v1.ErrorInfoR\x04info*\xd8\f\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fREASON_INTERNAL\x10\x01\x12\x18\n" +
@@ -514,7 +518,8 @@ const file_flotilla_v1_error_proto_rawDesc = "" +
 	"\x13REASON_NOT_A_NUMBER\x106\x12\x1a\n" +
 	"\x16REASON_NUMBER_OVERFLOW\x107\x12\x1c\n" +
 	"\x18REASON_MESSAGE_NOT_FOUND\x108\x12\x1c\n" +
-	"\x18REASON_MESSAGE_IN_FLIGHT\x109\"\x04\b(\x10(*\x19REASON_ISSUER_UNREACHABLEB\xab\x01\n" +
+	"\x18REASON_MESSAGE_IN_FLIGHT\x109\x12 \n" +
+	"\x1cREASON_PUSH_TARGET_NOT_FOUND\x10:\"\x04\b(\x10(*\x19REASON_ISSUER_UNREACHABLEB\xab\x01\n" +
 	"\x0fcom.flotilla.v1B\n" +
 	"ErrorProtoP\x01Z?github.com/flotillakv/flotilla/proto/gen/flotilla/v1;flotillav1\xa2\x02\x03FXX\xaa\x02\vFlotilla.V1\xca\x02\vFlotilla\\V1\xe2\x02\x17Flotilla\\V1\\GPBMetadata\xea\x02\fFlotilla::V1b\x06proto3"
 

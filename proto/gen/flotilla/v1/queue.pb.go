@@ -1823,7 +1823,9 @@ type Queue struct {
 	// for 10 min, which resets them.
 	Counts *QueueCounts `protobuf:"bytes,9,opt,name=counts,proto3" json:"counts,omitempty"`
 	// True if in_flight_max or deliveries_per_second is currently blocking deliveries.
-	AtLimit       bool `protobuf:"varint,10,opt,name=at_limit,json=atLimit,proto3" json:"at_limit,omitempty"`
+	AtLimit bool `protobuf:"varint,10,opt,name=at_limit,json=atLimit,proto3" json:"at_limit,omitempty"`
+	// True if the queue has a push target. See PushService.
+	HasPushTarget bool `protobuf:"varint,11,opt,name=has_push_target,json=hasPushTarget,proto3" json:"has_push_target,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1924,6 +1926,13 @@ func (x *Queue) GetCounts() *QueueCounts {
 func (x *Queue) GetAtLimit() bool {
 	if x != nil {
 		return x.AtLimit
+	}
+	return false
+}
+
+func (x *Queue) GetHasPushTarget() bool {
+	if x != nil {
+		return x.HasPushTarget
 	}
 	return false
 }
@@ -2424,7 +2433,7 @@ type PurgeQueueRequest struct {
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
-	// If true, also deletes the queue's settings.
+	// If true, also deletes the queue's settings and push target.
 	Remove bool `protobuf:"varint,4,opt,name=remove,proto3" json:"remove,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
@@ -3635,7 +3644,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"NotesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x12\n" +
-	"\x10SetQueueResponse\"\xd4\x02\n" +
+	"\x10SetQueueResponse\"\xfc\x02\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1a.flotilla.v1.QueueSettingsR\bsettings\x12\x14\n" +
@@ -3647,7 +3656,8 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\astopped\x18\b \x01(\x04R\astopped\x120\n" +
 	"\x06counts\x18\t \x01(\v2\x18.flotilla.v1.QueueCountsR\x06counts\x12\x19\n" +
 	"\bat_limit\x18\n" +
-	" \x01(\bR\aatLimit\"\xbb\x01\n" +
+	" \x01(\bR\aatLimit\x12&\n" +
+	"\x0fhas_push_target\x18\v \x01(\bR\rhasPushTarget\"\xbb\x01\n" +
 	"\vQueueCounts\x12\x12\n" +
 	"\x04sent\x18\x01 \x01(\x04R\x04sent\x12\x1c\n" +
 	"\tdelivered\x18\x02 \x01(\x04R\tdelivered\x12\x14\n" +

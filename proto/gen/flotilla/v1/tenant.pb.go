@@ -60,6 +60,8 @@ const (
 	// Read-only access to locks, elections, queues and their messages, schedules and work groups.
 	// Scoped by name. The actions for using these resources also allow inspecting them.
 	Action_ACTION_INSPECT Action = 14
+	// Manage push targets, together with `queue-receive`. Scoped by queue name.
+	Action_ACTION_QUEUE_PUSH Action = 15
 )
 
 // Enum value maps for Action.
@@ -80,6 +82,7 @@ var (
 		12: "ACTION_CONFIG_READ",
 		13: "ACTION_WORK_GROUP",
 		14: "ACTION_INSPECT",
+		15: "ACTION_QUEUE_PUSH",
 	}
 	Action_value = map[string]int32{
 		"ACTION_UNSPECIFIED":      0,
@@ -97,6 +100,7 @@ var (
 		"ACTION_CONFIG_READ":      12,
 		"ACTION_WORK_GROUP":       13,
 		"ACTION_INSPECT":          14,
+		"ACTION_QUEUE_PUSH":       15,
 	}
 )
 
@@ -240,8 +244,12 @@ type Limits struct {
 	// How long old revisions stay readable unless compacted manually, from 3,600 to 2,592,000
 	// seconds.
 	HistorySeconds uint64 `protobuf:"varint,19,opt,name=history_seconds,json=historySeconds,proto3" json:"history_seconds,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The maximum number of concurrent requests to push targets, per node.
+	PushConcurrencyMax uint64 `protobuf:"varint,20,opt,name=push_concurrency_max,json=pushConcurrencyMax,proto3" json:"push_concurrency_max,omitempty"`
+	// The rate limit for requests to push targets, per node.
+	PushesPerSecond uint64 `protobuf:"varint,21,opt,name=pushes_per_second,json=pushesPerSecond,proto3" json:"pushes_per_second,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Limits) Reset() {
@@ -403,6 +411,20 @@ func (x *Limits) GetMessagesMax() uint64 {
 func (x *Limits) GetHistorySeconds() uint64 {
 	if x != nil {
 		return x.HistorySeconds
+	}
+	return 0
+}
+
+func (x *Limits) GetPushConcurrencyMax() uint64 {
+	if x != nil {
+		return x.PushConcurrencyMax
+	}
+	return 0
+}
+
+func (x *Limits) GetPushesPerSecond() uint64 {
+	if x != nil {
+		return x.PushesPerSecond
 	}
 	return 0
 }
@@ -2346,7 +2368,7 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"Permission\x12-\n" +
 	"\aactions\x18\x01 \x03(\x0e2\x13.flotilla.v1.ActionR\aactions\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x16\n" +
-	"\x06prefix\x18\x03 \x01(\fR\x06prefix\"\xf5\x05\n" +
+	"\x06prefix\x18\x03 \x01(\fR\x06prefix\"\xd3\x06\n" +
 	"\x06Limits\x12\"\n" +
 	"\rkey_bytes_max\x18\x01 \x01(\x04R\vkeyBytesMax\x12&\n" +
 	"\x0fvalue_bytes_max\x18\x02 \x01(\x04R\rvalueBytesMax\x12*\n" +
@@ -2370,7 +2392,9 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"\bkeys_max\x18\x10 \x01(\x04R\akeysMax\x12'\n" +
 	"\x0fconnections_max\x18\x11 \x01(\x04R\x0econnectionsMax\x12!\n" +
 	"\fmessages_max\x18\x12 \x01(\x04R\vmessagesMax\x12'\n" +
-	"\x0fhistory_seconds\x18\x13 \x01(\x04R\x0ehistorySeconds\"\x8c\x02\n" +
+	"\x0fhistory_seconds\x18\x13 \x01(\x04R\x0ehistorySeconds\x120\n" +
+	"\x14push_concurrency_max\x18\x14 \x01(\x04R\x12pushConcurrencyMax\x12*\n" +
+	"\x11pushes_per_second\x18\x15 \x01(\x04R\x0fpushesPerSecond\"\x8c\x02\n" +
 	"\x05Usage\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x1d\n" +
 	"\n" +
@@ -2493,7 +2517,7 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"\aorigins\x18\x01 \x03(\tR\aorigins\"\x14\n" +
 	"\x12ListOriginsRequest\"/\n" +
 	"\x13ListOriginsResponse\x12\x18\n" +
-	"\aorigins\x18\x01 \x03(\tR\aorigins*\xd2\x02\n" +
+	"\aorigins\x18\x01 \x03(\tR\aorigins*\xe9\x02\n" +
 	"\x06Action\x12\x16\n" +
 	"\x12ACTION_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vACTION_READ\x10\x01\x12\x10\n" +
@@ -2510,7 +2534,8 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"\x15ACTION_CONFIG_PUBLISH\x10\v\x12\x16\n" +
 	"\x12ACTION_CONFIG_READ\x10\f\x12\x15\n" +
 	"\x11ACTION_WORK_GROUP\x10\r\x12\x12\n" +
-	"\x0eACTION_INSPECT\x10\x0e2\xc4\t\n" +
+	"\x0eACTION_INSPECT\x10\x0e\x12\x15\n" +
+	"\x11ACTION_QUEUE_PUSH\x10\x0f2\xc4\t\n" +
 	"\rTenantService\x12O\n" +
 	"\tGetLimits\x12\x1d.flotilla.v1.GetLimitsRequest\x1a\x1e.flotilla.v1.GetLimitsResponse\"\x03\x90\x02\x01\x12L\n" +
 	"\bGetUsage\x12\x1c.flotilla.v1.GetUsageRequest\x1a\x1d.flotilla.v1.GetUsageResponse\"\x03\x90\x02\x01\x12_\n" +

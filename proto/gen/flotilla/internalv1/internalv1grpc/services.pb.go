@@ -28,7 +28,7 @@ var File_flotilla_internal_v1_services_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_services_proto_rawDesc = "" +
 	"\n" +
-	"#flotilla/internal/v1/services.proto\x12\x14flotilla.internal.v1\x1a\"flotilla/internal/v1/inspect.proto\x1a%flotilla/internal/v1/membership.proto\x1a\x1fflotilla/internal/v1/peer.proto\x1a flotilla/internal/v1/quota.proto\x1a flotilla/internal/v1/scrub.proto2\x94\x04\n" +
+	"#flotilla/internal/v1/services.proto\x12\x14flotilla.internal.v1\x1a\"flotilla/internal/v1/inspect.proto\x1a%flotilla/internal/v1/membership.proto\x1a\x1fflotilla/internal/v1/peer.proto\x1a\x1fflotilla/internal/v1/push.proto\x1a flotilla/internal/v1/quota.proto\x1a flotilla/internal/v1/scrub.proto2\xd0\x05\n" +
 	"\x11MembershipService\x12P\n" +
 	"\x05Hello\x12\".flotilla.internal.v1.HelloRequest\x1a#.flotilla.internal.v1.HelloResponse\x12S\n" +
 	"\x06Gather\x12#.flotilla.internal.v1.GatherRequest\x1a$.flotilla.internal.v1.GatherResponse\x12M\n" +
@@ -36,7 +36,10 @@ const file_flotilla_internal_v1_services_proto_rawDesc = "" +
 	"\n" +
 	"ShortenLog\x12'.flotilla.internal.v1.ShortenLogRequest\x1a(.flotilla.internal.v1.ShortenLogResponse\x12V\n" +
 	"\aInspect\x12$.flotilla.internal.v1.InspectRequest\x1a%.flotilla.internal.v1.InspectResponse\x12P\n" +
-	"\x05Scrub\x12\".flotilla.internal.v1.ScrubRequest\x1a#.flotilla.internal.v1.ScrubResponse2\x98\x02\n" +
+	"\x05Scrub\x12\".flotilla.internal.v1.ScrubRequest\x1a#.flotilla.internal.v1.ScrubResponse\x12_\n" +
+	"\n" +
+	"NotifyPush\x12'.flotilla.internal.v1.NotifyPushRequest\x1a(.flotilla.internal.v1.NotifyPushResponse\x12Y\n" +
+	"\bTestPush\x12%.flotilla.internal.v1.TestPushRequest\x1a&.flotilla.internal.v1.TestPushResponse2\x98\x02\n" +
 	"\vPeerService\x12]\n" +
 	"\bExchange\x12%.flotilla.internal.v1.ExchangeRequest\x1a&.flotilla.internal.v1.ExchangeResponse(\x010\x01\x12T\n" +
 	"\x05Watch\x12\".flotilla.internal.v1.WatchRequest\x1a#.flotilla.internal.v1.WatchResponse(\x010\x01\x12T\n" +
@@ -52,20 +55,24 @@ var file_flotilla_internal_v1_services_proto_goTypes = []any{
 	(*internalv1.ShortenLogRequest)(nil),  // 3: flotilla.internal.v1.ShortenLogRequest
 	(*internalv1.InspectRequest)(nil),     // 4: flotilla.internal.v1.InspectRequest
 	(*internalv1.ScrubRequest)(nil),       // 5: flotilla.internal.v1.ScrubRequest
-	(*internalv1.ExchangeRequest)(nil),    // 6: flotilla.internal.v1.ExchangeRequest
-	(*internalv1.WatchRequest)(nil),       // 7: flotilla.internal.v1.WatchRequest
-	(*internalv1.AwaitRequest)(nil),       // 8: flotilla.internal.v1.AwaitRequest
-	(*internalv1.TakeRequest)(nil),        // 9: flotilla.internal.v1.TakeRequest
-	(*internalv1.HelloResponse)(nil),      // 10: flotilla.internal.v1.HelloResponse
-	(*internalv1.GatherResponse)(nil),     // 11: flotilla.internal.v1.GatherResponse
-	(*internalv1.LoadResponse)(nil),       // 12: flotilla.internal.v1.LoadResponse
-	(*internalv1.ShortenLogResponse)(nil), // 13: flotilla.internal.v1.ShortenLogResponse
-	(*internalv1.InspectResponse)(nil),    // 14: flotilla.internal.v1.InspectResponse
-	(*internalv1.ScrubResponse)(nil),      // 15: flotilla.internal.v1.ScrubResponse
-	(*internalv1.ExchangeResponse)(nil),   // 16: flotilla.internal.v1.ExchangeResponse
-	(*internalv1.WatchResponse)(nil),      // 17: flotilla.internal.v1.WatchResponse
-	(*internalv1.AwaitResponse)(nil),      // 18: flotilla.internal.v1.AwaitResponse
-	(*internalv1.TakeResponse)(nil),       // 19: flotilla.internal.v1.TakeResponse
+	(*internalv1.NotifyPushRequest)(nil),  // 6: flotilla.internal.v1.NotifyPushRequest
+	(*internalv1.TestPushRequest)(nil),    // 7: flotilla.internal.v1.TestPushRequest
+	(*internalv1.ExchangeRequest)(nil),    // 8: flotilla.internal.v1.ExchangeRequest
+	(*internalv1.WatchRequest)(nil),       // 9: flotilla.internal.v1.WatchRequest
+	(*internalv1.AwaitRequest)(nil),       // 10: flotilla.internal.v1.AwaitRequest
+	(*internalv1.TakeRequest)(nil),        // 11: flotilla.internal.v1.TakeRequest
+	(*internalv1.HelloResponse)(nil),      // 12: flotilla.internal.v1.HelloResponse
+	(*internalv1.GatherResponse)(nil),     // 13: flotilla.internal.v1.GatherResponse
+	(*internalv1.LoadResponse)(nil),       // 14: flotilla.internal.v1.LoadResponse
+	(*internalv1.ShortenLogResponse)(nil), // 15: flotilla.internal.v1.ShortenLogResponse
+	(*internalv1.InspectResponse)(nil),    // 16: flotilla.internal.v1.InspectResponse
+	(*internalv1.ScrubResponse)(nil),      // 17: flotilla.internal.v1.ScrubResponse
+	(*internalv1.NotifyPushResponse)(nil), // 18: flotilla.internal.v1.NotifyPushResponse
+	(*internalv1.TestPushResponse)(nil),   // 19: flotilla.internal.v1.TestPushResponse
+	(*internalv1.ExchangeResponse)(nil),   // 20: flotilla.internal.v1.ExchangeResponse
+	(*internalv1.WatchResponse)(nil),      // 21: flotilla.internal.v1.WatchResponse
+	(*internalv1.AwaitResponse)(nil),      // 22: flotilla.internal.v1.AwaitResponse
+	(*internalv1.TakeResponse)(nil),       // 23: flotilla.internal.v1.TakeResponse
 }
 var file_flotilla_internal_v1_services_proto_depIdxs = []int32{
 	0,  // 0: flotilla.internal.v1.MembershipService.Hello:input_type -> flotilla.internal.v1.HelloRequest
@@ -74,22 +81,26 @@ var file_flotilla_internal_v1_services_proto_depIdxs = []int32{
 	3,  // 3: flotilla.internal.v1.MembershipService.ShortenLog:input_type -> flotilla.internal.v1.ShortenLogRequest
 	4,  // 4: flotilla.internal.v1.MembershipService.Inspect:input_type -> flotilla.internal.v1.InspectRequest
 	5,  // 5: flotilla.internal.v1.MembershipService.Scrub:input_type -> flotilla.internal.v1.ScrubRequest
-	6,  // 6: flotilla.internal.v1.PeerService.Exchange:input_type -> flotilla.internal.v1.ExchangeRequest
-	7,  // 7: flotilla.internal.v1.PeerService.Watch:input_type -> flotilla.internal.v1.WatchRequest
-	8,  // 8: flotilla.internal.v1.PeerService.Await:input_type -> flotilla.internal.v1.AwaitRequest
-	9,  // 9: flotilla.internal.v1.QuotaService.Take:input_type -> flotilla.internal.v1.TakeRequest
-	10, // 10: flotilla.internal.v1.MembershipService.Hello:output_type -> flotilla.internal.v1.HelloResponse
-	11, // 11: flotilla.internal.v1.MembershipService.Gather:output_type -> flotilla.internal.v1.GatherResponse
-	12, // 12: flotilla.internal.v1.MembershipService.Load:output_type -> flotilla.internal.v1.LoadResponse
-	13, // 13: flotilla.internal.v1.MembershipService.ShortenLog:output_type -> flotilla.internal.v1.ShortenLogResponse
-	14, // 14: flotilla.internal.v1.MembershipService.Inspect:output_type -> flotilla.internal.v1.InspectResponse
-	15, // 15: flotilla.internal.v1.MembershipService.Scrub:output_type -> flotilla.internal.v1.ScrubResponse
-	16, // 16: flotilla.internal.v1.PeerService.Exchange:output_type -> flotilla.internal.v1.ExchangeResponse
-	17, // 17: flotilla.internal.v1.PeerService.Watch:output_type -> flotilla.internal.v1.WatchResponse
-	18, // 18: flotilla.internal.v1.PeerService.Await:output_type -> flotilla.internal.v1.AwaitResponse
-	19, // 19: flotilla.internal.v1.QuotaService.Take:output_type -> flotilla.internal.v1.TakeResponse
-	10, // [10:20] is the sub-list for method output_type
-	0,  // [0:10] is the sub-list for method input_type
+	6,  // 6: flotilla.internal.v1.MembershipService.NotifyPush:input_type -> flotilla.internal.v1.NotifyPushRequest
+	7,  // 7: flotilla.internal.v1.MembershipService.TestPush:input_type -> flotilla.internal.v1.TestPushRequest
+	8,  // 8: flotilla.internal.v1.PeerService.Exchange:input_type -> flotilla.internal.v1.ExchangeRequest
+	9,  // 9: flotilla.internal.v1.PeerService.Watch:input_type -> flotilla.internal.v1.WatchRequest
+	10, // 10: flotilla.internal.v1.PeerService.Await:input_type -> flotilla.internal.v1.AwaitRequest
+	11, // 11: flotilla.internal.v1.QuotaService.Take:input_type -> flotilla.internal.v1.TakeRequest
+	12, // 12: flotilla.internal.v1.MembershipService.Hello:output_type -> flotilla.internal.v1.HelloResponse
+	13, // 13: flotilla.internal.v1.MembershipService.Gather:output_type -> flotilla.internal.v1.GatherResponse
+	14, // 14: flotilla.internal.v1.MembershipService.Load:output_type -> flotilla.internal.v1.LoadResponse
+	15, // 15: flotilla.internal.v1.MembershipService.ShortenLog:output_type -> flotilla.internal.v1.ShortenLogResponse
+	16, // 16: flotilla.internal.v1.MembershipService.Inspect:output_type -> flotilla.internal.v1.InspectResponse
+	17, // 17: flotilla.internal.v1.MembershipService.Scrub:output_type -> flotilla.internal.v1.ScrubResponse
+	18, // 18: flotilla.internal.v1.MembershipService.NotifyPush:output_type -> flotilla.internal.v1.NotifyPushResponse
+	19, // 19: flotilla.internal.v1.MembershipService.TestPush:output_type -> flotilla.internal.v1.TestPushResponse
+	20, // 20: flotilla.internal.v1.PeerService.Exchange:output_type -> flotilla.internal.v1.ExchangeResponse
+	21, // 21: flotilla.internal.v1.PeerService.Watch:output_type -> flotilla.internal.v1.WatchResponse
+	22, // 22: flotilla.internal.v1.PeerService.Await:output_type -> flotilla.internal.v1.AwaitResponse
+	23, // 23: flotilla.internal.v1.QuotaService.Take:output_type -> flotilla.internal.v1.TakeResponse
+	12, // [12:24] is the sub-list for method output_type
+	0,  // [0:12] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

@@ -29,6 +29,8 @@ const (
 	MembershipService_ShortenLog_FullMethodName = "/flotilla.internal.v1.MembershipService/ShortenLog"
 	MembershipService_Inspect_FullMethodName    = "/flotilla.internal.v1.MembershipService/Inspect"
 	MembershipService_Scrub_FullMethodName      = "/flotilla.internal.v1.MembershipService/Scrub"
+	MembershipService_NotifyPush_FullMethodName = "/flotilla.internal.v1.MembershipService/NotifyPush"
+	MembershipService_TestPush_FullMethodName   = "/flotilla.internal.v1.MembershipService/TestPush"
 )
 
 // MembershipServiceClient is the client API for MembershipService service.
@@ -52,6 +54,10 @@ type MembershipServiceClient interface {
 	Inspect(ctx context.Context, in *internalv1.InspectRequest, opts ...grpc.CallOption) (*internalv1.InspectResponse, error)
 	// Scrub verifies the checksums of the node's files. Earlier versions do not implement it.
 	Scrub(ctx context.Context, in *internalv1.ScrubRequest, opts ...grpc.CallOption) (*internalv1.ScrubResponse, error)
+	// NotifyPush makes the node deliver the messages of queues. It requires feature level 10.
+	NotifyPush(ctx context.Context, in *internalv1.NotifyPushRequest, opts ...grpc.CallOption) (*internalv1.NotifyPushResponse, error)
+	// TestPush makes the node send a test request to a push target. It requires feature level 10.
+	TestPush(ctx context.Context, in *internalv1.TestPushRequest, opts ...grpc.CallOption) (*internalv1.TestPushResponse, error)
 }
 
 type membershipServiceClient struct {
@@ -122,6 +128,26 @@ func (c *membershipServiceClient) Scrub(ctx context.Context, in *internalv1.Scru
 	return out, nil
 }
 
+func (c *membershipServiceClient) NotifyPush(ctx context.Context, in *internalv1.NotifyPushRequest, opts ...grpc.CallOption) (*internalv1.NotifyPushResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(internalv1.NotifyPushResponse)
+	err := c.cc.Invoke(ctx, MembershipService_NotifyPush_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *membershipServiceClient) TestPush(ctx context.Context, in *internalv1.TestPushRequest, opts ...grpc.CallOption) (*internalv1.TestPushResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(internalv1.TestPushResponse)
+	err := c.cc.Invoke(ctx, MembershipService_TestPush_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MembershipServiceServer is the server API for MembershipService service.
 // All implementations must embed UnimplementedMembershipServiceServer
 // for forward compatibility.
@@ -143,6 +169,10 @@ type MembershipServiceServer interface {
 	Inspect(context.Context, *internalv1.InspectRequest) (*internalv1.InspectResponse, error)
 	// Scrub verifies the checksums of the node's files. Earlier versions do not implement it.
 	Scrub(context.Context, *internalv1.ScrubRequest) (*internalv1.ScrubResponse, error)
+	// NotifyPush makes the node deliver the messages of queues. It requires feature level 10.
+	NotifyPush(context.Context, *internalv1.NotifyPushRequest) (*internalv1.NotifyPushResponse, error)
+	// TestPush makes the node send a test request to a push target. It requires feature level 10.
+	TestPush(context.Context, *internalv1.TestPushRequest) (*internalv1.TestPushResponse, error)
 	mustEmbedUnimplementedMembershipServiceServer()
 }
 
@@ -170,6 +200,12 @@ func (UnimplementedMembershipServiceServer) Inspect(context.Context, *internalv1
 }
 func (UnimplementedMembershipServiceServer) Scrub(context.Context, *internalv1.ScrubRequest) (*internalv1.ScrubResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Scrub not implemented")
+}
+func (UnimplementedMembershipServiceServer) NotifyPush(context.Context, *internalv1.NotifyPushRequest) (*internalv1.NotifyPushResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method NotifyPush not implemented")
+}
+func (UnimplementedMembershipServiceServer) TestPush(context.Context, *internalv1.TestPushRequest) (*internalv1.TestPushResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method TestPush not implemented")
 }
 func (UnimplementedMembershipServiceServer) mustEmbedUnimplementedMembershipServiceServer() {}
 func (UnimplementedMembershipServiceServer) testEmbeddedByValue()                           {}
@@ -300,6 +336,42 @@ func _MembershipService_Scrub_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _MembershipService_NotifyPush_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(internalv1.NotifyPushRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MembershipServiceServer).NotifyPush(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MembershipService_NotifyPush_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MembershipServiceServer).NotifyPush(ctx, req.(*internalv1.NotifyPushRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _MembershipService_TestPush_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(internalv1.TestPushRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MembershipServiceServer).TestPush(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MembershipService_TestPush_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MembershipServiceServer).TestPush(ctx, req.(*internalv1.TestPushRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // MembershipService_ServiceDesc is the grpc.ServiceDesc for MembershipService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -330,6 +402,14 @@ var MembershipService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Scrub",
 			Handler:    _MembershipService_Scrub_Handler,
+		},
+		{
+			MethodName: "NotifyPush",
+			Handler:    _MembershipService_NotifyPush_Handler,
+		},
+		{
+			MethodName: "TestPush",
+			Handler:    _MembershipService_TestPush_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
