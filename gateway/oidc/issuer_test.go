@@ -18,6 +18,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/egress"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -288,12 +289,12 @@ func TestPublicOnly(t *testing.T) {
 		"[::ffff:127.0.0.1]", "[::ffff:10.0.0.1]", "[::ffff:169.254.169.254]", "[::ffff:100.64.0.1]", "[::127.0.0.1]",
 		"[64:ff9b::7f00:1]", "[64:ff9b:1::a00:1]", "[2002:7f00:1::]", "[2001:0:7f00:1::]", "[2001:db8::1]",
 	} {
-		require.Error(t, publicOnly("tcp", address+":443", nil), address)
+		require.Error(t, egress.Guard{}.Control("tcp", address+":443", nil), address)
 	}
 	for _, address := range []string{"8.8.8.8", "1.1.1.1", "100.63.255.255", "100.128.0.1", "172.32.0.1", "[2606:4700::1111]", "[2a00:1450::1]", "[::ffff:8.8.8.8]"} {
-		require.NoError(t, publicOnly("tcp", address+":443", nil), address)
+		require.NoError(t, egress.Guard{}.Control("tcp", address+":443", nil), address)
 	}
 	for _, address := range []string{"", "issuer.example:443", "8.8.8.8"} {
-		require.Error(t, publicOnly("tcp", address, nil), "%q is no address", address)
+		require.Error(t, egress.Guard{}.Control("tcp", address, nil), "%q is no address", address)
 	}
 }

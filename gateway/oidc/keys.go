@@ -16,6 +16,7 @@ import (
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
+	"github.com/flotillakv/flotilla/internal/egress"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
@@ -76,7 +77,7 @@ func New(cfg Config) *Keys {
 	kept, _ := simplelru.NewLRU[string, *issuer](issuersKept, nil) // it fails for a size of 0 alone
 	transport := cfg.Transport
 	if transport == nil {
-		dialer := &net.Dialer{Timeout: fetchTimeout, Control: publicOnly}
+		dialer := &net.Dialer{Timeout: fetchTimeout, Control: egress.Guard{}.Control}
 		if cfg.AllowPrivate {
 			dialer.Control = nil
 		}
