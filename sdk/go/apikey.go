@@ -30,6 +30,7 @@ const (
 	ActionConfigRead      = flotillav1.Action_ACTION_CONFIG_READ
 	ActionWorkGroup       = flotillav1.Action_ACTION_WORK_GROUP
 	ActionInspect         = flotillav1.Action_ACTION_INSPECT
+	ActionQueuePush       = flotillav1.Action_ACTION_QUEUE_PUSH
 )
 
 // APIKeySpec describes an API key to create.

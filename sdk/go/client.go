@@ -24,6 +24,7 @@ type Client struct {
 	elections    flotillav1connect.ElectionServiceClient
 	queues       flotillav1connect.QueueServiceClient
 	schedules    flotillav1connect.ScheduleServiceClient
+	push         flotillav1connect.PushServiceClient
 	services     flotillav1connect.RegistryServiceClient
 	configs      flotillav1connect.ConfigServiceClient
 	groups       flotillav1connect.WorkGroupServiceClient
@@ -66,6 +67,7 @@ func New(cfg Config) (*Client, error) {
 		elections: flotillav1connect.NewElectionServiceClient(all, base, options...),
 		queues:    flotillav1connect.NewQueueServiceClient(all, base, options...),
 		schedules: flotillav1connect.NewScheduleServiceClient(all, base, options...),
+		push:      flotillav1connect.NewPushServiceClient(all, base, options...),
 		services:  flotillav1connect.NewRegistryServiceClient(all, base, options...),
 		configs:   flotillav1connect.NewConfigServiceClient(all, base, options...),
 		groups:    flotillav1connect.NewWorkGroupServiceClient(all, base, options...),
@@ -77,9 +79,13 @@ func New(cfg Config) (*Client, error) {
 		closed:    make(chan struct{}),
 	}
 	c.health = newHealth(cfg.OnStateChange, c.probe, c.closed)
+	c.health.passive = cfg.Serverless
 	all.health = c.health
 	c.budget.init()
 	for index := range all.urls {
+		if cfg.Serverless {
+			all.support[index].disable()
+		}
 		kv := flotillav1connect.NewKVServiceClient(endpoint{all, index}, base, options...)
 		c.pipelines = append(c.pipelines, newPipeline(kv, &all.support[index], all.learn))
 	}
@@ -118,7 +124,7 @@ func (c *Client) Namespace(name string) *Namespace {
 		Leases: &Leases{client: c, namespace: name}, Locks: &Locks{client: c, namespace: name},
 		Elections: &Elections{client: c, namespace: name}, Schedules: &Schedules{client: c, namespace: name},
 		Registry: &Registry{client: c, namespace: name}, Configs: &Configs{client: c, namespace: name},
-		WorkGroups: &WorkGroups{client: c, namespace: name},
+		WorkGroups: &WorkGroups{client: c, namespace: name}, PushTargets: &PushTargets{client: c, namespace: name},
 	}
 }
 
@@ -142,6 +148,8 @@ type Namespace struct {
 	Configs *Configs
 	// WorkGroups divides partitions among workers.
 	WorkGroups *WorkGroups
+	// PushTargets manages the URLs to which queues are delivered.
+	PushTargets *PushTargets
 }
 
 // credential adds the API key to every request. It is a closure, so printing it does not reveal the key.

@@ -43,6 +43,10 @@ type Config struct {
 	OnStateChange func(State)
 	// Tracing, if set, propagates trace context in calls and queue messages.
 	Tracing *Tracing
+	// Serverless is for processes that are frozen between invocations. Calls use plain HTTP/1.1 requests, and leave no
+	// stream, timer or probe behind. Locks, leases, watches and consumers still run in the background until you end them.
+	// OnStateChange is not supported.
+	Serverless bool
 }
 
 // Tracing propagates trace context to the server and through message attributes. With OpenTelemetry:
@@ -64,6 +68,9 @@ type Tracing struct {
 
 func (c Config) withDefaults() Config {
 	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
+	if c.HTTPClient == nil && c.Serverless {
+		c.HTTPClient = newServerlessClient(c)
+	}
 	if c.HTTPClient == nil {
 		client := newHTTPClient(c.TLS, len(c.endpoints()) > 1)
 		if c.DialContext != nil {
@@ -98,6 +105,9 @@ func (c Config) validate() error {
 	}
 	if c.Timeout < 0 || c.AttemptsMax < 0 {
 		errs = append(errs, errors.New("the Timeout and AttemptsMax options cannot be negative"))
+	}
+	if c.Serverless && c.OnStateChange != nil {
+		errs = append(errs, errors.New("a Serverless client does not support OnStateChange: call State instead"))
 	}
 	return errors.Join(errs...)
 }

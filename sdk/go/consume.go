@@ -270,6 +270,9 @@ func (c *consumer) begin(ctx context.Context, m *Message) {
 			return
 		}
 		back := NackOptions{Delay: c.opts.Backoff(m.Deliveries), Untried: errors.Is(context.Cause(working), errGraceOver)}
+		if retry, ok := errors.AsType[*retryAfterError](err); ok {
+			back.Delay = retry.delay
+		}
 		explained := back
 		if _, permanent := errors.AsType[*permanentError](err); permanent {
 			explained = NackOptions{DeadLetter: true}

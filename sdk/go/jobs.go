@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // JobArgs is implemented by a JSON-serializable struct that holds a job's arguments.
@@ -36,6 +37,16 @@ func (q *Queue) SendJob(ctx context.Context, args JobArgs, opts *SendOptions) (*
 		return nil, err
 	}
 	return q.Send(ctx, message.Body, &message.SendOptions)
+}
+
+// PutJob is like Put for a schedule that sends a typed job. The job replaces the schedule's Body.
+func (s *Schedules) PutJob(ctx context.Context, schedule Schedule, args JobArgs) (next time.Time, err error) {
+	message, err := NewJob(args, &SendOptions{Attributes: schedule.Attributes})
+	if err != nil {
+		return time.Time{}, err
+	}
+	schedule.Body, schedule.Attributes = message.Body, message.Attributes
+	return s.Put(ctx, schedule)
 }
 
 // NewJob encodes a job as a message, for SendAll and transactions.
@@ -99,8 +110,9 @@ func kindOf[A JobArgs]() string {
 	return args.Kind()
 }
 
-// Handle runs a job's handler. Pass it to Consume. A job of an unknown kind is retried, because a newer worker
-// may support it. A job with undecodable arguments is dead-lettered immediately.
+// Handle runs a job's handler. Pass it to Consume or NewPushHandler.
+// A job of an unknown kind is retried, because a newer worker may support it.
+// A job with undecodable arguments is dead-lettered immediately.
 func (j *Jobs) Handle(ctx context.Context, m *Message) error {
 	kind := m.Attributes[kindAttribute]
 	j.mu.RLock()

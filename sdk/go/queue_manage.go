@@ -87,6 +87,8 @@ type QueueInfo struct {
 	Stopped int
 	// AtLimit is true if a concurrency or rate limit is blocking deliveries.
 	AtLimit bool
+	// HasPushTarget is true if the queue has a push target. See PushTargets.
+	HasPushTarget bool
 	// OldestAt is when the oldest available message was sent, or zero if there is none.
 	OldestAt time.Time
 	// Sent, Delivered, Acked, Returned, DeadLettered, Expired and Canceled are cumulative counters.
@@ -104,8 +106,8 @@ func queueInfo(q *flotillav1.Queue) *QueueInfo {
 			InFlightMax: int(s.GetInFlightMax()), GroupInFlightMax: int(s.GetGroupInFlightMax()),
 			DeliveriesPerSecond: s.GetDeliveriesPerSecond(), GroupDeliveriesPerSecond: s.GetGroupDeliveriesPerSecond(),
 		},
-		AtLimit: q.GetAtLimit(),
-		Sent:    counts.GetSent(), Delivered: counts.GetDelivered(), Acked: counts.GetAcked(), Returned: counts.GetReturned(),
+		AtLimit: q.GetAtLimit(), HasPushTarget: q.GetHasPushTarget(),
+		Sent: counts.GetSent(), Delivered: counts.GetDelivered(), Acked: counts.GetAcked(), Returned: counts.GetReturned(),
 		DeadLettered: counts.GetDead(), Expired: counts.GetExpired(), Canceled: counts.GetCanceled(),
 	}
 	if q.GetOldestAt() != nil {

@@ -32,8 +32,10 @@ type Message struct {
 	DeadDeliveries int
 	// Receipt identifies this delivery. It is empty for a peeked message.
 	Receipt string
+	// Push is set if the message was delivered to a push target. Ack, Nack and Extend then fail, but OpAck works.
+	Push *PushInfo
 
-	queue *Queue // nil for a message from Jobs.Do
+	queue *Queue // nil for a message from Jobs.Do, and without a client for a pushed message
 	// settled is true once this process has acked or nacked the message.
 	settled *atomic.Bool
 	// asked is when the receive was sent, which is before the visibility timeout started.
@@ -60,6 +62,9 @@ func (m *Message) Ack(ctx context.Context) error {
 	if m.queue == nil {
 		m.settle(nil)
 		return nil
+	}
+	if m.Push != nil {
+		return pushedMessageError()
 	}
 	one := &acking{receipt: m.Receipt, done: make(chan struct{})}
 	if err := m.queue.acking.do(ctx, m.queue.client.deadline(ctx), one, len(m.Receipt)+operationOverheadBytes, one.done); err != nil {
@@ -147,6 +152,9 @@ func (m *Message) NackWith(ctx context.Context, opts *NackOptions) error {
 		m.settle(nil)
 		return nil
 	}
+	if m.Push != nil {
+		return pushedMessageError()
+	}
 	opts = orZero(opts)
 	reason := strings.ToValidUTF8(opts.Reason[:min(len(opts.Reason), reasonBytesMax)], "")
 	req := &flotillav1.NackMessagesRequest{
@@ -169,6 +177,9 @@ func (m *Message) NackWith(ctx context.Context, opts *NackOptions) error {
 func (m *Message) Extend(ctx context.Context, visibility time.Duration) error {
 	if m.queue == nil {
 		return nil
+	}
+	if m.Push != nil {
+		return pushedMessageError()
 	}
 	errs, err := m.queue.extend(ctx, []string{m.Receipt}, visibility)
 	if err != nil {

@@ -48,6 +48,8 @@ type health struct {
 	onChange func(State)
 	probe    func(context.Context) error
 	closed   <-chan struct{}
+	// passive disables watch. The state is then evaluated when it is read.
+	passive bool
 	// failing lets calls skip mu when there are no failures.
 	failing atomic.Bool
 
@@ -81,6 +83,9 @@ func newHealth(onChange func(State), probe func(context.Context) error, closed <
 }
 
 func (h *health) current() State {
+	if h.passive {
+		h.evaluate()
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.state
@@ -139,7 +144,7 @@ func (h *health) fails(of any, err error) {
 		return
 	}
 	h.failures[of] = &ongoingFailure{since: now, seen: now, err: err}
-	if !h.failing.Swap(true) {
+	if !h.failing.Swap(true) && !h.passive {
 		go h.watch()
 	}
 }

@@ -2,6 +2,7 @@ package flotilla
 
 import (
 	"errors"
+	"math"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -22,6 +23,9 @@ type streamSupport struct {
 
 // errStreamsBlocked means that bidirectional streams are blocked. The server executed nothing from the stream.
 var errStreamsBlocked = errors.New("a proxy is blocking bidirectional streams")
+
+// disable turns off streams and their probes permanently.
+func (s *streamSupport) disable() { s.blockedUntil.Store(math.MaxInt64) }
 
 // markBlocked records that streams are blocked.
 func (s *streamSupport) markBlocked() { s.hold(protocolCacheTTL) }
