@@ -7,6 +7,7 @@ import type { ClientState } from "./health.js";
 import { KV } from "./kv.js";
 import { Leases } from "./lease.js";
 import { Locks } from "./lock.js";
+import { PushTargets } from "./push-targets.js";
 import { Queue } from "./queue.js";
 import { listQueues, type QueueInfo } from "./queue-info.js";
 import { Registry } from "./registry.js";
@@ -33,6 +34,8 @@ export class Namespace {
   readonly elections: Elections;
   /** Cron jobs and scheduled messages. */
   readonly schedules: Schedules;
+  /** The URLs to which queues are delivered. */
+  readonly pushTargets: PushTargets;
   /** Service discovery. */
   readonly registry: Registry;
   /** Configuration documents. */
@@ -49,6 +52,7 @@ export class Namespace {
     this.locks = new Locks(connection, name);
     this.elections = new Elections(connection, name);
     this.schedules = new Schedules(connection, name);
+    this.pushTargets = new PushTargets(connection, name);
     this.registry = new Registry(connection, name);
     this.configs = new Configs(connection, name);
     this.workGroups = new WorkGroups(connection, name);

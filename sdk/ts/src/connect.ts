@@ -1,5 +1,5 @@
 import type { Transport } from "@connectrpc/connect";
-import { newTransport, openStreams, openWaits } from "#transport";
+import { newServerlessTransport, newTransport, openStreams, openWaits } from "#transport";
 import { Connection } from "./connection.js";
 import { authorized, type Credential } from "./credential.js";
 import { fromCall, UnavailableError } from "./errors.js";
@@ -34,16 +34,25 @@ export type ClientOptions = (
   readonly traceparent?: () => string | undefined;
   /** Called when the client disconnects or reconnects. See `Client.state`. */
   readonly onStateChange?: (state: ClientState) => void;
+  /**
+   * For processes that are frozen between invocations. Calls use plain HTTP requests, and leave no stream, timer or
+   * probe behind. Locks, leases, watches and consumers still run in the background until you end them.
+   */
+  readonly serverless?: boolean;
 };
 
 /** @internal Creates the connection that all handles of a client share. Nothing is sent before the first call. */
 export function connect(options: ClientOptions): Connection {
-  const { timeoutMs = 10_000, traceparent, onStateChange } = options;
+  const { timeoutMs = 10_000, traceparent, onStateChange, serverless } = options;
   if (options.transport !== undefined) {
-    return new Connection(options.transport, timeoutMs, { traceparent, onStateChange });
+    return new Connection(options.transport, timeoutMs, { traceparent, onStateChange, serverless });
   }
   const authorize = authorized(options);
   const urls = (typeof options.url === "object" ? options.url : [options.url]).map(baseUrl);
+  if (serverless) {
+    const transports = urls.map((url) => newServerlessTransport(url, [authorize]));
+    return new Connection(withFailover(transports), timeoutMs, { traceparent, onStateChange, serverless });
+  }
   const transport = (detached: boolean) => withFailover(urls.map((url) => newTransport(url, [authorize], detached)));
   return new Connection(transport(false), timeoutMs, {
     traceparent,

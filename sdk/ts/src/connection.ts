@@ -18,6 +18,7 @@ import { WatchMux } from "./watch-mux.js";
 
 /** @internal Optional features of a connection. */
 export interface Extras {
+  readonly serverless?: boolean | undefined;
   readonly openStreams?: OpenStreams | undefined;
   readonly openWaits?: (closed: AbortSignal) => WaitChannel | undefined;
   /** Returns the W3C Trace Context `traceparent` header for the current call. */
@@ -36,6 +37,8 @@ export class Connection implements Caller {
   readonly transport: Transport;
   /** The default timeout of a call. */
   readonly timeoutMs: number;
+  /** Whether the process may be frozen as soon as a call returns. */
+  readonly serverless: boolean;
   readonly #traceparent: () => string | undefined;
   readonly #batcher: Batcher;
   readonly #closing = new AbortController();
@@ -51,7 +54,8 @@ export class Connection implements Caller {
   constructor(transport: Transport, timeoutMs: number, extras: Extras = {}) {
     const { openStreams, openWaits, traceparent = () => undefined, onStateChange } = extras;
     this.transport = transport;
-    this.health = new Health(this.#closing.signal, () => this.#probe(), onStateChange);
+    this.serverless = extras.serverless ?? false;
+    this.health = new Health(this.#closing.signal, this.serverless ? undefined : () => this.#probe(), onStateChange);
     this.#retries = new Retries(this.health);
     shared(this.#closing.signal);
     this.timeoutMs = timeoutMs;

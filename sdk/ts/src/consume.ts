@@ -1,5 +1,6 @@
 import { anySignal, onAbort } from "./abort.js";
 import type { CallOptions } from "./call.js";
+import { delaysOf } from "./delay.js";
 import { FlotillaError, fromCall, invalid, report } from "./errors.js";
 import type { Message, SourceQueue } from "./message.js";
 import { isPermanent } from "./permanent.js";
@@ -237,7 +238,7 @@ class Consumer {
   /** Returns a function that nacks a message after its handler has failed. */
   #nackAfter({ message, lose }: Held, error: unknown): (options: SettleOptions) => Promise<void> {
     const reason = reasonOf(error);
-    const delayMs = (this.#options.backoffMs ?? handlerBackoffMs)(message.deliveries);
+    const delayMs = delaysOf(error).retryMs ?? (this.#options.backoffMs ?? handlerBackoffMs)(message.deliveries);
     const back = { delayMs, untried: lose.signal.aborted };
     const nackOptions = isPermanent(error) ? { reason, deadLetter: true } : { reason, ...back };
     return (options) =>

@@ -21,6 +21,8 @@ const reportAfterMs = 1000;
 const probeMinMs = 100;
 const probeMaxMs = 5000;
 
+type Probe = () => Promise<FlotillaError | undefined>;
+
 /** An ongoing failure. */
 interface Problem {
   readonly since: number;
@@ -54,15 +56,15 @@ function partOf({ reason }: FlotillaError): Part | undefined {
 /** Derives the client's state from the result of each attempt, and from the errors that block long-running operations. */
 export class Health {
   readonly #onChange: ((state: ClientState) => void) | undefined;
-  /** Sends an empty request and returns its error, if any. */
-  readonly #probe: () => Promise<FlotillaError | undefined>;
+  /** Sends an empty request and returns its error, if any. Without it, nothing runs in the background. */
+  readonly #probe: Probe | undefined;
   readonly #closed: AbortSignal;
   readonly #problems = new Map<unknown, Problem>();
   #state: ClientState = { connected: true, since: new Date(), error: undefined };
   #watched = false;
   #wake = () => {};
 
-  constructor(closed: AbortSignal, probe: () => Promise<FlotillaError | undefined>, onChange?: (state: ClientState) => void) {
+  constructor(closed: AbortSignal, probe: Probe | undefined, onChange?: (state: ClientState) => void) {
     this.#closed = closed;
     this.#probe = probe;
     this.#onChange = onChange;
@@ -74,6 +76,7 @@ export class Health {
   }
 
   get state(): ClientState {
+    this.#evaluateIfPassive();
     return this.#state;
   }
 
@@ -86,6 +89,7 @@ export class Health {
       this.succeeded("connection");
       this.succeeded("leader");
     }
+    this.#evaluateIfPassive();
   }
 
   failed(of: unknown, error: FlotillaError): void {
@@ -95,9 +99,9 @@ export class Health {
       return;
     }
     this.#problems.set(of, { since: Date.now(), error });
-    if (!this.#watched) {
+    if (!this.#watched && this.#probe) {
       this.#watched = true;
-      void this.#watch();
+      void this.#watch(this.#probe);
     }
   }
 
@@ -107,8 +111,14 @@ export class Health {
     }
   }
 
+  #evaluateIfPassive(): void {
+    if (this.#probe === undefined) {
+      this.#evaluate();
+    }
+  }
+
   /** Probes the server and reports state changes until all problems are resolved. */
-  async #watch(): Promise<void> {
+  async #watch(probe: Probe): Promise<void> {
     let probeMs = probeMinMs;
     let probeAt = Date.now() + probeMs;
     // Probe just before the problem would be reported, so that the backoff does not make a short outage look long.
@@ -117,7 +127,7 @@ export class Health {
       await this.#sleep(Math.min(wait, probeAt - Date.now()));
       if (Date.now() >= probeAt) {
         if (this.#problems.has("connection")) {
-          this.attempted(await this.#probe());
+          this.attempted(await probe());
         }
         probeMs = Math.min(2 * probeMs, probeMaxMs);
         probeAt = Date.now() + probeMs * (0.5 + Math.random() / 2);

@@ -25,6 +25,7 @@ export { type ConfigStore, type WatchConfigOptions, WatchedConfig } from "./conf
 export type { ClientOptions } from "./connect.js";
 export type { ConsumeOptions } from "./consume.js";
 export type { Credential, Token } from "./credential.js";
+export { deferAck, retryAfter } from "./delay.js";
 export { Elections, type Leader, Leadership } from "./election.js";
 export { Entry } from "./entry.js";
 export * from "./errors.js";
@@ -49,10 +50,21 @@ export type {
 export { type GrantOptions, Lease, type LeaseInfo, Leases } from "./lease.js";
 export { Live, type LiveOptions } from "./live.js";
 export { type Lock, type LockClaim, type LockInfo, type LockOptions, Locks } from "./lock.js";
-export { type Delivery, Message, type MessageOptions, type NackOptions, type NewMessage, StoredMessage } from "./message.js";
+export { type Delivery, Message, type MessageOptions, type NackOptions, type NewMessage, type PushInfo, StoredMessage } from "./message.js";
 export type { Partition, Work, WorkOptions } from "./partition.js";
 export { permanent } from "./permanent.js";
 export type { ActionName, Permission } from "./permission.js";
+export {
+  type NodeRequest,
+  type NodeResponse,
+  nodePushHandler,
+  type PushCallback,
+  type PushHandlerOptions,
+  pushHandler,
+} from "./push-handler.js";
+export type { PushAttempt, PushSettings, PushTargetDetails, PushTargetInfo } from "./push-info.js";
+export { type PushTargetOptions, PushTargets } from "./push-targets.js";
+export { type PushedMessage, type PushHeaders, PushVerifier } from "./push-verify.js";
 export {
   type MessageInfo,
   type MessageState,

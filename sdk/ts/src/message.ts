@@ -162,6 +162,18 @@ export function deliveryOf(queue: SourceQueue, receipt: string): Delivery {
   };
 }
 
+/** The request that delivered a message to a push target. */
+export interface PushInfo {
+  /** The `webhook-id` header. It is the same for every attempt, so use it as an idempotency key. */
+  readonly id: string;
+  /** The schedule that sent the message, if any. */
+  readonly schedule: string | undefined;
+  /** When the schedule's run was due. */
+  readonly dueAt: Date | undefined;
+  /** Whether the request only checks the target, and has no message to process. */
+  readonly test: boolean;
+}
+
 /** A received message. It is hidden from other consumers until its visibility timeout expires. */
 export class Message extends StoredMessage implements Delivery {
   /** Identifies this delivery, so that another process can acknowledge it. See `Queue.received`. */
@@ -170,6 +182,8 @@ export class Message extends StoredMessage implements Delivery {
   readonly queue: string;
   /** The name of the queue's namespace. */
   readonly namespace: string;
+  /** Set if the message was delivered to a push target. `ack`, `nack` and `extend` then fail, but transactions work. */
+  declare readonly push?: PushInfo;
   /** @internal Whether this process has acknowledged or nacked the message, directly or in a transaction. */
   settled = false;
   readonly #delivery: Delivery;

@@ -27,6 +27,7 @@ const actions = {
   lock: Action.LOCK,
   "queue-send": Action.QUEUE_SEND,
   "queue-receive": Action.QUEUE_RECEIVE,
+  "queue-push": Action.QUEUE_PUSH,
   admin: Action.ADMIN,
   "service-register": Action.SERVICE_REGISTER,
   "service-resolve": Action.SERVICE_RESOLVE,

@@ -77,6 +77,8 @@ export interface QueueInfo {
   readonly stopped: bigint;
   /** Whether a concurrency or rate limit currently prevents deliveries. */
   readonly atLimit: boolean;
+  /** Whether the queue has a push target. See `PushTargets`. */
+  readonly hasPushTarget: boolean;
   /** When the oldest waiting message was sent, or `undefined` if there is none. */
   readonly oldestAt: Date | undefined;
   /** The cumulative message counts of a queue. */
@@ -150,6 +152,7 @@ export function queueInfo(name: string, queue: QueueMessage | undefined): QueueI
     dead,
     stopped,
     atLimit,
+    hasPushTarget: queue?.hasPushTarget ?? false,
     oldestAt: oldestAt && timestampDate(oldestAt),
     counts: {
       sent: counts?.sent ?? 0n,

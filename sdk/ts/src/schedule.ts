@@ -3,6 +3,7 @@ import type { CallOptions } from "./call.js";
 import type { Connection } from "./connection.js";
 import { FlotillaError } from "./errors.js";
 import { ScheduleService } from "./gen/flotilla/v1/schedule_pb.js";
+import { type JobKind, newJob } from "./jobs.js";
 import { type Run, runOf, type ScheduleInfo, type ScheduleOptions, scheduleInfo, scheduleMessage } from "./schedule-info.js";
 
 /**
@@ -24,6 +25,18 @@ export class Schedules {
     const request = { ...this.#change(), schedule: scheduleMessage(name, schedule) };
     const response = await this.#connection.unary(ScheduleService.method.putSchedule, request, options);
     return response.nextAt && timestampDate(response.nextAt);
+  }
+
+  /** Like `put`, for a schedule that sends a typed job. The job replaces the schedule's `body`. */
+  async putJob<Input, Args>(
+    name: string,
+    kind: JobKind<Input, Args>,
+    args: Input,
+    schedule: ScheduleOptions,
+    options: CallOptions = {},
+  ): Promise<Date | undefined> {
+    const { body, attributes } = await newJob(kind, args);
+    return this.put(name, { ...schedule, body, attributes: { ...schedule.attributes, ...attributes } }, options);
   }
 
   /** Returns a schedule and its upcoming runs. */

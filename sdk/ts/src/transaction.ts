@@ -66,7 +66,10 @@ export async function transact(
     const result = await connection.operate({ case: "txn", value }, toBinary(TxnRequestSchema, value).length, options);
     const txnResponse = result.value as TxnResponse;
     fillIn(transaction, txnResponse);
-    markSettled(transaction, txnResponse);
+    const cleanups = markSettled(transaction, txnResponse);
+    if (connection.serverless) {
+      await Promise.all(cleanups);
+    }
     return resultOf(txnResponse);
   };
   return releasedBy(transaction).reduce((action, claim) => () => claim.whileReleasing(action), run)();
@@ -121,19 +124,21 @@ function writes(transaction: Omit<Transaction, "requestId">): boolean {
   );
 }
 
-/** Updates the local state of the locks and messages that a transaction released or acknowledged. */
-function markSettled(transaction: Omit<Transaction, "requestId">, txnResponse: TxnResponse): void {
+/** Updates the local state of the locks and messages that a transaction released or acknowledged. Returns the running cleanups. */
+function markSettled(transaction: Omit<Transaction, "requestId">, txnResponse: TxnResponse): Promise<void>[] {
+  const cleanups: Promise<void>[] = [];
   const steps = (txnResponse.succeeded ? transaction.do : transaction.else) ?? [];
   for (const [i, step] of steps.entries()) {
     const inner = txnResponse.responses[i]?.response;
     if ("release" in step && !("lock" in step.release)) {
-      void step.release.released(); // revokes a dedicated lease in the background
+      cleanups.push(step.release.released()); // revokes a dedicated lease
     } else if ("ack" in step && step.ack instanceof Message) {
       step.ack.settled = true;
     } else if ("transaction" in step && inner?.case === "txn") {
-      markSettled(step.transaction, inner.value);
+      cleanups.push(...markSettled(step.transaction, inner.value));
     }
   }
+  return cleanups;
 }
 
 const relations = {

@@ -53,6 +53,34 @@ export function newTransport(baseUrl: string, interceptors: Interceptor[], detac
   };
 }
 
+/** The connections of serverless clients, by URL. They are shared, because a function may create a client per invocation. */
+const pools = new Map<string, { agent: HttpAgent; usedAt: number }>();
+
+/** Creates a transport without timers. It uses HTTP/1.1, which needs no pings, and expires connections at the next call. */
+export function newServerlessTransport(baseUrl: string, interceptors: Interceptor[]): Transport {
+  const Agent = baseUrl.startsWith("https:") ? HttpsAgent : HttpAgent;
+  const pool = pools.get(baseUrl) ?? { agent: new Agent({ keepAlive: true, maxFreeSockets: 8, scheduling: "fifo" }), usedAt: 0 };
+  pools.set(baseUrl, pool);
+  const expire: Interceptor = (next) => (request) => {
+    const now = Date.now(); // the monotonic clock may stop while the process is frozen
+    if (now - pool.usedAt > idleMs) {
+      for (const socket of Object.values(pool.agent.freeSockets).flat()) {
+        socket?.destroy();
+      }
+    }
+    pool.usedAt = now;
+    return next(request);
+  };
+  return createConnectTransport({
+    baseUrl,
+    useBinaryFormat: true,
+    acceptCompression: [],
+    interceptors: [...interceptors, expire],
+    httpVersion: "1.1",
+    nodeOptions: { agent: pool.agent },
+  });
+}
+
 /** Opens a socket that does not keep the process alive, even during calls. */
 function connectDetached({ protocol, hostname, port }: URL): Socket {
   const host = hostname.replace(/^\[|\]$/g, "");

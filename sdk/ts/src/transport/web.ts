@@ -11,6 +11,9 @@ export function newTransport(baseUrl: string, interceptors: Interceptor[], _deta
   return createConnectTransport({ baseUrl, useBinaryFormat: true, interceptors });
 }
 
+/** The same transport, because the runtime manages the connections of `fetch`. */
+export const newServerlessTransport = newTransport;
+
 /** Unavailable, because `fetch` does not support bidirectional streams. */
 export const openStreams: OpenStreams | undefined = undefined;
 

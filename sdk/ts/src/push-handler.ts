@@ -1,0 +1,178 @@
+import { type Data, encode } from "./bytes.js";
+import { delaysOf } from "./delay.js";
+import { isPermanent } from "./permanent.js";
+import { type PushedMessage, type PushHeaders, PushVerifier } from "./push-verify.js";
+
+/** Exceeds the envelope of the largest message. */
+const bytesMax = 4 << 20;
+
+/** Processes a pushed message. `Jobs.handle` is such a function. The signal aborts if the sender disconnects. */
+export type PushCallback = (message: PushedMessage, signal: AbortSignal) => unknown;
+
+/** Options for `pushHandler` and `nodePushHandler`. */
+export interface PushHandlerOptions {
+  /** The target's signing secret, or a list of accepted secrets. `undefined` throws, as for an unset variable. */
+  readonly secret: string | readonly string[] | undefined;
+  /** Called for each failure. There is no message if the request could not be verified. */
+  readonly onError?: (error: unknown, message?: PushedMessage) => void;
+}
+
+/** The parts of Node's `IncomingMessage` that a push handler uses. */
+export interface NodeRequest extends AsyncIterable<Data> {
+  /** The HTTP method. */
+  readonly method?: string | undefined;
+  /** The request headers. */
+  readonly headers: PushHeaders;
+  /** Whether something has read from the body. */
+  readonly readableDidRead: boolean;
+  /** The body, if middleware such as `express.raw()` has read it. */
+  readonly body?: unknown;
+  /** The raw body, which Cloud Run functions and NestJS keep after parsing it. */
+  readonly rawBody?: unknown;
+}
+
+/** The parts of Node's `ServerResponse` that a push handler uses. */
+export interface NodeResponse {
+  /** Whether the response is complete. */
+  readonly writableEnded: boolean;
+  /** Sends the status and headers. */
+  writeHead(status: number, headers: Record<string, string>): unknown;
+  /** Sends the body. */
+  end(body: string): unknown;
+  /** Adds a listener for the end of the response or its connection. */
+  once(event: "close", listener: () => void): unknown;
+}
+
+/**
+ * Creates the handler of a push target for runtimes that use `Request` and `Response`, such as Next.js and Workers.
+ * It verifies each request and calls `handle`. Returning acknowledges the message. Throwing causes a retry, and the
+ * error's text becomes `Message.reason`. See also `permanent`, `retryAfter` and `deferAck`.
+ *
+ * ```ts
+ * export const POST = pushHandler(jobs.handle, { secret: process.env.FLOTILLA_PUSH_SECRET });
+ * ```
+ */
+export function pushHandler(handle: PushCallback, options: PushHandlerOptions): (request: Request) => Promise<Response> {
+  const respond = responder(handle, options);
+  return async (request) => {
+    const chunks = request.bodyUsed || request.body?.locked ? undefined : chunksOf(request.body);
+    const { text, ...init } = await respond(request, chunks, request.signal);
+    return new Response(text || null, init);
+  };
+}
+
+/** Like `pushHandler`, for Express and `node:http`. Mount it before `express.json()`, which consumes the body. */
+export function nodePushHandler(
+  handle: PushCallback,
+  options: PushHandlerOptions,
+): (request: NodeRequest, response: NodeResponse) => Promise<void> {
+  const respond = responder(handle, options);
+  return async (request, response) => {
+    const disconnected = new AbortController();
+    response.once("close", () => response.writableEnded || disconnected.abort());
+    const { status, headers, text } = await respond(request, nodeChunks(request), disconnected.signal);
+    if (!response.writableEnded) {
+      response.writeHead(status, headers);
+      response.end(text);
+    }
+  };
+}
+
+/** A request body, or undefined if it was already consumed. */
+type Chunks = AsyncIterable<Data> | Data[] | undefined;
+
+interface Reply {
+  status: number;
+  headers: Record<string, string>;
+  text: string;
+}
+
+/** A problem with a request other than its signature. */
+class RequestError extends Error {
+  readonly status: number;
+
+  constructor(status: number, message: string) {
+    super(message);
+    this.status = status;
+  }
+}
+
+function responder(handle: PushCallback, { secret, onError }: PushHandlerOptions) {
+  const verifier = new PushVerifier(secret);
+  return async (request: Pick<NodeRequest, "method" | "headers">, chunks: Chunks, signal: AbortSignal): Promise<Reply> => {
+    if (request.method !== "POST") {
+      return failure(405, "a push target accepts only POST", { Allow: "POST" });
+    }
+    let message: PushedMessage | undefined;
+    try {
+      message = await verifier.verify(request.headers, await read(chunks));
+      if (!message.push.test) {
+        await handle(message, signal);
+      }
+      return { status: 204, headers: {}, text: "" };
+    } catch (error) {
+      const reply = message ? replyTo(error) : failure(error instanceof RequestError ? error.status : 401, error);
+      if (reply.status >= 400) {
+        await (async () => onError?.(error, message))().catch(() => {}); // a failing listener does not affect the response
+      }
+      return reply;
+    }
+  };
+}
+
+function replyTo(error: unknown): Reply {
+  const seconds = (ms: number) => String(Math.max(1, Math.ceil(ms / 1000)));
+  const { retryMs, deferMs } = delaysOf(error);
+  if (deferMs !== undefined) {
+    return { status: 202, headers: { "Flotilla-Defer-Ack": seconds(deferMs) }, text: "" };
+  }
+  if (isPermanent(error)) {
+    return failure(422, error, { "Flotilla-No-Retry": "true" });
+  }
+  // 429 or 503 would slow down the whole target.
+  return failure(500, error, retryMs === undefined ? {} : { "Retry-After": seconds(retryMs) });
+}
+
+function failure(status: number, error: unknown, headers: Record<string, string> = {}): Reply {
+  const text: unknown = Object(error).message ?? error;
+  return {
+    status,
+    headers: { "Content-Type": "text/plain; charset=utf-8", ...headers },
+    text: typeof text === "string" ? text : "the handler failed",
+  };
+}
+
+async function read(chunks: Chunks): Promise<Uint8Array> {
+  if (chunks === undefined) {
+    throw new RequestError(
+      500,
+      "the request body was already consumed: run the push handler before express.json(), request.json() or any other body parser",
+    );
+  }
+  const parts: Uint8Array<ArrayBuffer>[] = [];
+  let size = 0;
+  for await (const chunk of chunks) {
+    size += chunk.length;
+    if (size > bytesMax) {
+      throw new RequestError(413, "the request body is too large");
+    }
+    parts.push(encode(chunk));
+  }
+  return new Uint8Array(await new Blob(parts).arrayBuffer());
+}
+
+/** Uses a reader, because streams are not iterable in every runtime. */
+async function* chunksOf(body: ReadableStream<Uint8Array> | null): AsyncGenerator<Data> {
+  const reader = body?.getReader();
+  for (let next = await reader?.read(); next?.value; next = await reader?.read()) {
+    yield next.value;
+  }
+}
+
+function nodeChunks(request: NodeRequest): Chunks {
+  if (!request.readableDidRead) {
+    return request;
+  }
+  const raw = request.rawBody ?? request.body;
+  return typeof raw === "string" || ArrayBuffer.isView(raw) ? [raw as Data] : undefined;
+}

@@ -1,0 +1,165 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer, type RequestListener } from "node:http";
+import type { AddressInfo } from "node:net";
+import { buffer, text } from "node:stream/consumers";
+import { describe, it, type TestContext } from "node:test";
+import { deferAck, Jobs, jobKind, type Message, nodePushHandler, PushVerifier, permanent, pushHandler, retryAfter } from "@flotilla/client";
+import { Webhook } from "standardwebhooks";
+import { z } from "zod";
+import { client } from "./node.js";
+import { all, refused } from "./refused.js";
+import { eventually } from "./timing.js";
+
+const secret = `whsec_${btoa("a key that only tests use")}`;
+const welcome = jobKind("welcome", z.object({ address: z.string() }));
+
+async function serve(t: TestContext, listener: RequestListener): Promise<string> {
+  const server = createServer(listener).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  t.after(() => server.close().closeAllConnections());
+  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+}
+
+/** Returns a request that the reference library has signed. */
+function signed(at = new Date()) {
+  const body = JSON.stringify({ type: "message", message_id: "9007199254740993", body: "héllo", sent_at: at });
+  const headers = {
+    "Webhook-Id": "msg_1",
+    "Webhook-Timestamp": String(Math.floor(at.getTime() / 1000)),
+    "Webhook-Signature": `v1,other ${new Webhook(secret).sign("msg_1", at, body)}`,
+  };
+  return { method: "POST", headers, body };
+}
+
+describe("a push handler", () => {
+  const request = (init: RequestInit = signed()) => new Request("http://receiver.test", init);
+
+  it("converts errors to responses", async () => {
+    for (const [error, status, name, value] of [
+      [Object.create(null), 500, "Flotilla-No-Retry", null],
+      [permanent("no"), 422, "Flotilla-No-Retry", "true"],
+      [retryAfter(1500), 500, "Retry-After", "2"],
+      [deferAck(60_000), 202, "Flotilla-Defer-Ack", "60"],
+    ] as const) {
+      const response = await pushHandler(() => Promise.reject(error), { secret, onError: () => assert.fail() })(request());
+      assert.deepEqual([response.status, response.headers.get(name)], [status, value]);
+    }
+  });
+
+  it("rejects bad requests and secrets", async () => {
+    const consumed = request();
+    await consumed.json();
+    for (const [bad, expected] of [
+      [consumed, /500 .*already consumed/],
+      [request({ ...signed(), body: "{}" }), /401 .*signing secret/],
+      [request(signed(new Date(Date.now() - 600_000))), /401 .*clock/],
+      [request(signed(new Date(Date.now() + 600_000))), /401 .*clock/],
+      [request({ method: "POST" }), /401 .*missing/],
+      [request({ ...signed(), body: " ".repeat(5 << 20) }), /413/],
+      [request({}), /405/],
+    ] as const) {
+      const response = await pushHandler(() => {}, { secret })(bad);
+      assert.match(`${response.status} ${await response.text()}`, expected);
+    }
+    for (const bad of [undefined, "", [], "whsec_"]) {
+      assert.throws(() => new PushVerifier(bad), /signing secret/);
+    }
+  });
+
+  it("verifies plain headers with any of its secrets", async () => {
+    const { headers, body } = signed();
+    const message = await new PushVerifier([`whsec_${"A".repeat(32)}`, secret]).verify(headers, body);
+    assert.deepEqual([message.id, message.text(), message.push.id], [9007199254740993n, "héllo", "msg_1"]);
+    await refused(message.nack(), "INVALID_FIELD");
+  });
+
+  it("works behind a body parser only if that keeps the raw body", async (t) => {
+    const handler = nodePushHandler(() => {}, { secret });
+    const url = await serve(t, async (request, response) => {
+      await handler(Object.assign(request, { body: {}, [request.url?.slice(1) ?? ""]: await buffer(request) }), response);
+    });
+    assert.equal((await fetch(`${url}/body`, signed())).status, 204);
+    assert.equal((await fetch(`${url}/rawBody`, signed())).status, 204);
+    assert.match(await (await fetch(`${url}/discarded`, signed())).text(), /already consumed.*express.json/);
+  });
+});
+
+describe("a push target", () => {
+  it("gets requests that standardwebhooks verifies, with both secrets during a rotation", async (t) => {
+    const requests: [string, Record<string, string>][] = [];
+    const url = await serve(t, async (request, response) => {
+      const body = await text(request);
+      response.writeHead(requests.push([body, request.headers as Record<string, string>]) === 1 ? 500 : 200).end();
+    });
+    const first = await client.pushTargets.set("signed", { url, backoffMinMs: 100, secretHeaders: { Authorization: "Bearer a" } });
+    const second = await client.pushTargets.rotateSecret("signed");
+    await client.queue("signed").send("<héllo> \u2028🚢");
+    await eventually(() => requests.length === 2);
+    await client.queue("signed").send(Uint8Array.of(255, 0));
+    await eventually(() => requests.length === 3);
+    for (const key of [first ?? "", second]) {
+      const envelopes = requests.map((request) => new Webhook(key).verify(...request) as Record<string, unknown>);
+      assert.deepEqual(
+        envelopes.map(({ attempt, encoding, body }) => `${attempt} ${encoding} ${body}`),
+        ["1 utf-8 <héllo> \u2028🚢", "2 utf-8 <héllo> \u2028🚢", "1 base64 /wA="],
+      );
+    }
+    const [id, retried, other] = requests.map(([, headers]) => headers["webhook-id"]);
+    assert.ok(id === retried && id !== other);
+    const [body, headers] = requests[2] ?? assert.fail();
+    assert.throws(() => new Webhook(secret).verify(body, headers));
+    assert.equal(headers.authorization, "Bearer a");
+    assert.deepEqual([...(await new PushVerifier(second).verify(headers, body)).body], [255, 0]);
+  });
+
+  it("runs scheduled jobs, which can finish in a transaction during or after the request", async (t) => {
+    const queue = client.queue("jobs");
+    let deferred: Message | undefined;
+    const jobs = new Jobs().handleJob(welcome, async ({ args, message }) => {
+      if (args.address === "later") {
+        deferred = message;
+        throw deferAck(600_000);
+      }
+      await client.transaction({ do: [{ ack: message }] });
+    });
+    await client.pushTargets.set("jobs", { url: await serve(t, nodePushHandler(jobs.handle, { secret })), signingSecret: secret });
+    assert.equal((await client.pushTargets.test("jobs")).outcome, "acknowledged");
+    await client.schedules.putJob("hourly", welcome, { address: "later" }, { queue: "jobs", everyMs: 3_600_000 });
+    await client.schedules.run("hourly");
+    await eventually(async () => (await client.pushTargets.get("jobs")).attempts[0]?.outcome === "deferred");
+    assert.equal(deferred?.push?.schedule, "hourly");
+    await client.transaction({ do: [{ ack: queue.received(deferred.receipt) }] });
+    await queue.sendJob(welcome, { address: "now" });
+    await queue.send("{}", { attributes: { kind: "welcome" } });
+    await eventually(async () => {
+      const { ready, inFlight, delayed, dead, hasPushTarget } = await queue.get();
+      return hasPushTarget && ready + inFlight + delayed === 0n && dead === 1n && (await client.pushTargets.get("jobs")).running === 0;
+    });
+    assert.match((await client.queue("jobs/dead").peek())[0]?.reason ?? "", /422.*invalid arguments/);
+  });
+
+  it("can be listed, paused and deleted", async (t) => {
+    const targets = client.pushTargets;
+    const url = await serve(t, () => {});
+    const settings = {
+      url,
+      headers: { "X-Team": "a" },
+      concurrency: 3,
+      timeoutMs: 5000,
+      retryPeriodMs: 9000,
+      backoffMinMs: 200,
+      backoffMaxMs: 300,
+    };
+    await targets.set("managed", settings);
+    assert.equal(await targets.set("managed", settings), undefined);
+    await refused(targets.set("managed", { url, ifVersion: 0n }), "VERSION_MISMATCH");
+    await targets.pause("managed");
+    const [listed] = await all(targets.list({ prefix: "man" }));
+    assert.deepEqual([listed?.settings, listed?.state, listed?.pauseReason], [settings, "paused", "requested"]);
+    await targets.resume("managed");
+    assert.equal((await targets.get("managed")).state, "active");
+    assert.equal(await targets.delete("managed"), true);
+    await refused(targets.get("managed"), "PUSH_TARGET_NOT_FOUND");
+  });
+});
