@@ -19,6 +19,7 @@ from ._blocking import (
     Locks,
     Message,
     Partition,
+    PushTargets,
     Queue,
     Registration,
     Registry,
@@ -32,6 +33,7 @@ from ._calls import State
 from ._client import AsyncClient
 from ._config import AsyncConfigs, AsyncLiveConfig, ConfigInfo, Document
 from ._consumer import AsyncConsumer
+from ._delay import DeferAck, RetryAfter
 from ._errors import (
     AccessError,
     ClosedError,
@@ -47,10 +49,14 @@ from ._errors import (
     UnavailableError,
 )
 from ._handles import AsyncHeld, AsyncRunning, AsyncStream, Opening
+from ._jobs import Job, JobKind, Jobs
 from ._kv import AsyncKV, Change, Entry, Snapshot, Sum
 from ._lease import AsyncLease, AsyncLeases, LeaseInfo
 from ._lock import AsyncElections, AsyncLeadership, AsyncLock, AsyncLocks, Holder, Leader, LockInfo
 from ._message import AsyncMessage, MessageInfo, NewMessage, Sent
+from ._push_handler import PushHandler, PushResponse
+from ._push_targets import AsyncPushTargets, PushAttempt, PushTargetInfo
+from ._push_verify import PushedMessage, PushVerifier
 from ._queue import AsyncQueue, QueueInfo, QueueSettings
 from ._registry import AsyncRegistration, AsyncRegistry, Health, Instance, ServiceInfo
 from ._schedule import AsyncSchedules, Run, ScheduleInfo
@@ -75,6 +81,7 @@ __all__ = [
     "AsyncLocks",
     "AsyncMessage",
     "AsyncPartition",
+    "AsyncPushTargets",
     "AsyncQueue",
     "AsyncRegistration",
     "AsyncRegistry",
@@ -92,6 +99,7 @@ __all__ = [
     "ConflictError",
     "Consumer",
     "Data",
+    "DeferAck",
     "Document",
     "Duration",
     "Elections",
@@ -103,6 +111,9 @@ __all__ = [
     "Holder",
     "Instance",
     "InvalidError",
+    "Job",
+    "JobKind",
+    "Jobs",
     "KV",
     "Leader",
     "Leadership",
@@ -122,12 +133,20 @@ __all__ = [
     "Opening",
     "Partition",
     "PermanentError",
+    "PushAttempt",
+    "PushHandler",
+    "PushResponse",
+    "PushTargetInfo",
+    "PushTargets",
+    "PushVerifier",
+    "PushedMessage",
     "Queue",
     "QueueInfo",
     "QueueSettings",
     "QuotaError",
     "Registration",
     "Registry",
+    "RetryAfter",
     "Run",
     "Running",
     "ScheduleInfo",

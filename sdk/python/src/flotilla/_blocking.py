@@ -18,10 +18,12 @@ from ._config import AsyncConfigs, AsyncLiveConfig, ConfigInfo, Document
 from ._consumer import AsyncConsumer
 from ._errors import FlotillaError
 from ._handles import AsyncHeld, AsyncRunning, AsyncStream
+from ._jobs import Job
 from ._kv import AsyncKV, Change, Entry, Snapshot, Sum
 from ._lease import AsyncLease, AsyncLeases, LeaseInfo
 from ._lock import AsyncElections, AsyncLeadership, AsyncLock, AsyncLocks, Holder, Leader, LockInfo
 from ._message import AsyncMessage, MessageInfo, NewMessage, Sent
+from ._push_targets import AsyncPushTargets, PushAttempt, PushTargetInfo
 from ._queue import AsyncQueue, QueueInfo, QueueSettings
 from ._registry import AsyncRegistration, AsyncRegistry, Health, Instance, ServiceInfo
 from ._schedule import AsyncSchedules, Run, ScheduleInfo
@@ -47,6 +49,7 @@ class Client(Facade, of=AsyncClient):
         timeout: Duration = 10,
         tls: ssl.SSLContext | None = None,
         watches_max: int = 256,
+        serverless: bool = False,
     ) -> None:
         """Create a client. It connects on the first call.
 
@@ -57,8 +60,18 @@ class Client(Facade, of=AsyncClient):
         :param timeout: the timeout of a call, including retries.
         :param tls: the SSL context for HTTPS. The default trusts the system's certificate authorities.
         :param watches_max: the maximum number of open key watches. Each watch uses a connection.
+        :param serverless: for processes that are frozen between invocations. Calls then leave no timer or probe
+            behind. Locks, leases, watches and consumers still run in the background until you end them.
         """
-        self._inner = AsyncClient(url, api_key, namespace=namespace, timeout=timeout, tls=tls, watches_max=watches_max)
+        self._inner = AsyncClient(
+            url,
+            api_key,
+            namespace=namespace,
+            timeout=timeout,
+            tls=tls,
+            watches_max=watches_max,
+            serverless=serverless,
+        )
 
     @property
     def kv(self) -> KV:
@@ -91,6 +104,10 @@ class Client(Facade, of=AsyncClient):
     @property
     def work_groups(self) -> WorkGroups:
         return wrap(self._inner.work_groups)
+
+    @property
+    def push_targets(self) -> PushTargets:
+        return wrap(self._inner.push_targets)
 
     def queue(self, name: str) -> Queue:
         return wrap(self._inner.queue(name))
@@ -624,6 +641,84 @@ class Message(Facade, of=AsyncMessage):
         run(self._inner.extend(visibility))
 
 
+class PushTargets(Facade, of=AsyncPushTargets):
+    """The push targets of a namespace. Changes require the queue-push and queue-receive permissions."""
+
+    __slots__ = ()
+
+    def set(
+        self,
+        queue: str,
+        url: str,
+        *,
+        headers: Mapping[str, str] | None = None,
+        secret_headers: Mapping[str, str] | None = None,
+        keep_secret_headers: bool = False,
+        signing_secret: str | None = None,
+        timeout: Duration | None = None,
+        concurrency: int | None = None,
+        retry_period: Duration | None = None,
+        backoff_min: Duration | None = None,
+        backoff_max: Duration | None = None,
+        if_version: int | None = None,
+        paused: bool = False,
+    ) -> str | None:
+        """Create a queue's target or replace its settings. Return the signing secret if this call generated it.
+
+        :param secret_headers: headers that are stored encrypted and never returned.
+        :param keep_secret_headers: keep the current secret headers. The URL must then be unchanged.
+        :param signing_secret: replaces the secret without an overlap. By default, a new target gets a random secret.
+        :param timeout: the timeout of each request. Defaults to 30 s, and can be up to 30 min.
+        :param concurrency: the maximum number of concurrent requests. Defaults to 10.
+        :param retry_period: how long a message is retried before it is dead-lettered. Defaults to three days.
+        :param backoff_min: the delay before the first retry (1 s), which doubles up to `backoff_max` (1 h).
+        :param if_version: raise ConflictError unless the target has this version. 0 means no target.
+        """
+        return run(self._inner.set(
+            queue,
+            url,
+            headers=headers,
+            secret_headers=secret_headers,
+            keep_secret_headers=keep_secret_headers,
+            signing_secret=signing_secret,
+            timeout=timeout,
+            concurrency=concurrency,
+            retry_period=retry_period,
+            backoff_min=backoff_min,
+            backoff_max=backoff_max,
+            if_version=if_version,
+            paused=paused,
+        ))
+
+    def get(self, queue: str) -> PushTargetInfo | None:
+        """Return a queue's target with its recent attempts, or None."""
+        return run(self._inner.get(queue))
+
+    def scan(self, prefix: str = "") -> Iterator[PushTargetInfo]:
+        """Iterate over the targets, sorted by queue name."""
+        return iterate(self._inner.scan(prefix))
+
+    def test(self, queue: str) -> PushAttempt:
+        """Send a signed test request. A failure of that request is reported in the result, and is not raised."""
+        return run(self._inner.test(queue))
+
+    def pause(self, queue: str) -> None:
+        """Stop new requests. Running requests finish."""
+        run(self._inner.pause(queue))
+
+    def resume(self, queue: str) -> None:
+        """Resume a target that is paused, disabled, slowed or down."""
+        run(self._inner.resume(queue))
+
+    def rotate_secret(self, queue: str, *, overlap: Duration | None = None, signing_secret: str = "") -> str:
+        """Replace the signing secret and return it. Requests have both signatures during `overlap` (24 h)."""
+        return run(self._inner.rotate_secret(queue, overlap=overlap, signing_secret=signing_secret))
+
+    def delete(self, queue: str) -> bool:
+        """Delete a queue's target, and return whether it existed. The messages stay in the queue."""
+        return run(self._inner.delete(queue))
+
+
 class Queue(Facade, of=AsyncQueue):
     """A queue with at-least-once delivery. It is created when its first message is sent."""
 
@@ -635,7 +730,7 @@ class Queue(Facade, of=AsyncQueue):
 
     def send(
         self,
-        body: Data,
+        body: Data | Job,
         *,
         attributes: Mapping[str, str] | None = None,
         delay: Duration | None = None,
@@ -673,7 +768,7 @@ class Queue(Facade, of=AsyncQueue):
         ))
 
     def send_all(
-        self, messages: Iterable[NewMessage | Data], *, fence: Fence | None = None, request_id: str | None = None
+        self, messages: Iterable[NewMessage | Data | Job], *, fence: Fence | None = None, request_id: str | None = None
     ) -> list[Sent]:
         """Send up to 1,000 messages. A rejected message has an `error` in its result, and does not affect others."""
         return run(self._inner.send_all(listed(messages), fence=fence, request_id=request_id))
@@ -686,6 +781,10 @@ class Queue(Facade, of=AsyncQueue):
         Acknowledge each message before its visibility timeout expires, or it is redelivered.
         """
         return run(self._inner.receive(limit, wait=wait, visibility=visibility))
+
+    def received(self, receipt: str) -> Message:
+        """Return a message without content for a receipt from another process, to ack, nack or extend it."""
+        return wrap(self._inner.received(receipt))
 
     def consume(
         self,
@@ -823,7 +922,7 @@ class Schedules(Facade, of=AsyncSchedules):
         self,
         name: str,
         queue: str,
-        body: Data = b"",
+        body: Data | Job = b"",
         *,
         cron: str | None = None,
         every: Duration | None = None,

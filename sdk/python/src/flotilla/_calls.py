@@ -67,6 +67,7 @@ class Link:
         self._budget: float = _BUDGET_MAX
         self._budget_at = time.monotonic()
         self._probing = False
+        self._serverless = settings.serverless
 
     def request_id(self) -> str:
         return f"{self._request_prefix}.{next(self._requests):x}"
@@ -81,7 +82,7 @@ class Link:
             self.problems.pop(self, None)
             return
         self.record_problem(self, error)
-        if not self._probing:
+        if not self._probing and not self._serverless:
             self._probing = True
             self.tasks.spawn(self._probe())
 
@@ -250,13 +251,13 @@ class Caller:
         request = {"namespace": self.namespace, "requestId": request_id or self.link.request_id(), **request}
         return await self.call(rpc, request, changes=True)
 
-    async def pages(self, rpc: str, field: str, prefix: str) -> AsyncIterator[Json]:
+    async def pages(self, rpc: str, field: str, prefix: str, key: str = "name") -> AsyncIterator[Json]:
         """Yield the items of a paginated list that is sorted by name."""
         after = None
         while True:
             page = await self.read(rpc, {"prefix": prefix, "after": after})
             for member in page.get(field, ()):
-                after = member.get("schedule", member)["name"]
+                after = member.get("schedule", member)[key]
                 yield member
             if not page.get("more"):
                 return

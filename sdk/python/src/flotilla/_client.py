@@ -17,6 +17,7 @@ from ._http import Settings, checked_credential
 from ._kv import AsyncKV
 from ._lease import AsyncLeases
 from ._lock import AsyncElections, AsyncLocks
+from ._push_targets import AsyncPushTargets
 from ._queue import AsyncQueue, QueueInfo, queue_info
 from ._registry import AsyncRegistry
 from ._schedule import AsyncSchedules
@@ -41,6 +42,7 @@ class AsyncClient:
         timeout: Duration = 10,
         tls: ssl.SSLContext | None = None,
         watches_max: int = 256,
+        serverless: bool = False,
     ) -> None:
         """Create a client. It connects on the first call.
 
@@ -51,6 +53,8 @@ class AsyncClient:
         :param timeout: the timeout of a call, including retries.
         :param tls: the SSL context for HTTPS. The default trusts the system's certificate authorities.
         :param watches_max: the maximum number of open key watches. Each watch uses a connection.
+        :param serverless: for processes that are frozen between invocations. Calls then leave no timer or probe
+            behind. Locks, leases, watches and consumers still run in the background until you end them.
         """
         urls = _urls(os.environ.get("FLOTILLA_API_URL") or "http://127.0.0.1:7700" if url is None else url)
         if tls is None:
@@ -58,7 +62,7 @@ class AsyncClient:
             tls = ssl.create_default_context() if secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         elif not hasattr(tls, "wrap_bio"):  # gevent replaces the class, so isinstance can fail
             raise TypeError(f"tls must be an ssl.SSLContext, not {type(tls).__name__}")
-        shared = Shared(Settings(urls, _credential(api_key), tls, watches_max))
+        shared = Shared(Settings(urls, _credential(api_key), tls, watches_max, serverless))
         self._caller = Caller(shared, _namespace(namespace), to_seconds(timeout, "timeout", _TIMEOUT_SECONDS_MIN))
 
     @property
@@ -92,6 +96,10 @@ class AsyncClient:
     @property
     def work_groups(self) -> AsyncWorkGroups:
         return AsyncWorkGroups(self._caller)
+
+    @property
+    def push_targets(self) -> AsyncPushTargets:
+        return AsyncPushTargets(self._caller)
 
     def queue(self, name: str) -> AsyncQueue:
         return AsyncQueue(self._caller, name)

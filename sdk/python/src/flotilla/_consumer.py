@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from ._calls import REQUEST_ID_SECONDS, Caller, RetryLoop
+from ._delay import RetryAfter
 from ._errors import ClosedError, FlotillaError, LostError, PermanentError, UnavailableError
 from ._handles import AsyncRunning
 from ._message import AsyncMessage, nack_request
@@ -167,7 +168,8 @@ class AsyncConsumer(AsyncRunning):
             return "NackMessages", nack_request(None, reason, True)
         if message._cancelled:
             return untried
-        return "NackMessages", nack_request(await self._delay(message.deliveries), reason, False)
+        delay = error.seconds if isinstance(error, RetryAfter) else await self._delay(message.deliveries)
+        return "NackMessages", nack_request(delay, reason, False)
 
     async def _delay(self, deliveries: int) -> float:
         try:

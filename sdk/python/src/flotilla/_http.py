@@ -13,6 +13,7 @@ import json
 import math
 import ssl
 import struct
+import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar, cast
@@ -42,6 +43,7 @@ class Settings:
     credential: Callable[[], str] = field(repr=False)
     tls: ssl.SSLContext
     watches_max: int
+    serverless: bool = False
 
 
 class Http:
@@ -53,11 +55,17 @@ class Http:
         self._tasks = tasks
         self._idle: list[_Connection] = []  # to the current server, most recently used last
         self._streams = 0
+        self._used_at = 0.0
         self._urls: dict[tuple[int, str], httpx.URL] = {}
 
     async def call(self, rpc: str, body: str, timeout: float) -> Json:
         self._tasks.check()
         request = self._request(rpc, body.encode(), "application/json", timeout)
+        if self._settings.serverless:
+            now = time.time()  # httpx uses the monotonic clock, which may stop while the process is frozen
+            if now - self._used_at > _IDLE_SECONDS:
+                self.close_idle()
+            self._used_at = now
         connection = self._idle.pop() if self._idle else _Connection(self._settings, self._tasks)
         with self._with_failover() as server:
             try:

@@ -10,6 +10,7 @@ from typing import Any, Literal
 
 from ._calls import Caller
 from ._errors import FlotillaError
+from ._jobs import Job, message_content
 from ._wire import (
     Data,
     Duration,
@@ -18,7 +19,6 @@ from ._wire import (
     datetime_of,
     error_of_result,
     int_of,
-    to_bytes,
     to_duration,
     to_enum,
     to_timestamp,
@@ -31,7 +31,7 @@ _REASON_BYTES_MAX = 1024
 class NewMessage:
     """A message to send, with the options of `Queue.send`."""
 
-    body: Data
+    body: Data | Job
     _: KW_ONLY
     attributes: Mapping[str, str] | None = None
     delay: Duration | None = None
@@ -149,13 +149,12 @@ def nack_request(delay: Duration | None, reason: str, dead_letter: bool) -> Json
     return {"delay": to_duration(delay, "delay"), "reason": reason, "deadLetter": dead_letter}
 
 
-def new_message(message: NewMessage | Data) -> Json:
+def new_message(message: NewMessage | Data | Job) -> Json:
     if not isinstance(message, NewMessage):
-        return {"body": to_bytes(message, "body")}
+        return message_content(message, None)
     until = to_enum(message.unique_until, "unique_until", "UNIQUE_UNTIL_", "begun", "done")
     return {
-        "body": to_bytes(message.body, "body"),
-        "attributes": message.attributes,
+        **message_content(message.body, message.attributes),
         "delay": to_duration(message.delay, "delay"),
         "at": to_timestamp(message.at, "at"),
         "priority": message.priority,

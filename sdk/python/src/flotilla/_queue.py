@@ -12,6 +12,7 @@ from ._calls import Caller, RetryLoop
 from ._consumer import AsyncConsumer, ConsumerOptions, wait_for_messages
 from ._errors import invalid
 from ._handles import opens
+from ._jobs import Job
 from ._message import AsyncMessage, MessageInfo, NewMessage, Sent, message_info, new_message, sent_of
 from ._tasks import Interrupted, until
 from ._wire import Data, Duration, Fence, Json, int_of, moment_of, timedelta_of, to_duration, to_seconds, to_timestamp
@@ -54,6 +55,7 @@ class QueueInfo:
     delayed: int
     dead: int
     oldest_at: datetime | None
+    has_push_target: bool = False
 
 
 class AsyncQueue:
@@ -67,7 +69,7 @@ class AsyncQueue:
 
     async def send(
         self,
-        body: Data,
+        body: Data | Job,
         *,
         attributes: Mapping[str, str] | None = None,
         delay: Duration | None = None,
@@ -107,7 +109,7 @@ class AsyncQueue:
         return sent
 
     async def send_all(
-        self, messages: Iterable[NewMessage | Data], *, fence: Fence | None = None, request_id: str | None = None
+        self, messages: Iterable[NewMessage | Data | Job], *, fence: Fence | None = None, request_id: str | None = None
     ) -> list[Sent]:
         """Send up to 1,000 messages. A rejected message has an `error` in its result, and does not affect others."""
         if isinstance(messages, (str, bytes)):
@@ -138,6 +140,10 @@ class AsyncQueue:
                 if not (await self._caller.after_waiting().read("QueueService/AwaitMessages", query)).get("ready"):
                     break
         return [AsyncMessage(self._caller, self.name, message) for message in messages]
+
+    def received(self, receipt: str) -> AsyncMessage:
+        """Return a message without content for a receipt from another process, to ack, nack or extend it."""
+        return AsyncMessage(self._caller, self.name, {"receipt": receipt, "sentAt": "1970-01-01T00:00:00Z"})
 
     @opens
     async def consume(
@@ -252,6 +258,7 @@ def queue_info(queue: Json) -> QueueInfo:
         delayed=int_of(queue, "delayed"),
         dead=int_of(queue, "dead"),
         oldest_at=moment_of(queue, "oldestAt"),
+        has_push_target="hasPushTarget" in queue,
     )
 
 

@@ -9,6 +9,7 @@ from typing import Literal
 
 from ._calls import Caller
 from ._errors import invalid
+from ._jobs import Job, message_content
 from ._wire import (
     Data,
     Duration,
@@ -18,7 +19,6 @@ from ._wire import (
     int_of,
     moment_of,
     timedelta_of,
-    to_bytes,
     to_duration,
     to_enum,
     to_timestamp,
@@ -67,7 +67,7 @@ class AsyncSchedules:
         self,
         name: str,
         queue: str,
-        body: Data = b"",
+        body: Data | Job = b"",
         *,
         cron: str | None = None,
         every: Duration | None = None,
@@ -93,12 +93,11 @@ class AsyncSchedules:
         schedule = {
             "name": name,
             "queue": queue,
-            "body": to_bytes(body, "body"),
+            **message_content(body, attributes),
             "cron": cron,
             "every": to_duration(every, "every"),
             "at": to_timestamp(at, "at"),
             "zone": zone,
-            "attributes": attributes,
             "group": group,
             "priority": priority,
             "overlap": to_enum(overlap, "overlap", "OVERLAP_", "skip", "queue_one", "allow"),

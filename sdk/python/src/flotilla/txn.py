@@ -11,8 +11,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from ._jobs import Job
 from ._kv import entry_in, entry_of, key_range, named_range
 from ._message import NewMessage, new_message, sent_of
+from ._push_verify import PushedMessage
 from ._txn_types import Condition, Operation, Result
 from ._wire import Data, Json, int_of, to_bytes
 
@@ -117,18 +119,19 @@ def delete_range(prefix: Data | None = None, *, start: Data | None = None, end: 
     return Operation("delete", {"range": named_range(prefix, start, end)}, lambda response: int_of(response, "deleted"))
 
 
-def send(queue: str, message: NewMessage | Data) -> Operation:
+def send(queue: str, message: NewMessage | Data | Job) -> Operation:
     """Send a message. The result is a Sent."""
     request = {"queue": queue, "messages": [new_message(message)]}
     return Operation("sendMessages", request, lambda response: sent_of(response["results"][0]))
 
 
-def ack(message: Message | AsyncMessage) -> Operation:
+def ack(message: Message | AsyncMessage | PushedMessage) -> Operation:
     """Acknowledge a message. If its receipt is stale, the transaction raises LostError. The result is None."""
 
     def settled(_: Json) -> None:
         received: Any = getattr(message, "_inner", message)
-        received._settled = True  # so that a consumer does not acknowledge it again
+        if not isinstance(message, PushedMessage):
+            received._settled = True  # so that a consumer does not acknowledge it again
 
     return Operation("ackMessages", {"queue": message.queue, "receipts": [message.receipt]}, settled)
 

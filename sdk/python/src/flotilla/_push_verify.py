@@ -1,0 +1,115 @@
+"""Verifies and decodes requests to a push target, which follow the Standard Webhooks specification."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import hmac
+import json
+import re
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any
+
+from ._errors import AccessError, invalid
+from ._wire import datetime_of, moment_of
+
+_TOLERANCE_SECONDS = 300  # between a request's timestamp and the local clock, which limits replays
+_KEY_BYTES_MIN = 24
+
+
+@dataclass(frozen=True, slots=True)
+class PushedMessage:
+    """A message that was delivered to a push target. The HTTP response or `txn.ack` acknowledges it."""
+
+    webhook_id: str
+    """The same for every attempt, so use it as an idempotency key."""
+    id: int
+    namespace: str
+    queue: str
+    body: bytes = field(repr=False)
+    attributes: Mapping[str, str]
+    group: str
+    priority: int
+    deliveries: int
+    """The attempt number, starting at 1."""
+    sent_at: datetime
+    receipt: str = field(repr=False)
+    schedule: str | None
+    due_at: datetime | None
+    """When the schedule's run was due."""
+    dead_from: str
+    reason: str
+    test: bool
+    """Whether the request only checks the target, and has no message to process."""
+
+    @property
+    def text(self) -> str:
+        return self.body.decode()
+
+    def json(self) -> Any:
+        return json.loads(self.body)
+
+
+class PushVerifier:
+    """Verifies requests that are signed with any of the secrets. Most applications use PushHandler instead."""
+
+    def __init__(self, secret: str | Sequence[str]) -> None:
+        self._keys = [_key(one) for one in ([secret] if isinstance(secret, str) else secret or [""])]
+
+    def verify(self, headers: Mapping[str, str], body: bytes | str) -> PushedMessage:
+        """Return the message in a raw body. Raise AccessError unless it was signed within five minutes of now."""
+        if not isinstance(body, (bytes, str)):
+            raise TypeError("body must be the raw bytes of the request, because parsed JSON cannot be verified")
+        raw = body.encode(errors="replace") if isinstance(body, str) else body
+        headers = {name.lower(): value for name, value in headers.items()}
+        webhook_id, timestamp = headers.get("webhook-id", ""), headers.get("webhook-timestamp", "")
+        if not webhook_id or not webhook_id.isascii() or not re.fullmatch("[0-9]{1,18}", timestamp):
+            raise _unverified("the webhook-id or webhook-timestamp header is missing or invalid")
+        if abs(time.time() - int(timestamp)) > _TOLERANCE_SECONDS:
+            raise _unverified("the timestamp differs from this machine's clock by more than five minutes")
+        signatures = headers.get("webhook-signature", "").encode(errors="replace").split()
+        signed = f"{webhook_id}.{timestamp}.".encode() + raw
+        for key in self._keys:
+            expected = b"v1," + base64.b64encode(hmac.digest(key, signed, "sha256"))
+            if any(hmac.compare_digest(expected, signature) for signature in signatures):
+                return _message(webhook_id, raw)
+        raise _unverified("check the signing secret, and that the body is unmodified")
+
+
+def _key(secret: str) -> bytes:
+    with contextlib.suppress(ValueError):
+        if len(key := base64.b64decode(secret.strip().removeprefix("whsec_"), validate=True)) >= _KEY_BYTES_MIN:
+            return key
+    raise invalid("secret", "must be the target's signing secret, which starts with whsec_")
+
+
+def _unverified(why: str) -> AccessError:
+    return AccessError(f"invalid push signature: {why}", "UNAUTHENTICATED")
+
+
+def _message(webhook_id: str, raw: bytes) -> PushedMessage:
+    try:
+        envelope = json.loads(raw)
+        return PushedMessage(
+            webhook_id=webhook_id,
+            id=int(envelope["message_id"]),
+            namespace=envelope["namespace"],
+            queue=envelope["queue"],
+            body=base64.b64decode(envelope["body"]) if envelope["encoding"] == "base64" else envelope["body"].encode(),
+            attributes=envelope.get("attributes") or {},
+            group=envelope.get("group", ""),
+            priority=envelope.get("priority", 0),
+            deliveries=envelope["attempt"],
+            sent_at=datetime_of(envelope["sent_at"]),
+            receipt=envelope["receipt"],
+            schedule=envelope.get("schedule"),
+            due_at=moment_of(envelope, "due_at"),
+            dead_from=envelope.get("dead_from", ""),
+            reason=envelope.get("reason", ""),
+            test={"message": False, "test": True}[envelope["type"]],
+        )
+    except (AttributeError, KeyError, TypeError, ValueError) as error:
+        raise invalid("body", "must be a Flotilla push envelope") from error
