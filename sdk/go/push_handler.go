@@ -39,12 +39,12 @@ func NewPushHandler(handle func(context.Context, *Message) error, opts PushHandl
 }
 
 // RetryAfter wraps a handler's error so that the message is retried after delay instead of the usual backoff. It works
-// in push handlers and in Consume. The attempt still counts. err may be nil.
+// in push handlers and in Consume. The delay is at most 12 hours, and the attempt still counts. err may be nil.
 func RetryAfter(delay time.Duration, err error) error {
 	if err == nil {
 		err = errors.New("the handler requested a retry")
 	}
-	return &retryAfterError{err, max(delay, 0)}
+	return &retryAfterError{err, min(max(delay, 0), 12*time.Hour)}
 }
 
 type retryAfterError struct {
