@@ -30,6 +30,29 @@ export const readers: Readonly<Record<string, Reader>> = {
       const { ready, inFlight } = await client.queue("mails").get();
       assert.deepEqual([ready, inFlight], [0n, 0n]);`,
   },
+  "docs/use/serverless.md": {
+    has: `
+      import { createServer } from "node:http";
+      import { text } from "node:stream/consumers";
+      const server = createServer().listen(0, "127.0.0.1");
+      await new Promise((resolve) => server.once("listening", resolve));
+      const functionUrl = "http://127.0.0.1:" + (server.address() as { port: number }).port;
+      const serve = (handler: (request: Request) => Promise<Response>) => server.on("request", async (request, response) => {
+        const init = { method: "POST", headers: request.headers as Record<string, string>, body: await text(request) };
+        response.writeHead((await handler(new Request(functionUrl, init))).status, { Connection: "close" }).end();
+      });
+      const [secret, apiKey] = ["whsec_" + "A".repeat(32), process.env.FLOTILLA_API_KEY ?? ""];
+      const mailed = new Promise((resolve) => server.once("ada@example.com", resolve));
+      const mail = (address: string) => server.emit(address);
+      await client.queue("videos").send("7");
+      const receipt = (await client.queue("videos").receive())[0]?.receipt ?? "";`,
+    finds: `
+      await mailed;
+      await client.pushTargets.delete("mails");
+      server.close();
+      assert.equal((await client.kv.get("videos/7"))?.text(), "encoded");
+      assert.equal((await client.namespace("default").kv.get("report"))?.text(), "done");`,
+  },
   "docs/use/keys.md": {
     has: `
       const address = "10.0.0.7:80";
