@@ -58,6 +58,10 @@ type Limits struct {
 	// HistorySeconds is for how many seconds old revisions stay readable, from
 	// HistorySecondsMin, which is the default, to HistorySecondsMax.
 	HistorySeconds int
+	// PushConcurrencyMax limits the concurrent requests to push targets on each node.
+	PushConcurrencyMax int
+	// PushesPerSecond limits the rate of those requests on each node.
+	PushesPerSecond int
 }
 
 // The bounds of Limits.HistorySeconds: an hour, and 30 days.
@@ -114,6 +118,8 @@ func (l *Limits) fields(p *flotillav1.Limits) []limitField {
 		{&l.ConnectionsMax, &p.ConnectionsMax},
 		{&l.MessagesMax, &p.MessagesMax},
 		{&l.HistorySeconds, &p.HistorySeconds},
+		{&l.PushConcurrencyMax, &p.PushConcurrencyMax},
+		{&l.PushesPerSecond, &p.PushesPerSecond},
 	}
 }
 

@@ -41,7 +41,7 @@ func TestLimitsProto(t *testing.T) {
 		KeyBytesMax: 1, ValueBytesMax: 2, RequestBytesMax: 3, TxnOperationsMax: 4,
 		BatchOperationsMax: 5, NamespacesMax: 6, RangeKeysMax: 7, LeasesMax: 8, WatchesMax: 9, WatchStreamsMax: 10,
 		RequestsPerSecond: 11, RequestsBurst: 12, BytesPerSecond: 13, BytesBurst: 14, StoredBytesMax: 15, KeysMax: 16,
-		ConnectionsMax: 17, MessagesMax: 18, HistorySeconds: 19,
+		ConnectionsMax: 17, MessagesMax: 18, HistorySeconds: 19, PushConcurrencyMax: 20, PushesPerSecond: 21,
 	}
 	message := limits.Proto().ProtoReflect()
 	fields := message.Descriptor().Fields()
@@ -49,7 +49,7 @@ func TestLimitsProto(t *testing.T) {
 		field := fields.Get(i)
 		require.Equal(t, uint64(field.Number()), message.Get(field).Uint(), "%s", field.Name())
 	}
-	require.Equal(t, protoreflect.FieldNumber(19), fields.Get(fields.Len()-1).Number())
+	require.Equal(t, protoreflect.FieldNumber(21), fields.Get(fields.Len()-1).Number())
 	require.Equal(t, limits, tenancy.Limits{}.Override(limits.Proto()))
 	require.Equal(t, limits, limits.Override(nil))
 	require.Equal(t, limits, limits.Override(&flotillav1.Limits{}))

@@ -41,12 +41,15 @@ const (
 	ActionWorkGroup
 	// ActionInspect allows read-only access to the objects of the inspected actions, by name.
 	ActionInspect
+	// ActionQueuePush allows managing push targets, by queue name. FullAccess includes it without naming it.
+	ActionQueuePush
 )
 
 // inspected are the actions that allow both reads and changes.
 const inspected = ActionLock | ActionQueueSend | ActionQueueReceive | ActionWorkGroup
 
 // AllActions allows everything. ActionInspect would add nothing to it, and credentials that are stored do not name it.
+// It includes ActionQueuePush only if it has no namespace or prefix, so that restricted credentials never gain that action.
 const AllActions = ActionWorkGroup<<1 - 1
 
 // actionNames are the actions' names in their order.
@@ -54,7 +57,7 @@ const AllActions = ActionWorkGroup<<1 - 1
 //nolint:gochecknoglobals // a constant in all but its type
 var actionNames = [...]string{
 	"read", "write", "watch", "lease", "lock", "queue-send", "queue-receive", "admin",
-	"service-register", "service-resolve", "config-publish", "config-read", "work-group", "inspect",
+	"service-register", "service-resolve", "config-publish", "config-read", "work-group", "inspect", "queue-push",
 }
 
 // String names the actions, as in "read|write".
@@ -154,7 +157,11 @@ func (ps Permissions) Allow(actions Action, namespace string, keys Span) bool {
 			missing &^= ps[i].Actions
 		}
 	}
-	return missing == 0
+	return missing == 0 || missing == ActionQueuePush && slices.ContainsFunc(ps, isFullAccess)
+}
+
+func isFullAccess(p Permission) bool {
+	return p.Actions&AllActions == AllActions && p.Namespace == "" && len(p.Prefix) == 0
 }
 
 // Reach reports whether any action other than admin is allowed in a namespace. Otherwise, even its size is

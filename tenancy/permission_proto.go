@@ -116,6 +116,9 @@ func (ps Permissions) Within(others Permissions) bool {
 		if actions&ActionInspect != 0 && !others.Allow(ActionInspect, p.Namespace, keys) {
 			actions = actions&^ActionInspect | inspected
 		}
+		if isFullAccess(p) {
+			actions |= ActionQueuePush
+		}
 		if !others.Allow(actions, p.Namespace, keys) {
 			return false
 		}
@@ -127,6 +130,9 @@ func (ps Permissions) Within(others Permissions) bool {
 func (ps Permissions) Limited(actions Action) Permissions {
 	var limited Permissions
 	for _, p := range ps {
+		if isFullAccess(p) {
+			p.Actions |= ActionQueuePush
+		}
 		if p.Actions&inspected == inspected {
 			p.Actions |= ActionInspect
 		}

@@ -40,7 +40,7 @@ func (a *allowFlag) bind(f *pflag.FlagSet) {
 
 // actionNames lists the actions that --allow accepts.
 func actionNames() string {
-	return strings.ReplaceAll((tenancy.AllActions | tenancy.ActionInspect).String(), "|", ", ")
+	return strings.ReplaceAll((tenancy.AllActions | tenancy.ActionInspect | tenancy.ActionQueuePush).String(), "|", ", ")
 }
 
 func (a *allowFlag) permissions() ([]*flotillav1.Permission, error) {
