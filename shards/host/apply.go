@@ -97,7 +97,10 @@ func (l *applyListener) Applied(header machine.Header, results []machine.Result)
 }
 
 // Signaled implements replica.Listener.
-func (l *applyListener) Signaled(signals []machine.Signal) { l.shard.waits.signal(signals) }
+func (l *applyListener) Signaled(signals []machine.Signal) {
+	l.shard.waits.signal(signals)
+	l.host.signalPush(l.shard, signals)
+}
 
 // Halted implements replica.Listener.
 func (l *applyListener) Halted(err error) {

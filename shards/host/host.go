@@ -53,6 +53,8 @@ type Host struct {
 	repairedLog atomic.Pointer[raftlog.DamagedError]
 	// terms is set by SetTerms.
 	terms atomic.Pointer[Terms]
+	// pushReady is set by OnPushReady.
+	pushReady atomic.Pointer[pushListener]
 	// levelChanged is signaled when shards may have to raise their feature level.
 	levelChanged chan struct{}
 	accounts     watch.Accounts

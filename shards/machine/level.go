@@ -114,6 +114,9 @@ const LevelRowHashes = 10
 // LevelBatchRestores is the level from which purge records may lack a tenant, as those of a batch restore do.
 const LevelBatchRestores = 10
 
+// LevelPush is the level that introduced push targets and the action `queue-push`.
+const LevelPush = 10
+
 // fieldsOfLevels are the fields of internal.v1.Command that each level has brought, up to these numbers. Level 3
 // brought none.
 //

@@ -31,6 +31,9 @@ var procedures = procedure.NewTable(
 // Ops returns all operations of procedures.
 func Ops() []*procedure.Op { return procedures.Ops() }
 
+// InternalOp returns the operation of a request that only the server may build, or nil.
+func InternalOp(req proto.Message) *procedure.Op { return procedures.InternalOp(req) }
+
 // OnLeases returns the procedures that hang something on leases.
 func OnLeases() []*procedure.Procedure { return procedures.OnLeases() }
 

@@ -181,7 +181,7 @@ type Op struct {
 	// Deprecated: Use Limits.
 	Tells Limits
 
-	reads, endsLease bool
+	reads, endsLease, internal bool
 
 	attributes      func(proto.Message, func(map[string]string))
 	levelOf         func(proto.Message) uint32
@@ -199,6 +199,12 @@ type Op struct {
 	look   func(Rows, proto.Message) (answer proto.Message, ready bool, err error)
 	line   *line
 	poll   *poll
+}
+
+// Internal marks an operation that only the server may build, so that tenants cannot send its request type.
+func Internal(op *Op) *Op {
+	op.internal = true
+	return op
 }
 
 // Write declares an operation that may change state. Its error is a rejection or a storage failure.

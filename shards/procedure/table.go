@@ -63,12 +63,14 @@ type Table struct {
 	fences     []*Procedure
 	byNumber   map[uint32]*Op
 	byRequest  map[protoreflect.FullName]*Op
+	internal   map[protoreflect.FullName]*Op
 }
 
 // NewTable makes a table.
 func NewTable(procedures ...*Procedure) *Table {
 	t := &Table{
 		procedures: make(map[byte]*Procedure), byNumber: make(map[uint32]*Op), byRequest: make(map[protoreflect.FullName]*Op),
+		internal: make(map[protoreflect.FullName]*Op),
 	}
 	for _, p := range procedures {
 		t.procedures[p.ID] = p
@@ -81,7 +83,11 @@ func NewTable(procedures ...*Procedure) *Table {
 		for _, op := range p.Ops {
 			op.number |= uint32(p.ID) << 8
 			t.byNumber[op.number] = op
-			t.byRequest[op.request.Descriptor().FullName()] = op
+			if op.internal {
+				t.internal[op.request.Descriptor().FullName()] = op
+			} else {
+				t.byRequest[op.request.Descriptor().FullName()] = op
+			}
 		}
 	}
 	return t
@@ -105,9 +111,10 @@ func (t *Table) Procedures() []*Procedure {
 	return slices.SortedFunc(maps.Values(t.procedures), func(a, b *Procedure) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// Ops returns the operations of all procedures, by their numbers.
+// Ops returns the operations of all procedures by number, except for Internal operations.
 func (t *Table) Ops() []*Op {
-	return slices.SortedFunc(maps.Values(t.byNumber), func(a, b *Op) int { return cmp.Compare(a.number, b.number) })
+	ops := slices.SortedFunc(maps.Values(t.byNumber), func(a, b *Op) int { return cmp.Compare(a.number, b.number) })
+	return slices.DeleteFunc(ops, func(op *Op) bool { return op.internal })
 }
 
 // Requests returns the operations of procedures, and what else can be asked, by the names of the requests.
@@ -139,6 +146,14 @@ func (t *Table) Op(req proto.Message) *Op {
 		return nil
 	}
 	return t.byRequest[req.ProtoReflect().Descriptor().FullName()]
+}
+
+// InternalOp is like Op, for Internal operations.
+func (t *Table) InternalOp(req proto.Message) *Op {
+	if req == nil {
+		return nil
+	}
+	return t.internal[req.ProtoReflect().Descriptor().FullName()]
 }
 
 // OpOf returns the operation of a call, nil if there is none.

@@ -20,6 +20,14 @@
 // A returned message is rewritten to a second sequence in its lane, which is served first. Messages are therefore
 // never inserted between others, except for the few in a run (run.go).
 //
+// # Push targets
+//
+// A push target (push_target.go) is a consumer that the nodes run (gateway/internal/push). All decisions about it are
+// made here: what to deliver (push_sync.go), and when to retry, slow down or probe (push_health.go).
+//
+//	Q6: while a target could receive a message, its queue has a timer that repeats the signal to the senders
+//	    (push_signal.go). Timers survive failovers and moves, so no sender needs to remember or scan targets.
+//
 // # The life of an operation
 //
 // A worker receives a message with a long poll. Files without a directory are in this package.

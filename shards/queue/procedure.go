@@ -3,6 +3,7 @@ package queue
 import (
 	"google.golang.org/protobuf/proto"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -56,6 +57,10 @@ func Procedure() *procedure.Procedure {
 				func(req *flotillav1.RescheduleMessageRequest, found []byte) { req.FoundAt = found }), reschedule),
 			procedure.Write(searching(accessed(declare(17, receives, checkRedriveOne), redriving),
 				func(req *flotillav1.RedriveMessageRequest, found []byte) { req.FoundAt = found }), redriveOne),
+			procedure.Internal(procedure.WriteOnceReady(declareChangePush(18), changePushRetries(), changePush)),
+			procedure.Internal(procedure.Read(declarePush(19, receives, checkNamed[*internalv1.ReadPushRequest]).Inspecting(), readPush)),
+			procedure.Internal(procedure.Read(procedure.OfPage(20, levelPush, receives, checkListPush).Inspecting(), listPush)),
+			procedure.Internal(procedure.WriteOnceReady(billed(declarePush(21, receives, checkSyncPush)).FreeingSpace(), syncPushRetries(), syncPush)),
 		},
 		OnLease:    receives,
 		LeaseEnded: leaseEnded,
@@ -79,6 +84,8 @@ func billed[R proto.Message](d procedure.Declaration[R]) procedure.Declaration[R
 	d.Messages = func(answer proto.Message) (count int) {
 		switch a := answer.(type) {
 		case *flotillav1.ReceiveMessagesResponse:
+			count = len(a.GetMessages())
+		case *internalv1.SyncPushResponse:
 			count = len(a.GetMessages())
 		case *flotillav1.SendMessagesResponse:
 			for _, result := range a.GetResults() {

@@ -20,6 +20,7 @@ func purge(tx procedure.Tx, req *flotillav1.PurgeQueueRequest) (*flotillav1.Purg
 	q.wakeForDelayed(moment{calendar: true})
 	rate := q.GetRoom().GetFullNs()
 	q.dropCapacity()
+	q.cancelPushTimer()
 	if q.GetIdleWakeMs() != 0 {
 		tx.LetSleep(q.GetIdleWakeMs(), q.timer(timerIdle, 0))
 	}
@@ -30,10 +31,11 @@ func purge(tx procedure.Tx, req *flotillav1.PurgeQueueRequest) (*flotillav1.Purg
 	}
 	if req.GetRemove() {
 		q.dropNotes()
+		q.dropTarget()
 		tx.DeleteRow(stateKey(q.name))
 		return response, nil
 	}
-	q.QueueState = &internalv1.QueueState{Settings: q.GetSettings(), Counts: q.GetCounts(), Noted: q.GetNoted()}
+	q.QueueState = &internalv1.QueueState{Settings: q.GetSettings(), Counts: q.GetCounts(), Noted: q.GetNoted(), Push: q.GetPush()}
 	if rate != 0 {
 		q.Room = &internalv1.QueueRoom{FullNs: rate}
 	}

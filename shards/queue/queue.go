@@ -22,6 +22,8 @@ type queue struct {
 	grouped []*group
 	// headBytes is the size of the messages that headSentMS has read.
 	headBytes int
+	// target caches the row of the push target.
+	target *internalv1.PushTargetRecord
 
 	// The following fields are only for writes.
 	tx      procedure.Tx
@@ -87,12 +89,13 @@ func (q *queue) save() {
 	if receivers := q.saveCapacity(); receivers > 0 && len(q.GetRings()) > 0 {
 		q.tx.SignalSome(stateKey(q.name), receivers)
 	}
+	q.signalPush()
 	procedure.WriteRow(q.tx, stateKey(q.name), q.QueueState)
 }
 
 // idle reports whether there is nothing worth remembering.
 func (q *queue) idle() bool {
-	return q.GetSettings() == nil && !q.GetNoted() && q.messages() == 0 && q.GetDedupFirst() == ""
+	return q.GetSettings() == nil && !q.GetNoted() && q.GetPush() == nil && q.messages() == 0 && q.GetDedupFirst() == ""
 }
 
 func (q *queue) messages() uint64 { return q.GetReady() + q.GetInFlight() + q.GetDelayed() }

@@ -13,6 +13,9 @@ import (
 //	1 | name                       -> internal.v1.QueueState
 //	2 | name | 0xff | life (8 B)   -> how far the contents of this life are removed: a key
 //	4 | name                       -> v1.QueueNotes
+//	5 | name                       -> internal.v1.PushTargetRecord
+//	6 | name                       -> internal.v1.PushAttempts that succeeded
+//	7 | name                       -> internal.v1.PushAttempts that failed
 //	3 | name | 0xff | life (8 B) | ... are its contents:
 //	    1 | priority (1 B) | group                            -> internal.v1.QueueLane
 //	    2 | priority (1 B) | group | 0xff | place (8 B)       -> internal.v1.QueueMessage
@@ -31,6 +34,9 @@ const (
 	removalRows = 2
 	contentRows = 3
 	notesRows   = 4
+	targetRows  = 5
+	successRows = 6
+	failureRows = 7
 
 	laneRows     = 1
 	messageRows  = 2
@@ -46,6 +52,8 @@ const (
 func stateKey(name string) []byte { return append([]byte{stateRows}, name...) }
 
 func notesKey(name string) []byte { return append([]byte{notesRows}, name...) }
+
+func (q *queue) pushKey(kind byte) []byte { return append([]byte{kind}, q.name...) }
 
 func (q *queue) key(kind byte, more int) []byte {
 	return append(procedure.NumberedKey(contentRows, q.name, q.GetLife(), 1+more), kind)

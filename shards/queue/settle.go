@@ -11,16 +11,18 @@ import (
 )
 
 func ack(tx procedure.Tx, req *flotillav1.AckMessagesRequest) (*flotillav1.AckMessagesResponse, error) {
-	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), true, func(q *queue, given *internalv1.QueueDelivered) {
-		q.Counts.Acked++
-		key := q.takeBack(given)
-		if given.GetOwned() {
-			q.leave(q.readMessage(key))
-		}
-		tx.DeleteRow(key)
-		q.endRun(given)
-	})
+	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), true, (*queue).ack)
 	return &flotillav1.AckMessagesResponse{Results: results}, err
+}
+
+func (q *queue) ack(given *internalv1.QueueDelivered) {
+	q.Counts.Acked++
+	key := q.takeBack(given)
+	if given.GetOwned() {
+		q.leave(q.readMessage(key))
+	}
+	q.tx.DeleteRow(key)
+	q.endRun(given)
 }
 
 func nack(tx procedure.Tx, req *flotillav1.NackMessagesRequest) (*flotillav1.NackMessagesResponse, error) {
@@ -149,6 +151,7 @@ func (q *queue) takeBack(given *internalv1.QueueDelivered) []byte {
 	l := q.laneToChange(laneID{given.GetPriority(), given.GetGroup()})
 	l.InFlight--
 	l.dropTurn(given)
+	q.endRequest(given)
 	q.InFlight--
 	q.recountMoved(l.id, given.GetPlace(), -1)
 	if q.GetSettings().GetFifo() && l.ready() > 0 {
@@ -174,7 +177,9 @@ type comeback struct {
 	// untried marks an unprocessed delivery, which does not count.
 	untried bool
 	// dies says that the message is to be a dead letter.
-	dies   bool
+	dies bool
+	// yields puts the message behind the others in its lane, unless the queue is FIFO.
+	yields bool
 	reason string
 }
 
@@ -222,7 +227,7 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 	settings := q.GetSettings()
 	if !why.untried {
 		m.Message.Deliveries++
-		if q.exhausted(m) {
+		if q.exhausted(m) || given.GetPushed() && q.retryPeriodOver(m) {
 			switch {
 			case settings.GetFifo() && settings.GetStops():
 				q.stop(m)
@@ -243,7 +248,7 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 	if why.delayMS > 0 { // all of the group wait
 		q.hold(q.lane(laneID{given.GetPriority(), given.GetGroup()}), q.after(why.delayMS))
 	}
-	q.push(m, true)
+	q.push(m, !why.yields || settings.GetFifo())
 }
 
 // exhausted reports whether a message has used up its deliveries.

@@ -23,6 +23,7 @@ const (
 	timerGroup // about the group of a lane
 	timerLanes // about a lane
 	timerRecount
+	timerPush
 )
 
 // timer is the name of a timer about a delivery, or about nothing else than the queue.
@@ -71,6 +72,8 @@ func wake(tx procedure.Tx, name []byte) {
 		q.wakeLanes(laneID{uint32(rest[0]), string(rest[1:])})
 	case timerRecount:
 		q.wakeRecount()
+	case timerPush:
+		q.wakePush()
 	}
 	s.save()
 }

@@ -269,7 +269,7 @@ func (n *Namespace) Signal(name []byte) { n.first.Signals = append(n.first.Signa
 // Do runs a request as the machine does. A rejection changes nothing.
 func (n *Namespace) Do(t T, req proto.Message) (proto.Message, error) {
 	t.Helper()
-	op := n.table.Op(req)
+	op := cmp.Or(n.table.Op(req), n.table.InternalOp(req))
 	call, err := op.Call(req)
 	require.NoError(t, err)
 	n.Signals, n.Told = nil, 0

@@ -1,0 +1,53 @@
+package queue
+
+// The interval between reminders doubles while no sender reacts, for example because the tenant is suspended.
+const (
+	reminderMinMS = 1000
+	reminderMaxMS = 30_000
+)
+
+// PushSignal returns the queue's name if a machine.Signal means that a push target has deliverable messages.
+func PushSignal(signal string) (name string, ok bool) {
+	if len(signal) < 2 || signal[0] != ID || signal[1] != targetRows {
+		return "", false
+	}
+	return signal[2:], true
+}
+
+// signalPush maintains Q6. An obsolete timer is left to fire, which costs less than canceling it for each message.
+func (q *queue) signalPush() {
+	p := q.GetPush()
+	if p == nil || len(q.GetRings()) == 0 || q.atLimit() || q.GetPushing() >= pushLimit(p) {
+		return
+	}
+	at := heldUntil(p)
+	if now := q.tx.ClockMS(); at <= now {
+		q.tx.Signal(q.pushKey(targetRows))
+		at = now + doubled(reminderMinMS, p.GetReminders(), reminderMaxMS)
+	}
+	if p.GetWakeMs() == 0 || at < p.GetWakeMs() {
+		q.cancelPushTimer()
+		p.WakeMs = at
+		q.tx.WakeAt(at, q.timer(timerPush, 0))
+	}
+}
+
+func (q *queue) cancelPushTimer() {
+	if at := q.GetPush().GetWakeMs(); at != 0 {
+		q.tx.LetSleep(at, q.timer(timerPush, 0))
+		q.Push.WakeMs = 0
+	}
+}
+
+// wakePush only marks the queue as changed. Saving it sends the signal.
+func (q *queue) wakePush() {
+	if at := q.GetPush().GetWakeMs(); at == 0 || at > q.tx.ClockMS() {
+		return
+	}
+	q.change()
+	q.Push.WakeMs = 0
+	q.Push.Reminders++
+}
+
+// doubled returns first × 2^times, capped at most. Both must be below 2^32.
+func doubled(first uint64, times uint32, most uint64) uint64 { return min(first<<min(times, 32), most) }

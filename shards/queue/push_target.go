@@ -1,0 +1,228 @@
+package queue
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
+)
+
+// levelPush is the feature level that introduced push targets.
+const levelPush = 10
+
+var (
+	// ErrPushTargetNotFound means that a queue has no push target.
+	ErrPushTargetNotFound = refusal.ByState(refusal.Error{
+		Reason: flotillav1.Reason_REASON_PUSH_TARGET_NOT_FOUND, Code: codes.NotFound,
+		What: "the queue has no push target", Advice: "check the queue's name, or set a target",
+	})
+	errTargetVersion = refusal.ByState(refusal.Error{
+		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, HTTPStatus: 412,
+		What: "the push target's version does not match the request", Advice: "nothing was changed; read the target again",
+	})
+	errForeignSecrets = refusal.ByState(refusal.Error{
+		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, HTTPStatus: 409,
+		What: "the push target's secrets were encrypted for another tenant or cluster", Advice: "set the target again, with its secrets",
+		Facts: refusal.Facts{"state": "secrets unavailable"},
+	})
+	errNoSpaceForTarget = refusal.ByState(refusal.Error{
+		Reason: flotillav1.Reason_REASON_QUOTA_EXCEEDED, Code: codes.ResourceExhausted,
+		What: "the namespace has reached stored_bytes_max or keys_max", Advice: "delete data, or ask for a higher limit",
+	})
+)
+
+func declarePush[R named](number uint8, action tenancy.Action, check func(R) error) procedure.Declaration[R] {
+	return procedure.OfOne(number, levelPush, action, R.GetQueue, check)
+}
+
+// declareChangePush exempts changes from the storage quota, so that a target can always be paused. setTarget checks the quota itself.
+func declareChangePush(number uint8) procedure.Declaration[*internalv1.ChangePushRequest] {
+	d := declarePush(number, tenancy.ActionQueuePush|receives, checkNamed[*internalv1.ChangePushRequest]).FreeingSpace()
+	d.Audit = func(req *internalv1.ChangePushRequest, _ proto.Message) (subject, detail string) {
+		_, host, _ := strings.Cut(req.GetRecord().GetSettings().GetUrl(), "//")
+		host = host[:strings.IndexAny(host+"/", "/?")] // the rest may contain a token
+		return req.GetQueue(), map[internalv1.PushChange]string{
+			internalv1.PushChange_PUSH_CHANGE_SET:    "push target set to " + host,
+			internalv1.PushChange_PUSH_CHANGE_DELETE: "push target deleted",
+			internalv1.PushChange_PUSH_CHANGE_PAUSE:  "push target paused",
+			internalv1.PushChange_PUSH_CHANGE_RESUME: "push target resumed",
+			internalv1.PushChange_PUSH_CHANGE_ROTATE: "push target's secret rotated",
+			internalv1.PushChange_PUSH_CHANGE_TEST:   "push target tested",
+		}[req.GetChange()]
+	}
+	return d
+}
+
+// changePushRetries stores a response without the URL and headers. It could otherwise be too large to store, and a
+// retry would lose the generated secret.
+func changePushRetries() procedure.Poll[*internalv1.ChangePushRequest, *internalv1.ChangePushResponse] {
+	return procedure.Poll[*internalv1.ChangePushRequest, *internalv1.ChangePushResponse]{
+		Await: func(*internalv1.ChangePushRequest, *internalv1.ChangePushResponse) proto.Message { return nil },
+		Keep: func(response *internalv1.ChangePushResponse) *internalv1.ChangePushResponse {
+			brief := proto.CloneOf(response)
+			if record := brief.GetView().GetRecord(); record != nil {
+				record.Settings, record.SecretHeaderNames, record.SecretHeaders = nil, nil, nil
+			}
+			return brief
+		},
+		Recall: func(tx procedure.Tx, req *internalv1.ChangePushRequest, stored *internalv1.ChangePushResponse) (*internalv1.ChangePushResponse, error) {
+			if record := stored.GetView().GetRecord(); record != nil {
+				current := openQueue(tx, req.GetQueue()).pushTarget()
+				record.Settings, record.SecretHeaderNames = current.GetSettings(), current.GetSecretHeaderNames()
+			}
+			return stored, nil
+		},
+	}
+}
+
+func changePush(tx procedure.Tx, req *internalv1.ChangePushRequest) (*internalv1.ChangePushResponse, error) {
+	s := &session{tx: tx}
+	q := s.open(req.GetQueue())
+	target, caller := q.pushTarget(), req.GetRecord().GetOwner()
+	q.pauseIfInvalid(caller.GetLocation(), req.GetRevokedVersion() == target.GetVersion())
+	switch change := req.GetChange(); {
+	case change == internalv1.PushChange_PUSH_CHANGE_DELETE:
+		q.dropTarget()
+		s.save()
+		return &internalv1.ChangePushResponse{Deleted: target != nil}, nil
+	case change == internalv1.PushChange_PUSH_CHANGE_SET:
+		if err := q.setTarget(req); err != nil {
+			return nil, err
+		}
+	case target == nil:
+		return nil, ErrPushTargetNotFound
+	case change == internalv1.PushChange_PUSH_CHANGE_PAUSE:
+		q.pause(flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED)
+	case target.GetOwner().GetSecretScope() != caller.GetSecretScope():
+		return nil, errForeignSecrets
+	case change == internalv1.PushChange_PUSH_CHANGE_RESUME:
+		target.Owner, q.Push.Paused, q.Push.Disabled = caller, 0, false
+		resetHealth(q.GetPush())
+	case change == internalv1.PushChange_PUSH_CHANGE_ROTATE:
+		target.PreviousSecret, target.PreviousUntilMs = nil, 0
+		if req.GetOverlapMs() > 0 {
+			target.PreviousSecret, target.PreviousUntilMs = target.GetSecret(), tx.TimeMS()+req.GetOverlapMs()
+		}
+		target.Secret = req.GetRecord().GetSecret()
+	default: // a test
+		return &internalv1.ChangePushResponse{View: q.pushView()}, nil
+	}
+	q.change()
+	q.target.Version, q.target.UpdatedMs = tx.NextToken(), tx.TimeMS()
+	procedure.WriteRow(tx, q.pushKey(targetRows), q.target)
+	s.save()
+	return &internalv1.ChangePushResponse{
+		View: q.pushView(), Generated: req.GetGenerated() && bytes.Equal(q.target.GetSecret(), req.GetRecord().GetSecret()),
+	}, nil
+}
+
+func (q *queue) setTarget(req *internalv1.ChangePushRequest) error {
+	old, target := q.pushTarget(), procedure.OrNew(proto.CloneOf(req.GetRecord()))
+	if req.IfVersion != nil && req.GetIfVersion() != old.GetVersion() {
+		return errTargetVersion.With(refusal.Facts{"version": old.GetVersion()})
+	}
+	if most := nameBytesMax - len(lettersSuffix); len(q.name) > most {
+		return mvcc.Invalid("queue", "must be at most %d bytes, to leave space for the dead-letter suffix %s", most, lettersSuffix)
+	}
+	readable := old != nil && old.GetOwner().GetSecretScope() == target.GetOwner().GetSecretScope()
+	sameURL := old.GetSettings().GetUrl() == target.GetSettings().GetUrl()
+	if req.GetKeepSecretHeaders() && len(old.GetSecretHeaderNames()) > 0 {
+		if !readable {
+			return errForeignSecrets
+		}
+		if !sameURL { // the caller could read them at the new URL
+			return mvcc.Invalid("keep_secret_headers", "requires the same URL: provide the secret headers again")
+		}
+		target.SecretHeaderNames, target.SecretHeaders = old.GetSecretHeaderNames(), old.GetSecretHeaders()
+	}
+	if req.GetGenerated() && readable {
+		target.Secret, target.PreviousSecret, target.PreviousUntilMs = old.GetSecret(), old.GetPreviousSecret(), old.GetPreviousUntilMs()
+	}
+	if old == nil && q.tx.Full() || !procedure.FitsRemark(q.tx, proto.Size(target)-proto.Size(old)) {
+		return errNoSpaceForTarget
+	}
+	q.target, q.Push = target, procedure.OrNew(q.GetPush())
+	if !proto.Equal(old.GetSettings(), target.GetSettings()) {
+		resetHealth(q.GetPush())
+	}
+	q.Push.Concurrency = target.GetSettings().GetConcurrency()
+	if req.GetPaused() {
+		q.pause(flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED)
+	}
+	return nil
+}
+
+// pauseIfInvalid pauses a target that was copied from another namespace, or whose credential is revoked. Checking
+// on use means that restores and revocations need not find the targets.
+func (q *queue) pauseIfInvalid(location string, revoked bool) {
+	switch {
+	case q.GetPush() == nil:
+	case q.pushTarget().GetOwner().GetLocation() != location:
+		q.pause(flotillav1.PushPauseReason_PUSH_PAUSE_REASON_RESTORED)
+	case revoked:
+		q.pause(flotillav1.PushPauseReason_PUSH_PAUSE_REASON_CREDENTIAL_REVOKED)
+	}
+}
+
+func (q *queue) pause(reason flotillav1.PushPauseReason) {
+	q.change()
+	q.Push.Paused = cmp.Or(q.GetPush().GetPaused(), reason)
+}
+
+func (q *queue) dropTarget() {
+	if q.GetPush() == nil {
+		return
+	}
+	q.cancelPushTimer()
+	q.Push, q.target, q.changed = nil, nil, true
+	for _, kind := range []byte{targetRows, successRows, failureRows} {
+		q.tx.DeleteRow(q.pushKey(kind))
+	}
+}
+
+// pushTarget returns nil if the queue has no target.
+func (q *queue) pushTarget() *internalv1.PushTargetRecord {
+	if q.target == nil && q.GetPush() != nil {
+		q.target = procedure.ReadRow[internalv1.PushTargetRecord](q.rows, q.pushKey(targetRows))
+	}
+	return q.target
+}
+
+func (q *queue) pushView() *internalv1.PushView {
+	return &internalv1.PushView{Queue: q.name, Record: q.pushTarget(), Status: q.GetPush(), Running: q.GetPushing()}
+}
+
+func readPush(rows procedure.Rows, req *internalv1.ReadPushRequest) (*internalv1.PushView, error) {
+	q := openQueue(rows, req.GetQueue())
+	if q.GetPush() == nil {
+		return nil, ErrPushTargetNotFound
+	}
+	view := q.pushView()
+	view.Attempts = slices.Concat(q.attempts(successRows), q.attempts(failureRows))
+	return view, nil
+}
+
+func checkListPush(req *internalv1.ListPushRequest) error {
+	return procedure.CheckPage(req, listMax, nameBytesMax)
+}
+
+func listPush(rows procedure.Rows, req *internalv1.ListPushRequest) (*internalv1.ListPushResponse, error) {
+	targets, more := procedure.ReadPage[internalv1.PushTargetRecord](rows, targetRows, req, listMax)
+	response := &internalv1.ListPushResponse{More: more}
+	for _, target := range targets {
+		q := openQueue(rows, target.Name)
+		q.target = target.Row
+		response.Views = append(response.Views, q.pushView())
+	}
+	return response, nil
+}
