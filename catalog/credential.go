@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,6 +39,8 @@ type APIKey struct {
 	KeepsNamespaces bool
 	// ReplacedBy is the ID of the key's successor after a rotation.
 	ReplacedBy string
+	// Origin is the ID of the first key in the chain of rotations that created this key. It is empty for that first key.
+	Origin string
 }
 
 // isPermanentAdmin reports whether the key can create other keys and never expires.
@@ -53,7 +56,7 @@ func apiKeyOf(id string, r *internalv1.APIKeyRecord) (*APIKey, error) {
 	return &APIKey{
 		ID: id, Tenant: tenancy.TenantID(r.GetTenant()), SecretHash: r.GetSecretHash(),
 		Description: r.GetDescription(), CreateTime: timeOf(r.GetCreateTimeMs()), Expire: timeOf(r.GetExpireTimeMs()),
-		Permissions: permissions, KeepsNamespaces: r.GetKeepsNamespaces(), ReplacedBy: r.GetReplacedBy(),
+		Permissions: permissions, KeepsNamespaces: r.GetKeepsNamespaces(), ReplacedBy: r.GetReplacedBy(), Origin: r.GetOrigin(),
 	}, nil
 }
 
@@ -70,7 +73,7 @@ func putAPIKey(t *change, key *APIKey) {
 	record := &internalv1.APIKeyRecord{
 		Tenant: string(key.Tenant), SecretHash: key.SecretHash,
 		Description: key.Description, CreateTimeMs: uint64(key.CreateTime.UnixMilli()),
-		KeepsNamespaces: key.KeepsNamespaces,
+		KeepsNamespaces: key.KeepsNamespaces, Origin: key.Origin,
 	}
 	if !key.Expire.IsZero() {
 		record.ExpireTimeMs = uint64(key.Expire.UnixMilli())
@@ -262,6 +265,7 @@ func (c *credentialCatalog) RotateAPIKey(ctx context.Context, id string, next AP
 				"the API key %q belongs to the etcd user %q, and cannot be rotated", id, user.GetName())
 		}
 		next.CreateTime, next.Description, next.Permissions = now, owned.key.Description, owned.key.Permissions
+		next.Origin = cmp.Or(owned.key.Origin, id)
 		next.KeepsNamespaces = keeps || owned.key.KeepsNamespaces
 		if next.Expire = expire; expire.IsZero() && !owned.key.Expire.IsZero() {
 			next.Expire = now.Add(owned.key.Expire.Sub(owned.key.CreateTime))
@@ -297,4 +301,35 @@ func (c *credentialCatalog) RotateAPIKey(ctx context.Context, id string, next AP
 		return err
 	})
 	return made, replaced, err
+}
+
+// LatestAPIKey follows a key's rotations, using the cache. It returns tenancy.ErrUnauthenticated if any of the keys
+// is revoked. The caller must check the expiry.
+func (c *credentialCatalog) LatestAPIKey(ctx context.Context, id string) (*APIKey, error) {
+	for range apiKeysMax {
+		key, err := c.APIKey(ctx, id)
+		if err != nil || key.ReplacedBy == "" {
+			return key, err
+		}
+		id = key.ReplacedBy
+	}
+	return nil, tenancy.ErrUnauthenticated
+}
+
+// SuccessorAPIKey finds the latest key with an Origin, even if earlier keys are revoked. It lists the tenant's keys,
+// and returns tenancy.ErrUnauthenticated if the latest key is revoked.
+func (c *credentialCatalog) SuccessorAPIKey(ctx context.Context, tenant tenancy.TenantID, origin string) (*APIKey, error) {
+	keys, err := c.ListAPIKeys(ctx, tenant)
+	if err != nil {
+		return nil, err
+	}
+	for _, key := range keys {
+		if key.Origin != origin {
+			continue
+		}
+		if latest, err := c.LatestAPIKey(ctx, key.ID); !errors.Is(err, tenancy.ErrUnauthenticated) {
+			return latest, err
+		}
+	}
+	return nil, tenancy.ErrUnauthenticated
 }

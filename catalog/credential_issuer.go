@@ -46,6 +46,16 @@ func (c *credentialCatalog) Issuers(ctx context.Context, tenant tenancy.TenantID
 	return found, nil
 }
 
+// HasIssuer reports whether a tenant has an issuer with this name. A negative result is linearizable.
+func (c *credentialCatalog) HasIssuer(ctx context.Context, tenant tenancy.TenantID, name string) (bool, error) {
+	named := func(i *flotillav1.Issuer) bool { return i.GetName() == name }
+	if cached, err := c.Issuers(ctx, tenant); err != nil || slices.ContainsFunc(cached.List, named) {
+		return err == nil, err
+	}
+	current, err := read(ctx, c.store, issuersKey(tenant), &internalv1.IssuersRecord{})
+	return slices.ContainsFunc(current.message.GetIssuers(), named), err
+}
+
 // SetIssuer creates or replaces an issuer. For keeps, see Issuers.KeepsNamespaces. It returns
 // tenancy.ErrTenantNotFound, a *tenancy.QuotaError, or an error from tenancy.ParsePermissions.
 func (c *credentialCatalog) SetIssuer(ctx context.Context, tenant tenancy.TenantID, issuer *flotillav1.Issuer, keeps bool) error {

@@ -22,6 +22,7 @@ const (
 	auditPrefix         = "audit/"
 	purgesPrefix        = "purges/"
 	pairKeyKey          = "pair-key"
+	secretsKeyKey       = "secrets-key"
 	tokenKeysPrefix     = "token-keys/"
 	duePrefix           = "due/"
 	endedKeysPrefix     = "ended-keys/"

@@ -1,0 +1,42 @@
+package catalog
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+
+	"github.com/flotillakv/flotilla/internal/secrets"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+var errNoSecretsKey = errors.New("the cluster has no key for secrets")
+
+// SecretsKey returns the key that encrypts stored secrets, using the cache. It creates the key on first use. The key
+// never changes.
+func (c *credentialCatalog) SecretsKey(ctx context.Context) (*secrets.Key, error) {
+	key, err := find(ctx, c.store, secretsKeyKey, errNoSecretsKey, func(r *internalv1.SecretsKeyRecord) (*secrets.Key, error) { return secrets.NewKey(r.GetKey()) })
+	if !errors.Is(err, errNoSecretsKey) {
+		return key, err
+	}
+	var record *internalv1.SecretsKeyRecord
+	err = retryConflicts(ctx, func() error {
+		stored, err := read(ctx, c.store, secretsKeyKey, &internalv1.SecretsKeyRecord{})
+		if record = stored.message; err != nil || stored.exists() {
+			return err
+		}
+		if err := c.RequireLevel(ctx, machine.LevelPush); err != nil {
+			return err
+		}
+		record = &internalv1.SecretsKeyRecord{Key: make([]byte, secrets.KeyBytes)}
+		_, _ = rand.Read(record.GetKey()) // never fails
+		var t change
+		t.replace(secretsKeyKey, 0, record)
+		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, secretsKeyKey, "master key for secrets created")
+	})
+	if err != nil {
+		return nil, err
+	}
+	return secrets.NewKey(record.GetKey())
+}
