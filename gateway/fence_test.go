@@ -48,6 +48,12 @@ func fencedCalls() map[string]string {
 		"ScheduleService/RunSchedule":    `{"name": "s", "fence": %s}`,
 		"ScheduleService/DeleteSchedule": `{"name": "s", "fence": %s}`,
 
+		"PushService/SetPushTarget":    `{"queue": "p", "settings": {"url": "https://receiver.invalid"}, "paused": true, "fence": %s}`,
+		"PushService/DeletePushTarget": `{"queue": "p", "fence": %s}`,
+		"PushService/PausePushTarget":  `{"queue": "p", "fence": %s}`,
+		"PushService/ResumePushTarget": `{"queue": "p", "fence": %s}`,
+		"PushService/RotatePushSecret": `{"queue": "p", "fence": %s}`,
+
 		"RegistryService/RegisterInstance":   `{"instance": {"service": "s", "id": "1", "address": "127.0.0.1"}, "lease": "7", "fence": %s}`,
 		"RegistryService/SetHealth":          `{"service": "s", "id": "1", "fence": %s}`,
 		"RegistryService/DeregisterInstance": `{"service": "s", "id": "1", "fence": %s}`,

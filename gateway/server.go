@@ -15,6 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/console"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/internal/connectapi"
+	"github.com/flotillakv/flotilla/gateway/internal/push"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/openapi"
 	"github.com/flotillakv/flotilla/gateway/rest"
@@ -64,6 +65,8 @@ type Config struct {
 	// Unread limits the memory of unread responses and pending waits. By default the server has its own buffer of
 	// unread.BytesMax.
 	Unread *unread.Answers
+	// Pusher serves push targets. By default, targets can be managed and tested, but no messages are delivered.
+	Pusher *Pusher
 }
 
 // A Server serves the API.
@@ -87,6 +90,9 @@ func New(
 	if cfg.Ready == nil {
 		cfg.Ready = func() error { return nil }
 	}
+	if cfg.Pusher == nil {
+		cfg.Pusher = NewPusher(PushConfig{ClusterID: cfg.ClusterID, Exec: kv, Catalog: cat, Log: log})
+	}
 	s := &Server{middleware: intercept.NewMiddleware(intercept.Config{
 		Authenticator: authenticator, Meter: kv.Meter(), Metrics: metrics, Log: log, Tracing: cfg.Tracing,
 	})}
@@ -95,7 +101,7 @@ func New(
 	openapi.Mount(mux)
 	mux.HandleFunc("/", rest.NotFound)
 	calls := (&connectapi.API{
-		Middleware: s.middleware, Exec: kv, Catalog: cat, Unread: cfg.Unread, Watches: &s.watches,
+		Middleware: s.middleware, Exec: kv, Catalog: cat, Unread: cfg.Unread, Watches: &s.watches, Push: push.NewService(cfg.Pusher),
 		ClusterID: cfg.ClusterID, RequestBytesMax: cfg.RequestBytesMax, APIURL: cfg.APIURL, Ready: cfg.Ready,
 		StallMax: cfg.StallMax, WatchProgressInterval: cfg.WatchProgressInterval, WatchSilenceMax: cfg.WatchSilenceMax,
 	}).Handler(mux)
@@ -105,7 +111,9 @@ func New(
 		TLS: cfg.TLS, Proxies: cfg.Proxies, Access: cfg.Access, Unread: cfg.Unread, ErrorLog: cfg.ErrorLog, Log: log,
 	}, cfg.Origins.Handler(intercept.NotStored(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if rest.Serves(r.URL.Path) {
-			plain.ServeHTTP(w, r)
+			if !rejectPush(w, r) {
+				plain.ServeHTTP(w, r)
+			}
 			return
 		}
 		calls.ServeHTTP(w, r)

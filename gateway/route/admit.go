@@ -34,6 +34,8 @@ type admitted struct {
 	// command is set for writes. consistency applies to reads.
 	command     *internalv1.Command
 	consistency shards.Consistency
+	// pinned means that the request must not reach a namespace that has replaced the one in route.
+	pinned bool
 	// op is the request's row in the operation table. call is set for procedure reads.
 	op   *procedure.Op
 	call *internalv1.Call

@@ -51,6 +51,9 @@ func (e *Executor) Meter() *meter.Meter { return e.meter }
 func (e *Executor) CheckActions(permissions tenancy.Permissions) error {
 	level := e.router.cfg.Level()
 	for _, p := range permissions {
+		if p.Actions&tenancy.ActionQueuePush != 0 && level < machine.LevelPush {
+			return &shards.LevelError{Needs: machine.LevelPush, Has: level}
+		}
 		if p.Actions&tenancy.ActionInspect != 0 && level < machine.LevelInspect {
 			return &shards.LevelError{Needs: machine.LevelInspect, Has: level}
 		}
@@ -103,25 +106,30 @@ func (e *Executor) doOnce(ctx context.Context, req Request, requests int) (*admi
 	came := shards.Now()
 	a, err := e.admit(ctx, machine.OpOf(req), req, requests, (*meter.Meter).Admit)
 	a.timing.came = came
+	return e.complete(ctx, req, &a, err)
+}
+
+// complete runs, bills and audits a request, unless its admission failed with err.
+func (e *Executor) complete(ctx context.Context, req Request, a *admitted, err error) (*admitted, proto.Message, error) {
 	if err == nil && a.op.Audit != nil {
 		err = e.meter.AdmitAdmin(a.principal.Ref())
 	}
 	if err != nil {
-		e.logIfSlow(ctx, req, &a, nil, err, shards.Now())
+		e.logIfSlow(ctx, req, a, nil, err, shards.Now())
 		return nil, nil, err
 	}
-	response, err := e.perform(ctx, &a)
-	response, err = e.finish(ctx, &a, response, err, shards.Now())
+	response, err := e.perform(ctx, a)
+	response, err = e.finish(ctx, a, response, err, shards.Now())
 	if _, again := errors.AsType[*machine.AlreadyAppliedError](err); again {
-		err = cmp.Or(e.note(ctx, &a, nil), err) // the first attempt may not have been audited
+		err = cmp.Or(e.note(ctx, a, nil), err) // the first attempt may not have been audited
 	}
 	if err == nil {
-		err = e.note(ctx, &a, response)
+		err = e.note(ctx, a, response)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	return &a, response, nil
+	return a, response, nil
 }
 
 // finish turns the result of the last attempt into the caller's, for single and pipelined operations alike. It decodes

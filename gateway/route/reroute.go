@@ -41,6 +41,9 @@ func (e *Executor) reroute(ctx context.Context, a *admitted) (retry.Next, error)
 	if err != nil {
 		return retry.Done, err
 	}
+	if a.pinned && found.Namespace != a.route.Namespace {
+		return retry.Done, errReplaced
+	}
 	next := retry.Later
 	if found != a.route {
 		next = retry.AtOnce

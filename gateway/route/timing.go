@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 
@@ -68,7 +69,7 @@ func (e *Executor) logIfSlow(ctx context.Context, req Request, a *admitted, resp
 		return
 	}
 	slow.Tell(principal.Tenant, took, func() []slog.Attr {
-		op, code := machine.OpOf(req), "ok"
+		op, code := cmp.Or(machine.OpOf(req), machine.InternalOp(req)), "ok"
 		if err != nil {
 			code = apierr.CodeOf(err).String()
 		}

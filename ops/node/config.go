@@ -88,6 +88,8 @@ type Config struct {
 	Disk datadir.Watermark
 	// Backups configures automatic cluster backups.
 	Backups Backups
+	// Push configures requests to push targets.
+	Push Push
 	// SnapshotBytesPerSecond limits the bandwidth for sending snapshots to other nodes. Default 64 MiB.
 	SnapshotBytesPerSecond int64
 	// SlowOperation is the duration from which an operation is logged with its timings; 0 disables that.
@@ -186,6 +188,9 @@ func (c Config) Validate() error {
 	}
 	if _, err := intercept.ParseOrigins(c.AllowOrigins); err != nil {
 		errs = append(errs, fmt.Errorf("--allow-origins: %w", err))
+	}
+	if _, err := c.Push.policy(); err != nil {
+		errs = append(errs, err)
 	}
 	errs = append(errs, c.checkCluster(), c.checkListeners(), c.checkCertificates())
 	return errors.Join(errs...)

@@ -21,6 +21,7 @@ type membershipServer struct {
 	scrubs    *scrubService
 	load      *loadMonitor
 	inspector *inspector
+	routing   *routing
 }
 
 // Hello implements internalv1grpc.MembershipServiceServer.

@@ -116,6 +116,7 @@ func (n *Node) parts() []part {
 		{"the admin API", n.admin.start},
 		{"owner credential recovery", n.admin.watchNewOwners},
 		{"metering", n.routing.startMeter},
+		{"push delivery", n.routing.startPush},
 	}, n.servers(stageClients), n.servers(stageLast), []part{
 		{"leadership transfer", n.registration.drain},
 		{"the readiness check", n.health.start}, // last, so that probes fail before anything stops

@@ -54,7 +54,7 @@ type peerClient struct {
 func (c *peerClient) record() *internalv1.NodeRecord {
 	record := &internalv1.NodeRecord{
 		Name: c.cfg.Name, Zone: c.cfg.Zone, BootId: c.bootID, BootTimeMs: c.bootTimeMs,
-		Version: version.String(), Level: machine.Level, Hosts: c.cfg.hosts(),
+		Version: version.String(), Level: machine.Level, Hosts: c.cfg.hosts(), Pushes: !c.cfg.Push.Off,
 	}
 	for _, p := range c.ports.open {
 		if p.publish != nil {

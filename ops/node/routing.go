@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/oidc"
@@ -23,6 +24,7 @@ type routing struct {
 	catalog *catalog.Catalog
 	meter   *meter.Meter
 	exec    *route.Executor
+	pusher  *gateway.Pusher
 }
 
 func (r *routing) start(ctx context.Context) (func() error, error) {
@@ -53,7 +55,8 @@ func (r *routing) start(ctx context.Context) (func() error, error) {
 		r.storage.host.SetTerms(scheduleAdmission{r.catalog, r.meter}.termsOf)
 	}
 	r.exec = route.NewExecutor(r.router, r.catalog, r.meter)
-	return stop, nil
+	r.pusher, err = r.newPusher()
+	return stop, err
 }
 
 // startMeter starts sharing tenant rates with other nodes, and recording usage.

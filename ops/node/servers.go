@@ -64,7 +64,7 @@ func newAPIServer(n *Node, p *port) (server, error) {
 	cfg := n.local.cfg.Gateway
 	cfg.TLS, cfg.ClusterID, cfg.APIURL, cfg.Proxies = p.tls, n.local.clusterID(), n.local.directory.APIURL, n.middleware.proxies
 	cfg.Unread, cfg.Tracing, cfg.Access = n.middleware.unread, n.telemetry.tracing, n.telemetry.access
-	cfg.Ready, cfg.ErrorLog = n.health.ready, p.handshakes.errorLog()
+	cfg.Ready, cfg.ErrorLog, cfg.Pusher = n.health.ready, p.handshakes.errorLog(), n.routing.pusher
 	s := gateway.New(cfg, n.routing.exec, n.routing.catalog, n.middleware.authenticator, n.middleware.requests, n.local.log)
 	return serverFuncs{s.Serve, func(ctx context.Context) {
 		if err := s.Stop(ctx); err != nil {
@@ -90,7 +90,7 @@ func (c Config) checkSQS() error {
 func newPeerServer(n *Node, p *port) (server, error) {
 	cfg := peer.ServerConfig{
 		ClusterID: n.local.clusterID(), NodeID: n.local.id(), TLS: p.tls, Quota: n.routing.meter.Server(), Tracing: n.telemetry.tracing, Log: n.local.log,
-		Membership: &membershipServer{n.registration.newMembership(), n.local, n.peers, n.storage, n.rollback, n.scrubs, n.load, n.inspector},
+		Membership: &membershipServer{n.registration.newMembership(), n.local, n.peers, n.storage, n.rollback, n.scrubs, n.load, n.inspector, n.routing},
 	}
 	if n.storage.host != nil {
 		cfg.Local = n.storage.host

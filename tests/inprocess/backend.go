@@ -89,6 +89,9 @@ func (b *backend) Start(t *testing.T, call process.Invocation) process.Instance 
 		require.NoError(t, os.Setenv(name, value)) //nolint:usetesting // likewise
 	}
 	system := &node.System{Listen: i.listen, Dial: i.host.Dial, FS: fakeclock.FS(), Exit: i.exit}
+	system.DialTarget = func(ctx context.Context, _, address string) (net.Conn, error) {
+		return i.host.Dial(ctx, &net.Dialer{}, address)
+	}
 	if dataDir != "" {
 		i.disk = diskAt(dataDir)
 		require.NoError(t, i.disk.Boot(i.disconnect))

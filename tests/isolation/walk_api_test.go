@@ -57,6 +57,9 @@ func walkAPI() map[string]walked {
 	administers := func(m proto.Message) walked {
 		return walked{request: always(m), needs: tenancy.ActionAdmin, tenant: true}
 	}
+	pushes := func(m proto.Message) walked {
+		return walked{request: always(m), needs: tenancy.ActionQueuePush | tenancy.ActionQueueReceive}
+	}
 	table := map[string]walked{
 		"KVService.Get":    {request: always(&flotillav1.GetRequest{Key: walkKey()}), needs: read},
 		"KVService.Put":    {request: always(&flotillav1.PutRequest{Key: walkKey()}), needs: write},
@@ -92,6 +95,17 @@ func walkAPI() map[string]walked {
 		"WorkGroupService.ObserveAssignment": {
 			request: always(&flotillav1.ObserveAssignmentRequest{Name: walkPrefix + "g", Token: 1}), needs: tenancy.ActionWorkGroup,
 		},
+
+		"PushService.SetPushTarget": pushes(&flotillav1.SetPushTargetRequest{
+			Queue: walkPrefix + "pushed", Settings: &flotillav1.PushSettings{Url: "https://receiver.invalid"}, Paused: true,
+		}),
+		"PushService.DeletePushTarget": pushes(&flotillav1.DeletePushTargetRequest{Queue: walkPrefix + "none"}),
+		"PushService.PausePushTarget":  pushes(&flotillav1.PausePushTargetRequest{Queue: walkPrefix + "none"}),
+		"PushService.ResumePushTarget": pushes(&flotillav1.ResumePushTargetRequest{Queue: walkPrefix + "none"}),
+		"PushService.RotatePushSecret": pushes(&flotillav1.RotatePushSecretRequest{Queue: walkPrefix + "none"}),
+		"PushService.TestPushTarget":   pushes(&flotillav1.TestPushTargetRequest{Queue: walkPrefix + "none"}),
+		"PushService.GetPushTarget":    {request: always(&flotillav1.GetPushTargetRequest{Queue: walkPrefix + "none"}), needs: tenancy.ActionQueueReceive, inspects: true},
+		"PushService.ListPushTargets":  {request: always(&flotillav1.ListPushTargetsRequest{Prefix: walkPrefix}), needs: tenancy.ActionQueueReceive, inspects: true},
 
 		"WaitService.Await": {request: always(awaitOne(&flotillav1.AwaitLockRequest{Name: walkPrefix + "l", Token: 1})), needs: lock},
 

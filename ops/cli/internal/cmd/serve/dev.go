@@ -75,6 +75,7 @@ file given by --config (listen_api).`,
 	f.StringVar(&opts.config.DataDir, "data-dir", target.DataDirDefault, "data directory")
 	f.IntVar(&opts.nodes, "nodes", 1, "number of nodes; cannot be changed after the first start")
 	f.IntVar(&opts.config.DataShards, dataShardsFlag, 0, "number of data shards; can be raised but not lowered (default: 4 in a new directory, otherwise unchanged)")
+	f.StringSliceVar(&opts.config.Push.Allow, "push-allow", []string{"127.0.0.0/8", "::1"}, pushAllowUsage)
 	bindListeners(f, opts.config.ListenerFlags(true))
 	opts.config.AllowOrigins = []string{"tenants"} // makes 'flotilla origin set' take effect
 	opts.bind(f, &opts.config, slog.LevelWarn)

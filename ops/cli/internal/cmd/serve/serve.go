@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
@@ -29,6 +30,7 @@ type serveOptions struct {
 	config node.Config
 	roles  []string
 	tenant string
+	push   bool
 }
 
 const (
@@ -36,6 +38,8 @@ const (
 	roleGateway = "gateway"
 
 	acceptOlderCopyFlag = "accept-older-copy"
+
+	pushAllowUsage = "comma-separated non-public addresses and `ranges` that push targets may use, with HTTP or HTTPS"
 )
 
 // NewCommand returns `flotilla serve`. embedded is nil unless the node shares its process with others, as in tests.
@@ -97,6 +101,10 @@ file given by --config (listen_api), except --accept-older-copy, which applies t
 	bindListeners(f, c.ListenerFlags(false))
 	f.StringVar(&c.TLS.Dir, "cert-dir", "", "directory with ca.crt, node-NAME.crt and node-NAME.key from 'flotilla cert'; used by all ports without their own certificate")
 	f.BoolVar(&c.PrivateIssuers, "allow-private-issuers", false, "allow tenants to use OpenID Connect issuers at non-public addresses")
+	f.BoolVar(&opts.push, "push", true, "send requests to push targets from this node; if false, other nodes send them")
+	f.StringSliceVar(&c.Push.Allow, "push-allow", nil, pushAllowUsage+" (default none)")
+	f.StringVar(&c.Push.Proxy, "push-proxy", "", "`URL` of an egress proxy for push targets, which must block private addresses (default none)")
+	f.IntVar(&c.Push.Concurrency, "push-concurrency", gateway.PushConcurrencyDefault, "limit for this node's concurrent requests to push targets")
 	f.StringSliceVar(&c.TrustedProxies, "trusted-proxies", nil, "comma-separated addresses and ranges (10.0.0.0/8) of load balancers whose X-Forwarded-For header is trusted (default none)")
 	f.BoolVar(&c.Insecure, "insecure", false, "allow remote access to unencrypted ports")
 	f.Int64Var(&c.SnapshotBytesPerSecond, "snapshot-bytes-per-second", 64<<20, "bandwidth limit for sending snapshots to other nodes")
@@ -107,6 +115,7 @@ file given by --config (listen_api), except --accept-older-copy, which applies t
 // complete turns the flags into the node's configuration, and checks it.
 func (o *serveOptions) complete() error {
 	o.apply(&o.config)
+	o.config.Push.Off = !o.push
 	for _, role := range o.roles {
 		if role != roleHost && role != roleGateway {
 			return fmt.Errorf("invalid role %q in --roles: expected host or gateway", role)

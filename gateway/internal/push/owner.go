@@ -1,0 +1,71 @@
+package push
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strconv"
+	"time"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// manages is the permission that changing a target requires. A target can read all of its queue's messages.
+const manages = tenancy.ActionQueuePush | tenancy.ActionQueueReceive
+
+// location differs between a namespace and each of its copies, because namespace IDs are never reused.
+func (s *Sender) location(ns namespace) string {
+	return s.cfg.ClusterID + "/" + strconv.FormatUint(uint64(ns.id), 10)
+}
+
+// secretScope keeps a tenant from using the secrets in a copy of another tenant's namespace.
+func (s *Sender) secretScope(tenant tenancy.TenantID) string {
+	return "push/" + s.cfg.ClusterID + "/" + string(tenant)
+}
+
+// ownerOf describes the caller.
+func (s *Sender) ownerOf(ctx context.Context, ns namespace) (*internalv1.PushOwner, error) {
+	p, _ := tenancy.FromContext(ctx)
+	owner := &internalv1.PushOwner{Actor: p.Actor(), Issuer: p.Issuer, Location: s.location(ns), SecretScope: s.secretScope(ns.tenant)}
+	if p.KeyID == "" {
+		return owner, nil
+	}
+	key, err := s.cfg.Catalog.LatestAPIKey(ctx, p.KeyID) // earlier versions rotated keys without recording the origin
+	if errors.Is(err, tenancy.ErrUnauthenticated) {
+		key, err = s.cfg.Catalog.APIKey(ctx, p.KeyID)
+	}
+	if err != nil {
+		return nil, err
+	}
+	owner.KeyOrigin = cmp.Or(key.Origin, key.ID)
+	return owner, nil
+}
+
+// isRevoked reports whether a target's credential is no longer valid. A valid credential is checked from memory.
+func (s *Sender) isRevoked(ctx context.Context, ns namespace, name string, owner *internalv1.PushOwner) (bool, error) {
+	if owner.GetIssuer() != "" {
+		exists, err := s.cfg.Catalog.HasIssuer(ctx, ns.tenant, owner.GetIssuer())
+		return err == nil && !exists, err
+	}
+	origin := owner.GetKeyOrigin()
+	if origin == "" {
+		return false, nil
+	}
+	latest, _ := s.latestKeys.Get(origin)
+	key, err := s.cfg.Catalog.LatestAPIKey(ctx, cmp.Or(latest, origin))
+	if errors.Is(err, tenancy.ErrUnauthenticated) {
+		key, err = s.cfg.Catalog.SuccessorAPIKey(ctx, ns.tenant, origin)
+	}
+	if errors.Is(err, tenancy.ErrUnauthenticated) {
+		return true, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	if key.ID != origin {
+		s.latestKeys.Add(origin, key.ID)
+	}
+	expired := !key.Expire.IsZero() && !time.Now().Before(key.Expire)
+	return expired || key.Tenant != ns.tenant || !key.Permissions.Allow(manages, ns.name, tenancy.OneKey([]byte(name))), nil
+}
