@@ -131,6 +131,9 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 			return err
 		}
 	}
+	if err := b.measurePush(ctx); err != nil {
+		return err
+	}
 	if b.opts.sqs {
 		if err := b.measureSQS(ctx); err != nil {
 			return err

@@ -64,6 +64,8 @@ type options struct {
 
 	neighbourLoads []int
 
+	push pushOptions
+
 	kubernetes           int
 	kubernetesTime       time.Duration
 	kubernetesSearch     time.Duration
@@ -142,6 +144,7 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.StringVar(&o.dir, "dir", "", "directory for the servers' data; default the system's for temporary files")
 	f.StringVar(&o.jsonFile, "json", "", "file to write the results to, as JSON")
 	f.StringVar(&o.profileDir, "profile", "", "directory for CPU profiles, each of 5 s of load that is not measured, and one of the heap with -waiters")
+	o.push.bind(f)
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -152,7 +155,7 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	o.workloads, wrongNames = parseWorkloads(names)
 	o.callers, wrongCallers = parseCounts("callers", callers)
 	o.neighbourLoads, wrongLoads = parseCounts("neighbour-loads", loads)
-	return o, errors.Join(wrongNames, wrongCallers, wrongLoads, o.validate())
+	return o, errors.Join(wrongNames, wrongCallers, wrongLoads, o.validate(), o.push.validate(o.nodes))
 }
 
 func (o *options) validate() error {

@@ -47,6 +47,7 @@ type report struct {
 	Waiters    *waitersResult      `json:"waiters,omitempty"`
 	SQS        []sqsResult         `json:"sqs,omitempty"`
 	Queues     []*queuesResult     `json:"queues,omitempty"`
+	Push       *pushResult         `json:"push,omitempty"`
 	QueueDepth *queueDepthResult   `json:"queue_depth,omitempty"`
 	Services   *servicesResult     `json:"services,omitempty"`
 	Fleet      []fleetResult       `json:"fleet,omitempty"`

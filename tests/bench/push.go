@@ -1,0 +1,125 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+const pushStepNames = "rate,isolation,idle"
+
+// pushOptions configures -push.
+type pushOptions struct {
+	steps                           []string
+	during                          time.Duration
+	rate, concurrency, broken, idle int
+}
+
+func (o *pushOptions) bind(f *flag.FlagSet) {
+	f.Func("push", "also measure push targets: all, or some of "+pushStepNames, func(list string) error {
+		if list == "all" {
+			list = pushStepNames
+		}
+		o.steps = strings.Split(list, ",")
+		return nil
+	})
+	f.DurationVar(&o.during, "push-time", 10*time.Second, "duration of each measurement of -push")
+	f.IntVar(&o.rate, "push-rate", 2500, "messages per second while -push measures latency")
+	f.IntVar(&o.concurrency, "push-concurrency", 256, "concurrency limit of the healthy target of -push")
+	f.IntVar(&o.broken, "push-broken", 1000, "targets that hang or refuse connections in -push isolation")
+	f.IntVar(&o.idle, "push-idle", 100_000, "targets in -push idle")
+}
+
+func (o *pushOptions) validate(nodes int) error {
+	for _, name := range o.steps {
+		switch {
+		case pushSteps()[name] == nil:
+			return fmt.Errorf("-push: unknown step %q: expected all, or some of %s", name, pushStepNames)
+		case nodes != 1:
+			return errors.New("-push requires -nodes 1")
+		case o.during <= 0 || min(o.rate, o.concurrency, o.broken, o.idle) <= 0:
+			return errors.New("-push-time, -push-rate, -push-concurrency, -push-broken and -push-idle must be positive")
+		}
+	}
+	return nil
+}
+
+// pushResult contains the results of the selected steps.
+type pushResult struct {
+	Rate      *pushRateResult      `json:"rate,omitempty"`
+	Isolation *pushIsolationResult `json:"isolation,omitempty"`
+	Idle      *pushIdleResult      `json:"idle,omitempty"`
+}
+
+// pushBench is one step, with a node of its own.
+type pushBench struct {
+	*bench
+	server *server
+	info   devInfo
+	ns     *flotilla.Namespace
+}
+
+func pushSteps() map[string]func(*pushBench, context.Context) error {
+	return map[string]func(*pushBench, context.Context) error{
+		"rate": (*pushBench).rateStep, "isolation": (*pushBench).isolationStep, "idle": (*pushBench).idleStep,
+	}
+}
+
+func (b *bench) measurePush(ctx context.Context) error {
+	for _, name := range b.opts.push.steps {
+		b.progress.say("push targets: %s", name)
+		b.report.Push = cmp.Or(b.report.Push, &pushResult{})
+		s, client, info, err := b.runFlotilla(ctx, "push-"+name)
+		if err != nil {
+			return err
+		}
+		err = pushSteps()[name](&pushBench{bench: b, server: s.server, info: info, ns: client.Namespace(info.Namespace)}, ctx)
+		client.Close()
+		s.close()
+		if err != nil {
+			return fmt.Errorf("-push %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// acrossTenants creates up to 100 tenants, and divides n calls of do among them.
+func (p *pushBench) acrossTenants(ctx context.Context, plan string, n int, do func(ns *flotilla.Namespace, i int) error) error {
+	operator, err := newOperator(p.info, filepath.Join(p.server.dir, "data"))
+	if err != nil {
+		return err
+	}
+	tenants := make([]*adminv1.NewTenant, min(n, 100))
+	for i := range tenants {
+		tenants[i] = &adminv1.NewTenant{Name: tenantName(i), Plan: plan}
+	}
+	keys, err := createTenants(ctx, operator, tenants...)
+	if err != nil {
+		return err
+	}
+	errs := make([]error, len(keys))
+	var all sync.WaitGroup
+	for tenant, key := range keys {
+		all.Go(func() {
+			client, err := flotilla.New(flotilla.Config{URL: p.info.APIURL, APIKey: key, Timeout: time.Minute})
+			if errs[tenant] = err; err != nil {
+				return
+			}
+			defer client.Close()
+			for i := tenant; i < n && errs[tenant] == nil; i += len(keys) {
+				errs[tenant] = do(client.Namespace("default"), i)
+			}
+		})
+	}
+	all.Wait()
+	return cmp.Or(errs...)
+}

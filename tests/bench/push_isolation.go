@@ -1,0 +1,120 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"syscall"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// pushBrokenSlices makes the measurement outlast the default timeout of 30 s, after which the hanging targets are retried.
+const pushBrokenSlices = 4
+
+type pushIsolationResult struct {
+	Alone  []pushSlice `json:"alone"`
+	Beside []pushSlice `json:"beside_broken_targets"`
+}
+
+// pushSlice is the healthy target's latency during one measurement, and the node's resources afterward.
+type pushSlice struct {
+	Latency quantiles `json:"latency"`
+	pushFootprint
+}
+
+func (p *pushBench) isolationStep(ctx context.Context) error {
+	target, err := p.startHealthy(ctx)
+	if err != nil {
+		return err
+	}
+	defer target.server.Close()
+	result := &pushIsolationResult{}
+	if result.Alone, err = p.measureSlices(ctx, target, "alone", 2); err != nil {
+		return err
+	}
+	var hung atomic.Int64
+	hangs, release := context.WithCancel(ctx)
+	hanging := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		hung.Add(1)
+		_, _ = io.Copy(io.Discard, r.Body) // a disconnect is noticed only after the body
+		select {
+		case <-r.Context().Done():
+		case <-hangs.Done():
+		}
+	}))
+	defer hanging.Close()
+	defer release()
+	refusing, unbind, err := refusingURL()
+	if err != nil {
+		return err
+	}
+	defer unbind()
+	if err := p.addBroken(ctx, hanging.URL, refusing); err != nil {
+		return err
+	}
+	if result.Beside, err = p.measureSlices(ctx, target, "beside broken targets", pushBrokenSlices); err != nil {
+		return err
+	}
+	p.report.Push.Isolation = result
+	fmt.Fprintf(p.out, "push: %d broken targets (%d requests hung) multiply the mean p99 by %.2f\n",
+		p.opts.push.broken, hung.Load(), meanP99(result.Beside)/meanP99(result.Alone))
+	return nil
+}
+
+// addBroken creates targets with default settings, and with more messages than they can have in flight.
+func (p *pushBench) addBroken(ctx context.Context, urls ...string) error {
+	backlog := slices.Repeat([]flotilla.NewMessage{{Body: make([]byte, p.opts.valueBytes)}}, 20)
+	return p.acrossTenants(ctx, "standard", p.opts.push.broken, func(ns *flotilla.Namespace, i int) error {
+		if _, err := ns.PushTargets.Set(ctx, strconv.Itoa(i), flotilla.PushSettings{URL: urls[i%len(urls)]}, nil); err != nil {
+			return err
+		}
+		_, err := ns.Queue(strconv.Itoa(i)).SendAll(ctx, backlog...)
+		return err
+	})
+}
+
+func (p *pushBench) measureSlices(ctx context.Context, target *healthyTarget, label string, n int) (all []pushSlice, err error) {
+	for range n {
+		var s pushSlice
+		if s.Latency, err = target.latency(ctx, p.opts.push.rate, p.opts.push.during); err != nil {
+			return nil, err
+		}
+		if s.pushFootprint, err = p.footprint(ctx); err != nil {
+			return nil, err
+		}
+		fmt.Fprintf(p.out, "push, %s: p50 %s, p99 %s; %v\n", label, latency(s.Latency.P50), latency(s.Latency.P99), s.pushFootprint)
+		all = append(all, s)
+	}
+	return all, nil
+}
+
+func meanP99(all []pushSlice) (seconds float64) {
+	for _, s := range all {
+		seconds += s.Latency.P99.Seconds() / float64(len(all))
+	}
+	return seconds
+}
+
+// refusingURL binds a loopback port without listening, so that no other process can take it.
+func refusingURL() (url string, unbind func(), err error) {
+	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		return "", nil, err
+	}
+	unbind = func() { _ = syscall.Close(socket) }
+	bindErr := syscall.Bind(socket, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}})
+	name, err := syscall.Getsockname(socket)
+	address, ok := name.(*syscall.SockaddrInet4)
+	if bindErr != nil || !ok {
+		unbind()
+		return "", nil, fmt.Errorf("reserve a port: %w", errors.Join(bindErr, err))
+	}
+	return "http://127.0.0.1:" + strconv.Itoa(address.Port), unbind, nil
+}

@@ -1,0 +1,153 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http/httptest"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/flotillakv/flotilla/internal/webhook"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+const (
+	// pushCallers is how many messages are outstanding while throughput is measured.
+	pushCallers = 1024
+	// pushPatience is how long after the end of a load its messages may arrive.
+	pushPatience = 30 * time.Second
+)
+
+type pushRateResult struct {
+	PerSecond float64 `json:"deliveries_per_second"`
+	// CPU is the server's CPU time per message, including the send.
+	CPU     time.Duration `json:"cpu_per_message_ns"`
+	Latency quantiles     `json:"latency"`
+}
+
+func (p *pushBench) rateStep(ctx context.Context) error {
+	target, err := p.startHealthy(ctx)
+	if err != nil {
+		return err
+	}
+	defer target.server.Close()
+	o, result := p.opts.push, &pushRateResult{}
+	before, err := p.server.usage()
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	delivered, err := target.saturate(ctx, o.during)
+	if err != nil {
+		return err
+	}
+	result.PerSecond = perSecond(delivered, time.Since(began))
+	after, err := p.server.usage()
+	if err != nil {
+		return err
+	}
+	result.CPU = (after.CPU - before.CPU) / time.Duration(max(delivered, 1))
+	fmt.Fprintf(p.out, "push: %s deliveries per second, %v of server CPU per message\n", thousands(result.PerSecond), result.CPU)
+	if result.Latency, err = target.latency(ctx, o.rate, o.during); err != nil {
+		return err
+	}
+	fmt.Fprintf(p.out, "push: from send to first attempt at %d per second: p50 %s, p99 %s\n", o.rate, latency(result.Latency.P50), latency(result.Latency.P99))
+	p.report.Push.Rate = result
+	return p.diagnose(ctx, "push", p.info.OpsURL, func() error {
+		_, err := target.saturate(ctx, o.during)
+		return err
+	})
+}
+
+// healthyTarget sends messages, and verifies and acknowledges their deliveries.
+type healthyTarget struct {
+	server           *httptest.Server
+	queue            *flotilla.Queue
+	body             []byte
+	sent, duplicates atomic.Int64
+	waiting          sync.Map // chan time.Time, by the attribute "n"
+}
+
+// startHealthy returns a target that has been warmed up. The caller closes its server.
+func (p *pushBench) startHealthy(ctx context.Context) (*healthyTarget, error) {
+	h := &healthyTarget{queue: p.ns.Queue("healthy"), body: []byte(strings.Repeat("x", p.opts.valueBytes))}
+	secret := webhook.NewSecret()
+	handler, err := flotilla.NewPushHandler(h.receive, flotilla.PushHandlerOptions{Secrets: []string{secret}})
+	if err != nil {
+		return nil, err
+	}
+	h.server = httptest.NewServer(handler)
+	settings := flotilla.PushSettings{URL: h.server.URL, Concurrency: p.opts.push.concurrency}
+	if _, err = p.ns.PushTargets.Set(ctx, h.queue.Name(), settings, &flotilla.SetPushOptions{SigningSecret: secret}); err == nil {
+		_, err = h.saturate(ctx, max(p.opts.warmUp, time.Second))
+	}
+	if err != nil {
+		h.server.Close()
+	}
+	return h, err
+}
+
+func (h *healthyTarget) receive(_ context.Context, m *flotilla.Message) error {
+	waiter, _ := h.waiting.LoadAndDelete(m.Attributes["n"])
+	if arrived, ok := waiter.(chan time.Time); ok {
+		arrived <- time.Now()
+	} else {
+		h.duplicates.Add(1)
+	}
+	return nil
+}
+
+// roundTrip sends a message, and returns when it arrived.
+func (h *healthyTarget) roundTrip(ctx context.Context) (time.Time, error) {
+	if n := h.duplicates.Load(); n > 0 {
+		return time.Time{}, fmt.Errorf("%d messages were delivered twice", n)
+	}
+	n, arrived := strconv.FormatInt(h.sent.Add(1), 10), make(chan time.Time, 1)
+	h.waiting.Store(n, arrived)
+	if _, err := h.queue.Send(ctx, h.body, &flotilla.SendOptions{Attributes: map[string]string{"n": n}}); err != nil {
+		return time.Time{}, err
+	}
+	select {
+	case at := <-arrived:
+		return at, nil
+	case <-ctx.Done():
+		return time.Time{}, fmt.Errorf("message %s was not delivered: %w", n, ctx.Err())
+	}
+}
+
+// saturate runs a closed loop, and returns the number of deliveries.
+func (h *healthyTarget) saturate(ctx context.Context, during time.Duration) (int, error) {
+	ctx, cancel := context.WithTimeout(ctx, during+pushPatience)
+	defer cancel()
+	began, before, errs := time.Now(), h.sent.Load(), make([]error, pushCallers)
+	var all sync.WaitGroup
+	for i := range errs {
+		all.Go(func() {
+			for errs[i] == nil && time.Since(began) < during {
+				_, errs[i] = h.roundTrip(ctx)
+			}
+		})
+	}
+	all.Wait()
+	return int(h.sent.Load() - before), cmp.Or(errs...)
+}
+
+// latency runs an open loop. Times count from when a send was due, so that a stall cannot hide slow messages.
+func (h *healthyTarget) latency(ctx context.Context, rate int, during time.Duration) (quantiles, error) {
+	took := make([]time.Duration, timesDue(rate, time.Second, during))
+	load := &openLoad{began: time.Now(), during: during}
+	err := load.run(ctx, func(ctx context.Context) {
+		load.each(ctx, rate, time.Second, func(ctx context.Context, i int, due time.Duration) {
+			at, err := h.roundTrip(ctx)
+			if err != nil {
+				load.giveUp(err)
+			}
+			took[i] = at.Sub(load.began) - due
+		})
+	})
+	return quantilesOf(took), err
+}
