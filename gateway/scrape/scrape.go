@@ -19,6 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -85,9 +86,10 @@ type namespace struct {
 	// prefixes selects the queues that the caller may see.
 	prefixes []string
 
-	size   *mvcc.State
-	queues []*flotillav1.Queue
-	err    error
+	size    *mvcc.State
+	queues  []*flotillav1.Queue
+	targets map[string]*internalv1.PushStatus // by queue
+	err     error
 }
 
 // Scrape returns the metrics of the caller's tenant in the Prometheus text format.
@@ -133,7 +135,7 @@ func (s *Scraper) readSelected(ctx context.Context, p *tenancy.Principal, r *rep
 	case selected.Queue != "":
 		found, err := route.Do[*flotillav1.GetQueueResponse](ctx, s.kv, &flotillav1.GetQueueRequest{Namespace: ns.name, Queue: selected.Queue})
 		ns.queues, r.namespaces = []*flotillav1.Queue{found.GetQueue()}, []*namespace{ns}
-		return err
+		return cmp.Or(err, s.readTargets(ctx, ns, selected.Queue, "", ns.queues))
 	case selected.Prefix != "":
 		r.namespaces = []*namespace{ns}
 		return s.listQueues(ctx, ns, selected.Prefix, QueuesMax)
@@ -313,12 +315,41 @@ func (s *Scraper) listQueues(ctx context.Context, ns *namespace, prefix string, 
 			}
 		}
 		ns.queues = append(ns.queues, queues...)
+		if err := s.readTargets(ctx, ns, prefix, after, queues); err != nil {
+			return err
+		}
 		if !page.GetMore() || len(queues) == 0 {
 			return nil
 		}
 		after = queues[len(queues)-1].GetName()
 	}
 	return nil
+}
+
+// readTargets reads the push targets of a page of queues, if they have any.
+func (s *Scraper) readTargets(ctx context.Context, ns *namespace, prefix, after string, queues []*flotillav1.Queue) error {
+	req := &internalv1.ListPushRequest{Namespace: ns.name, Prefix: prefix, After: after}
+	for _, q := range queues {
+		if q.GetHasPushTarget() {
+			req.Limit++
+		}
+	}
+	if req.GetLimit() == 0 {
+		return nil
+	}
+	p, _ := tenancy.FromContext(ctx)
+	found, err := s.catalog.Route(ctx, p.Tenant, ns.name)
+	if err != nil {
+		return err
+	}
+	page, err := route.DoInternal[*internalv1.ListPushResponse](ctx, s.kv, found.Namespace, req, nil)
+	if ns.targets == nil {
+		ns.targets = make(map[string]*internalv1.PushStatus)
+	}
+	for _, view := range page.GetViews() {
+		ns.targets[view.GetQueue()] = view.GetStatus()
+	}
+	return err
 }
 
 // cutQueues drops the queues after the first QueuesMax.

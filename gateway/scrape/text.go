@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/flotillakv/flotilla/gateway/internal/push"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	queues "github.com/flotillakv/flotilla/shards/queue"
 )
@@ -24,6 +26,7 @@ func (r *report) text() []byte {
 	}
 	r.writeNamespaces(w)
 	r.writeQueues(w)
+	r.writeTargets(w)
 	return w.out.Bytes()
 }
 
@@ -136,6 +139,26 @@ func (r *report) writeQueues(w *writer) {
 	count("dead", "Messages that became dead letters.", (*flotillav1.QueueCounts).GetDead)
 	count("expired", "Messages that were removed when their retention ended.", (*flotillav1.QueueCounts).GetExpired)
 	count("canceled", "Messages that were canceled.", (*flotillav1.QueueCounts).GetCanceled)
+}
+
+func (r *report) writeTargets(w *writer) {
+	each := func(name, help string, value func(*internalv1.PushStatus) float64) {
+		w.begin("flotilla_queue_push_"+name, help)
+		for _, ns := range r.namespaces {
+			for _, q := range ns.queues {
+				if status := ns.targets[q.GetName()]; status != nil {
+					w.add(value(status), "ns", ns.name, "queue", q.GetName())
+				}
+			}
+		}
+	}
+	each("target_down", "1 while the push target is down, disabled, or paused because its credential was revoked.", func(s *internalv1.PushStatus) float64 {
+		state := push.StateOf(s)
+		return flag(state == flotillav1.PushState_PUSH_STATE_DOWN || state == flotillav1.PushState_PUSH_STATE_DISABLED ||
+			s.GetPaused() == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_CREDENTIAL_REVOKED)
+	})
+	each("successes_total", "Successful requests to the push target.", func(s *internalv1.PushStatus) float64 { return float64(s.GetSucceeded()) })
+	each("failures_total", "Failed requests to the push target.", func(s *internalv1.PushStatus) float64 { return float64(s.GetFailed()) })
 }
 
 func flag(set bool) float64 {

@@ -23,6 +23,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/integration"
 	"github.com/flotillakv/flotilla/ops/clock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tests/process"
 )
@@ -74,6 +75,7 @@ func TestIntegrationQueries(t *testing.T) {
 	c.WaitReplicated(t, 0, 3, waitMax)
 	client := c.Client(t, 0)
 	fillQueues(t, client)
+	c.setPushTarget(t)
 	c.call(t.Context(), http.MethodGet, c.APIURLs(0)[0]+"/v1/metrics", "flk_wrong", "") // a failed login
 	stop := c.work(t, client)
 
@@ -127,6 +129,16 @@ func TestIntegrationQueries(t *testing.T) {
 	require.Contains(t, text, `flotilla_tenant_metrics_incomplete{tenant="test",reason="unanswered"} 1`)
 	require.NotContains(t, text, "flotilla_queue_")
 	await(t, p.has(`count(ALERTS{alertname="FlotillaShardHasNoLeader"}) == 3`), p.has(`ALERTS{alertname="FlotillaNodeNotReady"}`))
+}
+
+// setPushTarget gives the queue "mails" a paused target, so that its metrics exist.
+func (c *watched) setPushTarget(t *testing.T) {
+	t.Helper()
+	targets := flotillav1connect.NewPushServiceClient(c.http, c.APIURLs(0)[0], connect.WithInterceptors(process.Bearer(c.Info.APIKey)))
+	_, err := targets.SetPushTarget(t.Context(), &flotillav1.SetPushTargetRequest{
+		Queue: "mails", Settings: &flotillav1.PushSettings{Url: "https://receiver.invalid"}, Paused: true,
+	})
+	require.NoError(t, err)
 }
 
 // oddName is a queue's name that could break the text format.

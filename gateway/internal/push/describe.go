@@ -40,14 +40,15 @@ func targetOf(view *internalv1.PushView) *flotillav1.PushTarget {
 	record, status := view.GetRecord(), view.GetStatus()
 	return &flotillav1.PushTarget{
 		Queue: view.GetQueue(), Settings: record.GetSettings(), SecretHeaderNames: record.GetSecretHeaderNames(), Version: record.GetVersion(),
-		State: stateOf(status), PauseReason: status.GetPaused(), SetBy: record.GetOwner().GetActor(), UpdatedAt: timeOf(record.GetUpdatedMs()),
+		State: StateOf(status), PauseReason: status.GetPaused(), SetBy: record.GetOwner().GetActor(), UpdatedAt: timeOf(record.GetUpdatedMs()),
 		PreviousSecretExpiresAt: future(record.GetPreviousUntilMs()), NextAttemptAt: future(status.GetNextAttemptMs()),
 		Running: view.GetRunning(), Succeeded: status.GetSucceeded(), Failed: status.GetFailed(),
 		LastSuccessAt: timeOf(status.GetLastSuccessMs()), LastFailureAt: timeOf(status.GetLastFailureMs()),
 	}
 }
 
-func stateOf(status *internalv1.PushStatus) flotillav1.PushState {
+// StateOf returns the health that a stored status represents.
+func StateOf(status *internalv1.PushStatus) flotillav1.PushState {
 	switch {
 	case status.GetPaused() != 0:
 		return flotillav1.PushState_PUSH_STATE_PAUSED

@@ -233,6 +233,16 @@ groups:
           description: Nodes and callers reject a node whose certificate has expired.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillacertificateexpiresnow
 
+      - alert: FlotillaPushDelayed
+        expr: sum by (cluster, reason) (rate(flotilla_push_postponed_total{reason!="tenant_limit"}[5m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The cluster is delaying push deliveries ({{ $labels.reason }}).
+          description: No node can send the requests, or the sending nodes are short of capacity.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillapushdelayed
+
       - alert: FlotillaBackupTooOld
         expr: |
           min by (cluster) (flotilla_backup_age_seconds)
@@ -375,6 +385,16 @@ groups:
           summary: Groups of queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }} have stopped.
           description: It has {{ $value }} stopped group(s). They deliver nothing until they are resumed.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaqueuestopped
+
+      - alert: FlotillaPushTargetDown
+        expr: max by (cluster, tenant, ns, queue) (flotilla_queue_push_target_down) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The push target of queue {{ $labels.tenant }}/{{ $labels.ns }}/{{ $labels.queue }} receives no messages.
+          description: It is down or disabled, or its credential was revoked. The messages stay in the queue.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillapushtargetdown
 
       - alert: FlotillaQueueNearlyFull
         expr: max by (cluster, tenant, ns, queue) (sum without (state) (flotilla_queue_messages) / flotilla_queue_messages_max) > 0.8
