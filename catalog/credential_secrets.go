@@ -7,7 +7,6 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/secrets"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -24,9 +23,6 @@ func (c *credentialCatalog) SecretsKey(ctx context.Context) (*secrets.Key, error
 	err = retryConflicts(ctx, func() error {
 		stored, err := read(ctx, c.store, secretsKeyKey, &internalv1.SecretsKeyRecord{})
 		if record = stored.message; err != nil || stored.exists() {
-			return err
-		}
-		if err := c.RequireLevel(ctx, machine.LevelPush); err != nil {
 			return err
 		}
 		record = &internalv1.SecretsKeyRecord{Key: make([]byte, secrets.KeyBytes)}
