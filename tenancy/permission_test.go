@@ -222,3 +222,16 @@ func TestDeniedErrorSaysWhatIsMissing(t *testing.T) {
 		require.Equal(t, text, told.What)
 	}
 }
+
+func TestRestrictedCredentialsLackQueuePush(t *testing.T) {
+	t.Parallel()
+	key := tenancy.OneKey([]byte("q"))
+	require.True(t, tenancy.FullAccess().Allow(tenancy.ActionQueuePush|tenancy.ActionQueueReceive, "live", key))
+	for _, p := range []tenancy.Permission{
+		{Actions: tenancy.AllActions, Namespace: "live"},
+		{Actions: tenancy.AllActions, Prefix: []byte("q")},
+		{Actions: tenancy.AllActions &^ tenancy.ActionAdmin},
+	} {
+		require.False(t, tenancy.Permissions{p}.Allow(tenancy.ActionQueuePush, "live", key))
+	}
+}

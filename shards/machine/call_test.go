@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
 )
@@ -64,5 +65,14 @@ func fill(m protoreflect.Message) {
 		case field.Message() != nil:
 			m.Mutable(field)
 		}
+	}
+}
+
+// TestTenantsCannotSendInternalOperations matters because a batch can contain a request of any type.
+func TestTenantsCannotSendInternalOperations(t *testing.T) {
+	t.Parallel()
+	for _, req := range []proto.Message{&internalv1.ChangePushRequest{}, &internalv1.ReadPushRequest{}, &internalv1.ListPushRequest{}, &internalv1.SyncPushRequest{}} {
+		require.Nil(t, machine.OpOf(req))
+		require.EqualValues(t, machine.LevelPush, machine.InternalOp(req).Level)
 	}
 }

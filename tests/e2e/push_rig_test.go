@@ -160,3 +160,13 @@ func nodeMetrics(opsURL string) string {
 	text, _ := io.ReadAll(response.Body)
 	return string(text)
 }
+
+// pushingNode returns the index of the node that is running one push request, or -1.
+func pushingNode(c *process.Cluster) int {
+	for i := range c.Nodes {
+		if strings.Contains(nodeMetrics(c.OpsURL(i)), "flotilla_push_running_requests 1\n") {
+			return i
+		}
+	}
+	return -1
+}

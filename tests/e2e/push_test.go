@@ -19,6 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/webhook"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tests/faultnet"
 	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
@@ -230,11 +231,6 @@ func TestPushSurvivesMovesAndFailures(t *testing.T) {
 			p := r.next(t)
 			require.Equal(t, []any{body, attempt, int64(1)}, []any{p.Body, p.Attempt, r.running.Load()})
 		}
-		sender := func() *process.Process {
-			return c.Nodes[slices.IndexFunc([]int{0, 1, 2}, func(i int) bool {
-				return strings.Contains(nodeMetrics(c.OpsURL(i)), "flotilla_push_running_requests 1")
-			})]
-		}
 
 		expect("a", 1)
 		for _, shard := range []string{"3", "2"} {
@@ -242,17 +238,18 @@ func TestPushSurvivesMovesAndFailures(t *testing.T) {
 			require.Zero(t, moved.Code, moved.Stderr)
 			r.quiet(t)
 		}
-		transferred := c.Operate(t, 0, "placement", "transfer-leader", "2", fmt.Sprint("n", (c.Leader(2)+1)%3+1), "--wait")
+		require.Zero(t, c.Operate(t, 0, "placement", "pause", "it could undo the transfer").Code)
+		transferred := c.Operate(t, 0, "placement", "transfer-leader", "2", fmt.Sprint("n", (c.WaitLeader(t, 2, time.Minute)+1)%3+1), "--wait")
 		require.Zero(t, transferred.Code, transferred.Stderr)
 		release <- struct{}{}
 
 		expect("b", 1)
-		stopped := sender()
+		stopped := c.Nodes[pushingNode(c)]
 		stopped.Stop(t)
 		expect("b", 1) // a shutdown does not use up an attempt
 		stopped.Start(t)
 		c.WaitCaughtUp(t, 2, time.Minute)
-		sender().Kill(t)
+		c.Nodes[pushingNode(c)].Kill(t)
 		expect("b", 2)
 		release <- struct{}{}
 		expect("c", 1)
@@ -292,5 +289,25 @@ func TestPushRejectsLoopbackByDefault(t *testing.T) {
 		settings := &flotillav1.PushSettings{Url: strings.Replace(newPushReceiver(t, nil).url, "http", "https", 1)}
 		_, err := newPushUser(t, c.Info.APIURL, c.Info.APIKey, "").SetPushTarget(t.Context(), &flotillav1.SetPushTargetRequest{Queue: "q", Settings: settings})
 		require.Equal(t, connect.CodeInvalidArgument, connect.CodeOf(err))
+	})
+}
+
+func TestPushKeepsConcurrencyInAPartition(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		network := process.NewNetwork(t)
+		c := process.StartCluster(t, process.ClusterConfig{Nodes: 3, Network: network, Flags: []string{"--data-shards", "1", "--push-allow", "127.0.0.0/8"}})
+		c.WaitReplicated(t, 0, 3, time.Minute)
+		r, u := newPushReceiver(t, untilReleased(nil)), newPushUser(t, c.Info.APIURL, c.Info.APIKey, "")
+		succeeds(u.SetQueue(t.Context(), &flotillav1.SetQueueRequest{Queue: "q", Settings: &flotillav1.QueueSettings{Visibility: durationpb.New(3 * time.Second)}}))(t)
+		u.set(&flotillav1.PushSettings{Url: r.url, Concurrency: 1, Timeout: durationpb.New(30 * time.Minute)})
+		u.send("a", "b")
+		r.next(t)
+		isolated := pushingNode(c)
+		network.SetBetween(isolated, (isolated+1)%3, faultnet.Condition{Cut: true})
+		network.SetBetween(isolated, (isolated+2)%3, faultnet.Condition{Cut: true})
+		require.Equal(t, "a", r.next(t).Body)
+		require.EqualValues(t, 1, r.running.Load(), "the isolated node has canceled its request")
+		network.Heal()
+		r.quiet(t)
 	})
 }

@@ -152,6 +152,10 @@ func queueScript(value []byte) []step {
 		return fmt.Sprintf("8-%d-%s", which, strconv.FormatUint(uint64(hash.Sum32()), 36))
 	}
 	first, second := receipt(0, 5, ""), receipt(1, 6, "group")
+	setTarget := call("PushService.SetPushTarget", &flotillav1.SetPushTargetRequest{
+		Queue: "pushed", Settings: &flotillav1.PushSettings{Url: "https://receiver.invalid/" + string(value)}, Paused: true,
+	})
+	setTarget.varies = "the secret is random"
 	return []step{
 		call("QueueService.SetQueue", &flotillav1.SetQueueRequest{Queue: "queue", Settings: &flotillav1.QueueSettings{DeliveriesMax: 1, DeadLetterQueue: "dead"}}),
 		call("QueueService.SendMessages", &flotillav1.SendMessagesRequest{Queue: "queue", Messages: []*flotillav1.NewMessage{
@@ -172,6 +176,14 @@ func queueScript(value []byte) []step {
 		call("QueueService.RedriveMessages", &flotillav1.RedriveMessagesRequest{Queue: "dead"}),
 		call("QueueService.ResumeGroup", &flotillav1.ResumeGroupRequest{Queue: "queue"}),
 		call("QueueService.PurgeQueue", &flotillav1.PurgeQueueRequest{Queue: "dead"}),
+		call("PushService.ListPushTargets", &flotillav1.ListPushTargetsRequest{}),
+		call("PushService.GetPushTarget", &flotillav1.GetPushTargetRequest{Queue: "pushed"}),
+		call("PushService.PausePushTarget", &flotillav1.PausePushTargetRequest{Queue: "pushed"}),
+		call("PushService.ResumePushTarget", &flotillav1.ResumePushTargetRequest{Queue: "pushed"}),
+		call("PushService.RotatePushSecret", &flotillav1.RotatePushSecretRequest{Queue: "pushed"}),
+		call("PushService.DeletePushTarget", &flotillav1.DeletePushTargetRequest{Queue: "pushed"}),
+		call("PushService.TestPushTarget", &flotillav1.TestPushTargetRequest{Queue: "none"}),
+		setTarget,
 		call("ScheduleService.PutSchedule", &flotillav1.PutScheduleRequest{Schedule: schedule}),
 		call("ScheduleService.RunSchedule", &flotillav1.RunScheduleRequest{Name: "schedule"}),
 		call("ScheduleService.PauseSchedule", &flotillav1.PauseScheduleRequest{Name: "schedule"}),

@@ -39,7 +39,7 @@ const (
 
 // actionsOf are the single actions of a set.
 func actionsOf(set tenancy.Action) (list []tenancy.Action) {
-	for a := tenancy.Action(1); a < tenancy.AllActions; a <<= 1 {
+	for a := tenancy.Action(1); a <= tenancy.ActionQueuePush; a <<= 1 {
 		if set&a != 0 {
 			list = append(list, a)
 		}
@@ -63,7 +63,7 @@ func (w walked) enough() tenancy.Permissions {
 
 // short is what allows a lot, and not this.
 func (w walked) short() map[string]tenancy.Permissions {
-	const all = tenancy.AllActions
+	const all = tenancy.AllActions | tenancy.ActionQueuePush
 	short := map[string]tenancy.Permissions{
 		"another namespace": {{Actions: all, Namespace: "other"}},
 	}
@@ -74,6 +74,9 @@ func (w walked) short() map[string]tenancy.Permissions {
 	short["another prefix"] = tenancy.Permissions{{Actions: all, Namespace: walkNamespace, Prefix: elsewhere}}
 	short["another prefix in all namespaces"] = tenancy.Permissions{{Actions: all, Prefix: elsewhere}}
 	for _, a := range actionsOf(w.needs) {
+		if a == tenancy.ActionQueuePush { // all the other actions together are full access, which includes it
+			a |= tenancy.ActionAdmin
+		}
 		short[fmt.Sprintf("all but %s", a)] = tenancy.Permissions{{Actions: all &^ a}}
 		short[fmt.Sprintf("%s elsewhere", a)] = tenancy.Permissions{
 			{Actions: all &^ a}, {Actions: all, Namespace: "other"}, {Actions: all, Prefix: elsewhere},

@@ -59,7 +59,7 @@ var protocols = []struct {
 // TestEveryProtocolHasARow finds protocols by their need to import package route.
 func TestEveryProtocolHasARow(t *testing.T) {
 	t.Parallel()
-	known := []string{"gateway", "gateway/admin", "gateway/scrape"} // these are reached through a protocol
+	known := []string{"gateway", "gateway/admin", "gateway/scrape", "gateway/internal/push"} // these are reached through a protocol
 	for _, p := range protocols {
 		known = append(known, p.pkg)
 	}

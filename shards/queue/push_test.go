@@ -1,0 +1,195 @@
+package queue_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/queue"
+)
+
+const (
+	pushAcked       = flotillav1.PushOutcome_PUSH_OUTCOME_ACKNOWLEDGED
+	pushDeferred    = flotillav1.PushOutcome_PUSH_OUTCOME_DEFERRED
+	pushFailed      = flotillav1.PushOutcome_PUSH_OUTCOME_FAILED
+	pushThrottled   = flotillav1.PushOutcome_PUSH_OUTCOME_THROTTLED
+	pushGone        = flotillav1.PushOutcome_PUSH_OUTCOME_GONE
+	pushNoResponse  = flotillav1.PushOutcome_PUSH_OUTCOME_NO_RESPONSE
+	pushUnreachable = flotillav1.PushOutcome_PUSH_OUTCOME_UNREACHABLE
+)
+
+// withTarget returns a namespace whose queue has a target with a concurrency of 4.
+func withTarget(t *testing.T, settings *flotillav1.QueueSettings) *namespace {
+	t.Helper()
+	n := newNamespace(t, settings)
+	n.changeTarget(internalv1.PushChange_PUSH_CHANGE_SET)
+	return n
+}
+
+func (n *namespace) changeTarget(change internalv1.PushChange) {
+	do[*internalv1.ChangePushResponse](n, &internalv1.ChangePushRequest{Queue: "q", Change: change, Record: &internalv1.PushTargetRecord{Settings: &flotillav1.PushSettings{
+		Concurrency: 4, RetryPeriod: durationpb.New(72 * time.Hour), BackoffMin: durationpb.New(time.Second), BackoffMax: durationpb.New(time.Hour),
+	}}})
+}
+
+func (n *namespace) pushed() []*flotillav1.Message {
+	return do[*internalv1.SyncPushResponse](n, &internalv1.SyncPushRequest{Queue: "q", Limit: 100, WeightMax: 100}).GetMessages()
+}
+
+func (n *namespace) respond(outcome flotillav1.PushOutcome, delay time.Duration, messages ...*flotillav1.Message) {
+	version := do[*internalv1.PushView](n, &internalv1.ReadPushRequest{Queue: "q"}).GetRecord().GetVersion()
+	req := &internalv1.SyncPushRequest{Queue: "q"}
+	for _, m := range messages {
+		req.Results = append(req.Results, &internalv1.PushResult{
+			Receipt: m.GetReceipt(), Version: version, DelayMs: uint64(delay.Milliseconds()),
+			Attempt: &flotillav1.PushAttempt{MessageId: m.GetId(), Attempt: m.GetDeliveries(), Outcome: outcome, Error: "why"},
+		})
+	}
+	do[*internalv1.SyncPushResponse](n, req)
+}
+
+func (n *namespace) signalsPush() bool {
+	return slices.ContainsFunc(n.Signals, func(signal string) bool {
+		name, ok := queue.PushSignal(string([]byte{queue.ID}) + signal)
+		return ok && name == "q"
+	})
+}
+
+func TestPushSignalsOnlyWhileThereIsWork(t *testing.T) {
+	t.Parallel()
+	n := withTarget(t, nil)
+	require.Empty(t, n.Timers)
+	n.send(text("purged")...)
+	do[*flotillav1.PurgeQueueResponse](n, &flotillav1.PurgeQueueRequest{Queue: "q"})
+	n.send(text("a")...)
+	for range 10 {
+		require.True(t, n.signalsPush())
+		n.pass(30 * time.Second)
+	}
+	n.respond(pushAcked, 0, n.pushed()...)
+	n.pass(time.Hour)
+	require.False(t, n.signalsPush())
+	require.Empty(t, n.Timers)
+	n.changeTarget(internalv1.PushChange_PUSH_CHANGE_DELETE)
+	n.pass(time.Hour)
+	require.Empty(t, n.Rows)
+}
+
+func TestPushConcurrencyIsShared(t *testing.T) {
+	t.Parallel()
+	n := withTarget(t, nil)
+	n.send(text("pulled", "a", "b", "c", "d", "e", "f", "g")...)
+	n.receive("q", 1)
+	req := &internalv1.SyncPushRequest{Queue: "q", RequestId: "once", Limit: 100, WeightMax: 100}
+	running := do[*internalv1.SyncPushResponse](n, req).GetMessages()
+	require.Equal(t, "a b c d", bodies(do[*internalv1.SyncPushResponse](n, req).GetMessages()), "a retry gets the same messages")
+	require.Empty(t, n.pushed())
+	n.respond(pushDeferred, time.Hour, running[0])
+	require.Zero(t, n.ack(running[1]))
+	n.respond(pushAcked, 0, running[1])
+	require.Equal(t, "e f", bodies(n.pushed()))
+	n.pass(30 * time.Second) // the sender is lost
+	require.True(t, n.signalsPush())
+	require.Len(t, n.pushed(), 4)
+	require.Zero(t, n.ack(running[0]))
+}
+
+func TestPushObeysQueueLimits(t *testing.T) {
+	t.Parallel()
+	n := withTarget(t, &flotillav1.QueueSettings{Fifo: true, InFlightMax: 2})
+	n.send(slices.Concat(of("x", "x1", "x2"), of("y", "y1"), of("z", "z1"))...)
+	running := n.pushed()
+	require.Equal(t, "x1 y1", bodies(running))
+	n.respond(pushFailed, 0, running...)
+	require.Equal(t, "z1", bodies(n.pushed()))
+	n.pass(2 * time.Second)
+	require.Contains(t, []string{"x1", "y1"}, bodies(n.pushed()))
+}
+
+func TestPushRetriesPoisonForThreeDays(t *testing.T) {
+	t.Parallel()
+	for _, outcome := range []flotillav1.PushOutcome{pushFailed, pushThrottled, pushNoResponse} {
+		n := withTarget(t, nil)
+		n.send(text("poison")...)
+		const attempts = 1 + 12 + 71 // delays of 1 to 2,048 seconds, then hours
+		for i := range attempts {
+			n.respond(outcome, 0, n.pushed()...)
+			n.pass(min(time.Second<<min(i, 12), time.Hour) * 79 / 100)
+			require.Empty(t, n.pushed())
+			require.Zero(t, do[*internalv1.PushView](n, &internalv1.ReadPushRequest{Queue: "q"}).GetStatus().GetProbe())
+			n.pass(time.Hour)
+		}
+		dead := n.receive("q/dead", 1)[0]
+		require.EqualValues(t, attempts, dead.GetDeadDeliveries())
+		require.Equal(t, "why", dead.GetReason())
+	}
+}
+
+func TestPushOutageUsesNoAttempts(t *testing.T) {
+	t.Parallel()
+	for _, outcome := range []flotillav1.PushOutcome{pushUnreachable, pushThrottled, pushNoResponse} {
+		n := withTarget(t, &flotillav1.QueueSettings{DeliveriesMax: 1, DeadLetterQueue: "dead"})
+		n.send(text("a", "b", "c", "d", "e")...)
+		requests := 0
+		for range 360 {
+			running := n.pushed()
+			requests += len(running)
+			n.respond(outcome, 0, running...)
+			n.pass(10 * time.Second)
+		}
+		require.Less(t, requests, 25, "in an hour")
+		require.Equal(t, "5 ready, 0 in flight, 0 delayed, 0 dead, 0 stopped", n.is("q"))
+		n.pass(5 * time.Minute)
+		require.True(t, n.signalsPush())
+		for range 3 {
+			n.respond(pushAcked, 0, n.pushed()...)
+		}
+		require.Equal(t, "0 ready, 0 in flight, 0 delayed, 0 dead, 0 stopped", n.is("q"))
+	}
+}
+
+func TestPushProbesWithAnotherMessage(t *testing.T) {
+	t.Parallel()
+	n := withTarget(t, nil)
+	n.send(text("poison", "poison", "poison", "poison", "good")...)
+	n.respond(pushThrottled, 0, n.pushed()...)
+	n.pass(time.Second)
+	require.Equal(t, "good", bodies(n.pushed()))
+}
+
+func TestPushHonorsRetryAfter(t *testing.T) {
+	t.Parallel()
+	n := withTarget(t, nil)
+	n.send(text("a")...)
+	n.respond(pushThrottled, time.Minute, n.pushed()...)
+	n.send(text("b", "c")...)
+	n.pass(59 * time.Second)
+	require.Empty(t, n.pushed())
+	n.pass(time.Second)
+	running := n.pushed()
+	require.Equal(t, "a b", bodies(running), "at half the concurrency")
+	n.respond(pushThrottled, time.Minute, running[0])
+	require.Equal(t, "c", bodies(n.pushed()), "the same message does not hold the target again")
+}
+
+func TestPushStopsUntilResumed(t *testing.T) {
+	t.Parallel()
+	n := withTarget(t, nil)
+	n.send(text("a")...)
+	n.respond(pushGone, 0, n.pushed()...)
+	n.changeTarget(internalv1.PushChange_PUSH_CHANGE_SET)
+	n.pass(time.Hour)
+	require.Empty(t, n.pushed())
+	require.Empty(t, n.Timers)
+	n.changeTarget(internalv1.PushChange_PUSH_CHANGE_RESUME)
+	require.True(t, n.signalsPush())
+	n.changeTarget(internalv1.PushChange_PUSH_CHANGE_PAUSE)
+	require.Empty(t, n.pushed())
+	n.changeTarget(internalv1.PushChange_PUSH_CHANGE_RESUME)
+	require.EqualValues(t, 1, n.pushed()[0].GetDeliveries())
+}
