@@ -30,7 +30,7 @@ it("reuses its connection in serverless mode, but not after a freeze", async (t)
   let [now, connections] = [Date.now(), 0];
   t.mock.method(Date, "now", () => now);
   await client.kv.get("a");
-  const hook = createHook({ init: (_, type) => type === "TCPWRAP" && connections++ }).enable();
+  const hook = createHook({ init: (_, type) => type === "TCPCONNECTWRAP" && connections++ }).enable();
   t.after(() => hook.disable());
   for (const expected of [0, 1]) {
     await setImmediate(); // returns the socket to the pool
