@@ -13,9 +13,10 @@ import (
 )
 
 type pushIdleResult struct {
-	Targets int          `json:"targets"`
-	Empty   pushIdleNode `json:"empty"`
-	Filled  pushIdleNode `json:"filled"`
+	Targets   int          `json:"targets"`
+	Empty     pushIdleNode `json:"empty"`
+	Filled    pushIdleNode `json:"filled"`
+	Restarted pushIdleNode `json:"restarted"`
 }
 
 type pushIdleNode struct {
@@ -52,20 +53,19 @@ func (p *pushBench) idleStep(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// A restart drops what the writes left in buffers and caches. The targets must still cost nothing afterward.
-	if _, err = p.observeIdle(ctx, r.Targets); err != nil {
+	if r.Filled, err = p.observeIdle(ctx, r.Targets); err != nil {
 		return err
 	}
-	p.server.stop()
+	p.server.stop() // drops what the writes left in buffers and caches
 	if _, err = p.server.start(ctx); err != nil {
 		return err
 	}
-	if r.Filled, err = p.observeIdle(ctx, r.Targets); err != nil {
+	if r.Restarted, err = p.observeIdle(ctx, r.Targets); err != nil {
 		return err
 	}
 	p.report.Push.Idle = r
 	fmt.Fprintf(p.out, "push: after a restart, an idle target adds %d bytes of live heap and %d bytes of anonymous memory\n",
-		(r.Filled.Heap-r.Empty.Heap)/int64(r.Targets), (r.Filled.Anon-r.Empty.Anon)/int64(r.Targets))
+		(r.Restarted.Heap-r.Empty.Heap)/int64(r.Targets), (r.Restarted.Anon-r.Empty.Anon)/int64(r.Targets))
 	return nil
 }
 
