@@ -24,6 +24,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/operator"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/origin"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/placement"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/push"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/queue"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/recovery"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/schedule"
@@ -44,7 +45,7 @@ func commands(e *Env) []*cobra.Command {
 		// Running nodes.
 		serve.NewCommand(env, e.Embedded), serve.NewDevCommand(env, e.Embedded), demo.NewCommand(env, e.Embedded),
 		// Working in a namespace.
-		kv.NewCommand(env), lease.NewCommand(env), lock.NewCommand(env), election.NewCommand(env), queue.NewCommand(env),
+		kv.NewCommand(env), lease.NewCommand(env), lock.NewCommand(env), election.NewCommand(env), queue.NewCommand(env), push.NewCommand(env),
 		schedule.NewCommand(env), service.NewCommand(env), config.NewCommand(env), template.NewCommand(env), workgroup.NewCommand(env),
 		// Managing a tenant.
 		namespace.NewCommand(env), key.NewCommand(env), origin.NewCommand(env), console.NewCommand(env),

@@ -3,7 +3,7 @@
 //
 // Commands share these packages in internal: term (streams and prompts), output (tables, JSON and progress), exit
 // (exit codes and error messages), cmdline (arguments and flag types), target (contexts and dev nodes), api
-// (clients) and child (child processes).
+// (clients), pushflags (push request settings) and child (child processes).
 package cli
 
 import (

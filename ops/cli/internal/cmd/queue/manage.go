@@ -42,6 +42,7 @@ func queueJSON(q *flotilla.QueueInfo) output.Object {
 		{"dead", q.Dead},
 		{"stopped", q.Stopped},
 		{"at_limit?", q.AtLimit},
+		{"has_push_target?", q.HasPushTarget},
 		{"oldest_age?", ageOf(q)},
 		{"sent", q.Sent},
 		{"delivered", q.Delivered},
@@ -91,7 +92,7 @@ func newDeleteCommand(env *term.Env) *cobra.Command {
 	return api.DeleteCommand(env, &cobra.Command{
 		Use:     "delete QUEUE",
 		Short:   "Delete a queue with its messages and settings",
-		Long:    "Deletes a queue with its messages and settings. On a terminal, it asks first unless --yes is given.",
+		Long:    "Deletes a queue with its messages, settings and push target. On a terminal, it asks first unless\n--yes is given.",
 		Example: "  $ flotilla queue delete mails",
 	}, "the queue %q with all its messages", func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		return ns.Queue(args[0]).Delete(ctx)

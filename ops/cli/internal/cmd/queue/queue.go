@@ -27,7 +27,7 @@ func NewCommand(env *term.Env) *cobra.Command {
 	return cmdline.Group("queue", "Send and receive messages, and manage queues",
 		newSendCommand(env), newReceiveCommand(env), newConsumeCommand(env), newAckCommand(env), newNackCommand(env),
 		newPeekCommand(env), newGetCommand(env), newCancelCommand(env), newRescheduleCommand(env), newListCommand(env), newStatsCommand(env), newSetCommand(env),
-		newPurgeCommand(env), newDeleteCommand(env), newRedriveCommand(env), newResumeCommand(env))
+		newPurgeCommand(env), newDeleteCommand(env), newRedriveCommand(env), newResumeCommand(env), newForwardCommand(env))
 }
 
 func newReceiveCommand(env *term.Env) *cobra.Command {

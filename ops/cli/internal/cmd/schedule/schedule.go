@@ -4,12 +4,10 @@ package schedule
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
@@ -54,78 +52,6 @@ func actionCommand(env *term.Env, verb, short string, do func(*flotilla.Schedule
 		Use: verb + " NAME", Short: short, Example: "  $ flotilla schedule " + verb + " nightly",
 	}, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		return do(ns.Schedules, ctx, args[0])
-	})
-}
-
-// overlapValue is the value of --overlap.
-func overlapValue(to *flotilla.Overlap) pflag.Value {
-	policies := map[string]flotilla.Overlap{"skip": flotilla.OverlapSkip, "queue-one": flotilla.OverlapQueueOne, "allow": flotilla.OverlapAllow}
-	return cmdline.Value("policy", "skip", func(text string) error {
-		policy, ok := policies[text]
-		if !ok {
-			return errors.New("expected skip, queue-one or allow")
-		}
-		*to = policy
-		return nil
-	})
-}
-
-func newPutCommand(env *term.Env) *cobra.Command {
-	var s flotilla.Schedule
-	var at, endsAt string
-	var catchUp int
-	cmd := &cobra.Command{
-		Use:   "put NAME QUEUE [BODY]",
-		Short: "Create or replace a schedule",
-		Long: `Creates a schedule that sends BODY to QUEUE, and prints the next run time. Use "-" to read the body
-from stdin. An existing schedule is replaced entirely. Putting a finished schedule again unchanged
-is allowed, and sends nothing.
-
-When daylight saving time changes, a cron expression with specific hours runs once: immediately
-after a skipped time, or at the first occurrence of a repeated time. Hourly expressions keep their
-interval.`,
-		Example: `  $ flotilla schedule put nightly reports all --cron '30 2 * * *' --zone Europe/Berlin
-  $ flotilla schedule put cleanup jobs '{"task":"cleanup"}' --every 15m
-  $ flotilla schedule put launch mails go --at 2030-01-31T08:00:00Z`,
-		PreRunE: func(cmd *cobra.Command, args []string) (err error) {
-			s.Name, s.Queue = args[0], args[1]
-			if err := cmp.Or(cmdline.ParseTime("at", at, &s.At), cmdline.ParseTime("ends-at", endsAt, &s.EndsAt)); err != nil {
-				return err
-			}
-			if cmd.Flags().Changed("catch-up") {
-				s.CatchUp = &catchUp
-			}
-			if len(args) == 3 {
-				s.Body, err = env.ArgOrInput(args, 2, "message")
-			}
-			return err
-		},
-	}
-	f := cmd.Flags()
-	f.StringVar(&s.Cron, "cron", "", "cron expression: minute, hour, day of month, month, day of week")
-	f.StringVar(&s.Zone, "zone", "", "time zone for --cron, such as Europe/Berlin (default UTC)")
-	f.DurationVar(&s.Every, "every", 0, "run at this interval")
-	f.StringVar(&at, "at", "", "run once at this time, such as 2030-01-31T08:00:00Z")
-	f.StringVar(&endsAt, "ends-at", "", "do not run after this time")
-	f.DurationVar(&s.Jitter, "jitter", 0, "delay each run by up to this long")
-	f.IntVar(&catchUp, "catch-up", 1, "maximum number of missed runs to catch up on")
-	f.Var(overlapValue(&s.Overlap), "overlap", "what to do if the previous run is still in progress: skip, queue-one or allow")
-	config.OnCommandLine(f, "zone", "overlap")
-	f.StringVar(&s.Group, "group", "", "message group")
-	f.IntVar(&s.Priority, "priority", 0, "message priority, from 0 to 9")
-	f.StringToStringVar(&s.Attributes, "attribute", nil, "message attribute, as name=value")
-	cmd.MarkFlagsOneRequired("cron", "every", "at")
-	cmd.MarkFlagsMutuallyExclusive("cron", "every", "at")
-	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, _ []string) error {
-		next, err := ns.Schedules.Put(ctx, s)
-		switch {
-		case err != nil:
-		case next.IsZero():
-			err = env.Println("not due again: the schedule has finished")
-		default:
-			err = env.Println("next at", inZone(next, s.Zone))
-		}
-		return err
 	})
 }
 

@@ -1,0 +1,49 @@
+package pushflags
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// applyAttempts limits the retries after concurrent changes.
+const applyAttempts = 5
+
+// Apply creates a queue's target, or changes only the given settings. It returns the signing secret if one was
+// generated. check can reject the change. It receives the current target, whose version is 0 if there is none.
+func (p *Flags) Apply(ctx context.Context, ns *flotilla.Namespace, queue string, check func(*flotilla.PushTarget) error) (string, error) {
+	for attempt := 1; ; attempt++ {
+		current, err := ns.PushTargets.Get(ctx, queue)
+		if errors.Is(err, flotilla.ErrPushTargetNotFound) {
+			current = &flotilla.PushTarget{Queue: queue}
+		} else if err != nil {
+			return "", err
+		}
+		if err := check(current); err != nil {
+			return "", err
+		}
+		secret, err := p.replace(ctx, ns, current)
+		if !errors.Is(err, flotilla.ErrVersionMismatch) || attempt == applyAttempts {
+			return secret, err
+		}
+	}
+}
+
+func (p *Flags) replace(ctx context.Context, ns *flotilla.Namespace, current *flotilla.PushTarget) (string, error) {
+	settings, keep := p.override(current.Settings), !p.ClearHeaders && len(p.SecretHeaders) == 0
+	if keep && len(current.SecretHeaderNames) > 0 && settings.URL != current.Settings.URL {
+		return "", exit.Usagef("secret headers are not sent to a new URL: provide %s again, or run 'flotilla push set' with --clear-headers",
+			strings.Join(current.SecretHeaderNames, ", "))
+	}
+	secret, err := ns.PushTargets.Set(ctx, current.Queue, settings, &flotilla.SetPushOptions{
+		SecretHeaders: p.SecretHeaders, KeepSecretHeaders: keep, SigningSecret: p.SigningSecret, IfVersion: &current.Version, Paused: p.Paused,
+	})
+	if err == nil && (current.State == flotilla.PushPaused || current.State == flotilla.PushDisabled) {
+		p.env.Notef("nothing is delivered until you run: flotilla push resume %s", term.ShellQuote(current.Queue))
+	}
+	return secret, err
+}

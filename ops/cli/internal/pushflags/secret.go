@@ -1,0 +1,80 @@
+package pushflags
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/flotillakv/flotilla/internal/webhook"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/config"
+	"github.com/flotillakv/flotilla/ops/textfile"
+)
+
+// Secret holds the flags that provide a signing secret.
+type Secret struct {
+	env *term.Env
+	cmd *cobra.Command
+
+	file, variable string
+}
+
+// BindSecret adds the flags for the signing secret.
+func BindSecret(env *term.Env, cmd *cobra.Command) *Secret {
+	s, f := &Secret{env: env, cmd: cmd}, cmd.Flags()
+	f.StringVar(&s.file, "signing-secret-file", "", `file with the signing secret to use instead of a random secret, or "-" for stdin`)
+	f.StringVar(&s.variable, "signing-secret-env", "", "environment `variable` that contains the signing secret")
+	config.OnCommandLine(f, "signing-secret-file", "signing-secret-env")
+	cmd.MarkFlagsMutuallyExclusive("signing-secret-file", "signing-secret-env")
+	return s
+}
+
+// Read returns the signing secret, or "" if neither flag was given.
+func (s *Secret) Read() (secret string, err error) {
+	switch f := s.cmd.Flags(); {
+	case f.Changed("signing-secret-file"):
+		if secret, err = readText(s.env, s.file); err != nil {
+			return "", exit.Usagef("--signing-secret-file: %w", err)
+		}
+	case f.Changed("signing-secret-env"):
+		if secret = lookUp(s.env, s.variable); secret == "" { // the name is not quoted, because it may be the secret itself
+			return "", exit.Usagef("--signing-secret-env: expected the name of an exported variable that is not empty")
+		}
+	default:
+		return "", nil
+	}
+	if err := webhook.CheckSecret(secret); err != nil {
+		return "", exit.Usage(err)
+	}
+	return secret, nil
+}
+
+// PrintSecret prints a generated signing secret, unless it is empty.
+func PrintSecret(env *term.Env, secret string) error {
+	if secret == "" {
+		return nil
+	}
+	term.Writeln(env.Err, "Save this signing secret. It is shown only once:")
+	return env.Println(secret)
+}
+
+func lookUp(env *term.Env, variable string) string {
+	value, _ := env.LookupEnv(variable)
+	return strings.TrimSpace(value)
+}
+
+// readText reads a file, or stdin for "-", without surrounding white space.
+func readText(env *term.Env, path string) (string, error) {
+	read := textfile.Read
+	if path == "-" {
+		read = func(string) ([]byte, error) { return env.ReadInput("secret") }
+	}
+	content, err := read(path)
+	text := strings.TrimSpace(strings.TrimPrefix(string(content), "\ufeff"))
+	if err == nil && text == "" {
+		err = errors.New("the file is empty")
+	}
+	return text, err
+}
