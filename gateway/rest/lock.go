@@ -61,7 +61,7 @@ func (h *Handler) takeLock(w http.ResponseWriter, r *http.Request, t target) err
 	}
 	req := &flotillav1.AcquireLockRequest{
 		Namespace: namespace, Name: name, Lease: leaseOfLock(name, retried),
-		Wait: query.wait(), Shared: query.bool("shared"), Permits: uint32(min(query.uint("permits"), 1<<31)), // validation rejects large values
+		Wait: query.wait(), Shared: query.bool("shared"), Permits: query.uint32("permits"),
 	}
 	if query.err != nil {
 		return query.err

@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -52,6 +53,21 @@ func (p *params) duration(name string) *durationpb.Duration {
 	}
 	return durationpb.New(d)
 }
+
+// time parses an RFC 3339 parameter, or returns nil if it is omitted.
+func (p *params) time(name string) *timestamppb.Timestamp {
+	if !p.Has(name) {
+		return nil
+	}
+	at, err := time.Parse(time.RFC3339, p.Get(name))
+	if err != nil {
+		p.refuse(&mvcc.InvalidError{Field: name, Message: "must be a time such as 2030-01-31T08:00:00Z; write + as %2B"})
+	}
+	return timestamppb.New(at)
+}
+
+// uint32 parses a number. It clamps large values, which the operation then rejects.
+func (p *params) uint32(name string) uint32 { return uint32(min(p.uint(name), 1<<31)) }
 
 const (
 	// waitedMax caps the requested wait, because nginx and other proxies time out after a minute.

@@ -25,7 +25,7 @@ func (h *Handler) send(w http.ResponseWriter, r *http.Request, t target) error {
 	query := t.query
 	message := &flotillav1.NewMessage{
 		Group: query.text("group"), DedupId: query.text("dedup_id"), Delay: query.duration("delay"),
-		Priority:  uint32(min(query.uint("priority"), 1<<31)), // validation rejects large values
+		Priority:  query.uint32("priority"),
 		UniqueKey: query.text("unique_key"), UniqueUntil: query.uniqueUntil(),
 	}
 	fence := query.fence()

@@ -1,7 +1,7 @@
-// Package rest serves the plain HTTP API, which gives curl and browsers access to keys, queues, locks, services
-// and metrics without an SDK.
+// Package rest serves the plain HTTP API, which gives curl and browsers access to keys, queues, locks, configuration,
+// schedules, services and metrics without an SDK.
 //
-// table.go lists every path with its methods, parameters and responses. The table drives routing (endpoint.go),
+// The table*.go files list every path with its methods, parameters and responses. They drive routing (endpoint.go),
 // the rejection of unknown parameters, and gateway/openapi. To add an operation, add a row and a handler, and run
 // `make generate`.
 //

@@ -11,7 +11,7 @@ import (
 // endpoints lists all plain HTTP paths. The first match wins. The texts are public documentation.
 //
 //nolint:gochecknoglobals // a table that nothing changes
-var endpoints = slices.Concat(keyEndpoints(), queueEndpoints(), lockEndpoints(), prometheusEndpoints())
+var endpoints = slices.Concat(keyEndpoints(), queueEndpoints(), lockEndpoints(), configEndpoints(), scheduleEndpoints(), prometheusEndpoints())
 
 const bytesType = "application/octet-stream"
 
@@ -21,6 +21,15 @@ func fenceParam() Param {
 
 func idempotencyKey() Param {
 	return Param{Name: "Idempotency-Key", Doc: "Makes retries safe for ten minutes by returning the original response. A different request with the same key fails with 422."}
+}
+
+// pageParams are the parameters of a list that is sorted by name.
+func pageParams(limitMax string) []Param {
+	return []Param{
+		{Name: "prefix", Doc: "Only names with this prefix."},
+		{Name: "after", Doc: "The last name of the previous page."},
+		{Name: "limit", Kind: Count, Doc: "The page size. The default and maximum is " + limitMax + "."},
+	}
 }
 
 func keyEndpoints() []Endpoint {

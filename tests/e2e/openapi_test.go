@@ -283,6 +283,18 @@ func TestPlainAnswersFitTheDescription(t *testing.T) {
 		call("freeLock a/b "+token, "")
 		call("showLock a/b", "")
 		call("listTargets ?format=prometheus", "")
+
+		version := strings.Trim(call("putConfig a/b", "{}").header.Get("ETag"), `"`)
+		call("revertConfig a/b ?version="+version, "")
+		call("showConfig a/b", "", "If-None-Match", call("showConfig a/b", "").header.Get("ETag"))
+		call("showConfigs", "")
+		call("showConfigVersions a/b", "")
+		call("removeConfig a/b", "")
+
+		call("saveSchedule a/b ?queue=runs&every=1h&jitter=1m&catch_up=0&ends_at=2099-01-01T00:00:00Z", "\xff")
+		for _, id := range []string{"triggerSchedule", "suspendSchedule", "resumeSchedule", "showSchedule", "showSchedules", "showRuns", "removeSchedule"} {
+			call(id+" a/b", "")
+		}
 	}
 	d.check(t, "getMetrics", d.curl.get(t, "/v1/metrics").ok(t))
 	for id, at := range d.operations {

@@ -16,7 +16,7 @@ const plainTag = "Plain"
 
 // addPlain adds each endpoint twice: for the default namespace, and for a named one.
 func (d *document) addPlain() {
-	d.tags = append(d.tags, object{"name": plainTag, "description": "Keys, queues, locks, services and metrics over plain HTTP. Unknown parameters are rejected."})
+	d.tags = append(d.tags, object{"name": plainTag, "description": "Keys, queues, locks, configuration, schedules, services and metrics over plain HTTP. Unknown parameters are rejected."})
 	namespace := rest.Param{Name: "namespace", Doc: "The namespace."}
 	for _, e := range rest.Endpoints() {
 		for _, op := range e.Operations {
