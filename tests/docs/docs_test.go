@@ -3,6 +3,8 @@ package docs
 import (
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -106,6 +108,11 @@ func (r reader) follow(t *testing.T, commands []command) {
 			"http://127.0.0.1:7700", "$API", "http://127.0.0.1:2379", "$ETCDCTL_ENDPOINTS", "$FLOTILLA_API_KEY", "$KEY", "go run ./ops/cmd/flotilla", "flotilla",
 		}, names...)
 		home = home.With("API="+node.Info.APIURL, "OPS="+node.Info.OpsURL, "KEY="+node.Info.APIKey, "ETCDCTL_ENDPOINTS="+node.Info.EtcdURL)
+	}
+	if r.receiver {
+		receiver := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+		t.Cleanup(receiver.Close)
+		home = home.With("RECEIVER=" + receiver.URL)
 	}
 	if r.installs {
 		home = home.With(publish(t, home.Dir)...)

@@ -11,6 +11,8 @@ type reader struct {
 	etcdctl bool
 	// etcd says that an etcd runs at $ETCD, which the reader has used until now.
 	etcd bool
+	// receiver starts an HTTP server at $RECEIVER that responds with 200.
+	receiver bool
 	// installs says that the reader installs what is published, which is this tree.
 	installs bool
 	// has makes what the reader has already: files, programs, keys.
@@ -158,7 +160,7 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		has: plain + program("hold", waits) + "echo $KEY > key; flotilla lock reports -- ./hold >held & until grep -q work held; do :; done\n" +
 			"for key in a b c; do flotilla kv put config/$key 1; done; cursor=$(fl \"$FLOTILLA/v1/kv?limit=2\" | sed 's/.*\"cursor\":\"\\([^\"]*\\)\".*/\\1/')\n",
 		names:  []string{"reports:7", "reports:1"},
-		shows:  map[string]string{"$token/renew": `"ttl_seconds":30`},
+		shows:  map[string]string{"$token/renew": `"ttl_seconds":30`, "format=json": `^\{"orders_max":1000\}`},
 		goOn:   map[string]goesOn{"watch=true": {then: "flotilla kv put config/a 1", shows: `"key":"config/a"`}},
 		leaves: map[string]string{"flotilla dev --allow": "it runs already", "...": "it is a part of a command"},
 	},
@@ -188,6 +190,13 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 			"...": "it is a part of a command", "placement drain": "two nodes are too few", "move-replica": "two nodes are too few",
 			"placement replicas": "two nodes are too few", "transfer-leader": "two nodes are too few",
 		},
+	},
+	"push.md": {
+		receiver: true,
+		has:      "export APP_TOKEN='Bearer example'\n",
+		names:    []string{"https://app.example.com", "$RECEIVER", "http://localhost:3000", "$RECEIVER"},
+		shows:    map[string]string{"push test": "acknowledged", "schedule put": `whsec_.*\nnext at`, "push list": `mails +paused`},
+		goOn:     map[string]goesOn{"queue forward": {then: "flotilla queue send mails hello", shows: "acknowledged: HTTP 200"}},
 	},
 	"queues.md": {
 		has: plain + program("send-mail", "cat") + "printf 'a\\tb\\n' > jobs.tsv\nflotilla queue send reminders x --delay 1h > number\n",
