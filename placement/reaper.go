@@ -2,6 +2,7 @@ package placement
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
@@ -194,7 +195,7 @@ func (r *Reaper) purge(ctx context.Context, list []catalog.Purge) (emptied int, 
 		var empty []catalog.Purge
 		more := large[i : i+1]
 		for n := 1; n < slicesAtOnce && len(more) > 0; n++ {
-			empty, more = r.drop(ctx, more, sliceRows)
+			empty, more, _ = r.drop(ctx, more, sliceRows)
 		}
 		busy = r.forget(ctx, empty) || len(more) > 0 || busy
 	}
@@ -214,8 +215,8 @@ func (r *Reaper) purgeSmall(ctx context.Context, list []catalog.Purge) (emptied 
 	for _, own := range byShard {
 		purging.Go(func() error {
 			for batch := range slices.Chunk(own, purgesAtOnce) {
-				finished, more := r.purgeBatch(ctx, batch)
-				if finished+len(more) == 0 { // the shard may be down, and each batch would wait for its timeout
+				finished, more, restoring := r.purgeBatch(ctx, batch)
+				if finished+len(more) == 0 && restoring < len(batch) { // the shard may be down, and each batch would wait for its timeout
 					break
 				}
 				mu.Lock()
@@ -229,22 +230,23 @@ func (r *Reaper) purgeSmall(ctx context.Context, list []catalog.Purge) (emptied 
 	return emptied, large
 }
 
-// purgeBatch is purgeSmall for one batch.
-func (r *Reaper) purgeBatch(ctx context.Context, batch []catalog.Purge) (emptied int, large []catalog.Purge) {
+// purgeBatch is purgeSmall for one batch. It also counts the namespaces that are being restored.
+func (r *Reaper) purgeBatch(ctx context.Context, batch []catalog.Purge) (emptied int, large []catalog.Purge, restoring int) {
 	if err := inTime(ctx, func(ctx context.Context) error { return r.deletions.SaveStoredUsage(ctx, batch) }); err != nil {
 		r.log.Debug("cannot save the usage of deleted namespaces in a batch", "err", err) // DropSlice saves it instead
 	}
 	for n := 0; n < batchSlices && len(batch) > 0; n++ {
-		var empty []catalog.Purge
-		if empty, batch = r.drop(ctx, batch, sliceRows/purgesAtOnce); r.forget(ctx, empty) {
+		empty, more, skipped := r.drop(ctx, batch, sliceRows/purgesAtOnce)
+		if r.forget(ctx, empty) {
 			emptied += len(empty)
 		}
+		batch, restoring = more, restoring+skipped
 	}
-	return emptied, batch
+	return emptied, batch, restoring
 }
 
-// drop removes a slice of each of some namespaces, side by side, and pauses. Those with which that fails are in neither list.
-func (r *Reaper) drop(ctx context.Context, list []catalog.Purge, rows uint32) (empty, more []catalog.Purge) {
+// drop removes a slice of each namespace concurrently, and pauses. A namespace that fails or is being restored is in neither list.
+func (r *Reaper) drop(ctx context.Context, list []catalog.Purge, rows uint32) (empty, more []catalog.Purge, restoring int) {
 	var mu sync.Mutex
 	var dropping sync.WaitGroup
 	for _, p := range list {
@@ -253,6 +255,8 @@ func (r *Reaper) drop(ctx context.Context, list []catalog.Purge, rows uint32) (e
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
+			case errors.Is(err, catalog.ErrRestoring):
+				restoring++
 			case err != nil:
 				r.log.Debug("cannot remove the data of a deleted namespace", "namespace_id", p.Namespace, "shard_id", p.Shard, "err", err)
 			case left:
@@ -264,7 +268,7 @@ func (r *Reaper) drop(ctx context.Context, list []catalog.Purge, rows uint32) (e
 	}
 	dropping.Wait()
 	pause(ctx, reaperPause)
-	return empty, more
+	return empty, more, restoring
 }
 
 // forget records in the catalog that namespaces are purged, and reports whether any was recorded.

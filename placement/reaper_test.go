@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -324,4 +325,26 @@ func TestReaperRestsLongerAfterTwoSlowLooks(t *testing.T) {
 		}
 		require.Equal(t, []time.Duration{reaperEvery, 20 * time.Second, 20 * time.Second, reaperEveryMax, reaperEvery}, rests)
 	})
+}
+
+// failingDrops fails every slice, and counts the attempts.
+type failingDrops struct {
+	Deletions
+	err      error
+	attempts atomic.Int64
+}
+
+func (d *failingDrops) DropSlice(context.Context, catalog.Purge, uint32) (bool, error) {
+	d.attempts.Add(1)
+	return false, d.err
+}
+
+func TestRunningRestoresAreNotMistakenForAnOutage(t *testing.T) {
+	t.Parallel()
+	for err, batches := range map[error]int{catalog.ErrRestoring: 3, errDown: 1} {
+		d := &failingDrops{err: err}
+		_, busy := NewReaper("here", leads("here"), d, slog.New(slog.DiscardHandler)).purge(t.Context(), make([]catalog.Purge, 3*purgesAtOnce))
+		require.False(t, busy)
+		require.EqualValues(t, batches*purgesAtOnce, d.attempts.Load())
+	}
 }
