@@ -2,7 +2,9 @@ package catalog
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -195,7 +197,41 @@ func (c *restoreCatalog) restoreBatch(ctx context.Context, batch []SmallTenant) 
 	if err := loading.Wait(); err != nil {
 		return err
 	}
-	return retryConflicts(ctx, func() error { return c.publish(ctx, batch, staged, reserved) })
+	err := retryConflicts(ctx, func() error {
+		err := c.publish(ctx, batch, staged, reserved)
+		if errors.Is(err, ErrConflict) {
+			return cmp.Or(c.checkPublishable(ctx, batch, staged, reserved), err)
+		}
+		return err
+	})
+	if errors.Is(err, errBatchObsolete) {
+		return ErrConflict // the client's retry starts a new batch, without the names that were taken
+	}
+	return err
+}
+
+// errBatchObsolete is a conflict that publishing the same batch again cannot resolve.
+var errBatchObsolete = errors.New("the batch can no longer be published")
+
+// checkPublishable returns errBatchObsolete if a name was taken, or if the cleanup of a namespace has started.
+func (c *restoreCatalog) checkPublishable(ctx context.Context, batch []SmallTenant, staged []*stagedNamespace, reserved uint64) error {
+	var keys []string
+	for _, ns := range staged {
+		keys = append(keys, purgeKey(ns.at.Namespace))
+	}
+	for _, t := range batch {
+		keys = append(append(keys, tenantKey(t.ID)), t.uniqueKeys()...)
+	}
+	records, err := readEach[emptypb.Empty](ctx, c.store, keys, func(key string) string { return key })
+	if err != nil {
+		return err
+	}
+	for i, r := range records {
+		if i < len(staged) && r.revision != reserved || i >= len(staged) && r.exists() {
+			return errBatchObsolete
+		}
+	}
+	return nil
 }
 
 // reserveStaged assigns numbers and shards, and returns the revision of the purge records. These name no tenant,
@@ -269,7 +305,7 @@ func (c *restoreCatalog) publish(ctx context.Context, batch []SmallTenant, stage
 	}
 	for _, ns := range staged {
 		if !placer.count(ns.at.Shard) {
-			return ErrConflict
+			return errBatchObsolete
 		}
 		how := restoredNaming(ns.Backup, ns.revision)
 		t.removeAt(purgeKey(ns.at.Namespace), reserved)

@@ -156,6 +156,7 @@ func TestStalledBatchRestoreCreatesNoTenant(t *testing.T) {
 	}})
 	_, _, err := c.RestoreTenants(t.Context(), b.smallTenants(1), false)
 	require.ErrorIs(t, err, catalog.ErrConflict)
+	require.Equal(t, 2, writes, "a permanent conflict is not retried")
 	_, err = c.Tenant(t.Context(), "t-000")
 	require.ErrorIs(t, err, tenancy.ErrTenantNotFound)
 }
@@ -188,5 +189,23 @@ func TestBatchRestoreSkipsAllTenantsBelowItsLevel(t *testing.T) {
 		_, pending, err := c.RestoreTenants(t.Context(), list, true)
 		require.NoError(t, err)
 		require.Len(t, pending, want)
+	}
+}
+
+func TestBatchRestoreRetriesOnlyTransientConflicts(t *testing.T) {
+	t.Parallel()
+	for created, want := range map[tenancy.TenantID]struct {
+		writes int
+		err    error
+	}{"unrelated": {3, nil}, "t-000": {2, catalog.ErrConflict}} {
+		b, writes := newMoverBench(t), 0
+		c := b.catalogOn(hookedHost{b.host, func() {
+			if writes++; writes == 2 {
+				require.NoError(t, b.CreateTenant(t.Context(), created))
+			}
+		}})
+		_, _, err := c.RestoreTenants(t.Context(), b.smallTenants(1), false)
+		require.ErrorIs(t, err, want.err)
+		require.Equal(t, want.writes, writes)
 	}
 }
