@@ -144,6 +144,6 @@ func (p *TenantPlan) read(ctx context.Context) (tenant *adminv1.TenantBackup, ap
 		_, name, _ := strings.Cut(member, "/")
 		tenant.Namespaces = append(tenant.Namespaces, &adminv1.NamespaceBackup{Name: name, State: record.GetState(), Rows: record.GetRows()})
 	}
-	tenant.NewApiKey, apiKey, err = p.newAPIKey()
+	tenant.NewApiKey, apiKey, err = p.keyToInstall()
 	return tenant, apiKey, err
 }

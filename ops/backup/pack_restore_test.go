@@ -54,7 +54,40 @@ func TestSmallTenantsAreRestoredInBatches(t *testing.T) {
 		apiKeys := make(map[string]bool)
 		require.NoError(t, c.RestoreTenants(t.Context(), plans, func(r backup.RestoredTenant) { apiKeys[r.APIKey] = true }))
 		require.Len(t, apiKeys, tenants)
+		require.Empty(t, plans[0].UnconfirmedAPIKey())
 		require.EqualValues(t, want.calls, cluster.calls.Load())
 		require.Len(t, p.restored, want.alone)
+	}
+}
+
+// lossyBatchCluster installs a batch, but its response is lost.
+type lossyBatchCluster struct {
+	*packedCluster
+	installed []*adminv1.TenantBackup
+}
+
+func (b *lossyBatchCluster) RestoreTenants(_ context.Context, req *adminv1.RestoreTenantsRequest) (*adminv1.RestoreTenantsResponse, error) {
+	b.installed = req.GetTenants()
+	return nil, connect.NewError(connect.CodeInternal, errors.New("the response was lost"))
+}
+
+func TestNewAPIKeysSurviveALostResponse(t *testing.T) {
+	t.Parallel()
+	p, c := newPackedCarrier(t)
+	clear(p.records)
+	for _, name := range []string{"a", "b"} {
+		p.set(&adminv1.Packed{Name: name, State: []byte("state of acme")})
+	}
+	set := p.save(t, c)
+	c.Cluster = &batchCluster{packedCluster: p}
+	plans, err := c.PlanCluster(t.Context(), set, true)
+	require.NoError(t, err)
+	require.Empty(t, plans[0].UnconfirmedAPIKey())
+	cluster := &lossyBatchCluster{packedCluster: p}
+	c.Cluster = cluster
+	require.Error(t, c.RestoreTenants(t.Context(), plans, func(backup.RestoredTenant) { t.Error("no tenant was confirmed") }))
+	require.Len(t, cluster.installed, 2)
+	for i, tenant := range cluster.installed {
+		require.Contains(t, plans[i].UnconfirmedAPIKey(), tenant.GetNewApiKey().GetId())
 	}
 }

@@ -35,6 +35,9 @@ type TenantPlan struct {
 	state []byte
 	// batched means that the tenant is small and new, so it can be restored in a batch.
 	batched bool
+	// key and keyText are the new API key, from the first attempt to install it until it is reported.
+	key     *adminv1.NewAPIKey
+	keyText string
 }
 
 // Missing returns the number of namespaces left to restore.
@@ -212,7 +215,8 @@ type RestoredTenant struct {
 }
 
 // RestoreTenants restores and activates each tenant, and then calls report immediately, because a new key cannot be
-// retrieved later. Calls of report are serialized. After a failure, the next plan finds the partly restored tenants.
+// retrieved later. Calls of report are serialized. After a failure, the next plan finds the partly restored tenants,
+// and the caller must save the UnconfirmedAPIKey of each plan.
 func (c *Copier) RestoreTenants(ctx context.Context, plans []*TenantPlan, report func(RestoredTenant)) error {
 	missing := 0
 	for _, plan := range plans {
@@ -223,6 +227,7 @@ func (c *Copier) RestoreTenants(ctx context.Context, plans []*TenantPlan, report
 		pool.mu.Lock() // serializes the callbacks
 		defer pool.mu.Unlock()
 		report(RestoredTenant{Tenant: plan.Tenant, Namespaces: len(plan.Set.Members), APIKey: apiKey})
+		plan.key, plan.keyText = nil, ""
 	}
 	return each(ctx, batchesOf(plans), func(ctx context.Context, _ int, left []*TenantPlan) (err error) {
 		for sent := 0; len(left) > 0 && len(left) != sent && left[0].batched; { // while the calls make progress
@@ -263,7 +268,7 @@ func (c *pool) restoreTenant(ctx context.Context, plan *TenantPlan) (apiKey stri
 		return "", err
 	}
 	end := &adminv1.EndTenantRestoreRequest{Tenant: plan.Tenant, State: plan.state}
-	if end.NewApiKey, apiKey, err = plan.newAPIKey(); err != nil {
+	if end.NewApiKey, apiKey, err = plan.keyToInstall(); err != nil {
 		return "", err
 	}
 	err = c.work(ctx, func(c *Copier) error {
@@ -274,6 +279,18 @@ func (c *pool) restoreTenant(ctx context.Context, plan *TenantPlan) (apiKey stri
 		return "", &MemberError{Member: plan.Tenant, Err: err}
 	}
 	return apiKey, nil
+}
+
+// UnconfirmedAPIKey returns the new API key that a failed RestoreTenants may have installed without reporting it, or "".
+// The key is valid if the next plan finds that the tenant is Done.
+func (p *TenantPlan) UnconfirmedAPIKey() string { return p.keyText }
+
+// keyToInstall is newAPIKey, but returns the same key for every attempt, because any of them may have been applied.
+func (p *TenantPlan) keyToInstall() (_ *adminv1.NewAPIKey, _ string, err error) {
+	if p.key == nil {
+		p.key, p.keyText, err = p.newAPIKey()
+	}
+	return p.key, p.keyText, err
 }
 
 // newAPIKey generates an API key and its text, if the plan requires a new key.

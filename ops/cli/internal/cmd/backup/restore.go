@@ -280,6 +280,7 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 	restored := newRestoredList(r.env, r.admin.Out.JSON, newKeys, plans)
 	copier.Progress = restored.bar.Draw
 	err = copier.RestoreTenants(ctx, plans, restored.add)
+	restored.addUnconfirmed(plans)
 	return errors.Join(restored.end(), err)
 }
 
@@ -342,18 +343,37 @@ func newRestoredList(env *term.Env, asJSON, newKeys bool, plans []*backup.Tenant
 }
 
 // add prints a restored tenant.
-func (l *restoredList) add(t backup.RestoredTenant) {
+func (l *restoredList) add(t backup.RestoredTenant) { l.print(t, false) }
+
+// addUnconfirmed prints the new API keys that failed calls may have installed.
+func (l *restoredList) addUnconfirmed(plans []*backup.TenantPlan) {
+	confirmed := l.shown
+	for _, plan := range plans {
+		if key := plan.UnconfirmedAPIKey(); key != "" {
+			l.print(backup.RestoredTenant{Tenant: plan.Tenant, Namespaces: len(plan.Set.Members), APIKey: key}, true)
+		}
+	}
+	if l.shown > confirmed {
+		l.env.Notef("save the unconfirmed API keys and run the restore again: each is valid unless that run prints a new key for its tenant")
+	}
+}
+
+func (l *restoredList) print(t backup.RestoredTenant, unconfirmed bool) {
 	l.bar.Detach()
 	l.shown++
 	if l.asJSON {
 		l.write(map[bool]string{true: "[", false: ","}[l.shown == 1])
 		l.err = errors.Join(l.err, output.JSON(l.env.Out, struct {
-			Tenant     string    `json:"tenant"`
-			Namespaces int       `json:"namespaces"`
-			Time       time.Time `json:"time"`
-			APIKey     string    `json:"api_key,omitempty"`
-		}{t.Tenant, t.Namespaces, l.times[t.Tenant], t.APIKey}))
+			Tenant      string    `json:"tenant"`
+			Namespaces  int       `json:"namespaces"`
+			Time        time.Time `json:"time"`
+			APIKey      string    `json:"api_key,omitempty"`
+			Unconfirmed bool      `json:"unconfirmed,omitempty"`
+		}{t.Tenant, t.Namespaces, l.times[t.Tenant], t.APIKey, unconfirmed}))
 		return
+	}
+	if unconfirmed {
+		t.APIKey += "  (unconfirmed)"
 	}
 	if l.shown == 1 {
 		l.write(fmt.Sprintf("%-*s  NAMESPACES  API KEYS\n", l.widest, "TENANT"))
