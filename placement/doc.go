@@ -57,6 +57,9 @@
 // They are used to balance leaders, and to move replicas off nodes that are low on disk or memory. A node with a
 // nearly full disk gives up leadership by itself. ops/datadir/disk.go has the thresholds.
 //
+// The reports also count the calls that arrive at each node. origins.go finds the shards whose calls mostly arrive
+// at one node, and plan/origin.go moves their leaders there in exchange for idle leaders.
+//
 // # Node lifecycle
 //
 // Each node holds a liveness key with a 10 s lease. Once the key has been missing for 5 s, the node is marked as

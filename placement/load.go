@@ -43,6 +43,7 @@ type Loads struct {
 	silent   map[string]bool         // IDs of the nodes that missed the last round
 	asked    time.Time               // when the last round began
 	asking   chan struct{}           // closed at the end of the round that is under way; nil if none is
+	calls    callSample              // of the last round
 }
 
 type reportedLoad struct {
@@ -145,8 +146,32 @@ func (l *Loads) round(ctx context.Context, done chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	maps.DeleteFunc(l.reported, func(id string, said reportedLoad) bool { return nodes[id] == nil || time.Since(said.at) >= loadKept })
+	l.calls = callSample{at: l.asked}
+	if len(silent) == 0 {
+		l.calls.byNode = l.callCounts()
+	}
 	l.silent, l.asking = silent, nil
 	close(done)
+}
+
+// callCounts returns the counts of the current round by node ID, or nil if a node is too old to count. It requires mu.
+func (l *Loads) callCounts() map[string]map[uint64]uint64 {
+	counts := make(map[string]map[uint64]uint64)
+	for id, report := range l.reported {
+		if report.load.GetCalls() == nil {
+			return nil
+		}
+		if !report.at.Before(l.asked) {
+			counts[id] = report.load.GetCalls().GetByShard()
+		}
+	}
+	return counts
+}
+
+func (l *Loads) lastCalls() callSample {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.calls
 }
 
 // ReplicaLoads is what a host measures, as nodes say it.

@@ -114,6 +114,9 @@ func (l *Loop) runOnce(ctx context.Context, seen *sightings) {
 	}
 	view := seen.view(records, l.now())
 	addLoad(&view, l.loads.Known(ctx))
+	if unconfirmed := seen.origins.update(&view, l.loads.lastCalls()); unconfirmed {
+		l.loads.begin(ctx, originPoll)
+	}
 	l.metrics.lastLoop.Set(float64(l.now().UnixMilli()) / 1000)
 	l.metrics.underReplicated.Set(float64(plan.UnderReplicated(view)))
 	for _, step := range plan.Plan(view, l.policy) {
@@ -126,6 +129,7 @@ func (l *Loop) runOnce(ctx context.Context, seen *sightings) {
 			return
 		}
 		seen.place++
+		seen.origins.took(step, view.Now)
 		l.metrics.steps[step.Kind].Inc()
 		l.log.Info("placement step", "step", string(step.Kind), "shard_id", step.Shard, "replica_id", step.Replica,
 			"node", step.Node, "why", step.String())

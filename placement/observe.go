@@ -12,9 +12,10 @@ import (
 
 // sightings are what one loop has seen of the nodes in one term.
 type sightings struct {
-	term  uint64
-	nodes map[string]*sighting // nil before the first look
-	place int                  // for the next step, see catalog.Change.PutStep
+	term    uint64
+	nodes   map[string]*sighting // nil before the first look
+	place   int                  // for the next step, see catalog.Change.PutStep
+	origins origins
 }
 
 type sighting struct {

@@ -3,6 +3,7 @@ package route
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
@@ -75,6 +76,7 @@ type Router struct {
 	cfg      RouterConfig
 	leaders  leaders
 	watching *watching.Nodes
+	calls    atomic.Pointer[callCounts]
 }
 
 // NewRouter returns a Router.
@@ -86,6 +88,7 @@ func NewRouter(cfg RouterConfig) *Router {
 		cfg.Level = func() uint32 { return machine.Level }
 	}
 	r := &Router{cfg: cfg}
+	r.calls.Store(&callCounts{})
 	r.watching = watching.NewNodes(watchRouter{r}, cfg.Remote)
 	return r
 }
@@ -95,6 +98,8 @@ func NewRouter(cfg RouterConfig) *Router {
 func (r *Router) attempt(node string, shard shards.ShardID, call *shards.Call, t *timing, span trace.Span) error {
 	if t.attempts++; t.attempts > 1 {
 		t.sent = shards.Now()
+	} else {
+		r.count(shard, call.Tenant, 1)
 	}
 	t.node, t.call = node, call
 	call.TellsSlow = r.cfg.Slow != nil && t.came != 0 // the shard logs the platform's own slow commands
@@ -156,6 +161,9 @@ func weightOf(ctx context.Context, tenant tenancy.TenantID) int {
 
 // QueryBatch runs queries, on the local replica if it is up to date. It retries until the deadline.
 func (r *Router) QueryBatch(ctx context.Context, shard shards.ShardID, batch *shards.QueryBatch) error {
+	if batch.Consistency == shards.Linearizable {
+		r.count(shard, batch.Tenant, len(batch.Queries))
+	}
 	here := false // a remote attempt follows each local one
 	return retry.Do(ctx, func(ctx context.Context) (_ retry.Next, err error) {
 		var node string

@@ -35,6 +35,7 @@ type loadMonitor struct {
 	peers   *peerClient
 	storage *storage
 	scrubs  *scrubService
+	routing *routing
 
 	cluster *placement.Loads
 
@@ -130,6 +131,7 @@ func (m *loadMonitor) current() *internalv1.LoadResponse {
 	load := &internalv1.LoadResponse{
 		NodeId: m.id(), MemoryBytes: residentBytes(), MemoryLimitBytes: memory.Find().Least(),
 		DiskReserveBytes: m.cfg.Disk.WithDefaults().LowBytes,
+		Calls:            &internalv1.CallCounts{ByShard: m.routing.router.CallCounts()},
 	}
 	if free, err := m.freeBytes(); err == nil {
 		load.DiskFreeBytes = free

@@ -60,7 +60,7 @@ func newNode(cfg Config) *Node {
 	n.middleware = &middleware{localNode: local, routing: n.routing}
 	n.scrubs = &scrubService{localNode: local, peers: n.peers, storage: n.storage, routing: n.routing}
 	n.disk = &diskMonitor{localNode: local, storage: n.storage, routing: n.routing}
-	n.load = &loadMonitor{localNode: local, peers: n.peers, storage: n.storage, scrubs: n.scrubs}
+	n.load = &loadMonitor{localNode: local, peers: n.peers, storage: n.storage, scrubs: n.scrubs, routing: n.routing}
 	n.registration = &registration{localNode: local, peers: n.peers, storage: n.storage, rollback: n.rollback, routing: n.routing}
 	n.admin = &adminService{localNode: local, routing: n.routing, config: n.adminConfig}
 	n.health = &health{localNode: local, clocks: n.clocks, storage: n.storage, rollback: n.rollback}

@@ -40,7 +40,7 @@ func (b *board) leaderSteps(changed map[uint64]bool) []Step {
 
 // unevenlyLed yields the shards that could do with another leader. least is the smallest load of a node. Where
 // load is known those come first on which most depends: each change keeps a shard's writers waiting, so few
-// should do.
+// should do. Shards that are led where their calls arrive come last.
 func (b *board) unevenlyLed(least float64) iter.Seq[*group] {
 	uneven := func(yield func(*group) bool) {
 		for i := range b.groups {
@@ -58,8 +58,9 @@ func (b *board) unevenlyLed(least float64) iter.Seq[*group] {
 		return uneven
 	}
 	leaderless := func(g *group) int { return one(g.leader.node == nil || !g.leader.node.fit) }
+	atOrigin := func(g *group) int { return one(g.leader.node != nil && g.leader.node.ID == g.load.Origin) }
 	return slices.Values(slices.SortedStableFunc(uneven, func(x, y *group) int {
-		return cmp.Or(cmp.Compare(leaderless(y), leaderless(x)), cmp.Compare(b.weight(y), b.weight(x)))
+		return cmp.Or(cmp.Compare(leaderless(y), leaderless(x)), cmp.Compare(atOrigin(x), atOrigin(y)), cmp.Compare(b.weight(y), b.weight(x)))
 	}))
 }
 

@@ -31,6 +31,8 @@ type ShardLoad struct {
 	Bytes uint64
 	// Busiest are the namespaces that have the most writes.
 	Busiest []NamespaceLoad
+	// Origin is the ID of the node that steadily receives most of the calls, if any.
+	Origin string
 }
 
 const (

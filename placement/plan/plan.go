@@ -42,6 +42,9 @@ func (planner *Planner) Plan(v View, p Policy) []Step {
 		}
 	}
 	steps = append(steps, b.leaderSteps(changed)...)
+	if len(steps) == 0 && !b.restless {
+		steps = b.originSteps()
+	}
 	if v.Lifted && len(steps) == 0 && !b.restless {
 		steps = append(steps, Step{Kind: KindPause, Reason: "nothing is left to do"})
 	}

@@ -522,7 +522,9 @@ type LoadResponse struct {
 	// When a scrub last found its files intact, in Unix milliseconds; 0 if none has since it started.
 	ScrubbedMs uint64 `protobuf:"varint,10,opt,name=scrubbed_ms,json=scrubbedMs,proto3" json:"scrubbed_ms,omitempty"`
 	// It still runs on the damaged store, and so accepts neither replicas nor leadership.
-	StoreDamaged  bool `protobuf:"varint,11,opt,name=store_damaged,json=storeDamaged,proto3" json:"store_damaged,omitempty"`
+	StoreDamaged bool `protobuf:"varint,11,opt,name=store_damaged,json=storeDamaged,proto3" json:"store_damaged,omitempty"`
+	// The calls that clients have sent to this node. Older versions omit it.
+	Calls         *CallCounts `protobuf:"bytes,12,opt,name=calls,proto3" json:"calls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -634,6 +636,59 @@ func (x *LoadResponse) GetStoreDamaged() bool {
 	return false
 }
 
+func (x *LoadResponse) GetCalls() *CallCounts {
+	if x != nil {
+		return x.Calls
+	}
+	return nil
+}
+
+// CallCounts counts the writes and linearizable reads that a node has routed since it started.
+type CallCounts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// By shard ID.
+	ByShard       map[uint64]uint64 `protobuf:"bytes,1,rep,name=by_shard,json=byShard,proto3" json:"by_shard,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallCounts) Reset() {
+	*x = CallCounts{}
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallCounts) ProtoMessage() {}
+
+func (x *CallCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallCounts.ProtoReflect.Descriptor instead.
+func (*CallCounts) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *CallCounts) GetByShard() map[uint64]uint64 {
+	if x != nil {
+		return x.ByShard
+	}
+	return nil
+}
+
 // ReplicaLoad describes a replica's load and progress.
 type ReplicaLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -662,7 +717,7 @@ type ReplicaLoad struct {
 
 func (x *ReplicaLoad) Reset() {
 	*x = ReplicaLoad{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -674,7 +729,7 @@ func (x *ReplicaLoad) String() string {
 func (*ReplicaLoad) ProtoMessage() {}
 
 func (x *ReplicaLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -687,7 +742,7 @@ func (x *ReplicaLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaLoad.ProtoReflect.Descriptor instead.
 func (*ReplicaLoad) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ReplicaLoad) GetShard() uint64 {
@@ -773,7 +828,7 @@ type NamespaceLoad struct {
 
 func (x *NamespaceLoad) Reset() {
 	*x = NamespaceLoad{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -785,7 +840,7 @@ func (x *NamespaceLoad) String() string {
 func (*NamespaceLoad) ProtoMessage() {}
 
 func (x *NamespaceLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -798,7 +853,7 @@ func (x *NamespaceLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceLoad.ProtoReflect.Descriptor instead.
 func (*NamespaceLoad) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *NamespaceLoad) GetNamespaceId() uint64 {
@@ -826,7 +881,7 @@ type ShortenLogRequest struct {
 
 func (x *ShortenLogRequest) Reset() {
 	*x = ShortenLogRequest{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -838,7 +893,7 @@ func (x *ShortenLogRequest) String() string {
 func (*ShortenLogRequest) ProtoMessage() {}
 
 func (x *ShortenLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -851,7 +906,7 @@ func (x *ShortenLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenLogRequest.ProtoReflect.Descriptor instead.
 func (*ShortenLogRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ShortenLogRequest) GetShard() uint64 {
@@ -876,7 +931,7 @@ type ShortenLogResponse struct {
 
 func (x *ShortenLogResponse) Reset() {
 	*x = ShortenLogResponse{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -888,7 +943,7 @@ func (x *ShortenLogResponse) String() string {
 func (*ShortenLogResponse) ProtoMessage() {}
 
 func (x *ShortenLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -901,7 +956,7 @@ func (x *ShortenLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenLogResponse.ProtoReflect.Descriptor instead.
 func (*ShortenLogResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{10}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ShortenLogResponse) GetReplica() uint64 {
@@ -974,7 +1029,7 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
 	"\aboot_id\x18\x02 \x01(\tR\x06bootId\x12\x1a\n" +
 	"\bfounders\x18\x03 \x03(\tR\bfounders\"\r\n" +
-	"\vLoadRequest\"\xa8\x03\n" +
+	"\vLoadRequest\"\xe0\x03\n" +
 	"\fLoadResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1c\n" +
 	"\tprocessor\x18\x02 \x01(\x01R\tprocessor\x12!\n" +
@@ -989,7 +1044,14 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\vscrubbed_ms\x18\n" +
 	" \x01(\x04R\n" +
 	"scrubbedMs\x12#\n" +
-	"\rstore_damaged\x18\v \x01(\bR\fstoreDamaged\"\xc5\x02\n" +
+	"\rstore_damaged\x18\v \x01(\bR\fstoreDamaged\x126\n" +
+	"\x05calls\x18\f \x01(\v2 .flotilla.internal.v1.CallCountsR\x05calls\"\x92\x01\n" +
+	"\n" +
+	"CallCounts\x12H\n" +
+	"\bby_shard\x18\x01 \x03(\v2-.flotilla.internal.v1.CallCounts.ByShardEntryR\abyShard\x1a:\n" +
+	"\fByShardEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xc5\x02\n" +
 	"\vReplicaLoad\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x14\n" +
@@ -1033,7 +1095,7 @@ func file_flotilla_internal_v1_membership_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_membership_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_flotilla_internal_v1_membership_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_flotilla_internal_v1_membership_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_flotilla_internal_v1_membership_proto_goTypes = []any{
 	(Memory)(0),                // 0: flotilla.internal.v1.Memory
 	(*HelloRequest)(nil),       // 1: flotilla.internal.v1.HelloRequest
@@ -1043,38 +1105,42 @@ var file_flotilla_internal_v1_membership_proto_goTypes = []any{
 	(*GatherResponse)(nil),     // 5: flotilla.internal.v1.GatherResponse
 	(*LoadRequest)(nil),        // 6: flotilla.internal.v1.LoadRequest
 	(*LoadResponse)(nil),       // 7: flotilla.internal.v1.LoadResponse
-	(*ReplicaLoad)(nil),        // 8: flotilla.internal.v1.ReplicaLoad
-	(*NamespaceLoad)(nil),      // 9: flotilla.internal.v1.NamespaceLoad
-	(*ShortenLogRequest)(nil),  // 10: flotilla.internal.v1.ShortenLogRequest
-	(*ShortenLogResponse)(nil), // 11: flotilla.internal.v1.ShortenLogResponse
-	nil,                        // 12: flotilla.internal.v1.HelloResponse.MemoryEntry
-	nil,                        // 13: flotilla.internal.v1.HelloResponse.SeenEntry
-	nil,                        // 14: flotilla.internal.v1.Directory.NodesEntry
-	nil,                        // 15: flotilla.internal.v1.Directory.PlacementsEntry
-	(*NodeRecord)(nil),         // 16: flotilla.internal.v1.NodeRecord
-	(*ClusterRecord)(nil),      // 17: flotilla.internal.v1.ClusterRecord
-	(*PlacementRecord)(nil),    // 18: flotilla.internal.v1.PlacementRecord
+	(*CallCounts)(nil),         // 8: flotilla.internal.v1.CallCounts
+	(*ReplicaLoad)(nil),        // 9: flotilla.internal.v1.ReplicaLoad
+	(*NamespaceLoad)(nil),      // 10: flotilla.internal.v1.NamespaceLoad
+	(*ShortenLogRequest)(nil),  // 11: flotilla.internal.v1.ShortenLogRequest
+	(*ShortenLogResponse)(nil), // 12: flotilla.internal.v1.ShortenLogResponse
+	nil,                        // 13: flotilla.internal.v1.HelloResponse.MemoryEntry
+	nil,                        // 14: flotilla.internal.v1.HelloResponse.SeenEntry
+	nil,                        // 15: flotilla.internal.v1.Directory.NodesEntry
+	nil,                        // 16: flotilla.internal.v1.Directory.PlacementsEntry
+	nil,                        // 17: flotilla.internal.v1.CallCounts.ByShardEntry
+	(*NodeRecord)(nil),         // 18: flotilla.internal.v1.NodeRecord
+	(*ClusterRecord)(nil),      // 19: flotilla.internal.v1.ClusterRecord
+	(*PlacementRecord)(nil),    // 20: flotilla.internal.v1.PlacementRecord
 }
 var file_flotilla_internal_v1_membership_proto_depIdxs = []int32{
-	16, // 0: flotilla.internal.v1.HelloRequest.node:type_name -> flotilla.internal.v1.NodeRecord
+	18, // 0: flotilla.internal.v1.HelloRequest.node:type_name -> flotilla.internal.v1.NodeRecord
 	3,  // 1: flotilla.internal.v1.HelloResponse.directory:type_name -> flotilla.internal.v1.Directory
-	16, // 2: flotilla.internal.v1.HelloResponse.node:type_name -> flotilla.internal.v1.NodeRecord
-	12, // 3: flotilla.internal.v1.HelloResponse.memory:type_name -> flotilla.internal.v1.HelloResponse.MemoryEntry
-	13, // 4: flotilla.internal.v1.HelloResponse.seen:type_name -> flotilla.internal.v1.HelloResponse.SeenEntry
-	14, // 5: flotilla.internal.v1.Directory.nodes:type_name -> flotilla.internal.v1.Directory.NodesEntry
-	15, // 6: flotilla.internal.v1.Directory.placements:type_name -> flotilla.internal.v1.Directory.PlacementsEntry
-	17, // 7: flotilla.internal.v1.Directory.cluster:type_name -> flotilla.internal.v1.ClusterRecord
-	8,  // 8: flotilla.internal.v1.LoadResponse.replicas:type_name -> flotilla.internal.v1.ReplicaLoad
-	9,  // 9: flotilla.internal.v1.ReplicaLoad.busiest:type_name -> flotilla.internal.v1.NamespaceLoad
-	0,  // 10: flotilla.internal.v1.HelloResponse.MemoryEntry.value:type_name -> flotilla.internal.v1.Memory
-	16, // 11: flotilla.internal.v1.HelloResponse.SeenEntry.value:type_name -> flotilla.internal.v1.NodeRecord
-	16, // 12: flotilla.internal.v1.Directory.NodesEntry.value:type_name -> flotilla.internal.v1.NodeRecord
-	18, // 13: flotilla.internal.v1.Directory.PlacementsEntry.value:type_name -> flotilla.internal.v1.PlacementRecord
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	18, // 2: flotilla.internal.v1.HelloResponse.node:type_name -> flotilla.internal.v1.NodeRecord
+	13, // 3: flotilla.internal.v1.HelloResponse.memory:type_name -> flotilla.internal.v1.HelloResponse.MemoryEntry
+	14, // 4: flotilla.internal.v1.HelloResponse.seen:type_name -> flotilla.internal.v1.HelloResponse.SeenEntry
+	15, // 5: flotilla.internal.v1.Directory.nodes:type_name -> flotilla.internal.v1.Directory.NodesEntry
+	16, // 6: flotilla.internal.v1.Directory.placements:type_name -> flotilla.internal.v1.Directory.PlacementsEntry
+	19, // 7: flotilla.internal.v1.Directory.cluster:type_name -> flotilla.internal.v1.ClusterRecord
+	9,  // 8: flotilla.internal.v1.LoadResponse.replicas:type_name -> flotilla.internal.v1.ReplicaLoad
+	8,  // 9: flotilla.internal.v1.LoadResponse.calls:type_name -> flotilla.internal.v1.CallCounts
+	17, // 10: flotilla.internal.v1.CallCounts.by_shard:type_name -> flotilla.internal.v1.CallCounts.ByShardEntry
+	10, // 11: flotilla.internal.v1.ReplicaLoad.busiest:type_name -> flotilla.internal.v1.NamespaceLoad
+	0,  // 12: flotilla.internal.v1.HelloResponse.MemoryEntry.value:type_name -> flotilla.internal.v1.Memory
+	18, // 13: flotilla.internal.v1.HelloResponse.SeenEntry.value:type_name -> flotilla.internal.v1.NodeRecord
+	18, // 14: flotilla.internal.v1.Directory.NodesEntry.value:type_name -> flotilla.internal.v1.NodeRecord
+	20, // 15: flotilla.internal.v1.Directory.PlacementsEntry.value:type_name -> flotilla.internal.v1.PlacementRecord
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_membership_proto_init() }
@@ -1089,7 +1155,7 @@ func file_flotilla_internal_v1_membership_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_membership_proto_rawDesc), len(file_flotilla_internal_v1_membership_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   15,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

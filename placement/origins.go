@@ -1,0 +1,109 @@
+package placement
+
+import (
+	"time"
+
+	"github.com/flotillakv/flotilla/placement/plan"
+)
+
+const (
+	// A shard's origin is the node that receives at least originShare of its calls, and originRate calls per second.
+	// Clients that alternate between two or more nodes therefore have no origin.
+	originShare = 0.7
+	originRate  = 20
+	// originConfirm is how long an origin must last after it was first seen, so that a burst moves nothing.
+	originConfirm = 3 * time.Second
+	// originPoll replaces loadEvery while an origin is unconfirmed. It is short enough for every tick of the loop.
+	originPoll = loopEvery * 3 / 4
+	// originHold is how long a leader ignores other origins after it has followed one, or an operator has chosen it.
+	originHold = 5 * time.Minute
+)
+
+// callSample holds cumulative call counts by node and shard ID. byNode is nil if any node's counts are missing.
+type callSample struct {
+	at     time.Time
+	byNode map[string]map[uint64]uint64
+}
+
+// originsSince returns the origins between two samples, by shard ID.
+func (s callSample) originsSince(before callSample) map[uint64]string {
+	total, most, found := make(map[uint64]uint64), make(map[uint64]uint64), make(map[uint64]string)
+	for node, counts := range s.byNode {
+		earlier, ok := before.byNode[node]
+		if !ok {
+			return nil
+		}
+		for shard, calls := range counts {
+			if calls >= earlier[shard] { // otherwise the node has restarted
+				calls -= earlier[shard]
+			}
+			if total[shard] += calls; calls > most[shard] {
+				most[shard], found[shard] = calls, node
+			}
+		}
+	}
+	for shard, calls := range most {
+		if float64(calls) < max(originShare*float64(total[shard]), originRate*s.at.Sub(before.at).Seconds()) {
+			delete(found, shard)
+		}
+	}
+	return found
+}
+
+// origins tracks where the calls of each shard arrive. The zero value is ready to use.
+type origins struct {
+	last    callSample
+	byShard map[uint64]origin
+}
+
+type origin struct {
+	// node has been the origin in all samples from since on. It is empty if there is no origin.
+	node  string
+	since time.Time
+	// leader is the assigned leader that the loop last read or wrote.
+	leader    string
+	heldUntil time.Time
+}
+
+// update adds the confirmed origins to a view. It reports whether another origin awaits confirmation.
+func (o *origins) update(view *plan.View, sample callSample) (unconfirmed bool) {
+	if o.byShard == nil {
+		o.byShard = make(map[uint64]origin)
+	}
+	var found map[uint64]string
+	isNew := sample.at.After(o.last.at)
+	if isNew {
+		found, o.last = sample.originsSince(o.last), sample
+	}
+	for i, shard := range view.Shards {
+		s, known := o.byShard[shard.ID]
+		if isNew && s.node != found[shard.ID] {
+			s.node, s.since = found[shard.ID], sample.at
+		}
+		if known && s.leader != shard.Record.GetLeaderNodeId() {
+			s.heldUntil = view.Now.Add(originHold)
+		}
+		s.leader = shard.Record.GetLeaderNodeId()
+		o.byShard[shard.ID] = s
+		switch {
+		case s.node == "", s.node != s.leader && view.Now.Before(s.heldUntil):
+		case s.node == s.leader, sample.at.Sub(s.since) >= originConfirm:
+			view.Shards[i].Load.Origin = s.node
+		default:
+			unconfirmed = true
+		}
+	}
+	return unconfirmed
+}
+
+// took records a step of the loop, to distinguish it from an operator's choice.
+func (o *origins) took(step plan.Step, now time.Time) {
+	if step.Kind != plan.KindLead {
+		return
+	}
+	s := o.byShard[step.Shard]
+	if s.leader = step.Node; s.leader == s.node {
+		s.heldUntil = now.Add(originHold)
+	}
+	o.byShard[step.Shard] = s
+}
