@@ -46,8 +46,6 @@ func (c *purgeCatalog) EraseTenants(ctx context.Context, tenants []tenancy.Tenan
 
 // EraseBatch is EraseTenants, but also returns the purges that it has scheduled.
 func (c *purgeCatalog) EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, purges []Purge, err error) {
-	c.allocator.mu.Lock()
-	defer c.allocator.mu.Unlock()
 	err = retryConflicts(ctx, func() error {
 		list, err := c.readErasures(ctx, tenants)
 		if err != nil {
@@ -62,6 +60,9 @@ func (c *purgeCatalog) EraseBatch(ctx context.Context, tenants []tenancy.TenantI
 				gone = append(gone, e.of.ID)
 			}
 		}
+		// Only the cluster and shard records are shared, so other batches can be prepared during this commit.
+		c.allocator.mu.Lock()
+		defer c.allocator.mu.Unlock()
 		if purges, err = c.unlist(ctx, &t, namespaces); err != nil {
 			return err
 		}

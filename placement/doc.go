@@ -102,5 +102,5 @@
 // number. The reaper deletes the data in batches at a higher epoch, so late commands are rejected. Numbers are
 // never reused. After a deleted tenant's grace period, its namespaces, keys and records are removed in the same
 // way, and a record under its number keeps the data for its final bill. Small tenants and namespaces are removed
-// 50 at a time. Every step is idempotent.
+// in batches. Every step is idempotent.
 package placement

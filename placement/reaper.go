@@ -32,7 +32,11 @@ const (
 	slicesAtOnce = 50
 	// reaperTimeout bounds one slice.
 	reaperTimeout = 10 * time.Second
-	// purgesAtOnce is the batch size for tenants, and for the namespaces of one shard. The namespaces of a batch share sliceRows.
+	// tenantsAtOnce is how many tenants with one namespace and API key fit in a catalog transaction.
+	tenantsAtOnce = 63
+	// erasuresAtOnce lets the next batch of tenants be read while one is committed.
+	erasuresAtOnce = 2
+	// purgesAtOnce is the batch size for the namespaces of one shard. The namespaces of a batch share sliceRows.
 	purgesAtOnce = 50
 	// batchSlices is how many slices a namespace gets in its batch. Most need one, but even an empty namespace needs one
 	// for every three hours of history on its shard.
@@ -159,26 +163,42 @@ func (r *Reaper) erase(ctx context.Context, budget time.Duration) (busy bool, er
 // erasePage removes a page of due tenants from the catalog, and returns the purges of their namespaces.
 func (r *Reaper) erasePage(ctx context.Context) (purges []catalog.Purge, erased bool, err error) {
 	due, err := bounded(ctx, func(ctx context.Context) ([]tenancy.TenantID, error) { return r.deletions.DueTenants(ctx, purgesSeen) })
-	for part := range slices.Chunk(shuffled(due), purgesAtOnce) {
-		erase := func(ctx context.Context) error {
-			gone, scheduled, err := r.deletions.EraseBatch(ctx, part)
-			for _, tenant := range gone {
-				r.log.Info("tenant removed", "tenant", string(tenant))
-			}
-			purges = append(purges, scheduled...)
-			return err
-		}
-		err := inTime(ctx, erase)
-		if err != nil { // a tenant that always fails must not block the others
-			part = part[:1]
-			err = inTime(ctx, erase)
-		}
-		if err != nil {
-			return purges, erased, err
-		}
-		erased = true
+	if err != nil {
+		return nil, false, err
 	}
+	var mu sync.Mutex
+	erasing, failed := errgroup.WithContext(ctx)
+	erasing.SetLimit(erasuresAtOnce)
+	// Each batch keeps the order of the listing, because adjacent records are cheaper to read and write.
+	for _, batch := range shuffled(slices.Collect(slices.Chunk(due, tenantsAtOnce))) {
+		erasing.Go(func() error {
+			if failed.Err() != nil {
+				return failed.Err()
+			}
+			scheduled, err := r.eraseBatch(ctx, batch)
+			if err != nil { // a tenant that always fails must not block the others
+				scheduled, err = r.eraseBatch(ctx, shuffled(batch)[:1])
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			purges, erased = append(purges, scheduled...), erased || err == nil
+			return err
+		})
+	}
+	err = erasing.Wait()
 	return purges, erased, err
+}
+
+// eraseBatch starts at a random tenant, so that large tenants, which fill a transaction, do not delay the others.
+func (r *Reaper) eraseBatch(ctx context.Context, batch []tenancy.TenantID) ([]catalog.Purge, error) {
+	first := rand.IntN(len(batch)) //nolint:gosec // not security-sensitive
+	return bounded(ctx, func(ctx context.Context) ([]catalog.Purge, error) {
+		gone, purges, err := r.deletions.EraseBatch(ctx, slices.Concat(batch[first:], batch[:first]))
+		for _, tenant := range gone {
+			r.log.Info("tenant removed", "tenant", string(tenant))
+		}
+		return purges, err
+	})
 }
 
 func shuffled[T any](list []T) []T {
