@@ -93,7 +93,7 @@ func New(host Host, directory *Directory, cfg Config, now func() time.Time, log 
 	if err != nil {
 		return nil, err
 	}
-	st := &store{host: host, directory: directory, now: now, log: log, cache: records}
+	st := &store{host: host, directory: directory, now: now, log: log, cache: records, manyDue: make(chan struct{}, 1)}
 	st.freshness.init(cmp.Or(cfg.FreshFor, 5*time.Second), now)
 	st.mark.Store(&knownMark{})
 

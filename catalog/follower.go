@@ -155,6 +155,7 @@ func (w *watchCursor) handle(ctx context.Context, a *watch.Answer) error {
 		for _, e := range a.Events {
 			f.cache.observe(string(e.Key), uint64(e.Revision), func() (any, error) { return routeFromEvent(e) })
 		}
+		f.signalDue(a)
 		if err := f.directory.apply(a.Events, uint64(a.Revision)); err != nil {
 			// Skip the record. Failing the watch would block all other updates.
 			f.log.Error("catalog record cannot be read", "err", err)

@@ -3,6 +3,7 @@ package catalog_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -192,4 +193,18 @@ func TestRunEnds(t *testing.T) {
 	go func() { ended <- c.Run(ctx) }()
 	cancel()
 	require.NoError(t, <-ended)
+}
+
+func TestBulkDeletionIsSignaledToOtherNodes(t *testing.T) {
+	t.Parallel()
+	operator, gateway, _ := followTwoKeys(t, catalog.Config{})
+	var ids []tenancy.TenantID
+	for i := range 50 {
+		ids = append(ids, tenancy.TenantID(fmt.Sprint("t-", i)))
+		require.NoError(t, operator.CreateTenant(t.Context(), ids[i]))
+	}
+	require.Empty(t, gateway.ManyTenantsDue())
+	_, err := operator.DeleteTenants(t.Context(), ids, 0)
+	require.NoError(t, err)
+	require.Eventually(t, func() bool { return len(gateway.ManyTenantsDue()) == 1 }, waitMax, waitTick)
 }

@@ -9,6 +9,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/watch"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -28,6 +29,32 @@ func (c *purgeCatalog) DueTenants(ctx context.Context, limit uint64) ([]tenancy.
 		}
 	}
 	return list, err
+}
+
+// manyTenants is the smallest deletion that is worth a listing before the next periodic one.
+const manyTenants = 50
+
+// ManyTenantsDue receives a value when any node has deleted many tenants without a grace period. It is a hint for a single
+// receiver, which must also poll DueTenants.
+func (c *purgeCatalog) ManyTenantsDue() <-chan struct{} { return c.manyDue }
+
+// signalDue notifies ManyTenantsDue if a watch response changes the records of many due tenants.
+func (st *store) signalDue(a *watch.Answer) {
+	if len(a.Events) < manyTenants {
+		return
+	}
+	due, end := 0, dueKey(st.nowMS()+1, "")
+	for _, e := range a.Events {
+		if string(e.Key) > duePrefix && string(e.Key) < end {
+			due++
+		}
+	}
+	if due >= manyTenants {
+		select {
+		case st.manyDue <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // EraseTenant removes a batch of a due tenant's namespaces and keys. The last batch also removes its issuers and

@@ -17,6 +17,8 @@ type store struct {
 	log       *slog.Logger
 	cache     *cache
 	freshness freshness
+	// manyDue holds a token after a bulk deletion. See ManyTenantsDue.
+	manyDue chan struct{}
 	// mark is the newest backup mark that this node has read. commit reloads it if it is stale.
 	mark atomic.Pointer[knownMark]
 }

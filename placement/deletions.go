@@ -24,6 +24,7 @@ type Deletions interface {
 type bulkDeletions interface {
 	Deletions
 	EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, purges []catalog.Purge, err error)
+	ManyTenantsDue() <-chan struct{}
 	SaveStoredUsage(ctx context.Context, list []catalog.Purge) error
 	PurgedAll(ctx context.Context, list []catalog.Purge) error
 	Index(ctx context.Context) (more bool, err error)
@@ -65,6 +66,8 @@ func (d oneByOne) PurgedAll(ctx context.Context, list []catalog.Purge) error {
 }
 
 func (oneByOne) SaveStoredUsage(context.Context, []catalog.Purge) error { return nil }
+
+func (oneByOne) ManyTenantsDue() <-chan struct{} { return nil }
 
 func (oneByOne) Index(context.Context) (more bool, err error) { return false, nil }
 

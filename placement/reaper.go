@@ -89,7 +89,11 @@ func (r *Reaper) Run(ctx context.Context) error {
 			pause(ctx, reaperPause)
 		} else {
 			took := time.Since(began)
-			pause(ctx, backoff(min(took, before)))
+			select {
+			case <-ctx.Done():
+			case <-r.deletions.ManyTenantsDue():
+			case <-time.After(backoff(min(took, before))):
+			}
 			before = took
 		}
 	}
