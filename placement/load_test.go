@@ -101,3 +101,13 @@ func TestLoadIsPutTogether(t *testing.T) {
 	require.Equal(t, plan.ShardLoad{Writes: 7, Bytes: 5}, view.Shards[1].Load)
 	require.Zero(t, view.Shards[2].Load)
 }
+
+func TestLightCatalogWritesDoNotCountAsApplyLoad(t *testing.T) {
+	t.Parallel()
+	view := plan.View{Shards: []plan.Shard{{ID: 1}, {ID: 2}}}
+	addLoad(&view, map[string]*internalv1.LoadResponse{
+		"a": {Replicas: []*internalv1.ReplicaLoad{{Shard: 1, Applying: 0.03}, {Shard: 2, Applying: 0.03}}},
+	})
+	require.Zero(t, view.Shards[0].Load.Applying)
+	require.NotZero(t, view.Shards[1].Load.Applying)
+}
