@@ -151,6 +151,13 @@ func (b *bench) startSide(ctx context.Context, s *side, clients int) error {
 	if _, err := s.server.start(ctx); err != nil {
 		return err
 	}
+	if b.opts.nodes > 1 && b.opts.compares() {
+		b.progress.say("wait for the leaders of %s", s.name)
+		var err error
+		if s.leader, err = s.findLeader(ctx); err != nil {
+			return err
+		}
+	}
 	return s.open(clients)
 }
 

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -24,7 +23,10 @@ func newFlotillaCluster(o *options, path, dir string) (*side, error) {
 	return newFlotillaClusterAt(o, path, dir, addresses), nil
 }
 
-const addressesPerNode = 5
+const (
+	addressesPerNode = 5
+	replication      = 3
+)
 
 func newFlotillaClusterAt(o *options, path, dir string, addresses []string) *side {
 	var members []*server
@@ -46,22 +48,16 @@ func newFlotillaClusterAt(o *options, path, dir string, addresses []string) *sid
 	}
 	s := members[0]
 	s.others = members[1:]
-	info := func() (devInfo, error) {
-		var info devInfo
-		data, err := os.ReadFile(filepath.Join(s.dir, "data", "tenant-bench.json"))
-		if err != nil {
-			return info, err
-		}
-		return info, json.Unmarshal(data, &info)
-	}
+	info := func() (devInfo, error) { return readTenantInfo(s) }
 	s.probe = func(ctx context.Context) error {
 		if err := probeFlotilla(ctx, info); err != nil {
 			return err
 		}
-		return probeReplicated(ctx, operators[0], o.nodes)
+		return probeReplicated(ctx, operators[0], min(o.nodes, replication))
 	}
 	var opened atomic.Int64
-	return &side{
+	var cluster *side
+	cluster = &side{
 		name: s.name, server: s, etcdAddress: etcds[0],
 		connect: func() (target, error) {
 			info, err := info()
@@ -69,7 +65,7 @@ func newFlotillaClusterAt(o *options, path, dir string, addresses []string) *sid
 				return nil, err
 			}
 			if o.api == apiEtcd {
-				return connectEtcdAs(keyID(info.APIKey), info.APIKey, etcds...)
+				return connectEtcdAs(keyID(info.APIKey), info.APIKey, o.endpoints(etcds, cluster.leader)...)
 			}
 			// Each client begins at the next node.
 			first := int(opened.Add(1)-1) % len(apis)
@@ -80,8 +76,18 @@ func newFlotillaClusterAt(o *options, path, dir string, addresses []string) *sid
 			}
 			return newFlotillaTarget(client, info.Namespace), nil
 		},
-		profileURL: func() (string, error) { return leaderProfileURL(operators) },
+		findLeader: func(ctx context.Context) (int, error) {
+			if _, err := awaitBalance(ctx, s); err != nil {
+				return 0, err
+			}
+			return loadedLeader(ctx, members)
+		},
+		profileURL: func() (string, error) {
+			leader, err := loadedLeader(context.Background(), members)
+			return operators[leader] + "/debug/pprof/profile", err
+		},
 	}
+	return cluster
 }
 
 // probeReplicated succeeds once every shard has so many voters.
@@ -116,27 +122,20 @@ func probeReplicated(ctx context.Context, ops string, voters int) error {
 // loadedShard is the shard of the tenant's namespace: the first data shard.
 const loadedShard = 2
 
-// leaderProfileURL is where the node that leads the loaded shard profiles itself.
-func leaderProfileURL(operators []string) (string, error) {
-	for _, ops := range operators {
-		var status struct {
-			NodeID string `json:"node_id"`
-			Shards []struct {
-				Shard      uint64 `json:"shard"`
-				LeaderNode string `json:"leader_node"`
-			} `json:"shards"`
-		}
-		err := fetch(context.Background(), ops+"/status", func(response *http.Response) error {
-			return json.NewDecoder(response.Body).Decode(&status)
-		})
-		if err != nil {
-			return "", err
-		}
-		for _, s := range status.Shards {
-			if s.Shard == loadedShard && s.LeaderNode == status.NodeID {
-				return ops + "/debug/pprof/profile", nil
-			}
-		}
+// makeCluster describes a cluster whose size does not depend on -nodes.
+func (b *bench) makeCluster(name, path string, nodes int) (*side, error) {
+	return b.makeSide(name, path, func(o *options, path, dir string) (*side, error) {
+		sized := *o
+		sized.nodes = nodes
+		return newFlotillaCluster(&sized, path, dir)
+	})
+}
+
+// readTenantInfo returns the credentials of a cluster's initial tenant.
+func readTenantInfo(cluster *server) (info devInfo, err error) {
+	data, err := os.ReadFile(filepath.Join(cluster.dir, "data", "tenant-bench.json"))
+	if err == nil {
+		err = json.Unmarshal(data, &info)
 	}
-	return "", errors.New("no node leads the shard that is loaded")
+	return info, err
 }

@@ -54,12 +54,15 @@ func newEtcdSide(o *options, path, dir string) (*side, error) {
 	s := members[0]
 	s.others = members[1:]
 	s.probe = func(ctx context.Context) error { return probeEtcd(ctx, clients[0]) }
-	return &side{
+	var etcd *side
+	etcd = &side{
 		name: s.name, server: s,
-		connect:     func() (target, error) { return connectEtcd(clients...) },
+		connect:     func() (target, error) { return connectEtcd(o.endpoints(clients, etcd.leader)...) },
+		findLeader:  func(ctx context.Context) (int, error) { return etcdLeader(ctx, clients) },
 		etcdAddress: clients[0],
 		profileURL:  func() (string, error) { return "http://" + clients[0] + "/debug/pprof/profile", nil },
-	}, nil
+	}
+	return etcd, nil
 }
 
 func connectEtcd(addresses ...string) (*etcdTarget, error) {

@@ -32,12 +32,24 @@ func (f *fleet) bulk(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	began := time.Now()
-	if err := f.deleteAll(ctx, names, namespaces); err != nil {
+	deleteAll := func() error {
+		cores, took, err := coresDuring(f.nodes[0], func() error { return f.deleteAll(ctx, names, namespaces) })
+		if err != nil {
+			return err
+		}
+		f.note("tenants deleted per second, with their data", float64(len(names))/took.Seconds(), "")
+		f.note("cluster CPU per deleted tenant", cores*took.Seconds()/float64(len(names)), "s")
+		return nil
+	}
+	if f.opts.profileDir == "" {
+		err = deleteAll()
+	} else {
+		err = f.diagnose(ctx, fmt.Sprint("delete-", f.result.Tenants), urlOf(f.nodes[0], "--listen-ops"), deleteAll)
+	}
+	if err != nil {
 		return err
 	}
-	f.note("tenants deleted per second, with their data", float64(len(names))/time.Since(began).Seconds(), "")
-	began = time.Now()
+	began := time.Now()
 	if _, err := f.command(ctx, "restoring all", "backup", "restore", place, "--all", "--yes"); err != nil {
 		return err
 	}

@@ -154,5 +154,22 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 			return err
 		}
 	}
+	if err := b.measureClusters(ctx); err != nil {
+		return err
+	}
 	return b.report.writeJSON(opts.jsonFile)
+}
+
+// measureClusters runs -scale, -backup and -failover, if requested.
+func (b *bench) measureClusters(ctx context.Context) (err error) {
+	if b.opts.scale > 0 {
+		err = b.measureScale(ctx)
+	}
+	if err == nil && b.opts.backup > 0 {
+		err = b.measureBackup(ctx)
+	}
+	if err == nil && b.opts.failover {
+		err = b.measureFailover(ctx)
+	}
+	return err
 }

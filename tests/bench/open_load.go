@@ -123,6 +123,28 @@ func (l *openLoad) call(ctx context.Context, kind callKind, due time.Duration, d
 	return revision, err
 }
 
+// callAtRate makes open-loop calls for as long as during runs, and returns their latencies, at least one.
+func callAtRate(ctx context.Context, rate int, during func() error, call func(context.Context) error) (times []time.Duration, err error) {
+	l := &openLoad{began: time.Now(), during: 24 * time.Hour, waitingMax: rate * int(answerGrace/time.Second)}
+	behind := l.run(ctx, func(ctx context.Context) {
+		issuing, stop := context.WithCancel(ctx)
+		l.running.Go(func() {
+			defer stop()
+			err = during()
+		})
+		l.each(issuing, rate, time.Second, func(_ context.Context, _ int, due time.Duration) {
+			_, _ = l.call(ctx, 0, due, func(ctx context.Context) (int64, error) { return 0, call(ctx) }) // sets l.failure
+		})
+	})
+	for _, c := range l.calls {
+		times = append(times, c.took)
+	}
+	if err = errors.Join(err, behind, errors.Unwrap(l.failure)); err == nil && len(times) == 0 {
+		err = errors.New("the load ended before its first call")
+	}
+	return times, err
+}
+
 // callStats is what became of the calls of a kind.
 type callStats struct {
 	Kind string `json:"kind"`

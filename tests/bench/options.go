@@ -64,7 +64,10 @@ type options struct {
 
 	neighbourLoads []int
 
-	push pushOptions
+	push          pushOptions
+	endpoint      string
+	scale, backup int
+	failover      bool
 
 	kubernetes           int
 	kubernetesTime       time.Duration
@@ -108,6 +111,10 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.StringVar(&o.cgroup, "cgroup", "", "directory of a cgroup (v1 memory or v2) in which to make one per server")
 	f.DurationVar(&o.syncDelay, "sync-delay", 0, "hold up each sync to disk of the servers for so long, such as 2ms, as the volumes of clouds do")
 	f.DurationVar(&o.idle, "idle", 0, "also measure the CPU and memory of empty servers for this long")
+	f.StringVar(&o.endpoint, "endpoint", endpointAll, "with -nodes 3 -api etcd, the members that clients connect to: all, or the initial leader or a follower")
+	f.IntVar(&o.scale, "scale", 0, "also compare the CPU per put of nine nodes with 64 shards and three nodes with 16, at this many puts per second")
+	f.IntVar(&o.backup, "backup", 0, "also compare the latency of this many puts per second with and without a backup of -keys")
+	f.BoolVar(&o.failover, "failover", false, "also kill the leader of an idle shard -rounds times, and time the election, a schedule and a lease")
 	f.BoolVar(&o.restart, "restart", false, "kill -9 the preloaded servers at the end and time how soon they serve again")
 	f.IntVar(&o.events, "events", 0, "also measure what a quiet tenant notices of a control plane that lists so many events each second")
 	f.IntVar(&o.compaction, "compaction", 0, "also measure a node with so many namespaces that are each compacted by their own caller, under load")
@@ -155,7 +162,19 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	o.workloads, wrongNames = parseWorkloads(names)
 	o.callers, wrongCallers = parseCounts("callers", callers)
 	o.neighbourLoads, wrongLoads = parseCounts("neighbour-loads", loads)
-	return o, errors.Join(wrongNames, wrongCallers, wrongLoads, o.validate(), o.push.validate(o.nodes))
+	return o, errors.Join(wrongNames, wrongCallers, wrongLoads, o.validate(), o.validateClusters(), o.push.validate(o.nodes))
+}
+
+func (o *options) validateClusters() error {
+	switch {
+	case o.scale < 0 || o.backup < 0:
+		return errors.New("-scale and -backup cannot be negative")
+	case !slices.Contains([]string{endpointAll, endpointLeader, endpointFollower}, o.endpoint):
+		return errors.New("-endpoint must be all, leader or follower")
+	case o.endpoint != endpointAll && (o.nodes == 1 || o.api != apiEtcd):
+		return errors.New("-endpoint requires -nodes 3 -api etcd")
+	}
+	return nil
 }
 
 func (o *options) validate() error {

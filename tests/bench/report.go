@@ -54,6 +54,10 @@ type report struct {
 	Tenants    *tenantsResult      `json:"tenants,omitempty"`
 	Neighbours []*neighboursResult `json:"neighbours,omitempty"`
 
+	Scale    []scaleResult    `json:"scale,omitempty"`
+	Backup   *backupResult    `json:"backup,omitempty"`
+	Failover []failoverResult `json:"failover,omitempty"`
+
 	Kubernetes *both[kubernetesResult] `json:"kubernetes,omitempty"`
 	// Plots are the points of -plots.
 	Plots []comparison `json:"plots,omitempty"`

@@ -63,6 +63,10 @@ type side struct {
 	created atomic.Int64
 	// etcdAddress is where it serves etcd's API.
 	etcdAddress string
+	// findLeader waits for stable leaders, and returns the index of the member that leads the measured keys. It may be nil.
+	findLeader func(context.Context) (int, error)
+	// leader is the result of findLeader before the clients connected.
+	leader int
 	// profileURL answers with a CPU profile of the server; "" if it has none.
 	profileURL func() (string, error)
 }

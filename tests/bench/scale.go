@@ -1,0 +1,146 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+)
+
+const (
+	// scaleTenants gives each shard the same number of namespaces.
+	scaleTenants = 256
+	scaleIdle    = 3 * time.Second
+	scaleLoad    = 8 * time.Second
+)
+
+// scaleResult is the cost of a fixed put rate on one cluster. CPU figures are sums over the nodes.
+type scaleResult struct {
+	Nodes  int `json:"nodes"`
+	Shards int `json:"shards"`
+	// Leaders is the number of shards that each node led before the load.
+	Leaders   []int     `json:"leaders"`
+	IdleCores float64   `json:"idle_cpu_cores"`
+	Cores     float64   `json:"cpu_cores"`
+	Puts      float64   `json:"puts_per_second"`
+	Latency   quantiles `json:"latency"`
+}
+
+// measureScale sends the same load to a small and a large cluster, one after the other.
+func (b *bench) measureScale(ctx context.Context) error {
+	b.report.Scale = []scaleResult{{Nodes: 3, Shards: 16}, {Nodes: 9, Shards: 64}}
+	var total, net [2]float64
+	for i := range b.report.Scale {
+		r := &b.report.Scale[i]
+		if err := b.measureClusterSize(ctx, r); err != nil {
+			return fmt.Errorf("with %d nodes: %w", r.Nodes, err)
+		}
+		total[i], net[i] = 1e6*r.Cores/r.Puts, 1e6*(r.Cores-r.IdleCores)/r.Puts
+		fmt.Fprintf(b.out, "%d nodes, %d shards: %.0f µs CPU per put, %.0f µs above idle; %s puts/s, p99 %s; %.2f cores, %.2f when idle; leaders %v\n",
+			r.Nodes, r.Shards, total[i], net[i], thousands(r.Puts), latency(r.Latency.P99), r.Cores, r.IdleCores, r.Leaders)
+	}
+	fmt.Fprintf(b.out, "CPU per put, nine nodes against three: %s, and %s above idle\n", ratio(total[1], total[0]), ratio(net[1], net[0]))
+	return nil
+}
+
+func (b *bench) measureClusterSize(ctx context.Context, r *scaleResult) error {
+	name := fmt.Sprint("scale-", r.Nodes)
+	s, err := b.makeCluster(name, b.opts.flotillaPath, r.Nodes)
+	if err != nil {
+		return err
+	}
+	defer s.discard()
+	b.progress.say("start %d nodes, and wait until they are balanced", r.Nodes)
+	if err := startWithShards(ctx, s.server, r.Shards); err != nil {
+		return err
+	}
+	if r.Leaders, err = awaitBalance(ctx, s.server); err != nil {
+		return err
+	}
+	if r.IdleCores, _, err = coresDuring(s.server, func() error { return wait(ctx, scaleIdle) }); err != nil {
+		return err
+	}
+	put, err := b.fillForScale(ctx, s.server)
+	if err != nil {
+		return err
+	}
+	var times []time.Duration
+	load := func() (err error) {
+		times, err = callAtRate(ctx, b.opts.scale, func() error { return wait(ctx, scaleLoad) }, func(ctx context.Context) error {
+			return put(ctx, rand.IntN(scaleTenants*r.Nodes))
+		})
+		return err
+	}
+	cores, took, err := coresDuring(s.server, load)
+	if err != nil {
+		return err
+	}
+	r.Cores, r.Puts, r.Latency = cores, perSecond(len(times), took), quantilesOf(times)
+	return b.diagnose(ctx, name, urlOf(s.server.others[0], "--listen-ops"), load)
+}
+
+// startWithShards adds the shards after all nodes have joined. Otherwise they would all start on the first node, and take
+// minutes to spread.
+func startWithShards(ctx context.Context, cluster *server, shards int) error {
+	cluster.args = append(cluster.args, "--data-shards", "1")
+	replicated := cluster.probe
+	cluster.probe = func(ctx context.Context) error {
+		err := errors.Join(wait(ctx, probeTimeout/4), replicated(ctx)) // frequent probes would slow down placement
+		for _, node := range cluster.others {
+			err = errors.Join(err, fetch(ctx, urlOf(node, "--listen-ops")+"/readyz", func(*http.Response) error { return nil }))
+		}
+		return err
+	}
+	if _, err := cluster.start(ctx); err != nil {
+		return err
+	}
+	operator, err := newOperator(devInfo{OpsURL: urlOf(cluster, "--listen-ops")}, filepath.Join(cluster.dir, "data"))
+	if err != nil {
+		return err
+	}
+	if _, err := operator.AddShards(ctx, &adminv1.AddShardsRequest{Count: uint32(shards - 1)}); err != nil {
+		return err
+	}
+	return cluster.waitReady(ctx)
+}
+
+// fillForScale creates the tenants, and warms up the caches of all nodes. put writes with the i-th combination of a tenant and a node.
+func (b *bench) fillForScale(ctx context.Context, cluster *server) (put func(ctx context.Context, i int) error, err error) {
+	f := &fleet{bench: b, result: &fleetResult{Tenants: scaleTenants}}
+	if err := f.connect(cluster.members()); err != nil {
+		return nil, err
+	}
+	if err := f.grow(ctx); err != nil {
+		return nil, err
+	}
+	put = func(ctx context.Context, i int) error {
+		_, err := f.kv[i%len(f.kv)].Put(f.as(ctx, i/len(f.kv)), &flotillav1.PutRequest{
+			Key: fmt.Appendf(nil, "key-%d", rand.IntN(fleetKeys)), Value: randomBytes(b.opts.valueBytes),
+			RequestId: strconv.FormatUint(rand.Uint64(), 16), // lets the node retry across a leader transfer
+		})
+		return err
+	}
+	return put, inParallel(ctx, tenantCallers, scaleTenants*len(f.kv), put)
+}
+
+// coresDuring returns the average CPU use of a cluster while do runs.
+func coresDuring(cluster *server, do func() error) (cores float64, took time.Duration, err error) {
+	before, err := cluster.usage()
+	if err != nil {
+		return 0, 0, err
+	}
+	began := time.Now()
+	if err := do(); err != nil {
+		return 0, 0, err
+	}
+	took = time.Since(began)
+	after, err := cluster.usage()
+	return (after.CPU - before.CPU).Seconds() / took.Seconds(), took, err
+}
