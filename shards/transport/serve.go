@@ -29,7 +29,7 @@ const (
 // serve takes what another node sends on a connection, until it ends.
 func (t *Transport) serve(ctx context.Context, raw net.Conn) {
 	tune(raw)
-	conn, h, err := t.receive(ctx, raw)
+	conn, h, err := t.receive(ctx, direct(raw))
 	if err != nil {
 		if ctx.Err() != nil {
 			return
