@@ -285,7 +285,7 @@ func (h *Host) giveWay(ctx context.Context, s *shard) {
 	h.log.Warn("no other replica agrees with the leader, transferring leadership", "shard_id", uint64(s.id), "replica_id", s.replicaID)
 	s.deaf.Store(true)
 	defer s.deaf.Store(false)
-	pause(ctx, 4*electionTicks*h.cfg.RTT)
+	pause(ctx, 4*h.cfg.electionTimeout())
 	h.compare(ctx, s)
 }
 

@@ -35,7 +35,7 @@ type Config struct {
 	// Transport sends Raft messages to other nodes, by node ID. By default, the node has no peers.
 	Transport config.TransportFactory
 
-	// RTT is the tick of the Raft groups: see electionTicks. Default 30 ms.
+	// RTT is the unit of Raft timeouts and retry delays. Heartbeats are 2.5 RTT apart. Default 30 ms.
 	RTT time.Duration
 	// LogStores is how many log stores, and threads that write them, the node
 	// has; each syncs by itself. It can never change on a deployed node, so
@@ -110,6 +110,18 @@ func (c Config) WithDefaults() Config {
 	return c
 }
 
+// tick returns the interval of the Raft clock. Each tick wakes every replica, which is most of an idle node's work,
+// so it is as long as the heartbeat interval. A node without peers ticks faster, to elect itself sooner at startup.
+func (c Config) tick() time.Duration {
+	if _, alone := c.Transport.(engine.NoPeers); alone {
+		return c.RTT
+	}
+	return c.RTT * 5 / 2
+}
+
+// electionTimeout returns the election timeout before randomization.
+func (c Config) electionTimeout() time.Duration { return electionTicks * c.tick() }
+
 // Validate returns an error that lists all invalid fields.
 func (c Config) Validate() error {
 	var errs []error
@@ -120,10 +132,10 @@ func (c Config) Validate() error {
 		errs = append(errs, errors.New("the directory of the Raft logs is missing"))
 	}
 	if c.RTT < time.Millisecond || c.RTT > time.Second {
-		errs = append(errs, fmt.Errorf("the Raft tick of %v is not between 1 ms and 1 s", c.RTT))
+		errs = append(errs, fmt.Errorf("the Raft RTT of %v is not between 1 ms and 1 s", c.RTT))
 	}
 	if c.ProposeTimeout < 10*c.RTT {
-		errs = append(errs, fmt.Errorf("the proposal timeout of %v is less than ten Raft ticks", c.ProposeTimeout))
+		errs = append(errs, fmt.Errorf("the proposal timeout of %v is less than ten times the Raft RTT", c.ProposeTimeout))
 	}
 	return errors.Join(errs...)
 }

@@ -105,8 +105,8 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	var err error
 	h.engine, err = engine.Start(engine.Config{
 		NodeID: cfg.NodeID, Dir: cfg.Dir, FS: &failstop.FS{FS: cfg.FS, Exit: cfg.Exit},
-		Transport: cfg.Transport, RTT: cfg.RTT, LogStores: cfg.LogStores, Listener: h,
-		HeartbeatInterval: (heartbeatTicks - 1) * cfg.RTT, TakeoverTimeout: electionTicks * cfg.RTT / 2,
+		Transport: cfg.Transport, Tick: cfg.tick(), LogStores: cfg.LogStores, Listener: h,
+		HeartbeatInterval: 2 * cfg.RTT, TakeoverTimeout: cfg.electionTimeout() / 2,
 		Hooks: engine.Hooks{
 			Rejects: h.rejects, AdmitsSnapshot: h.admitsSnapshot, AwaitSaved: h.awaitSaved,
 			WithholdsSnapshots: func(id shards.ShardID, replica uint64) bool {

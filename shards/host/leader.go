@@ -11,17 +11,17 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// Raft timeouts, in ticks (Config.RTT). An election starts after 12 to 24 ticks of silence, so followers
-// tolerate a 360 ms pause. A dead leader is replaced within 0.75 s, or 1.5 s after a split vote. Heartbeats
-// are most of an idle node's work.
+// Raft timeouts, in ticks (Config.tick). An election starts at the fifth to ninth tick of silence, which is after
+// 300 to 675 ms. A dead leader is replaced within 0.75 s, or 1.5 s after a split vote.
 const (
-	electionTicks  = 12
-	heartbeatTicks = 3
+	electionTicks = 5
+	// With a heartbeat at every tick, the heartbeats of all shards to one node are sent together.
+	heartbeatTicks = 1
 	// A node without peers need not wait.
 	loneElectionTicks = 4
-	// settleTicks is how long a proposal of an earlier term may still come to
+	// settleRTTs is how long a proposal of an earlier term may still come to
 	// be applied, once the replica has caught up with the new leader.
-	settleTicks = 5
+	settleRTTs = 5
 )
 
 // LeaderUpdated implements the library's event listener. It shares a goroutine
@@ -102,7 +102,7 @@ func (h *Host) settle(ctx context.Context, s *shard) {
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.ProposeTimeout)
 	defer cancel()
 	_ = s.makeCurrent(ctx) // if it fails, the time that it took will do
-	pause(ctx, settleTicks*h.cfg.RTT)
+	pause(ctx, settleRTTs*h.cfg.RTT)
 	s.proposer.settle()
 }
 
@@ -164,7 +164,7 @@ func (h *Host) TransferLeader(ctx context.Context, id shards.ShardID, replica ui
 	if err := h.node.RequestLeaderTransfer(uint64(id), replica); err != nil {
 		return fmt.Errorf("transfer the leadership of shard %d to replica %d: %w", id, replica, err)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, 4*electionTicks*h.cfg.RTT, errTransferLate)
+	ctx, cancel := context.WithTimeoutCause(ctx, 4*h.cfg.electionTimeout(), errTransferLate)
 	defer cancel()
 	ticker := time.NewTicker(h.cfg.RTT)
 	defer ticker.Stop()

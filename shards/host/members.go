@@ -50,7 +50,7 @@ func (h *Host) group(ctx context.Context, id shards.ShardID) (*dragonboat.Member
 		if errors.Is(err, dragonboat.ErrTimeout) { // a leader with a slow disk takes that long each time
 			patience = min(2*patience, h.cfg.ProposeTimeout)
 		}
-		pause(ctx, retryTicks*h.cfg.RTT)
+		pause(ctx, retryRTTs*h.cfg.RTT)
 	}
 }
 

@@ -217,7 +217,7 @@ func (h *Host) Outlive(ctx context.Context, id shards.ShardID) error {
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		pause(ctx, retryTicks*h.cfg.RTT) // what came of it is seen in the members
+		pause(ctx, retryRTTs*h.cfg.RTT) // what came of it is seen in the members
 	}
 }
 

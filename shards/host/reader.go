@@ -47,9 +47,9 @@ const (
 	readIndexRetryMax = time.Second
 )
 
-// retryTicks is after how long a read is asked again that was dropped: a new
+// retryRTTs is after how long a read is asked again that was dropped: a new
 // leader takes none before it has committed an entry.
-const retryTicks = 2
+const retryRTTs = 2
 
 type round struct {
 	done chan struct{}
@@ -137,7 +137,7 @@ func (r *reader) readIndex() error {
 			return &shards.NotLeaderError{Shard: r.shard}
 		}
 		select {
-		case <-time.After(retryTicks * r.rtt):
+		case <-time.After(retryRTTs * r.rtt):
 		case <-late.completed:
 			return nil
 		case <-r.changed: // there is a leader now

@@ -244,13 +244,13 @@ func (h *Host) startReplica(s *shard, ranBefore, first bool) error {
 		members = map[uint64]dragonboat.Target{s.replicaID: h.cfg.NodeID}
 	}
 	joins := !first && !ranBefore
-	election, heartbeat := uint64(electionTicks), uint64(heartbeatTicks)
+	election := uint64(electionTicks)
 	if s.alone {
-		election, heartbeat = loneElectionTicks, 1 // it has no peers
+		election = loneElectionTicks
 	}
 	return h.node.StartOnDiskReplica(members, joins, create, config.Config{
 		ReplicaID: s.replicaID, ShardID: uint64(s.id), IsNonVoting: s.replicaID != shards.FirstReplica,
-		ElectionRTT: election, HeartbeatRTT: heartbeat,
+		ElectionRTT: election, HeartbeatRTT: heartbeatTicks,
 		CheckQuorum: true, PreVote: true, OrderedConfigChange: true,
 		// boundLog runs earlier, without blocking.
 		SnapshotEntries: 8 * h.cfg.SnapshotEntries, CompactionOverhead: logOverheadEntriesMore,

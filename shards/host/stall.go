@@ -16,7 +16,7 @@ import (
 
 const (
 	// stallTicks is the longest election timeout.
-	stallTicks = 2 * electionTicks
+	stallTicks = 2*electionTicks - 1
 	// stallChecks is how many checks must find the same write pending. Counting checks ignores time in which the process was paused.
 	stallChecks = 4
 )
@@ -32,7 +32,7 @@ func (h *Host) watchForStalls(ctx context.Context) {
 	if h.cfg.Ask == nil {
 		return // callers have nowhere else to go
 	}
-	ticker := time.NewTicker(stallTicks * h.cfg.RTT / stallChecks)
+	ticker := time.NewTicker(stallTicks * h.cfg.tick() / stallChecks)
 	defer ticker.Stop()
 	for {
 		select {

@@ -26,8 +26,9 @@ type Config struct {
 	Dir       string
 	FS        store.FS
 	Transport config.TransportFactory
-	RTT       time.Duration
 	LogStores uint64
+	// Tick is the interval of the Raft clock.
+	Tick time.Duration
 	// HeartbeatInterval is the minimum time between the ReadIndex heartbeats sent to a lagging replica.
 	HeartbeatInterval time.Duration
 	// TakeoverTimeout is how long a request to take over leadership is repeated.
@@ -116,7 +117,7 @@ func (c *Config) nodeHost(registry *Registry, transport config.TransportFactory)
 	return config.NodeHostConfig{
 		NodeHostID:     c.NodeID,
 		NodeHostDir:    c.Dir,
-		RTTMillisecond: uint64(c.RTT / time.Millisecond),
+		RTTMillisecond: uint64(c.Tick / time.Millisecond),
 		RaftAddress:    c.NodeID,
 		// Queues are unbounded unless these are set.
 		MaxSendQueueSize:    64 << 20,
