@@ -5,6 +5,9 @@ import "sync"
 const (
 	// poolChunkBytes is how much address space is reserved at a time. It uses no memory until it is written.
 	poolChunkBytes = 32 << 20
+	// sparseBytes is how much is allocated before huge pages are used. The first rows each start a page of their own
+	// part and size class, so with huge pages, a few hundred rows would make all of this resident.
+	sparseBytes = 16 << 20
 	// sparePagesMax limits the free pages that stay resident.
 	sparePagesMax = 256
 )
@@ -33,7 +36,11 @@ func (s *pagePool) take() []byte {
 	}
 	if len(s.rest) == 0 {
 		memory, free := reserve(poolChunkBytes)
-		preferLargePages(memory)
+		if len(s.free) == 0 {
+			preferLargePages(memory[sparseBytes:])
+		} else {
+			preferLargePages(memory)
+		}
 		s.rest, s.free = memory, append(s.free, free)
 	}
 	page := s.rest[:PageBytes:PageBytes]
