@@ -1,6 +1,11 @@
 package mvcc
 
-import "fmt"
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+)
 
 // PurgeResult says what one call of Purge did.
 type PurgeResult struct {
@@ -42,10 +47,8 @@ func Purge(w Writer, st *State, eventsMax int) (PurgeResult, error) {
 	if err != nil {
 		return PurgeResult{}, err
 	}
-	for _, e := range p.events {
-		if err := p.dropUnreachable(e); err != nil {
-			return PurgeResult{}, err
-		}
+	if err := p.findUnreachable(); err != nil {
+		return PurgeResult{}, err
 	}
 	if st.DeletionsFrom == NoRevision {
 		p.deleted = nil
@@ -74,9 +77,9 @@ type purger struct {
 	compact Revision
 
 	arena   arena
-	events  []event          // to visit
-	dropped []droppedVersion // to remove
-	deleted []event          // whose tombstones are among them
+	events  []event        // to visit
+	dropped []foundVersion // to remove
+	deleted []event        // whose tombstones are among them
 }
 
 type event struct {
@@ -85,10 +88,11 @@ type event struct {
 	key      []byte
 }
 
-type droppedVersion struct {
+type foundVersion struct {
 	key        []byte
 	revision   Revision
 	valueBytes int
+	tombstone  bool
 }
 
 // gather lists the events to visit. done says that they are the last.
@@ -105,39 +109,47 @@ func (p *purger) gather(from Revision, eventsMax int) (done bool, err error) {
 	return done, it.Close()
 }
 
-// dropUnreachable drops what an event shows to be out of reach: the version that it
-// superseded, and its own if that is a tombstone. A tombstone that it superseded
-// is left to that one's own event, so that nothing is dropped twice.
-func (p *purger) dropUnreachable(e event) error {
-	own, tombstone, bytes, err := p.versionAt(e.key, e.revision)
-	if err != nil {
-		return err
+// findUnreachable lists the versions that the events made unreachable: the version that each event superseded, and its
+// own version if that is a tombstone. A superseded tombstone is left to its own event, so that nothing is dropped twice.
+//
+// Versions are read in storage order, by key and newest first. Many events of one key then need only one seek.
+func (p *purger) findUnreachable() error {
+	byKey := slices.Clone(p.events)
+	slices.SortFunc(byKey, func(a, b event) int { return cmp.Or(bytes.Compare(a.key, b.key), cmp.Compare(b.revision, a.revision)) })
+	var v foundVersion
+	var err error
+	for _, e := range byKey {
+		if v.revision != e.revision || !bytes.Equal(v.key, e.key) {
+			if v, err = p.versionAt(e.key, e.revision); err != nil {
+				return err
+			}
+		}
+		if v.revision != e.revision {
+			return fmt.Errorf("%w: there is none for event %d of revision %d", ErrCorruptVersion, e.sub, e.revision)
+		}
+		if v.tombstone && e.revision < p.compact {
+			p.deleted, p.dropped = append(p.deleted, e), append(p.dropped, v)
+		}
+		if v, err = p.versionAt(e.key, e.revision-1); err != nil {
+			return err
+		}
+		if v.revision != NoRevision && !v.tombstone {
+			p.dropped = append(p.dropped, v)
+		}
 	}
-	if own != e.revision {
-		return fmt.Errorf("%w: there is none for event %d of revision %d", ErrCorruptVersion, e.sub, e.revision)
-	}
-	if tombstone && e.revision < p.compact {
-		p.deleted = append(p.deleted, e)
-		p.dropped = append(p.dropped, droppedVersion{key: e.key, revision: own, valueBytes: bytes})
-	}
-	superseded, tombstone, bytes, err := p.versionAt(e.key, e.revision-1)
-	if err != nil {
-		return err
-	}
-	if superseded != NoRevision && !tombstone {
-		p.dropped = append(p.dropped, droppedVersion{key: e.key, revision: superseded, valueBytes: bytes})
-	}
+	// Older binaries record deletions in history order, and all replicas must store the same record (R4).
+	slices.SortFunc(p.deleted, func(a, b event) int { return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub)) })
 	return nil
 }
 
-// versionAt finds the newest version of key whose revision is at most at.
-func (p *purger) versionAt(key []byte, at Revision) (revision Revision, tombstone bool, valueBytes int, err error) {
+// versionAt finds the newest version of key whose revision is at most at. It returns the zero value if there is none.
+func (p *purger) versionAt(key []byte, at Revision) (foundVersion, error) {
 	revision, stored, ok, err := p.w.Version(key, at)
 	if err != nil || !ok {
-		return NoRevision, false, 0, err
+		return foundVersion{}, err
 	}
 	v, err := DecodeVersion(stored)
-	return revision, v.Tombstone, len(stored), err
+	return foundVersion{key: key, revision: revision, valueBytes: len(stored), tombstone: v.Tombstone}, err
 }
 
 // remember keeps where keys were deleted whose tombstones go: see RememberDeletions.
