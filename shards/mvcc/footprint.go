@@ -32,11 +32,24 @@ type keySpan struct{ start, end []byte }
 // checkWrites refuses, with *DuplicateKeyError, a list on one of whose paths a key
 // is written twice.
 func checkWrites(operations []*flotillav1.TxnOperation) error {
-	if len(operations) == 1 && operations[0].GetTxn() == nil {
-		return nil // the usual case, and it meets nothing
+	if len(operations) == 1 && operations[0].GetTxn() == nil || onlyAscendingPuts(operations) {
+		return nil
 	}
 	_, err := footprintOf(operations)
 	return err
+}
+
+// onlyAscendingPuts recognizes a batch of a sorted import, which cannot contain a key twice.
+func onlyAscendingPuts(operations []*flotillav1.TxnOperation) bool {
+	var previous []byte
+	for _, op := range operations {
+		key := op.GetPut().GetKey()
+		if bytes.Compare(key, previous) <= 0 {
+			return false
+		}
+		previous = key
+	}
+	return true
 }
 
 // footprintOf refuses, with *DuplicateKeyError, a list whose operations meet.

@@ -61,6 +61,7 @@ type Batch struct {
 // to thousands of entries, several times a second.
 type batchMemory struct {
 	overlay    overlay
+	gap        gap
 	namespaces map[tenancy.NamespaceID]*namespaceBatch
 	key, row   []byte // buffers
 	remembered []byte // a buffer, too
@@ -167,6 +168,7 @@ func (b *Batch) Close() error {
 	}
 	s := b.shard.store
 	b.overlay.reset()
+	b.gap.reset()
 	clear(b.namespaces)
 	b.shard.newest().End()
 	s.batches.Put(b.batchMemory)

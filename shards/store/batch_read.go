@@ -99,11 +99,18 @@ func (n *namespaceBatch) Head(key []byte) (mvcc.Head, error) {
 	}
 	heads := b.shard.store.heads
 	b.key = appendRow(b.key[:0], b.shard.number, n.ns, machine.TableVersions, key)
-	known := heads.Key(b.key, b.hash(b.key))
+	hash := b.hash(b.key)
+	if b.gap.contains(b.key) && b.overlay.find(hash, b.key) == nil {
+		return mvcc.Head{}, nil
+	}
+	known := heads.Key(b.key, hash)
 	if head, ok := heads.Find(known); ok {
 		return head, nil
 	}
 	rev, stored, ok, err := n.Version(key, math.MaxUint64)
+	if err == nil && !ok && b.committed.all != nil {
+		err = b.gap.noteAbsent(b.committed.all, b.key[:splitKey(b.key)])
+	}
 	if err != nil || !ok {
 		return mvcc.Head{}, err
 	}
