@@ -19,7 +19,7 @@ import (
 const (
 	// quietPerSecond is the quiet tenant's load, half of it reads.
 	quietPerSecond = 100
-	// floodLimit is the flooding tenant's limit; it sends ten times as much.
+	// floodLimit is the flooding tenant's default limit; it sends ten times as much.
 	floodLimit   = 2_000
 	floodFactor  = 10
 	floodCallers = 200
@@ -132,7 +132,7 @@ func (b *bench) startNeighbours(ctx context.Context, name, path string) (*neighb
 		s.close()
 		return nil, err
 	}
-	n, err := connectNeighbours(ctx, info, data)
+	n, err := connectNeighbours(ctx, info, data, b.opts.neighbourWrites)
 	if err != nil {
 		s.close()
 		return nil, err
@@ -181,14 +181,14 @@ type neighbours struct {
 	noisy                   noisyConfig
 }
 
-func connectNeighbours(ctx context.Context, info devInfo, data string) (*neighbours, error) {
+func connectNeighbours(ctx context.Context, info devInfo, data string, writeLimit uint64) (*neighbours, error) {
 	operator, err := newOperator(info, data)
 	if err != nil {
 		return nil, err
 	}
 	keys, err := createTenants(ctx, operator,
 		&adminv1.NewTenant{Name: "quiet", Plan: "standard"},
-		&adminv1.NewTenant{Name: "flood", Plan: "standard", Limits: &flotillav1.Limits{RequestsPerSecond: floodLimit, RequestsBurst: floodLimit}},
+		&adminv1.NewTenant{Name: "flood", Plan: "standard", Limits: &flotillav1.Limits{RequestsPerSecond: writeLimit, RequestsBurst: writeLimit}},
 		&adminv1.NewTenant{Name: "ranges", Plan: "unlimited"},
 		&adminv1.NewTenant{Name: "listings", Plan: "unlimited"},
 	)

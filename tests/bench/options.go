@@ -62,7 +62,8 @@ type options struct {
 	steadyRate  float64
 	steadyAlone bool
 
-	neighbourLoads []int
+	neighbourLoads  []int
+	neighbourWrites uint64
 
 	push          pushOptions
 	endpoint      string
@@ -121,6 +122,7 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.IntVar(&o.namespaces, "namespaces", 0, "also measure a node with so many namespaces of 10 keys")
 	f.IntVar(&o.tenants, "tenants", 0, "also measure a node with so many tenants, each with a namespace and a key")
 	f.DurationVar(&o.neighbours, "neighbours", 0, "also measure a quiet tenant next to three noisy ones, for this long in each case")
+	f.Uint64Var(&o.neighbourWrites, "neighbour-writes", floodLimit, "rate limit of the tenant that attempts 20,000 writes per second in -neighbours")
 	f.StringVar(&loads, "neighbour-loads", "100", "comma-separated loads for -neighbours, in percent of the standard number of callers and watches")
 	f.IntVar(&o.fleet, "fleet", 0, "also list, bill, back up and restart a cluster of -nodes with so many tenants, and with a tenth of them")
 	f.StringVar(&o.fleetSteps, "fleet-steps", fleetStepNames, "what -fleet does, in this order")
