@@ -3,3 +3,5 @@
 package rowcache
 
 func preferLargePages([]byte) {}
+
+func convertToLargePages([]byte) {}

@@ -18,6 +18,8 @@ type pagePool struct {
 	mu    sync.Mutex
 	rest  []byte // the unallocated part of the last chunk
 	spare [][]byte
+	// sparse is the start of the first chunk, while it uses small pages.
+	sparse []byte
 	// released has free pages that are not resident.
 	released [][]byte
 	free     []func()
@@ -37,11 +39,16 @@ func (s *pagePool) take() []byte {
 	if len(s.rest) == 0 {
 		memory, free := reserve(poolChunkBytes)
 		if len(s.free) == 0 {
+			s.sparse = memory[:sparseBytes]
 			preferLargePages(memory[sparseBytes:])
 		} else {
 			preferLargePages(memory)
 		}
 		s.rest, s.free = memory, append(s.free, free)
+	}
+	if s.sparse != nil && len(s.rest) <= poolChunkBytes-sparseBytes {
+		convertToLargePages(s.sparse)
+		s.sparse = nil
 	}
 	page := s.rest[:PageBytes:PageBytes]
 	s.rest = s.rest[PageBytes:]
@@ -66,5 +73,5 @@ func (s *pagePool) close() {
 	for _, free := range s.free {
 		free()
 	}
-	s.rest, s.spare, s.released, s.free = nil, nil, nil, nil
+	s.rest, s.sparse, s.spare, s.released, s.free = nil, nil, nil, nil, nil
 }
