@@ -1,11 +1,33 @@
 // What the credential allows in the namespace that is shown. The server decides; this only keeps from offering what it would refuse.
 import { computed } from "@preact/signals";
 import { type Data, encode } from "#sdk/bytes.js";
-import type { ActionName } from "#sdk/permission.js";
+import type { ActionName, Permission } from "#sdk/permission.js";
 import { param } from "./route.js";
 import { identity } from "./session.js";
 
-const permissions = computed(() => identity.value?.permissions ?? []);
+/** These actions, without a namespace or prefix, imply `queue-push`. See AllActions in tenancy/permission.go. */
+const fullAccess: readonly ActionName[] = [
+  "read",
+  "write",
+  "watch",
+  "lease",
+  "lock",
+  "queue-send",
+  "queue-receive",
+  "admin",
+  "service-register",
+  "service-resolve",
+  "config-publish",
+  "config-read",
+  "work-group",
+];
+
+function withImplied(p: Permission): Permission {
+  const full = p.namespace === undefined && p.prefix === undefined && fullAccess.every((action) => p.actions.includes(action));
+  return full ? { actions: [...p.actions, "queue-push"] } : p;
+}
+
+const permissions = computed(() => identity.value?.permissions.map(withImplied) ?? []);
 
 /** The namespaces that the credential's permissions name. */
 export const namedNamespaces = computed(() => [...new Set(permissions.value.flatMap((p) => p.namespace ?? []))].sort());

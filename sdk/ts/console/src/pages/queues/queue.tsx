@@ -10,6 +10,7 @@ import { Charts } from "./charts.js";
 import { type Recent, recentOf } from "./history.js";
 import { DeadLetters, WaitingMessages } from "./messages.js";
 import { usePeek } from "./peek.js";
+import { PushTargetCards, pushVerdict, usePushTarget } from "./push.js";
 import { pauseAfter, record, type Seen } from "./seen.js";
 import { Settings } from "./settings.js";
 import { isForLetters, judge, lettersOf, State } from "./state.js";
@@ -33,7 +34,8 @@ export function QueueDetails({ name }: { name: string }) {
   );
   const forLetters = isForLetters(name) || (first.value?.messages.some(({ deadFrom }) => deadFrom !== "") ?? false);
   const recent = recentOf(history);
-  const verdict = queue && judge(queue, recent, forLetters);
+  const push = usePushTarget(queue?.hasPushTarget ? name : undefined);
+  const verdict = queue && (pushVerdict(push.value?.target) ?? judge(queue, recent, forLetters));
   return (
     <Page
       title={name}
@@ -46,6 +48,7 @@ export function QueueDetails({ name }: { name: string }) {
             <>
               <Notice tone={verdict?.tone ?? "busy"}>{verdict?.sentence ?? "Measuring this queue's throughput…"}</Notice>
               <Figures {...one} recent={recent} />
+              {one.queue.hasPushTarget && <PushTargetCards of={push} />}
               <Charts history={history} />
               {one.queue.dead > 0n &&
                 (maySee("queue-receive", lettersOf(one.queue)) ? (

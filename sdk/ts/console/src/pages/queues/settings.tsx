@@ -7,7 +7,9 @@ import { Card, Facts } from "../../ui/page.js";
 import { Name } from "../../ui/values.js";
 import { lettersOf } from "./state.js";
 
-const time = (duration: Duration | undefined) => duration && (msOf(duration) < 1000 ? `${msOf(duration)} ms` : span(msOf(duration)));
+/** time formats a duration, in milliseconds if it is under a second. */
+export const time = (duration: Duration | undefined) =>
+  duration && (msOf(duration) < 1000 ? `${Math.round(msOf(duration))} ms` : span(msOf(duration)));
 const limit = (n: number | bigint | undefined) => (n ? count(n) : undefined);
 const pace = (perSecond: number | undefined) =>
   perSecond ? (perSecond >= 1 ? `${count(perSecond)} per second` : `one every ${span(1000 / perSecond)}`) : undefined;
@@ -22,7 +24,7 @@ export function Settings({ queue }: { queue: Queue }) {
           of={{
             Order: settings?.fifo ? `FIFO${settings.stops ? "; a group stops at a failure" : ""}` : "by priority, fair across groups",
             "Visibility timeout": time(settings?.visibility) ?? "30 s",
-            "Max deliveries": limit(settings?.deliveriesMax) ?? "unlimited",
+            "Max deliveries": limit(settings?.deliveriesMax) ?? (queue.hasPushTarget ? "limited by the retry period" : "unlimited"),
             "Dead-letter queue": (
               <a href={href("queues", { name: lettersOf(queue) })}>
                 <Name of={lettersOf(queue)} />

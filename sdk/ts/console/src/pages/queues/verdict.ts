@@ -9,6 +9,7 @@ export interface Figures {
   readonly delayed: bigint;
   readonly stopped: bigint;
   readonly atLimit: boolean;
+  readonly hasPushTarget?: boolean;
   readonly oldestAt?: object | undefined;
   readonly settings?: { readonly messagesMax: bigint; readonly fifo: boolean } | undefined;
 }
@@ -58,6 +59,10 @@ function faultOf(queue: Figures, { flow, trend, standing }: Recent): Verdict | u
   }
   if (flow === undefined || !standing || flow.delivered > 0 || flow.acked > 0) {
     return undefined;
+  }
+  if (queue.hasPushTarget && inFlight === 0n) {
+    const sentence = `Messages are waiting, but none was sent to the push target in the last ${span(flow.ms)}.`;
+    return { tone: "warn", label: "not pushing", sentence };
   }
   return inFlight > 0n
     ? {

@@ -30,6 +30,8 @@ const limitWords: Record<Limit, readonly [group: (typeof groups)[number], words:
   connectionsMax: [groups[3], "Connections"],
   watchesMax: [groups[3], "Watches"],
   watchStreamsMax: [groups[3], "Watch streams"],
+  pushConcurrencyMax: [groups[3], "Concurrent push requests"],
+  pushesPerSecond: [groups[3], "Push requests per second"],
 };
 
 interface Props {
