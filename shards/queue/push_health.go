@@ -148,7 +148,7 @@ func (q *queue) afterFailure(result *internalv1.PushResult, priority uint32) com
 	case outcome != pushThrottled && outcome != pushNoResponse:
 		why.delayMS = cmp.Or(why.delayMS, q.retryDelayMS(attempt))
 	case p.GetProbe() == 0:
-		why.delayMS = max(why.delayMS, q.retryDelayMS(attempt))
+		why.delayMS, why.throttled = max(why.delayMS, q.retryDelayMS(attempt)), outcome == pushThrottled
 	default: // the next probe uses another message, in case all suspects are poison
 		why.untried, why.yields = true, true
 		if priority > 0 { // only a delay lets lower priorities go first
@@ -156,6 +156,20 @@ func (q *queue) afterFailure(result *internalv1.PushResult, priority uint32) com
 		}
 	}
 	return why
+}
+
+// excuse exempts a throttled attempt from deliveries_max, unless the target has accepted another message between two
+// such attempts. A lone message or FIFO group cannot show that the target is down. The attempt still counts toward the
+// backoff and the retry period, so a poison message is dead-lettered eventually.
+func (q *queue) excuse(m *internalv1.QueueMessage, throttled bool) {
+	previous := m.GetThrottledAt()
+	if m.ThrottledAt = 0; !throttled {
+		return
+	}
+	m.ThrottledAt = q.GetPush().GetSucceeded() + 1
+	if previous == 0 || previous == m.GetThrottledAt() {
+		m.Excused++
+	}
 }
 
 // backoffMS returns the delay after a failed attempt, without jitter.

@@ -14,6 +14,9 @@ func PushSignal(signal string) (name string, ok bool) {
 	return signal[2:], true
 }
 
+// PushTargetPrefix starts the keys of push targets in machine.TableProcedures.
+func PushTargetPrefix() []byte { return []byte{ID, targetRows} }
+
 // signalPush maintains Q6. An obsolete timer is left to fire, which costs less than canceling it for each message.
 func (q *queue) signalPush() {
 	p := q.GetPush()

@@ -193,3 +193,33 @@ func TestPushStopsUntilResumed(t *testing.T) {
 	n.changeTarget(internalv1.PushChange_PUSH_CHANGE_RESUME)
 	require.EqualValues(t, 1, n.pushed()[0].GetDeliveries())
 }
+
+func TestPushOutageUsesNoAttemptsOfALoneMessage(t *testing.T) {
+	t.Parallel()
+	for _, fifo := range []bool{false, true} {
+		n := withTarget(t, &flotillav1.QueueSettings{Fifo: fifo, DeliveriesMax: 2, DeadLetterQueue: "dead"})
+		n.send(of("x", "lone")...)
+		for _, outcome := range append(slices.Repeat([]flotillav1.PushOutcome{pushThrottled}, 20), pushFailed, pushThrottled, pushFailed) {
+			running := n.pushed()
+			require.Equal(t, "lone", bodies(running))
+			n.respond(outcome, 0, running...)
+			n.pass(2 * time.Hour)
+		}
+		require.Equal(t, "lone", bodies(n.receive("dead", 1)))
+	}
+}
+
+func TestPushBlamesAMessageIfOthersSucceed(t *testing.T) {
+	t.Parallel()
+	n := withTarget(t, &flotillav1.QueueSettings{DeliveriesMax: 2, DeadLetterQueue: "dead"})
+	n.send(text("poison")...)
+	for range 3 {
+		n.send(text("good")...)
+		running := n.pushed()
+		require.Equal(t, "poison good", bodies(running))
+		n.respond(pushThrottled, 0, running[0])
+		n.respond(pushAcked, 0, running[1])
+		n.pass(time.Minute)
+	}
+	require.Equal(t, "poison", bodies(n.receive("dead", 1)))
+}

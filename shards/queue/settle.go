@@ -180,7 +180,9 @@ type comeback struct {
 	dies bool
 	// yields puts the message behind the others in its lane, unless the queue is FIFO.
 	yields bool
-	reason string
+	// throttled marks a push request that got a 429 or 502 to 504.
+	throttled bool
+	reason    string
 }
 
 // giveBack has a message received again, after a delay if it has one, or buries it if it has had
@@ -227,6 +229,7 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 	settings := q.GetSettings()
 	if !why.untried {
 		m.Message.Deliveries++
+		q.excuse(m, why.throttled)
 		if q.exhausted(m) || given.GetPushed() && q.retryPeriodOver(m) {
 			switch {
 			case settings.GetFifo() && settings.GetStops():
@@ -254,7 +257,7 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 // exhausted reports whether a message has used up its deliveries.
 func (q *queue) exhausted(m *internalv1.QueueMessage) bool {
 	most := q.GetSettings().GetDeliveriesMax()
-	return most > 0 && m.GetMessage().GetDeliveries() >= most
+	return most > 0 && m.GetMessage().GetDeliveries() >= most+m.GetExcused()
 }
 
 // leaseEnded releases the messages received under an ended lease.

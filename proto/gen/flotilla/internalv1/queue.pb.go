@@ -633,7 +633,12 @@ type QueueMessage struct {
 	Turn uint64 `protobuf:"varint,9,opt,name=turn,proto3" json:"turn,omitempty"`
 	// It has used up its deliveries. It becomes a dead letter once the rest of its run is settled, or, if it was
 	// received with ReceiveMessagesRequest.sqs_rules, when a receive reaches it.
-	Spent         bool `protobuf:"varint,10,opt,name=spent,proto3" json:"spent,omitempty"`
+	Spent bool `protobuf:"varint,10,opt,name=spent,proto3" json:"spent,omitempty"`
+	// The number of deliveries that do not count toward deliveries_max, because the push target may
+	// have been down.
+	Excused uint32 `protobuf:"varint,11,opt,name=excused,proto3" json:"excused,omitempty"`
+	// PushStatus.succeeded plus one, if the last counted delivery got a 429 or 502 to 504. Otherwise 0.
+	ThrottledAt   uint64 `protobuf:"varint,12,opt,name=throttled_at,json=throttledAt,proto3" json:"throttled_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -736,6 +741,20 @@ func (x *QueueMessage) GetSpent() bool {
 		return x.Spent
 	}
 	return false
+}
+
+func (x *QueueMessage) GetExcused() uint32 {
+	if x != nil {
+		return x.Excused
+	}
+	return 0
+}
+
+func (x *QueueMessage) GetThrottledAt() uint64 {
+	if x != nil {
+		return x.ThrottledAt
+	}
+	return 0
 }
 
 // QueueDelivery is the row for messages that were received together.
@@ -1089,7 +1108,7 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\x05turns\x18\x12 \x03(\x04R\x05turns\x12%\n" +
 	"\fhead_sent_ms\x18\x13 \x01(\x04H\x00R\n" +
 	"headSentMs\x88\x01\x01B\x0f\n" +
-	"\r_head_sent_ms\"\xd8\x02\n" +
+	"\r_head_sent_ms\"\x95\x03\n" +
 	"\fQueueMessage\x12.\n" +
 	"\amessage\x18\x01 \x01(\v2\x14.flotilla.v1.MessageR\amessage\x12\"\n" +
 	"\rkept_until_ms\x18\x02 \x01(\x04R\vkeptUntilMs\x12\x14\n" +
@@ -1102,7 +1121,9 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\ttaken_out\x18\b \x01(\bR\btakenOut\x12\x12\n" +
 	"\x04turn\x18\t \x01(\x04R\x04turn\x12\x14\n" +
 	"\x05spent\x18\n" +
-	" \x01(\bR\x05spent\"\x80\x01\n" +
+	" \x01(\bR\x05spent\x12\x18\n" +
+	"\aexcused\x18\v \x01(\rR\aexcused\x12!\n" +
+	"\fthrottled_at\x18\f \x01(\x04R\vthrottledAt\"\x80\x01\n" +
 	"\rQueueDelivery\x12@\n" +
 	"\bmessages\x18\x01 \x03(\v2$.flotilla.internal.v1.QueueDeliveredR\bmessages\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x03R\x05lease\x12\x17\n" +
