@@ -1,11 +1,6 @@
 package gateway
 
-import (
-	"net/http"
-
-	"github.com/flotillakv/flotilla/gateway/internal/push"
-	"github.com/flotillakv/flotilla/internal/webhook"
-)
+import "github.com/flotillakv/flotilla/gateway/internal/push"
 
 type (
 	// A Pusher delivers queue messages to push targets.
@@ -19,14 +14,3 @@ const PushConcurrencyDefault = push.ConcurrencyDefault
 
 // NewPusher returns a Pusher, which delivers nothing until it is started.
 func NewPusher(cfg PushConfig) *Pusher { return push.NewSender(cfg) }
-
-// rejectPush responds to a push request whose target points back at a cluster, and reports whether it did. Such a
-// target could enqueue messages forever. Only the plain HTTP API accepts an arbitrary body, so the others need no check.
-func rejectPush(w http.ResponseWriter, r *http.Request) bool {
-	if r.Method != http.MethodPost || !webhook.IsDelivery(r.Header) {
-		return false
-	}
-	w.Header().Set(webhook.NoRetryHeader, "true")
-	http.Error(w, "a push target must not point at the Flotilla API", http.StatusLoopDetected)
-	return true
-}

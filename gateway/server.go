@@ -111,9 +111,7 @@ func New(
 		TLS: cfg.TLS, Proxies: cfg.Proxies, Access: cfg.Access, Unread: cfg.Unread, ErrorLog: cfg.ErrorLog, Log: log,
 	}, cfg.Origins.Handler(intercept.NotStored(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if rest.Serves(r.URL.Path) {
-			if !rejectPush(w, r) {
-				plain.ServeHTTP(w, r)
-			}
+			plain.ServeHTTP(w, r)
 			return
 		}
 		calls.ServeHTTP(w, r)

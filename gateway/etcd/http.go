@@ -17,6 +17,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
+	"github.com/flotillakv/flotilla/internal/webhook"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -41,7 +42,7 @@ func (s *Server) newHTTP(life context.Context) *http.Server {
 	s.handleHealth(mux)
 	mux.HandleFunc("GET /version", serveVersion)
 	mux.HandleFunc("GET "+metricsPath, s.serveMetrics)
-	mux.Handle("/v3/", intercept.NotStored(procedures))
+	mux.Handle("/v3/", webhook.RejectDeliveries(intercept.NotStored(procedures)))
 	other := s.cfg.Origins.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.bound(mux, w, r) }))
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)

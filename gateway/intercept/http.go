@@ -20,6 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/traces"
 	"github.com/flotillakv/flotilla/gateway/unread"
+	"github.com/flotillakv/flotilla/internal/webhook"
 )
 
 // ReadSlack is how much longer than a call's deadline its body may take to arrive. If both expired together,
@@ -48,7 +49,7 @@ func NewHTTPServer(cfg HTTPConfig, handler http.Handler) *http.Server {
 		MaxHeaderBytes:    64 << 10,
 		ConnContext:       meter.ConnContext,
 		ErrorLog:          cmp.Or(cfg.ErrorLog, slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug)),
-		Handler:           meter.Calls(cfg.Proxies.Handler(cfg.Access.Handler(KeepResponse(cfg.Unread, handler)))),
+		Handler:           meter.Calls(cfg.Proxies.Handler(cfg.Access.Handler(KeepResponse(cfg.Unread, webhook.RejectDeliveries(handler))))),
 	}
 }
 

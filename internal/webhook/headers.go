@@ -50,6 +50,19 @@ func CheckHeaders(sets ...map[string]string) error {
 // points back at it could enqueue messages forever. Targets cannot override the header that identifies them.
 func IsDelivery(header http.Header) bool { return header.Get("User-Agent") == userAgent }
 
+// RejectDeliveries dead-letters push requests instead of passing them to next. An API that ignores unknown fields could
+// otherwise respond with 200, which would acknowledge a message that nobody processed.
+func RejectDeliveries(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !IsDelivery(r.Header) {
+			next.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set(NoRetryHeader, "true")
+		http.Error(w, "a push target must not point at the Flotilla API", http.StatusLoopDetected)
+	})
+}
+
 func isReserved(name string) bool {
 	switch name {
 	case "host", "connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade", "expect", "user-agent",

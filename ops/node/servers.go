@@ -11,6 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/peer"
 	"github.com/flotillakv/flotilla/gateway/sqs"
+	"github.com/flotillakv/flotilla/internal/webhook"
 )
 
 // A server serves one protocol.
@@ -111,7 +112,8 @@ func newOpsServer(n *Node, p *port) (server, error) {
 // newHTTPServer returns a server that stops without waiting for calls. Tenant protocols use intercept.NewHTTPServer.
 func newHTTPServer(p *port, handler http.Handler, protocols *http.Protocols) server {
 	s := &http.Server{
-		Handler: handler, Protocols: protocols, ReadHeaderTimeout: 10 * time.Second, TLSConfig: p.tls.Clone(), ErrorLog: p.handshakes.errorLog(),
+		Handler: webhook.RejectDeliveries(handler), Protocols: protocols,
+		ReadHeaderTimeout: 10 * time.Second, TLSConfig: p.tls.Clone(), ErrorLog: p.handshakes.errorLog(),
 	}
 	return serverFuncs{func(socket net.Listener) error { return intercept.Serve(s, socket) }, func(context.Context) { _ = s.Close() }}
 }
