@@ -62,6 +62,11 @@ var specialSpaces = []netip.Prefix{
 	netip.MustParsePrefix("198.18.0.0/15"),    // benchmarks
 	netip.MustParsePrefix("240.0.0.0/4"),      // reserved
 	netip.MustParsePrefix("168.63.129.16/32"), // Azure's host agent
+	netip.MustParsePrefix("192.88.99.0/24"),   // 6to4 relays
+	netip.MustParsePrefix("100::/63"),         // discarded traffic
+	netip.MustParsePrefix("2001:2::/48"),      // benchmarks
+	netip.MustParsePrefix("3fff::/20"),        // documentation
+	netip.MustParsePrefix("5f00::/16"),        // segment routing within a network
 	// These embed an arbitrary IPv4 address.
 	netip.MustParsePrefix("::ffff:0:0:0/96"),
 	netip.MustParsePrefix("::/96"),

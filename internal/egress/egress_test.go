@@ -11,6 +11,7 @@ func TestGuard(t *testing.T) {
 	for _, address := range []string{
 		"127.0.0.1", "0.0.0.0", "10.0.0.1", "172.16.0.1", "192.168.0.1", "169.254.1.1", "100.64.0.1", "224.0.0.1", "255.255.255.255",
 		"::", "::1", "::ffff:10.0.0.1", "::ffff:0:a00:1", "fe80::1%eth0", "fd00::1", "64:ff9b::a00:1", "2002:a00:1::%eth0",
+		"192.88.99.1", "100::1", "2001:2::1", "3fff::1", "5f00::1",
 	} {
 		require.ErrorIs(t, Guard{}.Check(netip.MustParseAddr(address)), ErrNotPublic, address)
 	}

@@ -62,9 +62,16 @@ func (cfg Config) transport(plain bool) *http.Transport {
 	}
 	secure.NextProtos = []string{"http/1.1"}
 	return &http.Transport{
-		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+		DialContext: withinRequest(func(ctx context.Context, network, address string) (net.Conn, error) {
 			return cfg.dial(ctx, network, address, plain)
-		},
+		}),
+		DialTLSContext: withinRequest(func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := cfg.dial(ctx, network, address, plain)
+			if err != nil {
+				return nil, err
+			}
+			return handshake(ctx, conn, address, secure)
+		}),
 		Proxy: http.ProxyURL(cfg.Proxy),
 		OnProxyConnectResponse: func(_ context.Context, _ *url.URL, _ *http.Request, response *http.Response) error {
 			if response.StatusCode != http.StatusOK {
@@ -99,4 +106,20 @@ func (cfg Config) dial(ctx context.Context, network, address string, plain bool)
 		}
 	}
 	return conn, nil
+}
+
+// handshake starts TLS on conn, and closes it after an error.
+func handshake(ctx context.Context, conn net.Conn, address string, cfg *tls.Config) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	if cfg.ServerName == "" {
+		cfg = cfg.Clone()
+		cfg.ServerName, _, _ = net.SplitHostPort(address) // the handshake fails without a name
+	}
+	secure := tls.Client(conn, cfg)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return secure, nil
 }

@@ -2,6 +2,7 @@ package webhook
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -15,7 +16,12 @@ import (
 	"github.com/flotillakv/flotilla/internal/egress"
 )
 
-const excerptBytesMax = 512
+const (
+	excerptBytesMax = 512
+	// Escaping in JSON, HTML or a URL changes a secret's punctuation, so the parts in between are masked too.
+	partBytesMin = 7
+	partsMax     = 32
+)
 
 // describe explains a transport error to a tenant. The error's own text is never used, because it can contain the
 // addresses of the node, its resolver and its proxy, or bytes from the response.
@@ -61,8 +67,15 @@ func secretTexts(cfg TargetConfig) (texts []string) {
 			texts = append(texts, strings.TrimSpace(value), words[len(words)-1]) // a token may appear without "Bearer"
 		}
 	}
-	slices.SortFunc(texts, func(a, b string) int { return len(b) - len(a) })
-	return texts
+	parts := strings.FieldsFunc(strings.Join(texts, " "), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
+	parts = longestFirst(slices.DeleteFunc(parts, func(part string) bool { return len(part) < partBytesMin }))
+	return longestFirst(append(texts, parts[:min(len(parts), partsMax)]...))
+}
+
+// longestFirst sorts texts and removes duplicates.
+func longestFirst(texts []string) []string {
+	slices.SortFunc(texts, func(a, b string) int { return cmp.Or(len(b)-len(a), strings.Compare(a, b)) })
+	return slices.Compact(texts)
 }
 
 // excerpt returns the start of a response body as one printable line. Masks keep the length, so that a secret that was

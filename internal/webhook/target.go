@@ -107,6 +107,9 @@ func (t *Target) request(id string, now time.Time, body []byte) *http.Request {
 func (t *Target) send(ctx context.Context, request *http.Request) Result {
 	limited, cancel := context.WithTimeout(ctx, t.timeout)
 	defer cancel()
+	d := &dials{ctx: limited, cancel: cancel}
+	defer d.end()
+	limited = context.WithValue(limited, dialsKey{}, d)
 	var connected atomic.Bool
 	response, err := t.transport.RoundTrip(request.WithContext(httptrace.WithClientTrace(limited, &httptrace.ClientTrace{
 		GetConn: func(string) { connected.Store(false) },
@@ -117,7 +120,7 @@ func (t *Target) send(ctx context.Context, request *http.Request) Result {
 	case ctx.Err() != nil:
 		return Result{Outcome: Canceled, Reason: "the request was canceled"}
 	case !connected.Load():
-		return Result{Outcome: Unreachable, Reason: "cannot connect: " + describe(err, "the connection or its TLS handshake failed")}
+		return Result{Outcome: Unreachable, Reason: "cannot connect: " + describe(cmp.Or(limited.Err(), err), "the connection or its TLS handshake failed")}
 	case limited.Err() != nil:
 		return Result{Outcome: NoResponse, Reason: "timed out after " + t.timeout.String()}
 	default:

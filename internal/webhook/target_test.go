@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -88,6 +89,51 @@ func TestResponses(t *testing.T) {
 			require.NotContains(t, result.Reason, "hunter2")
 		})
 	}
+}
+
+func TestEscapedSecretsAreMasked(t *testing.T) {
+	masked := secretTexts(TargetConfig{SecretHeaders: map[string]string{"Authorization": "Basic Zq8vN2c/xLw7Rk4+Tb9aa1d="}})
+	require.Equal(t, `got *******\/*******&#43;*******%3D`, excerpt([]byte(`got Zq8vN2c\/xLw7Rk4&#43;Tb9aa1d%3D`), masked))
+}
+
+func TestHandshakeEndsWithItsRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		target := newTarget(t, Config{Dial: func(context.Context, string, string) (net.Conn, error) { return near, nil }}, "https://receiver.test")
+		target.timeout = time.Second
+		require.Equal(t, "cannot connect: timed out", target.Deliver(t.Context(), "id", TestEnvelope("n", "q")).Reason)
+		_, err := far.Read(make([]byte, 1))
+		require.ErrorIs(t, err, io.EOF)
+	})
+}
+
+func TestDialEndsIfItsRequestUsesAnotherConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		var sockets atomic.Int32
+		target := newTarget(t, Config{Policy: Policy{Allowed: Loopback()}, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			if sockets.Add(1) == 1 {
+				return near, nil
+			}
+			<-ctx.Done()
+			sockets.Add(-1)
+			return nil, ctx.Err()
+		}}, "http://receiver.test")
+		const requests = 5
+		results := make(chan Result, requests)
+		for range requests {
+			go func() { results <- target.Deliver(t.Context(), "id", TestEnvelope("n", "q")) }()
+		}
+		synctest.Wait()
+		for range requests {
+			r, err := http.ReadRequest(bufio.NewReader(far))
+			require.NoError(t, err)
+			_, _ = io.Copy(io.Discard, r.Body)
+			fmt.Fprint(far, "HTTP/1.1 204 OK\n\n")
+			require.Equal(t, Acked, (<-results).Outcome)
+		}
+		require.EqualValues(t, 1, sockets.Load())
+	})
 }
 
 func TestAddressesAreCheckedWhenDialing(t *testing.T) {
