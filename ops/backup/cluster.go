@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
@@ -47,6 +48,8 @@ type Copier struct {
 	Progress func(done, all uint64, what string)
 	// Trouble receives non-fatal errors. An outage of the cluster is reported only once. It may be nil.
 	Trouble func(err error)
+	// PushTargets is set to true if a restore, fork, rewind or move copies a push target, which is then paused. It may be nil.
+	PushTargets *atomic.Bool
 
 	// large is a semaphore for backups of more than largeBytes. Nil means unlimited.
 	large chan struct{}

@@ -32,7 +32,8 @@ type Move struct {
 	WithoutKeys bool
 	// AllowWiderAccess allows the move even if the destination tenant grants more access than the source.
 	AllowWiderAccess bool
-	// Warn is called before anything is changed, if callers may lose access. An error cancels the move. It may be nil.
+	// Warn is called before clients are paused, if callers may lose access or push delivery will stop. An error cancels
+	// the move. It may be nil.
 	Warn func(warning string) error
 	// Carrier supplies the rate limit and the callbacks. Its Cluster and Place are ignored.
 	Carrier Copier
@@ -243,6 +244,7 @@ func (m *Move) transfer(ctx context.Context, ticket, to string) (moved Moved, er
 // copyRows copies until it has nearly caught up, pauses clients, and copies the rest. It returns when the pause began.
 func (m *Move) copyRows(ctx context.Context, move string, r *restore) (paused time.Time, err error) {
 	var from []byte
+	warned := false
 	for target := catchUpTarget; len(r.state) == 0; {
 		began := time.Now()
 		part, err := m.send(ctx, adminv1.SendStep_SEND_STEP_READ, &adminv1.SendNamespaceRequest{Move: move, From: from})
@@ -258,6 +260,11 @@ func (m *Move) copyRows(ctx context.Context, move string, r *restore) (paused ti
 		case !paused.IsZero():
 		case len(r.state) > 0: // paused by an earlier run
 			paused = began
+		case !warned && hasPushTarget(part.GetRows()):
+			warned = true
+			if err := m.warnOfPushTargets(); err != nil {
+				return paused, err
+			}
 		case part.GetMore():
 		case time.Since(began) > target:
 			target += catchUpStep

@@ -109,6 +109,9 @@ func (c *pool) restoreBatch(ctx context.Context, plans []*TenantPlan, report fun
 			if err != nil {
 				return err
 			}
+			for _, namespace := range tenant.GetNamespaces() {
+				one.notePushTargets(namespace.GetRows())
+			}
 			req.Tenants, apiKeys[i] = append(req.Tenants, tenant), apiKey
 		}
 		if err := one.pace(ctx, proto.Size(req)); err != nil {

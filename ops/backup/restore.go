@@ -56,6 +56,7 @@ func (r *restore) write(ctx context.Context, rows []byte) error {
 	if err := r.pace(ctx, len(rows)); err != nil {
 		return err
 	}
+	r.notePushTargets(rows)
 	_, err := retry(ctx, r.Copier, r.Cluster.WriteRestore, &adminv1.WriteRestoreRequest{Restore: r.id, Part: r.parts, Rows: rows})
 	r.parts, r.touched = r.parts+1, time.Now()
 	return err

@@ -172,9 +172,9 @@ func TestPushIsPausedInCopies(t *testing.T) {
 		u.send("m")
 		ids := []string{r.next(t).header.Get("Webhook-Id")}
 		otherKey := regexp.MustCompile(`flk_\S+`).FindString(operate(t, dev, done, "tenant create other"))
-		operate(t, dev, done, "backup fork dev/default dev/fork")
+		require.Contains(t, operate(t, dev, done, "backup fork dev/default dev/fork"), pausedWarning)
 		operate(t, dev, done, "backup create dev/default backups")
-		operate(t, dev, done, "backup restore backups other/restored --from dev/default")
+		require.Contains(t, operate(t, dev, done, "backup restore backups other/restored --from dev/default"), pausedWarning)
 		close(release)
 		r.quiet(t)
 		for namespace, key := range map[string]string{"fork": dev.Info.APIKey, "restored": otherKey} {
@@ -309,5 +309,19 @@ func TestPushKeepsConcurrencyInAPartition(t *testing.T) {
 		require.EqualValues(t, 1, r.running.Load(), "the isolated node has canceled its request")
 		network.Heal()
 		r.quiet(t)
+	})
+}
+
+func TestPushToTheClusterLosesNothing(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		dev := process.Dev(t)
+		u := newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")
+		for i, url := range []string{dev.Info.EtcdURL + "/v3/maintenance/status", dev.Info.APIURL + "/grpc.health.v1.Health/Check", dev.Info.OpsURL} {
+			succeeds(u.SetPushTarget(t.Context(), &flotillav1.SetPushTargetRequest{
+				Queue: "q", Settings: &flotillav1.PushSettings{Url: url}, SecretHeaders: map[string]string{"Authorization": dev.Info.APIKey},
+			}))(t)
+			u.send("m")
+			require.EqualValues(t, i+1, u.drained().GetDead(), url)
+		}
 	})
 }

@@ -141,10 +141,12 @@ func (o *forkOptions) run(ctx context.Context, client api.AdminClient, out *outp
 	if o.toTenant == o.tenant && o.toNamespace == o.namespace {
 		return exit.Usagef("the fork needs a different name: use 'backup rewind' to roll back a namespace in place")
 	}
-	was, next, err := newCopier(out.Env, client, location{}).Fork(ctx, o.tenant, o.namespace, o.revision, o.at.Time, o.toTenant, o.toNamespace)
+	copier := newCopier(out.Env, client, location{})
+	was, next, err := copier.Fork(ctx, o.tenant, o.namespace, o.revision, o.at.Time, o.toTenant, o.toNamespace)
 	if err != nil {
 		return err
 	}
+	WarnOfPausedTargets(out.Env, copier)
 	return out.PrintResult(output.Object{{"tenant", o.toTenant}, {"namespace", o.toNamespace}, {"keys_revision", was}, {"revision", next}},
 		"%s has the keys of %s at revision %d, and continues at revision %d\n", args[1], args[0], was, next)
 }

@@ -108,10 +108,12 @@ func (r *restoreOptions) namespace(ctx context.Context, address, name string) er
 	if err != nil {
 		return err
 	}
-	revision, err := newCopier(r.env, client, place).RestorePoint(ctx, point, tenant, namespace)
+	copier := newCopier(r.env, client, place)
+	revision, err := copier.RestorePoint(ctx, point, tenant, namespace)
 	if err != nil {
 		return err
 	}
+	WarnOfPausedTargets(r.env, copier)
 	return r.admin.Out.PrintResult(output.Object{
 		{"tenant", tenant}, {"namespace", namespace}, {"revision", revision}, {"time", &point.Time}, // a pointer keeps the nanoseconds
 	}, "restored %s from %s/%s as of %s; it continues at revision %d\n",
@@ -281,6 +283,7 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 	copier.Progress = restored.bar.Draw
 	err = copier.RestoreTenants(ctx, plans, restored.add)
 	restored.addUnconfirmed(plans)
+	WarnOfPausedTargets(r.env, copier)
 	return errors.Join(restored.end(), err)
 }
 

@@ -84,10 +84,12 @@ func (o *rewindOptions) run(ctx context.Context, args []string) (err error) {
 		}
 		return o.env.ConfirmDelete(ctx, *o.yes, "the later changes and the history of "+args[0])
 	}
-	done, err := newCopier(o.env, client, place).Rewind(ctx, w)
+	copier := newCopier(o.env, client, place)
+	done, err := copier.Rewind(ctx, w)
 	if err != nil {
 		return err
 	}
+	WarnOfPausedTargets(o.env, copier)
 	if !done.Repeated.IsZero() {
 		return out.PrintResult(output.Object{{"tenant", w.Tenant}, {"namespace", w.Namespace}, {"keys_revision", done.Was}, {"repeated", true}},
 			"%s was already rewound to this moment at %s. Nothing was changed: --again repeats the rewind\n", args[0], done.Repeated.Format(time.RFC3339))

@@ -244,6 +244,7 @@ func runMove(ctx context.Context, out *output.Printer, move *backup.Move) error 
 	if err != nil {
 		return err
 	}
+	backupcmd.WarnOfPausedTargets(out.Env, &move.Carrier)
 	how := ""
 	if moved.Revision != 0 {
 		how = fmt.Sprintf(" at revision %d; its callers waited for %s", moved.Revision, moved.Pause.Round(time.Millisecond))
