@@ -21,7 +21,7 @@ const ballastBytes = 96 << 20
 //
 // GOGC=50 trades a little CPU time for memory. Most of a node's memory is outside the Go heap, which mainly holds
 // short-lived requests. With a small heap, the collector would run ten times per second under load and delay requests
-// each time. The ballast reduces that to a few times. An idle node does not need that headroom: see trimIdleHeap.
+// each time. The ballast reduces that to a few times. trimIdleHeap and spaceCollections adapt this headroom to the load.
 //
 // GOMAXPROCS is one more than the number of CPUs. The Go scheduler lets a busy goroutine run for up to 10 ms, which
 // delays a short request at every goroutine it passes through. With a spare thread, the kernel schedules instead, and
@@ -34,12 +34,14 @@ func TuneRuntime(env *term.Env, embedded *node.System, cfg *node.Config, nodes i
 		return func() {}
 	}
 	var ballast []byte
-	var trimming sync.WaitGroup
+	var tuning sync.WaitGroup
 	stop := make(chan struct{})
 	if _, chosen := env.LookupEnv("GOGC"); !chosen {
-		debug.SetGCPercent(50)
+		debug.SetGCPercent(gcPercent)
 		ballast = make([]byte, ballastBytes)
-		trimming.Go(func() { trimIdleHeap(stop, readHeap, debug.FreeOSMemory) })
+		tuning.Go(func() { trimIdleHeap(stop, readHeap, debug.FreeOSMemory) })
+		headroomMax := min(headroomBytesMax, memory.Find().Least()/headroomPart)
+		tuning.Go(func() { spaceCollections(stop, headroomMax, readHeap, debug.SetGCPercent) })
 	}
 	if _, chosen := env.LookupEnv("GOMAXPROCS"); !chosen {
 		processors := runtime.GOMAXPROCS(0)
@@ -49,7 +51,7 @@ func TuneRuntime(env *term.Env, embedded *node.System, cfg *node.Config, nodes i
 	tuneMemory(env, cfg, nodes, len(ballast))
 	return func() {
 		close(stop)
-		trimming.Wait()
+		tuning.Wait()
 		runtime.KeepAlive(ballast)
 	}
 }
