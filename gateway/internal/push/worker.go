@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"maps"
+	mathrand "math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -28,6 +29,9 @@ const (
 	linger = time.Second
 	// fastBelow is the request duration below which a target may use fastPool.
 	fastBelow = time.Second
+	// spreadMax is the longest random delay before the failures of an unresponsive target are stored. Thousands of
+	// targets can fail together, and would otherwise stay in step, delaying healthy targets with each round of retries.
+	spreadMax = 2 * time.Second
 	// failureBackoff is the delay after a failed operation.
 	failureBackoff = 250 * time.Millisecond
 	// giveUpAfter is how long a worker retries. By then, all its receipts have expired.
@@ -62,6 +66,9 @@ type worker struct {
 	fast, revoked bool
 	// extendAt is when to extend the running requests. synced is when an operation last succeeded.
 	extendAt, synced time.Time
+	// responded is true once any request got a response. Until then, results are held until settleAt.
+	responded bool
+	settleAt  time.Time
 }
 
 type request struct {
@@ -114,6 +121,10 @@ func (w *worker) run(life *lifetime) (err error) {
 // step runs one operation and returns 0, or returns how long to wait if there is nothing to do.
 func (w *worker) step(life *lifetime) (wait time.Duration, err error) {
 	w.collect()
+	if wait := min(time.Until(w.settleAt), time.Until(w.extendAt)); wait > 0 && !w.responded && w.sends() {
+		w.limiter.reserve(w.account, nil, demand{})
+		return wait, nil
+	}
 	ctx, cancel := retry.WithDeadline(life.operations)
 	defer cancel()
 	tenant, err := w.cfg.Catalog.Tenant(ctx, w.ns.tenant)
@@ -170,7 +181,11 @@ func (w *worker) collect() {
 		delete(w.requests, r.result.GetReceipt())
 		attempt := r.result.GetAttempt()
 		w.fast = attempt.GetStatus() != 0 && attempt.GetDuration().AsDuration() < fastBelow
+		w.responded = w.responded || attempt.GetStatus() != 0
 		weight += r.weight
+	}
+	if len(w.unsettled) == 0 {
+		w.settleAt = time.Now().Add(randomUpTo(spreadMax))
 	}
 	w.unsettled = append(w.unsettled, finished...)
 	w.limiter.release(w.account, len(finished), weight)
@@ -226,7 +241,7 @@ func (w *worker) sync(ctx context.Context, granted grant, extends bool) ([]*flot
 	for _, receipt := range req.GetExtend() {
 		w.requests[receipt].expiry.Reset(time.Until(deadline))
 	}
-	if next := began.Add(visibility / 3); extends || len(w.requests) == 0 || next.Before(w.extendAt) {
+	if next := began.Add(visibility/4 + randomUpTo(visibility/6)); extends || len(w.requests) == 0 || next.Before(w.extendAt) {
 		w.extendAt = next
 	}
 	return response.GetMessages(), deadline, nil
@@ -247,4 +262,8 @@ func (w *worker) start(ctx context.Context, r *request, m *flotillav1.Message, d
 		w.finishedMu.Unlock()
 		poke(w.wake)
 	})
+}
+
+func randomUpTo(d time.Duration) time.Duration {
+	return mathrand.N(d + 1) //nolint:gosec // it only spreads load
 }
