@@ -26,7 +26,7 @@ const (
 	loadKept = time.Minute
 	// loadTimeout is the load request timeout.
 	loadTimeout = time.Second
-	// systemApplyingMin is the fraction of a CPU below which the system shard's apply time is ignored. Placement's own
+	// systemApplyingMin is the fraction of a CPU that is subtracted from the system shard's apply time. Placement's own
 	// steps cause a few percent, which would drive all idle leaders off the nodes that host that shard.
 	systemApplyingMin = 0.1
 )
@@ -205,10 +205,9 @@ func addLoad(view *plan.View, said map[string]*internalv1.LoadResponse) {
 		}
 	}
 	loads := shardLoads(said)
-	if system := loads[uint64(shards.SystemShard)]; system.Applying < systemApplyingMin {
-		system.Applying = 0
-		loads[uint64(shards.SystemShard)] = system
-	}
+	system := loads[uint64(shards.SystemShard)]
+	system.Applying = max(0, system.Applying-systemApplyingMin)
+	loads[uint64(shards.SystemShard)] = system
 	for i, s := range view.Shards {
 		view.Shards[i].Load = loads[s.ID]
 	}
