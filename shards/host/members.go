@@ -39,7 +39,7 @@ func (h *Host) members(ctx context.Context, id shards.ShardID) (list []shards.Me
 // group asks the engine, which asks the leader once and waits for as long as it is
 // given: so it is given little time at first, and asked again with more.
 func (h *Host) group(ctx context.Context, id shards.ShardID) (*dragonboat.Membership, error) {
-	for patience := readIndexRetryMax; ; {
+	for patience := max(readIndexRetryMax, 2*h.cfg.tick()); ; {
 		attempt, cancel := context.WithTimeout(ctx, patience)
 		group, err := h.node.SyncGetShardMembership(attempt, uint64(id))
 		cancel()
