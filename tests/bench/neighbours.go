@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,14 +69,21 @@ func (b *bench) measureNeighbours(ctx context.Context) error {
 		return err
 	}
 	defer ours.close()
-	theirs, err := b.startNeighbours(ctx, "neighbours-apart", cmp.Or(b.opts.beforePath, b.opts.flotillaPath))
+	theirs, err := b.startNeighbours(ctx, "neighbours-apart", b.opts.flotillaPath)
 	if err != nil {
 		return err
 	}
 	defer theirs.close()
+	var before *neighbours
+	if b.opts.beforePath != "" {
+		if before, err = b.startNeighbours(ctx, "neighbours-before", b.opts.beforePath); err != nil {
+			return err
+		}
+		defer before.close()
+	}
 	for _, percent := range b.opts.neighbourLoads {
 		ours.noisy.Percent, theirs.noisy.Percent = percent, percent
-		r, err := b.alternateNeighbours(ctx, ours, theirs)
+		r, err := b.alternateNeighbours(ctx, ours, theirs, before)
 		if err != nil {
 			return err
 		}
@@ -92,17 +98,17 @@ func (b *bench) measureNeighbours(ctx context.Context) error {
 	return b.diagnose(ctx, "neighbours", ours.opsURL, func() error { return ours.measure(ctx, ours, profileLoad, &neighboursCase{}) })
 }
 
-// alternateNeighbours measures all cases in alternating slices.
-func (b *bench) alternateNeighbours(ctx context.Context, ours, theirs *neighbours) (*neighboursResult, error) {
+// alternateNeighbours measures all cases in alternating slices. before may be nil.
+func (b *bench) alternateNeighbours(ctx context.Context, ours, theirs, before *neighbours) (*neighboursResult, error) {
 	r := &neighboursResult{Percent: ours.noisy.Percent}
 	type placement struct {
 		quiet, noisy *neighbours
 		result       *neighboursCase
 	}
 	cases := []placement{{ours, nil, &r.Alone}, {ours, ours, &r.Beside}, {ours, theirs, &r.Apart}}
-	if b.opts.beforePath != "" {
-		r.Before = &neighboursCase{}
-		cases = append(cases, placement{theirs, theirs, r.Before})
+	if before != nil {
+		r.Before, before.noisy.Percent = &neighboursCase{}, r.Percent
+		cases = append(cases, placement{before, before, r.Before})
 	}
 	count := max(1, int(b.opts.neighbours/neighbourSlice))
 	for i := range count {

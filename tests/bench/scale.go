@@ -17,7 +17,7 @@ import (
 const (
 	// scaleTenants gives each shard the same number of namespaces.
 	scaleTenants = 256
-	scaleIdle    = 3 * time.Second
+	scaleIdle    = 10 * time.Second
 	scaleLoad    = 8 * time.Second
 )
 
@@ -64,11 +64,11 @@ func (b *bench) measureClusterSize(ctx context.Context, r *scaleResult) error {
 	if r.Leaders, err = awaitBalance(ctx, s.server); err != nil {
 		return err
 	}
-	if r.IdleCores, _, err = coresDuring(s.server, func() error { return wait(ctx, scaleIdle) }); err != nil {
-		return err
-	}
 	put, err := b.fillForScale(ctx, s.server)
 	if err != nil {
+		return err
+	}
+	if r.IdleCores, _, err = coresDuring(s.server, func() error { return wait(ctx, scaleIdle) }); err != nil {
 		return err
 	}
 	var times []time.Duration
