@@ -40,6 +40,8 @@ func TestPushCommands(t *testing.T) {
 	require.NoError(t, webhook.CheckSecret(secret), created.Stderr)
 	require.Empty(t, run(done, "push set q --timeout 1m --paused"))
 	run(usage, "push set q "+r.url+"/other")
+	run(usage, "push set q --retry-period 0")
+	run(usage, "push set q --concurrency 0")
 
 	rotated := run(done, "push rotate q")
 	run(failed, "push rotate q")
@@ -65,6 +67,7 @@ func TestSchedulePutWithURL(t *testing.T) {
 	for _, wrong := range []string{"--every 1h", "q --every 1h -H A:b", "q text --every 1h --kind k", "--every 1h --url nowhere", "--cron never --url " + r.url} {
 		require.Empty(t, run(usage, "schedule put digest "+wrong))
 	}
+	run(usage, `schedule put digest {"days":1} --every 1h --url `+r.url)
 	require.Empty(t, run(done, "push list -o json")+run(done, "schedule list -o json"))
 
 	put := "schedule put digest --every 1h --kind report --url " + r.url

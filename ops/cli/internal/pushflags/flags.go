@@ -31,13 +31,14 @@ type Flags struct {
 	Paused bool
 
 	env     *term.Env
+	cmd     *cobra.Command
 	headers headerFlags
 	secret  *Secret
 }
 
 // Bind adds the flags for headers, the signing secret and the timeout.
 func Bind(env *term.Env, cmd *cobra.Command) *Flags {
-	p := &Flags{env: env, secret: BindSecret(env, cmd)}
+	p := &Flags{env: env, cmd: cmd, secret: BindSecret(env, cmd)}
 	p.headers.bind(cmd.Flags())
 	cmd.Flags().DurationVar(&p.Settings.Timeout, "timeout", 0, "timeout of each push request, up to 30m (default 30s)")
 	config.OnCommandLine(cmd.Flags(), "timeout")
@@ -57,6 +58,9 @@ func BindAll(env *term.Env, cmd *cobra.Command) *Flags {
 
 // Parse validates the flags, and reads the files and variables that they name.
 func (p *Flags) Parse() (err error) {
+	if err := p.rejectZero(); err != nil {
+		return err
+	}
 	switch s := &p.Settings; {
 	case s.Concurrency < 0 || s.Concurrency > concurrencyMax:
 		return exit.Usagef("--concurrency must be 1 to %d", concurrencyMax)
@@ -70,6 +74,20 @@ func (p *Flags) Parse() (err error) {
 	}
 	p.SigningSecret, err = p.secret.Read()
 	return err
+}
+
+// rejectZero rejects an explicit zero, which would otherwise be treated as an omitted flag.
+func (p *Flags) rejectZero() error {
+	s := &p.Settings
+	for name, zero := range map[string]bool{
+		"timeout": s.Timeout == 0, "concurrency": s.Concurrency == 0, "retry-period": s.RetryPeriod == 0,
+		"backoff-min": s.BackoffMin == 0, "backoff-max": s.BackoffMax == 0,
+	} {
+		if zero && p.cmd.Flags().Changed(name) {
+			return exit.Usagef("--%s must be greater than 0", name)
+		}
+	}
+	return nil
 }
 
 // Given reports whether any of the flags that Bind adds was used.

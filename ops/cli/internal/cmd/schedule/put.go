@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -88,6 +89,8 @@ func (o *putOptions) parse(cmd *cobra.Command, args []string) (err error) {
 		}
 	}
 	switch err := cmp.Or(o.push.Parse(), o.parseJob()); {
+	case len(args) == 2 && o.push.Settings.URL != "" && looksLikeBody(s.Queue):
+		return exit.Usagef("expected a queue before the body, as in: flotilla schedule put %[1]s %[1]s BODY", term.ShellQuote(s.Name))
 	case err != nil || o.push.Settings.URL != "":
 		return err
 	case cmd.Flags().Changed("url"):
@@ -98,6 +101,11 @@ func (o *putOptions) parse(cmd *cobra.Command, args []string) (err error) {
 		return exit.Usagef("headers, a signing secret and --timeout require --url")
 	}
 	return nil
+}
+
+// looksLikeBody reports whether an argument is "-", or a JSON object or array.
+func looksLikeBody(arg string) bool {
+	return arg == "-" || (strings.ContainsAny(arg, "{[") && json.Valid([]byte(arg)))
 }
 
 // parseJob encodes the message as the SDKs encode a typed job.
