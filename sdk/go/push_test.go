@@ -90,6 +90,13 @@ func TestPushHandlerRejectsBadRequests(t *testing.T) {
 	}
 }
 
+func TestPushVerifierAcceptsASecretFromAWindowsFile(t *testing.T) {
+	verifier, err := flotilla.NewPushVerifier("\ufeff" + pushSecret + "\r\n")
+	require.NoError(t, err)
+	_, err = verifier.Verify(signedPush(pushBody, 0).Header, []byte(pushBody))
+	require.NoError(t, err)
+}
+
 func FuzzPushVerifier(f *testing.F) {
 	verifier, err := flotilla.NewPushVerifier(pushSecret)
 	require.NoError(f, err)

@@ -46,6 +46,7 @@ func NewPushVerifier(secrets ...string) (*PushVerifier, error) {
 	}
 	v := &PushVerifier{}
 	for _, secret := range secrets {
+		secret = strings.TrimPrefix(secret, "\ufeff") // from a file with a byte order mark
 		key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(strings.TrimSpace(secret), "whsec_"))
 		if err != nil || len(key) < 24 {
 			return nil, invalid("secrets", "expected the target's signing secret, which starts with whsec_")

@@ -67,8 +67,20 @@ class Handlers(unittest.TestCase):
         for request in [signed(age=600), signed(age=-600), (headers, body + " "), ({}, ""), *garbled]:
             self.assertEqual(handler_for(mock.Mock()).respond(*request).status, 401)
         self.assertEqual(handler_for(mock.Mock()).respond(headers, bytes(5 << 20)).status, 413)
-        for secret in [None, "", [], "whsec_"]:
+        for secret in [None, "", [], [None], SECRET.encode(), "whsec_"]:
             self.assertRaises(flotilla.InvalidError, flotilla.PushVerifier, secret)
+
+    def test_a_secret_can_come_from_a_windows_file(self):
+        self.assertEqual(flotilla.PushVerifier(f"\ufeff{SECRET}\r\n").verify(*signed()).id, 1)
+
+    def test_lambda_events(self):
+        handler = handler_for(mock.Mock(side_effect=[None, flotilla.RetryAfter(2)])).aws_lambda
+        headers, body = signed()
+        self.assertEqual(handler({"headers": headers, "body": body}, None)["statusCode"], 204)
+        encoded = base64.b64encode(body.encode()).decode()
+        result = handler({"headers": headers, "body": encoded, "isBase64Encoded": True}, None)
+        self.assertEqual((result["statusCode"], result["headers"]["Retry-After"]), (500, "2"))
+        self.assertEqual(handler({"headers": None, "body": None}, None)["statusCode"], 401)
 
     def test_asgi_runs_both_kinds_of_function(self):
         async def post(app):

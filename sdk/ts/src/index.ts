@@ -55,6 +55,9 @@ export type { Partition, Work, WorkOptions } from "./partition.js";
 export { permanent } from "./permanent.js";
 export type { ActionName, Permission } from "./permission.js";
 export {
+  type LambdaEvent,
+  type LambdaResult,
+  lambdaPushHandler,
   type NodeRequest,
   type NodeResponse,
   nodePushHandler,

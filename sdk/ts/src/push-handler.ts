@@ -1,3 +1,4 @@
+import { base64Decode } from "@bufbuild/protobuf/wire";
 import { type Data, encode } from "./bytes.js";
 import { delaysOf } from "./delay.js";
 import { isPermanent } from "./permanent.js";
@@ -9,7 +10,7 @@ const bytesMax = 4 << 20;
 /** Processes a pushed message. `Jobs.handle` is such a function. The signal aborts if the sender disconnects. */
 export type PushCallback = (message: PushedMessage, signal: AbortSignal) => unknown;
 
-/** Options for `pushHandler` and `nodePushHandler`. */
+/** Options for `pushHandler`, `nodePushHandler` and `lambdaPushHandler`. */
 export interface PushHandlerOptions {
   /** The target's signing secret, or a list of accepted secrets. `undefined` throws, as for an unset variable. */
   readonly secret: string | readonly string[] | undefined;
@@ -75,6 +76,38 @@ export function nodePushHandler(
       response.writeHead(status, headers);
       response.end(text);
     }
+  };
+}
+
+/** The parts of an event from a Lambda function URL or API Gateway that a push handler uses. */
+export interface LambdaEvent {
+  /** The request headers. */
+  readonly headers?: PushHeaders | null | undefined;
+  /** The request body. */
+  readonly body?: string | null | undefined;
+  /** Whether the body is encoded as base64. */
+  readonly isBase64Encoded?: boolean | undefined;
+}
+
+/** The HTTP response of a Lambda function. */
+export interface LambdaResult {
+  /** The HTTP status. */
+  statusCode: number;
+  /** The response headers. */
+  headers: Record<string, string>;
+  /** The response body. */
+  body: string;
+}
+
+/** Like `pushHandler`, for AWS Lambda. The signal never aborts, because Lambda does not report disconnects. */
+export function lambdaPushHandler(handle: PushCallback, options: PushHandlerOptions): (event: LambdaEvent) => Promise<LambdaResult> {
+  const respond = responder(handle, options);
+  return async (event) => {
+    const body = event.body ?? "";
+    // Middleware may have replaced the body with parsed JSON.
+    const chunks = typeof body === "string" ? [event.isBase64Encoded ? base64Decode(body) : body] : undefined;
+    const { status, headers, text } = await respond({ method: "POST", headers: event.headers ?? {} }, chunks, new AbortController().signal);
+    return { statusCode: status, headers, body: text };
   };
 }
 

@@ -4,7 +4,18 @@ import { createServer, type RequestListener } from "node:http";
 import type { AddressInfo } from "node:net";
 import { buffer, text } from "node:stream/consumers";
 import { describe, it, type TestContext } from "node:test";
-import { deferAck, Jobs, jobKind, type Message, nodePushHandler, PushVerifier, permanent, pushHandler, retryAfter } from "@flotilla/client";
+import {
+  deferAck,
+  Jobs,
+  jobKind,
+  lambdaPushHandler,
+  type Message,
+  nodePushHandler,
+  PushVerifier,
+  permanent,
+  pushHandler,
+  retryAfter,
+} from "@flotilla/client";
 import { Webhook } from "standardwebhooks";
 import { z } from "zod";
 import { client } from "./node.js";
@@ -72,6 +83,17 @@ describe("a push handler", () => {
     const message = await new PushVerifier([`whsec_${"A".repeat(32)}`, secret]).verify(headers, body);
     assert.deepEqual([message.id, message.text(), message.push.id], [9007199254740993n, "héllo", "msg_1"]);
     await refused(message.nack(), "INVALID_FIELD");
+  });
+
+  it("handles Lambda events", async () => {
+    const handler = lambdaPushHandler((message) => Promise.reject(permanent(message.text())), { secret });
+    const { headers, body } = signed();
+    for (const content of [{ body }, { body: Buffer.from(body).toString("base64"), isBase64Encoded: true }]) {
+      const result = await handler({ headers, ...content });
+      assert.deepEqual([result.statusCode, result.headers["Flotilla-No-Retry"], result.body], [422, "true", "héllo"]);
+    }
+    assert.equal((await handler({ headers: null, body: null })).statusCode, 401);
+    assert.match((await handler({ headers, body: JSON.parse(body) })).body, /already consumed/);
   });
 
   it("works behind a body parser only if that keeps the raw body", async (t) => {

@@ -1,8 +1,9 @@
-"""The HTTP handler of a push target, for WSGI, ASGI and framework views."""
+"""The HTTP handler of a push target, for WSGI, ASGI, AWS Lambda and framework views."""
 
 from __future__ import annotations
 
 import asyncio
+import base64
 import inspect
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -46,7 +47,7 @@ class PushHandler:
         self._verifier = PushVerifier(secret)
 
     def respond(self, headers: Mapping[str, str], body: bytes | str) -> PushResponse:
-        """Handle a request, given its raw body. Use this in a framework's view or a Lambda function."""
+        """Handle a request, given its raw body. Use this in a framework's view."""
         if isinstance(message := self._accept(headers, body), PushResponse):
             return message
         try:
@@ -68,6 +69,14 @@ class PushHandler:
         except Exception as error:
             return _response_to(error, message)
         return PushResponse("", 204, {})
+
+    def aws_lambda(self, event: Mapping[str, Any], context: object = None) -> dict[str, Any]:
+        """Handle an event from a Lambda function URL or API Gateway. Use this method as the function's handler."""
+        body = event.get("body") or ""
+        raw = base64.b64decode(body) if event.get("isBase64Encoded") else body
+        response = self.respond(event.get("headers") or {}, raw)
+        # Lambda responds with 200 to a result without statusCode, which would acknowledge a failed message.
+        return {"statusCode": response.status, "headers": response.headers, "body": response.body}
 
     def wsgi(self, environ: Mapping[str, Any], start_response: Callable[..., object]) -> list[bytes]:
         """Handle a WSGI request."""

@@ -80,10 +80,11 @@ class PushVerifier:
 
 
 def _key(secret: str) -> bytes:
-    with contextlib.suppress(ValueError):
-        if len(key := base64.b64decode(secret.strip().removeprefix("whsec_"), validate=True)) >= _KEY_BYTES_MIN:
+    with contextlib.suppress(AttributeError, TypeError, ValueError):  # such as None, from an unset variable
+        encoded = secret.removeprefix("\ufeff").strip().removeprefix("whsec_")
+        if len(key := base64.b64decode(encoded, validate=True)) >= _KEY_BYTES_MIN:
             return key
-    raise invalid("secret", "must be the target's signing secret, which starts with whsec_")
+    raise invalid("secret", "must be the target's signing secret, a string that starts with whsec_")
 
 
 def _unverified(why: str) -> AccessError:
