@@ -37,7 +37,7 @@ func etcdLeader(ctx context.Context, addresses []string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	defer etcd.Close()
+	defer func() { _ = etcd.Close() }()
 	for i, address := range addresses {
 		if status, err := etcd.client.Status(ctx, address); err != nil || status.Leader == status.Header.GetMemberId() {
 			return i, err

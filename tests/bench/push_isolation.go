@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
-	"net/http/httptest"
+	"net"
 	"slices"
 	"strconv"
 	"sync/atomic"
@@ -40,23 +38,17 @@ func (p *pushBench) isolationStep(ctx context.Context) error {
 		return err
 	}
 	var hung atomic.Int64
-	hangs, release := context.WithCancel(ctx)
-	hanging := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		hung.Add(1)
-		_, _ = io.Copy(io.Discard, r.Body) // a disconnect is noticed only after the body
-		select {
-		case <-r.Context().Done():
-		case <-hangs.Done():
-		}
-	}))
-	defer hanging.Close()
-	defer release()
+	hanging, hangUp, err := hangingURL(ctx, &hung)
+	if err != nil {
+		return err
+	}
+	defer hangUp()
 	refusing, unbind, err := refusingURL()
 	if err != nil {
 		return err
 	}
 	defer unbind()
-	if err := p.addBroken(ctx, hanging.URL, refusing); err != nil {
+	if err := p.addBroken(ctx, hanging, refusing); err != nil {
 		return err
 	}
 	if result.Beside, err = p.measureSlices(ctx, target, "beside broken targets", pushBrokenSlices); err != nil {
@@ -65,7 +57,10 @@ func (p *pushBench) isolationStep(ctx context.Context) error {
 	p.report.Push.Isolation = result
 	fmt.Fprintf(p.out, "push: %d broken targets (%d requests hung) multiply the mean p99 by %.2f\n",
 		p.opts.push.broken, hung.Load(), meanP99(result.Beside)/meanP99(result.Alone))
-	return nil
+	return p.diagnose(ctx, "push-isolation", p.info.OpsURL, func() error {
+		_, err := target.latency(ctx, p.opts.push.rate, profileLoad)
+		return err
+	})
 }
 
 // addBroken creates targets with default settings, and with more messages than they can have in flight.
@@ -100,6 +95,26 @@ func meanP99(all []pushSlice) (seconds float64) {
 		seconds += s.Latency.P99.Seconds() / float64(len(all))
 	}
 	return seconds
+}
+
+// hangingURL accepts connections and never responds. An HTTP server would need thousands of goroutines, and the longer
+// garbage collections would delay the healthy receiver in this process.
+func hangingURL(ctx context.Context, accepted *atomic.Int64) (url string, hangUp func(), err error) {
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", nil, err
+	}
+	go func() {
+		var open []net.Conn
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+			open = append(open, conn)
+			accepted.Add(1)
+		}
+		for _, conn := range open {
+			_ = conn.Close()
+		}
+	}()
+	return "http://" + listener.Addr().String(), func() { _ = listener.Close() }, nil
 }
 
 // refusingURL binds a loopback port without listening, so that no other process can take it.
