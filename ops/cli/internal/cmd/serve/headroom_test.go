@@ -13,7 +13,7 @@ func TestGOGCFollowsTheAllocationRate(t *testing.T) {
 		live, burst uint64
 		want        []int
 	}{
-		"light load": {live: 32 << 20, burst: 100 << 20},
+		"light load": {live: 32 << 20, burst: 20 << 20},
 		"large heap": {live: 1 << 30, burst: 1 << 30},
 		"small heap": {live: 32 << 20, burst: 1 << 30, want: []int{200, 150, 100, 50}},
 	} {
