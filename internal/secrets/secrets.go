@@ -36,7 +36,7 @@ func NewKey(random []byte) (*Key, error) {
 
 // Encrypt encrypts a secret. The scope names its owner and purpose, and is required to decrypt it.
 func (k *Key) Encrypt(scope string, secret []byte) []byte {
-	return k.aead.Seal(nil, nil, secret, []byte(scope))
+	return k.aead.Seal(nil, nil, secret, []byte(scope)) //nolint:gosec // this AEAD generates a random nonce itself
 }
 
 // Decrypt reverses Encrypt. It fails if the key or scope differs, or if the data was modified.

@@ -101,7 +101,7 @@ func (cfg Config) dial(ctx context.Context, network, address string, plain bool)
 	}
 	if remote, err := netip.ParseAddrPort(conn.RemoteAddr().String()); err == nil {
 		if err := guard.Check(remote.Addr()); err != nil {
-			conn.Close()
+			_ = conn.Close()
 			return nil, err
 		}
 	}
@@ -118,7 +118,7 @@ func handshake(ctx context.Context, conn net.Conn, address string, cfg *tls.Conf
 	}
 	secure := tls.Client(conn, cfg)
 	if err := secure.HandshakeContext(ctx); err != nil {
-		conn.Close()
+		_ = conn.Close()
 		return nil, err
 	}
 	return secure, nil

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// NoRetryHeader, set to "true" on a failure response, dead-letters the message.
+	// NoRetryHeader dead-letters the message if it is "true" on a failure response.
 	NoRetryHeader = "Flotilla-No-Retry"
-	// DeferHeader, on a 2xx response, is the number of seconds that the receiver needs to acknowledge through the API.
+	// DeferHeader on a 2xx response is the number of seconds that the receiver needs to acknowledge through the API.
 	DeferHeader = "Flotilla-Defer-Ack"
 	// DelayMax caps DeferHeader and Retry-After.
 	DelayMax = 12 * time.Hour

@@ -85,7 +85,7 @@ func (p Policy) checkHost(host string, plain bool) error {
 	case err != nil && plain && (len(p.Allowed) == 0 || p.Proxy != nil):
 		return errPlainHTTP
 	case err != nil:
-		return nil
+		return nil //nolint:nilerr // a DNS name, whose addresses are checked when dialing
 	case p.guard(false).Check(ip) != nil:
 		return fmt.Errorf("invalid URL: %w, and the operator has not allowed its range", egress.ErrNotPublic)
 	case p.guard(plain).Check(ip) != nil:

@@ -75,14 +75,15 @@ func TestPushHandlerRejectsBadRequests(t *testing.T) {
 	consumed, forged := signedPush(pushBody, 0), signedPush(pushBody, 0)
 	_, _ = io.ReadAll(consumed.Body)
 	forged.Header.Set("Webhook-Id", "msg_2")
+	huge := signedPush(strings.Repeat(" ", 5<<20), 0)
 	for r, want := range map[*http.Request]string{
-		consumed:                                  "500 .*already consumed",
-		forged:                                    "401 .*signing secret",
-		signedPush(pushBody, time.Hour):           "401 .*clock",
-		signedPush(pushBody, -time.Hour):          "401 .*clock",
-		signedPush("{}", 0):                       "401 .*envelope",
-		signedPush(pushBody, 0):                   "500 .*panicked",
-		signedPush(strings.Repeat(" ", 5<<20), 0): "413",
+		consumed:                         "500 .*already consumed",
+		forged:                           "401 .*signing secret",
+		signedPush(pushBody, time.Hour):  "401 .*clock",
+		signedPush(pushBody, -time.Hour): "401 .*clock",
+		signedPush("{}", 0):              "401 .*envelope",
+		signedPush(pushBody, 0):          "500 .*panicked",
+		huge:                             "413",
 	} {
 		w := httptest.NewRecorder()
 		pushHandler(t, func(context.Context, *flotilla.Message) error { panic("called") }).ServeHTTP(w, r)
