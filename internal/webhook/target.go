@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
@@ -18,6 +19,8 @@ import (
 const (
 	// TimeoutDefault is the default time limit of a request.
 	TimeoutDefault = 30 * time.Second
+	// jitterMax limits the random time that is added to it.
+	jitterMax = 3 * time.Second
 
 	// The status decides the outcome. The body is read only for its start, and so that the connection can be reused.
 	bodyTimeout  = time.Second
@@ -105,7 +108,9 @@ func (t *Target) request(id string, now time.Time, body []byte) *http.Request {
 }
 
 func (t *Target) send(ctx context.Context, request *http.Request) Result {
-	limited, cancel := context.WithTimeout(ctx, t.timeout)
+	// Without jitter, thousands of requests that hang together would be closed and retried in one burst.
+	jitter := rand.N(min(t.timeout/10, jitterMax) + 1) //nolint:gosec // it only spreads load
+	limited, cancel := context.WithTimeout(ctx, t.timeout+jitter)
 	defer cancel()
 	d := &dials{ctx: limited, cancel: cancel}
 	defer d.end()

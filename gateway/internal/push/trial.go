@@ -83,7 +83,7 @@ func (s *Sender) TestPush(ctx context.Context, req *internalv1.TestPushRequest) 
 	t, asked := &target{record: req.GetRecord()}, req.GetRequest()
 	timeout := min(t.record.GetSettings().GetTimeout().AsDuration(), testTimeoutMax)
 	if deadline, ok := ctx.Deadline(); ok { // leave time to report a timeout
-		timeout = min(timeout, (time.Until(deadline) * 9 / 10).Round(time.Millisecond))
+		timeout = min(timeout, (time.Until(deadline) * 8 / 10).Round(time.Millisecond))
 	}
 	t.record.Settings.Timeout = durationpb.New(timeout)
 	if err := s.prepare(ctx, tenant.ID, t); err != nil {
