@@ -83,15 +83,15 @@ func TestNodesAreAskedForTheirLoad(t *testing.T) {
 // they use of what they could.
 func TestLoadIsPutTogether(t *testing.T) {
 	t.Parallel()
-	view := plan.View{Nodes: []plan.Node{{ID: "a"}, {ID: "b"}, {ID: "silent"}}, Shards: []plan.Shard{{ID: 1}, {ID: 2}, {ID: 3}}}
+	view := plan.View{Nodes: []plan.Node{{ID: "a"}, {ID: "b"}, {ID: "silent"}}, Shards: []plan.Shard{{ID: 4}, {ID: 2}, {ID: 3}}}
 	addLoad(&view, map[string]*internalv1.LoadResponse{
 		"a": {
 			Processor: 0.5, MemoryBytes: 1, MemoryLimitBytes: 4, DataBytes: 60, DiskFreeBytes: 150, DiskReserveBytes: 50,
-			Replicas: []*internalv1.ReplicaLoad{{Shard: 1, Leads: true, Writes: 100, Reads: 10, Applying: 0.1}, {Shard: 2, Writes: 7, DiskBytes: 5}},
+			Replicas: []*internalv1.ReplicaLoad{{Shard: 4, Leads: true, Writes: 100, Reads: 10, Applying: 0.1}, {Shard: 2, Writes: 7, DiskBytes: 5}},
 		},
 		"b": {
 			DataBytes: 40, DiskFreeBytes: 50, DiskReserveBytes: 60, // nothing is left but the reserve
-			Replicas: []*internalv1.ReplicaLoad{{Shard: 1, Writes: 9000, Reads: 5, Applying: 0.2, DiskBytes: 3}},
+			Replicas: []*internalv1.ReplicaLoad{{Shard: 4, Writes: 9000, Reads: 5, Applying: 0.2, DiskBytes: 3}},
 		},
 	})
 	require.Equal(t, &plan.NodeLoad{Processor: 0.5, Memory: 0.25, Disk: 0.375, DiskBytes: 160}, view.Nodes[0].Load)
