@@ -13,6 +13,8 @@ const (
 	// reach that interval.
 	headroomBytesMax = 256 << 20
 	headroomPart     = 16
+	// smallHeapBytes is the largest live heap that gets this headroom, so that it does not add to a full node's memory.
+	smallHeapBytes = 96 << 20
 )
 
 // spaceCollections raises GOGC while the process allocates quickly compared to the size of its heap, until stop is
@@ -34,6 +36,9 @@ func spaceCollections(stop <-chan struct{}, headroomMax uint64, read func() heap
 		allocated = heap.allocated
 		// Each change stops the world, so it is made in steps.
 		percent := max(1, int(100*headroom/(heap.live+ballastBytes))/gcPercent) * gcPercent
+		if heap.live > smallHeapBytes {
+			percent = gcPercent
+		}
 		if percent != current {
 			setPercent(percent)
 			current = percent

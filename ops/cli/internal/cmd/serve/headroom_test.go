@@ -14,7 +14,7 @@ func TestGOGCFollowsTheAllocationRate(t *testing.T) {
 		want        []int
 	}{
 		"light load": {live: 32 << 20, burst: 20 << 20},
-		"large heap": {live: 1 << 30, burst: 1 << 30},
+		"large heap": {live: 128 << 20, burst: 1 << 30},
 		"small heap": {live: 32 << 20, burst: 1 << 30, want: []int{200, 150, 100, 50}},
 	} {
 		t.Run(name, func(t *testing.T) {
