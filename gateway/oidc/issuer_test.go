@@ -295,6 +295,6 @@ func TestPublicOnly(t *testing.T) {
 		require.NoError(t, egress.Guard{}.Control("tcp", address+":443", nil), address)
 	}
 	for _, address := range []string{"", "issuer.example:443", "8.8.8.8"} {
-		require.Error(t, egress.Guard{}.Control("tcp", address, nil), "%q is no address", address)
+		require.Error(t, egress.Guard{}.Control("tcp", address, nil), "invalid address %q", address)
 	}
 }
