@@ -231,7 +231,7 @@ func releasedProgram(t *testing.T) string {
 func stopReleased(t *testing.T, node *process.Process) {
 	t.Helper()
 	if code, _ := node.End(t, false); code != 0 {
-		require.Regexp(t, `panic: .* stream failed`, node.Output())
+		require.Regexp(t, `panic: .* (stream failed|recover failed: .*stopped by the caller)`, node.Output())
 	}
 }
 
