@@ -45,7 +45,9 @@ const provider = new Provider(issuer, {
     ctx.body = out;
   },
   findAccount(_, id) {
-    const claims = () => ({ sub: id, email: `${id}@example.com`, email_verified: true, groups: ["admins"], ...control.accounts[id] });
+    const all = { sub: id, email: `${id}@example.com`, email_verified: true, groups: ["admins"], ...control.accounts[id] };
+    // A claim without a value is omitted, as OpenID Connect Core, section 5.3.2, recommends.
+    const claims = () => Object.fromEntries(Object.entries(all).filter(([, value]) => value !== null && value.length !== 0));
     return control.accounts[id] === null ? undefined : { accountId: id, claims };
   },
 });

@@ -174,8 +174,8 @@ func TestIntegrationRefresh(t *testing.T) {
 	})
 	t.Run("a role that the provider removes applies within 15 minutes", func(t *testing.T) {
 		a := c.tenant(t)
-		session := a.signIn(t, "ann")
 		c.control(t, object{"idToken": object{"groups": []string{"admins"}}}) // refreshed ID tokens repeat the old claims
+		session := a.signIn(t, "ann")
 		c.setGroups(t, "ann", "readers")
 		require.NoError(t, a.put(t, session))
 		c.advance(15 * time.Minute)
@@ -184,6 +184,15 @@ func TestIntegrationRefresh(t *testing.T) {
 		c.advance(15 * time.Minute)
 		requireCode(t, connect.CodeUnauthenticated, a.check(t, session))
 		require.Contains(t, a.audit(t), `session ended: the claim "groups" was not sent`)
+	})
+	t.Run("a claim that is only in the ID token is refreshed from there", func(t *testing.T) {
+		a := c.tenant(t)
+		c.setGroups(t, "ann")
+		c.control(t, object{"idToken": object{"groups": []string{"admins"}}})
+		session := a.signIn(t, "ann")
+		c.control(t, object{"idToken": object{"groups": []string{"readers"}}})
+		c.advance(15 * time.Minute)
+		requireCode(t, connect.CodePermissionDenied, a.put(t, session))
 	})
 	t.Run("an idle stream is refreshed, until the account is disabled", func(t *testing.T) {
 		a := c.tenant(t)

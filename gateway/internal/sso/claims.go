@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// claimsBytesMax limits the claims that a session stores.
-	claimsBytesMax = 8 << 10
+	// claimsBytesMax limits the claims that a session stores, and claimNamesBytesMax its user_info_claims.
+	claimsBytesMax     = 8 << 10
+	claimNamesBytesMax = 4 << 10
 	// claimBytesMax is the longest claim name or value that is considered.
 	claimBytesMax = 512
 	// nameBytesMax keeps an actor within the 256 bytes that audit log filters accept.
@@ -30,22 +31,41 @@ const (
 // claims holds a person's claims as lists of text. Nested names are joined with dots.
 type claims map[string]*internalv1.SSOClaim
 
-// parseClaims merges and flattens JSON objects. A later object's claim replaces an earlier one, even with an empty list.
-// It drops an unverified email address, which a person may have chosen freely.
-func parseClaims(sources ...func(any) error) claims {
-	object, c := map[string]any{}, claims{}
-	for _, decode := range sources {
-		var source map[string]any
-		if decode(&source) != nil {
-			continue
-		}
-		if verified := source["email_verified"]; verified != true && verified != "true" {
-			delete(source, emailClaim)
-		}
-		maps.Copy(object, source)
+// A source is the JSON object of an ID token or a UserInfo response.
+type source map[string]any
+
+// readSource drops an unverified email address, which a person may have chosen freely.
+func readSource(decode func(any) error) (s source) {
+	if decode(&s) != nil {
+		return nil
+	}
+	if verified := s["email_verified"]; verified != true && verified != "true" {
+		delete(s, emailClaim)
 	}
 	for _, name := range []string{"iss", "aud", "azp", "exp", "iat", "nbf", "nonce", "at_hash", "c_hash", "jti", "sid", "_claim_sources"} {
-		delete(object, name) // these describe the token, not the person
+		delete(s, name) // these describe the token, not the person
+	}
+	return s
+}
+
+// sharedNames returns the names of the claims that both sources have.
+func sharedNames(a, b source) (names []string, err error) {
+	for name := range a {
+		if _, ok := b[name]; ok {
+			names = append(names, name)
+		}
+	}
+	if proto.Size(&internalv1.SSOSessionRecord{UserInfoClaims: names}) > claimNamesBytesMax {
+		return nil, errors.New("the provider sends too many claims: their names are larger than 4 KiB")
+	}
+	return names, nil
+}
+
+// parseClaims merges and flattens sources. A later source's claim replaces an earlier one, even with an empty list.
+func parseClaims(sources ...source) claims {
+	object, c := source{}, claims{}
+	for _, s := range sources {
+		maps.Copy(object, s)
 	}
 	for name, value := range object {
 		c.add(name, value)

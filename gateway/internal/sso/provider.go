@@ -101,6 +101,8 @@ func (c *client) authorizationURL(f *flow, state string) string {
 type identity struct {
 	subject string
 	claims  claims
+	// userInfoClaims is set at the sign-in: see SSOSessionRecord.
+	userInfoClaims []string
 	// refreshToken is encrypted. It is nil if the provider issued none.
 	refreshToken []byte
 }
@@ -120,7 +122,14 @@ func (c *client) exchange(ctx context.Context, f *flow) (identity, error) {
 		return identity{}, errors.New("the ID token has the wrong nonce")
 	}
 	who := identity{subject: id.Subject, refreshToken: c.encryptRefreshToken(token)}
-	who.claims, err = c.claimsOf(ctx, token, id, who.subject)
+	inToken, inUserInfo, err := c.sources(ctx, token, id, who.subject)
+	if err != nil {
+		return who, err
+	}
+	if who.userInfoClaims, err = sharedNames(inToken, inUserInfo); err != nil {
+		return who, err
+	}
+	who.claims, err = parseClaims(inToken, inUserInfo).bounded(c.GetProvider())
 	return who, err
 }
 
@@ -128,9 +137,9 @@ func (c *client) exchange(ctx context.Context, f *flow) (identity, error) {
 var errGrantEnded = errors.New("the provider rejected the refresh token")
 
 // refresh fetches a person's current claims. The result can have a new refresh token even if there is an error.
-func (c *client) refresh(ctx context.Context, subject string, encrypted []byte) (identity, error) {
+func (c *client) refresh(ctx context.Context, session *internalv1.SSOSessionRecord) (identity, error) {
 	ctx = gooidc.ClientContext(ctx, c.providers.http)
-	previous, err := c.key.Decrypt(c.scope("refresh"), encrypted)
+	previous, err := c.key.Decrypt(c.scope("refresh"), session.GetRefreshToken())
 	if err != nil {
 		return identity{}, err
 	}
@@ -141,14 +150,22 @@ func (c *client) refresh(ctx context.Context, subject string, encrypted []byte) 
 	if err != nil {
 		return identity{}, requestError("redeem the refresh token", err)
 	}
-	who := identity{subject: subject, refreshToken: c.encryptRefreshToken(token)}
+	who := identity{subject: session.GetSubject(), refreshToken: c.encryptRefreshToken(token)}
 	var id *gooidc.IDToken
 	if text, _ := token.Extra("id_token").(string); text != "" { // it is optional in a refresh
 		if id, err = c.verifyIDToken(ctx, token); err != nil {
 			return who, err
 		}
 	}
-	who.claims, err = c.claimsOf(ctx, token, id, subject)
+	inToken, inUserInfo, err := c.sources(ctx, token, id, who.subject)
+	if err != nil {
+		return who, err
+	}
+	// A refreshed ID token may repeat the original claims, while UserInfo omits a claim whose last value was removed.
+	for _, name := range session.GetUserInfoClaims() {
+		delete(inToken, name)
+	}
+	who.claims, err = parseClaims(inToken, inUserInfo).bounded(c.GetProvider())
 	return who, err
 }
 
@@ -187,27 +204,26 @@ func (c *client) verifyIDToken(ctx context.Context, token *oauth2.Token) (*gooid
 
 var errOtherSubject = errors.New("the provider returned the claims of another person")
 
-// claimsOf combines the claims of the UserInfo endpoint and of the ID token, which may be nil. Providers differ in
-// which of the two has the groups. UserInfo takes precedence, because a refreshed ID token may repeat the original claims.
-func (c *client) claimsOf(ctx context.Context, token *oauth2.Token, id *gooidc.IDToken, subject string) (claims, error) {
-	var sources []func(any) error
+// sources returns the claims of the ID token, which may be nil, and of the UserInfo endpoint. Providers differ in
+// which of the two has the groups.
+func (c *client) sources(ctx context.Context, token *oauth2.Token, id *gooidc.IDToken, subject string) (inToken, inUserInfo source, err error) {
 	if id != nil {
 		if id.Subject != subject {
-			return nil, errOtherSubject
+			return nil, nil, errOtherSubject
 		}
-		sources = append(sources, id.Claims)
+		inToken = readSource(id.Claims)
 	}
-	if c.endpoints.UserInfoEndpoint() != "" {
-		info, err := c.endpoints.UserInfo(ctx, oauth2.StaticTokenSource(token))
-		if err != nil {
-			return nil, requestError("call the UserInfo endpoint", err)
-		}
-		if info.Subject != subject {
-			return nil, errOtherSubject
-		}
-		sources = append(sources, info.Claims)
+	if c.endpoints.UserInfoEndpoint() == "" {
+		return inToken, nil, nil
 	}
-	return parseClaims(sources...).bounded(c.GetProvider())
+	info, err := c.endpoints.UserInfo(ctx, oauth2.StaticTokenSource(token))
+	if err != nil {
+		return nil, nil, requestError("call the UserInfo endpoint", err)
+	}
+	if info.Subject != subject {
+		return nil, nil, errOtherSubject
+	}
+	return inToken, readSource(info.Claims), nil
 }
 
 // keySet gives go-oidc the node's cache of issuer keys, which bounds their size and how often they are fetched.

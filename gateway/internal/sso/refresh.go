@@ -136,7 +136,7 @@ func (s *Service) refreshLocked(ctx context.Context, tenant tenancy.TenantID, se
 	started := s.cfg.Now()
 	c, failure := s.client(ctx, r)
 	if failure == nil {
-		who, failure = c.refresh(ctx, session.GetSubject(), session.GetRefreshToken())
+		who, failure = c.refresh(ctx, session.SSOSessionRecord)
 	}
 	end := func(why string) (catalog.Session, error) {
 		return session, errors.Join(errSessionEnded, s.cfg.Catalog.DeleteSessions(ctx, tenant, "session ended: "+why, session))

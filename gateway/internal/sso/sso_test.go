@@ -22,9 +22,9 @@ import (
 )
 
 func claimsIn(texts ...string) claims {
-	var sources []func(any) error
+	var sources []source
 	for _, text := range texts {
-		sources = append(sources, func(into any) error { return json.Unmarshal([]byte(text), into) })
+		sources = append(sources, readSource(func(into any) error { return json.Unmarshal([]byte(text), into) }))
 	}
 	return parseClaims(sources...)
 }
@@ -63,6 +63,15 @@ func TestAnAddressIsVerifiedOnlyByItsOwnSource(t *testing.T) {
 	require.Equal(t, []string{"ann@example.com"}, c[emailClaim].GetValues())
 	require.True(t, c.match("hd", "h"))
 	require.False(t, c.match("groups", "*"))
+}
+
+func TestSharedNamesAreBounded(t *testing.T) {
+	long := source{"groups": nil, strings.Repeat("n", claimNamesBytesMax): "v"}
+	names, err := sharedNames(long, source{"groups": nil, "hd": "h"})
+	require.NoError(t, err)
+	require.Equal(t, []string{"groups"}, names)
+	_, err = sharedNames(long, long)
+	require.ErrorContains(t, err, "too many claims")
 }
 
 func FuzzNames(f *testing.F) {

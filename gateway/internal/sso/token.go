@@ -108,7 +108,7 @@ func (s *Service) admit(ctx context.Context, req *request) (tenancy.TenantRef, e
 func (r realm) newSession(f *flow, who identity, address string, now time.Time) (session catalog.Session, credential string) {
 	session.SSOSessionRecord = &internalv1.SSOSessionRecord{
 		Registration: r.GetRegistration(), Person: who.name(r.GetProvider()), Subject: who.subject, Claims: who.claims, RefreshToken: who.refreshToken,
-		Client: "console", Address: address, CreateTimeMs: milliseconds(now), RefreshTimeMs: milliseconds(now),
+		UserInfoClaims: who.userInfoClaims, Client: "console", Address: address, CreateTimeMs: milliseconds(now), RefreshTimeMs: milliseconds(now),
 	}
 	if f.UserCode != "" {
 		session.ID, session.Client, session.ExpireTimeMs = r.deviceSession(f.UserCode), deviceClient, milliseconds(now.Add(flowLifetime))

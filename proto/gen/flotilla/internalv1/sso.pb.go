@@ -135,9 +135,12 @@ type SSOSessionRecord struct {
 	// True if the refresh that set locked_until_ms has failed.
 	RefreshFailed bool `protobuf:"varint,13,opt,name=refresh_failed,json=refreshFailed,proto3" json:"refresh_failed,omitempty"`
 	// Why a device's sign-in was denied. Such a record never becomes a session.
-	Denial        string `protobuf:"bytes,14,opt,name=denial,proto3" json:"denial,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Denial string `protobuf:"bytes,14,opt,name=denial,proto3" json:"denial,omitempty"`
+	// The top-level claims that both the ID token and UserInfo had at the sign-in. A refresh takes them
+	// only from UserInfo.
+	UserInfoClaims []string `protobuf:"bytes,15,rep,name=user_info_claims,json=userInfoClaims,proto3" json:"user_info_claims,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SSOSessionRecord) Reset() {
@@ -268,6 +271,13 @@ func (x *SSOSessionRecord) GetDenial() string {
 	return ""
 }
 
+func (x *SSOSessionRecord) GetUserInfoClaims() []string {
+	if x != nil {
+		return x.UserInfoClaims
+	}
+	return nil
+}
+
 // SSOClaim holds the values of a claim.
 type SSOClaim struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -324,7 +334,7 @@ const file_flotilla_internal_v1_sso_proto_rawDesc = "" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12#\n" +
 	"\rclient_secret\x18\x03 \x01(\fR\fclientSecret\x12\"\n" +
 	"\fregistration\x18\x04 \x01(\tR\fregistration\x12)\n" +
-	"\x10keeps_namespaces\x18\x05 \x01(\bR\x0fkeepsNamespaces\"\xe2\x04\n" +
+	"\x10keeps_namespaces\x18\x05 \x01(\bR\x0fkeepsNamespaces\"\x8c\x05\n" +
 	"\x10SSOSessionRecord\x12\x1f\n" +
 	"\vsecret_hash\x18\x01 \x01(\fR\n" +
 	"secretHash\x12\"\n" +
@@ -341,7 +351,8 @@ const file_flotilla_internal_v1_sso_proto_rawDesc = "" +
 	"\x0frefresh_time_ms\x18\v \x01(\x04R\rrefreshTimeMs\x12&\n" +
 	"\x0flocked_until_ms\x18\f \x01(\x04R\rlockedUntilMs\x12%\n" +
 	"\x0erefresh_failed\x18\r \x01(\bR\rrefreshFailed\x12\x16\n" +
-	"\x06denial\x18\x0e \x01(\tR\x06denial\x1aY\n" +
+	"\x06denial\x18\x0e \x01(\tR\x06denial\x12(\n" +
+	"\x10user_info_claims\x18\x0f \x03(\tR\x0euserInfoClaims\x1aY\n" +
 	"\vClaimsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x124\n" +
 	"\x05value\x18\x02 \x01(\v2\x1e.flotilla.internal.v1.SSOClaimR\x05value:\x028\x01\"\"\n" +
