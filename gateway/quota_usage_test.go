@@ -18,7 +18,7 @@ func (s *served) quotaUsage(key string) map[string][]string {
 	client := flotillav1connect.NewQuotaServiceClient(http2(), s.url, connect.WithInterceptors(bearer(key)))
 	response, err := client.GetQuotaUsage(s.t.Context(), &flotillav1.GetQuotaUsageRequest{})
 	require.NoError(s.t, err)
-	require.False(s.t, response.GetIncomplete())
+	require.Equal(s.t, key != s.key, response.GetIncomplete(), "only the first key may see everything")
 	byLimit := map[string][]string{}
 	for _, q := range response.GetQuotas() {
 		text := fmt.Sprintf("%s/%s %g of %d %t", q.GetNamespace(), q.GetQueue(), q.GetUsed(), q.GetMax(), q.GetWarning())
@@ -63,4 +63,6 @@ func TestQuotaUsageListsTheFullestVisibleQueues(t *testing.T) {
 	require.Len(t, s.quotaUsage(s.key)["messages_max"], 10)
 	adminOnly := s.newKey(&flotillav1.Permission{Actions: []flotillav1.Action{flotillav1.Action_ACTION_ADMIN}})
 	require.Empty(t, s.quotaUsage(adminOnly)["messages_max"])
+	keysOnly := s.newKey(&flotillav1.Permission{Actions: []flotillav1.Action{flotillav1.Action_ACTION_ADMIN, flotillav1.Action_ACTION_READ}})
+	require.Empty(t, s.quotaUsage(keysOnly)["messages_max"])
 }

@@ -50,8 +50,13 @@ func (s quotaService) GetQuotaUsage(ctx context.Context, _ *flotillav1.GetQuotaU
 	r.cutQueues()
 	return &flotillav1.GetQuotaUsageResponse{
 		Quotas:     slices.Concat(r.rateQuotas(), r.storageQuotas(), s.nodeQuotas(p)),
-		Incomplete: r.tooManyNamespaces || r.tooManyQueues || r.unavailable,
+		Incomplete: r.tooManyNamespaces || r.tooManyQueues || r.unavailable || r.restricted(),
 	}, nil
+}
+
+// restricted reports whether the caller's permissions could hide a namespace or queue.
+func (r *report) restricted() bool {
+	return !r.permissions.Reach("") || slices.ContainsFunc(r.namespaces, func(ns *namespace) bool { return !slices.Contains(ns.prefixes, "") })
 }
 
 func (r *report) rateQuotas() []*flotillav1.QuotaUsage {

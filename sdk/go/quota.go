@@ -11,7 +11,8 @@ type QuotaReport struct {
 	// Quotas has an entry per limit. A limit per namespace or queue has an entry for the fullest, and for others with a
 	// warning, up to ten in total.
 	Quotas []QuotaUsage
-	// Incomplete is true if a namespace did not respond, or there are more than 1,000 namespaces or queues.
+	// Incomplete is true if the credential may not see all namespaces and queues, a namespace did not respond, or there
+	// are more than 1,000 namespaces or queues.
 	Incomplete bool
 }
 

@@ -64,7 +64,8 @@ type GetQuotaUsageResponse struct {
 	// The usage, grouped by limit. A limit per namespace or queue has an entry for the fullest, and for
 	// others that have a warning, up to ten in total.
 	Quotas []*QuotaUsage `protobuf:"bytes,1,rep,name=quotas,proto3" json:"quotas,omitempty"`
-	// True if a namespace did not respond, or the tenant has more than 1,000 namespaces or queues.
+	// True if the caller may not see all namespaces and queues, a namespace did not respond, or the
+	// tenant has more than 1,000 namespaces or queues.
 	Incomplete    bool `protobuf:"varint,2,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -42,7 +42,8 @@ export type GetQuotaUsageResponse = Message<"flotilla.v1.GetQuotaUsageResponse">
   quotas: QuotaUsage[];
 
   /**
-   * True if a namespace did not respond, or the tenant has more than 1,000 namespaces or queues.
+   * True if the caller may not see all namespaces and queues, a namespace did not respond, or the
+   * tenant has more than 1,000 namespaces or queues.
    *
    * @generated from field: bool incomplete = 2;
    */
