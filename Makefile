@@ -13,7 +13,7 @@ PLATFORMS ?= linux/amd64,linux/arm64,darwin/amd64,darwin/arm64
 RELEASE_DIR ?= bin/release
 # Where `make install-terraform` puts the provider.
 TERRAFORM_PLUGINS ?= $(HOME)/.terraform.d/plugins
-# The OpenTofu or Terraform binary for `make test-terraform`.
+# The OpenTofu or Terraform binary for `make test-terraform` and `make test-release`.
 TOFU ?= $(shell command -v tofu || echo $(CURDIR)/bin/opentofu/bin/tofu)
 # The TypeScript SDK.
 TS := sdk/ts
@@ -235,10 +235,13 @@ install-terraform: ## Build the provider for Terraform and OpenTofu into ~/.terr
 		mkdir -p "$$dir"; install bin/terraform-provider-flotilla "$$dir"; echo "installed in $$dir"; \
 	done
 
-.PHONY: test-terraform
-test-terraform: $(GOTESTSUM) faults-program ## Test the Terraform provider with OpenTofu, or with the binary in TOFU
+.PHONY: opentofu
+opentofu:
 	@command -v $(TOFU) >/dev/null || micromamba create -q -y -p $(CURDIR)/bin/opentofu -c conda-forge 'opentofu>=1.11' || \
 		{ echo "install OpenTofu 1.11 or newer, which the tests need"; exit 1; }
+
+.PHONY: test-terraform
+test-terraform: opentofu $(GOTESTSUM) faults-program ## Test the Terraform provider with OpenTofu, or with the binary in TOFU
 	@$(TEST_BUILD) $(MAKE) --no-print-directory install-terraform TERRAFORM_PLUGINS=$(CURDIR)/bin/terraform-plugins
 	@$(TEST_BUILD) $(TEST_ENV) FLOTILLA_TOFU=$(TOFU) FLOTILLA_TOFU_PLUGINS=$(CURDIR)/bin/terraform-plugins $(GO_TEST) -count=1 ./tests/terraform
 
@@ -302,14 +305,14 @@ release: ## Build archives, packages, images and checksums from the last commit,
 	cd ops/release && GOTOOLCHAIN=$(RELEASE_GO) $(GO) run . -platforms $(PLATFORMS) $(abspath $(RELEASE_DIR))
 
 .PHONY: test-release
-test-release: ## Build a release twice, then install and run its artifacts; needs root on Debian
+test-release: opentofu ## Build a release twice, then install and run its artifacts; needs root on Debian
 	@$(call need,debootstrap,debootstrap)
 	@$(call need,systemd-nspawn,systemd-container)
 	@$(call need,ip,iproute2)
 	@$(call need-modules,httpx wheel pip,python3-httpx python3-wheel python3-pip)
 	$(MAKE) release PLATFORMS=linux/$$($(GO) env GOARCH) RELEASE_DIR=bin/test-release
 	cd ops/release && FLOTILLA_RELEASE=$(CURDIR)/bin/test-release FLOTILLA_RELEASED=$(lastword $(RELEASED)) GOTOOLCHAIN=$(RELEASE_GO) \
-		$(GO) test -timeout 40m -count 1 -v .
+		FLOTILLA_TOFU=$(TOFU) $(GO) test -timeout 40m -count 1 -v .
 
 .PHONY: test-chart
 test-chart: ## Test the Helm chart against a kube-apiserver; the first build takes 15 minutes

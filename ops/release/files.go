@@ -2,6 +2,7 @@ package main
 
 import (
 	"archive/tar"
+	"archive/zip"
 	"bytes"
 	"compress/gzip"
 	"errors"
@@ -86,6 +87,24 @@ func (s stamp) tarGz(files []file) ([]byte, error) {
 		return nil, err
 	}
 	return compress(archive)
+}
+
+func (s stamp) zip(files []file) ([]byte, error) {
+	var archive bytes.Buffer
+	w := zip.NewWriter(&archive)
+	for _, f := range files {
+		header := &zip.FileHeader{Name: f.path, Method: zip.Deflate, Modified: s.time}
+		header.SetMode(f.mode)
+		entry, err := w.CreateHeader(header)
+		if err != nil {
+			return nil, err
+		}
+		if _, err := entry.Write(f.data); err != nil {
+			return nil, err
+		}
+	}
+	err := w.Close()
+	return archive.Bytes(), err
 }
 
 func compress(data []byte) ([]byte, error) { return compressAt(gzip.DefaultCompression, data) }

@@ -113,3 +113,20 @@ func TestWheelInstalls(t *testing.T) {
 	must(t, python, "-m", "pip", "install", "--no-index", "--no-deps", "--target", target, wheel)
 	require.Equal(t, version, must(t, "env", "-C", target, python, "-c", "import flotilla; print(flotilla.__version__)"))
 }
+
+// TestProviderInstalls from its archive, as the manual describes.
+func TestProviderInstalls(t *testing.T) {
+	dir, version := made(t)
+	project, plugins := t.TempDir(), t.TempDir()
+	archive := filepath.Join(dir, stamp{version: version}.providerArchiveName(platform{"linux", runtime.GOARCH}))
+	for _, registry := range []string{"registry.opentofu.org", "registry.terraform.io"} {
+		must(t, "install", "-D", "-t", filepath.Join(plugins, registry, "flotillakv", "flotilla"), archive)
+	}
+	const config = `{"terraform": {"required_providers": {"flotilla": {"source": "flotillakv/flotilla"}}}}`
+	require.NoError(t, os.WriteFile(filepath.Join(project, "main.tf.json"), []byte(config), modeText))
+	tofu := func(args ...string) string {
+		return must(t, append([]string{"env", "-C", project, "HOME=" + project, "CHECKPOINT_DISABLE=1", os.Getenv("FLOTILLA_TOFU")}, args...)...)
+	}
+	require.Contains(t, tofu("init", "-plugin-dir", plugins), "v"+version)
+	require.Contains(t, tofu("providers", "schema", "-json"), "flotilla_queue")
+}

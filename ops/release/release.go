@@ -30,6 +30,8 @@ type build struct {
 	// infos are what the programs say of themselves, in their order.
 	infos    []*debug.BuildInfo
 	licenses []byte
+	// provider is the contents of the Terraform provider's archive.
+	provider []file
 }
 
 // A release is all that has been built, and is to be packed.
@@ -59,6 +61,7 @@ func (r *release) write(dir string, tell func(step string)) error {
 		name := r.nameOf(b)
 		packers[name+".tar.gz"] = func() ([]byte, error) { return r.archive(b) }
 		packers[name+".cdx.json"] = func() ([]byte, error) { return r.sbom(b) }
+		packers[r.providerArchiveName(b.platform)] = func() ([]byte, error) { return r.zip(b.provider) }
 		if b.os == "linux" {
 			packers[name+".image.tar"] = func() ([]byte, error) { return r.image(b) }
 			packers["flotilla_"+r.version+"_"+b.arch+".deb"] = func() ([]byte, error) { return r.deb(b) }

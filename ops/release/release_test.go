@@ -105,6 +105,7 @@ func TestChecksumsCoverAllAndStayTheSame(t *testing.T) {
 		"flotilla_1.2.3_darwin_amd64.cdx.json", "flotilla_1.2.3_darwin_amd64.tar.gz",
 		"flotilla_1.2.3_linux_arm64.cdx.json", "flotilla_1.2.3_linux_arm64.image.tar", "flotilla_1.2.3_linux_arm64.tar.gz",
 		"flotilla_client-1.2.3-py3-none-any.whl",
+		"terraform-provider-flotilla_1.2.3_darwin_amd64.zip", "terraform-provider-flotilla_1.2.3_linux_arm64.zip",
 	}, names)
 	require.Equal(t, sums.String(), string(read(t, dir, sumsName)))
 

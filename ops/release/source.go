@@ -97,12 +97,15 @@ func goEnv(more ...string) []string {
 	return append([]string{"CGO_ENABLED=0", "GOFLAGS=-trimpath -buildvcs=false -tags=grpcnotrace", "GOWORK=off", "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT=,", "GOFIPS140=off"}, more...)
 }
 
+func (s *source) linkFlags() string {
+	return "-ldflags=-s -w -buildid= -X " + module + "/ops/version.released=" + s.commit
+}
+
 // build builds the programs, and finds what they are made of.
 func (s *source) build(ctx context.Context, p platform) (b build, err error) {
 	b.platform = p
 	dir, env := filepath.Join(s.work, p.os+"_"+p.arch), goEnv("GOOS="+p.os, "GOARCH="+p.arch)
-	link := "-ldflags=-s -w -buildid= -X " + module + "/ops/version.released=" + s.commit
-	if _, err := output(ctx, s.root, env, "go", "build", link, "-o", dir+"/", "./ops/cmd/..."); err != nil {
+	if _, err := output(ctx, s.root, env, "go", "build", s.linkFlags(), "-o", dir+"/", "./ops/cmd/..."); err != nil {
 		return b, err
 	}
 	if b.programs, err = readFiles(os.DirFS(dir), ".", "", modeProgram); err != nil {
@@ -115,26 +118,29 @@ func (s *source) build(ctx context.Context, p platform) (b build, err error) {
 		}
 		b.infos = append(b.infos, info)
 	}
-	b.licenses, err = s.licenses(ctx, env)
+	if b.provider, err = s.provider(ctx, env); err != nil {
+		return b, err
+	}
+	b.licenses, err = licenses(ctx, s.root, "./ops/cmd/...", env)
 	return b, err
 }
 
 var licenseName = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice|patents)([.-](txt|md|mit|bsd|apache.*))?$`)
 
-// licenses are the terms of all code in the programs that is not ours, most of which ask to be passed on.
-func (s *source) licenses(ctx context.Context, env []string) ([]byte, error) {
-	list, err := output(ctx, s.root, env, "go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}", "./ops/cmd/...")
+// licenses returns the licenses of the third-party code in a module's packages. Most require that binaries include them.
+func licenses(ctx context.Context, root, packages string, env []string) ([]byte, error) {
+	list, err := output(ctx, root, env, "go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}", packages)
 	if err != nil {
 		return nil, err
 	}
-	goRoot, err := output(ctx, s.root, env, "go", "env", "GOROOT")
+	goRoot, err := output(ctx, root, env, "go", "env", "GOROOT")
 	if err != nil {
 		return nil, err
 	}
 	var all bytes.Buffer
 	for _, line := range slices.Compact(slices.Sorted(strings.SplitSeq(list+"\nGo "+goRoot, "\n"))) {
 		name, dir, ok := strings.Cut(line, " ")
-		if !ok {
+		if !ok || name == module {
 			continue
 		}
 		entries, err := os.ReadDir(dir)

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"archive/zip"
-	"bytes"
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
@@ -84,22 +82,4 @@ func (r *release) wheelMetadata() ([]byte, error) {
 		lines = append(lines, "Requires-Dist: "+dependency)
 	}
 	return []byte(strings.Join(lines, "\n") + "\n\n" + string(readme)), nil
-}
-
-func (s stamp) zip(files []file) ([]byte, error) {
-	var archive bytes.Buffer
-	w := zip.NewWriter(&archive)
-	for _, f := range files {
-		header := &zip.FileHeader{Name: f.path, Method: zip.Deflate, Modified: s.time}
-		header.SetMode(f.mode)
-		entry, err := w.CreateHeader(header)
-		if err != nil {
-			return nil, err
-		}
-		if _, err := entry.Write(f.data); err != nil {
-			return nil, err
-		}
-	}
-	err := w.Close()
-	return archive.Bytes(), err
 }
