@@ -51,7 +51,8 @@ func parseProxy(text string) (netip.Prefix, error) {
 	return prefix, err
 }
 
-func (p Proxies) trusts(address netip.Addr) bool {
+// Trusts reports whether an address belongs to a proxy.
+func (p Proxies) Trusts(address netip.Addr) bool {
 	for _, prefix := range p.trusted {
 		if prefix.Contains(address) {
 			return true
@@ -69,7 +70,7 @@ func (p Proxies) Client(peer string, forwarded []string) string {
 		return peer
 	}
 	address, ok := parseHop(peer)
-	if !ok || !p.trusts(address) {
+	if !ok || !p.Trusts(address) {
 		return peer
 	}
 	client := peer
@@ -84,7 +85,7 @@ func (p Proxies) Client(peer string, forwarded []string) string {
 			break
 		}
 		client = hop.String()
-		if !p.trusts(hop) {
+		if !p.Trusts(hop) {
 			break
 		}
 	}

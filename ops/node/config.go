@@ -73,6 +73,10 @@ type Config struct {
 	Insecure bool
 	// TrustedProxies lists the addresses and CIDR ranges of proxies that may report a client's address: see intercept.Proxies.
 	TrustedProxies []string
+	// ProxyProtocolFrom lists the addresses and CIDR ranges of TCP load balancers, which must send a PROXY protocol header.
+	ProxyProtocolFrom []string
+	// ProxyProtocolPorts names the ports that ProxyProtocolFrom applies to. Default api, etcd and sqs.
+	ProxyProtocolPorts []string
 	// AllowOrigins lists the origins that may call the API from a browser: see intercept.ParseOrigins.
 	AllowOrigins []string
 
@@ -196,7 +200,7 @@ func (c Config) Validate() error {
 		errs = append(errs, err)
 	}
 	errs = append(errs, checkPublicURL("public-api-url", c.PublicAPIURL), checkPublicURL("public-ops-url", c.PublicOpsURL))
-	errs = append(errs, c.checkCluster(), c.checkListeners(), c.checkCertificates())
+	errs = append(errs, c.checkCluster(), c.checkListeners(), c.checkProxyProtocol(), c.checkCertificates())
 	return errors.Join(errs...)
 }
 

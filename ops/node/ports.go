@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/ops/datadir"
 	"github.com/flotillakv/flotilla/ops/tlsfiles"
 )
@@ -24,6 +25,8 @@ type port struct {
 	address    string
 	extras     []extraSocket
 	handshakes *handshakeLog
+	// loadBalancers is nil unless the port uses the PROXY protocol.
+	loadBalancers *intercept.Proxies
 }
 
 // An extraSocket listens on one of listener.extraAddresses.
@@ -59,6 +62,7 @@ func (ps *ports) listen(ctx context.Context) (func() error, error) {
 	ps.byName = make(map[string]*port)
 	for _, l := range ps.cfg.listeners() {
 		p := &port{listener: l, tlsConfigs: ps.certs.get(l.cert), handshakes: &handshakeLog{log: ps.log.With("port", l.name), now: time.Now}}
+		p.loadBalancers = ps.cfg.loadBalancers(l)
 		ps.byName[l.name] = p
 		if !ps.cfg.enabled(l) || l.hostsOnly && !ps.cfg.hosts() {
 			continue
@@ -84,7 +88,7 @@ func (ps *ports) openPort(ctx context.Context, p *port) (err error) {
 		if err != nil {
 			return err
 		}
-		p.extras = append(p.extras, extraSocket{key, socket})
+		p.extras = append(p.extras, extraSocket{key, p.withProxyProtocol(ctx, socket)})
 	}
 	if !p.advertised {
 		p.address = p.socket.Addr().String()

@@ -49,7 +49,8 @@ func (n *Node) serve(ctx context.Context, p *port) (func() error, error) {
 	if err != nil {
 		return nil, err
 	}
-	wait, deadline := n.local.life.background(ctx, func(context.Context) error { return s.Serve(p.socket) }), clientsDeadline
+	socket := p.withProxyProtocol(ctx, p.socket)
+	wait, deadline := n.local.life.background(ctx, func(context.Context) error { return s.Serve(socket) }), clientsDeadline
 	if p.internal {
 		deadline = peersDeadline
 	}

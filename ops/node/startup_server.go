@@ -40,7 +40,7 @@ func newStartupServer(ctx context.Context, name, bootID string, ports []*port) *
 		}
 		server, socket := p.newStartupServer(l, p), &borrowedListener{Listener: p.socket}
 		var serving sync.WaitGroup
-		serving.Go(func() { _ = server.Serve(socket) }) // the next server on this port reports a broken socket
+		serving.Go(func() { _ = server.Serve(p.withProxyProtocol(ctx, socket)) }) // the next server on this port reports a broken socket
 		l.stops = append(l.stops, func() {
 			server.Stop(ctx)
 			serving.Wait()

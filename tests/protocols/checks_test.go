@@ -109,6 +109,14 @@ var checks = []struct {
 		f.forwardedFor = "2001:db8::7, 198.51.100.1" // the proxy has appended the real address
 		return f.writeUntilRejected(c, 1)
 	}, notAllowed},
+	{"an allow-list behind a TCP load balancer", func(f *fixture, connect func() client) string {
+		f.allow("", "198.51.100.1")
+		f.balancedFor, f.forwardedFor = "198.51.100.1", "192.0.2.1" // the client has made up the header
+		c := connect()
+		require.Equal(f.t, ok, c.write("key", "v"))
+		f.allow("", "192.0.2.1", balancerAddress)
+		return f.writeUntilRejected(c, 1)
+	}, notAllowed},
 	{"a change of the tenant's allow-list during a wait", func(f *fixture, connect func() client) string {
 		defer func() { require.Zero(f.t, f.stored(), "an etcd candidate's key is deleted") }()
 		f.allow("", clientAddress)

@@ -5,9 +5,11 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -28,6 +30,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/unread"
 	"github.com/flotillakv/flotilla/internal/allowlist"
 	"github.com/flotillakv/flotilla/internal/fakeclock"
+	"github.com/flotillakv/flotilla/internal/proxyprotocol"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/shards"
@@ -36,7 +39,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-const clientAddress, proxyAddress = "127.0.0.1", "127.0.0.2"
+const clientAddress, proxyAddress, balancerAddress = "127.0.0.1", "127.0.0.2", "127.0.0.3"
 
 // A fixture is a new tenant, and new servers for all protocols. The fixtures of a test share their shards.
 type fixture struct {
@@ -57,6 +60,8 @@ type fixture struct {
 	// forwardedFor is the X-Forwarded-For header of requests. The servers trust it only if viaProxy is set.
 	forwardedFor string
 	viaProxy     bool
+	// balancedFor makes connections come from a TCP load balancer, which reports this client address.
+	balancedFor string
 	// frozen makes the clients' connections stop reading.
 	frozen atomic.Bool
 	closed chan struct{}
@@ -87,6 +92,10 @@ func newFixture(t *testing.T, h *host.Host, cat *catalog.Catalog, tenant tenancy
 	listen := func(serve func(net.Listener) error) string {
 		listener, err := fakeclock.Listen(ctx)
 		require.NoError(t, err)
+		listener = proxyprotocol.NewListener(ctx, listener, proxyprotocol.Config{
+			IsProxy: func(a netip.Addr) bool { return a.String() == balancerAddress },
+			OnError: func(_ net.Addr, err error) { t.Error(err) },
+		})
 		f.serving.Go(func() { _ = serve(listener) }) // the clients notice a server that fails
 		return listener.Addr().String()
 	}
@@ -160,6 +169,8 @@ func (f *fixture) dial(ctx context.Context, network, address string) (net.Conn, 
 	var dialer net.Dialer
 	if f.viaProxy {
 		dialer.LocalAddr = &net.TCPAddr{IP: net.ParseIP(proxyAddress)}
+	} else if f.balancedFor != "" {
+		dialer.LocalAddr = &net.TCPAddr{IP: net.ParseIP(balancerAddress)}
 	}
 	conn, err := fakeclock.DialWith(ctx, &dialer, network, address)
 	if err != nil {
@@ -169,7 +180,10 @@ func (f *fixture) dial(ctx context.Context, network, address string) (net.Conn, 
 		<-f.closed
 		_ = conn.Close()
 	}()
-	return freezingConn{conn, f}, nil
+	if f.balancedFor != "" {
+		_, err = fmt.Fprintf(conn, "PROXY TCP4 %s %s 40000 443\r\n", f.balancedFor, balancerAddress)
+	}
+	return freezingConn{conn, f}, err
 }
 
 type freezingConn struct {
