@@ -40,7 +40,8 @@ func retryable(err error) (after time.Duration, ok bool) {
 	switch e.Reason {
 	case flotillav1.Reason_REASON_NOT_LEADER, flotillav1.Reason_REASON_SHARD_MOVING,
 		flotillav1.Reason_REASON_SHUTTING_DOWN, flotillav1.Reason_REASON_SHARD_BUSY,
-		flotillav1.Reason_REASON_OUTCOME_UNKNOWN, flotillav1.Reason_REASON_STREAM_STALLED:
+		flotillav1.Reason_REASON_OUTCOME_UNKNOWN, flotillav1.Reason_REASON_STREAM_STALLED,
+		flotillav1.Reason_REASON_DEADLINE_EXCEEDED: // the server limits each attempt, even if the caller has more time
 		return e.RetryAfter, true
 	case flotillav1.Reason_REASON_QUOTA_EXCEEDED:
 		return e.RetryAfter, e.RetryAfter > 0

@@ -1,9 +1,15 @@
 package flotilla
 
 import (
+	"context"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
 // One stream failure must not exhaust the retry budget, even with thousands of calls.
@@ -22,4 +28,25 @@ func TestOneCutCostsOne(t *testing.T) {
 		require.True(t, b.spend(unreachable(errStreamsBlocked, true)))
 	}
 	require.False(t, b.spend(unreachable(errStreamsBlocked, true)))
+}
+
+// A node that is cut off gives up on an operation after ten seconds, however long the caller wants to wait.
+func TestServerTimeoutsAreRetriedUntilTheCallersDeadline(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		timedOut := &Error{Code: connect.CodeDeadlineExceeded, Reason: flotillav1.Reason_REASON_DEADLINE_EXCEEDED}
+		call := func(timeout time.Duration) error {
+			attempts := 0
+			return new(Client).retry(t.Context(), time.Now().Add(timeout), false, func(context.Context) error {
+				if attempts++; attempts > 1 {
+					return nil
+				}
+				<-time.After(10 * time.Second)
+				return timedOut
+			})
+		}
+		require.NoError(t, call(time.Minute))
+		require.Same(t, timedOut, call(10*time.Second))
+		require.False(t, OutcomeUnknown(timedOut))
+	})
 }
