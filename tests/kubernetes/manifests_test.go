@@ -101,6 +101,19 @@ func TestLoadBalancersAreNotAskedToProbeHTTPS(t *testing.T) {
 	}
 }
 
+func TestExternalTrafficPolicy(t *testing.T) {
+	t.Parallel()
+	for service, want := range map[string]int{
+		"{type: LoadBalancer, externalTrafficPolicy: Local}": 1,
+		"{type: LoadBalancer}":                               0,
+		"{externalTrafficPolicy: Local}":                     0, // Kubernetes would reject it
+	} {
+		r, err := render(t, "flotilla", "1.37.0", ownSecrets+"service: "+service)
+		require.NoError(t, err)
+		require.Equal(t, want, strings.Count(r.Manifest, "externalTrafficPolicy:"), service)
+	}
+}
+
 func TestPublicURLs(t *testing.T) {
 	t.Parallel()
 	r, err := render(t, "flotilla", "1.37.0", ownSecrets+`publicURLs: {api: "https://kv.example.com"}`)
@@ -146,7 +159,7 @@ image: {repository: registry.example.com/flotilla, digest: "sha256:` + strings.R
 persistence: {size: 1Ti, storageClass: fast, whenScaled: Delete}
 backup: {to: "s3://a/b?region=eu-west-1&endpoint=https://s3.example.com", existingSecret: keys, rate: 20MB/s, encryptTo: [age1a, age1b]}
 serviceAccount: {name: backups, annotations: {eks.amazonaws.com/role-arn: role}}
-service: {type: LoadBalancer, annotations: {a: b}}
+service: {type: LoadBalancer, externalTrafficPolicy: Local, annotations: {a: b}}
 scaling: {fewerZones: true}
 extraArgs: [--data-shards=32]
 etcd: {tlsSecret: etcd, clientCASecret: etcd}

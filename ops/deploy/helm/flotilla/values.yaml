@@ -119,6 +119,8 @@ scaling:
 
 service:
   type: ClusterIP
+  # For NodePort and LoadBalancer. Local keeps the source address, which allow-lists need. Default: Cluster.
+  externalTrafficPolicy: ""
   annotations: {}
 
 serviceAccount:
