@@ -36,7 +36,7 @@ byte rates are averages since the start of the hour. Requires the admin permissi
 			return err
 		}
 		if report.Incomplete {
-			env.Notef("the list is incomplete: your permissions hide some namespaces or queues, there are more than 1,000, or a namespace did not respond")
+			env.Notef("the list is incomplete: you lack the inspect permission, a namespace did not respond, or there are more than 1,000 namespaces or queues")
 		}
 		return output.List(out, output.Each(report.Quotas), []string{"LIMIT", "USED", "MAX", "SHARE", "NAMESPACE", "QUEUE"}, row)
 	})
