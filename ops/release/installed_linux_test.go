@@ -114,7 +114,7 @@ func TestWheelInstalls(t *testing.T) {
 	require.Equal(t, version, must(t, "env", "-C", target, python, "-c", "import flotilla; print(flotilla.__version__)"))
 }
 
-// TestProviderInstalls from its archive, as the manual describes.
+// TestProviderInstalls from its archive in the manual's directory layout. -plugin-dir keeps OpenTofu from asking a registry.
 func TestProviderInstalls(t *testing.T) {
 	dir, version := made(t)
 	project, plugins := t.TempDir(), t.TempDir()
