@@ -66,11 +66,11 @@ function SendForm({ to }: { to: Queue | undefined }) {
           {!to && <TextField label="Queue" value={name} required hint="A queue is created with its first message." />}
           <TextField label="Body" value={text} rows={6} />
           <Fields>
-            <TextField label="Group" value={group} placeholder="None" />
+            <TextField label="Group" value={group} placeholder="None" hint="Groups are served round-robin." />
             {!to?.settings?.fifo && (
               <>
                 <TextField label="Delay in seconds" value={delay} placeholder="Queue default" />
-                <SelectField label="Priority" value={priority} of={[..."0123456789"]} />
+                <SelectField label="Priority" value={priority} of={[..."0123456789"]} hint="9 is delivered first." />
               </>
             )}
           </Fields>

@@ -40,7 +40,9 @@ export function WaitingMessages(props: Props) {
 }
 
 export function DelayedMessages(props: Props) {
-  const failed = props.peeked.value?.messages.some(({ reason }) => reason) ?? false;
+  const { messages = [], skip = 0, endsShort } = props.peeked.value ?? {};
+  const failed = messages.some(({ reason }) => reason);
+  const unlisted = endsShort && skip + messages.length < props.total;
   const columns: (Column<Glimpse> | false)[] = [
     { title: "Body", cell: (message) => <Beginning of={message} /> },
     failed && { title: "Last failure", minor: true, cell: ({ reason }) => <Reason of={reason} /> },
@@ -52,7 +54,13 @@ export function DelayedMessages(props: Props) {
       {...props}
       title="Delayed messages"
       columns={columns}
-      tools={<span class="quiet small">Messages that wait for a lease are not listed.</span>}
+      tools={
+        unlisted && (
+          <span class="quiet small">
+            Messages sent with <code>--after-lease</code> count as delayed until their lease ends, but are not listed.
+          </span>
+        )
+      }
     />
   );
 }
@@ -130,7 +138,7 @@ function Messages(props: MessagesProps) {
       </span>
     ),
   };
-  const { messages = [], skip = 0 } = peeked.value ?? {};
+  const { messages = [], skip = 0, endsShort } = peeked.value ?? {};
   const end = skip + messages.length;
   return (
     <Card
@@ -159,7 +167,7 @@ function Messages(props: MessagesProps) {
           )
         }
       </Loaded>
-      <Pager name={props.pager} next={messages.length > 0 && end < total && end <= skipMax ? String(end) : undefined} />
+      <Pager name={props.pager} next={messages.length > 0 && !endsShort && end < total && end <= skipMax ? String(end) : undefined} />
       {opened.value && <MessageDialog queue={queue} glimpse={opened.value} onClose={() => (opened.value = undefined)} />}
     </Card>
   );

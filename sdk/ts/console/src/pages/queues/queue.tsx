@@ -28,7 +28,7 @@ export function QueueDetails({ name }: { name: string }) {
   const { queue, history = [] } = seen.value ?? {};
   const stamp = queue && [queue.ready, queue.counts?.sent, queue.counts?.delivered].join();
   const first = usePeek(queue && name, "from", stamp);
-  const delayed = usePeek(queue?.delayed ? name : undefined, "delayed", `${stamp},${queue?.delayed}`, true);
+  const delayed = usePeek(queue?.delayed ? name : undefined, "delayed", `${stamp},${queue?.delayed}`, queue?.delayed);
   const letters = usePeek(
     queue?.dead && maySee("queue-receive", lettersOf(queue)) ? lettersOf(queue) : undefined,
     "letters",
