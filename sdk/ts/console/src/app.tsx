@@ -38,25 +38,26 @@ export function App() {
         </span>
         {audience === "tenants" && <Namespaces key={who.name} page={page?.name ?? ""} />}
         {audience === "tenants" && readOnly.value && <Badge>read-only</Badge>}
-        <span class="grow" />
-        {audience === "tenants" && who.session && (
-          <span class="who small minor">
-            <Name of={who.session.person} max={40} />
-          </span>
-        )}
-        <Pulse />
-        <button
-          type="button"
-          class="bare"
-          onClick={changeTheme}
-          aria-label={dark.value ? "Light theme" : "Dark theme"}
-          title="Change the theme"
-        >
-          <Icon name={dark.value ? "sun" : "moon"} />
-        </button>
-        <button type="button" class="bare" onClick={signOut} aria-label="Sign out" title="Sign out">
-          <Icon name="leave" />
-        </button>
+        <div class="top-tools">
+          {audience === "tenants" && who.session && (
+            <span class="who small minor">
+              <Name of={who.session.person} max={40} />
+            </span>
+          )}
+          <Pulse />
+          <button
+            type="button"
+            class="bare"
+            onClick={changeTheme}
+            aria-label={dark.value ? "Light theme" : "Dark theme"}
+            title="Change the theme"
+          >
+            <Icon name={dark.value ? "sun" : "moon"} />
+          </button>
+          <button type="button" class="bare" onClick={signOut} aria-label="Sign out" title="Sign out">
+            <Icon name="leave" />
+          </button>
+        </div>
       </header>
       <Navigation pages={allowed} current={page} />
       <main ref={main} tabIndex={-1}>

@@ -44,6 +44,19 @@ export function commandWithValue(verb: string, name: Word, value: Uint8Array, fl
 /** A command with a whole document in it is copied whole, and shown in part. */
 const shownMax = 2000;
 
+/** Browsers wrap after a hyphen, which makes `--force` read as `-- force`. */
+function keepFlagsWhole(text: string) {
+  return text.split(/(--[a-z][a-z-]{0,23}(?= |$))/).map((part, i) =>
+    i % 2 === 0 ? (
+      part
+    ) : (
+      <span key={i} class="flag">
+        {part}
+      </span>
+    ),
+  );
+}
+
 /** Command shows a line for a shell, and copies it. */
 export function Command({ text, label = "Copy as command" }: { text: string; label?: string }) {
   const copied = useSignal<string | undefined>(undefined);
@@ -66,7 +79,7 @@ export function Command({ text, label = "Copy as command" }: { text: string; lab
   return (
     <div class="command">
       <code dir="ltr" tabIndex={text.length > 120 || text.includes("\n") ? 0 : undefined}>
-        {text.length > shownMax ? `${text.slice(0, shownMax / 2)} … ${text.slice(-shownMax / 2)}` : text}
+        {keepFlagsWhole(text.length > shownMax ? `${text.slice(0, shownMax / 2)} … ${text.slice(-shownMax / 2)}` : text)}
       </code>
       <button type="button" class="bare" onClick={copy} aria-live="polite">
         <Icon name={copied.value === text ? "good" : "copy"} />

@@ -5,7 +5,7 @@ import type { ComponentChildren } from "preact";
 import { useId } from "preact/hooks";
 
 /** A signal, or anything else with a settable value. */
-type Bound<T> = Pick<Signal<T>, "value">;
+export type Bound<T> = Pick<Signal<T>, "value">;
 
 /** bound connects a control to state that is not in a signal of its own. */
 export function bound<T>(value: T, set: (value: T) => void): Bound<T> {
@@ -96,7 +96,7 @@ export function SelectField<T extends string>({ label, hint, value, of }: Labell
   );
 }
 
-export function CheckField({ label, hint, value }: Labelled<boolean>) {
+export function CheckField({ label, hint, value, disabled = false }: Labelled<boolean> & { disabled?: boolean }) {
   const id = useId();
   return (
     <div class="check">
@@ -104,6 +104,7 @@ export function CheckField({ label, hint, value }: Labelled<boolean>) {
         <input
           type="checkbox"
           checked={value.value}
+          disabled={disabled}
           aria-describedby={hint ? id : undefined}
           onChange={(event) => (value.value = event.currentTarget.checked)}
         />

@@ -20,6 +20,8 @@ export interface Column<T> {
   readonly number?: boolean;
   /** It is left out at a phone's width. */
   readonly minor?: boolean;
+  /** In a stacked row, it uses the full width. */
+  readonly wide?: boolean;
 }
 
 interface TableProps<T> {
@@ -33,7 +35,8 @@ interface TableProps<T> {
 }
 
 export function Table<T>({ label, rows, keyOf, columns, stacks }: TableProps<T>) {
-  const classOf = ({ number, minor }: Column<T>) => [number && "number", minor && "minor"].filter(Boolean).join(" ") || undefined;
+  const classOf = ({ number, minor, wide }: Column<T>) =>
+    [number && "number", minor && "minor", wide && "wide"].filter(Boolean).join(" ") || undefined;
   return (
     <section class="scrolls" aria-label={label} tabIndex={0}>
       <table aria-label={label} class={stacks ? "stacks" : undefined}>

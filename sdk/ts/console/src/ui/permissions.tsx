@@ -121,6 +121,9 @@ export function PermissionPicker({ value, onChange }: PickerProps) {
 function PermissionFields({ value, onChange }: { value: Permission; onChange: (value: Permission) => void }) {
   const preset = presetOf(value.actions);
   const expanded = useSignal(preset === undefined);
+  // Full access also grants the actions that it does not name.
+  const granted = fullAccess.every((action) => value.actions.includes(action)) ? allActions : value.actions;
+  const implied = granted.filter((action) => !value.actions.includes(action));
   const choose = (name: string) => {
     expanded.value ||= name === "Custom";
     onChange({ ...value, actions: presets[name] ?? [] });
@@ -144,14 +147,15 @@ function PermissionFields({ value, onChange }: { value: Permission; onChange: (v
         />
       </Fields>
       <details open={expanded.value} onToggle={(event) => (expanded.value = event.currentTarget.open)}>
-        <summary>Actions ({value.actions.length} selected)</summary>
+        <summary>Actions ({granted.length} selected)</summary>
         <Fields>
           {allActions.map((action) => (
             <CheckField
               key={action}
               label={action}
-              hint={descriptions[action]}
-              value={bound(value.actions.includes(action), toggle(action))}
+              hint={implied.includes(action) ? "Part of full access" : descriptions[action]}
+              disabled={implied.includes(action)}
+              value={bound(granted.includes(action), toggle(action))}
             />
           ))}
         </Fields>

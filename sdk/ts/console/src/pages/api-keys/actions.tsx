@@ -83,7 +83,7 @@ export function RotateApiKey({ of: key, own }: { of: APIKey; own: boolean }) {
   };
   return (
     <ActDialog
-      title={["Rotate ", <Name key="name" of={nameOf(key)} />, "?"]}
+      title={["Rotate API key “", <Name key="name" of={nameOf(key)} />, "”?"]}
       verb="Rotate API key"
       confirm={nameOf(key)}
       body={
@@ -108,7 +108,7 @@ export function RotateApiKey({ of: key, own }: { of: APIKey; own: boolean }) {
 
 export function revokeApiKey(key: APIKey, own: boolean): void {
   ask({
-    title: ["Revoke ", <Name key="name" of={nameOf(key)} />, "?"],
+    title: ["Revoke API key “", <Name key="name" of={nameOf(key)} />, "”?"],
     verb: "Revoke API key",
     confirm: nameOf(key),
     body: (

@@ -96,6 +96,7 @@ function columnsOf(authors: Authors, isOwn: (key: APIKey) => boolean): Column<AP
     },
     {
       title: "Access",
+      wide: true,
       cell: ({ permissions, allowList, keepsNamespaces }) => (
         <>
           <Permissions of={permissions.map(permissionOf)} />

@@ -22,7 +22,7 @@ export function Secret({
         <Command text={`AWS_ACCESS_KEY_ID=${aws.accessKeyId}\nAWS_SECRET_ACCESS_KEY=${aws.secretAccessKey}`} label="Copy AWS access key" />
       )}
       <p class="quiet">
-        Use it to sign in to this console, or set it as <code>FLOTILLA_API_KEY</code> for the CLI.
+        Use the API key to sign in to this console, or set it as <code>FLOTILLA_API_KEY</code> for the CLI.
         {replaced?.expireTime && ` The old key expires at ${moment(msOf(replaced.expireTime))}.`}
       </p>
       <div class="row end">

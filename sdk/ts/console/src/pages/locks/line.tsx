@@ -32,7 +32,7 @@ export function Line({ lock, chosen }: { lock: Lock; chosen: LockClaim }) {
                 <span>
                   token {String(claim.token)}, for <When at={claim.since} since />
                 </span>{" "}
-                {claim.process && [<Name key="process" of={processOf(claim)} max={48} />, " "]}
+                {claim.process && [<Name key="process" of={processOf(claim)} max={96} />, " "]}
                 <span class="quiet">lease {String(claim.lease)}</span>
               </a>
             </li>

@@ -32,7 +32,7 @@ export function LockList() {
         </div>
       ),
     },
-    { title: "Holder", cell: (lock) => <Holder lock={lock} value={leaderValue(lock)} /> },
+    { title: "Holder", wide: true, cell: (lock) => <Holder lock={lock} value={leaderValue(lock)} /> },
     { title: "Token", number: true, minor: true, cell: ({ holders }) => String(holders[0]?.token) },
     { title: "Held for", number: true, minor: true, cell: ({ holders }) => <When at={holders[0]?.since} since /> },
     { title: "Waiters", cell: (lock) => <Pips lock={lock} /> },
@@ -49,7 +49,7 @@ export function LockList() {
             {locks.length > 0 && <Totals locks={locks} partial={more || param("after") !== ""} />}
             <Card flush>
               {locks.length > 0 ? (
-                <Table label="Locks and elections" rows={locks} keyOf={({ name }) => name} columns={columns} />
+                <Table stacks label="Locks and elections" rows={locks} keyOf={({ name }) => name} columns={columns} />
               ) : shownPrefix(actions) === "" && param("after") === "" ? (
                 <Empty command={`${command("lock", ["reports"])} -- sleep 60`}>No active locks or elections.</Empty>
               ) : (
@@ -97,7 +97,7 @@ function Holder({ lock: { holders, holderCount }, value }: { lock: Lock; value: 
       )}
       {holders[0]?.process && (
         <div class={said === undefined ? undefined : "small minor"}>
-          <Name of={processOf(holders[0])} max={48} />
+          <Name of={processOf(holders[0])} max={96} />
         </div>
       )}
       <span class="quiet small lock-holder">

@@ -18,7 +18,7 @@ export function NetworkPage() {
   return (
     <Page
       title="Network access"
-      lead={`Choose where the credentials of ${identity.value?.name} work. A request must pass both the tenant's allow-list and that of its API key.`}
+      lead={`Choose which IP addresses can access ${identity.value?.name}. A request must pass both the tenant's allow-list and that of its API key.`}
     >
       <TenantList />
       <KeyLists />
@@ -83,6 +83,7 @@ const keyColumns: readonly Column<APIKey>[] = [
   },
   {
     title: "Allowed from",
+    wide: true,
     cell: ({ allowList }) => (allowList.length === 0 ? <span class="quiet">same as the tenant</span> : <Entries of={allowList} />),
   },
   {
@@ -107,7 +108,7 @@ function KeyLists() {
             <Empty>There are no API keys.</Empty>
           ) : (
             <>
-              <Table label="Allow-lists by API key" rows={rest.slice(0, keysPerPage)} keyOf={({ id }) => id} columns={keyColumns} />
+              <Table label="Allow-lists by API key" rows={rest.slice(0, keysPerPage)} keyOf={({ id }) => id} columns={keyColumns} stacks />
               <Pager next={rest.length > keysPerPage ? rest[keysPerPage - 1]?.id : undefined} />
             </>
           );

@@ -1,0 +1,75 @@
+// Names of a realistic length stay readable, and a page does not misstate what is stored.
+import assert from "node:assert/strict";
+import { it } from "node:test";
+import type { Locator } from "playwright-core";
+import { cluster, inspect, open, setUp } from "./rig.js";
+import { User } from "./user.js";
+
+setUp({ flags: ["--data-shards", "1"] });
+
+const phone = { width: 390, height: 800 };
+const lines = (inline: Locator) => inline.evaluate((element) => new Set(Array.from(element.getClientRects(), ({ y }) => y)).size);
+
+it("shows a long namespace, an address and a flag in one piece on a phone", async (t) => {
+  const [namespace, range] = ["payments-production-eu", "2001:db8:1234:5678::/64"];
+  const { tenant } = cluster.client;
+  await tenant.createNamespaces([namespace]);
+  const { id } = await tenant.createApiKey({ description: "billing reconciliation service (production)" });
+  await tenant.setAllowList([range], { keyId: id });
+  const user = new User(await open(t, `#/network?ns=${namespace}`));
+  await user.page.setViewportSize(phone);
+  assert.equal(await lines(user.page.locator(".stacks").getByText(range)), 1);
+  const hidden = await user.page.locator("select#namespace").evaluate((select) => {
+    const shown = select.clientWidth;
+    select.style.maxWidth = "none";
+    return select.clientWidth - shown;
+  });
+  assert.equal(hidden, 0);
+
+  await user.click(`Edit the allow-list of API key ${id}`);
+  for (let width = 320; width <= 600; width += 20) {
+    await user.page.setViewportSize({ ...phone, width });
+    assert.equal(await lines(user.dialog.getByText("--if-version", { exact: true })), 1);
+  }
+});
+
+it("checks every action that full access grants", async (t) => {
+  const user = new User(await open(t, "#/api-keys"));
+  await user.click("New API key");
+  await user.choose("Access", "Full access");
+  await user.use(user.page.getByText("Actions (15 selected)"));
+  assert.ok(await user.field("queue-push").isChecked());
+  await user.check("admin");
+  await user.sees("Actions (12 selected)");
+  assert.ok(!(await user.field("queue-push").isChecked()));
+});
+
+it("mentions --after-lease only if delayed messages are missing from the list", async (t) => {
+  const queue = cluster.client.queue("reminders");
+  const user = new User(await open(t, "#/queues?name=reminders"));
+  const note = user.page.getByText("--after-lease");
+  for (let i = 0; i < 11; i++) {
+    await queue.send("later", { delayMs: 3_600_000 });
+  }
+  await user.sees("1–10 of 11");
+  assert.equal(await note.count(), 0);
+  await user.click("Next");
+  await user.sees("11–11 of 11");
+  assert.equal(await note.count(), 0);
+
+  await queue.send("clean up", { afterLease: (await cluster.client.leases.grant(3_600_000)).id });
+  await note.waitFor();
+  assert.ok(await user.button("Next").isDisabled());
+  await inspect(user.page, "queue-after-lease");
+});
+
+it("continues after a page of delayed messages that large bodies have shortened", async (t) => {
+  for (let i = 0; i < 8; i++) {
+    await cluster.client.queue("reports").send("x".repeat(200_000), { delayMs: 3_600_000 });
+  }
+  const user = new User(await open(t, "#/queues?name=reports"));
+  await user.sees(/1–[1-7] of 8/);
+  assert.equal(await user.page.getByText("--after-lease").count(), 0);
+  await user.click("Next");
+  await user.sees("–8 of 8");
+});
