@@ -126,11 +126,55 @@ it("keeps a draft through a revocation, and shows a conflicting edit", async (t)
   await ann.getByRole("dialog", { name: "Sign in again" }).waitFor({ state: "detached" });
   await press(ann, button(ann, "Save"));
   await ann.getByText("Someone else changed this").waitFor();
+  assert.equal(await ann.getByLabel("Required claims").inputValue(), "groups=adm*");
+  assert.equal(await button(ann, "Merge their changes").count(), 0);
   await inspect(ann, "sso-conflict");
   await press(ann, button(ann, "Keep only my changes"));
   await submit(ann, "Save");
   await ann.getByRole("table", { name: "Roles" }).getByText("groups=adm*").waitFor();
   await ann.getByText("8 h", { exact: true }).waitFor();
+});
+
+it("merges concurrent edits of different fields, with the choice in view on a phone", async (t) => {
+  await cluster.shell("flotilla sso role set support --claim groups=support --allow read,write");
+  const page = await open(t, "#/sso");
+  const merge = async (name: string) => {
+    await page.setViewportSize({ width: 390, height: 800 });
+    await press(page, button(page, "Save"));
+    await page.getByRole("button", { name: "Save", disabled: true }).waitFor();
+    const uncovered = (element: Element | null) => {
+      const box = element?.getBoundingClientRect();
+      return box && document.elementFromPoint(box.x + box.width / 2, box.bottom - 2) === element;
+    };
+    await page.waitForFunction(uncovered, await button(page, "Merge their changes").elementHandle());
+    await inspect(page, name);
+    await press(page, button(page, "Merge their changes"));
+    await submit(page, "Save");
+  };
+  await press(page, button(page, "Edit role support"));
+  await type(page, "Required claims", "groups=helpdesk");
+  await cluster.shell("flotilla sso role set support --claim groups=support --allow read::tickets/");
+  await merge("sso-merge-role");
+  await page.getByRole("row", { name: /groups=helpdesk read under tickets/ }).waitFor();
+
+  await press(page, button(page, "Edit provider"));
+  await type(page, "Additional scopes", "phone");
+  await cluster.shell("flotilla sso set --session-lifetime 6h");
+  await merge("sso-merge-provider");
+  await page.getByText("phone", { exact: true }).waitFor();
+  await page.getByText("6 h", { exact: true }).waitFor();
+});
+
+it("does not merge a secret into another client, and warns before replacing that client", async (t) => {
+  const page = await open(t, "#/sso", { operator: true });
+  await press(page, button(page, "Edit provider"));
+  await type(page, "Client secret", "rotated");
+  await cluster.shell("echo other > secret.txt && flotilla operator sso set --client-id other --client-secret-file secret.txt");
+  await press(page, button(page, "Save"));
+  await page.getByText("cannot be merged automatically").waitFor();
+  await press(page, button(page, "Keep only my changes"));
+  await page.getByText("signs everyone out").waitFor();
+  assert.equal(await page.getByLabel("Client secret").inputValue(), "rotated");
 });
 
 it("signs a device in", async (t) => {

@@ -17,16 +17,19 @@ interface ConflictProps {
   readonly mergeable?: boolean;
   /** Continues the edit with this text, based on their version. It must not save anything yet. */
   readonly onResolve: (text: string) => void;
+  /** Replaces the merge of texts, for a form that can merge its own fields. */
+  readonly onMerge?: (() => void) | undefined;
   /** A sentence that says who changed what. */
   readonly children: ComponentChildren;
 }
 
 /** Conflict shows a concurrent change next to an editor, which must not save until the user has resolved it. */
-export function Conflict({ original, theirs, mine, mergeable = true, onResolve, children }: ConflictProps) {
+export function Conflict({ original, theirs, mine, mergeable = true, onResolve, onMerge, children }: ConflictProps) {
   const [before, after] = useMemo(() => [encode(original), encode(theirs ?? "")], [original, theirs]);
   const whole = useSignal(false);
   const merges = mergeable && theirs !== undefined;
   const merged = useMemo(() => (merges && original !== "" ? merge(original, mine, theirs) : undefined), [merges, original, mine, theirs]);
+  const applyMerge = onMerge ?? (merged === undefined ? undefined : () => onResolve(merged));
   return (
     <>
       <Notice tone="bad">{children} Your draft is unchanged.</Notice>
@@ -40,15 +43,15 @@ export function Conflict({ original, theirs, mine, mergeable = true, onResolve, 
           </details>
         </>
       )}
-      {merges && merged === undefined && (
+      {theirs !== undefined && !applyMerge && (
         <p class="quiet">The changes cannot be merged automatically. Copy what you need into your draft, then keep your changes.</p>
       )}
       <div class="row end">
         <button type="button" onClick={() => onResolve(mine)}>
           Keep only my changes
         </button>
-        {merged !== undefined && (
-          <button type="button" class="primary" onClick={() => onResolve(merged)}>
+        {applyMerge && (
+          <button type="button" class="primary" onClick={applyMerge}>
             Merge their changes
           </button>
         )}

@@ -1,19 +1,41 @@
 import { create } from "@bufbuild/protobuf";
 import { useSignal } from "@preact/signals";
+import { useEffect, useRef } from "preact/hooks";
 import { type SSOProvider, SSOProviderSchema, SSOService } from "#sdk/gen/flotilla/v1/sso_pb.js";
 import { api, audience } from "../../session.js";
 import { Conflict } from "../../ui/conflict.js";
+import type { Bound } from "../../ui/form.js";
 
 /** The CLI's noun for this console's settings. */
 export const noun = audience === "tenants" ? "sso" : "operator sso";
 
 export const ifUnknown = "Close this dialog, and check the page before you try again.";
 
+/** A FieldMerge returns a function that applies their change to one field of the draft, or undefined if the changes overlap. */
+type FieldMerge = (base: SSOProvider | undefined, theirs: SSOProvider) => (() => void) | undefined;
+
+/** mergeField merges the input whose stored value `read` returns. */
+export function mergeField<T>(input: Bound<T>, read: (provider: SSOProvider | undefined) => T): FieldMerge {
+  const same = (a: T, b: T) => JSON.stringify(a) === JSON.stringify(b);
+  return (base, theirs) => {
+    const [before, after, mine] = [read(base), read(theirs), input.value];
+    if (same(mine, before)) {
+      return () => (input.value = after);
+    }
+    return same(after, before) || same(after, mine) ? () => {} : undefined;
+  };
+}
+
 /**
  * useEdit saves one part of the provider, such as a role. `describe` returns that part as text, or undefined if it does not exist.
- * Concurrent changes to other parts are kept. A concurrent change to the same part is shown as a conflict.
+ * Concurrent changes to other parts are kept. A concurrent change to the same part is shown as a conflict, which can be merged
+ * if the two edits changed different `fields`.
  */
-export function useEdit(seen: SSOProvider | undefined, describe: (provider: SSOProvider) => string | undefined) {
+export function useEdit(
+  seen: SSOProvider | undefined,
+  describe: (provider: SSOProvider) => string | undefined,
+  fields: readonly FieldMerge[],
+) {
   const base = useSignal(seen);
   const conflicting = useSignal<{ provider: SSOProvider | undefined } | undefined>(undefined);
   const textOf = (provider: SSOProvider | undefined) => provider && describe(provider);
@@ -21,17 +43,36 @@ export function useEdit(seen: SSOProvider | undefined, describe: (provider: SSOP
     base.value = conflicting.value?.provider;
     conflicting.value = undefined;
   };
+  const theirs = conflicting.value?.provider;
+  const steps = fields.map((field) => (theirs && textOf(theirs) !== undefined ? field(base.value, theirs) : undefined));
+  const merge = () => {
+    for (const step of steps) {
+      step?.();
+    }
+    resolve();
+  };
+  // The conflict appears below the form, where the dialog's footer would hide it.
+  const shown = useRef<HTMLDivElement>(null);
+  useEffect(() => {
+    shown.current?.scrollIntoView();
+  }, [conflicting.value]);
   return {
+    /** The stored provider that the draft is based on. */
+    base: base.value,
+    unresolved: conflicting.value && "Resolve the conflict, then save.",
     conflict: conflicting.value && (
-      <Conflict
-        original={textOf(base.value) ?? ""}
-        theirs={textOf(conflicting.value.provider)}
-        mine=""
-        mergeable={false}
-        onResolve={resolve}
-      >
-        Someone else {textOf(conflicting.value.provider) === undefined ? "deleted" : "changed"} this while you were editing.
-      </Conflict>
+      <div class="stack" ref={shown}>
+        <Conflict
+          original={textOf(base.value) ?? ""}
+          theirs={textOf(theirs)}
+          mine=""
+          mergeable={false}
+          onResolve={resolve}
+          onMerge={steps.every(Boolean) ? merge : undefined}
+        >
+          Someone else {textOf(theirs) === undefined ? "deleted" : "changed"} this while you were editing.
+        </Conflict>
+      </div>
     ),
     async save(change: (provider: SSOProvider) => SSOProvider, clientSecret = ""): Promise<void> {
       const { provider, version } = await api.unary(SSOService.method.getSSOProvider, {});

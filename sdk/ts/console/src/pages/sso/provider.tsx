@@ -5,10 +5,10 @@ import { msOf, span } from "../../format.js";
 import { api } from "../../session.js";
 import { ActDialog, ask, openDialog } from "../../ui/act.js";
 import { accountCommand, Command } from "../../ui/command.js";
-import { Fields, TextField } from "../../ui/form.js";
+import { bound, Fields, TextField } from "../../ui/form.js";
 import { Card, Facts, Notice } from "../../ui/page.js";
 import { Name } from "../../ui/values.js";
-import { ifUnknown, noun, useEdit } from "./edit.js";
+import { ifUnknown, mergeField, noun, useEdit } from "./edit.js";
 
 const hourMs = 3_600_000;
 const lifetimeOf = (provider: SSOProvider | undefined) => (provider?.sessionLifetime ? msOf(provider.sessionLifetime) : 12 * hourMs);
@@ -84,14 +84,26 @@ function describe(p: SSOProvider): string {
   return `Issuer: ${p.issuer}\nClient ID: ${p.clientId}\nScopes: ${p.scopes.join(" ")}\nName claim: ${p.nameClaim}\nSession hours: ${lifetimeOf(p) / hourMs}\n`;
 }
 
-function ProviderForm({ settings: { provider, needsClientSecret } }: { settings: GetSSOProviderResponse }) {
-  const issuer = useSignal(provider?.issuer ?? "");
-  const clientId = useSignal(provider?.clientId ?? "");
-  const secret = useSignal("");
-  const scopes = useSignal(provider?.scopes.join(" ") ?? "");
-  const nameClaim = useSignal(provider?.nameClaim ?? "email");
-  const hours = useSignal(String(lifetimeOf(provider) / hourMs));
-  const { conflict, save } = useEdit(provider, describe);
+/** These fields are merged as one, because a secret belongs to one client of one issuer. */
+const clientOf = (p: SSOProvider | undefined) => ({ issuer: p?.issuer ?? "", id: p?.clientId ?? "", secret: "" });
+const scopesOf = (p: SSOProvider | undefined) => p?.scopes.join(" ") ?? "";
+const nameClaimOf = (p: SSOProvider | undefined) => p?.nameClaim ?? "email";
+const hoursOf = (p: SSOProvider | undefined) => String(lifetimeOf(p) / hourMs);
+
+function ProviderForm({ settings: { provider: seen, needsClientSecret } }: { settings: GetSSOProviderResponse }) {
+  const client = useSignal(clientOf(seen));
+  const part = (name: keyof typeof client.value) => bound(client.value[name], (text) => (client.value = { ...client.value, [name]: text }));
+  const [issuer, clientId, secret] = [part("issuer"), part("id"), part("secret")];
+  const scopes = useSignal(scopesOf(seen));
+  const nameClaim = useSignal(nameClaimOf(seen));
+  const hours = useSignal(hoursOf(seen));
+  const fields = [
+    mergeField(client, clientOf),
+    mergeField(scopes, scopesOf),
+    mergeField(nameClaim, nameClaimOf),
+    mergeField(hours, hoursOf),
+  ];
+  const { base: provider, conflict, unresolved, save } = useEdit(seen, describe, fields);
   const draft = {
     issuer: issuer.value.trim(),
     clientId: clientId.value.trim(),
@@ -107,22 +119,22 @@ function ProviderForm({ settings: { provider, needsClientSecret } }: { settings:
       verb="Save"
       ifUnknown={ifUnknown}
       {...(replaces && { confirm: new URL(provider.issuer).hostname })}
-      problem={lifetime >= 0.25 && lifetime <= 720 ? undefined : "The session lifetime must be 0.25 to 720 hours."}
+      problem={lifetime >= 0.25 && lifetime <= 720 ? unresolved : "The session lifetime must be 0.25 to 720 hours."}
       body={
         <>
           <TextField label="Issuer URL" value={issuer} required placeholder="https://id.example.com" />
+
+          <TextField label="Client ID" value={clientId} required />
+          <TextField
+            label="Client secret"
+            value={secret}
+            secret
+            required={needsSecret}
+            hint={needsSecret ? "Stored encrypted, and never shown again." : "Leave empty to keep the secret."}
+          />
+
           <Fields>
-            <TextField label="Client ID" value={clientId} required />
-            <TextField
-              label="Client secret"
-              value={secret}
-              secret
-              required={needsSecret}
-              hint={needsSecret ? "Stored encrypted, and never shown again." : "Leave empty to keep the secret."}
-            />
-          </Fields>
-          <Fields>
-            <TextField label="Additional scopes" value={scopes} hint="For Okta, enter groups." />
+            <TextField label="Additional scopes" value={scopes} hint="Okta requires the scope “groups”." />
             <TextField label="Name claim" value={nameClaim} hint="Shown in the audit log." />
             <TextField label="Session lifetime" value={hours} required hint="In hours." />
           </Fields>

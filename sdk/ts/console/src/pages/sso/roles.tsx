@@ -11,7 +11,7 @@ import { type Column, Table } from "../../ui/list.js";
 import { Card, Empty } from "../../ui/page.js";
 import { allowFlags, defaultPermissions, PermissionPicker, Permissions, permissionsProblem } from "../../ui/permissions.js";
 import { Name } from "../../ui/values.js";
-import { ifUnknown, noun, useEdit } from "./edit.js";
+import { ifUnknown, mergeField, noun, useEdit } from "./edit.js";
 
 const claimLines = (role: SSORole | undefined) =>
   Object.entries(role?.claims ?? {})
@@ -22,7 +22,7 @@ export function Roles({ provider, version }: { provider: SSOProvider; version: b
   const remove = ({ name }: SSORole) =>
     ask({
       title: `Delete role ${name}?`,
-      body: "People lose its access at once. Anyone who has no other role is signed out.",
+      body: "People immediately lose the access that this role grants. Anyone who has no other role is signed out.",
       verb: "Delete",
       confirm: name,
       command: accountCommand(`${noun} role delete`, [name]),
@@ -47,12 +47,12 @@ export function Roles({ provider, version }: { provider: SSOProvider; version: b
         </>
       ),
     },
-    { title: "Access", cell: (role) => role.operatorRole || <Permissions of={role.permissions.map(permissionOf)} /> },
+    { title: "Access", wide: true, cell: (role) => role.operatorRole || <Permissions of={role.permissions.map(permissionOf)} /> },
     {
       title: "Actions",
       number: true,
       cell: (role) => (
-        <div class="row end">
+        <div class="row-actions">
           <button
             type="button"
             class="compact"
@@ -81,7 +81,7 @@ export function Roles({ provider, version }: { provider: SSOProvider; version: b
       {provider.roles.length === 0 ? (
         <Empty>Nobody can sign in yet. Add a role to give access to a group or a person.</Empty>
       ) : (
-        <Table label="Roles" rows={provider.roles} keyOf={({ name }) => name} columns={columns} />
+        <Table label="Roles" rows={provider.roles} keyOf={({ name }) => name} columns={columns} stacks />
       )}
     </Card>
   );
@@ -94,14 +94,22 @@ function describe(role: SSORole | undefined): string | undefined {
   return role && [...claimLines(role), ...access.map((text) => `Access: ${text}`), ""].join("\n");
 }
 
+const claimsOf = (role: SSORole | undefined) => claimLines(role).join("\n");
+const permissionsOf = (role: SSORole | undefined) => role?.permissions.map(permissionOf) ?? defaultPermissions;
+const operatorRoleOf = (role: SSORole | undefined) => role?.operatorRole ?? "viewer";
+
 function RoleForm({ provider, role }: { provider: SSOProvider; role?: SSORole }) {
   const typedName = useSignal(role?.name ?? "");
-  const typedClaims = useSignal(claimLines(role).join("\n"));
-  const permissions = useSignal(role?.permissions.map(permissionOf) ?? defaultPermissions);
-  const operatorRole = useSignal(role?.operatorRole ?? "viewer");
+  const typedClaims = useSignal(claimsOf(role));
+  const permissions = useSignal(permissionsOf(role));
+  const operatorRole = useSignal(operatorRoleOf(role));
   const name = typedName.value.trim();
   const named = (other: SSORole) => other.name === name;
-  const { conflict, save } = useEdit(provider, ({ roles }) => describe(roles.find(named)));
+  const { conflict, unresolved, save } = useEdit(provider, ({ roles }) => describe(roles.find(named)), [
+    mergeField(typedClaims, (stored) => claimsOf(stored?.roles.find(named))),
+    mergeField(permissions, (stored) => permissionsOf(stored?.roles.find(named))),
+    mergeField(operatorRole, (stored) => operatorRoleOf(stored?.roles.find(named))),
+  ]);
   const lines = typedClaims.value
     .split("\n")
     .map((line) => line.trim())
@@ -120,7 +128,7 @@ function RoleForm({ provider, role }: { provider: SSOProvider; role?: SSORole })
       title={role ? `Edit role ${name}` : "Add role"}
       verb="Save"
       ifUnknown={ifUnknown}
-      problem={problem || undefined}
+      problem={problem || unresolved}
       body={
         <>
           {role === undefined && (

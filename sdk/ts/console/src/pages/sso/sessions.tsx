@@ -27,9 +27,9 @@ const columns: readonly Column<SSOSession>[] = [
       </>
     ),
   },
-  { title: "Roles", cell: ({ roles }) => roles.join(", ") || <None /> },
-  { title: "Signed in", number: true, minor: true, cell: ({ createTime }) => <When at={createTime} /> },
-  { title: "Expires", number: true, minor: true, cell: ({ expireTime }) => <When at={expireTime} /> },
+  { title: "Roles", wide: true, cell: ({ roles }) => roles.join(", ") || <None /> },
+  { title: "Signed in", number: true, cell: ({ createTime }) => <When at={createTime} /> },
+  { title: "Expires", number: true, cell: ({ expireTime }) => <When at={expireTime} /> },
   {
     title: "Actions",
     number: true,
@@ -62,7 +62,7 @@ export function Sessions() {
             <Empty command={login}>Nobody is signed in. People sign in on this console's start page, or with the CLI.</Empty>
           ) : (
             <>
-              <Table label="Sessions" rows={rest.slice(0, pageSize)} keyOf={({ id }) => id} columns={columns} />
+              <Table label="Sessions" rows={rest.slice(0, pageSize)} keyOf={({ id }) => id} columns={columns} stacks />
               <Pager next={rest.length > pageSize ? rest[pageSize - 1]?.id : undefined} />
             </>
           );
