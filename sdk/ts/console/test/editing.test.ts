@@ -195,6 +195,7 @@ it("offers working commands for namespaces and API keys", async (t) => {
   await user.click("Protect the tenant");
   await run();
   await user.click("Unprotect the tenant");
+  await inspect(user.page, "tenant-unprotect");
   await user.submit("Unprotect");
   await user.button("Protect the tenant").waitFor();
 

@@ -46,11 +46,11 @@ it("checks every action that full access grants", async (t) => {
 
 it("mentions --after-lease only if delayed messages are missing from the list", async (t) => {
   const queue = cluster.client.queue("reminders");
-  const user = new User(await open(t, "#/queues?name=reminders"));
-  const note = user.page.getByText("--after-lease");
   for (let i = 0; i < 11; i++) {
     await queue.send("later", { delayMs: 3_600_000 });
   }
+  const user = new User(await open(t, "#/queues?name=reminders"));
+  const note = user.page.getByText("--after-lease");
   await user.sees("1–10 of 11");
   assert.equal(await note.count(), 0);
   await user.click("Next");

@@ -69,6 +69,16 @@ it("shows a concurrent change, and keeps both", async (t) => {
   assert.deepEqual(await ranges(), ["127.0.0.1", "198.51.100.7", "203.0.113.0/24"]);
 });
 
+it("offers a command for origins that keeps a concurrent change", async (t) => {
+  await cluster.client.tenant.setOrigins(["https://old.example"]);
+  const page = await open(t, "#/network");
+  await click(page, "Edit origins");
+  await type(page, "Allowed origins", "https://*.mine.example");
+  await cluster.shell("flotilla origin add https://theirs.example");
+  await cluster.shell(await page.getByRole("dialog").locator("code", { hasText: "mine.example" }).innerText());
+  assert.deepEqual([...(await cluster.client.tenant.origins())].sort(), ["https://*.mine.example", "https://theirs.example"]);
+});
+
 it("locks its author out only on request, and recovers after the operator's repair", async (t) => {
   const page = await open(t, "#/network");
   await click(page, "Edit allow-list");

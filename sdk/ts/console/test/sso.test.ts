@@ -51,7 +51,7 @@ async function signInAs(t: TestContext, user: string, operator = false): Promise
 
 for (const operator of [false, true]) {
   it(`sets up single sign-on for ${operator ? "operators" : "a tenant"}, and signs in and out, by keyboard`, async (t) => {
-    const look = (page: Page, name: string) => (operator ? undefined : inspect(page, name));
+    const look = (page: Page, name: string) => inspect(page, operator ? `${name}-operators` : name);
     const admin = await open(t, "#/sso", { operator });
     await admin.getByText(/\/callback$/).waitFor();
     await look(admin, "sso-off");
@@ -75,7 +75,7 @@ for (const operator of [false, true]) {
     assert.equal(new URL(ann.url()).hash, "#/sso");
     await ann.reload();
     await ann.getByText("this session").waitFor();
-    await inspect(ann, operator ? "sso-operators" : "sso");
+    await look(ann, "sso");
     const session = await ann.evaluate(() => sessionStorage.getItem("flotilla.token"));
     const status = async () => {
       const headers = { Authorization: `Bearer ${session}`, "Content-Type": "application/json" };
@@ -85,6 +85,7 @@ for (const operator of [false, true]) {
     await press(ann, button(ann, "Sign out"));
     await button(ann, "Continue with single sign-on").waitFor();
     assert.equal(await status(), 401);
+    await look(ann, "sso-sign-in");
   });
 }
 
@@ -177,6 +178,20 @@ it("does not merge a secret into another client, and warns before replacing that
   assert.equal(await page.getByLabel("Client secret").inputValue(), "rotated");
 });
 
+it("shows a conflict when two people replace only the client secret", async (t) => {
+  const page = await open(t, "#/sso");
+  await press(page, button(page, "Edit provider"));
+  await type(page, "Client secret", "secret");
+  await cluster.shell("echo theirs > secret.txt && flotilla sso set --client-secret-file secret.txt");
+  const copied = await page.getByRole("dialog").locator("code", { hasText: "secret.txt" }).innerText();
+  await assert.rejects(cluster.shell(copied), { stderr: /version|changed/ });
+  await press(page, button(page, "Save"));
+  await page.getByText("saving replaces it with yours").waitFor();
+  await inspect(page, "sso-secret-conflict");
+  await press(page, button(page, "Keep only my changes"));
+  await submit(page, "Save");
+});
+
 it("signs a device in", async (t) => {
   const post = async (name: string, form = {}) => (await fetch(endpoint(name), { method: "POST", body: new URLSearchParams(form) })).json();
   const { verification_uri, user_code, device_code } = await post("device");
@@ -189,6 +204,7 @@ it("signs a device in", async (t) => {
   await page.keyboard.press("Enter");
   await atProvider(page, "cat");
   await page.getByText("The device is signed in as cat@example.com").waitFor();
+  await inspect(page, "sso-device-done");
   const token = await post("token", { grant_type: "urn:ietf:params:oauth:grant-type:device_code", device_code });
   assert.match(token.access_token, /^fls_acme_/);
 });

@@ -55,6 +55,7 @@ it("says when the credential cannot check every queue", async (t) => {
     const page = await open(t, "#/usage", { key: await cluster.shell(`flotilla key create --allow ${allow}`) });
     await page.getByText("Current usage against limits").waitFor();
     assert.equal(await page.getByText("To check all, add the inspect permission.").count(), notes);
+    assert.equal(await page.getByText("did not respond").count(), 0);
   }
 });
 

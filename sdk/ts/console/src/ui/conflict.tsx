@@ -33,7 +33,7 @@ export function Conflict({ original, theirs, mine, mergeable = true, onResolve, 
   return (
     <>
       <Notice tone="bad">{children} Your draft is unchanged.</Notice>
-      {theirs !== undefined && (
+      {theirs !== undefined && (mergeable || theirs !== original) && (
         <>
           <h3>Their changes</h3>
           <Diff before={before} after={after} />

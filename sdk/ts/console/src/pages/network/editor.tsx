@@ -18,6 +18,8 @@ export interface Change {
   readonly force: boolean;
 }
 
+export type Difference = Readonly<Record<"remove" | "add", string[]>>;
+
 interface ListEditorProps {
   readonly title: string;
   readonly label: string;
@@ -29,7 +31,7 @@ interface ListEditorProps {
   readonly opened: Stored;
   readonly read: () => Promise<Stored>;
   readonly save: (change: Change) => Promise<unknown>;
-  readonly command: (change: Change) => string;
+  readonly command: (change: Change, difference: Difference) => string;
   readonly children?: ComponentChildren;
 }
 
@@ -86,7 +88,7 @@ export function ListEditor({ title, label, hint, owner, ifEmpty, opened, read, s
     <ActDialog
       title={title}
       verb="Save"
-      command={command(change)}
+      command={command(change, { remove: without(base.value.entries, entries), add: without(entries, base.value.entries) })}
       run={run}
       ifUnknown="It is safe to save again."
       problem={theirs.value && "Merge their changes, then review the list and save it."}

@@ -8,7 +8,7 @@ import { type Column, Pager, Table } from "../../ui/list.js";
 import { Card, Empty, Loaded, Page } from "../../ui/page.js";
 import { Name } from "../../ui/values.js";
 import { editAllowList, readAllowList } from "./allow-list.js";
-import { ListEditor, type Stored } from "./editor.js";
+import { type Difference, ListEditor, type Stored } from "./editor.js";
 
 /** These calls count toward the tenant's administrative rate limit. */
 const everyMs = 10_000;
@@ -123,6 +123,12 @@ async function readOrigins(signal?: AbortSignal): Promise<Stored> {
   return { entries: origins, version };
 }
 
+/** Unlike `origin set`, these commands keep a concurrent change. */
+function originCommand(difference: Difference): string {
+  const steps = Object.entries(difference).filter(([, origins]) => origins.length > 0);
+  return steps.map(([verb, origins]) => accountCommand(`origin ${verb}`, origins)).join(" && ") || accountCommand("origin list");
+}
+
 function editOrigins(opened: Stored): void {
   openDialog(
     <ListEditor
@@ -134,7 +140,7 @@ function editOrigins(opened: Stored): void {
       opened={opened}
       read={readOrigins}
       save={({ entries, ifVersion }) => api.unary(TenantService.method.setOrigins, { origins: entries, ifVersion }, {})}
-      command={({ entries }) => accountCommand("origin set", entries)}
+      command={(_, difference) => originCommand(difference)}
     />,
   );
 }

@@ -11,6 +11,12 @@ export const noun = audience === "tenants" ? "sso" : "operator sso";
 
 export const ifUnknown = "Close this dialog, and check the page before you try again.";
 
+/** The settings as they were read from the server. */
+interface Stored {
+  readonly provider?: SSOProvider | undefined;
+  readonly version: bigint;
+}
+
 /** A FieldMerge returns a function that applies their change to one field of the draft, or undefined if the changes overlap. */
 type FieldMerge = (base: SSOProvider | undefined, theirs: SSOProvider) => (() => void) | undefined;
 
@@ -31,20 +37,16 @@ export function mergeField<T>(input: Bound<T>, read: (provider: SSOProvider | un
  * Concurrent changes to other parts are kept. A concurrent change to the same part is shown as a conflict, which can be merged
  * if the two edits changed different `fields`.
  */
-export function useEdit(
-  seen: SSOProvider | undefined,
-  describe: (provider: SSOProvider) => string | undefined,
-  fields: readonly FieldMerge[],
-) {
+export function useEdit(seen: Stored, describe: (provider: SSOProvider) => string | undefined, fields: readonly FieldMerge[]) {
   const base = useSignal(seen);
-  const conflicting = useSignal<{ provider: SSOProvider | undefined } | undefined>(undefined);
+  const conflicting = useSignal<(Stored & { readonly overSecret: boolean }) | undefined>(undefined);
   const textOf = (provider: SSOProvider | undefined) => provider && describe(provider);
   const resolve = () => {
-    base.value = conflicting.value?.provider;
+    base.value = conflicting.value ?? base.value;
     conflicting.value = undefined;
   };
   const theirs = conflicting.value?.provider;
-  const steps = fields.map((field) => (theirs && textOf(theirs) !== undefined ? field(base.value, theirs) : undefined));
+  const steps = fields.map((field) => (theirs && textOf(theirs) !== undefined ? field(base.value.provider, theirs) : undefined));
   const merge = () => {
     for (const step of steps) {
       step?.();
@@ -58,12 +60,14 @@ export function useEdit(
   }, [conflicting.value]);
   return {
     /** The stored provider that the draft is based on. */
-    base: base.value,
+    base: base.value.provider,
+    /** The flag that makes a copied command fail after a concurrent change. */
+    ifVersion: { "if-version": String(base.value.version) },
     unresolved: conflicting.value && "Resolve the conflict, then save.",
     conflict: conflicting.value && (
       <div class="stack" ref={shown}>
         <Conflict
-          original={textOf(base.value) ?? ""}
+          original={textOf(base.value.provider) ?? ""}
           theirs={textOf(theirs)}
           mine=""
           mergeable={false}
@@ -71,13 +75,16 @@ export function useEdit(
           onMerge={steps.every(Boolean) ? merge : undefined}
         >
           Someone else {textOf(theirs) === undefined ? "deleted" : "changed"} this while you were editing.
+          {conflicting.value.overSecret && " If they set a new client secret, saving replaces it with yours."}
         </Conflict>
       </div>
     ),
     async save(change: (provider: SSOProvider) => SSOProvider, clientSecret = ""): Promise<void> {
       const { provider, version } = await api.unary(SSOService.method.getSSOProvider, {});
-      if (textOf(provider) !== textOf(base.value)) {
-        conflicting.value = { provider };
+      // The server never returns the secret, so any concurrent change may have replaced it.
+      const overSecret = clientSecret !== "" && provider !== undefined && version !== base.value.version;
+      if (overSecret || textOf(provider) !== textOf(base.value.provider)) {
+        conflicting.value = { provider, version, overSecret };
         throw new Error("Nothing was saved yet.");
       }
       await api.unary(SSOService.method.setSSOProvider, {

@@ -90,7 +90,8 @@ const scopesOf = (p: SSOProvider | undefined) => p?.scopes.join(" ") ?? "";
 const nameClaimOf = (p: SSOProvider | undefined) => p?.nameClaim ?? "email";
 const hoursOf = (p: SSOProvider | undefined) => String(lifetimeOf(p) / hourMs);
 
-function ProviderForm({ settings: { provider: seen, needsClientSecret } }: { settings: GetSSOProviderResponse }) {
+function ProviderForm({ settings }: { settings: GetSSOProviderResponse }) {
+  const { provider: seen, needsClientSecret } = settings;
   const client = useSignal(clientOf(seen));
   const part = (name: keyof typeof client.value) => bound(client.value[name], (text) => (client.value = { ...client.value, [name]: text }));
   const [issuer, clientId, secret] = [part("issuer"), part("id"), part("secret")];
@@ -103,7 +104,7 @@ function ProviderForm({ settings: { provider: seen, needsClientSecret } }: { set
     mergeField(nameClaim, nameClaimOf),
     mergeField(hours, hoursOf),
   ];
-  const { base: provider, conflict, unresolved, save } = useEdit(seen, describe, fields);
+  const { base: provider, ifVersion, conflict, unresolved, save } = useEdit(settings, describe, fields);
   const draft = {
     issuer: issuer.value.trim(),
     clientId: clientId.value.trim(),
@@ -149,6 +150,7 @@ function ProviderForm({ settings: { provider: seen, needsClientSecret } }: { set
         scopes: draft.scopes.length + (provider?.scopes.length ?? 0) > 0 && draft.scopes.join(","),
         "name-claim": draft.nameClaim,
         "session-lifetime": `${lifetime}h`,
+        ...ifVersion,
       })}
       run={async () => {
         await save((latest) => ({ ...latest, ...draft, sessionLifetime: durationFromMs(Math.round(lifetime * hourMs)) }), secret.value);

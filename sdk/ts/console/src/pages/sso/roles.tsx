@@ -25,7 +25,7 @@ export function Roles({ provider, version }: { provider: SSOProvider; version: b
       body: "People immediately lose the access that this role grants. Anyone who has no other role is signed out.",
       verb: "Delete",
       confirm: name,
-      command: accountCommand(`${noun} role delete`, [name]),
+      command: accountCommand(`${noun} role delete`, [name], { "if-version": String(version) }),
       ifUnknown,
       run: async () => {
         const roles = provider.roles.filter((role) => role.name !== name);
@@ -57,7 +57,7 @@ export function Roles({ provider, version }: { provider: SSOProvider; version: b
             type="button"
             class="compact"
             aria-label={`Edit role ${role.name}`}
-            onClick={() => openDialog(<RoleForm provider={provider} role={role} />)}
+            onClick={() => openDialog(<RoleForm provider={provider} version={version} role={role} />)}
           >
             Edit
           </button>
@@ -73,7 +73,7 @@ export function Roles({ provider, version }: { provider: SSOProvider; version: b
       flush
       title="Roles"
       tools={
-        <button type="button" class="primary" onClick={() => openDialog(<RoleForm provider={provider} />)}>
+        <button type="button" class="primary" onClick={() => openDialog(<RoleForm provider={provider} version={version} />)}>
           Add role
         </button>
       }
@@ -98,14 +98,14 @@ const claimsOf = (role: SSORole | undefined) => claimLines(role).join("\n");
 const permissionsOf = (role: SSORole | undefined) => role?.permissions.map(permissionOf) ?? defaultPermissions;
 const operatorRoleOf = (role: SSORole | undefined) => role?.operatorRole ?? "viewer";
 
-function RoleForm({ provider, role }: { provider: SSOProvider; role?: SSORole }) {
+function RoleForm({ provider, version, role }: { provider: SSOProvider; version: bigint; role?: SSORole }) {
   const typedName = useSignal(role?.name ?? "");
   const typedClaims = useSignal(claimsOf(role));
   const permissions = useSignal(permissionsOf(role));
   const operatorRole = useSignal(operatorRoleOf(role));
   const name = typedName.value.trim();
   const named = (other: SSORole) => other.name === name;
-  const { conflict, unresolved, save } = useEdit(provider, ({ roles }) => describe(roles.find(named)), [
+  const { ifVersion, conflict, unresolved, save } = useEdit({ provider, version }, ({ roles }) => describe(roles.find(named)), [
     mergeField(typedClaims, (stored) => claimsOf(stored?.roles.find(named))),
     mergeField(permissions, (stored) => permissionsOf(stored?.roles.find(named))),
     mergeField(operatorRole, (stored) => operatorRoleOf(stored?.roles.find(named))),
@@ -154,6 +154,7 @@ function RoleForm({ provider, role }: { provider: SSOProvider; role?: SSORole })
         claim: lines,
         allow: tenants && allowFlags(permissions.value),
         role: !tenants && operatorRole.value,
+        ...ifVersion,
       })}
       run={async () => {
         const access = tenants ? { permissions: permissions.value.map(permissionMessage) } : { operatorRole: operatorRole.value };

@@ -54,7 +54,7 @@ export function Quotas({ of: { quotas, incomplete }, rates }: { of: GetQuotaUsag
             />
           ))}
         </ul>
-        {incomplete && (
+        {incomplete && seesAllQueues && (
           <p class="quiet">This list is incomplete: a namespace did not respond, or there are over 1,000 namespaces or queues.</p>
         )}
         {!seesAllQueues && (
