@@ -210,7 +210,7 @@ priorityClassName: system-cluster-critical
 func TestInstallLooksForStorageAndUpgradesKeepSecrets(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
-	require.ErrorContains(t, s.install(t, ``)(), "no default StorageClass, so the pods would wait for storage for ever. Install a storage driver")
+	require.ErrorContains(t, s.install(t, ``)(), "no default StorageClass, so the pods would wait for storage forever. Install a storage driver")
 	s.addStorageClass(t, "fast", false)
 	require.ErrorContains(t, s.install(t, ``)(), "Set persistence.storageClass to one of: fast")
 	require.ErrorContains(t, s.install(t, `persistence: {storageClass: fats}`)(), `no StorageClass "fats"`)
