@@ -129,7 +129,7 @@ func FuzzClientBehindProxies(f *testing.F) {
 			return
 		}
 		from, ok := parseHop(peer)
-		require.True(t, ok && proxies.trusts(from), "%q is not to be believed", peer)
+		require.True(t, ok && proxies.Trusts(from), "%q is not to be believed", peer)
 		address, err := netip.ParseAddr(client)
 		require.NoError(t, err)
 		require.Empty(t, address.Zone())
