@@ -149,7 +149,7 @@ func (w *Watches) note(rem *remote, answers []watch.Answer) (kept []watch.Answer
 				if a.given == 0 && a.ahead == 0 { // other nodes may have compacted unrelated revisions
 					a.next = max(a.next, answer.Resume)
 				}
-				w.strand(a)
+				w.strand(a, answer.Err)
 				moved = append(moved, a)
 				continue
 			}
@@ -185,7 +185,8 @@ func (w *Watches) noteBegun(rem *remote, a *awayWatch, answer *watch.Answer) (no
 }
 
 // strand detaches a watch from its node. It needs mu.
-func (w *Watches) strand(a *awayWatch) {
+func (w *Watches) strand(a *awayWatch, cause error) {
+	a.interruptions.record(a.next, cause)
 	a.remote = nil
 	w.limbo.Adopt(a.spec.ID)
 }

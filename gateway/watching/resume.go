@@ -39,10 +39,10 @@ func (w *Watches) lose(rem *remote, err error) {
 			a.began <- &shards.UnreachableError{Node: rem.node, Cause: err}
 			a.began = nil
 		case a.canceled:
-			w.strand(a)
+			w.strand(a, err)
 			w.finish(a, nil)
 		default:
-			w.strand(a)
+			w.strand(a, err)
 			moved = append(moved, a)
 		}
 	}
@@ -85,6 +85,9 @@ func (w *Watches) resumeOne(ctx context.Context, a *awayWatch) {
 // goOn resumes a watch. After a namespace move it first waits for a slot, which does not count toward its
 // timeout.
 func (w *Watches) goOn(ctx context.Context, a *awayWatch) error {
+	if err := a.interruptions.wait(ctx); err != nil {
+		return err
+	}
 	if a.moved {
 		end, err := w.nodes.acquireSlot(w.ctx)
 		if err != nil {
@@ -95,9 +98,9 @@ func (w *Watches) goOn(ctx context.Context, a *awayWatch) error {
 		ctx, cancel = context.WithTimeout(w.ctx, resumeMax)
 		defer cancel()
 	}
-	attempt := -1
 	return retry.Do(ctx, func(ctx context.Context) (retry.Next, error) {
-		attempt++
+		attempt := a.interruptions.attempts
+		a.interruptions.attempts++
 		err := a.FindAgain(ctx)
 		if err == nil && w.nodes.remote == nil {
 			err = w.comeBack(ctx, a)

@@ -77,6 +77,8 @@ type awayWatch struct {
 	asked bool
 	// canceled is set when its caller wants it no more.
 	canceled bool
+	// interruptions decides when and where the watch resumes.
+	interruptions interruptions
 }
 
 // NewWatches returns a watch stream, which must be closed. Its goroutines also exit with ctx.
