@@ -25,6 +25,9 @@ import (
 // childVariable holds the name of the test that a child process runs.
 const childVariable = "FLOTILLA_INPROCESS_TEST"
 
+// childTimeout ends a busy loop with a stack dump, however long the whole run may take.
+const childTimeout = 10 * time.Minute
+
 // Test runs a test on the fake clock, in parallel with others. The test cannot call t.Run or t.Parallel, but Test can be
 // called in a subtest. Code outside the call runs in both processes.
 //
@@ -60,7 +63,7 @@ func runChild(t *testing.T) {
 		args = append(args, "-test.gocoverdir="+dir)
 	}
 	if deadline, ok := t.Deadline(); ok { // the child times out first, because its stacks show the cause
-		args = append(args, "-test.timeout="+(time.Until(deadline)*9/10).String())
+		args = append(args, "-test.timeout="+min(time.Until(deadline)*9/10, childTimeout).String())
 	}
 	self, err := os.Executable()
 	require.NoError(t, err)

@@ -144,6 +144,9 @@ func (c *faultyCluster) heal() {
 			return c.isReady(node) && c.isReplicated(node)
 		})
 		if !healthy {
+			for other := range c.Nodes { // report the cause, if a node knows it
+				c.requireNoFalseAlarm(other)
+			}
 			c.t.Fatalf("n%d does not heal: %s\n%+v", node+1, opsPage(c.Cluster, node, "/readyz"), c.Status(node))
 		}
 	}
