@@ -82,6 +82,7 @@ export {
 } from "./queue.js";
 export type { QueueCounts, QueueInfo, QueueSettings } from "./queue-info.js";
 export type { UniqueOptions } from "./queue-unique.js";
+export type { QuotaReport, QuotaUsage } from "./quota.js";
 export { type RegisterOptions, Registration } from "./registration.js";
 export { Registry, type ResolveOptions, type ServiceInfo, type ServiceSettings } from "./registry.js";
 export { Schedules } from "./schedule.js";

@@ -12,10 +12,12 @@ import { type ApiKeyInfo, type ApiKeyOptions, apiKeyInfo, type RotateOptions } f
 import type { CallOptions } from "./call.js";
 import type { Connection } from "./connection.js";
 import { AuthService } from "./gen/flotilla/v1/auth_pb.js";
+import { QuotaService } from "./gen/flotilla/v1/quota_pb.js";
 import { SettingsService } from "./gen/flotilla/v1/settings_pb.js";
 import { type Limits, TenantService, type Usage } from "./gen/flotilla/v1/tenant_pb.js";
 import { type IssuerInfo, type IssuerOptions, issuerInfo, issuerMessage } from "./issuer.js";
 import { type Permission, permissionMessage, permissionOf } from "./permission.js";
+import { type QuotaReport, quotaReport } from "./quota.js";
 import { durationOf } from "./time.js";
 
 export interface TokenOptions extends CallOptions {
@@ -224,14 +226,15 @@ export class Tenant {
     return { ranges: allowList?.ranges ?? [], version: allowList?.version ?? 0n };
   }
 
-  /** Replaces an IP allow-list. It takes effect within two seconds, including on open streams. */
-  async setAllowList(ranges: readonly string[], options: SetAllowListOptions = {}): Promise<void> {
+  /** Replaces an IP allow-list, and returns its new version. It takes effect within two seconds, including on open streams. */
+  async setAllowList(ranges: readonly string[], options: SetAllowListOptions = {}): Promise<bigint> {
     const { keyId = "", force = false } = options;
-    await this.#connection.unary(
+    const { allowList } = await this.#connection.unary(
       SettingsService.method.setAllowList,
       { keyId, force, ranges: [...ranges], ...precondition(options) },
       options,
     );
+    return allowList?.version ?? 0n;
   }
 
   /** Turns a namespace's deletion protection on or off. Deleting a protected namespace fails with `DELETION_PROTECTED`. */
@@ -273,6 +276,11 @@ export class Tenant {
   }> {
     const { plan, limits } = await this.#connection.unary(TenantService.method.getLimits, {}, options);
     return { plan, limits };
+  }
+
+  /** Reports how close the tenant is to its limits. It requires the `admin` permission. */
+  async quotaUsage(options: CallOptions = {}): Promise<QuotaReport> {
+    return quotaReport(await this.#connection.unary(QuotaService.method.getQuotaUsage, {}, options));
   }
 
   /** Returns the tenant's total usage over a period of up to 31 days. */
