@@ -83,30 +83,42 @@ func (c *Client) SetOrigins(ctx context.Context, origins ...string) ([]string, e
 	return response.GetOrigins(), err
 }
 
+// SetOriginsIfVersion is like SetOrigins, but returns ErrVersionMismatch unless the origins still have the version from
+// OriginsWithVersion.
+func (c *Client) SetOriginsIfVersion(ctx context.Context, version uint64, origins ...string) ([]string, error) {
+	response, err := callWithRetry(ctx, c, &flotillav1.SetOriginsRequest{Origins: origins, IfVersion: &version}, c.tenants.SetOrigins)
+	return response.GetOrigins(), err
+}
+
 // UpdateOrigins replaces the tenant's allowed CORS origins with the result of edit. If someone else changes them in the
 // meantime, it calls edit again, so no change is lost.
 func (c *Client) UpdateOrigins(ctx context.Context, edit func(current []string) ([]string, error)) ([]string, error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	for {
-		current, err := readWithRetry(ctx, c, &flotillav1.ListOriginsRequest{}, c.tenants.ListOrigins)
+		origins, version, err := c.OriginsWithVersion(ctx)
 		if err != nil {
 			return nil, err
 		}
-		req := &flotillav1.SetOriginsRequest{IfVersion: &current.Version}
-		if req.Origins, err = edit(current.GetOrigins()); err != nil {
+		if origins, err = edit(origins); err != nil {
 			return nil, err
 		}
-		if response, err := callWithRetry(ctx, c, req, c.tenants.SetOrigins); !errors.Is(err, ErrVersionMismatch) {
-			return response.GetOrigins(), err
+		if origins, err = c.SetOriginsIfVersion(ctx, version, origins...); !errors.Is(err, ErrVersionMismatch) {
+			return origins, err
 		}
 	}
 }
 
 // Origins returns the tenant's allowed CORS origins.
 func (c *Client) Origins(ctx context.Context) ([]string, error) {
+	origins, _, err := c.OriginsWithVersion(ctx)
+	return origins, err
+}
+
+// OriginsWithVersion is like Origins, and also returns the version for SetOriginsIfVersion.
+func (c *Client) OriginsWithVersion(ctx context.Context) (origins []string, version uint64, err error) {
 	response, err := readWithRetry(ctx, c, &flotillav1.ListOriginsRequest{}, c.tenants.ListOrigins)
-	return response.GetOrigins(), err
+	return response.GetOrigins(), response.GetVersion(), err
 }
 
 // callWithRetry makes an idempotent unary call, with retries.

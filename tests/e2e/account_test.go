@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"encoding/csv"
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -71,11 +72,34 @@ func TestAccountAllowListCommands(t *testing.T) {
 		require.Equal(t, 5, strings.Count(run(done, "allowlist list"), "192.0.2."), "no concurrent edit is lost")
 		require.Equal(t, 4, strings.Count(run(done, "origin remove https://0.example"), ".example"))
 
+		var read struct{ Version string }
+		require.NoError(t, json.Unmarshal([]byte(run(done, "origin list -o json")), &read))
+		run(done, "origin set https://first.example --if-version "+read.Version)
+		require.Contains(t, run(failed, "origin set https://second.example --if-version "+read.Version), "someone else has changed")
+		require.Equal(t, "https://first.example\n", run(done, "origin list"))
+
 		run(done, "allowlist remove 127.0.0.1 --force")
 		require.Contains(t, run(denied, "kv put k v"), "127.0.0.1 is not on the tenant's allow-list")
 		operate(t, dev, done, "allowlist add 127.0.0.1 --tenant dev")
 		asTenant(t, dev, printedKey.FindString(run(done, "key create --allow-from 192.0.2.1,::1")))(denied, "kv put k v")
 		require.Regexp(t, `everything from 192.0.2.1,::1 +key:dev/`, run(done, "key list"))
+	})
+}
+
+// A leaked key must be revocable while the first of several nodes is down.
+func TestAccountCommandsFailOver(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		dev := process.Dev(t)
+		run, urls := asTenant(t, dev, dev.Info.APIKey), " --api-url http://"+process.FreeAddress(t)+","+dev.Info.APIURL
+		var created struct {
+			APIKey struct{ ID string } `json:"api_key"`
+		}
+		require.NoError(t, json.Unmarshal([]byte(run(done, "key create -o json"+urls)), &created))
+		run(done, "key revoke "+created.APIKey.ID+urls)
+		require.Contains(t, run(done, "audit list --action RevokeAPIKey"+urls), created.APIKey.ID)
+		for _, command := range []string{"namespace create staging", "tenant protect", "allowlist list", "sso show", "quota list"} {
+			run(done, command+urls)
+		}
 	})
 }
 

@@ -98,7 +98,7 @@ func TestOriginsOfTenants(t *testing.T) {
 
 	set := node.Home.Run(t, "origin", "set", other+"/", "http://localhost:5173")
 	require.Equal(t, other+"\nhttp://localhost:5173\n", set.Stdout, set.Stderr)
-	require.JSONEq(t, `{"origins": ["`+other+`", "http://localhost:5173"]}`, node.Home.Run(t, "origin", "list", "-o", "json").Stdout)
+	require.Contains(t, node.Home.Run(t, "origin", "list", "-o", "json").Stdout, `"origins":["`+other+`","http://localhost:5173"]`)
 	require.False(t, seen(site, rpc))
 	require.True(t, seen(other, rpc))
 	require.Equal(t, 2, node.Home.Run(t, "origin", "set", "app.example.com").Code)

@@ -81,6 +81,7 @@ func TestIntegrationCommands(t *testing.T) {
 	run("", "context set other --api-key flk_other --api-url http://"+api)
 	fails("login dev --no-browser --context other", "another address, tenant or credential")
 	run("", "sso role delete admins --context dev")
+	fails("sso delete --context dev --if-version 1", "someone else has changed")
 	run("", "sso delete --context dev")
 	require.Contains(t, run("", "sso show --context dev"), "single sign-on is off")
 }

@@ -45,11 +45,11 @@ func AuditCommand(out *output.Printer, cmd *cobra.Command, run RunFunc[AuditClie
 				return c, err
 			}
 		}
-		cfg, noTenant := client.Config()
+		at, noTenant := client.endpoint()
 		if noTenant != nil {
 			return c, errors.Join(noTenant, err)
 		}
-		return AuditClient{settings: clientAt(tenantEndpoint(cfg), flotillav1connect.NewSettingsServiceClient)}, nil
+		return AuditClient{settings: clientAt(at, flotillav1connect.NewSettingsServiceClient)}, nil
 	}, run)
 }
 

@@ -1,7 +1,7 @@
 package api
 
 import (
-	"cmp"
+	"crypto/tls"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -10,7 +10,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// An endpoint is a port with the credential for it. It can serve several services.
+// An endpoint is the same port on one or more nodes, with the credential for it. It can serve several services.
 type endpoint struct {
 	http    *HTTPClient
 	url     string
@@ -24,25 +24,36 @@ func clientAt[C any](at endpoint, create constructor[C]) C {
 	return create(at.http, at.url, at.options...)
 }
 
-// tenantEndpoint returns the API port of the first node in cfg.
-func tenantEndpoint(cfg flotilla.Config) endpoint {
-	url := strings.TrimRight(cmp.Or(cfg.URLs...), "/")
-	return endpoint{newHTTPClient(cfg.TLS, cfg.DialContext), url, []connect.ClientOption{connect.WithInterceptors(Bearer(cfg.APIKey))}}
+// newEndpoint fails over between a comma-separated list of base URLs.
+func newEndpoint(urls string, trusted *tls.Config, credential string, dial term.DialFunc) (endpoint, error) {
+	client := newHTTPClient(trusted, dial)
+	url, transport, err := WithFailover(urls, client.http.Transport)
+	client.http.Transport = transport
+	return endpoint{client, url, []connect.ClientOption{connect.WithInterceptors(Bearer(credential))}}, err
 }
 
-// adminEndpoint fails over between a comma-separated list of ops ports.
+// tenantEndpoint returns the API ports of the nodes in cfg.
+func tenantEndpoint(cfg flotilla.Config) (endpoint, error) {
+	return newEndpoint(strings.Join(cfg.URLs, ","), cfg.TLS, cfg.APIKey, cfg.DialContext)
+}
+
+// adminEndpoint returns the ops ports in a comma-separated list.
 func adminEndpoint(urls, caFile, token string, dial term.DialFunc) (endpoint, error) {
 	trusted, err := loadCA(caFile)
 	if err != nil {
 		return endpoint{}, err
 	}
-	client := newHTTPClient(trusted, dial)
-	url, transport, err := WithFailover(urls, client.http.Transport)
-	client.http.Transport = transport
-	return endpoint{client, url, []connect.ClientOption{
-		connect.WithInterceptors(Bearer(token)),
-		connect.WithAcceptCompression("gzip", nil, nil), // compression would dominate the cost of a backup on the node
-	}}, err
+	at, err := newEndpoint(urls, trusted, token, dial)
+	at.options = append(at.options, connect.WithAcceptCompression("gzip", nil, nil)) // compression would dominate the cost of a backup on the node
+	return at, err
+}
+
+func (o *ClientOptions) endpoint() (endpoint, error) {
+	cfg, err := o.Config()
+	if err != nil {
+		return endpoint{}, err
+	}
+	return tenantEndpoint(cfg)
 }
 
 func (o *AdminOptions) endpoint() (endpoint, error) {

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -83,7 +84,7 @@ type failoverTransport struct {
 	current atomic.Int64
 }
 
-// SplitURLs splits the value of --ops-url.
+// SplitURLs splits a list of URLs, such as the value of --ops-url.
 func SplitURLs(urls string) []string {
 	return strings.FieldsFunc(urls, func(r rune) bool { return r == ',' || r == ' ' })
 }
@@ -92,18 +93,19 @@ func SplitURLs(urls string) []string {
 // others.
 func WithFailover(urls string, transport http.RoundTripper) (first string, _ http.RoundTripper, err error) {
 	list := SplitURLs(urls)
+	first = strings.TrimRight(cmp.Or(list...), "/")
 	if len(list) <= 1 {
-		return strings.TrimRight(strings.TrimSpace(urls), "/"), transport, nil
+		return first, transport, nil
 	}
 	any := &failoverTransport{RoundTripper: transport}
 	for _, text := range list {
 		node, err := url.Parse(text)
 		if err != nil || node.Host == "" {
-			return "", nil, exit.Usagef("--ops-url: invalid URL %q: expected a URL such as https://n1.example.com:7703", text)
+			return "", nil, exit.Usagef("invalid URL %q: expected http://HOST:PORT or https://HOST:PORT", text)
 		}
 		any.nodes = append(any.nodes, node)
 	}
-	return strings.TrimRight(list[0], "/"), any, nil
+	return first, any, nil
 }
 
 // RoundTrip implements http.RoundTripper.

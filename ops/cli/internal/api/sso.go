@@ -24,8 +24,8 @@ func SSOCommand(env *term.Env, operators bool, cmd *cobra.Command, run RunFunc[S
 	}
 	opts := BindClient(env, cmd)
 	return withClient(cmd, output.Bind(env, cmd), func() (SSOClient, error) {
-		cfg, err := opts.Config()
-		return clientAt(tenantEndpoint(cfg), flotillav1connect.NewSSOServiceClient), err
+		at, err := opts.endpoint()
+		return clientAt(at, flotillav1connect.NewSSOServiceClient), err
 	}, withTimeout(run))
 }
 

@@ -30,8 +30,8 @@ func tenantCommand[C any](env *term.Env, cmd *cobra.Command, run RunFunc[C], own
 	tenant := cmd.Flags().String("tenant", "", "act on this tenant, using an operator credential")
 	return withClient(cmd, admin.Out, func() (none C, _ error) {
 		if *tenant == "" {
-			cfg, err := client.Config()
-			return clientAt(tenantEndpoint(cfg), own), err
+			at, err := client.endpoint()
+			return clientAt(at, own), err
 		}
 		admin.caFile = client.caFile
 		at, err := admin.endpoint()
@@ -51,9 +51,10 @@ func bindBoth(env *term.Env, cmd *cobra.Command, out *output.Printer, when strin
 	return client, admin
 }
 
-// NewTenantClient returns a client for the first node in cfg.
-func NewTenantClient(cfg flotilla.Config) TenantClient {
-	return clientAt(tenantEndpoint(cfg), flotillav1connect.NewTenantServiceClient)
+// NewTenantClient returns a client for the nodes in cfg.
+func NewTenantClient(cfg flotilla.Config) (TenantClient, error) {
+	at, err := tenantEndpoint(cfg)
+	return clientAt(at, flotillav1connect.NewTenantServiceClient), err
 }
 
 // An operatorTenantClient implements the TenantClient methods that commands use, through the admin API.

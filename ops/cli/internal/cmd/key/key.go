@@ -209,7 +209,9 @@ sent like an API key, expires within 15 minutes, and has the key's permissions o
 		if err != nil {
 			return err
 		}
-		warnUnknownNamespaces(ctx, env, api.NewTenantClient(cfg), token.Permissions)
+		if tenant, err := api.NewTenantClient(cfg); err == nil {
+			warnUnknownNamespaces(ctx, env, tenant, token.Permissions)
+		}
 		return out.PrintResult(output.Object{{"token", made}, {"expire_time", expires}}, "%s\n", made)
 	})
 }

@@ -28,11 +28,11 @@ func newListCommand(env *term.Env) *cobra.Command {
 	}
 	out := output.Bind(env, cmd)
 	return api.ClientCommand(env, cmd, func(ctx context.Context, client *flotilla.Client, _ flotilla.Config, _ []string) error {
-		origins, err := client.Origins(ctx)
+		origins, version, err := client.OriginsWithVersion(ctx)
 		if err != nil {
 			return err
 		}
-		return printOrigins(out, origins)
+		return printOrigins(out, origins, output.Object{{"version", version}})
 	})
 }
 
@@ -73,7 +73,7 @@ func editCommand(env *term.Env, cmd *cobra.Command, edit func(current []string, 
 		if err != nil {
 			return err
 		}
-		return printOrigins(out, origins)
+		return printOrigins(out, origins, nil)
 	})
 }
 
@@ -86,18 +86,26 @@ ORIGIN, it clears the list. The list applies to dev nodes and to nodes with --al
 		Example: `  $ flotilla origin set https://app.example.com 'https://*.example.org'`,
 	}
 	out := output.Bind(env, cmd)
-	return api.ClientCommand(env, cmd, func(ctx context.Context, client *flotilla.Client, _ flotilla.Config, args []string) error {
-		origins, err := client.SetOrigins(ctx, args...)
+	var version *uint64
+	cmdline.BindIfVersion(cmd, &version, "'origin list -o json'")
+	return api.ClientCommand(env, cmd, func(ctx context.Context, client *flotilla.Client, _ flotilla.Config, args []string) (err error) {
+		var origins []string
+		if version == nil {
+			origins, err = client.SetOrigins(ctx, args...)
+		} else {
+			origins, err = client.SetOriginsIfVersion(ctx, *version, args...)
+		}
 		if err != nil {
 			return err
 		}
-		return printOrigins(out, origins)
+		return printOrigins(out, origins, nil)
 	})
 }
 
-func printOrigins(out *output.Printer, origins []string) error {
+// printOrigins prints one origin per line, or a JSON object that also has the given fields.
+func printOrigins(out *output.Printer, origins []string, fields output.Object) error {
 	if out.JSON {
-		return out.PrintJSON(output.Object{{"origins", append([]string{}, origins...)}})
+		return out.PrintJSON(append(output.Object{{"origins", append([]string{}, origins...)}}, fields...))
 	}
 	for _, origin := range origins {
 		if err := out.Println(origin); err != nil {

@@ -150,12 +150,13 @@ func bindEdit(cmd *cobra.Command) editFunc {
 
 func (c commands) delete() *cobra.Command {
 	cmd := &cobra.Command{Use: "delete", Short: "Turn single sign-on off, and revoke all sessions"}
-	yes := cmdline.BindYes(cmd)
+	req, yes := &flotillav1.DeleteSSOProviderRequest{}, cmdline.BindYes(cmd)
+	cmdline.BindIfVersion(cmd, &req.IfVersion, "'sso show'")
 	return c.command(cmd, func(ctx context.Context, client api.SSOClient, out *output.Printer, _ []string) error {
 		if err := c.env.ConfirmDelete(ctx, *yes, "the provider with its roles and sessions"); err != nil {
 			return err
 		}
-		if _, err := client.DeleteSSOProvider(ctx, &flotillav1.DeleteSSOProviderRequest{}); err != nil {
+		if _, err := client.DeleteSSOProvider(ctx, req); err != nil {
 			return err
 		}
 		return out.PrintDone("single sign-on is off")
