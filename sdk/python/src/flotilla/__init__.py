@@ -4,6 +4,7 @@
 """
 
 from . import txn
+from ._account import AllowList, ApiKeyInfo, AuditEntry, NamespaceInfo, NewApiKey, Permission, QuotaReport, QuotaUsage
 from ._blocking import (
     Client,
     Configs,
@@ -26,6 +27,7 @@ from ._blocking import (
     Running,
     Schedules,
     Stream,
+    Tenant,
     WorkGroups,
     Worker,
 )
@@ -60,6 +62,7 @@ from ._push_verify import PushedMessage, PushVerifier
 from ._queue import AsyncQueue, QueueInfo, QueueSettings
 from ._registry import AsyncRegistration, AsyncRegistry, Health, Instance, ServiceInfo
 from ._schedule import AsyncSchedules, Run, ScheduleInfo
+from ._tenant import AsyncTenant
 from ._wire import Data, Duration, Fence
 from ._workgroup import AsyncPartition, AsyncWorkGroups, AsyncWorker, WorkGroupInfo
 
@@ -67,6 +70,8 @@ __version__ = "0.2.0"
 
 __all__ = [
     "AccessError",
+    "AllowList",
+    "ApiKeyInfo",
     "AsyncClient",
     "AsyncConfigs",
     "AsyncConsumer",
@@ -88,8 +93,10 @@ __all__ = [
     "AsyncRunning",
     "AsyncSchedules",
     "AsyncStream",
+    "AsyncTenant",
     "AsyncWorkGroups",
     "AsyncWorker",
+    "AuditEntry",
     "Change",
     "Client",
     "ClosedError",
@@ -128,11 +135,14 @@ __all__ = [
     "LostError",
     "Message",
     "MessageInfo",
+    "NamespaceInfo",
+    "NewApiKey",
     "NewMessage",
     "NotFoundError",
     "Opening",
     "Partition",
     "PermanentError",
+    "Permission",
     "PushAttempt",
     "PushHandler",
     "PushResponse",
@@ -144,6 +154,8 @@ __all__ = [
     "QueueInfo",
     "QueueSettings",
     "QuotaError",
+    "QuotaReport",
+    "QuotaUsage",
     "Registration",
     "Registry",
     "RetryAfter",
@@ -157,6 +169,7 @@ __all__ = [
     "State",
     "Stream",
     "Sum",
+    "Tenant",
     "UnavailableError",
     "WorkGroupInfo",
     "WorkGroups",

@@ -11,6 +11,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Generic, Literal, TypeVar
 
+from ._account import AllowList, ApiKeyInfo, AuditEntry, NamespaceInfo, NewApiKey, Permission, QuotaReport
 from ._bridge import Facade, clean_up, iterate, listed, resumed, run, step, threaded, unwrap, wrap
 from ._calls import State
 from ._client import AsyncClient
@@ -27,6 +28,7 @@ from ._push_targets import AsyncPushTargets, PushAttempt, PushTargetInfo
 from ._queue import AsyncQueue, QueueInfo, QueueSettings
 from ._registry import AsyncRegistration, AsyncRegistry, Health, Instance, ServiceInfo
 from ._schedule import AsyncSchedules, Run, ScheduleInfo
+from ._tenant import AsyncTenant
 from ._txn_types import Condition, Operation, Result
 from ._wire import Data, Duration, Fence
 from ._workgroup import AsyncPartition, AsyncWorkGroups, AsyncWorker, WorkGroupInfo
@@ -111,6 +113,10 @@ class Client(Facade, of=AsyncClient):
     @property
     def push_targets(self) -> PushTargets:
         return wrap(self._inner.push_targets)
+
+    @property
+    def tenant(self) -> Tenant:
+        return wrap(self._inner.tenant)
 
     def queue(self, name: str) -> Queue:
         return wrap(self._inner.queue(name))
@@ -993,6 +999,102 @@ class Schedules(Facade, of=AsyncSchedules):
     def scan(self, prefix: str = "") -> Iterator[ScheduleInfo]:
         """Iterate over the schedules, sorted by name."""
         return iterate(self._inner.scan(prefix))
+
+
+class Tenant(Facade, of=AsyncTenant):
+    """Tenant administration. All calls require the admin permission.
+
+    Changes have no request ID, so they are not retried once their outcome is unknown. After an error with
+    `outcome_unknown`, read the current state.
+    """
+
+    __slots__ = ()
+
+    def namespaces(self) -> Iterator[NamespaceInfo]:
+        """Iterate over the namespaces, sorted by name. To add one, call the client's `create_namespace`."""
+        return iterate(self._inner.namespaces())
+
+    def delete_namespace(self, name: str) -> None:
+        """Delete a namespace and all its data. If it is protected, this fails with the reason DELETION_PROTECTED."""
+        run(self._inner.delete_namespace(name))
+
+    def set_namespace_protection(self, name: str, on: bool) -> None:
+        """Turn a namespace's deletion protection on or off."""
+        run(self._inner.set_namespace_protection(name, on))
+
+    def protection(self) -> bool:
+        """Return whether the tenant has deletion protection."""
+        return run(self._inner.protection())
+
+    def set_protection(self, on: bool) -> None:
+        """Turn the tenant's deletion protection on or off. It does not protect the tenant's namespaces."""
+        run(self._inner.set_protection(on))
+
+    def create_api_key(
+        self,
+        description: str = "",
+        *,
+        permissions: Iterable[Permission] = (),
+        expires_at: datetime | None = None,
+        allow_list: Iterable[str] = (),
+    ) -> NewApiKey:
+        """Create an API key. Its secret cannot be retrieved later.
+
+        :param permissions: up to 64 permissions. By default, the key has full access to the tenant.
+        :param expires_at: by default, the key never expires.
+        :param allow_list: up to 100 IP addresses or CIDR ranges. Defaults to the allow-list of the client's key.
+        """
+        return run(self._inner.create_api_key(
+            description,
+            permissions=listed(permissions),
+            expires_at=expires_at,
+            allow_list=listed(allow_list),
+        ))
+
+    def api_keys(self) -> list[ApiKeyInfo]:
+        """Return the API keys, sorted by ID."""
+        return run(self._inner.api_keys())
+
+    def revoke_api_key(self, key_id: str) -> None:
+        """Revoke an API key. This takes effect within two seconds, including on open streams."""
+        run(self._inner.revoke_api_key(key_id))
+
+    def allow_list(self, *, key_id: str = "") -> AllowList:
+        """Return the IP allow-list of the tenant, or of the API key `key_id`."""
+        return run(self._inner.allow_list(key_id=key_id))
+
+    def set_allow_list(
+        self, ranges: Iterable[str], *, key_id: str = "", if_version: int | None = None, force: bool = False
+    ) -> int:
+        """Replace the IP allow-list of the tenant, or of the API key `key_id`, and return its new version.
+
+        The list takes effect within two seconds, including on open streams.
+
+        :param ranges: up to 100 IP addresses or CIDR ranges. An empty list allows every address.
+        :param if_version: raise ConflictError unless the list has this version.
+        :param force: set the list even if it locks out this client. Otherwise that fails with the reason LOCKOUT.
+        """
+        return run(self._inner.set_allow_list(listed(ranges), key_id=key_id, if_version=if_version, force=force))
+
+    def audit_log(
+        self,
+        *,
+        since: datetime | None = None,
+        until: datetime | None = None,
+        actor: str = "",
+        action: str = "",
+        subject: str = "",
+    ) -> Iterator[AuditEntry]:
+        """Iterate over the audit log entries that match all filters, newest first.
+
+        `since` is inclusive, and `until` is exclusive. `actor` and `subject` must match exactly. `action` selects the
+        actions that contain this text, ignoring case.
+        """
+        return iterate(self._inner.audit_log(since=since, until=until, actor=actor, action=action, subject=subject))
+
+    def quota_usage(self) -> QuotaReport:
+        """Report how close the tenant is to its limits."""
+        return run(self._inner.quota_usage())
 
 
 class Partition(Facade, of=AsyncPartition):

@@ -21,6 +21,7 @@ from ._push_targets import AsyncPushTargets
 from ._queue import AsyncQueue, QueueInfo, queue_info
 from ._registry import AsyncRegistry
 from ._schedule import AsyncSchedules
+from ._tenant import AsyncTenant
 from ._txn_types import Condition, Operation, Result
 from ._wire import Duration, Fence, int_of, to_seconds
 from ._workgroup import AsyncWorkGroups
@@ -102,6 +103,10 @@ class AsyncClient:
     @property
     def push_targets(self) -> AsyncPushTargets:
         return AsyncPushTargets(self._caller)
+
+    @property
+    def tenant(self) -> AsyncTenant:
+        return AsyncTenant(self._caller)
 
     def queue(self, name: str) -> AsyncQueue:
         return AsyncQueue(self._caller, name)
