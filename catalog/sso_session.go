@@ -6,7 +6,10 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -30,23 +33,53 @@ func (c *ssoCatalog) Session(ctx context.Context, tenant tenancy.TenantID, id st
 	return find(ctx, c.store, sessionKey(tenant, id), tenancy.ErrUnauthenticated, func(r *internalv1.SSOSessionRecord) (Session, error) { return Session{r, id}, nil })
 }
 
-// Sessions lists a tenant's sessions, newest first.
+// VisitSessions calls visit for each of a tenant's sessions. A tenant's provider controls the size of the claims, and
+// all sessions together can take 100 MB when decoded, so visit must not keep them.
+func (c *ssoCatalog) VisitSessions(ctx context.Context, tenant tenancy.TenantID, visit func(Session)) error {
+	_, err := listAs(ctx, c.store, span{prefix: sessionPrefix(tenant)}, func(id string, r record[*internalv1.SSOSessionRecord]) error {
+		if id != sessionsLock {
+			visit(Session{r.message, id})
+		}
+		return nil
+	})
+	return err
+}
+
+// Sessions lists a tenant's sessions, newest first, without their claims and refresh tokens.
 func (c *ssoCatalog) Sessions(ctx context.Context, tenant tenancy.TenantID) ([]Session, error) {
 	list, _, err := c.sessions(ctx, tenant)
 	return list, err
 }
 
 func (c *ssoCatalog) sessions(ctx context.Context, tenant tenancy.TenantID) (list []Session, lock uint64, err error) {
-	_, err = listAs(ctx, c.store, span{prefix: sessionPrefix(tenant)}, func(id string, r record[*internalv1.SSOSessionRecord]) error {
+	_, err = c.list(ctx, span{prefix: sessionPrefix(tenant)}, func(id string, kv *flotillav1.KeyValue) error {
 		if id == sessionsLock {
-			lock = r.revision
-		} else {
-			list = append(list, Session{r.message, id})
+			lock = kv.GetModRevision()
+			return nil
 		}
-		return nil
+		r, err := decode("session", withoutProviderData(kv.GetValue()), &internalv1.SSOSessionRecord{})
+		list = append(list, Session{r, id})
+		return err
 	})
 	slices.SortStableFunc(list, func(a, b Session) int { return cmp.Compare(b.GetCreateTimeMs(), a.GetCreateTimeMs()) })
 	return list, lock, err
+}
+
+// withoutProviderData removes the large fields from an encoded session, which is much faster than decoding them.
+func withoutProviderData(encoded []byte) (kept []byte) {
+	fields := (*internalv1.SSOSessionRecord)(nil).ProtoReflect().Descriptor().Fields()
+	large := []protowire.Number{fields.ByName("claims").Number(), fields.ByName("user_info_claims").Number(), fields.ByName("refresh_token").Number()}
+	for len(encoded) > 0 {
+		number, _, size := protowire.ConsumeField(encoded)
+		if size < 0 {
+			return encoded // decoding reports the error
+		}
+		if !slices.Contains(large, number) {
+			kept = append(kept, encoded[:size]...)
+		}
+		encoded = encoded[size:]
+	}
+	return kept
 }
 
 // CreateSession stores a session with an audit log entry. It also deletes the tenant's expired sessions, so that no

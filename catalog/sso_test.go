@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/catalog/catalogtest"
@@ -72,4 +73,23 @@ func TestSessionsAreLimitedAndPurged(t *testing.T) {
 	}
 	require.NoError(t, err)
 	require.Zero(t, stored())
+}
+
+func TestListedSessionsOmitWhatTheProviderControls(t *testing.T) {
+	t.Parallel()
+	c, clock := newTimed(t)
+	ctx := t.Context()
+	newTimedTenant(t, c, "acme")
+	small := &internalv1.SSOSessionRecord{Person: "ann", Subject: "1", Denial: "why", ExpireTimeMs: uint64(clock.Now().Add(time.Hour).UnixMilli())}
+	whole := proto.CloneOf(small)
+	whole.Claims = map[string]*internalv1.SSOClaim{"groups": {Values: []string{"a", "b"}}, "email": {}}
+	whole.UserInfoClaims, whole.RefreshToken = []string{"groups", "email"}, []byte("token")
+	require.NoError(t, c.CreateSession(ctx, "acme", catalog.Session{ID: "id", SSOSessionRecord: whole}, ""))
+
+	list, err := c.Sessions(ctx, "acme")
+	require.NoError(t, err)
+	require.NoError(t, c.VisitSessions(ctx, "acme", func(s catalog.Session) { list = append(list, s) }))
+	require.Len(t, list, 2)
+	require.True(t, proto.Equal(small, list[0].SSOSessionRecord), list[0])
+	require.True(t, proto.Equal(whole, list[1].SSOSessionRecord), list[1])
 }

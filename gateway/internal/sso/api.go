@@ -14,6 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
@@ -187,44 +188,54 @@ func checkVersion(r *internalv1.SSORecord, expected *uint64) error {
 
 // ListSSOSessions implements SSOService.
 func (a *api) ListSSOSessions(ctx context.Context, _ *flotillav1.ListSSOSessionsRequest) (*flotillav1.ListSSOSessionsResponse, error) {
-	tenant, err := a.administrator(ctx)
-	if err != nil {
-		return nil, err
-	}
-	settings, list, err := a.activeSessions(ctx, tenant)
-	response := &flotillav1.ListSSOSessionsResponse{}
-	for _, session := range list {
-		response.Sessions = append(response.Sessions, describe(settings, session))
-	}
-	return response, err
+	var list []*flotillav1.SSOSession
+	err := a.withSessions(ctx, func(tenant tenancy.TenantID, settings *internalv1.SSORecord) error {
+		return a.cfg.Catalog.VisitSessions(ctx, tenant, func(session catalog.Session) {
+			if a.active(settings, session) {
+				list = append(list, describe(settings, session))
+			}
+		})
+	})
+	slices.SortStableFunc(list, func(a, b *flotillav1.SSOSession) int {
+		return b.GetCreateTime().AsTime().Compare(a.GetCreateTime().AsTime())
+	})
+	return &flotillav1.ListSSOSessionsResponse{Sessions: list}, err
 }
 
 // RevokeSSOSessions implements SSOService.
 func (a *api) RevokeSSOSessions(ctx context.Context, req *flotillav1.RevokeSSOSessionsRequest) (*flotillav1.RevokeSSOSessionsResponse, error) {
-	tenant, err := a.administrator(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if req.GetId() == "" && req.GetPerson() == "" {
-		return nil, invalid("id", "or person is required")
-	}
-	_, list, err := a.activeSessions(ctx, tenant)
-	list = slices.DeleteFunc(list, func(s catalog.Session) bool {
-		return s.ID != req.GetId() && !strings.EqualFold(s.GetPerson(), req.GetPerson())
+	var list []catalog.Session
+	err := a.withSessions(ctx, func(tenant tenancy.TenantID, settings *internalv1.SSORecord) (err error) {
+		if req.GetId() == "" && req.GetPerson() == "" {
+			return invalid("id", "or person is required")
+		}
+		list, err = a.cfg.Catalog.Sessions(ctx, tenant)
+		list = slices.DeleteFunc(list, func(s catalog.Session) bool {
+			return !a.active(settings, s) || s.ID != req.GetId() && !strings.EqualFold(s.GetPerson(), req.GetPerson())
+		})
+		if err != nil || len(list) == 0 {
+			return err
+		}
+		return a.cfg.Catalog.DeleteSessions(ctx, tenant, "session revoked", list...)
 	})
-	if err == nil && len(list) > 0 {
-		err = a.cfg.Catalog.DeleteSessions(ctx, tenant, "session revoked", list...)
-	}
 	return &flotillav1.RevokeSSOSessionsResponse{Revoked: uint32(len(list))}, err
 }
 
-func (a *api) activeSessions(ctx context.Context, tenant tenancy.TenantID) (*internalv1.SSORecord, []catalog.Session, error) {
+// withSessions authorizes the caller, and runs a function that reads all of the tenant's sessions once it has a slot.
+func (a *api) withSessions(ctx context.Context, run func(tenancy.TenantID, *internalv1.SSORecord) error) error {
+	tenant, err := a.administrator(ctx)
+	if err != nil {
+		return err
+	}
+	if err := a.listings.Take(ctx, tenant, shards.SystemShard); err != nil {
+		return err
+	}
+	defer a.listings.End(tenant)
 	settings, err := a.cfg.Catalog.ReadSSO(ctx, tenant)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
-	list, err := a.cfg.Catalog.Sessions(ctx, tenant)
-	return settings, slices.DeleteFunc(list, func(s catalog.Session) bool { return !a.active(settings, s) }), err
+	return run(tenant, settings)
 }
 
 // GetSSOSession implements SSOService.

@@ -16,6 +16,9 @@ const (
 	slotsOfNode   = 1024
 )
 
+// listingsOfNode limits a node's concurrent session listings. With two, one tenant cannot delay another's revocation.
+const listingsOfNode = 2
+
 // slots limits the calls that wait for providers, so that a slow provider affects only its own tenant.
 type slots struct{ tenants, node intercept.Streams }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/oidc"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+	"github.com/flotillakv/flotilla/shards/turns"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -49,6 +50,8 @@ type Service struct {
 	signIns, refreshes slots
 	granted, denied    *rateLimiter
 	people             *lru.Cache[sessionRef, cachedPerson]
+	// listings limits the calls that read all of a tenant's sessions, to one per tenant.
+	listings *turns.Turns
 
 	mu         sync.Mutex
 	refreshing map[sessionRef]*refresh
@@ -60,7 +63,7 @@ type Service struct {
 func New(cfg Config) *Service {
 	people, _ := lru.New[sessionRef, cachedPerson](cachedMax) // fails only for a size of 0
 	return &Service{
-		cfg: cfg, people: people, refreshing: make(map[sessionRef]*refresh),
+		cfg: cfg, people: people, refreshing: make(map[sessionRef]*refresh), listings: turns.New(listingsOfNode),
 		tenantProviders:   newProviders(cfg.Issuers, cfg.Now),
 		operatorProviders: newProviders(oidc.New(oidc.Config{AllowPrivate: true, Now: cfg.Now, Log: cfg.Log}), cfg.Now),
 		granted:           newRateLimiter(time.Second, 200), denied: newRateLimiter(time.Minute, 20),

@@ -1,6 +1,7 @@
 package sso
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -18,6 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/secrets"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/turns"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -170,4 +172,18 @@ func TestDiscoveryIsGuarded(t *testing.T) {
 		}
 	}
 	require.EqualValues(t, 4, requests.Load(), "results are cached, and redirects are not followed")
+}
+
+// The service has no catalog, so a call that did not wait would panic.
+func TestSessionListingsWaitForASlot(t *testing.T) {
+	t.Parallel()
+	a := &api{Service: &Service{listings: turns.New(listingsOfNode)}}
+	require.True(t, a.listings.Try(""))
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err := a.ListSSOSessions(ctx, &flotillav1.ListSSOSessionsRequest{})
+	require.ErrorIs(t, err, context.Canceled)
+	_, err = a.RevokeSSOSessions(ctx, &flotillav1.RevokeSSOSessionsRequest{Target: &flotillav1.RevokeSSOSessionsRequest_Id{Id: "id"}})
+	require.ErrorIs(t, err, context.Canceled)
+	require.True(t, a.listings.Try("other"), "another tenant does not wait")
 }
