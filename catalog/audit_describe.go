@@ -16,6 +16,7 @@ import (
 )
 
 // This file summarizes records for audit log entries. Long lists are truncated, with a count of the omitted items.
+// Lists of ranges, roles and issuer rules continue in further entries instead, so that padding cannot hide one.
 
 const (
 	// describedListBytesMax limits the size of a list.
@@ -48,37 +49,44 @@ func describeAllowList(list *allowlist.List) string {
 	return ", only from " + joinTruncated(list.Ranges(), " ", describedItemBytesMax)
 }
 
-// describeListChange summarizes the difference between two lists, because truncating a whole list could hide the change.
-func describeListChange(before, after []string) string {
-	text := "changed"
+// describeListChange lists the difference between two allow-lists. kind names their owner.
+func describeListChange(kind string, before, after []string) (details []string) {
+	heading := kind + " allow-list changed"
 	if len(after) == 0 {
-		text = "cleared"
+		heading = kind + " allow-list cleared"
 	}
+	var changes []string
 	describe := func(verb string, list, other []string) {
-		if only := slices.DeleteFunc(slices.Clone(list), func(item string) bool { return slices.Contains(other, item) }); len(only) > 0 {
-			text += "; " + verb + " " + joinTruncated(only, ", ", 2*describedItemBytesMax)
+		only := slices.DeleteFunc(slices.Clone(list), func(item string) bool { return slices.Contains(other, item) })
+		for _, ranges := range pack(only, ", ", describedItemBytesMax-len(verb)) {
+			changes = append(changes, verb+ranges)
 		}
 	}
-	describe("added", after, before)
-	describe("removed", before, after)
-	return text
+	describe("added ", after, before)
+	describe("removed ", before, after)
+	return splitDetail(heading, "; ", changes, "")
 }
 
 func describePermissions(permissions tenancy.Permissions) string {
 	if len(permissions) == 0 {
 		return everything
 	}
-	allowed := make([]string, len(permissions))
-	for i, p := range permissions {
+	var allowed []string
+	for _, p := range permissions {
 		if p.Actions == tenancy.AllActions && p.Namespace == "" && len(p.Prefix) == 0 {
 			return everything
 		}
-		allowed[i] = p.Actions.String() + " in every namespace"
+		text := p.Actions.String() + " in every namespace"
 		if p.Namespace != "" {
-			allowed[i] = fmt.Sprintf("%s in %q", p.Actions, p.Namespace)
+			text = fmt.Sprintf("%s in %q", p.Actions, p.Namespace)
 		}
 		if len(p.Prefix) > 0 {
-			allowed[i] += fmt.Sprintf(" under %q", p.Prefix)
+			text += fmt.Sprintf(" under %q", p.Prefix)
+		}
+		if p.Actions&tenancy.ActionAdmin != 0 { // first, so that truncation keeps it
+			allowed = slices.Insert(allowed, 0, text)
+		} else {
+			allowed = append(allowed, text)
 		}
 	}
 	return joinTruncated(allowed, ", ", describedListBytesMax)
@@ -86,12 +94,12 @@ func describePermissions(permissions tenancy.Permissions) string {
 
 // describeIssuer summarizes which tokens an issuer admits, and their permissions. Free-form input is quoted.
 // Errors come from tenancy.ParsePermissions.
-func describeIssuer(issuer *flotillav1.Issuer) (string, error) {
+func describeIssuer(issuer *flotillav1.Issuer, keepsNamespaces bool) (details []string, _ error) {
 	rules := make([]string, len(issuer.GetRules()))
 	for i, rule := range issuer.GetRules() {
 		permissions, err := tenancy.ParsePermissions(rule.GetPermissions())
 		if err != nil {
-			return "", err
+			return nil, err
 		}
 		var claims []string
 		for _, name := range slices.Sorted(maps.Keys(rule.GetClaims())) {
@@ -105,9 +113,40 @@ func describeIssuer(issuer *flotillav1.Issuer) (string, error) {
 	if issuer.GetJwks() != "" {
 		keys = "keys provided"
 	}
-	return fmt.Sprintf("%s for %s, %s: %s",
-		truncate(issuer.GetIssuer(), describedItemBytesMax), truncate(strconv.Quote(issuer.GetAudience()), describedItemBytesMax),
-		keys, joinTruncated(rules, "; ", describedListBytesMax)), nil
+	heading := fmt.Sprintf("issuer set: %s for %s, %s",
+		truncate(issuer.GetIssuer(), describedItemBytesMax), truncate(strconv.Quote(issuer.GetAudience()), describedItemBytesMax), keys)
+	suffix := ""
+	if keepsNamespaces {
+		suffix = keeping
+	}
+	return splitDetail(heading, ": ", rules, suffix), nil
+}
+
+// splitDetail spreads items over as many entries as necessary, and at least one. Each has the heading and the suffix.
+func splitDetail(heading, separator string, items []string, suffix string) (details []string) {
+	details = pack(items, "; ", describedListBytesMax)
+	if len(details) == 0 {
+		return []string{heading + suffix}
+	}
+	for i, part := range details {
+		if details[i] = heading + separator + part + suffix; len(details) > 1 {
+			details[i] += fmt.Sprintf(" (entry %d of %d)", i+1, len(details))
+		}
+	}
+	return details
+}
+
+// pack joins items into parts of at most bytesMax bytes. Each item is truncated to describedItemBytesMax.
+func pack(items []string, separator string, bytesMax int) (parts []string) {
+	for _, item := range items {
+		item = truncate(item, min(describedItemBytesMax, bytesMax))
+		if last := len(parts) - 1; last >= 0 && len(parts[last])+len(separator)+len(item) <= bytesMax {
+			parts[last] += separator + item
+		} else {
+			parts = append(parts, item)
+		}
+	}
+	return parts
 }
 
 // joinTruncated joins as many items as fit in bytesMax, but at least one, and appends the number of omitted items.

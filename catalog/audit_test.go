@@ -9,7 +9,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/internal/allowlist"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -79,6 +83,18 @@ func lastDetail(t *testing.T, c *catalog.Catalog) string {
 	return entries[0].GetDetail()
 }
 
+// detailsSince joins the details of the entries about a subject from a time on.
+func detailsSince(t *testing.T, c *catalog.Catalog, since time.Time, subject string) (joined string) {
+	t.Helper()
+	entries, _, err := c.ListAudit(t.Context(), catalog.AuditFilter{Since: since, Subject: subject, Limit: 100})
+	require.NoError(t, err)
+	for _, entry := range entries {
+		require.False(t, len(entries) > 1 && !strings.HasSuffix(entry.GetDetail(), fmt.Sprintf(" of %d)", len(entries))), entry.GetDetail())
+		joined += entry.GetDetail()
+	}
+	return joined
+}
+
 // TestAuditDetailsAreShort: a key may allow much, and its entry is no longer for it.
 func TestAuditDetailsAreShort(t *testing.T) {
 	t.Parallel()
@@ -115,6 +131,7 @@ func TestAuditOfKeys(t *testing.T) {
 		"full":      {tenancy.FullAccess(), "everything"},
 		"also-full": {append(tenancy.Permissions{reads}, tenancy.FullAccess()...), "everything"},
 		"part":      {tenancy.Permissions{reads}, `read in "default" under "a/"`},
+		"admin":     {tenancy.Permissions{reads, {Actions: tenancy.ActionAdmin}}, `admin in every namespace, read in "default" under "a/"`},
 		"namespace": {
 			tenancy.Permissions{{Actions: tenancy.AllActions &^ tenancy.ActionAdmin, Namespace: "default"}},
 			`read|write|watch|lease|lock|queue-send|queue-receive|service-register|service-resolve|config-publish|config-read|work-group in "default"`,
@@ -137,7 +154,7 @@ func TestAuditOfIssuers(t *testing.T) {
 		t.Helper()
 		clock.move(time.Millisecond)
 		require.NoError(t, c.SetIssuer(t.Context(), "acme", issuer, false))
-		return lastDetail(t, c)
+		return detailsSince(t, c, clock.Now(), "ci")
 	}
 	rule := func(claims map[string]string, permissions ...tenancy.Permission) *flotillav1.IssuerRule {
 		return &flotillav1.IssuerRule{Claims: claims, Permissions: tenancy.Permissions(permissions).Proto()}
@@ -162,8 +179,52 @@ func TestAuditOfIssuers(t *testing.T) {
 	detail := set()
 	require.Contains(t, detail, ", keys provided: ")
 	require.NotContains(t, detail, "of-the-issuer")
-	require.Contains(t, detail, `and 15 more allows read in every namespace under "0/xx`)
-	require.True(t, strings.HasSuffix(detail, "; and 13 more"), detail)
+	for i := range 14 {
+		require.Contains(t, detail, fmt.Sprintf(`and 15 more allows read in every namespace under "%d/xx`, i))
+	}
+}
+
+// Harmless items must not push a range or a role out of the audit log.
+func TestAuditListsEveryGrant(t *testing.T) {
+	t.Parallel()
+	c, clock := newTimed(t)
+	ctx := t.Context()
+	require.NoError(t, c.UpgradeAlone(ctx, catalogtest.NodeID, &internalv1.NodeRecord{Level: machine.Level}))
+	newTimedTenant(t, c, "acme")
+	require.NoError(t, errorOf(c.CreateAPIKey(ctx, catalog.APIKey{ID: "key", Tenant: "acme"})))
+	for keyID, subject := range map[string]string{"": "acme", "key": "key"} {
+		var previous []string
+		for round := range 2 {
+			var ranges []string
+			for i := range allowlist.RangesMax {
+				ranges = append(ranges, fmt.Sprintf("2001:db8:ffff:ffff:ffff:ffff:%x:%x/128", 0xf000+round, 0xf000+i))
+			}
+			list, err := allowlist.Parse(ranges)
+			require.NoError(t, err)
+			clock.move(time.Millisecond)
+			require.NoError(t, c.SetAllowList(ctx, "acme", keyID, list, nil))
+			logged := detailsSince(t, c, clock.Now(), subject)
+			for _, changed := range append(previous, ranges...) {
+				require.Contains(t, logged, changed)
+			}
+			previous = ranges
+		}
+	}
+
+	provider := &flotillav1.SSOProvider{Issuer: "https://" + strings.Repeat("i", 500), ClientId: strings.Repeat(`"`, 256)}
+	for i := range 32 {
+		provider.Roles = append(provider.Roles, &flotillav1.SSORole{
+			Name: fmt.Sprintf("%063d", i), Claims: map[string]string{"groups": strings.Repeat("g", 500)}, Permissions: tenancy.FullAccess().Proto(),
+		})
+	}
+	clock.move(time.Millisecond)
+	require.NoError(t, errorOf(c.ChangeSSO(ctx, "acme", func(r *internalv1.SSORecord) error {
+		r.Provider, r.ClientSecret = provider, []byte("secret")
+		return nil
+	})))
+	logged := detailsSince(t, c, clock.Now(), "sso")
+	require.Equal(t, 32, strings.Count(logged, "grants everything"))
+	require.Contains(t, logged, "client secret set")
 }
 
 // TestWhatChangesNothingIsNotAudited: an entry means that something has changed.

@@ -243,24 +243,24 @@ func (c *credentialCatalog) ownedKey(ctx context.Context, tenant tenancy.TenantI
 
 // SetAPIKeyDescription changes a key's description, unless that is nil. It returns the key or ErrAPIKeyNotFound.
 func (c *credentialCatalog) SetAPIKeyDescription(ctx context.Context, tenant tenancy.TenantID, id string, description *string) (*APIKey, error) {
-	return c.alterAPIKey(ctx, tenant, id, func(owned *ownedKey) (string, error) {
+	return c.alterAPIKey(ctx, tenant, id, func(owned *ownedKey) ([]string, error) {
 		if description != nil {
 			owned.message.Description = *description
 		}
-		return fmt.Sprintf("API key description set to %q", owned.message.GetDescription()), nil
+		return []string{fmt.Sprintf("API key description set to %q", owned.message.GetDescription())}, nil
 	})
 }
 
-// alterAPIKey edits the records of a key and its tenant, and writes the detail that how returns to the audit log. If
+// alterAPIKey edits the records of a key and its tenant, and writes the details that how returns to the audit log. If
 // the key is unchanged, it writes nothing.
-func (c *credentialCatalog) alterAPIKey(ctx context.Context, tenant tenancy.TenantID, id string, how func(*ownedKey) (detail string, err error)) (after *APIKey, err error) {
+func (c *credentialCatalog) alterAPIKey(ctx context.Context, tenant tenancy.TenantID, id string, how func(*ownedKey) (details []string, err error)) (after *APIKey, err error) {
 	err = retryConflicts(ctx, func() error {
 		owned, err := c.ownedKey(ctx, tenant, id)
 		if err != nil {
 			return err
 		}
 		before := proto.CloneOf(owned.message)
-		detail, err := how(owned)
+		details, err := how(owned)
 		if err != nil {
 			return err
 		}
@@ -270,7 +270,7 @@ func (c *credentialCatalog) alterAPIKey(ctx context.Context, tenant tenancy.Tena
 		var t change
 		t.replace(tenantKey(tenant), owned.owner.revision, owned.owner.message)
 		t.replace(apiKeyKey(id), owned.revision, owned.message)
-		return c.commitAudited(ctx, &t, refOf(tenant, owned.owner.message), id, detail)
+		return c.commitAudited(ctx, &t, refOf(tenant, owned.owner.message), id, details...)
 	})
 	return after, err
 }
@@ -332,6 +332,7 @@ func (c *credentialCatalog) RotateAPIKey(ctx context.Context, id string, next AP
 		t.replace(apiKeyKey(id), owned.revision, owned.message)
 		c.audit(ctx, &t, of, id, fmt.Sprintf("API key expires %s, replaced by %s, which %s",
 			timeOf(owned.message.GetExpireTimeMs()).UTC().Format(time.RFC3339), next.ID, describeKey(&next)))
+		c.audit(ctx, &t, of, next.ID, fmt.Sprintf("API key created by rotating %s: %s", id, describeKey(&next)))
 		if err := c.commit(ctx, &t); err != nil {
 			return err
 		}

@@ -36,23 +36,44 @@ func (c *credentialCatalog) AllowList(ctx context.Context, tenant tenancy.Tenant
 // SetAllowList replaces the allow-list of an API key, or of the tenant if keyID is empty. Unless ifVersion is nil, it
 // must be the ListVersion of the current list.
 func (c *credentialCatalog) SetAllowList(ctx context.Context, tenant tenancy.TenantID, keyID string, list *allowlist.List, ifVersion *uint64) error {
+	if keyID != "" {
+		return c.setKeyAllowList(ctx, tenant, keyID, list, ifVersion, false)
+	}
 	if err := c.checkEnforced(ctx, list); err != nil {
 		return err
 	}
-	replace := func(kind string, stored *[]string) (detail string, err error) {
-		before := *stored
-		*stored = list.Ranges()
-		return kind + " allow-list " + describeListChange(before, *stored), c.checkVersion(ctx, "the allow-list", ifVersion, ListVersion(before))
-	}
-	if keyID == "" {
-		_, err := c.alterTenant(ctx, tenant, func(r *internalv1.TenantRecord, _ *change) (string, error) { return replace("tenant", &r.AllowList) })
+	_, err := c.alterTenant(ctx, tenant, func(r *internalv1.TenantRecord, t *change) (string, error) {
+		before := r.GetAllowList()
+		r.AllowList = list.Ranges()
+		details := describeListChange("tenant", before, list.Ranges())
+		for _, detail := range details[1:] {
+			c.audit(ctx, t, refOf(tenant, r), string(tenant), detail)
+		}
+		return details[0], c.checkVersion(ctx, "the allow-list", ifVersion, ListVersion(before))
+	})
+	return err
+}
+
+// NarrowAllowList is SetAllowList for an API key that edits its own list. It returns ErrWiderAccess unless the new list
+// is within the stored one, so that a request in flight cannot undo a restriction.
+func (c *credentialCatalog) NarrowAllowList(ctx context.Context, tenant tenancy.TenantID, keyID string, list *allowlist.List, ifVersion *uint64) error {
+	return c.setKeyAllowList(ctx, tenant, keyID, list, ifVersion, true)
+}
+
+func (c *credentialCatalog) setKeyAllowList(ctx context.Context, tenant tenancy.TenantID, keyID string, list *allowlist.List, ifVersion *uint64, narrowOnly bool) error {
+	if err := c.checkEnforced(ctx, list); err != nil {
 		return err
 	}
-	_, err := c.alterAPIKey(ctx, tenant, keyID, func(owned *ownedKey) (string, error) {
+	_, err := c.alterAPIKey(ctx, tenant, keyID, func(owned *ownedKey) ([]string, error) {
+		if narrowOnly && !list.Within(owned.key.AllowList) {
+			return nil, ErrWiderAccess
+		}
 		if user := owned.owner.message.GetEtcdUser(); user.GetKeyId() == keyID {
 			user.AllowList = list.Ranges()
 		}
-		return replace("API key", &owned.message.AllowList)
+		before := owned.message.GetAllowList()
+		owned.message.AllowList = list.Ranges()
+		return describeListChange("API key", before, list.Ranges()), c.checkVersion(ctx, "the allow-list", ifVersion, ListVersion(before))
 	})
 	return err
 }

@@ -82,14 +82,11 @@ func (c *credentialCatalog) SetIssuer(ctx context.Context, tenant tenancy.Tenant
 
 // SetIssuerIf is SetIssuer with a precondition: unless version is nil, it must be the current IssuerVersion.
 func (c *credentialCatalog) SetIssuerIf(ctx context.Context, tenant tenancy.TenantID, issuer *flotillav1.Issuer, keeps bool, version *uint64) error {
-	detail, err := describeIssuer(issuer)
+	details, err := describeIssuer(issuer, keeps)
 	if err != nil {
 		return err
 	}
-	if keeps {
-		detail += keeping
-	}
-	return c.alterIssuers(ctx, tenant, issuer.GetName(), "issuer set: "+detail, func(r *internalv1.IssuersRecord) error {
+	return c.alterIssuers(ctx, tenant, issuer.GetName(), details, func(r *internalv1.IssuersRecord) error {
 		if err := c.checkIssuerVersion(ctx, r, issuer.GetName(), version); err != nil {
 			return err
 		}
@@ -133,7 +130,7 @@ func (c *credentialCatalog) DeleteIssuer(ctx context.Context, tenant tenancy.Ten
 
 // DeleteIssuerIf is DeleteIssuer with the precondition of SetIssuerIf.
 func (c *credentialCatalog) DeleteIssuerIf(ctx context.Context, tenant tenancy.TenantID, name string, version *uint64) error {
-	return c.alterIssuers(ctx, tenant, name, "issuer deleted", func(r *internalv1.IssuersRecord) error {
+	return c.alterIssuers(ctx, tenant, name, []string{"issuer deleted"}, func(r *internalv1.IssuersRecord) error {
 		if err := c.checkIssuerVersion(ctx, r, name, version); err != nil {
 			return err
 		}
@@ -148,7 +145,7 @@ func (c *credentialCatalog) DeleteIssuerIf(ctx context.Context, tenant tenancy.T
 }
 
 // alterIssuers edits a tenant's issuers and writes an audit log entry, unless the edit changes nothing.
-func (c *credentialCatalog) alterIssuers(ctx context.Context, tenant tenancy.TenantID, name, detail string, how func(*internalv1.IssuersRecord) error) error {
+func (c *credentialCatalog) alterIssuers(ctx context.Context, tenant tenancy.TenantID, name string, details []string, how func(*internalv1.IssuersRecord) error) error {
 	return retryConflicts(ctx, func() error {
 		owner, err := c.requireTenant(ctx, tenant)
 		if err != nil {
@@ -168,6 +165,6 @@ func (c *credentialCatalog) alterIssuers(ctx context.Context, tenant tenancy.Ten
 		var t change
 		t.expect(tenantKey(tenant), owner.revision) // conflict with the tenant's removal
 		t.replace(issuersKey(tenant), r.revision, r.message)
-		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, detail)
+		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, details...)
 	})
 }

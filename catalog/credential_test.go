@@ -95,7 +95,8 @@ func TestRotatedKeysKeepTheirLifetime(t *testing.T) {
 		if test.wants != 0 {
 			told += ", expires " + made.Expire.UTC().Format(time.RFC3339)
 		}
-		require.Equal(t, told, lastDetail(t, c))
+		require.Equal(t, told, detailsSince(t, c, clock.Now(), test.id))
+		require.Contains(t, detailsSince(t, c, clock.Now(), test.next), "API key created by rotating "+test.id+`: allows read in "default"`)
 	}
 }
 

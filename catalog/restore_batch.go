@@ -342,7 +342,7 @@ func (c *restoreCatalog) putSmallTenant(ctx context.Context, t *change, placer *
 	}
 	placer.number(r)
 	tenant.begin(r, 0)
-	finishRestore(r)
+	tenant.finish(r)
 	t.replace(tenantKey(tenant.ID), 0, r)
 	if issuers := tenant.Backup.GetIssuers(); len(issuers.GetIssuers()) > 0 || issuers.GetSso() != nil {
 		t.put(issuersKey(tenant.ID), issuers)

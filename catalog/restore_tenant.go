@@ -147,7 +147,6 @@ func (c *restoreCatalog) beginTenantRestore(ctx context.Context, t TenantRestore
 func (t *TenantRestore) begin(is *internalv1.TenantRecord, firstNamespace uint64) {
 	was := t.Backup.GetRecord()
 	is.Plan, is.Limits, is.Weight, is.Description, is.Origins = was.GetPlan(), was.GetLimits(), was.GetWeight(), was.GetDescription(), was.GetOrigins()
-	is.DeletionProtection = was.GetDeletionProtection()
 	if len(is.GetAllowList()) == 0 { // an existing tenant keeps its API keys, so it also keeps their restriction
 		is.AllowList = was.GetAllowList()
 	}
@@ -235,7 +234,7 @@ func (c *restoreCatalog) endTenantRestore(ctx context.Context, t TenantRestore) 
 		if err := c.etcd.restoreEtcdUser(ctx, &change, t, is); err != nil {
 			return false, err
 		}
-		finishRestore(is)
+		t.finish(is)
 		c.audit(ctx, &change, refOf(t.ID, is), string(t.ID), fmt.Sprintf("restored, with %d API keys", is.GetApiKeys()))
 	}
 	change.replace(tenantKey(t.ID), owner.revision, is)
@@ -253,9 +252,11 @@ func putRestoredKeys(t *change, tenant tenancy.TenantID, keys []*internalv1.APIK
 	}
 }
 
-// finishRestore marks a tenant as restored, and activates it unless it was suspended.
-func finishRestore(r *internalv1.TenantRecord) {
+// finish marks a tenant as restored, and activates it unless it was suspended. Deletion protection starts only now,
+// because it would prevent repeating an interrupted restore or move with a newer export.
+func (t *TenantRestore) finish(r *internalv1.TenantRecord) {
 	r.Restore.Done = true
+	r.DeletionProtection = r.GetDeletionProtection() || t.Backup.GetRecord().GetDeletionProtection()
 	if !r.GetRestore().GetSuspended() {
 		r.State = TenantActive
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 
 	"google.golang.org/protobuf/proto"
 
@@ -90,7 +91,7 @@ func (c *ssoCatalog) ChangeSSO(ctx context.Context, tenant tenancy.TenantID, edi
 		version++
 		after.Version, r.message.Sso = version, after
 		t.replace(ssoKey(tenant), r.revision, r.message)
-		return c.commitAudited(ctx, &t, owner, "sso", describeSSO(before, after))
+		return c.commitAudited(ctx, &t, owner, "sso", describeSSO("", before, after)...)
 	})
 	return version, err
 }
@@ -117,15 +118,15 @@ func (c *operatorCatalog) restoreOperatorSSO(ctx context.Context, backup *intern
 		}
 		var t change
 		t.replace(operatorIssuersKey, 0, &internalv1.IssuersRecord{Sso: backup})
-		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, "sso", "restored: "+describeSSO(nil, backup))
+		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, "sso", describeSSO("restored: ", nil, backup)...)
 	})
 }
 
-// describeSSO summarizes a change. It lists only the roles that differ, so that truncation rarely hides one.
-func describeSSO(before, after *internalv1.SSORecord) string {
+// describeSSO lists the settings and roles that a change affects. Each detail starts with prefix.
+func describeSSO(prefix string, before, after *internalv1.SSORecord) (details []string) {
 	was, is := before.GetProvider(), after.GetProvider()
 	if is == nil {
-		return "single sign-on provider deleted"
+		return []string{prefix + "single sign-on provider deleted"}
 	}
 	var changes []string
 	for _, role := range is.GetRoles() {
@@ -150,8 +151,9 @@ func describeSSO(before, after *internalv1.SSORecord) string {
 	if !slices.Equal(was.GetScopes(), is.GetScopes()) {
 		changes = append(changes, fmt.Sprintf("scopes %q", is.GetScopes()))
 	}
-	return fmt.Sprintf("single sign-on provider set: %s, client %q: %s",
-		truncate(is.GetIssuer(), describedItemBytesMax), truncate(is.GetClientId(), describedItemBytesMax), joinTruncated(changes, "; ", describedListBytesMax))
+	heading := fmt.Sprintf("%ssingle sign-on provider set: %s, client %s",
+		prefix, truncate(is.GetIssuer(), describedItemBytesMax), truncate(strconv.Quote(is.GetClientId()), describedItemBytesMax))
+	return splitDetail(heading, ": ", changes, "")
 }
 
 func describeRole(role *flotillav1.SSORole) string {

@@ -264,9 +264,11 @@ func (st *store) Note(ctx context.Context, tenant tenancy.TenantRef, subject, de
 	return st.commitAudited(ctx, &change{}, tenant, subject, detail)
 }
 
-// commitAudited commits a change together with its audit log entry.
-func (st *store) commitAudited(ctx context.Context, t *change, tenant tenancy.TenantRef, subject, detail string) error {
-	st.audit(ctx, t, tenant, subject, detail)
+// commitAudited commits a change together with an audit log entry for each detail.
+func (st *store) commitAudited(ctx context.Context, t *change, tenant tenancy.TenantRef, subject string, details ...string) error {
+	for _, detail := range details {
+		st.audit(ctx, t, tenant, subject, detail)
+	}
 	return st.commit(ctx, t)
 }
 

@@ -117,3 +117,43 @@ func TestAccountSettingsRequireTheFeatureLevel(t *testing.T) {
 		require.ErrorAs(t, err, new(*shards.LevelError), "call %d", i)
 	}
 }
+
+// A move exports the tenant again when it is rerun, so the second attempt has a different digest.
+func TestInterruptedRestoreOfAProtectedTenantCanBeRepeated(t *testing.T) {
+	t.Parallel()
+	c, _ := newObserved(t)
+	upgrade(t, c)
+	ctx := t.Context()
+	addTenant(t, c, "source")
+	require.NoError(t, errorOf(c.UpdateTenant(ctx, "source", catalog.TenantUpdate{DeletionProtection: new(true)})))
+	exported, _, err := c.ExportTenant(ctx, "source")
+	require.NoError(t, err)
+	require.NoError(t, errorOf(c.BeginTenantRestore(ctx, catalog.TenantRestore{ID: "copy", Backup: exported, Digest: []byte{1}}, false)))
+
+	again := catalog.TenantRestore{ID: "copy", Backup: exported, Digest: []byte{2}}
+	found, err := c.BeginTenantRestore(ctx, again, true)
+	require.NoError(t, err)
+	require.True(t, found.Replaces)
+	require.NoError(t, errorOf(c.BeginTenantRestore(ctx, again, false)))
+	require.NoError(t, c.EndTenantRestore(ctx, again))
+	requireReason(t, errorOf(c.DeleteTenant(ctx, "copy", time.Hour)), deletionProtected)
+}
+
+// The restriction commits after the key's own request has read the old list.
+func TestAKeyCannotUndoItsRestriction(t *testing.T) {
+	t.Parallel()
+	c, h := newObserved(t)
+	upgrade(t, c)
+	ctx := t.Context()
+	addTenant(t, c, "acme")
+	require.NoError(t, errorOf(c.CreateAPIKey(ctx, catalog.APIKey{ID: "key", Tenant: "acme"})))
+	wide, err := allowlist.Parse([]string{"192.0.0.0/8"})
+	require.NoError(t, err)
+	narrow, err := allowlist.Parse([]string{"192.0.2.1"})
+	require.NoError(t, err)
+	h.beforeWrite.Store(new(func() { require.NoError(t, c.SetAllowList(ctx, "acme", "key", narrow, nil)) }))
+	require.ErrorIs(t, c.NarrowAllowList(ctx, "acme", "key", wide, nil), catalog.ErrWiderAccess)
+	stored, err := c.AllowList(ctx, "acme", "key")
+	require.NoError(t, err)
+	require.Equal(t, narrow.Ranges(), stored)
+}

@@ -79,7 +79,11 @@ func (a *administration) setAllowList(ctx context.Context, tenant tenancy.Tenant
 	if err := checkLockout(ctx, req.GetKeyId(), list); err != nil && !req.GetForce() {
 		return nil, err
 	}
-	return allowListOf(list.Ranges()), a.catalog.SetAllowList(ctx, tenant, req.GetKeyId(), list, req.IfVersion)
+	set := a.catalog.SetAllowList
+	if principal, ok := tenancy.FromContext(ctx); ok && principal.KeyID != "" && principal.KeyID == req.GetKeyId() {
+		set = a.catalog.NarrowAllowList
+	}
+	return allowListOf(list.Ranges()), set(ctx, tenant, req.GetKeyId(), list, req.IfVersion)
 }
 
 // checkLockout returns an error if a new list applies to the caller and excludes its address.

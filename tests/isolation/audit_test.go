@@ -2,6 +2,7 @@ package isolation
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -38,7 +39,7 @@ func acts(a *tenant, second string) []act {
 		{"TenantService.DeleteNamespaces", &flotillav1.DeleteNamespacesRequest{Names: []string{"two"}}, []string{"two"}, ""},
 		{"TenantService.DeleteNamespaces", &flotillav1.DeleteNamespacesRequest{Names: []string{"one", "two"}}, nil, "one does not exist"},
 		{"TenantService.CreateAPIKey", key, []string{"*"}, ""},
-		{"TenantService.RotateAPIKey", &flotillav1.RotateAPIKeyRequest{Id: idOf(second)}, []string{idOf(second)}, ""},
+		{"TenantService.RotateAPIKey", &flotillav1.RotateAPIKeyRequest{Id: idOf(second)}, []string{idOf(second), "*"}, ""},
 		{"TenantService.RotateAPIKey", &flotillav1.RotateAPIKeyRequest{Id: idOf(second)}, nil, "it was replaced"},
 		{"TenantService.RevokeAPIKey", &flotillav1.RevokeAPIKeyRequest{Id: idOf(second)}, []string{idOf(second)}, ""},
 		{"TenantService.RevokeAPIKey", &flotillav1.RevokeAPIKeyRequest{Id: idOf(second)}, nil, "it is revoked"},
@@ -69,7 +70,7 @@ func acts(a *tenant, second string) []act {
 		{"AdminService.CreateNamespaces", &adminv1.CreateNamespacesRequest{Tenant: a.name, Names: []string{"four"}}, []string{"four"}, ""},
 		{"AdminService.DeleteNamespaces", &adminv1.DeleteNamespacesRequest{Tenant: a.name, Names: []string{"four"}}, []string{"four"}, ""},
 		{"AdminService.CreateAPIKey", &adminv1.CreateAPIKeyRequest{Tenant: a.name, Key: key}, []string{"*"}, ""},
-		{"AdminService.RotateAPIKey", &adminv1.RotateAPIKeyRequest{Tenant: a.name, Key: &flotillav1.RotateAPIKeyRequest{Id: a.id()}}, []string{a.id()}, ""},
+		{"AdminService.RotateAPIKey", &adminv1.RotateAPIKeyRequest{Tenant: a.name, Key: &flotillav1.RotateAPIKeyRequest{Id: a.id()}}, []string{a.id(), "*"}, ""},
 		{"AdminService.RevokeAPIKey", &adminv1.RevokeAPIKeyRequest{Tenant: a.name, Id: a.id()}, []string{a.id()}, ""},
 		{"AdminService.SleepNamespace", &adminv1.SleepNamespaceRequest{Tenant: a.name, Namespace: "default"}, []string{"default"}, ""},
 		{"AdminService.WakeNamespace", &adminv1.WakeNamespaceRequest{Tenant: a.name, Namespace: "default"}, []string{"default"}, ""},
@@ -149,7 +150,7 @@ func TestEveryActHasItsEntry(t *testing.T) {
 			if e.GetRequestId() != id {
 				continue
 			}
-			if one.subjects[0] != "*" {
+			if slices.Contains(one.subjects, e.GetSubject()) || !slices.Contains(one.subjects, "*") {
 				subjects = append(subjects, e.GetSubject())
 			} else {
 				subjects = append(subjects, "*")
