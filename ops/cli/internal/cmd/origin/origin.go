@@ -32,7 +32,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return printOrigins(out, origins, output.Object{{"version", version}})
+		return printOrigins(out, origins, output.Object{{"version?", version}})
 	})
 }
 
