@@ -22,6 +22,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/allowlist"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -49,7 +50,7 @@ func BenchmarkAllowList(b *testing.B) {
 	}
 	fullList, err := allowlist.Parse(ranges)
 	require.NoError(b, err)
-	var clients [2]flotillav1connect.KVServiceClient
+	var unary, pipelined [2]func() error
 	for i, list := range []*allowlist.List{nil, fullList} {
 		key, text, err := auth.GenerateAPIKey(rand.Reader)
 		require.NoError(b, err)
@@ -58,19 +59,38 @@ func BenchmarkAllowList(b *testing.B) {
 			ID: tenancy.TenantID(fmt.Sprint("tenant-", i)), Namespace: "default", AllowList: list,
 			Key: &catalog.APIKey{ID: key.ID(), SecretHash: hash[:], AllowList: list},
 		}})[0].Err)
-		clients[i] = flotillav1connect.NewKVServiceClient(&http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
+		client := flotillav1connect.NewKVServiceClient(&http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
 			r.Header.Set("Authorization", "Bearer "+text)
 			return http.DefaultTransport.RoundTrip(r)
 		})}, "http://"+listener.Addr().String())
-		_, err = clients[i].Put(b.Context(), &flotillav1.PutRequest{Key: []byte("key"), Value: []byte("value")})
+		_, err = client.Put(b.Context(), &flotillav1.PutRequest{Key: []byte("key"), Value: []byte("value")})
 		require.NoError(b, err)
+		unary[i] = func() error {
+			_, err := client.Get(b.Context(), &flotillav1.GetRequest{Key: []byte("key")})
+			return err
+		}
+		sdk, err := flotilla.New(flotilla.Config{URL: "http://" + listener.Addr().String(), APIKey: text})
+		require.NoError(b, err)
+		b.Cleanup(func() { _ = sdk.Close() })
+		kv := sdk.Namespace("default").KV
+		pipelined[i] = func() error {
+			_, err := kv.Get(b.Context(), "key", nil)
+			return err
+		}
 	}
+	b.Run("unary", func(b *testing.B) { compareGets(b, unary) })
+	// One get per message is a pipeline's worst case, because each message checks the lists once.
+	b.Run("pipelined", func(b *testing.B) { compareGets(b, pipelined) })
+}
 
+// compareGets reports how much slower the second get is than the first.
+func compareGets(b *testing.B, gets [2]func() error) {
+	b.Helper()
 	var times [2][]float64
 	for b.Loop() {
 		for _, i := range [...]int{0, 1, 1, 0} {
 			start := time.Now()
-			_, err := clients[i].Get(b.Context(), &flotillav1.GetRequest{Key: []byte("key")})
+			err := gets[i]()
 			times[i] = append(times[i], float64(time.Since(start)))
 			require.NoError(b, err)
 		}
