@@ -98,9 +98,9 @@ export async function inspect(page: Page, name: string): Promise<void> {
     }
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width, `${name} is wider than the screen`);
     const cutOff = await page
-      .locator("dialog, .scrolls:has(.stacks)")
-      .evaluateAll((all) => all.some((one) => one.scrollWidth > one.clientWidth));
-    assert.ok(!cutOff, `a dialog or table of ${name} is cut off at a width of ${width}`);
+      .locator("dialog, .scrolls")
+      .evaluateAll((all) => all.filter((one) => one.scrollWidth > one.clientWidth).map((one) => one.ariaLabel ?? "dialog"));
+    assert.deepEqual(cutOff, [], `a dialog or table of ${name} scrolls sideways at a width of ${width}`);
     if ((colorScheme === "dark") === (width === 390)) {
       const { violations } = await page.evaluate<axe.AxeResults>("axe.run({ resultTypes: ['violations'], preload: false })");
       const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");

@@ -56,6 +56,7 @@ function Schedules() {
                   label="Schedules"
                   rows={rows}
                   keyOf={({ schedule }) => schedule.name}
+                  stacks
                   columns={[
                     {
                       title: "Schedule",
@@ -69,6 +70,7 @@ function Schedules() {
                     { title: "Sends to", minor: true, cell: ({ schedule }) => <QueueLink of={schedule} /> },
                     {
                       title: "Next run",
+                      wide: true,
                       cell: ({ schedule, next, skipping }) =>
                         schedule.paused || skipping || next === undefined ? (
                           <State of={schedule} next={next} skipping={skipping} />

@@ -85,6 +85,7 @@ export function UsageCharts({ used: { usage, hours, at } }: { used: Used }) {
             label="Usage by hour"
             rows={active}
             keyOf={String}
+            stacks
             columns={[
               { title: "Hour", cell: (hour) => <time>{moment(hour).slice(0, 16)}</time> },
               figures("Requests", "requests"),
