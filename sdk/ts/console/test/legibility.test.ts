@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
 import type { Locator } from "playwright-core";
-import { cluster, inspect, open, setUp } from "./rig.js";
+import { cluster, inspect, open, reach, setUp } from "./rig.js";
 import { User } from "./user.js";
 
 setUp({ flags: ["--data-shards", "1"] });
@@ -31,6 +31,34 @@ it("shows a long namespace, an address and a flag in one piece on a phone", asyn
     await user.page.setViewportSize({ ...phone, width });
     assert.equal(await lines(user.dialog.getByText("--if-version", { exact: true })), 1);
   }
+});
+
+it("says that a long dialog continues, and keeps the focused field above its footer", async (t) => {
+  const user = new User(await open(t, "#/api-keys"), "keyboard");
+  const hint = (content: string) =>
+    user.page.waitForFunction(
+      (expected) => getComputedStyle(document.querySelector(".dialog-foot") as Element, "::before").content.includes(expected),
+      content,
+    );
+  await user.click("New API key");
+  await hint("none");
+  await user.page.setViewportSize({ ...phone, height: 600 });
+  await user.choose("Access", "Full access");
+  await user.type("Limit to namespace", "default");
+  await user.sees("The admin action cannot be limited"); // this makes the footer taller
+  await user.use(user.page.getByText(/^Actions \(/));
+  await hint("Scroll for more");
+  for (const checkbox of await user.dialog.getByRole("checkbox", { disabled: false }).all()) {
+    await reach(user.page, checkbox);
+    const covered = await checkbox.evaluate((input) => {
+      const footer = document.querySelector(".dialog-foot") as Element;
+      const hintHeight = Number.parseFloat(getComputedStyle(footer, "::before").height) || 0;
+      return input.getBoundingClientRect().bottom - footer.getBoundingClientRect().top + hintHeight;
+    });
+    assert.ok(covered <= 0, `the footer covers ${covered} px of the focused field`);
+  }
+  await user.dialog.evaluate((dialog) => dialog.scrollTo(0, dialog.scrollHeight));
+  await hint("none");
 });
 
 it("checks every action that full access grants", async (t) => {

@@ -101,6 +101,7 @@ export async function inspect(page: Page, name: string): Promise<void> {
       .locator("dialog, .scrolls")
       .evaluateAll((all) => all.filter((one) => one.scrollWidth > one.clientWidth).map((one) => one.ariaLabel ?? "dialog"));
     assert.deepEqual(cutOff, [], `a dialog or table of ${name} scrolls sideways at a width of ${width}`);
+    await page.waitForFunction(hintsAtHiddenContent);
     if ((colorScheme === "dark") === (width === 390)) {
       const { violations } = await page.evaluate<axe.AxeResults>("axe.run({ resultTypes: ['violations'], preload: false })");
       const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
@@ -108,6 +109,14 @@ export async function inspect(page: Page, name: string): Promise<void> {
       assert.deepEqual(said, [], `${name}, ${colorScheme}, ${width} wide`);
     }
   }
+}
+
+/** hintsAtHiddenContent runs in the page. It reports whether every dialog footer that covers content says so. */
+function hintsAtHiddenContent(): boolean {
+  return Array.from(document.querySelectorAll(".dialog-foot")).every((footer) => {
+    const covered = (footer.previousElementSibling?.getBoundingClientRect().bottom ?? 0) - footer.getBoundingClientRect().top;
+    return covered < 2 || getComputedStyle(footer, "::before").content.includes("Scroll for more");
+  });
 }
 
 /** reach presses Tab until something has the focus, as somebody without a mouse does. */

@@ -23,6 +23,7 @@ export function Dialog({ title, onClose, children }: DialogProps) {
       (opener instanceof HTMLElement && opener.isConnected ? opener : document.querySelector("main"))?.focus();
     };
   }, []);
+  useLayoutEffect(() => (dialog.current === null ? undefined : watchOverflow(dialog.current)), []);
   return (
     <dialog ref={dialog} class="card" aria-labelledby={id}>
       <div class="stack">
@@ -31,4 +32,27 @@ export function Dialog({ title, onClose, children }: DialogProps) {
       </div>
     </dialog>
   );
+}
+
+/** The gap above a dialog's footer, which can be covered without hiding anything. */
+const footerGapPx = 16;
+
+/**
+ * watchOverflow sets `data-more` while content continues under the footer, and `--footer-height`, which grows when the footer shows
+ * an error. It returns a function that stops watching.
+ */
+function watchOverflow(dialog: HTMLDialogElement): () => void {
+  const mark = () => {
+    dialog.toggleAttribute("data-more", dialog.scrollHeight - dialog.clientHeight - dialog.scrollTop > footerGapPx);
+    dialog.style.setProperty("--footer-height", `${dialog.querySelector(".dialog-foot")?.clientHeight ?? 0}px`);
+  };
+  const sizes = new ResizeObserver(mark);
+  for (const element of [dialog, ...Array.from(dialog.children)]) {
+    sizes.observe(element);
+  }
+  dialog.addEventListener("scroll", mark);
+  return () => {
+    sizes.disconnect();
+    dialog.removeEventListener("scroll", mark);
+  };
 }

@@ -25,7 +25,7 @@ export function Secret({
         Use the API key to sign in to this console, or set it as <code>FLOTILLA_API_KEY</code> for the CLI.
         {replaced?.expireTime && ` The old key expires at ${moment(msOf(replaced.expireTime))}.`}
       </p>
-      <div class="row end">
+      <div class="row end dialog-foot">
         <button type="button" class="primary" onClick={close}>
           I have saved it
         </button>

@@ -60,7 +60,7 @@ export function MessageDialog({ queue, glimpse, onClose }: { queue: string; glim
         )}
       </Loaded>
       <Command text={command("queue get", [queue, String(id)])} />
-      <div class="row end">
+      <div class="row end dialog-foot">
         <button type="button" onClick={onClose}>
           Close
         </button>

@@ -146,7 +146,7 @@ function Details({ last, all, onClose }: { last: Instance; all: readonly Instanc
         <Facts of={{ Reason: instance.healthNote && <bdi class="service-note">{instance.healthNote}</bdi> }} />
         <Facts of={{ Metadata: <Metadata of={instance} most={Number.POSITIVE_INFINITY} letters={4096} /> }} />
       </section>
-      <div class="row end">
+      <div class="row end dialog-foot">
         <button type="button" onClick={onClose}>
           Close
         </button>
