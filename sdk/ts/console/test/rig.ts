@@ -102,6 +102,7 @@ export async function inspect(page: Page, name: string): Promise<void> {
       .evaluateAll((all) => all.filter((one) => one.scrollWidth > one.clientWidth).map((one) => one.ariaLabel ?? "dialog"));
     assert.deepEqual(cutOff, [], `a dialog or table of ${name} scrolls sideways at a width of ${width}`);
     await page.waitForFunction(hintsAtHiddenContent);
+    assert.ok((await page.locator(".dialog-foot .notice").count()) <= 1, `the footer of ${name} has several notices`);
     if ((colorScheme === "dark") === (width === 390)) {
       const { violations } = await page.evaluate<axe.AxeResults>("axe.run({ resultTypes: ['violations'], preload: false })");
       const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");

@@ -137,7 +137,7 @@ export function ActDialog(act: Act) {
               <Notice tone="warn">{act.problem}</Notice>
             </div>
           )}
-          {failure.value !== undefined && <Notice tone="bad">{failure.value}</Notice>}
+          {failure.value !== undefined && act.problem === undefined && <Notice tone="bad">{failure.value}</Notice>}
           <div class="row end">
             <button type="button" onClick={close}>
               {busy.value ? "Close" : "Cancel"}

@@ -63,7 +63,7 @@ export function useEdit(seen: Stored, describe: (provider: SSOProvider) => strin
     base: base.value.provider,
     /** The flag that makes a copied command fail after a concurrent change. */
     ifVersion: { "if-version": String(base.value.version) },
-    unresolved: conflicting.value && "Resolve the conflict, then save.",
+    unresolved: conflicting.value && "Nothing was saved yet. Resolve the conflict, then save again.",
     conflict: conflicting.value && (
       <div class="stack" ref={shown}>
         <Conflict
