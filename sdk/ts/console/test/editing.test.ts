@@ -118,6 +118,31 @@ it("offers working commands for keys", async (t) => {
   assert.match(await user.command(), /^# There is no command/);
 });
 
+it("offers commands that change the shown namespace, even if the CLI selects another", async (t) => {
+  const user = await visit(t, "#/keys");
+  const run = async () => {
+    await cluster.shell(`export FLOTILLA_NAMESPACE=other; ${await user.command()}`);
+    await user.submit("Cancel");
+  };
+  await user.click("New key");
+  await user.type("Key", "here");
+  await user.type("Value", "yes");
+  await run();
+  assert.equal(await stored("here"), "yes");
+
+  const queue = cluster.client.queue("here");
+  await user.follow("Queues");
+  await user.click("Send message");
+  await user.type("Queue", "here");
+  await user.type("Body", "hello");
+  await run();
+  await (await queue.receive())[0]?.nack({ deadLetter: true });
+  await user.follow("here");
+  await user.click("Redrive all…");
+  await run();
+  assert.equal((await queue.peek())[0]?.text(), "hello");
+});
+
 it("promotes or aborts only the rollout that the user saw", async (t) => {
   const { configs } = cluster.client;
   const rollout = { percent: 10 };

@@ -81,6 +81,11 @@ export async function signIn(page: Page, key: string): Promise<void> {
 /** inspect looks at what is shown in both themes, wide and on a phone: axe finds nothing serious, and nothing sticks out at the side. */
 export async function inspect(page: Page, name: string): Promise<void> {
   const shots = process.env["CONSOLE_SHOTS"];
+  for (const line of await page.locator("dialog form .command code").allTextContents()) {
+    if (/flotilla (kv|queue|push|config|schedule) /.test(line)) {
+      assert.match(line, /--namespace /, `the command of ${name} depends on the CLI's context`);
+    }
+  }
   await page.evaluate(`window.axe || (() => { ${axe.source} })()`);
   for (const [colorScheme, width] of [
     ["dark", 390],

@@ -34,10 +34,15 @@ export function accountCommand(verb: string, args: readonly Word[] = [], flags: 
   return command(verb, args, { ...flags, namespace: false });
 }
 
-/** commandWithValue passes a value as the last argument, or on stdin if it is long, has a NUL, or is "-". */
+/** changeCommand is a command that changes data. It names even "default", because the CLI's context may select another namespace. */
+export function changeCommand(verb: string, args: readonly Word[], flags: Flags = {}): string {
+  return command(verb, args, { ...flags, namespace: namespace.value });
+}
+
+/** commandWithValue is a changeCommand that passes a value as the last argument, or on stdin if it is long, has a NUL, or is "-". */
 export function commandWithValue(verb: string, name: Word, value: Uint8Array, flags: Flags): string {
   const piped = value.length > 1000 || value.includes(0) || quoted(value) === "-";
-  const line = command(verb, [name, piped ? "-" : value], flags);
+  const line = changeCommand(verb, [name, piped ? "-" : value], flags);
   return piped && line !== impossible ? `${printf(value)} | ${line}` : line;
 }
 

@@ -11,7 +11,7 @@ import { api } from "../../session.js";
 import { quoted, textOf } from "../../text.js";
 import { ask } from "../../ui/act.js";
 import { Author, type Authors } from "../../ui/author.js";
-import { command } from "../../ui/command.js";
+import { changeCommand } from "../../ui/command.js";
 import { Conflict } from "../../ui/conflict.js";
 import { Diff } from "../../ui/diff.js";
 import { Card, Loaded, Notice } from "../../ui/page.js";
@@ -191,7 +191,7 @@ function publish(name: string, draft: Draft, { rollout }: GetConfigResponse): vo
         {rollout && <Notice tone="warn">This replaces version {String(rollout.version)}, which is being rolled out.</Notice>}
       </>
     ),
-    command: `printf %s ${quoted(text)} | ${command("config publish", [name, "-"], flags)}`,
+    command: `printf %s ${quoted(text)} | ${changeCommand("config publish", [name, "-"], flags)}`,
     run: async (requestId) => {
       try {
         const { version, warnings } = await api.unary(ConfigService.method.publishConfig, { ...request, requestId });

@@ -4,7 +4,7 @@ import { may, namespace } from "../../access.js";
 import { usePoll } from "../../poll.js";
 import { api } from "../../session.js";
 import { ask } from "../../ui/act.js";
-import { command } from "../../ui/command.js";
+import { changeCommand } from "../../ui/command.js";
 import { Diff } from "../../ui/diff.js";
 import { Card, Loaded } from "../../ui/page.js";
 import { Bar, Name } from "../../ui/values.js";
@@ -57,7 +57,7 @@ function endRollout({ name, rollout: { version }, current }: Props, promote: boo
         <Changes name={name} versions={promote ? [current, version] : [version, current]} />
       </>
     ),
-    command: command("config rollout", [name], { namespace: named.namespace, promote, abort: !promote, "if-version": String(version) }),
+    command: changeCommand("config rollout", [name], { promote, abort: !promote, "if-version": String(version) }),
     run: async (requestId) => {
       try {
         await api.unary(ConfigService.method.endRollout, { ...named, version, promote, requestId });

@@ -8,7 +8,7 @@ import { api } from "../../session.js";
 import { textOf } from "../../text.js";
 import { ask } from "../../ui/act.js";
 import { Author, type Authors } from "../../ui/author.js";
-import { Command, command } from "../../ui/command.js";
+import { Command, changeCommand, command } from "../../ui/command.js";
 import { Diff } from "../../ui/diff.js";
 import { Card, Empty, Facts, Loaded, Notice } from "../../ui/page.js";
 import { Value } from "../../ui/value.js";
@@ -139,7 +139,7 @@ function rollBack(to: ConfigDocument, served: ConfigDocument | undefined, { newe
         {rollout && <Notice tone="warn">This ends the rollout of version {String(rollout.version)}.</Notice>}
       </>
     ),
-    command: command("config rollback", [name, String(version)], {
+    command: changeCommand("config rollback", [name, String(version)], {
       expect: String(newestVersion),
       "replaces-rollout": rollout && String(rollout.version),
       promote,

@@ -10,7 +10,7 @@ import { go, here } from "../../route.js";
 import { api } from "../../session.js";
 import { indented, spell, unspell } from "../../text.js";
 import { type Act, ActDialog, ask } from "../../ui/act.js";
-import { command, commandWithValue } from "../../ui/command.js";
+import { changeCommand, commandWithValue } from "../../ui/command.js";
 import { Diff } from "../../ui/diff.js";
 import { TextField } from "../../ui/form.js";
 import { Notice } from "../../ui/page.js";
@@ -59,7 +59,7 @@ export function NewKey({ prefix }: { prefix: string }) {
       : draftOf(spell(key)) && "You are already editing this key. Save or discard that draft first.";
   return (
     <ActDialog
-      title={`New key in ${namespace.value}`}
+      title={`New key in namespace ${namespace.value}`}
       verb="Create key"
       problem={problem}
       body={
@@ -98,10 +98,10 @@ export function deleteKey({ keyBytes: key, revision }: Entry): void {
     confirm: key,
     body: (
       <p>
-        This deletes the key from {namespace.value}, unless it has changed since revision {count(revision)}.
+        This deletes the key from namespace {namespace.value}, unless it has changed since revision {count(revision)}.
       </p>
     ),
-    command: command("kv delete", [key], { namespace: namespace.value, "if-revision": String(revision) }),
+    command: changeCommand("kv delete", [key], { "if-revision": String(revision) }),
     run: async (requestId) => {
       try {
         await kv.delete(key, { ifRevision: revision, requestId });

@@ -40,7 +40,7 @@ export function LockList() {
   return (
     <Page
       title="Locks and elections"
-      lead={`Holders and waiters in ${namespace.value}. Locks are listed only while they are held.`}
+      lead={`Holders and waiters in namespace ${namespace.value}. Locks are listed only while they are held.`}
       tools={<Filter label="Filter by name prefix" actions={actions} />}
     >
       <Loaded of={listed}>

@@ -2,7 +2,7 @@ import type { Lock, LockClaim } from "#sdk/gen/flotilla/v1/lock_pb.js";
 import { clock, count, counted } from "../../format.js";
 import { here, param } from "../../route.js";
 import { Author, useAuthors } from "../../ui/author.js";
-import { Command, command } from "../../ui/command.js";
+import { Command, changeCommand } from "../../ui/command.js";
 import { Card, Empty, Facts, Loaded, Page } from "../../ui/page.js";
 import { Value } from "../../ui/value.js";
 import { Badge, Name, When } from "../../ui/values.js";
@@ -83,7 +83,7 @@ function Claim({ lock, claim }: { lock: Lock; claim: LockClaim }) {
           ? "An administrator can remove this waiter:"
           : "An administrator can force-release the lock. The next holder may start before this one has stopped:"}
       </p>
-      <Command text={command("lock force-release", [lock.name], { token: String(claim.token) })} />
+      <Command text={changeCommand("lock force-release", [lock.name], { token: String(claim.token) })} />
     </Card>
   );
 }

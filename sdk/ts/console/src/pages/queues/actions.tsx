@@ -7,7 +7,7 @@ import { counted } from "../../format.js";
 import { go, href } from "../../route.js";
 import { api } from "../../session.js";
 import { ActDialog, ask, openDialog } from "../../ui/act.js";
-import { command, commandWithValue } from "../../ui/command.js";
+import { changeCommand, commandWithValue } from "../../ui/command.js";
 import { Fields, SelectField, TextField } from "../../ui/form.js";
 import { Name } from "../../ui/values.js";
 import { outdatePeeks } from "./peek.js";
@@ -101,8 +101,7 @@ function purge({ name, ready, inFlight, delayed, dead, hasPushTarget }: Queue, r
         cannot be undone.
       </p>
     ),
-    // Even "default" is named, because the CLI's context may select another namespace.
-    command: command(remove ? "queue delete" : "queue purge", [name], { namespace: request.namespace }),
+    command: changeCommand(remove ? "queue delete" : "queue purge", [name]),
     run: async (requestId) => {
       const { messages } = await api.unary(QueueService.method.purgeQueue, { ...request, requestId }).finally(outdatePeeks);
       if (!remove) {

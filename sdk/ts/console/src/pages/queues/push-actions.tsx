@@ -2,7 +2,7 @@ import { type PushAttempt, PushService, PushState, type PushTarget } from "#sdk/
 import { may, namespace } from "../../access.js";
 import { api } from "../../session.js";
 import { type Act, ask } from "../../ui/act.js";
-import { command } from "../../ui/command.js";
+import { changeCommand } from "../../ui/command.js";
 import { Name } from "../../ui/values.js";
 
 /** Longer than the server's limit for a test request. */
@@ -24,7 +24,7 @@ export function PushActions({ of: { queue, state, settings }, onTested }: Props)
     title: "Send a test request?",
     verb: "Send test",
     body: <p>The cluster sends one signed request to {url}. The test changes neither the queue nor the target's health.</p>,
-    command: command("push test", [queue]),
+    command: changeCommand("push test", [queue]),
     run: async () => {
       onTested(undefined);
       const { attempt } = await api.unary(PushService.method.testPushTarget, named, { timeoutMs: testTimeoutMs });
@@ -36,7 +36,7 @@ export function PushActions({ of: { queue, state, settings }, onTested }: Props)
     title: "Pause the push target?",
     verb: "Pause",
     body: <p>No new requests are sent to {url}. Running requests finish, and messages wait in the queue.</p>,
-    command: command("push pause", [queue]),
+    command: changeCommand("push pause", [queue]),
     run: async (requestId) => {
       await api.unary(PushService.method.pausePushTarget, { ...named, requestId });
       return "The push target is paused.";
@@ -46,7 +46,7 @@ export function PushActions({ of: { queue, state, settings }, onTested }: Props)
     title: "Resume the push target?",
     verb: "Resume",
     body: <p>Waiting messages are sent to {url} at full concurrency. If your API key is revoked or expires, the target is paused.</p>,
-    command: command("push resume", [queue]),
+    command: changeCommand("push resume", [queue]),
     run: async (requestId) => {
       await api.unary(PushService.method.resumePushTarget, { ...named, requestId });
       return "The push target has resumed.";

@@ -5,7 +5,7 @@ import { may, namespace } from "../../access.js";
 import { counted } from "../../format.js";
 import { api } from "../../session.js";
 import { ask } from "../../ui/act.js";
-import { command } from "../../ui/command.js";
+import { changeCommand } from "../../ui/command.js";
 import { Name } from "../../ui/values.js";
 import { type Glimpse, outdatePeeks } from "./peek.js";
 
@@ -31,7 +31,7 @@ export function SendBack({ queue, letter }: { queue: string; letter: Glimpse }) 
         </p>
       ),
       verb: "Redrive",
-      command: command("queue redrive", [queue], { message: String(id), to: request.to || undefined }),
+      command: changeCommand("queue redrive", [queue], { message: String(id), to: request.to || undefined }),
       run: async (requestId) => {
         try {
           await api.unary(QueueService.method.redriveMessage, { ...request, requestId });
@@ -54,7 +54,10 @@ export function SendBack({ queue, letter }: { queue: string; letter: Glimpse }) 
 export function SendSelectedBack({ queue, letters, onDone }: { queue: string; letters: readonly Glimpse[]; onDone: () => void }) {
   const requests = letters.map(({ id, deadFrom }) => ({ namespace: namespace.value, queue, id, to: may("queue-send") ? "" : deadFrom }));
   const commandFor = (to: string) =>
-    command("queue redrive", [queue], { message: requests.flatMap((one) => (one.to === to ? one.id : [])).join(), to: to || undefined });
+    changeCommand("queue redrive", [queue], {
+      message: requests.flatMap((one) => (one.to === to ? one.id : [])).join(),
+      to: to || undefined,
+    });
   const run = async (requestId: string) => {
     let moved = 0;
     const said = () => `${counted(moved, "dead letter was", "dead letters were")} redriven.`;
@@ -114,7 +117,7 @@ export function SendAllBack({ queue, total, shown }: { queue: string; total: big
       ),
       verb: "Redrive all",
       confirm: queue,
-      command: command("queue redrive", [queue], { to: to || undefined }),
+      command: changeCommand("queue redrive", [queue], { to: to || undefined }),
       run: (requestId) => redrive(request, Number(total), requestId).finally(outdatePeeks),
     });
   return (

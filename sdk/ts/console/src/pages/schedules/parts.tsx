@@ -7,7 +7,7 @@ import { href } from "../../route.js";
 import { api } from "../../session.js";
 import { spell } from "../../text.js";
 import { ask } from "../../ui/act.js";
-import { command } from "../../ui/command.js";
+import { changeCommand } from "../../ui/command.js";
 import { Badge, Name, None } from "../../ui/values.js";
 
 export function Due({ of: { when, zone } }: { of: Schedule }) {
@@ -83,7 +83,7 @@ export function PauseButton({ of: schedule }: { of: Schedule }) {
           {catchingUp(schedule)}.
         </p>
       ),
-      command: command(`schedule ${verb.toLowerCase()}`, [name]),
+      command: changeCommand(`schedule ${verb.toLowerCase()}`, [name]),
       run: async (requestId) => {
         await api.unary(ScheduleService.method.pauseSchedule, { ...request, requestId });
         return (

@@ -18,7 +18,7 @@ export function ServiceList() {
   return (
     <Page
       title="Services"
-      lead={`Services registered in ${namespace.value}. Live instances count as healthy unless their status is critical.`}
+      lead={`Services registered in namespace ${namespace.value}. Live instances count as healthy unless their status is critical.`}
       tools={<Filter label="Filter by name prefix" actions={actions} />}
     >
       <Loaded of={listed}>
