@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"encoding/pem"
 	"errors"
 	"io"
@@ -30,6 +31,8 @@ type script struct {
 	urls     []string
 	bodies   []string
 	bearer   string
+	// onRequest, if set, runs while a request is in flight.
+	onRequest func()
 }
 
 func (s *script) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -38,6 +41,12 @@ func (s *script) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	s.urls, s.bodies, s.bearer = append(s.urls, req.URL.String()), append(s.bodies, string(body)), req.Header.Get("Authorization")
+	if s.onRequest != nil {
+		s.onRequest()
+	}
+	if err := req.Context().Err(); err != nil {
+		return nil, err
+	}
 	response := httptest.NewRecorder()
 	if len(s.urls) > len(s.failures) {
 		response.Header().Set("Content-Type", "application/proto")
@@ -97,6 +106,20 @@ func TestRetriesNeverApplyAChangeTwice(t *testing.T) {
 			require.Equal(t, tc.withoutID == 1, err != nil, name)
 		})
 	}
+}
+
+func TestInterruptFinishesTheAttemptAndStopsRetries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, interrupt := context.WithCancel(t.Context())
+		s := &script{onRequest: interrupt}
+		_, err := s.client(t).Tenant.CreateAPIKey(ctx, &flotillav1.CreateAPIKeyRequest{})
+		require.NoError(t, err, "the state must record the key")
+
+		s = &script{failures: []error{&net.OpError{Op: "read", Err: errors.New("connection reset")}}}
+		_, err = s.client(t).Configs.PublishConfig(ctx, &flotillav1.PublishConfigRequest{})
+		require.ErrorContains(t, err, "may have been applied")
+		require.Len(t, s.urls, 1)
+	})
 }
 
 func TestFailoverIsBounded(t *testing.T) {

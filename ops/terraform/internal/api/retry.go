@@ -24,20 +24,27 @@ const (
 )
 
 // retry repeats a call that failed temporarily, unless that could apply it twice.
+//
+// Terraform cancels ctx on the first Ctrl-C, and waits for the result. That stops the retries but not an attempt,
+// because the server may already have created an object that the state must record.
 func retry(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
-		idempotent := req.Spec().IdempotencyLevel == connect.IdempotencyNoSideEffects || setRequestID(req)
+		reads := req.Spec().IdempotencyLevel == connect.IdempotencyNoSideEffects
+		idempotent, mayBeApplied := reads || setRequestID(req), false
 		deadline := time.Now().Add(retryPeriod)
 		for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
-			attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
+			attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), attemptTimeout)
 			response, err := next(attempt, req)
 			cancel()
 			if err == nil {
 				return response, nil
 			}
 			unknown := outcomeUnknown(err)
+			if mayBeApplied = mayBeApplied || unknown && !reads; mayBeApplied {
+				err = fmt.Errorf("%w: the change may have been applied, so check before you apply again", err)
+			}
 			if unknown && !idempotent {
-				return nil, fmt.Errorf("%w: the change may have been applied, so check before you apply again", err)
+				return nil, err
 			}
 			asked := info(err).GetRetryAfter()
 			delay := max(backoff, asked.AsDuration())

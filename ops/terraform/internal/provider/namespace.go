@@ -20,7 +20,8 @@ type namespace struct {
 	ForceDestroy       bool   `tfsdk:"force_destroy"`
 }
 
-const forceDestroyAdvice = "to delete its contents, set force_destroy = true, apply, and destroy again"
+// forceDestroyAdvice includes -target, because a plain apply would recreate everything that was already destroyed.
+const forceDestroyAdvice = "to delete its contents, set force_destroy = true, apply with -target for this resource, and destroy again"
 
 func (*namespace) schema() schema.Schema {
 	return schema.Schema{
