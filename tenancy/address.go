@@ -27,8 +27,12 @@ func (e *AddressError) Error() string {
 
 // Told returns the error that clients see.
 func (e *AddressError) Told() refusal.Error {
+	command := "flotilla allowlist add " + e.Address
+	if e.OfKey {
+		command += " --key ID" // otherwise, the command would restrict the whole tenant to this address
+	}
 	return refusal.Error{
 		Reason: flotillav1.Reason_REASON_ADDRESS_NOT_ALLOWED, Code: codes.PermissionDenied, Facts: refusal.Facts{"address": e.Address},
-		Advice: "connect from an allowed network, or ask an administrator or the operator to run `flotilla allowlist add`",
+		Advice: "connect from an allowed network, or ask an administrator or the operator to run `" + command + "`",
 	}
 }

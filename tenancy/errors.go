@@ -92,6 +92,10 @@ func (*DeniedError) Unwrap() error { return ErrPermissionDenied }
 func (e *DeniedError) Told() refusal.Error {
 	told := *ErrPermissionDenied
 	told.What = fmt.Sprintf("the credential lacks the permission %q on %s in the namespace %q", e.Action, e.Keys, e.Namespace)
+	if e.Action == ActionAdmin { // it applies to the whole tenant
+		told.What = fmt.Sprintf("the credential lacks the permission %q", e.Action)
+		told.Advice = "use another credential, or ask an administrator of the tenant"
+	}
 	told.Facts = refusal.Facts{"permission": e.Action.String()}
 	return told
 }

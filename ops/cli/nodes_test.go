@@ -39,8 +39,10 @@ func TestNodesThatAreAwayAreNotWaitedFor(t *testing.T) {
 	_, err = client.Post(base+"/echo", "text/plain", strings.NewReader("nobody")) //nolint:bodyclose // there is none
 	require.ErrorContains(t, err, "connection refused")
 
-	_, _, err = api.WithFailover("http://n1:7703,n2:7703", nil)
-	require.ErrorContains(t, err, `invalid URL "n2:7703"`)
+	for _, urls := range []string{"http://n1:7703,n2:7703", "n2:7703"} {
+		_, _, err = api.WithFailover(urls, nil)
+		require.ErrorContains(t, err, `invalid URL "n2:7703"`)
+	}
 	base, _, err = api.WithFailover("http://n1:7703/", nil)
 	require.NoError(t, err)
 	require.Equal(t, "http://n1:7703", base)

@@ -53,7 +53,7 @@ func TestAccountAllowListCommands(t *testing.T) {
 			utf16 = append(utf16, b, 0)
 		}
 		require.NoError(t, os.WriteFile(file, utf16, 0o600))
-		require.Equal(t, "127.0.0.1\n2001:DB8::/32\n", run(done, "allowlist set --file "+file))
+		require.Regexp(t, `^127.0.0.1\n2001:DB8::/32\n.*all other addresses are now rejected\n$`, run(done, "allowlist set --file "+file))
 		require.Equal(t, "127.0.0.1\n", run(done, "allowlist remove 2001:db8::/32"))
 		require.Equal(t, "127.0.0.1\n", run(done, "allowlist add 127.0.0.1/32"))
 		require.Contains(t, run(usage, "allowlist remove 127.0.0.1"), "allowlist clear")
@@ -81,7 +81,10 @@ func TestAccountAllowListCommands(t *testing.T) {
 		run(done, "allowlist remove 127.0.0.1 --force")
 		require.Contains(t, run(denied, "kv put k v"), "127.0.0.1 is not on the tenant's allow-list")
 		operate(t, dev, done, "allowlist add 127.0.0.1 --tenant dev")
-		asTenant(t, dev, printedKey.FindString(run(done, "key create --allow-from 192.0.2.1,::1")))(denied, "kv put k v")
+		restricted := asTenant(t, dev, printedKey.FindString(run(done, "key create --allow-from 192.0.2.1,::1")))
+		require.Contains(t, restricted(denied, "kv put k v"), "allowlist add 127.0.0.1 --key ID")
+		reader := asTenant(t, dev, printedKey.FindString(run(done, "key create --allow read")))
+		require.Contains(t, reader(denied, "key list"), `lacks the permission "admin": use another credential`)
 		require.Regexp(t, `everything from 192.0.2.1,::1 +key:dev/`, run(done, "key list"))
 	})
 }
@@ -100,6 +103,7 @@ func TestAccountCommandsFailOver(t *testing.T) {
 		for _, command := range []string{"namespace create staging", "tenant protect", "allowlist list", "sso show", "quota list"} {
 			run(done, command+urls)
 		}
+		require.Regexp(t, `name +dev\n(?s:.*)deletion protection +true`, run(done, "tenant get"+urls))
 	})
 }
 

@@ -39,7 +39,7 @@ func TestIntegrationSignInFailsSafely(t *testing.T) {
 		"wrong signature":                  {control: object{"idToken": object{}, "forge": true}, want: "signature"},
 		"no role": {
 			control: object{"accounts": object{"ann": object{"groups": []string{"sales"}}}},
-			want:    `no role matches ann@example.com: the claim "groups" is ["sales"], which does not match admins or readers`,
+			want:    `no role matches ann@example.com: the claim "groups" is ["sales"], which does not match the role admins or readers`,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

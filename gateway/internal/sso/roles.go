@@ -80,7 +80,7 @@ func explainNoRole(p *flotillav1.SSOProvider, c claims) string {
 		case c["_claim_names."+name] != nil:
 			problem = "has too many values for the provider to send"
 		}
-		reasons = append(reasons, fmt.Sprintf("the claim %.60q %s, which does not match %.200s", name, problem, strings.Join(rolesOf[name], " or ")))
+		reasons = append(reasons, fmt.Sprintf("the claim %.60q %s, which does not match the role %.200s", name, problem, strings.Join(rolesOf[name], " or ")))
 	}
 	return strings.Join(reasons, "; ")
 }

@@ -93,10 +93,6 @@ func SplitURLs(urls string) []string {
 // others.
 func WithFailover(urls string, transport http.RoundTripper) (first string, _ http.RoundTripper, err error) {
 	list := SplitURLs(urls)
-	first = strings.TrimRight(cmp.Or(list...), "/")
-	if len(list) <= 1 {
-		return first, transport, nil
-	}
 	any := &failoverTransport{RoundTripper: transport}
 	for _, text := range list {
 		node, err := url.Parse(text)
@@ -105,7 +101,10 @@ func WithFailover(urls string, transport http.RoundTripper) (first string, _ htt
 		}
 		any.nodes = append(any.nodes, node)
 	}
-	return first, any, nil
+	if len(list) > 1 {
+		transport = any
+	}
+	return strings.TrimRight(cmp.Or(list...), "/"), transport, nil
 }
 
 // RoundTrip implements http.RoundTripper.

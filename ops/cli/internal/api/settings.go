@@ -7,6 +7,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
@@ -22,6 +23,28 @@ func SettingsCommand(env *term.Env, cmd *cobra.Command, run RunFunc[SettingsClie
 	return tenantCommand(env, cmd, run, flotillav1connect.NewSettingsServiceClient, func(admin endpoint, tenant string) SettingsClient {
 		return operatorSettingsClient{admin: clientAt(admin, adminv1connect.NewSettingsAdminServiceClient), name: tenant}
 	})
+}
+
+// NamedOrOwnCommand completes cmd as a command about the tenant that its argument names, which requires an operator
+// credential. Without an argument, it is about the caller's own tenant.
+func NamedOrOwnCommand(env *term.Env, cmd *cobra.Command, named RunFunc[AdminClient], own RunFunc[SettingsClient]) *cobra.Command {
+	client, admin := bindBoth(env, cmd, output.Bind(env, cmd), "with NAME")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			at, err := client.endpoint()
+			if err != nil {
+				return err
+			}
+			return withTimeout(own)(cmd.Context(), clientAt(at, flotillav1connect.NewSettingsServiceClient), admin.Out, args)
+		}
+		admin.caFile = client.caFile
+		operator, err := admin.Connect()
+		if err != nil {
+			return err
+		}
+		return withTimeout(named)(cmd.Context(), operator, admin.Out, args)
+	}
+	return cmd
 }
 
 // An operatorSettingsClient implements the SettingsClient methods that commands use, through the admin API.

@@ -46,7 +46,7 @@ func tenantCommand[C any](env *term.Env, cmd *cobra.Command, run RunFunc[C], own
 func bindBoth(env *term.Env, cmd *cobra.Command, out *output.Printer, when string) (*ClientOptions, *AdminOptions) {
 	f, client := cmd.Flags(), BindClient(env, cmd)
 	admin := &AdminOptions{OpsOptions: &OpsOptions{Selector: client.selector, Out: out, flags: f}}
-	f.StringVar(&admin.URL, "ops-url", "", when+": base URL of a node's ops port "+OpsURLDefaultHelp)
+	f.StringVar(&admin.URL, "ops-url", "", when+": comma-separated base URLs of ops ports "+OpsURLDefaultHelp)
 	admin.bindToken(f)
 	return client, admin
 }

@@ -124,7 +124,10 @@ func editCommand(env *term.Env, cmd *cobra.Command, edit func(current, given []s
 			if req.Ranges, err = edit(current.GetAllowList().GetRanges(), given); err != nil {
 				return err
 			}
-			return save(ctx, settings, out, req)
+			if err = save(ctx, settings, out, req); err == nil && len(current.GetAllowList().GetRanges()) == 0 {
+				env.Note("the list was empty, so all other addresses are now rejected")
+			}
+			return err
 		}
 		if expected != nil {
 			return attempt()

@@ -18,6 +18,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
 // NewCommand returns `flotilla tenant`.
@@ -142,13 +143,27 @@ func tenantState(t *adminv1.Tenant) string {
 }
 
 func newGetCommand(env *term.Env) *cobra.Command {
-	cmd := &cobra.Command{Use: "get NAME", Short: "Show a tenant and its limits"}
-	return api.AdminCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
+	cmd := &cobra.Command{
+		Use: "get [NAME]", Short: "Show a tenant and its limits",
+		Long: `With NAME, the command uses an operator credential. Without NAME, it shows the plan and deletion
+protection of your own tenant. For its limits, use 'flotilla quota list'.`,
+	}
+	return api.NamedOrOwnCommand(env, cmd, func(ctx context.Context, client api.AdminClient, out *output.Printer, args []string) error {
 		response, err := client.GetTenant(ctx, &adminv1.GetTenantRequest{Tenant: args[0]})
 		if err != nil {
 			return err
 		}
 		return printTenant(out, response.GetTenant())
+	}, getOwnTenant)
+}
+
+func getOwnTenant(ctx context.Context, settings api.SettingsClient, out *output.Printer, _ []string) error {
+	t, err := settings.GetTenant(ctx, &flotillav1.GetTenantRequest{})
+	if err != nil {
+		return err
+	}
+	return out.PrintEither(t, []string{"FIELD", "VALUE"}, [][]string{
+		{"name", t.GetName()}, {"plan", t.GetPlan()}, {"deletion protection", strconv.FormatBool(t.GetDeletionProtection())},
 	})
 }
 
