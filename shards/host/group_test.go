@@ -293,6 +293,31 @@ func TestDeposedLeaderSettles(t *testing.T) {
 	})
 }
 
+// A leader that loses and quickly regains leadership settles its old entries while new ones are in flight.
+func TestSettlingSparesEntriesOfTheNextTerm(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		if !fakeclock.Active() {
+			t.Skip("only the fake clock rules out a further election")
+		}
+		g := newGroup(t, host.Config{})
+		n1, n2, _ := g.three()
+		g.put([]*host.Host{n1}, "a", "1")
+		require.NoError(t, n1.TransferLeader(g.ctx(), dataShard, 2))
+		require.Eventually(t, func() bool { return n2.Leads(dataShard) }, waitMax, time.Millisecond)
+		require.NoError(t, n2.TransferLeader(g.ctx(), dataShard, 1))
+		require.Eventually(t, func() bool { return n1.Leads(dataShard) }, waitMax, time.Millisecond)
+
+		g.network.Slow(nodeID("01"), 50*time.Millisecond) // so that an entry is always in flight
+		answered := make(chan machine.Result, 1)
+		for end := time.Now().Add(time.Second); time.Now().Before(end); {
+			require.NoError(t, n1.Submit(dataShard, &shards.Call{
+				Tenant: "tenant", Command: encode(t, putCommand(10, "a", "2")), Done: func(r machine.Result) { answered <- r },
+			}))
+			require.NoError(t, (<-answered).Err)
+		}
+	})
+}
+
 func TestLeadershipIsHandedOver(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})

@@ -86,24 +86,24 @@ func (h *Host) settleDeposed(ctx context.Context) {
 			return
 		case s := <-h.deposed:
 			s.waits.endAll(h.notLeader(s))
-			if s.settling.CompareAndSwap(false, true) {
-				h.workers.Go(func() { h.settle(ctx, s) })
-			}
+			giveUp := s.proposer.beginSettling() // now, because the replica may soon lead again
+			h.workers.Go(func() {
+				defer giveUp()
+				h.awaitOldEntries(ctx, s)
+			})
 		}
 	}
 }
 
-// settle resolves the entries that this replica proposed as leader, whose outcome Raft does not report.
+// awaitOldEntries waits for the entries that this replica proposed as leader, whose outcome Raft does not report.
 // Once it has caught up in the new term, those that the new leader has are applied and completed. The rest
 // have an unknown outcome. Waiting for the proposal timeout would block callers and the proposer's senders
 // for seconds after each leader change.
-func (h *Host) settle(ctx context.Context, s *shard) {
-	defer s.settling.Store(false)
+func (h *Host) awaitOldEntries(ctx context.Context, s *shard) {
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.ProposeTimeout)
 	defer cancel()
 	_ = s.makeCurrent(ctx) // if it fails, the time that it took will do
 	pause(ctx, settleRTTs*h.cfg.RTT)
-	s.proposer.settle()
 }
 
 // notLeader says who leads instead.

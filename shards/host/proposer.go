@@ -174,13 +174,14 @@ func (e *sentEntry) wait() error {
 	}
 }
 
-// settle ends the waiting for the entries that are on their way: their outcome
-// is unknown.
-func (p *proposer) settle() {
+// beginSettling returns a function that stops waiting for the entries that are in flight now, and reports their outcome
+// as unknown. Later entries are not affected.
+func (p *proposer) beginSettling() (giveUp func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	close(p.settled)
+	settled := p.settled
 	p.settled = make(chan struct{})
+	return func() { close(settled) }
 }
 
 // dispatchOne takes the calls that go next and hands them to Raft as one

@@ -72,8 +72,6 @@ type shard struct {
 	// leaderless is since when no leader is known, in Unix nanoseconds; 0 while
 	// one is.
 	leaderless atomic.Int64
-	// settling is whether what was proposed in an earlier term is being settled.
-	settling   atomic.Bool
 	staleAfter time.Duration // Config.StaleAfter
 	// caughtUp is whether the replica was current since it started, and currentIn is
 	// the term in which it was last.
