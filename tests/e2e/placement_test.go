@@ -110,10 +110,18 @@ func TestPlacementIsSteered(t *testing.T) {
 
 		// Then it is paused again. And one replica comes back by hand.
 		require.Eventually(t, func() bool { return strings.Contains(run("placement status").Stdout, "is paused since") }, time.Minute, 50*time.Millisecond)
+		// The move is requested during the pause, because balancing could otherwise give n4 that replica first.
+		require.Equal(t, done, run("placement undrain n4").Code)
+		moved := make(chan process.Result, 1)
+		go func() {
+			result := process.Result{Code: -1}
+			defer func() { moved <- result }() // also if run fails the test
+			result = run("placement move-replica 2 n1 n4 --wait")
+		}()
+		require.Eventually(t, func() bool { return strings.Contains(run("audit list --action MoveReplica").Stdout, "MoveReplica") }, time.Minute, 50*time.Millisecond)
 		require.Equal(t, done, run("placement resume").Code)
 		require.Equal(t, failed, run("placement apply").Code)
-		require.Equal(t, done, run("placement undrain n4").Code)
-		result = run("placement move-replica 2 n1 n4 --wait")
+		result = <-moved
 		require.Equal(t, done, result.Code, result.Stderr)
 		require.Contains(t, run("placement explain "+c.Info.Tenant+"/default").Stdout, "should have 3 replicas")
 		require.Equal(t, done, run("placement pause").Code)
