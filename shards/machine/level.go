@@ -13,7 +13,7 @@ import (
 // Level is the feature level that this version knows. It is raised with each
 // new kind of command and each new stored format, so that these are used only
 // once every node knows them: a replica halts at a command that it does not know.
-const Level = 10
+const Level = 11
 
 // levelAccounting is from which level on a shard accounts for stored bytes.
 const levelAccounting = 2
