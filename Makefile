@@ -29,8 +29,8 @@ FUZZTIME ?= 30s
 DISKTIME ?= 15m
 # How long `make soak` runs. Resource growth is checked only in runs of 25m or more.
 SOAKTIME ?= 30m
-# The released versions, which `make test-upgrade` upgrades from.
-RELEASED := 1871503 a75e774 d332e564
+# The releases, oldest first: two snapshots, 0.2.0 and 0.3.0. `make test-upgrade` upgrades from each.
+RELEASED := 1871503 a75e774 d332e564 7fe61c4a
 # The timeout per package. Cluster tests that share two slow cores can exceed
 # Go's default of ten minutes.
 TEST_TIMEOUT := 20m

@@ -14,6 +14,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -184,7 +185,8 @@ func TestAllHaveOneVersion(t *testing.T) {
 	version, err := versionOf(tree)
 	require.NoError(t, err)
 	for name, lines := range map[string][]string{
-		"CHANGELOG.md":                        {"\n## [" + version + "]"},
+		"CHANGELOG.md":                        {version},
+		"docs/operate/upgrades.md":            {"\n| " + version + " "},
 		"docs/use/sdks.md":                    {"flotilla-client-" + version + ".tgz"},
 		"docs/start/install.md":               {"flotilla_" + version + "_"},
 		"sdk/ts/package.json":                 {`"version": "` + version + `"`},
@@ -198,6 +200,21 @@ func TestAllHaveOneVersion(t *testing.T) {
 		for _, line := range lines {
 			require.True(t, bytes.Contains(bytes.ReplaceAll(text, []byte(`"`), nil), []byte(strings.ReplaceAll(line, `"`, ""))), "%s lacks %q", name, line)
 		}
+	}
+}
+
+func TestVersionIsNotThatOfAnEarlierRelease(t *testing.T) {
+	t.Parallel()
+	version, err := versionOf(os.DirFS(treeRoot))
+	require.NoError(t, err)
+	makefile, err := os.ReadFile(treeRoot + "/Makefile")
+	require.NoError(t, err)
+	page, err := os.ReadFile(treeRoot + "/docs/operate/upgrades.md")
+	require.NoError(t, err)
+	for commit := range bytes.FieldsSeq(regexp.MustCompile(`(?m)^RELEASED :=(.*)`).FindSubmatch(makefile)[1]) {
+		row := regexp.MustCompile(`(?m)^\| (.+) \| .` + string(commit)).FindSubmatch(page)
+		require.NotNil(t, row, "add %s to the table of versions in upgrades.md", commit)
+		require.NotEqual(t, version, string(row[1]), "raise Number in ops/version")
 	}
 }
 

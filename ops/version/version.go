@@ -3,8 +3,9 @@ package version
 
 import "runtime/debug"
 
-// Number is the version that these sources are released as. The SDKs, the chart and the changelog have the same.
-const Number = "0.2.0"
+// Number is the version that these sources will be released as. It is raised right after each release, so that later builds
+// are not mistaken for that release. The SDKs and the chart have the same version.
+const Number = "0.4.0"
 
 // released is the commit of a release, which `make release` has the linker put here.
 var released string //nolint:gochecknoglobals // the linker can set nothing else

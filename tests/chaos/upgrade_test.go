@@ -155,7 +155,11 @@ func TestUpgradeHeld(t *testing.T) {
 		node.WaitReady(t)
 	}
 	u.whileWriting(t, func() {})
-	require.Contains(t, u.operate("upgrade", "status").Stderr, "this node does not support `flotilla upgrade`")
+	if held.Level < 10 { // 0.2.0 or earlier
+		require.Contains(t, u.operate("upgrade", "status").Stderr, "this node does not support `flotilla upgrade`")
+	} else {
+		require.True(t, u.status(t).Held)
+	}
 	u.shortenLogs(t)
 
 	u.whileWriting(t, func() {

@@ -26,6 +26,8 @@ import (
 const (
 	module = "github.com/flotillakv/flotilla/"
 	root   = "../.."
+	// firstStable is release 0.2.0. The snapshots before it have an incompatible API.
+	firstStable = "d332e564"
 )
 
 // allowed matches the changes that apidiff calls incompatible, but that are accepted.
@@ -39,20 +41,24 @@ func TestIntegrationReleasedAPI(t *testing.T) {
 	integration.Test(t)
 	makefile, err := os.ReadFile(root + "/Makefile")
 	require.NoError(t, err)
-	release := string(regexp.MustCompile(`(?m)^RELEASED :=.* (\S+)$`).FindSubmatch(makefile)[1])
+	releases := strings.Fields(string(regexp.MustCompile(`(?m)^RELEASED :=.* (` + firstStable + `.*)$`).FindSubmatch(makefile)[1]))
 	if run(t, "git", "rev-parse", "--is-shallow-repository") == "true" {
 		t.Skip("a shallow clone does not contain the release: run `git fetch --unshallow`")
 	}
-	dir := t.TempDir()
-	run(t, "git", "archive", "--output", dir+"/release.tar", release)
-	run(t, "tar", "-xf", dir+"/release.tar", "-C", dir)
-
 	libraries := compiledLibraries(t)
-	before, after := load(t, dir, libraries), load(t, root, libraries)
-	require.Contains(t, before, "sdk/go")
-	changes := slices.DeleteFunc(incompatible(before, after), allowed.MatchString)
-	require.Empty(t, strings.Join(changes, "\n"), "keep the released name as a deprecated alias or wrapper")
-	require.Contains(t, incompatible(after, before), "gateway/route: Executor: removed", "the check finds a removed name")
+	after := load(t, root, libraries)
+	for _, release := range releases {
+		dir := t.TempDir()
+		run(t, "git", "archive", "--output", dir+"/release.tar", release)
+		run(t, "tar", "-xf", dir+"/release.tar", "-C", dir)
+		before := load(t, dir, libraries)
+		require.Contains(t, before, "sdk/go")
+		changes := slices.DeleteFunc(incompatible(before, after), allowed.MatchString)
+		require.Empty(t, strings.Join(changes, "\n"), "keep the name from release %s as a deprecated alias or wrapper", release)
+		if release == firstStable {
+			require.Contains(t, incompatible(after, before), "gateway/route: Executor: removed", "the check finds a removed name")
+		}
+	}
 }
 
 func run(t *testing.T, name string, args ...string) string {

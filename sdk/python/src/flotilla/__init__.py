@@ -66,7 +66,7 @@ from ._tenant import AsyncTenant
 from ._wire import Data, Duration, Fence
 from ._workgroup import AsyncPartition, AsyncWorkGroups, AsyncWorker, WorkGroupInfo
 
-__version__ = "0.2.0"
+__version__ = "0.4.0"
 
 __all__ = [
     "AccessError",
