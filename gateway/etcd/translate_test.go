@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/flotillakv/flotilla/catalog"
-	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/watch"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -43,13 +42,8 @@ func TestKeyRange(t *testing.T) {
 	}
 }
 
-// fakeNode tells a term and nothing else.
-type fakeNode struct{ Node }
-
-func (fakeNode) Term(shards.ShardID) uint64 { return 7 }
-
 func newTestServer() (*Server, *caller) {
-	s := &Server{node: fakeNode{}, identity: newIdentity("cluster", "node")}
+	s := &Server{cfg: Config{}.withDefaults(), identity: newIdentity("cluster", "node")}
 	return s, &caller{place: catalog.Route{Namespace: 1024, Shard: 2}}
 }
 

@@ -23,7 +23,7 @@ func newEtcdServer(n *Node, p *port) (server, error) {
 	cfg.Members, cfg.TempDir, cfg.Unread = n.etcdMembers, n.local.dir.Path(), n.middleware.unread
 	cfg.Ready, cfg.Tracing, cfg.Access = n.health.settled, n.telemetry.tracing, n.telemetry.access
 	cfg.Catalog, cfg.Operators = n.routing.catalog, etcdOperators(n.local.cfg.EtcdOperators)
-	cfg.HandshakeFailed = p.handshakes.failed
+	cfg.HandshakeFailed, cfg.Level = p.handshakes.failed, n.local.directory.Level
 	var err error
 	if cfg.Namespaces, err = etcdNamespaces(n.local.cfg.EtcdServerNames, p); err != nil {
 		return nil, err

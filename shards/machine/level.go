@@ -124,6 +124,9 @@ const LevelPush = 10
 // LevelActors is the level from which commands name their caller, for operations that record it.
 const LevelActors = 10
 
+// LevelConstantTerm is the level from which no node reports a shard's Raft term on the etcd port.
+const LevelConstantTerm = 11
+
 // fieldsOfLevels are the fields of internal.v1.Command that each level has brought, up to these numbers. Level 3
 // brought none.
 //
