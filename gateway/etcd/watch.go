@@ -37,6 +37,9 @@ type watchStream struct {
 	sends   *sendMonitor
 }
 
+// errNoWatches ends a half-closed stream after its last watch.
+var errNoWatches = errors.New("the stream has no watches")
+
 // Watch implements Watch.
 func (s *watchServer) Watch(stream watchServerStream) error {
 	ctx := stream.Context()
@@ -57,18 +60,24 @@ func (s *watchServer) Watch(stream watchServerStream) error {
 	received, sent := make(chan error, 1), make(chan error, 1)
 	go func() { received <- w.receive(ctx) }()
 	go func() {
-		defer w.watches.Close()
-		sent <- w.send(ctx)
+		err := w.send(ctx)
+		w.watches.Close() // frees the stream's slot before the client sees the end
+		sent <- err
 	}()
 	for {
 		select {
 		case err := <-received:
-			if errors.Is(err, io.EOF) { // the client closed its side, but still reads
-				received = nil
+			if errors.Is(err, io.EOF) {
+				// The client closed its side, but still reads. etcd keeps such a stream even without watches. Here it
+				// would count toward the tenant's limits, and jetcd leaves one behind for every watcher.
+				w.watches.EndAfter(errNoWatches)
 				continue
 			}
 			return watchEnd(err)
 		case err := <-sent:
+			if errors.Is(err, errNoWatches) {
+				return nil
+			}
 			return watchEnd(err)
 		case <-ctx.Done():
 			return watchEnd(ctx.Err())
