@@ -116,7 +116,7 @@ func (d *resolver) identify(ctx context.Context, address string) (*tenancy.Princ
 	}
 	if name := commonName(p); name != "" {
 		principal, namespace, err := d.byCertificate(ctx, name)
-		return principal, namespace, authFailed(err)
+		return principal, namespace, authFailed(d.auth.UseCertificate(ctx, err))
 	}
 	if d.anonymous != nil && isLoopback(address) && (request == nil || namesThisMachine(request)) {
 		permissions := d.anonymous.Permissions

@@ -55,7 +55,7 @@ func (s *Server) newHTTP(life context.Context) *http.Server {
 		},
 		ErrorLog:    slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 		ConnContext: withPeer,
-		Handler: s.logHTTP(func(w http.ResponseWriter, r *http.Request) {
+		Handler: intercept.DrainConnections(connectionOf, s.logHTTP(func(w http.ResponseWriter, r *http.Request) {
 			connection := connectionOf(r.Context())
 			connection.Begin()
 			defer connection.End()
@@ -67,7 +67,7 @@ func (s *Server) newHTTP(life context.Context) *http.Server {
 				r.URL.Path = "/v3/" + rest
 			}
 			other.ServeHTTP(w, r)
-		}),
+		})),
 	}
 }
 

@@ -26,6 +26,11 @@ const (
 	writeUnitsKey = "flotilla-write-units"
 )
 
+// renewalGrace is how long the token of a rotated key can still renew leases through the JSON gateway. Patroni keeps
+// its token after it gets a new password. It logs in again when its watch fails, up to a second after the key
+// expires, but treats a rejected renewal as an outage.
+const renewalGrace = 2 * time.Second
+
 // call is the intercept.Protocol of one call, over gRPC or JSON. It has no timeout of its own, because Lock and
 // Campaign block indefinitely and a Range may read many pages. Each operation has one.
 type call struct {
@@ -75,6 +80,9 @@ func (c *call) Authenticate(ctx context.Context) (_ *tenancy.Principal, err erro
 	}
 	if err := checkVersion(ctx); err != nil {
 		return nil, err
+	}
+	if c.Procedure == pb.Lease_LeaseKeepAlive_FullMethodName && ctx.Value(requestKey{}) != nil && tokenOf(ctx) != "" {
+		c.RotationGrace = renewalGrace
 	}
 	c.caller.principal, c.caller.namespace, err = c.server.resolver.identify(ctx, c.Peer)
 	return c.caller.principal, err

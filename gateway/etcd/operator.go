@@ -75,7 +75,7 @@ func (d *resolver) operator(ctx context.Context) (*catalog.Operator, error) {
 		return nil, status.Errorf(codes.PermissionDenied,
 			"flotilla: the certificate maps to the operator %s, who does not exist or has expired: see `flotilla operator list`", name)
 	}
-	return &operator.Operator, err
+	return &operator.Operator, authFailed(d.auth.UseCertificate(ctx, err))
 }
 
 // operatorByKey authenticates an operator. It returns nil if text is not a credential for one of this port's operators.

@@ -180,7 +180,7 @@ func New(cfg Config, kv *route.Executor, node Node, authenticator *intercept.Aut
 		inHTTP = append(inHTTP, grpc.StatsHandler(cfg.Access.GRPC()))
 	}
 	options := append(slices.Clone(inHTTP),
-		grpc.Creds(s.split), grpc.ConnectionTimeout(connectionTimeout),
+		grpc.Creds(drainableCredentials{s.split, middleware}), grpc.ConnectionTimeout(connectionTimeout),
 		grpc.MaxConcurrentStreams(uint32(2*cfg.StreamsMax)),
 		grpc.NumStreamWorkers(streamWorkers),
 		grpc.InitialWindowSize(windowBytes), grpc.InitialConnWindowSize(windowBytes),

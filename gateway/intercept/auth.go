@@ -89,7 +89,11 @@ func (a *Authenticator) Authenticate(ctx context.Context, c Caller) (*tenancy.Pr
 		if err != nil {
 			return nil, err
 		}
-		return a.Vouched(ctx, user)
+		principal, err := a.Vouched(ctx, user)
+		if err := a.UseCertificate(ctx, err); err != nil {
+			return nil, err
+		}
+		return principal, nil
 	}
 	return limitLogins(a.limiter, c.Address, "", func() (*tenancy.Principal, error) { return nil, err })
 }
@@ -160,7 +164,8 @@ func (a *Authenticator) Vouched(ctx context.Context, user User) (*tenancy.Princi
 }
 
 func (a *Authenticator) principalOf(ctx context.Context, key *catalog.APIKey) (*tenancy.Principal, error) {
-	if !key.Expire.IsZero() && !a.now().Before(key.Expire) {
+	expire := expiryOf(ctx, key)
+	if !expire.IsZero() && !a.now().Before(expire) {
 		return nil, tenancy.ErrUnauthenticated
 	}
 	tenant, err := a.tenant(ctx, key.Tenant)
@@ -174,8 +179,18 @@ func (a *Authenticator) principalOf(ctx context.Context, key *catalog.APIKey) (*
 		a.uses.note(key.ID)
 	}
 	return &tenancy.Principal{
-		Tenant: key.Tenant, Number: tenant.Number, KeyID: key.ID, Permissions: key.Permissions, KeepsNamespaces: key.KeepsNamespaces, Limits: tenant.Limits, Weight: tenant.Weight, Expire: key.Expire,
+		Tenant: key.Tenant, Number: tenant.Number, KeyID: key.ID, Permissions: key.Permissions, KeepsNamespaces: key.KeepsNamespaces, Limits: tenant.Limits, Weight: tenant.Weight, Expire: expire,
 	}, nil
+}
+
+// expiryOf returns when a key expires for the call of ctx. It is zero if the key never expires.
+func expiryOf(ctx context.Context, key *catalog.APIKey) time.Time {
+	if key.ReplacedBy != "" {
+		if c := callFrom(ctx); c != nil {
+			return key.Expire.Add(c.RotationGrace)
+		}
+	}
+	return key.Expire
 }
 
 // tenant returns a tenant if it is active and allows the client's address.
@@ -233,6 +248,14 @@ func (a *Authenticator) IssuerFailed(issuer *flotillav1.Issuer) bool {
 // allowed, or its tenant is no longer active. It also applies the tenant's current limits to the rest of the stream.
 // Its lookups are served from memory.
 func (a *Authenticator) StillValid(ctx context.Context) error {
+	err := a.revalidate(ctx)
+	if c := callFrom(ctx); c != nil && c.certificate != nil {
+		return c.certificate.check(a.now(), err)
+	}
+	return err
+}
+
+func (a *Authenticator) revalidate(ctx context.Context) error {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
 		return tenancy.ErrUnauthenticated
@@ -246,7 +269,7 @@ func (a *Authenticator) StillValid(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if !key.Expire.IsZero() && !now.Before(key.Expire) {
+		if !key.Expire.IsZero() && !now.Before(expiryOf(ctx, key)) {
 			return tenancy.ErrUnauthenticated // it was rotated since
 		}
 		if err := checkAllowed(ctx, key.AllowList, key.Tenant, key.ID); err != nil {

@@ -41,6 +41,7 @@ type HTTPConfig struct {
 // NewHTTPServer returns a server that finds the client's address, writes the access log and limits unread
 // responses. Its listener must be a meter.Listener.
 func NewHTTPServer(cfg HTTPConfig, handler http.Handler) *http.Server {
+	handler = DrainConnections(meter.ConnectionFrom, handler)
 	return &http.Server{
 		TLSConfig:         cfg.TLS,
 		ReadHeaderTimeout: 10 * time.Second,

@@ -91,11 +91,15 @@ type Call struct {
 	// Connection and Hold are set by protocols that do not use NewHTTPServer. See HoldOf.
 	Connection *meter.Connection
 	Hold       *unread.Hold
+	// RotationGrace is how long after the end of its overlap a rotated API key is still accepted for this call.
+	RotationGrace time.Duration
 
 	middleware *Middleware
 	cost       *meter.Call
 	id         string
 	idOnce     sync.Once
+	// certificate is set if the client certificate authenticated the call.
+	certificate *certificate
 	// address is Peer, parsed on first use.
 	address     netip.Addr
 	addressOnce sync.Once
@@ -106,6 +110,14 @@ type callKey struct{}
 func callFrom(ctx context.Context) *Call {
 	c, _ := ctx.Value(callKey{}).(*Call)
 	return c
+}
+
+// ConnectionOf returns the connection of a call, or nil if it has none.
+func ConnectionOf(ctx context.Context) *meter.Connection {
+	if c := callFrom(ctx); c != nil && c.Connection != nil {
+		return c.Connection
+	}
+	return meter.ConnectionFrom(ctx)
 }
 
 // Run runs one call.
@@ -163,11 +175,11 @@ func (m *Middleware) handle(ctx context.Context, c *Call, p Protocol) (err error
 	if principal == nil {
 		return p.Handle(ctx)
 	}
-	connection := c.Connection
-	if connection == nil {
-		connection = meter.ConnectionFrom(ctx)
+	if c.Stream && c.certificate != nil {
+		c.certificate.streams.Add(1)
+		defer c.certificate.streams.Add(-1)
 	}
-	if ctx, err = m.Authenticator.Enter(ctx, principal, m.Meter, connection); err != nil {
+	if ctx, err = m.Authenticator.Enter(ctx, principal, m.Meter, ConnectionOf(ctx)); err != nil {
 		return err
 	}
 	if !c.Stream {

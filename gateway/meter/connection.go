@@ -24,6 +24,8 @@ type Connection struct {
 	// calls is the number of calls and streams in progress, and lastCall is the uptime at which one last ended.
 	calls    atomic.Int32
 	lastCall atomic.Int64
+	// state holds the values of StateOf.
+	state sync.Map
 
 	mu      sync.Mutex
 	tenants []*Tenant

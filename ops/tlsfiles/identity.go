@@ -75,8 +75,21 @@ func (i *Identity) API() *tls.Config {
 	cfg := i.Ops()
 	if i.roots != nil {
 		cfg.ClientCAs, cfg.ClientAuth = i.roots, tls.VerifyClientCertIfGiven
+		resumeOnlyWithoutCertificate(cfg)
 	}
 	return cfg
+}
+
+// resumeOnlyWithoutCertificate makes clients present their certificate on every connection. A resumed TLS session
+// would keep the old certificate after the client has replaced it.
+func resumeOnlyWithoutCertificate(cfg *tls.Config) {
+	cfg.UnwrapSession = cfg.DecryptTicket // clones must use the same ticket keys
+	cfg.WrapSession = func(conn tls.ConnectionState, session *tls.SessionState) ([]byte, error) {
+		if len(conn.PeerCertificates) > 0 {
+			return []byte{0}, nil // a ticket is required, and an invalid one leads to a full handshake
+		}
+		return cfg.EncryptTicket(conn, session)
+	}
 }
 
 // Etcd is like API, for the etcd port.
