@@ -142,6 +142,7 @@ func (e *Executor) finish(ctx context.Context, a *admitted, response proto.Messa
 	e.logIfSlow(ctx, a.request, a, response, err, now)
 	a.answered(response, err)
 	if err == nil {
+		a.recordWrite(ctx, response)
 		err = a.allowResponse(response)
 	}
 	if err != nil {
@@ -206,6 +207,10 @@ func (e *Executor) query(ctx context.Context, a *admitted) (proto.Message, error
 	a.timing.read = &batch.Times
 	if err := e.router.QueryBatch(ctx, a.route.Shard, batch); err != nil {
 		return nil, err
+	}
+	if a.missesOwnWrite(ctx, response, refused) {
+		a.consistency = shards.Linearizable
+		return e.query(ctx, a)
 	}
 	a.readAfter(refused)
 	return response, refused

@@ -2,6 +2,7 @@ package route
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/protobuf/proto"
 
@@ -31,6 +32,10 @@ func (e *Executor) Pages(ctx context.Context, req *flotillav1.RangeRequest, send
 			}
 		}
 		response, err := Do[*flotillav1.RangeResponse](ctx, e, proto.CloneOf(req))
+		if _, behind := errors.AsType[*mvcc.FutureRevisionError](err); behind && !first && req.GetSerializable() {
+			req.Serializable = false // a more recent replica served the first page
+			continue
+		}
 		if err != nil {
 			return err
 		}

@@ -56,6 +56,11 @@ func (p *Pipeline) read(ctx context.Context, group readGroup, ops []*operation) 
 
 // completeRead handles the result of a read. The router has already retried everything except a stale route.
 func (p *Pipeline) completeRead(ctx context.Context, op *operation, response proto.Message, err error) {
+	if op.missesOwnWrite(ctx, response, err) {
+		op.consistency, op.refusal = shards.Linearizable, context.DeadlineExceeded // reported if no time is left
+		go p.repeat(ctx, []*operation{op})                                         // result callbacks must not block
+		return
+	}
 	if !retry.OldRoute(err) {
 		p.finish(ctx, op, response, err)
 		return

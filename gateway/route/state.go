@@ -64,6 +64,14 @@ func (e *Executor) Counters(ctx context.Context, namespace string, c shards.Cons
 	record, err := as[*internalv1.NamespaceState](e.follow(ctx, a, func(ctx context.Context) (proto.Message, error) {
 		query := shards.Query{Namespace: a.route.Namespace, Epoch: a.route.Epoch, Request: &internalv1.NamespaceStateRequest{}}
 		response, err := shards.Ask(ctx, e.router, a.route.Shard, a.tenant, a.consistency, query)
+		if a.missesOwnWrite(ctx, response, err) {
+			// Status checks must respond without a quorum, so the older state is the fallback.
+			ctx, cancel := context.WithTimeout(ctx, currentMax)
+			defer cancel()
+			if current, err := shards.Ask(ctx, e.router, a.route.Shard, a.tenant, shards.Linearizable, query); err == nil {
+				response = current
+			}
+		}
 		a.readAfter(err)
 		return response, err
 	}))
