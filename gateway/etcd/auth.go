@@ -6,6 +6,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -20,6 +22,26 @@ type authServer struct {
 
 // Authenticate implements Auth. An unknown key and a wrong secret have the same timing and error.
 func (s *authServer) Authenticate(ctx context.Context, req *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
+	response, err := s.login(ctx, req)
+	if errors.Is(err, rpctypes.ErrGRPCAuthFailed) && s.namesOwnTenant(ctx, req) {
+		return nil, status.Errorf(codes.InvalidArgument, "%s: the user name must include a namespace, such as %s/%s",
+			rpctypes.ErrorDesc(err), req.GetName(), tenancy.DefaultNamespace)
+	}
+	return response, err
+}
+
+// namesOwnTenant reports whether the password is a valid API key, and the user name is only the name of its tenant.
+// Other callers get no hint, which could reveal that a tenant exists.
+func (s *authServer) namesOwnTenant(ctx context.Context, req *pb.AuthenticateRequest) bool {
+	key, err := auth.ParseAPIKey(req.GetPassword())
+	if err != nil || key.ID() == req.GetName() || tenancy.ValidateName("tenant", req.GetName()) != nil {
+		return false
+	}
+	principal, err := s.resolver.auth.Credential(ctx, req.GetPassword(), s.resolver.address(ctx))
+	return err == nil && string(principal.Tenant) == req.GetName()
+}
+
+func (s *authServer) login(ctx context.Context, req *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	text := req.GetPassword()
 	operator, err := s.resolver.operatorByKey(ctx, text)
 	switch {

@@ -84,13 +84,29 @@ func as[E error](err error) bool {
 // tooLarge matches errors for these limits. Other limits, such as read limits, are reported by name,
 // because the request itself is not too large.
 func tooLarge(limits ...string) func(error) bool {
-	return func(err error) bool {
-		if e, ok := errors.AsType[*mvcc.TooLargeError](err); ok {
-			return slices.Contains(limits, e.Limit)
-		}
-		e, ok := errors.AsType[*tenancy.TooLargeError](err)
-		return ok && slices.Contains(limits, e.Limit)
+	return func(err error) bool { return slices.Contains(limits, exceededSize(err)) }
+}
+
+// exceededSize returns the name of the size limit that caused err, or "".
+func exceededSize(err error) string {
+	if e, ok := errors.AsType[*mvcc.TooLargeError](err); ok {
+		return e.Limit
 	}
+	if e, ok := errors.AsType[*tenancy.TooLargeError](err); ok {
+		return e.Limit
+	}
+	return ""
+}
+
+// exceededLimit returns the name of the size limit or quota that caused err, or "".
+func exceededLimit(err error) string {
+	if errors.Is(err, rpctypes.ErrGRPCTooManyOps) {
+		return "txn_operations_max"
+	}
+	if e, ok := errors.AsType[*tenancy.QuotaError](err); ok {
+		return e.Limit
+	}
+	return exceededSize(err)
 }
 
 // storesTooMuch distinguishes storage quotas from temporary limits.

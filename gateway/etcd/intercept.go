@@ -26,6 +26,10 @@ const (
 	writeUnitsKey = "flotilla-write-units"
 )
 
+// limitKey is the trailer that names the limit behind an error. Clients match etcd's errors exactly, so neither the
+// message nor the status details can name it.
+const limitKey = "flotilla-limit"
+
 // renewalGrace is how long the token of a rotated key can still renew leases through the JSON gateway. Patroni keeps
 // its token after it gets a new password. It logs in again when its watch fails, up to a second after the key
 // expires, but treats a rejected renewal as an outage.
@@ -134,6 +138,9 @@ func (c *call) handleTenant(ctx context.Context) (any, error) {
 	units[0], units[1] = c.Units()
 	cost := metadata.MD{readUnitsKey: units[:1:1], writeUnitsKey: units[1:]}
 	if err != nil {
+		if limit := exceededLimit(err); limit != "" {
+			cost.Set(limitKey, limit)
+		}
 		_ = grpc.SetTrailer(ctx, cost) // the call's own error matters more
 		return nil, err
 	}
