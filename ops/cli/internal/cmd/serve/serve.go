@@ -97,7 +97,7 @@ file given by --config (listen_api), except --accept-older-copy, which applies t
 	f.IntVar(&c.Replication, "replicas", 3, "voting replicas per shard in a new cluster")
 	f.DurationVar(&c.ReplaceAfter, "replace-after", 5*time.Minute, "how long a node may be dead before its replicas are replaced")
 	f.DurationVar(&c.ScrubInterval, "scrub-interval", node.ScrubIntervalDefault, "how often the node verifies the checksums of all its files, and compares its rows with other replicas")
-	f.StringVar(&opts.tenant, "tenant", "", "create this tenant, and write its API key to tenant-NAME.json in the data directory")
+	f.StringVar(&opts.tenant, "tenant", "", "create this tenant on the unlimited plan, and write its API key to tenant-NAME.json in the data directory")
 	bindListeners(f, c.ListenerFlags(false))
 	f.StringVar(&c.TLS.Dir, "cert-dir", "", "directory with ca.crt, node-NAME.crt and node-NAME.key from 'flotilla cert'; used by all ports without their own certificate")
 	f.BoolVar(&opts.push, "push", true, "send requests to push targets from this node; if false, other nodes send them")
@@ -152,7 +152,11 @@ func runServe(ctx context.Context, env *term.Env, opts *serveOptions) error {
 		if _, err := prepareTenant(ctx, n, tenancy.TenantID(opts.tenant), file); err != nil {
 			return fmt.Errorf("prepare the tenant %s: %w", opts.tenant, err)
 		}
-		return env.Printf("%s  API key    in %s\n", banner(false, n), file)
+		tenant, err := n.Catalog().Tenant(ctx, tenancy.TenantID(opts.tenant))
+		if err != nil {
+			return fmt.Errorf("look up the tenant %s: %w", opts.tenant, err)
+		}
+		return env.Printf("%s  tenant     %s\n  API key    in %s\n", banner(false, n), describeTenant(tenant), file)
 	})
 }
 

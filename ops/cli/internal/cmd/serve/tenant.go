@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/flotillakv/flotilla/catalog"
@@ -38,6 +39,14 @@ func prepareTenant(ctx context.Context, n *node.Node, tenant tenancy.TenantID, p
 		}
 	}
 	return info, target.WriteTenantFile(path, info)
+}
+
+// describeTenant names a tenant's current plan for the banner, because 'tenant create' has a different default.
+func describeTenant(t *catalog.Tenant) string {
+	if t.Plan != "" && t.Plan != tenancy.PlanUnlimited {
+		return fmt.Sprintf("%s, on the %s plan", t.ID, t.Plan)
+	}
+	return fmt.Sprintf("%s, on the unlimited plan (change it with 'flotilla tenant set-limits %s --plan %s')", t.ID, t.ID, tenancy.PlanDefault)
 }
 
 // ensureNamespace creates a tenant and its default namespace. It looks them up first, so that a restart succeeds even

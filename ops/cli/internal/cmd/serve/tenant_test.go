@@ -1,0 +1,17 @@
+package serve
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/catalog"
+)
+
+func TestTheBannerNamesTheTenantsPlan(t *testing.T) {
+	t.Parallel()
+	const unlimited = "acme, on the unlimited plan (change it with 'flotilla tenant set-limits acme --plan standard')"
+	for plan, want := range map[string]string{"": unlimited, "unlimited": unlimited, "free": "acme, on the free plan"} {
+		require.Equal(t, want, describeTenant(&catalog.Tenant{ID: "acme", Plan: plan}))
+	}
+}
