@@ -31,6 +31,9 @@ DISKTIME ?= 15m
 SOAKTIME ?= 30m
 # The releases, oldest first: two snapshots, 0.2.0 and 0.3.0. `make test-upgrade` upgrades from each.
 RELEASED := 1871503 a75e774 d332e564 7fe61c4a
+LAST_RELEASE := bin/released/$(lastword $(RELEASED))/flotilla
+# Where `make test-applications` keeps the programs that it installs, and their logs.
+APPLICATIONS := $(CURDIR)/bin/applications
 # The timeout per package. Cluster tests that share two slow cores can exceed
 # Go's default of ten minutes.
 TEST_TIMEOUT := 20m
@@ -299,6 +302,20 @@ test-upgrade: ## Test a rolling upgrade from each release, under load
 		(cd "$$before/$$released" && $(GO) build -o flotilla ./ops/cmd/flotilla); \
 		FLOTILLA_BEFORE="$$before/$$released/flotilla" $(GO) test -count 1 -v -run TestUpgrade ./tests/chaos; \
 	done
+
+# The binary of a release. It has the tests' build flags, to share their compiled dependencies.
+bin/released/%/flotilla:
+	@echo "Building release $*."
+	@set -e; source=$$(mktemp -d); trap 'rm -rf "$$source"' EXIT; git archive $* | tar -x -C "$$source"; \
+		$(TEST_BUILD) $(GO) -C "$$source" build -tags= -ldflags=-w -o $(CURDIR)/$@ ./ops/cmd/flotilla
+
+.PHONY: test-applications
+test-applications: export PATH := $(PATH):$(APPLICATIONS)/conda/bin
+test-applications: program $(LAST_RELEASE) ## Run Patroni, Traefik and CoreDNS through an upgrade, failures, key rotations and throttling; needs Debian
+	@tests/applications/install.sh $(APPLICATIONS)/conda
+	@rm -rf $(APPLICATIONS)/logs && mkdir -p $(APPLICATIONS)/logs
+	@$(TEST_BUILD) $(INTEGRATION_ENV) FLOTILLA_APPLICATIONS=1 FLOTILLA_BEFORE=$(abspath $(LAST_RELEASE)) \
+		$(GO) test -vet=off -timeout $(TEST_TIMEOUT) -count 1 -v -artifacts -outputdir $(APPLICATIONS)/logs $(TESTFLAGS) ./tests/applications
 
 .PHONY: release
 release: ## Build archives, packages, images and checksums from the last commit, in bin/release
