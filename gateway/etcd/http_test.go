@@ -152,6 +152,7 @@ func TestJSONRefuses(t *testing.T) {
 		"a write that is a little too large": {key, "/v3/kv/put", put(1_573_000), 400, 3, "etcdserver: request is too large"},
 		"a write that gRPC would not take":   {key, "/v3/kv/put", put(2_200_000), 400, 3, "etcdserver: request is too large"},
 		"a write that is far too large":      {key, "/v3/kv/put", put(5_000_000), 400, 3, "etcdserver: request is too large"},
+		"the member list without a login":    {"", "/v3/cluster/member/list", `{}`, 400, 3, "etcdserver: user name is empty"},
 		"no such procedure":                  {key, "/v3/kv/none", `{}`, 404, 5, "Not Found"},
 		"not managed here":                   {key, "/v3/auth/user/add", `{"name": "a"}`, 501, 12, ""},
 	} {

@@ -139,6 +139,7 @@ flotilla tenant create acme; flotilla namespace create --tenant acme prod; floti
 			"/var/lib/flotilla --cert-dir certs --zone a", "a --zone a --listen-ops localhost:$OPS" + ofNode,
 			"/var/lib/flotilla --cert-dir certs --zone b", "b --zone b --listen-ops localhost:0" + ofNode,
 			"/var/lib/flotilla --cert-dir certs --zone c", "c --zone c --listen-ops localhost:0" + ofNode,
+			":2379", "localhost:0",
 			":7700", "localhost:0", ":7701 --listen-raft :7702 --bootstrap", " localhost:$PEER --listen-raft localhost:0 --bootstrap", ":7701", "localhost:0", ":7702", "localhost:0",
 			"n1.example.com:7701", "localhost:$PEER", "localhost:7703", "localhost:$OPS",
 			"https://localhost:7700", `$(grep '"api_url"' a/tenant-acme.json | cut -d'"' -f4)`, "flk_...", `$(grep '"api_key"' a/tenant-acme.json | cut -d'"' -f4)`,
