@@ -101,6 +101,20 @@ func (db *database) requireStable(t *testing.T, n int) {
 	require.Equal(t, db.primaryStart, db.primary.mustQuery(t, "select pg_postmaster_start_time()"), "the primary was restarted")
 }
 
+// awaitCycles waits until the primary has renewed its lease n more times.
+func (db *database) awaitCycles(t *testing.T, n int) {
+	t.Helper()
+	const renewed = "the leader with the lock"
+	before := strings.Count(db.primary.log(t), renewed)
+	await(t, changeTimeout, db.primary.name+" to renew its lease", func() error {
+		db.requireNoDemotion(t)
+		if got := strings.Count(db.primary.log(t), renewed) - before; got < n {
+			return fmt.Errorf("%d of %d renewals", got, n)
+		}
+		return nil
+	})
+}
+
 func (db *database) requireNoDemotion(t *testing.T) {
 	t.Helper()
 	require.Empty(t, demotionPattern.FindString(db.primary.log(t)), "Patroni demoted %s", db.primary.name)

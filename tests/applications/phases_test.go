@@ -100,7 +100,7 @@ func (d *deployment) rotatePasswords(t *testing.T) {
 	d.passwordDB.reload(t)
 	dnsKey := d.coreDNS.login.rotate(t)
 	d.coreDNS.restart(t)
-	d.outliveKeys(t, patroniKey, dnsKey)
+	d.outliveKeys(t, d.passwordDB, patroniKey, dnsKey)
 }
 
 func (d *deployment) rotateCertificates(t *testing.T) {
@@ -108,11 +108,11 @@ func (d *deployment) rotateCertificates(t *testing.T) {
 	patroniKey := d.certificateDB.login.rotate(t)
 	traefikKey := d.traefik.login.rotate(t)
 	d.traefik.restart(t)
-	d.outliveKeys(t, patroniKey, traefikKey)
+	d.outliveKeys(t, d.certificateDB, patroniKey, traefikKey)
 }
 
 // outliveKeys waits until every node rejects the keys, and checks that the applications no longer depend on them.
-func (d *deployment) outliveKeys(t *testing.T, keys ...string) {
+func (d *deployment) outliveKeys(t *testing.T, db *database, keys ...string) {
 	t.Helper()
 	for _, key := range keys {
 		for _, conn := range d.cluster.dial(t, key) {
@@ -126,8 +126,8 @@ func (d *deployment) outliveKeys(t *testing.T, keys ...string) {
 		}
 	}
 	t.Log("the old keys have expired")
-	// Open streams can use an expired key for two more seconds.
-	d.requireStableUntil(t, time.Now().Add(2*time.Second))
+	// Patroni must recover on its own, and a change would prompt it to log in. Three cycles outlast the grace period for renewals.
+	db.awaitCycles(t, 3)
 	d.requireStable(t)
 }
 
@@ -136,9 +136,11 @@ func (d *deployment) exceedByteLimit(t *testing.T) {
 	const rounds, round = 3, 20 * time.Second
 	load := startBulkLoad(t, d.cluster)
 	start := time.Now()
-	for i := range time.Duration(rounds) {
+	for range rounds {
 		throttled := load.throttled.Load()
-		d.requireStableUntil(t, start.Add((i+1)*round))
+		for end := time.Now().Add(round); time.Now().Before(end); {
+			d.requireStable(t)
+		}
 		t.Logf("after %s: %s", time.Since(start).Round(time.Second), load)
 		require.Greater(t, load.throttled.Load(), throttled, "the tenant is over its byte limit")
 	}
@@ -146,13 +148,6 @@ func (d *deployment) exceedByteLimit(t *testing.T) {
 	require.Positive(t, load.events.Load())
 	require.Positive(t, load.lists.Load())
 	d.requireStable(t)
-}
-
-func (d *deployment) requireStableUntil(t *testing.T, end time.Time) {
-	t.Helper()
-	for ok := true; ok; ok = time.Now().Before(end) {
-		d.requireStable(t)
-	}
 }
 
 func (d *deployment) killPrimaries(t *testing.T) {
