@@ -18,7 +18,7 @@ type sum struct {
 // add serves POST /v1/kv/{key}?add=1.
 func (h *Handler) add(w http.ResponseWriter, r *http.Request, t target) error {
 	query := t.query
-	fence := query.fence()
+	fence, ttl := query.fence(), query.duration("ttl")
 	if query.err != nil {
 		return query.err
 	}
@@ -35,7 +35,7 @@ func (h *Handler) add(w http.ResponseWriter, r *http.Request, t target) error {
 		return &mvcc.InvalidError{Field: "If-Match", Message: "with add, If-Match and If-None-Match accept only one ETag or *"}
 	}
 	response, err := route.Do[*flotillav1.AddResponse](r.Context(), h.exec, &flotillav1.AddRequest{
-		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Key: t.key, Delta: delta, Precondition: precondition, Fence: fence,
+		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Key: t.key, Delta: delta, Ttl: ttl, Precondition: precondition, Fence: fence,
 	})
 	if err != nil {
 		return condition.refused(err)

@@ -69,12 +69,8 @@ func (h *Handler) put(w http.ResponseWriter, r *http.Request, t target) error {
 		return err
 	}
 	request := &flotillav1.PutRequest{Key: t.key, Value: value}
-	if ttl != nil {
-		lease, err := h.leaseOf(r, t, ttl, fence)
-		if err != nil {
-			return err
-		}
-		request.Lease = lease
+	if err := h.setTTL(r.Context(), t.namespace, request, ttl, fence); err != nil {
+		return err
 	}
 	var response *flotillav1.PutResponse
 	if precondition, ok := condition.precondition(); ok {

@@ -116,7 +116,11 @@ func keyEndpoints() []Endpoint {
 			},
 			{
 				Name: "addToKey", Method: http.MethodPost, serve: (*Handler).add, when: asksToAdd, Doc: "Adds to the number that a key holds. A missing key counts as 0.",
-				Query:   []Param{{Name: "add", Kind: Integer, Required: true, Doc: "The number to add, which may be negative."}, fenceParam()},
+				Query: []Param{
+					{Name: "add", Kind: Integer, Required: true, Doc: "The number to add, which may be negative."},
+					fenceParam(),
+					{Name: "ttl", Kind: Span, Doc: "If this request creates the key, deletes it after this duration. Requires the `lease` permission."},
+				},
 				Headers: conditions,
 				Answers: []Answer{{Status: http.StatusOK, Doc: "The sum.", Headers: []Param{keyTag, latest}, JSON: sum{}}},
 			},

@@ -2,10 +2,6 @@ package rest
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
-	"math"
-	"net/http"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -13,18 +9,21 @@ import (
 	"github.com/flotillakv/flotilla/gateway/apierr"
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/machine"
 )
 
 // leaseAttemptsMax limits the attempts when a lease expires between a failed grant and its renewal.
 const leaseAttemptsMax = 3
 
-// leaseOf grants or renews the lease for a key with a TTL. As in the SDKs, the ID derives from the key and TTL,
-// so repeated writes share one lease and retries are identical. If the write fails, the lease is left to expire,
-// because another client may be using it.
-func (h *Handler) leaseOf(r *http.Request, t target, ttl *durationpb.Duration, fence *flotillav1.Fence) (int64, error) {
-	sum := sha256.Sum256(binary.BigEndian.AppendUint64(append([]byte("ttl\x00"), t.key...), uint64(ttl.AsDuration())))
-	id := int64(binary.BigEndian.Uint64(sum[:8])&math.MaxInt64) | 1
-	return id, h.grantOrRenew(r.Context(), &flotillav1.GrantLeaseRequest{Namespace: t.namespace, Id: id, Ttl: ttl, Fence: fence})
+// setTTL gives a put its TTL. Below machine.LevelKeyTTLs, it grants or renews a lease first, as the SDKs do. If the
+// write then fails, that lease is left to expire, because another client may be using it.
+func (h *Handler) setTTL(ctx context.Context, namespace string, put *flotillav1.PutRequest, ttl *durationpb.Duration, fence *flotillav1.Fence) error {
+	if ttl == nil || h.exec.SupportsTTLs() {
+		put.Ttl = ttl
+		return nil
+	}
+	put.Lease = machine.LegacyTTLLease(put.GetKey(), ttl)
+	return h.grantOrRenew(ctx, &flotillav1.GrantLeaseRequest{Namespace: namespace, Id: put.GetLease(), Ttl: ttl, Fence: fence})
 }
 
 // grantOrRenew grants a lease with the given ID, or renews it if it exists.

@@ -72,6 +72,7 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, req
 	if op == nil {
 		return admitted{}, fmt.Errorf("%T is not a tenant operation", req)
 	}
+	moveTTLKeys(op, req)
 	bytes := meter.RequestBytes(op, req)
 	counted, err := let(e.meter, ctx, principal, requests, bytes)
 	if err != nil {
@@ -90,6 +91,9 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, req
 		return admitted{}, err
 	}
 	if err := a.allow(); err != nil {
+		return admitted{}, err
+	}
+	if err := a.admitTTLs(); err != nil {
 		return admitted{}, err
 	}
 	if a.route, err = e.catalog.Route(ctx, principal.Tenant, namespace); err != nil {
@@ -168,7 +172,7 @@ func (a *admitted) attachLimits(level uint32) {
 func (a *admitted) restrict() {
 	touches := false
 	for op, part := range machine.Parts(a.op, a.request) {
-		touches = touches || op.TouchesLease(part)
+		touches = touches || op.TouchesLease(part) || machine.TTLOf(part) != nil
 	}
 	if a.command == nil || !touches {
 		return

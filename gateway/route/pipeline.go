@@ -156,13 +156,12 @@ func (p *Pipeline) begin(op *operation) bool {
 
 func (p *Pipeline) admit(ctx context.Context, op *operation) (err error) {
 	defer intercept.Recovered(&err) // this may not be the call's goroutine
-	key := op.op.Key(op.request)
 	a, err := p.exec.admit(ctx, op.op, op.request, 1, (*meter.Meter).AdmitEach)
 	if err != nil {
 		return err
 	}
 	op.admitted = a
-	op.orderKey = orderKey{op.namespace, string(key)}
+	op.orderKey = orderKey{op.namespace, string(op.op.Key(op.request))}
 	return nil
 }
 

@@ -29,6 +29,8 @@ type scope struct {
 	alone bool
 	// tx is the transaction that runs.
 	tx *tx
+	// ttls is stored after the command has succeeded.
+	ttls keyTTLs
 	// kept is set if only part of the response is stored, and forgets if none of it is.
 	kept    *internalv1.CallAnswer
 	forgets bool
@@ -87,6 +89,9 @@ func mutate[R mutation, A proto.Message](
 	}
 	response, err := apply(s, req)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.commitTTLs(); err != nil {
 		return nil, err
 	}
 	if err := m.changed(b, ns, before, c.GetHistorySeconds()); err != nil {

@@ -30,6 +30,7 @@ func (s *scope) MoveLease(key []byte, from, to int64) error {
 		if err := s.batch.DeleteRow(TableLeaseKeys, s.id, appendAttachedKey(nil, from, key)); err != nil {
 			return fmt.Errorf("detach a key from a lease: %w", err)
 		}
+		s.noteDetached(key, from)
 		if err := s.countKey(from, -1); err != nil {
 			return err
 		}
@@ -47,7 +48,7 @@ func (s *scope) MoveLease(key []byte, from, to int64) error {
 }
 
 // countKey keeps the number of a lease's keys. A lease that is being ended is
-// not there any more.
+// not there any more, and a new dedicated lease is not there yet.
 func (s *scope) countKey(id int64, change int) error {
 	held := s.m.leases.find(leaseName{s.id, id})
 	if held == nil {

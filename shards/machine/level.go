@@ -127,6 +127,9 @@ const LevelActors = 10
 // LevelConstantTerm is the level from which no node reports a shard's Raft term on the etcd port.
 const LevelConstantTerm = 11
 
+// LevelKeyTTLs is the level from which a put or add can carry a TTL.
+const LevelKeyTTLs = 11
+
 // fieldsOfLevels are the fields of internal.v1.Command that each level has brought, up to these numbers. Level 3
 // brought none.
 //
@@ -134,7 +137,7 @@ const LevelConstantTerm = 11
 var fieldsOfLevels = [...]struct {
 	level uint32
 	last  protowire.Number
-}{{1, 12}, {2, 16}, {4, 21}, {5, 22}, {6, 24}, {7, 25}, {8, 26}, {9, 28}, {10, 30}}
+}{{1, 12}, {2, 16}, {4, 21}, {5, 22}, {6, 24}, {7, 25}, {8, 26}, {9, 28}, {10, 30}, {11, 31}}
 
 // levelField is where a command says itself what it needs.
 const levelField = 19

@@ -48,6 +48,10 @@ func (m *Machine) askedOf(c *internalv1.Command, kind requestKind, digest reques
 		return a, nil
 	}
 	var err error
+	if c.GetLevel() >= LevelKeyTTLs && (kind == kindPut || kind == kindTxn) {
+		a.request, err = encodeWithLegacyTTLs(c)
+		return a, err
+	}
 	if a.request, err = fieldOf(m.encoded, operationField(kind)); err == nil && kind == kindGrantLease {
 		a.request, err = fieldOf(a.request, fieldGrantRequest)
 	}

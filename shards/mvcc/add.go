@@ -17,8 +17,8 @@ func CheckAdd(req *flotillav1.AddRequest, lim Limits) error {
 	return checkPreconditionForm(req.GetPrecondition())
 }
 
-// Add adds to the number that a key has as text. A key that does not exist counts as 0 and is made; one that does
-// keeps its lease. It refuses as Put does, and then with ErrNotANumber or ErrNumberOverflow.
+// Add adds to the number that a key has as text. A missing key counts as 0, and is created with the request's TTL. An
+// existing key keeps its lease. It fails as Put does, and then with ErrNotANumber or ErrNumberOverflow.
 func (t *Transaction) Add(req *flotillav1.AddRequest) (*flotillav1.AddResponse, error) {
 	if err := CheckAdd(req, HardLimits); err != nil {
 		return nil, err
@@ -43,7 +43,11 @@ func (t *Transaction) Add(req *flotillav1.AddRequest) (*flotillav1.AddResponse, 
 			return nil, ErrNumberOverflow
 		}
 	}
-	done, err := t.put(&flotillav1.PutRequest{Key: req.GetKey(), Value: strconv.AppendInt(nil, sum, 10), IgnoreLease: before.exists})
+	put := &flotillav1.PutRequest{Key: req.GetKey(), Value: strconv.AppendInt(nil, sum, 10), IgnoreLease: before.exists}
+	if !before.exists {
+		put.Ttl = req.GetTtl()
+	}
+	done, err := t.put(put)
 	if err != nil {
 		return nil, err
 	}

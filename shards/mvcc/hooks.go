@@ -1,6 +1,10 @@
 package mvcc
 
-import flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+import (
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+)
 
 // Hooks is what a write needs from outside of the key space: how much may be held,
 // who holds which lock, and which leases there are.
@@ -16,6 +20,25 @@ type Hooks interface {
 	// while the write is being stored, so its error is a failure of storage.
 	// It must not keep key.
 	MoveLease(key []byte, from, to int64) error
+}
+
+// TTLHooks is implemented by Hooks that support writes with a TTL.
+type TTLHooks interface {
+	// PlanTTL returns the lease for a key that is written with a TTL, given its current lease. It returns 0 if
+	// the TTL does not apply. It must not store anything, because the write may still be rejected.
+	PlanTTL(key []byte, current int64, ttl *durationpb.Duration) (int64, error)
+}
+
+// planTTL returns the lease for a put's TTL, or 0 if there is none.
+func planTTL(h Hooks, req *flotillav1.PutRequest, current int64) (int64, error) {
+	if req.GetTtl() == nil {
+		return 0, nil
+	}
+	ttls, ok := h.(TTLHooks)
+	if !ok {
+		return 0, &InvalidError{Field: "ttl", Message: "is not supported by this store"}
+	}
+	return ttls.PlanTTL(req.GetKey(), current, req.GetTtl())
 }
 
 // checkFence refuses a request whose fence, if it has one, is stale.

@@ -1,6 +1,10 @@
 package mvcc
 
-import flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+import (
+	"cmp"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+)
 
 // Put writes one key. Of all requests it is the most frequent one, so it goes
 // its own short way: one version is read, one version and one event are
@@ -21,7 +25,7 @@ func Put(w Writer, st *State, h Hooks, req *flotillav1.PutRequest) (*flotillav1.
 	if err != nil {
 		return nil, err
 	}
-	p, err := planPut(req, prev, revision)
+	p, err := planPut(h, req, prev, revision)
 	if err != nil {
 		return nil, err
 	}
@@ -74,14 +78,18 @@ type putPlan struct {
 
 // planPut works out what a put at revision does to the key's current version,
 // which replaced found. Nothing in the plan shares prev's value.
-func planPut(req *flotillav1.PutRequest, prev current, revision Revision) (putPlan, error) {
+func planPut(h Hooks, req *flotillav1.PutRequest, prev current, revision Revision) (putPlan, error) {
 	if err := checkPrecondition(req.GetPrecondition(), prev); err != nil {
 		return putPlan{}, err
 	}
 	if (req.GetIgnoreValue() || req.GetIgnoreLease()) && !prev.exists {
 		return putPlan{}, ErrKeyNotFound
 	}
-	next := Version{CreateRevision: revision, Version: 1, Lease: req.GetLease(), Value: req.GetValue()}
+	lease, err := planTTL(h, req, prev.Lease)
+	if err != nil {
+		return putPlan{}, err
+	}
+	next := Version{CreateRevision: revision, Version: 1, Lease: cmp.Or(lease, req.GetLease()), Value: req.GetValue()}
 	if prev.exists {
 		next.CreateRevision, next.Version = prev.CreateRevision, prev.Version.Version+1
 	}

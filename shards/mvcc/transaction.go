@@ -83,7 +83,7 @@ func (t *Transaction) put(req *flotillav1.PutRequest) (*flotillav1.PutResponse, 
 	if err != nil {
 		return nil, err
 	}
-	p, err := planPut(req, prev, t.revision)
+	p, err := planPut(t.hooks, req, prev, t.revision)
 	if err != nil {
 		return nil, err
 	}

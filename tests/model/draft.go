@@ -18,6 +18,9 @@ type draft struct {
 	before  snapshot
 	keys    snapshot
 	changes []string
+	// started has the leases of the writes with a TTL, and granted the IDs that are new.
+	started map[int64]lease
+	granted []int64
 }
 
 // revision is the newest one: the next, once something was changed.
@@ -83,6 +86,15 @@ func (d *draft) put(req *flotillav1.PutRequest) (*flotillav1.PutResponse, error)
 	if req.GetIgnoreLease() {
 		next.Lease = prev.GetLease()
 	}
+	if req.GetTtl() != nil {
+		if d.model.leased == nil {
+			return nil, &RefusalError{Kind: Invalid}
+		}
+		var err error
+		if next.Lease, err = d.model.leased.startTTL(d, key, req.GetTtl()); err != nil {
+			return nil, err
+		}
+	}
 	d.keys[key] = next
 	d.changes = append(d.changes, key)
 
@@ -110,7 +122,11 @@ func (d *draft) add(req *flotillav1.AddRequest) (*flotillav1.AddResponse, error)
 	if sum.Add(sum, big.NewInt(req.GetDelta())); !sum.IsInt64() {
 		return nil, &RefusalError{Kind: NumberOverflow}
 	}
-	done, err := d.put(&flotillav1.PutRequest{Key: req.GetKey(), Value: []byte(sum.String()), IgnoreLease: prev != nil})
+	put := &flotillav1.PutRequest{Key: req.GetKey(), Value: []byte(sum.String()), IgnoreLease: prev != nil}
+	if prev == nil {
+		put.Ttl = req.GetTtl()
+	}
+	done, err := d.put(put)
 	return &flotillav1.AddResponse{Revision: done.GetRevision(), Value: sum.Int64()}, err
 }
 

@@ -20,6 +20,9 @@ const ttlSecondsMax = 9_000_000_000
 // milliseconds of a clock that never goes backwards.
 type Leased struct {
 	*Model
+	// NowMS returns the time of a write with a TTL, and ChooseLease the ID of the lease that it grants to a key.
+	NowMS       func() uint64
+	ChooseLease func(key string) int64
 
 	leases map[int64]lease
 }
@@ -27,25 +30,37 @@ type Leased struct {
 type lease struct {
 	ttlSeconds int64
 	endMS      uint64
+	// dedicatedTo is the key whose write granted the lease, if any.
+	dedicatedTo string
 }
 
 // NewLeased is an empty namespace.
-func NewLeased() *Leased { return &Leased{Model: New(), leases: map[int64]lease{}} }
+func NewLeased() *Leased {
+	m := &Leased{Model: New(), leases: map[int64]lease{}}
+	m.leased = m
+	return m
+}
+
+// wholeSeconds rounds a TTL up, and reports whether it is valid.
+func wholeSeconds(ttl *durationpb.Duration) (int64, bool) {
+	seconds := ttl.GetSeconds()
+	if ttl.GetNanos() > 0 {
+		seconds++
+	}
+	return seconds, seconds >= 1 && seconds <= ttlSecondsMax
+}
 
 // GrantLease is LeaseService.GrantLease with an id.
 func (m *Leased) GrantLease(nowMS uint64, req *flotillav1.GrantLeaseRequest) (*flotillav1.GrantLeaseResponse, error) {
-	seconds := req.GetTtl().GetSeconds()
-	if req.GetTtl().GetNanos() > 0 {
-		seconds++
-	}
-	if req.GetId() <= 0 || seconds < 1 || seconds > ttlSecondsMax {
+	seconds, ok := wholeSeconds(req.GetTtl())
+	if req.GetId() <= 0 || !ok {
 		return nil, &RefusalError{Kind: Invalid}
 	}
 	if m.Leases[req.GetId()] {
 		return nil, &RefusalError{Kind: LeaseExists}
 	}
 	m.Leases[req.GetId()] = true
-	m.leases[req.GetId()] = lease{seconds, endMS(nowMS, seconds)}
+	m.leases[req.GetId()] = lease{ttlSeconds: seconds, endMS: endMS(nowMS, seconds)}
 	return &flotillav1.GrantLeaseResponse{
 		Revision: m.Revision(), Id: req.GetId(), Ttl: &durationpb.Duration{Seconds: seconds},
 	}, nil

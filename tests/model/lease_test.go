@@ -1,6 +1,8 @@
 package model_test
 
 import (
+	"encoding/binary"
+	"slices"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -55,7 +57,11 @@ type leasedPair struct {
 	model   *model.Leased
 }
 
-const leasedNamespace = 5
+const (
+	leasedNamespace = 5
+	// leasesMax is more than a run can grant.
+	leasesMax = 1000
+)
 
 func newLeasedPair(t *rapid.T) *leasedPair {
 	st, err := store.Open(storetest.NewDisk().Config())
@@ -63,7 +69,11 @@ func newLeasedPair(t *rapid.T) *leasedPair {
 		t.Fatal(err)
 	}
 	p := &leasedPair{t: t, store: st, rows: st.Shard(1), model: model.NewLeased()}
+	p.model.NowMS, p.model.ChooseLease = func() uint64 { return p.nowMS }, p.storedLease
 	p.load(t)
+	if _, err := p.apply(t, &internalv1.Command{Operation: &internalv1.Command_RaiseLevel{RaiseLevel: &internalv1.RaiseLevel{Level: machine.Level}}}); err != nil {
+		t.Fatal(err)
+	}
 	return p
 }
 
@@ -126,12 +136,21 @@ func anyLease(t *rapid.T) int64 {
 	return rapid.SampledFrom([]int64{1, 2, 3, 4, 1, 2, 0}).Draw(t, "lease")
 }
 
+// usedLease is like anyLease, but also returns dedicated leases.
+func (p *leasedPair) usedLease(t *rapid.T) int64 {
+	return rapid.SampledFrom(append(p.model.LeaseIDs(), anyLease(t))).Draw(t, "used lease")
+}
+
+func anyTTL(t *rapid.T) *durationpb.Duration {
+	return rapid.SampledFrom([]*durationpb.Duration{nil, {Seconds: 1}, {Seconds: 3}, {Nanos: 1}, nil, {}}).Draw(t, "ttl")
+}
+
 func (p *leasedPair) grant(t *rapid.T) {
 	req := &flotillav1.GrantLeaseRequest{Id: anyLease(t), Ttl: &durationpb.Duration{
 		Seconds: rapid.SampledFrom([]int64{1, 1, 1, 2, 2, 0}).Draw(t, "ttl"), Nanos: rapid.SampledFrom([]int32{0, 0, 1}).Draw(t, "nanos"),
 	}}
 	c := &internalv1.Command{Operation: &internalv1.Command_GrantLease{
-		GrantLease: &internalv1.GrantLease{Request: req, LeasesMax: 10},
+		GrantLease: &internalv1.GrantLease{Request: req, LeasesMax: leasesMax},
 	}}
 	compareCommand(t, p, req, c, func(req *flotillav1.GrantLeaseRequest) (*flotillav1.GrantLeaseResponse, error) {
 		return p.model.GrantLease(p.nowMS, req)
@@ -147,7 +166,7 @@ func (p *leasedPair) keepAlive(t *rapid.T) {
 }
 
 func (p *leasedPair) revoke(t *rapid.T) {
-	req := &flotillav1.RevokeLeaseRequest{Id: anyLease(t)}
+	req := &flotillav1.RevokeLeaseRequest{Id: p.usedLease(t)}
 	c := &internalv1.Command{Operation: &internalv1.Command_RevokeLease{RevokeLease: req}}
 	compareCommand(t, p, req, p.restricted(c), p.model.RevokeLease)
 }
@@ -156,7 +175,9 @@ func (p *leasedPair) put(t *rapid.T) {
 	req := anyPut(t, p.model.Revision())
 	req.Fence = nil
 	if req.GetLease() != 0 {
-		req.Lease = anyLease(t)
+		req.Lease = p.usedLease(t)
+	} else if !req.GetIgnoreLease() {
+		req.Ttl = anyTTL(t)
 	}
 	compareCommand(t, p, req, p.bounded(&internalv1.Command{Operation: &internalv1.Command_Put{Put: req}}), p.model.Put)
 }
@@ -164,14 +185,14 @@ func (p *leasedPair) put(t *rapid.T) {
 // add adds by itself, which travels as a call.
 func (p *leasedPair) add(t *rapid.T) {
 	req := anyAdd(t, p.model.Revision())
-	req.Fence = nil
+	req.Fence, req.Ttl = nil, anyTTL(t)
 	op := machine.OpOf(req)
 	call, err := op.Call(req)
 	if err != nil {
 		t.Fatal(err)
 	}
 	compare(t, req, func() (*flotillav1.AddResponse, error) {
-		answer, err := p.apply(t, p.bounded(&internalv1.Command{Level: op.Level, Operation: &internalv1.Command_Call{Call: call}}))
+		answer, err := p.apply(t, p.bounded(&internalv1.Command{Operation: &internalv1.Command_Call{Call: call}}))
 		if err != nil {
 			return nil, err
 		}
@@ -188,7 +209,7 @@ func (p *leasedPair) delete(t *rapid.T) {
 	compareCommand(t, p, req, &internalv1.Command{Operation: &internalv1.Command_Delete{Delete: req}}, p.model.Delete)
 }
 
-// txn puts or deletes a key if it is on a lease.
+// txn puts or deletes a key if it is on a lease. It may also write another key with a TTL.
 func (p *leasedPair) txn(t *rapid.T) {
 	key := anyKey().Draw(t, "key")
 	req := &flotillav1.TxnRequest{
@@ -197,11 +218,16 @@ func (p *leasedPair) txn(t *rapid.T) {
 			Relation: flotillav1.Compare_Relation(rapid.Int32Range(0, 4).Draw(t, "relation")),
 		}},
 		Success: []*flotillav1.TxnOperation{{Operation: &flotillav1.TxnOperation_Put{
-			Put: &flotillav1.PutRequest{Key: key, Lease: anyLease(t)},
+			Put: &flotillav1.PutRequest{Key: key, Lease: p.usedLease(t)},
 		}}},
 		Failure: []*flotillav1.TxnOperation{{Operation: &flotillav1.TxnOperation_Delete{
 			Delete: &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: key}},
 		}}},
+	}
+	if ttl := anyTTL(t); ttl != nil {
+		put := &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Put{Put: &flotillav1.PutRequest{Key: anyKey().Draw(t, "other key"), Ttl: ttl}}}
+		nested := &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Txn{Txn: &flotillav1.TxnRequest{Success: []*flotillav1.TxnOperation{put}}}}
+		req.Success = slices.Insert(req.Success, rapid.IntRange(0, 1).Draw(t, "position"), nested)
 	}
 	compareCommand(t, p, req, p.bounded(&internalv1.Command{Operation: &internalv1.Command_Txn{Txn: req}}), p.model.Txn)
 }
@@ -212,6 +238,7 @@ func (p *leasedPair) quota(t *rapid.T) { p.model.KeysMax, p.model.BytesMax = any
 // bounded is a command that says how much may be held.
 func (p *leasedPair) bounded(c *internalv1.Command) *internalv1.Command {
 	c.KeysMax, c.StoredBytesMax = uint64(p.model.KeysMax), uint64(p.model.BytesMax)
+	c.Level, c.LeasesMax = machine.LevelKeyTTLs, leasesMax
 	return p.restricted(c)
 }
 
@@ -255,9 +282,8 @@ func (p *leasedPair) expire(t *rapid.T) {
 	}
 }
 
-// check compares what is stored.
-func (p *leasedPair) check(t *rapid.T) {
-	view := p.rows.NewView()
+func (p *leasedPair) storedKeys() *flotillav1.RangeResponse {
+	t, view := p.t, p.rows.NewView()
 	defer func() {
 		if err := view.Close(); err != nil {
 			t.Fatal(err)
@@ -275,11 +301,33 @@ func (p *leasedPair) check(t *rapid.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return found
+}
+
+// storedLease returns the lease that the machine has given a key.
+func (p *leasedPair) storedLease(key string) int64 {
+	for _, kv := range p.storedKeys().GetKvs() {
+		if string(kv.GetKey()) == key {
+			return kv.GetLease()
+		}
+	}
+	return 0
+}
+
+// check compares what is stored.
+func (p *leasedPair) check(t *rapid.T) {
+	view := p.rows.NewView()
+	defer func() {
+		if err := view.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}()
+	found := p.storedKeys()
 	if diff := cmp.Diff(p.model.Keys(), found.GetKvs(), protocmp.Transform()); diff != "" {
 		t.Fatalf("keys (-model +machine):\n%s", diff)
 	}
-	if uint64(state.Revision) != p.model.Revision() {
-		t.Fatalf("revision %d, want %d", state.Revision, p.model.Revision())
+	if found.GetRevision() != p.model.Revision() {
+		t.Fatalf("revision %d, want %d", found.GetRevision(), p.model.Revision())
 	}
 	type attached map[int64][]string
 	want, got := attached{}, attached{}
@@ -305,15 +353,13 @@ func (p *leasedPair) check(t *rapid.T) {
 	if err := it.Close(); err != nil {
 		t.Fatal(err)
 	}
-	for id := range int64(5) {
-		start, end := machine.LeaseKeysRange(id)
-		it := view.Rows(machine.TableLeaseKeys, leasedNamespace, start, end)
-		for it.Next() {
-			got[id] = append(got[id], string(machine.AttachedKey(it.Key())))
-		}
-		if err := it.Close(); err != nil {
-			t.Fatal(err)
-		}
+	it = view.Rows(machine.TableLeaseKeys, leasedNamespace, nil, nil)
+	for it.Next() {
+		id := int64(binary.BigEndian.Uint64(it.Key()))
+		got[id] = append(got[id], string(machine.AttachedKey(it.Key())))
+	}
+	if err := it.Close(); err != nil {
+		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Fatalf("leases and their keys (-model +machine):\n%s", diff)

@@ -29,6 +29,8 @@ type Model struct {
 	snapshots []snapshot
 	changes   [][]string
 	compact   uint64
+	// leased is nil if the namespace does not support TTLs.
+	leased *Leased
 }
 
 // New is an empty namespace without leases and locks.
@@ -133,7 +135,7 @@ func (m *Model) newest() snapshot { return m.snapshots[m.Revision()] }
 
 // begin starts a request on a copy of the newest keys.
 func (m *Model) begin() *draft {
-	return &draft{model: m, before: m.newest(), keys: maps.Clone(m.newest())}
+	return &draft{model: m, before: m.newest(), keys: maps.Clone(m.newest()), started: map[int64]lease{}}
 }
 
 // end makes a new revision of what a request changed, if it was not refused.
@@ -144,6 +146,9 @@ func (m *Model) end(d *draft, err error) error {
 	if err == nil && len(d.changes) > 0 {
 		m.snapshots = append(m.snapshots, d.keys)
 		m.changes = append(m.changes, d.changes)
+	}
+	if err == nil && m.leased != nil {
+		return m.leased.commitTTLs(d)
 	}
 	return err
 }

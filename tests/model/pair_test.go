@@ -35,8 +35,9 @@ func newPair() *pair {
 // compare expects both to answer alike.
 func compare[Req, Res proto.Message](t *rapid.T, req Req, run func() (Res, error), specified func(Req) (Res, error)) {
 	t.Helper()
-	want, wantErr := specified(proto.CloneOf(req))
-	got, err := run()
+	original := proto.CloneOf(req)
+	got, err := run() // first, because the model adopts the lease IDs that the machine chooses
+	want, wantErr := specified(original)
 	if refusalOf(t, err) != refusalOf(t, wantErr) {
 		t.Fatalf("%v\nmodel: %v\n mvcc: %v", req, wantErr, err)
 	}

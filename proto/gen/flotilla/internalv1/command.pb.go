@@ -87,7 +87,9 @@ type Command struct {
 	Sendable *KeyPrefixes `protobuf:"bytes,27,opt,name=sendable,proto3" json:"sendable,omitempty"`
 	// The caller as it appears in the audit log, for operations that record it. It is outside the
 	// request, so that a retry matches the original whichever version of the gateway it reaches.
-	Actor         string `protobuf:"bytes,30,opt,name=actor,proto3" json:"actor,omitempty"`
+	Actor string `protobuf:"bytes,30,opt,name=actor,proto3" json:"actor,omitempty"`
+	// The namespace's lease quota, for commands that write keys with a TTL.
+	LeasesMax     uint64 `protobuf:"varint,31,opt,name=leases_max,json=leasesMax,proto3" json:"leases_max,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -369,6 +371,13 @@ func (x *Command) GetActor() string {
 		return x.Actor
 	}
 	return ""
+}
+
+func (x *Command) GetLeasesMax() uint64 {
+	if x != nil {
+		return x.LeasesMax
+	}
+	return 0
 }
 
 type isCommand_Operation interface {
@@ -1543,7 +1552,7 @@ var File_flotilla_internal_v1_command_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\"flotilla/internal/v1/command.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/move.proto\x1a\x1fflotilla/internal/v1/pack.proto\x1a flotilla/internal/v1/scrub.proto\x1a\x17flotilla/v1/fence.proto\x1a\x14flotilla/v1/kv.proto\x1a\x17flotilla/v1/lease.proto\"\xa7\f\n" +
+	"\"flotilla/internal/v1/command.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/move.proto\x1a\x1fflotilla/internal/v1/pack.proto\x1a flotilla/internal/v1/scrub.proto\x1a\x17flotilla/v1/fence.proto\x1a\x14flotilla/v1/kv.proto\x1a\x17flotilla/v1/lease.proto\"\xc6\f\n" +
 	"\aCommand\x12!\n" +
 	"\fnamespace_id\x18\x01 \x01(\x04R\vnamespaceId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12+\n" +
@@ -1579,7 +1588,9 @@ const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\tonly_kept\x18\x18 \x01(\bR\bonlyKept\x12'\n" +
 	"\x0fhistory_seconds\x18\x19 \x01(\x04R\x0ehistorySeconds\x12=\n" +
 	"\bsendable\x18\x1b \x01(\v2!.flotilla.internal.v1.KeyPrefixesR\bsendable\x12\x14\n" +
-	"\x05actor\x18\x1e \x01(\tR\x05actorB\v\n" +
+	"\x05actor\x18\x1e \x01(\tR\x05actor\x12\x1d\n" +
+	"\n" +
+	"leases_max\x18\x1f \x01(\x04R\tleasesMaxB\v\n" +
 	"\toperation\"g\n" +
 	"\x0eProcedureNames\x12\x1c\n" +
 	"\tprocedure\x18\x01 \x01(\rR\tprocedure\x127\n" +

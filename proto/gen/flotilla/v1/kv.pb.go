@@ -10,6 +10,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	anypb "google.golang.org/protobuf/types/known/anypb"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -524,7 +525,17 @@ type PutRequest struct {
 	// Conditions that must be met for the write to be applied.
 	Precondition *Precondition `protobuf:"bytes,9,opt,name=precondition,proto3" json:"precondition,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,10,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,10,opt,name=fence,proto3" json:"fence,omitempty"`
+	// If set, the key is deleted this long after the write. It is rounded up to whole seconds, and
+	// cannot be combined with `lease` or `ignore_lease`. The write grants or renews a dedicated lease
+	// in the same commit, so a rejected write neither starts nor renews the TTL. Requires the `lease`
+	// permission. Fails with UNIMPLEMENTED below feature level 11. In binary requests, send the key
+	// as `ttl_key`.
+	Ttl *durationpb.Duration `protobuf:"bytes,11,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// The key of a write with a `ttl`, in place of `key`. Servers before 0.4.0 ignore unknown fields
+	// in binary requests. With this field, they reject the write for its empty `key` instead of
+	// storing a key that never expires.
+	TtlKey        []byte `protobuf:"bytes,12,opt,name=ttl_key,json=ttlKey,proto3" json:"ttl_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -629,6 +640,20 @@ func (x *PutRequest) GetFence() *Fence {
 	return nil
 }
 
+func (x *PutRequest) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
+func (x *PutRequest) GetTtlKey() []byte {
+	if x != nil {
+		return x.TtlKey
+	}
+	return nil
+}
+
 // PutResponse is the response from Put.
 type PutResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -700,7 +725,12 @@ type AddRequest struct {
 	// Conditions that must be met for the write to be applied.
 	Precondition *Precondition `protobuf:"bytes,5,opt,name=precondition,proto3" json:"precondition,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
+	// If set, a key that this request creates is deleted after this time. An existing key keeps its
+	// expiry time, or stays without one. See PutRequest.ttl for the requirements.
+	Ttl *durationpb.Duration `protobuf:"bytes,7,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// The key of a write with a `ttl`, in place of `key`. See PutRequest.ttl_key.
+	TtlKey        []byte `protobuf:"bytes,8,opt,name=ttl_key,json=ttlKey,proto3" json:"ttl_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -773,6 +803,20 @@ func (x *AddRequest) GetPrecondition() *Precondition {
 func (x *AddRequest) GetFence() *Fence {
 	if x != nil {
 		return x.Fence
+	}
+	return nil
+}
+
+func (x *AddRequest) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
+func (x *AddRequest) GetTtlKey() []byte {
+	if x != nil {
+		return x.TtlKey
 	}
 	return nil
 }
@@ -3090,7 +3134,7 @@ var File_flotilla_v1_kv_proto protoreflect.FileDescriptor
 
 const file_flotilla_v1_kv_proto_rawDesc = "" +
 	"\n" +
-	"\x14flotilla/v1/kv.proto\x12\vflotilla.v1\x1a\x18flotilla/v1/config.proto\x1a\x17flotilla/v1/error.proto\x1a\x17flotilla/v1/fence.proto\x1a\x16flotilla/v1/lock.proto\x1a\x17flotilla/v1/queue.proto\x1a\x1aflotilla/v1/registry.proto\x1a\x1aflotilla/v1/schedule.proto\x1a\x1bflotilla/v1/workgroup.proto\x1a\x19google/protobuf/any.proto\"\xae\x01\n" +
+	"\x14flotilla/v1/kv.proto\x12\vflotilla.v1\x1a\x18flotilla/v1/config.proto\x1a\x17flotilla/v1/error.proto\x1a\x17flotilla/v1/fence.proto\x1a\x16flotilla/v1/lock.proto\x1a\x17flotilla/v1/queue.proto\x1a\x1aflotilla/v1/registry.proto\x1a\x1aflotilla/v1/schedule.proto\x1a\x1bflotilla/v1/workgroup.proto\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\"\xae\x01\n" +
 	"\bKeyValue\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12'\n" +
@@ -3116,7 +3160,7 @@ const file_flotilla_v1_kv_proto_rawDesc = "" +
 	"\fserializable\x18\x04 \x01(\bR\fserializable\"P\n" +
 	"\vGetResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12%\n" +
-	"\x02kv\x18\x02 \x01(\v2\x15.flotilla.v1.KeyValueR\x02kv\"\xcf\x02\n" +
+	"\x02kv\x18\x02 \x01(\v2\x15.flotilla.v1.KeyValueR\x02kv\"\x95\x03\n" +
 	"\n" +
 	"PutRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
@@ -3130,10 +3174,12 @@ const file_flotilla_v1_kv_proto_rawDesc = "" +
 	"\fignore_lease\x18\b \x01(\bR\vignoreLease\x12=\n" +
 	"\fprecondition\x18\t \x01(\v2\x19.flotilla.v1.PreconditionR\fprecondition\x12(\n" +
 	"\x05fence\x18\n" +
-	" \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"Y\n" +
+	" \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12+\n" +
+	"\x03ttl\x18\v \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x17\n" +
+	"\attl_key\x18\f \x01(\fR\x06ttlKey\"Y\n" +
 	"\vPutResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12.\n" +
-	"\aprev_kv\x18\x02 \x01(\v2\x15.flotilla.v1.KeyValueR\x06prevKv\"\xda\x01\n" +
+	"\aprev_kv\x18\x02 \x01(\v2\x15.flotilla.v1.KeyValueR\x06prevKv\"\xa0\x02\n" +
 	"\n" +
 	"AddRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
@@ -3142,7 +3188,9 @@ const file_flotilla_v1_kv_proto_rawDesc = "" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x14\n" +
 	"\x05delta\x18\x04 \x01(\x12R\x05delta\x12=\n" +
 	"\fprecondition\x18\x05 \x01(\v2\x19.flotilla.v1.PreconditionR\fprecondition\x12(\n" +
-	"\x05fence\x18\x06 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"?\n" +
+	"\x05fence\x18\x06 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12+\n" +
+	"\x03ttl\x18\a \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x17\n" +
+	"\attl_key\x18\b \x01(\fR\x06ttlKey\"?\n" +
 	"\vAddResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x12R\x05value\"\x9b\x02\n" +
@@ -3372,124 +3420,127 @@ var file_flotilla_v1_kv_proto_goTypes = []any{
 	(*PipelineResponse)(nil),           // 29: flotilla.v1.PipelineResponse
 	(*NamespaceLeader)(nil),            // 30: flotilla.v1.NamespaceLeader
 	(*Fence)(nil),                      // 31: flotilla.v1.Fence
-	(*SendMessagesRequest)(nil),        // 32: flotilla.v1.SendMessagesRequest
-	(*AckMessagesRequest)(nil),         // 33: flotilla.v1.AckMessagesRequest
-	(*ReleaseLockRequest)(nil),         // 34: flotilla.v1.ReleaseLockRequest
-	(*PutScheduleRequest)(nil),         // 35: flotilla.v1.PutScheduleRequest
-	(*DeleteScheduleRequest)(nil),      // 36: flotilla.v1.DeleteScheduleRequest
-	(*PublishConfigRequest)(nil),       // 37: flotilla.v1.PublishConfigRequest
-	(*RegisterInstanceRequest)(nil),    // 38: flotilla.v1.RegisterInstanceRequest
-	(*DeregisterInstanceRequest)(nil),  // 39: flotilla.v1.DeregisterInstanceRequest
-	(*ReleasePartitionsRequest)(nil),   // 40: flotilla.v1.ReleasePartitionsRequest
-	(*SendMessagesResponse)(nil),       // 41: flotilla.v1.SendMessagesResponse
-	(*AckMessagesResponse)(nil),        // 42: flotilla.v1.AckMessagesResponse
-	(*ReleaseLockResponse)(nil),        // 43: flotilla.v1.ReleaseLockResponse
-	(*PutScheduleResponse)(nil),        // 44: flotilla.v1.PutScheduleResponse
-	(*DeleteScheduleResponse)(nil),     // 45: flotilla.v1.DeleteScheduleResponse
-	(*PublishConfigResponse)(nil),      // 46: flotilla.v1.PublishConfigResponse
-	(*RegisterInstanceResponse)(nil),   // 47: flotilla.v1.RegisterInstanceResponse
-	(*DeregisterInstanceResponse)(nil), // 48: flotilla.v1.DeregisterInstanceResponse
-	(*ReleasePartitionsResponse)(nil),  // 49: flotilla.v1.ReleasePartitionsResponse
-	(*anypb.Any)(nil),                  // 50: google.protobuf.Any
-	(*Error)(nil),                      // 51: flotilla.v1.Error
+	(*durationpb.Duration)(nil),        // 32: google.protobuf.Duration
+	(*SendMessagesRequest)(nil),        // 33: flotilla.v1.SendMessagesRequest
+	(*AckMessagesRequest)(nil),         // 34: flotilla.v1.AckMessagesRequest
+	(*ReleaseLockRequest)(nil),         // 35: flotilla.v1.ReleaseLockRequest
+	(*PutScheduleRequest)(nil),         // 36: flotilla.v1.PutScheduleRequest
+	(*DeleteScheduleRequest)(nil),      // 37: flotilla.v1.DeleteScheduleRequest
+	(*PublishConfigRequest)(nil),       // 38: flotilla.v1.PublishConfigRequest
+	(*RegisterInstanceRequest)(nil),    // 39: flotilla.v1.RegisterInstanceRequest
+	(*DeregisterInstanceRequest)(nil),  // 40: flotilla.v1.DeregisterInstanceRequest
+	(*ReleasePartitionsRequest)(nil),   // 41: flotilla.v1.ReleasePartitionsRequest
+	(*SendMessagesResponse)(nil),       // 42: flotilla.v1.SendMessagesResponse
+	(*AckMessagesResponse)(nil),        // 43: flotilla.v1.AckMessagesResponse
+	(*ReleaseLockResponse)(nil),        // 44: flotilla.v1.ReleaseLockResponse
+	(*PutScheduleResponse)(nil),        // 45: flotilla.v1.PutScheduleResponse
+	(*DeleteScheduleResponse)(nil),     // 46: flotilla.v1.DeleteScheduleResponse
+	(*PublishConfigResponse)(nil),      // 47: flotilla.v1.PublishConfigResponse
+	(*RegisterInstanceResponse)(nil),   // 48: flotilla.v1.RegisterInstanceResponse
+	(*DeregisterInstanceResponse)(nil), // 49: flotilla.v1.DeregisterInstanceResponse
+	(*ReleasePartitionsResponse)(nil),  // 50: flotilla.v1.ReleasePartitionsResponse
+	(*anypb.Any)(nil),                  // 51: google.protobuf.Any
+	(*Error)(nil),                      // 52: flotilla.v1.Error
 }
 var file_flotilla_v1_kv_proto_depIdxs = []int32{
 	2,  // 0: flotilla.v1.GetResponse.kv:type_name -> flotilla.v1.KeyValue
 	4,  // 1: flotilla.v1.PutRequest.precondition:type_name -> flotilla.v1.Precondition
 	31, // 2: flotilla.v1.PutRequest.fence:type_name -> flotilla.v1.Fence
-	2,  // 3: flotilla.v1.PutResponse.prev_kv:type_name -> flotilla.v1.KeyValue
-	4,  // 4: flotilla.v1.AddRequest.precondition:type_name -> flotilla.v1.Precondition
-	31, // 5: flotilla.v1.AddRequest.fence:type_name -> flotilla.v1.Fence
-	3,  // 6: flotilla.v1.DeleteRequest.range:type_name -> flotilla.v1.KeyRange
-	4,  // 7: flotilla.v1.DeleteRequest.precondition:type_name -> flotilla.v1.Precondition
-	31, // 8: flotilla.v1.DeleteRequest.fence:type_name -> flotilla.v1.Fence
-	2,  // 9: flotilla.v1.DeleteResponse.prev_kvs:type_name -> flotilla.v1.KeyValue
-	3,  // 10: flotilla.v1.RangeRequest.keys:type_name -> flotilla.v1.KeyRange
-	0,  // 11: flotilla.v1.RangeRequest.sort_target:type_name -> flotilla.v1.SortTarget
-	2,  // 12: flotilla.v1.RangeResponse.kvs:type_name -> flotilla.v1.KeyValue
-	13, // 13: flotilla.v1.RangeStreamRequest.range:type_name -> flotilla.v1.RangeRequest
-	14, // 14: flotilla.v1.RangeStreamResponse.range:type_name -> flotilla.v1.RangeResponse
-	3,  // 15: flotilla.v1.Compare.range:type_name -> flotilla.v1.KeyRange
-	1,  // 16: flotilla.v1.Compare.relation:type_name -> flotilla.v1.Compare.Relation
-	5,  // 17: flotilla.v1.TxnOperation.get:type_name -> flotilla.v1.GetRequest
-	13, // 18: flotilla.v1.TxnOperation.range:type_name -> flotilla.v1.RangeRequest
-	7,  // 19: flotilla.v1.TxnOperation.put:type_name -> flotilla.v1.PutRequest
-	11, // 20: flotilla.v1.TxnOperation.delete:type_name -> flotilla.v1.DeleteRequest
-	20, // 21: flotilla.v1.TxnOperation.txn:type_name -> flotilla.v1.TxnRequest
-	32, // 22: flotilla.v1.TxnOperation.send_messages:type_name -> flotilla.v1.SendMessagesRequest
-	33, // 23: flotilla.v1.TxnOperation.ack_messages:type_name -> flotilla.v1.AckMessagesRequest
-	34, // 24: flotilla.v1.TxnOperation.release_lock:type_name -> flotilla.v1.ReleaseLockRequest
-	35, // 25: flotilla.v1.TxnOperation.put_schedule:type_name -> flotilla.v1.PutScheduleRequest
-	36, // 26: flotilla.v1.TxnOperation.delete_schedule:type_name -> flotilla.v1.DeleteScheduleRequest
-	37, // 27: flotilla.v1.TxnOperation.publish_config:type_name -> flotilla.v1.PublishConfigRequest
-	38, // 28: flotilla.v1.TxnOperation.register_instance:type_name -> flotilla.v1.RegisterInstanceRequest
-	39, // 29: flotilla.v1.TxnOperation.deregister_instance:type_name -> flotilla.v1.DeregisterInstanceRequest
-	40, // 30: flotilla.v1.TxnOperation.release_partitions:type_name -> flotilla.v1.ReleasePartitionsRequest
-	9,  // 31: flotilla.v1.TxnOperation.add:type_name -> flotilla.v1.AddRequest
-	6,  // 32: flotilla.v1.TxnOperationResponse.get:type_name -> flotilla.v1.GetResponse
-	14, // 33: flotilla.v1.TxnOperationResponse.range:type_name -> flotilla.v1.RangeResponse
-	8,  // 34: flotilla.v1.TxnOperationResponse.put:type_name -> flotilla.v1.PutResponse
-	12, // 35: flotilla.v1.TxnOperationResponse.delete:type_name -> flotilla.v1.DeleteResponse
-	21, // 36: flotilla.v1.TxnOperationResponse.txn:type_name -> flotilla.v1.TxnResponse
-	41, // 37: flotilla.v1.TxnOperationResponse.send_messages:type_name -> flotilla.v1.SendMessagesResponse
-	42, // 38: flotilla.v1.TxnOperationResponse.ack_messages:type_name -> flotilla.v1.AckMessagesResponse
-	43, // 39: flotilla.v1.TxnOperationResponse.release_lock:type_name -> flotilla.v1.ReleaseLockResponse
-	44, // 40: flotilla.v1.TxnOperationResponse.put_schedule:type_name -> flotilla.v1.PutScheduleResponse
-	45, // 41: flotilla.v1.TxnOperationResponse.delete_schedule:type_name -> flotilla.v1.DeleteScheduleResponse
-	46, // 42: flotilla.v1.TxnOperationResponse.publish_config:type_name -> flotilla.v1.PublishConfigResponse
-	47, // 43: flotilla.v1.TxnOperationResponse.register_instance:type_name -> flotilla.v1.RegisterInstanceResponse
-	48, // 44: flotilla.v1.TxnOperationResponse.deregister_instance:type_name -> flotilla.v1.DeregisterInstanceResponse
-	49, // 45: flotilla.v1.TxnOperationResponse.release_partitions:type_name -> flotilla.v1.ReleasePartitionsResponse
-	10, // 46: flotilla.v1.TxnOperationResponse.add:type_name -> flotilla.v1.AddResponse
-	17, // 47: flotilla.v1.TxnRequest.compare:type_name -> flotilla.v1.Compare
-	18, // 48: flotilla.v1.TxnRequest.success:type_name -> flotilla.v1.TxnOperation
-	18, // 49: flotilla.v1.TxnRequest.failure:type_name -> flotilla.v1.TxnOperation
-	31, // 50: flotilla.v1.TxnRequest.fence:type_name -> flotilla.v1.Fence
-	19, // 51: flotilla.v1.TxnResponse.responses:type_name -> flotilla.v1.TxnOperationResponse
-	31, // 52: flotilla.v1.CompactRequest.fence:type_name -> flotilla.v1.Fence
-	5,  // 53: flotilla.v1.Operation.get:type_name -> flotilla.v1.GetRequest
-	13, // 54: flotilla.v1.Operation.range:type_name -> flotilla.v1.RangeRequest
-	7,  // 55: flotilla.v1.Operation.put:type_name -> flotilla.v1.PutRequest
-	11, // 56: flotilla.v1.Operation.delete:type_name -> flotilla.v1.DeleteRequest
-	20, // 57: flotilla.v1.Operation.txn:type_name -> flotilla.v1.TxnRequest
-	50, // 58: flotilla.v1.Operation.call:type_name -> google.protobuf.Any
-	6,  // 59: flotilla.v1.OperationResult.get:type_name -> flotilla.v1.GetResponse
-	14, // 60: flotilla.v1.OperationResult.range:type_name -> flotilla.v1.RangeResponse
-	8,  // 61: flotilla.v1.OperationResult.put:type_name -> flotilla.v1.PutResponse
-	12, // 62: flotilla.v1.OperationResult.delete:type_name -> flotilla.v1.DeleteResponse
-	21, // 63: flotilla.v1.OperationResult.txn:type_name -> flotilla.v1.TxnResponse
-	51, // 64: flotilla.v1.OperationResult.error:type_name -> flotilla.v1.Error
-	50, // 65: flotilla.v1.OperationResult.call:type_name -> google.protobuf.Any
-	24, // 66: flotilla.v1.BatchRequest.operations:type_name -> flotilla.v1.Operation
-	25, // 67: flotilla.v1.BatchResponse.results:type_name -> flotilla.v1.OperationResult
-	24, // 68: flotilla.v1.PipelineRequest.operations:type_name -> flotilla.v1.Operation
-	25, // 69: flotilla.v1.PipelineResponse.results:type_name -> flotilla.v1.OperationResult
-	30, // 70: flotilla.v1.PipelineResponse.leaders:type_name -> flotilla.v1.NamespaceLeader
-	5,  // 71: flotilla.v1.KVService.Get:input_type -> flotilla.v1.GetRequest
-	7,  // 72: flotilla.v1.KVService.Put:input_type -> flotilla.v1.PutRequest
-	9,  // 73: flotilla.v1.KVService.Add:input_type -> flotilla.v1.AddRequest
-	11, // 74: flotilla.v1.KVService.Delete:input_type -> flotilla.v1.DeleteRequest
-	13, // 75: flotilla.v1.KVService.Range:input_type -> flotilla.v1.RangeRequest
-	15, // 76: flotilla.v1.KVService.RangeStream:input_type -> flotilla.v1.RangeStreamRequest
-	20, // 77: flotilla.v1.KVService.Txn:input_type -> flotilla.v1.TxnRequest
-	22, // 78: flotilla.v1.KVService.Compact:input_type -> flotilla.v1.CompactRequest
-	26, // 79: flotilla.v1.KVService.Batch:input_type -> flotilla.v1.BatchRequest
-	28, // 80: flotilla.v1.KVService.Pipeline:input_type -> flotilla.v1.PipelineRequest
-	6,  // 81: flotilla.v1.KVService.Get:output_type -> flotilla.v1.GetResponse
-	8,  // 82: flotilla.v1.KVService.Put:output_type -> flotilla.v1.PutResponse
-	10, // 83: flotilla.v1.KVService.Add:output_type -> flotilla.v1.AddResponse
-	12, // 84: flotilla.v1.KVService.Delete:output_type -> flotilla.v1.DeleteResponse
-	14, // 85: flotilla.v1.KVService.Range:output_type -> flotilla.v1.RangeResponse
-	16, // 86: flotilla.v1.KVService.RangeStream:output_type -> flotilla.v1.RangeStreamResponse
-	21, // 87: flotilla.v1.KVService.Txn:output_type -> flotilla.v1.TxnResponse
-	23, // 88: flotilla.v1.KVService.Compact:output_type -> flotilla.v1.CompactResponse
-	27, // 89: flotilla.v1.KVService.Batch:output_type -> flotilla.v1.BatchResponse
-	29, // 90: flotilla.v1.KVService.Pipeline:output_type -> flotilla.v1.PipelineResponse
-	81, // [81:91] is the sub-list for method output_type
-	71, // [71:81] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	32, // 3: flotilla.v1.PutRequest.ttl:type_name -> google.protobuf.Duration
+	2,  // 4: flotilla.v1.PutResponse.prev_kv:type_name -> flotilla.v1.KeyValue
+	4,  // 5: flotilla.v1.AddRequest.precondition:type_name -> flotilla.v1.Precondition
+	31, // 6: flotilla.v1.AddRequest.fence:type_name -> flotilla.v1.Fence
+	32, // 7: flotilla.v1.AddRequest.ttl:type_name -> google.protobuf.Duration
+	3,  // 8: flotilla.v1.DeleteRequest.range:type_name -> flotilla.v1.KeyRange
+	4,  // 9: flotilla.v1.DeleteRequest.precondition:type_name -> flotilla.v1.Precondition
+	31, // 10: flotilla.v1.DeleteRequest.fence:type_name -> flotilla.v1.Fence
+	2,  // 11: flotilla.v1.DeleteResponse.prev_kvs:type_name -> flotilla.v1.KeyValue
+	3,  // 12: flotilla.v1.RangeRequest.keys:type_name -> flotilla.v1.KeyRange
+	0,  // 13: flotilla.v1.RangeRequest.sort_target:type_name -> flotilla.v1.SortTarget
+	2,  // 14: flotilla.v1.RangeResponse.kvs:type_name -> flotilla.v1.KeyValue
+	13, // 15: flotilla.v1.RangeStreamRequest.range:type_name -> flotilla.v1.RangeRequest
+	14, // 16: flotilla.v1.RangeStreamResponse.range:type_name -> flotilla.v1.RangeResponse
+	3,  // 17: flotilla.v1.Compare.range:type_name -> flotilla.v1.KeyRange
+	1,  // 18: flotilla.v1.Compare.relation:type_name -> flotilla.v1.Compare.Relation
+	5,  // 19: flotilla.v1.TxnOperation.get:type_name -> flotilla.v1.GetRequest
+	13, // 20: flotilla.v1.TxnOperation.range:type_name -> flotilla.v1.RangeRequest
+	7,  // 21: flotilla.v1.TxnOperation.put:type_name -> flotilla.v1.PutRequest
+	11, // 22: flotilla.v1.TxnOperation.delete:type_name -> flotilla.v1.DeleteRequest
+	20, // 23: flotilla.v1.TxnOperation.txn:type_name -> flotilla.v1.TxnRequest
+	33, // 24: flotilla.v1.TxnOperation.send_messages:type_name -> flotilla.v1.SendMessagesRequest
+	34, // 25: flotilla.v1.TxnOperation.ack_messages:type_name -> flotilla.v1.AckMessagesRequest
+	35, // 26: flotilla.v1.TxnOperation.release_lock:type_name -> flotilla.v1.ReleaseLockRequest
+	36, // 27: flotilla.v1.TxnOperation.put_schedule:type_name -> flotilla.v1.PutScheduleRequest
+	37, // 28: flotilla.v1.TxnOperation.delete_schedule:type_name -> flotilla.v1.DeleteScheduleRequest
+	38, // 29: flotilla.v1.TxnOperation.publish_config:type_name -> flotilla.v1.PublishConfigRequest
+	39, // 30: flotilla.v1.TxnOperation.register_instance:type_name -> flotilla.v1.RegisterInstanceRequest
+	40, // 31: flotilla.v1.TxnOperation.deregister_instance:type_name -> flotilla.v1.DeregisterInstanceRequest
+	41, // 32: flotilla.v1.TxnOperation.release_partitions:type_name -> flotilla.v1.ReleasePartitionsRequest
+	9,  // 33: flotilla.v1.TxnOperation.add:type_name -> flotilla.v1.AddRequest
+	6,  // 34: flotilla.v1.TxnOperationResponse.get:type_name -> flotilla.v1.GetResponse
+	14, // 35: flotilla.v1.TxnOperationResponse.range:type_name -> flotilla.v1.RangeResponse
+	8,  // 36: flotilla.v1.TxnOperationResponse.put:type_name -> flotilla.v1.PutResponse
+	12, // 37: flotilla.v1.TxnOperationResponse.delete:type_name -> flotilla.v1.DeleteResponse
+	21, // 38: flotilla.v1.TxnOperationResponse.txn:type_name -> flotilla.v1.TxnResponse
+	42, // 39: flotilla.v1.TxnOperationResponse.send_messages:type_name -> flotilla.v1.SendMessagesResponse
+	43, // 40: flotilla.v1.TxnOperationResponse.ack_messages:type_name -> flotilla.v1.AckMessagesResponse
+	44, // 41: flotilla.v1.TxnOperationResponse.release_lock:type_name -> flotilla.v1.ReleaseLockResponse
+	45, // 42: flotilla.v1.TxnOperationResponse.put_schedule:type_name -> flotilla.v1.PutScheduleResponse
+	46, // 43: flotilla.v1.TxnOperationResponse.delete_schedule:type_name -> flotilla.v1.DeleteScheduleResponse
+	47, // 44: flotilla.v1.TxnOperationResponse.publish_config:type_name -> flotilla.v1.PublishConfigResponse
+	48, // 45: flotilla.v1.TxnOperationResponse.register_instance:type_name -> flotilla.v1.RegisterInstanceResponse
+	49, // 46: flotilla.v1.TxnOperationResponse.deregister_instance:type_name -> flotilla.v1.DeregisterInstanceResponse
+	50, // 47: flotilla.v1.TxnOperationResponse.release_partitions:type_name -> flotilla.v1.ReleasePartitionsResponse
+	10, // 48: flotilla.v1.TxnOperationResponse.add:type_name -> flotilla.v1.AddResponse
+	17, // 49: flotilla.v1.TxnRequest.compare:type_name -> flotilla.v1.Compare
+	18, // 50: flotilla.v1.TxnRequest.success:type_name -> flotilla.v1.TxnOperation
+	18, // 51: flotilla.v1.TxnRequest.failure:type_name -> flotilla.v1.TxnOperation
+	31, // 52: flotilla.v1.TxnRequest.fence:type_name -> flotilla.v1.Fence
+	19, // 53: flotilla.v1.TxnResponse.responses:type_name -> flotilla.v1.TxnOperationResponse
+	31, // 54: flotilla.v1.CompactRequest.fence:type_name -> flotilla.v1.Fence
+	5,  // 55: flotilla.v1.Operation.get:type_name -> flotilla.v1.GetRequest
+	13, // 56: flotilla.v1.Operation.range:type_name -> flotilla.v1.RangeRequest
+	7,  // 57: flotilla.v1.Operation.put:type_name -> flotilla.v1.PutRequest
+	11, // 58: flotilla.v1.Operation.delete:type_name -> flotilla.v1.DeleteRequest
+	20, // 59: flotilla.v1.Operation.txn:type_name -> flotilla.v1.TxnRequest
+	51, // 60: flotilla.v1.Operation.call:type_name -> google.protobuf.Any
+	6,  // 61: flotilla.v1.OperationResult.get:type_name -> flotilla.v1.GetResponse
+	14, // 62: flotilla.v1.OperationResult.range:type_name -> flotilla.v1.RangeResponse
+	8,  // 63: flotilla.v1.OperationResult.put:type_name -> flotilla.v1.PutResponse
+	12, // 64: flotilla.v1.OperationResult.delete:type_name -> flotilla.v1.DeleteResponse
+	21, // 65: flotilla.v1.OperationResult.txn:type_name -> flotilla.v1.TxnResponse
+	52, // 66: flotilla.v1.OperationResult.error:type_name -> flotilla.v1.Error
+	51, // 67: flotilla.v1.OperationResult.call:type_name -> google.protobuf.Any
+	24, // 68: flotilla.v1.BatchRequest.operations:type_name -> flotilla.v1.Operation
+	25, // 69: flotilla.v1.BatchResponse.results:type_name -> flotilla.v1.OperationResult
+	24, // 70: flotilla.v1.PipelineRequest.operations:type_name -> flotilla.v1.Operation
+	25, // 71: flotilla.v1.PipelineResponse.results:type_name -> flotilla.v1.OperationResult
+	30, // 72: flotilla.v1.PipelineResponse.leaders:type_name -> flotilla.v1.NamespaceLeader
+	5,  // 73: flotilla.v1.KVService.Get:input_type -> flotilla.v1.GetRequest
+	7,  // 74: flotilla.v1.KVService.Put:input_type -> flotilla.v1.PutRequest
+	9,  // 75: flotilla.v1.KVService.Add:input_type -> flotilla.v1.AddRequest
+	11, // 76: flotilla.v1.KVService.Delete:input_type -> flotilla.v1.DeleteRequest
+	13, // 77: flotilla.v1.KVService.Range:input_type -> flotilla.v1.RangeRequest
+	15, // 78: flotilla.v1.KVService.RangeStream:input_type -> flotilla.v1.RangeStreamRequest
+	20, // 79: flotilla.v1.KVService.Txn:input_type -> flotilla.v1.TxnRequest
+	22, // 80: flotilla.v1.KVService.Compact:input_type -> flotilla.v1.CompactRequest
+	26, // 81: flotilla.v1.KVService.Batch:input_type -> flotilla.v1.BatchRequest
+	28, // 82: flotilla.v1.KVService.Pipeline:input_type -> flotilla.v1.PipelineRequest
+	6,  // 83: flotilla.v1.KVService.Get:output_type -> flotilla.v1.GetResponse
+	8,  // 84: flotilla.v1.KVService.Put:output_type -> flotilla.v1.PutResponse
+	10, // 85: flotilla.v1.KVService.Add:output_type -> flotilla.v1.AddResponse
+	12, // 86: flotilla.v1.KVService.Delete:output_type -> flotilla.v1.DeleteResponse
+	14, // 87: flotilla.v1.KVService.Range:output_type -> flotilla.v1.RangeResponse
+	16, // 88: flotilla.v1.KVService.RangeStream:output_type -> flotilla.v1.RangeStreamResponse
+	21, // 89: flotilla.v1.KVService.Txn:output_type -> flotilla.v1.TxnResponse
+	23, // 90: flotilla.v1.KVService.Compact:output_type -> flotilla.v1.CompactResponse
+	27, // 91: flotilla.v1.KVService.Batch:output_type -> flotilla.v1.BatchResponse
+	29, // 92: flotilla.v1.KVService.Pipeline:output_type -> flotilla.v1.PipelineResponse
+	83, // [83:93] is the sub-list for method output_type
+	73, // [73:83] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_kv_proto_init() }

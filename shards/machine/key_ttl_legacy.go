@@ -1,0 +1,41 @@
+package machine
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"math"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+)
+
+// LegacyTTLLease returns the ID of the lease that clients grant or renew before a put with a TTL, if they or the
+// cluster predate LevelKeyTTLs. It is not a dedicated lease: removing it with its key could make such a put fail.
+func LegacyTTLLease(key []byte, ttl *durationpb.Duration) int64 {
+	sum := sha256.Sum256(binary.BigEndian.AppendUint64(append([]byte("ttl\x00"), key...), uint64(ttl.AsDuration())))
+	return int64(binary.BigEndian.Uint64(sum[:8])&math.MaxInt64) | 1
+}
+
+// encodeWithLegacyTTLs encodes the request of a put or transaction with a LegacyTTLLease in place of each put's TTL.
+// Requests are compared in this form, so that a retry matches even if the client or cluster was upgraded in between.
+func encodeWithLegacyTTLs(c *internalv1.Command) ([]byte, error) {
+	req := proto.Message(c.GetTxn())
+	if c.GetPut() != nil {
+		req = c.GetPut()
+	}
+	req = proto.Clone(req)
+	for _, part := range Parts(nil, req) {
+		if put, ok := part.(*flotillav1.PutRequest); ok && put.GetTtl() != nil {
+			put.Lease, put.Ttl = LegacyTTLLease(put.GetKey(), put.GetTtl()), nil
+		}
+	}
+	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(req)
+	if err != nil {
+		return nil, fmt.Errorf("encode a request: %w", err)
+	}
+	return encoded, nil
+}
