@@ -2,17 +2,23 @@ package flotilla
 
 import (
 	"context"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
 // AddOptions configures KV.Add. Set at most one of IfRevision, IfExists and IfAbsent. See PutOptions for the
-// fields.
+// other fields.
 type AddOptions struct {
 	IfRevision         uint64
 	IfExists, IfAbsent bool
 	Fence              *Fence
 	RequestID          string
+	// TTL makes a key that this call creates expire after this time, rounded up to whole seconds. An existing key
+	// keeps its expiry time. Below feature level 11, the call fails with ErrUnimplemented.
+	TTL time.Duration
 }
 
 // AddResult is the result of KV.Add.
@@ -32,15 +38,19 @@ func (k *KV) Add(ctx context.Context, key string, delta int64, opts *AddOptions)
 	req.Namespace, req.RequestId = k.namespace, k.client.ids.or(opts.RequestID)
 	response := &flotillav1.AddResponse{}
 	if err := k.client.operate(ctx, k.namespace, req, response); err != nil {
-		return nil, err
+		return nil, explainTTL(req, err)
 	}
 	return addResult(response), nil
 }
 
 func addRequest(key string, delta int64, opts *AddOptions) *flotillav1.AddRequest {
-	return &flotillav1.AddRequest{
+	req := &flotillav1.AddRequest{
 		Key: []byte(key), Delta: delta, Precondition: precondition(opts.IfRevision, opts.IfExists, opts.IfAbsent), Fence: opts.Fence.proto(),
 	}
+	if opts.TTL != 0 {
+		req.Key, req.TtlKey, req.Ttl = nil, req.GetKey(), durationpb.New(opts.TTL)
+	}
+	return req
 }
 
 func addResult(r *flotillav1.AddResponse) *AddResult {

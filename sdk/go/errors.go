@@ -146,6 +146,8 @@ const (
 	ErrTenantSuspended = reason(flotillav1.Reason_REASON_TENANT_SUSPENDED)
 	// ErrDiskFull means that the server rejects writes because its disk is nearly full.
 	ErrDiskFull = reason(flotillav1.Reason_REASON_DISK_FULL)
+	// ErrUnimplemented means that the request needs a newer server or a higher feature level.
+	ErrUnimplemented = reason(flotillav1.Reason_REASON_UNIMPLEMENTED)
 )
 
 // ErrClosed means that the client was closed.

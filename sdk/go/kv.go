@@ -3,12 +3,11 @@ package flotilla
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
 	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
@@ -94,8 +93,9 @@ type PutOptions struct {
 	IfAbsent bool
 	// Lease attaches the key to a lease.
 	Lease int64
-	// TTL makes the key expire after this time, in whole seconds, using a dedicated lease. Each write resets the
-	// timer. It cannot be used with Lease or in transactions.
+	// TTL makes the key expire after this time, rounded up to whole seconds, using a dedicated lease. Each
+	// successful write resets the timer. It cannot be combined with Lease or KeepLease. Below feature level 11, a
+	// rejected put also resets the timer, and a transaction fails with ErrUnimplemented.
 	TTL time.Duration
 	// KeepValue changes only the lease; the value must be nil.
 	KeepValue bool
@@ -121,51 +121,42 @@ type PutResult struct {
 // Put writes a key.
 func (k *KV) Put(ctx context.Context, key string, value []byte, opts *PutOptions) (*PutResult, error) {
 	opts = orZero(opts)
-	req := putRequest(key, value, opts)
-	if opts.TTL != 0 {
-		lease, err := k.leaseOf(ctx, key, opts)
-		if err != nil {
-			return nil, err
-		}
-		req.Lease = lease
+	if err := opts.checkTTL(); err != nil {
+		return nil, err
 	}
+	req := putRequest(key, value, opts)
 	req.Namespace, req.RequestId = k.namespace, k.client.ids.or(opts.RequestID)
 	result, err := k.do(ctx, &flotillav1.Operation{Operation: &flotillav1.Operation_Put{Put: req}}, len(key)+len(value))
+	if opts.TTL != 0 && errors.Is(explainTTL(req, err), ErrUnimplemented) {
+		put, legacyErr := k.putOnLegacyLease(ctx, key, value, *opts, req.GetRequestId())
+		if e, ok := errors.AsType[*Error](legacyErr); ok && OutcomeUnknown(err) {
+			e.unknown = true // an earlier attempt may have reached a node at a higher level
+		}
+		return put, legacyErr
+	}
 	if err != nil {
 		return nil, err
 	}
 	return putResult(result.GetPut()), nil
 }
 
-// leaseAttemptsMax limits retries when a lease expires between Grant and KeepAlive.
-const leaseAttemptsMax = 3
-
-// leaseOf grants or renews the lease for a key with a TTL. The ID is derived from the key and TTL, so repeated
-// writes share a lease and retries are identical requests.
-func (k *KV) leaseOf(ctx context.Context, key string, opts *PutOptions) (int64, error) {
-	if opts.Lease != 0 || opts.KeepLease || opts.TTL < 0 {
-		return 0, invalid("ttl", "must be positive, and cannot be combined with Lease or KeepLease")
+func (o *PutOptions) checkTTL() error {
+	if o.TTL < 0 || o.TTL > 0 && (o.Lease != 0 || o.KeepLease) {
+		return invalid("ttl", "must be positive, and cannot be combined with Lease or KeepLease")
 	}
-	leases := &Leases{client: k.client, namespace: k.namespace}
-	sum := sha256.Sum256(binary.BigEndian.AppendUint64([]byte("ttl\x00"+key), uint64(opts.TTL)))
-	id := int64(binary.BigEndian.Uint64(sum[:8])&math.MaxInt64) | 1
-	for n := 1; ; n++ {
-		_, err := leases.Grant(ctx, opts.TTL, &GrantOptions{ID: id})
-		if !errors.Is(err, ErrLeaseExists) {
-			return id, err
-		}
-		if ttls, err := leases.KeepAlive(ctx, id); err != nil || ttls[0] > 0 || n == leaseAttemptsMax {
-			return id, err // the write will report an expired lease
-		}
-	}
+	return nil
 }
 
 func putRequest(key string, value []byte, opts *PutOptions) *flotillav1.PutRequest {
-	return &flotillav1.PutRequest{
+	req := &flotillav1.PutRequest{
 		Key: []byte(key), Value: value,
 		Lease: opts.Lease, PrevKv: opts.PrevKV, IgnoreValue: opts.KeepValue, IgnoreLease: opts.KeepLease,
 		Precondition: precondition(opts.IfRevision, opts.IfExists, opts.IfAbsent), Fence: opts.Fence.proto(),
 	}
+	if opts.TTL != 0 {
+		req.Key, req.TtlKey, req.Ttl = nil, req.GetKey(), durationpb.New(opts.TTL)
+	}
+	return req
 }
 
 func putResult(r *flotillav1.PutResponse) *PutResult {

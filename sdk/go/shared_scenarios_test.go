@@ -102,9 +102,10 @@ func (t *typist) call(ctx context.Context, words []string, options map[string]st
 		fence = held.Fence()
 	}
 	ns, key, value := t.ns, words[1], words[2]
+	ttl := time.Duration(number("ttl")) * time.Second
 	switch words[0] {
 	case "put":
-		put := &flotilla.PutOptions{IfAbsent: options["if"] == "absent", IfExists: options["if"] == "exists", IfRevision: number("if"), Fence: fence, TTL: time.Duration(number("ttl")) * time.Second}
+		put := &flotilla.PutOptions{IfAbsent: options["if"] == "absent", IfExists: options["if"] == "exists", IfRevision: number("if"), Fence: fence, TTL: ttl}
 		if lease, ok := t.held[options["lease"]].(*flotilla.Lease); ok {
 			put.Lease = lease.ID()
 		}
@@ -115,7 +116,7 @@ func (t *typist) call(ctx context.Context, words []string, options map[string]st
 		return one("revision %d", result.Revision), nil
 	case "add":
 		delta, _ := strconv.ParseInt(value, 10, 64)
-		result, err := ns.KV.Add(ctx, key, delta, &flotilla.AddOptions{IfExists: options["if"] == "exists", Fence: fence})
+		result, err := ns.KV.Add(ctx, key, delta, &flotilla.AddOptions{IfExists: options["if"] == "exists", Fence: fence, TTL: ttl})
 		if err != nil {
 			return nil, err
 		}
@@ -129,6 +130,16 @@ func (t *typist) call(ctx context.Context, words []string, options map[string]st
 			return nil, err
 		}
 		return one("%s at revision %d, version %d", kv.Value, kv.ModRevision, kv.Version), nil
+	case "ttl":
+		kv, err := ns.KV.Get(ctx, key, nil)
+		if err != nil || kv.Lease == 0 {
+			return one("none"), err
+		}
+		lease, err := ns.Leases.Get(ctx, kv.Lease, nil)
+		if err != nil {
+			return nil, err
+		}
+		return one("%.0f", lease.GrantedTTL.Seconds()), nil
 	case "range":
 		var lines []string
 		keys := flotilla.KeyRange{Prefix: key, Start: options["start"], End: options["end"]}
@@ -153,7 +164,7 @@ func (t *typist) call(ctx context.Context, words []string, options map[string]st
 		return done, nil
 	case "claim":
 		result, err := ns.KV.Txn(ctx, flotilla.Txn{
-			If: []flotilla.Condition{flotilla.IfAbsent(key)}, Then: []flotilla.Op{flotilla.OpPut(key, []byte(value), nil)}, Else: []flotilla.Op{flotilla.OpGet(key)},
+			If: []flotilla.Condition{flotilla.IfAbsent(key)}, Then: []flotilla.Op{flotilla.OpPut(key, []byte(value), &flotilla.PutOptions{TTL: ttl})}, Else: []flotilla.Op{flotilla.OpGet(key)},
 		})
 		if err != nil || result.Succeeded {
 			return done, err

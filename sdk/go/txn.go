@@ -119,11 +119,7 @@ func OpRange(keys KeyRange, opts *RangeOptions) Op {
 func OpPut(key string, value []byte, opts *PutOptions) Op {
 	opts = orZero(opts)
 	req := putRequest(key, value, opts)
-	op := Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Put{Put: req}}, bytes: len(key) + len(value)}
-	if opts.TTL != 0 {
-		op.wrong = invalid("ttl", "is not supported in transactions: attach the key to a lease instead")
-	}
-	return op
+	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Put{Put: req}}, bytes: len(key) + len(value), wrong: opts.checkTTL()}
 }
 
 // OpDelete deletes a key. It ignores opts.RequestID.
@@ -289,7 +285,7 @@ func (k *KV) Txn(ctx context.Context, txn Txn) (*TxnResult, error) {
 	defer txn.leaving()()
 	result, err := k.do(ctx, &flotillav1.Operation{Operation: &flotillav1.Operation_Txn{Txn: req}}, bytes)
 	if err != nil {
-		return nil, err
+		return nil, explainTTL(req, err)
 	}
 	txn.complete(ctx, result.GetTxn())
 	return txnResult(result.GetTxn()), nil

@@ -113,12 +113,16 @@ class Typist:
         return f"revision {await done(put)}"
 
     async def do_add(self, key, delta):
-        total = await done(self.client.kv.add(key, int(delta), if_exists="if" in self.options))
+        total = await done(self.client.kv.add(key, int(delta), ttl=self.number("ttl"), if_exists="if" in self.options))
         return f"{total.value} at revision {total.revision}"
 
     async def do_get(self, key):
         entry = await done(self.client.kv.get(key, revision=self.number("at")))
         return f"{entry.text} at revision {entry.revision}, version {entry.version}" if entry else "nothing"
+
+    async def do_ttl(self, key):
+        lease = (await done(self.client.kv.get(key))).lease
+        return (await done(self.client.leases.get(lease))).ttl.seconds if lease else "none"
 
     async def do_range(self, prefix=None, order=None):
         bounds = {name: self.options.get(name) for name in ("start", "end")}
@@ -133,7 +137,8 @@ class Typist:
         return "done" if swapped else "not done"
 
     async def do_claim(self, key, value):
-        claim = self.client.transaction([txn.put(key, value)], when=[txn.Key(key).absent], otherwise=[txn.get(key)])
+        put = txn.put(key, value, ttl=self.number("ttl"))
+        claim = self.client.transaction([put], when=[txn.Key(key).absent], otherwise=[txn.get(key)])
         claimed = await done(claim)
         return "done" if claimed else claimed.results[0].text
 

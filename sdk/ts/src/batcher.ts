@@ -1,6 +1,7 @@
 import { create } from "@bufbuild/protobuf";
 import type { Transport } from "@connectrpc/connect";
 import { BatchRequestSchema, KVService, type OperationResult, OperationSchema } from "./gen/flotilla/v1/kv_pb.js";
+import { rejectsJsonTtl, ttlUnsupported } from "./kv-ttl.js";
 import { type Call, PendingOperation } from "./pending-operation.js";
 
 /** The server's request limits, with a margin for overhead. */
@@ -81,8 +82,7 @@ export class Batcher implements Backlog {
     return taken;
   }
 
-  async #send(): Promise<void> {
-    const sent = this.take();
+  async #send(sent = this.take()): Promise<void> {
     if (sent.length === 0) {
       return;
     }
@@ -97,7 +97,13 @@ export class Batcher implements Backlog {
       });
     } catch (error) {
       for (const one of sent) {
-        one.fail(error);
+        if (!rejectsJsonTtl(error)) {
+          one.fail(error);
+        } else if (sent.length === 1) {
+          one.fail(ttlUnsupported());
+        } else if (!one.over) {
+          await this.#send([one]); // the error does not say which operations have a TTL
+        }
       }
     } finally {
       this.#requests--;

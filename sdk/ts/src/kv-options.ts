@@ -62,7 +62,10 @@ export type PutOptions = ChangeOptions &
         readonly keepLease?: never;
       }
     | {
-        /** Deletes the key after this time, rounded up to whole seconds. Writing the key again restarts the timer. */
+        /**
+         * Deletes the key after this time, rounded up to whole seconds. Each successful write restarts the timer. Below
+         * feature level 11, a rejected write also restarts it.
+         */
         readonly ttlMs: number;
         readonly lease?: never;
         readonly keepLease?: never;
@@ -76,7 +79,14 @@ export type PutOptions = ChangeOptions &
   );
 
 /** Options for `KV.add`. */
-export type AddOptions = Omit<ChangeOptions, "previous"> & Condition;
+export type AddOptions = Omit<ChangeOptions, "previous"> &
+  Condition & {
+    /**
+     * If this creates the key, deletes it after this time, rounded up to whole seconds. An existing key keeps its
+     * expiry time. Fails with `UNIMPLEMENTED` below feature level 11.
+     */
+    readonly ttlMs?: number;
+  };
 
 export type DeleteOptions = ChangeOptions & Condition;
 

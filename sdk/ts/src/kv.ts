@@ -4,13 +4,14 @@ import type { CallOptions } from "./call.js";
 import type { Change, ChangeBatch } from "./change.js";
 import type { Connection } from "./connection.js";
 import { Entry } from "./entry.js";
-import { FlotillaError } from "./errors.js";
+import { FlotillaError, withOutcome } from "./errors.js";
 import {
   AddRequestSchema,
   DeleteRequestSchema,
   type DeleteResponse,
   GetRequestSchema,
   KVService,
+  type PutRequest,
   PutRequestSchema,
   RangeRequestSchema,
   type RangeResponse,
@@ -26,9 +27,10 @@ import {
   type ReadOptions,
   rangeRequest,
 } from "./kv-options.js";
+import { explainTtl, keyFields } from "./kv-ttl.js";
 import { Leases } from "./lease.js";
+import { legacyLease } from "./legacy-lease.js";
 import { Live, type LiveOptions } from "./live.js";
-import { sha256 } from "./sha256.js";
 import { type WatchOptions, watch, watchBatches } from "./watch.js";
 
 /** The key-value store of a namespace. Keys are ordered byte strings with a version history. */
@@ -65,20 +67,41 @@ export class KV {
     /** The previous entry, if the `previous` option was set. */
     previous: Entry | undefined;
   }> {
-    const lease = options.ttlMs === undefined ? options.lease : await this.#leaseOf(key, options.ttlMs, options);
+    const { ttlMs } = options;
     const request = create(PutRequestSchema, {
       namespace: this.#namespace,
       requestId: options.requestId ?? this.#connection.requestId(),
-      key: encode(key),
+      ...keyFields(key, ttlMs),
       value: encode(value),
-      lease: lease ?? 0n,
+      lease: options.lease ?? 0n,
       prevKv: options.previous ?? false,
       ignoreLease: options.keepLease ?? false,
       ...conditions(options),
     });
-    const result = await this.#connection.operate({ case: "put", value: request }, key.length + request.value.length, options);
+    const send = (put: PutRequest) => this.#connection.operate({ case: "put", value: put }, key.length + put.value.length, options);
+    const result = await (ttlMs === undefined ? send(request) : this.#putWithTtl(request, ttlMs, options, send));
     const response = result.case === "put" ? result.value : undefined;
     return { revision: response?.revision ?? 0n, previous: response?.prevKv && new Entry(response.prevKv) };
+  }
+
+  /** Sends a put with a TTL. If the cluster is too old for that, attaches the key to a separately granted lease. */
+  async #putWithTtl<T>(request: PutRequest, ttlMs: number, options: PutOptions, send: (put: PutRequest) => Promise<T>): Promise<T> {
+    try {
+      return await send(request);
+    } catch (error) {
+      const rejection = explainTtl(request, error);
+      if (!(rejection instanceof FlotillaError && rejection.reason === "UNIMPLEMENTED")) {
+        throw error;
+      }
+      const { requestId: _, ...call } = options; // the ID belongs to the put, not to the grant
+      try {
+        const lease = await legacyLease(new Leases(this.#connection, this.#namespace), request.ttlKey, ttlMs, call);
+        return await send({ ...request, key: request.ttlKey, lease, ttlKey: new Uint8Array(), ttl: undefined });
+      } catch (failure) {
+        // An earlier attempt may have reached a node at a higher level.
+        throw rejection.outcomeUnknown && failure instanceof FlotillaError ? withOutcome(failure, true) : failure;
+      }
+    }
   }
 
   /**
@@ -98,11 +121,13 @@ export class KV {
     const request = create(AddRequestSchema, {
       namespace: this.#namespace,
       requestId: options.requestId ?? this.#connection.requestId(),
-      key: encode(key),
+      ...keyFields(key, options.ttlMs),
       delta: BigInt(delta),
       ...conditions(options),
     });
-    const { revision, value } = await this.#connection.call(KVService.method.add, request, options);
+    const { revision, value } = await this.#connection.call(KVService.method.add, request, options).catch((error: unknown) => {
+      throw explainTtl(request, error);
+    });
     return { revision, value };
   }
 
@@ -128,31 +153,6 @@ export class KV {
     });
     const result = await this.#connection.operate({ case: "put", value }, key.length, options);
     return { revision: result.case === "put" ? result.value.revision : 0n };
-  }
-
-  /**
-   * Grants or renews the lease for a key with a TTL. The lease ID is derived from the key and the TTL, as in the Go
-   * SDK and the HTTP API, so repeated writes share one lease.
-   */
-  async #leaseOf(key: Data, ttlMs: number, options: CallOptions): Promise<bigint> {
-    const time = new DataView(new ArrayBuffer(8));
-    time.setBigUint64(0, BigInt(ttlMs) * 1_000_000n);
-    const name = new Uint8Array([...encode("ttl\0"), ...encode(key), ...new Uint8Array(time.buffer)]);
-    const id = (sha256(name).getBigInt64(0) & 0x7fff_ffff_ffff_ffffn) | 1n;
-    const leases = new Leases(this.#connection, this.#namespace);
-    for (let attempts = 1; ; attempts++) {
-      try {
-        return (await leases.grant(ttlMs, { ...options, id })).id;
-      } catch (error) {
-        if (!(error instanceof FlotillaError && error.reason === "LEASE_EXISTS")) {
-          throw error;
-        }
-      }
-      const [left] = await leases.keepAlive([id], options);
-      if (left || attempts === 3) {
-        return id; // if the lease has expired, the write reports it
-      }
-    }
   }
 
   /** Deletes keys atomically, as in `delete("a")` or `delete({ prefix: "sessions/" })`. */

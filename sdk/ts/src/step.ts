@@ -6,6 +6,7 @@ import { FlotillaError } from "./errors.js";
 import type { TxnOperationSchema } from "./gen/flotilla/v1/kv_pb.js";
 import { type InstanceOptions, instanceMessage } from "./instance.js";
 import { type Condition, conditions, type Fence, type RangeQuery, rangeRequest } from "./kv-options.js";
+import { keyFields } from "./kv-ttl.js";
 import { type Delivery, type MessageOptions, newMessage } from "./message.js";
 import type { Partition } from "./partition.js";
 import { type UniqueOptions, unique } from "./queue-unique.js";
@@ -94,6 +95,8 @@ export type Step =
       readonly lease?: bigint;
       /** Keeps the key's current lease. */
       readonly keepLease?: boolean;
+      /** Deletes the key after this time, rounded up to whole seconds. Fails with `UNIMPLEMENTED` below feature level 11. */
+      readonly ttlMs?: number;
     } & Condition &
       Previous)
   | ({
@@ -101,6 +104,11 @@ export type Step =
       readonly add: Data;
       /** The amount to add, which can be negative. */
       readonly delta: number | bigint;
+      /**
+       * If this creates the key, deletes it after this time, rounded up to whole seconds. An existing key keeps its
+       * expiry time. Fails with `UNIMPLEMENTED` below feature level 11.
+       */
+      readonly ttlMs?: number;
     } & Condition)
   | {
       /** Attaches this key to a lease, or detaches it if `lease` is `undefined`. */
@@ -177,11 +185,11 @@ export function operationOf(step: Step, namespace: string, inner: (transaction: 
   }
   if ("put" in step) {
     const { put, value, lease = 0n, keepLease = false, previous = false } = step;
-    const write = { key: encode(put), value: encode(value), lease, ignoreLease: keepLease, prevKv: previous };
+    const write = { ...keyFields(put, step.ttlMs), value: encode(value), lease, ignoreLease: keepLease, prevKv: previous };
     return { case: "put", value: { ...write, ...conditions(step) } };
   }
   if ("add" in step) {
-    return { case: "add", value: { key: encode(step.add), delta: BigInt(step.delta), ...conditions(step) } };
+    return { case: "add", value: { ...keyFields(step.add, step.ttlMs), delta: BigInt(step.delta), ...conditions(step) } };
   }
   if ("setLease" in step) {
     return { case: "put", value: { key: encode(step.setLease), lease: step.lease ?? 0n, ignoreValue: true } };

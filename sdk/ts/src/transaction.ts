@@ -14,6 +14,7 @@ import {
   TxnRequestSchema,
   type TxnResponse,
 } from "./gen/flotilla/v1/kv_pb.js";
+import { explainTtl } from "./kv-ttl.js";
 import { Message, testReceipt } from "./message.js";
 import { type SendResult, sendResult } from "./queue.js";
 import { type If, operationOf, type Step, type Transaction } from "./step.js";
@@ -63,7 +64,11 @@ export async function transact(
   const requestId = writes(transaction) ? (transaction.requestId ?? connection.requestId()) : "";
   const value = create(TxnRequestSchema, { ...requestOf(transaction, namespace), namespace, requestId });
   const run = async () => {
-    const result = await connection.operate({ case: "txn", value }, toBinary(TxnRequestSchema, value).length, options);
+    const result = await connection
+      .operate({ case: "txn", value }, toBinary(TxnRequestSchema, value).length, options)
+      .catch((error: unknown) => {
+        throw explainTtl(value, error);
+      });
     const txnResponse = result.value as TxnResponse;
     fillIn(transaction, txnResponse);
     const cleanups = markSettled(transaction, txnResponse);

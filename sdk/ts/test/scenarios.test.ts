@@ -121,6 +121,7 @@ class Typist {
       }
       return lines;
     };
+    const ttl = options["ttl"] ? { ttlMs: Number(options["ttl"]) * 1000 } : {};
     switch (verb) {
       case "put": {
         const { if: condition, lease, fence } = options;
@@ -129,18 +130,26 @@ class Typist {
           ...(condition === "exists" && { ifExists: true }),
           ...(condition?.match(/^\d+$/) && { ifRevision: BigInt(condition) }),
           ...(lease && { lease: this.#named<Lease>(lease).id }),
-          ...(options["ttl"] && { ttlMs: Number(options["ttl"]) * 1000 }),
+          ...ttl,
           ...(fence && { fence: this.#named<Lock>(fence).fence }),
         } as PutOptions;
         return `revision ${(await ns.kv.put(name, value, put)).revision}`;
       }
       case "add": {
-        const { value: sum, revision } = await ns.kv.add(name, BigInt(value), options["if"] === "exists" ? { ifExists: true } : {});
+        const { value: sum, revision } = await ns.kv.add(
+          name,
+          BigInt(value),
+          options["if"] === "exists" ? { ifExists: true, ...ttl } : ttl,
+        );
         return `${sum} at revision ${revision}`;
       }
       case "get": {
         const found = await ns.kv.get(name, options["at"] ? { revision: BigInt(options["at"]) } : {});
         return found ? `${found.text()} at revision ${found.revision}, version ${found.version}` : "nothing";
+      }
+      case "ttl": {
+        const lease = (await ns.kv.get(name))?.lease;
+        return lease ? String((await ns.leases.get(lease)).ttlMs / 1000) : "none";
       }
       case "range": {
         const range = { ...(options["limit"] && { limit: Number(options["limit"]) }), descending: value === "descending" };
@@ -154,7 +163,7 @@ class Typist {
         return swap.succeeded ? "done" : "not done";
       }
       case "claim": {
-        const claim = { if: [{ key: name, exists: false }], do: [{ put: name, value }], else: [{ get: name }] } as const;
+        const claim = { if: [{ key: name, exists: false }], do: [{ put: name, value, ...ttl }], else: [{ get: name }] } as const;
         const { succeeded, read } = await ns.transaction(claim);
         return succeeded ? "done" : (read.flat()[0]?.text() ?? "nothing");
       }

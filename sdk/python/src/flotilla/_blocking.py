@@ -385,6 +385,7 @@ class KV(Facade, of=AsyncKV):
         """Write a key and return the revision. Raise ConflictError if a precondition fails.
 
         With `ttl`, the key is deleted that long after its last write. With `lease`, it is deleted when the lease ends.
+        A rejected write does not restart the TTL, unless the cluster is below feature level 11.
         """
         return run(self._inner.put(
             key,
@@ -403,12 +404,17 @@ class KV(Facade, of=AsyncKV):
         key: Data,
         delta: int = 1,
         *,
+        ttl: Duration | None = None,
         if_exists: bool = False,
         fence: Fence | None = None,
         request_id: str | None = None,
     ) -> Sum:
-        """Atomically add to an integer stored as decimal text. A missing key counts as 0."""
-        return run(self._inner.add(key, delta, if_exists=if_exists, fence=fence, request_id=request_id))
+        """Atomically add to an integer stored as decimal text. A missing key counts as 0.
+
+        With `ttl`, a key that this call creates is deleted after that time. An existing key keeps its expiry time.
+        Below feature level 11, a call with `ttl` fails with the reason UNIMPLEMENTED.
+        """
+        return run(self._inner.add(key, delta, ttl=ttl, if_exists=if_exists, fence=fence, request_id=request_id))
 
     def delete(
         self, key: Data, *, if_revision: int | None = None, fence: Fence | None = None, request_id: str | None = None

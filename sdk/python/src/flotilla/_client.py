@@ -22,6 +22,7 @@ from ._queue import AsyncQueue, QueueInfo, queue_info
 from ._registry import AsyncRegistry
 from ._schedule import AsyncSchedules
 from ._tenant import AsyncTenant
+from ._ttl import explaining_ttl
 from ._txn_types import Condition, Operation, Result
 from ._wire import Duration, Fence, int_of, to_seconds
 from ._workgroup import AsyncWorkGroups
@@ -137,7 +138,8 @@ class AsyncClient:
         if all(operation._kind in ("get", "range") for operation in success + failure):
             response = await self._caller.read("KVService/Txn", request)
         else:
-            response = await self._caller.write("KVService/Txn", request, request_id)
+            with explaining_ttl():
+                response = await self._caller.write("KVService/Txn", request, request_id)
         succeeded = "succeeded" in response
         ran = zip(success if succeeded else failure, response.get("responses", ()))
         results = [operation._result(result[operation._kind]) for operation, result in ran]

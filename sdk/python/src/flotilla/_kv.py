@@ -11,7 +11,8 @@ from typing import Any
 from ._calls import Caller, RetryLoop
 from ._errors import FlotillaError, UnavailableError, invalid
 from ._handles import AsyncStream, Feed, open_stream, opens
-from ._lease import AsyncLease, lease_for_key
+from ._lease import AsyncLease
+from ._ttl import explaining_ttl, put_with_ttl, ttl_field
 from ._wire import Data, Duration, Fence, Json, bytes_of, encode, error_of_result, int_of, key_of, to_bytes
 
 _PAGE_KEYS = 1000
@@ -98,12 +99,11 @@ class AsyncKV:
         """Write a key and return the revision. Raise ConflictError if a precondition fails.
 
         With `ttl`, the key is deleted that long after its last write. With `lease`, it is deleted when the lease ends.
+        A rejected write does not restart the TTL, unless the cluster is below feature level 11.
         """
         name, content = to_bytes(key, "key"), to_bytes(value, "value")
-        if ttl is not None:
-            if lease is not None:
-                raise invalid("ttl", "cannot be combined with lease")
-            lease = await lease_for_key(self._caller, name, ttl)
+        if ttl is not None and lease is not None:
+            raise invalid("ttl", "cannot be combined with lease")
         request = {
             "key": name,
             "value": content,
@@ -111,6 +111,8 @@ class AsyncKV:
             "precondition": _precondition(if_revision, if_exists, if_absent),
             "fence": fence,
         }
+        if ttl is not None:
+            return int_of(await put_with_ttl(self._caller, request, ttl, request_id), "revision")
         return int_of(await self._caller.write("KVService/Put", request, request_id), "revision")
 
     async def add(
@@ -118,14 +120,20 @@ class AsyncKV:
         key: Data,
         delta: int = 1,
         *,
+        ttl: Duration | None = None,
         if_exists: bool = False,
         fence: Fence | None = None,
         request_id: str | None = None,
     ) -> Sum:
-        """Atomically add to an integer stored as decimal text. A missing key counts as 0."""
+        """Atomically add to an integer stored as decimal text. A missing key counts as 0.
+
+        With `ttl`, a key that this call creates is deleted after that time. An existing key keeps its expiry time.
+        Below feature level 11, a call with `ttl` fails with the reason UNIMPLEMENTED.
+        """
         precondition = _precondition(None, if_exists)
         request = {"key": to_bytes(key, "key"), "delta": delta, "precondition": precondition, "fence": fence}
-        response = await self._caller.write("KVService/Add", request, request_id)
+        with explaining_ttl():
+            response = await self._caller.write("KVService/Add", {**request, **ttl_field(ttl)}, request_id)
         return Sum(int_of(response, "value"), int_of(response, "revision"))
 
     async def delete(

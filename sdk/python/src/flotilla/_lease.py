@@ -7,7 +7,6 @@ arrived, so the holder detects the loss before another client can take over.
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -172,29 +171,6 @@ async def hold(caller: Caller, ttl: Duration, notice: Duration = 0, *, waiting: 
         lease._end(LostError("the lease was abandoned", "LEASE_NOT_FOUND"))
         raise
     return lease
-
-
-async def lease_for_key(caller: Caller, key: bytes, ttl: Duration) -> int:
-    """Grant or renew the lease for a key with a TTL.
-
-    The lease ID is derived from the key and the TTL, as in the other SDKs, so repeated writes share one lease.
-    """
-    nanoseconds = round(to_seconds(ttl, "ttl", 1) * 1e6) * 1000
-    if nanoseconds >= 1 << 63:
-        raise invalid("ttl", "is too long")
-    digest = hashlib.sha256(b"ttl\0" + key + nanoseconds.to_bytes(8, "big")).digest()
-    id = int.from_bytes(digest[:8], "big") & ((1 << 63) - 1) | 1
-    for _ in range(3):
-        try:
-            await caller.write("LeaseService/GrantLease", {"id": id, "ttl": to_duration(ttl, "ttl")})
-            break
-        except FlotillaError as error:
-            if error.reason != "LEASE_EXISTS":
-                raise
-        kept = await caller.read("LeaseService/KeepAlive", {"ids": [id]})
-        if seconds_of(kept["leases"][0], "ttl"):
-            break
-    return id
 
 
 class AsyncLeases:

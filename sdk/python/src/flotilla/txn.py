@@ -15,8 +15,9 @@ from ._jobs import Job
 from ._kv import entry_in, entry_of, key_range, named_range
 from ._message import NewMessage, new_message, sent_of
 from ._push_verify import PushedMessage
+from ._ttl import ttl_field
 from ._txn_types import Condition, Operation, Result
-from ._wire import Data, Json, int_of, to_bytes
+from ._wire import Data, Duration, Json, int_of, to_bytes
 
 if TYPE_CHECKING:
     from ._blocking import Lease, Message
@@ -98,15 +99,18 @@ def get_range(prefix: Data | None = None, *, start: Data | None = None, end: Dat
     return Operation("range", request, lambda response: [entry_of(kv) for kv in response.get("kvs", ())])
 
 
-def put(key: Data, value: Data, *, lease: Lease | AsyncLease | int | None = None) -> Operation:
-    """Write a key. The result is None."""
+def put(
+    key: Data, value: Data, *, ttl: Duration | None = None, lease: Lease | AsyncLease | int | None = None
+) -> Operation:
+    """Write a key. The result is None. `ttl` is as in `KV.put`, and requires feature level 11."""
     request = {"key": to_bytes(key, "key"), "value": to_bytes(value, "value"), "lease": getattr(lease, "id", lease)}
-    return Operation("put", request, lambda _: None)
+    return Operation("put", {**request, **ttl_field(ttl)}, lambda _: None)
 
 
-def add(key: Data, delta: int = 1) -> Operation:
-    """Add to a number. The result is the sum."""
-    return Operation("add", {"key": to_bytes(key, "key"), "delta": delta}, lambda response: int_of(response, "value"))
+def add(key: Data, delta: int = 1, *, ttl: Duration | None = None) -> Operation:
+    """Add to a number. The result is the sum. `ttl` is as in `KV.add`."""
+    request = {"key": to_bytes(key, "key"), "delta": delta, **ttl_field(ttl)}
+    return Operation("add", request, lambda response: int_of(response, "value"))
 
 
 def delete(key: Data) -> Operation:

@@ -23,11 +23,11 @@ import {
   type TxnResponseSchema,
 } from "../gen/flotilla/v1/kv_pb.js";
 import { Table } from "./journal.js";
-import type { Leases } from "./leases.js";
+import { type Leases, ttlMsOf } from "./leases.js";
 import { ordered } from "./names.js";
 import { checkSize, invalid, Refused } from "./refused.js";
 import type { Space } from "./space.js";
-import { checkWrites, inRange } from "./writes.js";
+import { checkWrites, inRange, keyOf } from "./writes.js";
 
 const keyBytesMax = 4096;
 const valueBytesMax = 1.5 * 1024 * 1024;
@@ -57,13 +57,13 @@ export class Keys {
     const { method } = KVService;
     space.serve(method.get, (request) => this.#get(request));
     space.serve(method.range, (request) => this.#range(request));
-    space.serve(method.put, (request) => this.#put(request));
+    space.serve(method.put, (request) => this.#write(() => this.#put(request)));
     space.serve(method.add, (request) => this.#add(request));
-    space.serve(method.delete, (request) => this.#delete(request));
+    space.serve(method.delete, (request) => this.#write(() => this.#delete(request)));
     space.serve(method.txn, (request) => {
       checkWrites(request.success);
       checkWrites(request.failure);
-      return space.together(() => this.#txn(request, this.#decide(request)));
+      return this.#write(() => space.together(() => this.#txn(request, this.#decide(request))));
     });
     space.serve(method.compact, ({ revision }) => this.#compact(revision));
     leases.attach({
@@ -88,6 +88,18 @@ export class Keys {
       from--;
     }
     return this.#changes.slice(from);
+  }
+
+  /** Runs a write, and removes the dedicated leases that it leaves empty. A transaction does so after its last step. */
+  #write<T>(run: () => T): T {
+    const first = this.#changes.length;
+    const response = run();
+    for (const { kv, before } of this.#space.whole ? [] : this.#changes.slice(first)) {
+      if (before && before.lease !== kv.lease) {
+        this.#leases.detached(ordered(kv.key), before.lease);
+      }
+    }
+    return response;
   }
 
   #get({ key, revision }: GetRequest) {
@@ -136,19 +148,28 @@ export class Keys {
     };
   }
 
-  #put({ key, precondition, prevKv, ignoreValue, ignoreLease, ...rest }: PutRequest) {
+  #put(request: PutRequest) {
+    const { precondition, prevKv, ignoreValue, ignoreLease, ttl, ...rest } = request;
+    const key = keyOf(request);
     checkKey(key);
+    const ttlMs = ttl && ttlMsOf(ttl);
+    if (ttl && (ignoreLease || rest.lease !== 0n)) {
+      throw invalid("ttl", "cannot be combined with lease or ignore_lease");
+    }
     const before = this.#newest.get(ordered(key));
     if ((ignoreValue || ignoreLease) && before === undefined) {
       throw new Refused("KEY_NOT_FOUND", "the key does not exist");
     }
     const value = ignoreValue && before ? before.value : rest.value;
-    const lease = ignoreLease && before ? before.lease : rest.lease;
+    let lease = ignoreLease && before ? before.lease : rest.lease;
     checkSize("value_bytes_max", value.length, valueBytesMax);
     if (lease !== 0n) {
       this.#leases.check(lease);
     }
     checkPrecondition(precondition, before);
+    if (ttlMs !== undefined) {
+      lease = this.#leases.startTtl(ordered(key), before?.lease ?? 0n, ttlMs);
+    }
     const modRevision = this.#nextRevision();
     const { createRevision = modRevision, version = 0n } = before ?? {};
     const kv = create(KeyValueSchema, { key, value, lease, createRevision, modRevision, version: version + 1n });
@@ -157,8 +178,13 @@ export class Keys {
     return { revision: this.#revision, ...(prevKv && before && { prevKv: before }) };
   }
 
-  #add({ key, delta, precondition }: AddRequest) {
+  #add(request: AddRequest) {
+    const { delta, precondition, ttl } = request;
+    const key = keyOf(request);
     checkKey(key);
+    if (ttl) {
+      ttlMsOf(ttl); // an invalid TTL is rejected even if the key exists
+    }
     const before = this.#newest.get(ordered(key));
     checkPrecondition(precondition, before);
     const text = before && decode(before.value);
@@ -170,7 +196,7 @@ export class Keys {
     if (BigInt.asIntN(64, value) !== value) {
       throw new Refused("NUMBER_OVERFLOW", "the sum does not fit into 64 bits");
     }
-    const put = create(PutRequestSchema, { key, value: encode(String(value)), ignoreLease: before !== undefined });
+    const put = create(PutRequestSchema, { key, value: encode(String(value)), ...(before ? { ignoreLease: true } : { ttl }) });
     return { value, revision: this.#put(put).revision };
   }
 

@@ -1,3 +1,4 @@
+import type { Duration } from "@bufbuild/protobuf/wkt";
 import { LeaseService } from "../gen/flotilla/v1/lease_pb.js";
 import { durationOf, msOf } from "../time.js";
 import { Table } from "./journal.js";
@@ -6,6 +7,15 @@ import type { Space } from "./space.js";
 
 const idsMax = 10_000;
 const ttlSecondsMax = 9_000_000_000;
+
+/** Validates a TTL, and rounds it up to whole seconds. */
+export function ttlMsOf(ttl: Duration | undefined): number {
+  const seconds = Math.ceil(msOf(ttl) / 1000);
+  if (!(seconds >= 1 && seconds <= ttlSecondsMax)) {
+    throw invalid("ttl", `must be 1 s to ${ttlSecondsMax} s`);
+  }
+  return seconds * 1000;
+}
 
 interface Lease {
   readonly ttlMs: number;
@@ -30,6 +40,8 @@ interface Attached {
 export class Leases {
   readonly #space: Space;
   readonly #leases: Table<bigint, Lease>;
+  /** The key of each lease that a write with a TTL has granted. */
+  readonly #dedicated: Table<bigint, string>;
   /** By the token or the receipt of each. */
   readonly #hung: Table<bigint | string, Hung>;
   /** What the client keeps alive, and how to tell it that it is lost. */
@@ -41,9 +53,10 @@ export class Leases {
   constructor(space: Space) {
     this.#space = space;
     this.#leases = new Table(space.journal);
+    this.#dedicated = new Table(space.journal);
     this.#hung = new Table(space.journal);
     const { method } = LeaseService;
-    space.serve(method.grantLease, ({ id, ttl }) => this.#grant(id, Math.ceil(msOf(ttl) / 1000)));
+    space.serve(method.grantLease, ({ id, ttl }) => this.#grant(id, ttlMsOf(ttl)));
     space.serve(method.keepAlive, ({ ids }) => ({ leases: ids.map((id) => ({ id, ttl: durationOf(this.#renew(id)) })) }));
     space.serve(method.revokeLease, ({ id }) => {
       this.check(id);
@@ -102,10 +115,29 @@ export class Leases {
     }
   }
 
-  #grant(wanted: bigint, seconds: number) {
-    if (!(seconds >= 1 && seconds <= ttlSecondsMax)) {
-      throw invalid("ttl", `must be 1 s to ${ttlSecondsMax} s`);
+  /** Grants or renews the dedicated lease of a key with a TTL. A different TTL never applies to other attachments. */
+  startTtl(key: string, current: bigint, ttlMs: number): bigint {
+    if (this.#dedicated.get(current) === key && (this.check(current).ttlMs === ttlMs || this.#attachments(current) === 1)) {
+      this.#begin(current, ttlMs);
+      return current;
     }
+    const { id } = this.#grant(0n, ttlMs);
+    this.#dedicated.set(id, key);
+    return id;
+  }
+
+  /** Removes a key's dedicated lease if the key has left it empty. */
+  detached(key: string, id: bigint): void {
+    if (this.#dedicated.get(id) === key && this.#attachments(id) === 0) {
+      this.#end(id);
+    }
+  }
+
+  #attachments(id: bigint): number {
+    return this.#attached.keysOf(id).length + [...this.#hung.values()].filter(({ lease }) => lease === id).length;
+  }
+
+  #grant(wanted: bigint, ttlMs: number) {
     if (this.#leases.has(wanted)) {
       throw new Refused("LEASE_EXISTS", "a lease of this id exists: take another id, or let the server choose one");
     }
@@ -113,8 +145,8 @@ export class Leases {
     while (id === 0n || this.#leases.has(id)) {
       id = ++this.#last;
     }
-    this.#begin(id, seconds * 1000);
-    return { id, ttl: durationOf(seconds * 1000) };
+    this.#begin(id, ttlMs);
+    return { id, ttl: durationOf(ttlMs) };
   }
 
   #begin(id: bigint, ttlMs: number): void {
@@ -140,6 +172,7 @@ export class Leases {
 
   #end(id: bigint): number {
     this.#leases.delete(id);
+    this.#dedicated.delete(id);
     const deleted = this.#attached.end(id);
     for (const [token, { lease, ended }] of [...this.#hung]) {
       if (lease === id) {

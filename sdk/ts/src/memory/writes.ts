@@ -1,4 +1,4 @@
-import type { KeyRange, TxnOperation } from "../gen/flotilla/v1/kv_pb.js";
+import type { AddRequest, KeyRange, PutRequest, TxnOperation } from "../gen/flotilla/v1/kv_pb.js";
 import { ordered } from "./names.js";
 import { Refused } from "./refused.js";
 
@@ -23,11 +23,16 @@ export function checkWrites(operations: readonly TxnOperation[]): Writes {
   return all;
 }
 
+/** Returns the key of a write, which is in `ttlKey` if the write has a TTL. */
+export function keyOf({ key, ttlKey, ttl }: PutRequest | AddRequest): Uint8Array {
+  return ttl !== undefined && key.length === 0 ? ttlKey : key;
+}
+
 function writesOf(operation: TxnOperation["operation"]): Writes {
   switch (operation.case) {
     case "add":
     case "put":
-      return { puts: [ordered(operation.value.key)], deletes: [] };
+      return { puts: [ordered(keyOf(operation.value))], deletes: [] };
     case "delete": {
       const { target } = operation.value;
       const deletes = target.case === "key" ? (key: string) => key === ordered(target.value) : (key: string) => inRange(key, target.value);
