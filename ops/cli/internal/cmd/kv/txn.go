@@ -16,6 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tenancy/timespan"
 )
 
 func newTxnCommand(env *term.Env) *cobra.Command {
@@ -35,11 +36,13 @@ An operation is one of
   schedule NAME QUEUE WHEN MESSAGE, unschedule NAME,
   publish DOCUMENT BODY, deregister SERVICE ID.
 VALUE, MESSAGE and BODY extend to the end of the operation. WHEN is an interval such as 15m, a time
-such as 2030-01-31T08:00:00Z, or a quoted cron expression.
+such as 2030-01-31T08:00:00Z, or a quoted cron expression. To make a key expire, write --ttl DURATION
+before the KEY of a put or add.
 
 Use single or double quotes around a key or value that contains spaces. The quotes are removed. To
 keep them, wrap the value in the other kind of quotes.`,
 		Example: `  $ flotilla kv txn --if 'absent(leader)' --then 'put leader me' --else 'get leader'
+  $ flotilla kv txn --if 'absent(seen/7)' --then 'put --ttl 1d seen/7 yes' --then 'add orders 1'
   $ flotilla kv txn --if 'value(a) = 1' --if 'mod(b) < 20' --then 'put a 2' --then 'delete b'
   $ flotilla kv txn --if 'exists("my key")' --then 'put "my key" new value'
   $ flotilla kv txn --then 'put orders/7 paid' --then 'send mails order 7 is paid' --then 'ack payments 1f-0-k3v9x2'`,
@@ -149,14 +152,18 @@ func cutRelation(text string) (flotilla.Relation, string, bool) {
 // parseOp parses the value of --then or --else.
 func parseOp(text string) (flotilla.Op, error) {
 	verb, rest, _ := strings.Cut(strings.TrimSpace(text), " ")
-	key, value, hasValue, err := cutWord(strings.TrimSpace(rest))
+	ttl, rest, err := cutTTL(verb, strings.TrimSpace(rest))
+	if err != nil {
+		return flotilla.Op{}, fmt.Errorf("operation %q: %w", text, err)
+	}
+	key, value, hasValue, err := cutWord(rest)
 	if err == nil {
 		value, err = unquoted(value)
 	}
 	if err != nil {
 		return flotilla.Op{}, fmt.Errorf("operation %q %w", text, err)
 	}
-	if op, ok, err := parseCall(verb, key, value); ok || err != nil {
+	if op, ok, err := parseCall(verb, key, value, ttl); ok || err != nil {
 		if err != nil {
 			err = fmt.Errorf("operation %q: %w", text, err)
 		}
@@ -166,7 +173,7 @@ func parseOp(text string) (flotilla.Op, error) {
 	case verb == "get" && key != "" && !hasValue:
 		return flotilla.OpGet(key), nil
 	case verb == "put" && key != "" && hasValue:
-		return flotilla.OpPut(key, []byte(value), nil), nil
+		return flotilla.OpPut(key, []byte(value), &flotilla.PutOptions{TTL: ttl}), nil
 	case verb == "delete" && key != "" && !hasValue:
 		return flotilla.OpDelete(key, nil), nil
 	case verb == "range" && !hasValue:
@@ -176,12 +183,27 @@ func parseOp(text string) (flotilla.Op, error) {
 	}
 }
 
+// cutTTL removes a leading "--ttl DURATION" or "--ttl=DURATION" from the arguments of an operation.
+func cutTTL(verb, args string) (ttl time.Duration, rest string, err error) {
+	if !strings.HasPrefix(args, "--ttl ") && !strings.HasPrefix(args, "--ttl=") {
+		return 0, args, nil
+	}
+	if verb != "put" && verb != "add" {
+		return 0, "", errors.New("--ttl applies only to put and add")
+	}
+	text, rest, _ := strings.Cut(strings.TrimSpace(args[len("--ttl="):]), " ")
+	if ttl, err = timespan.Parse(text); err != nil || ttl <= 0 {
+		return 0, "", fmt.Errorf("invalid --ttl %q: expected a duration such as 30s, 5m or 7d", text)
+	}
+	return ttl, strings.TrimSpace(rest), nil
+}
+
 // parseCall parses add, and the operations on resources other than keys. ok is false for other verbs.
-func parseCall(verb, name, rest string) (op flotilla.Op, ok bool, err error) {
+func parseCall(verb, name, rest string, ttl time.Duration) (op flotilla.Op, ok bool, err error) {
 	switch verb {
 	case "add":
 		delta, err := parseDelta(rest)
-		return flotilla.OpAdd(name, delta, nil), true, err
+		return flotilla.OpAdd(name, delta, &flotilla.AddOptions{TTL: ttl}), true, err
 	case "send":
 		op = flotilla.OpSend(name, []byte(rest), nil)
 	case "ack":

@@ -64,11 +64,14 @@ func newAddCommand(env *term.Env) *cobra.Command {
 		Long: `Adds NUMBER (default 1) to a key's value, and prints the result. A missing key is created and starts
 at 0. To pass a negative number, put -- before the key.`,
 		Example: `  $ flotilla kv add visits
+  $ flotilla kv add requests/eve --ttl 1m
   $ flotilla kv add -- stock/7 -3`,
 		PreRunE: cmdline.Arg(1, &delta, parseDelta),
 	}
 	out, f := output.Bind(env, cmd), cmd.Flags()
 	f.BoolVar(&add.IfExists, "if-exists", false, "add only if the key exists")
+	f.DurationVar(&add.TTL, "ttl", 0, "if the key is created, delete it after this duration, in whole seconds")
+	config.OnCommandLine(f, "ttl")
 	cmdline.BindFence(f, &add.Fence)
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		result, err := ns.KV.Add(ctx, args[0], delta, &add)
