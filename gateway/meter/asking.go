@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -36,6 +38,9 @@ type peer struct {
 	asked, silent time.Time
 	// down is set while the node is done without.
 	down bool
+	// due holds the tenants to include in the next request. Without it, urgent requests for other tenants could be in
+	// flight at every tick, and a tenant would never be refilled.
+	due map[*Tenant]struct{}
 }
 
 // round sends each home one request for all its tenants, without waiting.
@@ -48,14 +53,14 @@ func (m *Meter) round(ctx context.Context, tenants []*Tenant) {
 		}
 	}
 	for node, list := range byHome {
-		p, n, down := m.seize(node, now)
+		p, n, down := m.seize(node, list, now)
 		if down {
 			for _, t := range list {
 				t.help(now)
 			}
 		}
 		if n.number > 0 {
-			m.asking.Go(func() { m.ask(ctx, p, n, list) })
+			m.asking.Go(func() { m.ask(ctx, p, n) })
 		}
 	}
 }
@@ -65,17 +70,21 @@ type ask struct {
 	// number is 0 for none.
 	number uint64
 	// ahead counts pending requests, including this one.
-	ahead int64
+	ahead   int64
+	tenants []*Tenant
 }
 
 // seize starts and numbers a request to a node, if one is due. down means that the node is unavailable.
-func (m *Meter) seize(node string, now time.Time) (p *peer, n ask, down bool) {
+func (m *Meter) seize(node string, tenants []*Tenant, now time.Time) (p *peer, n ask, down bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p = m.peers[node]
 	if p == nil {
-		p = &peer{node: node}
+		p = &peer{node: node, due: make(map[*Tenant]struct{})}
 		m.peers[node] = p
+	}
+	for _, t := range tenants {
+		p.due[t] = struct{}{}
 	}
 	waits := p.answered < p.sent
 	if waits && now.Sub(p.silent) > silentMax {
@@ -90,7 +99,9 @@ func (m *Meter) seize(node string, now time.Time) (p *peer, n ask, down bool) {
 	p.sent++
 	p.asking++
 	p.asked = now
-	return p, ask{number: p.sent, ahead: int64(p.sent - p.answered)}, p.down
+	n = ask{number: p.sent, ahead: int64(p.sent - p.answered), tenants: slices.Collect(maps.Keys(p.due))}
+	clear(p.due)
+	return p, n, p.down
 }
 
 var errSilent = errors.New("the node is not responding")
@@ -132,9 +143,9 @@ func isSilence(err error) bool {
 }
 
 // ask requests quota for tenants, in as many messages as needed.
-func (m *Meter) ask(ctx context.Context, p *peer, n ask, tenants []*Tenant) {
+func (m *Meter) ask(ctx context.Context, p *peer, n ask) {
 	var err error
-	for len(tenants) > 0 && err == nil {
+	for tenants := n.tenants; len(tenants) > 0 && err == nil; {
 		part := tenants[:min(len(tenants), asksMax)]
 		err = m.askSome(ctx, p.node, n, part)
 		tenants = tenants[len(part):]
@@ -167,7 +178,7 @@ func (m *Meter) askSome(ctx context.Context, node string, n ask, tenants []*Tena
 	}
 	now := m.cfg.Now()
 	for i, grant := range response.GetGrants() {
-		asked[i].granted(n.number, grantOf(grant.GetRequests()), grantOf(grant.GetBytes()), now)
+		asked[i].granted(node, n.number, grantOf(grant.GetRequests()), grantOf(grant.GetBytes()), now)
 	}
 	return nil
 }
@@ -221,7 +232,7 @@ func (t *Tenant) asks(r *rates, ahead int64) (requests, bytes rateAsk) {
 			l.forget()
 			return rateAsk{}
 		}
-		ask := rateAsk{Ask: l.ask(rate, urgent, ahead), rate: rate}
+		ask := rateAsk{Ask: l.ask(rate, urgent, ahead, t.meter.cfg.Now()), rate: rate}
 		ask.Node, ask.Lease = t.view.self, t.lease
 		if !l.levelAt.IsZero() {
 			level := l.level
@@ -233,10 +244,10 @@ func (t *Tenant) asks(r *rates, ahead int64) (requests, bytes rateAsk) {
 }
 
 // granted applies a home's response, unless it is outdated.
-func (t *Tenant) granted(number uint64, requests, bytes rateGrant, now time.Time) {
+func (t *Tenant) granted(node string, number uint64, requests, bytes rateGrant, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if number <= t.answered {
+	if node != t.home || number <= t.answered { // each home has its own sequence of numbers
 		return
 	}
 	t.answered = number
@@ -275,6 +286,7 @@ func (t *Tenant) helpLocked(now time.Time) {
 // rest stops polling when there is nothing to request or report. It needs mu.
 func (t *Tenant) rest() {
 	if t.requests.isSettled() && t.bytes.isSettled() {
+		t.urged.Store(false)
 		t.meter.setActive(t, false)
 	}
 }

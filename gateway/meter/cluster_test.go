@@ -24,7 +24,9 @@ type cluster struct {
 	// latency is how long a message takes, and loss how many of a hundred get lost.
 	latency time.Duration
 	loss    int
-	random  *rand.Rand
+	// jitter is added to the latency at random.
+	jitter time.Duration
+	random *rand.Rand
 
 	mu      sync.Mutex
 	meters  map[string]*meter.Meter
@@ -123,6 +125,9 @@ func (n network) Take(ctx context.Context, node string, request *internalv1.Take
 func (n network) carry(ctx context.Context, node string) error {
 	n.mu.Lock()
 	dead, lost, latency := n.dead[node] || n.dead[n.from], n.random.IntN(100) < n.loss, n.latency
+	if n.jitter > 0 {
+		latency += time.Duration(n.random.Int64N(int64(n.jitter)))
+	}
 	n.mu.Unlock()
 	if dead {
 		return errors.New("connection refused")

@@ -34,6 +34,9 @@ type lane struct {
 	// asked is the total spent at the last request, want the amount requested, and before the amount spent or
 	// rejected in the preceding interval.
 	asked, want, before int64
+	// peak is the highest demand in one interval since requests were rejected, and peakAt is when it was last approached.
+	peak   int64
+	peakAt time.Time
 	// begins is set if the lane was idle until now.
 	begins bool
 	// level is the home's token count at a given time; zero is unknown.
@@ -96,11 +99,13 @@ func (l *lane) learn(level float64, now time.Time) { l.level, l.levelAt = level,
 
 // ask records the amount spent and builds the request to the home. ahead counts pending requests, including
 // this one.
-func (l *lane) ask(rate quota.Rate, urgent bool, ahead int64) quota.Ask {
+func (l *lane) ask(rate quota.Rate, urgent bool, ahead int64, now time.Time) quota.Ask {
 	spent := l.spent.Load()
-	demand := spent - l.asked + l.refused.Swap(0)
+	refused := l.refused.Swap(0)
+	demand := spent - l.asked + refused
 	// Request enough to last until the next response at the current rate.
 	want := max((ahead+1)*demand, ahead*l.before)
+	want = max(want, l.expectedRetries(demand, refused > 0, now))
 	if urgent {
 		want = max(want, 2*l.want)
 	}
@@ -110,6 +115,22 @@ func (l *lane) ask(rate quota.Rate, urgent bool, ahead int64) quota.Ask {
 	l.asked, l.before = spent, demand
 	l.want = min(want, int64(2*rate.Full())*quota.Milli)
 	return quota.Ask{Spent: spent, Granted: l.told, Self: l.self, Want: l.want}
+}
+
+// retriesWithin is how long rejected clients are expected to take to retry. A Retry-After header has whole seconds.
+const retriesWithin = 1500 * time.Millisecond
+
+// expectedRetries returns the tokens to keep for rejected clients. They tend to retry together. If the lane returned its
+// tokens between two such bursts, each burst would get only the credit, however many tokens the home has.
+func (l *lane) expectedRetries(demand int64, rejected bool, now time.Time) int64 {
+	if now.Sub(l.peakAt) > retriesWithin {
+		l.peak = 0
+	}
+	if (rejected || l.peak > 0) && 2*demand >= l.peak {
+		l.peak, l.peakAt = max(l.peak, demand), now
+	}
+	// Leave at least as much at the home, because the clients may retry elsewhere.
+	return min(2*l.peak, (int64(l.level*quota.Milli)+l.told-l.spent.Load())/2)
 }
 
 // grant applies the home's response to the last request.

@@ -214,6 +214,10 @@ func (m *Meter) urge(a *Tenant) {
 	m.mu.Lock()
 	m.urgent = append(m.urgent, a)
 	m.mu.Unlock()
+	m.wakeRun()
+}
+
+func (m *Meter) wakeRun() {
 	select {
 	case m.wake <- struct{}{}:
 	default: // already woken
@@ -250,6 +254,7 @@ func (m *Meter) setActive(a *Tenant, active bool) {
 	defer m.mu.Unlock()
 	if active {
 		m.active[a] = struct{}{}
+		m.wakeRun() // the ticker is stopped while all tenants are idle
 	} else {
 		delete(m.active, a)
 	}
