@@ -4,8 +4,6 @@ import (
 	"context"
 	"strconv"
 	"sync/atomic"
-
-	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // The headers in which unary calls are told their cost.
@@ -14,11 +12,36 @@ const (
 	WriteUnitsHeader = "Flotilla-Write-Units"
 )
 
-// A Call is a caller's request that may take several operations: it counts as one,
-// and all that comes after the first is let in.
+// A Call is a client's request that may consist of several operations. It counts as one request.
 type Call struct {
-	admitted              atomic.Bool
+	state atomic.Uint32
+	// deposit is the number of bytes that were charged in advance for the next response.
+	deposit               atomic.Int64
 	readUnits, writeUnits atomic.Uint64
+}
+
+// The states of a Call. A small first operation must not let a large one bypass the byte rate.
+const (
+	callNew uint32 = iota
+	// callReading was admitted by a reserve and has changed nothing, so a later operation can still be rejected.
+	callReading
+	// callWriting was admitted by a reserve and may have changed something, so a later operation waits instead.
+	callWriting
+	// callAdmitted was admitted within the tenant's rates, and so are all its operations.
+	callAdmitted
+)
+
+// admit records that an operation was admitted. c may be nil.
+func (c *Call) admit(class Class, fromReserve bool) {
+	switch {
+	case c == nil:
+	case !fromReserve:
+		c.state.Store(callAdmitted)
+	case class == Read:
+		c.state.Store(callReading)
+	default:
+		c.state.Store(callWriting)
+	}
 }
 
 type callKey struct{}
@@ -37,7 +60,7 @@ func WithCall(ctx context.Context) (context.Context, *Call) {
 // already.
 func Within(ctx context.Context) context.Context {
 	ctx, call := WithCall(ctx)
-	call.admitted.Store(true)
+	call.state.Store(callAdmitted)
 	return ctx
 }
 
@@ -49,71 +72,4 @@ func callFrom(ctx context.Context) *Call {
 // Units tells the cost of the call until now as text.
 func (c *Call) Units() (read, write string) {
 	return strconv.FormatUint(c.readUnits.Load(), 10), strconv.FormatUint(c.writeUnits.Load(), 10)
-}
-
-// An Operation was let in, and is to be answered. The zero value is of a request
-// that is not counted.
-type Operation struct {
-	tenant *Tenant
-	call   *Call
-}
-
-// Answered counts what the operation has cost.
-func (o Operation) Answered(cost Cost) {
-	o.tenant.Answered(cost)
-	if o.call != nil {
-		o.call.readUnits.Add(cost.ReadUnits)
-		o.call.writeUnits.Add(cost.WriteUnits)
-	}
-}
-
-// Tenant is whose operation it is; nil if nothing is counted.
-func (o Operation) Tenant() *Tenant { return o.tenant }
-
-// Admit admits requests of a principal, with the bytes that they have together, or refuses them
-// with a *tenancy.QuotaError or a *shards.BusyError. Within a Call only the first
-// counts.
-func (m *Meter) Admit(ctx context.Context, p *tenancy.Principal, requests, bytes int) (Operation, error) {
-	if m == nil {
-		return Operation{}, nil
-	}
-	call := callFrom(ctx)
-	if call == nil {
-		return m.AdmitEach(ctx, p, requests, bytes)
-	}
-	t, err := m.Tenant(p)
-	if err != nil {
-		return Operation{}, err
-	}
-	if call.admitted.Load() {
-		t.brought(bytes)
-		return Operation{t, call}, nil
-	}
-	if err := t.Admit(requests, bytes); err != nil {
-		return Operation{}, err
-	}
-	call.admitted.Store(true)
-	return Operation{t, call}, nil
-}
-
-// AdmitEach is Admit for operations that count also if they come in one call.
-func (m *Meter) AdmitEach(ctx context.Context, p *tenancy.Principal, requests, bytes int) (Operation, error) {
-	t, err := m.Tenant(p)
-	if err != nil {
-		return Operation{}, err
-	}
-	if err := t.Admit(requests, bytes); err != nil {
-		return Operation{}, err
-	}
-	return Operation{t, callFrom(ctx)}, nil
-}
-
-// Pace waits until a principal's tenant owes no bytes, before it is given more of an
-// answer that has several parts.
-func (m *Meter) Pace(ctx context.Context, p *tenancy.Principal) error {
-	t, err := m.Tenant(p)
-	if err != nil {
-		return err
-	}
-	return t.pace(ctx)
 }

@@ -9,12 +9,19 @@
 // addition in memory. Unspent tokens are returned. The home distributes tokens in proportion to demand, so a
 // request has the same chance on every node.
 //
-//	M1: admission never blocks. Without local tokens, a request is rejected. Only the first requests at a gateway
+//	M1: the admission of a call never blocks. Without local tokens, a request is rejected. Only the first requests at a gateway
 //	    are admitted on credit, up to 100 ms worth, if the home is expected to have tokens.
 //	M2: all spending, including credit, is eventually charged to the home. The rate therefore holds over a few
 //	    seconds, however the traffic moves.
 //	M3: if the home is unreachable, each gateway grants itself its share of the rate. The home later subtracts that
 //	    from the tokens that accumulated meanwhile.
+//	M4: byte debt delays only bulk traffic. While a tenant owes bytes, small requests and events pass through
+//	    reserves on each gateway (reserve.go). They add to the debt, and all reserves together refill more slowly
+//	    than the debt is paid, so the rate still holds. Renewals have a reserve of requests too.
+//
+// The size of a response is unknown at admission. A read that a reserve has admitted is therefore provisional: if its
+// response is large, it is discarded, and the read runs again once the tenant can afford it. Watch events wait in the
+// same queue (pace.go). Neither holds a response in memory while it waits.
 //
 // If a tenant uses only the gateway on its home node, that gateway spends directly from the bucket.
 //

@@ -84,7 +84,7 @@ func (h *home) take(m *Meter, r *rates, requests, bytes int, now time.Time) (ref
 		return nil, false
 	}
 	ofRequests, ofBytes := sharedOf(&h.requests, r.requests, now), sharedOf(&h.bytes, r.bytes, now)
-	if ofBytes != nil && ofBytes.Bucket().Level(now) < 1 {
+	if ofBytes != nil && bytes > 0 && ofBytes.Bucket().Level(now) < 1 {
 		return refuseBytes(r, ofBytes.Bucket().Wait(now)), true
 	}
 	if ofRequests != nil && requests > 0 && !ofRequests.Bucket().Take(float64(requests), now) {

@@ -68,9 +68,10 @@ func (l *lane) has() bool { return l.spent.Load()+quota.Milli <= l.limit.Load() 
 // isLow reports whether a refill is urgent.
 func (l *lane) isLow() bool { return l.limit.Load()-l.spent.Load() < l.low.Load() }
 
-// retryAfter is when there may be a token again.
-func (l *lane) retryAfter(now time.Time) time.Duration {
-	return time.Duration(l.retryAt.Load() - now.UnixNano())
+// retryAfter returns when there may be a token again, including debt that the home does not know yet.
+func (l *lane) retryAfter(rate quota.Rate, now time.Time) time.Duration {
+	unreported := float64(l.spent.Load()-l.limit.Load()) / quota.Milli
+	return max(time.Duration(l.retryAt.Load()-now.UnixNano()), min(rate.Until(unreported), time.Minute))
 }
 
 // lend activates an idle lane. Its credit is the home's estimated balance, up to the tokens that accrue in

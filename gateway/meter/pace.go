@@ -2,7 +2,6 @@ package meter
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -10,25 +9,81 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// paceMax is how long a paced answer waits before it looks again.
-const paceMax = time.Second
+const (
+	// paceMax is the longest pause between two attempts of a waiting caller.
+	paceMax = time.Second
+	// overtakenMax is how long new requests may keep taking the tokens that the head of a wait queue is waiting for.
+	overtakenMax = 200 * time.Millisecond
+)
 
-// pace waits until the tenant owes no bytes.
-func (t *Tenant) pace(ctx context.Context) error {
+// wait charges bytes once the tenant can afford them. It fails only if ctx is done. Callers are served in order, and only the
+// first one polls. Small amounts have a queue of their own.
+func (t *Tenant) wait(ctx context.Context, class Class, bytes int) error {
+	if t == nil {
+		return nil
+	}
+	turn, poll := t.throttling().bulkTurn, paceMax
+	if class != Bulk && bytes <= SmallBytesMax {
+		turn, poll = t.throttling().smallTurn, tick // the reserve refills before the debt is paid
+	}
+	select {
+	case turn <- struct{}{}:
+		defer func() { <-turn }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+
+	var due time.Time
 	for {
-		err := t.Admit(0, 0)
-		refused, ok := errors.AsType[*tenancy.QuotaError](err)
-		if !ok {
-			return err
+		t.touch()
+		_, rejection := t.spend(class, 0, bytes)
+		switch {
+		case rejection == nil:
+			return nil
+		case due.IsZero():
+			due = time.Now().Add(rejection.RetryAfter + overtakenMax)
+		case !time.Now().Before(due):
+			// The debt that this caller found is paid. The next one waits for these bytes too, so the rate holds.
+			t.owe(bytes)
+			return nil
 		}
-		timer := time.NewTimer(min(refused.RetryAfter, paceMax))
 		select {
-		case <-timer.C:
+		case <-time.After(min(rejection.RetryAfter, poll, time.Until(due))):
 		case <-ctx.Done():
-			timer.Stop()
-			return fmt.Errorf("wait for bytes: %w: %w", refused, context.Cause(ctx))
+			return context.Cause(ctx)
 		}
 	}
+}
+
+// spendOrWait charges bytes, and waits for them if necessary. Its error wraps a *tenancy.QuotaError and the cause of ctx.
+func (t *Tenant) spendOrWait(ctx context.Context, class Class, bytes int) error {
+	_, rejection := t.spend(class, 0, bytes)
+	if rejection == nil {
+		return nil
+	}
+	if err := t.wait(ctx, class, bytes); err != nil {
+		return fmt.Errorf("wait for the byte rate: %w: %w", rejection, err)
+	}
+	return nil
+}
+
+// Pace waits until a principal's tenant owes no bytes. Call it before reading the next part of a response.
+func (m *Meter) Pace(ctx context.Context, p *tenancy.Principal) error {
+	t, err := m.Tenant(p)
+	if t == nil {
+		return err
+	}
+	call := callFrom(ctx)
+	if call == nil {
+		return t.spendOrWait(ctx, Bulk, 0)
+	}
+	// Without a deposit, all waiting calls would continue at once, because a part is charged only after it was read.
+	if err := t.spendOrWait(ctx, Bulk, SmallBytesMax-int(call.deposit.Load())); err != nil {
+		return err
+	}
+	call.deposit.Store(SmallBytesMax)
+	call.state.Store(callAdmitted)
+	return nil
 }
 
 // Readmit keeps trying to admit one request that Admit has rejected, for up to wait. It returns the last rejection, or the cause of
@@ -38,7 +93,8 @@ func (m *Meter) Readmit(ctx context.Context, p *tenancy.Principal, refused *tena
 	if err != nil {
 		return err
 	}
-	for began := time.Now(); refused != nil; refused = t.try(1, 0) {
+	fromReserve := false
+	for began := time.Now(); refused != nil; fromReserve, refused = t.try(Request{Class: Read, Count: 1}) {
 		waited := time.Since(began)
 		if waited >= wait {
 			return refused
@@ -51,8 +107,6 @@ func (m *Meter) Readmit(ctx context.Context, p *tenancy.Principal, refused *tena
 			return fmt.Errorf("wait for the rate limit: %w", context.Cause(ctx))
 		}
 	}
-	if call := callFrom(ctx); call != nil {
-		call.admitted.Store(true)
-	}
+	callFrom(ctx).admit(Read, fromReserve)
 	return nil
 }

@@ -22,6 +22,8 @@ type Tenant struct {
 	urged  atomic.Bool
 
 	requests, bytes lane
+	// throttled is nil until the tenant first exceeds a rate.
+	throttled atomic.Pointer[throttling]
 	// connections holds the open connections.
 	connections *connectionSet
 	used        counters
@@ -58,39 +60,41 @@ func (t *Tenant) touch() {
 	}
 }
 
-// Admit admits requests with their total bytes, or returns a *tenancy.QuotaError and charges nothing. Zero
+// Admit admits Bulk requests with their total bytes, or returns a *tenancy.QuotaError and charges nothing. Zero
 // requests are rejected only while the tenant owes bytes.
 func (t *Tenant) Admit(requests, bytes int) error {
+	_, err := t.admit(Request{Count: requests, Bytes: bytes})
+	return err
+}
+
+// AdmitScheduled admits one run of a schedule, like Admit. Sent charges its bytes.
+func (t *Tenant) AdmitScheduled() error {
+	_, err := t.admit(Request{Class: Unsized, Count: 1})
+	return err
+}
+
+func (t *Tenant) admit(r Request) (fromReserve bool, err error) {
 	if t == nil {
-		return nil
+		return false, nil
 	}
-	refused := t.try(requests, bytes)
+	fromReserve, rejection := t.try(r)
 	switch {
-	case refused == nil:
-		return nil
-	case refused.Limit == limitBytes:
+	case rejection == nil:
+		return fromReserve, nil
+	case rejection.Limit == limitBytes:
 		t.meter.metrics.bytes.Inc()
 	default:
 		t.meter.metrics.requests.Inc()
 	}
-	return refused
+	return false, rejection
 }
 
-// try is Admit without counting a rejection.
-func (t *Tenant) try(requests, bytes int) *tenancy.QuotaError {
-	if r := t.rates.Load(); r.limited {
-		if err := t.take(r, requests, max(bytes, 1)); err != nil {
-			return err
-		}
+// try is admit without counting a rejection.
+func (t *Tenant) try(r Request) (fromReserve bool, rejection *tenancy.QuotaError) {
+	if fromReserve, rejection = t.spend(r.Class, r.Count, r.Bytes); rejection == nil {
+		t.countRequest(r.Count, r.Bytes)
 	}
-	t.countRequest(requests, bytes)
-	return nil
-}
-
-// brought counts bytes of an admitted request.
-func (t *Tenant) brought(bytes int) {
-	t.owe(bytes)
-	t.countRequest(0, bytes)
+	return fromReserve, rejection
 }
 
 // Sent counts a scheduled message like a client's. It never rejects: the tenant owes the bytes.
@@ -98,25 +102,20 @@ func (t *Tenant) Sent(bytes int) {
 	if t == nil {
 		return
 	}
-	t.brought(bytes)
+	t.settle(Unsized, bytes)
+	t.countRequest(0, bytes)
 	cost := write(bytes)
 	cost.Messages = 1
 	t.countCost(cost)
 }
 
 // Answered charges for a completed request. The tenant owes any bytes beyond its balance.
-func (t *Tenant) Answered(cost Cost) {
-	if t == nil {
-		return
-	}
-	t.owe(cost.Bytes)
-	t.countCost(cost)
-}
+func (t *Tenant) Answered(cost Cost) { Operation{tenant: t}.Answered(cost) }
 
 // owe spends bytes, also if there are none.
 func (t *Tenant) owe(bytes int) {
 	r := t.rates.Load()
-	if r.bytes.Unlimited() || bytes == 0 {
+	if r.bytes.Unlimited() || bytes <= 0 {
 		return
 	}
 	if d := t.direct.Load(); d != nil && d.home.spend(r, bytes, t.meter.cfg.Now()) {
@@ -129,7 +128,7 @@ func (t *Tenant) owe(bytes int) {
 	}
 }
 
-// take spends tokens of both rates, or none.
+// take spends tokens of both rates, or none. A rate is not checked if its amount is 0.
 func (t *Tenant) take(r *rates, requests, bytes int) *tenancy.QuotaError {
 	for {
 		d := t.direct.Load()
@@ -152,14 +151,14 @@ func (t *Tenant) take(r *rates, requests, bytes int) *tenancy.QuotaError {
 // takeLeased spends local tokens.
 func (t *Tenant) takeLeased(r *rates, requests, bytes int) *tenancy.QuotaError {
 	// Bytes may be owed, so a check suffices. Rejected requests cost nothing.
-	if !r.bytes.Unlimited() && !t.tries(&t.bytes, r.bytes, t.bytes.has) {
+	if bytes > 0 && !r.bytes.Unlimited() && !t.tries(&t.bytes, r.bytes, t.bytes.has) {
 		t.refused(requests, bytes)
-		return refuseBytes(r, t.bytes.retryAfter(t.meter.cfg.Now()))
+		return refuseBytes(r, t.bytes.retryAfter(r.bytes, t.meter.cfg.Now()))
 	}
 	take := func() bool { return t.requests.take(requests) }
 	if requests > 0 && !r.requests.Unlimited() && !t.tries(&t.requests, r.requests, take) {
 		t.refused(requests, bytes)
-		return refuseRequests(r, t.requests.retryAfter(t.meter.cfg.Now()))
+		return refuseRequests(r, t.requests.retryAfter(r.requests, t.meter.cfg.Now()))
 	}
 	if !r.bytes.Unlimited() {
 		t.bytes.spent.Add(tokens(bytes))

@@ -48,6 +48,8 @@ type ServerConfig struct {
 	Membership internalv1grpc.MembershipServiceServer
 	// Quota is served beside, if set.
 	Quota internalv1grpc.QuotaServiceServer
+	// Throttles limits the rate of forwarded watches. It may be nil.
+	Throttles Throttles
 	// DrainMax limits how long Stop waits for pending work. Default 5 s.
 	DrainMax time.Duration
 	// Tracing continues the traces of other nodes. It may be nil.

@@ -19,6 +19,13 @@ import (
 
 type watchStream = grpc.BidiStreamingServer[internalv1.WatchRequest, internalv1.WatchResponse]
 
+// Throttles applies tenants' byte rates to forwarded watches. If the other node did that, the events that it delays would
+// fill the buffers that all of the tenant's watches share on this node.
+type Throttles interface {
+	// Of returns the throttle for one stream, which ends with ctx. It returns nil for no limit.
+	Of(ctx context.Context, tenant tenancy.TenantID) watch.Throttle
+}
+
 // watches is a stream of forwarded watches. The other node assigns their IDs, starting at 0 or 1 as its
 // client expects, so 0 is a valid ID.
 type watches struct {
@@ -48,9 +55,13 @@ func (s *Server) Watch(stream watchStream) error {
 		s.metrics.malformed.Inc()
 		return &mvcc.InvalidError{Field: "open", Message: "must come first"}
 	}
-	w := &watches{Server: s, stream: watch.NewStream(watch.StreamConfig{
+	cfg := watch.StreamConfig{
 		ProgressInterval: time.Duration(min(open.GetProgressIntervalMs(), uint64(time.Hour.Milliseconds()))) * time.Millisecond,
-	}), owner: watch.Owner{
+	}
+	if s.cfg.Throttles != nil {
+		cfg.Throttle = s.cfg.Throttles.Of(ctx, tenancy.TenantID(open.GetTenant()))
+	}
+	w := &watches{Server: s, stream: watch.NewStream(cfg), owner: watch.Owner{
 		Tenant:     tenancy.TenantID(open.GetTenant()),
 		WatchesMax: int(open.GetWatchesMax()), StreamsMax: int(open.GetStreamsMax()),
 	}}

@@ -140,6 +140,9 @@ func (h *Handler) renewLock(w http.ResponseWriter, r *http.Request, t target) er
 	if err != nil {
 		return err
 	}
+	if err := h.exec.AdmitRenewal(r.Context()); err != nil {
+		return err
+	}
 	return h.renew(w, r, t, token)
 }
 

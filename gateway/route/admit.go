@@ -59,12 +59,9 @@ func (a *admitted) answered(response proto.Message, err error) {
 	}
 }
 
-// admission applies the rate limits. It is (*meter.Meter).Admit or AdmitEach.
-type admission func(m *meter.Meter, ctx context.Context, p *tenancy.Principal, requests, bytes int) (meter.Operation, error)
-
-// admit rate-limits, validates, authorizes and routes a request, which counts as the given number of requests.
+// admit rate-limits, validates, authorizes and routes a request. It fills in the class and the bytes of metered.
 // After an error, nothing was applied.
-func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, requests int, let admission) (admitted, error) {
+func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, metered meter.Request) (admitted, error) {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
 		return admitted{}, tenancy.ErrUnauthenticated
@@ -74,7 +71,8 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, req
 	}
 	moveTTLKeys(op, req)
 	bytes := meter.RequestBytes(op, req)
-	counted, err := let(e.meter, ctx, principal, requests, bytes)
+	metered.Class, metered.Bytes = meter.ClassOf(op, req), bytes
+	counted, err := e.meter.AdmitRequest(ctx, principal, metered)
 	if err != nil {
 		return admitted{}, err
 	}

@@ -104,7 +104,7 @@ func (e *Executor) doCounted(ctx context.Context, req Request, requests int) (pr
 // doOnce runs a request without polling or waiting in a queue.
 func (e *Executor) doOnce(ctx context.Context, req Request, requests int) (*admitted, proto.Message, error) {
 	came := shards.Now()
-	a, err := e.admit(ctx, machine.OpOf(req), req, requests, (*meter.Meter).Admit)
+	a, err := e.admit(ctx, machine.OpOf(req), req, meter.Request{Count: requests})
 	a.timing.came = came
 	return e.complete(ctx, req, &a, err)
 }
@@ -119,6 +119,13 @@ func (e *Executor) complete(ctx context.Context, req Request, a *admitted, err e
 		return nil, nil, err
 	}
 	response, err := e.perform(ctx, a)
+	if bytes := a.unaffordable(response, err); bytes > 0 {
+		if err = a.awaitBytes(ctx, bytes); err == nil {
+			response, err = e.perform(ctx, a)
+		} else {
+			response = nil
+		}
+	}
 	response, err = e.finish(ctx, a, response, err, shards.Now())
 	if _, again := errors.AsType[*machine.AlreadyAppliedError](err); again {
 		err = cmp.Or(e.note(ctx, a, nil), err) // the first attempt may not have been audited
@@ -172,7 +179,9 @@ func (e *Executor) note(ctx context.Context, a *admitted, response proto.Message
 
 // perform runs an admitted request, and refreshes its route as needed.
 func (e *Executor) perform(ctx context.Context, a *admitted) (proto.Message, error) {
-	a.since = time.Now()
+	if a.since.IsZero() { // a long poll that is repeated keeps its deadline
+		a.since = time.Now()
+	}
 	a.timing.begin(shards.Now())
 	ctx, cancel := retry.Within(ctx, a.waitTime()+retry.TimeoutDefault)
 	defer cancel()
@@ -224,6 +233,9 @@ func (e *Executor) propose(ctx context.Context, a *admitted) (proto.Message, err
 func (a *admitted) query() shards.Query {
 	q := shards.Query{
 		Namespace: a.route.Namespace, Epoch: a.route.Epoch, Request: a.request, KeysMax: a.limits.RangeKeysMax, BytesMax: a.limits.RequestBytesMax,
+	}
+	if a.probesRange() {
+		q.BytesMax = min(q.BytesMax, meter.SmallBytesMax)
 	}
 	if a.call != nil {
 		q.Request = a.call

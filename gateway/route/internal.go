@@ -15,7 +15,7 @@ import (
 // If fingerprint is not nil, retries are compared by it instead of by the request, which may then differ.
 func DoInternal[A proto.Message](ctx context.Context, e *Executor, namespace tenancy.NamespaceID, req Request, fingerprint []byte) (A, error) {
 	came := shards.Now()
-	a, err := e.admit(ctx, machine.InternalOp(req), req, 1, (*meter.Meter).Admit)
+	a, err := e.admit(ctx, machine.InternalOp(req), req, meter.Request{Count: 1})
 	a.timing.came, a.pinned = came, true
 	if err == nil && a.route.Namespace != namespace {
 		err = errReplaced

@@ -48,7 +48,7 @@ func (e *Executor) KeepAliveEach(ctx context.Context, req *flotillav1.KeepAliveR
 // lease.
 func (e *Executor) Leases(ctx context.Context, namespace string) (*internalv1.LeaseTTLsResponse, error) {
 	req := &flotillav1.ListLeasesRequest{Namespace: namespace}
-	a, err := e.admit(ctx, machine.OpOf(req), req, 1, (*meter.Meter).Admit)
+	a, err := e.admit(ctx, machine.OpOf(req), req, meter.Request{Count: 1})
 	if err != nil {
 		return nil, err
 	}

@@ -156,7 +156,7 @@ func (p *Pipeline) begin(op *operation) bool {
 
 func (p *Pipeline) admit(ctx context.Context, op *operation) (err error) {
 	defer intercept.Recovered(&err) // this may not be the call's goroutine
-	a, err := p.exec.admit(ctx, op.op, op.request, 1, (*meter.Meter).AdmitEach)
+	a, err := p.exec.admit(ctx, op.op, op.request, meter.Request{Count: 1, Separate: true})
 	if err != nil {
 		return err
 	}

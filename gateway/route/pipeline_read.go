@@ -61,6 +61,10 @@ func (p *Pipeline) completeRead(ctx context.Context, op *operation, response pro
 		go p.repeat(ctx, []*operation{op})                                         // result callbacks must not block
 		return
 	}
+	if bytes := op.unaffordable(response, err); bytes > 0 {
+		go p.readWhenAffordable(ctx, op, bytes) // other reads share this goroutine
+		return
+	}
 	if !retry.OldRoute(err) {
 		p.finish(ctx, op, response, err)
 		return
@@ -68,6 +72,17 @@ func (p *Pipeline) completeRead(ctx context.Context, op *operation, response pro
 	op.refusal = err
 	op.readAfter(err)
 	p.again(ctx, []*operation{op})
+}
+
+// readWhenAffordable repeats a read whose response exceeded the tenant's byte rate.
+func (p *Pipeline) readWhenAffordable(ctx context.Context, op *operation, bytes int) {
+	waiting, cancel := context.WithDeadline(ctx, op.deadline)
+	defer cancel()
+	if err := op.awaitBytes(waiting, bytes); err != nil {
+		p.finish(ctx, op, nil, err)
+		return
+	}
+	p.attempt(ctx, []*operation{op})
 }
 
 // beginReading waits for a free read slot.

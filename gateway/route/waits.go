@@ -67,6 +67,9 @@ func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, par
 		func(response *internalv1.CallAnswer, err error) {
 			a.endSpan(span, response, err)
 			a.rowsVisited = response.GetRowsVisited()
+			if a.unaffordable(response, err) > 0 {
+				response = &internalv1.CallAnswer{Withheld: true} // the client then fetches it with a call that can wait
+			}
 			a.answered(response, err) // the wrapper has the size of its content
 			if !w.end(id) {
 				return
@@ -107,7 +110,7 @@ func (w *Waits) admit(ctx context.Context, request proto.Message) (admitted, err
 	if !ok || op == nil || !op.Waits() {
 		return admitted{}, &mvcc.InvalidError{Field: "request", Message: "must be a request that supports waiting, such as an AwaitLockRequest"}
 	}
-	return w.exec.admit(ctx, op, req, 1, (*meter.Meter).AdmitEach)
+	return w.exec.admit(ctx, op, req, meter.Request{Count: 1, Separate: true})
 }
 
 // end removes a wait. It returns false if the wait was already removed.

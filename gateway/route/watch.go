@@ -23,6 +23,10 @@ type Watches struct {
 
 // NewWatches returns a watch stream, which must be closed. Its background work also stops when ctx is done.
 func (e *Executor) NewWatches(ctx context.Context, cfg watch.StreamConfig) *Watches {
+	cfg.Throttle = e.meter.EventThrottle(func() *tenancy.Principal {
+		principal, _ := tenancy.FromContext(ctx)
+		return principal
+	})
 	return &Watches{e.router.watching.NewWatches(ctx, cfg), e}
 }
 

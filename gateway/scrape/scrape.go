@@ -102,7 +102,7 @@ func (s *Scraper) Scrape(ctx context.Context, selected Selection) ([]byte, error
 		return nil, tenancy.ErrUnauthenticated
 	}
 	ctx, _ = meter.WithCall(ctx)
-	counted, err := s.kv.Meter().Admit(ctx, p, 1, 0)
+	counted, err := s.kv.Meter().AdmitRequest(ctx, p, meter.Request{Class: meter.Unsized, Count: 1})
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ func (c *counted) begin(operation meter.Operation) {
 	}
 }
 
-// record meters responses.
+// record bills responses. The node that read the events has applied the byte rate.
 func (c *counted) record(answers []watch.Answer) {
 	operation := c.operation.Load()
 	if operation == nil {
@@ -32,11 +32,11 @@ func (c *counted) record(answers []watch.Answer) {
 	var cost meter.Cost
 	for i := range answers {
 		for _, e := range answers[i].Events {
-			cost.Add(meter.EventCost(eventBytes(e, answers[i].PrevKV)))
+			cost.Add(meter.EventCost(e.Bytes(answers[i].PrevKV)))
 		}
 	}
 	if cost != (meter.Cost{}) {
-		operation.Answered(cost)
+		operation.Delivered(cost)
 	}
 }
 
@@ -51,13 +51,4 @@ func (c *counted) watches(now func() int) {
 	open := now()
 	operation.Tenant().Watches(open - c.open)
 	c.open = open
-}
-
-// eventBytes are the bytes of an event's keys and values.
-func eventBytes(e *watch.Event, prevKV bool) int {
-	bytes := len(e.Key) + len(e.Version.Value)
-	if prevKV {
-		bytes += len(e.PrevKV().GetKey()) + len(e.PrevKV().GetValue())
-	}
-	return bytes
 }

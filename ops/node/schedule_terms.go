@@ -102,7 +102,7 @@ func (t *dueTenant) admitOne(tenant *catalog.Tenant) (later, apart time.Duration
 	if tenant.State != catalog.TenantActive {
 		return suspendedBackoff, 0
 	}
-	err := t.meter.Admit(1, 0)
+	err := t.meter.AdmitScheduled()
 	if err == nil {
 		return 0, 0
 	}

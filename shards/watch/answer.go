@@ -50,6 +50,7 @@ type Answer struct {
 
 	source  *watcher // the events' watch, until the response is complete
 	charged int64    // to the account, as being sent
+	paid    int      // to the throttle
 	// history marks events that can be reread from storage.
 	history bool
 }

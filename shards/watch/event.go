@@ -88,8 +88,11 @@ func (e *Event) size() int {
 }
 
 // answerBytes is about how many bytes the event takes in an answer.
-func (e *Event) answerBytes(prevKV bool) int {
-	n := mvcc.AnswerKeyBytes + len(e.Key) + len(e.Version.Value)
+func (e *Event) answerBytes(prevKV bool) int { return mvcc.AnswerKeyBytes + e.Bytes(prevKV) }
+
+// Bytes returns the size of the event's key and value. With prevKV, it includes the previous version.
+func (e *Event) Bytes(prevKV bool) int {
+	n := len(e.Key) + len(e.Version.Value)
 	if prevKV {
 		kv := e.PrevKV()
 		n += len(kv.GetKey()) + len(kv.GetValue())

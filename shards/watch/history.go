@@ -3,6 +3,7 @@ package watch
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
@@ -221,9 +222,9 @@ func (s *Stream) complete(a *Answer) bool {
 			s.giveBack(w, a, 0)
 			return false
 		}
-		n := 0
+		n, loaded := 0, slices.Clone(a.Events) // a throttled watch must not retain previous values
 		err := w.feed.hub.read(w.feed.namespace, func(r mvcc.Reader, state mvcc.State) (err error) {
-			n, err = loadPrevious(r, state, a.Events, w.fragment)
+			n, err = loadPrevious(r, state, loaded, w.fragment)
 			return err
 		})
 		if err != nil {
@@ -231,6 +232,11 @@ func (s *Stream) complete(a *Answer) bool {
 			s.cancel(w, err)
 			return false
 		}
+		if !s.affordsPrevious(w, a, loaded[:n]) {
+			s.giveBack(w, a, 0)
+			return false
+		}
+		a.Events = loaded
 		s.giveBack(w, a, n)
 	}
 	published, _ := w.feed.newest()
@@ -249,6 +255,9 @@ func (s *Stream) giveBack(w *watcher, a *Answer, n int) {
 	defer s.mu.Unlock()
 	defer s.charge(a) // what is left of it
 	w.inHand = false
+	if n == 0 {
+		w.paid += a.paid
+	}
 	if w.asked() {
 		s.makeReady(w)
 	}

@@ -42,6 +42,7 @@ func (s *Stream) Next(ctx context.Context, dst []Answer) ([]Answer, error) {
 				dst = dst[:i] // it was the last
 			}
 		}
+		s.payThrottled(ctx)
 		if len(dst) > had {
 			s.speaks()
 			return dst, nil
@@ -76,7 +77,7 @@ func (s *Stream) gather(dst []Answer, had int) (_ []Answer, history *watcher, er
 		s.ready[0] = nil
 		s.ready = s.ready[1:]
 		w.queued = false
-		if w.ended {
+		if w.ended || w.unpaid > 0 {
 			continue
 		}
 		if w.readsHistory() {
@@ -108,8 +109,8 @@ func (s *Stream) takeFrom(w *watcher, dst []Answer) (_ []Answer, bytes int) {
 			s.makeReady(w)
 		}
 	}()
-	if len(w.buffer) > 0 {
-		events := w.take()
+	if events := w.peek(); len(events) > 0 && s.affords(w, events) {
+		w.take(events)
 		last := events[len(events)-1].Revision
 		a := s.eventsAnswer(w, events)
 		a.Revision, a.Fragment = last, w.splits(events)
@@ -127,8 +128,9 @@ func (s *Stream) takeFrom(w *watcher, dst []Answer) (_ []Answer, bytes int) {
 
 // eventsAnswer needs mu.
 func (s *Stream) eventsAnswer(w *watcher, events []*Event) Answer {
-	w.reported = true
-	return Answer{WatchID: w.id, PrevKV: w.prevKV, Events: events, source: w}
+	paid := min(w.paid, w.bytesOf(events))
+	w.paid, w.reported = w.paid-paid, true
+	return Answer{WatchID: w.id, PrevKV: w.prevKV, Events: events, source: w, paid: paid}
 }
 
 // readOn reads a page of history for a watch, and appends its events.
@@ -152,7 +154,7 @@ func (s *Stream) readOn(w *watcher, dst []Answer) []Answer {
 		return dst // the next pass reports it
 	}
 	s.mu.Lock()
-	if w.ended {
+	if w.ended || !s.affords(w, p.events) {
 		s.mu.Unlock()
 		return dst
 	}

@@ -59,8 +59,12 @@ func runRandom(t *testing.T, seed uint64) {
 	written := make(chan struct{})
 	readers := make([]*randomReader, randomStreams)
 	for i := range readers {
+		var cfg watch.StreamConfig
+		if i == 0 {
+			cfg.Throttle = randomThrottle{rand.New(rand.NewPCG(seed, 99))}
+		}
 		r := &randomReader{
-			client: newClient(t, s, watch.StreamConfig{}),
+			client: newClient(t, s, cfg),
 			random: rand.New(rand.NewPCG(seed, uint64(i)+1)), watches: map[int64]*seenWatch{},
 		}
 		readers[i] = r

@@ -26,7 +26,9 @@ func (s *Stream) breakSilence() {
 	}
 	s.speaks() // whatever comes of it: it is not tried all the time
 	if w := s.speaker(); w != nil {
-		s.askProgress(w.feed, []*watcher{w})
+		if !s.repeatProgress(w) {
+			s.askProgress(w.feed, []*watcher{w})
+		}
 	} else if s.cfg.SpeakAway != nil {
 		s.cfg.SpeakAway()
 	}

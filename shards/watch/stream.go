@@ -29,6 +29,8 @@ type StreamConfig struct {
 	StillValid func(context.Context) error
 	// FromZero numbers the watches from 0, and not from 1.
 	FromZero bool
+	// Throttle limits the rate of events, except relayed events. Default: no limit.
+	Throttle Throttle
 }
 
 // validityInterval is how long an idle stream may outlive its credential.
@@ -65,6 +67,9 @@ type Stream struct {
 	answers []Answer   // to be given out before any events
 	ready   []*watcher // watches with something to give out, each once
 	all     allProgress
+	// throttled holds the watches that wait for cfg.Throttle, in order. stopPaying is set while the first one is being paid for.
+	throttled  []*watcher
+	stopPaying context.CancelFunc
 	// reported is the last revision reported for the whole stream, and reportedFor is its namespace.
 	reported    mvcc.Revision
 	reportedFor tenancy.NamespaceID
@@ -274,6 +279,7 @@ func (s *Stream) end(w *watcher, err error) {
 		WatchID: w.id, Canceled: true, Err: err, Resume: w.resume(), Revision: w.sent, Latest: w.sent, Lost: w.lost(err),
 	})
 	s.leaveAll(w)
+	s.leaveThrottled(w)
 }
 
 // leave releases the feed of an ended watch, which receives no more events.
@@ -362,7 +368,7 @@ func (s *Stream) Watches() int {
 
 // makeReady needs mu.
 func (s *Stream) makeReady(w *watcher) {
-	if !w.queued && !w.ended {
+	if !w.queued && !w.ended && w.unpaid == 0 {
 		w.queued = true
 		s.ready = append(s.ready, w)
 		s.signal()

@@ -68,6 +68,9 @@ type watcher struct {
 	queued      bool // in stream.ready
 	reported    bool // responded since the last tick
 	inHand      bool // Next may give some of the events back that it took
+	// paid is the number of bytes that the throttle has charged for the next response. unpaid is what it still has to
+	// charge, and is not 0 while the watch is in stream.throttled.
+	paid, unpaid int
 	// progressAt is a revision to report after all earlier events, or 0.
 	progressAt mvcc.Revision
 	// sent is the last response's revision.
@@ -166,8 +169,8 @@ func (w *watcher) releaseBuffer() {
 // answerBytesMax is a response's target size. It holds at least one revision, or one event if fragmented.
 const answerBytesMax = 64 << 10
 
-// take removes one response's worth of events from the buffer.
-func (w *watcher) take() []*Event {
+// peek returns the buffered events of the next response.
+func (w *watcher) peek() []*Event {
 	n, bytes := 0, 0
 	for n < len(w.buffer) {
 		begins := n == 0 || w.buffer[n].Revision != w.buffer[n-1].Revision
@@ -177,7 +180,12 @@ func (w *watcher) take() []*Event {
 		bytes += w.buffer[n].answerBytes(w.prevKV)
 		n++
 	}
-	events := w.buffer[:n:n]
+	return w.buffer[:n:n]
+}
+
+// take removes the result of peek from the buffer.
+func (w *watcher) take(events []*Event) {
+	n := len(events)
 	for _, e := range events {
 		w.account.release(e)
 		w.bytes -= e.size()
@@ -189,7 +197,6 @@ func (w *watcher) take() []*Event {
 	if w.splits(events) {
 		w.next = w.buffer[0].position()
 	}
-	return events
 }
 
 // giveBack undoes a part of take, or of reading the history.

@@ -128,6 +128,14 @@ var checks = []struct {
 
 	{"requests_per_second", exceed(&flotillav1.Limits{RequestsPerSecond: 1, RequestsBurst: 2}, 3), throttled},
 	{"bytes_per_second", exceed(&flotillav1.Limits{BytesPerSecond: 1, BytesBurst: 30_000}, 3), throttled},
+	{"small calls during byte debt", smallCallsDuringDebt, everywhere(ok)},
+	// A receive cannot be undone, so the debt stops the next one.
+	{"a large read during byte debt", largeReadsDuringDebt, throttled.except("SQS", empty)},
+	{"a large read during a short byte debt", largeReadDuringShortDebt, everywhere(ok)},
+	{"large previous values during byte debt", largeSwapsDuringDebt, throttled.except("SQS", empty)},
+	{"renewals at the request limit", renewalsAtRequestLimit(20), everywhere(ok)},
+	// etcd clients would take an error for a lost lease.
+	{"too many renewals", renewalsAtRequestLimit(200), throttled.except("etcd", delayed)},
 	{"request_bytes_max", exceed(&flotillav1.Limits{RequestBytesMax: 17_000}, 1), tooLarge},
 	{"stored_bytes_max", exceed(&flotillav1.Limits{StoredBytesMax: 30_000}, 3), full},
 	{"keys_max and messages_max", exceed(&flotillav1.Limits{KeysMax: 2, MessagesMax: 2}, 3), full},

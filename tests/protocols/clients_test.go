@@ -15,6 +15,7 @@ import (
 	"net/http"
 	"os"
 	reflect "reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -31,6 +32,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/emptypb"
 
@@ -86,7 +88,12 @@ type client struct {
 	wait func() string
 	// swap overwrites a key or receives a message: it is a write that returns what write stored.
 	swap func(key string) string
+	// hold acquires a lease, a lock or a message.
+	hold func() held
 }
+
+// held is something that expires unless it is renewed.
+type held struct{ renew, release func() string }
 
 const (
 	ok = "ok"
@@ -120,7 +127,15 @@ func unaryClient(f *fixture, http2 bool, protocol connect.ClientOption) client {
 	ctx, conn := f.t.Context(), f.httpClient(http2)
 	kv := flotillav1connect.NewKVServiceClient(conn, "http://"+f.api, protocol, uncompressed)
 	queues := flotillav1connect.NewQueueServiceClient(conn, "http://"+f.api, protocol)
+	leases := flotillav1connect.NewLeaseServiceClient(conn, "http://"+f.api, protocol)
 	return client{
+		hold: func() held {
+			id := f.grantLease()
+			return held{
+				renew:   func() string { return reasonOf(leases.KeepAlive(ctx, &flotillav1.KeepAliveRequest{Ids: []int64{id}})) },
+				release: func() string { return reasonOf(leases.RevokeLease(ctx, &flotillav1.RevokeLeaseRequest{Id: id})) },
+			}
+		},
 		write: func(key, value string) string {
 			return reasonOf(kv.Put(ctx, &flotillav1.PutRequest{Key: []byte(key), Value: []byte(value)}))
 		},
@@ -156,7 +171,19 @@ func pipelineClient(f *fixture) client {
 	put := func(put *flotillav1.PutRequest) string {
 		return run(&flotillav1.Operation{Operation: &flotillav1.Operation_Put{Put: put}})
 	}
+	call := func(request proto.Message) func() string {
+		packed, err := anypb.New(request)
+		require.NoError(f.t, err)
+		return func() string { return run(&flotillav1.Operation{Operation: &flotillav1.Operation_Call{Call: packed}}) }
+	}
 	return client{
+		hold: func() held {
+			receipts := []string{f.receiveMessage()}
+			return held{
+				renew:   call(&flotillav1.ExtendMessagesRequest{Queue: queue, Receipts: receipts, Visibility: durationpb.New(time.Hour)}),
+				release: call(&flotillav1.AckMessagesRequest{Queue: queue, Receipts: receipts}),
+			}
+		},
 		write: func(key, value string) string {
 			return put(&flotillav1.PutRequest{Key: []byte(key), Value: []byte(value)})
 		},
@@ -208,6 +235,14 @@ func restClient(f *fixture) client {
 		return reasonName(e.GetInfo())
 	}
 	return client{
+		hold: func() held {
+			text, _ := fetch(conn, http.MethodPost, "http://"+f.api+"/v1/locks/held?ttl=1h", "", nil)
+			path := "locks/" + strings.Replace(field(text, "fence"), ":", "/", 1)
+			return held{
+				renew:   func() string { return call(http.MethodPost, path+"/renew", "") },
+				release: func() string { return call(http.MethodDelete, path, "") },
+			}
+		},
 		write: func(key, value string) string { return call(http.MethodPut, "kv/"+key, value) },
 		read:  func(key string) string { return call(http.MethodGet, "kv/"+key, "") },
 		wait:  func() string { return call(http.MethodPost, "queues/"+queue+"/receive?wait="+longWait.String(), "") },
@@ -221,6 +256,17 @@ func restClient(f *fixture) client {
 func etcdClient(f *fixture, call func(method, path string, request proto.Message) string) client {
 	put := func(r *pb.PutRequest) string { return call(pb.KV_Put_FullMethodName, "kv/put", r) }
 	return client{
+		hold: func() held {
+			id := f.grantLease()
+			return held{
+				renew: func() string {
+					return call(pb.Lease_LeaseKeepAlive_FullMethodName, "lease/keepalive", &pb.LeaseKeepAliveRequest{ID: id})
+				},
+				release: func() string {
+					return call(pb.Lease_LeaseRevoke_FullMethodName, "lease/revoke", &pb.LeaseRevokeRequest{ID: id})
+				},
+			}
+		},
 		write: func(key, value string) string { return put(&pb.PutRequest{Key: []byte(key), Value: []byte(value)}) },
 		read: func(key string) string {
 			return call(pb.KV_Range_FullMethodName, "kv/range", &pb.RangeRequest{Key: []byte(key)})
@@ -265,6 +311,7 @@ func etcdJSONClient(f *fixture) client {
 
 func sqsClient(f *fixture) client {
 	conn := f.httpClient(false)
+	var last []byte // the last response to a receive
 	call := func(action, parameters string) string {
 		body := fmt.Sprintf(`{"QueueUrl": "/%s", %s}`, queue, parameters)
 		text, succeeded := fetch(conn, http.MethodPost, "http://"+f.sqs+"/", body, func(r *http.Request) error {
@@ -278,12 +325,23 @@ func sqsClient(f *fixture) client {
 			return strings.TrimPrefix(field(text, "__type"), "com.amazonaws.sqs#")
 		case action == "ReceiveMessage" && !bytes.Contains(text, []byte("Body")):
 			return empty
+		case action == "ReceiveMessage":
+			last = text
 		}
 		return ok
 	}
 	call("CreateQueue", fmt.Sprintf(`"QueueName": %q`, queue)) // if this fails, later calls do too
 	receive := func(string) string { return call("ReceiveMessage", `"WaitTimeSeconds": 0`) }
 	return client{
+		hold: func() held {
+			require.Equal(f.t, ok, call("SendMessage", `"MessageBody": "v"`))
+			require.Equal(f.t, ok, call("ReceiveMessage", `"VisibilityTimeout": 3600`))
+			receipt := string(regexp.MustCompile(`"ReceiptHandle": ?"[^"]+"`).Find(last))
+			return held{
+				renew:   func() string { return call("ChangeMessageVisibility", receipt+`, "VisibilityTimeout": 3600`) },
+				release: func() string { return call("DeleteMessage", receipt) },
+			}
+		},
 		write: func(_, value string) string { return call("SendMessage", fmt.Sprintf(`"MessageBody": %q`, value)) },
 		read:  receive, swap: receive,
 		wait: func() string { return call("ReceiveMessage", fmt.Sprintf(`"WaitTimeSeconds": %v`, longWait.Seconds())) },

@@ -1,0 +1,75 @@
+package meter
+
+import (
+	"google.golang.org/protobuf/proto"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/procedure"
+)
+
+// A Class determines which reserve admits a request while its tenant is throttled.
+type Class uint8
+
+const (
+	// Bulk has no reserve.
+	Bulk Class = iota
+	// Read changes nothing, so its response can be discarded if it turns out to be large.
+	Read
+	// Write has a small response.
+	Write
+	// Unsized is a write whose bytes are known only afterward, such as a put that returns the previous value.
+	Unsized
+	// Receive is an Unsized write that delivers queue messages.
+	Receive
+	// Renewal renews leases.
+	Renewal
+	// Extension renews a visibility timeout, or a worker's progress deadline.
+	Extension
+	// events is the class of watch events.
+	events
+)
+
+// ClassOf returns the class of a request.
+func ClassOf(op *procedure.Op, request proto.Message) Class {
+	switch request.(type) {
+	case *flotillav1.GetRequest: // avoids the loops below for the most frequent type
+		return Read
+	case *flotillav1.KeepAliveRequest:
+		return Renewal
+	case *flotillav1.ExtendMessagesRequest, *flotillav1.ReportProgressRequest:
+		return Extension
+	case *flotillav1.ReceiveMessagesRequest, *internalv1.SyncPushRequest:
+		return Receive
+	}
+	if machine.ReadOnly(op, request) {
+		return Read
+	}
+	for op, part := range machine.Parts(op, request) {
+		if returnsData(op, part) {
+			return Unsized
+		}
+	}
+	return Write
+}
+
+// returnsData reports whether one part of a write returns stored keys or values.
+func returnsData(op *procedure.Op, part proto.Message) bool {
+	switch part := part.(type) {
+	case *flotillav1.TxnRequest:
+		return false
+	case interface{ GetPrevKv() bool }:
+		return part.GetPrevKv()
+	default:
+		return op != nil && op.Reads()
+	}
+}
+
+// reserve returns the class's reserve. It is meaningless for Bulk.
+func (c Class) reserve() reserve {
+	return [...]reserve{
+		Read: smallReserve, Write: smallReserve, Unsized: unsizedReserve, Receive: receiveReserve,
+		Renewal: renewalReserve, Extension: extensionReserve, events: eventReserve,
+	}[c]
+}

@@ -1,0 +1,131 @@
+package meter
+
+import (
+	"context"
+
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// A Request describes an operation to admit.
+type Request struct {
+	Class Class
+	// Count is the number of requests that it counts as, and Bytes is the size of its keys and values.
+	Count, Bytes int
+	// Separate makes it count even if an earlier operation of the same Call was admitted.
+	Separate bool
+}
+
+// An Operation was admitted, and has yet to be charged for its response. The zero value is not metered.
+type Operation struct {
+	tenant      *Tenant
+	call        *Call
+	class       Class
+	provisional bool
+	// prepaid is the number of response bytes that were already charged.
+	prepaid int
+}
+
+// AdmitRequest admits a principal's operation, or rejects it with a *tenancy.QuotaError or a *shards.BusyError. Within a
+// Call, only the first operation counts as a request.
+func (m *Meter) AdmitRequest(ctx context.Context, p *tenancy.Principal, r Request) (Operation, error) {
+	t, err := m.Tenant(p)
+	if t == nil {
+		return Operation{}, err
+	}
+	o, state := Operation{tenant: t, call: callFrom(ctx), class: r.Class}, callNew
+	if o.call != nil && !r.Separate {
+		state = o.call.state.Load()
+	}
+
+	switch state {
+	case callAdmitted:
+		t.owe(r.Bytes)
+		t.countRequest(0, r.Bytes)
+		o.prepaid = int(o.call.deposit.Swap(0))
+		return o, nil
+	case callWriting:
+		if err := t.spendOrWait(ctx, Write, r.Bytes); err != nil {
+			return Operation{}, err
+		}
+		t.countRequest(0, r.Bytes)
+		if o.class == Read {
+			o.class = Unsized
+		}
+		return o, nil
+	case callReading:
+		r.Count = 0
+	}
+
+	fromReserve, err := t.admit(r)
+	if err != nil {
+		return Operation{}, err
+	}
+	if !r.Separate {
+		o.call.admit(r.Class, fromReserve)
+	}
+	o.provisional = fromReserve && r.Class == Read
+	return o, nil
+}
+
+// Admit is AdmitRequest for an operation that has a small response and changes no stored data.
+func (m *Meter) Admit(ctx context.Context, p *tenancy.Principal, requests, bytes int) (Operation, error) {
+	return m.AdmitRequest(ctx, p, Request{Class: Read, Count: requests, Bytes: bytes})
+}
+
+// AdmitEach is Admit for operations that count separately within one call.
+func (m *Meter) AdmitEach(ctx context.Context, p *tenancy.Principal, requests, bytes int) (Operation, error) {
+	return m.AdmitRequest(ctx, p, Request{Class: Read, Count: requests, Bytes: bytes, Separate: true})
+}
+
+// Tenant returns the operation's tenant, or nil if it is not metered.
+func (o Operation) Tenant() *Tenant { return o.tenant }
+
+// Provisional reports whether this is a read that was admitted although its tenant owes bytes. Its response may be sent
+// only after Afford or Await.
+func (o Operation) Provisional() bool { return o.provisional }
+
+// Afford charges the response of a provisional read, if the tenant can afford it now. It returns the updated operation.
+func (o Operation) Afford(bytes int) (_ Operation, ok bool) {
+	if _, rejection := o.tenant.spend(Read, 0, bytes); rejection != nil {
+		return o, false
+	}
+	o.provisional, o.prepaid = false, bytes
+	return o, true
+}
+
+// Discard records that the response of a provisional read was dropped. If that happens too often, reads are rejected
+// without being run.
+func (o Operation) Discard(bytes int) {
+	o.tenant.charge(o.tenant.rates.Load(), discardReserve, bytes)
+}
+
+// Await is like Afford, but waits. If ctx is done first, it returns a *tenancy.QuotaError.
+func (o Operation) Await(ctx context.Context, bytes int) (Operation, error) {
+	if o.tenant.wait(ctx, Read, bytes) != nil {
+		if _, rejection := o.tenant.spend(Read, 0, bytes); rejection != nil {
+			o.tenant.meter.metrics.bytes.Inc()
+			return o, rejection
+		}
+	}
+	o.provisional, o.prepaid = false, bytes
+	return o, nil
+}
+
+// Answered charges and bills the operation's response.
+func (o Operation) Answered(cost Cost) {
+	if o.tenant != nil {
+		o.tenant.settle(o.class, cost.Bytes-o.prepaid)
+	}
+	o.Delivered(cost)
+}
+
+// Delivered bills a response whose bytes were already charged to the rate, such as events that passed an EventThrottle.
+func (o Operation) Delivered(cost Cost) {
+	if o.tenant != nil {
+		o.tenant.countCost(cost)
+	}
+	if o.call != nil {
+		o.call.readUnits.Add(cost.ReadUnits)
+		o.call.writeUnits.Add(cost.WriteUnits)
+	}
+}

@@ -1,0 +1,123 @@
+package meter_test
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/gateway/meter"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// A flood makes one attempt to move bytes, and reports whether it did.
+type flood func(ctx context.Context, m *meter.Meter, p *tenancy.Principal, bytes int) bool
+
+func floodWrites(ctx context.Context, m *meter.Meter, p *tenancy.Principal, bytes int) bool {
+	ctx, _ = meter.WithCall(ctx)
+	_, err := m.Admit(ctx, p, 1, 0) // like the lookup of an SQS queue
+	if err == nil {
+		_, err = m.AdmitRequest(ctx, p, meter.Request{Class: meter.Write, Count: 1, Bytes: bytes})
+	}
+	return err == nil
+}
+
+func floodReads(ctx context.Context, m *meter.Meter, p *tenancy.Principal, bytes int) bool {
+	o, err := m.Admit(ctx, p, 1, 0)
+	if ok := false; o.Provisional() {
+		if o, ok = o.Afford(bytes); !ok {
+			o.Discard(bytes)
+			o, err = o.Await(ctx, bytes)
+		}
+	}
+	if err == nil {
+		o.Answered(meter.Cost{Bytes: bytes})
+	}
+	return err == nil
+}
+
+func floodReceives(ctx context.Context, m *meter.Meter, p *tenancy.Principal, bytes int) bool {
+	o, err := m.AdmitRequest(ctx, p, meter.Request{Class: meter.Receive, Count: 1})
+	o.Answered(meter.Cost{Bytes: bytes})
+	return err == nil
+}
+
+func floodEvents(ctx context.Context, m *meter.Meter, p *tenancy.Principal, bytes int) bool {
+	throttle := m.EventThrottle(func() *tenancy.Principal { return p })
+	return throttle.Try(bytes) || throttle.Wait(ctx, bytes) == nil
+}
+
+// Whatever floods a tenant's byte rate, the rate holds, every flood makes progress, and smaller traffic is never delayed.
+func TestFloodsSlowOnlyThemselves(t *testing.T) {
+	t.Parallel()
+	for name, floods := range map[string][]flood{
+		"writes": {floodWrites}, "reads": {floodReads}, "receives": {floodReceives}, "events": {floodEvents},
+		"all": {floodWrites, floodReads, floodReceives, floodEvents},
+	} {
+		for size, bytes := range map[string]int{"large": 1 << 20, "small": 30 << 10} {
+			t.Run(size+" "+name, func(t *testing.T) {
+				t.Parallel()
+				synctest.Test(t, func(t *testing.T) {
+					const seconds = 60
+					c := newCluster(t, "a", "b", "c")
+					p := standard(t, "tenant")
+					ctx, cancel := context.WithTimeout(t.Context(), seconds*time.Second)
+					var all sync.WaitGroup
+					defer all.Wait()
+					defer cancel()
+					moved := make([]atomic.Int64, len(floods))
+					for i := range 48 {
+						all.Go(func() {
+							for kind := i % len(floods); ctx.Err() == nil; <-time.After(time.Duration(20+i) * time.Millisecond) {
+								if floods[kind](ctx, c.meters[c.names[i%3]], p, bytes) {
+									moved[kind].Add(int64(bytes))
+								}
+							}
+						})
+					}
+
+					for i := 0; ctx.Err() == nil; i++ {
+						began := time.Now()
+						for _, small := range []flood{floodWrites, floodReads, floodEvents} {
+							require.True(t, small(t.Context(), c.meters[c.names[i%3]], p, 4000))
+						}
+						require.Zero(t, time.Since(began))
+						<-time.After(100 * time.Millisecond)
+					}
+
+					total := 0
+					for i := range moved {
+						total += int(moved[i].Load())
+						t.Logf("flood %d moved %d MiB", i, moved[i].Load()>>20)
+						require.Greater(t, int(moved[i].Load()), 2*p.Limits.BytesPerSecond, "flood %d", i)
+					}
+					require.InEpsilon(t, seconds*p.Limits.BytesPerSecond+p.Limits.BytesBurst, total, 0.05)
+				})
+			})
+		}
+	}
+}
+
+func TestDiscardedReadsAreBounded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m, p := newCluster(t, "a").meters["a"], standard(t, "tenant")
+		require.True(t, floodWrites(t.Context(), m, p, 2*p.Limits.BytesBurst))
+		discarded := 0
+		for {
+			o, err := m.Admit(t.Context(), p, 1, 0)
+			if err != nil {
+				break
+			}
+			o.Discard(1 << 20)
+			discarded += 1 << 20
+		}
+		require.Equal(t, 8*p.Limits.BytesBurst, discarded)
+		_, err := m.AdmitRequest(t.Context(), p, meter.Request{Class: meter.Write, Count: 1, Bytes: 100})
+		require.NoError(t, err)
+	})
+}
