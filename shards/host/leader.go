@@ -44,6 +44,9 @@ func (h *Host) publishLeader(s *shard) {
 	if s.reader.stalled.Load() {
 		leader = 0
 	}
+	if !led && leader == s.replicaID {
+		s.served.elected() // before it proposes anything
+	}
 	if s.leader.Store(leader); leader != 0 {
 		s.leaderless.Store(0)
 	} else {

@@ -22,10 +22,6 @@ const (
 	// wait for.
 	expireLeasesMax = 1000
 	expireKeysMax   = 2000
-	// clockNotedAfter is after how long without an entry the clock of a shard
-	// that has leases is noted in the log. A restart prolongs leases by the time
-	// for which no node ran, and by at most so much.
-	clockNotedAfter = 5 * time.Second
 )
 
 // expireLeases ends the leases of the shards that this node leads. One goroutine
@@ -48,6 +44,7 @@ func (h *Host) expireLeases(ctx context.Context) {
 		case <-more:
 		}
 		for _, s := range h.running() {
+			h.confirmLeading(s)
 			h.expireDue(ctx, s, more)
 		}
 	}
@@ -60,23 +57,34 @@ func (h *Host) expireDue(ctx context.Context, s *shard, more chan<- struct{}) {
 	switch {
 	case expiry == replica.NoExpiry:
 	case expiry <= now:
-		if ask := h.terms.Load(); ask != nil && s.leads() && s.replica.Level() >= machine.LevelTerms {
-			if h.Room() == shards.RoomForNothing || s.expiring.Load() { // what is asked for is counted
-				return
-			}
-			if s.asking.CompareAndSwap(false, true) { // others must not wait for the catalog
-				h.workers.Go(func() {
-					defer s.asking.Store(false)
-					if terms, count := h.termsOfDue(ctx, s, *ask); ctx.Err() == nil {
-						h.proposeExpiry(s, expireLeasesMax, terms, count, more)
-					}
-				})
-			}
-			return
+		if s.leads() && h.Room() != shards.RoomForNothing && !s.expiring.Load() && s.asking.CompareAndSwap(false, true) {
+			h.workers.Go(func() { // other shards must not wait for the quorum or the catalog
+				defer s.asking.Store(false)
+				h.expireWithQuorum(ctx, s, more)
+			})
 		}
-		h.proposeExpiry(s, expireLeasesMax, nil, nil, more)
-	case s.replica.ClockMS()+uint64(clockNotedAfter.Milliseconds()) <= now:
+	case s.replica.ClockMS()+uint64(s.served.logInterval().Milliseconds()) <= now:
 		h.proposeExpiry(s, 0, nil, nil, more)
+	}
+}
+
+// expireWithQuorum proposes an expiry once a quorum has confirmed the leader. A leader that has just lost its quorum would
+// otherwise log an expiry that commits after the outage, ahead of the renewals that the outage prevented.
+func (h *Host) expireWithQuorum(ctx context.Context, s *shard, more chan<- struct{}) {
+	confirming, cancel := context.WithTimeout(ctx, h.cfg.ProposeTimeout)
+	defer cancel()
+	if s.makeCurrent(confirming) != nil || !s.leads() {
+		return
+	}
+	s.served.confirm(leaderRun) // starts the grace period if the wait was an outage
+
+	var terms []*internalv1.NamespaceTerms
+	var count func([]*internalv1.NamespaceSent)
+	if ask := h.terms.Load(); ask != nil && s.replica.Level() >= machine.LevelTerms {
+		terms, count = h.termsOfDue(ctx, s, *ask)
+	}
+	if ctx.Err() == nil {
+		h.proposeExpiry(s, expireLeasesMax, terms, count, more)
 	}
 }
 
@@ -97,7 +105,7 @@ func (h *Host) proposeExpiry(
 		}
 		s.metrics.expiredLeases.Add(float64(response.GetLeases()))
 		if now := s.clock.NowMS(); response.GetLeases() > 0 && now >= due {
-			s.metrics.leaseDelay.Observe(float64(now-due) / 1000)
+			s.metrics.leaseDelay.Observe(s.served.lateness(time.Duration(now-due) * time.Millisecond).Seconds())
 		}
 		if r.Err == nil && response.GetMore() && leasesMax > 0 {
 			select {
@@ -106,10 +114,13 @@ func (h *Host) proposeExpiry(
 			}
 		}
 	}
+	grace := s.served.grace()
 	expire := &internalv1.Command{Operation: &internalv1.Command_ExpireLeases{
-		ExpireLeases: &internalv1.ExpireLeases{LeasesMax: leasesMax, KeysMax: expireKeysMax, Terms: terms},
+		ExpireLeases: &internalv1.ExpireLeases{LeasesMax: leasesMax, KeysMax: expireKeysMax, Terms: terms, Grace: grace},
 	}}
-	if len(terms) > 0 {
+	if grace != nil {
+		expire.Level = machine.LevelOutageGrace
+	} else if len(terms) > 0 {
 		expire.Level = machine.LevelTerms
 	}
 	command, err := proto.Marshal(expire)

@@ -35,6 +35,7 @@ func (h *Host) rejects(m *raftpb.Message) bool {
 	if log == nil {
 		return true // it is starting, and Raft sends again
 	}
+	h.confirmFollowing(s, m)
 	if m.Type != raftpb.Heartbeat {
 		return false
 	}

@@ -32,6 +32,7 @@ type shard struct {
 	proposer  *proposer
 	reader    *reader
 	clock     *replica.Clock
+	served    *servedTime
 	rows      *store.Shard
 	views     keptViews
 	watches   *watch.Hub
@@ -95,7 +96,7 @@ type shard struct {
 	blindSince atomic.Int64
 	// expiring is whether a command that ends leases is on its way.
 	expiring atomic.Bool
-	// asking is set while it is asked what holds for schedules that are due.
+	// asking is set while expireWithQuorum runs.
 	asking atomic.Bool
 	// boundedAt and boundedIndex are what the replica had applied, in bytes and as an index,
 	// when the log was last shortened, and bounded whether it ever was.
@@ -267,6 +268,7 @@ func (h *Host) newShard(id shards.ShardID, replicaID uint64) *shard {
 	s.watches = h.newHub(s, h.watching)
 	s.waits = newWaits(h.waitBudget, func(fresh bool, read func(*View) error) error { return h.readForWaits(s, fresh, read) })
 	s.replica = replica.New(s.rows, s.clock, &applyListener{host: h, shard: s}, s.watches)
+	s.served = newServedTime(s.clock, s.replica)
 	s.proposer = newProposer(id, h.node, h.cfg, proposer, s.clock, m, func() error {
 		if s.leads() {
 			return s.admits(shards.Linearizable)

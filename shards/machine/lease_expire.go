@@ -38,7 +38,8 @@ func (m *Machine) expireLeases(b Batch, req *internalv1.ExpireLeases) (proto.Mes
 	}
 	response.Sent = m.sent
 	atMS, ok := m.leases.settle(m.Clock())
-	response.More = ok && atMS <= m.Clock() || m.timersDue()
+	onlySpared := req.GetGrace() != nil && len(due) == 0
+	response.More = ok && atMS <= m.Clock() && !onlySpared || m.timersDue()
 	return response, nil
 }
 
@@ -47,10 +48,20 @@ func (m *Machine) expireLeases(b Batch, req *internalv1.ExpireLeases) (proto.Mes
 func (m *Machine) dueLeases(b Batch, req *internalv1.ExpireLeases) ([]dueLease, error) {
 	var due []dueLease
 	keys := uint64(0)
-	for uint64(len(due)) < uint64(req.GetLeasesMax()) {
+	var spared []*heldLease
+	defer func() {
+		for _, held := range spared {
+			m.leases.putBack(held)
+		}
+	}()
+	for uint64(len(due)+len(spared)) < uint64(req.GetLeasesMax()) {
 		held := m.leases.takeDue(m.Clock())
 		if held == nil {
 			break
+		}
+		if inGrace(held.Lease, req.GetGrace()) {
+			spared = append(spared, held)
+			continue
 		}
 		if keys += held.attached(); len(due) > 0 && keys > uint64(req.GetKeysMax()) {
 			m.leases.putBack(held)
@@ -63,6 +74,12 @@ func (m *Machine) dueLeases(b Batch, req *internalv1.ExpireLeases) ([]dueLease, 
 		due = append(due, dueLease{held.name, attached})
 	}
 	return due, nil
+}
+
+// inGrace reports whether an expired lease is kept, because its holder may have been unable to renew it. grace may be nil.
+func inGrace(l Lease, grace *internalv1.LeaseGrace) bool {
+	return grace != nil && l.DeadlineMS > grace.GetDeadlineAfterMs() &&
+		l.DeadlineMS < grace.GetRenewedBeforeMs()+l.TTLSeconds*1000+leaseGraceMS
 }
 
 func (m *Machine) expire(b Batch, d dueLease) (deleted int, err error) {

@@ -118,6 +118,21 @@ func TestLeaseTakesItsKeysAlongInOneRevision(t *testing.T) {
 	require.ErrorIs(t, s.entry(endMS(0, 10), putOn(1, 7, "d"))[0].Err, mvcc.ErrLeaseNotFound)
 }
 
+func TestGraceSparesOnlyLeasesThatTheOutageHit(t *testing.T) {
+	t.Parallel()
+	s := newShard(t)
+	s.entry(0, grant(1, 1, time.Second), putOn(1, 1, "overdue"), grant(1, 2, 7*time.Second), putOn(1, 2, "spared"))
+	s.entry(7000, grant(1, 3, time.Second), putOn(1, 3, "new"))
+	expire := &internalv1.Command{Operation: &internalv1.Command_ExpireLeases{ExpireLeases: &internalv1.ExpireLeases{
+		LeasesMax: 10, KeysMax: 10, Grace: &internalv1.LeaseGrace{RenewedBeforeMs: 7000, DeadlineAfterMs: 4000},
+	}}}
+	s.entry(9000, expire)
+	require.Equal(t, "revision 6: spared@2", s.keys(1))
+	again, _ := s.entry(9000, expire)[0].Response.(*internalv1.ExpireLeasesResponse)
+	require.False(t, again.GetMore(), "the leader must not propose in a loop")
+	require.EqualValues(t, 1, s.expire(9000, 10, 10).GetLeases())
+}
+
 func TestRenewedLeaseLastsItsTTLFromThen(t *testing.T) {
 	t.Parallel()
 	for _, restarts := range []bool{false, true} {

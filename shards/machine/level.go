@@ -130,6 +130,10 @@ const LevelConstantTerm = 11
 // LevelKeyTTLs is the level from which a put or add can carry a TTL.
 const LevelKeyTTLs = 11
 
+// LevelOutageGrace is the level from which the shard clock stops without a quorum, and leases get a grace period afterward.
+// Older replicas would not follow a leader whose clock has stopped.
+const LevelOutageGrace = 11
+
 // fieldsOfLevels are the fields of internal.v1.Command that each level has brought, up to these numbers. Level 3
 // brought none.
 //

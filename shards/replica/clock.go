@@ -2,48 +2,44 @@ package replica
 
 import (
 	"math"
+	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// A Clock is a node's estimate of a shard's clock, which deadlines such as those
-// of leases are told by. The shard's clock counts the milliseconds for which the
-// shard was served: it moves with monotonic clocks, so neither setting a node's
-// clock nor the difference between two nodes' clocks moves it, and it stands
-// still while no node runs.
+// A Clock is a node's estimate of a shard's clock, on which deadlines such as those of leases are based. The shard clock
+// counts the milliseconds for which the shard was served. It follows monotonic clocks, so wall clocks do not affect it.
 //
-// Each log entry carries the proposer's estimate, and a machine's clock is the
-// greatest that it applied. The estimate goes on from there:
+// Each log entry carries its proposer's estimate, and the state machine's clock is the highest value that it has applied.
 //
-//	estimate(now) = max over the last proposer's entries of (entry's clock + time since it was applied)
+//	C1: an estimate never exceeds an applied entry's clock by more than the time since that entry was proposed. No leader
+//	    can therefore expire a lease early.
 //
-// So it never runs faster than time does, whoever leads: an entry's clock is an
-// estimate that was made before the entry was applied. Nor does it lose the time
-// that each entry takes on its way: an entry that is behind the estimate does
-// not move it.
+// A follower maintains C1 by adopting the clock of each entry, even if that sets it back, because the leader's clock may
+// have stopped for longer than its own. A leader's own entries never set it back, or the clock would lose the commit latency
+// of every entry. They do set it forward, because a late entry of an earlier leader may have set it back.
 //
-// The entries of earlier proposers do not count. One that leads with an estimate that is
-// behind, as after a start on a busy machine, grants leases by that: with a better one the
-// next leader would end them too early.
-//
-// Nor does the estimate of who leads fall behind its own entries. One that an earlier leader
-// proposed before it was paused may come among them, and sets everybody back; the next one
-// sets the others right.
-//
-// NowMS is safe for concurrent use.
+// The clock runs freely until the first call of RunFor. It is safe for concurrent use.
 type Clock struct {
 	monotonic func() time.Duration
-	// own is the number of this node as a proposer, and last that of the last one.
-	own, last uint64
-	// offset is the shard's clock when monotonic is 0, in nanoseconds.
-	offset atomic.Int64
+	state     atomic.Pointer[clockState]
+
+	// mu serializes changes of state.
+	mu sync.Mutex
+	// own is this node's proposer ID.
+	own uint64
 }
 
-// NewClock makes a clock that stands at 0, for a node that proposes under a number.
-// monotonic tells the time since some fixed moment; it never goes backwards.
+// clockState is immutable. The estimate is offset plus the monotonic time, up to the monotonic time stopsAt.
+type clockState struct{ offset, stopsAt time.Duration }
+
+// never is the stopsAt of a clock that runs freely.
+const never = time.Duration(math.MaxInt64)
+
+// NewClock returns a clock at 0 for the node with this proposer ID. monotonic returns the time since a fixed moment.
 func NewClock(proposer uint64, monotonic func() time.Duration) *Clock {
 	c := &Clock{monotonic: monotonic, own: proposer}
-	c.offset.Store(-int64(monotonic()))
+	c.state.Store(&clockState{offset: -monotonic(), stopsAt: never})
 	return c
 }
 
@@ -54,17 +50,30 @@ func SystemMonotonic() func() time.Duration {
 	return func() time.Duration { return time.Since(start) }
 }
 
-// Observe notes that the shard's clock was at clockMS in an entry of a proposer that has
-// just been applied, or in a state that was loaded: then the proposer is 0.
+// Observe records the clock of an entry that was just applied. The proposer is 0 for the clock of the stored state.
 func (c *Clock) Observe(proposer, clockMS uint64) {
-	offset := int64(min(clockMS, math.MaxInt64/uint64(time.Millisecond)))*int64(time.Millisecond) - int64(c.monotonic())
-	if offset > c.offset.Load() || proposer != c.last && proposer != c.own { // its own estimate has gone on since
-		c.offset.Store(offset)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := c.state.Load()
+	offset := time.Duration(min(clockMS, uint64(never/time.Millisecond)))*time.Millisecond - min(c.monotonic(), s.stopsAt)
+	if offset > s.offset || proposer != c.own {
+		c.state.Store(&clockState{offset, s.stopsAt})
 	}
-	c.last = proposer
 }
 
-// NowMS is the estimate in milliseconds.
+// RunFor lets the clock run for d from now, after which it stops until the next call. It returns for how long the clock had
+// been stopped.
+func (c *Clock) RunFor(d time.Duration) (stopped time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s, now := c.state.Load(), c.monotonic()
+	stopped = now - min(now, s.stopsAt)
+	c.state.Store(&clockState{s.offset - stopped, now + d})
+	return stopped
+}
+
+// NowMS returns the estimate in milliseconds.
 func (c *Clock) NowMS() uint64 {
-	return uint64(max(0, c.offset.Load()+int64(c.monotonic()))) / uint64(time.Millisecond)
+	s := c.state.Load()
+	return uint64(max(0, s.offset+min(c.monotonic(), s.stopsAt)).Milliseconds())
 }

@@ -56,7 +56,19 @@ func TestClockFollowsALeaderThatIsAhead(t *testing.T) {
 	require.EqualValues(t, 60_003, leader.NowMS())
 	require.EqualValues(t, 60_000, follower.NowMS(), "behind by the way of the entry that moved it, never ahead")
 	f.pass(1000)
-	require.EqualValues(t, 61_000, follower.NowMS(), "and goes on while there is no leader")
+	require.EqualValues(t, 61_000, follower.NowMS(), "and runs without entries")
+}
+
+func TestClockStopsUnlessItIsExtended(t *testing.T) {
+	t.Parallel()
+	f := &fakeTime{}
+	c := replica.NewClock(1, f.monotonic)
+	require.Zero(t, c.RunFor(time.Second))
+	f.pass(60_000)
+	require.EqualValues(t, 1000, c.NowMS())
+	require.Equal(t, 59*time.Second, c.RunFor(time.Second))
+	f.pass(5)
+	require.EqualValues(t, 1005, c.NowMS())
 }
 
 func TestClockTakesAnyNumberOfMilliseconds(t *testing.T) {
@@ -99,7 +111,9 @@ func TestClockNeverRunsFasterThanTime(t *testing.T) {
 			f.now += time.Duration(rng.Int64N(int64(50 * time.Millisecond)))
 			passed := int64((f.now - start) / time.Millisecond)
 			i := rng.IntN(len(nodes))
-			switch rng.IntN(12) {
+			switch rng.IntN(15) {
+			case 12, 13, 14:
+				nodes[i].RunFor(time.Duration(rng.Int64N(int64(time.Second))))
 			case 0, 1, 2, 3:
 				clock := int64(nodes[lead].NowMS())
 				if ahead != math.MaxInt64 {

@@ -1025,7 +1025,9 @@ type ExpireLeases struct {
 	KeysMax uint32 `protobuf:"varint,2,opt,name=keys_max,json=keysMax,proto3" json:"keys_max,omitempty"`
 	// The current limits of namespaces whose schedules may be due. Other namespaces use the limits
 	// from their latest call.
-	Terms         []*NamespaceTerms `protobuf:"bytes,3,rep,name=terms,proto3" json:"terms,omitempty"`
+	Terms []*NamespaceTerms `protobuf:"bytes,3,rep,name=terms,proto3" json:"terms,omitempty"`
+	// From feature level 11: set shortly after an outage, so that holders can renew first.
+	Grace         *LeaseGrace `protobuf:"bytes,4,opt,name=grace,proto3" json:"grace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1081,6 +1083,68 @@ func (x *ExpireLeases) GetTerms() []*NamespaceTerms {
 	return nil
 }
 
+func (x *ExpireLeases) GetGrace() *LeaseGrace {
+	if x != nil {
+		return x.Grace
+	}
+	return nil
+}
+
+// LeaseGrace selects expired leases that are kept for now. Both conditions must hold.
+type LeaseGrace struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The lease was last granted or renewed before this value of the shard clock.
+	RenewedBeforeMs uint64 `protobuf:"varint,1,opt,name=renewed_before_ms,json=renewedBeforeMs,proto3" json:"renewed_before_ms,omitempty"`
+	// The lease's deadline is after this value of the shard clock. This bounds the delay that repeated outages can cause.
+	DeadlineAfterMs uint64 `protobuf:"varint,2,opt,name=deadline_after_ms,json=deadlineAfterMs,proto3" json:"deadline_after_ms,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *LeaseGrace) Reset() {
+	*x = LeaseGrace{}
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaseGrace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaseGrace) ProtoMessage() {}
+
+func (x *LeaseGrace) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaseGrace.ProtoReflect.Descriptor instead.
+func (*LeaseGrace) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *LeaseGrace) GetRenewedBeforeMs() uint64 {
+	if x != nil {
+		return x.RenewedBeforeMs
+	}
+	return 0
+}
+
+func (x *LeaseGrace) GetDeadlineAfterMs() uint64 {
+	if x != nil {
+		return x.DeadlineAfterMs
+	}
+	return 0
+}
+
 // NamespaceTerms contains the limits for a namespace's background work.
 type NamespaceTerms struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1106,7 +1170,7 @@ type NamespaceTerms struct {
 
 func (x *NamespaceTerms) Reset() {
 	*x = NamespaceTerms{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1118,7 +1182,7 @@ func (x *NamespaceTerms) String() string {
 func (*NamespaceTerms) ProtoMessage() {}
 
 func (x *NamespaceTerms) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1131,7 +1195,7 @@ func (x *NamespaceTerms) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceTerms.ProtoReflect.Descriptor instead.
 func (*NamespaceTerms) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{11}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NamespaceTerms) GetNamespaceId() uint64 {
@@ -1207,7 +1271,7 @@ type ExpireLeasesResponse struct {
 
 func (x *ExpireLeasesResponse) Reset() {
 	*x = ExpireLeasesResponse{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[12]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1219,7 +1283,7 @@ func (x *ExpireLeasesResponse) String() string {
 func (*ExpireLeasesResponse) ProtoMessage() {}
 
 func (x *ExpireLeasesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[12]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1232,7 +1296,7 @@ func (x *ExpireLeasesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpireLeasesResponse.ProtoReflect.Descriptor instead.
 func (*ExpireLeasesResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{12}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExpireLeasesResponse) GetLeases() uint64 {
@@ -1276,7 +1340,7 @@ type NamespaceSent struct {
 
 func (x *NamespaceSent) Reset() {
 	*x = NamespaceSent{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[13]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1288,7 +1352,7 @@ func (x *NamespaceSent) String() string {
 func (*NamespaceSent) ProtoMessage() {}
 
 func (x *NamespaceSent) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[13]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1301,7 +1365,7 @@ func (x *NamespaceSent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceSent.ProtoReflect.Descriptor instead.
 func (*NamespaceSent) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{13}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *NamespaceSent) GetNamespaceId() uint64 {
@@ -1332,7 +1396,7 @@ type PurgeSlice struct {
 
 func (x *PurgeSlice) Reset() {
 	*x = PurgeSlice{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1344,7 +1408,7 @@ func (x *PurgeSlice) String() string {
 func (*PurgeSlice) ProtoMessage() {}
 
 func (x *PurgeSlice) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1357,7 +1421,7 @@ func (x *PurgeSlice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeSlice.ProtoReflect.Descriptor instead.
 func (*PurgeSlice) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{14}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PurgeSlice) GetEventsMax() uint32 {
@@ -1389,7 +1453,7 @@ type PurgeSliceResponse struct {
 
 func (x *PurgeSliceResponse) Reset() {
 	*x = PurgeSliceResponse{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[15]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1401,7 +1465,7 @@ func (x *PurgeSliceResponse) String() string {
 func (*PurgeSliceResponse) ProtoMessage() {}
 
 func (x *PurgeSliceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[15]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1414,7 +1478,7 @@ func (x *PurgeSliceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeSliceResponse.ProtoReflect.Descriptor instead.
 func (*PurgeSliceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{15}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PurgeSliceResponse) GetPurged() uint64 {
@@ -1451,7 +1515,7 @@ type CompactAged struct {
 
 func (x *CompactAged) Reset() {
 	*x = CompactAged{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[16]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1527,7 @@ func (x *CompactAged) String() string {
 func (*CompactAged) ProtoMessage() {}
 
 func (x *CompactAged) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[16]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1540,7 @@ func (x *CompactAged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactAged.ProtoReflect.Descriptor instead.
 func (*CompactAged) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{16}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CompactAged) GetBeforeMs() uint64 {
@@ -1506,7 +1570,7 @@ type CompactAgedResponse struct {
 
 func (x *CompactAgedResponse) Reset() {
 	*x = CompactAgedResponse{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[17]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1518,7 +1582,7 @@ func (x *CompactAgedResponse) String() string {
 func (*CompactAgedResponse) ProtoMessage() {}
 
 func (x *CompactAgedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[17]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1531,7 +1595,7 @@ func (x *CompactAgedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactAgedResponse.ProtoReflect.Descriptor instead.
 func (*CompactAgedResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{17}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CompactAgedResponse) GetCompacted() uint64 {
@@ -1625,12 +1689,17 @@ const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\arequest\x18\x01 \x01(\v2\x1e.flotilla.v1.GrantLeaseRequestR\arequest\x12\x1d\n" +
 	"\n" +
 	"leases_max\x18\x02 \x01(\x04R\tleasesMax\x12\x0e\n" +
-	"\x02id\x18\x03 \x01(\x03R\x02id\"\x84\x01\n" +
+	"\x02id\x18\x03 \x01(\x03R\x02id\"\xbc\x01\n" +
 	"\fExpireLeases\x12\x1d\n" +
 	"\n" +
 	"leases_max\x18\x01 \x01(\rR\tleasesMax\x12\x19\n" +
 	"\bkeys_max\x18\x02 \x01(\rR\akeysMax\x12:\n" +
-	"\x05terms\x18\x03 \x03(\v2$.flotilla.internal.v1.NamespaceTermsR\x05terms\"\xfb\x01\n" +
+	"\x05terms\x18\x03 \x03(\v2$.flotilla.internal.v1.NamespaceTermsR\x05terms\x126\n" +
+	"\x05grace\x18\x04 \x01(\v2 .flotilla.internal.v1.LeaseGraceR\x05grace\"d\n" +
+	"\n" +
+	"LeaseGrace\x12*\n" +
+	"\x11renewed_before_ms\x18\x01 \x01(\x04R\x0frenewedBeforeMs\x12*\n" +
+	"\x11deadline_after_ms\x18\x02 \x01(\x04R\x0fdeadlineAfterMs\"\xfb\x01\n" +
 	"\x0eNamespaceTerms\x12!\n" +
 	"\fnamespace_id\x18\x01 \x01(\x04R\vnamespaceId\x12\x19\n" +
 	"\bkeys_max\x18\x02 \x01(\x04R\akeysMax\x12(\n" +
@@ -1677,7 +1746,7 @@ func file_flotilla_internal_v1_command_proto_rawDescGZIP() []byte {
 	return file_flotilla_internal_v1_command_proto_rawDescData
 }
 
-var file_flotilla_internal_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_flotilla_internal_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_flotilla_internal_v1_command_proto_goTypes = []any{
 	(*Command)(nil),                    // 0: flotilla.internal.v1.Command
 	(*ProcedureNames)(nil),             // 1: flotilla.internal.v1.ProcedureNames
@@ -1690,56 +1759,58 @@ var file_flotilla_internal_v1_command_proto_goTypes = []any{
 	(*RaiseLevelResponse)(nil),         // 8: flotilla.internal.v1.RaiseLevelResponse
 	(*GrantLease)(nil),                 // 9: flotilla.internal.v1.GrantLease
 	(*ExpireLeases)(nil),               // 10: flotilla.internal.v1.ExpireLeases
-	(*NamespaceTerms)(nil),             // 11: flotilla.internal.v1.NamespaceTerms
-	(*ExpireLeasesResponse)(nil),       // 12: flotilla.internal.v1.ExpireLeasesResponse
-	(*NamespaceSent)(nil),              // 13: flotilla.internal.v1.NamespaceSent
-	(*PurgeSlice)(nil),                 // 14: flotilla.internal.v1.PurgeSlice
-	(*PurgeSliceResponse)(nil),         // 15: flotilla.internal.v1.PurgeSliceResponse
-	(*CompactAged)(nil),                // 16: flotilla.internal.v1.CompactAged
-	(*CompactAgedResponse)(nil),        // 17: flotilla.internal.v1.CompactAgedResponse
-	(*v1.PutRequest)(nil),              // 18: flotilla.v1.PutRequest
-	(*v1.DeleteRequest)(nil),           // 19: flotilla.v1.DeleteRequest
-	(*v1.TxnRequest)(nil),              // 20: flotilla.v1.TxnRequest
-	(*v1.CompactRequest)(nil),          // 21: flotilla.v1.CompactRequest
-	(*v1.KeepAliveRequest)(nil),        // 22: flotilla.v1.KeepAliveRequest
-	(*v1.RevokeLeaseRequest)(nil),      // 23: flotilla.v1.RevokeLeaseRequest
-	(*MoveNamespace)(nil),              // 24: flotilla.internal.v1.MoveNamespace
-	(*SetMark)(nil),                    // 25: flotilla.internal.v1.SetMark
-	(*RowSlice)(nil),                   // 26: flotilla.internal.v1.RowSlice
-	(*v1.Fence)(nil),                   // 27: flotilla.v1.Fence
-	(*v1.GrantLeaseRequest)(nil),       // 28: flotilla.v1.GrantLeaseRequest
+	(*LeaseGrace)(nil),                 // 11: flotilla.internal.v1.LeaseGrace
+	(*NamespaceTerms)(nil),             // 12: flotilla.internal.v1.NamespaceTerms
+	(*ExpireLeasesResponse)(nil),       // 13: flotilla.internal.v1.ExpireLeasesResponse
+	(*NamespaceSent)(nil),              // 14: flotilla.internal.v1.NamespaceSent
+	(*PurgeSlice)(nil),                 // 15: flotilla.internal.v1.PurgeSlice
+	(*PurgeSliceResponse)(nil),         // 16: flotilla.internal.v1.PurgeSliceResponse
+	(*CompactAged)(nil),                // 17: flotilla.internal.v1.CompactAged
+	(*CompactAgedResponse)(nil),        // 18: flotilla.internal.v1.CompactAgedResponse
+	(*v1.PutRequest)(nil),              // 19: flotilla.v1.PutRequest
+	(*v1.DeleteRequest)(nil),           // 20: flotilla.v1.DeleteRequest
+	(*v1.TxnRequest)(nil),              // 21: flotilla.v1.TxnRequest
+	(*v1.CompactRequest)(nil),          // 22: flotilla.v1.CompactRequest
+	(*v1.KeepAliveRequest)(nil),        // 23: flotilla.v1.KeepAliveRequest
+	(*v1.RevokeLeaseRequest)(nil),      // 24: flotilla.v1.RevokeLeaseRequest
+	(*MoveNamespace)(nil),              // 25: flotilla.internal.v1.MoveNamespace
+	(*SetMark)(nil),                    // 26: flotilla.internal.v1.SetMark
+	(*RowSlice)(nil),                   // 27: flotilla.internal.v1.RowSlice
+	(*v1.Fence)(nil),                   // 28: flotilla.v1.Fence
+	(*v1.GrantLeaseRequest)(nil),       // 29: flotilla.v1.GrantLeaseRequest
 }
 var file_flotilla_internal_v1_command_proto_depIdxs = []int32{
-	18, // 0: flotilla.internal.v1.Command.put:type_name -> flotilla.v1.PutRequest
-	19, // 1: flotilla.internal.v1.Command.delete:type_name -> flotilla.v1.DeleteRequest
-	20, // 2: flotilla.internal.v1.Command.txn:type_name -> flotilla.v1.TxnRequest
-	21, // 3: flotilla.internal.v1.Command.compact:type_name -> flotilla.v1.CompactRequest
-	14, // 4: flotilla.internal.v1.Command.purge_slice:type_name -> flotilla.internal.v1.PurgeSlice
-	16, // 5: flotilla.internal.v1.Command.compact_aged:type_name -> flotilla.internal.v1.CompactAged
+	19, // 0: flotilla.internal.v1.Command.put:type_name -> flotilla.v1.PutRequest
+	20, // 1: flotilla.internal.v1.Command.delete:type_name -> flotilla.v1.DeleteRequest
+	21, // 2: flotilla.internal.v1.Command.txn:type_name -> flotilla.v1.TxnRequest
+	22, // 3: flotilla.internal.v1.Command.compact:type_name -> flotilla.v1.CompactRequest
+	15, // 4: flotilla.internal.v1.Command.purge_slice:type_name -> flotilla.internal.v1.PurgeSlice
+	17, // 5: flotilla.internal.v1.Command.compact_aged:type_name -> flotilla.internal.v1.CompactAged
 	9,  // 6: flotilla.internal.v1.Command.grant_lease:type_name -> flotilla.internal.v1.GrantLease
-	22, // 7: flotilla.internal.v1.Command.keep_alive:type_name -> flotilla.v1.KeepAliveRequest
-	23, // 8: flotilla.internal.v1.Command.revoke_lease:type_name -> flotilla.v1.RevokeLeaseRequest
+	23, // 7: flotilla.internal.v1.Command.keep_alive:type_name -> flotilla.v1.KeepAliveRequest
+	24, // 8: flotilla.internal.v1.Command.revoke_lease:type_name -> flotilla.v1.RevokeLeaseRequest
 	10, // 9: flotilla.internal.v1.Command.expire_leases:type_name -> flotilla.internal.v1.ExpireLeases
 	5,  // 10: flotilla.internal.v1.Command.drop_namespace_slice:type_name -> flotilla.internal.v1.DropNamespaceSlice
 	7,  // 11: flotilla.internal.v1.Command.raise_level:type_name -> flotilla.internal.v1.RaiseLevel
 	2,  // 12: flotilla.internal.v1.Command.call:type_name -> flotilla.internal.v1.Call
-	24, // 13: flotilla.internal.v1.Command.move_namespace:type_name -> flotilla.internal.v1.MoveNamespace
-	25, // 14: flotilla.internal.v1.Command.set_mark:type_name -> flotilla.internal.v1.SetMark
-	26, // 15: flotilla.internal.v1.Command.hash_rows:type_name -> flotilla.internal.v1.RowSlice
+	25, // 13: flotilla.internal.v1.Command.move_namespace:type_name -> flotilla.internal.v1.MoveNamespace
+	26, // 14: flotilla.internal.v1.Command.set_mark:type_name -> flotilla.internal.v1.SetMark
+	27, // 15: flotilla.internal.v1.Command.hash_rows:type_name -> flotilla.internal.v1.RowSlice
 	4,  // 16: flotilla.internal.v1.Command.writable:type_name -> flotilla.internal.v1.KeyPrefixes
 	1,  // 17: flotilla.internal.v1.Command.touchable:type_name -> flotilla.internal.v1.ProcedureNames
 	4,  // 18: flotilla.internal.v1.Command.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
 	4,  // 19: flotilla.internal.v1.ProcedureNames.names:type_name -> flotilla.internal.v1.KeyPrefixes
-	27, // 20: flotilla.internal.v1.Call.fence:type_name -> flotilla.v1.Fence
+	28, // 20: flotilla.internal.v1.Call.fence:type_name -> flotilla.v1.Fence
 	4,  // 21: flotilla.internal.v1.Call.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
-	28, // 22: flotilla.internal.v1.GrantLease.request:type_name -> flotilla.v1.GrantLeaseRequest
-	11, // 23: flotilla.internal.v1.ExpireLeases.terms:type_name -> flotilla.internal.v1.NamespaceTerms
-	13, // 24: flotilla.internal.v1.ExpireLeasesResponse.sent:type_name -> flotilla.internal.v1.NamespaceSent
-	25, // [25:25] is the sub-list for method output_type
-	25, // [25:25] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	29, // 22: flotilla.internal.v1.GrantLease.request:type_name -> flotilla.v1.GrantLeaseRequest
+	12, // 23: flotilla.internal.v1.ExpireLeases.terms:type_name -> flotilla.internal.v1.NamespaceTerms
+	11, // 24: flotilla.internal.v1.ExpireLeases.grace:type_name -> flotilla.internal.v1.LeaseGrace
+	14, // 25: flotilla.internal.v1.ExpireLeasesResponse.sent:type_name -> flotilla.internal.v1.NamespaceSent
+	26, // [26:26] is the sub-list for method output_type
+	26, // [26:26] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_command_proto_init() }
@@ -1774,7 +1845,7 @@ func file_flotilla_internal_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_command_proto_rawDesc), len(file_flotilla_internal_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,152 @@
+package host
+
+import (
+	"sync"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/raftlog"
+	"github.com/flotillakv/flotilla/shards/replica"
+)
+
+const (
+	// followerRunTicks is how long a follower's clock runs after a message from the leader. It is shorter than any election
+	// timeout, so a failover always counts as an outage. A leadership transfer does not.
+	followerRunTicks = electionTicks - 2
+	// leaderRun is how long a leader's clock runs after each check. A busy node may miss several checks.
+	leaderRun = 5 * leaseInterval
+	// indefinitely replaces both below machine.LevelOutageGrace.
+	indefinitely = 100 * 365 * 24 * time.Hour
+
+	// The grace period after an outage is graceMin plus the outage's length, up to graceMax. It grows because clients back off.
+	graceMin = time.Second
+	graceMax = 5 * time.Second
+
+	// An idle shard with leases logs its clock at an interval between these two. A crash loses at most one interval.
+	clockLogMin = 200 * time.Millisecond
+	clockLogMax = 5 * time.Second
+)
+
+// servedTime runs a replica's clock only while there is evidence that the shard has a quorum, so that an outage expires no
+// lease. For a follower, the evidence is a message from the leader. For a leader, it is that it still leads and its log is
+// not stuck, because Raft deposes a leader without a quorum. Evidence lasts only briefly, so a frozen process or disk
+// stops the clock too.
+//
+// Detecting an outage and reconnecting after it both take time. Leases therefore also get a grace period.
+type servedTime struct {
+	clock   *replica.Clock
+	replica *replica.Replica
+	// pendingWrite is the log write that was in progress at the last check. Only confirmLeading uses it.
+	pendingWrite uint64
+
+	mu sync.Mutex
+	// received is the index of the last entry with a clock that another replica has sent.
+	received uint64
+	// electedAt is when this replica last became leader, and resumedAt is when the last outage ended.
+	electedAt, resumedAt time.Time
+	graceUntil           time.Time
+}
+
+// newServedTime stops the clock until there is evidence.
+func newServedTime(clock *replica.Clock, r *replica.Replica) *servedTime {
+	clock.RunFor(0)
+	return &servedTime{clock: clock, replica: r}
+}
+
+// confirmLeading keeps a leader's clock running. It is called at least every leaseInterval.
+func (h *Host) confirmLeading(s *shard) {
+	if !s.leads() {
+		return
+	}
+	pending := raftlog.PendingWrite(h.logs, uint64(s.id))
+	if pending == 0 || pending != s.served.pendingWrite {
+		s.served.confirm(leaderRun)
+	}
+	s.served.pendingWrite = pending
+}
+
+// confirmFollowing keeps a follower's clock running if a message is from a leader.
+func (h *Host) confirmFollowing(s *shard, m *raftpb.Message) {
+	if m.Type != raftpb.Heartbeat && m.Type != raftpb.Replicate || m.Term < s.term.Load() {
+		return
+	}
+	s.served.confirm(followerRunTicks * h.cfg.tick())
+	for i := len(m.Entries) - 1; i >= 0; i-- {
+		if e := &m.Entries[i]; len(e.Cmd) > 0 && !e.IsConfigChange() {
+			s.served.receive(e.Index)
+			return
+		}
+	}
+}
+
+func (t *servedTime) enabled() bool { return t.replica.Level() >= machine.LevelOutageGrace }
+
+// confirm lets the clock run for d, and begins a grace period if it had stopped.
+func (t *servedTime) confirm(d time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.enabled() {
+		d = indefinitely
+	}
+	outage := t.clock.RunFor(d)
+	if t.resumedAt.IsZero() { // the replica does not know how long it was down
+		outage = graceMax
+	}
+	if outage == 0 {
+		return
+	}
+	t.resumedAt = time.Now()
+	if until := t.resumedAt.Add(min(graceMin+outage, graceMax)); until.After(t.graceUntil) {
+		t.graceUntil = until
+	}
+}
+
+func (t *servedTime) receive(index uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.received = max(t.received, index)
+}
+
+// elected prepares the clock of a new leader.
+func (t *servedTime) elected() {
+	t.confirm(leaderRun)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.electedAt = time.Now()
+	if t.enabled() && t.received > t.replica.AppliedIndex() {
+		// The estimate may be ahead of entries that are not applied yet, which would violate C1. They will set it again.
+		t.clock.Observe(0, t.replica.ClockMS())
+	}
+}
+
+// grace returns the leases to keep although they have expired, or nil outside a grace period.
+func (t *servedTime) grace() *internalv1.LeaseGrace {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.enabled() || !time.Now().Before(t.graceUntil) {
+		return nil
+	}
+	now := t.clock.NowMS()
+	ago := func(d time.Duration) uint64 { return now - min(now, uint64(d.Milliseconds())) }
+	// The extra millisecond covers rounding, so that a lease granted right after the outage gets no grace.
+	return &internalv1.LeaseGrace{RenewedBeforeMs: ago(time.Since(t.resumedAt) + time.Millisecond), DeadlineAfterMs: ago(graceMax)}
+}
+
+// lateness returns how much of an expiry's delay is not due to a grace period.
+func (t *servedTime) lateness(delay time.Duration) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return min(delay, max(time.Since(t.graceUntil), 0))
+}
+
+// logInterval returns how far the clock may run before it is logged. It is short at first, so that the clock advances even
+// if every leader crashes soon after its election.
+func (t *servedTime) logInterval() time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	stable := min(time.Since(t.electedAt), time.Since(t.resumedAt))
+	return min(max(stable/4, clockLogMin), clockLogMax)
+}
