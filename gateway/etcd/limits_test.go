@@ -19,8 +19,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestRequestsOverTheRate has requests refused with etcd's own error, and renewals
-// of leases wait: clients take a refusal for the end of all their leases.
+// TestRequestsOverTheRate checks that calls get etcd's own error, that renewals continue, and that a new watch waits.
 func TestRequestsOverTheRate(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, etcd.Config{})
@@ -49,7 +48,15 @@ func TestRequestsOverTheRate(t *testing.T) {
 			require.NoError(t, err)
 			require.EqualValues(t, 60, kept.GetTTL())
 		}
-		require.Greater(t, time.Since(begin), 500*time.Millisecond, "they have waited for their turn")
+		require.Less(t, time.Since(begin), 100*time.Millisecond)
+
+		watches, err := pb.NewWatchClient(conn).Watch(ctx)
+		require.NoError(t, err)
+		require.NoError(t, watches.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("key")}}}))
+		created, err := watches.Recv()
+		require.NoError(t, err)
+		require.False(t, created.GetCanceled(), created.GetCancelReason())
+		require.Greater(t, time.Since(begin), 300*time.Millisecond)
 	})
 }
 

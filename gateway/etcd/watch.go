@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -13,10 +14,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/watch"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // watchServer serves etcdserverpb.Watch.
@@ -157,5 +160,23 @@ func (w *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) {
 	} else {
 		request.Target = &flotillav1.WatchCreate_Range{Range: keyRange(key, end)}
 	}
+	ctx, _ = meter.WithCall(ctx)
+	if err := w.admitWatch(ctx); err != nil {
+		w.watches.Refuse(noWatch, err)
+		return
+	}
 	w.watches.Create(ctx, request)
+}
+
+// watchWaitMax is how long a new watch waits for its tenant's rates.
+const watchWaitMax = time.Minute
+
+// admitWatch waits for the tenant's rates. etcd clients never retry a rejected watch, even one that they were resuming.
+func (w *watchStream) admitWatch(ctx context.Context) error {
+	principal, _ := tenancy.FromContext(ctx)
+	_, err := w.exec.Meter().Admit(ctx, principal, 1, 0)
+	if throttled, ok := errors.AsType[*tenancy.QuotaError](err); ok {
+		return w.exec.Meter().Readmit(ctx, principal, throttled, watchWaitMax)
+	}
+	return err
 }
