@@ -1,5 +1,6 @@
 import { create } from "@bufbuild/protobuf";
 import type { Transport } from "@connectrpc/connect";
+import { invalid } from "./errors.js";
 import { BatchRequestSchema, KVService, type OperationResult, OperationSchema } from "./gen/flotilla/v1/kv_pb.js";
 import { rejectsJsonTtl, ttlUnsupported } from "./kv-ttl.js";
 import { type Call, PendingOperation } from "./pending-operation.js";
@@ -97,12 +98,12 @@ export class Batcher implements Backlog {
       });
     } catch (error) {
       for (const one of sent) {
-        if (!rejectsJsonTtl(error)) {
+        if (!rejectsJsonTtl(error) && !cannotEncodeCall(error)) {
           one.fail(error);
         } else if (sent.length === 1) {
-          one.fail(ttlUnsupported());
+          one.fail(rejectsJsonTtl(error) ? ttlUnsupported() : invalid(String(error)));
         } else if (!one.over) {
-          await this.#send([one]); // the error does not say which operations have a TTL
+          await this.#send([one]); // the error does not say which operations caused it
         }
       }
     } finally {
@@ -110,4 +111,9 @@ export class Batcher implements Backlog {
       this.schedule();
     }
   }
+}
+
+/** @internal Reports whether a custom JSON transport did not send a batch, because it cannot encode a call's `Any`. */
+export function cannotEncodeCall(error: unknown): boolean {
+  return error instanceof Error && error.message.includes("cannot encode message google.protobuf.Any to JSON");
 }

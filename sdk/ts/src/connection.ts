@@ -4,7 +4,7 @@ import { anyPack, anyUnpack, type MethodOptions_IdempotencyLevel } from "@bufbui
 import type { Transport } from "@connectrpc/connect";
 import { ownProcess, shared } from "#transport";
 import { anySignal } from "./abort.js";
-import { Batcher, type OpenStreams } from "./batcher.js";
+import { Batcher, cannotEncodeCall, type OpenStreams } from "./batcher.js";
 import type { Caller, CallOptions } from "./call.js";
 import type { ClientProcess } from "./client-process.js";
 import { closed, type FlotillaError, fromCall, invalid } from "./errors.js";
@@ -54,6 +54,8 @@ export class Connection implements Caller {
   readonly health: Health;
   readonly #retries: Retries;
   #requests = 0;
+  /** False once the transport has failed to encode a call in a batch. */
+  #batchesCalls = true;
 
   constructor(transport: Transport, timeoutMs: number, extras: Extras = {}) {
     const { openStreams, openWaits, traceparent = () => undefined, onStateChange } = extras;
@@ -163,9 +165,21 @@ export class Connection implements Caller {
     input: MessageInitShape<I>,
     options: CallOptions = {},
   ): Promise<MessageShape<O>> {
+    if (!this.#batchesCalls) {
+      return this.unary(method, input, options);
+    }
     const value = encoded(() => anyPack(method.input, create(method.input, input)));
     const changes = method.idempotency !== noSideEffects;
-    const result = await this.operate({ case: "call", value }, value.value.length, options, changes);
+    let result: OperationResult["result"];
+    try {
+      result = await this.operate({ case: "call", value }, value.value.length, options, changes);
+    } catch (error) {
+      if (!cannotEncodeCall(error)) {
+        throw error;
+      }
+      this.#batchesCalls = false;
+      return this.unary(method, input, options);
+    }
     const response = result.case === "call" ? anyUnpack(result.value, method.output) : undefined;
     if (response === undefined) {
       throw new Error(`the server returned an unexpected response to ${method.name}`);

@@ -20,7 +20,7 @@ export function explainTtl(request: Write, error: unknown): unknown {
   if (error instanceof FlotillaError && error.reason === "INVALID_FIELD" && sentAsTtlKey(request, error.metadata["field"] ?? "")) {
     return ttlUnsupported(error.outcomeUnknown);
   }
-  return error;
+  return error instanceof FlotillaError && rejectsJsonTtl(error.cause) ? ttlUnsupported(error.outcomeUnknown) : error;
 }
 
 /** Reports whether an older server has rejected a TTL from a custom transport that uses JSON. */

@@ -3,7 +3,8 @@ import { describe, it } from "node:test";
 import { clone, equals } from "@bufbuild/protobuf";
 import { anyPack, anyUnpack } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError, type Interceptor } from "@connectrpc/connect";
-import { createConnectTransport } from "@connectrpc/connect-node";
+import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
+import { createConnectTransport as createFetchTransport } from "@connectrpc/connect-web";
 import { type Client, createClient } from "@flotilla/client";
 import { createMemoryClient } from "@flotilla/client/testing";
 import {
@@ -62,6 +63,24 @@ describe("a TTL", () => {
       await refused(older.transaction({ do: [{ put: "new", value: "" }], else: [{ add: "new", delta: 1, ttlMs }] }), "UNIMPLEMENTED");
       assert.equal(await older.kv.get("new"), undefined);
     });
+  }
+
+  for (const useBinaryFormat of [true, false]) {
+    for (const createTransport of [createConnectTransport, createGrpcTransport, createFetchTransport]) {
+      const key = `${createTransport === createFetchTransport ? "fetch" : createTransport.name}, ${useBinaryFormat ? "binary" : "JSON"}`;
+      it(`is set by an add over ${key}`, async (t) => {
+        const authorize: Interceptor = (next) => (request) => {
+          request.header.set("Authorization", `Bearer ${node.apiKey}`);
+          return next(request);
+        };
+        const transport = createTransport({ baseUrl: node.url, httpVersion: "2", useBinaryFormat, interceptors: [authorize] });
+        const client = createClient({ transport, timeoutMs: patienceMs });
+        t.after(() => client.close());
+        await Promise.all([client.kv.add(key, 1, { ttlMs }), client.kv.put("same batch", "")]);
+        assert.equal((await client.kv.add(key, 1, { ttlMs })).value, 2n);
+        assert.equal((await client.leases.get((await client.kv.get(key))?.lease ?? 0n)).ttlMs, ttlMs);
+      });
+    }
   }
 
   it("is restarted only by a successful put, in memory", async () => {
