@@ -123,6 +123,9 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, met
 	}
 	a.chooseLease()
 	a.fence()
+	if err := a.dropUnknownFields(level); err != nil {
+		return admitted{}, err
+	}
 	return a, nil
 }
 
