@@ -12,23 +12,19 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A key with a TTL has a dedicated lease. The write grants or renews that lease, and the lease is removed when the
-// key leaves it empty. Only its ID marks a lease as dedicated, so moves, backups and etcd snapshots carry it like
-// any other lease:
+// A key with a TTL has a dedicated lease, which the write grants or renews. The lease stays until it expires, even
+// if the key is deleted, because a rewind restores only keys whose leases still exist. A recreated key reuses it.
 //
-//	0 | 1 | hash of the key (46 bits) | serial number (16 bits)
+// Only its ID marks a lease as dedicated, so moves, backups and etcd snapshots carry it like any other lease:
 //
-// The serial number comes from the revision. A recreated key therefore gets a different lease, which the key's
-// former holder does not renew or revoke by accident.
-const (
-	leaseSerialMask = 1<<16 - 1
-	// leaseProbesMax bounds the search for a free ID, because clients can grant leases with any ID.
-	leaseProbesMax = 64
-)
+//	0 | 1 | hash of the key (56 bits) | slot (6 bits)
+//
+// The slot is 0, unless clients have attached something else to that lease.
+const leaseSlots = 1 << 6
 
 // dedicatedLease returns the ID of one of a key's dedicated leases.
-func dedicatedLease(key []byte, serial uint64) int64 {
-	return int64(1<<62 | keyedHash(0, key)>>2&^leaseSerialMask | serial&leaseSerialMask)
+func dedicatedLease(key []byte, slot uint64) int64 {
+	return int64(1<<62 | keyedHash(0, key)>>2&^(leaseSlots-1) | slot%leaseSlots)
 }
 
 func isDedicated(id int64, key []byte) bool { return id == dedicatedLease(key, uint64(id)) }
@@ -36,10 +32,9 @@ func isDedicated(id int64, key []byte) bool { return id == dedicatedLease(key, u
 // keyTTLs is a command's pending changes to dedicated leases. They are stored only if the command succeeds.
 type keyTTLs struct {
 	started []startedTTL
-	// granted has the IDs in started that are new.
-	granted map[int64]bool
-	// vacated lists the leases whose keys have left them.
-	vacated []int64
+	// reserved has the IDs in started that are new or empty, and granted counts the new IDs.
+	reserved map[int64]bool
+	granted  uint64
 }
 
 type startedTTL struct {
@@ -90,44 +85,33 @@ func (s *scope) PlanTTL(key []byte, current int64, ttl *durationpb.Duration) (in
 	return id, nil
 }
 
-// reserveLease picks the ID of a new dedicated lease, if the quota allows another lease.
+// reserveLease picks a key's first dedicated lease that is empty or does not exist yet.
 func (s *scope) reserveLease(key []byte) (int64, error) {
-	if most := s.m.command.GetLeasesMax(); s.ns.leases+uint64(len(s.ttls.granted)) >= most {
-		return 0, &tenancy.QuotaError{Limit: "leases_max", Value: most}
-	}
-	for probe := range uint64(leaseProbesMax) {
-		id := dedicatedLease(key, uint64(s.ns.state.Revision)+probe)
-		if s.m.leases.find(leaseName{s.id, id}) != nil || s.ttls.granted[id] {
+	for slot := range uint64(leaseSlots) {
+		id := dedicatedLease(key, slot)
+		held := s.m.leases.find(leaseName{s.id, id})
+		if held != nil && held.attached() > 0 || s.ttls.reserved[id] {
 			continue
 		}
-		if s.ttls.granted == nil {
-			s.ttls.granted = make(map[int64]bool)
+		if held == nil {
+			if most := s.m.command.GetLeasesMax(); s.ns.leases+s.ttls.granted >= most {
+				return 0, &tenancy.QuotaError{Limit: "leases_max", Value: most}
+			}
+			s.ttls.granted++
 		}
-		s.ttls.granted[id] = true
+		if s.ttls.reserved == nil {
+			s.ttls.reserved = make(map[int64]bool)
+		}
+		s.ttls.reserved[id] = true
 		return id, nil
 	}
 	return 0, mvcc.ErrLeaseExists
-}
-
-// noteDetached records that a key has left a lease.
-func (s *scope) noteDetached(key []byte, id int64) {
-	if !s.alone && s.m.shard.GetLevel() >= LevelKeyTTLs && isDedicated(id, key) {
-		s.ttls.vacated = append(s.ttls.vacated, id)
-	}
 }
 
 // commitTTLs updates the dedicated leases after a command has stored its keys.
 func (s *scope) commitTTLs() error {
 	for _, ttl := range s.ttls.started {
 		if err := s.startTTL(ttl); err != nil {
-			return err
-		}
-	}
-	for _, id := range s.ttls.vacated {
-		if held := s.m.leases.find(leaseName{s.id, id}); held == nil || held.attached() > 0 {
-			continue
-		}
-		if _, err := s.endLease(id, attachment{}); err != nil {
 			return err
 		}
 	}

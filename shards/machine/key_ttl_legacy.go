@@ -14,7 +14,7 @@ import (
 )
 
 // LegacyTTLLease returns the ID of the lease that clients grant or renew before a put with a TTL, if they or the
-// cluster predate LevelKeyTTLs. It is not a dedicated lease: removing it with its key could make such a put fail.
+// cluster predate LevelKeyTTLs. It differs from the dedicated lease, which a rejected put must not renew.
 func LegacyTTLLease(key []byte, ttl *durationpb.Duration) int64 {
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64(append([]byte("ttl\x00"), key...), uint64(ttl.AsDuration())))
 	return int64(binary.BigEndian.Uint64(sum[:8])&math.MaxInt64) | 1

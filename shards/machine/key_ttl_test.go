@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
-	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
 func newTTLShard(t *testing.T) *shard {
@@ -86,9 +86,6 @@ func TestRewriteRestartsTheTTLOnTheSameLease(t *testing.T) {
 		s.entry(2000, putWithTTL("a", seconds))
 		require.Equal(t, lease, s.leaseOfOnlyKey())
 		s.requireExpiry(endMS(2000, uint64(seconds)))
-
-		s.entry(30_000, putWithTTL("a", 10))
-		require.ErrorIs(t, s.entry(30_000, revoke(1, lease))[0].Err, mvcc.ErrLeaseNotFound, "a recreated key has a new lease")
 	}
 }
 
@@ -98,7 +95,7 @@ func TestTTLsCountTowardTheLeaseQuota(t *testing.T) {
 	requireQuota(t, "leases_max", s.entry(0, txnOf(putWithTTL("a", 3), putWithTTL("b", 3), putWithTTL("c", 3)))[0])
 	require.NoError(t, s.entry(0, txnOf(putWithTTL("a", 3), putWithTTL("b", 3)))[0].Err)
 	requireQuota(t, "leases_max", s.entry(0, putWithTTL("c", 3))[0])
-	for _, r := range s.entry(0, putWithTTL("a", 9), remove(1, "a"), putWithTTL("c", 3), put(1, 1, "b", "v", ""), putWithTTL("d", 3)) {
+	for _, r := range s.entry(0, putWithTTL("a", 9), remove(1, "a"), putWithTTL("a", 3), put(1, 1, "b", "v", ""), putWithTTL("b", 3)) {
 		require.NoError(t, r.Err)
 	}
 	require.Equal(t, 2, s.machine.Leases())
@@ -111,7 +108,7 @@ func TestTTLDoesNotTakeOverAnotherLease(t *testing.T) {
 	id := s.leaseOfOnlyKey()
 
 	s = newTTLShard(t)
-	s.entry(0, grant(1, id, time.Hour), putWithTTL("a", 3))
+	s.entry(0, grant(1, id, time.Hour), putOn(1, id, "b"), putWithTTL("a", 3))
 	s.requireExpiry(endMS(0, 3))
 	require.Equal(t, []int64{3600}, ttls(t, s.entry(4000, keepAlive(1, id))[0]))
 }
@@ -137,15 +134,55 @@ func TestTTLIsIgnoredInCommandsOfOlderLevels(t *testing.T) {
 	}
 }
 
-// The IDs of dedicated leases are stored, so their derivation cannot change.
-func TestEmptyTTLLeaseIsRemovedFromItsLevelOn(t *testing.T) {
+func TestMalformedTTLIsIgnoredInCommandsOfOlderLevels(t *testing.T) {
 	t.Parallel()
-	const dedicatedToA = 5772790314828169217
-	for level, left := range map[uint32]int{10: 1, machine.LevelKeyTTLs: 0} {
-		s := newShard(t)
-		s.entry(0, raise(level), grant(1, dedicatedToA, time.Hour), putOn(1, dedicatedToA, "a"), remove(1, "a"))
-		require.Equal(t, left, s.machine.Leases())
+	for _, kind := range []string{"put", "txn", "add"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			command := func(ttl ...byte) *internalv1.Command {
+				c, add := put(1, 1, "a", "v", "id"), &flotillav1.AddRequest{Key: []byte("a"), RequestId: "id"}
+				c.GetPut().ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, 11, protowire.BytesType), ttl))
+				add.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, 7, protowire.BytesType), ttl))
+				switch kind {
+				case "add":
+					c = callOf(t, 1, add)
+				case "txn":
+					c.GetPut().RequestId, add.RequestId = "", ""
+					inTxn(c).GetTxn().RequestId = "id"
+					c.GetTxn().Failure = []*flotillav1.TxnOperation{{Operation: &flotillav1.TxnOperation_Add{Add: add}}}
+				}
+				return compared(c)
+			}
+			s := newShard(t)
+			for _, r := range s.entry(0, raise(10), command(0xff), command(0xff)) {
+				require.NoError(t, r.Err)
+			}
+			require.ErrorAs(t, s.entry(0, command(0xfe))[0].Err, new(*machine.RequestIDReusedError))
+			require.Equal(t, "revision 2: a@0", s.keys(1))
+
+			current := command(0xff)
+			current.Level = machine.LevelKeyTTLs
+			_, err := newShard(t).try(encodeEntry(t, 0, current))
+			require.ErrorIs(t, err, machine.ErrBadEntry)
+		})
 	}
+}
+
+func TestRecreatedKeyReusesItsLease(t *testing.T) {
+	t.Parallel()
+	s := newTTLShard(t)
+	for _, seconds := range []int64{10, 20, 5} {
+		s.entry(0, putWithTTL("a", seconds))
+		require.Equal(t, int64(5772790314828219904), s.leaseOfOnlyKey(), "the ID is stored, so its derivation cannot change")
+		s.entry(0, remove(1, "a"))
+		require.Equal(t, 1, s.machine.Leases())
+	}
+	s.load()
+	add := callOf(t, 1, &flotillav1.AddRequest{Key: []byte("a"), Ttl: durationpb.New(5 * time.Second)})
+	add.Level, add.LeasesMax = machine.LevelKeyTTLs, 1
+	require.NoError(t, s.entry(4000, add)[0].Err)
+	s.requireExpiry(endMS(4000, 5))
+	require.Zero(t, s.machine.Leases())
 }
 
 func TestOlderAndNewerClientsShareAKeyWithATTL(t *testing.T) {
@@ -155,7 +192,7 @@ func TestOlderAndNewerClientsShareAKeyWithATTL(t *testing.T) {
 	for _, r := range s.entry(0, grant(1, legacy, 3*time.Second), putOn(1, legacy, "a"), putWithTTL("a", 3), putOn(1, legacy, "a")) {
 		require.NoError(t, r.Err)
 	}
-	require.Equal(t, 1, s.machine.Leases())
+	require.Equal(t, 2, s.machine.Leases())
 	s.entry(0, putWithTTL("a", 3))
 	s.entry(2000, keepAlive(1, legacy)) // as an older client does before its put is rejected
 	s.requireExpiry(endMS(0, 3))

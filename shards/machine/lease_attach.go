@@ -30,7 +30,6 @@ func (s *scope) MoveLease(key []byte, from, to int64) error {
 		if err := s.batch.DeleteRow(TableLeaseKeys, s.id, appendAttachedKey(nil, from, key)); err != nil {
 			return fmt.Errorf("detach a key from a lease: %w", err)
 		}
-		s.noteDetached(key, from)
 		if err := s.countKey(from, -1); err != nil {
 			return err
 		}

@@ -190,7 +190,7 @@ func (m *Machine) TakeSignals(dst []Signal) []Signal {
 func (m *Machine) applyCommand(b Batch, raw []byte) (Result, error) {
 	// The envelope does not outlive this call, so it is reused. Its contents are allocated for each command.
 	m.command.Reset()
-	if err := proto.Unmarshal(raw, &m.command); err != nil {
+	if err := decodeCommand(raw, &m.command); err != nil {
 		return Result{}, fmt.Errorf("%w: %w", ErrBadEntry, err)
 	}
 	if level := m.command.GetLevel(); level > Level {

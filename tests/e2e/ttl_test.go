@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 	"sync"
@@ -89,10 +90,27 @@ func TestTTLsSurviveARestoreAndAMove(t *testing.T) {
 
 		ns := client.Namespace("copy")
 		_, err := ns.KV.Txn(t.Context(), flotilla.Txn{Then: []flotilla.Op{
-			flotilla.OpDelete("a", nil), flotilla.OpPut("b", nil, &flotilla.PutOptions{TTL: time.Hour}),
+			flotilla.OpPut("b", nil, &flotilla.PutOptions{TTL: time.Hour}),
 		}})
 		require.NoError(t, err)
-		require.ElementsMatch(t, []string{"b", "c"}, keysWithTTL(t, ns, time.Hour))
+		require.ElementsMatch(t, []string{"a", "b", "c"}, keysWithTTL(t, ns, time.Hour))
+	})
+}
+
+func TestRewindRestoresDeletedKeysWithATTL(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		dev := process.Dev(t)
+		ns := dev.Client(t).Namespace("default")
+		keys := []string{"deleted", "recreated", "overwritten"}
+		for _, key := range keys {
+			operate(t, dev, done, "kv put --ttl 1h "+key+" v")
+		}
+		good := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey).put("marker", "", 0)
+		for _, command := range []string{"delete deleted", "delete recreated", "put --ttl 1h recreated w", "put overwritten w"} {
+			operate(t, dev, done, "kv "+command)
+		}
+		operate(t, dev, done, fmt.Sprint("backup rewind dev/default --revision ", good))
+		require.ElementsMatch(t, keys, keysWithTTL(t, ns, time.Hour))
 	})
 }
 

@@ -16,13 +16,15 @@ func (m *Leased) startTTL(d *draft, key string, ttl *durationpb.Duration) (int64
 	id := d.before[key].GetLease()
 	if l := m.leases[id]; l.dedicatedTo != key || l.ttlSeconds != seconds && len(m.LeaseKeys(id)) > 1 {
 		id = m.ChooseLease(key)
-		d.granted = append(d.granted, id)
+		if m.leases[id].dedicatedTo != key || len(m.LeaseKeys(id)) > 0 { // an empty lease is reused
+			d.granted = append(d.granted, id)
+		}
 	}
 	d.started[id] = lease{ttlSeconds: seconds, endMS: endMS(m.NowMS(), seconds), dedicatedTo: key}
 	return id, nil
 }
 
-// commitTTLs starts the TTLs of a successful request, and removes the dedicated leases that their keys left empty.
+// commitTTLs starts the TTLs of a successful request.
 func (m *Leased) commitTTLs(d *draft) error {
 	for _, id := range d.granted {
 		if m.Leases[id] {
@@ -31,11 +33,5 @@ func (m *Leased) commitTTLs(d *draft) error {
 		m.Leases[id] = true
 	}
 	maps.Copy(m.leases, d.started)
-	for _, key := range d.changes {
-		if id := d.before[key].GetLease(); m.leases[id].dedicatedTo == key && len(m.LeaseKeys(id)) == 0 {
-			delete(m.leases, id)
-			delete(m.Leases, id)
-		}
-	}
 	return nil
 }

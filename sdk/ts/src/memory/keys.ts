@@ -57,13 +57,13 @@ export class Keys {
     const { method } = KVService;
     space.serve(method.get, (request) => this.#get(request));
     space.serve(method.range, (request) => this.#range(request));
-    space.serve(method.put, (request) => this.#write(() => this.#put(request)));
+    space.serve(method.put, (request) => this.#put(request));
     space.serve(method.add, (request) => this.#add(request));
-    space.serve(method.delete, (request) => this.#write(() => this.#delete(request)));
+    space.serve(method.delete, (request) => this.#delete(request));
     space.serve(method.txn, (request) => {
       checkWrites(request.success);
       checkWrites(request.failure);
-      return this.#write(() => space.together(() => this.#txn(request, this.#decide(request))));
+      return space.together(() => this.#txn(request, this.#decide(request)));
     });
     space.serve(method.compact, ({ revision }) => this.#compact(revision));
     leases.attach({
@@ -88,18 +88,6 @@ export class Keys {
       from--;
     }
     return this.#changes.slice(from);
-  }
-
-  /** Runs a write, and removes the dedicated leases that it leaves empty. A transaction does so after its last step. */
-  #write<T>(run: () => T): T {
-    const first = this.#changes.length;
-    const response = run();
-    for (const { kv, before } of this.#space.whole ? [] : this.#changes.slice(first)) {
-      if (before && before.lease !== kv.lease) {
-        this.#leases.detached(ordered(kv.key), before.lease);
-      }
-    }
-    return response;
   }
 
   #get({ key, revision }: GetRequest) {

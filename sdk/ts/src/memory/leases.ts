@@ -121,16 +121,15 @@ export class Leases {
       this.#begin(current, ttlMs);
       return current;
     }
+    for (const [id, owner] of this.#dedicated) {
+      if (owner === key && this.#attachments(id) === 0) {
+        this.#begin(id, ttlMs);
+        return id;
+      }
+    }
     const { id } = this.#grant(0n, ttlMs);
     this.#dedicated.set(id, key);
     return id;
-  }
-
-  /** Removes a key's dedicated lease if the key has left it empty. */
-  detached(key: string, id: bigint): void {
-    if (this.#dedicated.get(id) === key && this.#attachments(id) === 0) {
-      this.#end(id);
-    }
   }
 
   #attachments(id: bigint): number {
