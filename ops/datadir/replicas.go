@@ -79,18 +79,14 @@ func (d *Dir) MarkReplica(shard shards.ShardID, replica uint64) error {
 
 // UnmarkReplica durably removes the mark. Call it after the replica has left its shard and its log is deleted.
 func (d *Dir) UnmarkReplica(shard shards.ShardID, replica uint64) error {
-	if err := d.forgetOutdated(shard, replica); err != nil {
-		return err
-	}
-	s := &d.replicas
+	s, mark := &d.replicas, Replica{Shard: shard, Replica: replica}
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	mark := Replica{Shard: shard, Replica: replica}
-	started := slices.DeleteFunc(slices.Clone(s.started), func(r Replica) bool { return r == mark })
-	if err := s.write(started); err != nil {
+	err := s.write(slices.DeleteFunc(slices.Clone(s.started), func(r Replica) bool { return r == mark }))
+	s.mu.Unlock()
+	if err != nil {
 		return fmt.Errorf("unmark replica %d of shard %d: %w", replica, shard, err)
 	}
-	return nil
+	return d.forgetOutdated(shard, replica) // last, because a trusted mark without a log means damage
 }
 
 // HasReplica reports whether a replica was started here. If so, it must not restart without its log.

@@ -40,6 +40,8 @@ func TestReadThatPanicsKeepsNothing(t *testing.T) {
 type markers struct {
 	mu    sync.Mutex
 	known map[string]bool
+	// unmarkErr makes UnmarkReplica fail.
+	unmarkErr error
 }
 
 func (m *markers) key(shard shards.ShardID, replica uint64) string {
@@ -69,7 +71,11 @@ func (m *markers) DistrustReplica(shard shards.ShardID, replica uint64) error {
 func (m *markers) UnmarkReplica(shard shards.ShardID, replica uint64) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.unmarkErr != nil {
+		return m.unmarkErr
+	}
 	delete(m.known, m.key(shard, replica))
+	delete(m.known, "distrusted "+m.key(shard, replica))
 	return nil
 }
 
@@ -439,4 +445,21 @@ func TestWorkersMayOutliveTheEngine(t *testing.T) {
 	require.True(t, h.KnowsGroup(dataShard))
 	n.stop()
 	require.False(t, h.KnowsGroup(dataShard))
+}
+
+// A node reports a marked replica without a log as damaged, unless the replica is distrusted.
+func TestInterruptedDropLeavesADistrustedReplica(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		n := newNode(t, host.Config{})
+		ctx, cancel := context.WithTimeout(t.Context(), waitMax)
+		defer cancel()
+		distrusted := "distrusted " + n.markers.key(dataShard, 1)
+		n.markers.unmarkErr = context.Canceled
+		require.ErrorIs(t, n.host.DropReplica(ctx, dataShard, 1), context.Canceled)
+		require.Contains(t, n.markers.known, distrusted)
+
+		n.markers.unmarkErr = nil
+		require.NoError(t, n.host.DropReplica(ctx, dataShard, 1))
+		require.NotContains(t, n.markers.known, distrusted)
+	})
 }

@@ -310,6 +310,10 @@ func (h *Host) DropReplica(ctx context.Context, id shards.ShardID, replicaID uin
 		}
 	}
 	h.engine.Streams.Cancel(id, replicaID)
+	// After a crash below, the missing log would otherwise look like damage. A full disk must not prevent the removal.
+	if err := h.markers.DistrustReplica(id, replicaID); err != nil {
+		h.log.Warn("cannot record that a replica is being removed", "shard_id", uint64(id), "replica_id", replicaID, "err", err)
+	}
 	if err := h.node.SyncRemoveData(ctx, uint64(id), replicaID); err != nil {
 		return fmt.Errorf("remove the log of replica %d of shard %d: %w", replicaID, id, err)
 	}
