@@ -19,7 +19,8 @@ import (
 // A node rebuilds a damaged store while it keeps serving requests from the other nodes' replicas (decision 0012):
 //
 //  1. It transfers its leaderships.
-//  2. It waits until each of its shards has a verified quorum elsewhere (repair_quorum.go), and no other node is rebuilding.
+//  2. It waits until each of its shards has a verified quorum elsewhere (repair_quorum.go), placement can replace its
+//     replicas, and no other node is rebuilding.
 //  3. It distrusts its replicas, moves the database aside and opens an empty one. Placement then replaces the replicas.
 //  4. Once the shards are fully replicated, it deletes the damaged database.
 //
@@ -115,7 +116,25 @@ func (s *storeRepair) checkRepairable(ctx context.Context, quorums *quorumCheck)
 	}
 	ctx, cancel := context.WithTimeout(ctx, repairCallTimeout)
 	defer cancel()
+	records, err := s.catalog.Records(ctx)
+	if err != nil {
+		return err
+	}
+	if err := checkReplaceable(records.Directory, s.id()); err != nil {
+		return err
+	}
 	return s.catalog.BeginRepair(ctx, s.id())
+}
+
+// checkReplaceable returns the reason why placement would not replace the replicas that a node discards.
+func checkReplaceable(records *internalv1.Directory, node string) error {
+	if records.GetCluster().GetPause() != nil {
+		return errors.New("placement is paused, so the node would get no new replicas: run `flotilla placement resume`")
+	}
+	if !acceptsReplicas(records.GetNodes()[node]) && countHosts(records) < records.GetCluster().GetReplication() {
+		return errors.New("the node is drained, and no other node can take its replicas: cancel the drain or add a node")
+	}
+	return nil
 }
 
 // replaceStore takes step 3.

@@ -111,6 +111,26 @@ func requireRebuilt(t *testing.T, c *process.Cluster, node int) {
 	requireStoredValues(t, kv, &flotilla.GetOptions{Serializable: true})
 }
 
+func TestRebuildWaitsWhilePlacementIsPaused(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		c := startWithStoredValues(t)
+		operate(t, c, 0, "placement", "pause")
+		node := c.Nodes[1]
+		node.Stop(t)
+		damageValue(t, node, storeFiles, "large")
+		node.Start(t)
+		require.NotZero(t, c.Operate(t, 0, "shard", "check").Code)
+		awaitPage(t, c, 1, "/readyz", "placement is paused")
+
+		c.Nodes[2].Stop(t)
+		put(t, c, 0, "0-needs-the-vote-of-the-damaged-node")
+		c.Nodes[2].Start(t)
+
+		operate(t, c, 0, "placement", "resume")
+		requireRebuilt(t, c, 1)
+	})
+}
+
 // TestDamagedStoreIsRebuilt covers each way in which a node can meet damage.
 func TestDamagedStoreIsRebuilt(t *testing.T) {
 	t.Parallel()
