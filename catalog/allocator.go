@@ -35,7 +35,7 @@ func (a *allocator) newPlacer(ctx context.Context) (*placer, error) {
 		return nil, err
 	}
 	shards, err := a.dataShards(ctx)
-	return &placer{cluster: cluster, shards: staying(shards)}, err
+	return &placer{cluster: cluster, shards: a.accepting(shards)}, err
 }
 
 // place adds the creation of a namespace to t, or returns ErrNoShard.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -36,6 +37,55 @@ type shardRecord struct {
 // staying returns the shards that are not being removed.
 func staying(list []shardRecord) []shardRecord {
 	return slices.DeleteFunc(slices.Clone(list), func(s shardRecord) bool { return s.message.GetRemoval() != nil })
+}
+
+// accepting returns the shards that may get namespaces.
+func (st *store) accepting(list []shardRecord) []shardRecord {
+	records := st.directory.Records()
+	return slices.DeleteFunc(staying(list), func(s shardRecord) bool { return lacksVoters(records, s.id, s.message) })
+}
+
+// lacksVoters reports whether a new shard has fewer voters than the cluster can give it. Its writes would be less durable than
+// those of the other shards.
+func lacksVoters(records *internalv1.Directory, id shards.ShardID, shard *internalv1.ShardRecord) bool {
+	if !shard.GetAdded() || shard.GetNamespaces() > 0 {
+		return false
+	}
+	placed := records.GetPlacements()[uint64(id)]
+	var hosts, voters uint32
+	for _, node := range records.GetNodes() {
+		if node.GetHosts() && node.GetDrain() == nil && node.GetState() != internalv1.NodeState_NODE_STATE_REMOVED {
+			hosts++
+		}
+	}
+	for _, r := range placed.GetReplicas() {
+		if r.GetState() == internalv1.ReplicaState_REPLICA_STATE_VOTER {
+			voters++
+		}
+	}
+	possible := min(cmp.Or(placed.GetReplication(), records.GetCluster().GetReplication()), hosts)
+	return possible > 2 && voters < possible-(possible+1)%2 // placement avoids an even number of voters
+}
+
+// votersWaitMax is how long a move waits for the voters of a shard that was just added.
+const votersWaitMax = 8 * time.Second
+
+// awaitVoters reports whether a shard has enough voters to get a namespace. It waits briefly, so that a script can add a shard
+// and then use it.
+func (st *store) awaitVoters(ctx context.Context, id shards.ShardID, shard *internalv1.ShardRecord) bool {
+	ctx, cancel := context.WithTimeout(ctx, votersWaitMax)
+	defer cancel()
+	for {
+		changed := st.directory.Changed()
+		if !lacksVoters(st.directory.Records(), id, shard) {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		}
+	}
 }
 
 // emptiest returns the first shard with the fewest namespaces.
@@ -77,7 +127,7 @@ func (c *clusterCatalog) AddShards(ctx context.Context, count int) (added []shar
 }
 
 // GrowShards adds data shards until count have been created, including removed shards. Concurrent calls are safe.
-// Each new shard starts on the node with the fewest replicas and accepts namespaces immediately. Placement adds
+// Each new shard starts on the node with the fewest replicas. It accepts namespaces once placement has added
 // its other replicas. GrowShards returns ErrTooManyShards or ErrNoNode.
 func (c *clusterCatalog) GrowShards(ctx context.Context, count int) error {
 	return retryConflicts(ctx, func() error { return c.growShards(ctx, count) })
@@ -115,7 +165,7 @@ func (c *clusterCatalog) addShards(ctx context.Context, records *Records, count 
 			return cmp.Or(cmp.Compare(a.replicas, b.replicas), cmp.Compare(a.node, b.node))
 		})
 		least.replicas++
-		t.replace(shardKey(next), 0, &internalv1.ShardRecord{})
+		t.replace(shardKey(next), 0, &internalv1.ShardRecord{Added: true})
 		t.replace(placementKey(next), 0, lonePlacement(least.node, internalv1.ReplicaState_REPLICA_STATE_FIRST))
 		added = append(added, next)
 	}

@@ -100,7 +100,7 @@ func (c *clusterCatalog) EmptyShard(ctx context.Context, id shards.ShardID, afte
 	if err != nil {
 		return "", err
 	}
-	others := staying(list)
+	others := c.accepting(list)
 	if len(others) == 0 {
 		return "", ErrNoShard
 	}

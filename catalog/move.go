@@ -80,6 +80,8 @@ func (c *moveCatalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, na
 			return cannotMove(fmt.Sprintf("it is already on shard %d", to))
 		case present.exists():
 			return occupied("the namespace cannot be moved", present.message)
+		case !c.awaitVoters(ctx, to, target.message):
+			return cannotMove(fmt.Sprintf("shard %d does not have all its replicas yet", to))
 		}
 		var t change
 		t.expect(namespaceKey(tenant, name), r.revision)

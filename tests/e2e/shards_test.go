@@ -66,3 +66,30 @@ func TestShardsComeAndGo(t *testing.T) {
 		require.Equal(t, "value", string(found.Value))
 	})
 }
+
+func TestAddedShardGetsNamespacesOnlyOnceItIsReplicated(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		c := process.NewCluster(t, 3, "--data-shards", "1")
+		c.WaitReplicated(t, 0, 3, time.Minute)
+		operator := operatorOf(t, c, 1)
+		run := func(code int, args string) string {
+			result := operator(args)
+			require.Equal(t, code, result.Code, "%s: %s", args, result.Stderr)
+			return result.Stdout + result.Stderr
+		}
+		run(done, "placement pause")
+		run(done, "shard add")
+		run(done, "tenant create early")
+		require.Contains(t, run(done, "placement explain early/default"), "shard 2 should")
+		require.Contains(t, run(failed, "placement move-namespace early/default 3"), "does not have all its replicas")
+
+		run(done, "placement resume")
+		c.WaitReplicated(t, 1, 3, time.Minute)
+		run(done, "tenant create late")
+		require.Contains(t, run(done, "placement explain late/default"), "shard 3 should")
+
+		run(done, "shard add")
+		run(done, "placement move-namespace early/default 4 --wait")
+		require.True(t, c.Status(1).Replicated(3))
+	})
+}

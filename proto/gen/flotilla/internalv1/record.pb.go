@@ -3349,7 +3349,10 @@ type ShardRecord struct {
 	// Number of namespaces placed on it.
 	Namespaces uint64 `protobuf:"varint,1,opt,name=namespaces,proto3" json:"namespaces,omitempty"`
 	// Set while the shard is being removed. Its namespaces move away, and it gets no new namespaces.
-	Removal       *ShardRemoval `protobuf:"bytes,2,opt,name=removal,proto3" json:"removal,omitempty"`
+	Removal *ShardRemoval `protobuf:"bytes,2,opt,name=removal,proto3" json:"removal,omitempty"`
+	// True if the shard was added to an existing cluster. While it is empty, it needs all its voters to get a namespace.
+	// Versions up to 0.3.0 preserve this field but ignore it.
+	Added         bool `protobuf:"varint,3,opt,name=added,proto3" json:"added,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3396,6 +3399,13 @@ func (x *ShardRecord) GetRemoval() *ShardRemoval {
 		return x.Removal
 	}
 	return nil
+}
+
+func (x *ShardRecord) GetAdded() bool {
+	if x != nil {
+		return x.Added
+	}
+	return false
 }
 
 // ShardRemoval is a request to remove a shard.
@@ -4574,12 +4584,13 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"start_hour\x18\x01 \x01(\x04R\tstartHour\x12\x19\n" +
 	"\bend_hour\x18\x02 \x01(\x04R\aendHour\x12!\n" +
-	"\fbyte_seconds\x18\x03 \x01(\x04R\vbyteSeconds\"k\n" +
+	"\fbyte_seconds\x18\x03 \x01(\x04R\vbyteSeconds\"\x81\x01\n" +
 	"\vShardRecord\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x01 \x01(\x04R\n" +
 	"namespaces\x12<\n" +
-	"\aremoval\x18\x02 \x01(\v2\".flotilla.internal.v1.ShardRemovalR\aremoval\"Y\n" +
+	"\aremoval\x18\x02 \x01(\v2\".flotilla.internal.v1.ShardRemovalR\aremoval\x12\x14\n" +
+	"\x05added\x18\x03 \x01(\bR\x05added\"Y\n" +
 	"\fShardRemoval\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1e\n" +
