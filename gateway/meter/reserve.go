@@ -19,6 +19,8 @@ const (
 	renewalsPerSecondMin = 50
 	// renewalBytes is the size of a batch of renewals that counts as one more request.
 	renewalBytes = 1 << 10
+	// largeWriteBytesMax is the size of the largest request.
+	largeWriteBytesMax = 4 << 20
 	// discardFactor limits the responses that are read and then discarded, as a multiple of the byte rate.
 	discardFactor = 8
 )
@@ -32,6 +34,8 @@ const (
 	eventReserve
 	unsizedReserve
 	receiveReserve
+	// largeWriteReserve keeps writes from starving. They cannot wait for tokens as reads and events do, because they hold memory.
+	largeWriteReserve
 	// discardReserve pays for reads whose response turned out to be too large.
 	discardReserve
 	// These two count requests instead of bytes.
@@ -42,7 +46,7 @@ const (
 
 // rate returns the reserve's rate on one of several nodes.
 func (v reserve) rate(r *rates, nodes int) quota.Rate {
-	// The shares add up to 7/8 of the byte rate, so any debt is eventually paid.
+	// The shares add up to 15/16 of the byte rate, so any debt is eventually paid.
 	share := func(divisor int) quota.Rate {
 		return quota.Rate{
 			PerSecond: max(r.bytes.PerSecond/uint64(divisor*nodes), 1),
@@ -56,6 +60,8 @@ func (v reserve) rate(r *rates, nodes int) quota.Rate {
 		return share(4)
 	case unsizedReserve, receiveReserve:
 		return share(16)
+	case largeWriteReserve:
+		return quota.Rate{PerSecond: share(16).PerSecond, Burst: largeWriteBytesMax}
 	case discardReserve:
 		return quota.Rate{PerSecond: discardFactor * r.bytes.PerSecond, Burst: discardFactor * uint64(r.bytes.Full())}
 	default: // not divided, because all of a tenant's clients may use one node
@@ -88,7 +94,12 @@ func (t *Tenant) draw(r *rates, v reserve, n, required int) bool {
 	state.mu.Lock()
 	defer state.mu.Unlock()
 	bucket := &state.reserves[v]
-	bucket.SetRate(rate, now) // the zero bucket is full, and stays so
+	if bucket.Rate().Unlimited() { // its first use
+		if *bucket = quota.NewBucket(rate, now); v == largeWriteReserve {
+			bucket.SetLevel(0, now) // it must not add to the tenant's burst
+		}
+	}
+	bucket.SetRate(rate, now)
 	if bucket.Level(now) < float64(required) {
 		return false
 	}
@@ -115,18 +126,32 @@ func (t *Tenant) spend(class Class, requests, bytes int) (fromReserve bool, _ *t
 		if !r.requests.Unlimited() && !t.draw(r, class.reserve(), requests+bytes/renewalBytes, 1) {
 			return false, refuseRequests(r, tick)
 		}
-	case rejection.Limit != limitBytes, bytes > SmallBytesMax,
-		class == Read && !t.draw(r, discardReserve, 0, 1),
-		!t.draw(r, class.reserve(), bytes, reserveHeadroom*bytes):
+	case rejection.Limit != limitBytes:
 		return false, rejection
 	default:
+		v, ok := t.drawBytes(r, class, bytes)
+		if !ok {
+			return false, rejection
+		}
 		if rejection = t.take(r, requests, 0); rejection != nil {
-			t.charge(r, class.reserve(), -bytes)
+			t.charge(r, v, -bytes)
 			return false, rejection
 		}
 	}
 	t.owe(bytes)
 	return true, nil
+}
+
+// drawBytes spends bytes of the reserve that applies to them, and returns that reserve.
+func (t *Tenant) drawBytes(r *rates, class Class, bytes int) (_ reserve, ok bool) {
+	switch {
+	case bytes > SmallBytesMax:
+		return largeWriteReserve, (class == Write || class == Unsized) && t.draw(r, largeWriteReserve, bytes, bytes)
+	case class == Read && !t.draw(r, discardReserve, 0, 1):
+		return discardReserve, false
+	default:
+		return class.reserve(), t.draw(r, class.reserve(), bytes, reserveHeadroom*bytes)
+	}
 }
 
 // settle charges bytes that can no longer be rejected. If the class cannot know them in advance, they put its reserve in

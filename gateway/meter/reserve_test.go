@@ -102,6 +102,22 @@ func TestFloodsSlowOnlyThemselves(t *testing.T) {
 	}
 }
 
+func TestLargeWritesGetAShareDuringALongDebt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m, p := newCluster(t, "a").meters["a"], standard(t, "tenant")
+		require.True(t, floodReads(t.Context(), m, p, 60*p.Limits.BytesPerSecond))
+		admitted := 0
+		for range 100 {
+			if floodWrites(t.Context(), m, p, 1<<20) {
+				admitted++
+			}
+			<-time.After(200 * time.Millisecond)
+		}
+		require.Equal(t, 19, admitted, "a sixteenth of the rate for almost 20 s")
+	})
+}
+
 func TestDiscardedReadsAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
