@@ -204,6 +204,8 @@ func (c *faultyCluster) stall() {
 func (c *faultyCluster) fill() {
 	node := c.victims()[0]
 	c.logf("the disk of n%d is full", node+1)
+	exits := func() int { return strings.Count(c.Nodes[node].Output(), "flotilla: the disk is full") }
+	handled := exits()
 	c.disk(node).Full.Store(true)
 	c.disk(node).Inject(func(op simdisk.Op) error {
 		if !slices.Contains([]simdisk.Kind{simdisk.Create, simdisk.Append}, op.Kind) {
@@ -219,10 +221,14 @@ func (c *faultyCluster) fill() {
 	}
 	if poll(c.between(time.Second, 5*time.Second), c.Nodes[node].HasEnded) {
 		require.Contains(c.t, c.Nodes[node].Output(), "the disk is full")
+		handled = exits()
 		c.launch(node)
 		c.Nodes[node].WaitOutput(c.t, "disk is full")
 	}
 	c.disk(node).Inject(nil)
 	c.disk(node).Full.Store(false)
 	poll(time.Second, c.Nodes[node].HasEnded) // a write may have failed at the last moment
+	if exits() > handled {                    // a simulated exit can take several seconds
+		poll(healMax, c.Nodes[node].HasEnded)
+	}
 }
