@@ -36,6 +36,20 @@ type DiskError string
 
 func (e DiskError) Error() string { return string(e) }
 
+// QuorumError means that a node has caught up, and is now unready because some shard has no leader.
+// /readyz?exclude=quorum ignores it, because the node still serves the other shards.
+type QuorumError struct {
+	// Cause names the shard.
+	Cause error
+	// Otherwise is the node's readiness apart from that.
+	Otherwise error
+}
+
+func (e *QuorumError) Error() string { return e.Cause.Error() }
+
+// Unwrap returns the cause.
+func (e *QuorumError) Unwrap() error { return e.Cause }
+
 // ErrReadOnly means that the node serves everything except writes.
 var ErrReadOnly error = DiskError("read-only: the disk is nearly full")
 
@@ -53,8 +67,12 @@ func OpsHandler(health Health, metrics prometheus.Gatherer, admin http.Handler, 
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeText(w, http.StatusOK, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
+		excluded := r.URL.Query()["exclude"]
 		err := health.Ready()
-		if errors.As(err, new(DiskError)) && r.URL.Query().Get("exclude") == "disk" {
+		if quorum, ok := errors.AsType[*QuorumError](err); ok && slices.Contains(excluded, "quorum") {
+			err = quorum.Otherwise
+		}
+		if errors.As(err, new(DiskError)) && slices.Contains(excluded, "disk") {
 			err = nil
 		}
 		if err != nil {

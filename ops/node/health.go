@@ -26,7 +26,7 @@ type health struct {
 
 	// serving is set while all components and listeners are running. Probes must not use the host before that.
 	serving atomic.Bool
-	// filled is set once no shard is waiting for a replica on this node.
+	// filled is set once a check has found that all local shards have leaders, and that no shard is waiting for a replica here.
 	filled atomic.Bool
 }
 
@@ -49,6 +49,9 @@ func (h *health) ready() error {
 		return errors.New(problem)
 	}
 	if err := h.settled(); err != nil {
+		if _, leaderless := errors.AsType[*shards.NotLeaderError](err); (leaderless || errors.Is(err, errBeingCreated)) && h.filled.Load() {
+			return &gateway.QuorumError{Cause: err, Otherwise: h.writable()}
+		}
 		return err
 	}
 	if h.storage.host != nil && !h.filled.Load() {
@@ -58,8 +61,12 @@ func (h *health) ready() error {
 		}
 		h.filled.Store(len(records.GetNodes()) >= h.cfg.BootstrapExpect) // shards get their replicas once there are enough nodes
 	}
+	return h.writable() // last, because a probe can exclude this check
+}
+
+func (h *health) writable() error {
 	if h.storage.host != nil && h.storage.host.ReadOnly() {
-		return gateway.ErrReadOnly // last, because a probe can exclude this check
+		return gateway.ErrReadOnly
 	}
 	return nil
 }
@@ -100,6 +107,9 @@ func countHosts(records *internalv1.Directory) (hosts uint32) {
 	return hosts
 }
 
+// errBeingCreated can last as long as the system shard has no quorum.
+var errBeingCreated = errors.New("is being created")
+
 // settled returns nil if the node knows its cluster and all its shards have leaders.
 func (h *health) settled() error {
 	if err := h.storage.damaged.err(); err != nil {
@@ -120,7 +130,7 @@ func (h *health) settled() error {
 	for id, placed := range h.directory.Records().GetPlacements() {
 		for _, r := range placed.GetReplicas() {
 			if r.GetNodeId() == h.id() && r.GetState() == internalv1.ReplicaState_REPLICA_STATE_FIRST {
-				return fmt.Errorf("shard %d is being created", id)
+				return fmt.Errorf("shard %d %w", id, errBeingCreated)
 			}
 		}
 	}

@@ -153,7 +153,7 @@ spec:
         failureThreshold: 6
       # The disks of all pods fill up together, and callers then still have to read and to delete.
       readinessProbe:
-        httpGet: {path: "/readyz?exclude=disk", port: ops, scheme: HTTPS}
+        httpGet: {path: "/readyz?exclude=disk&exclude=quorum", port: ops, scheme: HTTPS}
         periodSeconds: 2
         timeoutSeconds: 2
         failureThreshold: 3

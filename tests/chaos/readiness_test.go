@@ -1,0 +1,32 @@
+package chaos
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/tests/inprocess"
+)
+
+func TestLoadBalancerCheckIgnoresOutagesOfOtherNodes(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		const check = "/readyz?exclude=disk&exclude=quorum"
+		c := startCluster(t)
+		passes := func() bool { return strings.TrimSpace(opsPage(c, 0, check)) == "ready" }
+		require.Eventually(t, passes, time.Minute, pollEvery)
+
+		c.Nodes[1].Kill(t)
+		c.Nodes[2].Kill(t)
+		awaitPage(t, c, 0, "/readyz", "leader")
+		require.Contains(t, opsPage(c, 0, "/readyz?exclude=disk"), "leader")
+		require.True(t, passes())
+
+		c.Nodes[0].Kill(t)
+		c.Nodes[0].Launch(t)
+		require.Never(t, passes, 20*time.Second, time.Second)
+		c.Nodes[1].Start(t)
+		require.Eventually(t, passes, time.Minute, pollEvery)
+	})
+}
