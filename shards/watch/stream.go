@@ -67,9 +67,8 @@ type Stream struct {
 	answers []Answer   // to be given out before any events
 	ready   []*watcher // watches with something to give out, each once
 	all     allProgress
-	// throttled holds the watches that wait for cfg.Throttle, in order. stopPaying is set while the first one is being paid for.
-	throttled  []*watcher
-	stopPaying context.CancelFunc
+	// throttledSmall and throttledLarge hold the watches that wait for cfg.Throttle, by the size of their largest event.
+	throttledSmall, throttledLarge throttledQueue
 	// reported is the last revision reported for the whole stream, and reportedFor is its namespace.
 	reported    mvcc.Revision
 	reportedFor tenancy.NamespaceID

@@ -16,6 +16,24 @@ type Throttle interface {
 	Wait(ctx context.Context, bytes int) error
 }
 
+// installmentMin is the smallest part in which a response is charged. A backlog of small events is charged in parts, so that the
+// throttle does not treat it like a large event.
+const installmentMin = 16 << 10
+
+// throttledQueue holds watches that wait for the throttle, in order.
+type throttledQueue struct {
+	watches []*watcher
+	// stop is set while the first watch is being paid for.
+	stop context.CancelFunc
+}
+
+func (s *Stream) queueOf(w *watcher) *throttledQueue {
+	if w.installment <= answerBytesMax {
+		return &s.throttledSmall
+	}
+	return &s.throttledLarge
+}
+
 func (w *watcher) bytesOf(events []*Event) (bytes int) {
 	for _, e := range events {
 		bytes += e.Bytes(w.prevKV)
@@ -25,7 +43,7 @@ func (w *watcher) bytesOf(events []*Event) (bytes int) {
 
 // affords reports whether a watch may send events now. If not, the watch becomes ready once it may. It needs mu.
 func (s *Stream) affords(w *watcher, events []*Event) bool {
-	return s.cfg.Throttle == nil || s.pay(w, w.bytesOf(events))
+	return s.cfg.Throttle == nil || s.pay(w, events, w.bytesOf(events))
 }
 
 // affordsPrevious is affords for the previous values that were loaded for a response.
@@ -36,7 +54,7 @@ func (s *Stream) affordsPrevious(w *watcher, a *Answer, loaded []*Event) bool {
 		return true
 	}
 	more := w.bytesOf(loaded) - a.paid
-	if !s.pay(w, more) {
+	if !s.pay(w, loaded, more) {
 		return false
 	}
 	w.paid -= more
@@ -44,34 +62,47 @@ func (s *Stream) affordsPrevious(w *watcher, a *Answer, loaded []*Event) bool {
 }
 
 // pay raises w.paid to at least bytes, or queues the watch. It needs mu.
-func (s *Stream) pay(w *watcher, bytes int) bool {
-	if missing := bytes - w.paid; missing > 0 && !s.cfg.Throttle.Try(missing) {
-		w.unpaid = missing
-		s.throttled = append(s.throttled, w)
-		return false
+func (s *Stream) pay(w *watcher, events []*Event, bytes int) bool {
+	if bytes <= w.paid || s.cfg.Throttle.Try(bytes-w.paid) {
+		w.paid = max(w.paid, bytes)
+		return true
 	}
-	w.paid = max(w.paid, bytes)
-	return true
+	w.unpaid, w.installment = bytes-w.paid, installmentMin
+	for _, e := range events {
+		w.installment = max(w.installment, e.Bytes(w.prevKV))
+	}
+	q := s.queueOf(w)
+	q.watches = append(q.watches, w)
+	return false
 }
 
-// payThrottled starts to wait for the first throttled watch, unless that is in progress. A stream therefore has at most one
-// waiting goroutine. It exits when the watch ends, because ctx may belong to a single call of Next.
+// payThrottled starts to wait for the first watch of each queue, unless that is in progress. A stream therefore has at most two
+// waiting goroutines. They exit when their watch ends, because ctx may belong to a single call of Next.
 func (s *Stream) payThrottled(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.throttled) == 0 || s.stopPaying != nil {
+	s.payFirst(ctx, &s.throttledSmall)
+	s.payFirst(ctx, &s.throttledLarge)
+}
+
+// payFirst needs mu.
+func (s *Stream) payFirst(ctx context.Context, q *throttledQueue) {
+	if len(q.watches) == 0 || q.stop != nil {
 		return
 	}
-	w, bytes := s.throttled[0], s.throttled[0].unpaid
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	s.stopPaying = cancel
+	w := q.watches[0]
+	bytes, installment := w.unpaid, w.installment
+	paying, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	q.stop = cancel
 	go func() {
 		defer cancel()
-		_ = s.cfg.Throttle.Wait(ctx, bytes) // it fails only if the watch has ended
+		for left := bytes; left > 0 && paying.Err() == nil; left -= installment {
+			_ = s.cfg.Throttle.Wait(paying, min(left, installment)) // it fails only if the watch has ended
+		}
 
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.stopPaying = nil
+		q.stop = nil
 		w.paid += bytes
 		s.leaveThrottled(w)
 		s.makeReady(w)
@@ -85,11 +116,12 @@ func (s *Stream) leaveThrottled(w *watcher) {
 		return
 	}
 	w.unpaid = 0
-	i := slices.Index(s.throttled, w)
-	if i == 0 && s.stopPaying != nil {
-		s.stopPaying()
+	q := s.queueOf(w)
+	i := slices.Index(q.watches, w)
+	if i == 0 && q.stop != nil {
+		q.stop()
 	}
-	s.throttled = slices.Delete(s.throttled, i, i+1)
+	q.watches = slices.Delete(q.watches, i, i+1)
 }
 
 // repeatProgress reports the last revision of a throttled watch again, so that clients and proxies keep the stream open. It

@@ -2,7 +2,9 @@ package watch_test
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -77,6 +79,43 @@ func TestThrottledWatchDelaysNoOtherWatch(t *testing.T) {
 			})
 		})
 	}
+}
+
+// debtThrottle makes everything wait, and never lets more than 64 KiB pass at once.
+type debtThrottle struct{}
+
+func (debtThrottle) Try(int) bool { return false }
+
+func (debtThrottle) Wait(ctx context.Context, bytes int) error {
+	if bytes > 64<<10 {
+		<-ctx.Done()
+	}
+	return ctx.Err()
+}
+
+func TestBacklogOfSmallEventsOvertakesALargeEvent(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newShard(t, watch.Config{})
+		stream := newClient(t, s, watch.StreamConfig{Throttle: debtThrottle{}})
+		stream.create(keySpec("large"))
+		stream.create(prefixSpec("small"))
+		s.put("large", strings.Repeat("v", 100<<10))
+		synctest.Wait()
+		require.Len(t, stream.next(), 2)
+		for i := range 100 {
+			s.put(fmt.Sprint("small", i), strings.Repeat("v", 6<<10))
+		}
+		synctest.Wait()
+		for events := 0; events < 100; {
+			answers, err := stream.Next(t.Context(), nil)
+			require.NoError(t, err)
+			for _, a := range answers {
+				require.EqualValues(t, 2, a.WatchID)
+				events += len(a.Events)
+			}
+		}
+	})
 }
 
 func TestThrottledWatchReportsProgressAndCanBeCanceled(t *testing.T) {

@@ -69,8 +69,8 @@ type watcher struct {
 	reported    bool // responded since the last tick
 	inHand      bool // Next may give some of the events back that it took
 	// paid is the number of bytes that the throttle has charged for the next response. unpaid is what it still has to
-	// charge, and is not 0 while the watch is in stream.throttled.
-	paid, unpaid int
+	// charge, and is not 0 while the watch is in a throttledQueue. It is charged in parts of installment.
+	paid, unpaid, installment int
 	// progressAt is a revision to report after all earlier events, or 0.
 	progressAt mvcc.Revision
 	// sent is the last response's revision.
