@@ -174,7 +174,7 @@ const watchWaitMax = time.Minute
 // admitWatch waits for the tenant's rates. etcd clients never retry a rejected watch, even one that they were resuming.
 func (w *watchStream) admitWatch(ctx context.Context) error {
 	principal, _ := tenancy.FromContext(ctx)
-	_, err := w.exec.Meter().Admit(ctx, principal, 1, 0)
+	_, err := w.exec.Meter().AdmitRequest(ctx, principal, meter.Request{Class: meter.Read, Count: 1, Connection: intercept.ConnectionOf(ctx)})
 	if throttled, ok := errors.AsType[*tenancy.QuotaError](err); ok {
 		return w.exec.Meter().Readmit(ctx, principal, throttled, watchWaitMax)
 	}

@@ -27,8 +27,11 @@ const (
 	Renewal
 	// Extension renews a visibility timeout, or a worker's progress deadline.
 	Extension
+	// Release gives up a lease, lock or partition, or settles messages. Rejecting it would only cause more work.
+	Release
 	// events is the class of watch events.
 	events
+	classCount
 )
 
 // ClassOf returns the class of a request.
@@ -40,6 +43,9 @@ func ClassOf(op *procedure.Op, request proto.Message) Class {
 		return Renewal
 	case *flotillav1.ExtendMessagesRequest, *flotillav1.ReportProgressRequest:
 		return Extension
+	case *flotillav1.RevokeLeaseRequest, *flotillav1.ReleaseLockRequest, *flotillav1.ResignRequest,
+		*flotillav1.ReleasePartitionsRequest, *flotillav1.AckMessagesRequest, *flotillav1.NackMessagesRequest:
+		return Release
 	case *flotillav1.ReceiveMessagesRequest, *internalv1.SyncPushRequest:
 		return Receive
 	}
@@ -70,6 +76,6 @@ func returnsData(op *procedure.Op, part proto.Message) bool {
 func (c Class) reserve() reserve {
 	return [...]reserve{
 		Read: smallReserve, Write: smallReserve, Unsized: unsizedReserve, Receive: receiveReserve,
-		Renewal: renewalReserve, Extension: extensionReserve, events: eventReserve,
+		Renewal: renewalReserve, Extension: extensionReserve, Release: releaseReserve, events: eventReserve,
 	}[c]
 }

@@ -17,11 +17,12 @@
 //	    from the tokens that accumulated meanwhile.
 //	M4: byte debt delays only bulk traffic. While a tenant owes bytes, small requests and events pass through
 //	    reserves on each gateway (reserve.go). They add to the debt, and all reserves together refill more slowly
-//	    than the debt is paid, so the rate still holds. Renewals have a reserve of requests too.
+//	    than the debt is paid, so the rate still holds. Renewals, releases and quiet connections have reserves of
+//	    requests too.
 //
 // The size of a response is unknown at admission. A read that a reserve has admitted is therefore provisional: if its
 // response is large, it is discarded, and the read runs again once the tenant can afford it. Watch events wait in the
-// same queue (pace.go). Neither holds a response in memory while it waits.
+// same way (pace.go). Neither holds a response in memory while it waits.
 //
 // If a tenant uses only the gateway on its home node, that gateway spends directly from the bucket.
 //

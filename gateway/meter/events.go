@@ -25,7 +25,7 @@ func (e *EventThrottle) Try(bytes int) bool {
 	if t == nil {
 		return true
 	}
-	_, rejection := t.spend(events, 0, bytes)
+	_, rejection := t.spend(Request{Class: events, Bytes: bytes})
 	return rejection == nil
 }
 

@@ -96,15 +96,15 @@ func (h *home) take(m *Meter, r *rates, requests, bytes int, now time.Time) (ref
 	return nil, true
 }
 
-// spend spends bytes after the fact. It is false if the home is gone.
-func (h *home) spend(r *rates, bytes int, now time.Time) bool {
+// spend spends tokens of one of its buckets after the fact. It returns false if the home is gone.
+func (h *home) spend(bucket **quota.Shared, rate quota.Rate, n int, now time.Time) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.gone {
 		return false
 	}
-	if s := sharedOf(&h.bytes, r.bytes, now); s != nil {
-		s.Bucket().Spend(float64(bytes), now)
+	if s := sharedOf(bucket, rate, now); s != nil {
+		s.Bucket().Spend(float64(n), now)
 	}
 	return true
 }

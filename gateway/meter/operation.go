@@ -3,6 +3,8 @@ package meter
 import (
 	"context"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -13,13 +15,19 @@ type Request struct {
 	Count, Bytes int
 	// Separate makes it count even if an earlier operation of the same Call was admitted.
 	Separate bool
+	// Message is the request itself, and Connection is where it came from. They identify the cause of an overload, and may be nil.
+	Message    proto.Message
+	Connection *Connection
 }
 
 // An Operation was admitted, and has yet to be charged for its response. The zero value is not metered.
 type Operation struct {
-	tenant      *Tenant
-	call        *Call
-	class       Class
+	tenant  *Tenant
+	call    *Call
+	class   Class
+	message proto.Message
+	// withinRate is set if the tenant had tokens when this operation was admitted.
+	withinRate  bool
 	provisional bool
 	// prepaid is the number of response bytes that were already charged.
 	prepaid int
@@ -32,7 +40,7 @@ func (m *Meter) AdmitRequest(ctx context.Context, p *tenancy.Principal, r Reques
 	if t == nil {
 		return Operation{}, err
 	}
-	o, state := Operation{tenant: t, call: callFrom(ctx), class: r.Class}, callNew
+	o, state := Operation{tenant: t, call: callFrom(ctx), class: r.Class, message: r.Message}, callNew
 	if o.call != nil && !r.Separate {
 		state = o.call.state.Load()
 	}
@@ -63,6 +71,7 @@ func (m *Meter) AdmitRequest(ctx context.Context, p *tenancy.Principal, r Reques
 	if !r.Separate {
 		o.call.admit(r.Class, fromReserve)
 	}
+	o.withinRate = !fromReserve
 	o.provisional = fromReserve && r.Class == Read
 	return o, nil
 }
@@ -86,23 +95,24 @@ func (o Operation) Provisional() bool { return o.provisional }
 
 // Afford charges the response of a provisional read, if the tenant can afford it now. It returns the updated operation.
 func (o Operation) Afford(bytes int) (_ Operation, ok bool) {
-	if _, rejection := o.tenant.spend(Read, 0, bytes); rejection != nil {
+	if _, rejection := o.tenant.spend(Request{Class: Read, Bytes: bytes}); rejection != nil {
 		return o, false
 	}
 	o.provisional, o.prepaid = false, bytes
 	return o, true
 }
 
-// Discard records that the response of a provisional read was dropped. If that happens too often, reads are rejected
-// without being run.
+// Discard records that the response of a provisional read was dropped. If that happens too often, reads of the same
+// keys are rejected without being run.
 func (o Operation) Discard(bytes int) {
 	o.tenant.charge(o.tenant.rates.Load(), discardReserve, bytes)
+	o.tenant.blame(o.message, discardBlame)
 }
 
 // Await is like Afford, but waits. If ctx is done first, it returns a *tenancy.QuotaError.
 func (o Operation) Await(ctx context.Context, bytes int) (Operation, error) {
 	if o.tenant.wait(ctx, Read, bytes) != nil {
-		if _, rejection := o.tenant.spend(Read, 0, bytes); rejection != nil {
+		if _, rejection := o.tenant.spend(Request{Class: Read, Bytes: bytes}); rejection != nil {
 			o.tenant.meter.metrics.bytes.Inc()
 			return o, rejection
 		}
@@ -114,7 +124,7 @@ func (o Operation) Await(ctx context.Context, bytes int) (Operation, error) {
 // Answered charges and bills the operation's response.
 func (o Operation) Answered(cost Cost) {
 	if o.tenant != nil {
-		o.tenant.settle(o.class, cost.Bytes-o.prepaid)
+		o.settle(cost.Bytes - o.prepaid)
 	}
 	o.Delivered(cost)
 }

@@ -17,14 +17,14 @@ const (
 )
 
 // wait charges bytes once the tenant can afford them. It fails only if ctx is done. Callers are served in order, and only the
-// first one polls. Small amounts have a queue of their own.
+// first one polls. Each class has one queue for small amounts and one for large amounts.
 func (t *Tenant) wait(ctx context.Context, class Class, bytes int) error {
 	if t == nil {
 		return nil
 	}
-	turn, poll := t.throttling().bulkTurn, paceMax
+	turn, poll := t.throttling().bulkTurn[class], paceMax
 	if class != Bulk && bytes <= SmallBytesMax {
-		turn, poll = t.throttling().smallTurn, tick // the reserve refills before the debt is paid
+		turn, poll = t.throttling().smallTurn[class], tick // the reserve refills before the debt is paid
 	}
 	select {
 	case turn <- struct{}{}:
@@ -36,7 +36,7 @@ func (t *Tenant) wait(ctx context.Context, class Class, bytes int) error {
 	var due time.Time
 	for {
 		t.touch()
-		_, rejection := t.spend(class, 0, bytes)
+		_, rejection := t.spend(Request{Class: class, Bytes: bytes})
 		switch {
 		case rejection == nil:
 			return nil
@@ -57,7 +57,7 @@ func (t *Tenant) wait(ctx context.Context, class Class, bytes int) error {
 
 // spendOrWait charges bytes, and waits for them if necessary. Its error wraps a *tenancy.QuotaError and the cause of ctx.
 func (t *Tenant) spendOrWait(ctx context.Context, class Class, bytes int) error {
-	_, rejection := t.spend(class, 0, bytes)
+	_, rejection := t.spend(Request{Class: class, Bytes: bytes})
 	if rejection == nil {
 		return nil
 	}

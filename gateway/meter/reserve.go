@@ -38,15 +38,20 @@ const (
 	largeWriteReserve
 	// discardReserve pays for reads whose response turned out to be too large.
 	discardReserve
-	// These two count requests instead of bytes.
+	// oversizeReserve pays for large responses to writes, which cannot be discarded.
+	oversizeReserve
+	// The rest count requests instead of bytes.
 	renewalReserve
 	extensionReserve
+	releaseReserve
+	// quietReserve lends requests to connections that did not cause the overload.
+	quietReserve
 	reserveCount
 )
 
 // rate returns the reserve's rate on one of several nodes.
 func (v reserve) rate(r *rates, nodes int) quota.Rate {
-	// The shares add up to 15/16 of the byte rate, so any debt is eventually paid.
+	// The shares add up to 95% of the byte rate, so any debt is eventually paid.
 	share := func(divisor int) quota.Rate {
 		return quota.Rate{
 			PerSecond: max(r.bytes.PerSecond/uint64(divisor*nodes), 1),
@@ -57,11 +62,16 @@ func (v reserve) rate(r *rates, nodes int) quota.Rate {
 	case smallReserve:
 		return share(2)
 	case eventReserve:
-		return share(4)
+		return share(5)
 	case unsizedReserve, receiveReserve:
 		return share(16)
 	case largeWriteReserve:
 		return quota.Rate{PerSecond: share(16).PerSecond, Burst: largeWriteBytesMax}
+	case oversizeReserve:
+		return quota.Rate{PerSecond: share(16).PerSecond, Burst: r.bytes.Burst}
+	case quietReserve:
+		perSecond := r.requests.PerSecond / uint64(4*nodes) // if this is 0, the reserve stays empty
+		return quota.Rate{PerSecond: perSecond, Burst: max(perSecond, quietBurst)}
 	case discardReserve:
 		return quota.Rate{PerSecond: discardFactor * r.bytes.PerSecond, Burst: discardFactor * uint64(r.bytes.Full())}
 	default: // not divided, because all of a tenant's clients may use one node
@@ -72,8 +82,9 @@ func (v reserve) rate(r *rates, nodes int) quota.Rate {
 
 // throttling is the state that only throttled tenants need.
 type throttling struct {
-	// smallTurn and bulkTurn each hold a token while a caller is at the head of that wait queue. See Tenant.wait.
-	smallTurn, bulkTurn chan struct{}
+	// smallTurn and bulkTurn each hold a token while a caller is at the head of that class's wait queue. See Tenant.wait.
+	smallTurn, bulkTurn [classCount]chan struct{}
+	blamed              blameTable
 
 	mu       sync.Mutex
 	reserves [reserveCount]quota.Bucket
@@ -81,7 +92,11 @@ type throttling struct {
 
 func (t *Tenant) throttling() *throttling {
 	if t.throttled.Load() == nil {
-		t.throttled.CompareAndSwap(nil, &throttling{smallTurn: make(chan struct{}, 1), bulkTurn: make(chan struct{}, 1)})
+		state := new(throttling)
+		for class := range classCount {
+			state.smallTurn[class], state.bulkTurn[class] = make(chan struct{}, 1), make(chan struct{}, 1)
+		}
+		t.throttled.CompareAndSwap(nil, state)
 	}
 	return t.throttled.Load()
 }
@@ -95,7 +110,7 @@ func (t *Tenant) draw(r *rates, v reserve, n, required int) bool {
 	defer state.mu.Unlock()
 	bucket := &state.reserves[v]
 	if bucket.Rate().Unlimited() { // its first use
-		if *bucket = quota.NewBucket(rate, now); v == largeWriteReserve {
+		if *bucket = quota.NewBucket(rate, now); v == largeWriteReserve || v == quietReserve {
 			bucket.SetLevel(0, now) // it must not add to the tenant's burst
 		}
 	}
@@ -110,58 +125,47 @@ func (t *Tenant) draw(r *rates, v reserve, n, required int) bool {
 // charge spends n tokens of a reserve, which may go into debt. A negative n is a refund.
 func (t *Tenant) charge(r *rates, v reserve, n int) { t.draw(r, v, n, math.MinInt) }
 
-// spend takes tokens from the tenant's rates or, failing that, from the reserve of the class. It charges nothing if it
-// returns an error.
-func (t *Tenant) spend(class Class, requests, bytes int) (fromReserve bool, _ *tenancy.QuotaError) {
+// spend takes tokens from the tenant's rates or, failing that, from a reserve. It charges nothing if it returns an error.
+func (t *Tenant) spend(req Request) (fromReserve bool, _ *tenancy.QuotaError) {
 	r := t.rates.Load()
 	if !r.limited {
 		return false, nil
 	}
-	bytes = max(bytes, 1)
-	rejection := t.take(r, requests, bytes)
+	req.Bytes = max(req.Bytes, 1)
+	rejection := t.take(r, req.Count, req.Bytes)
 	switch {
-	case rejection == nil || class == Bulk:
+	case rejection == nil || req.Class == Bulk:
 		return false, rejection
-	case class == Renewal || class == Extension:
-		if !r.requests.Unlimited() && !t.draw(r, class.reserve(), requests+bytes/renewalBytes, 1) {
+	case req.Class == Renewal || req.Class == Extension || req.Class == Release:
+		if !r.requests.Unlimited() && !t.draw(r, req.Class.reserve(), req.Count+req.Bytes/renewalBytes, 1) {
 			return false, refuseRequests(r, tick)
 		}
-	case rejection.Limit != limitBytes:
-		return false, rejection
+	case rejection.Limit == limitRequests:
+		if !t.lendToQuiet(r, req) {
+			return false, rejection
+		}
 	default:
-		v, ok := t.drawBytes(r, class, bytes)
+		v, ok := t.drawBytes(r, req)
 		if !ok {
 			return false, rejection
 		}
-		if rejection = t.take(r, requests, 0); rejection != nil {
-			t.charge(r, v, -bytes)
+		if rejection = t.take(r, req.Count, 0); rejection != nil && !t.lendToQuiet(r, req) {
+			t.charge(r, v, -req.Bytes)
 			return false, rejection
 		}
 	}
-	t.owe(bytes)
+	t.owe(req.Bytes)
 	return true, nil
 }
 
-// drawBytes spends bytes of the reserve that applies to them, and returns that reserve.
-func (t *Tenant) drawBytes(r *rates, class Class, bytes int) (_ reserve, ok bool) {
+// drawBytes spends a request's bytes from the reserve that applies to them, and returns that reserve.
+func (t *Tenant) drawBytes(r *rates, req Request) (_ reserve, ok bool) {
 	switch {
-	case bytes > SmallBytesMax:
-		return largeWriteReserve, (class == Write || class == Unsized) && t.draw(r, largeWriteReserve, bytes, bytes)
-	case class == Read && !t.draw(r, discardReserve, 0, 1):
-		return discardReserve, false
+	case t.expectsLargeResponse(r, req):
+		return 0, false
+	case req.Bytes > SmallBytesMax:
+		return largeWriteReserve, (req.Class == Write || req.Class == Unsized) && t.draw(r, largeWriteReserve, req.Bytes, req.Bytes)
 	default:
-		return class.reserve(), t.draw(r, class.reserve(), bytes, reserveHeadroom*bytes)
+		return req.Class.reserve(), t.draw(r, req.Class.reserve(), req.Bytes, reserveHeadroom*req.Bytes)
 	}
-}
-
-// settle charges bytes that can no longer be rejected. If the class cannot know them in advance, they put its reserve in
-// debt, which throttles the next such requests.
-func (t *Tenant) settle(class Class, bytes int) {
-	if r := t.rates.Load(); bytes > 0 && !r.bytes.Unlimited() && (class == Unsized || class == Receive) {
-		if t.take(r, 0, bytes) == nil {
-			return
-		}
-		t.charge(r, class.reserve(), bytes)
-	}
-	t.owe(bytes)
 }

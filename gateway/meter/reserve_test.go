@@ -2,6 +2,7 @@ package meter_test
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/gateway/meter"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -41,7 +43,7 @@ func floodReads(ctx context.Context, m *meter.Meter, p *tenancy.Principal, bytes
 }
 
 func floodReceives(ctx context.Context, m *meter.Meter, p *tenancy.Principal, bytes int) bool {
-	o, err := m.AdmitRequest(ctx, p, meter.Request{Class: meter.Receive, Count: 1})
+	o, err := m.AdmitRequest(ctx, p, keyed(meter.Receive, "queue"))
 	o.Answered(meter.Cost{Bytes: bytes})
 	return err == nil
 }
@@ -118,14 +120,18 @@ func TestLargeWritesGetAShareDuringALongDebt(t *testing.T) {
 	})
 }
 
-func TestDiscardedReadsAreBounded(t *testing.T) {
+func keyed(class meter.Class, key string) meter.Request {
+	return meter.Request{Class: class, Count: 1, Message: &flotillav1.GetRequest{Key: []byte(key)}}
+}
+
+func TestDiscardedReadsStopOnlyTheirKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, p := newCluster(t, "a").meters["a"], standard(t, "tenant")
 		require.True(t, floodWrites(t.Context(), m, p, 2*p.Limits.BytesBurst))
 		discarded := 0
 		for {
-			o, err := m.Admit(t.Context(), p, 1, 0)
+			o, err := m.AdmitRequest(t.Context(), p, keyed(meter.Read, "large"))
 			if err != nil {
 				break
 			}
@@ -133,7 +139,63 @@ func TestDiscardedReadsAreBounded(t *testing.T) {
 			discarded += 1 << 20
 		}
 		require.Equal(t, 8*p.Limits.BytesBurst, discarded)
-		_, err := m.AdmitRequest(t.Context(), p, meter.Request{Class: meter.Write, Count: 1, Bytes: 100})
+		o, err := m.AdmitRequest(t.Context(), p, keyed(meter.Read, "small"))
 		require.NoError(t, err)
+		_, ok := o.Afford(100)
+		require.True(t, ok)
 	})
+}
+
+func TestLargeResponseToAWriteStopsOnlyItsKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m, p := newCluster(t, "a").meters["a"], standard(t, "tenant")
+		require.True(t, floodWrites(t.Context(), m, p, 2*p.Limits.BytesBurst))
+		swap := func(key string, bytes int) error {
+			o, err := m.AdmitRequest(t.Context(), p, keyed(meter.Unsized, key))
+			o.Answered(meter.Cost{Bytes: bytes})
+			return err
+		}
+		require.NoError(t, swap("large", 4<<20))
+		require.Error(t, swap("large", 4<<20))
+		require.NoError(t, swap("mutex", 100))
+
+		returned := 4 << 20
+		for i := range 100 {
+			if swap(fmt.Sprint("large-", i), 4<<20) == nil {
+				returned += 4 << 20
+			}
+		}
+		require.Equal(t, p.Limits.BytesBurst, returned, "other keys do not bypass the rate")
+	})
+}
+
+func TestQuietConnectionPassesAtTheRequestLimit(t *testing.T) {
+	t.Parallel()
+	for _, node := range []string{"a", "c"} { // the home is c
+		synctest.Test(t, func(t *testing.T) {
+			const seconds = 60
+			c := newCluster(t, "a", "b", "c")
+			p := principal(c.tenantOf("c"), tenancy.Limits{RequestsPerSecond: 20})
+			admitted := 0
+			call := func(connection *meter.Connection) error {
+				_, err := c.meters[node].AdmitRequest(t.Context(), p, meter.Request{Class: meter.Read, Count: 1, Connection: connection})
+				if err == nil {
+					admitted++
+				}
+				return err
+			}
+			var noisy, quiet meter.Connection
+			for i := range seconds * 100 {
+				for call(&noisy) == nil {
+					require.Less(t, admitted, 2*seconds*20)
+				}
+				if i%200 == 199 {
+					require.NoError(t, call(&quiet))
+				}
+				<-time.After(10 * time.Millisecond)
+			}
+			require.InDelta(t, (seconds+1)*20, admitted, 10)
+		})
+	}
 }

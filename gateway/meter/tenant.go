@@ -91,7 +91,7 @@ func (t *Tenant) admit(r Request) (fromReserve bool, err error) {
 
 // try is admit without counting a rejection.
 func (t *Tenant) try(r Request) (fromReserve bool, rejection *tenancy.QuotaError) {
-	if fromReserve, rejection = t.spend(r.Class, r.Count, r.Bytes); rejection == nil {
+	if fromReserve, rejection = t.spend(r); rejection == nil {
 		t.countRequest(r.Count, r.Bytes)
 	}
 	return fromReserve, rejection
@@ -102,7 +102,7 @@ func (t *Tenant) Sent(bytes int) {
 	if t == nil {
 		return
 	}
-	t.settle(Unsized, bytes)
+	Operation{tenant: t, class: Unsized}.settle(bytes)
 	t.countRequest(0, bytes)
 	cost := write(bytes)
 	cost.Messages = 1
@@ -112,19 +112,29 @@ func (t *Tenant) Sent(bytes int) {
 // Answered charges for a completed request. The tenant owes any bytes beyond its balance.
 func (t *Tenant) Answered(cost Cost) { Operation{tenant: t}.Answered(cost) }
 
-// owe spends bytes, also if there are none.
+// owe spends bytes, even if there are none.
 func (t *Tenant) owe(bytes int) {
 	r := t.rates.Load()
 	if r.bytes.Unlimited() || bytes <= 0 {
 		return
 	}
-	if d := t.direct.Load(); d != nil && d.home.spend(r, bytes, t.meter.cfg.Now()) {
-		return
+	if d := t.direct.Load(); d == nil || !d.home.spend(&d.home.bytes, r.bytes, bytes, t.meter.cfg.Now()) {
+		t.oweLeased(&t.bytes, r.bytes, bytes)
 	}
-	t.bytes.spent.Add(tokens(bytes))
-	if t.bytes.idle.Load() {
+}
+
+// oweRequests is owe for a limited request rate.
+func (t *Tenant) oweRequests(r *rates, requests int) {
+	if d := t.direct.Load(); d == nil || !d.home.spend(&d.home.requests, r.requests, requests, t.meter.cfg.Now()) {
+		t.oweLeased(&t.requests, r.requests, requests)
+	}
+}
+
+func (t *Tenant) oweLeased(l *lane, rate quota.Rate, n int) {
+	l.spent.Add(tokens(n))
+	if l.idle.Load() {
 		t.begin()
-		t.lend(&t.bytes, r.bytes)
+		t.lend(l, rate)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/lock"
@@ -140,7 +141,7 @@ func (h *Handler) renewLock(w http.ResponseWriter, r *http.Request, t target) er
 	if err != nil {
 		return err
 	}
-	if err := h.exec.AdmitRenewal(r.Context()); err != nil {
+	if err := h.exec.AdmitAs(r.Context(), meter.Renewal); err != nil {
 		return err
 	}
 	return h.renew(w, r, t, token)
@@ -172,6 +173,9 @@ func (h *Handler) releaseLock(w http.ResponseWriter, r *http.Request, t target) 
 	namespace, name := t.namespace, t.name
 	token, err := tokenOf(t)
 	if err != nil {
+		return err
+	}
+	if err := h.exec.AdmitAs(r.Context(), meter.Release); err != nil {
 		return err
 	}
 	lease, err := h.leaseOfHolder(r, t, token)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/access"
+	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -59,7 +60,7 @@ func (a *admitted) answered(response proto.Message, err error) {
 	}
 }
 
-// admit rate-limits, validates, authorizes and routes a request. It fills in the class and the bytes of metered.
+// admit rate-limits, validates, authorizes and routes a request. The caller sets only how metered is counted.
 // After an error, nothing was applied.
 func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, metered meter.Request) (admitted, error) {
 	principal, ok := tenancy.FromContext(ctx)
@@ -72,6 +73,7 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, met
 	moveTTLKeys(op, req)
 	bytes := meter.RequestBytes(op, req)
 	metered.Class, metered.Bytes = meter.ClassOf(op, req), bytes
+	metered.Message, metered.Connection = req, intercept.ConnectionOf(ctx)
 	counted, err := e.meter.AdmitRequest(ctx, principal, metered)
 	if err != nil {
 		return admitted{}, err

@@ -15,13 +15,13 @@ import (
 // would let a client that retries in a loop use up the tenant's request rate too.
 const throttledReadMax = 5 * time.Second
 
-// AdmitRenewal admits the call of ctx as a lease renewal. Use it if the call must look up the lease first.
-func (e *Executor) AdmitRenewal(ctx context.Context) error {
+// AdmitAs admits the call of ctx in a class other than that of its first operation, such as a renewal that begins with a lookup.
+func (e *Executor) AdmitAs(ctx context.Context, class meter.Class) error {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
 		return tenancy.ErrUnauthenticated
 	}
-	_, err := e.meter.AdmitRequest(ctx, principal, meter.Request{Class: meter.Renewal, Count: 1})
+	_, err := e.meter.AdmitRequest(ctx, principal, meter.Request{Class: class, Count: 1})
 	return err
 }
 

@@ -133,7 +133,7 @@ var checks = []struct {
 	{"a large read during byte debt", largeReadsDuringDebt, throttled.except("SQS", empty)},
 	{"a large read during a short byte debt", largeReadDuringShortDebt, everywhere(ok)},
 	{"large previous values during byte debt", largeSwapsDuringDebt, throttled.except("SQS", empty)},
-	{"renewals at the request limit", renewalsAtRequestLimit(20), everywhere(ok)},
+	{"renewals and a release at the request limit", renewalsAtRequestLimit(20), everywhere(ok)},
 	// etcd clients would take an error for a lost lease.
 	{"too many renewals", renewalsAtRequestLimit(200), throttled.except("etcd", delayed)},
 	{"request_bytes_max", exceed(&flotillav1.Limits{RequestBytesMax: 17_000}, 1), tooLarge},

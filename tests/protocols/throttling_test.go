@@ -89,7 +89,7 @@ func renewalsAtRequestLimit(renewals int) func(*fixture, func() client) string {
 		h := c.hold()
 		f.limit(&flotillav1.Limits{RequestsPerSecond: 1, RequestsBurst: 1})
 		require.NotEqual(f.t, ok, f.writeUntilRejected(c, 3))
-		return promptly(slices.Repeat([]func() string{h.renew}, renewals)...)
+		return promptly(append(slices.Repeat([]func() string{h.renew}, renewals), h.release)...)
 	}
 }
 

@@ -198,7 +198,8 @@ func (w *worker) reserve(ctx context.Context, p *tenancy.Principal, active bool)
 	case !active || !w.sends():
 		w.more = false
 	case w.more || len(w.unsettled) > 0:
-		if _, err := w.cfg.Exec.Meter().AdmitRequest(ctx, p, meter.Request{Class: meter.Receive}); err != nil { // the tenant has exceeded its bandwidth
+		receive := meter.Request{Class: meter.Receive, Message: &internalv1.SyncPushRequest{Queue: w.id.name}}
+		if _, err := w.cfg.Exec.Meter().AdmitRequest(ctx, p, receive); err != nil { // the tenant has exceeded its bandwidth
 			w.metrics.postponed(byTenant)
 			w.limiter.reserve(w.account, nil, demand{})
 			return grant{retry: failureBackoff}
