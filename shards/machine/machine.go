@@ -137,7 +137,9 @@ func (m *Machine) Apply(b Batch, index uint64, entry []byte, dst []Result) ([]Re
 	if err := m.recordProposer(b, previous, header.Proposer); err != nil {
 		return nil, fmt.Errorf("entry %d: %w", index, err)
 	}
-	m.shard.TimeMs = m.timeAfter(header.TimeMS)
+	if err := m.setTime(b, header.TimeMS); err != nil {
+		return nil, fmt.Errorf("entry %d: %w", index, err)
+	}
 	m.shard.ClockMs = max(m.shard.GetClockMs(), header.ClockMS)
 	m.requests.key = header.Proposer
 	for raw, err := range splitCommands(commands) {

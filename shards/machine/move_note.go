@@ -159,7 +159,8 @@ func ownerOf(table Table, ns tenancy.NamespaceID, key []byte) (owner tenancy.Nam
 	case table == TableLeases && len(key) == leaseKeyBytes:
 		return tenancy.NamespaceID(binary.BigEndian.Uint64(key)), true
 	case (table == TableTimers || table == TableAges) && len(key) >= 16:
-		return tenancy.NamespaceID(binary.BigEndian.Uint64(key[8:])), true
+		owner := tenancy.NamespaceID(binary.BigEndian.Uint64(key[8:]))
+		return owner, owner != shardRows // see isSweep
 	default:
 		return 0, false
 	}

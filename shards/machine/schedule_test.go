@@ -219,3 +219,27 @@ func TestCatchUpIsSpreadOverCommands(t *testing.T) {
 		})
 	}
 }
+
+func TestSchedulesResumeWhenTheTimeIsSetBack(t *testing.T) {
+	t.Parallel()
+	const now, schedules = 50 * yearMS, 300 // more than one step of the sweep visits
+	for level, want := range map[uint32][]uint64{10: {1, 1, 1, 1, 1, 2}, 11: {1, 1, 2, 3, 3, 4}} {
+		s := newShard(t)
+		s.at(now, 0, raise(level))
+		for i := range schedules {
+			put := callOf(t, 1, &flotillav1.PutScheduleRequest{Schedule: &flotillav1.Schedule{
+				Name: fmt.Sprint("s", i), When: &flotillav1.Schedule_Every{Every: durationpb.New(time.Hour)}, Queue: "q", Overlap: flotillav1.Overlap_OVERLAP_ALLOW,
+			}})
+			require.NoError(t, s.at(now, 0, put).Err)
+		}
+		wake := &internalv1.Command{Operation: &internalv1.Command_ExpireLeases{ExpireLeases: &internalv1.ExpireLeases{LeasesMax: 1000, KeysMax: 10}}}
+		for i, hour := range []uint64{3, 0, 1, 2, 3, 4} {
+			for range 3 {
+				require.NoError(t, s.at(now+hour*hourMS, s.machine.Clock()+1, wake).Err)
+				s.load()
+			}
+			got, _ := s.ask(1, &flotillav1.GetQueueRequest{Queue: "q"}).(*flotillav1.GetQueueResponse)
+			require.Equal(t, want[i]*schedules, got.GetQueue().GetReady(), "level %d, step %d", level, i)
+		}
+	}
+}

@@ -175,6 +175,10 @@ func (m *Machine) takeTimers(rows Rows, line *timerQueue, most int) (due [][]byt
 			line.from = min(line.from, atMS)
 			return noMoreTimers, nil
 		}
+		if isSweep(key) {
+			due = append(due, bytes.Clone(key))
+			return nextTimer, nil
+		}
 		if rests, err := m.isResting(rows, owner); err != nil || rests {
 			return nextTimer, err
 		}
@@ -247,6 +251,9 @@ func (m *Machine) wakeOne(b Batch, key []byte) error {
 	}
 	if err := b.DeleteRow(TableTimers, shardRows, key); err != nil {
 		return fmt.Errorf("remove a timer: %w", err)
+	}
+	if isSweep(key) {
+		return m.sweep(b, key[timerNameAt:])
 	}
 	return m.wake(b, timerOwner(key), key[timerNameAt-1], key[timerNameAt:])
 }

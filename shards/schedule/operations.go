@@ -25,6 +25,7 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 			s.run()
 		}
 		s.skipAll()
+		s.forgetEarlyRuns(again)
 		if !proto.Equal(wanted.GetEvery(), s.GetSchedule().GetEvery()) {
 			s.MadeMs = tx.TimeMS()
 		}
@@ -103,6 +104,7 @@ func pause(tx procedure.Tx, req *flotillav1.PauseScheduleRequest) (*flotillav1.P
 		return &flotillav1.PauseScheduleResponse{}, nil
 	}
 	s.Schedule.Paused = false
+	s.followClock()
 	s.sendQueued()
 	s.run()
 	s.Schedule.Paused = !req.GetResume()
@@ -136,6 +138,9 @@ func remove(tx procedure.Tx, req *flotillav1.DeleteScheduleRequest) (*flotillav1
 	}
 	for number := s.GetRuns(); number > 0 && number+runsKept > s.GetRuns(); number-- {
 		tx.DeleteRow(runKey(s.name, number))
+	}
+	if _, ok := tx.Row(spansKey(s.name)); ok {
+		tx.DeleteRow(spansKey(s.name))
 	}
 	tx.DeleteRow(stateKey(s.name))
 	return &flotillav1.DeleteScheduleResponse{Deleted: true}, nil

@@ -27,6 +27,7 @@ const (
 const (
 	skippedOverlap       = "overlap"
 	skippedMissed        = "missed"
+	skippedAlreadyRan    = "already ran"
 	skippedFull          = "queue full"
 	skippedNamespaceFull = "namespace full"
 	skippedRefused       = "refused by the queue"
@@ -48,13 +49,39 @@ const none = -1
 // for, and those before them are left out. If none are, the newest one is run unless it is so late.
 func (s *schedule) cover(most int, lateMS uint64) {
 	now := s.tx.TimeMS()
+	if s.GetNextMs() == 0 || s.GetNextMs() > now {
+		return
+	}
+	var spans []span
+	tracked := s.tx.Level() >= LevelSetBack
+	if tracked {
+		spans = s.readSpans()
+	}
+	for _, at := range s.advance(most) {
+		var added bool
+		if most == none || most == 0 && at+lateMS < now {
+			s.skip(at, skippedMissed)
+		} else if spans, added = s.addRun(spans, at); added || !tracked {
+			s.begin(at)
+		} else {
+			s.skip(at, skippedAlreadyRan)
+		}
+	}
+	if tracked {
+		s.writeSpans(spans)
+	}
+}
+
+// advance moves past the due times that have come. It returns the newest, and skips the others.
+func (s *schedule) advance(most int) []uint64 {
+	now := s.tx.TimeMS()
 	var due []uint64
 	for looked := 0; s.GetNextMs() != 0 && s.sentMS(s.GetNextMs()) <= now; looked++ {
 		if looked == timesMax { // those that are left now may not be the newest
 			if len(due) > 0 {
 				s.NextMs = due[0]
 			}
-			return
+			return nil
 		}
 		due = append(due, s.GetNextMs())
 		s.CoveredMs = max(s.GetCoveredMs(), s.GetNextMs())
@@ -64,13 +91,7 @@ func (s *schedule) cover(most int, lateMS uint64) {
 			due = due[1:]
 		}
 	}
-	for _, at := range due {
-		if most == none || most == 0 && at+lateMS < now {
-			s.skip(at, skippedMissed)
-		} else {
-			s.begin(at)
-		}
-	}
+	return due
 }
 
 // begin runs a due time, unless the run before is going on and that matters.

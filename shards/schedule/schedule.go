@@ -13,6 +13,7 @@ import (
 //
 //	1 | name                          -> internal.v1.ScheduleState
 //	2 | name | 0xff | number (8 B)    -> flotilla.v1.ScheduleRun
+//	2 | name | 0xff | 0 (8 B)         -> the due times that have run: see span
 const (
 	stateRows = 1
 	runRows   = 2
@@ -83,8 +84,9 @@ func (s *schedule) sentMS(dueMS uint64) uint64 {
 
 // What a schedule is woken for.
 const (
-	timerDue   = iota + 1
-	timerEnded // about a run
+	timerDue     = iota + 1
+	timerEnded   // about a run
+	timerSetBack // never stored
 )
 
 // IsRun reports whether the timer with this name starts a run. The others report that a run has ended.
@@ -108,7 +110,9 @@ func wake(tx procedure.Tx, timer []byte) {
 	if s == nil || s.GetLife() != life {
 		return
 	}
-	if timer[0] != timerDue {
+	if timer[0] == timerSetBack {
+		s.followClock()
+	} else if timer[0] != timerDue {
 		s.ended(binary.BigEndian.Uint64(run))
 	} else if untilMS, off := tx.PutOff(); off {
 		s.putOff(untilMS)

@@ -451,7 +451,7 @@ func TestLedgersForget(t *testing.T) {
 	runs := do[*flotillav1.ListRunsResponse](n, &flotillav1.ListRunsRequest{Name: "s"}).GetRuns()
 	require.Len(t, runs, 100)
 	require.EqualValues(t, 150, runs[0].GetNumber())
-	require.Len(t, n.Rows, 101)
+	require.Len(t, n.Rows, 102, "the ledger, the state and the spans")
 	do[*flotillav1.DeleteScheduleResponse](n, &flotillav1.DeleteScheduleRequest{Name: "s"})
 	require.Empty(t, n.Rows)
 }

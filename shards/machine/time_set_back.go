@@ -1,0 +1,57 @@
+package machine
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+
+	"github.com/flotillakv/flotilla/shards/schedule"
+)
+
+// When the time is set back, schedules may be waiting for due times that are now far away. A sweep over the calendar's
+// timers notifies them. Its next step is a timer without a namespace, whose name is the key at which to continue.
+const (
+	// setBackMinMS is the smallest step that starts a sweep. Smaller ones can recur with every change of leader.
+	setBackMinMS = 60_000
+	// sweptTimersMax limits the timers that one step visits.
+	sweptTimersMax = 256
+)
+
+func isSweep(timer []byte) bool { return timerOwner(timer) == shardRows }
+
+// setTime applies the time of an entry.
+func (m *Machine) setTime(b Batch, proposedMS uint64) error {
+	before := m.Now()
+	m.shard.TimeMs = m.timeAfter(proposedMS)
+	if m.Now()+setBackMinMS > before || m.ShardLevel() < schedule.LevelSetBack {
+		return nil
+	}
+	return m.sweepLater(b, binary.BigEndian.AppendUint64(nil, calendar|m.Now()))
+}
+
+func (m *Machine) sweepLater(b Batch, from []byte) error {
+	at := m.Clock() + 1
+	m.timers[0].from = min(m.timers[0].from, at)
+	if err := b.SetRow(TableTimers, shardRows, timerKey(at, shardRows, 0, from), nil); err != nil {
+		return fmt.Errorf("store a sweep of the schedules: %w", err)
+	}
+	return nil
+}
+
+func (m *Machine) sweep(b Batch, from []byte) error {
+	keys, err := keysIn(b, TableTimers, shardRows, from, bytes.Repeat([]byte{0xff}, 8), sweptTimersMax+1)
+	if err != nil {
+		return err
+	}
+	for i, key := range keys {
+		switch {
+		case i == sweptTimersMax:
+			return m.sweepLater(b, key)
+		case len(key) > timerNameAt && key[timerNameAt-1] == schedule.ID && schedule.IsRun(key[timerNameAt:]):
+			if err := m.wake(b, timerOwner(key), schedule.ID, schedule.SetBackTimer(key[timerNameAt:])); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
