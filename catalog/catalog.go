@@ -41,6 +41,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -63,6 +64,8 @@ type Config struct {
 	// shard is reachable. It should exceed a leader election, so that elections do not delay requests. Default 5
 	// s.
 	FreshFor time.Duration
+	// Time, if set, is the clock for stored timestamps and automatic deletions.
+	Time *clustertime.Clock
 }
 
 // A Catalog reads and changes the records. Per-request lookups use a bounded cache, which Run keeps up to date. A
@@ -91,13 +94,16 @@ type Catalog struct {
 }
 
 // New creates a catalog. Run also updates directory, which host may need to find the system shard. now is the
-// clock for stored timestamps and cache freshness.
+// clock for cache freshness, and the default for Config.Time.
 func New(host Host, directory *Directory, cfg Config, now func() time.Time, log *slog.Logger) (*Catalog, error) {
 	records, err := newCache(recordsCachedMax)
 	if err != nil {
 		return nil, err
 	}
 	st := &store{host: host, directory: directory, now: now, log: log, cache: records, manyDue: make(chan struct{}, 1)}
+	if cfg.Time != nil {
+		st.now, st.clock = cfg.Time.Now, cfg.Time
+	}
 	st.freshness.init(cmp.Or(cfg.FreshFor, 5*time.Second), now)
 	st.mark.Store(&knownMark{})
 

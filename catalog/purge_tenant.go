@@ -20,8 +20,11 @@ var errNotDue = errors.New("the tenant is not due for removal")
 
 // DueTenants lists up to limit deleted tenants whose grace period is over.
 func (c *purgeCatalog) DueTenants(ctx context.Context, limit uint64) ([]tenancy.TenantID, error) {
-	now := c.nowMS()
-	names, err := c.due.names(ctx, c.store, span{prefix: duePrefix, before: fmt.Sprintf("%016x", now+1), limit: limit})
+	due := span{prefix: duePrefix, before: fmt.Sprintf("%016x", c.nowMS()+1), limit: limit}
+	if from := c.clock.DefersBefore().UnixMilli(); from > 0 {
+		due.after = fmt.Sprintf("%016x", from)
+	}
+	names, err := c.due.names(ctx, c.store, due)
 	var list []tenancy.TenantID
 	for _, name := range names {
 		if _, tenant, ok := strings.Cut(name, "-"); ok {
@@ -131,7 +134,7 @@ func (c *purgeCatalog) readErasures(ctx context.Context, tenants []tenancy.Tenan
 		return nil, err
 	}
 	for i, owner := range owners {
-		if due := owner.message.GetPurgeTimeMs(); due != 0 && due <= c.nowMS() { // else it was resumed at the last moment
+		if due := owner.message.GetPurgeTimeMs(); due != 0 && c.mayDelete(due) { // else it was resumed at the last moment
 			list = append(list, &erasure{of: refOf(tenants[i], owner.message), owner: owner})
 		}
 	}

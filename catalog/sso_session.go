@@ -106,10 +106,12 @@ func (c *ssoCatalog) CreateSession(ctx context.Context, tenant tenancy.TenantID,
 		all, own := 1, 1
 		for _, other := range list {
 			same := other.GetSubject() == s.GetSubject()
+			// At the limit, waiting for the time to be confirmed would block sign-ins.
+			expired := c.mayDelete(other.GetExpireTimeMs()) || len(list) >= sessionsMax && other.GetExpireTimeMs() <= c.nowMS()
 			switch {
 			case other.ID == s.ID:
 				return &tenancy.AlreadyExistsError{What: "session", Name: s.ID}
-			case other.GetExpireTimeMs() <= c.nowMS(), other.GetRegistration() != s.GetRegistration(), same && own >= sessionsOfPersonMax:
+			case expired, other.GetRegistration() != s.GetRegistration(), same && own >= sessionsOfPersonMax:
 				t.remove(sessionKey(tenant, other.ID))
 				continue
 			case same:

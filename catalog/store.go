@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/shards"
 )
 
@@ -14,6 +15,7 @@ type store struct {
 	host      Host
 	directory *Directory
 	now       func() time.Time
+	clock     *clustertime.Clock // nil if now is always trusted
 	log       *slog.Logger
 	cache     *cache
 	freshness freshness
@@ -30,6 +32,11 @@ const systemEpoch = 1
 const recordsCachedMax = 393_216
 
 func (st *store) nowMS() uint64 { return uint64(st.now().UnixMilli()) }
+
+// mayDelete reports whether the deadline of an automatic deletion has passed on a clock that can be trusted.
+func (st *store) mayDelete(deadlineMS uint64) bool {
+	return deadlineMS <= st.nowMS() && !st.clock.Defers(time.UnixMilli(int64(deadlineMS)))
+}
 
 // lookup returns a cached record or loads it. K2 limits how stale the result can be.
 func (st *store) lookup(ctx context.Context, key string, load func(context.Context, shards.Consistency) (any, error)) (any, error) {

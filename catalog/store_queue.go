@@ -16,7 +16,7 @@ type queueHead struct {
 // names lists the first names in a span.
 func (h *queueHead) names(ctx context.Context, st *store, s span) ([]string, error) {
 	if after := h.after.Swap(nil); after != nil && *after < s.before { // the clock may have been set back
-		s.after = *after
+		s.after = max(s.after, *after)
 	}
 	names, err := st.names(ctx, s)
 	if err == nil && len(names) > 0 && uint64(len(names)) == s.limit {

@@ -102,7 +102,8 @@ func (c *usageCatalog) WriteUsage(ctx context.Context, rows []UsageRow) error {
 			return fmt.Errorf("encode a tenant's usage: %w", err)
 		}
 		txn.Success = append(txn.Success, putOp(&flotillav1.PutRequest{Key: []byte(usageHourKey(row.Tenant, row.Hour) + row.Boot), Value: value}))
-		if row.First && row.Hour > usageHours {
+		// The row's hour comes from the system clock. A later hour's row removes whatever this one leaves.
+		if row.First && row.Hour > usageHours && (c.clock == nil || row.Hour <= c.nowMS()/hourMS && c.clock.DefersBefore().IsZero()) {
 			txn.Success = append(txn.Success, c.removeOldUsage(row.Tenant, row.Hour-usageHours)...)
 		}
 	}

@@ -78,6 +78,9 @@ const usageForgottenMax = 1000
 // reports whether there may be more.
 func (c *usageCatalog) ForgetUsage(ctx context.Context) (more bool, err error) {
 	before := c.now().Add(-usageHours * time.Hour).UnixMilli()
+	if !c.clock.DefersBefore().IsZero() {
+		return false, nil
+	}
 	first, err := c.names(ctx, span{prefix: usageEndsPrefix, before: fmt.Sprintf("%016x", max(before, 0)), limit: 1})
 	if err != nil || len(first) == 0 {
 		return false, err

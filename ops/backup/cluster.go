@@ -57,6 +57,15 @@ type Copier struct {
 	verified map[string]bool
 	// reached is set once the cluster was reachable, and reported once an outage was passed to Trouble.
 	reached, reported bool
+	// clock dates backups. If it is nil, the system clock does.
+	clock func() time.Time
+}
+
+func (c *Copier) now() time.Time {
+	if c.clock == nil {
+		return time.Now()
+	}
+	return c.clock()
 }
 
 func (c *Copier) progress(done, all uint64, what string) {

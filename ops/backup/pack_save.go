@@ -55,7 +55,7 @@ func (s *saving) savePacked(ctx context.Context, operators []byte) (*Found, erro
 	if err != nil {
 		return nil, err
 	}
-	req, began := &adminv1.MarkClusterRequest{NamespacesMin: packFrom}, time.Now()
+	req, began := &adminv1.MarkClusterRequest{NamespacesMin: packFrom}, s.copier.now()
 	if base != nil {
 		req = &adminv1.MarkClusterRequest{Since: base.Packed.Mark}
 	}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/flotillakv/flotilla/internal/clustertime"
 )
 
 // Rules is a retention policy, applied separately to each cluster, tenant and namespace. Any rule can keep a backup.
@@ -58,9 +60,17 @@ func (r Rules) periods() []period {
 	}
 }
 
-// PlanPrune decides which backups to keep. It ignores unrelated folders and keeps renamed backups. It fails if
-// it cannot determine a backup's dependencies, and returns ErrNoRules if the rules would keep nothing.
+// PlanPrune decides which backups to keep. It ignores unrelated folders and keeps renamed and future-dated backups.
+// It fails if it cannot determine a backup's dependencies, and returns ErrNoRules if the rules would keep nothing.
 func PlanPrune(ctx context.Context, place Place, rules Rules, now time.Time) ([]Fate, error) {
+	return planPrune(ctx, place, rules, now, nil)
+}
+
+// inFuture reports whether a backup was dated by a clock that was ahead. Its real age is unknown.
+func inFuture(dated, now time.Time) bool { return dated.Sub(now) > clustertime.Tolerance }
+
+// planPrune also keeps the backups whose deletion the clock defers. The clock can be nil.
+func planPrune(ctx context.Context, place Place, rules Rules, now time.Time, clock *clustertime.Clock) ([]Fate, error) {
 	if rules == (Rules{Cluster: rules.Cluster}) || rules.Within < 0 {
 		return nil, ErrNoRules
 	}
@@ -81,7 +91,7 @@ func PlanPrune(ctx context.Context, place Place, rules Rules, now time.Time) ([]
 			if err != nil {
 				return nil, err
 			}
-			if now.Sub(written) < abandonedAfter {
+			if now.Sub(written) < abandonedAfter || clock.Defers(written.Add(abandonedAfter)) {
 				fate.Keep = []string{"being written"}
 			}
 		case damaged:
@@ -92,6 +102,10 @@ func PlanPrune(ctx context.Context, place Place, rules Rules, now time.Time) ([]
 			fate.Keep = []string{"renamed"}
 		case rules.Cluster != "" && b.Cluster() != rules.Cluster:
 			fate.Keep = []string{"another cluster's"}
+		case inFuture(b.Time, now):
+			fate.Keep = []string{"dated in the future"}
+		case clock.Defers(b.Time.Add(rules.Within)):
+			fate.Keep = []string{"the time is unconfirmed"}
 		}
 		plan = append(plan, fate)
 	}

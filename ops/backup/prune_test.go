@@ -151,7 +151,7 @@ func TestPruneThatFails(t *testing.T) {
 		for _, name := range []string{"acme", "acme/live"} {
 			made(t, place, name, noon.Add(9*time.Hour), "")
 		}
-		plan, err := PlanPrune(t.Context(), place, Rules{Last: 1}, noon)
+		plan, err := PlanPrune(t.Context(), place, Rules{Last: 1}, noon.Add(9*time.Hour))
 		require.NoError(t, err)
 		require.ErrorIs(t, Prune(t.Context(), place, plan, func(uint64, uint64, string) {}), errFailing)
 		rest, err := List(t.Context(), place)

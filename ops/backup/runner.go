@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/ops/clock"
 )
 
@@ -18,6 +19,8 @@ type Policy struct {
 	Every time.Duration
 	// Keep is applied after each backup. The zero value keeps all backups.
 	Keep Rules
+	// Time, if set, defers pruning while the time is unconfirmed.
+	Time *clustertime.Clock
 	// Open opens the location if the Copier has none. The location may be unavailable when a node starts.
 	Open func(ctx context.Context) (Place, error)
 }
@@ -46,7 +49,9 @@ type Runner struct {
 
 // NewRunner creates a Runner and registers its metrics.
 func NewRunner(copier *Copier, policy Policy, leads func() bool, now func() time.Time, metrics prometheus.Registerer, log *slog.Logger) *Runner {
-	r := &Runner{copier: copier, policy: policy, leads: leads, now: now, log: log, failures: prometheus.NewCounter(prometheus.CounterOpts{
+	dated := *copier
+	dated.clock = now
+	r := &Runner{copier: &dated, policy: policy, leads: leads, now: now, log: log, failures: prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "flotilla_backup_failures_total", Help: "Cluster backups by this node that failed or were incomplete.",
 	})}
 	metrics.MustRegister(r.failures, r)
@@ -66,8 +71,8 @@ func (r *Runner) Collect(metrics chan<- prometheus.Metric) {
 		return
 	}
 	age := math.Inf(1)
-	if last := r.last.Load(); last > 0 {
-		age = r.now().Sub(time.UnixMilli(last)).Seconds()
+	if last := r.last.Load(); last > 0 && !inFuture(time.UnixMilli(last), r.now()) {
+		age = max(r.now().Sub(time.UnixMilli(last)).Seconds(), 0)
 	}
 	metrics <- prometheus.MustNewConstMetric(ageDesc, prometheus.GaugeValue, age)
 }
@@ -111,6 +116,9 @@ func (r *Runner) backUpIfDue(ctx context.Context) error {
 		}
 		r.copier.Place = place
 	}
+	if inFuture(time.UnixMilli(r.last.Load()), r.now()) {
+		r.last.Store(0)
+	}
 	if r.last.Load() == 0 {
 		last, err := r.copier.lastOfCluster(ctx)
 		if err != nil {
@@ -150,7 +158,7 @@ func (r *Runner) prune(ctx context.Context, cluster string) error {
 		return nil
 	}
 	rules.Cluster = cluster
-	plan, err := PlanPrune(ctx, r.copier.Place, rules, r.now())
+	plan, err := planPrune(ctx, r.copier.Place, rules, r.now(), r.policy.Time)
 	if err != nil {
 		return err
 	}

@@ -35,7 +35,7 @@ func (c *Copier) Save(ctx context.Context, tenant, namespace string, earlier *Fo
 		_, err := retry(ctx, c, c.Cluster.EndBackup, &adminv1.EndBackupRequest{Backup: begun.GetBackup()})
 		return err
 	}
-	w, err := Create(ctx, c.Place, c.Keys, tenant, namespace, time.Now())
+	w, err := Create(ctx, c.Place, c.Keys, tenant, namespace, c.now())
 	if err == nil {
 		made, err = c.copy(ctx, begun.GetBackup(), w, earlier)
 	}

@@ -123,7 +123,7 @@ func foldersByName(ctx context.Context, place Place) (map[string][]string, error
 }
 
 // newest returns the cluster's last complete backup among folders, or nil. Unreadable backups are reported and
-// skipped, so that they cannot block new backups.
+// skipped, so that they cannot block new backups. Future-dated backups are skipped too.
 func (c *Copier) newest(ctx context.Context, folders []string, cluster string) (*Found, error) {
 	for _, folder := range slices.Backward(folders) {
 		m, err := Open(ctx, c.Place, folder)
@@ -131,7 +131,7 @@ func (c *Copier) newest(ctx context.Context, folders []string, cluster string) (
 		switch {
 		case unusable || ctx.Err() != nil:
 			return nil, errors.Join(err, ctx.Err())
-		case err == nil && m.Cluster() == cluster:
+		case err == nil && m.Cluster() == cluster && !inFuture(m.Time, c.now()):
 			return &Found{Folder: folder, Manifest: m}, nil
 		case err != nil && !errors.Is(err, ErrUnfinished) && c.Trouble != nil:
 			c.Trouble(fmt.Errorf("skipping an unreadable backup: %w", err))

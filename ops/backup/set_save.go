@@ -64,7 +64,7 @@ func (c *Copier) clusterID(ctx context.Context) (string, error) {
 // SaveCluster backs up all tenants that are not being deleted. operators reports whether the backup includes
 // operator credentials, which requires the owner role.
 func (c *Copier) SaveCluster(ctx context.Context, incremental bool) (made *Found, operators bool, err error) {
-	began := time.Now()
+	began := c.now()
 	cluster, err := c.clusterID(ctx)
 	if err != nil {
 		return nil, false, err
@@ -216,7 +216,7 @@ func isBusy(err error) bool {
 // tenant backs up a tenant.
 func (s *saving) tenant(ctx context.Context, tenant string) (made *Found, err error) {
 	var exported *adminv1.ExportTenantResponse
-	began := time.Now()
+	began := s.copier.now()
 	err = s.work(ctx, func(c *Copier) error {
 		exported, err = retry(ctx, c, c.Cluster.ExportTenant, &adminv1.ExportTenantRequest{Tenant: tenant})
 		return err

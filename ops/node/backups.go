@@ -52,13 +52,13 @@ func newBackupTask(n *localNode, replicas *host.Host, api admin.Config) (run fun
 		node, _ := replicas.Leader(shards.SystemShard)
 		return node == n.id()
 	}
-	policy := backup.Policy{Every: cfg.Every, Keep: backup.Rules{Within: cfg.KeepWithin}, Open: func(ctx context.Context) (backup.Place, error) {
+	policy := backup.Policy{Every: cfg.Every, Keep: backup.Rules{Within: cfg.KeepWithin}, Time: n.clusterTime, Open: func(ctx context.Context) (backup.Place, error) {
 		return backup.OpenLockedPlace(ctx, address, cfg.LockFor)
 	}}
 	n.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "flotilla_backup_interval_seconds", Help: "Interval between cluster backups, set by --backup-every.",
 	}, cfg.Every.Seconds))
-	scheduler := backup.NewRunner(copier, policy, leads, n.cfg.System.Now, n.metrics, n.log)
+	scheduler := backup.NewRunner(copier, policy, leads, n.clusterTime.Now, n.metrics, n.log)
 	return func(ctx context.Context) error {
 		ctx = buckets.WithProgress(ctx, func(line string) { n.log.Info("backups are waiting for a build", "progress", line) })
 		if address.InBucket() { // report a missing binary now, before this node becomes the leader

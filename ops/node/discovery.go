@@ -267,6 +267,7 @@ func (d *discovery) checkClone(ctx context.Context) error {
 	for _, other := range found {
 		d.clocks.observe(other, asked)
 	}
+	d.clocks.vote()
 	if err := d.checkGivenUp(found); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/ops/datadir"
 	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -17,12 +18,13 @@ import (
 
 // localNode is what all components share: the configuration, the node's identity, and its view of the cluster.
 type localNode struct {
-	cfg     Config
-	log     *slog.Logger
-	metrics *prometheus.Registry
-	life    lifecycle
-	bootID  string // identifies this process
-	started time.Time
+	cfg         Config
+	log         *slog.Logger
+	metrics     *prometheus.Registry
+	life        lifecycle
+	bootID      string // identifies this process
+	started     time.Time
+	clusterTime *clustertime.Clock
 
 	dir       *datadir.Dir // nil until discovery has opened it
 	directory *catalog.Directory

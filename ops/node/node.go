@@ -13,6 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/access"
 	"github.com/flotillakv/flotilla/gateway/admin"
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/placement"
 	"github.com/flotillakv/flotilla/shards"
 )
@@ -43,7 +44,7 @@ type Node struct {
 func newNode(cfg Config) *Node {
 	local := &localNode{
 		cfg: cfg, bootID: rand.Text(), metrics: prometheus.NewRegistry(), directory: catalog.NewDirectory(),
-		started: time.Now(), registered: make(chan struct{}),
+		started: time.Now(), clusterTime: clustertime.New(cfg.System.withDefaults().Now), registered: make(chan struct{}),
 	}
 	local.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	n := &Node{local: local, telemetry: &telemetry{localNode: local, access: access.New(cfg.AccessLog)}}
@@ -52,7 +53,7 @@ func newNode(cfg Config) *Node {
 	n.certs = &certificates{localNode: local}
 	n.ports = &ports{localNode: local, certs: n.certs}
 	n.peers = &peerClient{localNode: local, ports: n.ports}
-	n.clocks = &clockMonitor{localNode: local, peers: n.peers}
+	n.clocks = &clockMonitor{localNode: local, peers: n.peers, readings: make(map[string]clustertime.Reading)}
 	n.storage = &storage{localNode: local, telemetry: n.telemetry, ports: n.ports, peers: n.peers}
 	n.discovery = &discovery{localNode: local, ports: n.ports, peers: n.peers, clocks: n.clocks, storage: n.storage}
 	n.rollback = &rollbackCheck{localNode: local, peers: n.peers, storage: n.storage}
@@ -212,7 +213,7 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 		}
 		repair := &storeRepair{localNode: local, storage: n.storage, scrubs: n.scrubs, catalog: cat, agent: agent}
 		tasks = append(tasks, agent.Run, n.scrubs.files.Run, n.scrubs.rows.Run, repair.run,
-			placement.NewReaper(id, host, cat, log).WithMetrics(local.metrics).Run, placement.NewMover(id, host, cat, n.load.cluster, cfg.System.Now, log).Run)
+			placement.NewReaper(id, host, cat, log).WithMetrics(local.metrics).Run, placement.NewMover(id, host, cat, n.load.cluster, local.clusterTime.Now, log).Run)
 	}
 	if host != nil && cfg.Backups.To != "" {
 		backUp, err := newBackupTask(local, host, n.adminConfig())
@@ -222,7 +223,7 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 		tasks = append(tasks, backUp)
 	}
 	if host != nil && !cfg.standalone() {
-		loop := placement.NewLoop(id, host, cat, local.directory, n.load.cluster, cfg.policy(), local.metrics, cfg.System.Now, log)
+		loop := placement.NewLoop(id, host, cat, local.directory, n.load.cluster, cfg.policy(), local.metrics, local.clusterTime.Now, log)
 		tasks = append(tasks, n.disk.yieldWhileFull, loop.Run)
 	}
 	if !cfg.standalone() {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/ops/clock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
@@ -31,6 +32,8 @@ type clockMonitor struct {
 	peers *peerClient
 
 	skews skews
+	// readings has the clocks observed since the last vote, by node ID. Only discovery and then run use it.
+	readings map[string]clustertime.Reading
 }
 
 // run compares clocks periodically, and warns once each time a node exceeds skewMax.
@@ -46,9 +49,32 @@ func (m *clockMonitor) run(ctx context.Context) error {
 				most = max(most, m.compare(ctx, address).Abs())
 			}
 		}
+		m.vote()
 		largest.Set(most.Seconds())
 	}
 	return nil
+}
+
+// vote sets the cluster time from the clocks of the nodes that host replicas and have not been declared dead.
+func (m *clockMonitor) vote() {
+	defer clear(m.readings)
+	if m.cfg.standalone() {
+		return
+	}
+	m.readings[m.id()] = m.clusterTime.Read(m.cfg.System.Now())
+	var voters int
+	var readings []clustertime.Reading
+	for id, node := range m.directory.Nodes() {
+		reading, reached := m.readings[id]
+		if !node.GetHosts() || node.GetState() == internalv1.NodeState_NODE_STATE_REMOVED || node.GetDeadSinceMs() != 0 && !reached {
+			continue
+		}
+		voters++
+		if reached {
+			readings = append(readings, reading)
+		}
+	}
+	m.clusterTime.Vote(voters, readings)
 }
 
 // compare returns the skew of the node at an address, or 0 if it is unreachable.
@@ -66,6 +92,7 @@ func (m *clockMonitor) observe(remote *internalv1.HelloResponse, sent time.Time)
 	if remote.GetBootId() == m.bootID || remote.GetClusterId() != m.clusterID() {
 		return 0
 	}
+	m.readings[remote.GetNodeId()] = m.clusterTime.Read(time.UnixMicro(int64(remote.GetTimeUs())))
 	trip := time.Since(sent)
 	skew := time.UnixMicro(int64(remote.GetTimeUs())).Sub(sent.Round(0).Add(trip / 2))
 	skew -= max(-trip/2, min(trip/2, skew)) // subtract the uncertainty

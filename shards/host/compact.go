@@ -101,8 +101,11 @@ func (h *Host) compactSoon(ctx context.Context, s *shard) {
 
 // agedBefore is the moment before which history is too old now, or 0 if the shard has none that old.
 func (h *Host) agedBefore(backlog machine.Backlog) uint64 {
-	before := uint64(max(0, h.cfg.Now().Add(-h.cfg.CompactionAge).UnixMilli()))
+	before := uint64(max(0, h.cfg.clusterTime().Add(-h.cfg.CompactionAge).UnixMilli()))
 	if h.cfg.CompactionAge <= 0 || backlog.AgedMS == 0 || before < backlog.AgedMS {
+		return 0
+	}
+	if h.cfg.Time.Defers(time.UnixMilli(int64(backlog.AgedMS)).Add(h.cfg.CompactionAge)) && h.Room() == shards.RoomForAll {
 		return 0
 	}
 	return before
@@ -121,7 +124,7 @@ func (h *Host) compactSlice(ctx context.Context, s *shard) bool {
 		return false
 	}
 	backlog := s.replica.Backlog()
-	events, before := sliceEvents(behind(backlog, h.cfg.Now())), h.agedBefore(backlog)
+	events, before := sliceEvents(behind(backlog, h.cfg.clusterTime())), h.agedBefore(backlog)
 	if room != shards.RoomForAll {
 		events = max(events, sliceEventsUsual)
 	} else {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/config"
 
+	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/internal/failstop"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fair"
@@ -32,6 +33,8 @@ type Config struct {
 	Exit func(error)
 	// Now reads the wall clock. Default: the real one.
 	Now func() time.Time
+	// Time dates log entries, and so drives schedules and compaction by age. If it is nil, Now is trusted instead.
+	Time *clustertime.Clock
 	// Transport sends Raft messages to other nodes, by node ID. By default, the node has no peers.
 	Transport config.TransportFactory
 
@@ -79,6 +82,13 @@ type Config struct {
 	// MaintenanceInterval is how often a shard's leader looks for revisions
 	// to compact and to purge. Default 1 s.
 	MaintenanceInterval time.Duration
+}
+
+func (c Config) clusterTime() time.Time {
+	if c.Time == nil {
+		return c.Now()
+	}
+	return c.Time.Now()
 }
 
 // WithDefaults fills the zero fields.

@@ -259,7 +259,7 @@ func (p *proposer) encode(calls []*shards.Call, sequence uint64) []byte {
 		size += len(c.Command) + 4
 	}
 	entry := machine.AppendHeader(make([]byte, 0, size), machine.Header{
-		Proposer: p.id, Sequence: sequence, TimeMS: uint64(p.now().UnixMilli()), ClockMS: p.clock.NowMS(),
+		Proposer: p.id, Sequence: sequence, TimeMS: uint64(p.cfg.clusterTime().UnixMilli()), ClockMS: p.clock.NowMS(),
 	})
 	for _, c := range calls {
 		entry = machine.AppendCommand(entry, c.Command)

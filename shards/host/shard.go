@@ -276,7 +276,7 @@ func (h *Host) newShard(id shards.ShardID, replicaID uint64) *shard {
 		return h.notLeader(s)
 	})
 	s.reader = newReader(id, h.node, h.cfg, m)
-	s.gauges = h.metrics.watchReplica(id, s.replica, h.cfg.Now)
+	s.gauges = h.metrics.watchReplica(id, s.replica, h.cfg.clusterTime)
 	return s
 }
 

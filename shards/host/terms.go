@@ -27,7 +27,7 @@ func (h *Host) termsOfDue(ctx context.Context, s *shard, ask Terms) ([]*internal
 	defer cancel()
 	var due []machine.DueSchedules
 	err := h.readFrom(ctx, s, shards.Serializable, func(v *View) (err error) {
-		due, err = machine.DueSchedulesOf(v.rows, uint64(max(0, h.cfg.Now().UnixMilli())), s.clock.NowMS(), expireLeasesMax)
+		due, err = machine.DueSchedulesOf(v.rows, uint64(max(0, h.cfg.clusterTime().UnixMilli())), s.clock.NowMS(), expireLeasesMax)
 		return err
 	})
 	if err != nil || len(due) == 0 {

@@ -246,7 +246,7 @@ func TestIntegrationRefresh(t *testing.T) {
 			require.ErrorContains(t, a.put(t, session), "flotilla login")
 			requireCode(t, connect.CodeUnauthenticated, ended())
 			a.signIn(t, "bob")
-			require.Len(t, a.stored(t), 1)
+			require.Len(t, a.stored(t), 2, "a jump of the clock rejects a session, but does not delete it")
 		})
 	}
 }

@@ -1,0 +1,124 @@
+// Package clustertime keeps a wrong system clock from deleting data or running schedules early.
+//
+// Cluster time is the system time while that agrees with a majority of nodes, and otherwise the majority's time. If it
+// would jump, it continues on the monotonic clock until the jump has lasted for a while.
+//
+// Credentials must be checked against the system clock instead, and timeouts against the monotonic clock.
+package clustertime
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// Tolerance is the largest difference between clocks that agree, and the largest jump that is followed immediately.
+	Tolerance = 90 * time.Second
+	// jumpDelay is how long a larger jump is ignored. It must end, because the jump may be a correction, and because the
+	// monotonic clock stops while a machine is suspended.
+	jumpDelay = 5 * time.Minute
+	// probation is how long a node without peers distrusts its clock after a start or a jump.
+	probation = time.Hour
+)
+
+// A Reading is a clock's time, expressed as what that clock would have shown when the Clock was created. It therefore stays
+// constant until that clock jumps.
+type Reading struct{ origin time.Time }
+
+func (r Reading) agrees(other Reading) bool { return r.origin.Sub(other.origin).Abs() <= Tolerance }
+
+// A Clock provides cluster time. It is safe for concurrent use.
+type Clock struct {
+	system  func() time.Time
+	created time.Time
+
+	mu sync.Mutex
+	// current has been in effect since currentAt, and jump has been ignored since jumpAt.
+	current, jump     Reading
+	currentAt, jumpAt time.Time
+	// majority is the last time on which a majority agreed, or nil.
+	majority *Reading
+	hasPeers bool
+}
+
+// New returns a Clock that starts at the system time.
+func New(system func() time.Time) *Clock {
+	c := &Clock{system: system, created: time.Now()}
+	c.current, c.currentAt = c.Read(system()), c.created
+	return c
+}
+
+// Read converts the time that some clock shows right now.
+func (c *Clock) Read(now time.Time) Reading {
+	return Reading{now.Round(0).Add(-time.Since(c.created))}
+}
+
+// Vote takes the number of voting nodes, and the readings of those that are reachable. Both include this node if it votes.
+func (c *Clock) Vote(voters int, readings []Reading) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.hasPeers = voters > 1; !c.hasPeers {
+		c.majority = nil
+		return
+	}
+	sorted := slices.SortedFunc(slices.Values(readings), func(a, b Reading) int { return a.origin.Compare(b.origin) })
+	for first, last := 0, voters/2; last < len(sorted); first, last = first+1, last+1 {
+		if !sorted[first].agrees(sorted[last]) {
+			continue
+		}
+		middle := sorted[(first+last)/2]
+		if c.majority == nil { // the node may have started with a wrong clock
+			c.current = middle
+		}
+		c.majority = &middle
+		return
+	}
+}
+
+// Now returns the cluster time. It has a monotonic reading only while it equals the system time.
+func (c *Clock) Now() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := c.system()
+	local := c.Read(now)
+	if c.majority == nil || local.agrees(*c.majority) {
+		c.follow(local)
+	} else {
+		c.follow(*c.majority)
+	}
+	if c.current.origin.Equal(local.origin) {
+		return now
+	}
+	return c.current.origin.Add(time.Since(c.created))
+}
+
+func (c *Clock) follow(r Reading) {
+	switch {
+	case r.agrees(c.current):
+		c.current, c.jump = r, Reading{}
+	case !r.agrees(c.jump):
+		c.jump, c.jumpAt = r, time.Now()
+	case time.Since(c.jumpAt) >= jumpDelay:
+		c.current, c.currentAt, c.jump = r, time.Now(), Reading{}
+	}
+}
+
+// Defers reports whether an automatic deletion must wait although its deadline is before Now. Call it after Now.
+func (c *Clock) Defers(deadline time.Time) bool { return deadline.Before(c.DefersBefore()) }
+
+// DefersBefore returns the earliest deadline that an automatic deletion may act on.
+//
+// A node cannot tell downtime from a clock that is ahead. Until its time is confirmed, it therefore acts only on deadlines
+// that it has seen pass. Afterwards, or if c is nil, the result is the zero time.
+func (c *Clock) DefersBefore() time.Time {
+	if c == nil {
+		return time.Time{}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.majority != nil && c.majority.agrees(c.current) || !c.hasPeers && time.Since(c.currentAt) >= probation {
+		return time.Time{}
+	}
+	return c.current.origin.Add(c.currentAt.Sub(c.created) - Tolerance)
+}

@@ -1,0 +1,46 @@
+package backup_test
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/internal/clustertime"
+	"github.com/flotillakv/flotilla/ops/backup"
+)
+
+// The clock is wrong for long enough that a backup is dated a year ahead.
+func TestFutureBackupNeitherPrunesNorPostponesOthers(t *testing.T) {
+	t.Parallel()
+	dir := backup.Dir(t.TempDir())
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		var years atomic.Int64
+		clock := clustertime.New(func() time.Time { return time.Now().AddDate(int(years.Load()), 0, 0) })
+		policy := backup.Policy{Every: time.Hour, Keep: backup.Rules{Within: 270 * time.Minute}, Time: clock}
+		metrics := prometheus.NewRegistry()
+		r := backup.NewRunner(&backup.Copier{Cluster: &deserted{}, Place: dir}, policy, func() bool { return true }, clock.Now, metrics, slog.New(slog.DiscardHandler))
+		go func() { _ = r.Run(ctx) }()
+		backupsAfter := func(d time.Duration) []string {
+			<-time.After(d)
+			synctest.Wait()
+			folders, err := dir.Folders(ctx)
+			require.NoError(t, err)
+			return folders
+		}
+		require.Len(t, backupsAfter(130*time.Minute), 3)
+		years.Store(1)
+		require.Len(t, backupsAfter(20*time.Minute), 4)
+		years.Store(0)
+		require.Len(t, backupsAfter(2*time.Hour), 6)
+		require.InDelta(t, 1800, figures(t, metrics)["flotilla_backup_age_seconds"], 10)
+		require.Len(t, backupsAfter(3*time.Hour), 6, "pruning continues")
+	})
+}

@@ -1,0 +1,81 @@
+package e2e
+
+import (
+	"fmt"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/process"
+)
+
+func TestClockAYearAheadDeletesNothing(t *testing.T) {
+	t.Parallel()
+	for _, restart := range []bool{false, true} {
+		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
+			t.Parallel()
+			place := t.TempDir()
+			c := process.StartCluster(t, process.ClusterConfig{Nodes: 1, Faults: true, Flags: []string{
+				"--data-shards", "1", "--backup-to", place, "--backup-every", "1s", "--backup-keep-within", "30d",
+			}})
+			operate := func(args ...string) {
+				t.Helper()
+				result := c.Operate(t, 0, args...)
+				require.Equal(t, done, result.Code, result.Stderr)
+			}
+			backups := func() []string {
+				list, _ := filepath.Glob(filepath.Join(place, "_cluster.*", "manifest.json"))
+				return list
+			}
+			awaitBackups := func() {
+				t.Helper()
+				before := len(backups())
+				require.Eventually(t, func() bool { return len(backups()) >= before+2 }, 2*time.Minute, 20*time.Millisecond)
+			}
+			setClock := func(seconds int64) {
+				if restart {
+					c.Nodes[0].Stop(t)
+					defer c.Nodes[0].Start(t)
+				}
+				c.SetFaults(t, 0, process.Faults{ClockStepSeconds: seconds})
+			}
+			kv := c.Client(t, 0).Namespace("default").KV
+			old, err := kv.Put(t.Context(), "k", []byte("old"), nil)
+			require.NoError(t, err)
+			_, err = kv.Put(t.Context(), "k", []byte("new"), nil)
+			require.NoError(t, err)
+			operate("tenant", "create", "kept")
+			operate("tenant", "create", "erased")
+			operate("tenant", "delete", "kept")
+			awaitBackups()
+			before := backups()
+
+			setClock(365 * 24 * 3600)
+			awaitBackups()
+			operate("tenant", "delete", "erased", "--grace", "0")
+			require.Eventually(t, func() bool { return c.Operate(t, 0, "tenant", "create", "erased").Code == done }, time.Minute, 200*time.Millisecond)
+
+			setClock(0)
+			operate("tenant", "resume", "kept")
+			awaitBackups()
+			require.Subset(t, backups(), before)
+			_, err = kv.Get(t.Context(), "k", &flotilla.GetOptions{Revision: old.Revision})
+			require.NoError(t, err)
+		})
+	}
+}
+
+func TestNodeThatStartsWithAWrongClockUsesTheMajoritysTime(t *testing.T) {
+	t.Parallel()
+	c := process.StartCluster(t, process.ClusterConfig{Nodes: 3, Faults: true, Flags: []string{"--data-shards", "1"}})
+	c.WaitReplicated(t, 0, 3, time.Minute)
+	require.Equal(t, done, c.Operate(t, 0, "tenant", "create", "kept").Code)
+	require.Equal(t, done, c.Operate(t, 0, "tenant", "delete", "kept").Code)
+	c.Nodes[1].Stop(t)
+	c.SetFaults(t, 1, process.Faults{ClockStepSeconds: 365 * 24 * 3600})
+	c.Nodes[1].Start(t)
+	require.Eventually(t, func() bool { return c.Operate(t, 1, "tenant", "resume", "kept").Code == done }, time.Minute, 200*time.Millisecond)
+}
