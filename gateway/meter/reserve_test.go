@@ -30,7 +30,8 @@ func floodWrites(ctx context.Context, m *meter.Meter, p *tenancy.Principal, byte
 
 func floodReads(ctx context.Context, m *meter.Meter, p *tenancy.Principal, bytes int) bool {
 	o, err := m.Admit(ctx, p, 1, 0)
-	if ok := false; o.Provisional() {
+	if o.Provisional() {
+		var ok bool
 		if o, ok = o.Afford(bytes); !ok {
 			o.Discard(bytes)
 			o, err = o.Await(ctx, bytes)
