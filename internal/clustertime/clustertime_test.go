@@ -44,6 +44,7 @@ func (n *node) defersOverdue() bool { return n.Defers(n.Now().Add(-year / 2)) }
 func TestSingleNodeFollowsOnlyLastingJumps(t *testing.T) {
 	t.Parallel()
 	withNode(t, 0, func(t *testing.T, n *node) {
+		t.Helper()
 		require.True(t, n.defersOverdue())
 		require.False(t, n.Defers(n.Now()))
 		require.Zero(t, n.offsetAfter(probation))
@@ -64,6 +65,7 @@ func TestSingleNodeFollowsOnlyLastingJumps(t *testing.T) {
 func TestMajorityOverridesTheSystemClock(t *testing.T) {
 	t.Parallel()
 	withNode(t, year, func(t *testing.T, n *node) {
+		t.Helper()
 		n.voteOfThree(year, 0)
 		require.Equal(t, year, n.offsetAfter(2*probation))
 		require.True(t, n.defersOverdue(), "no majority agrees")
