@@ -50,6 +50,10 @@ type ReplicaStatus struct {
 	Verdict Verdict `json:"history,omitempty"`
 	// RowsDiffer reports whether a scrub has found that its stored rows differ from those of other replicas.
 	RowsDiffer bool `json:"rows_differ,omitempty"`
+	// HaltedAt is the entry that this replica cannot apply, if any.
+	HaltedAt *ApplyError `json:"halted_at,omitempty"`
+	// ShardHalted reports whether so many voters have halted that the others are no quorum.
+	ShardHalted bool `json:"shard_halted,omitempty"`
 	// Leaderless is for how long it has known of no leader.
 	Leaderless time.Duration `json:"-"`
 }

@@ -15,7 +15,7 @@ type clusterCollector struct {
 	status func() Status
 	ready  func() error
 
-	info, isReady, dead, voters, hasLeader, differs, rowsDiffer, level, held *prometheus.Desc
+	info, isReady, dead, voters, hasLeader, differs, rowsDiffer, halted, level, held *prometheus.Desc
 }
 
 func newClusterCollector(status func() Status, ready func() error) *clusterCollector {
@@ -24,21 +24,23 @@ func newClusterCollector(status func() Status, ready func() error) *clusterColle
 	}
 	return &clusterCollector{
 		status: status, ready: ready,
-		info:       desc("flotilla_node_info", "Always 1. The labels identify the node.", "node_name", "version", "cluster_id"),
-		isReady:    desc("flotilla_node_ready", "1 while /readyz returns 200."),
-		dead:       desc("flotilla_cluster_node_dead", "For each node of the cluster, 1 if the catalog lists it as dead.", "node_name"),
-		voters:     desc("flotilla_cluster_shard_live_voters", "For each shard of the cluster, its voters on nodes that the catalog lists as alive.", "shard"),
-		level:      desc("flotilla_cluster_feature_level", "The cluster's feature level, or 0 until the node has read it."),
-		held:       desc("flotilla_cluster_upgrade_held", "1 while an upgrade hold keeps the feature level from rising."),
-		hasLeader:  desc("flotilla_shard_has_leader", "1 if this node's replica knows a leader.", "shard"),
-		differs:    desc("flotilla_shard_history_differs", "1 if the history of this node's replica differs from that of other replicas.", "shard"),
+		info:      desc("flotilla_node_info", "Always 1. The labels identify the node.", "node_name", "version", "cluster_id"),
+		isReady:   desc("flotilla_node_ready", "1 while /readyz returns 200."),
+		dead:      desc("flotilla_cluster_node_dead", "For each node of the cluster, 1 if the catalog lists it as dead.", "node_name"),
+		voters:    desc("flotilla_cluster_shard_live_voters", "For each shard of the cluster, its voters on nodes that the catalog lists as alive.", "shard"),
+		level:     desc("flotilla_cluster_feature_level", "The cluster's feature level, or 0 until the node has read it."),
+		held:      desc("flotilla_cluster_upgrade_held", "1 while an upgrade hold keeps the feature level from rising."),
+		hasLeader: desc("flotilla_shard_has_leader", "1 if this node's replica knows a leader.", "shard"),
+		differs:   desc("flotilla_shard_history_differs", "1 if the history of this node's replica differs from that of other replicas.", "shard"),
+		halted: desc("flotilla_shard_halted", "1 if this node's replica has halted at an entry that it cannot apply. The labels then identify the entry.",
+			"shard", "index", "namespace_id", "operation"),
 		rowsDiffer: desc("flotilla_shard_rows_differ", "1 if the stored rows of this node's replica differ from those of other replicas.", "shard"),
 	}
 }
 
 // Describe implements prometheus.Collector.
 func (c *clusterCollector) Describe(descs chan<- *prometheus.Desc) {
-	for _, desc := range []*prometheus.Desc{c.info, c.isReady, c.dead, c.voters, c.hasLeader, c.differs, c.rowsDiffer, c.level, c.held} {
+	for _, desc := range []*prometheus.Desc{c.info, c.isReady, c.dead, c.voters, c.hasLeader, c.differs, c.rowsDiffer, c.halted, c.level, c.held} {
 		descs <- desc
 	}
 }
@@ -71,6 +73,11 @@ func (c *clusterCollector) Collect(found chan<- prometheus.Metric) {
 		gauge(c.voters, voters, label(placed.Shard))
 	}
 	for _, r := range s.Shards {
+		if at := r.HaltedAt; at != nil {
+			gauge(c.halted, 1, label(r.Shard), strconv.FormatUint(at.Index, 10), strconv.FormatUint(uint64(at.Namespace), 10), at.Operation)
+		} else {
+			gauge(c.halted, 0, label(r.Shard), "", "", "")
+		}
 		gauge(c.hasLeader, oneIf(r.Leader != 0), label(r.Shard))
 		gauge(c.rowsDiffer, oneIf(r.RowsDiffer), label(r.Shard))
 		gauge(c.differs, oneIf(r.Verdict != shards.VerdictAgrees), label(r.Shard))

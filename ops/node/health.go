@@ -61,8 +61,26 @@ func (h *health) ready() error {
 		}
 		h.filled.Store(len(records.GetNodes()) >= h.cfg.BootstrapExpect) // shards get their replicas once there are enough nodes
 	}
+	if err := h.halted(); err != nil {
+		return &gateway.QuorumError{Cause: err, Otherwise: h.writable()}
+	}
 	return h.writable() // last, because a probe can exclude this check
 }
+
+// halted returns an error if a local replica is waiting for a fixed binary. That must not block the rollout of the fix.
+func (h *health) halted() error {
+	if h.storage.host == nil {
+		return nil
+	}
+	for _, s := range h.storage.host.Replicas() {
+		if isHalted(s) {
+			return fmt.Errorf("shard %d is halted at an entry that cannot be applied: install a fixed binary on all nodes", s.Shard)
+		}
+	}
+	return nil
+}
+
+func isHalted(s shards.ReplicaStatus) bool { return s.HaltedAt != nil || s.ShardHalted }
 
 func (h *health) writable() error {
 	if h.storage.host != nil && h.storage.host.ReadOnly() {
@@ -110,7 +128,7 @@ func countHosts(records *internalv1.Directory) (hosts uint32) {
 // errBeingCreated can last as long as the system shard has no quorum.
 var errBeingCreated = errors.New("is being created")
 
-// settled returns nil if the node knows its cluster and all its shards have leaders.
+// settled returns nil if the node knows its cluster and all its shards have leaders or are halted.
 func (h *health) settled() error {
 	if err := h.storage.damaged.err(); err != nil {
 		return err
@@ -135,7 +153,7 @@ func (h *health) settled() error {
 		}
 	}
 	for _, s := range h.storage.host.Replicas() {
-		if s.Leader == 0 {
+		if s.Leader == 0 && !isHalted(s) {
 			return &shards.NotLeaderError{Shard: s.Shard}
 		}
 	}

@@ -15,3 +15,6 @@ func UnfencedPuts() bool { return false }
 
 // BeforeSync waits for as long as a sync of the disk is late.
 func BeforeSync() {}
+
+// BeforeEvent is called when a command changes a key in the store in a directory.
+func BeforeEvent(string, []byte) error { return nil }

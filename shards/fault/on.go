@@ -27,6 +27,7 @@ var (
 	start  = time.Now()
 	looked atomic.Int64 // when the file was looked at, since start; 0 is never
 	known  atomic.Pointer[settings]
+	bug    atomic.Pointer[func(dir string, key []byte) error]
 )
 
 // Enabled reports whether the process was given a faults file. If not, it behaves like a build without faults.
@@ -81,4 +82,15 @@ func BeforeSync() {
 	if delay := present().SyncDelayMS; delay > 0 {
 		<-time.After(time.Duration(delay) * time.Millisecond)
 	}
+}
+
+// PlantBug sets the function that BeforeEvent calls, for the nodes in the test's own process. It may fail or panic.
+func PlantBug(f func(dir string, key []byte) error) { bug.Store(&f) }
+
+// BeforeEvent is called when a command changes a key in the store in a directory. The new version is already in the batch.
+func BeforeEvent(dir string, key []byte) error {
+	if f := bug.Load(); f != nil {
+		return (*f)(dir, key)
+	}
+	return nil
 }

@@ -104,7 +104,7 @@ func (l *applyListener) Signaled(signals []machine.Signal) {
 
 // Halted implements replica.Listener.
 func (l *applyListener) Halted(err error) {
-	if l.shard.rows.NoteDamage(err) || l.shard.offline && errors.Is(err, store.ErrClosed) {
+	if errors.As(err, new(*shards.ApplyError)) || l.shard.rows.NoteDamage(err) || l.shard.offline && errors.Is(err, store.ErrClosed) {
 		return // see Host.halt and Host.ReplaceStore
 	}
 	l.host.log.Error("replica cannot continue", "shard_id", uint64(l.shard.id), "err", err)

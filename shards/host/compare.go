@@ -43,6 +43,9 @@ const (
 
 // admits fails if the replica must not serve.
 func (s *shard) admits(c shards.Consistency) error {
+	if err := s.checkHalted(); err != nil {
+		return err
+	}
 	switch s.currentVerdict() {
 	case shards.VerdictOutvoted:
 		return &shards.NotLeaderError{Shard: s.id} // others can
@@ -300,6 +303,9 @@ func (h *Host) compareAll(ctx context.Context) {
 		case <-ticker.C:
 		}
 		for _, s := range h.running() {
+			if s.checkHalted() != nil {
+				continue
+			}
 			_, last := s.replica.Known()
 			if last != s.compared.Load() || shards.Verdict(s.verdict.Load()) == shards.VerdictSplit {
 				if !h.compare(ctx, s) {
@@ -327,6 +333,9 @@ func (h *Host) comparisonAsked(ctx context.Context, s *shard, b *shards.QueryBat
 	}
 	if b.Tenant != tenancy.SystemTenant {
 		return true, errors.New("only the system tenant may compare replicas")
+	}
+	if s.failedEntry() != nil {
+		return true, shards.ErrHalted // see checkVoters
 	}
 	response, err := respond()
 	if err != nil {

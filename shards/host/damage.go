@@ -35,13 +35,15 @@ func (h *Host) redirect(s *shard, err error) error {
 	}
 }
 
-// halt handles an error of a replica's state, on which the engine would panic, and reports whether there is one. Damage stops the replica,
-// and anything else ends the process. The engine must stop first, or it would confirm reads that the state does not reflect.
+// halt handles an error of a replica's state, on which the engine would panic, and reports whether there is one. Damage or a bad entry
+// stops the replica, and anything else ends the process. The engine must stop first, or it would confirm reads that the state does not reflect.
 func (h *Host) halt(s *shard, err error) bool {
 	if err == nil || errors.Is(err, statemachine.ErrSnapshotStopped) {
 		return false
 	}
-	if !s.rows.NoteDamage(err) {
+	if entry, ok := errors.AsType[*shards.ApplyError](err); ok && !h.HasLegacyLog() { // a legacy log cannot be frozen
+		h.noteFailure(s, entry)
+	} else if !s.rows.NoteDamage(err) {
 		h.exit(s, err)
 		s.halted.Store(true)
 		_ = h.node.StopReplica(uint64(s.id), s.replicaID)
@@ -62,6 +64,9 @@ func (h *Host) exit(s *shard, err error) {
 // withholdsSnapshots reports whether a replica leaves snapshots to a healthy leader. A sole voter sends them, because nothing else can
 // save its shard. A snapshot fails if it meets the damage.
 func (h *Host) withholdsSnapshots(s *shard) bool {
+	if s.failedEntry() != nil {
+		return true // the engine would label the state with the index of a skipped entry
+	}
 	if h.Store().Damage() == nil {
 		return false
 	}
@@ -82,9 +87,14 @@ func (h *Host) noteHalted(s *shard) {
 	damage := h.Store().Damage()
 	h.halted[s.id] = s
 	h.log.Error("a replica is stopped because the store is damaged", "shard_id", uint64(s.id), "replica_id", s.replicaID, "file", damage.File)
-	if h.cfg.Ask == nil && (s.id == shards.SystemShard || !s.alone) { // nothing works without the catalog, and a recovery needs all shards
+	if h.isEssential(s) {
 		h.onHalt(damage)
 	}
+}
+
+// isEssential reports whether the process is useless without a replica. A standalone node needs the catalog, and a recovery needs all shards.
+func (h *Host) isEssential(s *shard) bool {
+	return h.cfg.Ask == nil && (s.id == shards.SystemShard || !s.alone)
 }
 
 // Confirms returns nil if the replica of a shard on another node is up to date, and does not lack entries that the replica here has applied.

@@ -115,7 +115,7 @@ func (h *Host) admitsSnapshot(chunk *raftpb.Chunk) bool {
 	if err != nil || s.replicaID != chunk.ReplicaID || h.cfg.Ask == nil {
 		return true
 	}
-	if s.log.Load() == nil || h.awaitCommitted(h.ctx, s) != nil {
+	if s.log.Load() == nil || s.failedEntry() != nil || h.awaitCommitted(h.ctx, s) != nil {
 		return false
 	}
 	first, last := s.replica.Known()

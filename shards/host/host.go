@@ -130,6 +130,7 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	h.workers.Go(func() { h.compareAll(ctx) })
 	h.workers.Go(func() { h.settleDeposed(ctx) })
 	h.workers.Go(func() { h.watchForStalls(ctx) })
+	h.workers.Go(func() { h.watchForHalts(ctx) })
 	h.workers.Go(func() { h.retireLost(ctx) })
 	h.workers.Go(func() { h.repairLogs(ctx) })
 	h.workers.Go(func() { h.measureLoads(ctx) })

@@ -41,7 +41,7 @@ func (h *Host) LeaderUpdated(info raftio.LeaderInfo) {
 // publishLeader acts on a change of the leader that the engine knows, or of a stall. It needs s.leadership.
 func (h *Host) publishLeader(s *shard) {
 	led, leader := s.leads(), s.engineLeader
-	if s.reader.stalled.Load() {
+	if s.reader.stalled.Load() || s.failedEntry() != nil {
 		leader = 0
 	}
 	if !led && leader == s.replicaID {
@@ -111,6 +111,9 @@ func (h *Host) awaitOldEntries(ctx context.Context, s *shard) {
 
 // notLeader says who leads instead.
 func (h *Host) notLeader(s *shard) error {
+	if err := s.checkHalted(); err != nil {
+		return err
+	}
 	leader := s.leader.Load()
 	return &shards.NotLeaderError{Shard: s.id, Leader: leader, Node: h.engine.Registry.Node(s.id, leader)}
 }

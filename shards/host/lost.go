@@ -25,7 +25,7 @@ func (h *Host) rejects(m *raftpb.Message) bool {
 		return false
 	}
 	// As leader it would block the others. It steps down once it is isolated.
-	if s.lost.Load() || s.deaf.Load() || s.currentVerdict() == shards.VerdictOutvoted {
+	if s.lost.Load() || s.deaf.Load() || s.failedEntry() != nil || s.currentVerdict() == shards.VerdictOutvoted {
 		return true
 	}
 	if m.Type == raftpb.TimeoutNow && h.Store().Damage() != nil {
@@ -71,6 +71,10 @@ func (h *Host) retire(s *shard) {
 	defer h.changing.Unlock()
 	if present, err := h.shard(s.id); err != nil || present != s {
 		return // it was dropped meanwhile
+	}
+	if s.failedEntry() != nil {
+		s.watches.EndAll(s.checkHalted())
+		return
 	}
 	if s.halted.Load() {
 		h.noteHalted(s)

@@ -95,6 +95,9 @@ func (s *shard) ahead() float64 {
 // On a disk that is nearly full it does so much earlier, and once in any case: what the log
 // had when the replica started is not known.
 func (h *Host) boundLog(ctx context.Context, s *shard) {
+	if s.failedEntry() != nil {
+		return
+	}
 	applied, index := s.replica.AppliedBytes(), s.replica.AppliedIndex()
 	if s.boundedIndex.Load() == 0 {
 		s.boundedIndex.Store(index)
@@ -155,6 +158,9 @@ var errNotShortened = errors.New("the Raft engine postponed the request")
 
 // shorten flushes the state and drops the log before it, but for what the option keeps.
 func (h *Host) shorten(ctx context.Context, s *shard, option dragonboat.SnapshotOption) (Shortened, error) {
+	if s.failedEntry() != nil {
+		return Shortened{}, shards.ErrHalted
+	}
 	s.shortening.Lock() // the engine allows only one
 	defer s.shortening.Unlock()
 	applied, index := s.replica.AppliedBytes(), s.replica.AppliedIndex()

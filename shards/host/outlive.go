@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -64,7 +65,7 @@ func (h *Host) Inspect(ctx context.Context, id shards.ShardID) (Copy, error) {
 	}
 	reader, err := h.node.GetLogReader(uint64(id))
 	if err != nil {
-		return Copy{}, fmt.Errorf("read the log of shard %d: %w", id, err)
+		return Copy{}, cmp.Or(s.failureError(), fmt.Errorf("read the log of shard %d: %w", id, err))
 	}
 	state, _ := reader.NodeState()
 	first, last := reader.GetRange()

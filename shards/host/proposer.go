@@ -327,7 +327,7 @@ func resultError(r dragonboat.RequestResult) error {
 // did not enter the log counts as not applied (the library's own IsTempError
 // mixes both).
 func (p *proposer) describe(err error) error {
-	if _, moved := errors.AsType[*shards.NotLeaderError](err); moved {
+	if _, moved := errors.AsType[*shards.NotLeaderError](err); moved || errors.Is(err, shards.ErrHalted) {
 		return err
 	}
 	switch {

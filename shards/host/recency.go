@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -21,9 +22,12 @@ var errNoQuorum = errors.New("no quorum has responded")
 // makeCurrent returns once the replica has applied all that was committed before the
 // call.
 func (s *shard) makeCurrent(ctx context.Context) error {
+	if err := s.checkHalted(); err != nil {
+		return err
+	}
 	term := s.term.Load()
 	if err := s.reader.current(ctx); err != nil {
-		return err
+		return cmp.Or(s.checkHalted(), err)
 	}
 	if !s.caughtUp.Load() {
 		if err := s.examine(ctx); err != nil {

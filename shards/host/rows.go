@@ -105,6 +105,9 @@ type rowComparison struct {
 // run updates the replica's mismatch record. It returns an error if it could not reach a result.
 func (c rowComparison) run(ctx context.Context, pace func(bytes int)) error {
 	h, s := c.host, c.shard
+	if s.checkHalted() != nil {
+		return shards.ErrHalted
+	}
 	if s.isEmpty() || s.currentVerdict() == shards.VerdictOutvoted {
 		return nil
 	}

@@ -78,7 +78,7 @@ func (h *Host) dropDamaged(ctx context.Context, s *shard, found raftlog.Finding)
 	switch again := s.logUnrepaired.Swap(err != nil); {
 	case err == nil:
 		return nil
-	case ctx.Err() != nil || !again || !h.engine.Registry.HasOtherNodes(s.id, h.cfg.NodeID):
+	case ctx.Err() != nil || !again || s.checkHalted() != nil || !h.engine.Registry.HasOtherNodes(s.id, h.cfg.NodeID):
 		return fmt.Errorf("repair the Raft log: %s: %s: %w", found.Damage.File, found.Damage.Reason, err)
 	default:
 		damage := &store.DamagedError{File: found.Damage.File, Reason: found.Damage.Reason}

@@ -51,8 +51,12 @@ type shard struct {
 	// to lack entries: see refuses.
 	log  atomic.Pointer[dragonboat.ReadonlyLogReader]
 	lost atomic.Bool
-	// halted is set once damage has kept the replica from applying an entry.
-	halted atomic.Bool
+	// halted is set once the replica has failed to apply an entry. failure is set before it, unless the storage was the cause.
+	halted  atomic.Bool
+	failure atomic.Pointer[applyFailure]
+	// haltedVoters has the IDs of the replicas that have reported a failure. quorumHalted is set if the others are no quorum.
+	haltedVoters sync.Map
+	quorumHalted atomic.Bool
 	// logUnrepaired is set if the last attempt to repair its log has failed.
 	logUnrepaired atomic.Bool
 	// saved is what awaitSaved waits on.
@@ -360,6 +364,7 @@ func (h *Host) status(s *shard) shards.ReplicaStatus {
 		Stale: s.isStale(), Verdict: s.currentVerdict(), RowsDiffer: s.mismatch.Load() != nil, Leaderless: leaderless,
 		Shard: s.id, Replica: s.replicaID, Leader: leader, LeaderNode: h.engine.Registry.Node(s.id, leader),
 		Term: s.term.Load(), Applied: s.replica.AppliedIndex(), Queued: s.proposer.queued(),
+		HaltedAt: s.failedEntry(), ShardHalted: s.isShardHalted(),
 	}
 }
 
@@ -381,6 +386,9 @@ func (h *Host) WaitReady(ctx context.Context) error {
 
 func (h *Host) waitReady(ctx context.Context, s *shard) error {
 	for {
+		if err := s.failureError(); err != nil {
+			return err
+		}
 		err := s.makeCurrent(ctx)
 		if _, leaderless := errors.AsType[*shards.NotLeaderError](err); err != nil && !leaderless {
 			return err

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"fmt"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -49,6 +50,7 @@ type Machine struct {
 	sentCount int
 	command   internalv1.Command // reused by Apply
 	encoded   []byte             // the same, while it is applied
+	inCommand bool               // see Interrupted
 }
 
 // New makes a machine that must be loaded before it is used.
@@ -146,6 +148,7 @@ func (m *Machine) Apply(b Batch, index uint64, entry []byte, dst []Result) ([]Re
 		if err != nil {
 			return nil, fmt.Errorf("entry %d: %w", index, err)
 		}
+		m.inCommand = true
 		result, err := m.applyCommand(m.noting(b), raw)
 		if err == nil {
 			err = m.made(b)
@@ -153,6 +156,7 @@ func (m *Machine) Apply(b Batch, index uint64, entry []byte, dst []Result) ([]Re
 		if err != nil {
 			return nil, fmt.Errorf("entry %d: %w", index, err)
 		}
+		m.inCommand = false
 		dst = append(dst, result)
 	}
 	if err := m.requests.endEntry(b, m.namespaces, index, m.moment()); err != nil {
@@ -160,6 +164,21 @@ func (m *Machine) Apply(b Batch, index uint64, entry []byte, dst []Result) ([]Re
 	}
 	m.lived(index, entry)
 	return dst, nil
+}
+
+// Interrupted describes the command in which Apply has failed or panicked. Outside a known command, the operation is "unknown".
+func (m *Machine) Interrupted() (namespace tenancy.NamespaceID, operation string) {
+	operation = "unknown"
+	if !m.inCommand {
+		return 0, operation
+	}
+	command := m.command.ProtoReflect()
+	if op := procedures.OpOf(m.command.GetCall()); op != nil {
+		operation = string(proto.MessageName(op.Request()).Name())
+	} else if field := command.WhichOneof(command.Descriptor().Oneofs().ByName("operation")); field != nil {
+		operation = string(field.Message().Name())
+	}
+	return tenancy.NamespaceID(m.command.GetNamespaceId()), strings.TrimSuffix(operation, "Request")
 }
 
 // Finish writes what the entries applied since the last Finish changed in the

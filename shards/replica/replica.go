@@ -24,8 +24,7 @@ type Listener interface {
 	Applied(header machine.Header, results []machine.Result)
 	// Signaled delivers whom the entries have signalled, likewise.
 	Signaled(signals []machine.Signal)
-	// Halted reports that the replica cannot continue. Its state is intact up to the previous entry, and the
-	// process should restart.
+	// Halted reports that the replica cannot continue. Its state is intact up to the previous batch.
 	Halted(err error)
 	// Unsent reports a failed snapshot transfer. Another snapshot will be sent.
 	Unsent(err error)
@@ -40,7 +39,8 @@ type Listener interface {
 //	R2: results and changes are told after the batch is readable, and changes
 //	    to watches before results to callers: a watch that begins after a
 //	    write was answered does not show it.
-//	R3: Update returns an error only if the replica cannot go on.
+//	R3: Update returns an error only if the replica cannot go on. The batch
+//	    is discarded, and Update must not be called again.
 //
 // All entries that the library hands over at once share one batch: the commit
 // then costs the same for one command as for thousands. Only an entry that asks
@@ -204,7 +204,10 @@ func (r *Replica) apply(entries []statemachine.Entry) (err error) {
 	for i := 0; i < len(entries) && len(toHash) == 0; i++ {
 		first := len(r.results)
 		size += len(entries[i].Cmd)
-		if r.results, err = r.machine.Apply(recorded, entries[i].Index, entries[i].Cmd, r.results); err != nil {
+		if err := r.guard(entries[i].Index, func() (err error) {
+			r.results, err = r.machine.Apply(recorded, entries[i].Index, entries[i].Cmd, r.results)
+			return err
+		}); err != nil {
 			return err
 		}
 		r.ends = append(r.ends, len(r.results))
@@ -212,7 +215,10 @@ func (r *Replica) apply(entries []statemachine.Entry) (err error) {
 		toHash = slicesToHash(r.results[first:])
 	}
 	entries = entries[:len(r.ends)]
-	if r.changes, err = r.machine.Finish(batch, r.changes); err != nil {
+	if err := r.guard(r.machine.Applied(), func() (err error) {
+		r.changes, err = r.machine.Finish(batch, r.changes)
+		return err
+	}); err != nil {
 		return err
 	}
 	if err := batch.Commit(); err != nil {

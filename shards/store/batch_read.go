@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/flotillakv/flotilla/shards/fault"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -283,6 +284,9 @@ func (b *Batch) forgetWritten() {
 // PutEvent implements mvcc.Writer.
 func (n *namespaceBatch) PutEvent(rev mvcc.Revision, sub uint32, key []byte) error {
 	if err := n.b.checkCapacity(eventBytes + len(key)); err != nil {
+		return err
+	}
+	if err := fault.BeforeEvent(n.b.shard.store.cfg.Dir, key); err != nil {
 		return err
 	}
 	n.b.eventsPut++

@@ -66,6 +66,15 @@ groups:
           description: Its namespaces reject writes and linearizable reads.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillashardhasnoleader
 
+      - alert: FlotillaShardHalted
+        expr: group by (cluster, shard, index, namespace_id, operation) (flotilla_shard_halted == 1)
+        labels:
+          severity: critical
+        annotations:
+          summary: Shard {{ $labels.shard }} cannot apply entry {{ $labels.index }}.
+          description: Operation {{ $labels.operation }} in namespace ID {{ $labels.namespace_id }} has halted a replica. The data is intact. Install a fixed binary.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillashardhalted
+
       - alert: FlotillaShardsUnderReplicated
         expr: max by (cluster) (flotilla_placement_under_replicated_shards) > 0
         for: 15m

@@ -165,6 +165,15 @@ scenarios:
     fires:
       - FlotillaReplicasDiffer{shard="2"}
 
+  - name: two replicas have halted at the same entry
+    after: 10m
+    step: 1m
+    series:
+      a/n1 flotilla_shard_halted{index="7",namespace_id="12",operation="Put",shard="2"}: 1...
+      a/n2 flotilla_shard_halted{index="7",namespace_id="12",operation="Put",shard="2"}: 1...
+    fires:
+      - FlotillaShardHalted{index="7",namespace_id="12",operation="Put",shard="2"}
+
   - name: one damaged replica waits, and another one was found a moment ago
     after: 10m
     step: 1m

@@ -1,0 +1,37 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"runtime/debug"
+	"syscall"
+
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/store"
+)
+
+// guard runs the machine for the entry at index. It turns a panic or an error into a *shards.ApplyError, unless the storage has failed.
+// step must not commit the batch, because a panic there leaves the store of all shards in an unknown state.
+func (r *Replica) guard(index uint64, step func() error) (err error) {
+	defer func() {
+		var stack []byte
+		switch value := recover().(type) {
+		case nil:
+		case error:
+			err, stack = fmt.Errorf("panic: %w", value), debug.Stack()
+		default:
+			err, stack = fmt.Errorf("panic: %v", value), debug.Stack()
+		}
+		if err != nil && !r.isStorageError(err) {
+			namespace, operation := r.machine.Interrupted()
+			err = &shards.ApplyError{Index: index, Namespace: namespace, Operation: operation, Cause: err, Stack: string(stack)}
+		}
+	}()
+	return step()
+}
+
+func (r *Replica) isStorageError(err error) bool {
+	return r.shard.NoteDamage(err) || errors.Is(err, store.ErrClosed) || errors.As(err, new(*store.FatalError)) ||
+		errors.As(err, new(syscall.Errno)) || errors.As(err, new(*fs.PathError))
+}
