@@ -130,7 +130,7 @@ func TestIntegrationLockedBackups(t *testing.T) {
 	}
 	const longer = "locked until 2030-02-07T00:00:00Z"
 	want := map[string]string{unlocked: "", alone: "locked until 2030-02-01T00:00:00Z", first: longer, second: longer, third: longer, newest: "last"}
-	require.Equal(t, want, kept(now))
+	require.Equal(t, want, kept(now.Add(time.Hour)))
 	want[alone] = ""
 	require.Equal(t, want, kept(now.Add(27*day)))
 
