@@ -28,7 +28,6 @@ import {
   rangeRequest,
 } from "./kv-options.js";
 import { explainTtl, keyFields } from "./kv-ttl.js";
-import { Leases } from "./lease.js";
 import { legacyLease } from "./legacy-lease.js";
 import { Live, type LiveOptions } from "./live.js";
 import { type WatchOptions, watch, watchBatches } from "./watch.js";
@@ -95,7 +94,7 @@ export class KV {
       }
       const { requestId: _, ...call } = options; // the ID belongs to the put, not to the grant
       try {
-        const lease = await legacyLease(new Leases(this.#connection, this.#namespace), request.ttlKey, ttlMs, call);
+        const lease = await legacyLease(this.#connection, this.#namespace, request.ttlKey, ttlMs, call);
         return await send({ ...request, key: request.ttlKey, lease, ttlKey: new Uint8Array(), ttl: undefined });
       } catch (failure) {
         // An earlier attempt may have reached a node at a higher level.
