@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/shards/store/storetest"
 	"github.com/flotillakv/flotilla/tests/inprocess"
@@ -184,12 +185,19 @@ func TestDamagedStoreIsRebuilt(t *testing.T) {
 // TestRebuildSurvivesACrash starts with a store that does not open, and kills the node while it waits for new replicas.
 func TestRebuildSurvivesACrash(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
+		if !fakeclock.Active() {
+			t.Skip("with a real clock, the rebuild can finish before placement is paused")
+		}
 		c := startWithStoredValues(t)
 		require.Zero(t, c.Operate(t, 0, "placement", "pause").Code)
 		node := c.Nodes[1]
 		node.Stop(t)
 		manifest := flipBitIn(t, node, "state/db/MANIFEST-*", "flotilla")
 		node.Start(t)
+		awaitPage(t, c, 1, "/readyz", "placement is paused")
+		require.Zero(t, c.Operate(t, 0, "placement", "resume").Code)
+		node.WaitOutput(t, "is moved aside and rebuilt")
+		require.Zero(t, c.Operate(t, 0, "placement", "pause").Code) // before it adds the new replicas
 		awaitPage(t, c, 1, "/readyz", "is being rebuilt")
 		node.Kill(t)
 		require.Zero(t, look(t, c, 1).Shards[0].LastIndex, "flotilla recover reports that the node has nothing")
