@@ -63,6 +63,7 @@ func (e *Env) forCommands() *term.Env {
 // Main runs a command line, and returns one of the exit codes that `flotilla --help` lists.
 func Main(ctx context.Context, env *Env, args []string) int {
 	root := New(env)
+	addBuiltins(root)
 	root.SetArgs(args)
 	err := suggestCommand(root, args, root.ExecuteContext(buckets.WithProgress(ctx, func(line string) { term.Writeln(env.Err, line) })))
 	if errors.Is(err, exit.ErrInterrupted) {
@@ -115,6 +116,27 @@ Exit codes: 0 success, 1 failure, 2 invalid usage, 3 not found, 4 permission den
 		cmdline.ExtendDurations(cmd.Flags())
 	}
 	return root
+}
+
+// addBuiltins adds Cobra's `help` and `completion` commands, and makes them fail for an unknown command or shell. By default they
+// would print some help and succeed.
+func addBuiltins(root *cobra.Command) {
+	root.InitDefaultHelpCmd()
+	root.InitDefaultCompletionCmd()
+	for _, cmd := range root.Commands() {
+		switch cmd.Name() {
+		case "help":
+			cmd.Args = func(_ *cobra.Command, topic []string) error {
+				found, rest, err := root.Find(topic)
+				if err == nil && found.HasSubCommands() && found.Args != nil {
+					err = found.Args(found, rest)
+				}
+				return suggestCommand(root, topic, err)
+			}
+		case "completion":
+			cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() } // Cobra checks the arguments only of runnable commands
+		}
+	}
 }
 
 // settings returns a command's flags, including inherited flags.

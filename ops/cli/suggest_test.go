@@ -34,6 +34,9 @@ func TestSuggestions(t *testing.T) {
 		"queue renew":       "'flotilla queue extend'",
 		"oidc":              "'flotilla issuer'",
 		"queues":            "'flotilla queue'",
+		"help queues":       "'flotilla queue'",
+		"help kv ptu":       "'flotilla kv put'",
+		"completion bsah":   "'flotilla completion bash'",
 		"status":            "'flotilla placement status', 'flotilla upgrade status'",
 	} {
 		code, _, stderr := run(t, strings.Fields(line)...)

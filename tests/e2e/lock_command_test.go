@@ -219,6 +219,7 @@ func TestElectionCommands(t *testing.T) {
 	require.Equal(t, "one", string(leader.Value))
 	require.Equal(t, fmt.Sprintf("%d one\n", leader.Token), home.Run(t, "election", "observe", "scheduler", "--count", "1").Stdout)
 	require.Equal(t, fmt.Sprintf("%d one\n", leader.Token), home.Run(t, "election", "get", "scheduler").Stdout)
+	require.Regexp(t, fmt.Sprintf(`(?m)^scheduler +%d .* one$`, leader.Token), home.Run(t, "election", "list").Stdout)
 	require.NoError(t, syscall.Kill(leads, syscall.SIGTERM))
 	require.Equal(t, 128+int(syscall.SIGTERM), first().Code)
 	leader, err = ns.Elections.Leader(t.Context(), "scheduler")

@@ -59,7 +59,11 @@ func newListCommand(env *term.Env) *cobra.Command {
 			return err
 		}
 		elections := slices.DeleteFunc(held, func(l *flotilla.LockInfo) bool { return !l.Election })
-		header := []string{"NAME", "TOKEN", "LEASE", "SINCE", "HOST", "WAITERS"}
+		values, err := leaderValues(ctx, ns, elections)
+		if err != nil {
+			return err
+		}
+		header := []string{"NAME", "TOKEN", "LEASE", "SINCE", "HOST", "WAITERS", "VALUE"}
 		return output.List(out, output.Each(elections), header, func(l *flotilla.LockInfo) (any, []string) {
 			leader := l.Holders[0]
 			object := output.Object{
@@ -69,12 +73,30 @@ func newListCommand(env *term.Env) *cobra.Command {
 				{"since", leader.Since},
 				{"host?", leader.Process.Host},
 				{"waiter_count", l.WaiterCount},
+				{"value?", values[l.Name]},
 			}
 			return object, []string{
 				l.Name, output.Int(leader.Token), output.Int(leader.Lease), output.Time(leader.Since), cmp.Or(leader.Process.Host, "-"), output.Int(l.WaiterCount),
+				cmp.Or(string(values[l.Name]), "-"),
 			}
 		})
 	})
+}
+
+// leaderValues returns the value of each election's leader, which a list of locks does not contain. It omits an election whose leader
+// has changed since the list was read.
+func leaderValues(ctx context.Context, ns *flotilla.Namespace, elections []*flotilla.LockInfo) (map[string][]byte, error) {
+	values := make(map[string][]byte, len(elections))
+	for _, election := range elections {
+		leader, err := ns.Elections.Leader(ctx, election.Name)
+		if err != nil {
+			return nil, err
+		}
+		if leader.Token == election.Holders[0].Token {
+			values[election.Name] = leader.Value
+		}
+	}
+	return values, nil
 }
 
 func newCampaignCommand(env *term.Env) *cobra.Command {
