@@ -11,8 +11,8 @@ export interface InstanceOptions {
   readonly service: string;
   /** The IP address or host name. */
   readonly address: string;
-  /** The port, or 0 for none. */
-  readonly port: number;
+  /** The port. Default: 0, which means none. */
+  readonly port?: number;
   /** An ID that is unique within the service. Default: a random ID. */
   readonly id?: string;
   /** The zone that the instance runs in. Clients prefer instances in their own zone. */
