@@ -54,8 +54,10 @@ need-modules = $(PYTHON) -c 'import importlib.util, sys; sys.exit(not all(map(im
 	{ echo "install $(2), which the tests need"; exit 1; }
 
 # The slowest packages start first, so that the others fill the gaps. Those that mostly wait run beside the TypeScript and Python suites.
-SLOWEST := ./tests/e2e ./sdk/go ./gateway ./gateway/peer ./gateway/etcd ./ops/cli ./tests/linear ./catalog ./tests/isolation \
-	./tests/chaos ./shards/host ./gateway/meter ./shards/store ./shards/config/document ./tests/model
+SLOWEST := ./tests/e2e ./sdk/go ./gateway ./gateway/peer ./gateway/etcd ./ops/cli ./catalog \
+	./shards/host ./gateway/meter ./shards/store ./shards/config/document ./tests/model
+# The slowest system tests. They would add more than half to the duration of `make test`, so `make test-system` runs them.
+SYSTEM := ./tests/chaos ./tests/linear ./tests/isolation
 # The packages that `make test-race` covers, and the cluster tests through which it covers a whole node.
 CONCURRENT := ./internal/... ./catalog ./gateway/etcd ./gateway/gather ./gateway/intercept ./gateway/meter ./gateway/route ./gateway/unread ./gateway/watching \
 	./gateway/peer ./placement ./sdk/go ./shards/host/... ./shards/raftlog ./shards/store/... ./shards/transport ./shards/turns ./shards/watch
@@ -162,7 +164,7 @@ lint-python: ## Check the types and the style of the Python SDK and the sample
 	cd $(PY) && MYPYPATH=src $(PYTHON) -m mypy $(CURDIR)/examples/orders/python/*.py
 
 .PHONY: test
-test: ## Test the Go packages and the three SDKs
+test: ## Test the Go packages and the three SDKs, except for the packages of test-system
 	@$(call need,curl,curl)
 	@$(MAKE) --no-print-directory -j3 faults-program $(TS_MODULES) python-modules
 	@$(IN_MEMORY) MAKE='$(MAKE)' tests/run.sh test-go+test-ts+test-python
@@ -181,7 +183,15 @@ test-integration: $(BUF) $(SSO_MODULES) $(TS_MODULES) $(GOTESTSUM) wheel-modules
 
 .PHONY: test-go
 test-go: $(GOTESTSUM) faults-program
-	@$(TEST_BUILD) $(TEST_ENV) $(GO_TEST) $(SLOWEST) $(TESTED)
+	@$(TEST_BUILD) $(TEST_ENV) $(GO_TEST) $(SLOWEST) $$(echo "$(TESTED)" | grep -v $(SYSTEM:.%=-e '%$$'))
+
+.PHONY: test-system
+test-system: $(GOTESTSUM) faults-program ## Test tenant isolation, and clusters with crashes, broken links and bad disks
+	@$(IN_MEMORY) MAKE='$(MAKE)' tests/run.sh test-system-packages
+
+.PHONY: test-system-packages
+test-system-packages: $(GOTESTSUM) faults-program
+	@$(TEST_BUILD) $(TEST_ENV) $(GO_TEST) $(SYSTEM)
 
 # Integration tests are never cached, because Go's test cache sees neither installed programs nor the sources of other modules.
 .PHONY: test-programs
@@ -386,7 +396,7 @@ tidy: ## Check the repository's conventions: imports, pure packages, documents
 
 .PHONY: check
 check: lint ## Lint and test: run this before you send a change
-	$(MAKE) test
+	$(MAKE) test test-system
 
 .PHONY: bench-etcd
 bench-etcd: ## Benchmark Flotilla against etcd on this machine

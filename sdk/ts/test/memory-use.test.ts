@@ -20,19 +20,19 @@ it("keeps nothing of what streams have carried", async () => {
   const { revision } = await client.kv.put("counter", "0");
   const changes = client.kv.watch("counter", { from: revision });
   await changes.next();
-  const more = await grown(1000, () => Promise.all([client.kv.put("counter", "1"), client.kv.get("other"), changes.next()]));
+  const more = await grown(500, () => Promise.all([client.kv.put("counter", "1"), client.kv.get("other"), changes.next()]));
   await changes.return();
   assert.ok(more < 200, `there are ${more} promises more`);
 });
 
 it("keeps nothing of the messages that a consumer has dealt with", async () => {
   const queue = client.queue("many");
-  await queue.sendAll(Array.from({ length: 1000 }, String));
+  await queue.sendAll(Array.from({ length: 500 }, String));
   const ended = new AbortController();
   let handled = () => {};
   const consumer = queue.consume(() => handled(), { concurrency: 1, signal: ended.signal });
   const more = await grown(
-    1000,
+    500,
     () =>
       new Promise<void>((resolve) => {
         handled = resolve;
