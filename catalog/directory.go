@@ -24,6 +24,8 @@ import (
 // restoring copies of data directories.
 type Directory struct {
 	state atomic.Pointer[directoryState]
+	// region is the region of the node that uses the directory, or "".
+	region string
 
 	// mu protects the following fields and serializes updates of state.
 	mu sync.Mutex
@@ -39,8 +41,11 @@ type directoryState struct {
 }
 
 // NewDirectory returns an empty directory.
-func NewDirectory() *Directory {
-	d := &Directory{changed: make(chan struct{})}
+func NewDirectory() *Directory { return NewDirectoryIn("") }
+
+// NewDirectoryIn returns an empty directory for a node in the given region, which affects the order of Hosts.
+func NewDirectoryIn(region string) *Directory {
+	d := &Directory{region: region, changed: make(chan struct{})}
 	d.state.Store(&directoryState{records: &internalv1.Directory{}})
 	return d
 }
@@ -106,7 +111,7 @@ func (d *Directory) apply(events []*watch.Event, revision uint64) error {
 
 // publish requires mu to be held.
 func (d *Directory) publish(records *internalv1.Directory) {
-	d.state.Store(&directoryState{records: records, hosts: hostsOf(records)})
+	d.state.Store(&directoryState{records: records, hosts: hostsOf(records, d.region)})
 	close(d.changed)
 	d.changed = make(chan struct{})
 }
@@ -156,7 +161,7 @@ func (d *Directory) Placement(id shards.ShardID) *internalv1.PlacementRecord {
 }
 
 // Hosts returns the nodes with a started replica of a shard, in the order to try them: the preferred leader,
-// voters, then other replicas. Dead and stopping nodes come last.
+// voters, then other replicas. Dead and stopping nodes come last. Among equals, the own region comes first.
 func (d *Directory) Hosts(id shards.ShardID) []string { return d.state.Load().hosts[id] }
 
 // ClusterID returns the cluster's UUID, or "" if unknown.
@@ -165,7 +170,13 @@ func (d *Directory) ClusterID() string { return d.Records().GetCluster().GetClus
 // Level returns the cluster's feature level, or 0 if unknown.
 func (d *Directory) Level() uint32 { return d.Records().GetCluster().GetLevel() }
 
-func hostsOf(records *internalv1.Directory) map[shards.ShardID][]string {
+func hostsOf(records *internalv1.Directory, region string) map[shards.ShardID][]string {
+	distance := func(r *internalv1.ReplicaRecord) int {
+		if region == "" || records.GetNodes()[r.GetNodeId()].GetRegion() == region {
+			return 0
+		}
+		return 1
+	}
 	hosts := make(map[shards.ShardID][]string, len(records.GetPlacements()))
 	for id, placed := range records.GetPlacements() {
 		started := slices.DeleteFunc(slices.Clone(placed.GetReplicas()), func(r *internalv1.ReplicaRecord) bool {
@@ -174,6 +185,7 @@ func hostsOf(records *internalv1.Directory) map[shards.ShardID][]string {
 		slices.SortStableFunc(started, func(a, b *internalv1.ReplicaRecord) int {
 			return cmp.Or(
 				cmp.Compare(hostRank(records, placed, a), hostRank(records, placed, b)),
+				cmp.Compare(distance(a), distance(b)),
 				cmp.Compare(a.GetReplicaId(), b.GetReplicaId()),
 			)
 		})

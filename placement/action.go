@@ -52,6 +52,8 @@ type agentView struct {
 	// the shard's assigned leader (see Agent.maySubstitute).
 	links         Links
 	maySubstitute func(node string) bool
+	// standing returns how suitable a node is to take over leadership.
+	standing func(node string) standing
 }
 
 // next returns the next action for a shard, given its placement record and the local replica.
@@ -68,6 +70,9 @@ func (o agentView) next(shard shards.ShardID, placed *internalv1.PlacementRecord
 	}
 	if act.verb == "" && here.leads {
 		act = o.leaveSlowDisk(shard, placed, here)
+	}
+	if act.verb == "" && here.leads {
+		act = o.yieldToPreferred(shard, placed, here)
 	}
 	act.shard = shard
 	return act
@@ -163,18 +168,13 @@ func (o agentView) leaderTransfer(placed *internalv1.PlacementRecord, here local
 	return action{}
 }
 
-// handOver returns an action that transfers leadership to the assigned leader. If that replica cannot lead, it chooses any other
-// voter that can.
+// handOver returns an action that transfers leadership to the assigned leader. If that replica cannot lead, it chooses the best
+// other voter that can.
 func (o agentView) handOver(placed *internalv1.PlacementRecord, here local) action {
 	if act := o.leaderTransfer(placed, here); act.verb != "" {
 		return act
 	}
-	for _, r := range placed.GetReplicas() {
-		if o.mayLead(r, here) {
-			return action{verb: verbTransfer, replica: r.GetReplicaId(), node: r.GetNodeId()}
-		}
-	}
-	return action{}
+	return o.bestTransfer(placed, here, 0, func(string) bool { return true })
 }
 
 // mayLead reports whether leadership can be handed to a replica.

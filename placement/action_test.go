@@ -70,7 +70,7 @@ func TestNextAction(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			look := agentView{self: "me", alive: func(node string) bool { return node != "dead" }}
+			look := agentView{self: "me", alive: func(node string) bool { return node != "dead" }, standing: func(string) standing { return standing{} }}
 			test.want.shard = 9
 			if test.placed == nil {
 				test.want.shard = 0

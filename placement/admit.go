@@ -39,6 +39,7 @@ func checkJoin(req *Joining) error {
 		{"name", n.GetName(), nameBytesMax, true},
 		{"boot_id", n.GetBootId(), nameBytesMax, true},
 		{"zone", n.GetZone(), nameBytesMax, false},
+		{"region", n.GetRegion(), nameBytesMax, false},
 		{"version", n.GetVersion(), nameBytesMax, false},
 		{"peer_address", n.GetPeerAddress(), addressBytesMax, true},
 		{"raft_address", n.GetRaftAddress(), addressBytesMax, n.GetHosts()},

@@ -166,10 +166,14 @@ func (a *Agent) runOnce(ctx context.Context) {
 }
 
 func (a *Agent) view() agentView {
-	return agentView{self: a.self, links: a.links, maySubstitute: a.maySubstitute, alive: func(node string) bool {
-		n := a.directory.Node(node)
-		return n != nil && n.GetDeadSinceMs() == 0 && (a.links == nil || a.links.Reachable(node))
-	}}
+	return agentView{
+		self: a.self, links: a.links, maySubstitute: a.maySubstitute,
+		standing: func(node string) standing { return standingOf(node, a.directory, a.links) },
+		alive: func(node string) bool {
+			n := a.directory.Node(node)
+			return n != nil && n.GetDeadSinceMs() == 0 && (a.links == nil || a.links.Reachable(node))
+		},
+	}
 }
 
 func localOf(r shards.ReplicaStatus) local {

@@ -37,22 +37,8 @@ func (o agentView) avoidBrokenLinks(shard shards.ShardID, placed *internalv1.Pla
 		// for seconds.
 		return action{}
 	}
-	var best []action
-	fewest := o.links.CutFrom(o.self) - 1
-	for _, r := range placed.GetReplicas() {
-		cut := o.links.CutFrom(r.GetNodeId())
-		if cut > fewest || !o.mayLead(r, here) || !o.maySubstitute(r.GetNodeId()) || o.links.SlowDisk(r.GetNodeId()) {
-			continue
-		}
-		if cut < fewest {
-			best, fewest = nil, cut
-		}
-		best = append(best, action{verb: verbTransfer, replica: r.GetReplicaId(), node: r.GetNodeId()})
-	}
-	if len(best) == 0 {
-		return action{}
-	}
-	return best[uint64(shard)%uint64(len(best))]
+	own := o.links.CutFrom(o.self)
+	return o.substitute(shard, placed, here, func(s standing) bool { return s.cuts < own })
 }
 
 // leaveSlowDisk transfers leadership to a voter whose disk is not slow, if this node's disk is very slow. Like avoidBrokenLinks,
@@ -61,16 +47,26 @@ func (o agentView) leaveSlowDisk(shard shards.ShardID, placed *internalv1.Placem
 	if o.links == nil || !here.verySlowDisk {
 		return action{}
 	}
-	var faster []action
-	for _, r := range placed.GetReplicas() {
-		if node := r.GetNodeId(); o.mayLead(r, here) && o.maySubstitute(node) && !o.links.SlowDisk(node) {
-			faster = append(faster, action{verb: verbTransfer, replica: r.GetReplicaId(), node: node})
-		}
-	}
-	if len(faster) == 0 {
+	return o.substitute(shard, placed, here, func(standing) bool { return true })
+}
+
+// yieldToPreferred applies while this node leads in place of an assigned leader that has broken links or a slow disk. It transfers
+// leadership to a voter that is at least as well connected as this node, and is in a more preferred region.
+func (o agentView) yieldToPreferred(shard shards.ShardID, placed *internalv1.PlacementRecord, here local) action {
+	if here.fresh || here.slowDisk || placed.GetLeaderNodeId() == o.self || !o.keepsLeading(placed) {
 		return action{}
 	}
-	return faster[uint64(shard)%uint64(len(faster))]
+	own := o.standing(o.self)
+	return o.substitute(shard, placed, here, func(s standing) bool { return s.cuts <= own.cuts && s.rank < own.rank })
+}
+
+// substitute returns a transfer to the best voter that may lead in place of the assigned leader, has no slow disk, and has an
+// acceptable standing.
+func (o agentView) substitute(shard shards.ShardID, placed *internalv1.PlacementRecord, here local, acceptable func(standing) bool) action {
+	return o.bestTransfer(placed, here, uint64(shard), func(node string) bool {
+		s := o.standing(node)
+		return o.maySubstitute(node) && s.slow == 0 && acceptable(s)
+	})
 }
 
 // keepsLeading reports whether this node should keep leadership instead of transferring it to the assigned leader. That is the

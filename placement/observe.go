@@ -31,6 +31,7 @@ func (s *sightings) view(records *catalog.Records, now time.Time) plan.View {
 	d := records.Directory
 	v := plan.View{Now: now, Replication: replicationOf(d.GetCluster()), Level: d.GetCluster().GetLevel()}
 	v.LevelHeld = d.GetCluster().GetUpgradeHold() != nil
+	v.PreferredRegions = d.GetCluster().GetPreferredRegions()
 	v.Lifted = d.GetCluster().GetPause().GetLifted()
 	v.Paused = d.GetCluster().GetPause() != nil && !v.Lifted
 	first := s.nodes == nil

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -110,6 +112,31 @@ func (s *Steering) Resume(ctx context.Context) error {
 	})
 }
 
+// regionsLevel is the feature level from which all nodes follow the preferred regions when they choose a leader.
+const regionsLevel = 11
+
+// PreferRegions sets the regions that should lead the shards, best first. An empty list clears the preference.
+func (s *Steering) PreferRegions(ctx context.Context, regions []string) error {
+	return s.catalog.ChangeRecords(ctx, func(records *catalog.Records, t *catalog.Change) (subject, detail string, err error) {
+		cluster := proto.CloneOf(records.Directory.GetCluster())
+		if slices.Equal(cluster.GetPreferredRegions(), regions) {
+			return "", "", nil
+		}
+		if cluster.GetLevel() < regionsLevel {
+			return "", "", &shards.LevelError{Needs: regionsLevel, Has: cluster.GetLevel()}
+		}
+		if err := plan.MayPrefer(ViewOf(records, s.now()), regions); err != nil {
+			return "", "", refused("cannot set the preferred regions", err)
+		}
+		cluster.PreferredRegions = regions
+		t.PutCluster(cluster)
+		if len(regions) == 0 {
+			return "placement", "preferred regions cleared", nil
+		}
+		return "placement", "preferred regions set to " + strings.Join(regions, ", "), nil
+	})
+}
+
 // changeCluster changes the cluster record by calling the edit function. That function returns the text for the audit log, or ""
 // if there is nothing to change.
 func (s *Steering) changeCluster(ctx context.Context, edit func(*internalv1.ClusterRecord) string) error {
@@ -122,7 +149,7 @@ func (s *Steering) changeCluster(ctx context.Context, edit func(*internalv1.Clus
 }
 
 // Drain moves all replicas off a node, and keeps them off until Undrain is called. fewerZones allows the drain even if the
-// replicas end up in fewer zones.
+// replicas end up in fewer zones or regions.
 func (s *Steering) Drain(ctx context.Context, name string, fewerZones bool) error {
 	s.loads.Fresh(ctx) // refresh the load reports, because a disk may have filled up since the last ones
 	return s.changeNode(ctx, name, func(id string, node *internalv1.NodeRecord, view plan.View) (string, error) {

@@ -45,6 +45,8 @@ func (h *operatorHandler) GetPlacement(ctx context.Context, req *adminv1.GetPlac
 	}
 	response := newPlacementTeller(view, h.leader, given).answer(only)
 	response.NamespaceShards = byName
+	response.Regions, response.PreferredRegions = describeRegions(view, given), view.PreferredRegions
+	response.Warnings = append(response.Warnings, regionWarnings(view, h.policy)...)
 	if h.warnings != nil {
 		response.Warnings = append(response.Warnings, h.warnings()...)
 	}
@@ -225,7 +227,7 @@ func (t *placementTeller) warn(format string, args ...any) {
 func (t *placementTeller) node(n plan.Node) *adminv1.PlacementNode {
 	record := n.Record
 	info := &adminv1.PlacementNode{
-		Id: n.ID, Name: cmp.Or(record.GetName(), n.ID), Zone: record.GetZone(), Hosts: record.GetHosts(),
+		Id: n.ID, Name: cmp.Or(record.GetName(), n.ID), Region: record.GetRegion(), Zone: record.GetZone(), Hosts: record.GetHosts(),
 		State: strings.ToLower(strings.TrimPrefix(record.GetState().String(), "NODE_STATE_")),
 		Load:  t.load.node(n),
 	}

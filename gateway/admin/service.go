@@ -128,6 +128,7 @@ var roles = map[string]catalog.Role{
 	adminv1connect.AdminServiceMoveReplicaProcedure:         catalog.RoleOperator,
 	adminv1connect.AdminServiceSetShardReplicasProcedure:    catalog.RoleOperator,
 	adminv1connect.AdminServiceTransferLeaderProcedure:      catalog.RoleOperator,
+	adminv1connect.AdminServicePreferRegionsProcedure:       catalog.RoleOperator,
 	adminv1connect.AdminServiceAddShardsProcedure:           catalog.RoleOperator,
 	adminv1connect.AdminServiceRemoveShardProcedure:         catalog.RoleOperator,
 	adminv1connect.AdminServiceKeepShardProcedure:           catalog.RoleOperator,

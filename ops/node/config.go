@@ -29,6 +29,8 @@ type Config struct {
 	Name string
 	// Zone is the failure domain that the node is in, such as a data center.
 	Zone string
+	// Region is the failure domain above the zone. Zone names may repeat in different regions.
+	Region string
 
 	// Bootstrap creates a new cluster if the data directory is new.
 	Bootstrap bool
@@ -189,6 +191,9 @@ func (c Config) Validate() error {
 	}
 	if c.Zone != "" && !validName.MatchString(c.Zone) {
 		errs = append(errs, fmt.Errorf("--zone is %q, but must be up to 63 letters, digits, dots, dashes and underscores", c.Zone))
+	}
+	if c.Region != "" && !validName.MatchString(c.Region) {
+		errs = append(errs, fmt.Errorf("--region is %q, but must be up to 63 letters, digits, dots, dashes and underscores", c.Region))
 	}
 	if c.DataShards < 0 || c.DataShards > DataShardsMax {
 		errs = append(errs, fmt.Errorf("--data-shards is %d, but must be between 1 and %d", c.DataShards, DataShardsMax))

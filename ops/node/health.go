@@ -224,6 +224,7 @@ type Status struct {
 type Member struct {
 	NodeID      string `json:"node_id"`
 	Name        string `json:"name"`
+	Region      string `json:"region,omitempty"`
 	Zone        string `json:"zone,omitempty"`
 	Hosts       bool   `json:"hosts"`
 	State       string `json:"state"`
@@ -273,7 +274,8 @@ func (h *health) nodes() []Member {
 			continue
 		}
 		s := Member{
-			NodeID: id, Name: record.GetName(), Zone: record.GetZone(), Hosts: record.GetHosts(), State: strings.ToLower(strings.TrimPrefix(record.GetState().String(), "NODE_STATE_")),
+			NodeID: id, Name: record.GetName(), Region: record.GetRegion(), Zone: record.GetZone(), Hosts: record.GetHosts(),
+			State:   strings.ToLower(strings.TrimPrefix(record.GetState().String(), "NODE_STATE_")),
 			Version: record.GetVersion(), PeerAddress: record.GetPeerAddress(), APIURL: record.GetApiUrl(),
 		}
 		if ms := record.GetDeadSinceMs(); ms != 0 {

@@ -72,6 +72,9 @@ func (c *peerClient) reportHealth(ctx context.Context, replicas *host.Host) erro
 	return nil
 }
 
+// successors returns the other nodes that can take over leadership, best first.
+func (c *peerClient) successors() []string { return placement.Successors(c.id(), c.directory, c.links) }
+
 // usedPorts returns the ports of other nodes that this node has to reach.
 func (c *peerClient) usedPorts() []string {
 	if c.cfg.hosts() {

@@ -133,6 +133,10 @@ func (m *loadMonitor) current() *internalv1.LoadResponse {
 		DiskReserveBytes: m.cfg.Disk.WithDefaults().LowBytes,
 		Calls:            &internalv1.CallCounts{ByShard: m.routing.router.CallCounts()},
 	}
+	load.RoundTripMicros = make(map[string]uint64)
+	for node, took := range m.peers.links.RoundTrips() {
+		load.RoundTripMicros[node] = uint64(took.Microseconds())
+	}
 	if free, err := m.freeBytes(); err == nil {
 		load.DiskFreeBytes = free
 	}

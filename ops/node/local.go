@@ -72,17 +72,6 @@ func (n *localNode) isMember() bool {
 	return record != nil && record.GetState() != internalv1.NodeState_NODE_STATE_REMOVED
 }
 
-// successors returns the other live nodes, which can take over leadership.
-func (n *localNode) successors() []string {
-	var list []string
-	for id, record := range n.directory.Nodes() {
-		if id != n.id() && record.GetDeadSinceMs() == 0 && record.GetState() == internalv1.NodeState_NODE_STATE_ACTIVE {
-			list = append(list, id)
-		}
-	}
-	return list
-}
-
 // replaceable reports whether a shard is known to have other voters, from which the replica could be rebuilt.
 func (n *localNode) replaceable(shard shards.ShardID, replica uint64) bool {
 	for _, other := range n.directory.Placement(shard).GetReplicas() {

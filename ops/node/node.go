@@ -45,7 +45,7 @@ type Node struct {
 // newNode connects the components without starting them. Each depends only on those above it.
 func newNode(cfg Config) *Node {
 	local := &localNode{
-		cfg: cfg, bootID: rand.Text(), metrics: prometheus.NewRegistry(), directory: catalog.NewDirectory(),
+		cfg: cfg, bootID: rand.Text(), metrics: prometheus.NewRegistry(), directory: catalog.NewDirectoryIn(cfg.Region),
 		started: time.Now(), clusterTime: clustertime.New(cfg.System.withDefaults().Now), registered: make(chan struct{}),
 	}
 	local.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))

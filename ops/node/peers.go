@@ -55,7 +55,7 @@ type peerClient struct {
 // record describes this process to other nodes and to the catalog.
 func (c *peerClient) record() *internalv1.NodeRecord {
 	record := &internalv1.NodeRecord{
-		Name: c.cfg.Name, Zone: c.cfg.Zone, BootId: c.bootID, BootTimeMs: c.bootTimeMs,
+		Name: c.cfg.Name, Region: c.cfg.Region, Zone: c.cfg.Zone, BootId: c.bootID, BootTimeMs: c.bootTimeMs,
 		Version: version.String(), Level: machine.Level, Hosts: c.cfg.hosts(), Pushes: !c.cfg.Push.Off,
 	}
 	for _, p := range c.ports.open {

@@ -224,7 +224,7 @@ func (r *registration) drain(ctx context.Context) (func() error, error) {
 		if err := r.routing.catalog.Drain(recording, r.id(), r.bootID); err != nil {
 			r.log.Warn("cannot record the shutdown in the catalog", "err", err)
 		}
-		successors := r.successors()
+		successors := r.peers.successors()
 		if len(successors) == 0 {
 			return nil
 		}

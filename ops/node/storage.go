@@ -173,7 +173,7 @@ func (s *storage) distrust(r datadir.Replica) {
 
 // transferLeadership hands over all shards. It returns true on success, or if no other node is available.
 func (s *storage) transferLeadership(ctx context.Context) bool {
-	successors := s.successors()
+	successors := s.peers.successors()
 	if len(successors) == 0 {
 		return true
 	}

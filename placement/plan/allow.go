@@ -12,7 +12,7 @@ import (
 // would reduce a shard's fault tolerance.
 
 // MayDrain returns an error unless other nodes can take all of a node's replicas. Unless fewerZones is true, it also returns
-// an error if the replicas would end up in fewer zones than they are in now.
+// an error if the replicas would end up in fewer zones than they are in now, or if a region would have to hold a quorum.
 func MayDrain(v View, id string, fewerZones bool) error {
 	b := newBoard(v)
 	n := b.node(id)
@@ -20,11 +20,12 @@ func MayDrain(v View, id string, fewerZones bool) error {
 		return errors.New("it hosts no replicas")
 	}
 
-	others, zones := 0, make(map[string]bool)
+	others, zoneRemains, zones := 0, false, make(map[zoneID]bool)
 	for _, other := range b.sorted {
 		if other != n && !other.lost && !other.dead() {
 			others++
-			zones[other.Record.GetZone()] = true
+			zones[zoneID{other.region, other.zone}] = true
+			zoneRemains = zoneRemains || sameZone(other, n)
 		}
 	}
 
@@ -38,7 +39,9 @@ func MayDrain(v View, id string, fewerZones bool) error {
 	switch {
 	case others < most:
 		return fmt.Errorf("its shards have %s, and %s could take them: start another node first", count(most, "replica"), count(others, "other node"))
-	case !fewerZones && len(zones) < most && !zones[n.Record.GetZone()]:
+	case !fewerZones && b.neededForSpread(n):
+		return fmt.Errorf("without it, region %q has too few nodes, and another region would hold a quorum: start another node there first, or allow fewer zones", n.region)
+	case !fewerZones && len(zones) < most && !zoneRemains:
 		return fmt.Errorf("it is the last node of zone %q, and its shards' %d replicas would be in %s: start another node there first, or allow fewer zones",
 			n.Record.GetZone(), most, count(len(zones), "zone"))
 	}
@@ -47,6 +50,24 @@ func MayDrain(v View, id string, fewerZones bool) error {
 		return fmt.Errorf("%s: free up capacity there, or start another node first", why)
 	}
 	return nil
+}
+
+// neededForSpread reports whether one of a node's shards can avoid a quorum in a single region only with that node.
+func (b *board) neededForSpread(n *node) bool {
+	if n.region == "" || !n.permanent() {
+		return false
+	}
+	for i := range b.groups {
+		if g := &b.groups[i]; g.isOn(n) && b.spreads(g.wanted) {
+			b.regions[n.region]--
+			spreads := b.spreads(g.wanted)
+			b.regions[n.region]++
+			if !spreads {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // MayMove returns an error unless a shard's replica can move from one node to another.
@@ -68,6 +89,8 @@ func MayMove(v View, shard uint64, from, to string) error {
 		return fmt.Errorf("%s already has a replica of it", target.name())
 	case target.lost || !target.Alive || target.Record.GetState() != active || !target.hasCapacity(g.load.Bytes):
 		return errors.New(b.whyNot(target, g, true))
+	case b.protected(g) && g.gainOf(source, target).safety < 0:
+		return fmt.Errorf("the region of %s could then hold a quorum of the shard's replicas", target.name())
 	case g.record.GetMove() != nil && g.record.GetMove().GetUntilMs() > now:
 		return fmt.Errorf("another of its replicas is being moved, from %s to %s", b.node(g.record.GetMove().GetFromNodeId()).name(), b.node(g.record.GetMove().GetToNodeId()).name())
 	}
@@ -122,8 +145,31 @@ func MayLead(v View, shard uint64, id string) error {
 	besides := b.duty(n, count(n.leads, "shard"))
 	best, _, ok := b.bestLeader(g)
 	b.give(g, n)
-	if ok && best.node != n && b.gains(g, n, best.node.totalLoad()) {
+	if ok && best.node.rank < n.rank {
+		return fmt.Errorf("%s is in the preferred region %q, so placement would undo the transfer: pause placement first", best.node.name(), best.node.region)
+	}
+	if ok && best.node != n && best.node.rank == n.rank && b.gains(g, n, best.node.totalLoad()) {
 		return fmt.Errorf("%s otherwise leads %s and %s leads %s, so placement would undo the transfer: pause placement first", n.name(), besides, best.node.name(), b.duty(best.node, strconv.Itoa(best.node.leads)))
+	}
+	return nil
+}
+
+// PreferredRegionsMax is the maximum number of preferred regions.
+const PreferredRegionsMax = 16
+
+// MayPrefer returns an error unless each of the regions is listed once, and has a node that hosts replicas.
+func MayPrefer(v View, regions []string) error {
+	if len(regions) > PreferredRegionsMax {
+		return fmt.Errorf("at most %d regions can be listed", PreferredRegionsMax)
+	}
+	b := newBoard(v)
+	for i, region := range regions {
+		switch {
+		case b.regions[region] == 0:
+			return fmt.Errorf("no node in region %.64q can host replicas: see `flotilla placement status`", region)
+		case slices.Contains(regions[:i], region):
+			return fmt.Errorf("region %q is listed twice", region)
+		}
 	}
 	return nil
 }

@@ -7,14 +7,28 @@ import (
 	"math"
 	"slices"
 	"strconv"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
+
+// LeaderRank returns the position of a node's region among the preferred regions. All other nodes rank equally, after those.
+//
+// Everything that chooses a leader follows the same rule, so that no choice undoes another. First, the node must be able to lead.
+// Second, among the voters that are able to, only those with the lowest rank qualify. Load and the origin of calls decide last.
+func LeaderRank(preferred []string, node *internalv1.NodeRecord) int {
+	if i := slices.Index(preferred, node.GetRegion()); i >= 0 {
+		return i
+	}
+	return len(preferred)
+}
 
 // leadersMax is the maximum number of leader changes in one plan.
 const leadersMax = 4
 
 // leaderSteps returns steps that balance the leaders of shards with several voters across the nodes. It balances by load, or by
 // the number of leaders if the load is equal or unknown. To avoid flapping, a shard's leader changes only if it can no longer
-// lead or if the balance clearly improves (see board.gains). Shards that already have a step in this plan are skipped.
+// lead, if a voter has a better LeaderRank, or if the balance clearly improves (see board.gains).
+// Shards that already have a step in this plan are skipped.
 func (b *board) leaderSteps(changed map[uint64]bool) []Step {
 	b.share(0)
 	least := math.MaxFloat64
@@ -48,7 +62,7 @@ func (b *board) unevenlyLed(least float64) iter.Seq[*group] {
 		for i := range b.groups {
 			g := &b.groups[i]
 			m, ok := leaderOf(g)
-			if ok && m.node.fit && !b.gains(g, m.node, least) {
+			if ok && m.node.fit && m.node.rank == 0 && !b.gains(g, m.node, least) {
 				continue // even moving this shard's leader to the least loaded node would not improve the balance
 			}
 			if !yield(g) {
@@ -102,7 +116,11 @@ func (b *board) leaderStep(g *group) (Step, bool) {
 		why = present.node.name() + " has a damaged store"
 	case !mayLead(present):
 		why = fmt.Sprintf("%s is drained, stopping, low on disk space or unavailable", present.node.name())
-	case b.view.Paused, b.busy(best.node) && !b.busy(present.node):
+	case b.view.Paused, best.node.rank > present.node.rank:
+		return Step{}, false
+	case best.node.rank < present.node.rank:
+		why = fmt.Sprintf("region %q is preferred", best.node.region)
+	case b.busy(best.node) && !b.busy(present.node):
 		return Step{}, false
 	case b.gains(g, present.node, best.node.totalLoad()):
 		shards := " shards"
@@ -128,19 +146,24 @@ func mayLead(m member) bool {
 	return !m.node.dead() && !m.node.lost && !m.node.damaged() && m.node.Record.GetState() == active
 }
 
-// bestLeader returns the voter on the least loaded node, among the nodes that have been alive for Policy.LeadAfter. Nodes with
-// saturated CPUs come last.
+// bestLeader returns the best voter to lead a shard, among those whose nodes have been alive for Policy.LeadAfter.
 func (b *board) bestLeader(g *group) (best member, voters int, ok bool) {
 	for _, m := range g.members {
 		if m.state != voter {
 			continue
 		}
 		voters++
-		if m.node.fit && (!ok || cmp.Or(cmp.Compare(one(b.busy(m.node)), one(b.busy(best.node))), cmp.Compare(m.node.totalLoad(), best.node.totalLoad())) < 0) {
+		if m.node.fit && (!ok || b.compareLeaders(m.node, best.node) < 0) {
 			best, ok = m, true
 		}
 	}
 	return best, voters, ok
+}
+
+// compareLeaders returns a negative number if x is the better leader. It prefers the lower LeaderRank, then a node whose CPUs are
+// not saturated, and then the lower load.
+func (b *board) compareLeaders(x, y *node) int {
+	return cmp.Or(cmp.Compare(x.rank, y.rank), cmp.Compare(one(b.busy(x)), one(b.busy(y))), cmp.Compare(x.totalLoad(), y.totalLoad()))
 }
 
 // canTakeLeaders reports whether a node can be given shards to lead.

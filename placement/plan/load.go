@@ -175,8 +175,8 @@ func Lacks(n Node) string { return (&node{Node: n}).lacks() }
 func percent(part float64) string { return fmt.Sprintf("%.0f %%", math.Floor(100*part)) }
 
 // reliefSteps moves the largest replica off each node that is low on disk or memory, up to the limit on concurrent moves. A
-// replica is not moved if that would concentrate its shard in fewer zones, because surviving the loss of a zone is more
-// important.
+// replica is not moved if that would concentrate its shard in fewer zones or regions, because surviving the loss of
+// either is more important.
 func (b *board) reliefSteps(changed map[uint64]bool) []Step {
 	if !b.findGivers() {
 		return nil
@@ -227,16 +227,18 @@ func (b *board) findGivers() bool {
 }
 
 // relief chooses the source and target nodes for moving one of a shard's replicas off a node that is short of disk or memory. The
-// target must be in the same zone as the source, or in a zone with fewer of the shard's replicas. Among such nodes, it chooses
-// the node with the fewest replicas.
-func (b *board) relief(g *group, zones map[string][]*node, system bool) (from, to *node) {
+// target must be in the same zone as the source, or in a zone with fewer of the shard's replicas, and the move must not give
+// its region a quorum. Among such nodes, it chooses the node with the fewest replicas.
+func (b *board) relief(g *group, zones map[zoneID][]*node, system bool) (from, to *node) {
 	for _, m := range g.members {
 		if !m.node.gives {
 			continue
 		}
 		for _, n := range b.movesTo(nil, g, zones, system) {
-			same := n.Record.GetZone() == m.node.Record.GetZone()
-			if (same || sharing(g.members, n) < sharing(g.members, m.node)) && (to == nil || n.replicas < to.replicas) {
+			keepsZones := sameZone(n, m.node) || sharing(g.members, n) < sharing(g.members, m.node)
+			// If only some nodes have a region, board.shrink may disagree about which replica is placed worst.
+			effective := !b.partlyLabeled || g.displacedBy(n).gives
+			if keepsZones && g.gainOf(m.node, n).safety >= 0 && effective && (to == nil || n.replicas < to.replicas) {
 				from, to = m.node, n
 			}
 		}

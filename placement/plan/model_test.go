@@ -40,7 +40,9 @@ type model struct {
 	lifted bool
 	nodes  map[string]*modelNode
 	joined int
-	shards map[uint64]*modelShard
+	// regions are the regions from which new nodes draw theirs, and preferred are the preferred regions.
+	regions, preferred []string
+	shards             map[uint64]*modelShard
 	// planner is reused from one plan to the next. records holds the records of the previous plan, so that unchanged records
 	// keep their pointers and the planner's cache is exercised.
 	planner plan.Planner
@@ -94,6 +96,9 @@ func (m *model) join(name string) {
 		},
 		alive: true, since: m.now,
 	}
+	if len(m.regions) > 0 {
+		m.nodes[id].record.Region = rapid.SampledFrom(m.regions).Draw(m.t, "region")
+	}
 }
 
 func (m *model) ids() []string { return slices.Sorted(maps.Keys(m.nodes)) }
@@ -139,7 +144,7 @@ func (m *model) repairable(s *modelShard, without func(*internalv1.ReplicaRecord
 
 // view returns the view that the placement loop would build.
 func (m *model) view() plan.View {
-	v := plan.View{Now: m.now, Replication: m.wanted, Level: m.level, Paused: m.paused && !m.lifted, Lifted: m.lifted}
+	v := plan.View{Now: m.now, Replication: m.wanted, Level: m.level, Paused: m.paused && !m.lifted, Lifted: m.lifted, PreferredRegions: m.preferred}
 	for _, id := range m.ids() {
 		n := m.nodes[id]
 		v.Nodes = append(v.Nodes, plan.Node{ID: id, Record: n.record, Alive: n.alive, Since: n.since, Load: n.load})

@@ -15,7 +15,7 @@ const (
 )
 
 // originSteps moves the leader of one shard to the node at which most of the shard's calls arrive, which saves those calls a
-// network hop. It must be called only if leaderSteps has found the leaders to be balanced.
+// network hop. The leader keeps its LeaderRank. It must be called only if leaderSteps has found the leaders to be balanced.
 func (b *board) originSteps() []Step {
 	for i := range b.groups {
 		g := &b.groups[i]
@@ -23,7 +23,7 @@ func (b *board) originSteps() []Step {
 			continue
 		}
 		from, to := g.leader.node, b.node(g.load.Origin)
-		if from == nil || from == to || !g.canBeLedBy(to) || b.busy(to) {
+		if from == nil || from == to || from.rank != to.rank || !g.canBeLedBy(to) || b.busy(to) {
 			continue
 		}
 

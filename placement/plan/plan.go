@@ -37,7 +37,8 @@ func (planner *Planner) Plan(v View, p Policy) []Step {
 	if !b.anyChanging {
 		relief := b.reliefSteps(changed)
 		steps = append(steps, relief...)
-		if len(relief) == 0 {
+		// While only some nodes have a region, a move could be pointless or could harm the spread across regions.
+		if len(relief) == 0 && !b.partlyLabeled {
 			steps = append(steps, b.moveSteps(changed)...)
 		}
 	}

@@ -20,30 +20,10 @@ func TestPlanUnderRandomEvents(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		m := newModel(t)
-		events := []func(){
-			func() { m.loop() }, func() { m.loop() }, func() { m.agents() }, func() { m.agents() },
-			func() {
-				m.now = m.now.Add(time.Duration(rapid.IntRange(1, 200).Draw(t, "seconds")) * time.Second)
-			},
-			func() {
-				if len(m.nodes) < 12 {
-					m.join("")
-				}
-			},
-			m.die, m.comeBack, m.remove, m.replace, m.stop, m.loseLog, m.addShard, m.drain, m.wish, m.pause, m.measure,
-		}
-
-		for range rapid.IntRange(0, 150).Draw(t, "events") {
-			rapid.SampledFrom(events).Draw(t, "event")()
-		}
-		if rapid.Bool().Draw(t, "load stays") {
-			m.rest() // planning must also terminate while nodes are overloaded, gone or drained
-		}
-
-		for _, n := range m.nodes {
-			n.load = nil
-		}
+		m.randomEvents()
 		m.converge()
+		m.checkRest()
+		m.checkBalance()
 		// Balancing by load must not reduce any shard's replica count or zone spread.
 		spread := m.crowds()
 		m.measure()
@@ -53,6 +33,32 @@ func TestPlanUnderRandomEvents(t *testing.T) {
 			require.GreaterOrEqual(t, len(m.shards[id].members), m.wantedOf(m.shards[id]))
 		}
 	})
+}
+
+// randomEvents applies a random sequence of the usual events and the given ones. Afterward, no node reports its load.
+func (m *model) randomEvents(more ...func()) {
+	events := append([]func(){
+		func() { m.loop() }, func() { m.loop() }, func() { m.agents() }, func() { m.agents() },
+		func() {
+			m.now = m.now.Add(time.Duration(rapid.IntRange(1, 200).Draw(m.t, "seconds")) * time.Second)
+		},
+		func() {
+			if len(m.nodes) < 12 {
+				m.join("")
+			}
+		},
+		m.die, m.comeBack, m.remove, m.replace, m.stop, m.loseLog, m.addShard, m.drain, m.wish, m.pause, m.measure,
+	}, more...)
+
+	for range rapid.IntRange(0, 150).Draw(m.t, "events") {
+		rapid.SampledFrom(events).Draw(m.t, "event")()
+	}
+	if rapid.Bool().Draw(m.t, "load stays") {
+		m.rest() // planning must also terminate while nodes are overloaded, gone or drained
+	}
+	for _, n := range m.nodes {
+		n.load = nil
+	}
 }
 
 // crowds returns each shard's highest number of replicas in a single zone.
@@ -318,8 +324,8 @@ func (m *model) checkBounds() {
 	}
 }
 
-// converge revives all nodes that can come back, and adds nodes until there are enough. The cluster must then reach its desired
-// state.
+// converge revives all nodes that can come back, and adds nodes until there are enough. It then runs placement until it
+// has nothing left to do.
 func (m *model) converge() {
 	m.paused, m.lifted = false, false
 	usable := 0
@@ -339,7 +345,6 @@ func (m *model) converge() {
 		m.join("")
 	}
 	m.rest()
-	m.checkRest()
 }
 
 // rest runs the loop and the agents until they have nothing left to do.
@@ -383,19 +388,26 @@ func (m *model) most() int {
 	return most
 }
 
+// checkRest verifies that every shard has exactly its desired voters, all on usable nodes.
 func (m *model) checkRest() {
-	leads, replicas := map[string]int{}, map[string]int{}
 	for id, s := range m.shards {
 		require.Nil(m.t, s.record.GetMove())
 		require.Len(m.t, s.record.GetReplicas(), m.wantedOf(s), "shard %d", id)
 		require.Len(m.t, s.members, m.wantedOf(s), "shard %d", id)
-		zones := map[string]int{}
 		for _, r := range s.record.GetReplicas() {
-			n := m.nodes[r.GetNodeId()]
 			require.Equal(m.t, voter, r.GetState())
 			require.True(m.t, s.members[r.GetReplicaId()])
-			require.True(m.t, n.usable())
-			zones[n.record.GetZone()]++
+			require.True(m.t, m.nodes[r.GetNodeId()].usable())
+		}
+	}
+	require.Empty(m.t, plan.UnderReplicated(m.view()))
+}
+
+// checkBalance verifies the spread of replicas and leaders in a cluster without regions.
+func (m *model) checkBalance() {
+	leads, replicas := map[string]int{}, map[string]int{}
+	for _, s := range m.shards {
+		for _, r := range s.record.GetReplicas() {
 			replicas[r.GetNodeId()]++
 		}
 		leads[leaderOf(s)]++
@@ -412,7 +424,6 @@ func (m *model) checkRest() {
 		}
 		require.LessOrEqual(m.t, leads[leaderOf(s)]-least, 1, "leaders: %v", leads)
 	}
-	require.Empty(m.t, plan.UnderReplicated(m.view()))
 }
 
 // leaderOf returns the node that leads a converged shard. A sole replica leads regardless of the record.

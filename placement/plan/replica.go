@@ -1,7 +1,9 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 )
 
 // replicaStep returns the next change to a shard's replicas. It must be called for the system shard first, because other shards
@@ -30,7 +32,7 @@ func (b *board) nextOf(g *group, system bool) (Step, bool) {
 		return b.add(g, system)
 	}
 	for _, rule := range []func(*group) (Step, bool){
-		b.dropLost, b.makeOdd, b.replaceVoter, b.grow, b.shrink, b.bring,
+		b.dropLost, b.dropEndangering, b.makeOdd, b.replaceVoter, b.grow, b.shrink, b.bring,
 		func(g *group) (Step, bool) { return b.add(g, system) },
 	} {
 		if step, ok := rule(g); ok {
@@ -74,7 +76,7 @@ func (b *board) dropLost(g *group) (Step, bool) {
 	if len(voters)%2 == 1 && len(g.where(in(voter), notLost)) < g.wanted {
 		return Step{}, false
 	}
-	gone := deadFirst(g.where(in(voter), lost))
+	gone := g.lostVoters()
 	if len(gone) == 0 || gone[0].node.Alive && !g.complete() {
 		return Step{}, false
 	}
@@ -94,7 +96,7 @@ func (b *board) makeOdd(g *group) (Step, bool) {
 // dropLost or makeOdd.
 func (b *board) replaceVoter(g *group) (Step, bool) {
 	ready := g.where(in(caughtUp), alive)
-	gone := deadFirst(g.where(in(voter), lost))
+	gone := g.lostVoters()
 	if len(ready) == 0 || len(gone) == 0 {
 		return Step{}, false
 	}
@@ -143,6 +145,9 @@ func (b *board) shrink(g *group) (Step, bool) {
 	}
 
 	why := "which has a higher load"
+	if to := ready[0].node; m.node.region != "" && m.node.region != to.region && (g.crowds(m.node) || g.needsReplicaNear(to)) {
+		why = "to improve the spread across regions"
+	}
 	if !m.node.hasCapacity(0) {
 		why = "which is low on disk space or memory"
 	}
@@ -168,17 +173,14 @@ func (b *board) add(g *group, system bool) (Step, bool) {
 	return b.addOn(g, n, fmt.Sprintf("the shard has %d of %d replicas", have, g.wanted)), true
 }
 
-// deadFirst returns the members, reordered so that those on dead nodes come first.
-func deadFirst(list []member) []member {
-	var dead, living []member
-	for _, m := range list {
-		if m.node.Alive {
-			living = append(living, m)
-		} else {
-			dead = append(dead, m)
-		}
-	}
-	return append(dead, living...)
+// lostVoters returns the voters that must be replaced, in the order of their removal. Those on dead nodes come first, and then
+// those in the regions with the most replicas, so that a new replica takes the place of a voter in its own region.
+func (g *group) lostVoters() []member {
+	list := g.where(in(voter), lost)
+	slices.SortStableFunc(list, func(x, y member) int {
+		return cmp.Or(cmp.Compare(one(x.node.Alive), one(y.node.Alive)), cmp.Compare(sharingRegion(g.members, y.node), sharingRegion(g.members, x.node)))
+	})
+	return list
 }
 
 func whyLost(n *node) string {
@@ -215,8 +217,13 @@ func (b *board) addOn(g *group, n *node, why string) Step {
 	n.coming++
 	n.arriving += g.load.Bytes
 	b.coming++
-	if n.Record.GetZone() != "" {
-		why += fmt.Sprintf("; %s is in zone %s", n.name(), n.Record.GetZone())
+	switch {
+	case n.region != "" && n.zone != "":
+		why += fmt.Sprintf("; %s is in region %s, zone %s", n.name(), n.region, n.zone)
+	case n.region != "":
+		why += fmt.Sprintf("; %s is in region %s", n.name(), n.region)
+	case n.zone != "":
+		why += fmt.Sprintf("; %s is in zone %s", n.name(), n.zone)
 	}
 	return Step{Kind: KindAdd, Shard: g.shard, Replica: g.record.GetNextReplicaId(), Node: n.ID, Name: n.name(), Reason: why}
 }

@@ -20,12 +20,15 @@ import (
 // TestScenarios runs the scenarios in testdata. Their commands:
 //
 //	cluster [replication=3] [level=1]   starts a new cluster
-//	  node NAME [zone=Z] [level=N] [dead|missing|alive=DURATION] [state=draining|full|removed] [drained=true]
+//	  node NAME [region=R] [zone=Z] [level=N] [dead|missing|alive=DURATION] [state=draining|full|removed] [drained=true]
 //	            [processor=PERCENT] [memory=PERCENT] [disk=PERCENT] [damaged=true]
 //	  shard ID [NODE=STATE ...] [leader=NODE] [replicas=N] [move=FROM>TO] [writes=N] [reads=N] [applying=PERCENT] [size=N]
+//	           [origin=NODE]
 //	node NAME ...                       adds or changes nodes, one per line
 //	shard ID ...                        adds or changes a shard
 //	pause [lifted], resume              pauses placement (lifted: once it has nothing left to do), or resumes it
+//	prefer [REGION ...]                 sets the preferred regions, if an operator may do so
+//	regions                             shows whether the cluster survives the loss of each region
 //	wait DURATION                       lets time pass
 //	plan                                shows the next steps
 //	take                                takes those steps, and shows the resulting shards
@@ -77,6 +80,22 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 		s.m.paused = d.Cmd == "pause"
 		s.m.lifted = d.HasArg("lifted")
 		return "ok\n"
+	case "prefer":
+		var regions []string
+		for _, arg := range d.CmdArgs {
+			regions = append(regions, arg.Key)
+		}
+		if err := plan.MayPrefer(s.m.view(), regions); err != nil {
+			return err.Error() + "\n"
+		}
+		s.m.preferred = regions
+		return "ok\n"
+	case "regions":
+		var text strings.Builder
+		for _, region := range plan.Regions(s.m.view()) {
+			fmt.Fprintf(&text, "without %s: %s\n", region.Name, cmp.Or(region.Risk, "survives"))
+		}
+		return cmp.Or(text.String(), "none\n")
 	case "wait":
 		by, err := time.ParseDuration(d.CmdArgs[0].Key)
 		require.NoError(t, err)
@@ -237,6 +256,8 @@ func (s *scenario) node(args []datadriven.CmdArg) {
 	for _, arg := range args[1:] {
 		value := arg.SingleVal(s.t)
 		switch arg.Key {
+		case "region":
+			n.record.Region = value
 		case "zone":
 			n.record.Zone = value
 		case "level":
@@ -303,6 +324,9 @@ func (s *scenario) shard(args []datadriven.CmdArg) {
 		switch arg.Key {
 		case "leader":
 			placed.LeaderNodeId = value
+			continue
+		case "origin":
+			shard.load.Origin = value
 			continue
 		case "writes":
 			shard.load.Writes = number(s.t, value)

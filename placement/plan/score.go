@@ -14,7 +14,7 @@ type Score struct {
 	// Leaving is how many replicas are on nodes that should have none.
 	Leaving int
 	// Replicas is the difference between the highest and the lowest number of replicas on a node. Leads is the same difference
-	// for the number of shards that a node leads.
+	// for the number of shards that a node leads, among the nodes with the best LeaderRank.
 	Replicas, Leads int
 }
 
@@ -45,9 +45,15 @@ func ScoreOf(v View) Score {
 		}
 	}
 	replicas, leads := newSpread(), newSpread()
+	bestRank := len(v.PreferredRegions)
 	for _, n := range b.sorted {
-		if !n.lost && n.Alive {
+		if n.sound {
 			replicas.add(n.replicas)
+			bestRank = min(bestRank, n.rank)
+		}
+	}
+	for _, n := range b.sorted {
+		if n.sound && n.rank == bestRank {
 			leads.add(n.leads)
 		}
 	}

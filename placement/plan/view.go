@@ -27,6 +27,8 @@ type View struct {
 	Paused bool
 	// Lifted means that a pause is temporarily lifted. Placement pauses again once it has nothing left to do.
 	Lifted bool
+	// PreferredRegions are the regions that should lead the shards, best first.
+	PreferredRegions []string
 }
 
 // Node is one node of a view.
@@ -108,11 +110,19 @@ type board struct {
 	// majority is enough, so that a single new or unresponsive node does not make the whole cluster fall back to balancing by the
 	// number of leaders.
 	measured bool
+	// regions has the number of permanent nodes in each region (see node.permanent).
+	regions map[string]int
+	// partlyLabeled is set if only some of the nodes have a region, as during the rolling restart that introduces regions.
+	partlyLabeled bool
 }
 
 // node holds the planner's working state for one node.
 type node struct {
 	Node
+	region, zone string
+	// rank is the node's LeaderRank. preferred is set if its region is one of the preferred regions.
+	rank      int
+	preferred bool
 	// lost is set if the node's replicas must be replaced.
 	lost bool
 	// sound is set if the node is alive and its replicas do not have to be replaced. fit is set if the node can be assigned
@@ -152,7 +162,11 @@ func (b *board) look(v View, p Policy) {
 
 	for _, n := range v.Nodes {
 		lost := b.lost(n)
-		*b.nodes[n.ID] = node{Node: n, lost: lost, sound: n.Alive && !lost}
+		rank := LeaderRank(v.PreferredRegions, n.Record)
+		*b.nodes[n.ID] = node{
+			Node: n, region: n.Record.GetRegion(), zone: n.Record.GetZone(), rank: rank, preferred: rank < len(v.PreferredRegions),
+			lost: lost, sound: n.Alive && !lost,
+		}
 		b.nodes[n.ID].fit = b.canTakeLeaders(b.nodes[n.ID])
 	}
 
@@ -161,6 +175,7 @@ func (b *board) look(v View, p Policy) {
 		fit, told = fit+one(n.fit), told+one(n.fit && n.Load != nil)
 	}
 	b.measured = 2*told > fit
+	b.surveyRegions()
 	b.gather()
 	for i := range b.groups {
 		for _, m := range b.groups[i].members {

@@ -99,6 +99,13 @@ func (b *board) whyNone(g *group, system bool) string {
 	if !b.mayAdd(system) {
 		return "other replicas are copied first"
 	}
+	if i := slices.IndexFunc(b.sorted, func(n *node) bool { return b.takes(n, g, system) }); i >= 0 { // see board.mayCrowd
+		if slices.ContainsFunc(b.sorted, func(n *node) bool { return n.accepts(g) && !g.crowds(n) }) {
+			return "other replicas are copied first"
+		}
+		return fmt.Sprintf("a replica on %s would give its region a quorum: restore or add a node in another region, or remove the nodes that will not return",
+			b.sorted[i].name())
+	}
 	const named = 4
 	var why []string
 	for _, n := range b.sorted {
@@ -176,7 +183,7 @@ func (b *board) drainProblem(n *node) string {
 				why = append(why, other.name()+" has no capacity: its disk is nearly full")
 			case !other.hasCapacity(g.load.Bytes):
 				why = append(why, other.capacityProblem(g.load.Bytes))
-			case to == nil || cmp.Or(cmp.Compare(inZone(g, other), inZone(g, to)), cmp.Compare(other.replicas, to.replicas)) < 0:
+			case to == nil || g.compareTargets(other, to) < 0:
 				to = other
 			}
 		}

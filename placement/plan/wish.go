@@ -27,7 +27,7 @@ func (b *board) bring(g *group) (Step, bool) {
 		end = fmt.Sprintf("%s cannot accept replicas", to.name())
 	case b.view.Now.After(time.UnixMilli(int64(move.GetUntilMs()))):
 		end = "the move timed out"
-	case !there && b.mayAdd(false) && b.takes(to, g, false):
+	case !there && b.mayAdd(false) && b.takes(to, g, false) && !b.endangers(g, to):
 		return b.addOn(g, to, fmt.Sprintf("an operator requested the move from %s", from.name())), true
 	default:
 		return Step{}, false // wait for other changes to finish

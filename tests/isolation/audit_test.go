@@ -105,6 +105,7 @@ func ofClusters() []string {
 	return []string{
 		"AdminService.RemoveNode", "AdminService.ApplyPlacement", "AdminService.ResumePlacement", "AdminService.DrainNode",
 		"AdminService.UndrainNode", "AdminService.MoveReplica", "AdminService.TransferLeader",
+		"AdminService.PreferRegions", // see TestClusterGainsRegions
 		"AdminService.AddShards", "AdminService.RemoveShard", "AdminService.KeepShard", "AdminService.MoveNamespace", "AdminService.CancelNamespaceMove",
 		"AdminService.BeginBackup", "AdminService.ReadBackup", "AdminService.EndBackup", "AdminService.BeginRestore", "AdminService.WriteRestore", "AdminService.EndRestore",
 		"AdminService.ListChanged", "AdminService.ReadPacked", // they take the mark of MarkCluster

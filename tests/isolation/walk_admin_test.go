@@ -65,6 +65,7 @@ func walkAdmin() map[string]catalog.Role {
 		"AdminService.MoveReplica":         operator,
 		"AdminService.SetShardReplicas":    operator,
 		"AdminService.TransferLeader":      operator,
+		"AdminService.PreferRegions":       operator,
 		"AdminService.AddShards":           operator,
 		"AdminService.RemoveShard":         operator,
 		"AdminService.KeepShard":           operator,

@@ -14,12 +14,11 @@ import (
 // here are left to reviewers: host (of shards), server and member
 // (net/http, sets), cluster (all nodes together), epoch (of a namespace's
 // ownership), bucket (of tokens, of a histogram), partition (of a work group),
-// offset (in a file), timestamp (the protobuf type), project (the verb).
+// offset (in a file), timestamp (the protobuf type), project (the verb), region (of nodes).
 func forbiddenWords() map[string]string {
 	return map[string]string{
 		"org": "tenant", "organization": "tenant", "account": "tenant",
 		"database": "namespace", "keyspace": "namespace",
-		"region":  "shard",
 		"learner": "non-voting replica", "observer": "non-voting replica",
 		"vacuum":  "compaction",
 		"session": "lease",
@@ -62,7 +61,7 @@ func isSignIn(f *File, word string) bool {
 
 // isOfAWS reports whether a word means what it means to AWS, in a name of SQS's protocol.
 func isOfAWS(f *File, name, word string) bool {
-	return (word == "region" || word == "account") && (f.Dir() == "gateway/sqs" || strings.HasPrefix(name, "SQS"))
+	return word == "account" && (f.Dir() == "gateway/sqs" || strings.HasPrefix(name, "SQS"))
 }
 
 // exportedNames returns the exported names that a file declares: at the top

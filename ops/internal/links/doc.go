@@ -2,7 +2,8 @@
 //
 // A link leads from one node to the peer port or the Raft port of another. Each node probes its outgoing links once
 // per second (probe.go). Probes use their own connections, and involve neither Raft nor the disk. They carry the
-// sender's broken links, so every node knows those of the whole cluster (monitor.go).
+// sender's broken links, so every node knows those of the whole cluster (monitor.go). They also measure the
+// round-trip time to each node (roundtrip.go).
 //
 // If a probe fails, the node looks for a detour: a tunnel through the target's other port, or through a third node
 // (dial.go, serve.go). Monitor.Dial then uses the detour, so Raft and request forwarding are unaware of the fault. If a

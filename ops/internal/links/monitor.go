@@ -66,6 +66,8 @@ type Monitor struct {
 	states    map[Endpoint]state   // of the endpoints that are being probed
 	reports   map[string]report    // by node ID
 	dialed    map[*dialedConn]struct{}
+	// roundTrips has the durations of the latest direct probes of each endpoint, oldest first.
+	roundTrips map[Endpoint][]time.Duration
 	// latest has the cluster's broken links since changedAt, and settled the last set that lasted for settleTime.
 	latest, settled []Broken
 	changedAt       time.Time
@@ -93,6 +95,7 @@ func New(network Network, log *slog.Logger) *Monitor {
 	return &Monitor{
 		network: network, log: log, stopped: make(chan struct{}), listeners: make(map[string]*listener),
 		states: make(map[Endpoint]state), reports: make(map[string]report), dialed: make(map[*dialedConn]struct{}),
+		roundTrips: make(map[Endpoint][]time.Duration),
 	}
 }
 

@@ -80,6 +80,7 @@ func (p *prober) run(ctx context.Context) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.states, p.to)
+	delete(p.roundTrips, p.to)
 }
 
 // round probes the current route, and replaces it if it has failed.
@@ -296,6 +297,9 @@ func (p *prober) exchange(ctx context.Context, c *probe, timeout time.Duration) 
 		return false
 	}
 	c.timeout = probeInterval + roundTripsToOpen*time.Since(began)
+	if c.via.Node == "" {
+		p.recordRoundTrip(p.to, time.Since(began))
+	}
 	p.record(response)
 	return true
 }

@@ -524,9 +524,11 @@ type LoadResponse struct {
 	// It still runs on the damaged store, and so accepts neither replicas nor leadership.
 	StoreDamaged bool `protobuf:"varint,11,opt,name=store_damaged,json=storeDamaged,proto3" json:"store_damaged,omitempty"`
 	// The calls that clients have sent to this node. Older versions omit it.
-	Calls         *CallCounts `protobuf:"bytes,12,opt,name=calls,proto3" json:"calls,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Calls *CallCounts `protobuf:"bytes,12,opt,name=calls,proto3" json:"calls,omitempty"`
+	// The round-trip time to each node that this node reaches directly, in microseconds, by node ID.
+	RoundTripMicros map[string]uint64 `protobuf:"bytes,13,rep,name=round_trip_micros,json=roundTripMicros,proto3" json:"round_trip_micros,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *LoadResponse) Reset() {
@@ -639,6 +641,13 @@ func (x *LoadResponse) GetStoreDamaged() bool {
 func (x *LoadResponse) GetCalls() *CallCounts {
 	if x != nil {
 		return x.Calls
+	}
+	return nil
+}
+
+func (x *LoadResponse) GetRoundTripMicros() map[string]uint64 {
+	if x != nil {
+		return x.RoundTripMicros
 	}
 	return nil
 }
@@ -1029,7 +1038,7 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
 	"\aboot_id\x18\x02 \x01(\tR\x06bootId\x12\x1a\n" +
 	"\bfounders\x18\x03 \x03(\tR\bfounders\"\r\n" +
-	"\vLoadRequest\"\xe0\x03\n" +
+	"\vLoadRequest\"\x89\x05\n" +
 	"\fLoadResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1c\n" +
 	"\tprocessor\x18\x02 \x01(\x01R\tprocessor\x12!\n" +
@@ -1045,7 +1054,11 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	" \x01(\x04R\n" +
 	"scrubbedMs\x12#\n" +
 	"\rstore_damaged\x18\v \x01(\bR\fstoreDamaged\x126\n" +
-	"\x05calls\x18\f \x01(\v2 .flotilla.internal.v1.CallCountsR\x05calls\"\x92\x01\n" +
+	"\x05calls\x18\f \x01(\v2 .flotilla.internal.v1.CallCountsR\x05calls\x12c\n" +
+	"\x11round_trip_micros\x18\r \x03(\v27.flotilla.internal.v1.LoadResponse.RoundTripMicrosEntryR\x0froundTripMicros\x1aB\n" +
+	"\x14RoundTripMicrosEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x92\x01\n" +
 	"\n" +
 	"CallCounts\x12H\n" +
 	"\bby_shard\x18\x01 \x03(\v2-.flotilla.internal.v1.CallCounts.ByShardEntryR\abyShard\x1a:\n" +
@@ -1095,7 +1108,7 @@ func file_flotilla_internal_v1_membership_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_membership_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_flotilla_internal_v1_membership_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_flotilla_internal_v1_membership_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_flotilla_internal_v1_membership_proto_goTypes = []any{
 	(Memory)(0),                // 0: flotilla.internal.v1.Memory
 	(*HelloRequest)(nil),       // 1: flotilla.internal.v1.HelloRequest
@@ -1114,33 +1127,35 @@ var file_flotilla_internal_v1_membership_proto_goTypes = []any{
 	nil,                        // 14: flotilla.internal.v1.HelloResponse.SeenEntry
 	nil,                        // 15: flotilla.internal.v1.Directory.NodesEntry
 	nil,                        // 16: flotilla.internal.v1.Directory.PlacementsEntry
-	nil,                        // 17: flotilla.internal.v1.CallCounts.ByShardEntry
-	(*NodeRecord)(nil),         // 18: flotilla.internal.v1.NodeRecord
-	(*ClusterRecord)(nil),      // 19: flotilla.internal.v1.ClusterRecord
-	(*PlacementRecord)(nil),    // 20: flotilla.internal.v1.PlacementRecord
+	nil,                        // 17: flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
+	nil,                        // 18: flotilla.internal.v1.CallCounts.ByShardEntry
+	(*NodeRecord)(nil),         // 19: flotilla.internal.v1.NodeRecord
+	(*ClusterRecord)(nil),      // 20: flotilla.internal.v1.ClusterRecord
+	(*PlacementRecord)(nil),    // 21: flotilla.internal.v1.PlacementRecord
 }
 var file_flotilla_internal_v1_membership_proto_depIdxs = []int32{
-	18, // 0: flotilla.internal.v1.HelloRequest.node:type_name -> flotilla.internal.v1.NodeRecord
+	19, // 0: flotilla.internal.v1.HelloRequest.node:type_name -> flotilla.internal.v1.NodeRecord
 	3,  // 1: flotilla.internal.v1.HelloResponse.directory:type_name -> flotilla.internal.v1.Directory
-	18, // 2: flotilla.internal.v1.HelloResponse.node:type_name -> flotilla.internal.v1.NodeRecord
+	19, // 2: flotilla.internal.v1.HelloResponse.node:type_name -> flotilla.internal.v1.NodeRecord
 	13, // 3: flotilla.internal.v1.HelloResponse.memory:type_name -> flotilla.internal.v1.HelloResponse.MemoryEntry
 	14, // 4: flotilla.internal.v1.HelloResponse.seen:type_name -> flotilla.internal.v1.HelloResponse.SeenEntry
 	15, // 5: flotilla.internal.v1.Directory.nodes:type_name -> flotilla.internal.v1.Directory.NodesEntry
 	16, // 6: flotilla.internal.v1.Directory.placements:type_name -> flotilla.internal.v1.Directory.PlacementsEntry
-	19, // 7: flotilla.internal.v1.Directory.cluster:type_name -> flotilla.internal.v1.ClusterRecord
+	20, // 7: flotilla.internal.v1.Directory.cluster:type_name -> flotilla.internal.v1.ClusterRecord
 	9,  // 8: flotilla.internal.v1.LoadResponse.replicas:type_name -> flotilla.internal.v1.ReplicaLoad
 	8,  // 9: flotilla.internal.v1.LoadResponse.calls:type_name -> flotilla.internal.v1.CallCounts
-	17, // 10: flotilla.internal.v1.CallCounts.by_shard:type_name -> flotilla.internal.v1.CallCounts.ByShardEntry
-	10, // 11: flotilla.internal.v1.ReplicaLoad.busiest:type_name -> flotilla.internal.v1.NamespaceLoad
-	0,  // 12: flotilla.internal.v1.HelloResponse.MemoryEntry.value:type_name -> flotilla.internal.v1.Memory
-	18, // 13: flotilla.internal.v1.HelloResponse.SeenEntry.value:type_name -> flotilla.internal.v1.NodeRecord
-	18, // 14: flotilla.internal.v1.Directory.NodesEntry.value:type_name -> flotilla.internal.v1.NodeRecord
-	20, // 15: flotilla.internal.v1.Directory.PlacementsEntry.value:type_name -> flotilla.internal.v1.PlacementRecord
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	17, // 10: flotilla.internal.v1.LoadResponse.round_trip_micros:type_name -> flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
+	18, // 11: flotilla.internal.v1.CallCounts.by_shard:type_name -> flotilla.internal.v1.CallCounts.ByShardEntry
+	10, // 12: flotilla.internal.v1.ReplicaLoad.busiest:type_name -> flotilla.internal.v1.NamespaceLoad
+	0,  // 13: flotilla.internal.v1.HelloResponse.MemoryEntry.value:type_name -> flotilla.internal.v1.Memory
+	19, // 14: flotilla.internal.v1.HelloResponse.SeenEntry.value:type_name -> flotilla.internal.v1.NodeRecord
+	19, // 15: flotilla.internal.v1.Directory.NodesEntry.value:type_name -> flotilla.internal.v1.NodeRecord
+	21, // 16: flotilla.internal.v1.Directory.PlacementsEntry.value:type_name -> flotilla.internal.v1.PlacementRecord
+	17, // [17:17] is the sub-list for method output_type
+	17, // [17:17] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_membership_proto_init() }
@@ -1155,7 +1170,7 @@ func file_flotilla_internal_v1_membership_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_membership_proto_rawDesc), len(file_flotilla_internal_v1_membership_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   17,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

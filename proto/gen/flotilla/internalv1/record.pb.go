@@ -3536,9 +3536,11 @@ type ClusterRecord struct {
 	// The feature level is not raised while this is set. Versions up to 0.2.0 preserve it as an unknown field.
 	UpgradeHold *UpgradeHold `protobuf:"bytes,12,opt,name=upgrade_hold,json=upgradeHold,proto3" json:"upgrade_hold,omitempty"`
 	// Every audit log entry can be found by its tenant's number.
-	AuditIndexed  bool `protobuf:"varint,13,opt,name=audit_indexed,json=auditIndexed,proto3" json:"audit_indexed,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AuditIndexed bool `protobuf:"varint,13,opt,name=audit_indexed,json=auditIndexed,proto3" json:"audit_indexed,omitempty"`
+	// The regions that should lead the shards, best first. It is set only from feature level 11.
+	PreferredRegions []string `protobuf:"bytes,14,rep,name=preferred_regions,json=preferredRegions,proto3" json:"preferred_regions,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ClusterRecord) Reset() {
@@ -3646,6 +3648,13 @@ func (x *ClusterRecord) GetAuditIndexed() bool {
 		return x.AuditIndexed
 	}
 	return false
+}
+
+func (x *ClusterRecord) GetPreferredRegions() []string {
+	if x != nil {
+		return x.PreferredRegions
+	}
+	return nil
 }
 
 // UpgradeHold records who is holding the cluster's feature level, and why.
@@ -3825,7 +3834,9 @@ type NodeRecord struct {
 	// The highest feature level that its version supports, if a hold keeps `level` below that; otherwise 0.
 	SupportedLevel uint32 `protobuf:"varint,16,opt,name=supported_level,json=supportedLevel,proto3" json:"supported_level,omitempty"`
 	// True if the node sends requests to push targets.
-	Pushes        bool `protobuf:"varint,17,opt,name=pushes,proto3" json:"pushes,omitempty"`
+	Pushes bool `protobuf:"varint,17,opt,name=pushes,proto3" json:"pushes,omitempty"`
+	// The failure domain above the zone. Zones with the same name in different regions are different zones.
+	Region        string `protobuf:"bytes,18,opt,name=region,proto3" json:"region,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3977,6 +3988,13 @@ func (x *NodeRecord) GetPushes() bool {
 		return x.Pushes
 	}
 	return false
+}
+
+func (x *NodeRecord) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
 }
 
 // NodeDrain is a request to move all replicas off a node.
@@ -4649,7 +4667,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x03 \x01(\x04R\n" +
-	"namespaces\"\xea\x03\n" +
+	"namespaces\"\x97\x04\n" +
 	"\rClusterRecord\x12*\n" +
 	"\x11next_namespace_id\x18\x01 \x01(\x04R\x0fnextNamespaceId\x12\x1d\n" +
 	"\n" +
@@ -4663,7 +4681,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	" \x01(\bR\x11namespacesIndexed\x12'\n" +
 	"\x0ftenants_indexed\x18\v \x01(\bR\x0etenantsIndexed\x12D\n" +
 	"\fupgrade_hold\x18\f \x01(\v2!.flotilla.internal.v1.UpgradeHoldR\vupgradeHold\x12#\n" +
-	"\raudit_indexed\x18\r \x01(\bR\fauditIndexed\"P\n" +
+	"\raudit_indexed\x18\r \x01(\bR\fauditIndexed\x12+\n" +
+	"\x11preferred_regions\x18\x0e \x03(\tR\x10preferredRegions\"P\n" +
 	"\vUpgradeHold\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
@@ -4672,7 +4691,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06lifted\x18\x04 \x01(\bR\x06lifted\"\xa4\x04\n" +
+	"\x06lifted\x18\x04 \x01(\bR\x06lifted\"\xbc\x04\n" +
 	"\n" +
 	"NodeRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -4694,7 +4713,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"bootTimeMs\x125\n" +
 	"\x05drain\x18\x0f \x01(\v2\x1f.flotilla.internal.v1.NodeDrainR\x05drain\x12'\n" +
 	"\x0fsupported_level\x18\x10 \x01(\rR\x0esupportedLevel\x12\x16\n" +
-	"\x06pushes\x18\x11 \x01(\bR\x06pushes\"R\n" +
+	"\x06pushes\x18\x11 \x01(\bR\x06pushes\x12\x16\n" +
+	"\x06region\x18\x12 \x01(\tR\x06region\"R\n" +
 	"\tNodeDrain\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1a\n" +

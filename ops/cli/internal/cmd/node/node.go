@@ -81,7 +81,11 @@ func printNodes(out *output.Printer, status *node.Status) error {
 		}
 	}
 	var rows [][]string
+	zoneTitle := "ZONE"
 	for _, n := range status.Nodes {
+		if n.Region != "" {
+			zoneTitle = "REGION/ZONE"
+		}
 		state, roles, skew := n.State, "host,gateway", "-"
 		if n.DeadSince != nil {
 			state = "dead since " + n.DeadSince.UTC().Format(time.RFC3339)
@@ -97,10 +101,10 @@ func printNodes(out *output.Printer, status *node.Status) error {
 			skew = fmt.Sprintf("%+.3fs", *n.ClockSkewSeconds)
 		}
 		rows = append(rows, []string{
-			n.Name, state, roles, n.Zone, output.Int(hosted[n.NodeID]), leads, skew, n.PeerAddress, n.Version, n.NodeID,
+			n.Name, state, roles, placementcmd.Location(n.Region, n.Zone), output.Int(hosted[n.NodeID]), leads, skew, n.PeerAddress, n.Version, n.NodeID,
 		})
 	}
-	err := out.PrintTable([]string{"NAME", "STATE", "ROLES", "ZONE", "REPLICAS", "LEADS", "CLOCK", "PEER", "VERSION", "ID"}, rows)
+	err := out.PrintTable([]string{"NAME", "STATE", "ROLES", zoneTitle, "REPLICAS", "LEADS", "CLOCK", "PEER", "VERSION", "ID"}, rows)
 	for _, link := range status.BrokenLinks {
 		fmt.Fprintln(out.Out, "broken link:", link)
 	}
@@ -254,7 +258,7 @@ never starts or stops nodes, and is safe to run again.`,
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&s.fewerZones, "fewer-zones", false, "continue even if replicas will span fewer zones")
+	cmd.Flags().BoolVar(&s.fewerZones, "fewer-zones", false, "continue even if replicas will span fewer zones or regions")
 	cmd.Flags().BoolVar(&s.remove, "remove", false, "wait until the drained nodes have stopped, and remove them")
 	cmd.Flags().DurationVar(&s.within, "give-up-after", placementcmd.StallTimeout, "fail after this long without progress")
 	return api.LongAdminCommand(env, cmd, s.run)

@@ -23,7 +23,7 @@ func NewCommand(env *term.Env) *cobra.Command {
 	cmd := cmdline.Group("placement", "Inspect and control the placement of replicas and leaders")
 	cmdline.AddCommands(cmd, "Inspect placement",
 		newStatusCommand(env), newExplainCommand(env), newPlanCommand(env), newSimulateCommand(env), newHistoryCommand(env), newOperationsCommand(env))
-	cmdline.AddCommands(cmd, "Control automatic placement", newPauseCommand(env), newApplyCommand(env), newResumeCommand(env))
+	cmdline.AddCommands(cmd, "Control automatic placement", newPauseCommand(env), newApplyCommand(env), newResumeCommand(env), newPreferRegionsCommand(env))
 	cmdline.AddCommands(cmd, "Drain nodes", newDrainCommand(env), newUndrainCommand(env))
 	cmdline.AddCommands(cmd, "Manage a shard's replicas", newMoveCommand(env), newReplicasCommand(env), newLeaderCommand(env), newSnapshotCommand(env))
 	cmdline.AddCommands(cmd, "Move namespaces between shards", newMoveNamespaceCommand(env), newCancelMoveCommand(env))
@@ -58,10 +58,10 @@ func newDrainCommand(env *term.Env) *cobra.Command {
 		Short: "Move all replicas off a node",
 		Long: `Moves all replicas off a node, and keeps it empty until 'placement undrain'. The drain continues if
 this command exits or nodes fail. It is rejected if the other nodes cannot host the replicas, or if
-it would leave a zone empty.`,
+it would leave a zone empty or give a region a quorum.`,
 		Example: "  $ flotilla placement drain n3 --wait\n  $ flotilla node remove n3   # once it is stopped",
 	}
-	cmd.Flags().BoolVar(&request.FewerZones, "fewer-zones", false, "continue even if replicas will span fewer zones")
+	cmd.Flags().BoolVar(&request.FewerZones, "fewer-zones", false, "continue even if replicas will span fewer zones or regions")
 	return OperationCommand(env, cmd, &Operation{
 		Question: func(args []string) string { return "Move all replicas of " + args[0] + " to other nodes?" },
 		Start: func(ctx context.Context, client api.AdminClient, args []string) (string, error) {

@@ -22,7 +22,8 @@ func newStatusCommand(env *term.Env) *cobra.Command {
 		Short:   "Show a map of nodes, shards and ongoing moves",
 		Long: `Shows a map of nodes and shards, with resource usage, load, replica lag and warnings. Load covers
 the last minute, for nodes that report it. The queried node reports the actual leader of the shards
-it hosts, and the intended leader of the others.`,
+it hosts, and the intended leader of the others. If nodes have regions, it also shows the round-trip
+times between the regions, and whether the cluster survives the loss of each.`,
 		Example: "  $ flotilla placement status --watch",
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh every second until interrupted")
@@ -67,8 +68,15 @@ func drawPlacement(p *adminv1.GetPlacementResponse) string {
 	if measured {
 		widest = max(widest, len(writesRow))
 	}
-	const line = "%-*s  %-10s  %5v %-*s  %5v %-*s  %s\n"
-	fmt.Fprintf(&text, line, widest, "NODE", "ZONE", "", output.BarWidth, "REPLICAS", "", output.BarWidth, "LEADS", "STATE")
+	zoneTitle, zoneWidth := "ZONE", 10
+	if len(p.GetRegions()) > 0 {
+		zoneTitle, zoneWidth = "REGION/ZONE", len("REGION/ZONE")
+		for _, n := range p.GetNodes() {
+			zoneWidth = max(zoneWidth, len(Location(n.GetRegion(), n.GetZone())))
+		}
+	}
+	const line = "%-*s  %-*s  %5v %-*s  %5v %-*s  %s\n"
+	fmt.Fprintf(&text, line, widest, "NODE", zoneWidth, zoneTitle, "", output.BarWidth, "REPLICAS", "", output.BarWidth, "LEADS", "STATE")
 	for _, n := range p.GetNodes() {
 		state := n.GetState()
 		switch {
@@ -79,9 +87,11 @@ func drawPlacement(p *adminv1.GetPlacementResponse) string {
 		case !n.GetHosts():
 			state += ", gateway"
 		}
-		term.Writef(&text, line, widest, n.GetName(), n.GetZone(), n.GetReplicas(), output.BarWidth, output.Bar(uint64(n.GetReplicas()), uint64(replicas)),
+		term.Writef(&text, line, widest, n.GetName(), zoneWidth, Location(n.GetRegion(), n.GetZone()),
+			n.GetReplicas(), output.BarWidth, output.Bar(uint64(n.GetReplicas()), uint64(replicas)),
 			n.GetLeads(), output.BarWidth, output.Bar(uint64(n.GetLeads()), uint64(leads)), state)
 	}
+	drawRegions(&text, p)
 	drawNodeLoads(&text, p.GetNodes(), widest)
 	for from := 0; from < len(p.GetShards()); from += shardsByLine {
 		drawShards(&text, p.GetNodes(), p.GetShards()[from:min(from+shardsByLine, len(p.GetShards()))], widest)

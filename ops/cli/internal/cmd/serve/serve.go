@@ -84,6 +84,7 @@ file given by --config (listen_api), except --accept-older-copy, which applies t
 	c := &opts.config
 	f.StringVar(&c.DataDir, "data-dir", "flotilla-data", "the node's data directory")
 	f.StringVar(&c.Name, "node-name", "", "unique name of the node (default: the host name)")
+	f.StringVar(&c.Region, "region", "", "failure domain above the zone; a cluster in three regions survives the loss of one")
 	f.StringVar(&c.Zone, "zone", "", "failure domain, such as a data center; replicas are spread across zones")
 	f.BoolVar(&c.Bootstrap, "bootstrap", false, "create a cluster if the data directory is new")
 	f.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0, "create a cluster once all nodes in --join respond, none has a cluster, and there are at least `count` of them")

@@ -3251,7 +3251,7 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\x19OPERATOR_ROLE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14OPERATOR_ROLE_VIEWER\x10\x01\x12\x1a\n" +
 	"\x16OPERATOR_ROLE_OPERATOR\x10\x02\x12\x17\n" +
-	"\x13OPERATOR_ROLE_OWNER\x10\x032\xa75\n" +
+	"\x13OPERATOR_ROLE_OWNER\x10\x032\x8b6\n" +
 	"\fAdminService\x12b\n" +
 	"\rCreateTenants\x12'.flotilla.admin.v1.CreateTenantsRequest\x1a(.flotilla.admin.v1.CreateTenantsResponse\x12a\n" +
 	"\vListTenants\x12%.flotilla.admin.v1.ListTenantsRequest\x1a&.flotilla.admin.v1.ListTenantsResponse\"\x03\x90\x02\x01\x12[\n" +
@@ -3293,6 +3293,7 @@ const file_flotilla_admin_v1_admin_proto_rawDesc = "" +
 	"\vMoveReplica\x12%.flotilla.admin.v1.MoveReplicaRequest\x1a&.flotilla.admin.v1.MoveReplicaResponse\x12k\n" +
 	"\x10SetShardReplicas\x12*.flotilla.admin.v1.SetShardReplicasRequest\x1a+.flotilla.admin.v1.SetShardReplicasResponse\x12e\n" +
 	"\x0eTransferLeader\x12(.flotilla.admin.v1.TransferLeaderRequest\x1a).flotilla.admin.v1.TransferLeaderResponse\x12b\n" +
+	"\rPreferRegions\x12'.flotilla.admin.v1.PreferRegionsRequest\x1a(.flotilla.admin.v1.PreferRegionsResponse\x12b\n" +
 	"\rMoveNamespace\x12'.flotilla.admin.v1.MoveNamespaceRequest\x1a(.flotilla.admin.v1.MoveNamespaceResponse\x12V\n" +
 	"\tAddShards\x12#.flotilla.admin.v1.AddShardsRequest\x1a$.flotilla.admin.v1.AddShardsResponse\x12\\\n" +
 	"\vRemoveShard\x12%.flotilla.admin.v1.RemoveShardRequest\x1a&.flotilla.admin.v1.RemoveShardResponse\x12V\n" +
@@ -3423,82 +3424,84 @@ var file_flotilla_admin_v1_admin_proto_goTypes = []any{
 	(*MoveReplicaRequest)(nil),          // 76: flotilla.admin.v1.MoveReplicaRequest
 	(*SetShardReplicasRequest)(nil),     // 77: flotilla.admin.v1.SetShardReplicasRequest
 	(*TransferLeaderRequest)(nil),       // 78: flotilla.admin.v1.TransferLeaderRequest
-	(*MoveNamespaceRequest)(nil),        // 79: flotilla.admin.v1.MoveNamespaceRequest
-	(*AddShardsRequest)(nil),            // 80: flotilla.admin.v1.AddShardsRequest
-	(*RemoveShardRequest)(nil),          // 81: flotilla.admin.v1.RemoveShardRequest
-	(*KeepShardRequest)(nil),            // 82: flotilla.admin.v1.KeepShardRequest
-	(*CancelNamespaceMoveRequest)(nil),  // 83: flotilla.admin.v1.CancelNamespaceMoveRequest
-	(*SnapshotShardRequest)(nil),        // 84: flotilla.admin.v1.SnapshotShardRequest
-	(*InspectNodeRequest)(nil),          // 85: flotilla.admin.v1.InspectNodeRequest
-	(*CheckNodeRequest)(nil),            // 86: flotilla.admin.v1.CheckNodeRequest
-	(*BeginBackupRequest)(nil),          // 87: flotilla.admin.v1.BeginBackupRequest
-	(*ReadBackupRequest)(nil),           // 88: flotilla.admin.v1.ReadBackupRequest
-	(*EndBackupRequest)(nil),            // 89: flotilla.admin.v1.EndBackupRequest
-	(*BeginRestoreRequest)(nil),         // 90: flotilla.admin.v1.BeginRestoreRequest
-	(*WriteRestoreRequest)(nil),         // 91: flotilla.admin.v1.WriteRestoreRequest
-	(*CompleteRestoreRequest)(nil),      // 92: flotilla.admin.v1.CompleteRestoreRequest
-	(*AlignRestoreRequest)(nil),         // 93: flotilla.admin.v1.AlignRestoreRequest
-	(*EndRestoreRequest)(nil),           // 94: flotilla.admin.v1.EndRestoreRequest
-	(*ReplaceNamespaceRequest)(nil),     // 95: flotilla.admin.v1.ReplaceNamespaceRequest
-	(*SendNamespaceRequest)(nil),        // 96: flotilla.admin.v1.SendNamespaceRequest
-	(*ReceiveNamespaceRequest)(nil),     // 97: flotilla.admin.v1.ReceiveNamespaceRequest
-	(*SleepNamespaceRequest)(nil),       // 98: flotilla.admin.v1.SleepNamespaceRequest
-	(*WakeNamespaceRequest)(nil),        // 99: flotilla.admin.v1.WakeNamespaceRequest
-	(*MarkClusterRequest)(nil),          // 100: flotilla.admin.v1.MarkClusterRequest
-	(*ListChangedRequest)(nil),          // 101: flotilla.admin.v1.ListChangedRequest
-	(*ReadPackedRequest)(nil),           // 102: flotilla.admin.v1.ReadPackedRequest
-	(*ExportTenantRequest)(nil),         // 103: flotilla.admin.v1.ExportTenantRequest
-	(*BeginTenantRestoreRequest)(nil),   // 104: flotilla.admin.v1.BeginTenantRestoreRequest
-	(*EndTenantRestoreRequest)(nil),     // 105: flotilla.admin.v1.EndTenantRestoreRequest
-	(*RestoreTenantsRequest)(nil),       // 106: flotilla.admin.v1.RestoreTenantsRequest
-	(*ExportOperatorsRequest)(nil),      // 107: flotilla.admin.v1.ExportOperatorsRequest
-	(*RestoreOperatorsRequest)(nil),     // 108: flotilla.admin.v1.RestoreOperatorsRequest
-	(*ListUsageResponse)(nil),           // 109: flotilla.admin.v1.ListUsageResponse
-	(*ListRemovedTenantsResponse)(nil),  // 110: flotilla.admin.v1.ListRemovedTenantsResponse
-	(*GetUpgradeResponse)(nil),          // 111: flotilla.admin.v1.GetUpgradeResponse
-	(*HoldUpgradeResponse)(nil),         // 112: flotilla.admin.v1.HoldUpgradeResponse
-	(*FinalizeUpgradeResponse)(nil),     // 113: flotilla.admin.v1.FinalizeUpgradeResponse
-	(*GetPlacementResponse)(nil),        // 114: flotilla.admin.v1.GetPlacementResponse
-	(*PlanPlacementResponse)(nil),       // 115: flotilla.admin.v1.PlanPlacementResponse
-	(*ListPlacementStepsResponse)(nil),  // 116: flotilla.admin.v1.ListPlacementStepsResponse
-	(*PausePlacementResponse)(nil),      // 117: flotilla.admin.v1.PausePlacementResponse
-	(*ApplyPlacementResponse)(nil),      // 118: flotilla.admin.v1.ApplyPlacementResponse
-	(*ResumePlacementResponse)(nil),     // 119: flotilla.admin.v1.ResumePlacementResponse
-	(*DrainNodeResponse)(nil),           // 120: flotilla.admin.v1.DrainNodeResponse
-	(*UndrainNodeResponse)(nil),         // 121: flotilla.admin.v1.UndrainNodeResponse
-	(*MoveReplicaResponse)(nil),         // 122: flotilla.admin.v1.MoveReplicaResponse
-	(*SetShardReplicasResponse)(nil),    // 123: flotilla.admin.v1.SetShardReplicasResponse
-	(*TransferLeaderResponse)(nil),      // 124: flotilla.admin.v1.TransferLeaderResponse
-	(*MoveNamespaceResponse)(nil),       // 125: flotilla.admin.v1.MoveNamespaceResponse
-	(*AddShardsResponse)(nil),           // 126: flotilla.admin.v1.AddShardsResponse
-	(*RemoveShardResponse)(nil),         // 127: flotilla.admin.v1.RemoveShardResponse
-	(*KeepShardResponse)(nil),           // 128: flotilla.admin.v1.KeepShardResponse
-	(*CancelNamespaceMoveResponse)(nil), // 129: flotilla.admin.v1.CancelNamespaceMoveResponse
-	(*SnapshotShardResponse)(nil),       // 130: flotilla.admin.v1.SnapshotShardResponse
-	(*InspectNodeResponse)(nil),         // 131: flotilla.admin.v1.InspectNodeResponse
-	(*CheckNodeResponse)(nil),           // 132: flotilla.admin.v1.CheckNodeResponse
-	(*BeginBackupResponse)(nil),         // 133: flotilla.admin.v1.BeginBackupResponse
-	(*ReadBackupResponse)(nil),          // 134: flotilla.admin.v1.ReadBackupResponse
-	(*EndBackupResponse)(nil),           // 135: flotilla.admin.v1.EndBackupResponse
-	(*BeginRestoreResponse)(nil),        // 136: flotilla.admin.v1.BeginRestoreResponse
-	(*WriteRestoreResponse)(nil),        // 137: flotilla.admin.v1.WriteRestoreResponse
-	(*CompleteRestoreResponse)(nil),     // 138: flotilla.admin.v1.CompleteRestoreResponse
-	(*AlignRestoreResponse)(nil),        // 139: flotilla.admin.v1.AlignRestoreResponse
-	(*EndRestoreResponse)(nil),          // 140: flotilla.admin.v1.EndRestoreResponse
-	(*ReplaceNamespaceResponse)(nil),    // 141: flotilla.admin.v1.ReplaceNamespaceResponse
-	(*SendNamespaceResponse)(nil),       // 142: flotilla.admin.v1.SendNamespaceResponse
-	(*ReceiveNamespaceResponse)(nil),    // 143: flotilla.admin.v1.ReceiveNamespaceResponse
-	(*SleepNamespaceResponse)(nil),      // 144: flotilla.admin.v1.SleepNamespaceResponse
-	(*WakeNamespaceResponse)(nil),       // 145: flotilla.admin.v1.WakeNamespaceResponse
-	(*MarkClusterResponse)(nil),         // 146: flotilla.admin.v1.MarkClusterResponse
-	(*ListChangedResponse)(nil),         // 147: flotilla.admin.v1.ListChangedResponse
-	(*ReadPackedResponse)(nil),          // 148: flotilla.admin.v1.ReadPackedResponse
-	(*ExportTenantResponse)(nil),        // 149: flotilla.admin.v1.ExportTenantResponse
-	(*BeginTenantRestoreResponse)(nil),  // 150: flotilla.admin.v1.BeginTenantRestoreResponse
-	(*EndTenantRestoreResponse)(nil),    // 151: flotilla.admin.v1.EndTenantRestoreResponse
-	(*RestoreTenantsResponse)(nil),      // 152: flotilla.admin.v1.RestoreTenantsResponse
-	(*ExportOperatorsResponse)(nil),     // 153: flotilla.admin.v1.ExportOperatorsResponse
-	(*RestoreOperatorsResponse)(nil),    // 154: flotilla.admin.v1.RestoreOperatorsResponse
+	(*PreferRegionsRequest)(nil),        // 79: flotilla.admin.v1.PreferRegionsRequest
+	(*MoveNamespaceRequest)(nil),        // 80: flotilla.admin.v1.MoveNamespaceRequest
+	(*AddShardsRequest)(nil),            // 81: flotilla.admin.v1.AddShardsRequest
+	(*RemoveShardRequest)(nil),          // 82: flotilla.admin.v1.RemoveShardRequest
+	(*KeepShardRequest)(nil),            // 83: flotilla.admin.v1.KeepShardRequest
+	(*CancelNamespaceMoveRequest)(nil),  // 84: flotilla.admin.v1.CancelNamespaceMoveRequest
+	(*SnapshotShardRequest)(nil),        // 85: flotilla.admin.v1.SnapshotShardRequest
+	(*InspectNodeRequest)(nil),          // 86: flotilla.admin.v1.InspectNodeRequest
+	(*CheckNodeRequest)(nil),            // 87: flotilla.admin.v1.CheckNodeRequest
+	(*BeginBackupRequest)(nil),          // 88: flotilla.admin.v1.BeginBackupRequest
+	(*ReadBackupRequest)(nil),           // 89: flotilla.admin.v1.ReadBackupRequest
+	(*EndBackupRequest)(nil),            // 90: flotilla.admin.v1.EndBackupRequest
+	(*BeginRestoreRequest)(nil),         // 91: flotilla.admin.v1.BeginRestoreRequest
+	(*WriteRestoreRequest)(nil),         // 92: flotilla.admin.v1.WriteRestoreRequest
+	(*CompleteRestoreRequest)(nil),      // 93: flotilla.admin.v1.CompleteRestoreRequest
+	(*AlignRestoreRequest)(nil),         // 94: flotilla.admin.v1.AlignRestoreRequest
+	(*EndRestoreRequest)(nil),           // 95: flotilla.admin.v1.EndRestoreRequest
+	(*ReplaceNamespaceRequest)(nil),     // 96: flotilla.admin.v1.ReplaceNamespaceRequest
+	(*SendNamespaceRequest)(nil),        // 97: flotilla.admin.v1.SendNamespaceRequest
+	(*ReceiveNamespaceRequest)(nil),     // 98: flotilla.admin.v1.ReceiveNamespaceRequest
+	(*SleepNamespaceRequest)(nil),       // 99: flotilla.admin.v1.SleepNamespaceRequest
+	(*WakeNamespaceRequest)(nil),        // 100: flotilla.admin.v1.WakeNamespaceRequest
+	(*MarkClusterRequest)(nil),          // 101: flotilla.admin.v1.MarkClusterRequest
+	(*ListChangedRequest)(nil),          // 102: flotilla.admin.v1.ListChangedRequest
+	(*ReadPackedRequest)(nil),           // 103: flotilla.admin.v1.ReadPackedRequest
+	(*ExportTenantRequest)(nil),         // 104: flotilla.admin.v1.ExportTenantRequest
+	(*BeginTenantRestoreRequest)(nil),   // 105: flotilla.admin.v1.BeginTenantRestoreRequest
+	(*EndTenantRestoreRequest)(nil),     // 106: flotilla.admin.v1.EndTenantRestoreRequest
+	(*RestoreTenantsRequest)(nil),       // 107: flotilla.admin.v1.RestoreTenantsRequest
+	(*ExportOperatorsRequest)(nil),      // 108: flotilla.admin.v1.ExportOperatorsRequest
+	(*RestoreOperatorsRequest)(nil),     // 109: flotilla.admin.v1.RestoreOperatorsRequest
+	(*ListUsageResponse)(nil),           // 110: flotilla.admin.v1.ListUsageResponse
+	(*ListRemovedTenantsResponse)(nil),  // 111: flotilla.admin.v1.ListRemovedTenantsResponse
+	(*GetUpgradeResponse)(nil),          // 112: flotilla.admin.v1.GetUpgradeResponse
+	(*HoldUpgradeResponse)(nil),         // 113: flotilla.admin.v1.HoldUpgradeResponse
+	(*FinalizeUpgradeResponse)(nil),     // 114: flotilla.admin.v1.FinalizeUpgradeResponse
+	(*GetPlacementResponse)(nil),        // 115: flotilla.admin.v1.GetPlacementResponse
+	(*PlanPlacementResponse)(nil),       // 116: flotilla.admin.v1.PlanPlacementResponse
+	(*ListPlacementStepsResponse)(nil),  // 117: flotilla.admin.v1.ListPlacementStepsResponse
+	(*PausePlacementResponse)(nil),      // 118: flotilla.admin.v1.PausePlacementResponse
+	(*ApplyPlacementResponse)(nil),      // 119: flotilla.admin.v1.ApplyPlacementResponse
+	(*ResumePlacementResponse)(nil),     // 120: flotilla.admin.v1.ResumePlacementResponse
+	(*DrainNodeResponse)(nil),           // 121: flotilla.admin.v1.DrainNodeResponse
+	(*UndrainNodeResponse)(nil),         // 122: flotilla.admin.v1.UndrainNodeResponse
+	(*MoveReplicaResponse)(nil),         // 123: flotilla.admin.v1.MoveReplicaResponse
+	(*SetShardReplicasResponse)(nil),    // 124: flotilla.admin.v1.SetShardReplicasResponse
+	(*TransferLeaderResponse)(nil),      // 125: flotilla.admin.v1.TransferLeaderResponse
+	(*PreferRegionsResponse)(nil),       // 126: flotilla.admin.v1.PreferRegionsResponse
+	(*MoveNamespaceResponse)(nil),       // 127: flotilla.admin.v1.MoveNamespaceResponse
+	(*AddShardsResponse)(nil),           // 128: flotilla.admin.v1.AddShardsResponse
+	(*RemoveShardResponse)(nil),         // 129: flotilla.admin.v1.RemoveShardResponse
+	(*KeepShardResponse)(nil),           // 130: flotilla.admin.v1.KeepShardResponse
+	(*CancelNamespaceMoveResponse)(nil), // 131: flotilla.admin.v1.CancelNamespaceMoveResponse
+	(*SnapshotShardResponse)(nil),       // 132: flotilla.admin.v1.SnapshotShardResponse
+	(*InspectNodeResponse)(nil),         // 133: flotilla.admin.v1.InspectNodeResponse
+	(*CheckNodeResponse)(nil),           // 134: flotilla.admin.v1.CheckNodeResponse
+	(*BeginBackupResponse)(nil),         // 135: flotilla.admin.v1.BeginBackupResponse
+	(*ReadBackupResponse)(nil),          // 136: flotilla.admin.v1.ReadBackupResponse
+	(*EndBackupResponse)(nil),           // 137: flotilla.admin.v1.EndBackupResponse
+	(*BeginRestoreResponse)(nil),        // 138: flotilla.admin.v1.BeginRestoreResponse
+	(*WriteRestoreResponse)(nil),        // 139: flotilla.admin.v1.WriteRestoreResponse
+	(*CompleteRestoreResponse)(nil),     // 140: flotilla.admin.v1.CompleteRestoreResponse
+	(*AlignRestoreResponse)(nil),        // 141: flotilla.admin.v1.AlignRestoreResponse
+	(*EndRestoreResponse)(nil),          // 142: flotilla.admin.v1.EndRestoreResponse
+	(*ReplaceNamespaceResponse)(nil),    // 143: flotilla.admin.v1.ReplaceNamespaceResponse
+	(*SendNamespaceResponse)(nil),       // 144: flotilla.admin.v1.SendNamespaceResponse
+	(*ReceiveNamespaceResponse)(nil),    // 145: flotilla.admin.v1.ReceiveNamespaceResponse
+	(*SleepNamespaceResponse)(nil),      // 146: flotilla.admin.v1.SleepNamespaceResponse
+	(*WakeNamespaceResponse)(nil),       // 147: flotilla.admin.v1.WakeNamespaceResponse
+	(*MarkClusterResponse)(nil),         // 148: flotilla.admin.v1.MarkClusterResponse
+	(*ListChangedResponse)(nil),         // 149: flotilla.admin.v1.ListChangedResponse
+	(*ReadPackedResponse)(nil),          // 150: flotilla.admin.v1.ReadPackedResponse
+	(*ExportTenantResponse)(nil),        // 151: flotilla.admin.v1.ExportTenantResponse
+	(*BeginTenantRestoreResponse)(nil),  // 152: flotilla.admin.v1.BeginTenantRestoreResponse
+	(*EndTenantRestoreResponse)(nil),    // 153: flotilla.admin.v1.EndTenantRestoreResponse
+	(*RestoreTenantsResponse)(nil),      // 154: flotilla.admin.v1.RestoreTenantsResponse
+	(*ExportOperatorsResponse)(nil),     // 155: flotilla.admin.v1.ExportOperatorsResponse
+	(*RestoreOperatorsResponse)(nil),    // 156: flotilla.admin.v1.RestoreOperatorsResponse
 }
 var file_flotilla_admin_v1_admin_proto_depIdxs = []int32{
 	51,  // 0: flotilla.admin.v1.Tenant.create_time:type_name -> google.protobuf.Timestamp
@@ -3582,106 +3585,108 @@ var file_flotilla_admin_v1_admin_proto_depIdxs = []int32{
 	76,  // 78: flotilla.admin.v1.AdminService.MoveReplica:input_type -> flotilla.admin.v1.MoveReplicaRequest
 	77,  // 79: flotilla.admin.v1.AdminService.SetShardReplicas:input_type -> flotilla.admin.v1.SetShardReplicasRequest
 	78,  // 80: flotilla.admin.v1.AdminService.TransferLeader:input_type -> flotilla.admin.v1.TransferLeaderRequest
-	79,  // 81: flotilla.admin.v1.AdminService.MoveNamespace:input_type -> flotilla.admin.v1.MoveNamespaceRequest
-	80,  // 82: flotilla.admin.v1.AdminService.AddShards:input_type -> flotilla.admin.v1.AddShardsRequest
-	81,  // 83: flotilla.admin.v1.AdminService.RemoveShard:input_type -> flotilla.admin.v1.RemoveShardRequest
-	82,  // 84: flotilla.admin.v1.AdminService.KeepShard:input_type -> flotilla.admin.v1.KeepShardRequest
-	83,  // 85: flotilla.admin.v1.AdminService.CancelNamespaceMove:input_type -> flotilla.admin.v1.CancelNamespaceMoveRequest
-	84,  // 86: flotilla.admin.v1.AdminService.SnapshotShard:input_type -> flotilla.admin.v1.SnapshotShardRequest
-	85,  // 87: flotilla.admin.v1.AdminService.InspectNode:input_type -> flotilla.admin.v1.InspectNodeRequest
-	86,  // 88: flotilla.admin.v1.AdminService.CheckNode:input_type -> flotilla.admin.v1.CheckNodeRequest
-	87,  // 89: flotilla.admin.v1.AdminService.BeginBackup:input_type -> flotilla.admin.v1.BeginBackupRequest
-	88,  // 90: flotilla.admin.v1.AdminService.ReadBackup:input_type -> flotilla.admin.v1.ReadBackupRequest
-	89,  // 91: flotilla.admin.v1.AdminService.EndBackup:input_type -> flotilla.admin.v1.EndBackupRequest
-	90,  // 92: flotilla.admin.v1.AdminService.BeginRestore:input_type -> flotilla.admin.v1.BeginRestoreRequest
-	91,  // 93: flotilla.admin.v1.AdminService.WriteRestore:input_type -> flotilla.admin.v1.WriteRestoreRequest
-	92,  // 94: flotilla.admin.v1.AdminService.CompleteRestore:input_type -> flotilla.admin.v1.CompleteRestoreRequest
-	93,  // 95: flotilla.admin.v1.AdminService.AlignRestore:input_type -> flotilla.admin.v1.AlignRestoreRequest
-	94,  // 96: flotilla.admin.v1.AdminService.EndRestore:input_type -> flotilla.admin.v1.EndRestoreRequest
-	95,  // 97: flotilla.admin.v1.AdminService.ReplaceNamespace:input_type -> flotilla.admin.v1.ReplaceNamespaceRequest
-	96,  // 98: flotilla.admin.v1.AdminService.SendNamespace:input_type -> flotilla.admin.v1.SendNamespaceRequest
-	97,  // 99: flotilla.admin.v1.AdminService.ReceiveNamespace:input_type -> flotilla.admin.v1.ReceiveNamespaceRequest
-	98,  // 100: flotilla.admin.v1.AdminService.SleepNamespace:input_type -> flotilla.admin.v1.SleepNamespaceRequest
-	99,  // 101: flotilla.admin.v1.AdminService.WakeNamespace:input_type -> flotilla.admin.v1.WakeNamespaceRequest
-	100, // 102: flotilla.admin.v1.AdminService.MarkCluster:input_type -> flotilla.admin.v1.MarkClusterRequest
-	101, // 103: flotilla.admin.v1.AdminService.ListChanged:input_type -> flotilla.admin.v1.ListChangedRequest
-	102, // 104: flotilla.admin.v1.AdminService.ReadPacked:input_type -> flotilla.admin.v1.ReadPackedRequest
-	103, // 105: flotilla.admin.v1.AdminService.ExportTenant:input_type -> flotilla.admin.v1.ExportTenantRequest
-	104, // 106: flotilla.admin.v1.AdminService.BeginTenantRestore:input_type -> flotilla.admin.v1.BeginTenantRestoreRequest
-	105, // 107: flotilla.admin.v1.AdminService.EndTenantRestore:input_type -> flotilla.admin.v1.EndTenantRestoreRequest
-	106, // 108: flotilla.admin.v1.AdminService.RestoreTenants:input_type -> flotilla.admin.v1.RestoreTenantsRequest
-	107, // 109: flotilla.admin.v1.AdminService.ExportOperators:input_type -> flotilla.admin.v1.ExportOperatorsRequest
-	108, // 110: flotilla.admin.v1.AdminService.RestoreOperators:input_type -> flotilla.admin.v1.RestoreOperatorsRequest
-	5,   // 111: flotilla.admin.v1.AdminService.CreateTenants:output_type -> flotilla.admin.v1.CreateTenantsResponse
-	8,   // 112: flotilla.admin.v1.AdminService.ListTenants:output_type -> flotilla.admin.v1.ListTenantsResponse
-	10,  // 113: flotilla.admin.v1.AdminService.GetTenant:output_type -> flotilla.admin.v1.GetTenantResponse
-	12,  // 114: flotilla.admin.v1.AdminService.SetTenantLimits:output_type -> flotilla.admin.v1.SetTenantLimitsResponse
-	14,  // 115: flotilla.admin.v1.AdminService.SuspendTenant:output_type -> flotilla.admin.v1.SuspendTenantResponse
-	16,  // 116: flotilla.admin.v1.AdminService.ResumeTenant:output_type -> flotilla.admin.v1.ResumeTenantResponse
-	18,  // 117: flotilla.admin.v1.AdminService.DeleteTenant:output_type -> flotilla.admin.v1.DeleteTenantResponse
-	20,  // 118: flotilla.admin.v1.AdminService.DeleteTenants:output_type -> flotilla.admin.v1.DeleteTenantsResponse
-	22,  // 119: flotilla.admin.v1.AdminService.CreateNamespaces:output_type -> flotilla.admin.v1.CreateNamespacesResponse
-	24,  // 120: flotilla.admin.v1.AdminService.ListNamespaces:output_type -> flotilla.admin.v1.ListNamespacesResponse
-	26,  // 121: flotilla.admin.v1.AdminService.DeleteNamespaces:output_type -> flotilla.admin.v1.DeleteNamespacesResponse
-	28,  // 122: flotilla.admin.v1.AdminService.CreateAPIKey:output_type -> flotilla.admin.v1.CreateAPIKeyResponse
-	30,  // 123: flotilla.admin.v1.AdminService.ListAPIKeys:output_type -> flotilla.admin.v1.ListAPIKeysResponse
-	32,  // 124: flotilla.admin.v1.AdminService.RotateAPIKey:output_type -> flotilla.admin.v1.RotateAPIKeyResponse
-	34,  // 125: flotilla.admin.v1.AdminService.RevokeAPIKey:output_type -> flotilla.admin.v1.RevokeAPIKeyResponse
-	36,  // 126: flotilla.admin.v1.AdminService.GetUsage:output_type -> flotilla.admin.v1.GetUsageResponse
-	109, // 127: flotilla.admin.v1.AdminService.ListUsage:output_type -> flotilla.admin.v1.ListUsageResponse
-	110, // 128: flotilla.admin.v1.AdminService.ListRemovedTenants:output_type -> flotilla.admin.v1.ListRemovedTenantsResponse
-	39,  // 129: flotilla.admin.v1.AdminService.ListAudit:output_type -> flotilla.admin.v1.ListAuditResponse
-	42,  // 130: flotilla.admin.v1.AdminService.CreateOperator:output_type -> flotilla.admin.v1.CreateOperatorResponse
-	44,  // 131: flotilla.admin.v1.AdminService.ListOperators:output_type -> flotilla.admin.v1.ListOperatorsResponse
-	46,  // 132: flotilla.admin.v1.AdminService.DeleteOperator:output_type -> flotilla.admin.v1.DeleteOperatorResponse
-	48,  // 133: flotilla.admin.v1.AdminService.ExchangeToken:output_type -> flotilla.admin.v1.ExchangeTokenResponse
-	50,  // 134: flotilla.admin.v1.AdminService.RemoveNode:output_type -> flotilla.admin.v1.RemoveNodeResponse
-	111, // 135: flotilla.admin.v1.AdminService.GetUpgrade:output_type -> flotilla.admin.v1.GetUpgradeResponse
-	112, // 136: flotilla.admin.v1.AdminService.HoldUpgrade:output_type -> flotilla.admin.v1.HoldUpgradeResponse
-	113, // 137: flotilla.admin.v1.AdminService.FinalizeUpgrade:output_type -> flotilla.admin.v1.FinalizeUpgradeResponse
-	114, // 138: flotilla.admin.v1.AdminService.GetPlacement:output_type -> flotilla.admin.v1.GetPlacementResponse
-	115, // 139: flotilla.admin.v1.AdminService.PlanPlacement:output_type -> flotilla.admin.v1.PlanPlacementResponse
-	116, // 140: flotilla.admin.v1.AdminService.ListPlacementSteps:output_type -> flotilla.admin.v1.ListPlacementStepsResponse
-	117, // 141: flotilla.admin.v1.AdminService.PausePlacement:output_type -> flotilla.admin.v1.PausePlacementResponse
-	118, // 142: flotilla.admin.v1.AdminService.ApplyPlacement:output_type -> flotilla.admin.v1.ApplyPlacementResponse
-	119, // 143: flotilla.admin.v1.AdminService.ResumePlacement:output_type -> flotilla.admin.v1.ResumePlacementResponse
-	120, // 144: flotilla.admin.v1.AdminService.DrainNode:output_type -> flotilla.admin.v1.DrainNodeResponse
-	121, // 145: flotilla.admin.v1.AdminService.UndrainNode:output_type -> flotilla.admin.v1.UndrainNodeResponse
-	122, // 146: flotilla.admin.v1.AdminService.MoveReplica:output_type -> flotilla.admin.v1.MoveReplicaResponse
-	123, // 147: flotilla.admin.v1.AdminService.SetShardReplicas:output_type -> flotilla.admin.v1.SetShardReplicasResponse
-	124, // 148: flotilla.admin.v1.AdminService.TransferLeader:output_type -> flotilla.admin.v1.TransferLeaderResponse
-	125, // 149: flotilla.admin.v1.AdminService.MoveNamespace:output_type -> flotilla.admin.v1.MoveNamespaceResponse
-	126, // 150: flotilla.admin.v1.AdminService.AddShards:output_type -> flotilla.admin.v1.AddShardsResponse
-	127, // 151: flotilla.admin.v1.AdminService.RemoveShard:output_type -> flotilla.admin.v1.RemoveShardResponse
-	128, // 152: flotilla.admin.v1.AdminService.KeepShard:output_type -> flotilla.admin.v1.KeepShardResponse
-	129, // 153: flotilla.admin.v1.AdminService.CancelNamespaceMove:output_type -> flotilla.admin.v1.CancelNamespaceMoveResponse
-	130, // 154: flotilla.admin.v1.AdminService.SnapshotShard:output_type -> flotilla.admin.v1.SnapshotShardResponse
-	131, // 155: flotilla.admin.v1.AdminService.InspectNode:output_type -> flotilla.admin.v1.InspectNodeResponse
-	132, // 156: flotilla.admin.v1.AdminService.CheckNode:output_type -> flotilla.admin.v1.CheckNodeResponse
-	133, // 157: flotilla.admin.v1.AdminService.BeginBackup:output_type -> flotilla.admin.v1.BeginBackupResponse
-	134, // 158: flotilla.admin.v1.AdminService.ReadBackup:output_type -> flotilla.admin.v1.ReadBackupResponse
-	135, // 159: flotilla.admin.v1.AdminService.EndBackup:output_type -> flotilla.admin.v1.EndBackupResponse
-	136, // 160: flotilla.admin.v1.AdminService.BeginRestore:output_type -> flotilla.admin.v1.BeginRestoreResponse
-	137, // 161: flotilla.admin.v1.AdminService.WriteRestore:output_type -> flotilla.admin.v1.WriteRestoreResponse
-	138, // 162: flotilla.admin.v1.AdminService.CompleteRestore:output_type -> flotilla.admin.v1.CompleteRestoreResponse
-	139, // 163: flotilla.admin.v1.AdminService.AlignRestore:output_type -> flotilla.admin.v1.AlignRestoreResponse
-	140, // 164: flotilla.admin.v1.AdminService.EndRestore:output_type -> flotilla.admin.v1.EndRestoreResponse
-	141, // 165: flotilla.admin.v1.AdminService.ReplaceNamespace:output_type -> flotilla.admin.v1.ReplaceNamespaceResponse
-	142, // 166: flotilla.admin.v1.AdminService.SendNamespace:output_type -> flotilla.admin.v1.SendNamespaceResponse
-	143, // 167: flotilla.admin.v1.AdminService.ReceiveNamespace:output_type -> flotilla.admin.v1.ReceiveNamespaceResponse
-	144, // 168: flotilla.admin.v1.AdminService.SleepNamespace:output_type -> flotilla.admin.v1.SleepNamespaceResponse
-	145, // 169: flotilla.admin.v1.AdminService.WakeNamespace:output_type -> flotilla.admin.v1.WakeNamespaceResponse
-	146, // 170: flotilla.admin.v1.AdminService.MarkCluster:output_type -> flotilla.admin.v1.MarkClusterResponse
-	147, // 171: flotilla.admin.v1.AdminService.ListChanged:output_type -> flotilla.admin.v1.ListChangedResponse
-	148, // 172: flotilla.admin.v1.AdminService.ReadPacked:output_type -> flotilla.admin.v1.ReadPackedResponse
-	149, // 173: flotilla.admin.v1.AdminService.ExportTenant:output_type -> flotilla.admin.v1.ExportTenantResponse
-	150, // 174: flotilla.admin.v1.AdminService.BeginTenantRestore:output_type -> flotilla.admin.v1.BeginTenantRestoreResponse
-	151, // 175: flotilla.admin.v1.AdminService.EndTenantRestore:output_type -> flotilla.admin.v1.EndTenantRestoreResponse
-	152, // 176: flotilla.admin.v1.AdminService.RestoreTenants:output_type -> flotilla.admin.v1.RestoreTenantsResponse
-	153, // 177: flotilla.admin.v1.AdminService.ExportOperators:output_type -> flotilla.admin.v1.ExportOperatorsResponse
-	154, // 178: flotilla.admin.v1.AdminService.RestoreOperators:output_type -> flotilla.admin.v1.RestoreOperatorsResponse
-	111, // [111:179] is the sub-list for method output_type
-	43,  // [43:111] is the sub-list for method input_type
+	79,  // 81: flotilla.admin.v1.AdminService.PreferRegions:input_type -> flotilla.admin.v1.PreferRegionsRequest
+	80,  // 82: flotilla.admin.v1.AdminService.MoveNamespace:input_type -> flotilla.admin.v1.MoveNamespaceRequest
+	81,  // 83: flotilla.admin.v1.AdminService.AddShards:input_type -> flotilla.admin.v1.AddShardsRequest
+	82,  // 84: flotilla.admin.v1.AdminService.RemoveShard:input_type -> flotilla.admin.v1.RemoveShardRequest
+	83,  // 85: flotilla.admin.v1.AdminService.KeepShard:input_type -> flotilla.admin.v1.KeepShardRequest
+	84,  // 86: flotilla.admin.v1.AdminService.CancelNamespaceMove:input_type -> flotilla.admin.v1.CancelNamespaceMoveRequest
+	85,  // 87: flotilla.admin.v1.AdminService.SnapshotShard:input_type -> flotilla.admin.v1.SnapshotShardRequest
+	86,  // 88: flotilla.admin.v1.AdminService.InspectNode:input_type -> flotilla.admin.v1.InspectNodeRequest
+	87,  // 89: flotilla.admin.v1.AdminService.CheckNode:input_type -> flotilla.admin.v1.CheckNodeRequest
+	88,  // 90: flotilla.admin.v1.AdminService.BeginBackup:input_type -> flotilla.admin.v1.BeginBackupRequest
+	89,  // 91: flotilla.admin.v1.AdminService.ReadBackup:input_type -> flotilla.admin.v1.ReadBackupRequest
+	90,  // 92: flotilla.admin.v1.AdminService.EndBackup:input_type -> flotilla.admin.v1.EndBackupRequest
+	91,  // 93: flotilla.admin.v1.AdminService.BeginRestore:input_type -> flotilla.admin.v1.BeginRestoreRequest
+	92,  // 94: flotilla.admin.v1.AdminService.WriteRestore:input_type -> flotilla.admin.v1.WriteRestoreRequest
+	93,  // 95: flotilla.admin.v1.AdminService.CompleteRestore:input_type -> flotilla.admin.v1.CompleteRestoreRequest
+	94,  // 96: flotilla.admin.v1.AdminService.AlignRestore:input_type -> flotilla.admin.v1.AlignRestoreRequest
+	95,  // 97: flotilla.admin.v1.AdminService.EndRestore:input_type -> flotilla.admin.v1.EndRestoreRequest
+	96,  // 98: flotilla.admin.v1.AdminService.ReplaceNamespace:input_type -> flotilla.admin.v1.ReplaceNamespaceRequest
+	97,  // 99: flotilla.admin.v1.AdminService.SendNamespace:input_type -> flotilla.admin.v1.SendNamespaceRequest
+	98,  // 100: flotilla.admin.v1.AdminService.ReceiveNamespace:input_type -> flotilla.admin.v1.ReceiveNamespaceRequest
+	99,  // 101: flotilla.admin.v1.AdminService.SleepNamespace:input_type -> flotilla.admin.v1.SleepNamespaceRequest
+	100, // 102: flotilla.admin.v1.AdminService.WakeNamespace:input_type -> flotilla.admin.v1.WakeNamespaceRequest
+	101, // 103: flotilla.admin.v1.AdminService.MarkCluster:input_type -> flotilla.admin.v1.MarkClusterRequest
+	102, // 104: flotilla.admin.v1.AdminService.ListChanged:input_type -> flotilla.admin.v1.ListChangedRequest
+	103, // 105: flotilla.admin.v1.AdminService.ReadPacked:input_type -> flotilla.admin.v1.ReadPackedRequest
+	104, // 106: flotilla.admin.v1.AdminService.ExportTenant:input_type -> flotilla.admin.v1.ExportTenantRequest
+	105, // 107: flotilla.admin.v1.AdminService.BeginTenantRestore:input_type -> flotilla.admin.v1.BeginTenantRestoreRequest
+	106, // 108: flotilla.admin.v1.AdminService.EndTenantRestore:input_type -> flotilla.admin.v1.EndTenantRestoreRequest
+	107, // 109: flotilla.admin.v1.AdminService.RestoreTenants:input_type -> flotilla.admin.v1.RestoreTenantsRequest
+	108, // 110: flotilla.admin.v1.AdminService.ExportOperators:input_type -> flotilla.admin.v1.ExportOperatorsRequest
+	109, // 111: flotilla.admin.v1.AdminService.RestoreOperators:input_type -> flotilla.admin.v1.RestoreOperatorsRequest
+	5,   // 112: flotilla.admin.v1.AdminService.CreateTenants:output_type -> flotilla.admin.v1.CreateTenantsResponse
+	8,   // 113: flotilla.admin.v1.AdminService.ListTenants:output_type -> flotilla.admin.v1.ListTenantsResponse
+	10,  // 114: flotilla.admin.v1.AdminService.GetTenant:output_type -> flotilla.admin.v1.GetTenantResponse
+	12,  // 115: flotilla.admin.v1.AdminService.SetTenantLimits:output_type -> flotilla.admin.v1.SetTenantLimitsResponse
+	14,  // 116: flotilla.admin.v1.AdminService.SuspendTenant:output_type -> flotilla.admin.v1.SuspendTenantResponse
+	16,  // 117: flotilla.admin.v1.AdminService.ResumeTenant:output_type -> flotilla.admin.v1.ResumeTenantResponse
+	18,  // 118: flotilla.admin.v1.AdminService.DeleteTenant:output_type -> flotilla.admin.v1.DeleteTenantResponse
+	20,  // 119: flotilla.admin.v1.AdminService.DeleteTenants:output_type -> flotilla.admin.v1.DeleteTenantsResponse
+	22,  // 120: flotilla.admin.v1.AdminService.CreateNamespaces:output_type -> flotilla.admin.v1.CreateNamespacesResponse
+	24,  // 121: flotilla.admin.v1.AdminService.ListNamespaces:output_type -> flotilla.admin.v1.ListNamespacesResponse
+	26,  // 122: flotilla.admin.v1.AdminService.DeleteNamespaces:output_type -> flotilla.admin.v1.DeleteNamespacesResponse
+	28,  // 123: flotilla.admin.v1.AdminService.CreateAPIKey:output_type -> flotilla.admin.v1.CreateAPIKeyResponse
+	30,  // 124: flotilla.admin.v1.AdminService.ListAPIKeys:output_type -> flotilla.admin.v1.ListAPIKeysResponse
+	32,  // 125: flotilla.admin.v1.AdminService.RotateAPIKey:output_type -> flotilla.admin.v1.RotateAPIKeyResponse
+	34,  // 126: flotilla.admin.v1.AdminService.RevokeAPIKey:output_type -> flotilla.admin.v1.RevokeAPIKeyResponse
+	36,  // 127: flotilla.admin.v1.AdminService.GetUsage:output_type -> flotilla.admin.v1.GetUsageResponse
+	110, // 128: flotilla.admin.v1.AdminService.ListUsage:output_type -> flotilla.admin.v1.ListUsageResponse
+	111, // 129: flotilla.admin.v1.AdminService.ListRemovedTenants:output_type -> flotilla.admin.v1.ListRemovedTenantsResponse
+	39,  // 130: flotilla.admin.v1.AdminService.ListAudit:output_type -> flotilla.admin.v1.ListAuditResponse
+	42,  // 131: flotilla.admin.v1.AdminService.CreateOperator:output_type -> flotilla.admin.v1.CreateOperatorResponse
+	44,  // 132: flotilla.admin.v1.AdminService.ListOperators:output_type -> flotilla.admin.v1.ListOperatorsResponse
+	46,  // 133: flotilla.admin.v1.AdminService.DeleteOperator:output_type -> flotilla.admin.v1.DeleteOperatorResponse
+	48,  // 134: flotilla.admin.v1.AdminService.ExchangeToken:output_type -> flotilla.admin.v1.ExchangeTokenResponse
+	50,  // 135: flotilla.admin.v1.AdminService.RemoveNode:output_type -> flotilla.admin.v1.RemoveNodeResponse
+	112, // 136: flotilla.admin.v1.AdminService.GetUpgrade:output_type -> flotilla.admin.v1.GetUpgradeResponse
+	113, // 137: flotilla.admin.v1.AdminService.HoldUpgrade:output_type -> flotilla.admin.v1.HoldUpgradeResponse
+	114, // 138: flotilla.admin.v1.AdminService.FinalizeUpgrade:output_type -> flotilla.admin.v1.FinalizeUpgradeResponse
+	115, // 139: flotilla.admin.v1.AdminService.GetPlacement:output_type -> flotilla.admin.v1.GetPlacementResponse
+	116, // 140: flotilla.admin.v1.AdminService.PlanPlacement:output_type -> flotilla.admin.v1.PlanPlacementResponse
+	117, // 141: flotilla.admin.v1.AdminService.ListPlacementSteps:output_type -> flotilla.admin.v1.ListPlacementStepsResponse
+	118, // 142: flotilla.admin.v1.AdminService.PausePlacement:output_type -> flotilla.admin.v1.PausePlacementResponse
+	119, // 143: flotilla.admin.v1.AdminService.ApplyPlacement:output_type -> flotilla.admin.v1.ApplyPlacementResponse
+	120, // 144: flotilla.admin.v1.AdminService.ResumePlacement:output_type -> flotilla.admin.v1.ResumePlacementResponse
+	121, // 145: flotilla.admin.v1.AdminService.DrainNode:output_type -> flotilla.admin.v1.DrainNodeResponse
+	122, // 146: flotilla.admin.v1.AdminService.UndrainNode:output_type -> flotilla.admin.v1.UndrainNodeResponse
+	123, // 147: flotilla.admin.v1.AdminService.MoveReplica:output_type -> flotilla.admin.v1.MoveReplicaResponse
+	124, // 148: flotilla.admin.v1.AdminService.SetShardReplicas:output_type -> flotilla.admin.v1.SetShardReplicasResponse
+	125, // 149: flotilla.admin.v1.AdminService.TransferLeader:output_type -> flotilla.admin.v1.TransferLeaderResponse
+	126, // 150: flotilla.admin.v1.AdminService.PreferRegions:output_type -> flotilla.admin.v1.PreferRegionsResponse
+	127, // 151: flotilla.admin.v1.AdminService.MoveNamespace:output_type -> flotilla.admin.v1.MoveNamespaceResponse
+	128, // 152: flotilla.admin.v1.AdminService.AddShards:output_type -> flotilla.admin.v1.AddShardsResponse
+	129, // 153: flotilla.admin.v1.AdminService.RemoveShard:output_type -> flotilla.admin.v1.RemoveShardResponse
+	130, // 154: flotilla.admin.v1.AdminService.KeepShard:output_type -> flotilla.admin.v1.KeepShardResponse
+	131, // 155: flotilla.admin.v1.AdminService.CancelNamespaceMove:output_type -> flotilla.admin.v1.CancelNamespaceMoveResponse
+	132, // 156: flotilla.admin.v1.AdminService.SnapshotShard:output_type -> flotilla.admin.v1.SnapshotShardResponse
+	133, // 157: flotilla.admin.v1.AdminService.InspectNode:output_type -> flotilla.admin.v1.InspectNodeResponse
+	134, // 158: flotilla.admin.v1.AdminService.CheckNode:output_type -> flotilla.admin.v1.CheckNodeResponse
+	135, // 159: flotilla.admin.v1.AdminService.BeginBackup:output_type -> flotilla.admin.v1.BeginBackupResponse
+	136, // 160: flotilla.admin.v1.AdminService.ReadBackup:output_type -> flotilla.admin.v1.ReadBackupResponse
+	137, // 161: flotilla.admin.v1.AdminService.EndBackup:output_type -> flotilla.admin.v1.EndBackupResponse
+	138, // 162: flotilla.admin.v1.AdminService.BeginRestore:output_type -> flotilla.admin.v1.BeginRestoreResponse
+	139, // 163: flotilla.admin.v1.AdminService.WriteRestore:output_type -> flotilla.admin.v1.WriteRestoreResponse
+	140, // 164: flotilla.admin.v1.AdminService.CompleteRestore:output_type -> flotilla.admin.v1.CompleteRestoreResponse
+	141, // 165: flotilla.admin.v1.AdminService.AlignRestore:output_type -> flotilla.admin.v1.AlignRestoreResponse
+	142, // 166: flotilla.admin.v1.AdminService.EndRestore:output_type -> flotilla.admin.v1.EndRestoreResponse
+	143, // 167: flotilla.admin.v1.AdminService.ReplaceNamespace:output_type -> flotilla.admin.v1.ReplaceNamespaceResponse
+	144, // 168: flotilla.admin.v1.AdminService.SendNamespace:output_type -> flotilla.admin.v1.SendNamespaceResponse
+	145, // 169: flotilla.admin.v1.AdminService.ReceiveNamespace:output_type -> flotilla.admin.v1.ReceiveNamespaceResponse
+	146, // 170: flotilla.admin.v1.AdminService.SleepNamespace:output_type -> flotilla.admin.v1.SleepNamespaceResponse
+	147, // 171: flotilla.admin.v1.AdminService.WakeNamespace:output_type -> flotilla.admin.v1.WakeNamespaceResponse
+	148, // 172: flotilla.admin.v1.AdminService.MarkCluster:output_type -> flotilla.admin.v1.MarkClusterResponse
+	149, // 173: flotilla.admin.v1.AdminService.ListChanged:output_type -> flotilla.admin.v1.ListChangedResponse
+	150, // 174: flotilla.admin.v1.AdminService.ReadPacked:output_type -> flotilla.admin.v1.ReadPackedResponse
+	151, // 175: flotilla.admin.v1.AdminService.ExportTenant:output_type -> flotilla.admin.v1.ExportTenantResponse
+	152, // 176: flotilla.admin.v1.AdminService.BeginTenantRestore:output_type -> flotilla.admin.v1.BeginTenantRestoreResponse
+	153, // 177: flotilla.admin.v1.AdminService.EndTenantRestore:output_type -> flotilla.admin.v1.EndTenantRestoreResponse
+	154, // 178: flotilla.admin.v1.AdminService.RestoreTenants:output_type -> flotilla.admin.v1.RestoreTenantsResponse
+	155, // 179: flotilla.admin.v1.AdminService.ExportOperators:output_type -> flotilla.admin.v1.ExportOperatorsResponse
+	156, // 180: flotilla.admin.v1.AdminService.RestoreOperators:output_type -> flotilla.admin.v1.RestoreOperatorsResponse
+	112, // [112:181] is the sub-list for method output_type
+	43,  // [43:112] is the sub-list for method input_type
 	43,  // [43:43] is the sub-list for extension type_name
 	43,  // [43:43] is the sub-list for extension extendee
 	0,   // [0:43] is the sub-list for field type_name

@@ -9,6 +9,7 @@ package adminv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -103,8 +104,12 @@ type GetPlacementResponse struct {
 	Waits []*PlacementWait `protobuf:"bytes,11,rep,name=waits,proto3" json:"waits,omitempty"`
 	// The shard of each of the request's `namespaces`, by name. Nonexistent namespaces are omitted.
 	NamespaceShards map[string]uint64 `protobuf:"bytes,12,rep,name=namespace_shards,json=namespaceShards,proto3" json:"namespace_shards,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The regions of the nodes, sorted by name. Empty if no node has a region.
+	Regions []*PlacementRegion `protobuf:"bytes,13,rep,name=regions,proto3" json:"regions,omitempty"`
+	// The regions that should lead the shards, best first.
+	PreferredRegions []string `protobuf:"bytes,14,rep,name=preferred_regions,json=preferredRegions,proto3" json:"preferred_regions,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GetPlacementResponse) Reset() {
@@ -186,6 +191,149 @@ func (x *GetPlacementResponse) GetNamespaceShards() map[string]uint64 {
 	return nil
 }
 
+func (x *GetPlacementResponse) GetRegions() []*PlacementRegion {
+	if x != nil {
+		return x.Regions
+	}
+	return nil
+}
+
+func (x *GetPlacementResponse) GetPreferredRegions() []string {
+	if x != nil {
+		return x.PreferredRegions
+	}
+	return nil
+}
+
+// PlacementRegion describes a region, and the effect of losing it.
+type PlacementRegion struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The region's name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// True if every shard would keep a quorum of live voters without this region.
+	SurvivesLoss bool `protobuf:"varint,2,opt,name=survives_loss,json=survivesLoss,proto3" json:"survives_loss,omitempty"`
+	// A human-readable explanation if the cluster would not survive the loss.
+	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The round-trip times that the region's nodes have measured, sorted by region. Regions without a
+	// measurement are omitted.
+	RoundTrips    []*RegionRoundTrip `protobuf:"bytes,4,rep,name=round_trips,json=roundTrips,proto3" json:"round_trips,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlacementRegion) Reset() {
+	*x = PlacementRegion{}
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlacementRegion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlacementRegion) ProtoMessage() {}
+
+func (x *PlacementRegion) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlacementRegion.ProtoReflect.Descriptor instead.
+func (*PlacementRegion) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PlacementRegion) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PlacementRegion) GetSurvivesLoss() bool {
+	if x != nil {
+		return x.SurvivesLoss
+	}
+	return false
+}
+
+func (x *PlacementRegion) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *PlacementRegion) GetRoundTrips() []*RegionRoundTrip {
+	if x != nil {
+		return x.RoundTrips
+	}
+	return nil
+}
+
+// RegionRoundTrip is the network latency from one region to another, or within a region.
+type RegionRoundTrip struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The destination region.
+	Region string `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
+	// The median round-trip time of the links between the nodes.
+	Time          *durationpb.Duration `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RegionRoundTrip) Reset() {
+	*x = RegionRoundTrip{}
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RegionRoundTrip) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RegionRoundTrip) ProtoMessage() {}
+
+func (x *RegionRoundTrip) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RegionRoundTrip.ProtoReflect.Descriptor instead.
+func (*RegionRoundTrip) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *RegionRoundTrip) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *RegionRoundTrip) GetTime() *durationpb.Duration {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
 // PlacementWait is a blocked addition or removal of a replica.
 type PlacementWait struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -201,7 +349,7 @@ type PlacementWait struct {
 
 func (x *PlacementWait) Reset() {
 	*x = PlacementWait{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[2]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -213,7 +361,7 @@ func (x *PlacementWait) String() string {
 func (*PlacementWait) ProtoMessage() {}
 
 func (x *PlacementWait) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[2]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -226,7 +374,7 @@ func (x *PlacementWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementWait.ProtoReflect.Descriptor instead.
 func (*PlacementWait) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{2}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PlacementWait) GetShard() uint64 {
@@ -275,14 +423,16 @@ type PlacementNode struct {
 	Load *NodeLoad `protobuf:"bytes,10,opt,name=load,proto3" json:"load,omitempty"`
 	// True if the node did not respond to the latest load request, but is not yet marked as dead. Its
 	// load and that of its replicas are the last reported values.
-	Silent        bool `protobuf:"varint,11,opt,name=silent,proto3" json:"silent,omitempty"`
+	Silent bool `protobuf:"varint,11,opt,name=silent,proto3" json:"silent,omitempty"`
+	// Its region, if it has one.
+	Region        string `protobuf:"bytes,12,opt,name=region,proto3" json:"region,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlacementNode) Reset() {
 	*x = PlacementNode{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[3]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -294,7 +444,7 @@ func (x *PlacementNode) String() string {
 func (*PlacementNode) ProtoMessage() {}
 
 func (x *PlacementNode) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[3]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -307,7 +457,7 @@ func (x *PlacementNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementNode.ProtoReflect.Descriptor instead.
 func (*PlacementNode) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PlacementNode) GetId() string {
@@ -387,6 +537,13 @@ func (x *PlacementNode) GetSilent() bool {
 	return false
 }
 
+func (x *PlacementNode) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
 // NodeLoad is a node's load, as it was a few seconds ago.
 type NodeLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -414,7 +571,7 @@ type NodeLoad struct {
 
 func (x *NodeLoad) Reset() {
 	*x = NodeLoad{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[4]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -426,7 +583,7 @@ func (x *NodeLoad) String() string {
 func (*NodeLoad) ProtoMessage() {}
 
 func (x *NodeLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[4]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -439,7 +596,7 @@ func (x *NodeLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
 func (*NodeLoad) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *NodeLoad) GetProcessor() float64 {
@@ -522,7 +679,7 @@ type NodeDrain struct {
 
 func (x *NodeDrain) Reset() {
 	*x = NodeDrain{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[5]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -534,7 +691,7 @@ func (x *NodeDrain) String() string {
 func (*NodeDrain) ProtoMessage() {}
 
 func (x *NodeDrain) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[5]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -547,7 +704,7 @@ func (x *NodeDrain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDrain.ProtoReflect.Descriptor instead.
 func (*NodeDrain) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *NodeDrain) GetSince() *timestamppb.Timestamp {
@@ -601,7 +758,7 @@ type PlacementShard struct {
 
 func (x *PlacementShard) Reset() {
 	*x = PlacementShard{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[6]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -613,7 +770,7 @@ func (x *PlacementShard) String() string {
 func (*PlacementShard) ProtoMessage() {}
 
 func (x *PlacementShard) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[6]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -626,7 +783,7 @@ func (x *PlacementShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementShard.ProtoReflect.Descriptor instead.
 func (*PlacementShard) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PlacementShard) GetId() uint64 {
@@ -693,7 +850,7 @@ type ShardLoad struct {
 
 func (x *ShardLoad) Reset() {
 	*x = ShardLoad{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[7]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -705,7 +862,7 @@ func (x *ShardLoad) String() string {
 func (*ShardLoad) ProtoMessage() {}
 
 func (x *ShardLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[7]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -718,7 +875,7 @@ func (x *ShardLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardLoad.ProtoReflect.Descriptor instead.
 func (*ShardLoad) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ShardLoad) GetWrites() float64 {
@@ -760,7 +917,7 @@ type PlacementReplica struct {
 
 func (x *PlacementReplica) Reset() {
 	*x = PlacementReplica{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[8]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -772,7 +929,7 @@ func (x *PlacementReplica) String() string {
 func (*PlacementReplica) ProtoMessage() {}
 
 func (x *PlacementReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[8]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -785,7 +942,7 @@ func (x *PlacementReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementReplica.ProtoReflect.Descriptor instead.
 func (*PlacementReplica) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PlacementReplica) GetId() uint64 {
@@ -839,7 +996,7 @@ type ReplicaLoad struct {
 
 func (x *ReplicaLoad) Reset() {
 	*x = ReplicaLoad{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[9]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -851,7 +1008,7 @@ func (x *ReplicaLoad) String() string {
 func (*ReplicaLoad) ProtoMessage() {}
 
 func (x *ReplicaLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[9]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -864,7 +1021,7 @@ func (x *ReplicaLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaLoad.ProtoReflect.Descriptor instead.
 func (*ReplicaLoad) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReplicaLoad) GetAppliedIndex() uint64 {
@@ -928,7 +1085,7 @@ type ReplicaMove struct {
 
 func (x *ReplicaMove) Reset() {
 	*x = ReplicaMove{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[10]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -940,7 +1097,7 @@ func (x *ReplicaMove) String() string {
 func (*ReplicaMove) ProtoMessage() {}
 
 func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[10]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -953,7 +1110,7 @@ func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaMove.ProtoReflect.Descriptor instead.
 func (*ReplicaMove) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{10}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReplicaMove) GetFromNodeId() string {
@@ -1008,7 +1165,7 @@ type PlacementPause struct {
 
 func (x *PlacementPause) Reset() {
 	*x = PlacementPause{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[11]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1020,7 +1177,7 @@ func (x *PlacementPause) String() string {
 func (*PlacementPause) ProtoMessage() {}
 
 func (x *PlacementPause) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[11]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1033,7 +1190,7 @@ func (x *PlacementPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementPause.ProtoReflect.Descriptor instead.
 func (*PlacementPause) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{11}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PlacementPause) GetSince() *timestamppb.Timestamp {
@@ -1075,7 +1232,7 @@ type PlanPlacementRequest struct {
 
 func (x *PlanPlacementRequest) Reset() {
 	*x = PlanPlacementRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[12]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1087,7 +1244,7 @@ func (x *PlanPlacementRequest) String() string {
 func (*PlanPlacementRequest) ProtoMessage() {}
 
 func (x *PlanPlacementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[12]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1100,7 +1257,7 @@ func (x *PlanPlacementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanPlacementRequest.ProtoReflect.Descriptor instead.
 func (*PlanPlacementRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{12}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PlanPlacementRequest) GetLimit() uint32 {
@@ -1127,7 +1284,7 @@ type PlanPlacementResponse struct {
 
 func (x *PlanPlacementResponse) Reset() {
 	*x = PlanPlacementResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[13]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1139,7 +1296,7 @@ func (x *PlanPlacementResponse) String() string {
 func (*PlanPlacementResponse) ProtoMessage() {}
 
 func (x *PlanPlacementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[13]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1152,7 +1309,7 @@ func (x *PlanPlacementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanPlacementResponse.ProtoReflect.Descriptor instead.
 func (*PlanPlacementResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{13}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PlanPlacementResponse) GetSteps() []*PlacementStep {
@@ -1205,7 +1362,7 @@ type PlacementStep struct {
 
 func (x *PlacementStep) Reset() {
 	*x = PlacementStep{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[14]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1217,7 +1374,7 @@ func (x *PlacementStep) String() string {
 func (*PlacementStep) ProtoMessage() {}
 
 func (x *PlacementStep) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[14]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1230,7 +1387,7 @@ func (x *PlacementStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementStep.ProtoReflect.Descriptor instead.
 func (*PlacementStep) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{14}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PlacementStep) GetKind() string {
@@ -1284,7 +1441,7 @@ type ListPlacementStepsRequest struct {
 
 func (x *ListPlacementStepsRequest) Reset() {
 	*x = ListPlacementStepsRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[15]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1296,7 +1453,7 @@ func (x *ListPlacementStepsRequest) String() string {
 func (*ListPlacementStepsRequest) ProtoMessage() {}
 
 func (x *ListPlacementStepsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[15]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1309,7 +1466,7 @@ func (x *ListPlacementStepsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPlacementStepsRequest.ProtoReflect.Descriptor instead.
 func (*ListPlacementStepsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{15}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{17}
 }
 
 // ListPlacementStepsResponse contains the latest 1,000 steps, newest first.
@@ -1323,7 +1480,7 @@ type ListPlacementStepsResponse struct {
 
 func (x *ListPlacementStepsResponse) Reset() {
 	*x = ListPlacementStepsResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[16]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1335,7 +1492,7 @@ func (x *ListPlacementStepsResponse) String() string {
 func (*ListPlacementStepsResponse) ProtoMessage() {}
 
 func (x *ListPlacementStepsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[16]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1348,7 +1505,7 @@ func (x *ListPlacementStepsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPlacementStepsResponse.ProtoReflect.Descriptor instead.
 func (*ListPlacementStepsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{16}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListPlacementStepsResponse) GetSteps() []*PlacementStep {
@@ -1369,7 +1526,7 @@ type PausePlacementRequest struct {
 
 func (x *PausePlacementRequest) Reset() {
 	*x = PausePlacementRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[17]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1381,7 +1538,7 @@ func (x *PausePlacementRequest) String() string {
 func (*PausePlacementRequest) ProtoMessage() {}
 
 func (x *PausePlacementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[17]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1394,7 +1551,7 @@ func (x *PausePlacementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePlacementRequest.ProtoReflect.Descriptor instead.
 func (*PausePlacementRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{17}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PausePlacementRequest) GetReason() string {
@@ -1413,7 +1570,7 @@ type PausePlacementResponse struct {
 
 func (x *PausePlacementResponse) Reset() {
 	*x = PausePlacementResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[18]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1425,7 +1582,7 @@ func (x *PausePlacementResponse) String() string {
 func (*PausePlacementResponse) ProtoMessage() {}
 
 func (x *PausePlacementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[18]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1438,7 +1595,7 @@ func (x *PausePlacementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePlacementResponse.ProtoReflect.Descriptor instead.
 func (*PausePlacementResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{18}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{20}
 }
 
 // ApplyPlacementRequest is the request for ApplyPlacement.
@@ -1450,7 +1607,7 @@ type ApplyPlacementRequest struct {
 
 func (x *ApplyPlacementRequest) Reset() {
 	*x = ApplyPlacementRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[19]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1462,7 +1619,7 @@ func (x *ApplyPlacementRequest) String() string {
 func (*ApplyPlacementRequest) ProtoMessage() {}
 
 func (x *ApplyPlacementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[19]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1475,7 +1632,7 @@ func (x *ApplyPlacementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyPlacementRequest.ProtoReflect.Descriptor instead.
 func (*ApplyPlacementRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{19}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{21}
 }
 
 // ApplyPlacementResponse is the response from ApplyPlacement.
@@ -1487,7 +1644,7 @@ type ApplyPlacementResponse struct {
 
 func (x *ApplyPlacementResponse) Reset() {
 	*x = ApplyPlacementResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[20]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1499,7 +1656,7 @@ func (x *ApplyPlacementResponse) String() string {
 func (*ApplyPlacementResponse) ProtoMessage() {}
 
 func (x *ApplyPlacementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[20]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1512,7 +1669,7 @@ func (x *ApplyPlacementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyPlacementResponse.ProtoReflect.Descriptor instead.
 func (*ApplyPlacementResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{20}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{22}
 }
 
 // ResumePlacementRequest is empty.
@@ -1524,7 +1681,7 @@ type ResumePlacementRequest struct {
 
 func (x *ResumePlacementRequest) Reset() {
 	*x = ResumePlacementRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[21]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1536,7 +1693,7 @@ func (x *ResumePlacementRequest) String() string {
 func (*ResumePlacementRequest) ProtoMessage() {}
 
 func (x *ResumePlacementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[21]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1549,7 +1706,7 @@ func (x *ResumePlacementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumePlacementRequest.ProtoReflect.Descriptor instead.
 func (*ResumePlacementRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{21}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{23}
 }
 
 // ResumePlacementResponse is the response from ResumePlacement.
@@ -1561,7 +1718,7 @@ type ResumePlacementResponse struct {
 
 func (x *ResumePlacementResponse) Reset() {
 	*x = ResumePlacementResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[22]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1573,7 +1730,7 @@ func (x *ResumePlacementResponse) String() string {
 func (*ResumePlacementResponse) ProtoMessage() {}
 
 func (x *ResumePlacementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[22]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1586,7 +1743,7 @@ func (x *ResumePlacementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumePlacementResponse.ProtoReflect.Descriptor instead.
 func (*ResumePlacementResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{22}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{24}
 }
 
 // DrainNodeRequest names a node.
@@ -1594,7 +1751,7 @@ type DrainNodeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The node's ID or name.
 	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	// If true, allows the drain even if it leaves a shard's replicas in fewer zones.
+	// If true, allows the drain even if it leaves a shard's replicas in fewer zones or regions.
 	FewerZones    bool `protobuf:"varint,2,opt,name=fewer_zones,json=fewerZones,proto3" json:"fewer_zones,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1602,7 +1759,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[23]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1614,7 +1771,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[23]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1627,7 +1784,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{23}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DrainNodeRequest) GetNode() string {
@@ -1653,7 +1810,7 @@ type DrainNodeResponse struct {
 
 func (x *DrainNodeResponse) Reset() {
 	*x = DrainNodeResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[24]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1665,7 +1822,7 @@ func (x *DrainNodeResponse) String() string {
 func (*DrainNodeResponse) ProtoMessage() {}
 
 func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[24]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1678,7 +1835,7 @@ func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*DrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{24}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{26}
 }
 
 // UndrainNodeRequest names a node.
@@ -1692,7 +1849,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[25]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1704,7 +1861,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[25]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1717,7 +1874,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{25}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *UndrainNodeRequest) GetNode() string {
@@ -1736,7 +1893,7 @@ type UndrainNodeResponse struct {
 
 func (x *UndrainNodeResponse) Reset() {
 	*x = UndrainNodeResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[26]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1748,7 +1905,7 @@ func (x *UndrainNodeResponse) String() string {
 func (*UndrainNodeResponse) ProtoMessage() {}
 
 func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[26]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1761,7 +1918,7 @@ func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*UndrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{26}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{28}
 }
 
 // MoveReplicaRequest names a replica by its shard and node.
@@ -1779,7 +1936,7 @@ type MoveReplicaRequest struct {
 
 func (x *MoveReplicaRequest) Reset() {
 	*x = MoveReplicaRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[27]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1791,7 +1948,7 @@ func (x *MoveReplicaRequest) String() string {
 func (*MoveReplicaRequest) ProtoMessage() {}
 
 func (x *MoveReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[27]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1804,7 +1961,7 @@ func (x *MoveReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveReplicaRequest.ProtoReflect.Descriptor instead.
 func (*MoveReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{27}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *MoveReplicaRequest) GetShard() uint64 {
@@ -1837,7 +1994,7 @@ type MoveReplicaResponse struct {
 
 func (x *MoveReplicaResponse) Reset() {
 	*x = MoveReplicaResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[28]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1849,7 +2006,7 @@ func (x *MoveReplicaResponse) String() string {
 func (*MoveReplicaResponse) ProtoMessage() {}
 
 func (x *MoveReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[28]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1862,7 +2019,7 @@ func (x *MoveReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveReplicaResponse.ProtoReflect.Descriptor instead.
 func (*MoveReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{28}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{30}
 }
 
 // SetShardReplicasRequest is the request for SetShardReplicas.
@@ -1878,7 +2035,7 @@ type SetShardReplicasRequest struct {
 
 func (x *SetShardReplicasRequest) Reset() {
 	*x = SetShardReplicasRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[29]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1890,7 +2047,7 @@ func (x *SetShardReplicasRequest) String() string {
 func (*SetShardReplicasRequest) ProtoMessage() {}
 
 func (x *SetShardReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[29]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1903,7 +2060,7 @@ func (x *SetShardReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetShardReplicasRequest.ProtoReflect.Descriptor instead.
 func (*SetShardReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{29}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SetShardReplicasRequest) GetShard() uint64 {
@@ -1929,7 +2086,7 @@ type SetShardReplicasResponse struct {
 
 func (x *SetShardReplicasResponse) Reset() {
 	*x = SetShardReplicasResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[30]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1941,7 +2098,7 @@ func (x *SetShardReplicasResponse) String() string {
 func (*SetShardReplicasResponse) ProtoMessage() {}
 
 func (x *SetShardReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[30]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1954,7 +2111,7 @@ func (x *SetShardReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetShardReplicasResponse.ProtoReflect.Descriptor instead.
 func (*SetShardReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{30}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{32}
 }
 
 // TransferLeaderRequest names a shard and a node.
@@ -1970,7 +2127,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[31]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1982,7 +2139,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[31]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1995,7 +2152,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{31}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TransferLeaderRequest) GetShard() uint64 {
@@ -2021,7 +2178,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[32]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2033,7 +2190,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[32]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2046,7 +2203,91 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{32}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{34}
+}
+
+// PreferRegionsRequest is the request for PreferRegions.
+type PreferRegionsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Up to 16 regions, best first. Each must have a node that hosts replicas. An empty list clears
+	// the preference.
+	Regions       []string `protobuf:"bytes,1,rep,name=regions,proto3" json:"regions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PreferRegionsRequest) Reset() {
+	*x = PreferRegionsRequest{}
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreferRegionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreferRegionsRequest) ProtoMessage() {}
+
+func (x *PreferRegionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreferRegionsRequest.ProtoReflect.Descriptor instead.
+func (*PreferRegionsRequest) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *PreferRegionsRequest) GetRegions() []string {
+	if x != nil {
+		return x.Regions
+	}
+	return nil
+}
+
+// PreferRegionsResponse confirms the preference. Leaders move in the background.
+type PreferRegionsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PreferRegionsResponse) Reset() {
+	*x = PreferRegionsResponse{}
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreferRegionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreferRegionsResponse) ProtoMessage() {}
+
+func (x *PreferRegionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreferRegionsResponse.ProtoReflect.Descriptor instead.
+func (*PreferRegionsResponse) Descriptor() ([]byte, []int) {
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{36}
 }
 
 // NamespaceMove describes a namespace that is moving to another shard.
@@ -2078,7 +2319,7 @@ type NamespaceMove struct {
 
 func (x *NamespaceMove) Reset() {
 	*x = NamespaceMove{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[33]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2090,7 +2331,7 @@ func (x *NamespaceMove) String() string {
 func (*NamespaceMove) ProtoMessage() {}
 
 func (x *NamespaceMove) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[33]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2103,7 +2344,7 @@ func (x *NamespaceMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceMove.ProtoReflect.Descriptor instead.
 func (*NamespaceMove) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{33}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *NamespaceMove) GetTenant() string {
@@ -2191,7 +2432,7 @@ type MoveNamespaceRequest struct {
 
 func (x *MoveNamespaceRequest) Reset() {
 	*x = MoveNamespaceRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[34]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2203,7 +2444,7 @@ func (x *MoveNamespaceRequest) String() string {
 func (*MoveNamespaceRequest) ProtoMessage() {}
 
 func (x *MoveNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[34]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2216,7 +2457,7 @@ func (x *MoveNamespaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveNamespaceRequest.ProtoReflect.Descriptor instead.
 func (*MoveNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{34}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *MoveNamespaceRequest) GetTenant() string {
@@ -2249,7 +2490,7 @@ type MoveNamespaceResponse struct {
 
 func (x *MoveNamespaceResponse) Reset() {
 	*x = MoveNamespaceResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[35]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2261,7 +2502,7 @@ func (x *MoveNamespaceResponse) String() string {
 func (*MoveNamespaceResponse) ProtoMessage() {}
 
 func (x *MoveNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[35]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2274,7 +2515,7 @@ func (x *MoveNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*MoveNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{35}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{39}
 }
 
 // CancelNamespaceMoveRequest names a namespace.
@@ -2290,7 +2531,7 @@ type CancelNamespaceMoveRequest struct {
 
 func (x *CancelNamespaceMoveRequest) Reset() {
 	*x = CancelNamespaceMoveRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[36]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2302,7 +2543,7 @@ func (x *CancelNamespaceMoveRequest) String() string {
 func (*CancelNamespaceMoveRequest) ProtoMessage() {}
 
 func (x *CancelNamespaceMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[36]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2315,7 +2556,7 @@ func (x *CancelNamespaceMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelNamespaceMoveRequest.ProtoReflect.Descriptor instead.
 func (*CancelNamespaceMoveRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{36}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CancelNamespaceMoveRequest) GetTenant() string {
@@ -2341,7 +2582,7 @@ type CancelNamespaceMoveResponse struct {
 
 func (x *CancelNamespaceMoveResponse) Reset() {
 	*x = CancelNamespaceMoveResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[37]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2353,7 +2594,7 @@ func (x *CancelNamespaceMoveResponse) String() string {
 func (*CancelNamespaceMoveResponse) ProtoMessage() {}
 
 func (x *CancelNamespaceMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[37]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2366,7 +2607,7 @@ func (x *CancelNamespaceMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelNamespaceMoveResponse.ProtoReflect.Descriptor instead.
 func (*CancelNamespaceMoveResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{37}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{41}
 }
 
 // ShardRemoval is the progress of removing a shard.
@@ -2386,7 +2627,7 @@ type ShardRemoval struct {
 
 func (x *ShardRemoval) Reset() {
 	*x = ShardRemoval{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[38]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2398,7 +2639,7 @@ func (x *ShardRemoval) String() string {
 func (*ShardRemoval) ProtoMessage() {}
 
 func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[38]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2411,7 +2652,7 @@ func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRemoval.ProtoReflect.Descriptor instead.
 func (*ShardRemoval) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{38}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ShardRemoval) GetSince() *timestamppb.Timestamp {
@@ -2453,7 +2694,7 @@ type AddShardsRequest struct {
 
 func (x *AddShardsRequest) Reset() {
 	*x = AddShardsRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[39]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2465,7 +2706,7 @@ func (x *AddShardsRequest) String() string {
 func (*AddShardsRequest) ProtoMessage() {}
 
 func (x *AddShardsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[39]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2478,7 +2719,7 @@ func (x *AddShardsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddShardsRequest.ProtoReflect.Descriptor instead.
 func (*AddShardsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{39}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AddShardsRequest) GetCount() uint32 {
@@ -2499,7 +2740,7 @@ type AddShardsResponse struct {
 
 func (x *AddShardsResponse) Reset() {
 	*x = AddShardsResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[40]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2511,7 +2752,7 @@ func (x *AddShardsResponse) String() string {
 func (*AddShardsResponse) ProtoMessage() {}
 
 func (x *AddShardsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[40]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2524,7 +2765,7 @@ func (x *AddShardsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddShardsResponse.ProtoReflect.Descriptor instead.
 func (*AddShardsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{40}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *AddShardsResponse) GetShards() []uint64 {
@@ -2545,7 +2786,7 @@ type RemoveShardRequest struct {
 
 func (x *RemoveShardRequest) Reset() {
 	*x = RemoveShardRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[41]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2557,7 +2798,7 @@ func (x *RemoveShardRequest) String() string {
 func (*RemoveShardRequest) ProtoMessage() {}
 
 func (x *RemoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[41]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2570,7 +2811,7 @@ func (x *RemoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveShardRequest.ProtoReflect.Descriptor instead.
 func (*RemoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{41}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RemoveShardRequest) GetShard() uint64 {
@@ -2589,7 +2830,7 @@ type RemoveShardResponse struct {
 
 func (x *RemoveShardResponse) Reset() {
 	*x = RemoveShardResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[42]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2601,7 +2842,7 @@ func (x *RemoveShardResponse) String() string {
 func (*RemoveShardResponse) ProtoMessage() {}
 
 func (x *RemoveShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[42]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2614,7 +2855,7 @@ func (x *RemoveShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveShardResponse.ProtoReflect.Descriptor instead.
 func (*RemoveShardResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{42}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{46}
 }
 
 // KeepShardRequest names a shard.
@@ -2628,7 +2869,7 @@ type KeepShardRequest struct {
 
 func (x *KeepShardRequest) Reset() {
 	*x = KeepShardRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[43]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2640,7 +2881,7 @@ func (x *KeepShardRequest) String() string {
 func (*KeepShardRequest) ProtoMessage() {}
 
 func (x *KeepShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[43]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2653,7 +2894,7 @@ func (x *KeepShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepShardRequest.ProtoReflect.Descriptor instead.
 func (*KeepShardRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{43}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *KeepShardRequest) GetShard() uint64 {
@@ -2673,7 +2914,7 @@ type KeepShardResponse struct {
 
 func (x *KeepShardResponse) Reset() {
 	*x = KeepShardResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[44]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2685,7 +2926,7 @@ func (x *KeepShardResponse) String() string {
 func (*KeepShardResponse) ProtoMessage() {}
 
 func (x *KeepShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[44]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2698,7 +2939,7 @@ func (x *KeepShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepShardResponse.ProtoReflect.Descriptor instead.
 func (*KeepShardResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{44}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{48}
 }
 
 // SnapshotShardRequest names a shard.
@@ -2712,7 +2953,7 @@ type SnapshotShardRequest struct {
 
 func (x *SnapshotShardRequest) Reset() {
 	*x = SnapshotShardRequest{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[45]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2724,7 +2965,7 @@ func (x *SnapshotShardRequest) String() string {
 func (*SnapshotShardRequest) ProtoMessage() {}
 
 func (x *SnapshotShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[45]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2737,7 +2978,7 @@ func (x *SnapshotShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotShardRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotShardRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{45}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SnapshotShardRequest) GetShard() uint64 {
@@ -2758,7 +2999,7 @@ type SnapshotShardResponse struct {
 
 func (x *SnapshotShardResponse) Reset() {
 	*x = SnapshotShardResponse{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[46]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2770,7 +3011,7 @@ func (x *SnapshotShardResponse) String() string {
 func (*SnapshotShardResponse) ProtoMessage() {}
 
 func (x *SnapshotShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[46]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2783,7 +3024,7 @@ func (x *SnapshotShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotShardResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotShardResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{46}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SnapshotShardResponse) GetReplicas() []*ReplicaSnapshot {
@@ -2812,7 +3053,7 @@ type ReplicaSnapshot struct {
 
 func (x *ReplicaSnapshot) Reset() {
 	*x = ReplicaSnapshot{}
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[47]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2824,7 +3065,7 @@ func (x *ReplicaSnapshot) String() string {
 func (*ReplicaSnapshot) ProtoMessage() {}
 
 func (x *ReplicaSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[47]
+	mi := &file_flotilla_admin_v1_placement_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2837,7 +3078,7 @@ func (x *ReplicaSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaSnapshot.ProtoReflect.Descriptor instead.
 func (*ReplicaSnapshot) Descriptor() ([]byte, []int) {
-	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{47}
+	return file_flotilla_admin_v1_placement_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ReplicaSnapshot) GetNodeId() string {
@@ -2879,13 +3120,13 @@ var File_flotilla_admin_v1_placement_proto protoreflect.FileDescriptor
 
 const file_flotilla_admin_v1_placement_proto_rawDesc = "" +
 	"\n" +
-	"!flotilla/admin/v1/placement.proto\x12\x11flotilla.admin.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"k\n" +
+	"!flotilla/admin/v1/placement.proto\x12\x11flotilla.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"k\n" +
 	"\x13GetPlacementRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tR\n" +
-	"namespaces\"\xfb\x03\n" +
+	"namespaces\"\xe6\x04\n" +
 	"\x14GetPlacementResponse\x126\n" +
 	"\x05nodes\x18\x01 \x03(\v2 .flotilla.admin.v1.PlacementNodeR\x05nodes\x129\n" +
 	"\x06shards\x18\x02 \x03(\v2!.flotilla.admin.v1.PlacementShardR\x06shards\x127\n" +
@@ -2894,14 +3135,25 @@ const file_flotilla_admin_v1_placement_proto_rawDesc = "" +
 	"\x05moves\x18\n" +
 	" \x03(\v2 .flotilla.admin.v1.NamespaceMoveR\x05moves\x126\n" +
 	"\x05waits\x18\v \x03(\v2 .flotilla.admin.v1.PlacementWaitR\x05waits\x12g\n" +
-	"\x10namespace_shards\x18\f \x03(\v2<.flotilla.admin.v1.GetPlacementResponse.NamespaceShardsEntryR\x0fnamespaceShards\x1aB\n" +
+	"\x10namespace_shards\x18\f \x03(\v2<.flotilla.admin.v1.GetPlacementResponse.NamespaceShardsEntryR\x0fnamespaceShards\x12<\n" +
+	"\aregions\x18\r \x03(\v2\".flotilla.admin.v1.PlacementRegionR\aregions\x12+\n" +
+	"\x11preferred_regions\x18\x0e \x03(\tR\x10preferredRegions\x1aB\n" +
 	"\x14NamespaceShardsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"V\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xa7\x01\n" +
+	"\x0fPlacementRegion\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
+	"\rsurvives_loss\x18\x02 \x01(\bR\fsurvivesLoss\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12C\n" +
+	"\vround_trips\x18\x04 \x03(\v2\".flotilla.admin.v1.RegionRoundTripR\n" +
+	"roundTrips\"X\n" +
+	"\x0fRegionRoundTrip\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\tR\x06region\x12-\n" +
+	"\x04time\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04time\"V\n" +
 	"\rPlacementWait\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xdd\x02\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xf5\x02\n" +
 	"\rPlacementNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -2915,7 +3167,8 @@ const file_flotilla_admin_v1_placement_proto_rawDesc = "" +
 	"\x05drain\x18\t \x01(\v2\x1c.flotilla.admin.v1.NodeDrainR\x05drain\x12/\n" +
 	"\x04load\x18\n" +
 	" \x01(\v2\x1b.flotilla.admin.v1.NodeLoadR\x04load\x12\x16\n" +
-	"\x06silent\x18\v \x01(\bR\x06silent\"\xc1\x02\n" +
+	"\x06silent\x18\v \x01(\bR\x06silent\x12\x16\n" +
+	"\x06region\x18\f \x01(\tR\x06region\"\xc1\x02\n" +
 	"\bNodeLoad\x12\x1c\n" +
 	"\tprocessor\x18\x01 \x01(\x01R\tprocessor\x12\x16\n" +
 	"\x06memory\x18\x02 \x01(\x01R\x06memory\x12\x12\n" +
@@ -3016,7 +3269,10 @@ const file_flotilla_admin_v1_placement_proto_rawDesc = "" +
 	"\x15TransferLeaderRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\"\x18\n" +
-	"\x16TransferLeaderResponse\"\xa0\x02\n" +
+	"\x16TransferLeaderResponse\"0\n" +
+	"\x14PreferRegionsRequest\x12\x18\n" +
+	"\aregions\x18\x01 \x03(\tR\aregions\"\x17\n" +
+	"\x15PreferRegionsResponse\"\xa0\x02\n" +
 	"\rNamespaceMove\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1d\n" +
@@ -3080,91 +3336,99 @@ func file_flotilla_admin_v1_placement_proto_rawDescGZIP() []byte {
 	return file_flotilla_admin_v1_placement_proto_rawDescData
 }
 
-var file_flotilla_admin_v1_placement_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
+var file_flotilla_admin_v1_placement_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
 var file_flotilla_admin_v1_placement_proto_goTypes = []any{
 	(*GetPlacementRequest)(nil),         // 0: flotilla.admin.v1.GetPlacementRequest
 	(*GetPlacementResponse)(nil),        // 1: flotilla.admin.v1.GetPlacementResponse
-	(*PlacementWait)(nil),               // 2: flotilla.admin.v1.PlacementWait
-	(*PlacementNode)(nil),               // 3: flotilla.admin.v1.PlacementNode
-	(*NodeLoad)(nil),                    // 4: flotilla.admin.v1.NodeLoad
-	(*NodeDrain)(nil),                   // 5: flotilla.admin.v1.NodeDrain
-	(*PlacementShard)(nil),              // 6: flotilla.admin.v1.PlacementShard
-	(*ShardLoad)(nil),                   // 7: flotilla.admin.v1.ShardLoad
-	(*PlacementReplica)(nil),            // 8: flotilla.admin.v1.PlacementReplica
-	(*ReplicaLoad)(nil),                 // 9: flotilla.admin.v1.ReplicaLoad
-	(*ReplicaMove)(nil),                 // 10: flotilla.admin.v1.ReplicaMove
-	(*PlacementPause)(nil),              // 11: flotilla.admin.v1.PlacementPause
-	(*PlanPlacementRequest)(nil),        // 12: flotilla.admin.v1.PlanPlacementRequest
-	(*PlanPlacementResponse)(nil),       // 13: flotilla.admin.v1.PlanPlacementResponse
-	(*PlacementStep)(nil),               // 14: flotilla.admin.v1.PlacementStep
-	(*ListPlacementStepsRequest)(nil),   // 15: flotilla.admin.v1.ListPlacementStepsRequest
-	(*ListPlacementStepsResponse)(nil),  // 16: flotilla.admin.v1.ListPlacementStepsResponse
-	(*PausePlacementRequest)(nil),       // 17: flotilla.admin.v1.PausePlacementRequest
-	(*PausePlacementResponse)(nil),      // 18: flotilla.admin.v1.PausePlacementResponse
-	(*ApplyPlacementRequest)(nil),       // 19: flotilla.admin.v1.ApplyPlacementRequest
-	(*ApplyPlacementResponse)(nil),      // 20: flotilla.admin.v1.ApplyPlacementResponse
-	(*ResumePlacementRequest)(nil),      // 21: flotilla.admin.v1.ResumePlacementRequest
-	(*ResumePlacementResponse)(nil),     // 22: flotilla.admin.v1.ResumePlacementResponse
-	(*DrainNodeRequest)(nil),            // 23: flotilla.admin.v1.DrainNodeRequest
-	(*DrainNodeResponse)(nil),           // 24: flotilla.admin.v1.DrainNodeResponse
-	(*UndrainNodeRequest)(nil),          // 25: flotilla.admin.v1.UndrainNodeRequest
-	(*UndrainNodeResponse)(nil),         // 26: flotilla.admin.v1.UndrainNodeResponse
-	(*MoveReplicaRequest)(nil),          // 27: flotilla.admin.v1.MoveReplicaRequest
-	(*MoveReplicaResponse)(nil),         // 28: flotilla.admin.v1.MoveReplicaResponse
-	(*SetShardReplicasRequest)(nil),     // 29: flotilla.admin.v1.SetShardReplicasRequest
-	(*SetShardReplicasResponse)(nil),    // 30: flotilla.admin.v1.SetShardReplicasResponse
-	(*TransferLeaderRequest)(nil),       // 31: flotilla.admin.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil),      // 32: flotilla.admin.v1.TransferLeaderResponse
-	(*NamespaceMove)(nil),               // 33: flotilla.admin.v1.NamespaceMove
-	(*MoveNamespaceRequest)(nil),        // 34: flotilla.admin.v1.MoveNamespaceRequest
-	(*MoveNamespaceResponse)(nil),       // 35: flotilla.admin.v1.MoveNamespaceResponse
-	(*CancelNamespaceMoveRequest)(nil),  // 36: flotilla.admin.v1.CancelNamespaceMoveRequest
-	(*CancelNamespaceMoveResponse)(nil), // 37: flotilla.admin.v1.CancelNamespaceMoveResponse
-	(*ShardRemoval)(nil),                // 38: flotilla.admin.v1.ShardRemoval
-	(*AddShardsRequest)(nil),            // 39: flotilla.admin.v1.AddShardsRequest
-	(*AddShardsResponse)(nil),           // 40: flotilla.admin.v1.AddShardsResponse
-	(*RemoveShardRequest)(nil),          // 41: flotilla.admin.v1.RemoveShardRequest
-	(*RemoveShardResponse)(nil),         // 42: flotilla.admin.v1.RemoveShardResponse
-	(*KeepShardRequest)(nil),            // 43: flotilla.admin.v1.KeepShardRequest
-	(*KeepShardResponse)(nil),           // 44: flotilla.admin.v1.KeepShardResponse
-	(*SnapshotShardRequest)(nil),        // 45: flotilla.admin.v1.SnapshotShardRequest
-	(*SnapshotShardResponse)(nil),       // 46: flotilla.admin.v1.SnapshotShardResponse
-	(*ReplicaSnapshot)(nil),             // 47: flotilla.admin.v1.ReplicaSnapshot
-	nil,                                 // 48: flotilla.admin.v1.GetPlacementResponse.NamespaceShardsEntry
-	(*timestamppb.Timestamp)(nil),       // 49: google.protobuf.Timestamp
+	(*PlacementRegion)(nil),             // 2: flotilla.admin.v1.PlacementRegion
+	(*RegionRoundTrip)(nil),             // 3: flotilla.admin.v1.RegionRoundTrip
+	(*PlacementWait)(nil),               // 4: flotilla.admin.v1.PlacementWait
+	(*PlacementNode)(nil),               // 5: flotilla.admin.v1.PlacementNode
+	(*NodeLoad)(nil),                    // 6: flotilla.admin.v1.NodeLoad
+	(*NodeDrain)(nil),                   // 7: flotilla.admin.v1.NodeDrain
+	(*PlacementShard)(nil),              // 8: flotilla.admin.v1.PlacementShard
+	(*ShardLoad)(nil),                   // 9: flotilla.admin.v1.ShardLoad
+	(*PlacementReplica)(nil),            // 10: flotilla.admin.v1.PlacementReplica
+	(*ReplicaLoad)(nil),                 // 11: flotilla.admin.v1.ReplicaLoad
+	(*ReplicaMove)(nil),                 // 12: flotilla.admin.v1.ReplicaMove
+	(*PlacementPause)(nil),              // 13: flotilla.admin.v1.PlacementPause
+	(*PlanPlacementRequest)(nil),        // 14: flotilla.admin.v1.PlanPlacementRequest
+	(*PlanPlacementResponse)(nil),       // 15: flotilla.admin.v1.PlanPlacementResponse
+	(*PlacementStep)(nil),               // 16: flotilla.admin.v1.PlacementStep
+	(*ListPlacementStepsRequest)(nil),   // 17: flotilla.admin.v1.ListPlacementStepsRequest
+	(*ListPlacementStepsResponse)(nil),  // 18: flotilla.admin.v1.ListPlacementStepsResponse
+	(*PausePlacementRequest)(nil),       // 19: flotilla.admin.v1.PausePlacementRequest
+	(*PausePlacementResponse)(nil),      // 20: flotilla.admin.v1.PausePlacementResponse
+	(*ApplyPlacementRequest)(nil),       // 21: flotilla.admin.v1.ApplyPlacementRequest
+	(*ApplyPlacementResponse)(nil),      // 22: flotilla.admin.v1.ApplyPlacementResponse
+	(*ResumePlacementRequest)(nil),      // 23: flotilla.admin.v1.ResumePlacementRequest
+	(*ResumePlacementResponse)(nil),     // 24: flotilla.admin.v1.ResumePlacementResponse
+	(*DrainNodeRequest)(nil),            // 25: flotilla.admin.v1.DrainNodeRequest
+	(*DrainNodeResponse)(nil),           // 26: flotilla.admin.v1.DrainNodeResponse
+	(*UndrainNodeRequest)(nil),          // 27: flotilla.admin.v1.UndrainNodeRequest
+	(*UndrainNodeResponse)(nil),         // 28: flotilla.admin.v1.UndrainNodeResponse
+	(*MoveReplicaRequest)(nil),          // 29: flotilla.admin.v1.MoveReplicaRequest
+	(*MoveReplicaResponse)(nil),         // 30: flotilla.admin.v1.MoveReplicaResponse
+	(*SetShardReplicasRequest)(nil),     // 31: flotilla.admin.v1.SetShardReplicasRequest
+	(*SetShardReplicasResponse)(nil),    // 32: flotilla.admin.v1.SetShardReplicasResponse
+	(*TransferLeaderRequest)(nil),       // 33: flotilla.admin.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil),      // 34: flotilla.admin.v1.TransferLeaderResponse
+	(*PreferRegionsRequest)(nil),        // 35: flotilla.admin.v1.PreferRegionsRequest
+	(*PreferRegionsResponse)(nil),       // 36: flotilla.admin.v1.PreferRegionsResponse
+	(*NamespaceMove)(nil),               // 37: flotilla.admin.v1.NamespaceMove
+	(*MoveNamespaceRequest)(nil),        // 38: flotilla.admin.v1.MoveNamespaceRequest
+	(*MoveNamespaceResponse)(nil),       // 39: flotilla.admin.v1.MoveNamespaceResponse
+	(*CancelNamespaceMoveRequest)(nil),  // 40: flotilla.admin.v1.CancelNamespaceMoveRequest
+	(*CancelNamespaceMoveResponse)(nil), // 41: flotilla.admin.v1.CancelNamespaceMoveResponse
+	(*ShardRemoval)(nil),                // 42: flotilla.admin.v1.ShardRemoval
+	(*AddShardsRequest)(nil),            // 43: flotilla.admin.v1.AddShardsRequest
+	(*AddShardsResponse)(nil),           // 44: flotilla.admin.v1.AddShardsResponse
+	(*RemoveShardRequest)(nil),          // 45: flotilla.admin.v1.RemoveShardRequest
+	(*RemoveShardResponse)(nil),         // 46: flotilla.admin.v1.RemoveShardResponse
+	(*KeepShardRequest)(nil),            // 47: flotilla.admin.v1.KeepShardRequest
+	(*KeepShardResponse)(nil),           // 48: flotilla.admin.v1.KeepShardResponse
+	(*SnapshotShardRequest)(nil),        // 49: flotilla.admin.v1.SnapshotShardRequest
+	(*SnapshotShardResponse)(nil),       // 50: flotilla.admin.v1.SnapshotShardResponse
+	(*ReplicaSnapshot)(nil),             // 51: flotilla.admin.v1.ReplicaSnapshot
+	nil,                                 // 52: flotilla.admin.v1.GetPlacementResponse.NamespaceShardsEntry
+	(*durationpb.Duration)(nil),         // 53: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),       // 54: google.protobuf.Timestamp
 }
 var file_flotilla_admin_v1_placement_proto_depIdxs = []int32{
-	3,  // 0: flotilla.admin.v1.GetPlacementResponse.nodes:type_name -> flotilla.admin.v1.PlacementNode
-	6,  // 1: flotilla.admin.v1.GetPlacementResponse.shards:type_name -> flotilla.admin.v1.PlacementShard
-	11, // 2: flotilla.admin.v1.GetPlacementResponse.pause:type_name -> flotilla.admin.v1.PlacementPause
-	33, // 3: flotilla.admin.v1.GetPlacementResponse.moves:type_name -> flotilla.admin.v1.NamespaceMove
-	2,  // 4: flotilla.admin.v1.GetPlacementResponse.waits:type_name -> flotilla.admin.v1.PlacementWait
-	48, // 5: flotilla.admin.v1.GetPlacementResponse.namespace_shards:type_name -> flotilla.admin.v1.GetPlacementResponse.NamespaceShardsEntry
-	49, // 6: flotilla.admin.v1.PlacementNode.dead_since:type_name -> google.protobuf.Timestamp
-	5,  // 7: flotilla.admin.v1.PlacementNode.drain:type_name -> flotilla.admin.v1.NodeDrain
-	4,  // 8: flotilla.admin.v1.PlacementNode.load:type_name -> flotilla.admin.v1.NodeLoad
-	49, // 9: flotilla.admin.v1.NodeLoad.scrubbed_at:type_name -> google.protobuf.Timestamp
-	49, // 10: flotilla.admin.v1.NodeDrain.since:type_name -> google.protobuf.Timestamp
-	8,  // 11: flotilla.admin.v1.PlacementShard.replicas:type_name -> flotilla.admin.v1.PlacementReplica
-	10, // 12: flotilla.admin.v1.PlacementShard.move:type_name -> flotilla.admin.v1.ReplicaMove
-	38, // 13: flotilla.admin.v1.PlacementShard.removal:type_name -> flotilla.admin.v1.ShardRemoval
-	7,  // 14: flotilla.admin.v1.PlacementShard.load:type_name -> flotilla.admin.v1.ShardLoad
-	9,  // 15: flotilla.admin.v1.PlacementReplica.load:type_name -> flotilla.admin.v1.ReplicaLoad
-	49, // 16: flotilla.admin.v1.ReplicaMove.since:type_name -> google.protobuf.Timestamp
-	49, // 17: flotilla.admin.v1.ReplicaMove.until:type_name -> google.protobuf.Timestamp
-	49, // 18: flotilla.admin.v1.PlacementPause.since:type_name -> google.protobuf.Timestamp
-	14, // 19: flotilla.admin.v1.PlanPlacementResponse.steps:type_name -> flotilla.admin.v1.PlacementStep
-	2,  // 20: flotilla.admin.v1.PlanPlacementResponse.waits:type_name -> flotilla.admin.v1.PlacementWait
-	49, // 21: flotilla.admin.v1.PlacementStep.time:type_name -> google.protobuf.Timestamp
-	14, // 22: flotilla.admin.v1.ListPlacementStepsResponse.steps:type_name -> flotilla.admin.v1.PlacementStep
-	49, // 23: flotilla.admin.v1.NamespaceMove.since:type_name -> google.protobuf.Timestamp
-	49, // 24: flotilla.admin.v1.ShardRemoval.since:type_name -> google.protobuf.Timestamp
-	47, // 25: flotilla.admin.v1.SnapshotShardResponse.replicas:type_name -> flotilla.admin.v1.ReplicaSnapshot
-	26, // [26:26] is the sub-list for method output_type
-	26, // [26:26] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	5,  // 0: flotilla.admin.v1.GetPlacementResponse.nodes:type_name -> flotilla.admin.v1.PlacementNode
+	8,  // 1: flotilla.admin.v1.GetPlacementResponse.shards:type_name -> flotilla.admin.v1.PlacementShard
+	13, // 2: flotilla.admin.v1.GetPlacementResponse.pause:type_name -> flotilla.admin.v1.PlacementPause
+	37, // 3: flotilla.admin.v1.GetPlacementResponse.moves:type_name -> flotilla.admin.v1.NamespaceMove
+	4,  // 4: flotilla.admin.v1.GetPlacementResponse.waits:type_name -> flotilla.admin.v1.PlacementWait
+	52, // 5: flotilla.admin.v1.GetPlacementResponse.namespace_shards:type_name -> flotilla.admin.v1.GetPlacementResponse.NamespaceShardsEntry
+	2,  // 6: flotilla.admin.v1.GetPlacementResponse.regions:type_name -> flotilla.admin.v1.PlacementRegion
+	3,  // 7: flotilla.admin.v1.PlacementRegion.round_trips:type_name -> flotilla.admin.v1.RegionRoundTrip
+	53, // 8: flotilla.admin.v1.RegionRoundTrip.time:type_name -> google.protobuf.Duration
+	54, // 9: flotilla.admin.v1.PlacementNode.dead_since:type_name -> google.protobuf.Timestamp
+	7,  // 10: flotilla.admin.v1.PlacementNode.drain:type_name -> flotilla.admin.v1.NodeDrain
+	6,  // 11: flotilla.admin.v1.PlacementNode.load:type_name -> flotilla.admin.v1.NodeLoad
+	54, // 12: flotilla.admin.v1.NodeLoad.scrubbed_at:type_name -> google.protobuf.Timestamp
+	54, // 13: flotilla.admin.v1.NodeDrain.since:type_name -> google.protobuf.Timestamp
+	10, // 14: flotilla.admin.v1.PlacementShard.replicas:type_name -> flotilla.admin.v1.PlacementReplica
+	12, // 15: flotilla.admin.v1.PlacementShard.move:type_name -> flotilla.admin.v1.ReplicaMove
+	42, // 16: flotilla.admin.v1.PlacementShard.removal:type_name -> flotilla.admin.v1.ShardRemoval
+	9,  // 17: flotilla.admin.v1.PlacementShard.load:type_name -> flotilla.admin.v1.ShardLoad
+	11, // 18: flotilla.admin.v1.PlacementReplica.load:type_name -> flotilla.admin.v1.ReplicaLoad
+	54, // 19: flotilla.admin.v1.ReplicaMove.since:type_name -> google.protobuf.Timestamp
+	54, // 20: flotilla.admin.v1.ReplicaMove.until:type_name -> google.protobuf.Timestamp
+	54, // 21: flotilla.admin.v1.PlacementPause.since:type_name -> google.protobuf.Timestamp
+	16, // 22: flotilla.admin.v1.PlanPlacementResponse.steps:type_name -> flotilla.admin.v1.PlacementStep
+	4,  // 23: flotilla.admin.v1.PlanPlacementResponse.waits:type_name -> flotilla.admin.v1.PlacementWait
+	54, // 24: flotilla.admin.v1.PlacementStep.time:type_name -> google.protobuf.Timestamp
+	16, // 25: flotilla.admin.v1.ListPlacementStepsResponse.steps:type_name -> flotilla.admin.v1.PlacementStep
+	54, // 26: flotilla.admin.v1.NamespaceMove.since:type_name -> google.protobuf.Timestamp
+	54, // 27: flotilla.admin.v1.ShardRemoval.since:type_name -> google.protobuf.Timestamp
+	51, // 28: flotilla.admin.v1.SnapshotShardResponse.replicas:type_name -> flotilla.admin.v1.ReplicaSnapshot
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_admin_v1_placement_proto_init() }
@@ -3178,7 +3442,7 @@ func file_flotilla_admin_v1_placement_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_admin_v1_placement_proto_rawDesc), len(file_flotilla_admin_v1_placement_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   49,
+			NumMessages:   53,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -141,6 +141,9 @@ const (
 	// AdminServiceTransferLeaderProcedure is the fully-qualified name of the AdminService's
 	// TransferLeader RPC.
 	AdminServiceTransferLeaderProcedure = "/flotilla.admin.v1.AdminService/TransferLeader"
+	// AdminServicePreferRegionsProcedure is the fully-qualified name of the AdminService's
+	// PreferRegions RPC.
+	AdminServicePreferRegionsProcedure = "/flotilla.admin.v1.AdminService/PreferRegions"
 	// AdminServiceMoveNamespaceProcedure is the fully-qualified name of the AdminService's
 	// MoveNamespace RPC.
 	AdminServiceMoveNamespaceProcedure = "/flotilla.admin.v1.AdminService/MoveNamespace"
@@ -322,6 +325,8 @@ type AdminServiceClient interface {
 	SetShardReplicas(context.Context, *v1.SetShardReplicasRequest) (*v1.SetShardReplicasResponse, error)
 	// TransferLeader transfers a shard's leadership to a node. Role: operator.
 	TransferLeader(context.Context, *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error)
+	// PreferRegions sets the regions that should lead the shards. Role: operator.
+	PreferRegions(context.Context, *v1.PreferRegionsRequest) (*v1.PreferRegionsResponse, error)
 	// MoveNamespace moves a namespace to another shard without downtime. The request expires after an
 	// hour. Role: operator.
 	MoveNamespace(context.Context, *v1.MoveNamespaceRequest) (*v1.MoveNamespaceResponse, error)
@@ -660,6 +665,12 @@ func NewAdminServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(adminServiceMethods.ByName("TransferLeader")),
 			connect.WithClientOptions(opts...),
 		),
+		preferRegions: unary.NewClient[v1.PreferRegionsRequest, v1.PreferRegionsResponse](
+			httpClient,
+			baseURL+AdminServicePreferRegionsProcedure,
+			connect.WithSchema(adminServiceMethods.ByName("PreferRegions")),
+			connect.WithClientOptions(opts...),
+		),
 		moveNamespace: unary.NewClient[v1.MoveNamespaceRequest, v1.MoveNamespaceResponse](
 			httpClient,
 			baseURL+AdminServiceMoveNamespaceProcedure,
@@ -885,6 +896,7 @@ type adminServiceClient struct {
 	moveReplica         *unary.Client[v1.MoveReplicaRequest, v1.MoveReplicaResponse]
 	setShardReplicas    *unary.Client[v1.SetShardReplicasRequest, v1.SetShardReplicasResponse]
 	transferLeader      *unary.Client[v1.TransferLeaderRequest, v1.TransferLeaderResponse]
+	preferRegions       *unary.Client[v1.PreferRegionsRequest, v1.PreferRegionsResponse]
 	moveNamespace       *unary.Client[v1.MoveNamespaceRequest, v1.MoveNamespaceResponse]
 	addShards           *unary.Client[v1.AddShardsRequest, v1.AddShardsResponse]
 	removeShard         *unary.Client[v1.RemoveShardRequest, v1.RemoveShardResponse]
@@ -1105,6 +1117,11 @@ func (c *adminServiceClient) SetShardReplicas(ctx context.Context, req *v1.SetSh
 // TransferLeader calls flotilla.admin.v1.AdminService.TransferLeader.
 func (c *adminServiceClient) TransferLeader(ctx context.Context, req *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error) {
 	return c.transferLeader.Call(ctx, req)
+}
+
+// PreferRegions calls flotilla.admin.v1.AdminService.PreferRegions.
+func (c *adminServiceClient) PreferRegions(ctx context.Context, req *v1.PreferRegionsRequest) (*v1.PreferRegionsResponse, error) {
+	return c.preferRegions.Call(ctx, req)
 }
 
 // MoveNamespace calls flotilla.admin.v1.AdminService.MoveNamespace.
@@ -1353,6 +1370,8 @@ type AdminServiceHandler interface {
 	SetShardReplicas(context.Context, *v1.SetShardReplicasRequest) (*v1.SetShardReplicasResponse, error)
 	// TransferLeader transfers a shard's leadership to a node. Role: operator.
 	TransferLeader(context.Context, *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error)
+	// PreferRegions sets the regions that should lead the shards. Role: operator.
+	PreferRegions(context.Context, *v1.PreferRegionsRequest) (*v1.PreferRegionsResponse, error)
 	// MoveNamespace moves a namespace to another shard without downtime. The request expires after an
 	// hour. Role: operator.
 	MoveNamespace(context.Context, *v1.MoveNamespaceRequest) (*v1.MoveNamespaceResponse, error)
@@ -1687,6 +1706,12 @@ func NewAdminServiceHandler(svc AdminServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(adminServiceMethods.ByName("TransferLeader")),
 		connect.WithHandlerOptions(opts...),
 	)
+	adminServicePreferRegionsHandler := connect.NewUnaryHandlerSimple(
+		AdminServicePreferRegionsProcedure,
+		svc.PreferRegions,
+		connect.WithSchema(adminServiceMethods.ByName("PreferRegions")),
+		connect.WithHandlerOptions(opts...),
+	)
 	adminServiceMoveNamespaceHandler := connect.NewUnaryHandlerSimple(
 		AdminServiceMoveNamespaceProcedure,
 		svc.MoveNamespace,
@@ -1947,6 +1972,8 @@ func NewAdminServiceHandler(svc AdminServiceHandler, opts ...connect.HandlerOpti
 			adminServiceSetShardReplicasHandler.ServeHTTP(w, r)
 		case AdminServiceTransferLeaderProcedure:
 			adminServiceTransferLeaderHandler.ServeHTTP(w, r)
+		case AdminServicePreferRegionsProcedure:
+			adminServicePreferRegionsHandler.ServeHTTP(w, r)
 		case AdminServiceMoveNamespaceProcedure:
 			adminServiceMoveNamespaceHandler.ServeHTTP(w, r)
 		case AdminServiceAddShardsProcedure:
@@ -2166,6 +2193,10 @@ func (UnimplementedAdminServiceHandler) SetShardReplicas(context.Context, *v1.Se
 
 func (UnimplementedAdminServiceHandler) TransferLeader(context.Context, *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.TransferLeader is not implemented"))
+}
+
+func (UnimplementedAdminServiceHandler) PreferRegions(context.Context, *v1.PreferRegionsRequest) (*v1.PreferRegionsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.admin.v1.AdminService.PreferRegions is not implemented"))
 }
 
 func (UnimplementedAdminServiceHandler) MoveNamespace(context.Context, *v1.MoveNamespaceRequest) (*v1.MoveNamespaceResponse, error) {

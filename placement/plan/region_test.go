@@ -1,0 +1,130 @@
+package plan_test
+
+import (
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/flotillakv/flotilla/placement/plan"
+)
+
+// A cluster gains regions and preferences amid random events. It converges to a state in which no region holds a quorum and the
+// leaders are in the preferred regions. Neither load nor the outage of a region changes that spread.
+func TestRegionsUnderRandomEvents(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		m := newModel(t)
+		regions := []string{"a", "b", "c", "d"}[:rapid.SampledFrom([]int{3, 3, 4, 4, 2}).Draw(t, "regions")]
+		m.regions = append(slices.Clone(regions), "")
+		label := func() {
+			if n := m.pick("is labeled", func(n *modelNode) bool { return n.record.GetRegion() == "" }); n != nil {
+				n.record.Region = rapid.SampledFrom(regions).Draw(t, "region")
+			}
+		}
+		prefer := func() {
+			m.preferred = rapid.Permutation(regions).Draw(t, "order")[:rapid.IntRange(0, len(regions)).Draw(t, "preferred")]
+		}
+		m.randomEvents(label, label, prefer)
+
+		for range m.nodes {
+			label()
+		}
+		for _, region := range regions {
+			m.regions = []string{region}
+			for range rapid.IntRange(0, 2).Draw(t, "joins") {
+				m.join("")
+			}
+		}
+		m.converge()
+		m.checkRest()
+		m.checkSpread()
+		m.checkPreference()
+
+		down := rapid.SampledFrom(regions).Draw(t, "down")
+		m.setRegionAlive(down, false)
+		m.rest()
+		m.now = m.now.Add(time.Hour)
+		m.rest()
+		m.checkSpread()
+		m.setRegionAlive(down, true)
+		m.rest()
+		m.checkRest()
+		m.checkSpread()
+		m.checkPreference()
+
+		m.measure()
+		for _, id := range slices.Sorted(maps.Keys(m.shards)) {
+			m.shards[id].load.Origin = rapid.SampledFrom(m.ids()).Draw(t, "origin")
+		}
+		m.rest()
+		m.checkSpread()
+		m.checkLeaderRanks()
+	})
+}
+
+func (m *model) setRegionAlive(region string, alive bool) {
+	for _, n := range m.nodes {
+		if n.record.GetRegion() == region && !n.gone {
+			n.alive, n.since = alive, m.now
+		}
+	}
+}
+
+// nodesByRegion counts the nodes that may host replicas, whether or not they are alive.
+func (m *model) nodesByRegion() map[string]int {
+	counts := map[string]int{}
+	for _, n := range m.nodes {
+		if n.record.GetState() != removed && n.record.GetDrain() == nil {
+			counts[n.record.GetRegion()]++
+		}
+	}
+	return counts
+}
+
+func (m *model) votersByRegion(s *modelShard) map[string]int {
+	counts := map[string]int{}
+	for _, r := range s.record.GetReplicas() {
+		if r.GetState() == voter {
+			counts[m.nodes[r.GetNodeId()].record.GetRegion()]++
+		}
+	}
+	return counts
+}
+
+// checkSpread verifies that no region holds a quorum of a shard, unless the regions have too few nodes to avoid that.
+func (m *model) checkSpread() {
+	for id, s := range m.shards {
+		limit, places := m.wantedOf(s)/2, 0
+		for _, nodes := range m.nodesByRegion() {
+			places += min(nodes, limit)
+		}
+		for region, voters := range m.votersByRegion(s) {
+			require.True(m.t, voters <= limit || places < m.wantedOf(s), "region %s holds a quorum of shard %d: %v", region, id, s.record)
+		}
+	}
+}
+
+// checkPreference verifies that every shard is led from the first preferred region, if that region has nodes.
+func (m *model) checkPreference() {
+	m.checkLeaderRanks()
+	if len(m.preferred) == 0 || m.nodesByRegion()[m.preferred[0]] == 0 {
+		return
+	}
+	for id, s := range m.shards {
+		require.Equal(m.t, m.preferred[0], m.nodes[leaderOf(s)].record.GetRegion(), "shard %d: %v", id, s.record)
+	}
+}
+
+// checkLeaderRanks verifies that no voter is in a more preferred region than its leader.
+func (m *model) checkLeaderRanks() {
+	for id, s := range m.shards {
+		leader := plan.LeaderRank(m.preferred, m.nodes[leaderOf(s)].record)
+		for _, r := range s.record.GetReplicas() {
+			require.LessOrEqual(m.t, leader, plan.LeaderRank(m.preferred, m.nodes[r.GetNodeId()].record), "shard %d: %v", id, s.record)
+		}
+	}
+}
