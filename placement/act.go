@@ -182,6 +182,10 @@ func (a *Agent) transfer(ctx context.Context, act action) (acted bool, err error
 	err = a.host.TransferLeader(ctx, act.shard, act.replica)
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if errors.Is(err, shards.ErrSuccessorNotReady) {
+		w.handOverAt = time.Now().Add(handOverMin) // the attempt blocked no writes, so the delay does not grow
+		return false, err
+	}
 	if err != nil {
 		w.handOverAt = time.Now().Add(min(handOverMin<<min(w.handOvers, 10), handOverMax))
 		w.handOvers++

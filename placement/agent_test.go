@@ -371,23 +371,26 @@ func TestAgentHandsOver(t *testing.T) {
 	})
 }
 
-// A failed leadership transfer is retried only rarely, because each attempt blocks writes.
+// A failed leadership transfer is retried only rarely, because each attempt blocks writes. A transfer that was not started blocks
+// nothing, and is retried steadily, so that leadership returns soon after the target has caught up.
 func TestAgentBacksOffAfterFailedTransfer(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		h, p := startAgent(t)
-		p.set(2, placedOn("", "me", first))
-		synctest.Wait()
-		h.mu.Lock()
-		h.noHandOver = errors.New("the other does not take over")
-		h.mu.Unlock()
-		p.set(2, placedOn("a", "me", voter, "a", voter))
-		pass(t, 10*time.Minute)
-		synctest.Wait()
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		require.InDelta(t, 6, h.handOvers, 1)
-	})
+	for failure, attempts := range map[error]int{errors.New("the other does not take over"): 6, shards.ErrSuccessorNotReady: 57} {
+		synctest.Test(t, func(t *testing.T) {
+			h, p := startAgent(t)
+			p.set(2, placedOn("", "me", first))
+			synctest.Wait()
+			h.mu.Lock()
+			h.noHandOver = failure
+			h.mu.Unlock()
+			p.set(2, placedOn("a", "me", voter, "a", voter))
+			pass(t, 10*time.Minute)
+			synctest.Wait()
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			require.InEpsilon(t, attempts, h.handOvers, 0.2)
+		})
+	}
 }
 
 // The leader removes group members that are missing from the record. It leaves a group alone if the record does not list the

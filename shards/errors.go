@@ -51,6 +51,8 @@ var (
 	// ErrOutcomeUnknown means that a proposal may or may not be applied. It was passed to Raft, but its
 	// result did not arrive in time.
 	ErrOutcomeUnknown = errors.New("the outcome of the write is unknown")
+	// ErrSuccessorNotReady means that a leadership transfer was not started, so it has not blocked any writes.
+	ErrSuccessorNotReady = errors.New("the replica does not respond to heartbeats, or has not caught up")
 	// ErrShardNotFound means that this node has no replica of the shard.
 	ErrShardNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_SHARD_MOVING, Code: codes.Unavailable,

@@ -8,11 +8,15 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// followers records when a leader last heard from each replica. The host tracks this itself, because the engine does not expose
-// it, and notices a silent follower only after a whole election timeout. The zero value is ready to use.
+// followers records when a leader last heard from each replica, and how much of the log each has. The host tracks this itself,
+// because the engine does not expose it, and notices a silent follower only after a whole election timeout.
+// The zero value is ready to use.
 type followers struct {
 	mu    sync.Mutex
 	heard map[uint64]time.Time
+	// stored has the last log index that each replica has acknowledged in term.
+	stored map[uint64]uint64
+	term   uint64
 }
 
 // LeadsQuorum reports whether this node leads a shard and has recently heard from its followers. If so, a slow request is not
@@ -34,6 +38,24 @@ func (f *followers) observe(replica uint64) {
 		f.heard = make(map[uint64]time.Time)
 	}
 	f.heard[replica] = time.Now()
+}
+
+// acknowledge records that a replica has stored the log up to an index.
+func (f *followers) acknowledge(replica, term, index uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.stored == nil || term > f.term {
+		f.stored, f.term = make(map[uint64]uint64), term
+	}
+	if term == f.term {
+		f.stored[replica] = max(f.stored[replica], index)
+	}
+}
+
+func (f *followers) hasStored(replica, index uint64) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.stored[replica] >= index
 }
 
 func (f *followers) respondedSince(replica uint64, since time.Time) bool {

@@ -341,6 +341,25 @@ func TestLeadershipIsHandedOver(t *testing.T) {
 	})
 }
 
+// A transfer to a replica that responds but still waits for a snapshot is not started, because it would block writes.
+func TestLeadershipIsNotHandedToAReplicaThatIsBehind(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, shortLogs())
+		n1, _, _ := g.three()
+		g.network.Cut(nodeID("03"), true)
+		g.network.Stick(nodeID("03"))
+		g.put([]*host.Host{n1}, "a", "missed")
+		for missed := n1.Replicas()[0].Applied; n1.FirstLogIndex(dataShard) <= missed+1; {
+			g.put([]*host.Host{n1}, "a", "missed")
+			<-time.After(time.Millisecond) // the log is compacted on a timer
+		}
+		g.network.Cut(nodeID("03"), false)
+		g.awaitStreams(1)
+		require.ErrorIs(t, n1.TransferLeader(g.ctx(), dataShard, 3), shards.ErrSuccessorNotReady)
+		require.NoError(t, n1.TransferLeader(g.ctx(), dataShard, 2))
+	})
+}
+
 // An isolated replica ends its watches, because it would miss the changes on the other replicas.
 func TestWatchesEndOnAReplicaThatIsCutOff(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {

@@ -9,13 +9,11 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-var (
-	errTransferLate  = errors.New("the replica did not become leader in time")
-	errReplicaSilent = errors.New("the replica does not respond to heartbeats")
-)
+var errTransferLate = errors.New("the replica did not become leader in time")
 
 // TransferLeader transfers the leadership of a shard from this node to another voter. Commands are rejected meanwhile.
-// It returns once that voter leads, or an error if that takes more than two election timeouts.
+// It returns once that voter leads, or an error if that takes more than two election timeouts. If the voter is down or
+// behind, it returns shards.ErrSuccessorNotReady without rejecting any command.
 func (l *leadership) TransferLeader(ctx context.Context, id shards.ShardID, replica uint64) error {
 	s, err := l.shard(id)
 	if err != nil {
@@ -34,10 +32,12 @@ func (l *leadership) TransferLeader(ctx context.Context, id shards.ShardID, repl
 }
 
 func (l *leadership) transfer(ctx context.Context, s *shard, replica uint64) error {
-	// First wait for the target to respond to a heartbeat. A transfer to a replica that is down would block writes for an
-	// election timeout.
-	began := time.Now()
-	err := l.poll(ctx, s.silenceMax(), errReplicaSilent, func() bool { return s.followers.respondedSince(replica, began) })
+	// First wait for the target to respond to a heartbeat, and to store what has been applied here. A transfer to a replica that
+	// is down, or is still catching up after an outage, would block writes for an election timeout.
+	began, applied := time.Now(), s.replica.AppliedIndex()
+	err := l.poll(ctx, s.silenceMax(), shards.ErrSuccessorNotReady, func() bool {
+		return s.followers.respondedSince(replica, began) && s.followers.hasStored(replica, applied)
+	})
 	if err != nil {
 		return err
 	}

@@ -91,14 +91,16 @@ func (l *leadership) Term(id shards.ShardID) uint64 {
 	return term
 }
 
-// observe is called with each Raft message that a replica receives. It records heartbeats and their responses, and notices
-// when the leader has stepped down.
+// observe is called with each Raft message that a replica receives. It records heartbeats, their responses and
+// acknowledgments, and notices when the leader has stepped down.
 func (l *leadership) observe(s *shard, m engine.Message) {
 	switch m.Kind {
 	case engine.Heartbeat:
 		s.disk.heardLeader.Store(true)
 	case engine.HeartbeatResponse:
 		s.followers.observe(m.From)
+	case engine.Acknowledgment:
+		s.followers.acknowledge(m.From, m.Term, m.Stored)
 	case engine.PreVote:
 		l.noticeResignation(s, m)
 	default:

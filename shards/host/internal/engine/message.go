@@ -20,6 +20,8 @@ const (
 	PreVote
 	// TakeOver asks the recipient to become leader. The Raft paper calls it TimeoutNow.
 	TakeOver
+	// Acknowledgment reports that a follower has stored log entries.
+	Acknowledgment
 )
 
 // Message describes an incoming Raft message.
@@ -33,6 +35,8 @@ type Message struct {
 	Commit uint64
 	// LastCommand is the index of the message's last entry for the state machine, or 0.
 	LastCommand uint64
+	// Stored is the index of the last entry that an Acknowledgment covers.
+	Stored uint64
 }
 
 func describe(m *raftpb.Message) Message {
@@ -46,6 +50,10 @@ func describe(m *raftpb.Message) Message {
 		d.Kind = PreVote
 	case raftpb.TimeoutNow:
 		d.Kind = TakeOver
+	case raftpb.ReplicateResp:
+		if !m.Reject {
+			d.Kind, d.Stored = Acknowledgment, m.LogIndex
+		}
 	case raftpb.Replicate:
 		d.Kind = Replicate
 		for i := len(m.Entries) - 1; i >= 0 && d.LastCommand == 0; i-- {
