@@ -7,10 +7,12 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
@@ -47,6 +49,30 @@ func TestSimulateTellsTheSameForTheSameSeed(t *testing.T) {
 			break
 		}
 	}
+}
+
+// A recorded cluster keeps its regions. With only two, the loss of the larger one stops the shard.
+func TestSimulateTheLossOfARecordedRegion(t *testing.T) {
+	t.Parallel()
+	recorded := &adminv1.GetPlacementResponse{}
+	shard := &adminv1.PlacementShard{Id: 1, Wanted: 3, LeaderNodeId: "west-1"}
+	for i, region := range []string{"east", "west", "west"} {
+		id := region + "-" + strconv.Itoa(i)
+		recorded.Nodes = append(recorded.Nodes, &adminv1.PlacementNode{Id: id, Name: id, Region: region, Hosts: true, State: "active"})
+		shard.Replicas = append(shard.Replicas, &adminv1.PlacementReplica{Id: uint64(i + 1), NodeId: id, State: "voter"})
+	}
+	recorded.Shards = append(recorded.Shards, shard)
+	text, err := protojson.Marshal(recorded)
+	require.NoError(t, err)
+	file := filepath.Join(t.TempDir(), "now.json")
+	require.NoError(t, os.WriteFile(file, text, 0o600))
+
+	code, out, errOut := run(t, "placement", "simulate", "--from", file, "--at", "1m:kill=west")
+	require.Zero(t, code, errOut)
+	require.Contains(t, out, "3 nodes in 2 regions")
+	require.Contains(t, out, "kill west-1 west-2")
+	require.Contains(t, out, "1 shard without a quorum")
+	require.Contains(t, out, "surviving the loss of any region requires three")
 }
 
 // A recorded cluster keeps its node names.
@@ -104,6 +130,7 @@ func TestSimulateSaysWhatToWrite(t *testing.T) {
 		"--at 2h:kill=1 --duration 1h":       "use a longer duration or an earlier time",
 		"--duration -1h":                     "must be positive",
 		"--zones 10":                         "use 1 to 9 zones",
+		"--regions 10":                       "use 0 to 9 regions",
 		"--replication 2":                    "use an odd number",
 		"--replication 11":                   "use more nodes or fewer replicas",
 		"--nodes 0":                          "use 1 to 10000",

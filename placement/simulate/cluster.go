@@ -37,12 +37,15 @@ type Shape struct {
 	Nodes, Zones, Shards int
 	// Replication is how many voters a shard should have.
 	Replication int
+	// Regions is the number of regions, or 0 if the nodes have none. With regions, Zones is the number of zones in each.
+	Regions int
 }
 
 // beginning is the start time for clusters that have no timestamps of their own.
 func beginning() time.Time { return time.Unix(1_000_000_000, 0) }
 
 // Make builds a balanced synthetic cluster. The nodes n1, n2 and so on are assigned round-robin to the zones z1, z2 and so on.
+// If the shape has regions, the nodes are assigned round-robin to the regions r1, r2 and so on, and to zones within each region.
 // The nodes that share a shard are chosen at random, using the given function, which must return a random number in [0, n).
 func Make(shape Shape, draw func(n int) int) (plan.View, error) {
 	switch {
@@ -52,6 +55,8 @@ func Make(shape Shape, draw func(n int) int) (plan.View, error) {
 		return plan.View{}, fmt.Errorf("cannot simulate %d shards: use 1 to %d", shape.Shards, shardsMax)
 	case shape.Zones < 1 || shape.Zones > shape.Nodes:
 		return plan.View{}, fmt.Errorf("%d nodes cannot be in %d zones: use 1 to %d zones", shape.Nodes, shape.Zones, shape.Nodes)
+	case shape.Regions < 0 || shape.Regions > shape.Nodes:
+		return plan.View{}, fmt.Errorf("%d nodes cannot be in %d regions: use 0 to %d regions", shape.Nodes, shape.Regions, shape.Nodes)
 	case shape.Replication < 1 || shape.Replication%2 == 0:
 		return plan.View{}, fmt.Errorf("%d replicas survive no more failures than %d: use an odd number", shape.Replication, max(1, shape.Replication-1))
 	case shape.Replication > shape.Nodes:
@@ -59,14 +64,19 @@ func Make(shape Shape, draw func(n int) int) (plan.View, error) {
 	}
 
 	v := plan.View{Now: beginning(), Replication: shape.Replication}
-	zones := make([]*zone, shape.Zones)
+	regions := max(1, shape.Regions)
+	zones := make([]*zone, min(regions*shape.Zones, shape.Nodes))
 	for i := range zones {
-		zones[i] = &zone{}
+		zones[i] = &zone{location: location{zone: fmt.Sprintf("z%d", i/regions+1)}}
+		if shape.Regions > 0 {
+			zones[i].region = fmt.Sprintf("r%d", i%regions+1)
+		}
 	}
 
 	for i := range shape.Nodes {
-		v.Nodes = append(v.Nodes, newNode(fmt.Sprintf("n%d", i+1), fmt.Sprintf("z%d", i%shape.Zones+1), v.Now.Add(-time.Hour)))
-		zones[i%shape.Zones].put(&seat{node: i, chance: draw(seatsMax)})
+		z := zones[i%len(zones)]
+		v.Nodes = append(v.Nodes, newNode(fmt.Sprintf("n%d", i+1), z.location, v.Now.Add(-time.Hour)))
+		z.put(&seat{node: i, chance: draw(seatsMax)})
 	}
 	leads := make([]int, shape.Nodes)
 	on := make([][]int, shape.Shards)
@@ -102,8 +112,12 @@ func converge(v plan.View) {
 	}
 }
 
-func newNode(name, zone string, since time.Time) plan.Node {
-	return plan.Node{ID: name, Alive: true, Since: since, Record: &internalv1.NodeRecord{Name: name, Zone: zone, Hosts: true, State: active}}
+// A location identifies a zone. Zone names may repeat in different regions.
+type location struct{ region, zone string }
+
+func newNode(name string, at location, since time.Time) plan.Node {
+	record := &internalv1.NodeRecord{Name: name, Region: at.region, Zone: at.zone, Hosts: true, State: active}
+	return plan.Node{ID: name, Alive: true, Since: since, Record: record}
 }
 
 // seatsMax is the range of the random tiebreaker between nodes with equal replica counts.
@@ -117,7 +131,10 @@ func (s *seat) compare(other *seat) int {
 }
 
 // zone is a min-heap of a zone's nodes, ordered by replica count.
-type zone struct{ seats []*seat }
+type zone struct {
+	location
+	seats []*seat
+}
 
 // Len, Less, Swap, Push and Pop implement heap.Interface.
 func (z *zone) Len() int           { return len(z.seats) }
@@ -142,20 +159,21 @@ func (z *zone) take() *seat {
 	return s
 }
 
-// choose picks the nodes for a shard's replicas as the planner does. It prefers the zone with the fewest of the shard's replicas,
-// and then the node with the fewest replicas overall.
+// choose picks the nodes for a shard's replicas as the planner does. It prefers the region and then the zone with the fewest of
+// the shard's replicas, and then the node with the fewest replicas overall.
 func choose(zones []*zone, replicas int, draw func(n int) int) []int {
 	var nodes []int
-	taken := make(map[*zone][]*seat)
+	taken, inRegion := make(map[*zone][]*seat), make(map[string]int)
 	for range replicas {
 		best := slices.MinFunc(zones, func(a, b *zone) int {
 			if len(a.seats) == 0 || len(b.seats) == 0 {
 				return cmp.Compare(len(b.seats), len(a.seats))
 			}
-			return cmp.Or(cmp.Compare(len(taken[a]), len(taken[b])), a.seats[0].compare(b.seats[0]))
+			return cmp.Or(cmp.Compare(inRegion[a.region], inRegion[b.region]), cmp.Compare(len(taken[a]), len(taken[b])), a.seats[0].compare(b.seats[0]))
 		})
 		s := best.take()
 		taken[best] = append(taken[best], s)
+		inRegion[best.region]++
 		nodes = append(nodes, s.node)
 	}
 	for _, z := range zones {
@@ -195,7 +213,7 @@ func Recorded(told *adminv1.GetPlacementResponse) (plan.View, error) {
 	if len(told.GetNodes()) == 0 || len(told.GetShards()) == 0 {
 		return plan.View{}, ErrNotRecorded
 	}
-	v := plan.View{Now: lastTime(told), Lifted: told.GetPause().GetLifted()}
+	v := plan.View{Now: lastTime(told), Lifted: told.GetPause().GetLifted(), PreferredRegions: told.GetPreferredRegions()}
 	v.Paused = told.GetPause() != nil && !v.Lifted
 	for _, n := range told.GetNodes() {
 		node, err := recordedNode(n, v.Now)
@@ -261,7 +279,7 @@ func recordedNode(n *adminv1.PlacementNode, now time.Time) (plan.Node, error) {
 		return plan.Node{}, fmt.Errorf("its node %q has the state %q, which this version does not know", n.GetName(), n.GetState())
 	}
 	node := plan.Node{ID: n.GetId(), Alive: !dead, Since: now.Add(-time.Hour), Record: &internalv1.NodeRecord{
-		Name: n.GetName(), Zone: n.GetZone(), Hosts: n.GetHosts(), State: internalv1.NodeState(state),
+		Name: n.GetName(), Region: n.GetRegion(), Zone: n.GetZone(), Hosts: n.GetHosts(), State: internalv1.NodeState(state),
 	}}
 	if dead { // the response does not say what state a dead node had before it died
 		node.Since, node.Record.State, node.Record.DeadSinceMs = n.GetDeadSince().AsTime(), active, uint64(n.GetDeadSince().AsTime().UnixMilli())

@@ -34,9 +34,13 @@ const (
 	// Pause and Resume act like the operator commands with the same names.
 	Pause  Verb = "pause"
 	Resume Verb = "resume"
+	// Prefer sets the preferred regions.
+	Prefer Verb = "prefer"
 )
 
-func verbs() []Verb { return []Verb{Kill, Revive, Join, Drain, Undrain, Grow, Hot, Pause, Resume} }
+func verbs() []Verb {
+	return []Verb{Kill, Revive, Join, Drain, Undrain, Grow, Hot, Pause, Resume, Prefer}
+}
 
 // An Event is something that happens to the simulated cluster at a given time, such as the crash of a node.
 type Event struct {
@@ -44,9 +48,10 @@ type Event struct {
 	At time.Duration
 	// Verb is the kind of event.
 	Verb Verb
-	// Which is the event's argument. For Kill, Revive, Drain and Undrain, it is a node name, a zone name, or a number of nodes
-	// to pick at random. Revive and Undrain default to all eligible nodes. For Join, it is the number of nodes to add (default
-	// 1). For Grow and Hot, it is a number of shards.
+	// Which is the event's argument. For Kill, Revive, Drain and Undrain, it is the name of a node, a region or a zone,
+	// REGION/ZONE, or a number of nodes to pick at random. Revive and Undrain default to all eligible nodes. For Join, it is the
+	// number of nodes to add (default 1). For Grow and Hot, it is a number of shards. For Prefer, it is a comma-separated list
+	// of regions, or empty to clear the preference.
 	Which string
 }
 
@@ -76,8 +81,9 @@ func ParseEvent(at time.Duration, what string) (Event, error) {
 		return Event{}, fmt.Errorf("unknown event %q: valid events are %s", verb, strings.Join(names, ", "))
 	case valued && (e.Verb == Pause || e.Verb == Resume):
 		return Event{}, fmt.Errorf("%q: %s takes no argument", what, verb)
+	case e.Verb == Prefer: // the regions are checked once the cluster is known
 	case valued && which == "" || !valued && (e.Verb == Kill || e.Verb == Drain):
-		return Event{}, fmt.Errorf("%q needs a target: specify a node count, a node name or a zone, as in %s=3 or %s=n7", what, verb, verb)
+		return Event{}, fmt.Errorf("%q needs a target: specify a node count, a node name, a region or a zone, as in %s=3 or %s=n7", what, verb, verb)
 	case (e.Verb == Grow || e.Verb == Hot) && notNumber != nil || valued && e.Verb == Join && notNumber != nil:
 		return Event{}, fmt.Errorf("%q needs a count, as in %s=5", what, verb)
 	case which == "0":
@@ -89,10 +95,11 @@ func ParseEvent(at time.Duration, what string) (Event, error) {
 // happening is an event whose nodes and shards have been resolved.
 type happening struct {
 	Event
-	nodes []int       // indexes into the view's nodes
-	join  []plan.Node // the nodes to add
-	count int         // the number of shards to add
-	hot   []int       // indexes into the view's shards
+	nodes   []int       // indexes into the view's nodes
+	join    []plan.Node // the nodes to add
+	count   int         // the number of shards to add
+	hot     []int       // indexes into the view's shards
+	regions []string    // the preferred regions
 }
 
 // crowd tracks which nodes exist, which are running and which are drained after each event. This state can be computed before the
@@ -136,6 +143,9 @@ func settle(v plan.View, events []Event, draw func(n int) int) ([]happening, err
 
 		case Hot:
 			h.hot, err = someShards(e, shards, draw)
+		case Prefer:
+			h.regions = strings.FieldsFunc(e.Which, func(r rune) bool { return r == ',' })
+			err = plan.MayPrefer(plan.View{Nodes: c.nodes}, h.regions)
 		case Pause, Resume:
 		}
 		if err != nil {
@@ -176,9 +186,9 @@ func (c *crowd) add(n plan.Node) {
 func (c *crowd) find(e Event, are string, fits func(int) bool) ([]int, error) {
 	var able, named []int
 	known := false
-	byName := slices.ContainsFunc(c.nodes, func(n plan.Node) bool { return n.ID == e.Which || n.Record.GetName() == e.Which })
+	matches := c.matcher(e.Which)
 	for i, n := range c.nodes {
-		name := n.ID == e.Which || n.Record.GetName() == e.Which || !byName && n.Record.GetZone() == e.Which
+		name := matches(n)
 		known = known || name
 		if fits(i) {
 			able = append(able, i)
@@ -198,6 +208,9 @@ func (c *crowd) find(e Event, are string, fits func(int) bool) ([]int, error) {
 		return nil, fmt.Errorf("%s is not among the nodes that %s then", e.Which, are)
 	case known:
 		return named, nil
+	case err != nil && c.nodes[0].Record.GetRegion() != "":
+		example := c.nodes[0].Record
+		return nil, fmt.Errorf("there is no node, region or zone %q: one of the nodes is %s, in the region %q", e.Which, example.GetName(), example.GetRegion())
 	case err != nil:
 		return nil, fmt.Errorf("there is no node and no zone %q: one of the nodes is %s, in the zone %q", e.Which, c.nodes[0].Record.GetName(), c.nodes[0].Record.GetZone())
 	case count > len(able):
@@ -211,6 +224,22 @@ func (c *crowd) find(e Event, are string, fits func(int) bool) ([]int, error) {
 	return slices.Sorted(slices.Values(able[:count])), nil
 }
 
+// matcher returns a function that selects the nodes that a name stands for. A node's name takes precedence over a region's, and a
+// region's over a zone's.
+func (c *crowd) matcher(name string) func(plan.Node) bool {
+	isNode := func(n plan.Node) bool { return n.ID == name || n.Record.GetName() == name }
+	inRegion := func(n plan.Node) bool { return n.Record.GetRegion() == name }
+	switch {
+	case slices.ContainsFunc(c.nodes, isNode):
+		return isNode
+	case slices.ContainsFunc(c.nodes, inRegion):
+		return inRegion
+	}
+	return func(n plan.Node) bool {
+		return n.Record.GetZone() == name || n.Record.GetRegion()+"/"+n.Record.GetZone() == name
+	}
+}
+
 // join adds nodes, each to the zone with the fewest running nodes.
 func (c *crowd) join(e Event, since time.Time) ([]plan.Node, error) {
 	count, err := strconv.Atoi(cmp.Or(e.Which, "1"))
@@ -221,10 +250,10 @@ func (c *crowd) join(e Event, since time.Time) ([]plan.Node, error) {
 		return nil, fmt.Errorf("the cluster would have %d nodes, but at most %d can be simulated", len(c.nodes)+count, nodesMax)
 	}
 
-	var zones []string // in order of first appearance
-	has, taken := make(map[string]int), make(map[string]bool)
+	var zones []location // in order of first appearance
+	has, taken := make(map[location]int), make(map[string]bool)
 	for i, n := range c.nodes {
-		zone := n.Record.GetZone()
+		zone := location{n.Record.GetRegion(), n.Record.GetZone()}
 		if !slices.Contains(zones, zone) {
 			zones = append(zones, zone)
 		}
@@ -240,7 +269,7 @@ func (c *crowd) join(e Event, since time.Time) ([]plan.Node, error) {
 		if taken[name] {
 			continue
 		}
-		zone := slices.MinFunc(zones, func(a, b string) int { return cmp.Compare(has[a], has[b]) })
+		zone := slices.MinFunc(zones, func(a, b location) int { return cmp.Compare(has[a], has[b]) })
 		has[zone]++
 		joined = append(joined, newNode(name, zone, since.Add(e.At)))
 		c.add(joined[len(joined)-1])

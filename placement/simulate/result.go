@@ -130,22 +130,30 @@ func (c *cluster) came(bytes uint64) {
 	c.tally.Bytes += bytes
 }
 
-// differ recomputes the differences in replica and leader counts between nodes, if they are stale.
+// differ recomputes the differences in replica and leader counts between nodes, if they are stale. Leader counts are compared
+// only between the nodes of the most preferred region that has running nodes.
 func (c *cluster) differ() {
 	if !c.tally.stale {
 		return
 	}
 	c.tally.stale = false
-	width := func(counts []int) int {
+	rank := func(i int) int { return plan.LeaderRank(c.view.PreferredRegions, c.view.Nodes[i].Record) }
+	bestRank := len(c.view.PreferredRegions)
+	for i := range c.nodes {
+		if c.usable(i) {
+			bestRank = min(bestRank, rank(i))
+		}
+	}
+	width := func(counts []int, rankMax int) int {
 		least, most := math.MaxInt, 0
 		for i, n := range counts {
-			if c.usable(i) {
+			if c.usable(i) && rank(i) <= rankMax {
 				least, most = min(least, n), max(most, n)
 			}
 		}
 		return max(0, most-least)
 	}
-	c.tally.Replicas, c.tally.Leads = width(c.tally.replicas), width(c.tally.leads)
+	c.tally.Replicas, c.tally.Leads = width(c.tally.replicas, math.MaxInt), width(c.tally.leads, bestRank)
 }
 
 // pass advances the clock over a period without changes, and adds that period to the result.
@@ -207,6 +215,11 @@ func (c *cluster) finish() *Result {
 	c.result.Duration, c.result.End, c.result.NoQuorum = c.now, plan.ScoreOf(c.view), c.tally.NoQuorum
 	if name, part := c.busiest(); c.measured && part > 0 {
 		c.remark("at the end %s leads the shards with %.0f %% of all writes, more than any other node", name, 100*part)
+	}
+	for _, region := range plan.Regions(c.view) {
+		if region.Risk != "" {
+			c.remark("at the end, without %s, %s", region.Name, region.Risk)
+		}
 	}
 	c.result.Notes = slices.Compact(c.result.Notes)
 	return c.result

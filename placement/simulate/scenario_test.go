@@ -16,7 +16,8 @@ import (
 
 // TestScenarios runs the scenarios in testdata. Their commands:
 //
-//	cluster nodes=N zones=N shards=N [replication=3]   builds a synthetic cluster
+//	cluster nodes=N zones=N shards=N [replication=3] [regions=N]
+//	                                                   builds a synthetic cluster
 //	run [duration=DURATION]                            simulates it with events, one per line
 //
 // Copying a replica takes ten seconds.
@@ -35,6 +36,7 @@ func TestScenarios(t *testing.T) {
 				d.ScanArgs(t, "zones", &shape.Zones)
 				d.ScanArgs(t, "shards", &shape.Shards)
 				d.MaybeScanArgs(t, "replication", &shape.Replication)
+				d.MaybeScanArgs(t, "regions", &shape.Regions)
 				if cluster, err = simulate.Make(shape, chance(1)); err != nil {
 					return err.Error() + "\n"
 				}

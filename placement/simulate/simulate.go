@@ -268,6 +268,8 @@ func (c *cluster) happen(h happening) {
 		c.heat(h.hot)
 	case Pause, Resume:
 		c.view.Paused = h.Verb == Pause
+	case Prefer:
+		c.view.PreferredRegions = h.regions
 	case Join:
 	}
 	c.recount()
@@ -549,6 +551,8 @@ func (c *cluster) recordEvent(h happening, names []string) {
 		text = fmt.Sprintf("%d more shards", h.count)
 	case h.Verb == Hot:
 		text = fmt.Sprintf("%d hot shards", len(h.hot))
+	case h.Verb == Prefer:
+		text = "prefer " + cmp.Or(h.Which, "no region")
 	case len(names) > namesMax:
 		text += fmt.Sprintf(" %d nodes", len(names))
 		if _, err := strconv.Atoi(h.Which); err != nil && h.Which != "" {

@@ -53,18 +53,23 @@ Specify events with --at TIME:EVENT, where TIME is relative to the start:
   grow=N           empty shards are added
   hot=N            random shards receive much more load than the others
   pause, resume    same as 'placement pause' and 'placement resume'
-WHICH is a node name, a zone name for all of its nodes, or a number of random nodes.
+  prefer[=A,B]     same as 'placement prefer-regions' (default: clear the list)
+WHICH is a node name, a region or zone name for all of its nodes, REGION/ZONE, or a number of random
+nodes.
 
-A synthetic cluster has nodes n1, n2 and so on, assigned round-robin to zones z1, z2 and so on.`,
+A synthetic cluster has nodes n1, n2 and so on, assigned round-robin to zones z1, z2 and so on.
+With --regions, they are assigned to regions r1, r2 and so on, each of which has those zones.`,
 		Example: `  $ flotilla placement simulate --at 10m:kill=1 --at 1h:revive
   $ flotilla placement simulate --nodes 30 --shards 3000 --at 0:kill=z2 --svg zone.svg
+  $ flotilla placement simulate --regions 3 --at 0:prefer=r1,r2 --at 10m:kill=r1 --at 1h:revive
   $ flotilla placement status -o json > now.json
   $ flotilla placement simulate --from now.json --shard-size 300MiB --at 0:join=2 --at 2h:drain=n3`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return opts.run(cmd, env) },
 	}
 	f := cmd.Flags()
 	f.IntVar(&opts.shape.Nodes, "nodes", 9, "number of nodes")
-	f.IntVar(&opts.shape.Zones, "zones", 3, "number of zones")
+	f.IntVar(&opts.shape.Regions, "regions", 0, "number of regions")
+	f.IntVar(&opts.shape.Zones, "zones", 3, "number of zones, in each region if there are regions")
 	f.IntVar(&opts.shape.Shards, "shards", 100, "number of shards")
 	f.IntVar(&opts.shape.Replication, "replication", 3, "replicas per shard")
 	f.StringVar(&opts.from, "from", "", "file with the output of 'placement status -o json', instead of a synthetic cluster; - reads stdin")
@@ -144,7 +149,7 @@ func (o *simulateOptions) cluster(cmd *cobra.Command, env *term.Env, draw func(i
 	if o.from == "" {
 		return simulate.Make(o.shape, draw)
 	}
-	for _, name := range []string{"nodes", "zones", "shards", "replication"} {
+	for _, name := range []string{"nodes", "regions", "zones", "shards", "replication"} {
 		if cmd.Flags().Changed(name) {
 			return plan.View{}, fmt.Errorf("--%s describes a synthetic cluster, and cannot be combined with --from", name)
 		}
@@ -167,9 +172,13 @@ func (o *simulateOptions) cluster(cmd *cobra.Command, env *term.Env, draw func(i
 func (o *simulateOptions) title(v plan.View) string {
 	zones := make(map[string]bool)
 	for _, n := range v.Nodes {
-		zones[n.Record.GetZone()] = true
+		zones[Location(n.Record.GetRegion(), n.Record.GetZone())] = true
 	}
-	return fmt.Sprintf("%s in %s, %s of %s, %s each", countText(len(v.Nodes), "node"), countText(len(zones), "zone"),
+	where := countText(len(zones), "zone")
+	if regions := len(plan.Regions(v)); regions > 0 {
+		where = countText(regions, "region") + " and " + where
+	}
+	return fmt.Sprintf("%s in %s, %s of %s, %s each", countText(len(v.Nodes), "node"), where,
 		countText(len(v.Shards), "shard"), countText(v.Replication, "replica"), output.Bytes(float64(o.shardSize)))
 }
 
