@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
 import { it, type TestContext } from "node:test";
+import { create } from "@bufbuild/protobuf";
 import type { Page } from "playwright-core";
+import { PlacementRegionSchema } from "../../src/gen/flotilla/admin/v1/placement_pb.js";
 import { answerWith, madeUp } from "./map-answers.js";
 import { cluster, inspect, open, overOutage, press, reach, setUp } from "./rig.js";
 
@@ -139,4 +141,36 @@ it("draws all that can be amiss or on its way, from a made-up answer", async (t)
 
   third.state = "dead";
   await verdict(page, "8 shards have no quorum").waitFor();
+});
+
+it("groups nodes by region, with round-trip times and the effect of losing each region", async (t) => {
+  const page = await open(t, "#/tenants", { operator: true });
+  const answer = madeUp(6, 12);
+  const names = ["east", "north", "west"];
+  for (const [i, node] of answer.nodes.entries()) {
+    Object.assign(node, { region: names[i % 3], zone: i < 3 ? "a" : "b" });
+  }
+  answer.preferredRegions = ["west"];
+  answer.regions = names.map((name) =>
+    create(PlacementRegionSchema, {
+      name,
+      survivesLoss: name !== "north",
+      reason: name === "north" ? "shard 2 would have no quorum: its replicas are not spread across the regions yet" : "",
+      roundTrips: names.map((region) => ({ region, time: { nanos: region === name ? 400_000 : 20_300_000 } })),
+    }),
+  );
+  await answerWith(page, answer);
+  await press(page, page.getByRole("link", { name: "Map" }));
+  await verdict(page, "The cluster would not survive the loss of a region").waitFor();
+  const region = (name: string) => page.locator(".map-region", { hasText: `Region ${name}` });
+  assert.deepEqual(await region("west").locator(".map-node-head a").allInnerTexts(), ["node-3", "node-6"]);
+  assert.equal(await region("west").locator(".map-zone").count(), 2);
+  assert.deepEqual(await region("west").locator(".map-round-trips li").allInnerTexts(), [
+    "20 ms to east",
+    "20 ms to north",
+    "0.4 ms within the region",
+  ]);
+  await region("west").getByText("preferred #1").waitFor();
+  await region("north").getByText("shard 2 would have no quorum").waitFor();
+  await inspect(page, "map-regions");
 });

@@ -71,6 +71,7 @@ export function NodeDetails({ node, cluster, steps }: { node: Node; cluster: Clu
     <Panel title={node.name} state={<ConditionBadge of={node.condition} />}>
       <Facts
         of={{
+          Region: told.region && <Name of={told.region} />,
           Zone: told.zone && <Name of={told.zone} />,
           "Dead for": told.deadSince && <When at={told.deadSince} since />,
           Replicas: told.hosts ? count(replicas) : "none (gateway)",
@@ -198,6 +199,7 @@ export function ShardDetails({ shard, cluster, steps, of }: ShardProps) {
                         {told.state === "voter" || node.down ? roleWords[role] : replicaState(told.state)}
                       </Badge>
                       <span class="quiet">
+                        {node.told.region && [<Name key="region" of={node.told.region} />, " "]}
                         {node.told.zone && ["zone ", <Name key="zone" of={node.told.zone} />]}
                         {told.load && !node.down && told.load.behind > 0 && ` · ${count(told.load.behind)} behind`}
                       </span>

@@ -1,5 +1,11 @@
-// What GetPlacement says, joined into nodes, shards and zones that know each other and how they are doing.
-import type { GetPlacementResponse, PlacementNode, PlacementReplica, PlacementShard } from "#sdk/gen/flotilla/admin/v1/placement_pb.js";
+// What GetPlacement says, joined into nodes, shards, zones and regions that know each other and how they are doing.
+import type {
+  GetPlacementResponse,
+  PlacementNode,
+  PlacementRegion,
+  PlacementReplica,
+  PlacementShard,
+} from "#sdk/gen/flotilla/admin/v1/placement_pb.js";
 import { counted } from "../../format.js";
 import type { Tone } from "../../ui/values.js";
 
@@ -47,12 +53,23 @@ export interface Zone {
   readonly nodes: readonly Node[];
 }
 
+export interface Region {
+  /** Empty for the nodes that have no region. */
+  readonly name: string;
+  /** Undefined for the nodes that have no region. */
+  readonly told: PlacementRegion | undefined;
+  /** Its position among the preferred regions, from 1, or 0 if it is not preferred. */
+  readonly preference: number;
+  readonly zones: readonly Zone[];
+}
+
 export interface Cluster {
   readonly told: GetPlacementResponse;
   readonly nodes: readonly Node[];
   readonly nodesById: ReadonlyMap<string, Node>;
   readonly shards: ReadonlyMap<number, Shard>;
-  readonly zones: readonly Zone[];
+  /** A cluster without regions has one, whose name is empty. */
+  readonly regions: readonly Region[];
 }
 
 /** The shard of the catalog. */
@@ -70,10 +87,19 @@ export function clusterOf(told: GetPlacementResponse): Cluster {
   for (const replica of [...shards.values()].flatMap((shard) => shard.replicas)) {
     replica.node.replicas.push(replica);
   }
-  const zones = [...new Set(nodes.map((node) => node.told.zone))]
+  const regions = groupBy(nodes, "region").map((region) => ({
+    name: region.name,
+    told: told.regions.find(({ name }) => name === region.name),
+    preference: told.preferredRegions.indexOf(region.name) + 1,
+    zones: groupBy(region.nodes, "zone"),
+  }));
+  return { told, nodes, nodesById, shards, regions };
+}
+
+function groupBy(nodes: readonly Node[], field: "region" | "zone") {
+  return [...new Set(nodes.map((node) => node.told[field]))]
     .sort(byName)
-    .map((name) => ({ name, nodes: nodes.filter((node) => node.told.zone === name) }));
-  return { told, nodes, nodesById, shards, zones };
+    .map((name) => ({ name, nodes: nodes.filter((node) => node.told[field] === name) }));
 }
 
 function nodeOf(told: PlacementNode): Node {

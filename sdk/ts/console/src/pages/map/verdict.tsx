@@ -6,7 +6,7 @@ import { Icon } from "../../ui/icon.js";
 import type { Tone } from "../../ui/values.js";
 import { changesOf } from "./changes.js";
 import { NodeLink } from "./links.js";
-import type { Cluster, Node, Shard } from "./model.js";
+import { type Cluster, type Node, type Shard, sum } from "./model.js";
 
 interface Judgement {
   readonly tone: Tone;
@@ -29,7 +29,7 @@ function downWords(down: readonly Node[]): string {
 }
 
 function judge(cluster: Cluster): Judgement {
-  const { nodes, zones, told } = cluster;
+  const { nodes, regions, told } = cluster;
   const shards = (test: (shard: Shard) => boolean) => [...cluster.shards.values()].filter(test).length;
   const down = nodes.filter((node) => node.down);
   const stuck = shards((shard) => !shard.hasQuorum);
@@ -67,10 +67,26 @@ function judge(cluster: Cluster): Judgement {
   if (short > 0) {
     return { tone: "warn", headline: `${have(short)} too few replicas`, detail: served };
   }
+  // A cluster in a single region does not expect to survive its loss.
+  const critical = told.regions.length > 1 ? told.regions.filter((region) => !region.survivesLoss).length : 0;
+  if (critical > 0) {
+    return {
+      tone: "warn",
+      headline: "The cluster would not survive the loss of a region",
+      detail: `${served} It depends on ${count(critical)} of its ${count(told.regions.length)} regions.`,
+    };
+  }
+  const where =
+    told.regions.length > 1
+      ? counted(told.regions.length, "region")
+      : counted(
+          sum(regions, ({ zones }) => zones.length),
+          "zone",
+        );
   const detail =
     nodes.length === 1
       ? "A single node serves all shards. You need three nodes to tolerate a node failure."
-      : `${count(nodes.length)} nodes in ${counted(zones.length, "zone")} are up, and every shard has a leader and all its replicas.`;
+      : `${count(nodes.length)} nodes in ${where} are up, and every shard has a leader and all its replicas.`;
   return { tone: "good", headline: "Cluster is healthy", detail };
 }
 

@@ -1,9 +1,10 @@
-// The nodes by zone: cards while there are few, and a line each when there are many.
+// The nodes by region and zone: cards while there are few, and a line each when there are many.
 import type { NodeLoad } from "#sdk/gen/flotilla/admin/v1/placement_pb.js";
 import { about, count, counted, size } from "../../format.js";
 import { Badge, Bar, Name, When } from "../../ui/values.js";
 import { choose } from "./links.js";
 import { type Cluster, type Node, totalsOf, urgency, type Zone } from "./model.js";
+import { RegionHead } from "./regions.js";
 import { Dots, Legend, roleWords, Tiles } from "./replicas.js";
 
 /** With more nodes, cards would not fit on a few screens. */
@@ -20,39 +21,50 @@ interface Props {
 }
 
 export function Zones(props: Props) {
-  const { zones, nodes } = props.cluster;
+  const { regions, nodes, told } = props.cluster;
   const lines = nodes.length > cardsMax;
   const dots = nodes.some((node) => node.replicas.length > tilesMax);
+  const regional = told.regions.length > 0;
+  const grid = (zones: readonly Zone[]) => (
+    <div class="map-zones">
+      {zones.map((zone) => (
+        <section key={zone.name} class="map-zone">
+          <ZoneHead zone={zone} cluster={props.cluster} Heading={regional ? "h3" : "h2"} />
+          {lines ? (
+            <NodeLines {...props} nodes={zone.nodes} />
+          ) : (
+            <div class="map-cards">
+              {zone.nodes.map((node) => (
+                <NodeCard key={node.told.id} {...props} node={node} dots={dots} />
+              ))}
+            </div>
+          )}
+        </section>
+      ))}
+    </div>
+  );
   return (
     <div class="stack">
-      <div class="map-zones">
-        {zones.map((zone) => (
-          <section key={zone.name} class="map-zone">
-            <ZoneHead zone={zone} cluster={props.cluster} />
-            {lines ? (
-              <NodeLines {...props} nodes={zone.nodes} />
-            ) : (
-              <div class="map-cards">
-                {zone.nodes.map((node) => (
-                  <NodeCard key={node.told.id} {...props} node={node} dots={dots} />
-                ))}
-              </div>
-            )}
-          </section>
-        ))}
-      </div>
+      {regional
+        ? regions.map((region) => (
+            <section key={region.name} class="map-region">
+              <RegionHead region={region} />
+              {grid(region.zones)}
+            </section>
+          ))
+        : grid(regions.flatMap(({ zones }) => zones))}
       {!lines && <Legend dots={dots} />}
     </div>
   );
 }
 
-function ZoneHead({ zone, cluster }: { zone: Zone; cluster: Cluster }) {
+function ZoneHead({ zone, cluster, Heading }: { zone: Zone; cluster: Cluster; Heading: "h2" | "h3" }) {
   const { replicas, leads, reads, writes, dataBytes } = totalsOf(zone.nodes, cluster);
   const down = zone.nodes.filter((node) => node.down).length;
   return (
     <div class="map-zone-head">
       <div class="row">
-        <h2 class="grow">
+        <Heading class="grow">
           {zone.name === ""
             ? "No zone"
             : [
@@ -61,7 +73,7 @@ function ZoneHead({ zone, cluster }: { zone: Zone; cluster: Cluster }) {
                 </span>,
                 <Name key="name" of={zone.name} />,
               ]}
-        </h2>
+        </Heading>
         {down > 0 ? (
           <Badge tone="bad">
             {count(down)}/{count(zone.nodes.length)} down

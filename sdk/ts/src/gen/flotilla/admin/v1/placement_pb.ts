@@ -4,15 +4,15 @@
 
 import type { GenFile, GenMessage } from "@bufbuild/protobuf/codegenv2";
 import { fileDesc, messageDesc } from "@bufbuild/protobuf/codegenv2";
-import type { Timestamp } from "@bufbuild/protobuf/wkt";
-import { file_google_protobuf_timestamp } from "@bufbuild/protobuf/wkt";
+import type { Duration, Timestamp } from "@bufbuild/protobuf/wkt";
+import { file_google_protobuf_duration, file_google_protobuf_timestamp } from "@bufbuild/protobuf/wkt";
 import type { Message } from "@bufbuild/protobuf";
 
 /**
  * Describes the file flotilla/admin/v1/placement.proto.
  */
 export const file_flotilla_admin_v1_placement: GenFile = /*@__PURE__*/
-  fileDesc("CiFmbG90aWxsYS9hZG1pbi92MS9wbGFjZW1lbnQucHJvdG8SEWZsb3RpbGxhLmFkbWluLnYxIkwKE0dldFBsYWNlbWVudFJlcXVlc3QSDgoGdGVuYW50GAEgASgJEhEKCW5hbWVzcGFjZRgCIAEoCRISCgpuYW1lc3BhY2VzGAMgAygJIrADChRHZXRQbGFjZW1lbnRSZXNwb25zZRIvCgVub2RlcxgBIAMoCzIgLmZsb3RpbGxhLmFkbWluLnYxLlBsYWNlbWVudE5vZGUSMQoGc2hhcmRzGAIgAygLMiEuZmxvdGlsbGEuYWRtaW4udjEuUGxhY2VtZW50U2hhcmQSMAoFcGF1c2UYAyABKAsyIS5mbG90aWxsYS5hZG1pbi52MS5QbGFjZW1lbnRQYXVzZRIQCgh3YXJuaW5ncxgEIAMoCRIvCgVtb3ZlcxgKIAMoCzIgLmZsb3RpbGxhLmFkbWluLnYxLk5hbWVzcGFjZU1vdmUSLwoFd2FpdHMYCyADKAsyIC5mbG90aWxsYS5hZG1pbi52MS5QbGFjZW1lbnRXYWl0ElYKEG5hbWVzcGFjZV9zaGFyZHMYDCADKAsyPC5mbG90aWxsYS5hZG1pbi52MS5HZXRQbGFjZW1lbnRSZXNwb25zZS5OYW1lc3BhY2VTaGFyZHNFbnRyeRo2ChROYW1lc3BhY2VTaGFyZHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAQ6AjgBIj8KDVBsYWNlbWVudFdhaXQSDQoFc2hhcmQYASABKAQSDwoHbm9kZV9pZBgCIAEoCRIOCgZyZWFzb24YAyABKAkijgIKDVBsYWNlbWVudE5vZGUSCgoCaWQYASABKAkSDAoEbmFtZRgCIAEoCRIMCgR6b25lGAMgASgJEg0KBWhvc3RzGAQgASgIEg0KBXN0YXRlGAUgASgJEi4KCmRlYWRfc2luY2UYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhAKCHJlcGxpY2FzGAcgASgNEg0KBWxlYWRzGAggASgNEisKBWRyYWluGAkgASgLMhwuZmxvdGlsbGEuYWRtaW4udjEuTm9kZURyYWluEikKBGxvYWQYCiABKAsyGy5mbG90aWxsYS5hZG1pbi52MS5Ob2RlTG9hZBIOCgZzaWxlbnQYCyABKAgi2wEKCE5vZGVMb2FkEhEKCXByb2Nlc3NvchgBIAEoARIOCgZtZW1vcnkYAiABKAESDAoEZGlzaxgDIAEoARIUCgxtZW1vcnlfYnl0ZXMYBCABKAQSGgoSbWVtb3J5X2xpbWl0X2J5dGVzGAUgASgEEhIKCmRhdGFfYnl0ZXMYBiABKAQSFwoPZGlza19mcmVlX2J5dGVzGAcgASgEEg4KBmRhbWFnZRgIIAEoCRIvCgtzY3J1YmJlZF9hdBgJIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAiYgoJTm9kZURyYWluEikKBXNpbmNlGAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIKCgJieRgCIAEoCRIQCghyZXBsaWNhcxgDIAEoDRIMCgRsZWZ0GAQgASgNIocCCg5QbGFjZW1lbnRTaGFyZBIKCgJpZBgBIAEoBBI1CghyZXBsaWNhcxgCIAMoCzIjLmZsb3RpbGxhLmFkbWluLnYxLlBsYWNlbWVudFJlcGxpY2ESFgoObGVhZGVyX25vZGVfaWQYAyABKAkSDgoGd2FudGVkGAQgASgNEiwKBG1vdmUYBSABKAsyHi5mbG90aWxsYS5hZG1pbi52MS5SZXBsaWNhTW92ZRIwCgdyZW1vdmFsGAogASgLMh8uZmxvdGlsbGEuYWRtaW4udjEuU2hhcmRSZW1vdmFsEioKBGxvYWQYBiABKAsyHC5mbG90aWxsYS5hZG1pbi52MS5TaGFyZExvYWQiQQoJU2hhcmRMb2FkEg4KBndyaXRlcxgBIAEoARINCgVyZWFkcxgCIAEoARIVCg13cml0dGVuX2J5dGVzGAMgASgBImwKEFBsYWNlbWVudFJlcGxpY2ESCgoCaWQYASABKAQSDwoHbm9kZV9pZBgCIAEoCRINCgVzdGF0ZRgDIAEoCRIsCgRsb2FkGAQgASgLMh4uZmxvdGlsbGEuYWRtaW4udjEuUmVwbGljYUxvYWQieAoLUmVwbGljYUxvYWQSFQoNYXBwbGllZF9pbmRleBgBIAEoBBIOCgZiZWhpbmQYAiABKAQSDQoFcmVhZHMYAyABKAESEAoIYXBwbHlpbmcYBCABKAESEgoKZGlza19ieXRlcxgFIAEoBBINCgVsZWFkcxgGIAEoCCKZAQoLUmVwbGljYU1vdmUSFAoMZnJvbV9ub2RlX2lkGAEgASgJEhIKCnRvX25vZGVfaWQYAiABKAkSKQoFc2luY2UYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEikKBXVudGlsGAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIKCgJieRgFIAEoCSJnCg5QbGFjZW1lbnRQYXVzZRIpCgVzaW5jZRgBIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASCgoCYnkYAiABKAkSDgoGcmVhc29uGAMgASgJEg4KBmxpZnRlZBgEIAEoCCIlChRQbGFuUGxhY2VtZW50UmVxdWVzdBINCgVsaW1pdBgBIAEoDSKWAQoVUGxhblBsYWNlbWVudFJlc3BvbnNlEi8KBXN0ZXBzGAEgAygLMiAuZmxvdGlsbGEuYWRtaW4udjEuUGxhY2VtZW50U3RlcBINCgVzY29yZRgCIAEoCRIMCgRtb3JlGAMgASgIEi8KBXdhaXRzGAQgAygLMiAuZmxvdGlsbGEuYWRtaW4udjEuUGxhY2VtZW50V2FpdCKEAQoNUGxhY2VtZW50U3RlcBIMCgRraW5kGAEgASgJEg0KBXNoYXJkGAIgASgEEg8KB25vZGVfaWQYAyABKAkSDAoEdGV4dBgEIAEoCRINCgVzY29yZRgFIAEoCRIoCgR0aW1lGAYgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCIbChlMaXN0UGxhY2VtZW50U3RlcHNSZXF1ZXN0Ik0KGkxpc3RQbGFjZW1lbnRTdGVwc1Jlc3BvbnNlEi8KBXN0ZXBzGAEgAygLMiAuZmxvdGlsbGEuYWRtaW4udjEuUGxhY2VtZW50U3RlcCInChVQYXVzZVBsYWNlbWVudFJlcXVlc3QSDgoGcmVhc29uGAEgASgJIhgKFlBhdXNlUGxhY2VtZW50UmVzcG9uc2UiFwoVQXBwbHlQbGFjZW1lbnRSZXF1ZXN0IhgKFkFwcGx5UGxhY2VtZW50UmVzcG9uc2UiGAoWUmVzdW1lUGxhY2VtZW50UmVxdWVzdCIZChdSZXN1bWVQbGFjZW1lbnRSZXNwb25zZSI1ChBEcmFpbk5vZGVSZXF1ZXN0EgwKBG5vZGUYASABKAkSEwoLZmV3ZXJfem9uZXMYAiABKAgiEwoRRHJhaW5Ob2RlUmVzcG9uc2UiIgoSVW5kcmFpbk5vZGVSZXF1ZXN0EgwKBG5vZGUYASABKAkiFQoTVW5kcmFpbk5vZGVSZXNwb25zZSI9ChJNb3ZlUmVwbGljYVJlcXVlc3QSDQoFc2hhcmQYASABKAQSDAoEZnJvbRgCIAEoCRIKCgJ0bxgDIAEoCSIVChNNb3ZlUmVwbGljYVJlc3BvbnNlIjoKF1NldFNoYXJkUmVwbGljYXNSZXF1ZXN0Eg0KBXNoYXJkGAEgASgEEhAKCHJlcGxpY2FzGAIgASgNIhoKGFNldFNoYXJkUmVwbGljYXNSZXNwb25zZSI0ChVUcmFuc2ZlckxlYWRlclJlcXVlc3QSDQoFc2hhcmQYASABKAQSDAoEbm9kZRgCIAEoCSIYChZUcmFuc2ZlckxlYWRlclJlc3BvbnNlIs8BCg1OYW1lc3BhY2VNb3ZlEg4KBnRlbmFudBgBIAEoCRIRCgluYW1lc3BhY2UYAiABKAkSEgoKZnJvbV9zaGFyZBgDIAEoBBIQCgh0b19zaGFyZBgEIAEoBBINCgVzdGF0ZRgFIAEoCRIpCgVzaW5jZRgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASCgoCYnkYByABKAkSDgoGcmVhc29uGAggASgJEhEKCWtleXNfZG9uZRgJIAEoBBIMCgRrZXlzGAogASgEIkgKFE1vdmVOYW1lc3BhY2VSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIRCgluYW1lc3BhY2UYAiABKAkSDQoFc2hhcmQYAyABKAQiFwoVTW92ZU5hbWVzcGFjZVJlc3BvbnNlIj8KGkNhbmNlbE5hbWVzcGFjZU1vdmVSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIRCgluYW1lc3BhY2UYAiABKAkiHQobQ2FuY2VsTmFtZXNwYWNlTW92ZVJlc3BvbnNlImcKDFNoYXJkUmVtb3ZhbBIpCgVzaW5jZRgBIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASCgoCYnkYAiABKAkSEgoKbmFtZXNwYWNlcxgDIAEoBBIMCgRsZWZ0GAQgASgEIiEKEEFkZFNoYXJkc1JlcXVlc3QSDQoFY291bnQYASABKA0iIwoRQWRkU2hhcmRzUmVzcG9uc2USDgoGc2hhcmRzGAEgAygEIiMKElJlbW92ZVNoYXJkUmVxdWVzdBINCgVzaGFyZBgBIAEoBCIVChNSZW1vdmVTaGFyZFJlc3BvbnNlIiEKEEtlZXBTaGFyZFJlcXVlc3QSDQoFc2hhcmQYASABKAQiEwoRS2VlcFNoYXJkUmVzcG9uc2UiJQoUU25hcHNob3RTaGFyZFJlcXVlc3QSDQoFc2hhcmQYASABKAQiTQoVU25hcHNob3RTaGFyZFJlc3BvbnNlEjQKCHJlcGxpY2FzGAEgAygLMiIuZmxvdGlsbGEuYWRtaW4udjEuUmVwbGljYVNuYXBzaG90ImcKD1JlcGxpY2FTbmFwc2hvdBIPCgdub2RlX2lkGAEgASgJEgwKBG5vZGUYAiABKAkSDQoFZXJyb3IYAyABKAkSFQoNZHVyYWJsZV9pbmRleBgEIAEoBBIPCgdkcm9wcGVkGAUgASgEYgZwcm90bzM", [file_google_protobuf_timestamp]);
+  fileDesc("CiFmbG90aWxsYS9hZG1pbi92MS9wbGFjZW1lbnQucHJvdG8SEWZsb3RpbGxhLmFkbWluLnYxIkwKE0dldFBsYWNlbWVudFJlcXVlc3QSDgoGdGVuYW50GAEgASgJEhEKCW5hbWVzcGFjZRgCIAEoCRISCgpuYW1lc3BhY2VzGAMgAygJIoAEChRHZXRQbGFjZW1lbnRSZXNwb25zZRIvCgVub2RlcxgBIAMoCzIgLmZsb3RpbGxhLmFkbWluLnYxLlBsYWNlbWVudE5vZGUSMQoGc2hhcmRzGAIgAygLMiEuZmxvdGlsbGEuYWRtaW4udjEuUGxhY2VtZW50U2hhcmQSMAoFcGF1c2UYAyABKAsyIS5mbG90aWxsYS5hZG1pbi52MS5QbGFjZW1lbnRQYXVzZRIQCgh3YXJuaW5ncxgEIAMoCRIvCgVtb3ZlcxgKIAMoCzIgLmZsb3RpbGxhLmFkbWluLnYxLk5hbWVzcGFjZU1vdmUSLwoFd2FpdHMYCyADKAsyIC5mbG90aWxsYS5hZG1pbi52MS5QbGFjZW1lbnRXYWl0ElYKEG5hbWVzcGFjZV9zaGFyZHMYDCADKAsyPC5mbG90aWxsYS5hZG1pbi52MS5HZXRQbGFjZW1lbnRSZXNwb25zZS5OYW1lc3BhY2VTaGFyZHNFbnRyeRIzCgdyZWdpb25zGA0gAygLMiIuZmxvdGlsbGEuYWRtaW4udjEuUGxhY2VtZW50UmVnaW9uEhkKEXByZWZlcnJlZF9yZWdpb25zGA4gAygJGjYKFE5hbWVzcGFjZVNoYXJkc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoBDoCOAEifwoPUGxhY2VtZW50UmVnaW9uEgwKBG5hbWUYASABKAkSFQoNc3Vydml2ZXNfbG9zcxgCIAEoCBIOCgZyZWFzb24YAyABKAkSNwoLcm91bmRfdHJpcHMYBCADKAsyIi5mbG90aWxsYS5hZG1pbi52MS5SZWdpb25Sb3VuZFRyaXAiSgoPUmVnaW9uUm91bmRUcmlwEg4KBnJlZ2lvbhgBIAEoCRInCgR0aW1lGAIgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uIj8KDVBsYWNlbWVudFdhaXQSDQoFc2hhcmQYASABKAQSDwoHbm9kZV9pZBgCIAEoCRIOCgZyZWFzb24YAyABKAkingIKDVBsYWNlbWVudE5vZGUSCgoCaWQYASABKAkSDAoEbmFtZRgCIAEoCRIMCgR6b25lGAMgASgJEg0KBWhvc3RzGAQgASgIEg0KBXN0YXRlGAUgASgJEi4KCmRlYWRfc2luY2UYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhAKCHJlcGxpY2FzGAcgASgNEg0KBWxlYWRzGAggASgNEisKBWRyYWluGAkgASgLMhwuZmxvdGlsbGEuYWRtaW4udjEuTm9kZURyYWluEikKBGxvYWQYCiABKAsyGy5mbG90aWxsYS5hZG1pbi52MS5Ob2RlTG9hZBIOCgZzaWxlbnQYCyABKAgSDgoGcmVnaW9uGAwgASgJItsBCghOb2RlTG9hZBIRCglwcm9jZXNzb3IYASABKAESDgoGbWVtb3J5GAIgASgBEgwKBGRpc2sYAyABKAESFAoMbWVtb3J5X2J5dGVzGAQgASgEEhoKEm1lbW9yeV9saW1pdF9ieXRlcxgFIAEoBBISCgpkYXRhX2J5dGVzGAYgASgEEhcKD2Rpc2tfZnJlZV9ieXRlcxgHIAEoBBIOCgZkYW1hZ2UYCCABKAkSLwoLc2NydWJiZWRfYXQYCSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wImIKCU5vZGVEcmFpbhIpCgVzaW5jZRgBIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASCgoCYnkYAiABKAkSEAoIcmVwbGljYXMYAyABKA0SDAoEbGVmdBgEIAEoDSKHAgoOUGxhY2VtZW50U2hhcmQSCgoCaWQYASABKAQSNQoIcmVwbGljYXMYAiADKAsyIy5mbG90aWxsYS5hZG1pbi52MS5QbGFjZW1lbnRSZXBsaWNhEhYKDmxlYWRlcl9ub2RlX2lkGAMgASgJEg4KBndhbnRlZBgEIAEoDRIsCgRtb3ZlGAUgASgLMh4uZmxvdGlsbGEuYWRtaW4udjEuUmVwbGljYU1vdmUSMAoHcmVtb3ZhbBgKIAEoCzIfLmZsb3RpbGxhLmFkbWluLnYxLlNoYXJkUmVtb3ZhbBIqCgRsb2FkGAYgASgLMhwuZmxvdGlsbGEuYWRtaW4udjEuU2hhcmRMb2FkIkEKCVNoYXJkTG9hZBIOCgZ3cml0ZXMYASABKAESDQoFcmVhZHMYAiABKAESFQoNd3JpdHRlbl9ieXRlcxgDIAEoASJsChBQbGFjZW1lbnRSZXBsaWNhEgoKAmlkGAEgASgEEg8KB25vZGVfaWQYAiABKAkSDQoFc3RhdGUYAyABKAkSLAoEbG9hZBgEIAEoCzIeLmZsb3RpbGxhLmFkbWluLnYxLlJlcGxpY2FMb2FkIngKC1JlcGxpY2FMb2FkEhUKDWFwcGxpZWRfaW5kZXgYASABKAQSDgoGYmVoaW5kGAIgASgEEg0KBXJlYWRzGAMgASgBEhAKCGFwcGx5aW5nGAQgASgBEhIKCmRpc2tfYnl0ZXMYBSABKAQSDQoFbGVhZHMYBiABKAgimQEKC1JlcGxpY2FNb3ZlEhQKDGZyb21fbm9kZV9pZBgBIAEoCRISCgp0b19ub2RlX2lkGAIgASgJEikKBXNpbmNlGAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIpCgV1bnRpbBgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASCgoCYnkYBSABKAkiZwoOUGxhY2VtZW50UGF1c2USKQoFc2luY2UYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEgoKAmJ5GAIgASgJEg4KBnJlYXNvbhgDIAEoCRIOCgZsaWZ0ZWQYBCABKAgiJQoUUGxhblBsYWNlbWVudFJlcXVlc3QSDQoFbGltaXQYASABKA0ilgEKFVBsYW5QbGFjZW1lbnRSZXNwb25zZRIvCgVzdGVwcxgBIAMoCzIgLmZsb3RpbGxhLmFkbWluLnYxLlBsYWNlbWVudFN0ZXASDQoFc2NvcmUYAiABKAkSDAoEbW9yZRgDIAEoCBIvCgV3YWl0cxgEIAMoCzIgLmZsb3RpbGxhLmFkbWluLnYxLlBsYWNlbWVudFdhaXQihAEKDVBsYWNlbWVudFN0ZXASDAoEa2luZBgBIAEoCRINCgVzaGFyZBgCIAEoBBIPCgdub2RlX2lkGAMgASgJEgwKBHRleHQYBCABKAkSDQoFc2NvcmUYBSABKAkSKAoEdGltZRgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAiGwoZTGlzdFBsYWNlbWVudFN0ZXBzUmVxdWVzdCJNChpMaXN0UGxhY2VtZW50U3RlcHNSZXNwb25zZRIvCgVzdGVwcxgBIAMoCzIgLmZsb3RpbGxhLmFkbWluLnYxLlBsYWNlbWVudFN0ZXAiJwoVUGF1c2VQbGFjZW1lbnRSZXF1ZXN0Eg4KBnJlYXNvbhgBIAEoCSIYChZQYXVzZVBsYWNlbWVudFJlc3BvbnNlIhcKFUFwcGx5UGxhY2VtZW50UmVxdWVzdCIYChZBcHBseVBsYWNlbWVudFJlc3BvbnNlIhgKFlJlc3VtZVBsYWNlbWVudFJlcXVlc3QiGQoXUmVzdW1lUGxhY2VtZW50UmVzcG9uc2UiNQoQRHJhaW5Ob2RlUmVxdWVzdBIMCgRub2RlGAEgASgJEhMKC2Zld2VyX3pvbmVzGAIgASgIIhMKEURyYWluTm9kZVJlc3BvbnNlIiIKElVuZHJhaW5Ob2RlUmVxdWVzdBIMCgRub2RlGAEgASgJIhUKE1VuZHJhaW5Ob2RlUmVzcG9uc2UiPQoSTW92ZVJlcGxpY2FSZXF1ZXN0Eg0KBXNoYXJkGAEgASgEEgwKBGZyb20YAiABKAkSCgoCdG8YAyABKAkiFQoTTW92ZVJlcGxpY2FSZXNwb25zZSI6ChdTZXRTaGFyZFJlcGxpY2FzUmVxdWVzdBINCgVzaGFyZBgBIAEoBBIQCghyZXBsaWNhcxgCIAEoDSIaChhTZXRTaGFyZFJlcGxpY2FzUmVzcG9uc2UiNAoVVHJhbnNmZXJMZWFkZXJSZXF1ZXN0Eg0KBXNoYXJkGAEgASgEEgwKBG5vZGUYAiABKAkiGAoWVHJhbnNmZXJMZWFkZXJSZXNwb25zZSInChRQcmVmZXJSZWdpb25zUmVxdWVzdBIPCgdyZWdpb25zGAEgAygJIhcKFVByZWZlclJlZ2lvbnNSZXNwb25zZSLPAQoNTmFtZXNwYWNlTW92ZRIOCgZ0ZW5hbnQYASABKAkSEQoJbmFtZXNwYWNlGAIgASgJEhIKCmZyb21fc2hhcmQYAyABKAQSEAoIdG9fc2hhcmQYBCABKAQSDQoFc3RhdGUYBSABKAkSKQoFc2luY2UYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEgoKAmJ5GAcgASgJEg4KBnJlYXNvbhgIIAEoCRIRCglrZXlzX2RvbmUYCSABKAQSDAoEa2V5cxgKIAEoBCJIChRNb3ZlTmFtZXNwYWNlUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEQoJbmFtZXNwYWNlGAIgASgJEg0KBXNoYXJkGAMgASgEIhcKFU1vdmVOYW1lc3BhY2VSZXNwb25zZSI/ChpDYW5jZWxOYW1lc3BhY2VNb3ZlUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEQoJbmFtZXNwYWNlGAIgASgJIh0KG0NhbmNlbE5hbWVzcGFjZU1vdmVSZXNwb25zZSJnCgxTaGFyZFJlbW92YWwSKQoFc2luY2UYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEgoKAmJ5GAIgASgJEhIKCm5hbWVzcGFjZXMYAyABKAQSDAoEbGVmdBgEIAEoBCIhChBBZGRTaGFyZHNSZXF1ZXN0Eg0KBWNvdW50GAEgASgNIiMKEUFkZFNoYXJkc1Jlc3BvbnNlEg4KBnNoYXJkcxgBIAMoBCIjChJSZW1vdmVTaGFyZFJlcXVlc3QSDQoFc2hhcmQYASABKAQiFQoTUmVtb3ZlU2hhcmRSZXNwb25zZSIhChBLZWVwU2hhcmRSZXF1ZXN0Eg0KBXNoYXJkGAEgASgEIhMKEUtlZXBTaGFyZFJlc3BvbnNlIiUKFFNuYXBzaG90U2hhcmRSZXF1ZXN0Eg0KBXNoYXJkGAEgASgEIk0KFVNuYXBzaG90U2hhcmRSZXNwb25zZRI0CghyZXBsaWNhcxgBIAMoCzIiLmZsb3RpbGxhLmFkbWluLnYxLlJlcGxpY2FTbmFwc2hvdCJnCg9SZXBsaWNhU25hcHNob3QSDwoHbm9kZV9pZBgBIAEoCRIMCgRub2RlGAIgASgJEg0KBWVycm9yGAMgASgJEhUKDWR1cmFibGVfaW5kZXgYBCABKAQSDwoHZHJvcHBlZBgFIAEoBGIGcHJvdG8z", [file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
  * GetPlacementRequest asks for the whole cluster, or for one shard.
@@ -103,6 +103,20 @@ export type GetPlacementResponse = Message<"flotilla.admin.v1.GetPlacementRespon
    * @generated from field: map<string, uint64> namespace_shards = 12;
    */
   namespaceShards: { [key: string]: bigint };
+
+  /**
+   * The regions of the nodes, sorted by name. Empty if no node has a region.
+   *
+   * @generated from field: repeated flotilla.admin.v1.PlacementRegion regions = 13;
+   */
+  regions: PlacementRegion[];
+
+  /**
+   * The regions that should lead the shards, best first.
+   *
+   * @generated from field: repeated string preferred_regions = 14;
+   */
+  preferredRegions: string[];
 };
 
 /**
@@ -111,6 +125,77 @@ export type GetPlacementResponse = Message<"flotilla.admin.v1.GetPlacementRespon
  */
 export const GetPlacementResponseSchema: GenMessage<GetPlacementResponse> = /*@__PURE__*/
   messageDesc(file_flotilla_admin_v1_placement, 1);
+
+/**
+ * PlacementRegion describes a region, and the effect of losing it.
+ *
+ * @generated from message flotilla.admin.v1.PlacementRegion
+ */
+export type PlacementRegion = Message<"flotilla.admin.v1.PlacementRegion"> & {
+  /**
+   * The region's name.
+   *
+   * @generated from field: string name = 1;
+   */
+  name: string;
+
+  /**
+   * True if every shard would keep a quorum of live voters without this region.
+   *
+   * @generated from field: bool survives_loss = 2;
+   */
+  survivesLoss: boolean;
+
+  /**
+   * A human-readable explanation if the cluster would not survive the loss.
+   *
+   * @generated from field: string reason = 3;
+   */
+  reason: string;
+
+  /**
+   * The round-trip times that the region's nodes have measured, sorted by region. Regions without a
+   * measurement are omitted.
+   *
+   * @generated from field: repeated flotilla.admin.v1.RegionRoundTrip round_trips = 4;
+   */
+  roundTrips: RegionRoundTrip[];
+};
+
+/**
+ * Describes the message flotilla.admin.v1.PlacementRegion.
+ * Use `create(PlacementRegionSchema)` to create a new message.
+ */
+export const PlacementRegionSchema: GenMessage<PlacementRegion> = /*@__PURE__*/
+  messageDesc(file_flotilla_admin_v1_placement, 2);
+
+/**
+ * RegionRoundTrip is the network latency from one region to another, or within a region.
+ *
+ * @generated from message flotilla.admin.v1.RegionRoundTrip
+ */
+export type RegionRoundTrip = Message<"flotilla.admin.v1.RegionRoundTrip"> & {
+  /**
+   * The destination region.
+   *
+   * @generated from field: string region = 1;
+   */
+  region: string;
+
+  /**
+   * The median round-trip time of the links between the nodes.
+   *
+   * @generated from field: google.protobuf.Duration time = 2;
+   */
+  time?: Duration | undefined;
+};
+
+/**
+ * Describes the message flotilla.admin.v1.RegionRoundTrip.
+ * Use `create(RegionRoundTripSchema)` to create a new message.
+ */
+export const RegionRoundTripSchema: GenMessage<RegionRoundTrip> = /*@__PURE__*/
+  messageDesc(file_flotilla_admin_v1_placement, 3);
 
 /**
  * PlacementWait is a blocked addition or removal of a replica.
@@ -145,7 +230,7 @@ export type PlacementWait = Message<"flotilla.admin.v1.PlacementWait"> & {
  * Use `create(PlacementWaitSchema)` to create a new message.
  */
 export const PlacementWaitSchema: GenMessage<PlacementWait> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 2);
+  messageDesc(file_flotilla_admin_v1_placement, 4);
 
 /**
  * PlacementNode describes a node and its load.
@@ -230,6 +315,13 @@ export type PlacementNode = Message<"flotilla.admin.v1.PlacementNode"> & {
    * @generated from field: bool silent = 11;
    */
   silent: boolean;
+
+  /**
+   * Its region, if it has one.
+   *
+   * @generated from field: string region = 12;
+   */
+  region: string;
 };
 
 /**
@@ -237,7 +329,7 @@ export type PlacementNode = Message<"flotilla.admin.v1.PlacementNode"> & {
  * Use `create(PlacementNodeSchema)` to create a new message.
  */
 export const PlacementNodeSchema: GenMessage<PlacementNode> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 3);
+  messageDesc(file_flotilla_admin_v1_placement, 5);
 
 /**
  * NodeLoad is a node's load, as it was a few seconds ago.
@@ -314,7 +406,7 @@ export type NodeLoad = Message<"flotilla.admin.v1.NodeLoad"> & {
  * Use `create(NodeLoadSchema)` to create a new message.
  */
 export const NodeLoadSchema: GenMessage<NodeLoad> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 4);
+  messageDesc(file_flotilla_admin_v1_placement, 6);
 
 /**
  * NodeDrain is the progress of draining a node.
@@ -356,7 +448,7 @@ export type NodeDrain = Message<"flotilla.admin.v1.NodeDrain"> & {
  * Use `create(NodeDrainSchema)` to create a new message.
  */
 export const NodeDrainSchema: GenMessage<NodeDrain> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 5);
+  messageDesc(file_flotilla_admin_v1_placement, 7);
 
 /**
  * PlacementShard is a shard with its replicas.
@@ -419,7 +511,7 @@ export type PlacementShard = Message<"flotilla.admin.v1.PlacementShard"> & {
  * Use `create(PlacementShardSchema)` to create a new message.
  */
 export const PlacementShardSchema: GenMessage<PlacementShard> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 6);
+  messageDesc(file_flotilla_admin_v1_placement, 8);
 
 /**
  * ShardLoad contains a shard's rates per second, averaged over about a minute.
@@ -454,7 +546,7 @@ export type ShardLoad = Message<"flotilla.admin.v1.ShardLoad"> & {
  * Use `create(ShardLoadSchema)` to create a new message.
  */
 export const ShardLoadSchema: GenMessage<ShardLoad> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 7);
+  messageDesc(file_flotilla_admin_v1_placement, 9);
 
 /**
  * PlacementReplica is a replica of a shard.
@@ -497,7 +589,7 @@ export type PlacementReplica = Message<"flotilla.admin.v1.PlacementReplica"> & {
  * Use `create(PlacementReplicaSchema)` to create a new message.
  */
 export const PlacementReplicaSchema: GenMessage<PlacementReplica> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 8);
+  messageDesc(file_flotilla_admin_v1_placement, 10);
 
 /**
  * ReplicaLoad describes a replica's load and progress.
@@ -555,7 +647,7 @@ export type ReplicaLoad = Message<"flotilla.admin.v1.ReplicaLoad"> & {
  * Use `create(ReplicaLoadSchema)` to create a new message.
  */
 export const ReplicaLoadSchema: GenMessage<ReplicaLoad> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 9);
+  messageDesc(file_flotilla_admin_v1_placement, 11);
 
 /**
  * ReplicaMove is a request to move a replica to another node.
@@ -604,7 +696,7 @@ export type ReplicaMove = Message<"flotilla.admin.v1.ReplicaMove"> & {
  * Use `create(ReplicaMoveSchema)` to create a new message.
  */
 export const ReplicaMoveSchema: GenMessage<ReplicaMove> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 10);
+  messageDesc(file_flotilla_admin_v1_placement, 12);
 
 /**
  * PlacementPause records who paused placement, and why.
@@ -646,7 +738,7 @@ export type PlacementPause = Message<"flotilla.admin.v1.PlacementPause"> & {
  * Use `create(PlacementPauseSchema)` to create a new message.
  */
 export const PlacementPauseSchema: GenMessage<PlacementPause> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 11);
+  messageDesc(file_flotilla_admin_v1_placement, 13);
 
 /**
  * PlanPlacementRequest is the request for PlanPlacement.
@@ -667,7 +759,7 @@ export type PlanPlacementRequest = Message<"flotilla.admin.v1.PlanPlacementReque
  * Use `create(PlanPlacementRequestSchema)` to create a new message.
  */
 export const PlanPlacementRequestSchema: GenMessage<PlanPlacementRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 12);
+  messageDesc(file_flotilla_admin_v1_placement, 14);
 
 /**
  * PlanPlacementResponse is the response from PlanPlacement.
@@ -709,7 +801,7 @@ export type PlanPlacementResponse = Message<"flotilla.admin.v1.PlanPlacementResp
  * Use `create(PlanPlacementResponseSchema)` to create a new message.
  */
 export const PlanPlacementResponseSchema: GenMessage<PlanPlacementResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 13);
+  messageDesc(file_flotilla_admin_v1_placement, 15);
 
 /**
  * PlacementStep is a planned or completed step.
@@ -766,7 +858,7 @@ export type PlacementStep = Message<"flotilla.admin.v1.PlacementStep"> & {
  * Use `create(PlacementStepSchema)` to create a new message.
  */
 export const PlacementStepSchema: GenMessage<PlacementStep> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 14);
+  messageDesc(file_flotilla_admin_v1_placement, 16);
 
 /**
  * ListPlacementStepsRequest is the request for ListPlacementSteps.
@@ -781,7 +873,7 @@ export type ListPlacementStepsRequest = Message<"flotilla.admin.v1.ListPlacement
  * Use `create(ListPlacementStepsRequestSchema)` to create a new message.
  */
 export const ListPlacementStepsRequestSchema: GenMessage<ListPlacementStepsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 15);
+  messageDesc(file_flotilla_admin_v1_placement, 17);
 
 /**
  * ListPlacementStepsResponse contains the latest 1,000 steps, newest first.
@@ -802,7 +894,7 @@ export type ListPlacementStepsResponse = Message<"flotilla.admin.v1.ListPlacemen
  * Use `create(ListPlacementStepsResponseSchema)` to create a new message.
  */
 export const ListPlacementStepsResponseSchema: GenMessage<ListPlacementStepsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 16);
+  messageDesc(file_flotilla_admin_v1_placement, 18);
 
 /**
  * PausePlacementRequest is the request for PausePlacement.
@@ -823,7 +915,7 @@ export type PausePlacementRequest = Message<"flotilla.admin.v1.PausePlacementReq
  * Use `create(PausePlacementRequestSchema)` to create a new message.
  */
 export const PausePlacementRequestSchema: GenMessage<PausePlacementRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 17);
+  messageDesc(file_flotilla_admin_v1_placement, 19);
 
 /**
  * PausePlacementResponse is the response from PausePlacement.
@@ -838,7 +930,7 @@ export type PausePlacementResponse = Message<"flotilla.admin.v1.PausePlacementRe
  * Use `create(PausePlacementResponseSchema)` to create a new message.
  */
 export const PausePlacementResponseSchema: GenMessage<PausePlacementResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 18);
+  messageDesc(file_flotilla_admin_v1_placement, 20);
 
 /**
  * ApplyPlacementRequest is the request for ApplyPlacement.
@@ -853,7 +945,7 @@ export type ApplyPlacementRequest = Message<"flotilla.admin.v1.ApplyPlacementReq
  * Use `create(ApplyPlacementRequestSchema)` to create a new message.
  */
 export const ApplyPlacementRequestSchema: GenMessage<ApplyPlacementRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 19);
+  messageDesc(file_flotilla_admin_v1_placement, 21);
 
 /**
  * ApplyPlacementResponse is the response from ApplyPlacement.
@@ -868,7 +960,7 @@ export type ApplyPlacementResponse = Message<"flotilla.admin.v1.ApplyPlacementRe
  * Use `create(ApplyPlacementResponseSchema)` to create a new message.
  */
 export const ApplyPlacementResponseSchema: GenMessage<ApplyPlacementResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 20);
+  messageDesc(file_flotilla_admin_v1_placement, 22);
 
 /**
  * ResumePlacementRequest is empty.
@@ -883,7 +975,7 @@ export type ResumePlacementRequest = Message<"flotilla.admin.v1.ResumePlacementR
  * Use `create(ResumePlacementRequestSchema)` to create a new message.
  */
 export const ResumePlacementRequestSchema: GenMessage<ResumePlacementRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 21);
+  messageDesc(file_flotilla_admin_v1_placement, 23);
 
 /**
  * ResumePlacementResponse is the response from ResumePlacement.
@@ -898,7 +990,7 @@ export type ResumePlacementResponse = Message<"flotilla.admin.v1.ResumePlacement
  * Use `create(ResumePlacementResponseSchema)` to create a new message.
  */
 export const ResumePlacementResponseSchema: GenMessage<ResumePlacementResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 22);
+  messageDesc(file_flotilla_admin_v1_placement, 24);
 
 /**
  * DrainNodeRequest names a node.
@@ -914,7 +1006,7 @@ export type DrainNodeRequest = Message<"flotilla.admin.v1.DrainNodeRequest"> & {
   node: string;
 
   /**
-   * If true, allows the drain even if it leaves a shard's replicas in fewer zones.
+   * If true, allows the drain even if it leaves a shard's replicas in fewer zones or regions.
    *
    * @generated from field: bool fewer_zones = 2;
    */
@@ -926,7 +1018,7 @@ export type DrainNodeRequest = Message<"flotilla.admin.v1.DrainNodeRequest"> & {
  * Use `create(DrainNodeRequestSchema)` to create a new message.
  */
 export const DrainNodeRequestSchema: GenMessage<DrainNodeRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 23);
+  messageDesc(file_flotilla_admin_v1_placement, 25);
 
 /**
  * DrainNodeResponse confirms that the drain has started.
@@ -941,7 +1033,7 @@ export type DrainNodeResponse = Message<"flotilla.admin.v1.DrainNodeResponse"> &
  * Use `create(DrainNodeResponseSchema)` to create a new message.
  */
 export const DrainNodeResponseSchema: GenMessage<DrainNodeResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 24);
+  messageDesc(file_flotilla_admin_v1_placement, 26);
 
 /**
  * UndrainNodeRequest names a node.
@@ -962,7 +1054,7 @@ export type UndrainNodeRequest = Message<"flotilla.admin.v1.UndrainNodeRequest">
  * Use `create(UndrainNodeRequestSchema)` to create a new message.
  */
 export const UndrainNodeRequestSchema: GenMessage<UndrainNodeRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 25);
+  messageDesc(file_flotilla_admin_v1_placement, 27);
 
 /**
  * UndrainNodeResponse is the response from UndrainNode.
@@ -977,7 +1069,7 @@ export type UndrainNodeResponse = Message<"flotilla.admin.v1.UndrainNodeResponse
  * Use `create(UndrainNodeResponseSchema)` to create a new message.
  */
 export const UndrainNodeResponseSchema: GenMessage<UndrainNodeResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 26);
+  messageDesc(file_flotilla_admin_v1_placement, 28);
 
 /**
  * MoveReplicaRequest names a replica by its shard and node.
@@ -1012,7 +1104,7 @@ export type MoveReplicaRequest = Message<"flotilla.admin.v1.MoveReplicaRequest">
  * Use `create(MoveReplicaRequestSchema)` to create a new message.
  */
 export const MoveReplicaRequestSchema: GenMessage<MoveReplicaRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 27);
+  messageDesc(file_flotilla_admin_v1_placement, 29);
 
 /**
  * MoveReplicaResponse confirms that the move has started.
@@ -1027,7 +1119,7 @@ export type MoveReplicaResponse = Message<"flotilla.admin.v1.MoveReplicaResponse
  * Use `create(MoveReplicaResponseSchema)` to create a new message.
  */
 export const MoveReplicaResponseSchema: GenMessage<MoveReplicaResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 28);
+  messageDesc(file_flotilla_admin_v1_placement, 30);
 
 /**
  * SetShardReplicasRequest is the request for SetShardReplicas.
@@ -1055,7 +1147,7 @@ export type SetShardReplicasRequest = Message<"flotilla.admin.v1.SetShardReplica
  * Use `create(SetShardReplicasRequestSchema)` to create a new message.
  */
 export const SetShardReplicasRequestSchema: GenMessage<SetShardReplicasRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 29);
+  messageDesc(file_flotilla_admin_v1_placement, 31);
 
 /**
  * SetShardReplicasResponse confirms the new count. Replicas are added or removed in the background.
@@ -1070,7 +1162,7 @@ export type SetShardReplicasResponse = Message<"flotilla.admin.v1.SetShardReplic
  * Use `create(SetShardReplicasResponseSchema)` to create a new message.
  */
 export const SetShardReplicasResponseSchema: GenMessage<SetShardReplicasResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 30);
+  messageDesc(file_flotilla_admin_v1_placement, 32);
 
 /**
  * TransferLeaderRequest names a shard and a node.
@@ -1098,7 +1190,7 @@ export type TransferLeaderRequest = Message<"flotilla.admin.v1.TransferLeaderReq
  * Use `create(TransferLeaderRequestSchema)` to create a new message.
  */
 export const TransferLeaderRequestSchema: GenMessage<TransferLeaderRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 31);
+  messageDesc(file_flotilla_admin_v1_placement, 33);
 
 /**
  * TransferLeaderResponse confirms that the transfer was requested.
@@ -1113,7 +1205,44 @@ export type TransferLeaderResponse = Message<"flotilla.admin.v1.TransferLeaderRe
  * Use `create(TransferLeaderResponseSchema)` to create a new message.
  */
 export const TransferLeaderResponseSchema: GenMessage<TransferLeaderResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 32);
+  messageDesc(file_flotilla_admin_v1_placement, 34);
+
+/**
+ * PreferRegionsRequest is the request for PreferRegions.
+ *
+ * @generated from message flotilla.admin.v1.PreferRegionsRequest
+ */
+export type PreferRegionsRequest = Message<"flotilla.admin.v1.PreferRegionsRequest"> & {
+  /**
+   * Up to 16 regions, best first. Each must have a node that hosts replicas. An empty list clears
+   * the preference.
+   *
+   * @generated from field: repeated string regions = 1;
+   */
+  regions: string[];
+};
+
+/**
+ * Describes the message flotilla.admin.v1.PreferRegionsRequest.
+ * Use `create(PreferRegionsRequestSchema)` to create a new message.
+ */
+export const PreferRegionsRequestSchema: GenMessage<PreferRegionsRequest> = /*@__PURE__*/
+  messageDesc(file_flotilla_admin_v1_placement, 35);
+
+/**
+ * PreferRegionsResponse confirms the preference. Leaders move in the background.
+ *
+ * @generated from message flotilla.admin.v1.PreferRegionsResponse
+ */
+export type PreferRegionsResponse = Message<"flotilla.admin.v1.PreferRegionsResponse"> & {
+};
+
+/**
+ * Describes the message flotilla.admin.v1.PreferRegionsResponse.
+ * Use `create(PreferRegionsResponseSchema)` to create a new message.
+ */
+export const PreferRegionsResponseSchema: GenMessage<PreferRegionsResponse> = /*@__PURE__*/
+  messageDesc(file_flotilla_admin_v1_placement, 36);
 
 /**
  * NamespaceMove describes a namespace that is moving to another shard.
@@ -1197,7 +1326,7 @@ export type NamespaceMove = Message<"flotilla.admin.v1.NamespaceMove"> & {
  * Use `create(NamespaceMoveSchema)` to create a new message.
  */
 export const NamespaceMoveSchema: GenMessage<NamespaceMove> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 33);
+  messageDesc(file_flotilla_admin_v1_placement, 37);
 
 /**
  * MoveNamespaceRequest names a namespace and a shard.
@@ -1232,7 +1361,7 @@ export type MoveNamespaceRequest = Message<"flotilla.admin.v1.MoveNamespaceReque
  * Use `create(MoveNamespaceRequestSchema)` to create a new message.
  */
 export const MoveNamespaceRequestSchema: GenMessage<MoveNamespaceRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 34);
+  messageDesc(file_flotilla_admin_v1_placement, 38);
 
 /**
  * MoveNamespaceResponse confirms that the move has started.
@@ -1247,7 +1376,7 @@ export type MoveNamespaceResponse = Message<"flotilla.admin.v1.MoveNamespaceResp
  * Use `create(MoveNamespaceResponseSchema)` to create a new message.
  */
 export const MoveNamespaceResponseSchema: GenMessage<MoveNamespaceResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 35);
+  messageDesc(file_flotilla_admin_v1_placement, 39);
 
 /**
  * CancelNamespaceMoveRequest names a namespace.
@@ -1275,7 +1404,7 @@ export type CancelNamespaceMoveRequest = Message<"flotilla.admin.v1.CancelNamesp
  * Use `create(CancelNamespaceMoveRequestSchema)` to create a new message.
  */
 export const CancelNamespaceMoveRequestSchema: GenMessage<CancelNamespaceMoveRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 36);
+  messageDesc(file_flotilla_admin_v1_placement, 40);
 
 /**
  * CancelNamespaceMoveResponse is the response from CancelNamespaceMove.
@@ -1290,7 +1419,7 @@ export type CancelNamespaceMoveResponse = Message<"flotilla.admin.v1.CancelNames
  * Use `create(CancelNamespaceMoveResponseSchema)` to create a new message.
  */
 export const CancelNamespaceMoveResponseSchema: GenMessage<CancelNamespaceMoveResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 37);
+  messageDesc(file_flotilla_admin_v1_placement, 41);
 
 /**
  * ShardRemoval is the progress of removing a shard.
@@ -1332,7 +1461,7 @@ export type ShardRemoval = Message<"flotilla.admin.v1.ShardRemoval"> & {
  * Use `create(ShardRemovalSchema)` to create a new message.
  */
 export const ShardRemovalSchema: GenMessage<ShardRemoval> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 38);
+  messageDesc(file_flotilla_admin_v1_placement, 42);
 
 /**
  * AddShardsRequest is the request for AddShards.
@@ -1353,7 +1482,7 @@ export type AddShardsRequest = Message<"flotilla.admin.v1.AddShardsRequest"> & {
  * Use `create(AddShardsRequestSchema)` to create a new message.
  */
 export const AddShardsRequestSchema: GenMessage<AddShardsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 39);
+  messageDesc(file_flotilla_admin_v1_placement, 43);
 
 /**
  * AddShardsResponse is the response from AddShards.
@@ -1374,7 +1503,7 @@ export type AddShardsResponse = Message<"flotilla.admin.v1.AddShardsResponse"> &
  * Use `create(AddShardsResponseSchema)` to create a new message.
  */
 export const AddShardsResponseSchema: GenMessage<AddShardsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 40);
+  messageDesc(file_flotilla_admin_v1_placement, 44);
 
 /**
  * RemoveShardRequest names a shard.
@@ -1395,7 +1524,7 @@ export type RemoveShardRequest = Message<"flotilla.admin.v1.RemoveShardRequest">
  * Use `create(RemoveShardRequestSchema)` to create a new message.
  */
 export const RemoveShardRequestSchema: GenMessage<RemoveShardRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 41);
+  messageDesc(file_flotilla_admin_v1_placement, 45);
 
 /**
  * RemoveShardResponse confirms that the removal has started.
@@ -1410,7 +1539,7 @@ export type RemoveShardResponse = Message<"flotilla.admin.v1.RemoveShardResponse
  * Use `create(RemoveShardResponseSchema)` to create a new message.
  */
 export const RemoveShardResponseSchema: GenMessage<RemoveShardResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 42);
+  messageDesc(file_flotilla_admin_v1_placement, 46);
 
 /**
  * KeepShardRequest names a shard.
@@ -1431,7 +1560,7 @@ export type KeepShardRequest = Message<"flotilla.admin.v1.KeepShardRequest"> & {
  * Use `create(KeepShardRequestSchema)` to create a new message.
  */
 export const KeepShardRequestSchema: GenMessage<KeepShardRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 43);
+  messageDesc(file_flotilla_admin_v1_placement, 47);
 
 /**
  * KeepShardResponse confirms that the removal was canceled. Namespaces that have already moved are
@@ -1447,7 +1576,7 @@ export type KeepShardResponse = Message<"flotilla.admin.v1.KeepShardResponse"> &
  * Use `create(KeepShardResponseSchema)` to create a new message.
  */
 export const KeepShardResponseSchema: GenMessage<KeepShardResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 44);
+  messageDesc(file_flotilla_admin_v1_placement, 48);
 
 /**
  * SnapshotShardRequest names a shard.
@@ -1468,7 +1597,7 @@ export type SnapshotShardRequest = Message<"flotilla.admin.v1.SnapshotShardReque
  * Use `create(SnapshotShardRequestSchema)` to create a new message.
  */
 export const SnapshotShardRequestSchema: GenMessage<SnapshotShardRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 45);
+  messageDesc(file_flotilla_admin_v1_placement, 49);
 
 /**
  * SnapshotShardResponse is the response from SnapshotShard.
@@ -1489,7 +1618,7 @@ export type SnapshotShardResponse = Message<"flotilla.admin.v1.SnapshotShardResp
  * Use `create(SnapshotShardResponseSchema)` to create a new message.
  */
 export const SnapshotShardResponseSchema: GenMessage<SnapshotShardResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 46);
+  messageDesc(file_flotilla_admin_v1_placement, 50);
 
 /**
  * ReplicaSnapshot is the outcome of a snapshot on one node.
@@ -1538,5 +1667,5 @@ export type ReplicaSnapshot = Message<"flotilla.admin.v1.ReplicaSnapshot"> & {
  * Use `create(ReplicaSnapshotSchema)` to create a new message.
  */
 export const ReplicaSnapshotSchema: GenMessage<ReplicaSnapshot> = /*@__PURE__*/
-  messageDesc(file_flotilla_admin_v1_placement, 47);
+  messageDesc(file_flotilla_admin_v1_placement, 51);
 
