@@ -124,6 +124,16 @@ func TestPublicURLs(t *testing.T) {
 	require.ErrorContains(t, err, "publicURLs")
 }
 
+func TestRegionsArePassedOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	for regions, passed := range map[string]bool{"ignored": false, "required": true} {
+		r, err := render(t, "flotilla", "1.37.0", ownSecrets+"spread: {regions: "+regions+"}")
+		require.NoError(t, err)
+		require.Equal(t, passed, strings.Contains(r.Manifest, "--region=$(POD_REGION)"), regions)
+		require.Equal(t, passed, strings.Contains(r.Manifest, "topologyKey: topology.kubernetes.io/region"), regions)
+	}
+}
+
 func TestNotesWarnOfZonesOnOlderKubernetes(t *testing.T) {
 	t.Parallel()
 	for version, warns := range map[string]bool{"1.34.2-eks.1": true, "1.35.0": false} {
@@ -151,7 +161,7 @@ func TestAPIServerTakesEachManifest(t *testing.T) {
 		"managed":               `{tls: {source: certManager, extraNames: [kv.example.com], extraIPs: [192.0.2.1]}, podMonitor: {enabled: true, labels: {release: prometheus}}}`,
 		"issuer":                `{tls: {source: certManager, certManager: {issuerRef: {name: own, kind: ClusterIssuer}}}, backup: {to: /backups/kv, existingClaim: nfs, keepWithin: 0}}`,
 		"secrets":               `{tls: {source: secret, existingSecret: own}, operator: {existingSecret: own}, backup: {to: "gs://a/b", existingSecret: keys, googleCredentialsKey: key.json}}`,
-		strings.Repeat("n", 41): `{podSecurityContext: {runAsUser: null, runAsGroup: null, fsGroup: null}, spread: {machines: preferred, zones: required}}`,
+		strings.Repeat("n", 41): `{podSecurityContext: {runAsUser: null, runAsGroup: null, fsGroup: null}, spread: {machines: preferred, zones: required, regions: required}}`,
 		"large": `
 replicas: 9
 replication: 5

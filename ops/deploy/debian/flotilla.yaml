@@ -23,6 +23,8 @@
 
 # The failure domain, such as a data center. Replicas are spread over them.
 #zone: a
+# The failure domain above the zone. A cluster in three regions survives the loss of one. Set it on all nodes or on none.
+#region: us-east
 
 # A bucket's credentials go into /etc/flotilla/environment, as NAME=value. Let only root read that file.
 #backup_to: s3://BUCKET/backups?region=eu-west-1

@@ -41,6 +41,9 @@ spread:
   machines: required
   # With required, pods only run on machines that have the label topology.kubernetes.io/zone.
   zones: preferred
+  # For a Kubernetes cluster that spans regions. With preferred or required, pods are spread by the label
+  # topology.kubernetes.io/region, and nodes use it as their --region.
+  regions: ignored
 
 tls:
   # Where the certificate of all ports comes from: helm (generated at install), certManager or secret.
@@ -112,7 +115,7 @@ upgradeWithPodsDown: false
 scaling:
   # Turn them off for tools that only render the chart, and run flotilla node scale yourself.
   hooks: true
-  # Scale down even if the pods that stay are in fewer zones.
+  # Scale down even if the pods that stay are in fewer zones or regions.
   fewerZones: false
   # How long a Job waits while nothing changes.
   giveUpAfter: 5m

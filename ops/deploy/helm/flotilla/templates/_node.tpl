@@ -6,6 +6,7 @@
 {{/* An upgrade with --reuse-values lacks the values that are newer than the installed chart. */}}
 {{- $etcd := .Values.etcd | default dict -}}
 {{- $sqs := .Values.sqs | default dict -}}
+{{- $regions := ne (.Values.spread.regions | default "ignored") "ignored" -}}
 metadata:
   {{- include "flotilla.podMetadata" (list . "node") | nindent 2 }}
 spec:
@@ -19,6 +20,14 @@ spec:
       labelSelector:
         matchLabels:
           {{- include "flotilla.selector" . | nindent 10 }}
+    {{- if $regions }}
+    - topologyKey: topology.kubernetes.io/region
+      maxSkew: 1
+      whenUnsatisfiable: {{ eq .Values.spread.regions "required" | ternary "DoNotSchedule" "ScheduleAnyway" }}
+      labelSelector:
+        matchLabels:
+          {{- include "flotilla.selector" . | nindent 10 }}
+    {{- end }}
   affinity:
     {{- with .Values.nodeAffinity }}
     nodeAffinity:
@@ -40,6 +49,9 @@ spec:
         - serve
         - --node-name=$(POD_NAME)
         - --zone=$(POD_ZONE)
+        {{- if $regions }}
+        - --region=$(POD_REGION)
+        {{- end }}
         - --data-dir=/var/lib/flotilla
         - --join=$(NODE_ADDRESSES)
         - --bootstrap-expect=$(NODE_COUNT)
@@ -100,6 +112,12 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.labels['topology.kubernetes.io/zone']
+        {{- if $regions }}
+        - name: POD_REGION
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.labels['topology.kubernetes.io/region']
+        {{- end }}
         - name: NODE_ADDRESSES
           valueFrom:
             configMapKeyRef:
