@@ -26,6 +26,27 @@ const (
 	voter      = internalv1.ReplicaState_REPLICA_STATE_VOTER
 )
 
+// The own region decides between voters, but comes after the assigned leader and after liveness.
+func TestHostsPreferTheOwnRegion(t *testing.T) {
+	t.Parallel()
+	records := &internalv1.Directory{
+		Revision: 1,
+		Nodes: map[string]*internalv1.NodeRecord{
+			"far": {State: active, Region: "west"}, "leader": {State: active, Region: "west"},
+			"near": {State: active, Region: "east"}, "dead": {State: active, Region: "east", DeadSinceMs: 1},
+		},
+		Placements: map[uint64]*internalv1.PlacementRecord{7: {LeaderNodeId: "leader"}},
+	}
+	for i, node := range []string{"dead", "far", "near", "leader"} {
+		records.Placements[7].Replicas = append(records.Placements[7].Replicas, &internalv1.ReplicaRecord{ReplicaId: uint64(i + 1), NodeId: node, State: voter})
+	}
+	for region, want := range map[string][]string{"east": {"leader", "near", "far", "dead"}, "": {"leader", "far", "near", "dead"}} {
+		d := catalog.NewDirectoryIn(region)
+		d.Seed(records)
+		require.Equal(t, want, d.Hosts(7), region)
+	}
+}
+
 // Whom to ask for a shard: the wished-for leader, voters, others; then those of
 // whom little is to be expected. Who is to be added runs nothing yet.
 func TestHosts(t *testing.T) {

@@ -65,3 +65,42 @@ func TestLeadershipAvoidsBrokenLinksAndSlowDisks(t *testing.T) {
 		require.Equal(t, test.want, agent.view().next(2, placed, local{replica: 1, leads: true, slowDisk: test.slowDisk, verySlowDisk: test.verySlowDisk}).node, name)
 	}
 }
+
+// Transfers that the planner does not assign follow the same order of regions as the planner, after availability.
+func TestTransfersFollowThePreferredRegions(t *testing.T) {
+	t.Parallel()
+	// Each node is in the region with its own name. Node "a" is the leader, and the order of preference is d, c, a, b.
+	for name, test := range map[string]struct {
+		cuts                    cuts
+		assigned, slow, drained string
+		verySlowDisk, removed   bool
+		// want is the target of the agent's transfer, and successors is the order of the targets at a shutdown.
+		want, successors string
+	}{
+		"stays as assigned":                {assigned: "a", successors: "dcb"},
+		"leaves a very slow disk":          {assigned: "a", verySlowDisk: true, want: "d", successors: "dcb"},
+		"is removed":                       {assigned: "a", removed: true, drained: "d", want: "c", successors: "cbd"},
+		"avoids a broken link":             {assigned: "a", cuts: cuts{"a": 1, "d": 1}, want: "c", successors: "cbd"},
+		"puts links before the preference": {assigned: "d", cuts: cuts{"a": 1, "c": 1, "d": 2}, want: "b", successors: "bcd"},
+		"yields to a better substitute":    {assigned: "d", slow: "d", want: "c", successors: "cbd"},
+		"is the best substitute":           {assigned: "d", slow: "cd", successors: "bdc"},
+	} {
+		placed := placedOn(test.assigned, "a", voter, "b", voter, "c", voter, "d", voter)
+		if test.removed {
+			placed.Replicas[0].State = removing
+		}
+		nodes := make(map[string]*internalv1.NodeRecord)
+		for _, id := range []string{"a", "b", "c", "d"} {
+			nodes[id] = &internalv1.NodeRecord{State: internalv1.NodeState_NODE_STATE_ACTIVE, Level: LinksLevel, Region: id}
+		}
+		if test.drained != "" {
+			nodes[test.drained].Drain = &internalv1.NodeDrain{}
+		}
+		directory := catalog.NewDirectory()
+		directory.Seed(&internalv1.Directory{Revision: 1, Nodes: nodes, Cluster: &internalv1.ClusterRecord{PreferredRegions: []string{"d", "c", "a"}}})
+		links := probed{test.cuts, test.slow}
+		here := local{replica: 1, leads: true, slowDisk: test.verySlowDisk, verySlowDisk: test.verySlowDisk}
+		require.Equal(t, test.want, NewAgent("a", nil, nil, directory, nil).WithLinks(links).view().next(2, placed, here).node, name)
+		require.Equal(t, test.successors, strings.Join(Successors("a", directory, links), ""), name)
+	}
+}

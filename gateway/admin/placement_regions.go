@@ -52,11 +52,15 @@ func describeRegions(view plan.View, reports map[string]*internalv1.LoadResponse
 	return list
 }
 
-// regionWarnings reports the nodes that still need a region.
-func regionWarnings(view plan.View, policy plan.Policy) []string {
-	names := plan.WithoutRegion(view, policy)
-	if len(names) == 0 {
-		return nil
+// regionWarnings reports the nodes that still need a region, and the preferred regions that can no longer lead.
+func regionWarnings(view plan.View, policy plan.Policy) (warnings []string) {
+	if names := plan.WithoutRegion(view, policy); len(names) > 0 {
+		warnings = append(warnings, "replicas are not rebalanced while only some nodes have a region: set --region on "+strings.Join(names, ", "))
 	}
-	return []string{fmt.Sprintf("replicas are not rebalanced while only some nodes have a region: set --region on %s", strings.Join(names, ", "))}
+	for _, region := range view.PreferredRegions {
+		if plan.MayPrefer(view, []string{region}) != nil {
+			warnings = append(warnings, fmt.Sprintf("no node in the preferred region %s can host replicas", region))
+		}
+	}
+	return warnings
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	placementcmd "github.com/flotillakv/flotilla/ops/cli/internal/cmd/placement"
@@ -117,4 +118,29 @@ reads/s          0
 ◆ leader  ● voter  + joining  - leaving  2k● is 2,000 log entries behind
 ! n2 uses 95 % of its memory
 `, "\n"), drawn)
+}
+
+func TestRegionsAreDrawn(t *testing.T) {
+	t.Parallel()
+	trip := func(region string, took time.Duration) []*adminv1.RegionRoundTrip {
+		return []*adminv1.RegionRoundTrip{{Region: region, Time: durationpb.New(took)}}
+	}
+	drawn := adminOutput(t, "placement status", &adminv1.GetPlacementResponse{
+		Nodes: []*adminv1.PlacementNode{
+			{Id: "1", Name: "n1", Region: "east", Zone: "a", Hosts: true, State: "active", Leads: 2},
+			{Id: "2", Name: "n2", Region: "west", Hosts: true, State: "active"},
+		},
+		Regions: []*adminv1.PlacementRegion{
+			{Name: "east", Reason: "shard 1 would have no quorum", RoundTrips: trip("west", 20250*time.Microsecond)},
+			{Name: "west", SurvivesLoss: true, RoundTrips: trip("east", 21*time.Millisecond)},
+		},
+		PreferredRegions: []string{"east"},
+	})
+	require.Regexp(t, `(?m)^n1 +east/a +0`, drawn)
+	require.Contains(t, drawn, `
+REGION  NODES  LEADS  PREFERRED  SURVIVES LOSS  RTT east  RTT west
+east    1      2      #1         no             -         20.2 ms
+west    1      0      -          yes            21.0 ms   -
+! without east, shard 1 would have no quorum
+`)
 }

@@ -27,6 +27,8 @@ type testCluster struct {
 	smallMTU sync.Map
 	// dialed numbers the connections. Those up to forgotten drop all bytes.
 	dialed, forgotten atomic.Int64
+	// delay is how many nanoseconds each write takes.
+	delay atomic.Int64
 }
 
 func startCluster(t *testing.T) *testCluster {
@@ -84,6 +86,9 @@ func (c testConn) Write(b []byte) (int, error) {
 	value, _ := c.owner.pausedUntil.Load(c.owner.id)
 	if until, ok := value.(time.Time); ok {
 		clock.Sleep(c.owner.t.Context(), time.Until(until))
+	}
+	if delay := c.owner.delay.Load(); delay > 0 {
+		clock.Sleep(c.owner.t.Context(), time.Duration(delay))
 	}
 	_, small := c.owner.smallMTU.Load(c.link)
 	if _, cut := c.owner.cut.Load(c.link); cut || small && len(b) > 8900 || c.number <= c.owner.forgotten.Load() {
@@ -222,5 +227,17 @@ func TestNodeDiscountsItsRepairedLinkBeforeOthersDo(t *testing.T) {
 		c.cut.Clear()
 		require.Eventually(t, func() bool { return c.monitors["a"].CutFrom("a")+c.monitors["b"].CutFrom("b") == 0 }, time.Minute, time.Second)
 		require.Equal(t, 1, c.monitors["c"].CutFrom("a"))
+	})
+}
+
+func TestRoundTripsAreMeasuredOnDirectLinks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t)
+		c.delay.Store(int64(10 * time.Millisecond))
+		c.cut.Store("ab", true)
+		<-time.After(2 * roundTripSamples * probeInterval)
+		c.pausedUntil.Store("c", time.Now().Add(probeInterval+probeInterval/2)) // a busy node is not farther away
+		<-time.After(2 * probeInterval)
+		require.Equal(t, map[string]time.Duration{"c": 20 * time.Millisecond, "d": 20 * time.Millisecond}, c.monitors["a"].RoundTrips())
 	})
 }
