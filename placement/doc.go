@@ -49,8 +49,11 @@
 // replica without a record is removed from its group and dropped from its node.
 //
 // placement/plan documents the rules for adding and replacing voters, and has readable scenarios in testdata.
-// Replicas are spread across zones first and nodes second, and leaders across nodes. Counts that differ by only
-// one are considered balanced, so the moves eventually stop.
+// Replicas are spread across regions first, zones second and nodes third, and leaders across nodes. Counts that differ
+// by only one are considered balanced, so the moves eventually stop.
+//
+// An operator can list preferred regions for the leaders. The planner follows that list (plan.LeaderRank), and so does
+// every transfer that a node decides by itself, such as the one before a shutdown (successor.go).
 //
 // Nodes measure the load of their replicas (shards/host/load.go) and their own free capacity. The loop polls all
 // nodes every ten seconds, as does a node that serves an operator's request (Loads). The figures are not stored.

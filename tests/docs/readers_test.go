@@ -1,5 +1,7 @@
 package docs
 
+import "strings"
+
 // A reader is who follows a page: what there is before, and which words of the page are the
 // reader's own.
 type reader struct {
@@ -220,6 +222,18 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 			"delay=10s", "delay=1s", `wait=60s"`, `wait=60s" | tee received`, "1f-0-k3v9x2", "$(tr -d '\\r' <received | sed -n 's/^Flotilla-Receipt: //Ip')",
 		},
 		goOn: map[string]goesOn{"queue consume": {shows: "."}, "queue stats": {shows: "jobs|."}},
+	},
+	"regions.md": {
+		alone: true,
+		has: strings.NewReplacer("serve n2 --zone b", "serve n3 --region us-central --zone a", "serve n1", "serve n1 --region us-east").Replace(twoNodes) +
+			"flotilla cert node n2 --dir certs\n" +
+			"export FLOTILLA_OPS_URL=https://localhost:$OPS FLOTILLA_CA_FILE=certs/ca.crt FLOTILLA_OPERATOR_TOKEN_FILE=n1/operator.token\n",
+		names: []string{
+			"/var/lib/flotilla --cert-dir certs", "n2 --listen-ops localhost:0" + ofNode,
+			"n1.example.com:7701", "localhost:$PEER", ":7700", "localhost:0", ":7701", "localhost:0", ":7702", "localhost:0",
+		},
+		goOn:  map[string]goesOn{"--node-name n2": {shows: "flotilla is ready", through: "kill=us-east"}},
+		shows: map[string]string{"kill=r1": "3 regions", "kill=us-east": "2 regions"},
 	},
 	"runbooks.md": {alone: true, has: twoNodes, names: []string{"localhost:7703", "localhost:$OPS", "/var/lib/flotilla/operator", "n1/operator"}},
 	"schedules.md": {
