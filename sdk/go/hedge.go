@@ -14,15 +14,17 @@ import (
 // A client cannot tell a broken endpoint from a slow cluster. So a slow request keeps running, and is also sent to
 // the other endpoints, one by one. The endpoint that responds first then serves the namespace.
 const (
-	// hedgeAfter is the delay before each hedged request. It is longer than a write takes with 400 ms syncs.
+	// hedgeAfter is the delay before the first hedged request. It is longer than a write takes with 400 ms syncs.
 	hedgeAfter = 2 * time.Second
+	// hedgeEvery is the delay between further ones. It is shorter, because several endpoints fail together when a region is lost.
+	hedgeEvery = 500 * time.Millisecond
 	// hedgeAfterMin limits how far a short deadline reduces the delay.
 	hedgeAfterMin = 250 * time.Millisecond
 	// hedgeFor is how long an attempt sends hedged requests. The server remembers their request ID for much longer.
 	hedgeFor = time.Minute
 )
 
-// hedgeDelay returns the delay between the hedged requests of a call, or 0 if it makes none.
+// hedgeDelay returns the delay before the first hedged request of a call, or 0 if it makes none.
 func (c *Client) hedgeDelay(deadline time.Time) time.Duration {
 	if len(c.endpoints.urls) == 1 || c.cfg.AttemptsMax == 1 {
 		return 0
@@ -37,7 +39,8 @@ type hedge[T any] struct {
 	tracker   *attemptTracker
 	namespace string
 	reads     bool
-	every     time.Duration
+	// after is the result of hedgeDelay.
+	after time.Duration
 	// first returns the outcome of the first request, and send makes another.
 	first func(context.Context) (T, error)
 	send  func(ctx context.Context, index int) (T, error)
@@ -82,7 +85,7 @@ func (h hedge[T]) run(ctx context.Context, delay time.Duration) (T, error) {
 		select {
 		case <-timer.C:
 			if time.Since(began) < hedgeFor {
-				timer.Reset(h.every)
+				timer.Reset(min(h.after, hedgeEvery))
 			}
 			for range all.urls {
 				index := all.alternative(h.namespace, from, n)

@@ -3,6 +3,7 @@ package flotilla_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"sync"
 	"testing"
@@ -67,18 +68,20 @@ func slowAt(namespace string, delay time.Duration) *slowNode {
 	return &slowNode{delays: map[string]time.Duration{namespace: delay}}
 }
 
-func clientOfSlow(t *testing.T, first, second *slowNode) *flotilla.Client {
+func clientOfSlow(t *testing.T, all ...*slowNode) *flotilla.Client {
 	t.Helper()
 	servers, ids := nodes{}, new(sync.Map)
-	first.revision, second.revision = 1, 2
-	for host, n := range map[string]*slowNode{"n1": first, "n2": second} {
+	var urls []string
+	for i, n := range all {
+		host := fmt.Sprint("n", i+1)
+		urls, n.revision = append(urls, "http://"+host), uint64(i+1)
 		mux := http.NewServeMux()
 		mux.Handle(flotillav1connect.NewKVServiceHandler(n))
 		mux.Handle(flotillav1connect.NewLeaseServiceHandler(n))
 		mux.Handle(flotillav1connect.NewWatchServiceHandler(n))
 		servers[host], n.requestIDs = &node{handler: mux}, ids
 	}
-	client, err := flotilla.New(flotilla.Config{URLs: []string{"http://n1", "http://n2"}, APIKey: "flk_test", HTTPClient: servers, Serverless: true})
+	client, err := flotilla.New(flotilla.Config{URLs: urls, APIKey: "flk_test", HTTPClient: servers, Serverless: true})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, client.Close()) })
 	return client
@@ -101,6 +104,16 @@ func TestHedgingAvoidsAnEndpointPerNamespace(t *testing.T) {
 			require.Equal(t, 2*time.Second, time.Since(began), "only the first call is delayed")
 		})
 	}
+}
+
+func TestHedgingPassesTheEndpointsOfALostRegionQuickly(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		_, err := clientOfSlow(t, slowAt("a", hangs), slowAt("a", hangs), slowAt("a", hangs), slowAt("a", 0)).Namespace("a").KV.Put(t.Context(), "k", nil, nil)
+		require.NoError(t, err)
+		require.Equal(t, 3*time.Second, time.Since(began))
+	})
 }
 
 func TestHedgedWriteReportsItsOutcome(t *testing.T) {

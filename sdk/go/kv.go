@@ -312,7 +312,7 @@ func (k *KV) do(ctx context.Context, op *flotillav1.Operation, bytes int) (*flot
 func (k *KV) hedge(ctx context.Context, tracker attemptTracker, slow *pending) (*flotillav1.OperationResult, error) {
 	first := k.client.pipelines[tracker.index]
 	return hedge[*flotillav1.OperationResult]{
-		client: k.client, tracker: &tracker, namespace: k.namespace, reads: reads(slow.operation), every: k.client.hedgeDelay(slow.deadline),
+		client: k.client, tracker: &tracker, namespace: k.namespace, reads: reads(slow.operation), after: k.client.hedgeDelay(slow.deadline),
 		first: func(ctx context.Context) (*flotillav1.OperationResult, error) { return first.wait(ctx, slow, 0) },
 		send: func(ctx context.Context, index int) (*flotillav1.OperationResult, error) {
 			p := k.client.pipelines[index]

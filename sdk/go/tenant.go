@@ -143,7 +143,7 @@ func try[Req, Res any](ctx context.Context, c *Client, req *Req, call func(conte
 		tracker.start(index)
 		if delay := c.hedgeDelay(deadline); delay > 0 && (reads || isRepeatable(req)) {
 			response, err = hedge[*Res]{
-				client: c, tracker: &tracker, namespace: namespace, reads: reads, every: delay, send: send,
+				client: c, tracker: &tracker, namespace: namespace, reads: reads, after: delay, send: send,
 				first: func(ctx context.Context) (*Res, error) { return send(ctx, index) },
 			}.run(ctx, waitOf(req)+delay)
 			return err

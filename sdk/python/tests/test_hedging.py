@@ -66,6 +66,9 @@ class Hedging(unittest.TestCase):
 
         self.assertEqual(self.against([{"a": HANGS}, {"b": HANGS}], work), [2, 2, 0, 0])
 
+    def test_it_passes_the_servers_of_a_lost_region_quickly(self):
+        self.assertEqual(self.against([{"a": HANGS}] * 3 + [{}], put), 3)
+
     def test_a_call_completes_if_all_servers_are_slow(self):
         self.assertEqual(self.against([{"a": 9}, {"a": 9}], put), 9)
         self.assertEqual(len(self.request_ids), 1)

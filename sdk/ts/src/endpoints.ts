@@ -4,9 +4,11 @@ import { fromCall, UnavailableError, withOutcome } from "./errors.js";
 import { retryDelay } from "./retry.js";
 import { background } from "./time.js";
 
-/** The delay before each hedged request. It is longer than a write takes with 400 ms syncs. A short timeout reduces it. */
+/** The delay before the first hedged request. It is longer than a write takes with 400 ms syncs. A short timeout reduces it. */
 const hedgeAfterMs = 2000;
 const hedgeAfterMinMs = 250;
+/** The delay between further ones. It is shorter, because several nodes fail together when a region is lost. */
+const hedgeEveryMs = 500;
 /** How long an attempt sends hedged requests. The server remembers their request ID for much longer. */
 const hedgeForMs = 60_000;
 const routesMax = 1024;
@@ -62,7 +64,7 @@ export class Endpoints {
     const { namespace, waitMs = 0 } = call;
     const first = this.#serving(namespace);
     const began = performance.now();
-    const everyMs = Math.max(hedgeAfterMinMs, Math.min(hedgeAfterMs, leftMs / 4));
+    const afterMs = Math.max(hedgeAfterMinMs, Math.min(hedgeAfterMs, leftMs / 4));
     const done = new AbortController();
     const leaves = [onAbort(signal, () => done.abort(signal.reason))];
     /** The nodes with a request in flight, oldest first, and those that the attempt no longer waits for. */
@@ -110,7 +112,7 @@ export class Endpoints {
         if (earlier !== undefined || done.signal.aborted || passedMs >= Math.min(leftMs, waitMs + hedgeForMs)) {
           return;
         }
-        timer = background(hedge, everyMs);
+        timer = background(hedge, Math.min(afterMs, hedgeEveryMs));
         const serving = this.#serving(namespace);
         const order = Array.from({ length: this.#count }, (_, i) => (last + 1 + i) % this.#count);
         const node = [serving, ...order].find((one) => !running.includes(one));
@@ -120,7 +122,7 @@ export class Endpoints {
         }
       };
       if (call.repeatable) {
-        timer = background(hedge, waitMs + everyMs);
+        timer = background(hedge, waitMs + afterMs);
         if (waitMs > 0) {
           leaves.push(onAbort(this.#whenOvertaken(first), hedge));
         }

@@ -75,6 +75,11 @@ it("avoids a node that hangs, separately for each namespace", async (t) => {
   assert.deepEqual(took, [2, 2, 0, 0]);
 });
 
+it("passes the nodes of a lost region quickly", async (t) => {
+  const { seconds, put } = cluster(t, { a: hangs }, { a: hangs }, { a: hangs }, {});
+  assert.equal(await seconds(put()), 3);
+});
+
 it("completes a call if all nodes are slow", async (t) => {
   const { seconds, put, requestIds } = cluster(t, { a: 9000 }, { a: 9000 });
   assert.equal(await seconds(put()), 9);

@@ -18,6 +18,7 @@ from ._wire import Json
 
 _HEDGE_SECONDS = 2  # longer than a write takes with 400 ms syncs
 _HEDGE_SECONDS_MIN = 0.25  # a short timeout reduces the delay, but no further than this
+_HEDGE_AGAIN_SECONDS = 0.5  # further requests follow sooner, because a lost region takes several servers with it
 _ROUTES_MAX = 1024
 # The reasons that cause a failover to the next server.
 _SERVER_FAULTS = frozenset(
@@ -84,8 +85,8 @@ class Endpoints:
     ) -> None:
         """Add requests until a server has responded, or all requests have failed."""
         now = asyncio.get_running_loop().time
-        every = max(_HEDGE_SECONDS_MIN, min(_HEDGE_SECONDS, timeout / 4))
-        deadline, due = now() + timeout, now() + call.waits + every
+        after = max(_HEDGE_SECONDS_MIN, min(_HEDGE_SECONDS, timeout / 4))
+        deadline, due = now() + timeout, now() + call.waits + after
         overtaken = [self.overtaken[server]] if call.waits else []
 
         def start(to: int) -> None:
@@ -98,7 +99,7 @@ class Endpoints:
             if any(_responded(task) for _, task in requests):
                 return
             if now() >= due or any(event.done() for event in overtaken):
-                due, overtaken, serving = now() + every, [], self.serving(call.namespace)
+                due, overtaken, serving = now() + min(after, _HEDGE_AGAIN_SECONDS), [], self.serving(call.namespace)
                 order = [serving, *((requests[-1][0] + step) % self._count for step in range(1, self._count + 1))]
                 free = [to for to in order if to not in running]
                 if free and now() < deadline and (free[0] == serving or self._afford()):
