@@ -1967,7 +1967,9 @@ type TenantRestore struct {
 	// True if the tenant stays suspended after the restore.
 	Suspended bool `protobuf:"varint,3,opt,name=suspended,proto3" json:"suspended,omitempty"`
 	// True if the restore is complete.
-	Done          bool `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
+	Done bool `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
+	// True if the tenant continues the usage and audit log that it had in the backup's cluster.
+	Continues     bool `protobuf:"varint,5,opt,name=continues,proto3" json:"continues,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2026,6 +2028,13 @@ func (x *TenantRestore) GetSuspended() bool {
 func (x *TenantRestore) GetDone() bool {
 	if x != nil {
 		return x.Done
+	}
+	return false
+}
+
+func (x *TenantRestore) GetContinues() bool {
+	if x != nil {
+		return x.Continues
 	}
 	return false
 }
@@ -2161,8 +2170,11 @@ type NamespaceRecord struct {
 	Rewind *NamespaceRewind `protobuf:"bytes,11,opt,name=rewind,proto3" json:"rewind,omitempty"`
 	// If true, the namespace cannot be deleted or replaced.
 	DeletionProtection bool `protobuf:"varint,12,opt,name=deletion_protection,json=deletionProtection,proto3" json:"deletion_protection,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// If it was restored together with its tenant: the cluster ID and namespace ID of the original,
+	// separated by a slash.
+	Original      string `protobuf:"bytes,13,opt,name=original,proto3" json:"original,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NamespaceRecord) Reset() {
@@ -2277,6 +2289,13 @@ func (x *NamespaceRecord) GetDeletionProtection() bool {
 		return x.DeletionProtection
 	}
 	return false
+}
+
+func (x *NamespaceRecord) GetOriginal() string {
+	if x != nil {
+		return x.Original
+	}
+	return ""
 }
 
 // NamespaceRewind is the stored form of flotilla.admin.v1.Rewind.
@@ -2771,7 +2790,9 @@ func (x *TokenKeyRecord) GetCreateTimeMs() uint64 {
 type PairKeyRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 32 random bytes.
-	Key           []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Key []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// The keys of restored clusters, from feature level 11 on.
+	Inherited     []*InheritedKey `protobuf:"bytes,2,rep,name=inherited,proto3" json:"inherited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2813,11 +2834,20 @@ func (x *PairKeyRecord) GetKey() []byte {
 	return nil
 }
 
-// SecretsKeyRecord is the key that encrypts stored secrets. Backups never contain it. Catalog key: secrets-key.
+func (x *PairKeyRecord) GetInherited() []*InheritedKey {
+	if x != nil {
+		return x.Inherited
+	}
+	return nil
+}
+
+// SecretsKeyRecord is the key that encrypts stored secrets. Catalog key: secrets-key.
 type SecretsKeyRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 32 random bytes.
-	Key           []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Key []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// The keys of restored clusters, from feature level 11 on.
+	Inherited     []*InheritedKey `protobuf:"bytes,2,rep,name=inherited,proto3" json:"inherited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2859,6 +2889,69 @@ func (x *SecretsKeyRecord) GetKey() []byte {
 	return nil
 }
 
+func (x *SecretsKeyRecord) GetInherited() []*InheritedKey {
+	if x != nil {
+		return x.Inherited
+	}
+	return nil
+}
+
+// InheritedKey is another cluster's master key. It verifies or decrypts what that cluster created,
+// and is never used for anything new.
+type InheritedKey struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The cluster that generated the key.
+	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// 32 random bytes.
+	Key           []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InheritedKey) Reset() {
+	*x = InheritedKey{}
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InheritedKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InheritedKey) ProtoMessage() {}
+
+func (x *InheritedKey) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InheritedKey.ProtoReflect.Descriptor instead.
+func (*InheritedKey) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *InheritedKey) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *InheritedKey) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
 // IssuersRecord lists a tenant's trusted OpenID Connect issuers. Catalog key: issuers/<tenant>.
 type IssuersRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2877,7 +2970,7 @@ type IssuersRecord struct {
 
 func (x *IssuersRecord) Reset() {
 	*x = IssuersRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2889,7 +2982,7 @@ func (x *IssuersRecord) String() string {
 func (*IssuersRecord) ProtoMessage() {}
 
 func (x *IssuersRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2902,7 +2995,7 @@ func (x *IssuersRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuersRecord.ProtoReflect.Descriptor instead.
 func (*IssuersRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *IssuersRecord) GetIssuers() []*v1.Issuer {
@@ -2957,13 +3050,16 @@ type PurgeRecord struct {
 	// If true, storage usage is written to the ledger by month (see UsageRecord.stored). The choice
 	// is persisted so that a retry writes the same rows.
 	StoredByMonth bool `protobuf:"varint,8,opt,name=stored_by_month,json=storedByMonth,proto3" json:"stored_by_month,omitempty"`
+	// True if the namespace is being restored with the storage usage of the original. See
+	// TenantRestore.continues.
+	Continues     bool `protobuf:"varint,9,opt,name=continues,proto3" json:"continues,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PurgeRecord) Reset() {
 	*x = PurgeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2975,7 +3071,7 @@ func (x *PurgeRecord) String() string {
 func (*PurgeRecord) ProtoMessage() {}
 
 func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2988,7 +3084,7 @@ func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRecord.ProtoReflect.Descriptor instead.
 func (*PurgeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PurgeRecord) GetShardId() uint64 {
@@ -3047,6 +3143,13 @@ func (x *PurgeRecord) GetStoredByMonth() bool {
 	return false
 }
 
+func (x *PurgeRecord) GetContinues() bool {
+	if x != nil {
+		return x.Continues
+	}
+	return false
+}
+
 // NamespaceMoveRecord tracks a namespace's move between shards, backup or restore. Catalog key:
 // moves/<namespace ID>.
 type NamespaceMoveRecord struct {
@@ -3085,7 +3188,7 @@ type NamespaceMoveRecord struct {
 
 func (x *NamespaceMoveRecord) Reset() {
 	*x = NamespaceMoveRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3097,7 +3200,7 @@ func (x *NamespaceMoveRecord) String() string {
 func (*NamespaceMoveRecord) ProtoMessage() {}
 
 func (x *NamespaceMoveRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3110,7 +3213,7 @@ func (x *NamespaceMoveRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceMoveRecord.ProtoReflect.Descriptor instead.
 func (*NamespaceMoveRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *NamespaceMoveRecord) GetTenant() string {
@@ -3223,7 +3326,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3235,7 +3338,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3248,7 +3351,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AuditRecord) GetEntry() *v11.AuditEntry {
@@ -3274,7 +3377,7 @@ type UsageRecord struct {
 
 func (x *UsageRecord) Reset() {
 	*x = UsageRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3286,7 +3389,7 @@ func (x *UsageRecord) String() string {
 func (*UsageRecord) ProtoMessage() {}
 
 func (x *UsageRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3299,7 +3402,7 @@ func (x *UsageRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRecord.ProtoReflect.Descriptor instead.
 func (*UsageRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *UsageRecord) GetUsage() *v1.Usage {
@@ -3331,7 +3434,7 @@ type StoredRun struct {
 
 func (x *StoredRun) Reset() {
 	*x = StoredRun{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3343,7 +3446,7 @@ func (x *StoredRun) String() string {
 func (*StoredRun) ProtoMessage() {}
 
 func (x *StoredRun) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3356,7 +3459,7 @@ func (x *StoredRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredRun.ProtoReflect.Descriptor instead.
 func (*StoredRun) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StoredRun) GetStartHour() uint64 {
@@ -3396,7 +3499,7 @@ type ShardRecord struct {
 
 func (x *ShardRecord) Reset() {
 	*x = ShardRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3408,7 +3511,7 @@ func (x *ShardRecord) String() string {
 func (*ShardRecord) ProtoMessage() {}
 
 func (x *ShardRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3421,7 +3524,7 @@ func (x *ShardRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRecord.ProtoReflect.Descriptor instead.
 func (*ShardRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ShardRecord) GetNamespaces() uint64 {
@@ -3460,7 +3563,7 @@ type ShardRemoval struct {
 
 func (x *ShardRemoval) Reset() {
 	*x = ShardRemoval{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3472,7 +3575,7 @@ func (x *ShardRemoval) String() string {
 func (*ShardRemoval) ProtoMessage() {}
 
 func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3485,7 +3588,7 @@ func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRemoval.ProtoReflect.Descriptor instead.
 func (*ShardRemoval) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ShardRemoval) GetSinceMs() uint64 {
@@ -3545,7 +3648,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3557,7 +3660,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3570,7 +3673,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ClusterRecord) GetNextNamespaceId() uint64 {
@@ -3672,7 +3775,7 @@ type UpgradeHold struct {
 
 func (x *UpgradeHold) Reset() {
 	*x = UpgradeHold{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3684,7 +3787,7 @@ func (x *UpgradeHold) String() string {
 func (*UpgradeHold) ProtoMessage() {}
 
 func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3697,7 +3800,7 @@ func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeHold.ProtoReflect.Descriptor instead.
 func (*UpgradeHold) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UpgradeHold) GetSinceMs() uint64 {
@@ -3738,7 +3841,7 @@ type PlacementPause struct {
 
 func (x *PlacementPause) Reset() {
 	*x = PlacementPause{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3750,7 +3853,7 @@ func (x *PlacementPause) String() string {
 func (*PlacementPause) ProtoMessage() {}
 
 func (x *PlacementPause) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3763,7 +3866,7 @@ func (x *PlacementPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementPause.ProtoReflect.Descriptor instead.
 func (*PlacementPause) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PlacementPause) GetSinceMs() uint64 {
@@ -3843,7 +3946,7 @@ type NodeRecord struct {
 
 func (x *NodeRecord) Reset() {
 	*x = NodeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3855,7 +3958,7 @@ func (x *NodeRecord) String() string {
 func (*NodeRecord) ProtoMessage() {}
 
 func (x *NodeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3868,7 +3971,7 @@ func (x *NodeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRecord.ProtoReflect.Descriptor instead.
 func (*NodeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *NodeRecord) GetName() string {
@@ -4012,7 +4115,7 @@ type NodeDrain struct {
 
 func (x *NodeDrain) Reset() {
 	*x = NodeDrain{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4024,7 +4127,7 @@ func (x *NodeDrain) String() string {
 func (*NodeDrain) ProtoMessage() {}
 
 func (x *NodeDrain) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4037,7 +4140,7 @@ func (x *NodeDrain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDrain.ProtoReflect.Descriptor instead.
 func (*NodeDrain) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *NodeDrain) GetSinceMs() uint64 {
@@ -4085,7 +4188,7 @@ type PlacementRecord struct {
 
 func (x *PlacementRecord) Reset() {
 	*x = PlacementRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4097,7 +4200,7 @@ func (x *PlacementRecord) String() string {
 func (*PlacementRecord) ProtoMessage() {}
 
 func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4110,7 +4213,7 @@ func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementRecord.ProtoReflect.Descriptor instead.
 func (*PlacementRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PlacementRecord) GetReplicas() []*ReplicaRecord {
@@ -4181,7 +4284,7 @@ type ReplicaMove struct {
 
 func (x *ReplicaMove) Reset() {
 	*x = ReplicaMove{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4193,7 +4296,7 @@ func (x *ReplicaMove) String() string {
 func (*ReplicaMove) ProtoMessage() {}
 
 func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4206,7 +4309,7 @@ func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaMove.ProtoReflect.Descriptor instead.
 func (*ReplicaMove) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReplicaMove) GetFromNodeId() string {
@@ -4263,7 +4366,7 @@ type PlacementStepRecord struct {
 
 func (x *PlacementStepRecord) Reset() {
 	*x = PlacementStepRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4275,7 +4378,7 @@ func (x *PlacementStepRecord) String() string {
 func (*PlacementStepRecord) ProtoMessage() {}
 
 func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4288,7 +4391,7 @@ func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementStepRecord.ProtoReflect.Descriptor instead.
 func (*PlacementStepRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{41}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PlacementStepRecord) GetTimeMs() uint64 {
@@ -4341,7 +4444,7 @@ type ReplicaRecord struct {
 
 func (x *ReplicaRecord) Reset() {
 	*x = ReplicaRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4353,7 +4456,7 @@ func (x *ReplicaRecord) String() string {
 func (*ReplicaRecord) ProtoMessage() {}
 
 func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4366,7 +4469,7 @@ func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRecord.ProtoReflect.Descriptor instead.
 func (*ReplicaRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{42}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReplicaRecord) GetReplicaId() uint64 {
@@ -4537,12 +4640,13 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x05write\x18\x03 \x01(\bR\x05write\"\\\n" +
 	"\x0eEtcdNameRecord\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x122\n" +
-	"\x04role\x18\x02 \x01(\v2\x1e.flotilla.internal.v1.EtcdRoleR\x04role\"\x87\x01\n" +
+	"\x04role\x18\x02 \x01(\v2\x1e.flotilla.internal.v1.EtcdRoleR\x04role\"\xa5\x01\n" +
 	"\rTenantRestore\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\fR\x06backup\x12,\n" +
 	"\x12first_namespace_id\x18\x02 \x01(\x04R\x10firstNamespaceId\x12\x1c\n" +
 	"\tsuspended\x18\x03 \x01(\bR\tsuspended\x12\x12\n" +
-	"\x04done\x18\x04 \x01(\bR\x04done\"\x86\x02\n" +
+	"\x04done\x18\x04 \x01(\bR\x04done\x12\x1c\n" +
+	"\tcontinues\x18\x05 \x01(\bR\tcontinues\"\x86\x02\n" +
 	"\x13RemovedTenantRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x12\x12\n" +
@@ -4550,7 +4654,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x0ecreate_time_ms\x18\x04 \x01(\x04R\fcreateTimeMs\x12$\n" +
 	"\x0eremove_time_ms\x18\x05 \x01(\x04R\fremoveTimeMs\x12(\n" +
 	"\x10named_usage_hour\x18\x06 \x01(\x04R\x0enamedUsageHour\x12/\n" +
-	"\x14named_usage_end_hour\x18\a \x01(\x04R\x11namedUsageEndHour\"\xd0\x03\n" +
+	"\x14named_usage_end_hour\x18\a \x01(\x04R\x11namedUsageEndHour\"\xec\x03\n" +
 	"\x0fNamespaceRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x19\n" +
 	"\bshard_id\x18\x02 \x01(\x04R\ashardId\x12\x14\n" +
@@ -4564,7 +4668,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x0earrival_ticket\x18\n" +
 	" \x01(\tR\rarrivalTicket\x12=\n" +
 	"\x06rewind\x18\v \x01(\v2%.flotilla.internal.v1.NamespaceRewindR\x06rewind\x12/\n" +
-	"\x13deletion_protection\x18\f \x01(\bR\x12deletionProtection\"\x8e\x01\n" +
+	"\x13deletion_protection\x18\f \x01(\bR\x12deletionProtection\x12\x1a\n" +
+	"\boriginal\x18\r \x01(\tR\boriginal\"\x8e\x01\n" +
 	"\x0fNamespaceRewind\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\tR\arequest\x12#\n" +
 	"\rkeys_revision\x18\x02 \x01(\x04R\fkeysRevision\x12 \n" +
@@ -4607,11 +4712,17 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\vdescription\x18\x05 \x01(\tR\vdescription\"J\n" +
 	"\x0eTokenKeyRecord\x12\x12\n" +
 	"\x04seed\x18\x01 \x01(\fR\x04seed\x12$\n" +
-	"\x0ecreate_time_ms\x18\x02 \x01(\x04R\fcreateTimeMs\"!\n" +
+	"\x0ecreate_time_ms\x18\x02 \x01(\x04R\fcreateTimeMs\"c\n" +
 	"\rPairKeyRecord\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\fR\x03key\"$\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12@\n" +
+	"\tinherited\x18\x02 \x03(\v2\".flotilla.internal.v1.InheritedKeyR\tinherited\"f\n" +
 	"\x10SecretsKeyRecord\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\fR\x03key\"\xa4\x02\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12@\n" +
+	"\tinherited\x18\x02 \x03(\v2\".flotilla.internal.v1.InheritedKeyR\tinherited\"D\n" +
+	"\fInheritedKey\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x15\n" +
+	"\x03key\x18\x02 \x01(\fB\x03\x80\x01\x01R\x03key\"\xa4\x02\n" +
 	"\rIssuersRecord\x12-\n" +
 	"\aissuers\x18\x01 \x03(\v2\x13.flotilla.v1.IssuerR\aissuers\x12-\n" +
 	"\x12keeping_namespaces\x18\x02 \x03(\tR\x11keepingNamespaces\x121\n" +
@@ -4619,7 +4730,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x06people\x18\x04 \x03(\v2/.flotilla.internal.v1.IssuersRecord.PeopleEntryR\x06people\x1a9\n" +
 	"\vPeopleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x98\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb6\x02\n" +
 	"\vPurgeRecord\x12\x19\n" +
 	"\bshard_id\x18\x01 \x01(\x04R\ashardId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
@@ -4628,7 +4739,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\rcopy_shard_id\x18\x05 \x01(\x04R\vcopyShardId\x12(\n" +
 	"\x10restore_until_ms\x18\x06 \x01(\x04R\x0erestoreUntilMs\x12%\n" +
 	"\x0erested_buckets\x18\a \x01(\x04R\rrestedBuckets\x12&\n" +
-	"\x0fstored_by_month\x18\b \x01(\bR\rstoredByMonth\"\xd7\x03\n" +
+	"\x0fstored_by_month\x18\b \x01(\bR\rstoredByMonth\x12\x1c\n" +
+	"\tcontinues\x18\t \x01(\bR\tcontinues\"\xd7\x03\n" +
 	"\x13NamespaceMoveRecord\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\"\n" +
@@ -4799,7 +4911,7 @@ func file_flotilla_internal_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
+var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(NamespaceMoveStage)(0),     // 0: flotilla.internal.v1.NamespaceMoveStage
 	(TenantState)(0),            // 1: flotilla.internal.v1.TenantState
@@ -4833,36 +4945,37 @@ var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(*TokenKeyRecord)(nil),      // 29: flotilla.internal.v1.TokenKeyRecord
 	(*PairKeyRecord)(nil),       // 30: flotilla.internal.v1.PairKeyRecord
 	(*SecretsKeyRecord)(nil),    // 31: flotilla.internal.v1.SecretsKeyRecord
-	(*IssuersRecord)(nil),       // 32: flotilla.internal.v1.IssuersRecord
-	(*PurgeRecord)(nil),         // 33: flotilla.internal.v1.PurgeRecord
-	(*NamespaceMoveRecord)(nil), // 34: flotilla.internal.v1.NamespaceMoveRecord
-	(*AuditRecord)(nil),         // 35: flotilla.internal.v1.AuditRecord
-	(*UsageRecord)(nil),         // 36: flotilla.internal.v1.UsageRecord
-	(*StoredRun)(nil),           // 37: flotilla.internal.v1.StoredRun
-	(*ShardRecord)(nil),         // 38: flotilla.internal.v1.ShardRecord
-	(*ShardRemoval)(nil),        // 39: flotilla.internal.v1.ShardRemoval
-	(*ClusterRecord)(nil),       // 40: flotilla.internal.v1.ClusterRecord
-	(*UpgradeHold)(nil),         // 41: flotilla.internal.v1.UpgradeHold
-	(*PlacementPause)(nil),      // 42: flotilla.internal.v1.PlacementPause
-	(*NodeRecord)(nil),          // 43: flotilla.internal.v1.NodeRecord
-	(*NodeDrain)(nil),           // 44: flotilla.internal.v1.NodeDrain
-	(*PlacementRecord)(nil),     // 45: flotilla.internal.v1.PlacementRecord
-	(*ReplicaMove)(nil),         // 46: flotilla.internal.v1.ReplicaMove
-	(*PlacementStepRecord)(nil), // 47: flotilla.internal.v1.PlacementStepRecord
-	(*ReplicaRecord)(nil),       // 48: flotilla.internal.v1.ReplicaRecord
-	nil,                         // 49: flotilla.internal.v1.IssuersRecord.PeopleEntry
-	(*Quarantine)(nil),          // 50: flotilla.internal.v1.Quarantine
-	(*v1.Limits)(nil),           // 51: flotilla.v1.Limits
-	(*v1.Permission)(nil),       // 52: flotilla.v1.Permission
-	(v11.OperatorRole)(0),       // 53: flotilla.admin.v1.OperatorRole
-	(*v1.Issuer)(nil),           // 54: flotilla.v1.Issuer
-	(*SSORecord)(nil),           // 55: flotilla.internal.v1.SSORecord
-	(*v11.AuditEntry)(nil),      // 56: flotilla.admin.v1.AuditEntry
-	(*v1.Usage)(nil),            // 57: flotilla.v1.Usage
-	(*QuarantineRecord)(nil),    // 58: flotilla.internal.v1.QuarantineRecord
+	(*InheritedKey)(nil),        // 32: flotilla.internal.v1.InheritedKey
+	(*IssuersRecord)(nil),       // 33: flotilla.internal.v1.IssuersRecord
+	(*PurgeRecord)(nil),         // 34: flotilla.internal.v1.PurgeRecord
+	(*NamespaceMoveRecord)(nil), // 35: flotilla.internal.v1.NamespaceMoveRecord
+	(*AuditRecord)(nil),         // 36: flotilla.internal.v1.AuditRecord
+	(*UsageRecord)(nil),         // 37: flotilla.internal.v1.UsageRecord
+	(*StoredRun)(nil),           // 38: flotilla.internal.v1.StoredRun
+	(*ShardRecord)(nil),         // 39: flotilla.internal.v1.ShardRecord
+	(*ShardRemoval)(nil),        // 40: flotilla.internal.v1.ShardRemoval
+	(*ClusterRecord)(nil),       // 41: flotilla.internal.v1.ClusterRecord
+	(*UpgradeHold)(nil),         // 42: flotilla.internal.v1.UpgradeHold
+	(*PlacementPause)(nil),      // 43: flotilla.internal.v1.PlacementPause
+	(*NodeRecord)(nil),          // 44: flotilla.internal.v1.NodeRecord
+	(*NodeDrain)(nil),           // 45: flotilla.internal.v1.NodeDrain
+	(*PlacementRecord)(nil),     // 46: flotilla.internal.v1.PlacementRecord
+	(*ReplicaMove)(nil),         // 47: flotilla.internal.v1.ReplicaMove
+	(*PlacementStepRecord)(nil), // 48: flotilla.internal.v1.PlacementStepRecord
+	(*ReplicaRecord)(nil),       // 49: flotilla.internal.v1.ReplicaRecord
+	nil,                         // 50: flotilla.internal.v1.IssuersRecord.PeopleEntry
+	(*Quarantine)(nil),          // 51: flotilla.internal.v1.Quarantine
+	(*v1.Limits)(nil),           // 52: flotilla.v1.Limits
+	(*v1.Permission)(nil),       // 53: flotilla.v1.Permission
+	(v11.OperatorRole)(0),       // 54: flotilla.admin.v1.OperatorRole
+	(*v1.Issuer)(nil),           // 55: flotilla.v1.Issuer
+	(*SSORecord)(nil),           // 56: flotilla.internal.v1.SSORecord
+	(*v11.AuditEntry)(nil),      // 57: flotilla.admin.v1.AuditEntry
+	(*v1.Usage)(nil),            // 58: flotilla.v1.Usage
+	(*QuarantineRecord)(nil),    // 59: flotilla.internal.v1.QuarantineRecord
 }
 var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
-	50, // 0: flotilla.internal.v1.ShardState.quarantines:type_name -> flotilla.internal.v1.Quarantine
+	51, // 0: flotilla.internal.v1.ShardState.quarantines:type_name -> flotilla.internal.v1.Quarantine
 	11, // 1: flotilla.internal.v1.NamespaceState.drop:type_name -> flotilla.internal.v1.NamespaceDrop
 	8,  // 2: flotilla.internal.v1.NamespaceState.move:type_name -> flotilla.internal.v1.NamespaceMove
 	0,  // 3: flotilla.internal.v1.NamespaceMove.stage:type_name -> flotilla.internal.v1.NamespaceMoveStage
@@ -4870,7 +4983,7 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	13, // 5: flotilla.internal.v1.NamespaceAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
 	13, // 6: flotilla.internal.v1.RequestAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
 	14, // 7: flotilla.internal.v1.RequestAnswers.namespaces:type_name -> flotilla.internal.v1.NamespaceAnswers
-	51, // 8: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
+	52, // 8: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
 	1,  // 9: flotilla.internal.v1.TenantRecord.state:type_name -> flotilla.internal.v1.TenantState
 	21, // 10: flotilla.internal.v1.TenantRecord.restore:type_name -> flotilla.internal.v1.TenantRestore
 	17, // 11: flotilla.internal.v1.TenantRecord.etcd_user:type_name -> flotilla.internal.v1.EtcdUser
@@ -4879,30 +4992,32 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	18, // 14: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
 	25, // 15: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
 	24, // 16: flotilla.internal.v1.NamespaceRecord.rewind:type_name -> flotilla.internal.v1.NamespaceRewind
-	52, // 17: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
-	53, // 18: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
-	54, // 19: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
-	55, // 20: flotilla.internal.v1.IssuersRecord.sso:type_name -> flotilla.internal.v1.SSORecord
-	49, // 21: flotilla.internal.v1.IssuersRecord.people:type_name -> flotilla.internal.v1.IssuersRecord.PeopleEntry
-	3,  // 22: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
-	2,  // 23: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
-	56, // 24: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
-	57, // 25: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
-	37, // 26: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
-	39, // 27: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
-	42, // 28: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
-	41, // 29: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
-	4,  // 30: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
-	44, // 31: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
-	48, // 32: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
-	46, // 33: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
-	58, // 34: flotilla.internal.v1.PlacementRecord.quarantine:type_name -> flotilla.internal.v1.QuarantineRecord
-	5,  // 35: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
-	36, // [36:36] is the sub-list for method output_type
-	36, // [36:36] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	53, // 17: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
+	54, // 18: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
+	32, // 19: flotilla.internal.v1.PairKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
+	32, // 20: flotilla.internal.v1.SecretsKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
+	55, // 21: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
+	56, // 22: flotilla.internal.v1.IssuersRecord.sso:type_name -> flotilla.internal.v1.SSORecord
+	50, // 23: flotilla.internal.v1.IssuersRecord.people:type_name -> flotilla.internal.v1.IssuersRecord.PeopleEntry
+	3,  // 24: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
+	2,  // 25: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
+	57, // 26: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
+	58, // 27: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
+	38, // 28: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
+	40, // 29: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
+	43, // 30: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
+	42, // 31: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
+	4,  // 32: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
+	45, // 33: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
+	49, // 34: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
+	47, // 35: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
+	59, // 36: flotilla.internal.v1.PlacementRecord.quarantine:type_name -> flotilla.internal.v1.QuarantineRecord
+	5,  // 37: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
+	38, // [38:38] is the sub-list for method output_type
+	38, // [38:38] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_record_proto_init() }
@@ -4920,7 +5035,7 @@ func file_flotilla_internal_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_record_proto_rawDesc), len(file_flotilla_internal_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   44,
+			NumMessages:   45,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -38,9 +38,13 @@ type TenantBackupState struct {
 	// The issuers.
 	Issuers *IssuersRecord `protobuf:"bytes,6,opt,name=issuers,proto3" json:"issuers,omitempty"`
 	// Its API keys.
-	ApiKeys       []*APIKeyBackup `protobuf:"bytes,7,rep,name=api_keys,json=apiKeys,proto3" json:"api_keys,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ApiKeys []*APIKeyBackup `protobuf:"bytes,7,rep,name=api_keys,json=apiKeys,proto3" json:"api_keys,omitempty"`
+	// The tenant's number in the source cluster, or 0 if it is unknown.
+	Number uint64 `protobuf:"varint,8,opt,name=number,proto3" json:"number,omitempty"`
+	// See TenantRecord.
+	NamedUsageHour uint64 `protobuf:"varint,9,opt,name=named_usage_hour,json=namedUsageHour,proto3" json:"named_usage_hour,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *TenantBackupState) Reset() {
@@ -120,6 +124,20 @@ func (x *TenantBackupState) GetApiKeys() []*APIKeyBackup {
 		return x.ApiKeys
 	}
 	return nil
+}
+
+func (x *TenantBackupState) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *TenantBackupState) GetNamedUsageHour() uint64 {
+	if x != nil {
+		return x.NamedUsageHour
+	}
+	return 0
 }
 
 // APIKeyBackup is an API key of a tenant.
@@ -300,7 +318,7 @@ var File_flotilla_internal_v1_tenant_backup_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_tenant_backup_proto_rawDesc = "" +
 	"\n" +
-	"(flotilla/internal/v1/tenant_backup.proto\x12\x14flotilla.internal.v1\x1a!flotilla/internal/v1/record.proto\x1a\x1eflotilla/internal/v1/sso.proto\"\xb3\x02\n" +
+	"(flotilla/internal/v1/tenant_backup.proto\x12\x14flotilla.internal.v1\x1a!flotilla/internal/v1/record.proto\x1a\x1eflotilla/internal/v1/sso.proto\"\xf5\x02\n" +
 	"\x11TenantBackupState\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x17\n" +
 	"\atime_ms\x18\x02 \x01(\x04R\x06timeMs\x12\x1d\n" +
@@ -309,7 +327,9 @@ const file_flotilla_internal_v1_tenant_backup_proto_rawDesc = "" +
 	"\x05level\x18\x04 \x01(\rR\x05level\x12:\n" +
 	"\x06record\x18\x05 \x01(\v2\".flotilla.internal.v1.TenantRecordR\x06record\x12=\n" +
 	"\aissuers\x18\x06 \x01(\v2#.flotilla.internal.v1.IssuersRecordR\aissuers\x12=\n" +
-	"\bapi_keys\x18\a \x03(\v2\".flotilla.internal.v1.APIKeyBackupR\aapiKeys\"Z\n" +
+	"\bapi_keys\x18\a \x03(\v2\".flotilla.internal.v1.APIKeyBackupR\aapiKeys\x12\x16\n" +
+	"\x06number\x18\b \x01(\x04R\x06number\x12(\n" +
+	"\x10named_usage_hour\x18\t \x01(\x04R\x0enamedUsageHour\"Z\n" +
 	"\fAPIKeyBackup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\x06record\x18\x02 \x01(\v2\".flotilla.internal.v1.APIKeyRecordR\x06record\"\xa3\x01\n" +
