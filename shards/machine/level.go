@@ -146,6 +146,10 @@ const LevelSSOCompatibility = 11
 // LevelPeople is the feature level from which all nodes record the person behind an API key or an issuer.
 const LevelPeople = 11
 
+// LevelClusterRestores is the feature level from which a cluster backup contains the cluster's records and master keys, and all
+// nodes use the master keys of a restored cluster.
+const LevelClusterRestores = 11
+
 // levelEarlyAbort is the feature level from which the SETTLE step of a move stores the namespace's new epoch even if the move was
 // aborted before its first step.
 const levelEarlyAbort = 11

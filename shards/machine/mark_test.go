@@ -97,11 +97,9 @@ func TestSmallNamespaceIsExportedAsAnyOther(t *testing.T) {
 		var want, got []string
 		tables := make(map[machine.Table]bool)
 		for _, row := range whole.rows {
-			if table := machine.Table(row.GetTable()); table != machine.TableStoredHours {
-				encoded, err := machine.AppendRow(nil, row)
-				require.NoError(t, err)
-				want, tables[table] = append(want, string(encoded)), true
-			}
+			encoded, err := machine.AppendRow(nil, row)
+			require.NoError(t, err)
+			want, tables[machine.Table(row.GetTable())] = append(want, string(encoded)), true
 		}
 		require.True(t, tables[machine.TableTimers] && tables[machine.TableAges] && tables[machine.TableLeases], "%v", tables)
 

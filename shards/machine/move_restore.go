@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -40,11 +41,19 @@ func IsHistory(row *internalv1.MovedRow) bool {
 // in age buckets (see Rested). The restored history is kept that much longer, so that the time in the backup does not count
 // toward its retention.
 func Restored(rows []*internalv1.MovedRow, rested uint64) ([]*internalv1.MovedRow, error) {
+	return RestoredWithUsage(slices.DeleteFunc(rows, func(row *internalv1.MovedRow) bool { return Table(row.GetTable()) == TableStoredHours }), rested)
+}
+
+// RestoredWithUsage is like Restored, but keeps the storage usage of the original. Use it together with ContinueUsage, and only
+// if the cluster has no other record of that usage.
+func RestoredWithUsage(rows []*internalv1.MovedRow, rested uint64) ([]*internalv1.MovedRow, error) {
 	taken := rows[:0]
 	for _, row := range rows {
 		switch Table(row.GetTable()) {
-		case TableStoredHours: // a restored namespace does not inherit the storage usage of the original
-			continue
+		case TableStoredHours:
+			if len(row.GetKey()) != len(storedHourKey(0)) || proto.Unmarshal(row.GetValue(), &internalv1.StoredHour{}) != nil {
+				return nil, notOfBackup("rows", "a usage record")
+			}
 		case TableVersions:
 			if _, err := mvcc.DecodeVersion(row.GetValue()); err != nil {
 				return nil, notOfBackup("rows", "a version")
@@ -106,6 +115,26 @@ func RestoredState(id tenancy.NamespaceID, backup, base *internalv1.NamespaceSta
 	}
 	state.WroteMs, state.MarkedMs = uint64(now.UnixMilli()), 0
 	return state, nil
+}
+
+// ContinueUsage updates the result of RestoredState, as if the namespace had kept its size from its last change until the
+// restore. It returns the rows that must arrive together with that state.
+func ContinueUsage(state, backup *internalv1.NamespaceState) ([]*internalv1.MovedRow, error) {
+	from, now, held := backup.GetAccountedMs(), state.GetAccountedMs(), backup.GetLiveBytes()
+	if from == 0 || from/hourMS > now/hourMS {
+		return nil, nil
+	}
+	hour := from / hourMS
+	if hour == now/hourMS {
+		state.ByteMs = backup.GetByteMs() + held*(now-min(from, now))
+		return nil, nil
+	}
+	state.ByteMs = held * (now % hourMS)
+	row, err := proto.Marshal(&internalv1.StoredHour{ByteSeconds: (backup.GetByteMs() + held*((hour+1)*hourMS-from)) / 1000, LiveBytes: held})
+	if err != nil {
+		return nil, fmt.Errorf("encode an hour's storage: %w", err)
+	}
+	return []*internalv1.MovedRow{{Table: uint32(TableStoredHours), Key: storedHourKey(hour), Value: row}}, nil
 }
 
 // ArrivedState derives the counters of a namespace moved from another cluster. Nothing was lost, so its

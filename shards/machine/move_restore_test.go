@@ -282,3 +282,23 @@ func TestInvalidBackupRowsAreRejected(t *testing.T) {
 		require.True(t, mvcc.IsRefusal(err))
 	}
 }
+
+func TestContinuedUsageCoversTheTimeSinceTheLastChange(t *testing.T) {
+	t.Parallel()
+	const hour = uint64(time.Hour / time.Millisecond)
+	backup := &internalv1.NamespaceState{AccountedMs: 10*hour + 1000, ByteMs: 5000, LiveBytes: 7}
+
+	sameHour := &internalv1.NamespaceState{AccountedMs: 10*hour + 3000}
+	rows, err := machine.ContinueUsage(sameHour, backup)
+	require.NoError(t, err)
+	require.Empty(t, rows)
+	require.EqualValues(t, 5000+7*2000, sameHour.GetByteMs())
+
+	later := &internalv1.NamespaceState{AccountedMs: 13*hour + 2000}
+	rows, err = machine.ContinueUsage(later, backup)
+	require.NoError(t, err)
+	require.EqualValues(t, 7*2000, later.GetByteMs())
+	var closed internalv1.StoredHour
+	require.NoError(t, proto.Unmarshal(rows[0].GetValue(), &closed))
+	require.Equal(t, []uint64{5 + 7*3599, 7}, []uint64{closed.GetByteSeconds(), closed.GetLiveBytes()})
+}

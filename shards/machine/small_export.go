@@ -20,6 +20,9 @@ const (
 	// smallBytes and smallRows limit the size of a small namespace, including its history.
 	smallBytes = 256 << 10
 	smallRows  = 4000
+	// smallUsageRows and smallUsageBytes leave space for a row in every hour of the retention period.
+	smallUsageRows  = storedHoursKept + 2*storedHoursDropped
+	smallUsageBytes = 64 * smallUsageRows
 	// smallAnswerBytes limits the bytes that one call of ExportSmall reads. That includes the data of namespaces that turn out to
 	// be too large, and are left out of the response.
 	smallAnswerBytes = 1 << 20
@@ -81,6 +84,13 @@ func (s *smallExport) one(id tenancy.NamespaceID, epoch uint64) (*internalv1.Sma
 		return nil, err
 	}
 
+	// The storage usage has a limit of its own, so that a namespace does not become large with age.
+	e.rows, e.bytes, e.place.Row = smallUsageRows, smallUsageBytes, nil
+	_, err = e.table(TableStoredHours)
+	if s.read += smallUsageBytes - e.bytes; err != nil || e.full() {
+		return small, err
+	}
+
 	small.State = state
 	for _, row := range e.response.GetRows() {
 		if small.Rows, err = AppendRow(small.Rows, row); err != nil {
@@ -93,8 +103,7 @@ func (s *smallExport) one(id tenancy.NamespaceID, epoch uint64) (*internalv1.Sma
 	return small, nil
 }
 
-// tables exports everything except the leases, and stops when the export is full. It omits storage usage, which is never
-// restored.
+// tables exports everything except the leases and the storage usage, and stops when the export is full.
 func (s *smallExport) tables(e *export) error {
 	for _, table := range []Table{TableVersions, TableEvents, TableLeaseKeys, TableLeaseHeld, TableDeletions, TableProcedures} {
 		had := len(e.response.GetRows())

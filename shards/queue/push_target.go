@@ -108,6 +108,9 @@ func changePush(tx procedure.Tx, req *internalv1.ChangePushRequest) (*internalv1
 	case target.GetOwner().GetSecretScope() != caller.GetSecretScope():
 		return nil, errForeignSecrets
 	case change == internalv1.PushChange_PUSH_CHANGE_RESUME:
+		if tx.Level() >= levelPushRules && req.IfVersion != nil && req.GetIfVersion() != target.GetVersion() {
+			return nil, errTargetVersion.With(refusal.Facts{"version": target.GetVersion()})
+		}
 		target.Owner, q.Push.Paused, q.Push.Disabled = caller, 0, false
 		resetHealth(q.GetPush())
 	case change == internalv1.PushChange_PUSH_CHANGE_ROTATE:
@@ -200,8 +203,13 @@ func (q *queue) pauseIfInvalid(location string, revoked bool) {
 	}
 }
 
+// pause keeps the first reason, except that a request replaces a restore. Resuming all restored targets then skips this target.
 func (q *queue) pause(reason flotillav1.PushPauseReason) {
 	q.change()
+	restored := q.GetPush().GetPaused() == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_RESTORED
+	if restored && reason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED && q.tx.Level() >= levelPushRules {
+		q.Push.Paused = reason
+	}
 	q.Push.Paused = cmp.Or(q.GetPush().GetPaused(), reason)
 }
 

@@ -235,6 +235,22 @@ func TestPushStopsUntilResumed(t *testing.T) {
 	require.EqualValues(t, 1, n.pushed()[0].GetDeliveries())
 }
 
+func TestPushResumeCanRequireAVersion(t *testing.T) {
+	t.Parallel()
+	n := withTarget(t, nil)
+	n.send(text("a")...)
+	read := func() *internalv1.PushView {
+		return do[*internalv1.PushView](n, &internalv1.ReadPushRequest{Queue: "q"})
+	}
+	do[*internalv1.SyncPushResponse](n, &internalv1.SyncPushRequest{Queue: "q", Location: "a copy"})
+	require.Equal(t, flotillav1.PushPauseReason_PUSH_PAUSE_REASON_RESTORED, read().GetStatus().GetPaused())
+	version := read().GetRecord().GetVersion()
+	n.changeTarget(internalv1.PushChange_PUSH_CHANGE_PAUSE)
+	_, err := n.Do(n.t, &internalv1.ChangePushRequest{Queue: "q", Change: internalv1.PushChange_PUSH_CHANGE_RESUME, IfVersion: &version})
+	require.Error(t, err)
+	require.Equal(t, flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED, read().GetStatus().GetPaused())
+}
+
 func TestPushOutageUsesNoAttemptsOfALoneMessage(t *testing.T) {
 	t.Parallel()
 	for _, fifo := range []bool{false, true} {
