@@ -32,7 +32,11 @@ func (c *backfillCatalog) indexSomeAudit(ctx context.Context, cluster record[*in
 	if err != nil {
 		return err
 	}
-	if err := c.indexUnnumbered(ctx, &t, unnumbered); err != nil {
+	err = c.eachAuditOwner(ctx, unnumbered, func(entry *adminv1.AuditEntry, owner tenancy.TenantNumber) error {
+		t.indexAudit(owner, entry.GetId())
+		return nil
+	})
+	if err != nil {
 		return err
 	}
 	if more {
@@ -45,20 +49,23 @@ func (c *backfillCatalog) indexSomeAudit(ctx context.Context, cluster record[*in
 	return c.commit(ctx, &t)
 }
 
-// indexUnnumbered indexes entries that predate tenant numbers. An entry belongs to the tenant that has its name now,
-// unless it was written before that tenant was created. Revisions decide that, because clocks can differ.
-func (c *backfillCatalog) indexUnnumbered(ctx context.Context, t *change, entries []record[*adminv1.AuditEntry]) error {
+// eachAuditOwner visits entries that predate tenant numbers, with the number of their tenant or 0. An entry belongs to the tenant
+// that has its name now, unless it was written before that tenant was created. Revisions decide that, because clocks can differ.
+func (st *store) eachAuditOwner(ctx context.Context, entries []record[*adminv1.AuditEntry], visit func(*adminv1.AuditEntry, tenancy.TenantNumber) error) error {
 	reads := make([]*flotillav1.TxnOperation, len(entries))
 	for i, entry := range entries {
 		key := tenantKey(tenancy.TenantID(entry.message.GetTenant()))
 		reads[i] = &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Get{Get: &flotillav1.GetRequest{Key: []byte(key)}}}
 	}
-	return c.readAll(ctx, tenancy.SystemNamespace, reads, func(i int, response *flotillav1.TxnOperationResponse) error {
+	return st.readAll(ctx, tenancy.SystemNamespace, reads, func(i int, response *flotillav1.TxnOperationResponse) error {
 		kv := response.GetGet().GetKv()
 		owner, err := decode("tenants", kv.GetValue(), &internalv1.TenantRecord{})
-		if entries[i].revision >= kv.GetCreateRevision() {
-			t.indexAudit(tenancy.TenantNumber(owner.GetNumber()), entries[i].message.GetId())
+		if err != nil {
+			return err
 		}
-		return err
+		if entries[i].revision < kv.GetCreateRevision() {
+			owner = nil
+		}
+		return visit(entries[i].message, tenancy.TenantNumber(owner.GetNumber()))
 	})
 }

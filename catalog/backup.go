@@ -18,6 +18,7 @@ type backupCatalog struct {
 	client     *shardClient
 	moves      *moveCatalog
 	namespaces *namespaceCatalog
+	usage      *usageCatalog
 }
 
 // A backup is a move without a target shard. The shard tracks the namespace's changes, and the move record

@@ -11,7 +11,7 @@ import (
 
 // A tenant backup consists of the tenant's catalog records and the backups of its namespaces. A restored tenant is
 // suspended until all its namespaces are restored, so a restore can be resumed and clients never see partial data.
-// The tenant's counters start again, and the cluster assigns new numbers.
+// The tenant's counters start again. It gets a new number, unless a cluster restore has reserved one (restore_numbers.go).
 
 // ExportTenant reads a tenant's records and the names of its namespaces for a backup. It returns
 // tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError if the tenant is being deleted. It rejects a tenant
@@ -63,6 +63,7 @@ func settingsOf(r *internalv1.TenantRecord) *internalv1.TenantRecord {
 func (c *backupCatalog) tenantState(cluster *internalv1.ClusterRecord, name string, r *internalv1.TenantRecord) *internalv1.TenantBackupState {
 	return &internalv1.TenantBackupState{
 		Tenant: name, TimeMs: c.nowMS(), ClusterId: cluster.GetClusterId(), Level: cluster.GetLevel(), Record: settingsOf(r),
+		Number: r.GetNumber(), NamedUsageHour: namedUsageHour(r),
 	}
 }
 

@@ -14,6 +14,7 @@
 //	tenant-audit/<number>/<id>   empty: the audit log entries of a tenant
 //	marks                        MarksRecord
 //	changed/<mark>/<name>        empty: a tenant or namespace has changed since a backup began
+//	sources/<cluster>            SourceRecord: a cluster whose backup was restored here
 //	moves/<namespace number>     NamespaceMoveRecord
 //	keys/<id>                    APIKeyRecord
 //	tenant-keys/<tenant>/<id>    empty: the keys of a tenant
@@ -121,23 +122,23 @@ func New(host Host, directory *Directory, cfg Config, now func() time.Time, log 
 	}
 	c.clusterCatalog = &clusterCatalog{store: st, moves: c.moveCatalog}
 	c.backfillCatalog = &backfillCatalog{store: st, allocator: c.allocator}
-	c.backupCatalog = &backupCatalog{store: st, client: c.shardClient, moves: c.moveCatalog, namespaces: c.namespaceCatalog}
 	c.usageCatalog = &usageCatalog{store: st, client: c.shardClient}
+	c.backupCatalog = &backupCatalog{store: st, client: c.shardClient, moves: c.moveCatalog, namespaces: c.namespaceCatalog, usage: c.usageCatalog}
 	c.purgeCatalog = &purgeCatalog{store: st, allocator: c.allocator, client: c.shardClient, usage: c.usageCatalog}
 	c.etcdCatalog = &etcdCatalog{
 		store: st, allocator: c.allocator, moves: c.moveCatalog, tenants: c.tenantCatalog,
 		namespaces: c.namespaceCatalog, purges: c.purgeCatalog,
 	}
 	c.credentialCatalog = &credentialCatalog{store: st}
+	c.ssoCatalog = &ssoCatalog{store: st, credentials: c.credentialCatalog}
 	c.restoreCatalog = &restoreCatalog{
 		store: st, allocator: c.allocator, client: c.shardClient, moves: c.moveCatalog,
-		namespaces: c.namespaceCatalog, backups: c.backupCatalog, etcd: c.etcdCatalog, credentials: c.credentialCatalog,
+		namespaces: c.namespaceCatalog, backups: c.backupCatalog, etcd: c.etcdCatalog, credentials: c.credentialCatalog, sso: c.ssoCatalog,
 	}
 	c.transferCatalog = &transferCatalog{
 		store: st, allocator: c.allocator, client: c.shardClient, moves: c.moveCatalog,
 		namespaces: c.namespaceCatalog, restores: c.restoreCatalog,
 	}
-	c.ssoCatalog = &ssoCatalog{store: st, credentials: c.credentialCatalog}
 	c.operatorCatalog = &operatorCatalog{store: st}
 	c.auditCatalog = &auditCatalog{store: st}
 	c.follower = &follower{store: st, cluster: c.clusterCatalog, stop: func(error) {}}

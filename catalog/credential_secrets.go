@@ -13,9 +13,9 @@ import (
 var errNoSecretsKey = errors.New("the cluster has no key for secrets")
 
 // SecretsKey returns the key that encrypts stored secrets, using the cache. It creates the key on first use. The key
-// never changes.
+// never changes, but a restore can add inherited keys to it.
 func (c *credentialCatalog) SecretsKey(ctx context.Context) (*secrets.Key, error) {
-	key, err := find(ctx, c.store, secretsKeyKey, errNoSecretsKey, func(r *internalv1.SecretsKeyRecord) (*secrets.Key, error) { return secrets.NewKey(r.GetKey()) })
+	key, err := find(ctx, c.store, secretsKeyKey, errNoSecretsKey, secretsKeyOf)
 	if !errors.Is(err, errNoSecretsKey) {
 		return key, err
 	}
@@ -34,5 +34,24 @@ func (c *credentialCatalog) SecretsKey(ctx context.Context) (*secrets.Key, error
 	if err != nil {
 		return nil, err
 	}
-	return secrets.NewKey(record.GetKey())
+	return secretsKeyOf(record)
+}
+
+// InheritsSecrets reports whether SecretsKey decrypts the secrets of another cluster, using the cache.
+func (c *credentialCatalog) InheritsSecrets(ctx context.Context, clusterID string) (bool, error) {
+	key, err := find(ctx, c.store, secretsKeyKey, errNoSecretsKey, secretsKeyOf)
+	if errors.Is(err, errNoSecretsKey) {
+		return false, nil
+	}
+	return err == nil && key.Inherits(clusterID), err
+}
+
+func secretsKeyOf(r *internalv1.SecretsKeyRecord) (*secrets.Key, error) {
+	key, err := secrets.NewKey(r.GetKey())
+	for _, other := range r.GetInherited() {
+		if err == nil {
+			key, err = key.Inherit(other.GetClusterId(), other.GetKey())
+		}
+	}
+	return key, err
 }

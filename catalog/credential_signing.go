@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -99,7 +100,16 @@ func (c *credentialCatalog) renewTokenKey(ctx context.Context, list []*TokenKey)
 // PairKey looks up the key from which AWS secret access keys are derived, using the cache. It returns
 // tenancy.ErrUnauthenticated if no AWS access key was ever issued.
 func (c *credentialCatalog) PairKey(ctx context.Context) (auth.PairKey, error) {
-	return find(ctx, c.store, pairKeyKey, tenancy.ErrUnauthenticated, func(r *internalv1.PairKeyRecord) (auth.PairKey, error) { return auth.NewPairKey(r.GetKey()) })
+	return find(ctx, c.store, pairKeyKey, tenancy.ErrUnauthenticated, pairKeyOf)
+}
+
+func pairKeyOf(r *internalv1.PairKeyRecord) (auth.PairKey, error) {
+	key, err := auth.NewPairKey(r.GetKey())
+	for _, other := range r.GetInherited() {
+		inherited, invalid := auth.NewPairKey(other.GetKey())
+		key, err = key.Inherit(inherited), cmp.Or(err, invalid)
+	}
+	return key, err
 }
 
 // HasPairKey reports whether the cluster has ever issued an AWS access key. The read is linearizable.
@@ -127,5 +137,5 @@ func (c *credentialCatalog) MakePairKey(ctx context.Context) (auth.PairKey, erro
 	if err != nil {
 		return auth.PairKey{}, err
 	}
-	return auth.NewPairKey(record.GetKey())
+	return pairKeyOf(record)
 }

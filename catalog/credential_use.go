@@ -15,7 +15,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-func keyUseKey(id string) []byte { return []byte("key-uses/" + id) }
+const keyUsesPrefix = "key-uses/"
+
+func keyUseKey(id string) []byte { return []byte(keyUsesPrefix + id) }
 
 // A key's last-use time is stored in the ledger, which no node watches. The key is in the system namespace, so no
 // transaction can change both. Deleting a key leaves a tombstone, and ForgetKeyUses deletes the last-use time once

@@ -41,6 +41,7 @@ const (
 	repairKey           = "repair"
 	marksKey            = "marks"
 	changedPrefix       = "changed/"
+	sourcesPrefix       = "sources/"
 )
 
 func nodeKey(id string) string { return nodesPrefix + id }
@@ -123,6 +124,8 @@ func numberKey(ns tenancy.NamespaceID) string { return fmt.Sprintf("%s%d", numbe
 func changedKey(mark uint64, name string) string {
 	return fmt.Sprintf("%s%016x/%s", changedPrefix, mark, name)
 }
+
+func sourceKey(clusterID string) string { return sourcesPrefix + clusterID }
 
 func apiKeyKey(id string) string { return "keys/" + id }
 

@@ -188,18 +188,22 @@ func (c *purgeCatalog) erase(ctx context.Context, t *change, e *erasure) (last b
 	t.removeAt(tenantKey(tenant), e.owner.revision)
 	t.remove(tenantNumberKey(e.of.Number))
 	t.remove(dueKey(r.GetPurgeTimeMs(), tenant))
-	c.keepRemoved(t, e.of, r)
+	keepRemoved(t, e.of, r, c.nowMS())
 	c.audit(ctx, t, e.of, string(tenant), "removed with its data")
 	return true
 }
 
 // keepRemoved adds the record of a removed tenant to t. NumberTenants later finds an unnumbered tenant by its
 // usage.
-func (c *purgeCatalog) keepRemoved(t *change, of tenancy.TenantRef, r *internalv1.TenantRecord) {
+func keepRemoved(t *change, of tenancy.TenantRef, r *internalv1.TenantRecord, nowMS uint64) {
 	if of.Number != 0 {
-		putRemoved(t, of.Number, &internalv1.RemovedTenantRecord{
-			Name: string(of.ID), Description: r.GetDescription(), Plan: r.GetPlan(),
-			CreateTimeMs: r.GetCreateTimeMs(), RemoveTimeMs: c.nowMS(), NamedUsageHour: namedUsageHour(r),
-		})
+		putRemoved(t, of.Number, removedRecordOf(of.ID, r, nowMS))
+	}
+}
+
+func removedRecordOf(id tenancy.TenantID, r *internalv1.TenantRecord, nowMS uint64) *internalv1.RemovedTenantRecord {
+	return &internalv1.RemovedTenantRecord{
+		Name: string(id), Description: r.GetDescription(), Plan: r.GetPlan(),
+		CreateTimeMs: r.GetCreateTimeMs(), RemoveTimeMs: nowMS, NamedUsageHour: namedUsageHour(r),
 	}
 }

@@ -28,6 +28,7 @@ type restoreCatalog struct {
 	backups     *backupCatalog
 	etcd        *etcdCatalog
 	credentials *credentialCatalog
+	sso         *ssoCatalog
 
 	// started lists the restores that this node has started, and that may still be running. allocator.mu protects it.
 	started []tenancy.NamespaceID
@@ -124,6 +125,7 @@ func (c *restoreCatalog) beginRestore(
 			ShardId: uint64(emptiest(placer.shards).id), Epoch: firstEpoch + 1,
 			Tenant: string(tenant), TenantNumber: owner.message.GetNumber(), RestoreUntilMs: idleDeadline(c.now()),
 			RestedBuckets: machine.Rested(time.UnixMilli(int64(cmp.Or(backup.GetTimeMs(), c.nowMS()))), c.now()),
+			Continues:     restoring(owner.message) && owner.message.GetRestore().GetContinues() && !replaces,
 		})
 		return c.commit(ctx, &t)
 	})
@@ -165,6 +167,23 @@ func (c *restoreCatalog) restoredState(id tenancy.NamespaceID, backup, base *int
 	return state, nil
 }
 
+// restoredRows converts the rows of a backup. With continues, they keep the storage usage of the original.
+func restoredRows(rows []*internalv1.MovedRow, rested uint64, continues bool) ([]*internalv1.MovedRow, error) {
+	if continues {
+		return machine.RestoredWithUsage(rows, rested)
+	}
+	return machine.Restored(rows, rested)
+}
+
+// arrivalOf returns the step that completes a restore after the given number of parts. continues is as in restoredRows.
+func arrivalOf(parts uint64, state *internalv1.NamespaceState, backup *internalv1.BackupState, continues bool) (step *internalv1.MoveNamespace, err error) {
+	step = &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_ARRIVE, From: restorePosition(parts), State: state}
+	if continues {
+		step.Rows, err = machine.ContinueUsage(state, backup.GetState())
+	}
+	return step, err
+}
+
 // readTarget reads the target tenant and the namespace that currently has the name.
 func (c *restoreCatalog) readTarget(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits) (
 	owner record[*internalv1.TenantRecord], present record[*internalv1.NamespaceRecord], err error,
@@ -204,7 +223,7 @@ func (c *restoreCatalog) WriteRestore(ctx context.Context, id tenancy.NamespaceI
 	if err != nil {
 		return err
 	}
-	taken, err := machine.Restored(rows, r.message.GetRestedBuckets())
+	taken, err := restoredRows(rows, r.message.GetRestedBuckets(), r.message.GetContinues())
 	if err != nil {
 		return fmt.Errorf("restore a namespace: %w", err)
 	}
@@ -256,10 +275,14 @@ func (c *restoreCatalog) CompleteRestore(ctx context.Context, id tenancy.Namespa
 	if err != nil {
 		return 0, err
 	}
+	arrive, err := arrivalOf(what.Parts, state, what.Backup, r.message.GetContinues())
+	if err != nil {
+		return 0, err
+	}
 	at := restoredAt(id, r.message)
 	for _, step := range []*internalv1.MoveNamespace{
 		{Step: internalv1.MoveStep_MOVE_STEP_RECEIVE}, // the backup may have had no parts
-		{Step: internalv1.MoveStep_MOVE_STEP_ARRIVE, From: restorePosition(what.Parts), State: state},
+		arrive,
 	} {
 		if _, err := c.client.TakeMoveStep(ctx, at, step); err != nil {
 			return 0, err
@@ -307,6 +330,8 @@ type naming struct {
 	ticket string
 	// protected turns deletion protection on.
 	protected bool
+	// original is stored with the namespace if its tenant is being restored too.
+	original string
 	// audit is the detail of the audit log entry.
 	audit string
 }
@@ -319,6 +344,7 @@ func restoredNaming(backup *internalv1.BackupState, revision uint64) naming {
 		highest:   revision + state.GetFencingToken() - min(state.GetFencingToken(), state.GetRevision()),
 		audit:     fmt.Sprintf("restored from a backup of %s, at revision %d", made, state.GetRevision()),
 		protected: backup.GetDeletionProtection(),
+		original:  Location(backup.GetClusterId(), tenancy.NamespaceID(backup.GetNamespaceId())),
 	}
 }
 
@@ -379,11 +405,15 @@ func (c *restoreCatalog) assignName(ctx context.Context, at Route, tenant tenanc
 		}
 		t.removeAt(purgeKey(at.Namespace), r.revision)
 		t.replace(tenantKey(tenant), owner.revision, owner.message)
-		t.replace(namespaceKey(tenant, name), present.revision, &internalv1.NamespaceRecord{
+		named := &internalv1.NamespaceRecord{
 			Id: uint64(at.Namespace), ShardId: uint64(at.Shard), Epoch: at.Epoch, CreateTimeMs: c.nowMS(),
 			Restored: true, RestoredRevision: how.highest, ArrivalTicket: cmp.Or(how.ticket, present.message.GetArrivalTicket()),
 			Rewind: how.rewind, DeletionProtection: how.protected,
-		})
+		}
+		if restoring(owner.message) {
+			named.Original = how.original
+		}
+		t.replace(namespaceKey(tenant, name), present.revision, named)
 		t.replace(moveKey(at.Namespace), 0, &internalv1.NamespaceMoveRecord{
 			Tenant: string(tenant), Namespace: name, ToShardId: uint64(at.Shard), Epoch: at.Epoch - 1,
 			State: moveDone, SinceMs: c.nowMS(), By: ActorOf(ctx),

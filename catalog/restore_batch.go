@@ -27,6 +27,9 @@ import (
 type SmallTenant struct {
 	TenantRestore
 	Namespaces []SmallNamespace
+
+	// number is the tenant's reserved number, or 0 if it gets a new one.
+	number tenancy.TenantNumber
 }
 
 // SmallNamespace is a full backup of a namespace.
@@ -171,16 +174,27 @@ type stagedNamespace struct {
 	at     Route
 	// revision is the revision at which it continues.
 	revision uint64
+	// continues is true if it keeps the storage usage of the original.
+	continues bool
 }
 
 func (c *restoreCatalog) restoreBatch(ctx context.Context, batch []SmallTenant) error {
 	if len(batch) == 0 {
 		return nil
 	}
+	restores := make([]TenantRestore, len(batch))
+	for i, t := range batch {
+		restores[i] = t.TenantRestore
+	}
+	numbers, err := c.claimableNumbers(ctx, restores)
+	if err != nil {
+		return err
+	}
 	var staged []*stagedNamespace
-	for _, t := range batch {
+	for i, t := range batch {
+		batch[i].number = numbers[i]
 		for _, ns := range t.Namespaces {
-			staged = append(staged, &stagedNamespace{SmallNamespace: ns, tenant: t.ID})
+			staged = append(staged, &stagedNamespace{SmallNamespace: ns, tenant: t.ID, continues: numbers[i] != 0})
 		}
 	}
 	var reserved uint64
@@ -197,7 +211,7 @@ func (c *restoreCatalog) restoreBatch(ctx context.Context, batch []SmallTenant) 
 	if err := loading.Wait(); err != nil {
 		return err
 	}
-	err := retryConflicts(ctx, func() error {
+	err = retryConflicts(ctx, func() error {
 		err := c.publish(ctx, batch, staged, reserved)
 		if errors.Is(err, ErrConflict) {
 			return cmp.Or(c.checkPublishable(ctx, batch, staged, reserved), err)
@@ -261,7 +275,7 @@ func (c *restoreCatalog) reserveStaged(ctx context.Context, staged []*stagedName
 // loadStaged writes a namespace to its shard. It also settles the namespace, which therefore needs no move record.
 func (c *restoreCatalog) loadStaged(ctx context.Context, ns *stagedNamespace) error {
 	rested := machine.Rested(time.UnixMilli(int64(ns.Backup.GetTimeMs())), c.now())
-	rows, err := machine.Restored(slices.Clone(ns.Rows), rested)
+	rows, err := restoredRows(slices.Clone(ns.Rows), rested, ns.continues)
 	if err != nil {
 		return fmt.Errorf("restore %s/%s: %w", ns.tenant, ns.Name, err)
 	}
@@ -269,10 +283,14 @@ func (c *restoreCatalog) loadStaged(ctx context.Context, ns *stagedNamespace) er
 	if err != nil {
 		return err
 	}
+	arrive, err := arrivalOf(1, state, ns.Backup, ns.continues)
+	if err != nil {
+		return err
+	}
 	ns.revision = state.GetRestoredRevision()
 	for _, step := range []*internalv1.MoveNamespace{
 		{Step: internalv1.MoveStep_MOVE_STEP_RECEIVE, To: restorePosition(1), Rows: rows},
-		{Step: internalv1.MoveStep_MOVE_STEP_ARRIVE, From: restorePosition(1), State: state},
+		arrive,
 	} {
 		response, err := c.client.TakeMoveStep(ctx, ns.at, step)
 		if err != nil {
@@ -311,7 +329,7 @@ func (c *restoreCatalog) publish(ctx context.Context, batch []SmallTenant, stage
 		t.removeAt(purgeKey(ns.at.Namespace), reserved)
 		t.put(namespaceKey(ns.tenant, ns.Name), &internalv1.NamespaceRecord{
 			Id: uint64(ns.at.Namespace), ShardId: uint64(ns.at.Shard), Epoch: ns.at.Epoch, CreateTimeMs: c.nowMS(),
-			Restored: true, RestoredRevision: how.highest, DeletionProtection: how.protected,
+			Restored: true, RestoredRevision: how.highest, DeletionProtection: how.protected, Original: how.original,
 		})
 		c.audit(ctx, &t, owners[ns.tenant], ns.Name, how.audit)
 	}
@@ -340,8 +358,12 @@ func (c *restoreCatalog) putSmallTenant(ctx context.Context, t *change, placer *
 			r.ProtectedNamespaces++
 		}
 	}
-	placer.number(r)
 	tenant.begin(r, 0)
+	if tenant.number != 0 {
+		tenant.claim(t, r, tenant.number)
+	} else {
+		placer.number(r)
+	}
 	tenant.finish(r)
 	t.replace(tenantKey(tenant.ID), 0, r)
 	if issuers := tenant.Backup.GetIssuers(); len(issuers.GetIssuers()) > 0 || issuers.GetSso() != nil {

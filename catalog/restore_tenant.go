@@ -130,13 +130,24 @@ func (c *restoreCatalog) beginTenantRestore(ctx context.Context, t TenantRestore
 	if err != nil {
 		return err
 	}
-	is := present.message
+	reserved, err := c.claimableNumbers(ctx, []TenantRestore{t})
+	if err != nil {
+		return err
+	}
+	var change change
+	is, number := present.message, reserved[0]
 	if !present.exists() {
 		is.CreateTimeMs = c.nowMS()
-		placer.number(is)
+	} else if replaced := refOf(t.ID, is); number != 0 && number != replaced.Number { // its own usage stays under its old number
+		change.remove(tenantNumberKey(replaced.Number))
+		keepRemoved(&change, replaced, is, c.nowMS())
 	}
 	t.begin(is, placer.cluster.message.GetNextNamespaceId())
-	var change change
+	if number != 0 {
+		t.claim(&change, is, number)
+	} else if !present.exists() {
+		placer.number(is)
+	}
 	change.replace(tenantKey(t.ID), present.revision, is)
 	change.put(issuersKey(t.ID), t.Backup.GetIssuers())
 	placer.finish(&change)

@@ -132,6 +132,32 @@ func (c *ssoCatalog) CreateSession(ctx context.Context, tenant tenancy.TenantID,
 	})
 }
 
+// restoreSessions adds the sessions of a backup that still belong to the tenant's provider, as far as sessionsMax allows.
+func (c *ssoCatalog) restoreSessions(ctx context.Context, tenant tenancy.TenantID, backup []Session) error {
+	settings, err := read(ctx, c.store, ssoKey(tenant), &internalv1.IssuersRecord{})
+	if err != nil || settings.message.GetSso().GetProvider() == nil {
+		return err
+	}
+	list, lock, err := c.sessions(ctx, tenant)
+	if err != nil {
+		return err
+	}
+	var t change
+	for _, s := range backup {
+		valid := s.GetRegistration() == settings.message.GetSso().GetRegistration() && s.GetExpireTimeMs() > c.nowMS()
+		if valid && len(list) < sessionsMax && !slices.ContainsFunc(list, func(other Session) bool { return other.ID == s.ID }) {
+			t.put(sessionKey(tenant, s.ID), s.SSOSessionRecord)
+			list = append(list, s)
+		}
+	}
+	if len(t.keys) == 0 {
+		return nil
+	}
+	t.expect(ssoKey(tenant), settings.revision)
+	t.replace(sessionKey(tenant, sessionsLock), lock, nil)
+	return c.commit(ctx, &t)
+}
+
 // toReplace chooses which of a person's sessions makes way for a new one. That is a session that no
 // longer works, if there is one. Otherwise it belongs to the client with the most sessions, so that sign-ins to the
 // console do not end the CLI's session, and it is the least recently used. Only a session in use is refreshed.

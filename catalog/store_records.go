@@ -104,6 +104,9 @@ func pendingPurge(id tenancy.NamespaceID, r *internalv1.PurgeRecord) Purge {
 		Tenant:   tenancy.TenantRef{ID: tenancy.TenantID(r.GetTenant()), Number: tenancy.TenantNumber(r.GetTenantNumber())},
 		restored: r.GetRestoreUntilMs() != 0, byMonth: r.GetStoredByMonth(),
 	}
+	if r.GetContinues() { // an abandoned restore is not billed for the usage of the original
+		purge.Tenant = tenancy.TenantRef{}
+	}
 	if r.GetCopyShardId() != 0 { // purge the copy first
 		purge.Then, purge.Shard, purge.Copy = purge.Shard, shards.ShardID(r.GetCopyShardId()), true
 	}

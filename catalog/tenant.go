@@ -72,6 +72,9 @@ type Tenant struct {
 	// The tenant cannot be deleted while it has DeletionProtection or ProtectedNamespaces.
 	DeletionProtection  bool
 	ProtectedNamespaces uint64
+
+	// continues is true if the tenant can have usage from before CreateTime, which was restored from another cluster.
+	continues bool
 }
 
 // refOf returns a tenant's name and number.
@@ -91,7 +94,7 @@ func tenantOf(id tenancy.TenantID, r *internalv1.TenantRecord) (*Tenant, error) 
 		Namespaces: r.GetNamespaces(), APIKeys: r.GetApiKeys(),
 		Usage: UsageSource{Tenant: refOf(id, r), NamedHour: namedUsageHour(r)}, Origins: r.GetOrigins(),
 		Restoring: restoring(r) && r.GetState() == TenantSuspended, PurgeTime: timeOf(r.GetPurgeTimeMs()), EtcdUser: r.GetEtcdUser(),
-		DeletionProtection: r.GetDeletionProtection(), ProtectedNamespaces: r.GetProtectedNamespaces(),
+		DeletionProtection: r.GetDeletionProtection(), ProtectedNamespaces: r.GetProtectedNamespaces(), continues: r.GetRestore().GetContinues(),
 	}
 	if t.AllowList, err = allowlist.Parse(r.GetAllowList()); err != nil {
 		return nil, err

@@ -118,7 +118,7 @@ func (c *usageCatalog) removeOldUsage(tenant tenancy.TenantRef, before uint64) (
 	if known == nil || known.Number != tenant.Number {
 		known = &Tenant{CreateTime: time.Unix(0, 0), Usage: UsageSource{NamedHour: 1}}
 	}
-	if uint64(known.CreateTime.UnixMilli())/hourMS < before {
+	if known.continues || uint64(known.CreateTime.UnixMilli())/hourMS < before {
 		removals = append(removals, removeUsage(tenant, before))
 	}
 	if hour := known.Usage.NamedHour; tenant.Number != 0 && hour != 0 && hour < before {

@@ -4,7 +4,9 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"fmt"
+	"iter"
 	"log/slog"
+	"slices"
 	"strings"
 )
 
@@ -22,14 +24,34 @@ const (
 )
 
 // PairKey is the cluster's key for deriving AWS secret access keys.
-type PairKey struct{ key []byte }
+type PairKey struct {
+	key []byte
+	// inherited holds the keys of the clusters whose backups were restored into this one.
+	inherited []PairKey
+}
 
 // NewPairKey returns the key that consists of the given random bytes. It fails unless there are exactly PairKeyBytes of them.
 func NewPairKey(random []byte) (PairKey, error) {
 	if len(random) != PairKeyBytes {
 		return PairKey{}, fmt.Errorf("the derivation key for AWS access keys has %d bytes, expected %d", len(random), PairKeyBytes)
 	}
-	return PairKey{random}, nil
+	return PairKey{key: random}, nil
+}
+
+// Inherit returns a copy of k that also accepts the secrets of another cluster's key.
+func (k PairKey) Inherit(other PairKey) PairKey {
+	k.inherited = append(slices.Clip(k.inherited), other)
+	return k
+}
+
+// Secrets yields every secret that an API key may have been issued: that of Secret, followed by those of the inherited keys.
+func (k PairKey) Secrets(id string, secretHash []byte) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		more := yield(k.Secret(id, secretHash))
+		for i := 0; more && i < len(k.inherited); i++ {
+			more = yield(k.inherited[i].Secret(id, secretHash))
+		}
+	}
 }
 
 // Secret derives the AWS secret access key for an API key. The derivation uses the hash of the API key's secret as well as its

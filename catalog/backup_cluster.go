@@ -1,0 +1,54 @@
+package catalog
+
+import (
+	"context"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// MasterKeys says which kinds of master key exist.
+type MasterKeys struct {
+	// Pair is the key from which AWS secret access keys are derived.
+	Pair bool
+	// Secrets is the key that encrypts the secrets of push targets and single sign-on.
+	Secrets bool
+}
+
+// ExportCluster reads the state that BeginClusterRestore needs, and reports which master keys the cluster has. The state
+// contains these keys only with secrets, which is recorded in the audit log. The caller must then keep it encrypted.
+func (c *backupCatalog) ExportCluster(ctx context.Context, secrets bool) (*internalv1.ClusterBackupState, MasterKeys, error) {
+	cluster, err := c.clusterAtLevel(ctx, machine.LevelClusterRestores)
+	if err != nil {
+		return nil, MasterKeys{}, err
+	}
+	pair, encrypting, err := c.readMasterKeys(ctx)
+	if err != nil {
+		return nil, MasterKeys{}, err
+	}
+	has := MasterKeys{Pair: pair.exists(), Secrets: encrypting.exists()}
+	state := &internalv1.ClusterBackupState{
+		ClusterId: cluster.GetClusterId(), Level: cluster.GetLevel(), TimeMs: c.nowMS(), LastTenantNumber: cluster.GetLastTenantNumber(),
+	}
+	if !secrets || has == (MasterKeys{}) {
+		return state, has, nil
+	}
+	if err := c.Note(ctx, tenancy.TenantRef{}, "cluster", "master keys backed up"); err != nil {
+		return nil, has, err
+	}
+	if has.Pair {
+		state.PairKeys = append(pair.message.GetInherited(), &internalv1.InheritedKey{ClusterId: state.GetClusterId(), Key: pair.message.GetKey()})
+	}
+	if has.Secrets {
+		state.SecretsKeys = append(encrypting.message.GetInherited(), &internalv1.InheritedKey{ClusterId: state.GetClusterId(), Key: encrypting.message.GetKey()})
+	}
+	return state, has, nil
+}
+
+func (c *backupCatalog) readMasterKeys(ctx context.Context) (pair record[*internalv1.PairKeyRecord], secrets record[*internalv1.SecretsKeyRecord], err error) {
+	if pair, err = read(ctx, c.store, pairKeyKey, &internalv1.PairKeyRecord{}); err == nil {
+		secrets, err = read(ctx, c.store, secretsKeyKey, &internalv1.SecretsKeyRecord{})
+	}
+	return pair, secrets, err
+}

@@ -1,0 +1,153 @@
+package catalog
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"maps"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+)
+
+// coverage says how a backup contains something, or why it does not. Exactly one field is set.
+type coverage struct{ by, excluded string }
+
+var (
+	inTenant  = coverage{by: "ExportTenant"}
+	inRecords = coverage{by: "ReadRecords"}
+	rebuilt   = coverage{excluded: "an index or counter, which the restore rebuilds"}
+	machines  = coverage{excluded: "it describes the old machines, and the new cluster has its own"}
+	unsettled = coverage{excluded: "it tracks work in progress in the old cluster"}
+)
+
+// recordKinds has the first segment of every key in the catalog and the ledger.
+var recordKinds = map[string]coverage{
+	"tenants": inTenant, "issuers": inTenant, "keys": inTenant, "etcd-users": inTenant, "etcd-homes": inTenant,
+	"namespaces": {by: "ReadBackup"}, "operators": {by: "ExportOperators"}, "operator-issuers": {by: "ExportOperators"},
+	"pair-key": {by: "ExportCluster"}, "secrets-key": {by: "ExportCluster"},
+
+	"audit": inRecords, "usage": inRecords, "key-uses": inRecords, "removed-tenants": inRecords, "sessions": inRecords, "etcd-roles": inRecords,
+	"due": inRecords, "purges": inRecords, // only their usage
+	"due-usage": {excluded: "it occurs only in backups"},
+
+	"tenant-audit": rebuilt, "tenant-keys": rebuilt, "tenant-numbers": rebuilt, "namespace-numbers": rebuilt, "usage-ends": rebuilt,
+	"cluster": machines, "nodes": machines, "live": machines, "placements": machines, "shards": machines, "placement-steps": machines,
+	"moves": unsettled, "repair": unsettled, "audit-cursor": unsettled, "ended-keys": unsettled, "marks": unsettled, "changed": unsettled, "sources": unsettled,
+	"token-keys": {excluded: "a token names its cluster and expires within 15 minutes, so clients get a new one"},
+}
+
+// The records whose fields are copied one by one.
+var (
+	tenantFields = map[string]coverage{
+		"plan": inTenant, "limits": inTenant, "weight": inTenant, "description": inTenant, "origins": inTenant, "state": inTenant, "etcd_user": inTenant,
+		"allow_list": inTenant, "deletion_protection": inTenant, "number": inTenant, "named_usage_hour": inTenant,
+		"namespaces": rebuilt, "api_keys": rebuilt, "protected_namespaces": rebuilt, "restore": unsettled, "purge_time_ms": unsettled,
+		"create_time_ms": {excluded: "backups and moves use it to tell a restored tenant from its original"},
+	}
+	namespaceFields = map[string]coverage{
+		"deletion_protection": {by: "ReadBackup"},
+		"id":                  machines, "shard_id": machines, "epoch": machines, "asleep": machines, "sleeps": machines, "arrival_ticket": unsettled,
+		"create_time_ms": ofCopy, "restored": ofCopy, "restored_revision": ofCopy, "rewind": ofCopy, "original": ofCopy,
+		"elsewhere": {excluded: "another cluster has the namespace"},
+	}
+	ofCopy = coverage{excluded: "it describes how this copy of the namespace was created"}
+)
+
+const coverageAdvice = "back it up and check that in TestDisasterRecoveryDrill, or exclude it with a reason; then list it in this file"
+
+func requireCovered(t *testing.T, known map[string]coverage, found []string) {
+	t.Helper()
+	for _, name := range found {
+		require.NotEqual(t, known[name].by == "", known[name].excluded == "", "a restore would lose %q: %s", name, coverageAdvice)
+	}
+	require.Subset(t, found, slices.Collect(maps.Keys(known)), "remove what no longer exists")
+}
+
+func TestEveryKindOfRecordIsBackedUpOrExcluded(t *testing.T) {
+	t.Parallel()
+	files, err := filepath.Glob("*.go")
+	require.NoError(t, err)
+	var found []string
+	for _, name := range files {
+		if !strings.HasSuffix(name, "_test.go") {
+			found = append(found, kindsIn(t, name, nil)...)
+		}
+	}
+	requireCovered(t, recordKinds, found)
+
+	var read []string
+	for _, section := range recordSections() {
+		read = append(read, kindOf(section.prefix))
+	}
+	for kind, c := range recordKinds {
+		require.Equal(t, c == inRecords, slices.Contains(read, kind), kind)
+	}
+}
+
+func TestNewKindsOfRecordAreFound(t *testing.T) {
+	t.Parallel()
+	const source = `package catalog
+		import "net/http"
+		const regionsKey, limitsPrefix, message = "regions", "limits/", "hello"
+		func pinKey(id string) string { return fmt.Sprintf("pins/%s", id) }
+		func write(t *change) { t.put("motd", nil); t.replace("banner", 0, nil) }`
+	require.ElementsMatch(t, []string{"regions", "limits", "pins", "motd", "banner"}, kindsIn(t, "new.go", source))
+}
+
+func TestEveryFieldOfTenantsAndNamespacesIsBackedUpOrExcluded(t *testing.T) {
+	t.Parallel()
+	namesOf := func(m proto.Message) (names []string) {
+		fields := m.ProtoReflect().Descriptor().Fields()
+		for i := range fields.Len() {
+			names = append(names, string(fields.Get(i).Name()))
+		}
+		return names
+	}
+	requireCovered(t, tenantFields, namesOf(&internalv1.TenantRecord{}))
+	requireCovered(t, namespaceFields, namesOf(&internalv1.NamespaceRecord{}))
+}
+
+// kindsIn returns the kinds of record that a source file names: in strings that start like a key, in constants whose names end
+// in Key or Prefix, and in strings that it writes to. This package is the only one that constructs keys.
+func kindsIn(t *testing.T, name string, source any) (kinds []string) {
+	t.Helper()
+	file, err := parser.ParseFile(token.NewFileSet(), name, source, parser.SkipObjectResolution)
+	require.NoError(t, err)
+	prefix, whole := regexp.MustCompile(`^([a-z][a-z0-9_-]*)/`), regexp.MustCompile(`^([a-z][a-z0-9_-]*)$`)
+	match := func(pattern *regexp.Regexp, node ast.Node) {
+		if literal, ok := node.(*ast.BasicLit); ok && literal.Kind == token.STRING {
+			text, _ := strconv.Unquote(literal.Value)
+			if found := pattern.FindStringSubmatch(text); found != nil {
+				kinds = append(kinds, found[1])
+			}
+		}
+	}
+	ast.Inspect(file, func(node ast.Node) bool {
+		switch node := node.(type) {
+		case *ast.ImportSpec:
+			return false
+		case *ast.ValueSpec:
+			for i, value := range node.Values {
+				if name := node.Names[i].Name; strings.HasSuffix(name, "Key") || strings.HasSuffix(name, "Prefix") {
+					match(whole, value)
+				}
+			}
+		case *ast.CallExpr:
+			if method, ok := node.Fun.(*ast.SelectorExpr); ok && len(node.Args) > 0 && slices.Contains([]string{"put", "putUnindexed", "replace"}, method.Sel.Name) {
+				match(whole, node.Args[0])
+			}
+		}
+		match(prefix, node)
+		return true
+	})
+	return kinds
+}

@@ -1,0 +1,166 @@
+package catalog
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/flotillakv/flotilla/internal/secrets"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/auth"
+)
+
+// Another cluster's backup is restored in three steps:
+//
+//  1. BeginClusterRestore adds that cluster's master keys to this one's, and reserves numbers for its tenants. No secret is
+//     encrypted again, and the secrets that this cluster already has keep working.
+//  2. The tenants are restored, and take their reserved numbers (restore_numbers.go).
+//  3. WriteRecords adds the audit log, usage and sessions (restore_records.go). Clients are already served by then.
+
+// inheritedKeysMax limits the inherited master keys of each kind, because a wrong secret is tried with all of them.
+const inheritedKeysMax = 32
+
+// ClusterRestore describes the restore of a cluster backup.
+type ClusterRestore struct {
+	// Backup is the result of ExportCluster.
+	Backup *internalv1.ClusterBackupState
+	// Digest identifies the backup. If it is empty, Backup needs only a cluster ID, and nothing is changed.
+	Digest []byte
+}
+
+// ClusterFound describes what a cluster has of another cluster's backup.
+type ClusterFound struct {
+	// Begun is true if a restore of any backup of that cluster has begun.
+	Begun bool
+	// Offset is the position at which WriteRecords continues.
+	Offset uint64
+	// Done is true if no records are left to restore.
+	Done bool
+	// Keys says which of that cluster's master keys this cluster has.
+	Keys MasterKeys
+}
+
+// BeginClusterRestore prepares the cluster for the tenants and records of a backup, and returns its state before the call. It
+// is idempotent. It changes nothing with dryRun, or for the cluster's own backup.
+func (c *restoreCatalog) BeginClusterRestore(ctx context.Context, r ClusterRestore, dryRun bool) (found ClusterFound, err error) {
+	if err := r.validate(); err != nil {
+		return found, err
+	}
+	c.allocator.mu.Lock()
+	defer c.allocator.mu.Unlock()
+	err = retryConflicts(ctx, func() error {
+		found, err = c.beginClusterRestore(ctx, r, dryRun)
+		return err
+	})
+	return found, err
+}
+
+func (r ClusterRestore) validate() error {
+	if err := checkClusterID(r.Backup.GetClusterId()); err != nil {
+		return err
+	}
+	if r.Backup.GetLastTenantNumber() > restoredNumberMax {
+		return mvcc.Invalid("state", "contains an invalid tenant number")
+	}
+	if !validKeys(r.Backup.GetPairKeys(), auth.PairKeyBytes) || !validKeys(r.Backup.GetSecretsKeys(), secrets.KeyBytes) {
+		return mvcc.Invalid("state", "contains an invalid master key")
+	}
+	return nil
+}
+
+func validKeys(keys []*internalv1.InheritedKey, keyBytes int) bool {
+	return len(keys) <= inheritedKeysMax+1 && !slices.ContainsFunc(keys, func(key *internalv1.InheritedKey) bool {
+		return len(key.GetKey()) != keyBytes || checkClusterID(key.GetClusterId()) != nil
+	})
+}
+
+// checkClusterID accepts the IDs that can be part of a key.
+func checkClusterID(id string) error {
+	if id == "" || len(id) > 64 || strings.Contains(id, "/") {
+		return mvcc.Invalid("cluster_id", "must be the ID of the cluster that was backed up")
+	}
+	return nil
+}
+
+func (c *restoreCatalog) beginClusterRestore(ctx context.Context, r ClusterRestore, dryRun bool) (found ClusterFound, err error) {
+	id := r.Backup.GetClusterId()
+	cluster, err := c.readCluster(ctx)
+	if err != nil {
+		return found, err
+	}
+	if id == cluster.message.GetClusterId() {
+		return ClusterFound{Begun: true, Done: true, Keys: MasterKeys{Pair: true, Secrets: true}}, nil
+	}
+	source, err := read(ctx, c.store, sourceKey(id), &internalv1.SourceRecord{})
+	if err != nil {
+		return found, err
+	}
+	pair, encrypting, err := c.backups.readMasterKeys(ctx)
+	if err != nil {
+		return found, err
+	}
+	isSource := func(key *internalv1.InheritedKey) bool { return key.GetClusterId() == id }
+	found = ClusterFound{Begun: source.exists(), Keys: MasterKeys{
+		Pair: slices.ContainsFunc(pair.message.GetInherited(), isSource), Secrets: slices.ContainsFunc(encrypting.message.GetInherited(), isSource),
+	}}
+	resumes := source.exists() && bytes.Equal(source.message.GetBackup(), r.Digest)
+	if resumes {
+		found.Offset, found.Done = source.message.GetOffset(), source.message.GetDone()
+	}
+	if len(r.Digest) == 0 {
+		return found, nil
+	}
+	if err := c.RequireLevel(ctx, max(r.Backup.GetLevel(), machine.LevelClusterRestores)); err != nil {
+		return found, err
+	}
+
+	var t change
+	var details []string
+	made := time.UnixMilli(int64(r.Backup.GetTimeMs())).UTC().Format(time.RFC3339)
+	if !resumes {
+		if err := reserveNumbers(source.message, cluster.message, r.Backup.GetLastTenantNumber()); err != nil {
+			return found, err
+		}
+		t.replace(sourceKey(id), source.revision, &internalv1.SourceRecord{Numbers: source.message.GetNumbers(), Backup: r.Digest})
+		t.replace(clusterKey, cluster.revision, cluster.message)
+		details = append(details, fmt.Sprintf("restoring a backup of the cluster %s of %s", id, made))
+	}
+	if inherit(&pair.message.Key, &pair.message.Inherited, r.Backup.GetPairKeys(), auth.PairKeyBytes) {
+		t.replace(pairKeyKey, pair.revision, pair.message)
+		details = append(details, "master key for AWS access keys restored from the cluster "+id)
+	}
+	if inherit(&encrypting.message.Key, &encrypting.message.Inherited, r.Backup.GetSecretsKeys(), secrets.KeyBytes) {
+		t.replace(secretsKeyKey, encrypting.revision, encrypting.message)
+		details = append(details, "master key for secrets restored from the cluster "+id)
+	}
+	if max(len(pair.message.GetInherited()), len(encrypting.message.GetInherited())) > inheritedKeysMax {
+		return found, &tenancy.QuotaError{Limit: "master keys of restored clusters", Value: inheritedKeysMax}
+	}
+	if dryRun || len(details) == 0 {
+		return found, nil
+	}
+	return found, c.commitAudited(ctx, &t, tenancy.TenantRef{}, "cluster", details...)
+}
+
+// inherit adds the keys of a backup that a record lacks, and reports whether there were any. If the cluster has no key of its
+// own, it generates one, so that old backups reveal nothing about new secrets.
+func inherit(own *[]byte, inherited *[]*internalv1.InheritedKey, backup []*internalv1.InheritedKey, keyBytes int) (changed bool) {
+	for _, key := range backup {
+		same := func(known *internalv1.InheritedKey) bool { return bytes.Equal(known.GetKey(), key.GetKey()) }
+		if !bytes.Equal(*own, key.GetKey()) && !slices.ContainsFunc(*inherited, same) {
+			*inherited, changed = append(*inherited, key), true
+		}
+	}
+	if changed && len(*own) == 0 {
+		*own = make([]byte, keyBytes)
+		_, _ = rand.Read(*own) // never fails
+	}
+	return changed
+}

@@ -1,0 +1,349 @@
+package catalog
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// Restored records never replace the cluster's own audit log entries, usage, roles or sessions. Writing a part twice has no
+// effect. The progress is stored too, so that running a restore again does not bring back a session that has since been revoked.
+
+// recordsOfChangeMax limits the records that one transaction restores. Each uses up to two operations.
+const recordsOfChangeMax = 400
+
+var errRecordsRestoreOver = stateError("the records of this backup are not being restored: another restore has begun since, or this one has not begun",
+	"run the restore again")
+
+// RecordsWrite is a part of the records in another cluster's backup.
+type RecordsWrite struct {
+	// ClusterID and Digest identify the restore that BeginClusterRestore began.
+	ClusterID string
+	Digest    []byte
+	// Offset and End are the positions of the part's start and end.
+	Offset, End uint64
+	// Records are in the order of the backup: all history, followed by the current records.
+	Records []*internalv1.BackupRecord
+	// Last is true if no records follow.
+	Last bool
+	// WithoutSessions skips the sessions.
+	WithoutSessions bool
+}
+
+// WriteRecords restores a part of another cluster's records. The parts must be written in order. It is idempotent.
+func (c *restoreCatalog) WriteRecords(ctx context.Context, w RecordsWrite) error {
+	if err := checkClusterID(w.ClusterID); err != nil {
+		return err
+	}
+	source, err := read(ctx, c.store, sourceKey(w.ClusterID), &internalv1.SourceRecord{})
+	if err != nil {
+		return err
+	}
+	if pending, err := w.pending(source); !pending {
+		return err
+	}
+	part := &restoredRecords{restoreCatalog: c, source: source.message, clusterID: w.ClusterID}
+	for _, r := range w.Records {
+		if err := part.add(r.GetKey(), r.GetValue()); err != nil {
+			return mvcc.Invalid("rows", "contains an invalid record (%.30q)", kindOf(r.GetKey()))
+		}
+	}
+	if w.WithoutSessions {
+		part.sessions = nil
+	}
+	if err := part.write(ctx); err != nil {
+		return err
+	}
+	return retryConflicts(ctx, func() error {
+		source, err := read(ctx, c.store, sourceKey(w.ClusterID), &internalv1.SourceRecord{})
+		if err != nil {
+			return err
+		}
+		if pending, err := w.pending(source); !pending {
+			return err
+		}
+		source.message.Offset, source.message.Done = w.End, w.Last
+		var t change
+		t.replace(sourceKey(w.ClusterID), source.revision, source.message)
+		if w.Last {
+			c.audit(ctx, &t, tenancy.TenantRef{}, "cluster", "audit log and usage restored from the cluster "+w.ClusterID)
+		}
+		return c.commit(ctx, &t)
+	})
+}
+
+// pending reports whether the part still has to be written. It returns an error if the part is not the next one.
+func (w *RecordsWrite) pending(source record[*internalv1.SourceRecord]) (bool, error) {
+	is := source.message
+	if !source.exists() || !bytes.Equal(is.GetBackup(), w.Digest) || w.Offset > is.GetOffset() {
+		return false, errRecordsRestoreOver
+	}
+	return !is.GetDone() && (w.End > is.GetOffset() || w.Last && w.End == is.GetOffset()), nil
+}
+
+// restoredRecords holds the decoded records of a part by their keys in this cluster. A later record replaces an earlier one.
+type restoredRecords struct {
+	*restoreCatalog
+	source    *internalv1.SourceRecord
+	clusterID string
+
+	entries  map[string]*internalv1.AuditRecord
+	usage    map[string]restoredUsage
+	keyUses  map[string]*internalv1.KeyUseRecord
+	removed  map[tenancy.TenantNumber]*internalv1.RemovedTenantRecord
+	roles    map[string]*internalv1.EtcdNameRecord
+	sessions map[tenancy.TenantID][]Session
+}
+
+// restoredUsage is a ledger row.
+type restoredUsage struct {
+	value []byte
+	// due is the number of its tenant, if that was in its grace period. If it was resumed during the backup, it was restored
+	// with its namespaces, which have this usage.
+	due tenancy.TenantNumber
+}
+
+var errInvalidRecord = errors.New("invalid record")
+
+// add decodes a record. It ignores the usage and the records of tenants that have no reserved number.
+func (p *restoredRecords) add(key string, value []byte) error {
+	kind, name, _ := strings.Cut(key, "/")
+	if name == "" || len(key) > mvcc.HardLimits.KeyBytesMax/2 {
+		return errInvalidRecord
+	}
+	switch prefix := kind + "/"; prefix {
+	case auditPrefix:
+		r, err := decodeInto(&p.entries, key, value)
+		if err != nil || r.GetEntry() == nil || !ValidAuditID(name) {
+			return errInvalidRecord
+		}
+		r.Entry.TenantNumber = uint64(reservedNumber(p.source, r.GetEntry().GetTenantNumber()))
+		return nil
+	case usagesPrefix, dueUsagePrefix:
+		return p.addUsage(name, value, prefix == dueUsagePrefix)
+	case keyUsesPrefix:
+		_, err := decodeInto(&p.keyUses, name, value)
+		return err
+	case removedPrefix:
+		number, invalid := strconv.ParseUint(name, 16, 64)
+		_, err := decodeInto(&p.removed, reservedNumber(p.source, number), value)
+		delete(p.removed, 0)
+		return cmp.Or(invalid, err)
+	case etcdRolesPrefix:
+		r, err := decodeInto(&p.roles, key, value)
+		if err != nil || r.GetTenant() != "" || r.GetRole().GetName() != name {
+			return errInvalidRecord
+		}
+		return nil
+	case sessionsPrefix:
+		tenant, id, _ := strings.Cut(name, "/")
+		r, err := decode(kind, value, &internalv1.SSOSessionRecord{})
+		if err != nil || id == "" || id == sessionsLock {
+			return errInvalidRecord
+		}
+		owner := tenancy.TenantID(tenant)
+		addTo(&p.sessions, owner, append(p.sessions[owner], Session{r, id}))
+		return nil
+	default:
+		return errInvalidRecord
+	}
+}
+
+// addUsage adds the ledger row OWNER/HOUR/BOOT, unless it has expired.
+func (p *restoredRecords) addUsage(name string, value []byte, due bool) error {
+	owner, rest, _ := strings.Cut(name, "/")
+	hour, err := usageHourOf(rest)
+	if err := cmp.Or(err, proto.Unmarshal(value, &internalv1.UsageRecord{})); err != nil {
+		return err
+	}
+	of := tenancy.TenantRef{ID: tenancy.TenantID(owner)}
+	if text, numbered := strings.CutPrefix(owner, "#"); numbered {
+		number, err := strconv.ParseUint(text, 10, 64)
+		if of.Number = reservedNumber(p.source, number); err != nil || of.Number == 0 {
+			return err
+		}
+	}
+	if hour+usageHours < p.nowMS()/hourMS {
+		return nil
+	}
+	_, boot, _ := strings.Cut(rest, "/")
+	if strings.HasPrefix(boot, deletedBoot) { // this cluster may have a namespace with the same ID
+		boot = p.clusterID + "-" + boot
+	}
+	row := restoredUsage{value: value}
+	if due {
+		row.due = of.Number
+	}
+	addTo(&p.usage, usageHourKey(of, hour)+boot, row)
+	return nil
+}
+
+// decodeInto decodes a record and stores it in a map.
+func decodeInto[K comparable, R any, M pointer[R]](into *map[K]M, key K, value []byte) (M, error) {
+	message := M(new(R))
+	addTo(into, key, message)
+	return message, proto.Unmarshal(value, message)
+}
+
+func (p *restoredRecords) write(ctx context.Context) error {
+	if err := inChanges(ctx, p.entries, p.writeAudit); err != nil {
+		return err
+	}
+	if err := inChanges(ctx, p.usage, p.writeUsage); err != nil {
+		return err
+	}
+	if err := inChanges(ctx, p.keyUses, p.writeKeyUses); err != nil {
+		return err
+	}
+	if err := inChanges(ctx, p.removed, p.writeRemoved); err != nil {
+		return err
+	}
+	if err := inChanges(ctx, p.roles, p.writeRoles); err != nil {
+		return err
+	}
+	for tenant, list := range p.sessions {
+		if err := retryConflicts(ctx, func() error { return p.sso.restoreSessions(ctx, tenant, list) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// inChanges calls write with as many keys of records as fit in a transaction, and retries conflicts.
+func inChanges[K cmp.Ordered, V any](ctx context.Context, records map[K]V, write func(context.Context, []K) error) error {
+	for keys := range slices.Chunk(slices.Sorted(maps.Keys(records)), recordsOfChangeMax) {
+		if err := retryConflicts(ctx, func() error { return write(ctx, keys) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// putAbsent calls put for each of the keys that has no record, and commits the result.
+func (p *restoredRecords) putAbsent(ctx context.Context, keys []string, put func(t *change, key string)) error {
+	present, err := readEach[emptypb.Empty](ctx, p.store, keys, func(key string) string { return key })
+	if err != nil {
+		return err
+	}
+	var t change
+	for i, key := range keys {
+		if !present[i].exists() {
+			put(&t, key)
+		}
+	}
+	return p.commitIfAny(ctx, &t)
+}
+
+func (p *restoredRecords) commitIfAny(ctx context.Context, t *change) error {
+	if len(t.keys) == 0 {
+		return nil
+	}
+	return p.commit(ctx, t)
+}
+
+func (p *restoredRecords) writeAudit(ctx context.Context, keys []string) error {
+	return p.putAbsent(ctx, keys, func(t *change, key string) {
+		t.put(key, p.entries[key])
+		t.indexAudit(tenancy.TenantNumber(p.entries[key].GetEntry().GetTenantNumber()), strings.TrimPrefix(key, auditPrefix))
+	})
+}
+
+func (p *restoredRecords) writeRoles(ctx context.Context, keys []string) error {
+	return p.putAbsent(ctx, keys, func(t *change, key string) { t.replace(key, 0, p.roles[key]) })
+}
+
+// writeRemoved skips the tenants that were restored, because they were deleted or resumed during the backup.
+func (p *restoredRecords) writeRemoved(ctx context.Context, numbers []tenancy.TenantNumber) error {
+	live, err := readEach[emptypb.Empty](ctx, p.store, numbers, tenantNumberKey)
+	if err != nil {
+		return err
+	}
+	known, err := readEach[emptypb.Empty](ctx, p.store, numbers, removedTenantKey)
+	if err != nil {
+		return err
+	}
+	var t change
+	for i, number := range numbers {
+		if !live[i].exists() && !known[i].exists() {
+			t.expect(tenantNumberKey(number), 0)
+			putRemoved(&t, number, p.removed[number])
+		}
+	}
+	return p.commitIfAny(ctx, &t)
+}
+
+func (p *restoredRecords) writeUsage(ctx context.Context, keys []string) error {
+	var due []tenancy.TenantNumber
+	for _, key := range keys {
+		if number := p.usage[key].due; number != 0 && !slices.Contains(due, number) {
+			due = append(due, number)
+		}
+	}
+	live, err := readEach[emptypb.Empty](ctx, p.store, due, tenantNumberKey)
+	if err != nil {
+		return err
+	}
+	var puts []*flotillav1.TxnOperation
+	for _, key := range keys {
+		if i := slices.Index(due, p.usage[key].due); i < 0 || !live[i].exists() {
+			puts = append(puts, putOp(&flotillav1.PutRequest{Key: []byte(key), Value: p.usage[key].value}))
+		}
+	}
+	return p.writeLedger(ctx, puts)
+}
+
+// writeKeyUses skips the API keys that were not restored, or that have been used since.
+func (p *restoredRecords) writeKeyUses(ctx context.Context, ids []string) error {
+	keys, err := readEach[emptypb.Empty](ctx, p.store, ids, apiKeyKey)
+	if err != nil {
+		return err
+	}
+	known, err := p.credentials.KeyUses(ctx, ids)
+	if err != nil {
+		return err
+	}
+	var puts []*flotillav1.TxnOperation
+	for i, id := range ids {
+		if !keys[i].exists() || !known[i].Before(timeOf(p.keyUses[id].GetTimeMs())) {
+			continue
+		}
+		value, err := proto.Marshal(p.keyUses[id])
+		if err != nil {
+			return fmt.Errorf("encode the use of an API key: %w", err)
+		}
+		puts = append(puts, putOp(&flotillav1.PutRequest{Key: keyUseKey(id), Value: value}))
+	}
+	return p.writeLedger(ctx, puts)
+}
+
+func (p *restoredRecords) writeLedger(ctx context.Context, puts []*flotillav1.TxnOperation) error {
+	if len(puts) == 0 {
+		return nil
+	}
+	txn := &flotillav1.TxnRequest{RequestId: rand.Text(), Success: puts} // the request ID lets the host retry
+	_, err := p.proposeIn(ctx, tenancy.LedgerNamespace, &internalv1.Command{Operation: &internalv1.Command_Txn{Txn: txn}})
+	return err
+}
+
+// addTo stores a value in a map that may be nil.
+func addTo[K comparable, V any](in *map[K]V, key K, value V) {
+	if *in == nil {
+		*in = make(map[K]V)
+	}
+	(*in)[key] = value
+}
