@@ -12,6 +12,7 @@ import (
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/internal/push"
 	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/placement"
 	"github.com/flotillakv/flotilla/placement/plan"
@@ -80,6 +81,8 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 	mux := http.NewServeMux()
 	mux.Handle(adminv1connect.NewAdminServiceHandler(operators, options))
 	mux.Handle(adminv1connect.NewSettingsAdminServiceHandler(operators, options))
+	pusher := push.NewSender(push.Config{Off: true, ClusterID: cfg.ClusterID, Exec: cfg.KV, Catalog: cfg.Catalog, Log: cfg.Log})
+	mux.Handle(adminv1connect.NewClusterBackupServiceHandler(&clusterBackupHandler{cfg.Catalog, pusher}, options))
 	if cfg.AskReplica != nil {
 		mux.Handle(adminv1connect.NewQuarantineServiceHandler(&quarantineHandler{cfg.Catalog, cfg.Directory, cfg.AskReplica}, options))
 	}
@@ -173,6 +176,12 @@ var roles = map[string]catalog.Role{
 	adminv1connect.AdminServiceRestoreTenantsProcedure:     catalog.RoleOwner,
 	adminv1connect.AdminServiceExportOperatorsProcedure:    catalog.RoleOwner,
 	adminv1connect.AdminServiceRestoreOperatorsProcedure:   catalog.RoleOwner,
+	// Sessions and master keys require an owner: see requireOwner.
+	adminv1connect.ClusterBackupServiceReadRecordsProcedure:         catalog.RoleOperator,
+	adminv1connect.ClusterBackupServiceExportClusterProcedure:       catalog.RoleOperator,
+	adminv1connect.ClusterBackupServiceBeginClusterRestoreProcedure: catalog.RoleOwner,
+	adminv1connect.ClusterBackupServiceWriteRecordsProcedure:        catalog.RoleOwner,
+	adminv1connect.ClusterBackupServiceResumePushTargetsProcedure:   catalog.RoleOperator,
 }
 
 func roleOf(procedure string) catalog.Role { return roles[procedure] }

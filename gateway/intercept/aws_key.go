@@ -2,6 +2,7 @@ package intercept
 
 import (
 	"context"
+	"errors"
 
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -14,6 +15,7 @@ type PairKeys interface {
 
 // Signed returns the principal of a request signed with an AWS access key, and fails like Authenticate. It calls verify
 // only if the key exists, and returns its error, which counts as a failed login if it wraps tenancy.ErrUnauthenticated.
+// After such an error, it calls verify again with the secret of each restored cluster.
 func (a *Authenticator) Signed(ctx context.Context, keys PairKeys, accessKeyID, address string, verify func(secret string) error) (*tenancy.Principal, error) {
 	id, ok := auth.ParseAccessKeyID(accessKeyID)
 	return limitLogins(a.limiter, address, id, func() (*tenancy.Principal, error) {
@@ -28,7 +30,12 @@ func (a *Authenticator) Signed(ctx context.Context, keys PairKeys, accessKeyID, 
 		if err != nil {
 			return nil, err
 		}
-		if err := verify(key.Secret(id, record.SecretHash)); err != nil {
+		for secret := range key.Secrets(id, record.SecretHash) {
+			if err = verify(secret); !errors.Is(err, tenancy.ErrUnauthenticated) {
+				break
+			}
+		}
+		if err != nil {
 			return nil, err
 		}
 		// verify reads the body, and the key may have been revoked during a slow upload.

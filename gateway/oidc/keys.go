@@ -42,6 +42,8 @@ type Config struct {
 	AllowPrivate bool
 	// Transport sends the requests. The default allows only public addresses.
 	Transport http.RoundTripper
+	// Dial, if set, replaces the dialer of the default transport when AllowPrivate is set. It is only for tests.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Now is the clock.
 	Now func() time.Time
 	// Log reports failed fetches, at most every 30 s per issuer.
@@ -78,11 +80,15 @@ func New(cfg Config) *Keys {
 	transport := cfg.Transport
 	if transport == nil {
 		dialer := &net.Dialer{Timeout: fetchTimeout, Control: egress.Guard{}.Control}
+		dial := dialer.DialContext
 		if cfg.AllowPrivate {
 			dialer.Control = nil
+			if cfg.Dial != nil {
+				dial = cfg.Dial
+			}
 		}
 		transport = &http.Transport{
-			DialContext: dialer.DialContext, ForceAttemptHTTP2: true, MaxIdleConns: fetchesMax, IdleConnTimeout: time.Minute,
+			DialContext: dial, ForceAttemptHTTP2: true, MaxIdleConns: fetchesMax, IdleConnTimeout: time.Minute,
 			ResponseHeaderTimeout: fetchTimeout, MaxResponseHeaderBytes: 64 << 10,
 		}
 	}

@@ -356,7 +356,11 @@ func (s *Scraper) readTargets(ctx context.Context, ns *namespace, prefix, after 
 		ns.targets = make(map[string]*target)
 	}
 	for _, view := range page.GetViews() {
-		ns.targets[view.GetQueue()] = &target{view.GetStatus(), push.NeedsAttention(view, s.ClusterID, p.Tenant)}
+		hasSecrets, err := push.HasSecrets(ctx, s.catalog, s.ClusterID, p.Tenant, view.GetRecord().GetOwner())
+		if err != nil {
+			return err
+		}
+		ns.targets[view.GetQueue()] = &target{view.GetStatus(), push.NeedsAttention(view, hasSecrets || s.ClusterID == "")}
 	}
 	return err
 }

@@ -22,7 +22,7 @@ const (
 	smallBodyBytes = 64 << 10
 )
 
-// readSigned reads the body of the request, and checks the signature.
+// readSigned reads the body of the request, and checks the signature. It returns the body even if the signature is wrong.
 func (c *call) readSigned(w http.ResponseWriter, signed signature, secret string) ([]byte, error) {
 	r := c.request
 	size := r.ContentLength

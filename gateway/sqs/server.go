@@ -102,6 +102,9 @@ func (c *call) Authenticate(ctx context.Context) (*tenancy.Principal, error) {
 	}
 	var body []byte
 	c.principal, err = c.middleware.Authenticator.Signed(ctx, c.keys, signed.accessKeyID, c.Peer, func(secret string) (err error) {
+		if body != nil { // the key may have been issued by a restored cluster, with another secret
+			return signed.verify(c.request, body, secret)
+		}
 		body, err = c.readSigned(c.ResponseWriter, signed, secret) // the body is read only if the key exists
 		return err
 	})

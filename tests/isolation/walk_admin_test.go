@@ -22,6 +22,12 @@ func walkAdmin() map[string]catalog.Role {
 		"QuarantineService.GetQuarantinedEntry": operator,
 		"QuarantineService.ReleaseNamespace":    operator,
 
+		"ClusterBackupService.ReadRecords":         operator,
+		"ClusterBackupService.ExportCluster":       operator,
+		"ClusterBackupService.BeginClusterRestore": owner,
+		"ClusterBackupService.WriteRecords":        owner,
+		"ClusterBackupService.ResumePushTargets":   operator,
+
 		"SettingsAdminService.UpdateTenant":    operator,
 		"SettingsAdminService.UpdateNamespace": operator,
 		"SettingsAdminService.UpdateAPIKey":    operator,

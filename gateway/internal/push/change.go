@@ -74,12 +74,14 @@ func (s *Sender) beginChange(ctx context.Context, req queueRequest, kind interna
 	if err := c.readCurrent(ctx); err != nil {
 		return nil, nil, err
 	}
-	if c.operation.Record.Owner, err = s.ownerOf(ctx, c.ns); err != nil {
+	if c.operation.Record.Owner, err = s.ownerOf(ctx, c.ns, c.current.GetOwner()); err != nil {
 		return nil, nil, err
 	}
 	c.key, err = s.cfg.Catalog.SecretsKey(ctx)
 	return ctx, c, err
 }
+
+func (c *change) scope() string { return c.operation.GetRecord().GetOwner().GetSecretScope() }
 
 // readCurrent reads the target, and records in the operation whether its credential is revoked.
 func (c *change) readCurrent(ctx context.Context) error {
@@ -98,7 +100,7 @@ func (c *change) readCurrent(ctx context.Context) error {
 
 // setSettings validates and adds the settings and secret headers.
 func (c *change) setSettings(req *flotillav1.SetPushTargetRequest) error {
-	record, headers, scope := c.operation.GetRecord(), req.GetSecretHeaders(), c.secretScope(c.ns.tenant)
+	record, headers, scope := c.operation.GetRecord(), req.GetSecretHeaders(), c.scope()
 	record.Settings = withDefaults(req.GetSettings())
 	switch {
 	case req.GetKeepSecretHeaders() && len(headers) > 0:
@@ -125,7 +127,7 @@ func (c *change) applyWithSecret(ctx context.Context, secret string) (_ *flotill
 	if err := webhook.CheckSecret(secret); err != nil {
 		return nil, "", invalid("signing_secret", err)
 	}
-	scope := c.secretScope(c.ns.tenant)
+	scope := c.scope()
 	c.operation.Record.Secret = c.key.Encrypt(scope, []byte(secret))
 	if current, err := c.key.Decrypt(scope, c.current.GetSecret()); err == nil && subtle.ConstantTimeCompare(current, []byte(secret)) == 1 {
 		c.operation.Record.Secret = c.current.GetSecret() // lets the state machine see that it is unchanged

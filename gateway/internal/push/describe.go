@@ -9,7 +9,6 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // describe converts targets for the API. The state machine learns of a restore or revocation only with the next
@@ -69,12 +68,12 @@ func StateOf(status *internalv1.PushStatus) flotillav1.PushState {
 const alertSuspects = 3
 
 // NeedsAttention reports whether a target delivers nothing, although nobody paused it on purpose. A copy that only has
-// to be resumed is not reported, because forks usually stay paused.
-func NeedsAttention(view *internalv1.PushView, clusterID string, tenant tenancy.TenantID) bool {
+// to be resumed is not reported, because forks usually stay paused. hasSecrets is the result of HasSecrets.
+func NeedsAttention(view *internalv1.PushView, hasSecrets bool) bool {
 	switch status := view.GetStatus(); {
 	case status.GetPaused() == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED:
 		return false
-	case clusterID != "" && view.GetRecord().GetOwner().GetSecretScope() != secretScopeIn(clusterID, tenant):
+	case !hasSecrets:
 		return true
 	case status.GetPaused() != 0:
 		return status.GetPaused() == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_CREDENTIAL_REVOKED

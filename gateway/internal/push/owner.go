@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strconv"
 	"strings"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -15,24 +15,42 @@ import (
 // manages is the permission that changing a target requires. A target can read all of its queue's messages.
 const manages = tenancy.ActionQueuePush | tenancy.ActionQueueReceive
 
-// location differs between a namespace and each of its copies, because namespace IDs are never reused.
-func (s *Sender) location(ns namespace) string {
-	return s.cfg.ClusterID + "/" + strconv.FormatUint(uint64(ns.id), 10)
+// scopePrefix starts the scope of a target's secrets. The cluster ID and the tenant follow.
+const scopePrefix = "push/"
+
+func (s *Sender) location(ns namespace) string { return catalog.Location(s.cfg.ClusterID, ns.id) }
+
+// secretScope returns the scope of a target's secrets, which keeps a tenant from using the secrets in a copy of another tenant's
+// namespace. A restored target keeps its scope if this cluster has inherited the key. current can be nil.
+func (s *Sender) secretScope(ctx context.Context, tenant tenancy.TenantID, current *internalv1.PushOwner) (string, error) {
+	readable, err := HasSecrets(ctx, s.cfg.Catalog, s.cfg.ClusterID, tenant, current)
+	if readable {
+		return current.GetSecretScope(), nil
+	}
+	return scopePrefix + s.cfg.ClusterID + "/" + string(tenant), err
 }
 
-// secretScope keeps a tenant from using the secrets in a copy of another tenant's namespace.
-func (s *Sender) secretScope(tenant tenancy.TenantID) string {
-	return secretScopeIn(s.cfg.ClusterID, tenant)
+// HasSecrets reports whether a tenant of the given cluster can use the secrets of a target.
+func HasSecrets(ctx context.Context, records *catalog.Catalog, clusterID string, tenant tenancy.TenantID, owner *internalv1.PushOwner) (bool, error) {
+	origin, name, _ := strings.Cut(strings.TrimPrefix(owner.GetSecretScope(), scopePrefix), "/")
+	switch {
+	case name != string(tenant):
+		return false, nil
+	case origin == clusterID:
+		return true, nil
+	default:
+		return records.InheritsSecrets(ctx, origin)
+	}
 }
 
-func secretScopeIn(clusterID string, tenant tenancy.TenantID) string {
-	return "push/" + clusterID + "/" + string(tenant)
-}
-
-// ownerOf describes the caller.
-func (s *Sender) ownerOf(ctx context.Context, ns namespace) (*internalv1.PushOwner, error) {
+// ownerOf describes the caller. current is the target's present owner, or nil.
+func (s *Sender) ownerOf(ctx context.Context, ns namespace, current *internalv1.PushOwner) (*internalv1.PushOwner, error) {
+	scope, err := s.secretScope(ctx, ns.tenant, current)
+	if err != nil {
+		return nil, err
+	}
 	p, _ := tenancy.FromContext(ctx)
-	owner := &internalv1.PushOwner{Actor: p.Actor(), Issuer: p.Issuer, Location: s.location(ns), SecretScope: s.secretScope(ns.tenant)}
+	owner := &internalv1.PushOwner{Actor: p.Actor(), Issuer: p.Issuer, Location: s.location(ns), SecretScope: scope}
 	if p.KeyID == "" {
 		return owner, nil
 	}

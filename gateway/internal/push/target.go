@@ -37,8 +37,12 @@ func (s *Sender) prepare(ctx context.Context, tenant tenancy.TenantID, t *target
 	if err != nil {
 		return err
 	}
+	scope, err := s.secretScope(ctx, tenant, t.record.GetOwner())
+	if err != nil {
+		return err
+	}
 	t.overlaps = overlaps
-	if opened, err := s.open(key, s.secretScope(tenant), t); err != nil {
+	if opened, err := s.open(key, scope, t); err != nil {
 		t.endpoint = func(context.Context, string, *webhook.Envelope) webhook.Result {
 			return webhook.Result{Outcome: webhook.Unreachable, Reason: err.Error()}
 		}

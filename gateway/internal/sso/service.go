@@ -3,6 +3,7 @@ package sso
 import (
 	"context"
 	"log/slog"
+	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -33,6 +34,8 @@ type Config struct {
 	APIURL, OpsURL string
 	// Issuers fetches the keys of tenants' providers, and decides which addresses they may have.
 	Issuers *oidc.Keys
+	// Dial connects to the operators' provider. It is nil except in tests.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Guard rate-limits failed sign-ins.
 	Guard *intercept.LoginLimiter
 	// Meter rate-limits administrative calls. It may be nil.
@@ -65,7 +68,7 @@ func New(cfg Config) *Service {
 	return &Service{
 		cfg: cfg, people: people, refreshing: make(map[sessionRef]*refresh), listings: turns.New(listingsOfNode),
 		tenantProviders:   newProviders(cfg.Issuers, cfg.Now),
-		operatorProviders: newProviders(oidc.New(oidc.Config{AllowPrivate: true, Now: cfg.Now, Log: cfg.Log}), cfg.Now),
+		operatorProviders: newProviders(oidc.New(oidc.Config{AllowPrivate: true, Dial: cfg.Dial, Now: cfg.Now, Log: cfg.Log}), cfg.Now),
 		granted:           newRateLimiter(time.Second, 200), denied: newRateLimiter(time.Minute, 20),
 	}
 }
