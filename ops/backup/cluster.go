@@ -53,7 +53,7 @@ type Copier struct {
 
 	// large is a semaphore for backups of more than largeBytes. Nil means unlimited.
 	large chan struct{}
-	// verified holds the packs that Verify has checked, because the sets of a chain share them.
+	// verified holds the packs and records that Verify has checked, because the sets of a chain share them.
 	verified map[string]bool
 	// reached is set once the cluster was reachable, and reported once an outage was passed to Trouble.
 	reached, reported bool

@@ -26,7 +26,8 @@
 //     minute.
 //  3. Store. The rows are written to the location, followed by the manifest. A tenant or cluster backup is a
 //     set, which contains catalog records and the names of namespace backups. The set of a large cluster stores
-//     small namespaces inline, in packs (pack.go).
+//     small namespaces inline, in packs (pack.go). A cluster set also names a backup of the audit log, usage and,
+//     if it is encrypted, the master keys and sessions (records.go).
 //  4. Restore. The rows are written to a shard under a new namespace ID, using the steps of a move. Until they
 //     are complete, the catalog lists that ID for cleanup, in case the restore is abandoned. One transaction
 //     then assigns the name. Revisions and fencing tokens resume above any that may have been issued since the

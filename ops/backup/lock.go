@@ -151,9 +151,9 @@ func (b *lockedBucket) extendNeeded(ctx context.Context, m *Manifest, until time
 // needs returns the folders of the backup's base and members.
 func (m *Manifest) needs() []string {
 	if m.Base == "" {
-		return m.Members
+		return m.contents()
 	}
-	return append([]string{m.Base}, m.Members...)
+	return append([]string{m.Base}, m.contents()...)
 }
 
 // extendFiles extends the locks of all files in a folder except the manifest.

@@ -37,6 +37,10 @@ type Manifest struct {
 	Missing []string `json:"missing,omitempty"`
 	// Packed is set only for a packed set. History then lists the packs.
 	Packed *Packing `json:"packed,omitempty"`
+	// Records is the folder with the records of a cluster set. It is empty below feature level 11.
+	Records string `json:"records,omitempty"`
+	// Omitted is stored for a cluster set. Use Omissions to read it.
+	Omitted []Omission `json:"omitted,omitempty"`
 	End
 	// EncryptedTo lists the public keys of the recipients. It is empty for an unencrypted backup.
 	EncryptedTo []string `json:"encrypted_to,omitempty"`
@@ -95,6 +99,14 @@ func (m *Manifest) Bytes() (sum int) {
 		sum += p.Bytes
 	}
 	return sum
+}
+
+// contents returns the folders that are part of a set.
+func (m *Manifest) contents() []string {
+	if m.Records == "" {
+		return m.Members
+	}
+	return append(slices.Clip(m.Members), m.Records)
 }
 
 func (m *Manifest) files() []Part { return slices.Concat(m.History, m.Parts) }
@@ -166,7 +178,7 @@ func decode(file string, data []byte) (*Manifest, error) {
 			return nil, damaged("lists an invalid part")
 		}
 	}
-	if strings.ContainsAny(m.Base+strings.Join(m.Members, ""), `/\`) {
+	if strings.ContainsAny(m.Base+m.Records+strings.Join(m.Members, ""), `/\`) {
 		return nil, damaged("lists an invalid folder")
 	}
 	return &m, nil

@@ -66,7 +66,7 @@ func (s *saving) savePacked(ctx context.Context, operators []byte) (*Found, erro
 	if err != nil {
 		return nil, err
 	}
-	p := &packing{saving: s, from: from, mark: marked.GetMark()}
+	p := &packing{saving: s, from: from, mark: marked.GetMark(), members: members{finish: s.finishCluster}}
 	for _, shard := range marked.GetUnreachedShards() {
 		p.members.missing = append(p.members.missing, fmt.Sprintf("recent changes on shard %d", shard))
 	}
@@ -100,6 +100,9 @@ func (s *saving) packedBase(ctx context.Context) (*Found, error) {
 	base, err := s.copier.newest(ctx, s.earlier[clusterName], s.cluster)
 	if err != nil || base == nil || base.Packed == nil || len(base.Packed.Mark) == 0 || !s.copier.Keys.sameAs(base.Manifest) {
 		return nil, err
+	}
+	if s.records != nil && base.Records == "" { // its tenants may lack the numbers that the records refer to
+		return nil, nil
 	}
 	if base, err = s.copier.usable(ctx, base, "taking a full backup"); err != nil || base == nil {
 		return nil, err

@@ -166,7 +166,7 @@ func keepNeeded(plan []Fate) {
 		if b.Base != "" {
 			keep(b.Base, "needed by "+b.Folder)
 		}
-		for _, member := range b.Members {
+		for _, member := range b.contents() {
 			keep(member, "part of "+b.Folder)
 		}
 	}

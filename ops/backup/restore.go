@@ -301,7 +301,7 @@ func (c *Copier) Verify(ctx context.Context, b *Found) error {
 				return err
 			}
 		}
-		if b.Packed != nil {
+		if b.Packed != nil || b.IsRecords() {
 			c.verified[part.path()] = true
 		}
 		done += part.RowsBytes

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"math"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -45,6 +46,8 @@ type Runner struct {
 	// last is the time of the newest backup in Unix milliseconds, or 0 if unknown.
 	last     atomic.Int64
 	failures prometheus.Counter
+	// omitted lists the omissions of the previous backup, so that they are not logged after every backup.
+	omitted []Omission
 }
 
 // NewRunner creates a Runner and registers its metrics.
@@ -141,6 +144,12 @@ func (r *Runner) backUpIfDue(ctx context.Context) error {
 	}
 	r.last.Store(made.Time.UnixMilli())
 	r.log.Info("cluster backup completed", "folder", made.Folder, "took", r.now().Sub(began))
+	if omitted := made.Omissions(); !slices.Equal(omitted, r.omitted) {
+		if r.omitted = omitted; len(omitted) > 0 {
+			r.log.Warn("cluster backups omit data that a restore in a new cluster needs", "omitted", omitted,
+				"advice", "a complete backup requires --backup-encrypt-to and feature level 11")
+		}
+	}
 	if len(made.Missing) > 0 {
 		r.failures.Inc()
 		r.log.Warn("cluster backup is incomplete", "folder", made.Folder, "missing", made.Missing)

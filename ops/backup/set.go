@@ -21,7 +21,7 @@ import (
 //	acme.20261220T114231Z/part-000001.zst       the tenant's catalog records, from AdminService.ExportTenant
 //	                      manifest.json         the folders of its namespace backups
 //	_cluster.20261220T114231Z/part-000001.zst   the operators, from AdminService.ExportOperators
-//	                          manifest.json     the folders of its tenant sets
+//	                          manifest.json     the folders of its tenant sets, and of its records (records.go)
 //
 // Members are ordinary backups, each taken at a different time. They are written before the set (F1).
 
@@ -78,6 +78,11 @@ func (c *Copier) saveSet(ctx context.Context, cluster, tenant string, now time.T
 // finishSet writes a set's catalog state and manifest.
 func finishSet(ctx context.Context, w *Writer, state []byte, members members, end End) (*Manifest, error) {
 	w.manifest.Members, w.manifest.Missing = members.folders, members.missing
+	if members.finish != nil {
+		if err := members.finish(ctx, &w.manifest); err != nil {
+			return nil, err
+		}
+	}
 	if err := w.Add(ctx, nil, append(binary.AppendUvarint(nil, uint64(len(state))), state...)); err != nil {
 		return nil, err
 	}
@@ -222,7 +227,7 @@ func WithMembers(ctx context.Context, place Place, list []Found) []Found {
 		if list[i].Err != nil {
 			continue
 		}
-		needed := list[i].Members
+		needed := list[i].contents()
 		if list[i].Packed != nil && list[i].Base != "" { // a packed set inherits its base's members
 			needed = append(slices.Clip(needed), list[i].Base)
 		}

@@ -31,6 +31,9 @@ type saving struct {
 	cluster string
 	// earlier holds the existing folders by prefix. It is nil for a full backup.
 	earlier map[string][]string
+	// isOwner and records are set for a cluster set. records is nil if the cluster cannot export them.
+	isOwner bool
+	records *savedRecords
 }
 
 func (c *Copier) newSaving(ctx context.Context, cluster string, incremental bool) (s *saving, err error) {
@@ -61,8 +64,9 @@ func (c *Copier) clusterID(ctx context.Context) (string, error) {
 	return page.GetClusterId(), err
 }
 
-// SaveCluster backs up all tenants that are not being deleted. operators reports whether the backup includes
-// operator credentials, which requires the owner role.
+// SaveCluster backs up all tenants that are not being deleted, the audit log and usage. operators reports whether the backup
+// includes operator credentials, which requires the owner role. If it does and is encrypted, it also includes the master keys and
+// sessions. Omissions lists what it lacks.
 func (c *Copier) SaveCluster(ctx context.Context, incremental bool) (made *Found, operators bool, err error) {
 	began := c.now()
 	cluster, err := c.clusterID(ctx)
@@ -77,12 +81,24 @@ func (c *Copier) SaveCluster(ctx context.Context, incremental bool) (made *Found
 	if err != nil {
 		return nil, false, err
 	}
-	if made, err = s.savePacked(ctx, exported.GetState()); made != nil || err != nil {
-		return made, operators, err
+	s.isOwner = operators
+	if s.records, err = s.saveRecords(ctx, began); err != nil {
+		return nil, false, err
+	}
+	if made, err = s.allTenants(ctx, began, exported.GetState()); err != nil {
+		return nil, false, errors.Join(err, s.records.discard(ctx))
+	}
+	return made, operators, nil
+}
+
+// allTenants backs up the tenants, and writes the cluster set.
+func (s *saving) allTenants(ctx context.Context, began time.Time, operators []byte) (*Found, error) {
+	if made, err := s.savePacked(ctx, operators); made != nil || err != nil {
+		return made, err
 	}
 	tenants, err := s.listTenants(ctx)
 	if err != nil {
-		return nil, false, err
+		return nil, err
 	}
 	members, err := s.members(ctx, tenants, func(ctx context.Context, tenant string) (*Found, error) {
 		set, err := s.tenant(ctx, tenant)
@@ -92,10 +108,21 @@ func (c *Copier) SaveCluster(ctx context.Context, incremental bool) (made *Found
 		return set, err
 	})
 	if err != nil {
-		return nil, false, err
+		return nil, err
 	}
-	made, err = c.saveSet(ctx, cluster, "", began, exported.GetState(), members)
-	return made, operators, err
+	members.finish = s.finishCluster
+	return s.copier.saveSet(ctx, s.cluster, "", began, operators, members)
+}
+
+// finishCluster completes the records, and the manifest of the cluster set.
+func (s *saving) finishCluster(ctx context.Context, set *Manifest) error {
+	if !s.isOwner {
+		set.Omitted = []Omission{OmitsOperators}
+	}
+	if s.records == nil {
+		return nil
+	}
+	return s.records.finish(ctx, set)
 }
 
 // listTenants lists the tenants that are not being deleted.
@@ -122,6 +149,8 @@ type members struct {
 	folders []string
 	// missing names the members that could not be backed up.
 	missing []string
+	// finish is called just before the set is written, and can change its manifest. It may be nil.
+	finish func(context.Context, *Manifest) error
 }
 
 // members backs up the members of a set. A failed member falls back to its last backup, or is listed as

@@ -27,7 +27,13 @@ func (o *internalOperator) Operator(_ context.Context, name string) (*catalog.Op
 	return (*catalog.Operator)(o), nil
 }
 
-// asOperator returns an in-process AdminService client, whose actions appear in the audit log under name.
+// operatorClient is a client of the services that backups use.
+type operatorClient struct {
+	adminv1connect.AdminServiceClient
+	adminv1connect.ClusterBackupServiceClient
+}
+
+// asOperator returns an in-process client, whose actions appear in the audit log under name.
 func asOperator(cfg admin.Config, name string) (adminv1connect.AdminServiceClient, error) {
 	key, secret, err := auth.GenerateOperatorKey(name, rand.Reader)
 	if err != nil {
@@ -42,8 +48,9 @@ func asOperator(cfg admin.Config, name string) (adminv1connect.AdminServiceClien
 			return next(ctx, req)
 		}
 	})
-	return adminv1connect.NewAdminServiceClient(&http.Client{Transport: inProcessTransport{handler}}, "http://"+name+".inside",
-		connect.WithInterceptors(bearer), connect.WithAcceptCompression("gzip", nil, nil)), nil
+	client, url := &http.Client{Transport: inProcessTransport{handler}}, "http://"+name+".inside"
+	options := connect.WithClientOptions(connect.WithInterceptors(bearer), connect.WithAcceptCompression("gzip", nil, nil))
+	return operatorClient{adminv1connect.NewAdminServiceClient(client, url, options), adminv1connect.NewClusterBackupServiceClient(client, url, options)}, nil
 }
 
 // inProcessTransport sends requests directly to a handler.

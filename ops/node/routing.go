@@ -84,7 +84,7 @@ func (m *middleware) start(ctx context.Context) (func() error, error) {
 	m.loginLimiter, m.requests = intercept.NewLoginLimiter(m.cfg.System.Now, m.metrics), intercept.NewMetrics(m.metrics)
 	m.unread = unread.New(unread.BytesMax)
 	m.keyUses = intercept.NewKeyUses(m.routing.catalog, m.cfg.System.Now, m.log)
-	issuers := oidc.New(oidc.Config{AllowPrivate: m.cfg.PrivateIssuers, Now: m.cfg.System.Now, Log: m.log})
+	issuers := oidc.New(oidc.Config{AllowPrivate: m.cfg.PrivateIssuers, Dial: m.cfg.System.DialTarget, Now: m.cfg.System.Now, Log: m.log})
 	stop := m.startSSO(ctx, issuers)
 	m.authenticator = intercept.NewAuthenticator(intercept.AuthConfig{
 		Records: m.routing.catalog, ClusterID: m.clusterID(), Uses: m.keyUses, Guard: m.loginLimiter, Now: m.cfg.System.Now,

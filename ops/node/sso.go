@@ -15,7 +15,7 @@ func (m *middleware) startSSO(ctx context.Context, issuers *oidc.Keys) (stop fun
 	m.sso = gateway.NewSSO(gateway.SSOConfig{
 		APIURL:  browserURL(cmp.Or(m.cfg.PublicAPIURL, m.ports.get(apiListener).endpoint())),
 		OpsURL:  browserURL(cmp.Or(m.cfg.PublicOpsURL, m.ports.get(opsListener).endpoint())),
-		Catalog: m.routing.catalog, Issuers: issuers, Guard: m.loginLimiter, Meter: m.routing.meter, Now: m.cfg.System.Now, Log: m.log,
+		Catalog: m.routing.catalog, Issuers: issuers, Dial: m.cfg.System.DialTarget, Guard: m.loginLimiter, Meter: m.routing.meter, Now: m.cfg.System.Now, Log: m.log,
 	})
 	return func() error {
 		ctx, cancel := m.life.stopContext(ctx, clientsDeadline)

@@ -19,7 +19,8 @@ type System struct {
 	Listen func(ctx context.Context, address string) (net.Listener, error)
 	// Dial connects to another node. The dialer has the timeout and the local address.
 	Dial func(ctx context.Context, dialer *net.Dialer, address string) (net.Conn, error)
-	// DialTarget connects to push targets. It is only for tests, because the address is then checked after connecting.
+	// DialTarget connects to push targets, and to OpenID Connect providers that may have private addresses. It is only for tests,
+	// because the address of a push target is then checked after connecting.
 	DialTarget func(ctx context.Context, network, address string) (net.Conn, error)
 	// FS writes the store, the Raft logs and the snapshots. It must wrap the real file system, because some reads do
 	// not go through it. Nor do the small files of the data directory, which are synced through package fsync.

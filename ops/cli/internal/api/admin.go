@@ -170,7 +170,13 @@ func NewAdminClient(urls, caFile, token string, dial term.DialFunc) (AdminClient
 	if err != nil {
 		return nil, err
 	}
-	return clientAt(at, adminv1connect.NewAdminServiceClient), nil
+	return adminClient{clientAt(at, adminv1connect.NewAdminServiceClient), clientAt(at, adminv1connect.NewClusterBackupServiceClient)}, nil
+}
+
+// adminClient lets a backup.Copier copy the cluster's records too.
+type adminClient struct {
+	AdminClient
+	ClusterBackupClient
 }
 
 // Credential selects the ops port, and returns the credential for it.

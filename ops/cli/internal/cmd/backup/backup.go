@@ -29,19 +29,21 @@ func NewCommand(env *term.Env) *cobra.Command {
 
 // backupJSON is the JSON output for a backup.
 type backupJSON struct {
-	Path      string      `json:"path"`
-	Tenant    string      `json:"tenant,omitempty"`
-	Namespace string      `json:"namespace,omitempty"`
-	Time      *time.Time  `json:"time,omitempty"`
-	Revision  uint64      `json:"revision,omitempty,string"`
-	Keys      uint64      `json:"keys,omitempty,string"`
-	Base      string      `json:"base,omitempty"`
-	Members   int         `json:"members,omitempty"`
-	Packed    *packedJSON `json:"packed,omitempty"`
-	Missing   []string    `json:"missing,omitempty"`
-	Encrypted bool        `json:"encrypted,omitempty"`
-	Bytes     int         `json:"bytes,omitempty"`
-	Error     string      `json:"error,omitempty"`
+	Path      string            `json:"path"`
+	Tenant    string            `json:"tenant,omitempty"`
+	Namespace string            `json:"namespace,omitempty"`
+	Time      *time.Time        `json:"time,omitempty"`
+	Revision  uint64            `json:"revision,omitempty,string"`
+	Keys      uint64            `json:"keys,omitempty,string"`
+	Base      string            `json:"base,omitempty"`
+	Members   int               `json:"members,omitempty"`
+	Packed    *packedJSON       `json:"packed,omitempty"`
+	Missing   []string          `json:"missing,omitempty"`
+	Records   string            `json:"records,omitempty"`
+	Omitted   []backup.Omission `json:"omitted,omitempty"`
+	Encrypted bool              `json:"encrypted,omitempty"`
+	Bytes     int               `json:"bytes,omitempty"`
+	Error     string            `json:"error,omitempty"`
 }
 
 // packedJSON counts the records in a packed set. An incremental set contains only the changed records.
@@ -64,6 +66,7 @@ func backupToJSON(at location, folder string, m *backup.Manifest, err error) bac
 	if m != nil {
 		result.Tenant, result.Namespace, result.Time, result.Revision, result.Keys, result.Bytes = m.Tenant, m.Namespace, &m.Time, m.Revision, m.Keys, m.Bytes()
 		result.Base, result.Members, result.Missing, result.Encrypted = m.Base, len(m.Members), m.Missing, len(m.EncryptedTo) > 0
+		result.Records, result.Omitted = m.Records, m.Omissions()
 		if m.Packed != nil {
 			result.Packed = &packedJSON{m.Packed.Tenants, m.Packed.Namespaces}
 		}

@@ -32,7 +32,9 @@ It includes keys and their history, leases, locks, queues, schedules, configurat
 With --encrypt-to, reading the backup requires the private key, but creating it does not.
 
 A tenant backup contains each of its namespaces, and its plan, limits, issuers and API key hashes.
---all backs up every tenant. If an owner runs it, it also includes the operator credentials.
+--all backs up every tenant, the audit log and usage. If an owner runs it, it also includes the
+operator credentials and, with --encrypt-to, the secrets: AWS access keys, the secrets of push
+targets, and single sign-on secrets and sessions. The command lists what the backup lacks.
 
 LOCATION is a local directory or a bucket: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or
 azblob://CONTAINER/PREFIX.`,
@@ -90,9 +92,9 @@ func setArgs(all *bool) cobra.PositionalArgs {
 // createSet backs up a tenant, or the cluster if no tenant is given.
 func createSet(ctx context.Context, out *output.Printer, copier *backup.Copier, place location, tenant []string, incremental bool) (err error) {
 	var made *backup.Found
-	what, members, operators := "the cluster", "tenants", true
+	what, members := "the cluster", "tenants"
 	if len(tenant) == 0 {
-		made, operators, err = copier.SaveCluster(ctx, incremental)
+		made, _, err = copier.SaveCluster(ctx, incremental)
 	} else {
 		what, members = tenant[0], "namespaces"
 		made, err = copier.SaveTenant(ctx, tenant[0], incremental)
@@ -100,9 +102,7 @@ func createSet(ctx context.Context, out *output.Printer, copier *backup.Copier, 
 	if err != nil {
 		return err
 	}
-	if !operators {
-		out.Note("skipped the operator credentials: only an owner can back them up")
-	}
+	warnOfOmissions(out.Env, "after a restore of this backup in another cluster, these will be missing", made.Manifest, made.Omissions())
 	contents := fmt.Sprintf("%d %s", len(made.Members), members)
 	if made.Packed != nil {
 		contents = packedText(made.Manifest)

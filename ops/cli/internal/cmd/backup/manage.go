@@ -49,6 +49,8 @@ func printBackups(out *output.Printer, at location, list []backup.Found, state s
 			row[2], row[3] = "", fmt.Sprintf("of %d backups", one.Members)
 			if b.Packed != nil {
 				row[3] = packedText(b.Manifest)
+			} else if b.IsRecords() {
+				row[3] = "audit log and usage"
 			}
 		}
 		row[5] = stateText(one, state)
@@ -74,6 +76,9 @@ func stateText(b backupJSON, state string) string {
 	}
 	if len(b.Missing) > 0 {
 		words = append(words, "lacks "+strings.Join(b.Missing, " and "))
+	}
+	if b.Tenant == "" && len(b.Omitted) > 0 { // every tenant backup has the same omissions
+		words = append(words, "omits "+strings.Trim(fmt.Sprint(b.Omitted), "[]"))
 	}
 	return strings.Join(words, ", ")
 }

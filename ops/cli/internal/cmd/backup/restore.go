@@ -23,14 +23,15 @@ import (
 
 // restoreOptions holds the flags of `backup restore`.
 type restoreOptions struct {
-	env       *term.Env
-	admin     *api.AdminOptions
-	locations locationFlags
-	at        cmdline.PastTime
-	from      string
-	all       bool
-	apiKeys   string
-	yes       bool
+	env         *term.Env
+	admin       *api.AdminOptions
+	locations   locationFlags
+	at          cmdline.PastTime
+	from        string
+	all         bool
+	apiKeys     string
+	yes         bool
+	skipRecords bool
 }
 
 func newRestoreCommand(env *term.Env) *cobra.Command {
@@ -46,8 +47,10 @@ existing watches must start over.
 
 Restoring a tenant restores its namespaces, plan, limits, issuers and API keys, and requires an
 owner credential. The tenant must not exist or must have no data, and gets access once it is fully
-restored. --all restores every tenant in a cluster backup, and the operator credentials. If the
-command is interrupted, run it again to resume.`,
+restored. --all restores every tenant in a cluster backup, the operator credentials, the audit log
+and usage. From an encrypted backup, it also restores AWS access keys, the secrets of push targets,
+and single sign-on secrets and sessions. The command first lists what will be missing. Credentials
+that were revoked after the backup work again. If the command is interrupted, run it again to resume.`,
 		Example: `  $ flotilla backup restore backups/acme.live.20261220T114231Z acme/live
   $ flotilla backup restore backups acme
   $ flotilla backup restore backups --all --api-keys new`,
@@ -57,8 +60,9 @@ command is interrupted, run it again to resume.`,
 	cmd.Flags().Var(&r.at, "at", "restore keys as of this time, between two backups in LOCATION; other data comes from the earlier backup")
 	cmd.Flags().StringVar(&r.from, "from", "", "source TENANT/NAMESPACE or TENANT, if LOCATION contains several (default: same as the destination)")
 	cmd.Flags().BoolVar(&r.all, "all", false, "restore all tenants of a cluster")
-	cmd.Flags().StringVar(&r.apiKeys, "api-keys", r.apiKeys, "for tenants: keep restores the API keys; new creates one key per tenant and restores no operators")
+	cmd.Flags().StringVar(&r.apiKeys, "api-keys", r.apiKeys, "for tenants: keep restores the API keys; new creates one key per tenant and restores no operators or sessions")
 	cmd.Flags().BoolVar(&r.yes, "yes", false, "replace empty tenants without confirmation")
+	cmd.Flags().BoolVar(&r.skipRecords, "skip-records", false, "with --all, restore no secrets, sessions, audit log or usage, for example in a test cluster")
 	cmd.MarkFlagsMutuallyExclusive("all", "at")
 	cmd.MarkFlagsMutuallyExclusive("all", "from")
 	r.locations.bindReading(cmd.Flags())
@@ -68,6 +72,8 @@ command is interrupted, run it again to resume.`,
 
 func (r *restoreOptions) run(ctx context.Context, args []string) error {
 	switch {
+	case r.skipRecords && !r.all:
+		return exit.Usagef("--skip-records requires --all")
 	case r.all:
 		return r.tenants(ctx, args[0], "")
 	case strings.Contains(args[1], "/"):
@@ -259,18 +265,36 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 	if err != nil {
 		return err
 	}
+	records, err := r.planRecords(ctx, copier, set, newKeys)
+	if err != nil {
+		return err
+	}
+	if !r.all && tenant != set.Tenant { // secrets are bound to the tenant's name
+		for _, o := range []backup.Omission{backup.OmitsPushSecrets, backup.OmitsSSOSecrets} {
+			if !slices.Contains(records.Omitted, o) {
+				records.Omitted = append(records.Omitted, o)
+			}
+		}
+	}
 	found := len(plans)
 	plans = slices.DeleteFunc(plans, func(plan *backup.TenantPlan) bool { return plan.Done })
-	if found > 0 && len(plans) == 0 {
+	if found > 0 && len(plans) == 0 && !records.Pending {
 		return errRestoredBefore
 	}
 	if done := found - len(plans); done > 0 {
 		term.Writef(r.env.Err, "skipping %d tenants that an earlier run restored\n", done)
+		if records.Pending && !records.Begun {
+			r.env.Note("warning: those tenants were restored without the cluster's records, so their earlier usage and their own view of the audit log stay missing")
+		}
 	}
-	if replaced := printPlans(r.env, plans); replaced > 0 && !r.yes && r.env.Declines(ctx, "Continue? (--yes skips this question)", false) {
+	replaced := printPlans(r.env, plans)
+	warnOfRevocations(r.env, set.Manifest, newKeys)
+	warnOfOmissions(r.env, "after this restore, these will be missing", set.Manifest, records.Omitted)
+	if replaced > 0 && !r.yes && r.env.Declines(ctx, "Continue? (--yes skips this question)", false) {
 		return errNotRestored
 	}
-	if r.all && !newKeys {
+	// The operators come before any tenant. If an earlier run got further, restoring them again would undo later deletions.
+	if resumed := found > len(plans) && records.Begun && records.Pending; r.all && !newKeys && !resumed {
 		taken, err := copier.RestoreOperators(ctx, set)
 		if err != nil {
 			return err
@@ -279,12 +303,42 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 			r.env.Notef("skipped these operators because their names are already in use: %s", strings.Join(taken, ", "))
 		}
 	}
+	return r.apply(ctx, copier, plans, records, newKeys)
+}
+
+// planRecords plans the restore of the cluster's records, or finds what will be missing without them.
+func (r *restoreOptions) planRecords(ctx context.Context, copier *backup.Copier, set *backup.Found, newKeys bool) (*backup.RecordsPlan, error) {
+	if !r.all || r.skipRecords {
+		return copier.PlanWithoutRecords(ctx, set, newKeys)
+	}
+	plan, err := copier.PlanRecords(ctx, set, newKeys)
+	if _, damaged := errors.AsType[*backup.DamagedError](err); damaged {
+		r.env.Note("--skip-records restores the tenants without secrets, the audit log and usage")
+	}
+	return plan, err
+}
+
+// apply restores the records last, so that a long audit log does not keep clients waiting.
+func (r *restoreOptions) apply(ctx context.Context, copier *backup.Copier, plans []*backup.TenantPlan, records *backup.RecordsPlan, newKeys bool) error {
+	if err := copier.BeginRecords(ctx, records); err != nil {
+		return err
+	}
 	restored := newRestoredList(r.env, r.admin.Out.JSON, newKeys, plans)
+	if slices.Contains(records.Omitted, backup.OmitsAWSAccessKeys) {
+		restored.oldKeys += ", except as AWS access keys"
+	}
 	copier.Progress = restored.bar.Draw
-	err = copier.RestoreTenants(ctx, plans, restored.add)
+	err := copier.RestoreTenants(ctx, plans, restored.add)
 	restored.addUnconfirmed(plans)
-	WarnOfPausedTargets(r.env, copier)
-	return errors.Join(restored.end(), err)
+	printErr := restored.end()
+	if copier.PushTargets.Load() {
+		r.env.Note("warning: push targets are paused: once the original no longer delivers, resume them with 'flotilla push resume-restored'")
+	}
+	if err == nil {
+		copier.Progress = output.NewProgressBar(r.env).Draw
+		err = copier.RestoreRecords(ctx, records)
+	}
+	return errors.Join(printErr, err)
 }
 
 func planRestore(ctx context.Context, copier *backup.Copier, set *backup.Found, tenant string, newKeys bool) ([]*backup.TenantPlan, error) {
@@ -328,6 +382,8 @@ type restoredList struct {
 	env    *term.Env
 	bar    *output.ProgressBar
 	asJSON bool
+	// oldKeys describes the API keys of a tenant that gets no new key.
+	oldKeys string
 	// widest is the length of the longest name.
 	widest, shown int
 	times         map[string]time.Time
@@ -335,7 +391,7 @@ type restoredList struct {
 }
 
 func newRestoredList(env *term.Env, asJSON, newKeys bool, plans []*backup.TenantPlan) *restoredList {
-	l := &restoredList{env: env, bar: output.NewProgressBar(env), asJSON: asJSON, widest: len("TENANT"), times: make(map[string]time.Time)}
+	l := &restoredList{env: env, bar: output.NewProgressBar(env), asJSON: asJSON, oldKeys: "as before", widest: len("TENANT"), times: make(map[string]time.Time)}
 	for _, plan := range plans {
 		l.widest, l.times[plan.Tenant] = max(l.widest, len(plan.Tenant)), plan.Set.Time
 	}
@@ -381,7 +437,7 @@ func (l *restoredList) print(t backup.RestoredTenant, unconfirmed bool) {
 	if l.shown == 1 {
 		l.write(fmt.Sprintf("%-*s  NAMESPACES  API KEYS\n", l.widest, "TENANT"))
 	}
-	l.write(fmt.Sprintf("%-*s  %-10d  %s\n", l.widest, t.Tenant, t.Namespaces, cmp.Or(t.APIKey, "as before")))
+	l.write(fmt.Sprintf("%-*s  %-10d  %s\n", l.widest, t.Tenant, t.Namespaces, cmp.Or(t.APIKey, l.oldKeys)))
 }
 
 // end closes the JSON array, and returns any write errors.

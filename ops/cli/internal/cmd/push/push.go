@@ -23,7 +23,8 @@ func NewCommand(env *term.Env) *cobra.Command {
 	return cmdline.Group("push", "Deliver a queue's messages to a URL",
 		newSetCommand(env), newGetCommand(env), newListCommand(env), newTestCommand(env), newRotateCommand(env), newDeleteCommand(env),
 		actionCommand(env, "pause", "Pause a push target; messages wait in the queue", (*flotilla.PushTargets).Pause),
-		actionCommand(env, "resume", "Resume a push target that is paused, disabled, slowed or down", (*flotilla.PushTargets).Resume))
+		actionCommand(env, "resume", "Resume a push target that is paused, disabled, slowed or down", (*flotilla.PushTargets).Resume),
+		newResumeRestoredCommand(env))
 }
 
 func newSetCommand(env *term.Env) *cobra.Command {

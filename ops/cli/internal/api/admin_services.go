@@ -13,20 +13,32 @@ import (
 // QuarantineClient manages halted shards and quarantined namespaces.
 type QuarantineClient = adminv1connect.QuarantineServiceClient
 
+// ClusterBackupClient backs up and restores a cluster's records, and resumes its push targets.
+type ClusterBackupClient = adminv1connect.ClusterBackupServiceClient
+
 // QuarantineCommand is LongAdminCommand for a QuarantineClient. Each call has its own timeout, so that prompts do not count.
 func QuarantineCommand(env *term.Env, cmd *cobra.Command, run RunFunc[QuarantineClient]) *cobra.Command {
+	return adminServiceCommand(env, cmd, adminv1connect.NewQuarantineServiceClient, run)
+}
+
+// ClusterBackupCommand is QuarantineCommand for a ClusterBackupClient.
+func ClusterBackupCommand(env *term.Env, cmd *cobra.Command, run RunFunc[ClusterBackupClient]) *cobra.Command {
+	return adminServiceCommand(env, cmd, adminv1connect.NewClusterBackupServiceClient, run)
+}
+
+func adminServiceCommand[C any](env *term.Env, cmd *cobra.Command, create constructor[C], run RunFunc[C]) *cobra.Command {
 	opts := BindAdmin(env, cmd)
-	return withClient(cmd, opts.Out, func() (QuarantineClient, error) {
+	return withClient(cmd, opts.Out, func() (client C, err error) {
 		token, err := opts.Credential()
 		if err != nil {
-			return nil, err
+			return client, err
 		}
 		at, err := adminEndpoint(opts.URL, opts.caFile, token, opts.Out.Dial)
 		if err != nil {
-			return nil, err
+			return client, err
 		}
 		at.options = append(at.options, connect.WithInterceptors(connect.UnaryInterceptorFunc(limitCall)))
-		return clientAt(at, adminv1connect.NewQuarantineServiceClient), nil
+		return clientAt(at, create), nil
 	}, run)
 }
 

@@ -1,0 +1,101 @@
+package backup
+
+import (
+	"context"
+	"slices"
+
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+)
+
+// The data that belongs to no tenant backup has a folder of its own, which the cluster set names:
+//
+//	_records.20261220T114231Z/history-000001.zst   the audit log and usage, from ClusterBackupService.ReadRecords
+//	                          part-000001.zst      the other records, such as sessions
+//	                          part-000002.zst      the last part: the state from ClusterBackupService.ExportCluster
+//	                          manifest.json        the mark for the next incremental backup
+//
+// The folder is chained, verified, locked and pruned like a namespace backup. Older releases restore the set without it.
+//
+// F3: the master keys and sessions are requested only if the files are encrypted. They are never in a manifest.
+
+// recordsName is the folder prefix of a cluster's records. It is not a valid tenant name.
+const recordsName = "_records"
+
+// A recordsCluster is a Cluster that is also a ClusterBackupService client. Other clusters back up and restore no records.
+type recordsCluster interface {
+	ReadRecords(ctx context.Context, req *adminv1.ReadRecordsRequest) (*adminv1.ReadRecordsResponse, error)
+	ExportCluster(ctx context.Context, req *adminv1.ExportClusterRequest) (*adminv1.ExportClusterResponse, error)
+	BeginClusterRestore(ctx context.Context, req *adminv1.BeginClusterRestoreRequest) (*adminv1.BeginClusterRestoreResponse, error)
+	WriteRecords(ctx context.Context, req *adminv1.WriteRecordsRequest) (*adminv1.WriteRecordsResponse, error)
+}
+
+// IsRecords reports whether this is the backup of a cluster's records, which is part of a cluster backup.
+func (m *Manifest) IsRecords() bool { return m.Tenant == recordsName }
+
+// An Omission is something that a restore in another cluster does not bring back.
+type Omission string
+
+// The omissions. Their values are stored in manifests.
+const (
+	OmitsOperators     Omission = "operators"
+	OmitsAWSAccessKeys Omission = "aws-access-keys"
+	OmitsPushSecrets   Omission = "push-secrets"
+	OmitsSSOSecrets    Omission = "sso-secrets"
+	OmitsSessions      Omission = "sessions"
+	OmitsAuditLog      Omission = "audit-log"
+	OmitsUsage         Omission = "usage"
+	OmitsEtcdRoles     Omission = "unassigned-etcd-roles"
+	OmitsDeletedUsage  Omission = "usage-of-deleted-namespaces"
+)
+
+// Describe says what is missing, and what users must do about it after a restore.
+func (o Omission) Describe() string {
+	switch o {
+	case OmitsOperators:
+		return "operator credentials, and the operators' single sign-on provider"
+	case OmitsAWSAccessKeys:
+		return "AWS access keys: SQS clients are rejected until their keys are rotated with 'flotilla key rotate --aws'"
+	case OmitsPushSecrets:
+		return "signing secrets and secret headers of push targets: supply them again with 'flotilla push set'"
+	case OmitsSSOSecrets:
+		return "single sign-on client secrets: nobody can sign in until they are supplied again with 'flotilla sso set'"
+	case OmitsSessions:
+		return "single sign-on sessions: people must sign in again"
+	case OmitsAuditLog:
+		return "the audit log"
+	case OmitsUsage:
+		return "usage and bills, and the last-use times of API keys"
+	case OmitsEtcdRoles:
+		return "etcd roles that no user has"
+	case OmitsDeletedUsage:
+		return "the storage usage of recently deleted namespaces on shards that were unavailable"
+	default: // from a newer version
+		return string(o)
+	}
+}
+
+// Omissions lists what a tenant or cluster backup lacks for a restore in another cluster.
+func (m *Manifest) Omissions() []Omission {
+	switch {
+	case !m.IsSet() || m.IsRecords():
+		return nil
+	case m.Tenant != "":
+		return tenantOmissions()
+	case m.Records == "":
+		return m.omissionsWithoutRecords()
+	default:
+		return m.Omitted
+	}
+}
+
+func tenantOmissions() []Omission {
+	return []Omission{OmitsAWSAccessKeys, OmitsPushSecrets, OmitsSSOSecrets, OmitsSessions, OmitsAuditLog, OmitsUsage}
+}
+
+// omissionsWithoutRecords lists what a cluster set lacks without the folder of its records.
+func (m *Manifest) omissionsWithoutRecords() (list []Omission) {
+	if slices.Contains(m.Omitted, OmitsOperators) {
+		list = append(list, OmitsOperators)
+	}
+	return append(append(list, tenantOmissions()...), OmitsEtcdRoles)
+}

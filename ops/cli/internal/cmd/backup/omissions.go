@@ -1,0 +1,42 @@
+package backup
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/flotillakv/flotilla/ops/backup"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+)
+
+// warnOfOmissions lists what a backup lacks, and says how to get a complete one.
+func warnOfOmissions(env *term.Env, heading string, set *backup.Manifest, omitted []backup.Omission) {
+	if len(omitted) == 0 {
+		return
+	}
+	lines := []string{"warning: " + heading + ":"}
+	for _, o := range omitted {
+		lines = append(lines, "  - "+o.Describe())
+	}
+	lacksSecrets := slices.Contains(set.Omitted, backup.OmitsAWSAccessKeys) || slices.Contains(set.Omitted, backup.OmitsPushSecrets)
+	switch {
+	case set.Tenant != "":
+		lines = append(lines, "To keep these, back up the cluster with --all and --encrypt-to, and restore it with --all.")
+	case set.Records == "":
+		lines = append(lines, "Backups from below feature level 11 contain no secrets, audit log or usage.")
+	case slices.Contains(set.Omitted, backup.OmitsOperators):
+		lines = append(lines, "Only an owner can back up operator credentials, and secrets also require --encrypt-to.")
+	case lacksSecrets:
+		lines = append(lines, "An unencrypted backup contains no secrets. To include them, back up with --encrypt-to.")
+	}
+	term.Writeln(env.Err, strings.Join(lines, "\n"))
+}
+
+// warnOfRevocations says that a restore brings back the access that was withdrawn after the backup.
+func warnOfRevocations(env *term.Env, set *backup.Manifest, newKeys bool) {
+	what, advice := "API keys and other credentials, issuers, roles and allow-lists", "Repeat those changes after the restore, or use --api-keys new."
+	if newKeys {
+		what, advice = "Issuers, single sign-on roles and allow-lists", "Repeat those changes after the restore."
+	}
+	term.Writef(env.Err, "warning: revocations after %s are undone. %s return to their state at that time. %s\n", set.Time.Format(time.RFC3339), what, advice)
+}
