@@ -62,6 +62,7 @@ func TestClusterBacksItselfUp(t *testing.T) {
 				c.Nodes[acts].Start(t)
 			}
 		}
+		require.Contains(t, last, "audit log and usage")
 		result := c.Operate(t, 0, "backup", "restore", place, "test/copy", "--from", "test/default")
 		require.Equal(t, done, result.Code, result.Stderr)
 		for _, key := range []string{"greeting", "round-0", "round-1"} {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -132,6 +133,33 @@ func TestPushIsPausedInAnotherCluster(t *testing.T) {
 			require.True(t, copied.requireResumes(r).signedWith(secret))
 			require.Regexp(t, `push_target_down\{.*\} 0`, scraper.get(t, "/v1/metrics").ok(t).body)
 		}
+	})
+}
+
+func TestRestoredTenantsTargetsAreResumedInPages(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		dev, backups := process.Dev(t), t.TempDir()
+		key := regexp.MustCompile(`flk_\S+`).FindString(operate(t, dev, done, "tenant create acme --plan unlimited"))
+		operate(t, dev, done, "namespace create --tenant acme second")
+		r, u := newPushReceiver(t, nil), newPushUser(t, dev.Info.APIURL, key, "second")
+		const many = 105 // more than a page
+		for i := range many {
+			succeeds(u.SetPushTarget(t.Context(), &flotillav1.SetPushTargetRequest{Queue: fmt.Sprint("q", i), Settings: &flotillav1.PushSettings{Url: r.url}}))(t)
+		}
+		secret := u.set(&flotillav1.PushSettings{Url: r.url})
+		require.Contains(t, operate(t, dev, done, "backup create acme "+backups), backup.OmitsPushSecrets.Describe())
+		operate(t, dev, done, "tenant delete acme --grace 0 --yes")
+		require.Eventually(t, func() bool { return dev.Home.Run(t, "tenant", "get", "acme").Code == notFound }, time.Minute, 50*time.Millisecond)
+		require.NotContains(t, operate(t, dev, done, "backup restore "+backups+" acme"), "missing", "this cluster has the keys")
+		require.Contains(t, operate(t, dev, done, "backup restore "+backups+" copy --from acme --api-keys new"), backup.OmitsPushSecrets.Describe())
+
+		require.Equal(t, many+1, strings.Count(operate(t, dev, done, "push resume-restored acme --dry-run"), "would be resumed"))
+		output := operate(t, dev, failed, "push resume-restored")
+		require.Len(t, regexp.MustCompile(`(?m)^acme/.* resumed$`).FindAllString(output, -1), many+1)
+		require.Equal(t, many+1, strings.Count(output, "its secrets were not restored"), "the copy stays paused")
+		u.send("m")
+		require.True(t, r.next(t).signedWith(secret))
+		operate(t, dev, notFound, "push resume-restored nobody")
 	})
 }
 

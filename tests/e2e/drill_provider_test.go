@@ -1,0 +1,110 @@
+package e2e
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"encoding/json"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/golang-jwt/jwt/v5"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/oauth2"
+
+	"github.com/flotillakv/flotilla/tests/process"
+)
+
+const (
+	drillClientSecret = "the-client-secret"
+	drillRefreshToken = "the-refresh-token"
+	// drillIssuer is never contacted, because the tenant stores its keys.
+	drillIssuer = "https://ci.example"
+)
+
+// drillProvider is an OpenID Connect provider that signs in the same person at once. It checks the client secret and the
+// refresh token.
+type drillProvider struct {
+	url       string
+	key       ed25519.PrivateKey
+	keys      jose.JSONWebKeySet
+	refreshes atomic.Int64
+}
+
+func newDrillProvider(t *testing.T) *drillProvider {
+	t.Helper()
+	public, private, err := ed25519.GenerateKey(rand.Reader)
+	require.NoError(t, err)
+	listener := process.Listen(t)
+	p := &drillProvider{url: "http://" + listener.Addr().String(), key: private, keys: jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: public, KeyID: "one"}}}}
+	respond := func(w http.ResponseWriter, body any) {
+		text, _ := json.Marshal(body)
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = w.Write(text)
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("/.well-known/openid-configuration", func(w http.ResponseWriter, _ *http.Request) {
+		respond(w, map[string]string{"issuer": p.url, "authorization_endpoint": p.url + "/authorize", "token_endpoint": p.url + "/token", "jwks_uri": p.url + "/keys"})
+	})
+	mux.HandleFunc("/keys", func(w http.ResponseWriter, _ *http.Request) {
+		respond(w, p.keys)
+	})
+	mux.HandleFunc("/authorize", func(w http.ResponseWriter, r *http.Request) {
+		result := url.Values{"state": {r.FormValue("state")}, "code": {r.FormValue("nonce")}}
+		http.Redirect(w, r, r.FormValue("redirect_uri")+"?"+result.Encode(), http.StatusFound)
+	})
+	mux.HandleFunc("/token", func(w http.ResponseWriter, r *http.Request) {
+		client, secret, _ := r.BasicAuth()
+		refresh := r.FormValue("grant_type") == "refresh_token"
+		if secret != drillClientSecret || refresh && r.FormValue("refresh_token") != drillRefreshToken {
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		if refresh {
+			p.refreshes.Add(1)
+		}
+		respond(w, map[string]string{"access_token": "a", "token_type": "Bearer", "refresh_token": drillRefreshToken, "id_token": p.token(p.url, client, r.FormValue("code"))})
+	})
+	server := &http.Server{Handler: mux}
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(func() { _ = server.Close() })
+	return p
+}
+
+// token returns a signed token for the person.
+func (p *drillProvider) token(issuer, audience, nonce string) string {
+	token := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{
+		"iss": issuer, "aud": audience, "sub": "ada", "nonce": nonce, "iat": time.Now().Unix(), "exp": time.Now().Add(time.Hour).Unix(),
+	})
+	token.Header["kid"] = "one"
+	signed, _ := token.SignedString(p.key) // the key is valid
+	return signed
+}
+
+// signIn acts as the CLI and its browser at the endpoints under base. It returns the session's credential, or "" if the
+// sign-in fails.
+func signIn(t *testing.T, base string) string {
+	t.Helper()
+	client := oauth2.Config{RedirectURL: "http://127.0.0.1:1/callback", Endpoint: oauth2.Endpoint{
+		AuthURL: base + "authorize", TokenURL: base + "token", AuthStyle: oauth2.AuthStyleInParams,
+	}}
+	browser := &http.Client{CheckRedirect: func(next *http.Request, _ []*http.Request) error {
+		if strings.HasPrefix(next.URL.String(), client.RedirectURL) { // nothing listens there
+			return http.ErrUseLastResponse
+		}
+		return nil
+	}}
+	verifier := oauth2.GenerateVerifier()
+	response, err := browser.Get(client.AuthCodeURL("state", oauth2.S256ChallengeOption(verifier)))
+	require.NoError(t, err)
+	defer response.Body.Close()
+	result, err := response.Location()
+	if err != nil || !result.Query().Has("code") {
+		return ""
+	}
+	return succeeds(client.Exchange(t.Context(), result.Query().Get("code"), oauth2.VerifierOption(verifier)))(t).AccessToken
+}

@@ -1,0 +1,393 @@
+package e2e
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect"
+	"filippo.io/age"
+	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/flotillakv/flotilla/internal/fakeclock"
+	"github.com/flotillakv/flotilla/ops/backup"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tests/inprocess"
+	"github.com/flotillakv/flotilla/tests/process"
+)
+
+// A drill holds what the users of a cluster know: their credentials, their bill and their audit log.
+type drill struct {
+	provider *drillProvider
+	receiver *pushReceiver
+
+	acme                     backedUpTenant
+	key, revoked, operator   string
+	aws                      *flotillav1.AWSPair
+	session, operatorSession string
+	// pushSecrets are the current signing secret and the previous one, which is still in use.
+	pushSecrets  []string
+	month, bill  string
+	audit        []*adminv1.AuditEntry
+	hourlyUsage  *flotillav1.GetUsageResponse
+	hourlyPeriod *flotillav1.GetUsageRequest
+}
+
+var drillFlags = []string{"--allow-private-issuers", "--listen-sqs", "127.0.0.1:0"}
+
+func drillNode(t *testing.T) *process.Process {
+	t.Helper()
+	return process.Dev(t, drillFlags...)
+}
+
+func bearerClient[C any](create func(connect.HTTPClient, string, ...connect.ClientOption) C, url, credential string) C {
+	return create(http.DefaultClient, url, connect.WithInterceptors(process.Bearer(credential)))
+}
+
+func ownerToken(t *testing.T, node *process.Process) string {
+	t.Helper()
+	return strings.TrimSpace(string(succeeds(os.ReadFile(node.Info.OperatorFile))(t)))
+}
+
+// useForAMonth creates tenants, and lets a billing month end. Each way in which a tenant or namespace can end is on the bill.
+func (d *drill) useForAMonth(t *testing.T, node *process.Process) {
+	t.Helper()
+	d.acme = newBackedUpTenant(t, node, "acme")
+	newBackedUpTenant(t, node, "gone")
+	newBackedUpTenant(t, node, "leaving")
+	d.key = regexp.MustCompile(`flk_\S+`).FindString(operate(t, node, done, "tenant create shop --plan unlimited"))
+	operate(t, node, done, "namespace create --tenant shop held old")
+	for _, namespace := range []string{"default", "old"} {
+		succeeds(clientOf(t, node, d.key).Namespace(namespace).KV.Put(t.Context(), "large", make([]byte, 5000), nil))(t)
+	}
+	began := time.Now().UTC()
+	d.month = began.Format("2006-01")
+	node.Stop(t)
+	<-time.After(time.Until(time.Date(began.Year(), began.Month()+1, 1, 2, 30, 0, 0, time.UTC)))
+	node.Start(t, drillFlags...)
+	operate(t, node, done, "namespace delete --tenant shop old --yes")
+	operate(t, node, done, "tenant delete leaving --grace 24h")
+	operate(t, node, done, "tenant delete gone --grace 0 --yes")
+	require.Eventually(t, func() bool { return node.Home.Run(t, "tenant", "get", "gone").Code == notFound }, time.Minute, 50*time.Millisecond)
+}
+
+// useEveryFeature gives the tenant "shop" each kind of credential, secret and object.
+func (d *drill) useEveryFeature(t *testing.T, node *process.Process) {
+	t.Helper()
+	ctx, tenant := t.Context(), tenantService(node, d.key)
+	d.aws = succeeds(tenant.CreateAPIKey(ctx, &flotillav1.CreateAPIKeyRequest{Aws: true}))(t).GetAws()
+	d.revoked = succeeds(tenant.CreateAPIKey(ctx, &flotillav1.CreateAPIKeyRequest{}))(t).GetSecret()
+	d.operator = regexp.MustCompile(`flo_\S+`).FindString(operate(t, node, done, "operator create eve --role operator"))
+	person := map[string]string{"sub": "ada"}
+	succeeds(tenant.SetIssuer(ctx, &flotillav1.SetIssuerRequest{Issuer: &flotillav1.Issuer{
+		Name: "ci", Issuer: drillIssuer, Jwks: string(succeeds(json.Marshal(d.provider.keys))(t)),
+		Rules: []*flotillav1.IssuerRule{{Claims: person, Permissions: tenancy.FullAccess().Proto()}},
+	}}))(t)
+	setSSO := func(url, credential string, role *flotillav1.SSORole) {
+		succeeds(bearerClient(flotillav1connect.NewSSOServiceClient, url, credential).SetSSOProvider(ctx, &flotillav1.SetSSOProviderRequest{
+			ClientSecret: drillClientSecret, Provider: &flotillav1.SSOProvider{Issuer: d.provider.url, ClientId: "flotilla", Roles: []*flotillav1.SSORole{role}},
+		}))(t)
+	}
+	setSSO(node.Info.APIURL, d.key, &flotillav1.SSORole{Name: "all", Claims: person, Permissions: tenancy.FullAccess().Proto()})
+	setSSO(node.Info.OpsURL, ownerToken(t, node), &flotillav1.SSORole{Name: "all", Claims: person, OperatorRole: "viewer"})
+	d.session, d.operatorSession = signIn(t, node.Info.APIURL+"/sso/tenants/shop/"), signIn(t, node.Info.OpsURL+"/sso/operators/")
+
+	running, held := newPushUser(t, node.Info.APIURL, d.key, ""), newPushUser(t, node.Info.APIURL, d.key, "held")
+	settings := &flotillav1.PushSettings{Url: d.receiver.url}
+	previous := succeeds(running.SetPushTarget(ctx, &flotillav1.SetPushTargetRequest{Queue: "q", Settings: settings, SecretHeaders: map[string]string{"X-Token": "hidden"}}))(t)
+	current := succeeds(running.RotatePushSecret(ctx, &flotillav1.RotatePushSecretRequest{Queue: "q"}))(t)
+	d.pushSecrets = []string{current.GetSigningSecret(), previous.GetSigningSecret()}
+	succeeds(running.SetPushTarget(ctx, &flotillav1.SetPushTargetRequest{Queue: "paused-later", Settings: settings}))(t)
+	held.set(settings)
+	succeeds(held.PausePushTarget(ctx, &flotillav1.PausePushTargetRequest{Namespace: "held", Queue: "q"}))(t)
+	operate(t, node, done, "backup fork shop/default shop/fork")
+
+	for _, line := range []string{"queue send jobs hello", "schedule put nightly jobs --cron @daily", "config publish limits -"} {
+		result := node.Home.RunWithInput(t, "42", append(strings.Fields(line), "--api-url", node.Info.APIURL, "--api-key", d.key)...)
+		require.Equal(t, done, result.Code, "%s: %s", line, result.Stderr)
+	}
+}
+
+// billOf returns the closed month's bill. A tenant in its grace period is restored as a removed tenant.
+func (d *drill) billOf(t *testing.T, node *process.Process) string {
+	t.Helper()
+	rows := strings.Split(strings.TrimSpace(operate(t, node, done, "tenant bill --csv --month "+d.month)), "\n")
+	byTenant := make(map[string]string)
+	for _, row := range rows {
+		name, _, _ := strings.Cut(row, ",")
+		if name == "leaving" {
+			row = strings.Replace(row, ",false,", ",true,", 1)
+		}
+		byTenant[name] = row
+	}
+	return fmt.Sprint(byTenant)
+}
+
+func (d *drill) usageOf(t *testing.T, node *process.Process) *flotillav1.GetUsageResponse {
+	t.Helper()
+	return succeeds(tenantService(node, d.acme.key).GetUsage(t.Context(), d.hourlyPeriod))(t)
+}
+
+func auditOf(t *testing.T, node *process.Process) map[string]*adminv1.AuditEntry {
+	t.Helper()
+	entries := make(map[string]*adminv1.AuditEntry)
+	for req := (&adminv1.ListAuditRequest{}); ; {
+		page := succeeds(adminOf(t, node).ListAudit(t.Context(), req))(t)
+		for _, entry := range page.GetEntries() {
+			entries[entry.GetId()] = entry
+		}
+		if req.PageToken = page.GetNextPageToken(); req.GetPageToken() == "" {
+			return entries
+		}
+	}
+}
+
+// sqsStatus returns the status of a signed SQS request.
+func sqsStatus(t *testing.T, node *process.Process, key *flotillav1.AWSPair) int {
+	t.Helper()
+	const body = `{"QueueNamePrefix":"j"}`
+	request := succeeds(http.NewRequest(http.MethodPost, node.Info.SQSURLs[0], strings.NewReader(body)))(t)
+	request.Header.Set("Content-Type", "application/x-amz-json-1.0")
+	request.Header.Set("X-Amz-Target", "AmazonSQS.ListQueues")
+	sum, credentials := sha256.Sum256([]byte(body)), aws.Credentials{AccessKeyID: key.GetAccessKeyId(), SecretAccessKey: key.GetSecretAccessKey()}
+	require.NoError(t, v4.NewSigner().SignHTTP(t.Context(), credentials, request, hex.EncodeToString(sum[:]), "sqs", "us-east-1", time.Now()))
+	response, err := http.DefaultClient.Do(request)
+	require.NoError(t, err)
+	defer response.Body.Close()
+	return response.StatusCode
+}
+
+func (d *drill) checkSessions(t *testing.T, node *process.Process) error {
+	t.Helper()
+	_, ofTenant := clientOf(t, node, d.session).Namespace("default").KV.Get(t.Context(), "large", nil)
+	_, ofOperator := bearerClient(adminv1connect.NewAdminServiceClient, node.Info.OpsURL, d.operatorSession).ListTenants(t.Context(), &adminv1.ListTenantsRequest{})
+	return errors.Join(ofTenant, ofOperator)
+}
+
+// requireRecords checks what every cluster backup restores.
+func (d *drill) requireRecords(t *testing.T, node *process.Process) {
+	t.Helper()
+	require.Equal(t, d.bill, d.billOf(t, node))
+	require.True(t, proto.Equal(d.hourlyUsage, d.usageOf(t, node)), "expected %v, got %v", d.hourlyUsage, d.usageOf(t, node))
+	restored := auditOf(t, node)
+	for _, entry := range d.audit {
+		if entry.GetTenant() == "dev" { // the new cluster has already used its number
+			entry.TenantNumber = restored[entry.GetId()].GetTenantNumber()
+		}
+		require.True(t, proto.Equal(entry, restored[entry.GetId()]), "expected %v, got %v", entry, restored[entry.GetId()])
+	}
+	own := succeeds(bearerClient(flotillav1connect.NewSettingsServiceClient, node.Info.APIURL, d.key).ListAudit(t.Context(), &flotillav1.ListAuditRequest{}))(t)
+	require.Contains(t, own.String(), "signed in")
+	require.NotContains(t, own.String(), "acme")
+
+	d.acme.requireThere(t, node)
+	for _, credential := range []string{d.key, d.revoked, d.provider.token(drillIssuer, "flotilla:shop", "")} {
+		shop := clientOf(t, node, credential).Namespace("default")
+		require.Len(t, succeeds(shop.KV.Get(t.Context(), "large", &flotilla.GetOptions{}))(t).Value, 5000)
+	}
+	for line, want := range map[string]string{"queue peek jobs": "hello", "schedule list": "nightly", "config get limits": "42"} {
+		require.Contains(t, node.Home.Run(t, append(strings.Fields(line), "--api-url", node.Info.APIURL, "--api-key", d.key)...).Stdout, want)
+	}
+	succeeds(bearerClient(adminv1connect.NewAdminServiceClient, node.Info.OpsURL, d.operator).ListTenants(t.Context(), &adminv1.ListTenantsRequest{}))(t)
+}
+
+// requireSecrets checks what only an encrypted backup restores.
+func (d *drill) requireSecrets(t *testing.T, node *process.Process) {
+	t.Helper()
+	require.Equal(t, http.StatusOK, sqsStatus(t, node, d.aws))
+	require.Equal(t, http.StatusForbidden, sqsStatus(t, node, &flotillav1.AWSPair{AccessKeyId: d.aws.GetAccessKeyId(), SecretAccessKey: "wrong"}))
+	require.NoError(t, d.checkSessions(t, node))
+	refreshes := d.provider.refreshes.Load()
+	succeeds(tenantService(node, d.session).CreateAPIKey(t.Context(), &flotillav1.CreateAPIKeyRequest{}))(t) // asks the provider first
+	require.Greater(t, d.provider.refreshes.Load(), refreshes)
+	require.NotEmpty(t, signIn(t, node.Info.APIURL+"/sso/tenants/shop/"))
+	require.NotEmpty(t, signIn(t, node.Info.OpsURL+"/sso/operators/"))
+
+	u := newPushUser(t, node.Info.APIURL, d.key, "")
+	setBy := u.get().GetTarget().GetSetBy()
+	u.requirePaused(d.receiver, pausedAsRestored)
+	succeeds(u.PausePushTarget(t.Context(), &flotillav1.PausePushTargetRequest{Queue: "paused-later"}))(t)
+	require.Contains(t, operate(t, node, done, "push resume-restored --dry-run"), "would be resumed")
+	require.Equal(t, pausedAsRestored, u.get().GetTarget().GetPauseReason())
+	require.JSONEq(t, `[{"tenant":"shop","namespace":"default","queue":"q","resumed":true}]`, node.Home.Run(t, "push", "resume-restored", "-o", "json").Stdout)
+	p := d.receiver.next(t)
+	require.True(t, p.signedWith(d.pushSecrets[0]) && p.signedWith(d.pushSecrets[1]))
+	require.Equal(t, "hidden", p.header.Get("X-Token"))
+	require.Equal(t, setBy, u.get().GetTarget().GetSetBy())
+	require.Contains(t, operate(t, node, done, "push resume-restored"), "no push target is paused by a restore")
+	for _, namespace := range []string{"held", "fork"} {
+		require.Equal(t, flotillav1.PushState_PUSH_STATE_PAUSED, newPushUser(t, node.Info.APIURL, d.key, namespace).get().GetTarget().GetState())
+	}
+	u.drained()
+}
+
+// packingClient packs the backup of a small cluster, and loses the connection before the end of a restore.
+type packingClient struct {
+	adminv1connect.AdminServiceClient
+	adminv1connect.ClusterBackupServiceClient
+}
+
+func newPackingClient(t *testing.T, node *process.Process) packingClient {
+	t.Helper()
+	return packingClient{adminOf(t, node), bearerClient(adminv1connect.NewClusterBackupServiceClient, node.Info.OpsURL, ownerToken(t, node))}
+}
+
+func (c packingClient) MarkCluster(ctx context.Context, req *adminv1.MarkClusterRequest) (*adminv1.MarkClusterResponse, error) {
+	req.NamespacesMin = 1
+	return c.AdminServiceClient.MarkCluster(ctx, req)
+}
+
+func (c packingClient) WriteRecords(ctx context.Context, req *adminv1.WriteRecordsRequest) (*adminv1.WriteRecordsResponse, error) {
+	if req.GetLast() {
+		return nil, connect.NewError(connect.CodeAborted, errors.New("interrupted"))
+	}
+	return c.ClusterBackupServiceClient.WriteRecords(ctx, req)
+}
+
+// TestDisasterRecoveryDrill destroys a cluster that uses every feature, and restores it from each kind of cluster backup.
+func TestDisasterRecoveryDrill(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		if !fakeclock.Active() {
+			t.Skip("a billing month must end, which requires the fake clock")
+		}
+		d, old := &drill{provider: newDrillProvider(t), receiver: newPushReceiver(t, nil)}, drillNode(t)
+		d.useForAMonth(t, old)
+		d.useEveryFeature(t, old)
+		d.hourlyPeriod = &flotillav1.GetUsageRequest{StartTime: timestampAt(-24 * time.Hour), EndTime: timestampAt(-time.Hour)}
+		d.bill, d.hourlyUsage = d.billOf(t, old), d.usageOf(t, old)
+		for _, tenant := range []string{"acme", "gone", "leaving", "shop"} {
+			require.Contains(t, d.bill, tenant+",")
+		}
+		require.NotZero(t, d.hourlyUsage.GetTotal().GetStoredByteSeconds())
+		for _, entry := range auditOf(t, old) {
+			d.audit = append(d.audit, entry)
+		}
+
+		identity := succeeds(age.GenerateX25519Identity())(t)
+		keys, keyFile := backup.Keys{To: []age.Recipient{identity.Recipient()}, With: []age.Identity{identity}}, filepath.Join(t.TempDir(), "key")
+		require.NoError(t, os.WriteFile(keyFile, []byte(identity.String()), 0o600))
+		encrypted, packed, plain, byOperator := t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()
+		encrypt := " --encrypt-to " + identity.Recipient().String()
+		require.NotContains(t, operate(t, old, done, "backup create --all "+encrypted+encrypt), "missing")
+		packedSet, _, err := (&backup.Copier{Cluster: newPackingClient(t, old), Place: backup.Dir(packed), Keys: keys}).SaveCluster(t.Context(), true)
+		require.NoError(t, err)
+		require.NotNil(t, packedSet.Packed)
+		requireOmissions(t, operate(t, old, done, "backup create --all "+plain))
+		asOperator := old.Home.With("FLOTILLA_OPERATOR_TOKEN="+d.operator).Run(t, strings.Fields("backup create --all --ops-url "+old.Info.OpsURL+" "+byOperator+encrypt)...)
+		require.Equal(t, done, asOperator.Code, asOperator.Stderr)
+		requireOmissions(t, asOperator.Stderr)
+		d.requireNoLeak(t, old, keys, plain, byOperator)
+		succeeds(tenantService(old, d.key).RevokeAPIKey(t.Context(), &flotillav1.RevokeAPIKeyRequest{Id: strings.Split(d.revoked, "_")[1]}))(t)
+		old.Kill(t)
+		require.NoError(t, os.RemoveAll(old.DataDir))
+
+		// This cluster already has master keys of its own, which must keep working.
+		first := drillNode(t)
+		own := newPushUser(t, first.Info.APIURL, first.Info.APIKey, "")
+		ownAWS := succeeds(own.CreateAPIKey(t.Context(), &flotillav1.CreateAPIKeyRequest{Aws: true}))(t).GetAws()
+		restore := "backup restore --all --yes --identity " + keyFile + " "
+		output := operate(t, first, done, restore+encrypted)
+		require.Contains(t, output, "are undone")
+		require.Contains(t, output, "flotilla push resume-restored")
+		require.NotContains(t, output, "missing")
+		d.requireRecords(t, first)
+		d.requireSecrets(t, first)
+		require.Equal(t, http.StatusOK, sqsStatus(t, first, ownAWS))
+		require.Contains(t, operate(t, first, failed, restore+encrypted), "already restored")
+		first.Stop(t)
+
+		second := drillNode(t)
+		interrupted := &backup.Copier{Cluster: newPackingClient(t, second), Place: backup.Dir(packed), Keys: keys}
+		records := succeeds(interrupted.PlanRecords(t.Context(), packedSet, false))(t)
+		succeeds(interrupted.RestoreOperators(t.Context(), packedSet))(t)
+		require.NoError(t, interrupted.BeginRecords(t.Context(), records))
+		require.NoError(t, interrupted.RestoreTenants(t.Context(), succeeds(interrupted.PlanCluster(t.Context(), packedSet, false))(t), func(backup.RestoredTenant) {}))
+		require.ErrorContains(t, interrupted.RestoreRecords(t.Context(), records), "interrupted")
+		require.Contains(t, operate(t, second, done, restore+packed), "skipping 3 tenants")
+		d.requireRecords(t, second)
+		d.requireSecrets(t, second)
+		second.Stop(t)
+
+		third := drillNode(t)
+		output = operate(t, third, done, "backup restore --all --yes "+plain)
+		requireOmissions(t, output)
+		require.Contains(t, output, "except as AWS access keys")
+		d.requireRecords(t, third)
+		require.Equal(t, http.StatusForbidden, sqsStatus(t, third, d.aws))
+		require.Error(t, d.checkSessions(t, third))
+		require.Empty(t, signIn(t, third.Info.APIURL+"/sso/tenants/shop/"))
+		require.Contains(t, operate(t, third, failed, "push resume-restored shop"), "its secrets were not restored")
+		succeeds(newPushUser(t, third.Info.APIURL, d.key, "").SetPushTarget(t.Context(), &flotillav1.SetPushTargetRequest{
+			Queue: "q", Settings: &flotillav1.PushSettings{Url: d.receiver.url}, SigningSecret: d.pushSecrets[0],
+		}))(t)
+		require.Regexp(t, `shop/default +q +resumed`, operate(t, third, failed, "push resume-restored shop"))
+	})
+}
+
+func timestampAt(fromNow time.Duration) *timestamppb.Timestamp {
+	return timestamppb.New(time.Now().Add(fromNow))
+}
+
+// requireOmissions requires that a command names the secrets as missing, and nothing that was backed up.
+func requireOmissions(t *testing.T, output string) {
+	t.Helper()
+	for _, o := range []backup.Omission{backup.OmitsAWSAccessKeys, backup.OmitsPushSecrets, backup.OmitsSSOSecrets, backup.OmitsSessions} {
+		require.Contains(t, output, "- "+o.Describe())
+	}
+	for _, o := range []backup.Omission{backup.OmitsAuditLog, backup.OmitsUsage} {
+		require.NotContains(t, output, "- "+o.Describe())
+	}
+}
+
+// requireNoLeak requires that only an owner gets the master keys and sessions, and that they are neither in the log nor in the
+// given backup locations.
+func (d *drill) requireNoLeak(t *testing.T, node *process.Process, keys backup.Keys, locations ...string) {
+	t.Helper()
+	operator := bearerClient(adminv1connect.NewClusterBackupServiceClient, node.Info.OpsURL, d.operator)
+	_, err := operator.ExportCluster(t.Context(), &adminv1.ExportClusterRequest{Secrets: true})
+	require.Equal(t, connect.CodePermissionDenied, connect.CodeOf(err))
+	_, err = operator.ReadRecords(t.Context(), &adminv1.ReadRecordsRequest{Sessions: true})
+	require.Equal(t, connect.CodePermissionDenied, connect.CodeOf(err))
+
+	var state internalv1.ClusterBackupState
+	require.NoError(t, proto.Unmarshal(succeeds(newPackingClient(t, node).ExportCluster(t.Context(), &adminv1.ExportClusterRequest{Secrets: true}))(t).GetState(), &state))
+	secrets := append([]string{
+		string(state.GetPairKeys()[0].GetKey()), string(state.GetSecretsKeys()[0].GetKey()), "sessions/shop/",
+		drillClientSecret, drillRefreshToken, d.aws.GetSecretAccessKey(),
+	}, d.pushSecrets...)
+	var written strings.Builder
+	written.WriteString(node.Output())
+	for _, location := range locations {
+		for _, b := range succeeds(backup.List(t.Context(), backup.Dir(location)))(t) {
+			written.WriteString(string(b.State))
+			for rows, err := range b.Rows(t.Context(), backup.Dir(location), keys, 1<<20) {
+				require.NoError(t, err)
+				written.WriteString(string(rows))
+			}
+		}
+	}
+	require.True(t, strings.Contains(written.String(), "usage/#"), "the records were searched") //nolint:testifylint // Contains would print the backups
+	for i, secret := range secrets {
+		require.Equal(t, -1, strings.Index(written.String(), secret), "secret %d", i)
+	}
+}
