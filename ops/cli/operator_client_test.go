@@ -43,7 +43,7 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 	lines := map[string]string{
 		"allowlist": "list --tenant acme",
 		"audit":     "list", "backup": "create acme backups", "debug": "bundle", "key": "list --tenant acme", "namespace": "list --tenant acme", "node": "list",
-		"operator": "list", "placement": "status", "shard": "list", "tenant": "list", "upgrade": "status",
+		"operator": "list", "placement": "status", "push": "resume-restored", "shard": "list", "tenant": "list", "upgrade": "status",
 	}
 	for _, noun := range New(&Env{}).Commands() {
 		asksPort := slices.ContainsFunc(allCommands(noun), func(cmd *cobra.Command) bool { return cmd.Flags().Lookup("ops-url") != nil })

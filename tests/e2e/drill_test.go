@@ -352,7 +352,7 @@ func timestampAt(fromNow time.Duration) *timestamppb.Timestamp {
 func requireOmissions(t *testing.T, output string) {
 	t.Helper()
 	for _, o := range []backup.Omission{backup.OmitsAWSAccessKeys, backup.OmitsPushSecrets, backup.OmitsSSOSecrets, backup.OmitsSessions} {
-		require.Contains(t, output, "- "+o.Describe())
+		require.Contains(t, output, "\n  - "+o.Describe()+"\n")
 	}
 	for _, o := range []backup.Omission{backup.OmitsAuditLog, backup.OmitsUsage} {
 		require.NotContains(t, output, "- "+o.Describe())

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/flotillakv/flotilla/ops/backup"
@@ -29,7 +28,9 @@ func warnOfOmissions(env *term.Env, heading string, set *backup.Manifest, omitte
 	case lacksSecrets:
 		lines = append(lines, "An unencrypted backup contains no secrets. To include them, back up with --encrypt-to.")
 	}
-	term.Writeln(env.Err, strings.Join(lines, "\n"))
+	for _, line := range lines {
+		term.Writeln(env.Err, line)
+	}
 }
 
 // warnOfRevocations says that a restore brings back the access that was withdrawn after the backup.
