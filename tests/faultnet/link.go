@@ -1,6 +1,7 @@
 package faultnet
 
 import (
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,6 +35,14 @@ func (l *link) state() (Condition, <-chan struct{}) {
 	return l.condition, l.changed
 }
 
+// windowBytes returns how many bytes one connection may have in transit. It grows with the delay, as a TCP window does, so that
+// a delay alone does not throttle the connection below 1 Gbit/s.
+func (l *link) windowBytes() int {
+	const undelayed, perMillisecond = 512 << 10, 128 << 10
+	c, _ := l.state()
+	return undelayed + int(c.Delay.Milliseconds())*perMillisecond
+}
+
 // pass waits until bytes that were sent at a moment may arrive. It returns false
 // if the connection ended before.
 func (l *link) pass(sent time.Time, size int, ended <-chan struct{}) bool {
@@ -48,6 +57,9 @@ func (l *link) pass(sent time.Time, size int, ended <-chan struct{}) bool {
 			}
 		}
 		wait := time.Until(sent.Add(c.Delay))
+		if c.Jitter > 0 {
+			wait += rand.N(2*c.Jitter) - c.Jitter
+		}
 		if c.BytesPerSecond > 0 {
 			// Counted from when their turn came: one chunk after the other.
 			wait = max(wait, 0) + time.Duration(size)*time.Second/time.Duration(c.BytesPerSecond)

@@ -41,6 +41,8 @@ type Condition struct {
 	Reset bool
 	// Delay is how much later bytes arrive.
 	Delay time.Duration
+	// Jitter lengthens or shortens the delay of each write by a random time up to this one. Bytes still arrive in order.
+	Jitter time.Duration
 	// BytesPerSecond bounds what each connection carries; 0 is no bound.
 	BytesPerSecond int
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,10 +15,10 @@ import (
 )
 
 const (
-	// chunkBytes and chunksMax bound what is under way on a connection, in each
-	// direction; whoever sends more has to wait.
+	// A connection has up to chunksMax chunks in transit in each direction, within the limit of link.windowBytes. A sender
+	// blocks beyond that.
 	chunkBytes = 16 << 10
-	chunksMax  = 32
+	chunksMax  = 1024
 	// connectionsMax bounds the connections of a network.
 	connectionsMax = 4096
 	// dialTimeout is how long a node may take to accept a connection.
@@ -167,12 +168,22 @@ type chunk struct {
 // pump carries what one side sends to the other, and its end.
 func (r *relayed) pump(to, from net.Conn, over *link) {
 	underWay := make(chan chunk, chunksMax)
+	var bytesUnderWay atomic.Int64
+	arrived := make(chan struct{}, 1)
 	var reading sync.WaitGroup
 	reading.Go(func() {
 		defer close(underWay)
 		buf := make([]byte, chunkBytes)
 		for {
+			for bytesUnderWay.Load() >= int64(over.windowBytes()) {
+				select {
+				case <-arrived:
+				case <-r.ended:
+					return
+				}
+			}
 			size, err := from.Read(buf)
+			bytesUnderWay.Add(int64(size))
 			select {
 			case underWay <- chunk{time.Now(), bytes.Clone(buf[:size]), err}:
 			case <-r.ended:
@@ -192,6 +203,11 @@ func (r *relayed) pump(to, from net.Conn, over *link) {
 		if _, err := to.Write(c.bytes); err != nil {
 			r.reset()
 			return
+		}
+		bytesUnderWay.Add(-int64(len(c.bytes)))
+		select {
+		case arrived <- struct{}{}:
+		default:
 		}
 		switch {
 		case c.last == nil:
