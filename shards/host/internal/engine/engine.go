@@ -95,7 +95,9 @@ func Start(cfg Config, log *slog.Logger) (*Engine, error) {
 	e.Gate = &Gate{
 		TransportFactory: cfg.Transport, hooks: cfg.Hooks, streams: e.Streams,
 		heartbeats: &heartbeats{interval: cfg.HeartbeatInterval}, takeovers: takeovers{lasts: cfg.TakeoverTimeout},
-		campaigns: campaigns{tick: cfg.Tick, started: time.Now(), shards: make(map[uint64]*campaign)},
+		campaigns:  campaigns{tick: cfg.Tick, started: time.Now(), shards: make(map[uint64]*campaign)},
+		roundTrips: roundTrips{started: time.Now()},
+		nonVoting:  nonVotingBeats{gapMax: 2 * cfg.Tick, pendingSince: make(map[uint64]time.Time)},
 	}
 	node := cfg.nodeHost(e.Registry, e.Gate)
 	if logs != nil { // dragonboat's built-in log store does not accept another file system

@@ -26,6 +26,8 @@ type Gate struct {
 	streams    *Streams
 	takeovers  takeovers
 	campaigns  campaigns
+	roundTrips roundTrips
+	nonVoting  nonVotingBeats
 }
 
 // Open starts the delivery of incoming messages.
@@ -43,6 +45,8 @@ func (g *Gate) Isolate(ids []shards.ShardID) { g.isolated.Store(&ids) }
 func (g *Gate) Forget(id shards.ShardID) {
 	g.heartbeats.forget(id)
 	g.campaigns.forget(id)
+	g.roundTrips.forget(id)
+	g.nonVoting.forget(id)
 }
 
 // Blocks reports whether a shard's incoming traffic is dropped for any reason.
@@ -64,7 +68,8 @@ func (g *Gate) Create(cfg config.NodeHostConfig, messages raftio.MessageHandler,
 				return
 			}
 			now := time.Now()
-			batch.Requests = g.heartbeats.receive(g.admit(batch.Requests, now), now)
+			batch.Requests = g.roundTrips.receive(g.admit(batch.Requests, now), now)
+			batch.Requests = g.heartbeats.receive(g.nonVoting.receive(batch.Requests, now), now)
 			again := g.takeovers.receive(&batch, now)
 			messages(batch)
 			for _, takeover := range again {
@@ -106,6 +111,7 @@ func (g *Gate) admit(messages []raftpb.Message, now time.Time) []raftpb.Message 
 }
 
 // sends waits until an outgoing message may be sent, and then returns true. It returns false if the message must be dropped.
+// It may add a stamp to the message (see roundTrips).
 func (g *Gate) sends(m *raftpb.Message) bool {
 	// A message must not announce a commit index that the leader has not saved yet (see Hooks.AwaitSaved). Only Replicate
 	// messages need this check, because dragonboat sends all others after it has saved its log.
@@ -114,7 +120,11 @@ func (g *Gate) sends(m *raftpb.Message) bool {
 	}
 	now := time.Now()
 	g.campaigns.sent(m, now)
-	return g.heartbeats.passes(m, now)
+	if !g.heartbeats.passes(m, now) {
+		return false
+	}
+	g.roundTrips.send(m, now)
+	return true
 }
 
 // filterTransport is a transport that sends only the messages that a function accepts.
