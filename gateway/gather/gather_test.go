@@ -4,6 +4,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -44,5 +45,33 @@ func TestGathers(t *testing.T) {
 		close(release)
 		synctest.Wait()
 		require.Equal(t, []int{8}, groups["a"][4])
+	})
+}
+
+func TestOverlappingWorkersStartAtIntervals(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const interval = 5 * time.Millisecond
+		intervals := map[string]time.Duration{"far": interval}
+		g := gather.New[string, int](1, 100).WithOverlap(func(kind string) (time.Duration, int) { return intervals[kind], 3 })
+		var mu sync.Mutex
+		starts := map[string][]time.Duration{}
+		began, release := time.Now(), make(chan struct{})
+		defer close(release)
+		for _, pause := range []time.Duration{time.Millisecond, 2 * interval, interval, time.Second} {
+			for _, kind := range []string{"near", "far"} {
+				g.Add(kind, func([]int) {
+					mu.Lock()
+					starts[kind] = append(starts[kind], time.Since(began))
+					mu.Unlock()
+					<-release
+				}, 0)
+			}
+			<-time.After(pause)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		require.Equal(t, []time.Duration{0}, starts["near"])
+		require.Equal(t, []time.Duration{0, interval, 2*interval + time.Millisecond}, starts["far"], "the fourth item exceeds the limit")
 	})
 }

@@ -46,6 +46,11 @@ type readKey struct {
 	tenant      tenancy.TenantID // set only for long reads; empty for key lookups
 }
 
+// readOverlap returns how batches of key lookups overlap on a slow network.
+func (s *Server) readOverlap(key readKey) (interval time.Duration, batchesMax int) {
+	return catchup.Overlap(s.cfg.Local, key.shard, key.consistency)
+}
+
 // asked holds the queries of one incoming operation. Once it has been queued, only the goroutine that runs the queries may access
 // it.
 type asked struct {

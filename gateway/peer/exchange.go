@@ -52,8 +52,9 @@ func (s *Server) Exchange(stream exchangeStream) error {
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	x := &exchange{
 		Server: s, ctx: ctx, answers: newAnswers(),
-		short: gather.New[readKey, *asked](shortReadersMax, messageOperations).WithSlowWorkers(slowReadAfter, slowReadersMax),
-		long:  gather.New[readKey, *asked](longReadersMax, 1),
+		short: gather.New[readKey, *asked](shortReadersMax, messageOperations).
+			WithSlowWorkers(slowReadAfter, slowReadersMax).WithOverlap(s.readOverlap),
+		long: gather.New[readKey, *asked](longReadersMax, 1),
 	}
 	defer cancel(nil)
 	ended := context.AfterFunc(ctx, func() { x.answers.End(context.Cause(ctx)) })

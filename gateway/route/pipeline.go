@@ -57,7 +57,8 @@ func (e *Executor) NewPipeline(
 ) *Pipeline {
 	return &Pipeline{
 		exec: e, timeout: timeout, emit: emit, awaitCapacity: awaitCapacity, order: newOrder(),
-		reading: make(chan struct{}, readsMax), gathered: gather.New[readGroup, *operation](gatheredReadersMax, gatheredMax),
+		reading:  make(chan struct{}, readsMax),
+		gathered: gather.New[readGroup, *operation](gatheredReadersMax, gatheredMax).WithOverlap(e.router.readOverlap),
 	}
 }
 
@@ -69,7 +70,8 @@ const (
 	// readsMax limits a pipeline's concurrent read groups.
 	readsMax = 8
 	// gatheredReadersMax limits the concurrent groups of single-key reads per shard. Further reads are batched
-	// meanwhile. A group shares one Raft round trip, one iterator and one pass over the key space.
+	// meanwhile. A group shares one Raft round trip, one iterator and one pass over the key space. A slow network
+	// raises the limit (see Router.readOverlap).
 	gatheredReadersMax = 2
 	// gatheredMax is the maximum number of reads in a group.
 	gatheredMax = 2048

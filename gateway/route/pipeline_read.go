@@ -45,6 +45,9 @@ func (p *Pipeline) read(ctx context.Context, group readGroup, ops []*operation) 
 		return p.exec.router.QueryBatch(p.asking(reading, ops), group.shard, &batch)
 	}()
 	if err == nil {
+		if batch.Times.Node != "" {
+			p.exec.router.forwarded.observe(group, shards.Now().Since(now))
+		}
 		return
 	}
 	for i, op := range ops {

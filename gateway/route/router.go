@@ -74,10 +74,11 @@ type RouterConfig struct {
 // outcome is unknown. Retries hold no shared resources, so a leaderless shard does not delay other shards. It is
 // safe for concurrent use.
 type Router struct {
-	cfg      RouterConfig
-	leaders  leaders
-	watching *watching.Nodes
-	calls    atomic.Pointer[callCounts]
+	cfg       RouterConfig
+	leaders   leaders
+	forwarded forwardedReads
+	watching  *watching.Nodes
+	calls     atomic.Pointer[callCounts]
 }
 
 // NewRouter returns a Router.

@@ -60,8 +60,9 @@ type Config struct {
 	// LogBytesMax is the log size in bytes at which the state is flushed and the log is compacted. The default is 256 MiB.
 	LogBytesMax int64
 
-	// InFlightMax limits how many of a shard's entries can be proposed but not yet applied. The default is 4. Unusually slow
-	// entries do not count toward it, as long as their combined size is at most twice the maximum entry size.
+	// InFlightMax limits how many of a shard's entries can be proposed but not yet applied. The default is 4. Entries that are
+	// unusually slow, or wait for a slow network, do not count toward it, as long as their combined size is at most twice the
+	// maximum entry size.
 	InFlightMax int
 	// EntryCommandsMax limits the number of commands in one entry. Default 512.
 	EntryCommandsMax int

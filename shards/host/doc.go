@@ -14,7 +14,8 @@
 // internal/lifecycle defines a replica's states and what it may do in each. internal/engine wraps the Raft library.
 //
 // proposer.go explains why a write is applied at most once and in order, and reader.go explains why a linearizable read is
-// never stale. INTEGRITY.md explains how damage is handled, and when a replica may be deleted.
+// never stale. On a slow network, both overlap their batches (overlap.go). INTEGRITY.md explains how damage is handled, and when
+// a replica may be deleted.
 //
 // These invariants span the Raft log and the store:
 //

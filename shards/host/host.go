@@ -105,8 +105,9 @@ func (h *Host) newShard(id shards.ShardID, replicaID uint64) *shard {
 	s.waits = newWaits(h.waitBudget, s.readForWaits)
 	s.replica = replica.New(s.rows, s.clock, &applyListener{shard: s, serving: h.serving}, s.watches)
 	s.served = newServedTime(s.clock, s.replica, h.cfg.ElectionTimeout)
-	s.proposer = newProposer(id, h.engine.Proposer(id), h.cfg, proposerID, s.clock, s.metrics, s.checkProposable)
-	s.reader = newReader(id, h.engine, h.cfg, s.metrics)
+	overlap := func() time.Duration { return h.OverlapInterval(id) }
+	s.proposer = newProposer(id, h.engine.Proposer(id), h.cfg, proposerID, s.clock, s.metrics, s.checkProposable, overlap)
+	s.reader = newReader(id, h.engine, h.cfg, s.metrics, overlap)
 	s.gauges = h.metrics.watchReplica(id, s.replica, h.cfg.clusterTime)
 	return s
 }

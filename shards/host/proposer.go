@@ -38,7 +38,8 @@ import (
 // leader change can drop a call but cannot reorder or repeat it. Retries are the caller's job, and request IDs make them safe.
 //
 // P2 holds because each of the InFlightMax senders waits for its entry before it takes more calls. While all senders wait, calls
-// accumulate in the queue. Entries therefore grow with the load, and a single caller never waits for a batch to fill.
+// accumulate in the queue. Entries therefore grow with the load, and a single caller never waits for a batch to fill. On a slow
+// network, that would make calls wait for a large part of a round trip, so entries count as slow much sooner (see slowAfter).
 //
 // For P3, two goroutines can try to complete an entry: the apply goroutine with its results, and the sender with an error, for
 // example after a timeout. Both must first remove the entry from the waiting map, and only one can succeed.
@@ -56,9 +57,13 @@ type proposer struct {
 	metrics *shardMetrics
 	// check returns an error if this replica must not propose commands.
 	check func() error
+	// overlap returns the shard's Host.OverlapInterval.
+	overlap func() time.Duration
 
 	// dispatch is held from taking calls off the queue until the engine has their entry, which ensures P1. Lock it before mu.
 	dispatch waitlock.Mutex
+	// lastSlowAt is when the latest entry becomes slow, on a slow network. The dispatch lock guards it.
+	lastSlowAt time.Time
 
 	mu      sync.Mutex
 	arrived sync.Cond // signaled when the queue gets its first call, and at close
@@ -88,9 +93,12 @@ func newProposerID() uint64 {
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-func newProposer(shard shards.ShardID, raft engine.Proposer, cfg Config, id uint64, clock *replica.Clock, m *shardMetrics, check func() error) *proposer {
+func newProposer(
+	shard shards.ShardID, raft engine.Proposer, cfg Config, id uint64, clock *replica.Clock, m *shardMetrics,
+	check func() error, overlap func() time.Duration,
+) *proposer {
 	p := &proposer{
-		shard: shard, raft: raft, cfg: cfg, id: id, clock: clock, metrics: m, check: check,
+		shard: shard, raft: raft, cfg: cfg, id: id, clock: clock, metrics: m, check: check, overlap: overlap,
 		queue:   fair.New[tenancy.TenantID, *shards.Call](cfg.Queue, tenancy.SystemTenant),
 		waiting: make(map[uint64]entryCalls), settled: make(chan struct{}),
 	}
@@ -150,7 +158,7 @@ func (p *proposer) send() {
 		}
 
 		if err == nil {
-			slow.Reset(p.cfg.ElectionTimeout / slowEntryFraction)
+			slow.Reset(e.slowAfter)
 			err = p.wait(e, slow.C)
 			slow.Stop()
 		}
@@ -178,7 +186,7 @@ func (p *proposer) finish(calls []*shards.Call, e sentEntry, err error) {
 }
 
 const (
-	// An entry counts as slow once it has been in flight for the election timeout divided by slowEntryFraction.
+	// On a fast network, an entry counts as slow once it has been in flight for the election timeout divided by slowEntryFraction.
 	slowEntryFraction = 10
 	// detachedWeightMax limits the total size of the slow entries that are awaited in the background (see detach). The limit is
 	// low because tenants are treated fairly only while their calls are in the queue. The more entries Raft already has, the
@@ -189,9 +197,24 @@ const (
 
 var errEntrySlow = errors.New("the entry is still in flight")
 
+// slowAfter returns the time after which a new entry counts as slow. On a slow network, entries become slow one overlap interval
+// apart. The senders are therefore released at an even pace, and a call waits for at most one interval. The caller holds the
+// dispatch lock.
+func (p *proposer) slowAfter() time.Duration {
+	interval := p.overlap()
+	if interval == 0 {
+		return p.cfg.ElectionTimeout / slowEntryFraction
+	}
+	// Entries that complete before they become slow must not push the time ever further ahead.
+	now := time.Now()
+	after := min(max(p.lastSlowAt.Sub(now), 0)+interval, time.Duration(p.cfg.InFlightMax)*interval)
+	p.lastSlowAt = now.Add(after)
+	return after
+}
+
 // detach hands the wait for a slow entry to a background goroutine, so that the sender can propose the next entry. It returns
-// false if that would exceed detachedWeightMax. Without this, a few small entries on a slow disk would occupy all senders, and
-// double the latency of the calls queued behind them.
+// false if that would exceed detachedWeightMax. Without this, a few small entries on a slow disk or network would occupy all
+// senders, and double the latency of the calls queued behind them.
 func (p *proposer) detach(calls []*shards.Call, e sentEntry) bool {
 	weight := int64(max(e.bytes, len(calls)*entryBytesMax/p.cfg.EntryCommandsMax, entryWeightMin))
 	if p.detached.Add(weight) > detachedWeightMax {
@@ -221,10 +244,11 @@ func (p *proposer) measureOne(c *shards.Call) {
 
 // sentEntry is a log entry that has been proposed, and whose outcome is not known yet.
 type sentEntry struct {
-	sequence uint64
-	bytes    int
-	request  engine.Request
-	settled  <-chan struct{}
+	sequence  uint64
+	bytes     int
+	slowAfter time.Duration
+	request   engine.Request
+	settled   <-chan struct{}
 }
 
 // wait waits for the outcome of an entry, and returns nil if the entry was applied. It returns errEntrySlow if the given timer
@@ -264,7 +288,7 @@ func (p *proposer) dispatchOne(buf []*shards.Call) (calls []*shards.Call, e sent
 	}
 
 	entry := p.encode(calls, e.sequence)
-	e.bytes = len(entry)
+	e.bytes, e.slowAfter = len(entry), p.slowAfter()
 	if e.request, err = p.raft.Propose(entry, p.cfg.ProposeTimeout); err != nil {
 		return calls, e, p.rejectedError(err)
 	}

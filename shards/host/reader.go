@@ -30,6 +30,10 @@ import (
 // Sharing a round makes reads cheap: one round trip serves all reads that arrived during the previous one. A read cannot join the
 // round in progress, because the leader may have chosen that round's index before the write was committed.
 //
+// On a slow network, waiting for the round in progress would add up to a whole round trip to each read. The next round then starts
+// after a short interval instead, with a request of its own, and several rounds are open at once. The argument above does not
+// depend on when a round starts, so a wrong estimate of the network can only cost time.
+//
 // A node without peers skips all of this: see shard.hasAllWrites.
 type reader struct {
 	shard   shards.ShardID
@@ -37,8 +41,10 @@ type reader struct {
 	timeout time.Duration
 	rtt     time.Duration
 	metrics *shardMetrics
-	// retryTimer fires when the latest ReadIndex request should be retried.
-	retryTimer *time.Timer
+	// overlap returns the shard's Host.OverlapInterval.
+	overlap func() time.Duration
+	// retryTimer fires when the latest ReadIndex request should be retried, and overlapTimer when the next round may start.
+	retryTimer, overlapTimer *time.Timer
 	// stalled is set while the engine waits for the disk. See stall.go.
 	stalled atomic.Bool
 
@@ -66,6 +72,13 @@ const (
 // committed an entry.
 const retryRTTs = 2
 
+// overlappingRoundsMax is the number of open rounds beyond which a slow network starts no more of them. A follower's round takes
+// two round trips: one to the leader, and one from there to a quorum.
+const overlappingRoundsMax = 2 * overlapsPerRoundTrip
+
+// errNextRound means that a request is still pending, and that the next round should start now.
+var errNextRound = errors.New("the next round is due")
+
 type round struct {
 	done chan struct{}
 	err  error // set before done is closed
@@ -73,9 +86,10 @@ type round struct {
 	deadline time.Time
 }
 
-func newReader(shard shards.ShardID, e *engine.Engine, cfg Config, m *shardMetrics) *reader {
+func newReader(shard shards.ShardID, e *engine.Engine, cfg Config, m *shardMetrics, overlap func() time.Duration) *reader {
 	r := &reader{
-		shard: shard, engine: e, timeout: cfg.ProposeTimeout, rtt: cfg.RTT, metrics: m, retryTimer: time.NewTimer(0),
+		shard: shard, engine: e, timeout: cfg.ProposeTimeout, rtt: cfg.RTT, metrics: m, overlap: overlap,
+		retryTimer: time.NewTimer(0), overlapTimer: time.NewTimer(0),
 		wake: make(chan struct{}, 1), changed: make(chan struct{}, 1), closing: make(chan struct{}),
 	}
 	r.done.Go(r.run)
@@ -140,7 +154,9 @@ func (r *reader) leaderChanged() {
 //
 // On slow disks, each request takes longer than the retry delay. serve therefore keeps waiting for earlier requests after it has
 // sent a new one. It also starts the next round with the next retry, rather than after the current round has finished, so several
-// rounds can be open. A response completes exactly the rounds that had started before its request was sent.
+// rounds can be open, as on a slow network. A response completes exactly the rounds that had started before its request was sent.
+// That includes older rounds, whose own response may never come: if dragonboat confirms several requests at once, a follower
+// receives a response only to the newest.
 func (r *reader) serve() {
 	var open openRounds
 	defer open.end()
@@ -158,6 +174,9 @@ func (r *reader) serve() {
 
 		last := open.rounds[len(open.rounds)-1]
 		err := r.readIndex(retryDelay, &open)
+		if errors.Is(err, errNextRound) {
+			continue
+		}
 		if !errors.Is(err, engine.ErrNotReady) && !errors.Is(err, engine.ErrBusy) {
 			open.finishThrough(last, err)
 			return
@@ -189,7 +208,14 @@ func (r *reader) startRound() *round {
 	return next
 }
 
-// readIndex sends one request for all open rounds.
+// hasNextRound reports whether a read is waiting for a round to start.
+func (r *reader) hasNextRound() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.next != nil
+}
+
+// readIndex sends one request for all open rounds, and waits until it has ended or another request is due.
 func (r *reader) readIndex(retryDelay time.Duration, open *openRounds) error {
 	select {
 	case <-r.changed: // discard the signal of an earlier leader change, which does not affect this request
@@ -207,8 +233,25 @@ func (r *reader) readIndex(retryDelay time.Duration, open *openRounds) error {
 
 	r.retryTimer.Reset(retryDelay)
 	defer r.retryTimer.Stop()
-	for len(open.rounds) > 0 {
+	var intervalOver <-chan time.Time
+	if interval := r.overlap(); interval > 0 {
+		r.overlapTimer.Reset(interval)
+		defer r.overlapTimer.Stop()
+		intervalOver = r.overlapTimer.C
+	}
+	for mayOverlap := false; len(open.rounds) > 0; {
+		var wake <-chan struct{}
+		if mayOverlap && len(open.rounds) < overlappingRoundsMax {
+			wake = r.wake
+		}
 		select {
+		case <-intervalOver:
+			mayOverlap = true
+		case <-wake:
+			if r.hasNextRound() {
+				open.await(request)
+				return errNextRound
+			}
 		case result := <-request.Done():
 			return r.outcomeError(request.Finish(&result))
 		case <-r.retryTimer.C:

@@ -1,4 +1,5 @@
-// Package catchup limits how long a read waits for one replica to catch up, before it is sent to another.
+// Package catchup limits how long a read waits for one replica to catch up, before it is sent to another. It also
+// decides how many reads wait at once.
 package catchup
 
 import (
