@@ -26,6 +26,8 @@ type cluster struct {
 	// jitter is added to the latency at random.
 	jitter time.Duration
 	random *rand.Rand
+	// regions has the region of each node. It takes effect with the next call of tell.
+	regions map[string]string
 
 	mu      sync.Mutex
 	meters  map[string]*meter.Meter
@@ -65,7 +67,7 @@ func (c *cluster) tell(dead ...string) {
 	defer c.mu.Unlock()
 	records := &internalv1.Directory{Nodes: make(map[string]*internalv1.NodeRecord)}
 	for _, name := range c.names {
-		records.Nodes[name] = &internalv1.NodeRecord{PeerAddress: name, State: internalv1.NodeState_NODE_STATE_ACTIVE}
+		records.Nodes[name] = &internalv1.NodeRecord{PeerAddress: name, Region: c.regions[name], State: internalv1.NodeState_NODE_STATE_ACTIVE}
 	}
 	for _, name := range dead {
 		records.Nodes[name].DeadSinceMs = 1

@@ -11,7 +11,7 @@
 // has the same chance on every node.
 //
 //	M1: the admission of a call never blocks. Without local tokens, a request is rejected. Only the first requests at a gateway
-//	    are admitted on credit, up to 100 ms worth, if the home is expected to have tokens.
+//	    are admitted on credit, up to 100 ms worth (500 ms across regions), if the home is expected to have tokens.
 //	M2: all spending, including credit, is eventually charged to the home. The rate therefore holds over a few
 //	    seconds, however the traffic moves.
 //	M3: if the home is unreachable, each gateway grants itself its share of the rate. The home later subtracts that

@@ -42,6 +42,8 @@ type lane struct {
 	peakAt time.Time
 	// begins is set when an idle lane becomes active, and is cleared by the lane's next quota request.
 	begins bool
+	// remote is set if the tenant's home node is in another region.
+	remote bool
 	// level is the number of tokens that the shared bucket held at the time levelAt. It is unknown if levelAt is zero.
 	level   float64
 	levelAt time.Time
@@ -79,9 +81,9 @@ func (l *lane) retryAfter(rate quota.Rate, now time.Time) time.Duration {
 }
 
 // lend activates an idle lane by giving it credit, which it can spend before the first grant arrives. The credit is the
-// estimated balance of the shared bucket, but no more than the tokens that accrue during creditFor.
+// estimated balance of the shared bucket, but no more than creditMax.
 func (l *lane) lend(rate quota.Rate, now time.Time) {
-	credit := float64(creditOf(rate)) / quota.Milli
+	credit := float64(l.creditMax(rate)) / quota.Milli
 	if !l.levelAt.IsZero() {
 		credit = min(credit, l.level+rate.Over(now.Sub(l.levelAt)))
 	}
@@ -96,8 +98,18 @@ func (l *lane) lend(rate quota.Rate, now time.Time) {
 // mayLend reports whether the lane may be able to get more tokens on credit.
 func (l *lane) mayLend() bool { return l.idle.Load() || l.ahead.Load() > l.limit.Load() }
 
-// creditOf returns the largest amount that a lane may spend on credit, without a grant.
-func creditOf(rate quota.Rate) int64 { return int64(max(rate.Over(creditFor), 1) * quota.Milli) }
+// creditMax returns the largest amount that the lane may spend on credit, without a grant.
+func (l *lane) creditMax(rate quota.Rate) int64 {
+	if l.remote {
+		return accrued(rate, remoteCreditFor)
+	}
+	return accrued(rate, creditFor)
+}
+
+// accrued returns the amount that a rate yields in a period, but at least one token.
+func accrued(rate quota.Rate, period time.Duration) int64 {
+	return int64(max(rate.Over(period), 1) * quota.Milli)
+}
 
 // learn records how many tokens the shared bucket holds.
 func (l *lane) learn(level float64, now time.Time) { l.level, l.levelAt = level, now }
@@ -115,7 +127,7 @@ func (l *lane) ask(rate quota.Rate, urgent bool, ahead int64, now time.Time) quo
 		want = max(want, 2*l.want)
 	}
 	if l.begins { // the lane has just become active, so its demand is still unknown
-		want, l.begins = max(want, creditOf(rate)), false
+		want, l.begins = max(want, accrued(rate, creditFor)), false
 	}
 	l.asked, l.before = spent, demand
 	l.want = min(want, int64(2*rate.Full())*quota.Milli)
@@ -145,7 +157,7 @@ func (l *lane) grant(rate quota.Rate, granted int64, level float64, now time.Tim
 	l.told, l.selfAt = granted, time.Time{}
 	l.learn(level, now)
 	l.limit.Store(granted)
-	l.ahead.Store(granted + min(int64(level*quota.Milli), creditOf(rate)))
+	l.ahead.Store(granted + min(int64(level*quota.Milli), l.creditMax(rate)))
 	l.retryAt.Store(now.Add(rate.Until(1 - level)).UnixNano())
 	if l.want == 0 {
 		l.idle.Store(true)

@@ -56,6 +56,9 @@ const (
 	tick = 50 * time.Millisecond
 	// creditFor limits what a gateway may spend without a grant: at most the tokens that the tenant's rate yields in this time.
 	creditFor = 100 * time.Millisecond
+	// remoteCreditFor replaces creditFor if the tenant's home node is in another region. The credit has to last until a grant
+	// arrives, which takes up to two round trips, and more if the connection is new.
+	remoteCreditFor = 500 * time.Millisecond
 	// tenantsMax limits the number of tenants that this gateway tracks. A tenant is tracked until it has been idle for a minute.
 	// tenantsMax separately limits the number of tenants whose token buckets this node holds. Requests of additional tenants are
 	// rejected until idle tenants have been dropped.
@@ -92,7 +95,8 @@ const (
 //
 //   - Tokens that were prefetched before the period, while the bucket refilled. A gateway normally holds about two ticks of its
 //     demand, and never asks to hold more than 2*B (lane.ask).
-//   - Credit: per gateway, 100 ms worth of tokens or one token, whichever is more (creditOf).
+//   - Credit: per gateway, 100 ms worth of tokens or one token, whichever is more (lane.creditMax). It is 500 ms worth if
+//     the home is in another region.
 //   - The cost of the requests in flight. One token admits a request of any size, and a response is charged afterward.
 //   - The bursts of each gateway's reserves (reserve.rate).
 //

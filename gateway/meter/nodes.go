@@ -82,5 +82,11 @@ func weigh(tenant tenancy.TenantID, node string) uint64 {
 	return x ^ x>>33
 }
 
+// isRemote reports whether a node is in another region than this node.
+func (v *view) isRemote(node string) bool {
+	nodes := v.records.GetNodes()
+	return nodes[node].GetRegion() != nodes[v.self].GetRegion()
+}
+
 // part returns the number of nodes among which a tenant's rate is divided while the tenant's home node is unreachable.
 func (v *view) part() int { return max(len(v.live), 1) }

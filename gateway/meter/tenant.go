@@ -240,7 +240,8 @@ func (t *Tenant) look() *view {
 		if home := v.home(t.ref.ID); home != t.home {
 			t.home, t.answered = home, 0
 		}
-		t.view = v
+		remote := v.isRemote(t.home)
+		t.view, t.requests.remote, t.bytes.remote = v, remote, remote
 	}
 	return v
 }

@@ -1,0 +1,69 @@
+package meter_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// newRegionCluster returns three nodes in three regions, whose round trips vary by 20%.
+func newRegionCluster(t *testing.T, roundTrip time.Duration) *cluster {
+	t.Helper()
+	c := newCluster(t, "a", "b", "c")
+	c.latency, c.jitter = roundTrip/2*80/100, roundTrip/2*40/100
+	c.regions = map[string]string{"a": "east", "b": "central", "c": "west"}
+	c.tell()
+	return c
+}
+
+// Requests arrive at random times, so the demand in one round trip is a poor forecast for the next.
+func TestRandomTrafficBelowTheRateIsAdmittedAcrossRegions(t *testing.T) {
+	t.Parallel()
+	for _, roundTrip := range []time.Duration{70 * time.Millisecond, 150 * time.Millisecond} {
+		for _, gateways := range []int{1, 3} {
+			t.Run(fmt.Sprintf("%v to %d gateways", roundTrip, gateways), func(t *testing.T) {
+				t.Parallel()
+				synctest.Test(t, func(t *testing.T) {
+					free, err := tenancy.PlanLimits(tenancy.PlanFree)
+					require.NoError(t, err)
+					c := newRegionCluster(t, roundTrip)
+					p := principal(c.tenantOf("c"), free)
+					random := rand.New(rand.NewPCG(3, 4))
+					meanGap := float64(time.Second) / (0.8 * float64(free.RequestsPerSecond))
+					const requests = 10_000
+					admitted := 0
+					for range requests {
+						<-time.After(time.Duration(random.ExpFloat64() * meanGap))
+						admitted += c.send(p, c.names[random.IntN(gateways)], 1)
+					}
+					require.Equal(t, requests, admitted)
+				})
+			})
+		}
+	}
+}
+
+// The larger credit of gateways in other regions must not raise the rate.
+func TestRateHoldsAcrossRegions(t *testing.T) {
+	t.Parallel()
+	for how, demand := range map[string]demand{
+		"to one node": at(0, 10), "evenly": spread(3.3, 3.3, 3.3), "moving": moving(time.Second, 10),
+	} {
+		t.Run(how, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := newRegionCluster(t, 70*time.Millisecond)
+				p := principal(c.tenantOf("c"), limits())
+				c.run(p, 3*time.Second, demand) // use up the burst
+				const seconds = 24
+				require.InEpsilon(t, seconds*rate, sum(c.run(p, seconds*time.Second, demand)), 0.05)
+			})
+		})
+	}
+}
