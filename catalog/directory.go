@@ -164,6 +164,13 @@ func (d *Directory) Placement(id shards.ShardID) *internalv1.PlacementRecord {
 // voters, then other replicas. Dead and stopping nodes come last. Among equals, the own region comes first.
 func (d *Directory) Hosts(id shards.ShardID) []string { return d.state.Load().hosts[id] }
 
+// IsNearby reports whether a node is alive, active and in the directory's own region. It is always false without regions.
+func (d *Directory) IsNearby(id string) bool {
+	node := d.Node(id)
+	return d.region != "" && node.GetRegion() == d.region &&
+		node.GetDeadSinceMs() == 0 && node.GetState() == internalv1.NodeState_NODE_STATE_ACTIVE
+}
+
 // ClusterID returns the cluster's UUID, or "" if unknown.
 func (d *Directory) ClusterID() string { return d.Records().GetCluster().GetClusterId() }
 

@@ -141,5 +141,11 @@ func (r watchRouter) Lags(shard shards.ShardID) retry.Next { return r.lags(shard
 // Hosts implements watching.Router.
 func (r watchRouter) Hosts(shard shards.ShardID) []string { return r.cfg.Directory.Hosts(shard) }
 
+// IsNearby reports whether another node is available in this node's region.
+func (r watchRouter) IsNearby(node string) bool {
+	regions, ok := r.cfg.Directory.(interface{ IsNearby(node string) bool })
+	return ok && node != r.cfg.NodeID && regions.IsNearby(node)
+}
+
 // TriesAgain implements watching.Router.
 func (r watchRouter) TriesAgain(err error) bool { return r.triesAgain(err) }

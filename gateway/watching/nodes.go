@@ -1,7 +1,10 @@
 package watching
 
 import (
+	"cmp"
 	"context"
+	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway/retry"
@@ -45,6 +48,28 @@ type Nodes struct {
 // NewNodes makes them; remote is nil for a node that is alone.
 func NewNodes(router Router, remote Remote) *Nodes {
 	return &Nodes{router: router, remote: remote, resuming: make(chan struct{}, resumingMax)}
+}
+
+// hosts returns the nodes that can serve a shard's watches, in the order to try them, and how many of them are in this node's
+// region. Those come first, because a forwarded watch receives only one small flow control window per round trip.
+func (n *Nodes) hosts(shard shards.ShardID) (hosts []string, nearby int) {
+	hosts = slices.Clone(n.router.Hosts(shard))
+	regions, ok := n.router.(interface{ IsNearby(node string) bool })
+	for i, node := range hosts {
+		if ok && regions.IsNearby(node) {
+			copy(hosts[nearby+1:], hosts[nearby:i])
+			hosts[nearby] = node
+			nearby++
+		}
+	}
+	return hosts, nearby
+}
+
+// firstAttempt returns a random position in hosts for a new watch, in order to spread the load. It stays within this node's region
+// if that has a replica.
+func (n *Nodes) firstAttempt(shard shards.ShardID) int {
+	_, nearby := n.hosts(shard)
+	return rand.N(cmp.Or(nearby, serversMax)) //nolint:gosec // spreads load, guards nothing
 }
 
 // Usage returns the numbers of a tenant's watches and streams that this node relays from other nodes.

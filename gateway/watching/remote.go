@@ -24,7 +24,7 @@ type remote struct {
 
 // beginAway starts a watch on the node selected by attempt, and waits until it is running.
 func (w *Watches) beginAway(ctx context.Context, a *awayWatch, attempt int) error {
-	hosts := w.nodes.router.Hosts(a.Shard)
+	hosts, _ := w.nodes.hosts(a.Shard)
 	if len(hosts) == 0 {
 		return &shards.NotLeaderError{Shard: a.Shard}
 	}

@@ -2,7 +2,6 @@ package watching
 
 import (
 	"context"
-	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -102,7 +101,7 @@ func (w *Watches) CountFor(operation meter.Operation) { w.counted.begin(operatio
 func (w *Watches) Begin(ctx context.Context, from Place, spec watch.Spec) error {
 	defer w.counted.watches(w.Len)
 	var away *awayWatch
-	attempt := rand.N(serversMax) //nolint:gosec // spreads load, guards nothing
+	var attempt int
 	err := retry.Do(ctx, func(ctx context.Context) (next retry.Next, err error) {
 		attempt++
 		next = retry.AtOnce
@@ -117,6 +116,7 @@ func (w *Watches) Begin(ctx context.Context, from Place, spec watch.Spec) error 
 				if away, err = w.take(from, spec); err != nil {
 					return retry.Done, err
 				}
+				attempt = w.nodes.firstAttempt(from.Shard)
 			}
 			away.Shard = from.Shard
 			err = w.beginAway(ctx, away, attempt)
