@@ -59,7 +59,7 @@ func (b *bench) build(ctx context.Context) error {
 	if (b.opts.traces > 0 || b.opts.scrub > 0) && b.opts.beforePath == "" {
 		b.opts.beforePath = b.opts.flotillaPath
 	}
-	if b.opts.etcdPath == "" && b.opts.beforePath == "" && (b.opts.compares() || b.opts.idle > 0 || b.opts.kubernetes > 0 || b.opts.plotsDir != "") {
+	if b.opts.etcdPath == "" && b.opts.beforePath == "" && (b.opts.compares() || b.opts.idle > 0 || b.opts.kubernetes > 0 || b.opts.plotsDir != "" || b.opts.regions > 0) {
 		b.progress.say("build etcd")
 		b.opts.etcdPath = filepath.Join(b.dir, "etcd-server")
 		if _, err := command(ctx, "", "go", "build", "-o", b.opts.etcdPath, etcdPackage); err != nil {

@@ -26,9 +26,14 @@ func newEtcdSide(o *options, path, dir string) (*side, error) {
 	if err != nil {
 		return nil, err
 	}
-	clients, peers := addresses[:o.nodes], addresses[o.nodes:]
+	peers := addresses[o.nodes:]
+	return newEtcdSideAt(o, path, dir, addresses[:o.nodes], peers, peers), nil
+}
+
+// newEtcdSideAt describes an etcd whose members listen on the peer addresses, and reach each other at the advertised addresses.
+func newEtcdSideAt(o *options, path, dir string, clients, peers, advertised []string) *side {
 	var cluster []string
-	for i, peer := range peers {
+	for i, peer := range advertised {
 		cluster = append(cluster, fmt.Sprintf("m%d=http://%s", i, peer))
 	}
 	quota := etcdQuotaBytes
@@ -43,7 +48,7 @@ func newEtcdSide(o *options, path, dir string) (*side, error) {
 			args: []string{
 				"--name", fmt.Sprintf("m%d", i), "--data-dir", filepath.Join(own, "data"),
 				"--listen-client-urls", "http://" + clients[i], "--advertise-client-urls", "http://" + clients[i],
-				"--listen-peer-urls", "http://" + peers[i], "--initial-advertise-peer-urls", "http://" + peers[i],
+				"--listen-peer-urls", "http://" + peers[i], "--initial-advertise-peer-urls", "http://" + advertised[i],
 				"--initial-cluster", strings.Join(cluster, ","),
 				"--quota-backend-bytes", strconv.Itoa(quota),
 				// For -profile; it costs nothing while nobody asks.
@@ -62,7 +67,7 @@ func newEtcdSide(o *options, path, dir string) (*side, error) {
 		etcdAddress: clients[0],
 		profileURL:  func() (string, error) { return "http://" + clients[0] + "/debug/pprof/profile", nil },
 	}
-	return etcd, nil
+	return etcd
 }
 
 func connectEtcd(addresses ...string) (*etcdTarget, error) {

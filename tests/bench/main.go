@@ -160,7 +160,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	return b.report.writeJSON(opts.jsonFile)
 }
 
-// measureClusters runs -scale, -backup and -failover, if requested.
+// measureClusters runs -scale, -backup, -failover and -regions, if requested.
 func (b *bench) measureClusters(ctx context.Context) (err error) {
 	if b.opts.scale > 0 {
 		err = b.measureScale(ctx)
@@ -170,6 +170,9 @@ func (b *bench) measureClusters(ctx context.Context) (err error) {
 	}
 	if err == nil && b.opts.failover {
 		err = b.measureFailover(ctx)
+	}
+	if err == nil && b.opts.regions > 0 {
+		err = b.measureRegions(ctx)
 	}
 	return err
 }

@@ -69,6 +69,7 @@ type options struct {
 	endpoint      string
 	scale, backup int
 	failover      bool
+	regions       time.Duration
 
 	kubernetes           int
 	kubernetesTime       time.Duration
@@ -116,6 +117,7 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.IntVar(&o.scale, "scale", 0, "also compare the CPU per put of nine nodes with 64 shards and three nodes with 16, at this many puts per second")
 	f.IntVar(&o.backup, "backup", 0, "also compare the latency of this many puts per second with and without a backup of -keys")
 	f.BoolVar(&o.failover, "failover", false, "also kill the leader of an idle shard -rounds times, and time the election, a schedule and a lease")
+	f.DurationVar(&o.regions, "regions", 0, "also measure the latency of puts and gets from each of three regions, for this long in each case")
 	f.BoolVar(&o.restart, "restart", false, "kill -9 the preloaded servers at the end and time how soon they serve again")
 	f.IntVar(&o.events, "events", 0, "also measure what a quiet tenant notices of a control plane that lists so many events each second")
 	f.IntVar(&o.compaction, "compaction", 0, "also measure a node with so many namespaces that are each compacted by their own caller, under load")
@@ -169,8 +171,8 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 
 func (o *options) validateClusters() error {
 	switch {
-	case o.scale < 0 || o.backup < 0:
-		return errors.New("-scale and -backup cannot be negative")
+	case o.scale < 0 || o.backup < 0 || o.regions < 0:
+		return errors.New("-scale, -backup and -regions cannot be negative")
 	case !slices.Contains([]string{endpointAll, endpointLeader, endpointFollower}, o.endpoint):
 		return errors.New("-endpoint must be all, leader or follower")
 	case o.endpoint != endpointAll && (o.nodes == 1 || o.api != apiEtcd):

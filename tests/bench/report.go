@@ -57,6 +57,7 @@ type report struct {
 	Scale    []scaleResult    `json:"scale,omitempty"`
 	Backup   *backupResult    `json:"backup,omitempty"`
 	Failover []failoverResult `json:"failover,omitempty"`
+	Regions  []regionResult   `json:"regions,omitempty"`
 
 	Kubernetes *both[kubernetesResult] `json:"kubernetes,omitempty"`
 	// Plots are the points of -plots.
