@@ -88,26 +88,21 @@ func startRegionCluster(t *testing.T, cfg regionConfig) *regionCluster {
 		Network: c.network, Flags: append([]string{"--data-shards", "2", "--replicas", fmt.Sprint(cfg.replicas)}, cfg.flags...),
 	})
 	for node, region := range regionOfNode {
-		c.Add(t, "--zone", region)
+		c.Add(t, "--region", region)
 		address := strings.TrimPrefix(c.APIURLs(node)[0], "http://")
 		c.apiRelays[address] = c.network.Relay(t, node, address)
 	}
 	t.Cleanup(c.network.Heal)
-	require.True(t, poll(5*time.Minute, c.isSpread), "the voters are not spread across the regions")
-	c.operate("placement", "pause")
-	require.True(t, poll(healMax, func() bool {
-		for _, shard := range c.Status(0).Shards {
-			if leader := c.Leader(shard.Shard); leader >= 0 && regionOfNode[leader] != preferredRegion {
-				c.Operate(t, 0, "placement", "transfer-leader", fmt.Sprint(shard.Shard), "n1")
-			}
+	c.operate("placement", "prefer-regions", preferredRegion)
+	// The planner may take another step after both conditions were first met.
+	const stableFor = 2 * time.Second
+	unsettledAt := time.Now()
+	require.True(t, poll(5*time.Minute, func() bool {
+		if !c.isSpread() || !c.isLedFrom(preferredRegion) {
+			unsettledAt = time.Now()
 		}
-		for _, shard := range c.Status(1).Shards {
-			if leader := c.Leader(shard.Shard); leader >= 0 && regionOfNode[leader] != preferredRegion {
-				c.Operate(t, 0, "placement", "transfer-leader", fmt.Sprint(shard.Shard), "n2")
-			}
-		}
-		return c.isLedFrom(preferredRegion)
-	}), "the leaders are not in the preferred region")
+		return time.Since(unsettledAt) >= stableFor
+	}), "the voters are not spread across the regions, or the leaders are not in the preferred region")
 	return c
 }
 
