@@ -29,6 +29,8 @@ FUZZTIME ?= 30s
 DISKTIME ?= 15m
 # How many fault schedules `make chaos-availability` runs.
 SCHEDULES ?= 100
+# How many schedules that lose each region in turn it runs afterwards.
+REGION_SCHEDULES ?= 12
 # How long `make soak` runs. Resource growth is checked only in runs of 25m or more.
 SOAKTIME ?= 30m
 # The releases, oldest first: two snapshots, 0.2.0 and 0.3.0. `make test-upgrade` upgrades from each.
@@ -321,8 +323,9 @@ chaos-disk: ## Run schedules of disk faults on simulated disks for DISKTIME (15m
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_PLANTED_BUGS=1 $(GO) test -timeout 60m -count 1 -v -run '^TestPlantedDiskBugs$$' ./tests/chaos
 
 .PHONY: chaos-availability
-chaos-availability: ## Check that SDK clients are served during SCHEDULES (100) random fault schedules, and that planted outages are found
+chaos-availability: ## Check that SDK clients are served during SCHEDULES (100) random fault schedules and the loss of regions, and that planted outages are found
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_AVAILABILITY_SCHEDULES=$(SCHEDULES)x $(GO) test -timeout 2h -count 1 -v -run '^TestAvailability$$' ./tests/chaos
+	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_AVAILABILITY_SCHEDULES=$(REGION_SCHEDULES)x $(GO) test -timeout 2h -count 1 -v -run '^TestAvailabilityInRegions$$' ./tests/chaos
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_PLANTED_BUGS=1 $(GO) test -timeout 60m -count 1 -v -run '^TestPlantedOutages$$' ./tests/chaos
 
 .PHONY: test-upgrade
