@@ -72,7 +72,7 @@ func (l *regionLinks) close() {
 // forward relays one connection until either side closes it. It drops a connection that does not come from a member.
 func (r relay) forward(ctx context.Context, conn net.Conn, pids []int) {
 	defer conn.Close()
-	sender, ok := ownerOf(conn, pids)
+	sender, ok := dialingProcess(conn, pids)
 	if !ok {
 		return
 	}
@@ -124,8 +124,8 @@ func copyDelayed(ctx context.Context, end func(), to, from net.Conn, delay time.
 	}
 }
 
-// ownerOf returns the index of the process that has the other end of an accepted loopback connection.
-func ownerOf(conn net.Conn, pids []int) (index int, ok bool) {
+// dialingProcess returns the index of the process that has the other end of an accepted loopback connection.
+func dialingProcess(conn net.Conn, pids []int) (index int, ok bool) {
 	socket := "socket:[" + peerInode(conn) + "]"
 	for i, pid := range pids {
 		descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid)) // the pattern is valid

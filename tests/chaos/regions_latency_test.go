@@ -70,6 +70,7 @@ func TestRegionLatency(t *testing.T) {
 			kv := c.connectTo(node).KV
 			_, err := kv.Put(t.Context(), "key", []byte("value"), nil)
 			require.NoError(t, err)
+			require.NoError(t, getCall(kv)(t.Context(), 0)) // a replica's first read waits until it has compared itself with the others
 			// The goal is 30 ms. CPUs and disks take no time on the fake clock, so the limit leaves 5 ms for them.
 			limit := 25*time.Millisecond + roundTrip(region, preferredRegion)
 			for _, load := range []struct {
