@@ -40,7 +40,7 @@ var recordKinds = map[string]coverage{
 	"due-usage": {excluded: "it occurs only in backups"},
 
 	"tenant-audit": rebuilt, "tenant-keys": rebuilt, "tenant-numbers": rebuilt, "namespace-numbers": rebuilt, "usage-ends": rebuilt,
-	"cluster": machines, "nodes": machines, "live": machines, "placements": machines, "shards": machines, "placement-steps": machines,
+	"cluster": {by: "ExportCluster, as far as clusterFields says"}, "nodes": machines, "live": machines, "placements": machines, "shards": machines, "placement-steps": machines,
 	"moves": unsettled, "repair": unsettled, "audit-cursor": unsettled, "ended-keys": unsettled, "marks": unsettled, "changed": unsettled, "sources": unsettled,
 	"token-keys": {excluded: "a token names its cluster and expires within 15 minutes, so clients get a new one"},
 }
@@ -58,6 +58,14 @@ var (
 		"id":                  machines, "shard_id": machines, "epoch": machines, "asleep": machines, "sleeps": machines, "arrival_ticket": unsettled,
 		"create_time_ms": ofCopy, "restored": ofCopy, "restored_revision": ofCopy, "rewind": ofCopy, "original": ofCopy,
 		"elsewhere": {excluded: "another cluster has the namespace"},
+	}
+	clusterFields = map[string]coverage{
+		"last_tenant_number": {by: "ExportCluster"},
+		"cluster_id":         machines, "next_namespace_id": machines, "replication": machines,
+		"tenants_numbered": rebuilt, "namespaces_indexed": rebuilt, "tenants_indexed": rebuilt, "audit_indexed": rebuilt,
+		"pause": unsettled, "upgrade_hold": unsettled,
+		"level":             {excluded: "it depends on the versions of the new nodes, and a restore requires at least the backup's level"},
+		"preferred_regions": {excluded: "the new cluster may be in other regions, and the old ones may be the ones that were lost"},
 	}
 	ofCopy = coverage{excluded: "it describes how this copy of the namespace was created"}
 )
@@ -99,11 +107,16 @@ func TestNewKindsOfRecordAreFound(t *testing.T) {
 		import "net/http"
 		const regionsKey, limitsPrefix, message = "regions", "limits/", "hello"
 		func pinKey(id string) string { return fmt.Sprintf("pins/%s", id) }
-		func write(t *change) { t.put("motd", nil); t.replace("banner", 0, nil) }`
-	require.ElementsMatch(t, []string{"regions", "limits", "pins", "motd", "banner"}, kindsIn(t, "new.go", source))
+		func write(t *change) { t.put("motd", nil); t.replace("banner", 0, nil) }
+		func quotaKey() string { return "quota" }
+		func rateKey(id string) string { return path.Join("rates", id) }
+		func greeting() string { return "hello" }
+		const notice = "notice"
+		func announce(t *change) { t.put(notice, nil) }`
+	require.ElementsMatch(t, []string{"regions", "limits", "pins", "motd", "banner", "quota", "rates", "notice"}, kindsIn(t, "new.go", source))
 }
 
-func TestEveryFieldOfTenantsAndNamespacesIsBackedUpOrExcluded(t *testing.T) {
+func TestEveryCopiedFieldIsBackedUpOrExcluded(t *testing.T) {
 	t.Parallel()
 	namesOf := func(m proto.Message) (names []string) {
 		fields := m.ProtoReflect().Descriptor().Fields()
@@ -114,10 +127,11 @@ func TestEveryFieldOfTenantsAndNamespacesIsBackedUpOrExcluded(t *testing.T) {
 	}
 	requireCovered(t, tenantFields, namesOf(&internalv1.TenantRecord{}))
 	requireCovered(t, namespaceFields, namesOf(&internalv1.NamespaceRecord{}))
+	requireCovered(t, clusterFields, namesOf(&internalv1.ClusterRecord{}))
 }
 
-// kindsIn returns the kinds of record that a source file names: in strings that start like a key, in constants whose names end
-// in Key or Prefix, and in strings that it writes to. This package is the only one that constructs keys.
+// kindsIn returns the kinds of record that a source file names: in strings that start like a key, in constants and functions
+// whose names end in Key or Prefix, and in strings and constants that it writes to. This package is the only one that constructs keys.
 func kindsIn(t *testing.T, name string, source any) (kinds []string) {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), name, source, parser.SkipObjectResolution)
@@ -131,23 +145,42 @@ func kindsIn(t *testing.T, name string, source any) (kinds []string) {
 			}
 		}
 	}
+	namesKey := func(name *ast.Ident) bool {
+		return strings.HasSuffix(name.Name, "Key") || strings.HasSuffix(name.Name, "Prefix")
+	}
+	constants := make(map[string]ast.Expr)
+	var written []string
 	ast.Inspect(file, func(node ast.Node) bool {
 		switch node := node.(type) {
 		case *ast.ImportSpec:
 			return false
 		case *ast.ValueSpec:
 			for i, value := range node.Values {
-				if name := node.Names[i].Name; strings.HasSuffix(name, "Key") || strings.HasSuffix(name, "Prefix") {
+				if namesKey(node.Names[i]) {
 					match(whole, value)
+				} else {
+					constants[node.Names[i].Name] = value
+				}
+			}
+		case *ast.FuncDecl:
+			if namesKey(node.Name) && !node.Name.IsExported() && node.Recv == nil {
+				for part := range ast.Preorder(node.Body) {
+					match(whole, part)
 				}
 			}
 		case *ast.CallExpr:
 			if method, ok := node.Fun.(*ast.SelectorExpr); ok && len(node.Args) > 0 && slices.Contains([]string{"put", "putUnindexed", "replace"}, method.Sel.Name) {
 				match(whole, node.Args[0])
+				if name, ok := node.Args[0].(*ast.Ident); ok {
+					written = append(written, name.Name)
+				}
 			}
 		}
 		match(prefix, node)
 		return true
 	})
+	for _, name := range written {
+		match(whole, constants[name])
+	}
 	return kinds
 }
