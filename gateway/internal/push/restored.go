@@ -94,11 +94,18 @@ func (r *resumption) namespace(ctx context.Context, restored catalog.RestoredNam
 		return "", err
 	}
 	for _, view := range page.GetViews() {
-		if next = view.GetQueue(); !r.pausedByRestore(view, ns, restored.Original) {
+		switch next = view.GetQueue(); {
+		case r.pausedByRestore(view, ns, restored.Original):
+			if err := r.resume(ctx, ns, view); err != nil {
+				return "", err
+			}
+		case r.pausedByEarlierRestore(view, restored.Original):
+			r.targets = append(r.targets, &adminv1.RestoredPushTarget{
+				Tenant: string(ns.tenant), Namespace: ns.name, Queue: next,
+				Problem: "an earlier restore had paused it before the backup: the tenant must resume or pause the target",
+			})
+		default:
 			continue
-		}
-		if err := r.resume(ctx, ns, view); err != nil {
-			return "", err
 		}
 		if r.isFull(began) {
 			return next, nil
@@ -117,6 +124,16 @@ func (r *resumption) pausedByRestore(view *internalv1.PushView, ns namespace, or
 	recorded := reason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_RESTORED
 	setAgain := recorded && location == r.location(ns) // its lost secrets were supplied after the restore
 	return !view.GetStatus().GetDisabled() && (setAgain || location == original && (recorded || reason == 0))
+}
+
+// pausedByEarlierRestore reports whether the original was itself restored from another cluster, and nobody had resumed the target
+// there. Such a target may belong to a fork, so it is not resumed. It may also be needed, so the operator must learn of it.
+func (r *resumption) pausedByEarlierRestore(view *internalv1.PushView, original string) bool {
+	setIn, _, _ := strings.Cut(view.GetRecord().GetOwner().GetLocation(), "/")
+	backedUp, _, _ := strings.Cut(original, "/")
+	reason := view.GetStatus().GetPaused()
+	return setIn != backedUp && setIn != r.cfg.ClusterID && !view.GetStatus().GetDisabled() &&
+		(reason == 0 || reason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_RESTORED)
 }
 
 // resume resumes a target, or records why it cannot deliver.
