@@ -23,6 +23,8 @@ type RecordsPlan struct {
 	Pending bool
 	// Begun is true if the cluster already has tenant numbers for the backup's tenants.
 	Begun bool
+	// Done is true if an earlier run has restored the records of this backup, which is the last step of a restore.
+	Done bool
 
 	to      recordsCluster
 	records *Found
@@ -95,6 +97,7 @@ func (c *Copier) checkRecords(ctx context.Context, plan *RecordsPlan) error {
 		}
 	}
 	plan.Pending, plan.Begun = plan.records != nil && !found.GetDone(), found.GetBegun()
+	plan.Done = plan.records != nil && found.GetDone()
 	plan.Omitted = slices.DeleteFunc(plan.Omitted, func(o Omission) bool {
 		switch o {
 		case OmitsAWSAccessKeys:

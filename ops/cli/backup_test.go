@@ -71,5 +71,5 @@ func TestRestoreDoesNotChooseACluster(t *testing.T) {
 	code, _, told := run(t, "backup", "restore", dir, "--all")
 	require.Equal(t, exit.BadUsage, code)
 	require.Contains(t, told, "2 clusters have backed up to "+dir)
-	require.Contains(t, told, dir+"/_cluster.20261219T120000Z, "+dir+"/_cluster.20261218T120000Z")
+	require.Contains(t, told, dir+"/_cluster.20261219T120000Z (cluster new, 0 tenants)\n  "+dir+"/_cluster.20261218T120000Z (cluster old, 0 tenants)\n")
 }

@@ -22,7 +22,7 @@ func warnOfOmissions(env *term.Env, heading string, set *backup.Manifest, omitte
 	case set.Tenant != "":
 		lines = append(lines, "To keep these, back up the cluster with --all and --encrypt-to, and restore it with --all.")
 	case set.Records == "":
-		lines = append(lines, "Backups from below feature level 11 contain no secrets, audit log or usage.")
+		lines = append(lines, "To include these, a backup requires feature level 11 and a flotilla command that supports it.")
 	case slices.Contains(set.Omitted, backup.OmitsOperators):
 		lines = append(lines, "Only an owner can back up operator credentials, and secrets also require --encrypt-to.")
 	case lacksSecrets:
@@ -40,4 +40,7 @@ func warnOfRevocations(env *term.Env, set *backup.Manifest, newKeys bool) {
 		what, advice = "Issuers, single sign-on roles and allow-lists", "Repeat those changes after the restore."
 	}
 	term.Writef(env.Err, "warning: revocations after %s are undone. %s return to their state at that time. %s\n", set.Time.Format(time.RFC3339), what, advice)
+	if newKeys {
+		term.Writeln(env.Err, "warning: --api-keys new restores no API keys, AWS access keys, etcd users or their roles, operator credentials or sessions")
+	}
 }

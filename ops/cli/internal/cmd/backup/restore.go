@@ -198,14 +198,6 @@ func (p *locationFlags) findSet(ctx context.Context, env *term.Env, address, ten
 		return at, nil, err
 	}
 	set, err = newCopier(env, nil, at).NewestSet(ctx, tenant)
-	if several, ok := errors.AsType[*backup.ClustersError](err); ok {
-		paths := make([]string, len(several.Newest))
-		for i, folder := range several.Newest {
-			paths[i] = term.ShellQuote(at.path(folder))
-		}
-		return at, nil, exit.Usagef("%d clusters have backed up to %s: specify which backup to restore; the latest of each cluster are: %s",
-			len(paths), address, strings.Join(paths, ", "))
-	}
 	if !errors.Is(err, backup.ErrNoBackup) {
 		return at, set, err
 	}
@@ -250,6 +242,9 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 	}
 	newKeys := r.apiKeys == "new"
 	place, set, err := r.locations.findSet(ctx, r.env, address, cmp.Or(r.from, tenant))
+	if several, ok := errors.AsType[*backup.ClustersError](err); ok {
+		return r.askWhichCluster(ctx, place, address, several.Newest)
+	}
 	if err != nil {
 		return err
 	}
@@ -278,7 +273,7 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 	}
 	found := len(plans)
 	plans = slices.DeleteFunc(plans, func(plan *backup.TenantPlan) bool { return plan.Done })
-	if found > 0 && len(plans) == 0 && !records.Pending {
+	if (found > 0 || records.Done) && len(plans) == 0 && !records.Pending {
 		return errRestoredBefore
 	}
 	if done := found - len(plans); done > 0 {
@@ -294,7 +289,7 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 		return errNotRestored
 	}
 	// The operators come before any tenant. If an earlier run got further, restoring them again would undo later deletions.
-	if resumed := found > len(plans) && records.Begun && records.Pending; r.all && !newKeys && !resumed {
+	if resumed := records.Done || found > len(plans) && records.Begun && records.Pending; r.all && !newKeys && !resumed {
 		taken, err := copier.RestoreOperators(ctx, set)
 		if err != nil {
 			return err
