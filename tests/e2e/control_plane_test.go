@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -157,7 +158,7 @@ func TestNamespaceSleeps(t *testing.T) {
 
 func adminOf(t *testing.T, node *process.Process, more ...connect.Interceptor) adminv1connect.AdminServiceClient {
 	t.Helper()
-	token, err := os.ReadFile(filepath.Join(node.DataDir, "operator.token"))
+	token, err := os.ReadFile(cmp.Or(node.Info.OperatorFile, filepath.Join(node.DataDir, "operator.token")))
 	require.NoError(t, err)
 	return adminv1connect.NewAdminServiceClient(http.DefaultClient, node.Info.OpsURL,
 		connect.WithInterceptors(append(more, process.Bearer(strings.TrimSpace(string(token))))...))

@@ -45,6 +45,9 @@ type drill struct {
 	key, revoked, operator   string
 	aws                      *flotillav1.AWSPair
 	session, operatorSession string
+	// tokens are the fencing tokens of the lock, the election and the work group's partition.
+	tokens     []uint64
+	stopWorker func()
 	// pushSecrets are the current signing secret and the previous one, which is still in use.
 	pushSecrets  []string
 	month, bill  string
@@ -53,11 +56,16 @@ type drill struct {
 	hourlyPeriod *flotillav1.GetUsageRequest
 }
 
-var drillFlags = []string{"--allow-private-issuers", "--listen-sqs", "127.0.0.1:0"}
+func drillFlags(nodes int) []string {
+	return []string{"--allow-private-issuers", "--listen-sqs", "127.0.0.1:0", "--etcd-operators", "bootstrap", "--data-shards", "2", "--nodes", fmt.Sprint(nodes)}
+}
 
-func drillNode(t *testing.T) *process.Process {
+// drillNodes is the size of the original cluster and of its first replacement. The other clusters have one node, to save time.
+const drillNodes = 3
+
+func drillCluster(t *testing.T, nodes int) *process.Process {
 	t.Helper()
-	return process.Dev(t, drillFlags...)
+	return process.Dev(t, drillFlags(nodes)...)
 }
 
 func bearerClient[C any](create func(connect.HTTPClient, string, ...connect.ClientOption) C, url, credential string) C {
@@ -84,7 +92,7 @@ func (d *drill) useForAMonth(t *testing.T, node *process.Process) {
 	d.month = began.Format("2006-01")
 	node.Stop(t)
 	<-time.After(time.Until(time.Date(began.Year(), began.Month()+1, 1, 2, 30, 0, 0, time.UTC)))
-	node.Start(t, drillFlags...)
+	node.Start(t, drillFlags(drillNodes)...)
 	operate(t, node, done, "namespace delete --tenant shop old --yes")
 	operate(t, node, done, "tenant delete leaving --grace 24h")
 	operate(t, node, done, "tenant delete gone --grace 0 --yes")
@@ -126,6 +134,8 @@ func (d *drill) useEveryFeature(t *testing.T, node *process.Process) {
 		result := node.Home.RunWithInput(t, "42", append(strings.Fields(line), "--api-url", node.Info.APIURL, "--api-key", d.key)...)
 		require.Equal(t, done, result.Code, "%s: %s", line, result.Stderr)
 	}
+	d.coordinate(t, node)
+	addEtcdUsers(t, node)
 }
 
 // billOf returns the closed month's bill. A tenant in its grace period is restored as a removed tenant.
@@ -166,7 +176,7 @@ func auditOf(t *testing.T, node *process.Process) map[string]*adminv1.AuditEntry
 func sqsStatus(t *testing.T, node *process.Process, key *flotillav1.AWSPair) int {
 	t.Helper()
 	const body = `{"QueueNamePrefix":"j"}`
-	request := succeeds(http.NewRequest(http.MethodPost, node.Info.SQSURLs[0], strings.NewReader(body)))(t)
+	request := succeeds(http.NewRequest(http.MethodPost, node.Info.SQSURLs[len(node.Info.SQSURLs)-1], strings.NewReader(body)))(t)
 	request.Header.Set("Content-Type", "application/x-amz-json-1.0")
 	request.Header.Set("X-Amz-Target", "AmazonSQS.ListQueues")
 	sum, credentials := sha256.Sum256([]byte(body)), aws.Credentials{AccessKeyID: key.GetAccessKeyId(), SecretAccessKey: key.GetSecretAccessKey()}
@@ -209,6 +219,8 @@ func (d *drill) requireRecords(t *testing.T, node *process.Process) {
 		require.Contains(t, node.Home.Run(t, append(strings.Fields(line), "--api-url", node.Info.APIURL, "--api-key", d.key)...).Stdout, want)
 	}
 	succeeds(bearerClient(adminv1connect.NewAdminServiceClient, node.Info.OpsURL, d.operator).ListTenants(t.Context(), &adminv1.ListTenantsRequest{}))(t)
+	d.requireCoordination(t, node)
+	requireEtcdUsers(t, node)
 }
 
 // requireSecrets checks what only an encrypted backup restores.
@@ -270,7 +282,7 @@ func TestDisasterRecoveryDrill(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("a billing month must end, which requires the fake clock")
 		}
-		d, old := &drill{provider: newDrillProvider(t), receiver: newPushReceiver(t, nil)}, drillNode(t)
+		d, old := &drill{provider: newDrillProvider(t), receiver: newPushReceiver(t, nil)}, drillCluster(t, drillNodes)
 		d.useForAMonth(t, old)
 		d.useEveryFeature(t, old)
 		d.hourlyPeriod = &flotillav1.GetUsageRequest{StartTime: timestampAt(-24 * time.Hour), EndTime: timestampAt(-time.Hour)}
@@ -298,11 +310,12 @@ func TestDisasterRecoveryDrill(t *testing.T) {
 		requireOmissions(t, asOperator.Stderr)
 		d.requireNoLeak(t, old, keys, plain, byOperator)
 		succeeds(tenantService(old, d.key).RevokeAPIKey(t.Context(), &flotillav1.RevokeAPIKeyRequest{Id: strings.Split(d.revoked, "_")[1]}))(t)
+		d.stopWorker()
 		old.Kill(t)
 		require.NoError(t, os.RemoveAll(old.DataDir))
 
 		// This cluster already has master keys of its own, which must keep working.
-		first := drillNode(t)
+		first := drillCluster(t, drillNodes)
 		own := newPushUser(t, first.Info.APIURL, first.Info.APIKey, "")
 		ownAWS := succeeds(own.CreateAPIKey(t.Context(), &flotillav1.CreateAPIKeyRequest{Aws: true}))(t).GetAws()
 		restore := "backup restore --all --yes --identity " + keyFile + " "
@@ -311,27 +324,46 @@ func TestDisasterRecoveryDrill(t *testing.T) {
 		require.Contains(t, output, "flotilla push resume-restored")
 		require.NotContains(t, output, "missing")
 		d.requireRecords(t, first)
+		unresumed := t.TempDir()
+		operate(t, first, done, "backup create --all "+unresumed+encrypt)
 		d.requireSecrets(t, first)
 		require.Equal(t, http.StatusOK, sqsStatus(t, first, ownAWS))
 		require.Contains(t, operate(t, first, failed, restore+encrypted), "already restored")
 		first.Stop(t)
 
-		second := drillNode(t)
+		// The restored cluster is lost too, before anyone has resumed its push targets.
+		again := drillCluster(t, 1)
+		require.NotContains(t, operate(t, again, done, restore+unresumed), "missing")
+		require.Equal(t, d.bill, d.billOf(t, again))
+		require.Equal(t, http.StatusOK, sqsStatus(t, again, d.aws))
+		require.Equal(t, http.StatusOK, sqsStatus(t, again, ownAWS))
+		require.NoError(t, d.checkSessions(t, again))
+		require.Regexp(t, `shop/default +q +paused, because an earlier restore`, operate(t, again, failed, "push resume-restored"))
+		u := newPushUser(t, again.Info.APIURL, d.key, "")
+		require.NoError(t, u.resume())
+		u.send("again")
+		require.True(t, d.receiver.next(t).signedWith(d.pushSecrets[0]))
+		u.drained()
+		again.Stop(t)
+
+		second := drillCluster(t, 1)
 		interrupted := &backup.Copier{Cluster: newPackingClient(t, second), Place: backup.Dir(packed), Keys: keys}
 		records := succeeds(interrupted.PlanRecords(t.Context(), packedSet, false))(t)
 		succeeds(interrupted.RestoreOperators(t.Context(), packedSet))(t)
 		require.NoError(t, interrupted.BeginRecords(t.Context(), records))
 		require.NoError(t, interrupted.RestoreTenants(t.Context(), succeeds(interrupted.PlanCluster(t.Context(), packedSet, false))(t), func(backup.RestoredTenant) {}))
 		require.ErrorContains(t, interrupted.RestoreRecords(t.Context(), records), "interrupted")
-		require.Contains(t, operate(t, second, done, restore+packed), "skipping 3 tenants")
+		require.Contains(t, operate(t, second, done, restore+packed), "skipping 4 tenants")
 		d.requireRecords(t, second)
 		d.requireSecrets(t, second)
 		second.Stop(t)
 
-		third := drillNode(t)
+		third := drillCluster(t, 1)
 		output = operate(t, third, done, "backup restore --all --yes "+plain)
 		requireOmissions(t, output)
 		require.Contains(t, output, "except as AWS access keys")
+		operate(t, third, done, "backup create --all "+plain)
+		require.Regexp(t, `tenants, the cluster that you are restoring into\)\n.*, 4 tenants\)\n`, operate(t, third, usage, "backup restore --all "+plain))
 		d.requireRecords(t, third)
 		require.Equal(t, http.StatusForbidden, sqsStatus(t, third, d.aws))
 		require.Error(t, d.checkSessions(t, third))
