@@ -43,6 +43,7 @@ const (
 func TestAvailabilityInRegions(t *testing.T) {
 	t.Parallel()
 	runSchedules(t, cmp.Or(os.Getenv(availabilityVariable), regionSeeds), func(t *testing.T, seed uint64) bool {
+		t.Helper()
 		replicas := []int{3, 5}[seed/2%2]
 		return t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Run(fmt.Sprint(replicas, " replicas"), func(t *testing.T) {
@@ -53,6 +54,7 @@ func TestAvailabilityInRegions(t *testing.T) {
 }
 
 func runRegionSchedule(t *testing.T, seed uint64, replicas int) {
+	t.Helper()
 	if !fakeclock.Active() {
 		t.Skip("it requires simulated disks")
 	}

@@ -157,7 +157,7 @@ func (r *resumption) resume(ctx context.Context, ns namespace, view *internalv1.
 		owner.Location = r.location(ns)
 		_, err := route.DoInternal[*internalv1.ChangePushResponse](ctx, r.cfg.Exec, ns.id, &internalv1.ChangePushRequest{
 			Namespace: ns.name, Queue: view.GetQueue(), RequestId: rand.Text(), Change: internalv1.PushChange_PUSH_CHANGE_RESUME,
-			Record: &internalv1.PushTargetRecord{Owner: owner}, IfVersion: proto.Uint64(view.GetRecord().GetVersion()),
+			Record: &internalv1.PushTargetRecord{Owner: owner}, IfVersion: new(view.GetRecord().GetVersion()),
 		}, nil)
 		switch described, _ := refusal.Of(err); {
 		case err == nil:
