@@ -46,7 +46,7 @@ func MayDrain(v View, id string, fewerZones bool) error {
 			n.Record.GetZone(), most, count(len(zones), "zone"))
 	}
 
-	if why := b.drainProblem(n); why != "" {
+	if why := b.drainProblem(n, fewerZones); why != "" {
 		return fmt.Errorf("%s: free up capacity there, or start another node first", why)
 	}
 	return nil

@@ -8,8 +8,8 @@
 //	Q1: after each step, the live voters form a quorum. A shard without a quorum is not changed.
 //	Q2: a node has at most one replica of a shard, and replica IDs are never reused.
 //	Q3: a shard has at most one change in progress.
-//	Q4: if no region holds a quorum of a shard's voters, no replica is added or promoted so that one does. This applies
-//	    while the regions have enough nodes, including dead nodes that were neither removed nor drained.
+//	Q4: if no region holds a quorum of a shard's voters, no replica is added, promoted or given up as dead so that one
+//	    does. This applies while the regions have enough nodes, including dead nodes that were neither removed nor drained.
 //
 // Because of Q4, the replicas of a region that is down are not replaced if only two regions are left. One of those would
 // hold a quorum, and could acknowledge writes that no other region has.

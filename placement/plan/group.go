@@ -138,6 +138,7 @@ func (g *group) quorateWith(m member) bool {
 
 // complete reports whether all voters are alive. The planner removes a live voter only if that is true, because otherwise the
 // remaining live voters might not form a quorum. A dead voter can always be removed, because that never costs a group its quorum.
+// board.finishWithinRegion is the one exception.
 func (g *group) complete() bool { return g.living() == g.voters() }
 
 // isQuorum reports whether some voters, out of a total of all voters, are a majority.

@@ -71,11 +71,53 @@ func (b *board) spreads(replicas int) bool {
 // protected reports whether Q4 applies to a shard: no region holds a quorum of its voters, and there are enough nodes to keep it
 // that way.
 func (b *board) protected(g *group) bool {
-	if !b.spreads(g.wanted) {
-		return false
+	return b.spreads(g.wanted) && !regionHasQuorum(g.where(in(voter)))
+}
+
+// regionHasQuorum reports whether one region holds a quorum of the given voters.
+func regionHasQuorum(voters []member) bool {
+	return slices.ContainsFunc(voters, func(m member) bool { return isQuorum(sharingRegion(voters, m.node), len(voters)) })
+}
+
+// removable returns the candidates that can be removed from the given voters without leaving a quorum in one region.
+func removable(candidates, voters []member) []member {
+	return slices.DeleteFunc(slices.Clone(candidates), func(m member) bool {
+		return regionHasQuorum(slices.DeleteFunc(slices.Clone(voters), func(other member) bool { return other.id == m.id }))
+	})
+}
+
+// replacedBy returns the lost voter whose place a replica takes. It keeps a dead voter that Q4 requires, if there is another choice.
+func (b *board) replacedBy(g *group, ready member, gone []member) member {
+	if b.protected(g) {
+		if safe := removable(gone, append(g.where(in(voter)), ready)); len(safe) > 0 {
+			return safe[0]
+		}
 	}
+	return gone[0]
+}
+
+// finishWithinRegion completes a move whose new voter was promoted before a voter died, by removing a voter from the region that
+// has too many. The other rules would remove the dead voter instead, and so leave that region with a quorum.
+//
+// The removed voter may be alive. That costs no fault tolerance, because the number of voters is even, so the quorum shrinks too.
+func (b *board) finishWithinRegion(g *group) (Step, bool) {
 	voters := g.where(in(voter))
-	return !slices.ContainsFunc(voters, func(m member) bool { return isQuorum(sharingRegion(voters, m.node), len(voters)) })
+	down := func(m member) bool { return !m.node.Alive && (m.node.dead() || m.node.lost) }
+	if len(voters) != g.wanted+1 || !slices.ContainsFunc(voters, down) || !b.protected(g) {
+		return Step{}, false
+	}
+	safe := removable(voters, voters)
+	if len(safe) == 0 || len(safe) == len(voters) {
+		return Step{}, false
+	}
+
+	m := g.leaving(safe)
+	if i := slices.IndexFunc(safe, func(m member) bool { return !m.node.Alive }); i >= 0 {
+		m = safe[i]
+	} else if i := slices.IndexFunc(safe, lost); i >= 0 {
+		m = safe[i]
+	}
+	return b.remove(g, m, fmt.Sprintf("the shard has enough voters, and region %q must not hold a quorum", m.node.region)), true
 }
 
 // crowds reports whether an additional replica on a node would give the node's region a quorum.

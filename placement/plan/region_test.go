@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/flotillakv/flotilla/placement/plan"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
 // A cluster gains regions and preferences amid random events. It converges to a state in which no region holds a quorum and the
@@ -66,6 +67,43 @@ func TestRegionsUnderRandomEvents(t *testing.T) {
 	})
 }
 
+// A region fails at a random moment while replicas move. No other region ends up with a quorum.
+func TestRegionFailsDuringMoves(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		m := newModel(t)
+		m.wanted = max(m.wanted, 3)
+		regions := []string{"a", "b", "c"}
+		m.nodes["node-01"].record.Region = "a"
+		for _, region := range slices.Concat(regions, regions) {
+			m.regions = []string{region}
+			m.join("")
+		}
+		m.converge()
+
+		m.regions = regions
+		m.join("")
+		m.pick("drains", func(*modelNode) bool { return true }).record.Drain = &internalv1.NodeDrain{}
+		for range rapid.IntRange(0, 12).Draw(t, "steps") {
+			m.loop()
+			m.agents()
+		}
+		down := rapid.SampledFrom(regions).Draw(t, "down")
+		m.setRegionAlive(down, false)
+		for range 2 {
+			m.now = m.now.Add(rapid.SampledFrom([]time.Duration{time.Minute, time.Hour}).Draw(t, "outage"))
+			m.loop()
+		}
+		m.now = m.now.Add(time.Hour)
+		m.rest()
+		m.checkSpread()
+
+		m.converge()
+		m.checkRest()
+		m.checkSpread()
+	})
+}
+
 func (m *model) setRegionAlive(region string, alive bool) {
 	for _, n := range m.nodes {
 		if n.record.GetRegion() == region && !n.gone {
@@ -102,8 +140,12 @@ func (m *model) checkSpread() {
 		for _, nodes := range m.nodesByRegion() {
 			places += min(nodes, limit)
 		}
-		for region, voters := range m.votersByRegion(s) {
-			require.True(m.t, voters <= limit || places < m.wantedOf(s), "region %s holds a quorum of shard %d: %v", region, id, s.record)
+		byRegion, all := m.votersByRegion(s), 0
+		for _, voters := range byRegion {
+			all += voters
+		}
+		for region, voters := range byRegion {
+			require.True(m.t, voters <= all/2 || places < m.wantedOf(s), "region %s holds a quorum of shard %d: %v", region, id, s.record)
 		}
 	}
 }

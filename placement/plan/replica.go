@@ -32,7 +32,7 @@ func (b *board) nextOf(g *group, system bool) (Step, bool) {
 		return b.add(g, system)
 	}
 	for _, rule := range []func(*group) (Step, bool){
-		b.dropLost, b.dropEndangering, b.makeOdd, b.replaceVoter, b.grow, b.shrink, b.bring,
+		b.finishWithinRegion, b.dropLost, b.dropEndangering, b.makeOdd, b.replaceVoter, b.grow, b.shrink, b.bring,
 		func(g *group) (Step, bool) { return b.add(g, system) },
 	} {
 		if step, ok := rule(g); ok {
@@ -77,6 +77,9 @@ func (b *board) dropLost(g *group) (Step, bool) {
 		return Step{}, false
 	}
 	gone := g.lostVoters()
+	if len(voters) < g.wanted && b.protected(g) {
+		gone = removable(gone, voters) // Q4: the shard gets an odd number of voters from makeOdd instead
+	}
 	if len(gone) == 0 || gone[0].node.Alive && !g.complete() {
 		return Step{}, false
 	}
@@ -93,18 +96,19 @@ func (b *board) makeOdd(g *group) (Step, bool) {
 }
 
 // replaceVoter takes the first of two steps that replace a voter with a replica that has caught up. The second step is taken by
-// dropLost or makeOdd.
+// dropLost, makeOdd or finishWithinRegion.
 func (b *board) replaceVoter(g *group) (Step, bool) {
 	ready := g.where(in(caughtUp), alive)
 	gone := g.lostVoters()
 	if len(ready) == 0 || len(gone) == 0 {
 		return Step{}, false
 	}
-	if gone[0].node.Alive {
-		return b.promote(g, ready[0], fmt.Sprintf("it will replace the replica on %s, which keeps voting until then", gone[0].node.name()))
+	old := b.replacedBy(g, ready[0], gone)
+	if old.node.Alive {
+		return b.promote(g, ready[0], fmt.Sprintf("it will replace the replica on %s, which keeps voting until then", old.node.name()))
 	}
 	// Removing a dead voter cannot cost the group its quorum.
-	return b.remove(g, gone[0], fmt.Sprintf("%s, and its replacement on %s has caught up", whyLost(gone[0].node), ready[0].node.name())), true
+	return b.remove(g, old, fmt.Sprintf("%s, and its replacement on %s has caught up", whyLost(old.node), ready[0].node.name())), true
 }
 
 // grow takes the first of two steps that increase a shard's number of voters by two: it promotes one replica. makeOdd then

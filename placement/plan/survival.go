@@ -14,7 +14,7 @@ type Region struct {
 }
 
 // Regions returns the regions of all nodes that were not removed, sorted by name. The cluster survives the loss of a region if
-// every shard has a quorum of live voters that are known to be in other regions.
+// every shard has a quorum of live voters that are known to be in other regions, and one of them can accept writes.
 func Regions(v View) []Region {
 	b := newBoard(v)
 	var names []string
@@ -46,33 +46,46 @@ func WithoutRegion(v View, p Policy) []string {
 	return names
 }
 
-// riskOfLosing describes the shards that would have no quorum without a region, or returns "" if there are none.
+// riskOfLosing describes the shards that would have no quorum or reject writes without a region, or returns "" if there are none.
 func (b *board) riskOfLosing(region string) string {
-	var example *group
+	var example, readOnly *group
 	failing := 0
 	for i := range b.groups {
 		g := &b.groups[i]
-		voters, left := 0, 0
-		for _, m := range g.where(in(voter, first)) {
-			voters++
-			left += one(m.node.Alive && m.node.region != "" && m.node.region != region)
-		}
-		if isQuorum(left, voters) {
+		left := g.survivors(region)
+		if isQuorum(len(left), len(g.where(in(voter, first)))) {
+			if readOnly == nil && !slices.ContainsFunc(left, acceptsWrites) {
+				readOnly = g
+			}
 			continue
 		}
 		if failing++; example == nil {
 			example = g
 		}
 	}
-	switch failing {
-	case 0:
+	switch {
+	case failing == 0 && readOnly == nil:
 		return ""
-	case 1:
+	case failing == 0:
+		var names []string
+		for _, m := range readOnly.survivors(region) {
+			names = append(names, m.node.name())
+		}
+		return fmt.Sprintf("shard %d would reject writes: its other voters, on %s, are low on disk space or damaged", readOnly.shard, strings.Join(names, ", "))
+	case failing == 1:
 		return fmt.Sprintf("shard %d would have no quorum: %s", example.shard, b.whyAtRisk(example, region))
 	default:
 		return fmt.Sprintf("shard %d and %s would have no quorum: %s", example.shard, count(failing-1, "other shard"), b.whyAtRisk(example, region))
 	}
 }
+
+// survivors returns the shard's live voters that are known to be outside a region.
+func (g *group) survivors(region string) []member {
+	return g.where(in(voter, first), alive, func(m member) bool { return m.node.region != "" && m.node.region != region })
+}
+
+// acceptsWrites reports whether a replica would accept writes as the leader.
+func acceptsWrites(m member) bool { return m.node.Record.GetState() != full && !m.node.damaged() }
 
 // whyAtRisk explains why a shard depends on a region.
 func (b *board) whyAtRisk(g *group, region string) string {

@@ -167,8 +167,12 @@ func (g *group) isOn(n *node) bool {
 
 // drainProblem checks whether the other nodes have enough capacity for all replicas of a node that is to be drained. It assigns
 // the replicas one by one, as placement would. It returns a description of the first replica that does not fit, or "" if all of
-// them fit.
-func (b *board) drainProblem(n *node) string {
+// them fit. Unless fewerZones is true, a replica does not fit where Q4 forbids it. The board treats the node as drained afterward.
+func (b *board) drainProblem(n *node, fewerZones bool) string {
+	if n.region != "" && n.permanent() {
+		b.regions[n.region]--
+	}
+	n.lost = true
 	for i := range b.groups {
 		g := &b.groups[i]
 		if !g.isOn(n) || len(g.where(notLost, func(m member) bool { return m.node != n })) >= min(g.wanted, len(g.members)) {
@@ -191,8 +195,21 @@ func (b *board) drainProblem(n *node) string {
 		if to == nil {
 			return fmt.Sprintf("its replica of shard %d cannot go elsewhere (%s)", g.shard, strings.Join(why, "; "))
 		}
+		if !fewerZones && b.protected(g) && g.crowds(to) {
+			return fmt.Sprintf("its replica of shard %d could go only where it would give a region a quorum (%s)", g.shard, b.whyOnlyCrowded(g, why))
+		}
 		to.replicas++
 		to.arriving += g.load.Bytes
 	}
 	return ""
+}
+
+// whyOnlyCrowded adds the dead nodes that could otherwise take a replica of a shard to the given reasons, and joins them.
+func (b *board) whyOnlyCrowded(g *group, why []string) string {
+	for _, n := range b.sorted {
+		if n.permanent() && n.dead() && !g.isOn(n) && !g.crowds(n) {
+			why = append(why, n.name()+" is dead")
+		}
+	}
+	return cmp.Or(strings.Join(why, "; "), "no other node is available")
 }
