@@ -235,12 +235,15 @@ const (
 	// currentMaxSystem is shorter, so that a node with a partitioned system replica still learns of revocations in
 	// time (catalog invariant K3).
 	currentMaxSystem = 200 * time.Millisecond
+	// currentMargin is how much longer than the network requires the system replica may take, if that exceeds currentMaxSystem.
+	// No other replica could respond sooner.
+	currentMargin = 50 * time.Millisecond
 )
 
 // currentWithin returns how long the shard's local replica may take to catch up.
-func currentWithin(shard shards.ShardID) time.Duration {
+func (r *Router) currentWithin(shard shards.ShardID) time.Duration {
 	if shard == shards.SystemShard {
-		return currentMaxSystem
+		return min(max(currentMaxSystem, catchup.NetworkTime(r.cfg.Local, shard)+currentMargin), currentMax)
 	}
 	return currentMax
 }
@@ -250,7 +253,7 @@ func (r *Router) queryLocal(ctx context.Context, shard shards.ShardID, batch *sh
 	if r.hasOnlyReplica(shard) {
 		return r.cfg.Local.QueryBatch(ctx, shard, batch)
 	}
-	ctx, limit := catchup.Within(ctx, currentWithin(shard), r.cfg.Local, shard)
+	ctx, limit := catchup.Within(ctx, r.currentWithin(shard), r.cfg.Local, shard)
 	defer limit.Release()
 	begin := batch.Begin
 	batch.Begin = func(ctx context.Context) (func(), error) {

@@ -66,6 +66,18 @@ func TestTheSystemShardIsSoonAskedElsewhere(t *testing.T) {
 	})
 }
 
+// In a distant region, a healthy system replica needs two round trips to catch up.
+func TestTheSystemShardIsWaitedForOnASlowNetwork(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet()
+		f.roundTrip, f.slow = 150*time.Millisecond, 310*time.Millisecond
+		_, err := f.router().Query(t.Context(), shards.SystemShard, tenancy.SystemNamespace, shards.Linearizable, &flotillav1.GetRequest{Key: []byte("a")})
+		require.NoError(t, err)
+		require.Equal(t, []string{"get n1"}, f.attempts())
+	})
+}
+
 // A busy node that has the only replica waits for it. If it turned away from it for a while, nobody would be asked.
 func TestTheOnlyReplicaIsWaitedFor(t *testing.T) {
 	t.Parallel()

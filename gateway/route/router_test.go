@@ -46,6 +46,8 @@ type fleet struct {
 	// how long it takes.
 	behind bool
 	slow   time.Duration
+	// roundTrip is the network round trip between the replicas.
+	roundTrip time.Duration
 }
 
 func newFleet() *fleet {
@@ -180,6 +182,8 @@ func (l localNode) Leader(shards.ShardID) (node string, term uint64) {
 }
 
 func (l localNode) Presentable(shards.ShardID) bool { return true }
+
+func (l localNode) RoundTrip(shards.ShardID) time.Duration { return l.roundTrip }
 
 // otherNodes are the rest of the fleet.
 type otherNodes struct{ *fleet }

@@ -132,7 +132,7 @@ func (r watchRouter) WatchesHere(ctx context.Context, shard shards.ShardID) (*wa
 	if r.hasOnlyReplica(shard) {
 		return r.cfg.Local.Watches(ctx, shard, 0)
 	}
-	return r.cfg.Local.Watches(ctx, shard, currentWithin(shard))
+	return r.cfg.Local.Watches(ctx, shard, r.currentWithin(shard))
 }
 
 // Lags implements watching.Router.

@@ -22,6 +22,18 @@ func LeadsQuorum(local any, shard shards.ShardID) bool {
 	return ok && host.LeadsQuorum(shard)
 }
 
+// NetworkTime returns the longest time that a healthy replica on local waits for the network to catch up. That is one round trip to
+// the leader, and one from there to a quorum. It returns 0 if the time is unknown.
+func NetworkTime(local any, shard shards.ShardID) time.Duration {
+	host, ok := local.(interface {
+		RoundTrip(shard shards.ShardID) time.Duration
+	})
+	if !ok {
+		return 0
+	}
+	return 2 * host.RoundTrip(shard)
+}
+
 // The states of a Limit.
 const (
 	waiting int32 = iota
