@@ -115,8 +115,13 @@ func (s *Steering) Resume(ctx context.Context) error {
 // regionsLevel is the feature level from which all nodes follow the preferred regions when they choose a leader.
 const regionsLevel = 11
 
-// PreferRegions sets the regions that should lead the shards, best first. An empty list clears the preference.
+// PreferRegions sets the regions that should lead the shards, best first. An empty list clears the preference. The names are
+// not case-sensitive.
 func (s *Steering) PreferRegions(ctx context.Context, regions []string) error {
+	regions = slices.Clone(regions)
+	for i, region := range regions {
+		regions[i] = strings.ToLower(region)
+	}
 	return s.catalog.ChangeRecords(ctx, func(records *catalog.Records, t *catalog.Change) (subject, detail string, err error) {
 		cluster := proto.CloneOf(records.Directory.GetCluster())
 		if slices.Equal(cluster.GetPreferredRegions(), regions) {

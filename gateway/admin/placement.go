@@ -47,6 +47,7 @@ func (h *operatorHandler) GetPlacement(ctx context.Context, req *adminv1.GetPlac
 	response.NamespaceShards = byName
 	response.Regions, response.PreferredRegions = describeRegions(view, given), view.PreferredRegions
 	response.Warnings = append(response.Warnings, regionWarnings(view, h.policy)...)
+	response.Warnings = append(response.Warnings, proximityWarnings(view, response.GetRegions())...)
 	if h.warnings != nil {
 		response.Warnings = append(response.Warnings, h.warnings()...)
 	}

@@ -64,3 +64,28 @@ func regionWarnings(view plan.View, policy plan.Policy) (warnings []string) {
 	}
 	return warnings
 }
+
+// sameSiteBelow is the round-trip time below which two regions are probably in one place.
+const sameSiteBelow = 2 * time.Millisecond
+
+// proximityWarnings reports the regions that are too close to fail independently. The usual cause is a mistyped name, with which
+// the cluster seems to survive the loss of a region although it would not.
+func proximityWarnings(view plan.View, regions []*adminv1.PlacementRegion) (warnings []string) {
+	hosts := make(map[string]bool)
+	for _, n := range view.Nodes {
+		hosts[n.Record.GetRegion()] = hosts[n.Record.GetRegion()] || n.Alive && n.Record.GetHosts()
+	}
+	for _, region := range regions {
+		var near []string
+		for _, trip := range region.GetRoundTrips() {
+			if trip.GetRegion() > region.GetName() && hosts[trip.GetRegion()] && trip.GetTime().AsDuration() < sameSiteBelow {
+				near = append(near, trip.GetRegion())
+			}
+		}
+		if hosts[region.GetName()] && len(near) > 0 {
+			warnings = append(warnings, fmt.Sprintf("region %s is less than %s from %s, so they may fail together: check --region on their nodes",
+				region.GetName(), sameSiteBelow, strings.Join(near, " and ")))
+		}
+	}
+	return warnings
+}

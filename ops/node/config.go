@@ -10,6 +10,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway"
@@ -29,7 +30,8 @@ type Config struct {
 	Name string
 	// Zone is the failure domain that the node is in, such as a data center.
 	Zone string
-	// Region is the failure domain above the zone. Zone names may repeat in different regions.
+	// Region is the failure domain above the zone. Zone names may repeat in different regions. The name is not
+	// case-sensitive, so that a difference in spelling cannot pass for a second region.
 	Region string
 
 	// Bootstrap creates a new cluster if the data directory is new.
@@ -171,6 +173,7 @@ func (c Config) WithDefaults() Config {
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, c.Shards.WithDefaults().ElectionTimeout)
 	c.Backups.Every = cmp.Or(c.Backups.Every, time.Hour)
 	c.SnapshotBytesPerSecond = cmp.Or(c.SnapshotBytesPerSecond, 64<<20)
+	c.Region = strings.ToLower(c.Region)
 	c.System = c.System.withDefaults()
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)

@@ -3,6 +3,7 @@ package e2e
 import (
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -37,7 +38,11 @@ func TestClusterGainsRegions(t *testing.T) {
 
 		for i, node := range c.Nodes {
 			node.Stop(t)
-			node.Start(t, "--region", regions[i], "--zone", "a")
+			spelled := regions[i]
+			if i == 1 {
+				spelled = strings.ToUpper(spelled) // the same region as n1's
+			}
+			node.Start(t, "--region", spelled, "--zone", "a")
 			if i == 0 {
 				await("the other nodes are named", func(p *adminv1.GetPlacementResponse) bool {
 					return slices.Contains(p.GetWarnings(), "replicas are not rebalanced while only some nodes have a region: set --region on n2, n3, n4, n5")
@@ -56,7 +61,7 @@ func TestClusterGainsRegions(t *testing.T) {
 		} {
 			require.Equal(t, code, run(args).Code, args)
 		}
-		require.Equal(t, done, run("placement prefer-regions west east").Code)
+		require.Equal(t, done, run("placement prefer-regions West east").Code)
 		await("the first region leads", ledFrom("west"))
 		require.Regexp(t, `west +2 +3 +#1 +yes +[\d.]+ ms`, run("placement status").Stdout)
 
