@@ -96,18 +96,20 @@ func (b *board) replacedBy(g *group, ready member, gone []member) member {
 	return gone[0]
 }
 
-// finishWithinRegion completes a move whose new voter was promoted before a voter died, by removing a voter from the region that
-// has too many. The other rules would remove the dead voter instead, and so leave that region with a quorum.
+// finishWithinRegion applies if a voter is down while a shard has too many voters, because a replica is moving or the replica
+// count was lowered. It removes a voter from a region that has too many. The other rules would remove the dead voter instead, and
+// so leave that region with a quorum.
 //
-// The removed voter may be alive. That costs no fault tolerance, because the number of voters is even, so the quorum shrinks too.
+// The removed voter may be alive, if the other live voters form a quorum. During a move they always do, because the number of
+// voters is even, so the quorum shrinks too.
 func (b *board) finishWithinRegion(g *group) (Step, bool) {
 	voters := g.where(in(voter))
 	down := func(m member) bool { return !m.node.Alive && (m.node.dead() || m.node.lost) }
-	if len(voters) != g.wanted+1 || !slices.ContainsFunc(voters, down) || !b.protected(g) {
+	if len(voters) <= g.wanted || !slices.ContainsFunc(voters, down) || !b.protected(g) {
 		return Step{}, false
 	}
-	safe := removable(voters, voters)
-	if len(safe) == 0 || len(safe) == len(voters) {
+	safe := removable(g.where(in(voter), func(m member) bool { return sharingRegion(voters, m.node) > g.spare() }), voters)
+	if len(safe) == 0 {
 		return Step{}, false
 	}
 
@@ -116,6 +118,9 @@ func (b *board) finishWithinRegion(g *group) (Step, bool) {
 		m = safe[i]
 	} else if i := slices.IndexFunc(safe, lost); i >= 0 {
 		m = safe[i]
+	}
+	if !isQuorum(g.living()-one(m.node.Alive), len(voters)-1) {
+		return Step{}, false
 	}
 	return b.remove(g, m, fmt.Sprintf("the shard has enough voters, and region %q must not hold a quorum", m.node.region)), true
 }

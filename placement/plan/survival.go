@@ -71,7 +71,8 @@ func (b *board) riskOfLosing(region string) string {
 		for _, m := range readOnly.survivors(region) {
 			names = append(names, m.node.name())
 		}
-		return fmt.Sprintf("shard %d would reject writes: its other voters, on %s, are low on disk space or damaged", readOnly.shard, strings.Join(names, ", "))
+		return fmt.Sprintf("shard %d would reject writes: its other voters, on %s, are low on disk space or damaged",
+			readOnly.shard, strings.Join(names, ", "))
 	case failing == 1:
 		return fmt.Sprintf("shard %d would have no quorum: %s", example.shard, b.whyAtRisk(example, region))
 	default:
