@@ -144,7 +144,7 @@ func settle(v plan.View, events []Event, draw func(n int) int) ([]happening, err
 		case Hot:
 			h.hot, err = someShards(e, shards, draw)
 		case Prefer:
-			h.regions = strings.FieldsFunc(e.Which, func(r rune) bool { return r == ',' })
+			h.regions = strings.FieldsFunc(strings.ToLower(e.Which), func(r rune) bool { return r == ',' })
 			err = plan.MayPrefer(plan.View{Nodes: c.nodes}, h.regions)
 		case Pause, Resume:
 		}
