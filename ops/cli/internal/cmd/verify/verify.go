@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime/metrics"
 	"strings"
 	"time"
 
@@ -86,7 +87,7 @@ func (o *verifyOptions) run(ctx context.Context, client *flotilla.Client, cfg fl
 		o.Seed = rand.Uint64() >> 1 //nolint:gosec // not security-sensitive
 	}
 	line := &output.ProgressLine{Env: env}
-	o.CheckBytes, o.Progress = checkerBytes, func(p verify.Progress) { line.Update(o.describe(p)) }
+	o.CheckBytes, o.Progress = liveHeap()+checkerBytes, func(p verify.Progress) { line.Update(o.describe(p)) }
 	return api.WithScratch(ctx, env, client, "verify", o.Suffixes(), func(prefix string) error {
 		cluster, err := verify.Connect(cfg)
 		if err != nil {
@@ -183,4 +184,11 @@ func verdictText(v verify.Verdict) string {
 		return "VIOLATED"
 	}
 	return string(v)
+}
+
+// liveHeap returns the memory that the process already uses, which does not count toward the checker's limit.
+func liveHeap() uint64 {
+	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	metrics.Read(heap)
+	return heap[0].Value.Uint64()
 }
