@@ -43,7 +43,7 @@ func (d *drill) coordinate(t *testing.T, node *process.Process) {
 	}
 	d.stopWorker = func() {
 		stop()
-		<-ended
+		t.Logf("the worker has stopped: %v", <-ended)
 	}
 }
 
@@ -51,11 +51,12 @@ func (d *drill) coordinate(t *testing.T, node *process.Process) {
 func (d *drill) requireCoordination(t *testing.T, node *process.Process) {
 	t.Helper()
 	ctx, shop := t.Context(), clientOf(t, node, d.key).Namespace("default")
-	require.Equal(t, d.tokens, []uint64{
+	restored := []uint64{
 		succeeds(shop.Locks.Get(ctx, "report"))(t).Holders[0].Token,
 		succeeds(shop.Locks.Get(ctx, "scheduler"))(t).Holders[0].Token,
 		succeeds(shop.WorkGroups.Get(ctx, "shards"))(t).Workers[0].Partitions[0].Token,
-	})
+	}
+	require.Equal(t, d.tokens, restored)
 	require.Equal(t, 8080, succeeds(shop.Registry.Resolve(ctx, "web", nil))(t)[0].Port)
 	_, err := shop.Locks.TryAcquire(ctx, "report", nil)
 	require.ErrorIs(t, err, flotilla.ErrLockHeld)
