@@ -11,6 +11,7 @@ import (
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/catalog/catalogtest"
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/shardstest"
@@ -18,8 +19,11 @@ import (
 )
 
 // TestManyWakeAtOnce has a thousand namespaces get their first requests together, on two nodes: more than may wake at a time.
-func TestManyWakeAtOnce(t *testing.T) {
-	t.Parallel()
+// It runs on the fake clock, because a busy machine would make the calls time out.
+func TestManyWakeAtOnce(t *testing.T) { fakeclock.Test(t, wakeManyAtOnce) }
+
+func wakeManyAtOnce(t *testing.T) {
+	t.Helper()
 	running, ctx := shardstest.Start(t, prometheus.NewRegistry(), 2, 3), t.Context()
 	shardstest.RaiseLevel(t, running, 2, 3)
 	host := catalogtest.NewHost(running)
