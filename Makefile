@@ -56,10 +56,10 @@ need-modules = $(PYTHON) -c 'import importlib.util, sys; sys.exit(not all(map(im
 	{ echo "install $(2), which the tests need"; exit 1; }
 
 # The slowest packages start first, so that the others fill the gaps. Those that mostly wait run beside the TypeScript and Python suites.
-SLOWEST := ./tests/e2e ./sdk/go ./gateway ./gateway/peer ./gateway/etcd ./ops/cli ./catalog \
+SLOWEST := ./sdk/go ./gateway ./gateway/peer ./gateway/etcd ./ops/cli ./catalog \
 	./shards/host ./gateway/meter ./shards/store ./shards/config/document ./tests/model
-# The slowest system tests. They would add more than half to the duration of `make test`, so `make test-system` runs them.
-SYSTEM := ./tests/chaos ./tests/linear ./tests/isolation
+# The slowest system tests. They would nearly double the duration of `make test`, so `make test-system` runs them.
+SYSTEM := ./tests/e2e ./tests/chaos ./tests/linear ./tests/isolation
 # The packages that `make test-race` covers, and the cluster tests through which it covers a whole node.
 CONCURRENT := ./internal/... ./catalog ./gateway/etcd ./gateway/gather ./gateway/intercept ./gateway/meter ./gateway/route ./gateway/unread ./gateway/watching \
 	./gateway/peer ./placement ./sdk/go ./shards/host/... ./shards/raftlog ./shards/store/... ./shards/transport ./shards/turns ./shards/watch
@@ -188,7 +188,7 @@ test-go: $(GOTESTSUM) faults-program
 	@$(TEST_BUILD) $(TEST_ENV) $(GO_TEST) $(SLOWEST) $$(echo "$(TESTED)" | grep -v $(SYSTEM:.%=-e '%$$'))
 
 .PHONY: test-system
-test-system: $(GOTESTSUM) faults-program ## Test tenant isolation, and clusters with crashes, broken links and bad disks
+test-system: $(GOTESTSUM) faults-program ## Run the end-to-end tests, and test tenant isolation and clusters with faults
 	@$(IN_MEMORY) MAKE='$(MAKE)' tests/run.sh test-system-packages
 
 .PHONY: test-system-packages
