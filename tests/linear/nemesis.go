@@ -165,9 +165,17 @@ func (n *nemesis) launch(node int) {
 	n.launched[node] = true
 }
 
-// stop ends a node in good order: it has others lead its shards first.
+// stop shuts a node down gracefully, which transfers its leadership first.
+//
+// If calls to an overloaded cluster use up most of the shutdown's time limit, the node may have to exit before it has flushed its
+// store. That is equivalent to a crash, so the test continues. Any other failure to shut down fails the test.
 func (n *nemesis) stop(node int) func() {
-	n.cluster.Nodes[node].Stop(n.t)
+	p := n.cluster.Nodes[node]
+	if code, _ := p.End(n.t, false); code != 0 {
+		require.Contains(n.t, p.Output(), "canceled requests that did not finish before the shutdown")
+		require.Contains(n.t, p.Output(), "it hung while stopping the store")
+		n.t.Logf("n%d ran out of time to shut down", node+1)
+	}
 	return func() { n.launch(node) }
 }
 

@@ -182,6 +182,7 @@ func (p *Process) End(t *testing.T, twice bool) (code int, took time.Duration) {
 	}
 	p.signal(t, syscall.SIGTERM)
 	p.api.Store(nil)
+	p.checkRaces(t)
 	return p.job.code, time.Since(began)
 }
 
