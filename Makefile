@@ -132,7 +132,7 @@ generate: $(BUF) ## Generate the Go and TypeScript protobuf code, the console, t
 	cd $(TS) && npm ci --no-audit --no-fund
 	$(BUF) generate --template $(TS)/buf.gen.yaml
 	cd $(TS) && node console/build.js $(CONSOLE_PAGE)
-	$(GO) generate ./gateway/openapi
+	$(GO) generate ./internal/wire ./gateway/openapi
 	$(PYTHON) $(PY)/generate.py
 
 .PHONY: fmt

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/wire"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -66,7 +67,7 @@ func (c *Call) Cost() int { return len(c.Command) + callOverheadBytes }
 // Encode encodes a command deterministically, even if the command contains maps. This is necessary because a retry is compared
 // with the original request byte by byte.
 func Encode(command *internalv1.Command) ([]byte, error) {
-	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(command)
+	encoded, err := wire.Marshal(command)
 	if err != nil {
 		return nil, fmt.Errorf("encode a command: %w", err)
 	}

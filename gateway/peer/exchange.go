@@ -9,11 +9,11 @@ import (
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/gather"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/traces"
+	"github.com/flotillakv/flotilla/internal/wire"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -151,7 +151,7 @@ func (x *exchange) submit(op *internalv1.PeerOperation, deadline time.Time) {
 // every replica of the shard.
 func (x *exchange) check(command []byte) error {
 	x.command.Reset()
-	if err := proto.Unmarshal(command, &x.command); err != nil {
+	if err := wire.Unmarshal(command, &x.command); err != nil {
 		return &mvcc.InvalidError{Field: "command", Message: "is malformed"}
 	}
 	switch op := x.command.GetOperation().(type) {

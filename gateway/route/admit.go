@@ -12,6 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/access"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/meter"
+	"github.com/flotillakv/flotilla/internal/wire"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -86,7 +87,7 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, met
 	}
 	e.logAsked(ctx, namespace)
 	a := admitted{principal: principal, tenant: principal.Tenant, weight: max(principal.Weight, 1), allowed: principal.Permissions, namespace: namespace, limits: &principal.Limits, op: op, request: req, counted: counted}
-	if err := a.limits.CheckRequest(bytes, func() int { return proto.Size(req) }); err != nil {
+	if err := a.limits.CheckRequest(bytes, func() int { return wire.Size(req) }); err != nil {
 		return admitted{}, err
 	}
 	if err := a.check(); err != nil {

@@ -4,9 +4,9 @@ import (
 	"bytes"
 
 	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/flotillakv/flotilla/internal/wire"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
@@ -19,12 +19,12 @@ const addOperation = 7<<8 | 1
 // arbitrary bytes. Replicas of that gateway's version apply such a command and ignore the field. This replica must do the same
 // instead of failing (R4).
 func decodeCommand(raw []byte, c *internalv1.Command) error {
-	err := proto.Unmarshal(raw, c)
+	err := wire.Unmarshal(raw, c)
 	if err != nil && LevelOf(raw) < LevelKeyTTLs {
 		// hideTTLs modifies the bytes, so work on a copy. The original bytes are still needed for comparing retries.
 		raw = bytes.Clone(raw)
 		hideTTLs(raw, c.ProtoReflect().Descriptor())
-		err = proto.Unmarshal(raw, c)
+		err = wire.Unmarshal(raw, c)
 	}
 	// The request of an add is still encoded at this point. Hide its TTL now, so that decoding it later cannot fail.
 	if c.GetCall().GetOperation() == addOperation && c.GetLevel() < LevelKeyTTLs {

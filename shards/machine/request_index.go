@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/wire"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -98,10 +99,10 @@ func (r *requestIndex) keep(ns tenancy.NamespaceID, asked *asked, revision mvcc.
 		Digest: digest[:], Kind: uint32(asked.kind), Revision: uint64(revision),
 		Request: asked.hash(r.key), Writable: asked.writable,
 	}
-	if proto.Size(response) <= answerBytesMax {
+	if wire.Size(response) <= answerBytesMax {
 		// The error is ignored, because encoding a newly built message cannot fail. If it did fail, the response would be
 		// treated as too large to store.
-		a.Response, _ = proto.MarshalOptions{Deterministic: true}.Marshal(response)
+		a.Response, _ = wire.Marshal(response)
 	}
 	r.pending = append(r.pending, pendingAnswer{ns, a})
 	r.at[asked.digest] = noAnswer
@@ -129,7 +130,7 @@ func (r *requestIndex) endEntry(b Batch, namespaces *namespaceCache, index uint6
 	}
 
 	var err error
-	if r.row, err = (proto.MarshalOptions{Deterministic: true}).MarshalAppend(r.row[:0], row); err != nil {
+	if r.row, err = wire.Append(r.row[:0], row); err != nil {
 		return fmt.Errorf("encode stored responses: %w", err)
 	}
 	if err := writeAnswers(b, index, r.row); err != nil {

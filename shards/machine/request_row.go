@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/wire"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -151,7 +151,7 @@ func (r *requestIndex) load(rows Rows) error {
 	return eachRow(rows, TableRequests, shardRows, nil, nil, func(key, value []byte) error {
 		entry := binary.BigEndian.Uint64(key)
 		var row internalv1.RequestAnswers
-		if err := proto.Unmarshal(value, &row); err != nil {
+		if err := wire.Unmarshal(value, &row); err != nil {
 			return fmt.Errorf("decode stored responses: %w", err)
 		}
 		for _, group := range row.GetNamespaces() {

@@ -9,7 +9,7 @@ import (
 
 // layers returns the layers in dependency order. A layer may import only those before it.
 func layers() []string {
-	return []string{"internal", "proto/unary", "proto/gen", "tenancy", "shards", "catalog", "placement", "gateway", "ops"}
+	return []string{"internal", "proto/unary", "proto/gen", "internal/wire", "tenancy", "shards", "catalog", "placement", "gateway", "ops"}
 }
 
 const (
@@ -146,7 +146,7 @@ func layerViolation(dir, inner string) string {
 
 // layerOf returns the layer that a directory belongs to, or "".
 func layerOf(dir string) string {
-	for _, layer := range append(layers(), sdkLayer, testsLayer, examplesLayer) {
+	for _, layer := range slices.Backward(append(layers(), sdkLayer, testsLayer, examplesLayer)) { // internal/wire before internal
 		if under(dir, layer) {
 			return layer
 		}

@@ -54,6 +54,7 @@ func (a *API) Handler(mux *http.ServeMux) http.Handler {
 		a.Connect(),
 		connect.WithReadMaxBytes(a.RequestBytesMax/3*4+jsonBytesMax),
 		connect.WithCompressMinBytes(16<<10), // compressing small messages costs more than it saves
+		connect.WithCodec(binaryCodec{}),
 		intercept.StrictJSON(),
 	)
 	serveRequests(mux, a.Exec, options)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/unread"
+	"github.com/flotillakv/flotilla/internal/wire"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -109,7 +110,7 @@ func operationBytes(op *flotillav1.Operation) int {
 	case *flotillav1.Operation_Call:
 		return overheadBytes + len(o.Call.GetTypeUrl()) + len(o.Call.GetValue())
 	default:
-		return overheadBytes + proto.Size(op)
+		return overheadBytes + wire.Size(op)
 	}
 }
 
@@ -125,7 +126,7 @@ func resultBytes(result *flotillav1.OperationResult) int {
 	case *flotillav1.OperationResult_Call:
 		return overheadBytes + len(r.Call.GetTypeUrl()) + len(r.Call.GetValue())
 	}
-	return overheadBytes + proto.Size(result)
+	return overheadBytes + wire.Size(result)
 }
 
 // responseQueue batches a pipeline's responses and limits its pending operations.

@@ -1,0 +1,79 @@
+// Command generate writes the codecs of package wire to the file that its argument names.
+package main
+
+import (
+	"fmt"
+	"os"
+
+	"google.golang.org/protobuf/compiler/protogen"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/pluginpb"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+)
+
+// hotMessages returns the messages that get generated code. Add one only if a profile shows that it matters.
+func hotMessages() []proto.Message {
+	return []proto.Message{
+		&flotillav1.PipelineRequest{}, &flotillav1.Operation{}, &flotillav1.PipelineResponse{}, &flotillav1.OperationResult{},
+		&flotillav1.PutRequest{}, &flotillav1.PutResponse{}, &flotillav1.GetRequest{}, &flotillav1.GetResponse{}, &flotillav1.KeyValue{},
+		&flotillav1.TxnRequest{}, &flotillav1.TxnOperation{}, &flotillav1.TxnResponse{}, &flotillav1.TxnOperationResponse{},
+		&internalv1.Command{}, &internalv1.Call{}, &internalv1.CallAnswer{},
+		&internalv1.RequestAnswers{}, &internalv1.NamespaceAnswers{}, &internalv1.RequestAnswer{},
+	}
+}
+
+func main() {
+	if len(os.Args) != 2 {
+		fmt.Fprintln(os.Stderr, "usage: generate FILE")
+		os.Exit(2)
+	}
+	code, err := generate()
+	if err == nil {
+		err = os.WriteFile(os.Args[1], code, 0o644) //nolint:gosec // source code is not secret
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "generate codecs:", err)
+		os.Exit(1)
+	}
+}
+
+// generate returns the formatted source code.
+func generate() ([]byte, error) {
+	request, added := &pluginpb.CodeGeneratorRequest{}, map[string]bool{}
+	var add func(protoreflect.FileDescriptor)
+	add = func(file protoreflect.FileDescriptor) {
+		if added[file.Path()] {
+			return
+		}
+		added[file.Path()] = true
+		for i := range file.Imports().Len() {
+			add(file.Imports().Get(i))
+		}
+		request.ProtoFile = append(request.ProtoFile, protodesc.ToFileDescriptorProto(file))
+	}
+	g := generator{hot: map[protoreflect.FullName]bool{}}
+	for _, m := range hotMessages() {
+		add(m.ProtoReflect().Descriptor().ParentFile())
+		g.hot[proto.MessageName(m)] = true
+	}
+	plugin, err := protogen.Options{}.New(request)
+	if err != nil {
+		return nil, err
+	}
+	g.out = plugin.NewGeneratedFile("messages.gen.go", "github.com/flotillakv/flotilla/internal/wire")
+	for _, file := range plugin.Files {
+		for _, m := range file.Messages {
+			if g.hot[m.Desc.FullName()] {
+				g.messages = append(g.messages, m)
+			}
+		}
+	}
+	if err := g.file(); err != nil {
+		return nil, err
+	}
+	return g.out.Content()
+}

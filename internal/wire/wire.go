@@ -1,0 +1,48 @@
+// Package wire encodes and decodes protocol buffers, with generated code for the messages that every put and get passes through.
+//
+// Its functions can replace those of package proto anywhere, including in the state machine. They produce the same bytes as a
+// deterministic proto.Marshal, and the same messages and errors as proto.Unmarshal. The generated code ensures this by handling
+// only the usual case. It passes unknown fields, other message types and invalid input to package proto.
+//
+// vtprotobuf is not used, because it would add methods and a dependency to the messages that the SDK shares. It also accepts
+// strings that are not UTF-8 and rejects fields of an unexpected wire type, so replicas of different versions could disagree.
+package wire
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+)
+
+//go:generate go run ./generate messages.gen.go
+
+// Size is like proto.Size.
+func Size(m proto.Message) int { return sizeAny(m) }
+
+// Marshal is like a deterministic proto.Marshal.
+func Marshal(m proto.Message) ([]byte, error) { return Append(nil, m) }
+
+// Append is like Marshal, but appends the result to dst.
+func Append(dst []byte, m proto.Message) ([]byte, error) {
+	if generated(m) {
+		size := sizeAny(m)
+		grown := slices.Grow(dst, size)[:len(dst)+size]
+		e := encoder{buffer: grown[len(dst):], start: size}
+		if encodeAny(&e, m); !e.failed && size > 0 {
+			return grown, nil
+		}
+	}
+	options := proto.MarshalOptions{Deterministic: true}
+	if dst == nil {
+		return options.Marshal(m) // unlike MarshalAppend, it encodes an empty message as a slice that is not nil
+	}
+	return options.MarshalAppend(dst, m)
+}
+
+// Unmarshal is like proto.Unmarshal. The message does not refer to the input afterwards.
+func Unmarshal(b []byte, m proto.Message) error {
+	if decodeAny(b, m) {
+		return nil
+	}
+	return proto.Unmarshal(b, m)
+}
