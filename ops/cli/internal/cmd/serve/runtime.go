@@ -13,7 +13,8 @@ import (
 )
 
 // ballastBytes is the size of an allocation that the garbage collector counts, but that is never touched and so uses
-// no physical memory. It allows half its size in additional garbage between collections.
+// no physical memory. With it, a moderate GOGC gives a small heap a large headroom. Without it, GOGC would have to be in
+// the thousands, and a sudden growth of the live heap would be multiplied by that.
 const ballastBytes = 96 << 20
 
 // TuneRuntime configures the Go runtime and the cache sizes for the nodes in this process, unless the operator has
@@ -21,7 +22,7 @@ const ballastBytes = 96 << 20
 //
 // GOGC=50 trades a little CPU time for memory. Most of a node's memory is outside the Go heap, which mainly holds
 // short-lived requests. With a small heap, the collector would run ten times per second under load and delay requests
-// each time. The ballast reduces that to a few times. trimIdleHeap and spaceCollections adapt this headroom to the load.
+// each time. spaceCollections therefore adapts GOGC to the load, and trimIdleHeap releases the headroom afterwards.
 //
 // GOMAXPROCS is one more than the number of CPUs. The Go scheduler lets a busy goroutine run for up to 10 ms, which
 // delays a short request at every goroutine it passes through. With a spare thread, the kernel schedules instead, and

@@ -22,7 +22,7 @@ type heapStats struct {
 }
 
 // trimIdleHeap calls trim whenever an idle process has accumulated garbage, until stop is closed. Otherwise, the
-// garbage from heartbeats would slowly fill the headroom that the ballast provides for load, and keep it resident.
+// garbage from heartbeats would slowly fill the headroom that an earlier load has left, and keep it resident.
 func trimIdleHeap(stop <-chan struct{}, read func() heapStats, trim func()) {
 	ticker := time.NewTicker(trimEvery)
 	defer ticker.Stop()
