@@ -99,11 +99,7 @@ type Catalog struct {
 // New creates a catalog. Run also updates directory, which host may need to find the system shard. now is the
 // clock for cache freshness, and the default for Config.Time.
 func New(host Host, directory *Directory, cfg Config, now func() time.Time, log *slog.Logger) (*Catalog, error) {
-	records, err := newCache(recordsCachedMax)
-	if err != nil {
-		return nil, err
-	}
-	st := &store{host: host, directory: directory, now: now, log: log, cache: records, manyDue: make(chan struct{}, 1)}
+	st := &store{host: host, directory: directory, now: now, log: log, cache: newCache(cacheBytesMax), manyDue: make(chan struct{}, 1)}
 	st.monitor = cfg.Shards
 	if cfg.Time != nil {
 		st.now, st.clock = cfg.Time.Now, cfg.Time

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -153,7 +154,7 @@ func (c *credentialCatalog) addAPIKey(ctx context.Context, t *change, key *APIKe
 // APIKey looks up a key by ID, using the cache. It returns tenancy.ErrUnauthenticated if the key is unknown or
 // revoked. The caller must check the expiry.
 func (c *credentialCatalog) APIKey(ctx context.Context, id string) (*APIKey, error) {
-	return find(ctx, c.store, apiKeyKey(id), tenancy.ErrUnauthenticated, func(r *internalv1.APIKeyRecord) (*APIKey, error) { return apiKeyOf(id, r) })
+	return find(ctx, c.store, apiKeyKey(id), tenancy.ErrUnauthenticated, func(r *internalv1.APIKeyRecord) (*APIKey, error) { return apiKeyOf(strings.Clone(id), r) })
 }
 
 // ListAPIKeys lists a tenant's keys by id. The read is linearizable.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
@@ -30,7 +31,9 @@ type Session struct {
 
 // Session looks up a session, using the cache, or returns tenancy.ErrUnauthenticated. The record must not be modified.
 func (c *ssoCatalog) Session(ctx context.Context, tenant tenancy.TenantID, id string) (Session, error) {
-	return find(ctx, c.store, sessionKey(tenant, id), tenancy.ErrUnauthenticated, func(r *internalv1.SSOSessionRecord) (Session, error) { return Session{r, id}, nil })
+	return find(ctx, c.store, sessionKey(tenant, id), tenancy.ErrUnauthenticated, func(r *internalv1.SSOSessionRecord) (Session, error) {
+		return Session{r, strings.Clone(id)}, nil
+	})
 }
 
 // VisitSessions calls visit for each of a tenant's sessions. A tenant's provider controls the size of the claims, and

@@ -29,8 +29,9 @@ type store struct {
 // systemEpoch is the ownership epoch of the system namespace, which never moves.
 const systemEpoch = 1
 
-// recordsCachedMax limits the cached records, which use about 300 bytes each. It is enough for 100,000 tenants.
-const recordsCachedMax = 393_216
+// cacheBytesMax limits the memory of the cached records. It is enough for 100,000 active tenants, each with an API key and a
+// namespace.
+const cacheBytesMax = 192 << 20
 
 func (st *store) nowMS() uint64 { return uint64(st.now().UnixMilli()) }
 
@@ -62,7 +63,8 @@ func (st *store) lookup(ctx context.Context, key string, load func(context.Conte
 	return nil, err
 }
 
-// find looks up and decodes a record, using the cache. It returns missing if the record does not exist.
+// find looks up and decodes a record, using the cache. It returns missing if the record does not exist. decode must
+// copy a string that it takes from a credential, or the cache would keep the request's whole header alive without counting it.
 func find[T, R any, M pointer[R]](ctx context.Context, st *store, key string, missing error, decode func(M) (T, error)) (T, error) {
 	value, err := st.lookup(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
 		r, err := readAs(ctx, st, as, key, M(new(R)))

@@ -1,11 +1,8 @@
 package catalog
 
 import (
-	"fmt"
 	"hash/maphash"
 	"sync"
-
-	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
 // cache holds decoded records by key, including negative entries.
@@ -23,7 +20,7 @@ type cache struct {
 	// prevent a fill.
 	changedIn [1 << 14]uint64
 	seed      maphash.Seed
-	records   *simplelru.LRU[string, entry]
+	records   *recordLRU
 	// awaited has the namespace records that Forget is waiting on.
 	awaited map[string]*awaited
 	// written is the revision of this node's last write. Older watch events are not cached.
@@ -44,14 +41,12 @@ type entry struct {
 	revision uint64
 	// stale is set by markStale.
 	stale bool
+	// bytes is the memory that the entry uses. See entryBytes.
+	bytes uint32
 }
 
-func newCache(max int) (*cache, error) {
-	records, err := simplelru.NewLRU[string, entry](max, nil)
-	if err != nil {
-		return nil, fmt.Errorf("create a cache of %d catalog records: %w", max, err)
-	}
-	return &cache{seed: maphash.MakeSeed(), records: records, awaited: make(map[string]*awaited)}, nil
+func newCache(bytesMax int) *cache {
+	return &cache{seed: maphash.MakeSeed(), records: newRecordLRU(bytesMax), awaited: make(map[string]*awaited)}
 }
 
 // cacheResult is the result of a cache lookup.
@@ -66,16 +61,20 @@ type cacheResult struct {
 func (c *cache) get(key string) cacheResult {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e, ok := c.records.Get(key)
+	e, ok := c.records.small.Get(key)
+	if !ok {
+		e, ok = c.records.large.Get(key)
+	}
 	return cacheResult{value: e.value, known: ok, stale: e.stale || e.filled < c.since, generation: c.generation}
 }
 
 // fill inserts a value, unless the record may have changed since the given generation.
 func (c *cache) fill(key string, value any, generation uint64) {
+	bytes := entryBytes(key, value) // before locking, because measuring a large record would block all lookups
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if max(c.since, *c.lastChange(key)) <= generation {
-		c.records.Add(key, entry{value: value, filled: generation})
+		c.records.add(key, entry{value: value, filled: generation, bytes: bytes})
 	}
 }
 
@@ -92,9 +91,9 @@ func (c *cache) markStale(keys []string) {
 	c.generation++
 	for _, key := range keys {
 		*c.lastChange(key) = c.generation
-		if e, ok := c.records.Peek(key); ok {
+		if e, ok := c.records.peek(key); ok {
 			e.stale = true
-			c.records.Add(key, e)
+			c.records.add(key, e)
 		}
 		c.wake(key)
 	}
@@ -104,7 +103,7 @@ func (c *cache) markStale(keys []string) {
 func (c *cache) forget(key string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.records.Remove(key)
+	c.records.remove(key)
 }
 
 // wrote evicts records that this node has written, unless the watch has already delivered that revision. Waiters
@@ -116,8 +115,8 @@ func (c *cache) wrote(keys []string, revision uint64) {
 	c.written = max(c.written, revision)
 	for _, key := range keys {
 		*c.lastChange(key) = c.generation
-		if e, ok := c.records.Peek(key); ok && e.revision < revision {
-			c.records.Remove(key)
+		if e, ok := c.records.peek(key); ok && e.revision < revision {
+			c.records.remove(key)
 		}
 	}
 }
@@ -129,12 +128,12 @@ func (c *cache) observe(key string, revision uint64, decode func() (any, error))
 	defer c.mu.Unlock()
 	c.generation++
 	*c.lastChange(key) = c.generation
-	c.records.Remove(key)
+	c.records.remove(key)
 	if c.awaited[key] == nil {
 		return
 	}
 	if value, err := decode(); err == nil && revision >= c.written {
-		c.records.Add(key, entry{value: value, filled: c.generation, revision: revision})
+		c.records.add(key, entry{value: value, filled: c.generation, revision: revision, bytes: entryBytes(key, value)})
 	}
 	c.wake(key)
 }

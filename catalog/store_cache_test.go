@@ -10,8 +10,7 @@ import (
 // what this node has written itself.
 func TestAwaitedRecordIsShown(t *testing.T) {
 	t.Parallel()
-	c, err := newCache(10)
-	require.NoError(t, err)
+	c := newCache(1 << 20)
 	show := func(revision uint64, value string) {
 		c.observe("a", revision, func() (any, error) { return value, nil })
 	}
@@ -44,8 +43,7 @@ func TestOnlyItsOwnChangeKeepsARecordOut(t *testing.T) {
 		"written": func(c *cache, key string) { c.wrote([]string{key}, 1) },
 		"shown":   func(c *cache, key string) { c.observe(key, 1, nil) },
 	} {
-		c, err := newCache(10)
-		require.NoError(t, err)
+		c := newCache(1 << 20)
 		other := "b"
 		for c.lastChange(other) == c.lastChange("a") {
 			other += "b"
