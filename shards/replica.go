@@ -102,6 +102,8 @@ type Load struct {
 	Writes float64
 	// Reads is the number of queries received per second.
 	Reads float64
+	// ReadBytes is the size of the responses to tenants' queries per second. It is estimated from a sample.
+	ReadBytes float64
 	// AppliedBytes is the size of the log entries applied per second.
 	AppliedBytes float64
 	// Applying is the fraction of time spent applying entries. It is at most 1, because a single worker applies them.
@@ -110,13 +112,15 @@ type Load struct {
 	Applied uint64
 	// DiskBytes estimates the size of the replica's state on disk. It is 0 if unknown.
 	DiskBytes uint64
-	// Busiest lists the namespaces with the highest write rates, in descending order.
+	// Busiest lists the namespaces that cause the most load on this replica, in descending order.
 	Busiest []NamespaceLoad
 }
 
-// NamespaceLoad is the write rate of a namespace.
+// NamespaceLoad is the traffic of a namespace on one replica, in rates per second that are smoothed like those of Load.
 type NamespaceLoad struct {
 	Namespace tenancy.NamespaceID
-	// Writes is the number of commands per second, smoothed like Load.Writes.
-	Writes float64
+	// Writes is the number of commands, and WrittenBytes is their size.
+	Writes, WrittenBytes float64
+	// Reads is the number of queries, and ReadBytes is the size of their responses. Both are estimated from a sample.
+	Reads, ReadBytes float64
 }

@@ -2,94 +2,98 @@ package host
 
 import (
 	"cmp"
-	"math"
+	"maps"
 	"slices"
-	"time"
 
+	"github.com/flotillakv/flotilla/internal/shardload"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
 const (
-	// busiestCounted is the number of namespaces whose writes are counted per shard, and busiestReported is how many of them are
-	// reported. A namespace that makes more than 2% of the writes is always among those counted.
+	// busiestCounted is the number of namespaces whose traffic is counted per shard, and busiestReported is how many of them are
+	// reported. A namespace that causes more than 2% of a replica's load is always among those counted.
 	busiestCounted  = 64
-	busiestReported = 5
+	busiestReported = 8
 )
 
-// busiest finds the namespaces of a shard that receive the most writes, using a constant amount of memory. When the table is
-// full, a new namespace replaces the namespace with the lowest count, and starts from that count. A count may therefore be too
-// high by the inherited amount, but a busy namespace is never missed.
+// busiest finds the namespaces that cause the most load on a replica, using a constant amount of memory. When the table is full, a
+// new namespace replaces the namespace with the lowest rank, and starts from that rank, so a busy namespace is never missed. It
+// does not inherit the traffic, so a quiet namespace never looks busy.
 type busiest struct {
-	counts map[tenancy.NamespaceID]int
-	rates  map[tenancy.NamespaceID]float64
+	counts []namespaceCount
+	rates  map[tenancy.NamespaceID]shardload.Traffic
 }
 
-func (b *busiest) add(work []machine.Work) {
-	if b.counts == nil {
-		b.counts = make(map[tenancy.NamespaceID]int, busiestCounted)
-	}
-	for _, w := range work {
-		count, counted := b.counts[w.Namespace]
-		if !counted && len(b.counts) == busiestCounted {
-			least := tenancy.NamespaceID(0)
-			count = math.MaxInt
-			for id, n := range b.counts {
-				if n < count || n == count && id < least {
-					least, count = id, n
-				}
-			}
-			delete(b.counts, least)
+// namespaceCount is a namespace's traffic since it entered the table.
+type namespaceCount struct {
+	id      tenancy.NamespaceID
+	rank    float64
+	traffic shardload.Traffic
+}
+
+func (b *busiest) add(id tenancy.NamespaceID, traffic shardload.Traffic) {
+	count := b.countOf(id)
+	count.rank += traffic.Cost()
+	count.traffic = count.traffic.Plus(1, traffic)
+}
+
+// countOf returns a namespace's row in the table, and adds one if necessary.
+func (b *busiest) countOf(id tenancy.NamespaceID) *namespaceCount {
+	lowest := 0
+	for i := range b.counts {
+		if b.counts[i].id == id {
+			return &b.counts[i]
 		}
-		b.counts[w.Namespace] = count + w.Commands
+		if b.counts[i].rank < b.counts[lowest].rank {
+			lowest = i
+		}
+	}
+	if len(b.counts) < busiestCounted {
+		b.counts = append(b.counts, namespaceCount{id: id})
+		return &b.counts[len(b.counts)-1]
+	}
+	b.counts[lowest] = namespaceCount{id: id, rank: b.counts[lowest].rank}
+	return &b.counts[lowest]
+}
+
+// measure adds the traffic that was counted in the given number of seconds to the moving averages, in which it has the weight part.
+func (b *busiest) measure(seconds, part float64) {
+	rates := make(map[tenancy.NamespaceID]shardload.Traffic, len(b.counts))
+	for id, rate := range b.rates {
+		if rate = rate.Plus(-part, rate); rate.Writes+rate.Reads > 0.01 {
+			rates[id] = rate
+		}
+	}
+	for _, count := range b.counts {
+		rates[count.id] = rates[count.id].Plus(part/seconds, count.traffic)
+	}
+	b.rates = rates
+	for _, id := range b.sorted()[min(len(rates), busiestCounted):] {
+		delete(rates, id)
 	}
 }
 
-// measure adds the writes counted since the last call to the moving averages. The first call only discards the counts, because it
-// is not known over what period they were collected.
-func (b *busiest) measure(passed time.Duration, first bool) {
-	if !first && passed > 0 {
-		part := 1 - math.Exp(-passed.Seconds()/loadWindow.Seconds())
-		rates := make(map[tenancy.NamespaceID]float64, len(b.counts))
-		for id, rate := range b.rates {
-			if rate *= 1 - part; rate > 0.01 {
-				rates[id] = rate
-			}
-		}
-		for id, n := range b.counts {
-			rates[id] += part * float64(n) / passed.Seconds()
-		}
-		for _, few := range sorted(rates)[min(len(rates), busiestCounted):] {
-			delete(rates, few.Namespace)
-		}
-		b.rates = rates
-	}
-	clear(b.counts)
-}
+// restart discards the traffic that has been counted.
+func (b *busiest) restart() { b.counts = b.counts[:0] }
 
-// report lists the namespaces with the highest write rates. It divides the rates by the given weight, to correct the bias of the
-// moving average shortly after a start (see load.report).
+// report lists the namespaces with the highest load. It divides the rates by the given weight, to correct the bias of the moving
+// average shortly after a start (see load.report).
 func (b *busiest) report(weight float64) []shards.NamespaceLoad {
-	if weight <= 0 {
-		return nil
-	}
-	list := sorted(b.rates)
-	list = list[:min(len(list), busiestReported)]
-	for i := range list {
-		list[i].Writes /= weight
+	var list []shards.NamespaceLoad
+	for _, id := range b.sorted()[:min(len(b.rates), busiestReported)] {
+		rate := b.rates[id]
+		list = append(list, shards.NamespaceLoad{
+			Namespace: id, Writes: rate.Writes / weight, WrittenBytes: rate.WrittenBytes / weight,
+			Reads: rate.Reads / weight, ReadBytes: rate.ReadBytes / weight,
+		})
 	}
 	return list
 }
 
-// sorted returns the rates in descending order.
-func sorted(rates map[tenancy.NamespaceID]float64) []shards.NamespaceLoad {
-	list := make([]shards.NamespaceLoad, 0, len(rates))
-	for id, rate := range rates {
-		list = append(list, shards.NamespaceLoad{Namespace: id, Writes: rate})
-	}
-	slices.SortFunc(list, func(a, b shards.NamespaceLoad) int {
-		return cmp.Or(cmp.Compare(b.Writes, a.Writes), cmp.Compare(a.Namespace, b.Namespace))
+// sorted returns the namespaces in descending order of their load.
+func (b *busiest) sorted() []tenancy.NamespaceID {
+	return slices.SortedFunc(maps.Keys(b.rates), func(x, y tenancy.NamespaceID) int {
+		return cmp.Or(cmp.Compare(b.rates[y].Cost(), b.rates[x].Cost()), cmp.Compare(x, y))
 	})
-	return list
 }

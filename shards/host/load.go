@@ -3,13 +3,18 @@ package host
 import (
 	"context"
 	"math"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/flotillakv/flotilla/internal/shardload"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 const (
@@ -19,12 +24,14 @@ const (
 	// loadWindow is the time constant of the exponential moving average. Activity that is older than this contributes about a
 	// third of the average.
 	loadWindow = time.Minute
+	// One in readSample reads is measured and attributed to its namespace, so that the others take no lock.
+	readSample = 16
 )
 
 // work has a replica's totals since it first caught up. Replaying the log is not counted, because it is not caused by current
 // traffic.
 type work struct {
-	writes, reads, bytes, nanos atomic.Int64
+	writes, reads, bytes, nanos, readBytes atomic.Int64
 }
 
 // applied adds a batch of applied entries, and the time that applying it took, to the totals.
@@ -41,8 +48,8 @@ type load struct {
 	// mu guards the fields below.
 	mu        sync.Mutex
 	since     time.Time // the time of the last measurement
-	counted   [4]int64  // the work totals at the last measurement
-	rates     [4]float64
+	counted   [5]int64  // the work totals at the last measurement
+	rates     [5]float64
 	weight    float64 // the sum of the weights of all measurements so far, which grows from 0 toward 1
 	diskBytes uint64
 	busiest   busiest
@@ -52,12 +59,27 @@ type load struct {
 func (l *load) count(work []machine.Work) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.busiest.add(work)
+	for _, w := range work {
+		l.busiest.add(w.Namespace, shardload.Traffic{Writes: float64(w.Commands), WrittenBytes: float64(w.Bytes)})
+	}
+}
+
+// countRead records query i of a batch, if it is sampled. Call it before the response is handed to the caller, who may modify it.
+// Rejected queries and those of the system, such as the exports for a backup, are left out: moving the namespace would not help.
+func (l *load) countRead(b *shards.QueryBatch, i int, response proto.Message, err error) {
+	if rand.N(readSample) != 0 || err != nil || b.Tenant == tenancy.SystemTenant { //nolint:gosec // only a sample
+		return
+	}
+	bytes := readSample * proto.Size(response)
+	l.work.readBytes.Add(int64(bytes))
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.busiest.add(b.Queries[i].Namespace, shardload.Traffic{Reads: readSample, ReadBytes: float64(bytes)})
 }
 
 // measure updates the moving averages. The first call only sets the baseline.
 func (l *load) measure(now time.Time) {
-	counts := [4]int64{l.work.writes.Load(), l.work.reads.Load(), l.work.bytes.Load(), l.work.nanos.Load()}
+	counts := [5]int64{l.work.writes.Load(), l.work.reads.Load(), l.work.bytes.Load(), l.work.nanos.Load(), l.work.readBytes.Load()}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	passed := now.Sub(l.since)
@@ -67,8 +89,9 @@ func (l *load) measure(now time.Time) {
 			l.rates[i] += part * (float64(counts[i]-l.counted[i])/passed.Seconds() - l.rates[i])
 		}
 		l.weight += part * (1 - l.weight)
+		l.busiest.measure(passed.Seconds(), part)
 	}
-	l.busiest.measure(now.Sub(l.since), l.since.IsZero())
+	l.busiest.restart()
 	l.since, l.counted = now, counts
 }
 
@@ -77,8 +100,9 @@ func (l *load) measure(now time.Time) {
 func (l *load) report(told *shards.Load) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	told.DiskBytes, told.Busiest = l.diskBytes, l.busiest.report(l.weight)
+	told.DiskBytes = l.diskBytes
 	if l.weight > 0 {
+		told.ReadBytes, told.Busiest = l.rates[4]/l.weight, l.busiest.report(l.weight)
 		told.Writes, told.Reads, told.AppliedBytes = l.rates[0]/l.weight, l.rates[1]/l.weight, l.rates[2]/l.weight
 		told.Applying = min(l.rates[3]/l.weight/float64(time.Second), 1)
 	}

@@ -7,8 +7,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // A steady load is reported accurately from the first measurement on. A lasting change shows within a minute or two, and a brief
@@ -43,6 +46,38 @@ func TestLoadIsSmoothed(t *testing.T) {
 		require.InDelta(t, 100, pass(100, 5*time.Minute).Writes, 1)
 		require.Less(t, pass(0, 2*time.Minute).Writes, 15.0)
 	})
+}
+
+// Namespaces that are busy with reads, with large values or with small writes are all found among many quiet namespaces.
+func TestBusiestNamespacesAreFound(t *testing.T) {
+	t.Parallel()
+	const reader, uploader, writer = 1, 2, 3
+	l, now := &load{}, time.Now()
+	reads := &shards.QueryBatch{Tenant: "acme", Queries: []shards.Query{{Namespace: reader}}}
+	exports := &shards.QueryBatch{Tenant: tenancy.SystemTenant, Queries: []shards.Query{{Namespace: 4}}}
+	response := &flotillav1.GetResponse{Kv: &flotillav1.KeyValue{Value: make([]byte, 1000)}}
+	l.measure(now)
+	for i := range 5000 {
+		l.count([]machine.Work{
+			{Namespace: tenancy.NamespaceID(100 + i), Commands: 10}, {Namespace: uploader, Commands: 1, Bytes: 20_000}, {Namespace: writer, Commands: 5},
+		})
+		for range 40 {
+			l.countRead(reads, 0, response, nil)
+			l.countRead(exports, 0, response, nil)
+		}
+	}
+	l.measure(now.Add(loadEvery))
+
+	var told shards.Load
+	l.report(&told)
+	require.Len(t, told.Busiest, busiestReported)
+	require.EqualValues(t, reader, told.Busiest[0].Namespace)
+	require.InEpsilon(t, 40_000, told.Busiest[0].Reads, 0.1) // over ten standard deviations of the sample
+	require.InEpsilon(t, 40e6, told.Busiest[0].ReadBytes, 0.1)
+	require.InEpsilon(t, 40e6, told.ReadBytes, 0.1)
+	require.InEpsilon(t, 20e6, told.Busiest[1].WrittenBytes, 0.01)
+	require.InEpsilon(t, 5000, told.Busiest[2].Writes, 0.01)
+	require.InEpsilon(t, 2, told.Busiest[3].Writes, 0.01, "a quiet namespace does not inherit the traffic of others")
 }
 
 // Under an even load, only a few shards compact their logs at the same time, and no two replicas of one shard do.

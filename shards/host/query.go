@@ -31,7 +31,7 @@ func (sv *serving) serveQueries(ctx context.Context, s *shard, b *shards.QueryBa
 			s.metrics.readWait.Observe(current.Since(began).Seconds())
 		}
 		b.Times.Current += current.Since(began)
-		long, err = sv.serveBatch(ctx, v, b)
+		long, err = sv.serveBatch(ctx, s, v, b)
 		return err
 	})
 	if current == 0 { // the replica did not catch up
@@ -68,6 +68,7 @@ func (sv *serving) serveLong(ctx context.Context, s *shard, b *shards.QueryBatch
 		return response, err
 	})
 	if unreadable == nil {
+		s.load.countRead(b, i, response, err)
 		b.Answer(i, response, err)
 	}
 	return unreadable
@@ -75,7 +76,7 @@ func (sv *serving) serveLong(ctx context.Context, s *shard, b *shards.QueryBatch
 
 // serveBatch runs the queries of a batch that have no response yet. It skips long reads, and returns their indexes. A query that
 // hits damaged data gets no response either, and its error is returned as the second result.
-func (sv *serving) serveBatch(ctx context.Context, v *View, b *shards.QueryBatch) (long []int, fault error) {
+func (sv *serving) serveBatch(ctx context.Context, s *shard, v *View, b *shards.QueryBatch) (long []int, fault error) {
 	if b.Begin != nil {
 		end, err := b.Begin(ctx)
 		if err != nil {
@@ -100,6 +101,7 @@ func (sv *serving) serveBatch(ctx context.Context, v *View, b *shards.QueryBatch
 		case v.isAtFault(err):
 			fault = err
 		default:
+			s.load.countRead(b, i, response, err)
 			b.Answer(i, response, err)
 		}
 	}

@@ -151,6 +151,7 @@ func (m *Machine) owned(b Batch, id tenancy.NamespaceID, epoch uint64) (*namespa
 		return nil, &WrongEpochError{}
 	case epoch == ns.epoch:
 		ns.commands++
+		ns.commandBytes += len(m.encoded)
 		return ns, m.wakeUp(b, ns)
 	}
 	if err := ns.claim(epoch); err != nil {

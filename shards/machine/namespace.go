@@ -85,8 +85,8 @@ type namespace struct {
 	sleeps             uint64
 	// quarantined is set while the namespace rejects requests after an internal error. See quarantine.go.
 	quarantined bool
-	// commands counts the commands since the counters were last flushed.
-	commands int
+	// commands and commandBytes count the commands since the counters were last flushed, and their encoded size.
+	commands, commandBytes int
 	// written is the revision at the last flush.
 	written mvcc.Revision
 	dirty   bool
@@ -215,6 +215,8 @@ type namespaceCache struct {
 type Work struct {
 	Namespace tenancy.NamespaceID
 	Commands  int
+	// Bytes is the encoded size of the commands.
+	Bytes int
 }
 
 func newNamespaceCache(max int) *namespaceCache {
@@ -275,8 +277,8 @@ func (c *namespaceCache) flush(b Batch, changes []Change) ([]Change, error) {
 	c.work = c.work[:0]
 	for _, ns := range c.dirty {
 		if ns.commands > 0 {
-			c.work = append(c.work, Work{ns.id, ns.commands})
-			ns.commands = 0
+			c.work = append(c.work, Work{ns.id, ns.commands, ns.commandBytes})
+			ns.commands, ns.commandBytes = 0, 0
 		}
 		row, err := proto.Marshal(ns.record())
 		if err != nil {
