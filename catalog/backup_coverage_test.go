@@ -56,6 +56,7 @@ var (
 	namespaceFields = map[string]coverage{
 		"deletion_protection": {by: "ReadBackup"},
 		"id":                  machines, "shard_id": machines, "epoch": machines, "asleep": machines, "sleeps": machines, "arrival_ticket": unsettled,
+		"move_time_ms":   machines,
 		"create_time_ms": ofCopy, "restored": ofCopy, "restored_revision": ofCopy, "rewind": ofCopy, "original": ofCopy,
 		"elsewhere": {excluded: "another cluster has the namespace"},
 	}

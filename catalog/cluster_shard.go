@@ -45,17 +45,26 @@ func staying(list []shardRecord) []shardRecord {
 	return slices.DeleteFunc(slices.Clone(list), func(s shardRecord) bool { return s.message.GetRemoval() != nil })
 }
 
-// accepting returns the shards that may get namespaces. It leaves out those that are unavailable, unless all are.
+// accepting returns the shards that may get namespaces. It leaves out those that are unavailable, unless all are, and then those
+// that are hot, unless all are.
 func (st *store) accepting(list []shardRecord) []shardRecord {
 	records := st.directory.Records()
-	replicated := slices.DeleteFunc(staying(list), func(s shardRecord) bool { return lacksVoters(records, s.id, s.message) })
-	if st.monitor == nil {
-		return replicated
+	list = slices.DeleteFunc(staying(list), func(s shardRecord) bool { return lacksVoters(records, s.id, s.message) })
+	list = avoiding(list, st.unavailable)
+	return avoiding(list, func(s shardRecord) bool { return st.hotTimeLeft(s.message) > 0 })
+}
+
+// avoiding returns the shards that are not to be avoided, or all shards if that would leave none.
+func avoiding(list []shardRecord, avoid func(shardRecord) bool) []shardRecord {
+	if rest := slices.DeleteFunc(slices.Clone(list), avoid); len(rest) > 0 {
+		return rest
 	}
-	if serving := slices.DeleteFunc(slices.Clone(replicated), func(s shardRecord) bool { return st.monitor.ShardUnavailable(uint64(s.id)) }); len(serving) > 0 {
-		return serving
-	}
-	return replicated
+	return list
+}
+
+// unavailable reports whether a shard is known to have halted or to have no leader.
+func (st *store) unavailable(s shardRecord) bool {
+	return st.monitor != nil && st.monitor.ShardUnavailable(uint64(s.id))
 }
 
 // lacksVoters reports whether a new shard has fewer voters than the cluster can give it. Its writes would be less durable than

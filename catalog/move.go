@@ -55,6 +55,11 @@ func cannotMove(why string) error {
 
 // BeginMove starts moving a namespace to another shard. Its errors include tenancy.ErrNamespaceNotFound.
 func (c *moveCatalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, name string, to shards.ShardID, reason string) error {
+	return c.beginMove(ctx, tenant, name, nil, to, reason)
+}
+
+// beginMove starts a move. If from is not nil, the namespace must still have that route.
+func (c *moveCatalog) beginMove(ctx context.Context, tenant tenancy.TenantID, name string, from *Route, to shards.ShardID, reason string) error {
 	return retryConflicts(ctx, func() error {
 		if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
 			return err
@@ -72,6 +77,8 @@ func (c *moveCatalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, na
 		switch {
 		case err != nil:
 			return err
+		case from != nil && *from != routeOf(r.message):
+			return cannotMove("it has just been moved or replaced")
 		case !target.exists():
 			return cannotMove(fmt.Sprintf("there is no data shard %d", to))
 		case target.message.GetRemoval() != nil:
@@ -234,6 +241,15 @@ func (c *moveCatalog) decideMove(
 	var t change
 	from := r.message.GetShardId()
 	edit(r.message)
+	if m.Record.GetFromShardId() != 0 && m.Record.GetToShardId() != 0 { // not a backup or a restore
+		cluster, err := c.readCluster(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if cluster.message.GetLevel() >= machine.LevelRelief {
+			r.message.MoveTimeMs = c.nowMS()
+		}
+	}
 	t.replace(key, r.revision, r.message)
 	if r.message.GetShardId() == from { // otherwise every backup would mark its namespace as changed
 		t.changed = nil

@@ -110,17 +110,23 @@ func (c *namespaceCatalog) searchNames(ctx context.Context, ids []tenancy.Namesp
 
 // FindNamespace finds the name of a namespace by its number, or returns tenancy.ErrNamespaceNotFound.
 func (c *namespaceCatalog) FindNamespace(ctx context.Context, id tenancy.NamespaceID) (tenant tenancy.TenantID, name string, err error) {
+	tenant, name, _, err = c.findNamespace(ctx, id)
+	return tenant, name, err
+}
+
+// findNamespace is FindNamespace, and also returns the namespace's record.
+func (c *namespaceCatalog) findNamespace(ctx context.Context, id tenancy.NamespaceID) (tenancy.TenantID, string, *internalv1.NamespaceRecord, error) {
 	names, err := c.namesOf(ctx, []tenancy.NamespaceID{id})
 	if err != nil {
-		return "", "", fmt.Errorf("find namespace %d: %w", id, err)
+		return "", "", nil, fmt.Errorf("find namespace %d: %w", id, err)
 	}
 	r, err := read(ctx, c.store, namespacesPrefix+names[id], &internalv1.NamespaceRecord{})
 	if err != nil {
-		return "", "", err
+		return "", "", nil, err
 	}
 	if !r.exists() || r.message.GetId() != uint64(id) {
-		return "", "", tenancy.ErrNamespaceNotFound
+		return "", "", nil, tenancy.ErrNamespaceNotFound
 	}
 	owner, name, _ := strings.Cut(names[id], "/")
-	return tenancy.TenantID(owner), name, nil
+	return tenancy.TenantID(owner), name, r.message, nil
 }

@@ -6,7 +6,7 @@
 //     node leads.
 //   - Loop reads the records, runs placement/plan and writes the resulting steps. It is active only on the system
 //     shard's leader, as are Mover and Reaper.
-//   - Mover moves namespaces between shards.
+//   - Mover moves namespaces between shards, on request and to relieve hot shards.
 //   - Reaper removes deleted tenants and namespaces.
 //
 // The parts communicate only through catalog records. Each state transition of a replica belongs to one part (see
@@ -59,6 +59,9 @@
 // nodes every ten seconds, as does a node that serves an operator's request (Loads). The figures are not stored.
 // They are used to balance leaders, and to move replicas off nodes that are low on disk or memory. A node with a
 // nearly full disk gives up leadership by itself. ops/datadir/disk.go has the thresholds.
+//
+// The reports also list each shard's busiest namespaces. The mover uses them to move namespaces off hot shards (relieve.go and
+// plan/relief.go). The time of a namespace's last move is stored in its record, so a new leader does not move it again too soon.
 //
 // The reports also count the calls that arrive at each node. origins.go finds the shards whose calls mostly arrive at one node,
 // and plan/origin.go moves their leaders to that node. To keep the balance, it moves the leaders of idle shards in the opposite

@@ -188,11 +188,13 @@ func ReplicaLoads(list []shards.Load) []*internalv1.ReplicaLoad {
 	for i, r := range list {
 		busiest := make([]*internalv1.NamespaceLoad, len(r.Busiest))
 		for j, ns := range r.Busiest {
-			busiest[j] = &internalv1.NamespaceLoad{NamespaceId: uint64(ns.Namespace), Writes: ns.Writes}
+			busiest[j] = &internalv1.NamespaceLoad{
+				NamespaceId: uint64(ns.Namespace), Writes: ns.Writes, WrittenBytes: ns.WrittenBytes, Reads: ns.Reads, ReadBytes: ns.ReadBytes,
+			}
 		}
 		said[i] = &internalv1.ReplicaLoad{
 			Busiest: busiest,
-			Shard:   uint64(r.Shard), Replica: r.Replica, Leads: r.Leads, Writes: r.Writes, Reads: r.Reads,
+			Shard:   uint64(r.Shard), Replica: r.Replica, Leads: r.Leads, Writes: r.Writes, Reads: r.Reads, ReadBytes: r.ReadBytes,
 			AppliedBytes: r.AppliedBytes, Applying: r.Applying, AppliedIndex: r.Applied, DiskBytes: r.DiskBytes,
 		}
 	}
@@ -244,20 +246,41 @@ func shardLoads(said map[string]*internalv1.LoadResponse) map[uint64]plan.ShardL
 		for _, r := range node.GetReplicas() {
 			load := loads[r.GetShard()]
 			load.Reads += r.GetReads()
+			load.ReadBytes += r.GetReadBytes()
 			load.Applying = max(load.Applying, r.GetApplying())
 			// If a replica's size is unknown, assume an equal share of its node's data.
 			load.Bytes = max(load.Bytes, cmp.Or(r.GetDiskBytes(), node.GetDataBytes()/uint64(len(node.GetReplicas()))))
 			// Prefer the leader's write rate. All replicas apply the same writes, but one that is catching up reports a higher
 			// rate.
-			if r.GetLeads() || !led[r.GetShard()] {
-				load.Writes, load.Busiest = r.GetWrites(), nil
-				for _, ns := range r.GetBusiest() {
-					load.Busiest = append(load.Busiest, plan.NamespaceLoad{ID: ns.GetNamespaceId(), Writes: ns.GetWrites()})
-				}
-				led[r.GetShard()] = r.GetLeads()
+			writer := r.GetLeads() || !led[r.GetShard()]
+			if writer {
+				load.Writes, load.WrittenBytes, led[r.GetShard()] = r.GetWrites(), r.GetAppliedBytes(), r.GetLeads()
 			}
+			load.Busiest = addNamespaceLoads(load.Busiest, r.GetBusiest(), writer)
 			loads[r.GetShard()] = load
 		}
 	}
 	return loads
+}
+
+// addNamespaceLoads adds one replica's reads to the load of a shard's namespaces. If writer is set, the replica's writes replace
+// those of the earlier replicas.
+func addNamespaceLoads(list []plan.NamespaceLoad, reported []*internalv1.NamespaceLoad, writer bool) []plan.NamespaceLoad {
+	if writer {
+		for i := range list {
+			list[i].Writes, list[i].WrittenBytes = 0, 0
+		}
+	}
+	for _, ns := range reported {
+		i := slices.IndexFunc(list, func(known plan.NamespaceLoad) bool { return known.ID == ns.GetNamespaceId() })
+		if i < 0 {
+			i, list = len(list), append(list, plan.NamespaceLoad{ID: ns.GetNamespaceId()})
+		}
+		list[i].Reads += ns.GetReads()
+		list[i].ReadBytes += ns.GetReadBytes()
+		if writer {
+			list[i].Writes, list[i].WrittenBytes = ns.GetWrites(), ns.GetWrittenBytes()
+		}
+	}
+	return list
 }

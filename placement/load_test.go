@@ -111,3 +111,23 @@ func TestLightCatalogWritesDoNotCountAsApplyLoad(t *testing.T) {
 	require.Zero(t, view.Shards[0].Load.Applying)
 	require.NotZero(t, view.Shards[1].Load.Applying)
 }
+
+// A namespace's reads are summed over the replicas, and its writes are those of the leader. An older node reports only writes.
+func TestNamespaceLoadIsPutTogether(t *testing.T) {
+	t.Parallel()
+	report := func(r *internalv1.ReplicaLoad, busiest ...*internalv1.NamespaceLoad) *internalv1.LoadResponse {
+		r.Shard, r.Busiest = 2, busiest
+		return &internalv1.LoadResponse{Replicas: []*internalv1.ReplicaLoad{r}}
+	}
+	loads := shardLoads(map[string]*internalv1.LoadResponse{
+		"a follower": report(&internalv1.ReplicaLoad{Writes: 900, AppliedBytes: 9000, Reads: 7, ReadBytes: 70},
+			&internalv1.NamespaceLoad{NamespaceId: 1, Writes: 800, Reads: 3, ReadBytes: 30},
+			&internalv1.NamespaceLoad{NamespaceId: 2, Writes: 100, Reads: 4, ReadBytes: 40}),
+		"b leader": report(&internalv1.ReplicaLoad{Leads: true, Writes: 10, AppliedBytes: 100, Reads: 5, ReadBytes: 50},
+			&internalv1.NamespaceLoad{NamespaceId: 1, Writes: 10, WrittenBytes: 100, Reads: 5, ReadBytes: 50}),
+		"c older": report(&internalv1.ReplicaLoad{Writes: 11, AppliedBytes: 110, Reads: 1}, &internalv1.NamespaceLoad{NamespaceId: 1, Writes: 11}),
+	})
+	require.Equal(t, plan.ShardLoad{Writes: 10, WrittenBytes: 100, Reads: 13, ReadBytes: 120, Busiest: []plan.NamespaceLoad{
+		{ID: 1, Writes: 10, WrittenBytes: 100, Reads: 8, ReadBytes: 80}, {ID: 2, Reads: 4, ReadBytes: 40},
+	}}, loads[2])
+}

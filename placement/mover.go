@@ -134,7 +134,6 @@ type Mover struct {
 	self    string
 	leaders Leaders
 	moves   Moves
-	loads   *Loads
 	log     *slog.Logger
 	now     func() time.Time
 
@@ -146,7 +145,7 @@ type Mover struct {
 	nudged chan struct{}
 
 	removals removals
-	relieved time.Time // the time of the last check for busy shards
+	relief   relief
 }
 
 // tries is the retry state of one move.
@@ -157,12 +156,17 @@ type tries struct {
 	last     time.Time // when the last attempt began
 }
 
-// NewMover returns the mover for the node with the given ID.
+// NewMover returns the mover for the node with the given ID. It also moves namespaces off hot shards if loads is not nil and moves
+// is a *catalog.Catalog.
 func NewMover(self string, leaders Leaders, moves Moves, loads *Loads, now func() time.Time, log *slog.Logger) *Mover {
-	return &Mover{
-		self: self, leaders: leaders, moves: moves, loads: loads, now: now, log: log,
+	m := &Mover{
+		self: self, leaders: leaders, moves: moves, now: now, log: log,
 		tries: make(map[tenancy.NamespaceID]*tries), nudged: make(chan struct{}, 1),
 	}
+	if cat, ok := moves.(*catalog.Catalog); ok && loads != nil {
+		m.relief.steering = NewSteering(cat, loads, now)
+	}
+	return m
 }
 
 // Run carries out moves whenever this node leads the system shard, until ctx is done.
@@ -181,7 +185,7 @@ func (m *Mover) Run(ctx context.Context) error {
 			}
 			if err == nil {
 				m.empty(ctx, moves)
-				m.relieve(ctx, moves)
+				m.relieve(ctx)
 			}
 		}
 

@@ -240,44 +240,6 @@ func TestNamespacesThatDoNotMove(t *testing.T) {
 	}
 }
 
-// The mover moves a namespace that causes much of a busy shard's load to another shard, unless placement is paused.
-func TestBusyShardsAreRelieved(t *testing.T) {
-	t.Parallel()
-	b := newMoverBench(t)
-	route, err := b.Route(t.Context(), "acme", "live")
-	require.NoError(t, err)
-	directory := catalog.NewDirectory()
-	directory.Seed(&internalv1.Directory{Revision: 1, Nodes: map[string]*internalv1.NodeRecord{"here": {}}})
-	loads := NewLoads(directory, func(context.Context, string) (*internalv1.LoadResponse, error) {
-		return &internalv1.LoadResponse{NodeId: "here", Replicas: []*internalv1.ReplicaLoad{
-			{Shard: uint64(route.Shard), Leads: true, Applying: 0.9, Writes: 9000, Busiest: []*internalv1.NamespaceLoad{
-				{NamespaceId: 4711, Writes: 5000}, {NamespaceId: uint64(route.Namespace), Writes: 4000},
-			}},
-			{Shard: uint64(5 - route.Shard), Leads: true, Applying: 0.1, Writes: 100},
-		}}, nil
-	})
-
-	relieve := func() []catalog.Move {
-		t.Helper()
-		m := NewMover("here", leads("here"), b.Catalog, loads, time.Now, slog.New(slog.DiscardHandler))
-		m.relieved = time.Now().Add(-relieveEvery)
-		m.relieve(t.Context(), nil)
-		moves, err := b.Moves(t.Context())
-		require.NoError(t, err)
-		return moves
-	}
-
-	steering := NewSteering(b.Catalog, loads, time.Now)
-	require.NoError(t, steering.Pause(t.Context(), ""))
-	require.Empty(t, relieve())
-	require.NoError(t, steering.Resume(t.Context()))
-	moves := relieve()
-	require.Len(t, moves, 1)
-	require.Equal(t, "acme/live", moves[0].Name())
-	require.EqualValues(t, 5-route.Shard, moves[0].Record.GetToShardId())
-	require.Contains(t, moves[0].Record.GetReason(), "is applying writes for 90 % of the time")
-}
-
 // stuck is a fake catalog with three pending moves. Two of them go to a shard that does not respond.
 type stuck struct {
 	steps

@@ -48,6 +48,7 @@ func (h *operatorHandler) GetPlacement(ctx context.Context, req *adminv1.GetPlac
 	response.Regions, response.PreferredRegions = describeRegions(view, given), view.PreferredRegions
 	response.Warnings = append(response.Warnings, regionWarnings(view, h.policy)...)
 	response.Warnings = append(response.Warnings, proximityWarnings(view, response.GetRegions())...)
+	response.Warnings = append(response.Warnings, h.steering.HotShards(ctx, view, h.policy)...)
 	if h.warnings != nil {
 		response.Warnings = append(response.Warnings, h.warnings()...)
 	}

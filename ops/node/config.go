@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"net"
 	"os"
 	"regexp"
@@ -66,6 +67,8 @@ type Config struct {
 	Replication int
 	// ReplaceAfter is how long a node can be dead before its replicas are replaced. Default 5 min.
 	ReplaceAfter time.Duration
+	// HotShardPercent is the load at which namespaces move off a shard, as a percentage of a shard's capacity. Default 40.
+	HotShardPercent float64
 	// ElectionTimeout is how long followers wait for a silent leader. Default 2 s.
 	ElectionTimeout time.Duration
 	// ScrubInterval is how often the checksums of all files are verified, and all rows compared. Default ScrubIntervalDefault.
@@ -213,6 +216,9 @@ func (c Config) Validate() error {
 	if c.ReplaceAfter < 10*time.Second {
 		errs = append(errs, fmt.Errorf("--replace-after is %s, but must be at least 10s, so that a restarting node is not replaced", c.ReplaceAfter))
 	}
+	if c.HotShardPercent < 0 || math.IsNaN(c.HotShardPercent) {
+		errs = append(errs, fmt.Errorf("--hot-shard-percent is %v, but must be positive", c.HotShardPercent))
+	}
 	if _, err := intercept.ParseProxies(c.TrustedProxies); err != nil {
 		errs = append(errs, fmt.Errorf("--trusted-proxies: %w", err))
 	}
@@ -266,4 +272,6 @@ func (c Config) hosts() bool { return !c.GatewayOnly }
 // standalone reports whether the node has no peer port, and so cannot be part of a larger cluster.
 func (c Config) standalone() bool { return c.ListenPeer == "" }
 
-func (c Config) policy() plan.Policy { return plan.Policy{ReplaceAfter: c.ReplaceAfter} }
+func (c Config) policy() plan.Policy {
+	return plan.Policy{ReplaceAfter: c.ReplaceAfter, HotShard: c.HotShardPercent / 100}
+}

@@ -22,6 +22,7 @@ func TestConfigIsChecked(t *testing.T) {
 		"too many shards":          {func(c *Config) { c.DataShards = 1000 }, "--data-shards"},
 		"an even number of voters": {func(c *Config) { c.Replication = 2 }, "--replicas"},
 		"replaced at once":         {func(c *Config) { c.ReplaceAfter = time.Second }, "--replace-after"},
+		"always hot":               {func(c *Config) { c.HotShardPercent = -1 }, "--hot-shard-percent"},
 		"both ways in":             {func(c *Config) { c.Bootstrap, c.Join = true, []string{"n:1"} }, "--bootstrap creates a new cluster and --join"},
 		"a join without a port":    {func(c *Config) { c.Join = []string{"n2"} }, `--join has "n2"`},
 		"a join without a port of its own": {func(c *Config) {

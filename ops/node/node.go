@@ -233,7 +233,8 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 		repair := &storeRepair{localNode: local, storage: n.storage, scrubs: n.scrubs, catalog: cat, agent: agent}
 		reportHealth := func(ctx context.Context) error { return n.peers.reportHealth(ctx, host) }
 		tasks = append(tasks, agent.Run, reportHealth, n.scrubs.files.Run, n.scrubs.rows.Run, repair.run,
-			placement.NewReaper(id, host, cat, log).WithMetrics(local.metrics).Run, placement.NewMover(id, host, cat, n.load.cluster, local.clusterTime.Now, log).Run)
+			placement.NewReaper(id, host, cat, log).WithMetrics(local.metrics).Run,
+			placement.NewMover(id, host, cat, n.load.cluster, local.clusterTime.Now, log).WithPolicy(cfg.policy()).Run)
 	}
 	if host != nil && cfg.Backups.To != "" {
 		backUp, err := newBackupTask(local, host, n.adminConfig())

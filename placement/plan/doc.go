@@ -23,6 +23,9 @@
 // whereas promoting a fourth voter would raise the quorum to three. A dead voter is therefore removed before its
 // replacement is promoted. A live voter is removed after its replacement is promoted.
 //
+// Reliever decides which namespaces move off hot shards, and HotShards says what an operator can do about the rest. relief.go lists
+// their invariants.
+//
 // A view can be stale. Each step is therefore a compare-and-set on the record that it was planned from, and agents
 // check the Raft group before they act.
 package plan

@@ -26,11 +26,13 @@ func (n *node) damaged() bool { return n.Load != nil && n.Load.Damaged }
 type ShardLoad struct {
 	// Writes is the number of commands per second. Reads is the number of queries per second, summed over all replicas.
 	Writes, Reads float64
+	// WrittenBytes is the size of those commands, and ReadBytes is the size of the responses to those queries.
+	WrittenBytes, ReadBytes float64
 	// Applying is the fraction of time that a replica spends applying commands.
 	Applying float64
 	// Bytes is the size of one replica on disk.
 	Bytes uint64
-	// Busiest are the namespaces that have the most writes.
+	// Busiest are the namespaces that cause the most load, in any order.
 	Busiest []NamespaceLoad
 	// Origin is the ID of the node at which most of the shard's calls have been arriving for some time, or "" if there is no such
 	// node.

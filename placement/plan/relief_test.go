@@ -1,12 +1,14 @@
 package plan_test
 
 import (
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
-	"pgregory.net/rapid"
 
 	"github.com/flotillakv/flotilla/placement/plan"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
 func busyShard(id uint64, applying float64, busiest ...float64) plan.Shard {
@@ -18,7 +20,7 @@ func busyShard(id uint64, applying float64, busiest ...float64) plan.Shard {
 	return s
 }
 
-func TestBusyShardsAreRelieved(t *testing.T) {
+func TestDeprecatedRelieve(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		shards []plan.Shard
@@ -38,35 +40,106 @@ func TestBusyShardsAreRelieved(t *testing.T) {
 	}
 }
 
-// Repeatedly moving namespaces off busy shards terminates, whatever the loads are. Each move lowers the load of the busier of its
-// two shards, so the moves cannot form a cycle.
-func TestReliefEnds(t *testing.T) {
+func TestUtilization(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
-		shards := make([]plan.Shard, rapid.IntRange(1, 6).Draw(t, "shards"))
-		for i := range shards {
-			writes := rapid.SliceOfN(rapid.Float64Range(1, 5000), 0, 5).Draw(t, "writes")
-			shards[i] = busyShard(uint64(i+2), 0, writes...)
-			shards[i].Load.Applying = 0.001 + shards[i].Load.Writes/10_000
-		}
-
-		for moves := 0; ; moves++ {
-			relief, ok := plan.Relieve(shards)
-			if !ok {
-				return
-			}
-			require.Less(t, moves, 60)
-			from, to := &shards[relief.From-2].Load, &shards[relief.To-2].Load
-			for i, ns := range from.Busiest {
-				if ns.ID != relief.Namespace {
-					continue
-				}
-				from.Busiest = append(append([]plan.NamespaceLoad{}, from.Busiest[:i]...), from.Busiest[i+1:]...)
-				to.Busiest = append(to.Busiest, ns)
-				from.Writes, to.Writes = from.Writes-ns.Writes, to.Writes+ns.Writes
-				from.Applying, to.Applying = from.Applying-ns.Writes/10_000, to.Applying+ns.Writes/10_000
-				break
-			}
-		}
-	})
+	for name, load := range map[string]plan.ShardLoad{
+		"small writes":     {Writes: 35_000},
+		"large writes":     {Writes: 70, WrittenBytes: 75e6},
+		"expensive writes": {Writes: 1000, Applying: 0.5},
+		"small reads":      {Reads: 70_000},
+		"large reads":      {Reads: 100, ReadBytes: 200e6},
+		"reads and writes": {Writes: 1000, Applying: 0.25, Reads: 35_000},
+	} {
+		require.InDelta(t, 0.5, load.Utilization(), 0.01, name)
+	}
 }
+
+// In each case, shard 2 has a dominant namespace and ten quiet ones, and shard 3 is the only other data shard. The namespace moves
+// only if that helps and is safe. Otherwise, the advice says what is in the way.
+func TestReliefAndAdvice(t *testing.T) {
+	t.Parallel()
+	// Of four nodes, one has a replica of shard 3 but none of shard 2.
+	target := func(w *world) *plan.Node {
+		return &w.view.Nodes[slices.IndexFunc(w.view.Nodes, func(n plan.Node) bool { return w.hosts(3, n.ID) && !w.hosts(2, n.ID) })]
+	}
+	busyNodes := func(w *world) {
+		for _, n := range w.view.Nodes {
+			n.Load.Processor = 0.95
+		}
+	}
+	shard3 := func(change func(*plan.DataShard)) func(*world) {
+		return func(w *world) {
+			w.edit = func(t *plan.Tenancy) {
+				s := t.Shards[3]
+				change(&s)
+				t.Shards[3] = s
+			}
+		}
+	}
+	const willMove = "t/1 will move to another shard"
+	for name, tt := range map[string]struct {
+		change func(*world)
+		advice string
+	}{
+		"an unused shard":            {func(*world) {}, willMove},
+		"far fewer neighbors":        {func(w *world) { w.addQuiet(3, 2) }, willMove},
+		"a wrong clock":              {func(w *world) { w.spaces[0].movedAt = w.view.Now.AddDate(1, 0, 0) }, willMove},
+		"as many neighbors":          {func(w *world) { w.addQuiet(3, 10) }, "t/1 causes most of it, and needs a shard with fewer neighbors: add a shard"},
+		"one busy neighbor":          {func(w *world) { w.add(3, reads(0.2)) }, "add a shard"},
+		"no shard and no CPU":        {func(w *world) { w.addQuiet(3, 10); busyNodes(w) }, "add nodes, and then add a shard"},
+		"no neighbors":               {func(w *world) { w.spaces = w.spaces[:1] }, "t/1 has the shard to itself"},
+		"much data":                  {func(w *world) { w.spaces[0].bytes = 5 << 30 }, "t/1 has more than 4 GiB"},
+		"a long history":             {func(w *world) { w.spaces[0].revisions = 50e6 }, "t/1 has more than 4 GiB"},
+		"a recent move":              {func(w *world) { w.spaces[0].movedAt = w.view.Now }, "less than an hour ago"},
+		"a backup":                   {func(w *world) { w.spaces[0].occupied = true }, "t/1 is being backed up"},
+		"compaction is the cause":    {func(w *world) { w.spaces[0].demand, w.background[2] = writes(0.0001), 0.8 }, "no single namespace"},
+		"a dead node":                {func(w *world) { target(w).Alive = false }, "does not respond"},
+		"a drained node":             {func(w *world) { target(w).Record.Drain = &internalv1.NodeDrain{} }, "is drained"},
+		"a stopping node":            {func(w *world) { target(w).Record.State = internalv1.NodeState_NODE_STATE_DRAINING }, "is about to stop"},
+		"a damaged store":            {func(w *world) { target(w).Load.Damaged = true }, "has a damaged store"},
+		"a node without reports":     {func(w *world) { target(w).Load = nil }, "does not report its load"},
+		"a disk that would fill":     {func(w *world) { target(w).Load.DiskBytes = 1 << 20 }, "short of disk space or memory: add nodes"},
+		"a node without spare CPU":   {func(w *world) { target(w).Load.Processor = 0.95 }, "no CPU to spare: add nodes"},
+		"a missing voter":            {func(w *world) { r := w.view.Shards[2].Record; r.Replicas = r.GetReplicas()[:2] }, "its replicas are changing"},
+		"a halted replica":           {shard3(func(s *plan.DataShard) { s.Degraded = true }), "has halted"},
+		"a shard that is leaving":    {func(w *world) { w.edit = func(t *plan.Tenancy) { delete(t.Shards, 3) } }, "add a shard"},
+		"moves are blocked":          {func(w *world) { w.edit = func(t *plan.Tenancy) { t.Blocked = "it is paused" } }, "it is paused"},
+		"the catalog is unreachable": {func(w *world) { w.edit = func(t *plan.Tenancy) { t.Namespace = noNamespace } }, "namespace ID 1 cannot be looked up"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t, 4, 2)
+			w.add(2, writes(0.8))
+			w.addQuiet(2, 10)
+			tt.change(w)
+			w.run(90 * time.Second)
+			advice := plan.HotShards(w.view, plan.Policy{}, w.tenancy())
+			require.Len(t, advice, 1)
+			require.Contains(t, advice[0], "shard 2 is hot at ")
+			require.Contains(t, advice[0], tt.advice)
+
+			w.run(20 * time.Minute)
+			if tt.advice == willMove {
+				require.Len(t, w.moves, 1)
+				require.EqualValues(t, 3, w.spaces[0].shard)
+			} else {
+				require.Empty(t, w.moves)
+			}
+		})
+	}
+}
+
+// Right after a move, the averages still include the namespace. The advice must not blame the neighbor that is left.
+func TestAdviceAfterAMove(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 3, 2)
+	w.add(2, writes(0.9))
+	w.addQuiet(2, 1)
+	for w.spaces[0].shard == 2 {
+		require.Less(t, w.now, 10*time.Minute)
+		w.run(worldTick)
+	}
+	require.Contains(t, plan.HotShards(w.view, plan.Policy{}, w.tenancy())[0], "t/1 has just left it")
+}
+
+func noNamespace(uint64) (plan.NamespaceInfo, bool) { return plan.NamespaceInfo{}, false }

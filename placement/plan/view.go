@@ -53,7 +53,7 @@ type Shard struct {
 	Load ShardLoad
 }
 
-// Policy holds placement's delays and concurrency limits.
+// Policy holds placement's delays, thresholds and concurrency limits.
 type Policy struct {
 	// DeadAfter is how long a node's liveness lease must be missing before the node is marked as dead. The delay protects nodes
 	// that have just joined, or that could not renew their leases while the system shard was unavailable. Default 5 s.
@@ -66,6 +66,8 @@ type Policy struct {
 	// is the same limit for one node. The limits are needed because each new replica receives its shard's whole state. The system
 	// shard is exempt. The defaults are 4 and 2. In a large cluster, ComingMax is raised to a quarter of the node count.
 	ComingMax, ComingPerNodeMax int
+	// HotShard is the utilization at which a shard is hot, so that namespaces move off it (see ShardLoad.Utilization). Default 0.4.
+	HotShard float64
 }
 
 // WithDefaults returns the policy with defaults in place of zeros.
@@ -75,6 +77,7 @@ func (p Policy) WithDefaults() Policy {
 	p.LeadAfter = cmp.Or(p.LeadAfter, 10*time.Second)
 	p.ComingMax = cmp.Or(p.ComingMax, 4)
 	p.ComingPerNodeMax = cmp.Or(p.ComingPerNodeMax, 2)
+	p.HotShard = cmp.Or(p.HotShard, 0.4)
 	return p
 }
 

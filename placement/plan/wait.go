@@ -127,6 +127,20 @@ func (b *board) whyNone(g *group, system bool) string {
 
 // whyNot explains why a node cannot accept a replica of a shard, or returns "" if it can.
 func (b *board) whyNot(n *node, g *group, system bool) string {
+	switch reason := n.unhealthy(); {
+	case reason != "":
+		return reason
+	case !n.hasCapacity(g.load.Bytes):
+		return n.capacityProblem(g.load.Bytes)
+	case !system && n.coming >= b.policy.ComingPerNodeMax:
+		return n.name() + " gets other replicas first"
+	default:
+		return ""
+	}
+}
+
+// unhealthy explains why a node's state keeps it from accepting more data, or returns "" if it does not.
+func (n *node) unhealthy() string {
 	switch {
 	case n.Record.GetState() == removed:
 		return n.name() + " was removed"
@@ -142,10 +156,6 @@ func (b *board) whyNot(n *node, g *group, system bool) string {
 		return n.name() + " has no capacity: its disk is nearly full"
 	case n.Record.GetState() != active:
 		return n.name() + " is about to stop"
-	case !n.hasCapacity(g.load.Bytes):
-		return n.capacityProblem(g.load.Bytes)
-	case !system && n.coming >= b.policy.ComingPerNodeMax:
-		return n.name() + " gets other replicas first"
 	default:
 		return ""
 	}

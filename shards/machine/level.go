@@ -150,6 +150,10 @@ const LevelPeople = 11
 // nodes use the master keys of a restored cluster.
 const LevelClusterRestores = 11
 
+// LevelRelief is the feature level from which the catalog records hot shards and the time of a namespace's last move, and all nodes
+// report reads and bytes by namespace. Below it, namespaces are not moved off hot shards.
+const LevelRelief = 11
+
 // levelEarlyAbort is the feature level from which the SETTLE step of a move stores the namespace's new epoch even if the move was
 // aborted before its first step.
 const levelEarlyAbort = 11

@@ -718,8 +718,10 @@ type ReplicaLoad struct {
 	AppliedIndex uint64 `protobuf:"varint,8,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
 	// The estimated size on disk, or 0 if unknown.
 	DiskBytes uint64 `protobuf:"varint,9,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
-	// The namespaces with the most writes, busiest first.
-	Busiest       []*NamespaceLoad `protobuf:"bytes,10,rep,name=busiest,proto3" json:"busiest,omitempty"`
+	// The namespaces that cause the most load on this replica, busiest first.
+	Busiest []*NamespaceLoad `protobuf:"bytes,10,rep,name=busiest,proto3" json:"busiest,omitempty"`
+	// Response bytes per second. Versions up to 0.3.0 omit it.
+	ReadBytes     float64 `protobuf:"fixed64,11,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -824,13 +826,26 @@ func (x *ReplicaLoad) GetBusiest() []*NamespaceLoad {
 	return nil
 }
 
-// NamespaceLoad describes a namespace's load.
+func (x *ReplicaLoad) GetReadBytes() float64 {
+	if x != nil {
+		return x.ReadBytes
+	}
+	return 0
+}
+
+// NamespaceLoad describes a namespace's load on one replica. Versions up to 0.3.0 report only writes.
 type NamespaceLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace ID.
 	NamespaceId uint64 `protobuf:"varint,1,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
 	// Commands per second.
-	Writes        float64 `protobuf:"fixed64,2,opt,name=writes,proto3" json:"writes,omitempty"`
+	Writes float64 `protobuf:"fixed64,2,opt,name=writes,proto3" json:"writes,omitempty"`
+	// Command bytes per second.
+	WrittenBytes float64 `protobuf:"fixed64,3,opt,name=written_bytes,json=writtenBytes,proto3" json:"written_bytes,omitempty"`
+	// Queries per second.
+	Reads float64 `protobuf:"fixed64,4,opt,name=reads,proto3" json:"reads,omitempty"`
+	// Response bytes per second.
+	ReadBytes     float64 `protobuf:"fixed64,5,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -875,6 +890,27 @@ func (x *NamespaceLoad) GetNamespaceId() uint64 {
 func (x *NamespaceLoad) GetWrites() float64 {
 	if x != nil {
 		return x.Writes
+	}
+	return 0
+}
+
+func (x *NamespaceLoad) GetWrittenBytes() float64 {
+	if x != nil {
+		return x.WrittenBytes
+	}
+	return 0
+}
+
+func (x *NamespaceLoad) GetReads() float64 {
+	if x != nil {
+		return x.Reads
+	}
+	return 0
+}
+
+func (x *NamespaceLoad) GetReadBytes() float64 {
+	if x != nil {
+		return x.ReadBytes
 	}
 	return 0
 }
@@ -1064,7 +1100,7 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\bby_shard\x18\x01 \x03(\v2-.flotilla.internal.v1.CallCounts.ByShardEntryR\abyShard\x1a:\n" +
 	"\fByShardEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xc5\x02\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xe4\x02\n" +
 	"\vReplicaLoad\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x14\n" +
@@ -1077,10 +1113,16 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\n" +
 	"disk_bytes\x18\t \x01(\x04R\tdiskBytes\x12=\n" +
 	"\abusiest\x18\n" +
-	" \x03(\v2#.flotilla.internal.v1.NamespaceLoadR\abusiest\"J\n" +
+	" \x03(\v2#.flotilla.internal.v1.NamespaceLoadR\abusiest\x12\x1d\n" +
+	"\n" +
+	"read_bytes\x18\v \x01(\x01R\treadBytes\"\xa4\x01\n" +
 	"\rNamespaceLoad\x12!\n" +
 	"\fnamespace_id\x18\x01 \x01(\x04R\vnamespaceId\x12\x16\n" +
-	"\x06writes\x18\x02 \x01(\x01R\x06writes\")\n" +
+	"\x06writes\x18\x02 \x01(\x01R\x06writes\x12#\n" +
+	"\rwritten_bytes\x18\x03 \x01(\x01R\fwrittenBytes\x12\x14\n" +
+	"\x05reads\x18\x04 \x01(\x01R\x05reads\x12\x1d\n" +
+	"\n" +
+	"read_bytes\x18\x05 \x01(\x01R\treadBytes\")\n" +
 	"\x11ShortenLogRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\"m\n" +
 	"\x12ShortenLogResponse\x12\x18\n" +

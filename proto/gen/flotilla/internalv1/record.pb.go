@@ -2172,7 +2172,10 @@ type NamespaceRecord struct {
 	DeletionProtection bool `protobuf:"varint,12,opt,name=deletion_protection,json=deletionProtection,proto3" json:"deletion_protection,omitempty"`
 	// If it was restored together with its tenant: the cluster ID and namespace ID of the original,
 	// separated by a slash.
-	Original      string `protobuf:"bytes,13,opt,name=original,proto3" json:"original,omitempty"`
+	Original string `protobuf:"bytes,13,opt,name=original,proto3" json:"original,omitempty"`
+	// When its last move between shards was completed or aborted, in Unix milliseconds. Written from
+	// feature level 11.
+	MoveTimeMs    uint64 `protobuf:"varint,14,opt,name=move_time_ms,json=moveTimeMs,proto3" json:"move_time_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2296,6 +2299,13 @@ func (x *NamespaceRecord) GetOriginal() string {
 		return x.Original
 	}
 	return ""
+}
+
+func (x *NamespaceRecord) GetMoveTimeMs() uint64 {
+	if x != nil {
+		return x.MoveTimeMs
+	}
+	return 0
 }
 
 // NamespaceRewind is the stored form of flotilla.admin.v1.Rewind.
@@ -3492,7 +3502,10 @@ type ShardRecord struct {
 	Removal *ShardRemoval `protobuf:"bytes,2,opt,name=removal,proto3" json:"removal,omitempty"`
 	// True if the shard was added to an existing cluster. While it is empty, it needs all its voters to get a namespace.
 	// Versions up to 0.3.0 preserve this field but ignore it.
-	Added         bool `protobuf:"varint,3,opt,name=added,proto3" json:"added,omitempty"`
+	Added bool `protobuf:"varint,3,opt,name=added,proto3" json:"added,omitempty"`
+	// New namespaces avoid the shard until this time, in Unix milliseconds, because it is hot. Written
+	// from feature level 11.
+	HotUntilMs    uint64 `protobuf:"varint,4,opt,name=hot_until_ms,json=hotUntilMs,proto3" json:"hot_until_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3546,6 +3559,13 @@ func (x *ShardRecord) GetAdded() bool {
 		return x.Added
 	}
 	return false
+}
+
+func (x *ShardRecord) GetHotUntilMs() uint64 {
+	if x != nil {
+		return x.HotUntilMs
+	}
+	return 0
 }
 
 // ShardRemoval is a request to remove a shard.
@@ -4654,7 +4674,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x0ecreate_time_ms\x18\x04 \x01(\x04R\fcreateTimeMs\x12$\n" +
 	"\x0eremove_time_ms\x18\x05 \x01(\x04R\fremoveTimeMs\x12(\n" +
 	"\x10named_usage_hour\x18\x06 \x01(\x04R\x0enamedUsageHour\x12/\n" +
-	"\x14named_usage_end_hour\x18\a \x01(\x04R\x11namedUsageEndHour\"\xec\x03\n" +
+	"\x14named_usage_end_hour\x18\a \x01(\x04R\x11namedUsageEndHour\"\x8e\x04\n" +
 	"\x0fNamespaceRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x19\n" +
 	"\bshard_id\x18\x02 \x01(\x04R\ashardId\x12\x14\n" +
@@ -4669,7 +4689,9 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	" \x01(\tR\rarrivalTicket\x12=\n" +
 	"\x06rewind\x18\v \x01(\v2%.flotilla.internal.v1.NamespaceRewindR\x06rewind\x12/\n" +
 	"\x13deletion_protection\x18\f \x01(\bR\x12deletionProtection\x12\x1a\n" +
-	"\boriginal\x18\r \x01(\tR\boriginal\"\x8e\x01\n" +
+	"\boriginal\x18\r \x01(\tR\boriginal\x12 \n" +
+	"\fmove_time_ms\x18\x0e \x01(\x04R\n" +
+	"moveTimeMs\"\x8e\x01\n" +
 	"\x0fNamespaceRewind\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\tR\arequest\x12#\n" +
 	"\rkeys_revision\x18\x02 \x01(\x04R\fkeysRevision\x12 \n" +
@@ -4767,13 +4789,15 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"start_hour\x18\x01 \x01(\x04R\tstartHour\x12\x19\n" +
 	"\bend_hour\x18\x02 \x01(\x04R\aendHour\x12!\n" +
-	"\fbyte_seconds\x18\x03 \x01(\x04R\vbyteSeconds\"\x81\x01\n" +
+	"\fbyte_seconds\x18\x03 \x01(\x04R\vbyteSeconds\"\xa3\x01\n" +
 	"\vShardRecord\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x01 \x01(\x04R\n" +
 	"namespaces\x12<\n" +
 	"\aremoval\x18\x02 \x01(\v2\".flotilla.internal.v1.ShardRemovalR\aremoval\x12\x14\n" +
-	"\x05added\x18\x03 \x01(\bR\x05added\"Y\n" +
+	"\x05added\x18\x03 \x01(\bR\x05added\x12 \n" +
+	"\fhot_until_ms\x18\x04 \x01(\x04R\n" +
+	"hotUntilMs\"Y\n" +
 	"\fShardRemoval\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1e\n" +

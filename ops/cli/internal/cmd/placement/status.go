@@ -23,7 +23,8 @@ func newStatusCommand(env *term.Env) *cobra.Command {
 		Long: `Shows a map of nodes and shards, with resource usage, load, replica lag and warnings. Load covers
 the last minute, for nodes that report it. The queried node reports the actual leader of the shards
 it hosts, and the intended leader of the others. If nodes have regions, it also shows the round-trip
-times between the regions, and whether the cluster survives the loss of each.`,
+times between the regions, and whether the cluster survives the loss of each. For each hot shard, a
+warning says whether a namespace will move, or whether to add shards or nodes.`,
 		Example: "  $ flotilla placement status --watch",
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh every second until interrupted")

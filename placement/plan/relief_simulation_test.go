@@ -1,0 +1,380 @@
+package plan_test
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/flotillakv/flotilla/placement/plan"
+	"github.com/flotillakv/flotilla/placement/simulate"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+)
+
+const (
+	hotShard = 0.4
+	// worldTick is the interval at which nodes measure their load, and moveTime is how long one move takes.
+	worldTick = 5 * time.Second
+	moveTime  = 20 * time.Second
+)
+
+// world simulates namespaces on the shards of a cluster. Like real nodes, it reports moving averages, and only the busiest
+// namespaces of each shard. Like the mover, it carries out two moves at a time.
+type world struct {
+	t        require.TestingT
+	view     plan.View
+	now      time.Duration
+	spaces   []*space
+	reliever plan.Reliever
+	// background is the time that each shard spends applying commands that belong to no namespace.
+	background map[uint64]float64
+	// edit, if set, changes what the planner learns.
+	edit func(*plan.Tenancy)
+	// aborts is set if all moves fail.
+	aborts bool
+
+	pending []*pendingMove
+	moves   []time.Duration // when each move began
+}
+
+// space is a simulated namespace.
+type space struct {
+	id, shard        uint64
+	demand           demand
+	bytes, revisions uint64
+	occupied         bool
+	movedAt          time.Time
+	// averages has its reported traffic on each shard, by ID, which fades after it has left.
+	averages []plan.NamespaceLoad
+}
+
+type pendingMove struct {
+	plan.Relief
+	left time.Duration
+}
+
+// A demand returns a namespace's traffic at a time.
+type demand func(at time.Duration) plan.NamespaceLoad
+
+// writes, reads and largeReads return a steady demand for a fraction of a shard's capacity.
+func writes(load float64) demand {
+	return steady(plan.NamespaceLoad{Writes: 1, WrittenBytes: 300}, load)
+}
+func reads(load float64) demand { return steady(plan.NamespaceLoad{Reads: 1, ReadBytes: 300}, load) }
+func largeReads(load float64) demand {
+	return steady(plan.NamespaceLoad{Reads: 1, ReadBytes: 1e6}, load)
+}
+
+func steady(unit plan.NamespaceLoad, load float64) demand {
+	rate := plus(plan.NamespaceLoad{}, load/utilization(unit), unit)
+	return func(time.Duration) plan.NamespaceLoad { return rate }
+}
+
+// times varies a demand over time.
+func (d demand) times(factor func(at time.Duration) float64) demand {
+	return func(at time.Duration) plan.NamespaceLoad { return plus(plan.NamespaceLoad{}, factor(at), d(at)) }
+}
+
+// during returns a factor that is 1 for the first part of each period, and otherwise 0.
+func during(part, period, offset time.Duration) func(time.Duration) float64 {
+	return func(at time.Duration) float64 {
+		if (at+offset)%period < part {
+			return 1
+		}
+		return 0
+	}
+}
+
+func plus(a plan.NamespaceLoad, factor float64, b plan.NamespaceLoad) plan.NamespaceLoad {
+	a.Writes, a.WrittenBytes = a.Writes+factor*b.Writes, a.WrittenBytes+factor*b.WrittenBytes
+	a.Reads, a.ReadBytes = a.Reads+factor*b.Reads, a.ReadBytes+factor*b.ReadBytes
+	return a
+}
+
+func asShard(ns plan.NamespaceLoad) plan.ShardLoad {
+	return plan.ShardLoad{Writes: ns.Writes, WrittenBytes: ns.WrittenBytes, Reads: ns.Reads, ReadBytes: ns.ReadBytes}
+}
+
+func utilization(ns plan.NamespaceLoad) float64 { return asShard(ns).Utilization() }
+
+// newWorld returns a healthy cluster whose data shards have the IDs from 2 on.
+func newWorld(t require.TestingT, nodes, dataShards int) *world {
+	view, err := simulate.Make(simulate.Shape{Nodes: nodes, Zones: 1, Shards: dataShards + 1, Replication: 3}, rand.New(rand.NewPCG(1, 0)).IntN)
+	require.NoError(t, err)
+	for i := range view.Nodes {
+		view.Nodes[i].Load = &plan.NodeLoad{Processor: 0.3, DiskBytes: 1 << 40}
+	}
+	return &world{t: t, view: view, background: make(map[uint64]float64)}
+}
+
+func (w *world) add(shard uint64, demands ...demand) {
+	for _, d := range demands {
+		w.spaces = append(w.spaces, &space{
+			id: uint64(len(w.spaces) + 1), shard: shard, demand: d, bytes: 10 << 20, averages: make([]plan.NamespaceLoad, len(w.view.Shards)+1),
+		})
+	}
+}
+
+func (w *world) addQuiet(shard uint64, count int) {
+	w.add(shard, slices.Repeat([]demand{writes(0.0001)}, count)...)
+}
+
+func (w *world) hosts(shard uint64, node string) bool {
+	return slices.ContainsFunc(w.view.Shards[shard-1].Record.GetReplicas(), func(r *internalv1.ReplicaRecord) bool { return r.GetNodeId() == node })
+}
+
+func (w *world) run(d time.Duration) {
+	for end := w.now + d; w.now < end; {
+		w.now, w.view.Now = w.now+worldTick, w.view.Now.Add(worldTick)
+		w.carryOut()
+		w.measure()
+		if w.now%plan.ReliefInterval == 0 {
+			w.report()
+			w.begin(w.decide())
+		}
+	}
+}
+
+func (w *world) decide() []plan.Relief {
+	moves, _ := w.reliever.Check(w.view, plan.Policy{}, w.tenancy())
+	return moves
+}
+
+// begin queues moves, and checks that no namespace moves twice in an hour.
+func (w *world) begin(moves []plan.Relief) {
+	for _, m := range moves {
+		ns := w.spaces[m.Namespace-1]
+		require.Equal(w.t, ns.shard, m.From)
+		require.NotEqual(w.t, m.From, m.To)
+		require.False(w.t, ns.occupied)
+		require.GreaterOrEqual(w.t, w.view.Now.Sub(ns.movedAt).Abs(), time.Hour, "namespace %d moves again at %v", ns.id, w.now)
+		ns.occupied = true
+		w.pending, w.moves = append(w.pending, &pendingMove{m, moveTime}), append(w.moves, w.now)
+	}
+	require.LessOrEqual(w.t, len(w.pending), 8)
+}
+
+func (w *world) carryOut() {
+	for _, m := range w.pending[:min(len(w.pending), 2)] {
+		if m.left -= worldTick; m.left == 0 {
+			ns := w.spaces[m.Namespace-1]
+			ns.occupied, ns.movedAt = false, w.view.Now
+			if !w.aborts {
+				ns.shard = m.To
+			}
+		}
+	}
+	w.pending = slices.DeleteFunc(w.pending, func(m *pendingMove) bool { return m.left == 0 })
+}
+
+func (w *world) measure() {
+	part := 1 - math.Exp(-worldTick.Minutes())
+	for _, ns := range w.spaces {
+		for i, average := range ns.averages {
+			if average.Writes+average.Reads > 1e-6 {
+				ns.averages[i] = plus(average, -part, average)
+			}
+		}
+		ns.averages[ns.shard] = plus(ns.averages[ns.shard], part, ns.demand(w.now))
+	}
+}
+
+func (w *world) report() {
+	for i := range w.view.Shards {
+		shard := &w.view.Shards[i]
+		var total plan.NamespaceLoad
+		var busiest []plan.NamespaceLoad
+		for _, ns := range w.spaces {
+			if average := ns.averages[shard.ID]; average.Writes+average.Reads > 0.01 {
+				average.ID = ns.id
+				total, busiest = plus(total, 1, average), append(busiest, average)
+			}
+		}
+		slices.SortStableFunc(busiest, func(a, b plan.NamespaceLoad) int { return cmp.Compare(utilization(b), utilization(a)) })
+		shard.Load = asShard(total)
+		shard.Load.Busiest = busiest[:min(len(busiest), 8)]
+		shard.Load.Applying = w.background[shard.ID] + utilization(plan.NamespaceLoad{Writes: total.Writes, WrittenBytes: total.WrittenBytes})
+	}
+}
+
+func (w *world) tenancy() plan.Tenancy {
+	t := plan.Tenancy{Shards: make(map[uint64]plan.DataShard), Moves: len(w.pending)}
+	for _, shard := range w.view.Shards[1:] {
+		_, count := w.loadOf(shard.ID)
+		moving := slices.ContainsFunc(w.pending, func(m *pendingMove) bool { return m.From == shard.ID || m.To == shard.ID })
+		t.Shards[shard.ID] = plan.DataShard{Namespaces: count, Moving: moving}
+	}
+	t.Namespace = func(id uint64) (plan.NamespaceInfo, bool) {
+		ns := w.spaces[id-1]
+		return plan.NamespaceInfo{
+			Name: fmt.Sprint("t/", id), Shard: ns.shard, Bytes: ns.bytes, Revisions: ns.revisions, MovedAt: ns.movedAt, Occupied: ns.occupied,
+		}, true
+	}
+	if w.edit != nil {
+		w.edit(&t)
+	}
+	return t
+}
+
+// loadOf returns a shard's actual load at the moment, and the number of its namespaces.
+func (w *world) loadOf(shard uint64) (load float64, namespaces uint64) {
+	for _, ns := range w.spaces {
+		if ns.shard == shard {
+			load, namespaces = load+utilization(ns.demand(w.now)), namespaces+1
+		}
+	}
+	return load, namespaces
+}
+
+// relieved reports whether no namespace shares a hot shard with another.
+func (w *world) relieved() bool {
+	return !slices.ContainsFunc(w.view.Shards, func(s plan.Shard) bool {
+		load, namespaces := w.loadOf(s.ID)
+		return load >= hotShard && namespaces > 1
+	})
+}
+
+// twoHotShards lists the namespaces that make shards 2 and 3 hot in each scenario.
+func twoHotShards() map[string][2][]demand {
+	several := func(kind func(float64) demand) []demand { return []demand{kind(0.3), kind(0.25), kind(0.2)} }
+	many := slices.Repeat([]demand{writes(0.08)}, 10)
+	return map[string][2][]demand{
+		"several writers":        {several(writes), several(writes)},
+		"many small writers":     {many, many},
+		"dominant writers":       {{writes(0.9)}, {writes(0.7)}},
+		"a dominant and several": {{writes(0.9)}, several(writes)},
+		"several readers":        {several(reads), several(reads)},
+		"large responses":        {{largeReads(0.9)}, several(largeReads)},
+	}
+}
+
+// hotWorld returns a cluster of 16 data shards, of which two are hot, twelve are quiet and two are unused.
+func hotWorld(t require.TestingT, hot [2][]demand) *world {
+	w := newWorld(t, 6, 16)
+	w.add(2, hot[0]...)
+	w.add(3, hot[1]...)
+	for shard := range uint64(14) {
+		w.addQuiet(2+shard, 5)
+	}
+	return w
+}
+
+func TestTwoHotShardsAreRelievedInTenMinutes(t *testing.T) {
+	t.Parallel()
+	for name, hot := range twoHotShards() {
+		for _, failover := range []bool{false, true} {
+			w := hotWorld(t, hot)
+			for !w.relieved() {
+				require.Less(t, w.now, 10*time.Minute, name)
+				w.run(worldTick)
+				if failover && w.now == 150*time.Second { // just before the first decision
+					w.reliever = plan.Reliever{}
+				}
+			}
+			took := w.now
+			w.run(3 * time.Hour)
+			t.Logf("%s, failover %t: relieved after %v, %d moves in 3 h", name, failover, took, len(w.moves))
+			require.True(t, w.relieved(), name)
+			require.Less(t, w.moves[len(w.moves)-1], 10*time.Minute, "%s: the moves end", name)
+		}
+	}
+}
+
+func TestBurstsCauseNoMoves(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 3, 4)
+	burst := writes(0.5).times(during(time.Minute, 5*time.Minute, 0))
+	w.add(2, burst, burst)
+	w.run(2 * time.Hour)
+	require.Empty(t, w.moves)
+}
+
+// A shard that is idle for a minute at a time is not mistaken for a cool target.
+func TestAFluctuatingShardIsNoTarget(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 3, 2)
+	w.add(2, writes(0.3), writes(0.3))
+	w.add(3, writes(0.7).times(during(time.Minute, 2*time.Minute, 0)))
+	w.run(2 * time.Hour)
+	require.Empty(t, w.moves)
+}
+
+// Each attempt can pause the namespace's requests, so a move that fails is not repeated for an hour either.
+func TestAFailedMoveIsNotRepeatedAtOnce(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 3, 2)
+	w.add(2, writes(0.8))
+	w.addQuiet(2, 3)
+	w.aborts = true
+	w.run(3 * time.Hour)
+	require.Len(t, w.moves, 3)
+}
+
+// drawWorld returns a cluster with namespaces of random kinds and loads. vary changes each namespace's demand.
+func drawWorld(t *rapid.T, vary func(w *world, d demand) demand) *world {
+	shards := rapid.IntRange(1, 8).Draw(t, "shards")
+	w := newWorld(t, 3, shards)
+	for range rapid.IntRange(1, 20).Draw(t, "namespaces") {
+		kind := rapid.SampledFrom([]func(float64) demand{writes, reads, largeReads}).Draw(t, "kind")
+		load := rapid.SampledFrom([]float64{0.0001, 0.01, 0.05, 0.1, 0.15, 0.2, 0.3, 0.39, 0.45, 0.9}).Draw(t, "load")
+		w.add(uint64(2+rapid.IntRange(0, shards-1).Draw(t, "shard")), vary(w, kind(load)))
+	}
+	return w
+}
+
+// No namespace moves twice in an hour (see world.begin), however the load changes and however often the placement leader does.
+func TestNoNamespaceMovesTwiceInAnHour(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		minutes := func(name string) time.Duration {
+			return time.Duration(rapid.IntRange(1, 30).Draw(t, name)) * time.Minute
+		}
+		w := drawWorld(t, func(w *world, d demand) demand {
+			switch index := len(w.spaces); rapid.IntRange(0, 2).Draw(t, "variation") {
+			case 0:
+				on := minutes("on")
+				return d.times(during(on, on+minutes("off"), minutes("offset")))
+			case 1: // its clients use the capacity that a move has given them, so the hot spot follows it
+				return d.times(func(time.Duration) float64 {
+					if w.spaces[index].movedAt.IsZero() {
+						return 1
+					}
+					return 3
+				})
+			default:
+				return d
+			}
+		})
+		for w.now < 3*time.Hour {
+			w.run(minutes("term"))
+			w.reliever = plan.Reliever{}
+		}
+	})
+}
+
+// Under a steady load, the moves end, and they never make the hottest shard noticeably hotter.
+func TestReliefEnds(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		w := drawWorld(t, func(_ *world, d demand) demand { return d })
+		peak := func() (peak float64) {
+			for _, s := range w.view.Shards {
+				load, _ := w.loadOf(s.ID)
+				peak = max(peak, load)
+			}
+			return peak
+		}
+		before := peak()
+		w.run(4 * time.Hour)
+		moves := len(w.moves)
+		require.LessOrEqual(t, peak(), before+hotShard/4)
+		w.run(2 * time.Hour)
+		require.Len(t, w.moves, moves)
+	})
+}
