@@ -19,6 +19,9 @@ type applyState struct {
 	loaded, unloaded atomic.Bool
 	// began is when the current batch was handed to the replica. Only the apply goroutine uses it.
 	began shards.Moment
+	// proposed is set once the replica has applied an entry that it proposed itself, so it has replayed its log. Only the apply
+	// goroutine uses it.
+	proposed bool
 }
 
 // applyHooks implements engine.ApplyHooks.
@@ -54,8 +57,9 @@ func (a *applyHooks) EndApply(batch engine.Batch) {
 
 	took := shards.Now().Since(s.apply.began)
 	s.metrics.applied.Observe(took.Seconds())
-	if s.state().IsCaughtUp() {
-		// Replaying the log after a start says nothing about the current load, so it is not counted.
+	if s.apply.proposed || s.state().IsCaughtUp() {
+		// Replaying the log after a start says nothing about the current load, so it is not counted. A replica is known to have
+		// caught up only once it is read, which may never happen to the leader of a shard that is only written.
 		s.load.work.applied(batch, took)
 		s.load.count(s.replica.Work())
 	}
@@ -80,6 +84,7 @@ type applyListener struct {
 
 func (l *applyListener) Applied(header machine.Header, results []machine.Result) {
 	if header.Proposer == l.shard.proposer.id {
+		l.shard.apply.proposed = true
 		l.shard.proposer.applied(header.Sequence, results, l.shard.apply.began)
 	}
 }

@@ -28,8 +28,7 @@ const (
 	readSample = 16
 )
 
-// work has a replica's totals since it first caught up. Replaying the log is not counted, because it is not caused by current
-// traffic.
+// work has a replica's totals since it replayed its log. The replay is not counted, because it is not caused by current traffic.
 type work struct {
 	writes, reads, bytes, nanos, readBytes atomic.Int64
 }
