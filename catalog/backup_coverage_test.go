@@ -35,14 +35,15 @@ var recordKinds = map[string]coverage{
 	"namespaces": {by: "ReadBackup"}, "operators": {by: "ExportOperators"}, "operator-issuers": {by: "ExportOperators"},
 	"pair-key": {by: "ExportCluster"}, "secrets-key": {by: "ExportCluster"},
 
-	"audit": inRecords, "usage": inRecords, "key-uses": inRecords, "removed-tenants": inRecords, "sessions": inRecords, "etcd-roles": inRecords,
+	"audit": inRecords, "usage": inRecords, "usage-new": inRecords, "key-uses": inRecords, "removed-tenants": inRecords, "sessions": inRecords, "etcd-roles": inRecords,
 	"due": inRecords, "purges": inRecords, // only their usage
 	"due-usage": {excluded: "it occurs only in backups"},
 
 	"tenant-audit": rebuilt, "tenant-keys": rebuilt, "tenant-numbers": rebuilt, "namespace-numbers": rebuilt, "usage-ends": rebuilt,
 	"cluster": {by: "ExportCluster, as far as clusterFields says"}, "nodes": machines, "live": machines, "placements": machines, "shards": machines, "placement-steps": machines,
 	"moves": unsettled, "repair": unsettled, "audit-cursor": unsettled, "ended-keys": unsettled, "marks": unsettled, "changed": unsettled, "sources": unsettled,
-	"token-keys": {excluded: "a token names its cluster and expires within 15 minutes, so clients get a new one"},
+	"usage-cursor": {excluded: "a restore packs the usage that it writes"},
+	"token-keys":   {excluded: "a token names its cluster and expires within 15 minutes, so clients get a new one"},
 }
 
 // The records whose fields are copied one by one.

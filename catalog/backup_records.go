@@ -60,6 +60,7 @@ func recordSections() []recordSection {
 		{duePrefix, (*recordsReader).dueTenants},
 		{removedPrefix, (*recordsReader).systemHistory},
 		{purgesPrefix, (*recordsReader).purges},
+		{usageBatchesPrefix, (*recordsReader).usageBatches}, // before the rows into which they are packed (U2)
 		{usagesPrefix, (*recordsReader).ledgerHistory},
 		{keyUsesPrefix, (*recordsReader).ledgerHistory},
 		{auditPrefix, (*recordsReader).auditLog},
@@ -163,6 +164,26 @@ func (r *recordsReader) history(ctx context.Context, in tenancy.NamespaceID, sin
 	return r.page(ctx, in, pageMax, func(_ string, kv *flotillav1.KeyValue) error {
 		if kv.GetModRevision() > since {
 			r.add(&r.part.History, string(kv.GetKey()), kv.GetValue())
+		}
+		return nil
+	})
+}
+
+// usageBatches adds each total of a batch as an hourly row, because a restore can give its tenants other numbers and groups.
+func (r *recordsReader) usageBatches(ctx context.Context) (bool, error) {
+	return r.page(ctx, tenancy.LedgerNamespace, usageBatchesMax, func(_ string, kv *flotillav1.KeyValue) error {
+		if kv.GetModRevision() <= r.at.GetSince().GetLedgerRevision() {
+			return nil
+		}
+		batch, err := decodeBatch(kv)
+		if err != nil {
+			return err
+		}
+		for _, total := range batch.totals {
+			key := usageHourKey(tenancy.TenantRef{Number: tenancy.TenantNumber(total.GetNumber())}, batch.hour) + batch.boot
+			if err := r.addMessage(&r.part.History, key, &internalv1.UsageRecord{Usage: total.GetUsage()}); err != nil {
+				return err
+			}
 		}
 		return nil
 	})

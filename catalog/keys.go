@@ -31,6 +31,8 @@ const (
 	endedKeysPrefix     = "ended-keys/"
 	removedPrefix       = "removed-tenants/"
 	usageEndsPrefix     = "usage-ends/"
+	usageBatchesPrefix  = "usage-new/"   // in the ledger
+	usageCursorKey      = "usage-cursor" // in the ledger
 	stepsPrefix         = "placement-steps/"
 	movesPrefix         = "moves/"
 	namespacesPrefix    = "namespaces/"

@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -57,7 +55,7 @@ func (c *restoreCatalog) WriteRecords(ctx context.Context, w RecordsWrite) error
 	if pending, err := w.pending(source); !pending {
 		return err
 	}
-	part := &restoredRecords{restoreCatalog: c, source: source.message, clusterID: w.ClusterID}
+	part := &restoredRecords{restoreCatalog: c, source: source.message, clusterID: w.ClusterID, days: make(usageDays)}
 	for _, r := range w.Records {
 		if err := part.add(r.GetKey(), r.GetValue()); err != nil {
 			return mvcc.Invalid("rows", "contains an invalid record (%.30q)", kindOf(r.GetKey()))
@@ -104,13 +102,14 @@ type restoredRecords struct {
 
 	entries  map[string]*internalv1.AuditRecord
 	usage    map[string]restoredUsage
+	days     usageDays // merged instead of replaced, also with this cluster's rows (U1)
 	keyUses  map[string]*internalv1.KeyUseRecord
 	removed  map[tenancy.TenantNumber]*internalv1.RemovedTenantRecord
 	roles    map[string]*internalv1.EtcdNameRecord
 	sessions map[tenancy.TenantID][]Session
 }
 
-// restoredUsage is a ledger row.
+// restoredUsage is a ledger row that is not packed.
 type restoredUsage struct {
 	value []byte
 	// due is the number of its tenant, if that was in its grace period. If it was resumed during the backup, it was restored
@@ -168,7 +167,8 @@ func (p *restoredRecords) add(key string, value []byte) error {
 func (p *restoredRecords) addUsage(name string, value []byte, due bool) error {
 	owner, rest, _ := strings.Cut(name, "/")
 	hour, err := usageHourOf(rest)
-	if err := cmp.Or(err, proto.Unmarshal(value, &internalv1.UsageRecord{})); err != nil {
+	stored := &internalv1.UsageRecord{}
+	if err := cmp.Or(err, proto.Unmarshal(value, stored)); err != nil {
 		return err
 	}
 	of := tenancy.TenantRef{ID: tenancy.TenantID(owner)}
@@ -179,6 +179,15 @@ func (p *restoredRecords) addUsage(name string, value []byte, due bool) error {
 		}
 	}
 	if hour+usageHours < p.nowMS()/hourMS {
+		return nil
+	}
+	for _, total := range stored.GetHours() {
+		if total.GetHour() >= dayHours || total.GetUsage() == nil {
+			return errInvalidRecord
+		}
+	}
+	if key, hours, ok := dayTotalsOf(of.Number, rest, stored); ok {
+		p.days.merge(key, hours)
 		return nil
 	}
 	_, boot, _ := strings.Cut(rest, "/")
@@ -205,6 +214,9 @@ func (p *restoredRecords) write(ctx context.Context) error {
 		return err
 	}
 	if err := inChanges(ctx, p.usage, p.writeUsage); err != nil {
+		return err
+	}
+	if err := retryConflicts(ctx, func() error { return p.mergeDays(ctx, p.days, &change{}) }); err != nil {
 		return err
 	}
 	if err := inChanges(ctx, p.keyUses, p.writeKeyUses); err != nil {
@@ -298,13 +310,13 @@ func (p *restoredRecords) writeUsage(ctx context.Context, keys []string) error {
 	if err != nil {
 		return err
 	}
-	var puts []*flotillav1.TxnOperation
+	var t change
 	for _, key := range keys {
 		if i := slices.Index(due, p.usage[key].due); i < 0 || !live[i].exists() {
-			puts = append(puts, putOp(&flotillav1.PutRequest{Key: []byte(key), Value: p.usage[key].value}))
+			t.write(&flotillav1.PutRequest{Key: []byte(key), Value: p.usage[key].value})
 		}
 	}
-	return p.writeLedger(ctx, puts)
+	return p.commitLedger(ctx, &t)
 }
 
 // writeKeyUses skips the API keys that were not restored, or that have been used since.
@@ -317,27 +329,13 @@ func (p *restoredRecords) writeKeyUses(ctx context.Context, ids []string) error 
 	if err != nil {
 		return err
 	}
-	var puts []*flotillav1.TxnOperation
+	var t change
 	for i, id := range ids {
-		if !keys[i].exists() || !known[i].Before(timeOf(p.keyUses[id].GetTimeMs())) {
-			continue
+		if keys[i].exists() && known[i].Before(timeOf(p.keyUses[id].GetTimeMs())) {
+			t.put(string(keyUseKey(id)), p.keyUses[id])
 		}
-		value, err := proto.Marshal(p.keyUses[id])
-		if err != nil {
-			return fmt.Errorf("encode the use of an API key: %w", err)
-		}
-		puts = append(puts, putOp(&flotillav1.PutRequest{Key: keyUseKey(id), Value: value}))
 	}
-	return p.writeLedger(ctx, puts)
-}
-
-func (p *restoredRecords) writeLedger(ctx context.Context, puts []*flotillav1.TxnOperation) error {
-	if len(puts) == 0 {
-		return nil
-	}
-	txn := &flotillav1.TxnRequest{RequestId: rand.Text(), Success: puts} // the request ID lets the host retry
-	_, err := p.proposeIn(ctx, tenancy.LedgerNamespace, &internalv1.Command{Operation: &internalv1.Command_Txn{Txn: txn}})
-	return err
+	return p.commitLedger(ctx, &t)
 }
 
 // addTo stores a value in a map that may be nil.

@@ -215,11 +215,18 @@ func readEach[R any, M pointer[R], T any](ctx context.Context, st *store, of []T
 
 // readEachAt is readEach as of a revision; 0 is the newest.
 func readEachAt[R any, M pointer[R], T any](ctx context.Context, st *store, revision uint64, of []T, keyOf func(T) string) ([]record[M], error) {
+	return readEachIn[R, M](ctx, st, tenancy.SystemNamespace, revision, of, keyOf)
+}
+
+// readEachIn is readEachAt in one of the platform's namespaces.
+func readEachIn[R any, M pointer[R], T any](
+	ctx context.Context, st *store, in tenancy.NamespaceID, revision uint64, of []T, keyOf func(T) string,
+) ([]record[M], error) {
 	reads, records := make([]*flotillav1.TxnOperation, len(of)), make([]record[M], len(of))
 	for i := range of {
 		reads[i] = &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Get{Get: &flotillav1.GetRequest{Key: []byte(keyOf(of[i])), Revision: revision}}}
 	}
-	return records, st.readAll(ctx, tenancy.SystemNamespace, reads, func(i int, response *flotillav1.TxnOperationResponse) (err error) {
+	return records, st.readAll(ctx, in, reads, func(i int, response *flotillav1.TxnOperationResponse) (err error) {
 		kv := response.GetGet().GetKv()
 		records[i].revision = kv.GetModRevision()
 		records[i].message, err = decode(kindOf(string(kv.GetKey())), kv.GetValue(), M(new(R)))

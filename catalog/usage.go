@@ -3,29 +3,48 @@ package catalog
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
+// The ledger stores each process's running total for a tenant and an hour. A total can be in three kinds of row:
+//
+//	usage-new/<group>/<hour>/<boot>/<name>   a batch: the totals of several tenants in one hour (usage_batch.go)
+//	usage/#<tenant>/<hour>/<boot>            an hourly row: one total, as written below feature level 11
+//	usage/#<tenant>/<last hour>/~<boot>      a daily row: the totals of one day (usage_pack.go)
+//
+// Packing moves totals from batches and hourly rows into daily rows. Tenants without a number keep their hourly rows, and the
+// storage usage of deleted namespaces is not packed either (usage_purge.go).
+//
+// U1: a total only grows, so its largest copy is the current one. Readers, the packer and restores all merge copies in this
+// way. Nothing is counted twice, even if a total is written late or packed repeatedly.
+//
+// U2: a row is deleted by packing only once the daily rows contain its totals. Readers and backups visit the rows in the order
+// above, in which the totals move, so they miss none without needing a snapshot.
+
 // usageCatalog records usage in the ledger and computes bills.
 type usageCatalog struct {
 	*store
 	client *shardClient
+	packer usagePacker
 }
 
 const (
-	// UsageRowsMax bounds the rows of one WriteUsage.
+	// UsageRowsMax bounds the rows of one batch, and of one WriteUsage without batches.
 	UsageRowsMax = 100
+	// UsageBatchedRowsMax bounds the rows of one WriteUsage with batches. Each row uses up to three operations.
+	UsageBatchedRowsMax = 300
 	// usageHours is the retention period of usage: 400 days.
 	usageHours = 400 * 24
+	// levelPackedUsage is the feature level from which batches and daily rows are written. Older nodes cannot read them.
+	levelPackedUsage = 11
 )
 
 // UsageRow is one process's running total for a tenant and an hour.
@@ -38,6 +57,10 @@ type UsageRow struct {
 	Usage *flotillav1.Usage
 	// First is true for the row's first write, which also deletes the tenant's expired rows.
 	First bool
+	// Batch is an optional name, without a slash. Rows with the same Batch, Boot, Hour and UsageGroup are stored in one record,
+	// which each write replaces. A write may therefore omit one of the record's tenants only if another record has its total.
+	// Set Batch only if the tenant has a number, and BatchesUsage returns true.
+	Batch string
 	// stored is a deleted namespace's storage usage in the month that ends with Hour.
 	stored []*internalv1.StoredRun
 }
@@ -91,23 +114,39 @@ func (s UsageSource) spans(first, last uint64) []usageSpan {
 	return spans
 }
 
-// WriteUsage atomically overwrites up to UsageRowsMax rows. It is idempotent, so retry it after an unknown
-// outcome.
+// WriteUsage atomically overwrites up to UsageRowsMax rows, or UsageBatchedRowsMax if BatchesUsage returns true. A row's
+// usage must never decrease. It is idempotent, so retry it after an unknown outcome.
 func (c *usageCatalog) WriteUsage(ctx context.Context, rows []UsageRow) error {
-	// The request ID lets the host retry.
-	txn := &flotillav1.TxnRequest{RequestId: rand.Text()}
+	var t change
+	batches := make(map[string]*internalv1.UsageBatchRecord)
 	for _, row := range rows {
-		value, err := proto.Marshal(&internalv1.UsageRecord{Usage: row.Usage, Stored: row.stored})
-		if err != nil {
-			return fmt.Errorf("encode a tenant's usage: %w", err)
+		if row.Batch == "" {
+			t.put(usageHourKey(row.Tenant, row.Hour)+row.Boot, &internalv1.UsageRecord{Usage: row.Usage, Stored: row.stored})
+		} else if err := c.addToBatch(batches, row); err != nil {
+			return err
 		}
-		txn.Success = append(txn.Success, putOp(&flotillav1.PutRequest{Key: []byte(usageHourKey(row.Tenant, row.Hour) + row.Boot), Value: value}))
 		// The row's hour comes from the system clock. A later hour's row removes whatever this one leaves.
 		if row.First && row.Hour > usageHours && (c.clock == nil || row.Hour <= c.nowMS()/hourMS && c.clock.DefersBefore().IsZero()) {
-			txn.Success = append(txn.Success, c.removeOldUsage(row.Tenant, row.Hour-usageHours)...)
+			t.request.Success = append(t.request.Success, c.removeOldUsage(row.Tenant, row.Hour-usageHours)...)
 		}
 	}
-	_, err := c.proposeIn(ctx, tenancy.LedgerNamespace, &internalv1.Command{Operation: &internalv1.Command_Txn{Txn: txn}})
+	for key, batch := range batches {
+		t.put(key, batch)
+	}
+	return c.commitLedger(ctx, &t)
+}
+
+// commitLedger applies a transaction to the ledger, or returns ErrConflict and changes nothing.
+func (st *store) commitLedger(ctx context.Context, t *change) error {
+	if t.err != nil || len(t.request.GetSuccess()) == 0 {
+		return t.err
+	}
+	t.request.RequestId = rand.Text() // lets the host retry
+	command := &internalv1.Command{Operation: &internalv1.Command_Txn{Txn: &t.request}}
+	txn, err := responseAs[*flotillav1.TxnResponse](st.proposeIn(ctx, tenancy.LedgerNamespace, command))
+	if err == nil && !txn.GetSucceeded() {
+		return ErrConflict
+	}
 	return err
 }
 
@@ -127,8 +166,8 @@ func (c *usageCatalog) removeOldUsage(tenant tenancy.TenantRef, before uint64) (
 	return removals
 }
 
-// removeUsage returns an operation that deletes a tenant's rows before an hour. Usually only one hour's rows are
-// left.
+// removeUsage returns an operation that deletes a tenant's rows before an hour. A daily row is deleted once all of its
+// hours have expired.
 func removeUsage(tenant tenancy.TenantRef, before uint64) *flotillav1.TxnOperation {
 	return &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_Delete{Delete: &flotillav1.DeleteRequest{
 		Target: &flotillav1.DeleteRequest_Range{Range: &flotillav1.KeyRange{
@@ -141,25 +180,92 @@ func removeUsage(tenant tenancy.TenantRef, before uint64) *flotillav1.TxnOperati
 // without usage are omitted.
 func (c *usageCatalog) Usage(ctx context.Context, of UsageSource, first, last uint64) (map[uint64]*flotillav1.Usage, error) {
 	byHour := make(map[uint64]*flotillav1.Usage)
-	for _, part := range of.spans(first, last) {
-		_, err := listAs(ctx, c.store, part.withMonths().span(), func(name string, r record[*internalv1.UsageRecord]) error {
-			return part.each(name, r.message, func(start, end uint64, used *flotillav1.Usage) {
-				for hour := start; hour < end; hour++ {
-					if byHour[hour] == nil {
-						byHour[hour] = &flotillav1.Usage{}
-					}
-					AddUsage(byHour[hour], used)
-				}
-			})
-		})
-		if err != nil {
-			return nil, err
+	_, err := c.eachUsage(ctx, []UsageSource{of}, first, last, func(_ int, _ tenancy.NamespaceID, start, end uint64, used *flotillav1.Usage) {
+		for hour := start; hour < end; hour++ {
+			if byHour[hour] == nil {
+				byHour[hour] = &flotillav1.Usage{}
+			}
+			AddUsage(byHour[hour], used)
 		}
+	})
+	if err != nil {
+		return nil, err
 	}
 	return byHour, nil
 }
 
-// withMonths extends the span to the end of its last month, where that month's rows are stored.
+// A usageVisitor receives usage of the source with the given index. used applies to each hour in [start, end). deleted is the
+// namespace whose storage it records, or 0.
+type usageVisitor func(source int, deleted tenancy.NamespaceID, start, end uint64, used *flotillav1.Usage)
+
+// eachUsage visits the usage of distinct tenants from first to last, each total once. It begins no further source after
+// totalledEntriesMax entries, and returns the number of sources that it has read.
+func (c *usageCatalog) eachUsage(ctx context.Context, sources []UsageSource, first, last uint64, visit usageVisitor) (read int, err error) {
+	batched, err := c.readBatches(ctx, sources, first, last) // before the other rows (U2)
+	if err != nil {
+		return 0, err
+	}
+	var parts []usageSpan
+	var spans []span
+	var owners []int
+	for owner, source := range sources {
+		for _, part := range source.spans(first, last) {
+			parts, spans, owners = append(parts, part), append(spans, part.withMonths().span()), append(owners, owner)
+		}
+	}
+	// current has the totals of the day that is being read. All copies of a total have been merged when the next day begins.
+	current, day, entries := make(usageDays), uint64(0), 0
+	emit := func(days usageDays) {
+		for key, hours := range days {
+			for _, total := range hours {
+				if hour := key.firstHour + uint64(total.GetHour()); first <= hour && hour <= last {
+					visit(read, 0, hour, hour+1, total.GetUsage())
+				}
+			}
+		}
+		clear(days)
+	}
+	finishUntil := func(owner int) {
+		for ; read < owner; read++ {
+			emit(current)
+			emit(batched[sources[read].Tenant.Number])
+		}
+	}
+	err = c.listEach(ctx, tenancy.LedgerNamespace, spans, func(i int, name string, kv *flotillav1.KeyValue) error {
+		if owners[i] != read {
+			if finishUntil(owners[i]); entries >= totalledEntriesMax {
+				return errEnoughRows
+			}
+		}
+		row, err := decode("usage", kv.GetValue(), &internalv1.UsageRecord{})
+		if err != nil {
+			return err
+		}
+		entries += max(len(row.GetHours()), 1)
+		key, hours, ok := dayTotalsOf(parts[i].of.Number, name, row)
+		if !ok {
+			return parts[i].each(name, row, func(start, end uint64, used *flotillav1.Usage) { visit(read, deletedOf(name), start, end, used) })
+		}
+		if key.firstHour != day {
+			emit(current)
+			day = key.firstHour
+		}
+		current.merge(key, hours)
+		current.merge(key, batched[key.tenant][key])
+		delete(batched[key.tenant], key)
+		return nil
+	})
+	if errors.Is(err, errEnoughRows) {
+		return read, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	finishUntil(len(sources))
+	return read, nil
+}
+
+// withMonths extends the span to the end of its last month, where the monthly rows and the last daily rows are stored.
 func (s usageSpan) withMonths() usageSpan {
 	if s.of.Number != 0 {
 		s.last = min(lastHourOfMonth(s.last), usageHourMax)
@@ -167,7 +273,7 @@ func (s usageSpan) withMonths() usageSpan {
 	return s
 }
 
-// each visits the part of a row that is within the span. used applies to each hour in [start, end).
+// each visits the part of an hourly or monthly row that is within the span. used applies to each hour in [start, end).
 func (s usageSpan) each(name string, row *internalv1.UsageRecord, visit func(start, end uint64, used *flotillav1.Usage)) error {
 	for _, run := range row.GetStored() {
 		if start, end := max(run.GetStartHour(), s.first), min(run.GetEndHour(), s.last+1); start < end {

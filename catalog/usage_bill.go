@@ -119,7 +119,7 @@ func BillLimit(page []Billed) uint64 {
 	for _, b := range page {
 		entries += b.Entries
 	}
-	return max(billedAtOnce, billedAtOnce*totalledRowsMax/2*uint64(len(page))/entries)
+	return max(billedAtOnce, billedAtOnce*totalledEntriesMax/2*uint64(len(page))/entries)
 }
 
 // numberedTenants lists the tenants of a revision by their numbers, without their totals.

@@ -74,9 +74,17 @@ func (c *usageCatalog) ListRemovedTenants(ctx context.Context, after tenancy.Ten
 // usageForgottenMax bounds the rows of usage that one ForgetUsage removes.
 const usageForgottenMax = 1000
 
-// ForgetUsage deletes a batch of a removed tenant's usage after the retention period, and finally its record. It
-// reports whether there may be more.
+// ForgetUsage does one bounded step of the ledger's maintenance, and reports whether there may be more. It packs the rows of
+// closed hours, and deletes the usage of removed tenants after the retention period. It is idempotent, and several nodes can
+// run it at once.
 func (c *usageCatalog) ForgetUsage(ctx context.Context) (more bool, err error) {
+	forgetting, forgetErr := c.forgetRemoved(ctx)
+	packing, packErr := c.packUsage(ctx)
+	return forgetting && forgetErr == nil || packing && packErr == nil, errors.Join(forgetErr, packErr)
+}
+
+// forgetRemoved deletes some of a removed tenant's expired usage, and finally its record. It reports whether there may be more.
+func (c *usageCatalog) forgetRemoved(ctx context.Context) (more bool, err error) {
 	before := c.now().Add(-usageHours * time.Hour).UnixMilli()
 	if !c.clock.DefersBefore().IsZero() {
 		return false, nil
@@ -92,6 +100,10 @@ func (c *usageCatalog) ForgetUsage(ctx context.Context) (more bool, err error) {
 	}
 	removed, err := c.RemovedTenant(ctx, tenancy.TenantNumber(number))
 	if err == nil {
+		// Batches are shared with other tenants, so any that remain are packed first.
+		if some, err := c.packBatchesOf(ctx, removed.Tenant.Number); some || err != nil {
+			return true, err
+		}
 		for _, part := range removed.Usage.spans(0, usageHourMax) {
 			if some, err := c.forgetRows(ctx, part); some || err != nil {
 				return true, err

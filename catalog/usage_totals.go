@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// totalledRowsMax limits the ledger rows for one part of a page. The current tenant is always finished.
-	totalledRowsMax = 100_000
+	// totalledEntriesMax limits the ledger entries for one part of a page. The current tenant is always finished.
+	totalledEntriesMax = 100_000
 	// totalledNamespacesMax limits the namespaces in one shard query.
 	totalledNamespacesMax = 1000
 )
@@ -118,34 +118,15 @@ type billedNamespace struct {
 // eachUsed visits the tenants' ledger rows in order, and returns the tenants that remain after the row limit.
 // deleted is the namespace whose storage a row records, or 0.
 func (t *partTotals) eachUsed(ctx context.Context, tenants []int, visit func(owner int, deleted tenancy.NamespaceID, used *flotillav1.Usage)) (left []int, err error) {
-	var parts []usageSpan
-	var spans []span
-	var places []int
-	for place, owner := range tenants {
-		for _, part := range t.of[owner].source.spans(t.first, t.last) {
-			parts, spans, places = append(parts, part), append(spans, part.withMonths().span()), append(places, place)
-		}
+	sources := make([]UsageSource, len(tenants))
+	for i, owner := range tenants {
+		sources[i] = t.of[owner].source
 	}
-	rows, at := 0, 0
-	var row internalv1.UsageRecord
-	err = t.listEach(ctx, tenancy.LedgerNamespace, spans, func(i int, name string, kv *flotillav1.KeyValue) error {
-		if rows++; places[i] != at && rows > totalledRowsMax {
-			left = tenants[places[i]:]
-			return errEnoughRows
-		}
-		at = places[i]
-		if _, err := decode("usage", kv.GetValue(), &row); err != nil {
-			return err
-		}
-		return parts[i].each(name, &row, func(start, end uint64, used *flotillav1.Usage) {
-			used.StoredByteSeconds *= end - start // nothing else spans hours
-			visit(tenants[at], deletedOf(name), used)
-		})
+	read, err := t.eachUsage(ctx, sources, t.first, t.last, func(i int, deleted tenancy.NamespaceID, start, end uint64, used *flotillav1.Usage) {
+		used.StoredByteSeconds *= end - start // nothing else spans hours
+		visit(tenants[i], deleted, used)
 	})
-	if errors.Is(err, errEnoughRows) {
-		err = nil
-	}
-	return left, err
+	return tenants[read:], err
 }
 
 // addLedger initializes the totals from the ledger, and drops the tenants beyond the row limit.

@@ -3380,7 +3380,10 @@ type UsageRecord struct {
 	Usage *v1.Usage `protobuf:"bytes,1,opt,name=usage,proto3" json:"usage,omitempty"`
 	// A deleted namespace's storage usage for a calendar month, set instead of `usage`. The row's key
 	// uses the month's last hour, and "namespace-<number>" as the boot ID.
-	Stored        []*StoredRun `protobuf:"bytes,2,rep,name=stored,proto3" json:"stored,omitempty"`
+	Stored []*StoredRun `protobuf:"bytes,2,rep,name=stored,proto3" json:"stored,omitempty"`
+	// The process's totals for a day (UTC), set instead of `usage`. The row's key uses the day's last
+	// hour, and "~" before the boot ID. Written from feature level 11.
+	Hours         []*HourUsage `protobuf:"bytes,3,rep,name=hours,proto3" json:"hours,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3429,6 +3432,171 @@ func (x *UsageRecord) GetStored() []*StoredRun {
 	return nil
 }
 
+func (x *UsageRecord) GetHours() []*HourUsage {
+	if x != nil {
+		return x.Hours
+	}
+	return nil
+}
+
+// HourUsage is one process's total for a tenant in one hour of a day.
+type HourUsage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The hour of the day, from 0 to 23.
+	Hour uint32 `protobuf:"varint,1,opt,name=hour,proto3" json:"hour,omitempty"`
+	// The totals.
+	Usage         *v1.Usage `protobuf:"bytes,2,opt,name=usage,proto3" json:"usage,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HourUsage) Reset() {
+	*x = HourUsage{}
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HourUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HourUsage) ProtoMessage() {}
+
+func (x *HourUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HourUsage.ProtoReflect.Descriptor instead.
+func (*HourUsage) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *HourUsage) GetHour() uint32 {
+	if x != nil {
+		return x.Hour
+	}
+	return 0
+}
+
+func (x *HourUsage) GetUsage() *v1.Usage {
+	if x != nil {
+		return x.Usage
+	}
+	return nil
+}
+
+// UsageBatchRecord holds one process's running totals for several tenants in one hour, until they
+// are packed into UsageRecords. Ledger key: usage-new/<tenant group, 2 hexadecimal digits>/<Unix
+// hour, 8 hexadecimal digits>/<boot ID>/<batch name>. Written from feature level 11.
+type UsageBatchRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One entry per tenant.
+	Tenants       []*TenantUsage `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsageBatchRecord) Reset() {
+	*x = UsageBatchRecord{}
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsageBatchRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsageBatchRecord) ProtoMessage() {}
+
+func (x *UsageBatchRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsageBatchRecord.ProtoReflect.Descriptor instead.
+func (*UsageBatchRecord) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *UsageBatchRecord) GetTenants() []*TenantUsage {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
+// TenantUsage is one tenant's entry in a UsageBatchRecord.
+type TenantUsage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant's number.
+	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	// The totals.
+	Usage         *v1.Usage `protobuf:"bytes,2,opt,name=usage,proto3" json:"usage,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantUsage) Reset() {
+	*x = TenantUsage{}
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantUsage) ProtoMessage() {}
+
+func (x *TenantUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantUsage.ProtoReflect.Descriptor instead.
+func (*TenantUsage) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *TenantUsage) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *TenantUsage) GetUsage() *v1.Usage {
+	if x != nil {
+		return x.Usage
+	}
+	return nil
+}
+
 // StoredRun is a range of consecutive hours with the same storage usage.
 type StoredRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3444,7 +3612,7 @@ type StoredRun struct {
 
 func (x *StoredRun) Reset() {
 	*x = StoredRun{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3456,7 +3624,7 @@ func (x *StoredRun) String() string {
 func (*StoredRun) ProtoMessage() {}
 
 func (x *StoredRun) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3469,7 +3637,7 @@ func (x *StoredRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredRun.ProtoReflect.Descriptor instead.
 func (*StoredRun) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *StoredRun) GetStartHour() uint64 {
@@ -3512,7 +3680,7 @@ type ShardRecord struct {
 
 func (x *ShardRecord) Reset() {
 	*x = ShardRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3524,7 +3692,7 @@ func (x *ShardRecord) String() string {
 func (*ShardRecord) ProtoMessage() {}
 
 func (x *ShardRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3537,7 +3705,7 @@ func (x *ShardRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRecord.ProtoReflect.Descriptor instead.
 func (*ShardRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ShardRecord) GetNamespaces() uint64 {
@@ -3583,7 +3751,7 @@ type ShardRemoval struct {
 
 func (x *ShardRemoval) Reset() {
 	*x = ShardRemoval{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3595,7 +3763,7 @@ func (x *ShardRemoval) String() string {
 func (*ShardRemoval) ProtoMessage() {}
 
 func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3608,7 +3776,7 @@ func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRemoval.ProtoReflect.Descriptor instead.
 func (*ShardRemoval) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ShardRemoval) GetSinceMs() uint64 {
@@ -3668,7 +3836,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3680,7 +3848,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3693,7 +3861,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ClusterRecord) GetNextNamespaceId() uint64 {
@@ -3795,7 +3963,7 @@ type UpgradeHold struct {
 
 func (x *UpgradeHold) Reset() {
 	*x = UpgradeHold{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3807,7 +3975,7 @@ func (x *UpgradeHold) String() string {
 func (*UpgradeHold) ProtoMessage() {}
 
 func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3820,7 +3988,7 @@ func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeHold.ProtoReflect.Descriptor instead.
 func (*UpgradeHold) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *UpgradeHold) GetSinceMs() uint64 {
@@ -3861,7 +4029,7 @@ type PlacementPause struct {
 
 func (x *PlacementPause) Reset() {
 	*x = PlacementPause{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3873,7 +4041,7 @@ func (x *PlacementPause) String() string {
 func (*PlacementPause) ProtoMessage() {}
 
 func (x *PlacementPause) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3886,7 +4054,7 @@ func (x *PlacementPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementPause.ProtoReflect.Descriptor instead.
 func (*PlacementPause) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PlacementPause) GetSinceMs() uint64 {
@@ -3966,7 +4134,7 @@ type NodeRecord struct {
 
 func (x *NodeRecord) Reset() {
 	*x = NodeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3978,7 +4146,7 @@ func (x *NodeRecord) String() string {
 func (*NodeRecord) ProtoMessage() {}
 
 func (x *NodeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3991,7 +4159,7 @@ func (x *NodeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRecord.ProtoReflect.Descriptor instead.
 func (*NodeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *NodeRecord) GetName() string {
@@ -4135,7 +4303,7 @@ type NodeDrain struct {
 
 func (x *NodeDrain) Reset() {
 	*x = NodeDrain{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4147,7 +4315,7 @@ func (x *NodeDrain) String() string {
 func (*NodeDrain) ProtoMessage() {}
 
 func (x *NodeDrain) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4160,7 +4328,7 @@ func (x *NodeDrain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDrain.ProtoReflect.Descriptor instead.
 func (*NodeDrain) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *NodeDrain) GetSinceMs() uint64 {
@@ -4208,7 +4376,7 @@ type PlacementRecord struct {
 
 func (x *PlacementRecord) Reset() {
 	*x = PlacementRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4220,7 +4388,7 @@ func (x *PlacementRecord) String() string {
 func (*PlacementRecord) ProtoMessage() {}
 
 func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4233,7 +4401,7 @@ func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementRecord.ProtoReflect.Descriptor instead.
 func (*PlacementRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PlacementRecord) GetReplicas() []*ReplicaRecord {
@@ -4304,7 +4472,7 @@ type ReplicaMove struct {
 
 func (x *ReplicaMove) Reset() {
 	*x = ReplicaMove{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4316,7 +4484,7 @@ func (x *ReplicaMove) String() string {
 func (*ReplicaMove) ProtoMessage() {}
 
 func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4329,7 +4497,7 @@ func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaMove.ProtoReflect.Descriptor instead.
 func (*ReplicaMove) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{41}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReplicaMove) GetFromNodeId() string {
@@ -4386,7 +4554,7 @@ type PlacementStepRecord struct {
 
 func (x *PlacementStepRecord) Reset() {
 	*x = PlacementStepRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4398,7 +4566,7 @@ func (x *PlacementStepRecord) String() string {
 func (*PlacementStepRecord) ProtoMessage() {}
 
 func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4411,7 +4579,7 @@ func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementStepRecord.ProtoReflect.Descriptor instead.
 func (*PlacementStepRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{42}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PlacementStepRecord) GetTimeMs() uint64 {
@@ -4464,7 +4632,7 @@ type ReplicaRecord struct {
 
 func (x *ReplicaRecord) Reset() {
 	*x = ReplicaRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4476,7 +4644,7 @@ func (x *ReplicaRecord) String() string {
 func (*ReplicaRecord) ProtoMessage() {}
 
 func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4489,7 +4657,7 @@ func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRecord.ProtoReflect.Descriptor instead.
 func (*ReplicaRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{43}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ReplicaRecord) GetReplicaId() uint64 {
@@ -4781,10 +4949,19 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"request_id\x18\r \x01(\tR\trequestId\x12B\n" +
 	"\tdeparture\x18\x0e \x01(\x0e2$.flotilla.internal.v1.DepartureStageR\tdeparture\"B\n" +
 	"\vAuditRecord\x123\n" +
-	"\x05entry\x18\x01 \x01(\v2\x1d.flotilla.admin.v1.AuditEntryR\x05entry\"p\n" +
+	"\x05entry\x18\x01 \x01(\v2\x1d.flotilla.admin.v1.AuditEntryR\x05entry\"\xa7\x01\n" +
 	"\vUsageRecord\x12(\n" +
 	"\x05usage\x18\x01 \x01(\v2\x12.flotilla.v1.UsageR\x05usage\x127\n" +
-	"\x06stored\x18\x02 \x03(\v2\x1f.flotilla.internal.v1.StoredRunR\x06stored\"h\n" +
+	"\x06stored\x18\x02 \x03(\v2\x1f.flotilla.internal.v1.StoredRunR\x06stored\x125\n" +
+	"\x05hours\x18\x03 \x03(\v2\x1f.flotilla.internal.v1.HourUsageR\x05hours\"I\n" +
+	"\tHourUsage\x12\x12\n" +
+	"\x04hour\x18\x01 \x01(\rR\x04hour\x12(\n" +
+	"\x05usage\x18\x02 \x01(\v2\x12.flotilla.v1.UsageR\x05usage\"O\n" +
+	"\x10UsageBatchRecord\x12;\n" +
+	"\atenants\x18\x01 \x03(\v2!.flotilla.internal.v1.TenantUsageR\atenants\"O\n" +
+	"\vTenantUsage\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12(\n" +
+	"\x05usage\x18\x02 \x01(\v2\x12.flotilla.v1.UsageR\x05usage\"h\n" +
 	"\tStoredRun\x12\x1d\n" +
 	"\n" +
 	"start_hour\x18\x01 \x01(\x04R\tstartHour\x12\x19\n" +
@@ -4935,7 +5112,7 @@ func file_flotilla_internal_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
+var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(NamespaceMoveStage)(0),     // 0: flotilla.internal.v1.NamespaceMoveStage
 	(TenantState)(0),            // 1: flotilla.internal.v1.TenantState
@@ -4975,31 +5152,34 @@ var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(*NamespaceMoveRecord)(nil), // 35: flotilla.internal.v1.NamespaceMoveRecord
 	(*AuditRecord)(nil),         // 36: flotilla.internal.v1.AuditRecord
 	(*UsageRecord)(nil),         // 37: flotilla.internal.v1.UsageRecord
-	(*StoredRun)(nil),           // 38: flotilla.internal.v1.StoredRun
-	(*ShardRecord)(nil),         // 39: flotilla.internal.v1.ShardRecord
-	(*ShardRemoval)(nil),        // 40: flotilla.internal.v1.ShardRemoval
-	(*ClusterRecord)(nil),       // 41: flotilla.internal.v1.ClusterRecord
-	(*UpgradeHold)(nil),         // 42: flotilla.internal.v1.UpgradeHold
-	(*PlacementPause)(nil),      // 43: flotilla.internal.v1.PlacementPause
-	(*NodeRecord)(nil),          // 44: flotilla.internal.v1.NodeRecord
-	(*NodeDrain)(nil),           // 45: flotilla.internal.v1.NodeDrain
-	(*PlacementRecord)(nil),     // 46: flotilla.internal.v1.PlacementRecord
-	(*ReplicaMove)(nil),         // 47: flotilla.internal.v1.ReplicaMove
-	(*PlacementStepRecord)(nil), // 48: flotilla.internal.v1.PlacementStepRecord
-	(*ReplicaRecord)(nil),       // 49: flotilla.internal.v1.ReplicaRecord
-	nil,                         // 50: flotilla.internal.v1.IssuersRecord.PeopleEntry
-	(*Quarantine)(nil),          // 51: flotilla.internal.v1.Quarantine
-	(*v1.Limits)(nil),           // 52: flotilla.v1.Limits
-	(*v1.Permission)(nil),       // 53: flotilla.v1.Permission
-	(v11.OperatorRole)(0),       // 54: flotilla.admin.v1.OperatorRole
-	(*v1.Issuer)(nil),           // 55: flotilla.v1.Issuer
-	(*SSORecord)(nil),           // 56: flotilla.internal.v1.SSORecord
-	(*v11.AuditEntry)(nil),      // 57: flotilla.admin.v1.AuditEntry
-	(*v1.Usage)(nil),            // 58: flotilla.v1.Usage
-	(*QuarantineRecord)(nil),    // 59: flotilla.internal.v1.QuarantineRecord
+	(*HourUsage)(nil),           // 38: flotilla.internal.v1.HourUsage
+	(*UsageBatchRecord)(nil),    // 39: flotilla.internal.v1.UsageBatchRecord
+	(*TenantUsage)(nil),         // 40: flotilla.internal.v1.TenantUsage
+	(*StoredRun)(nil),           // 41: flotilla.internal.v1.StoredRun
+	(*ShardRecord)(nil),         // 42: flotilla.internal.v1.ShardRecord
+	(*ShardRemoval)(nil),        // 43: flotilla.internal.v1.ShardRemoval
+	(*ClusterRecord)(nil),       // 44: flotilla.internal.v1.ClusterRecord
+	(*UpgradeHold)(nil),         // 45: flotilla.internal.v1.UpgradeHold
+	(*PlacementPause)(nil),      // 46: flotilla.internal.v1.PlacementPause
+	(*NodeRecord)(nil),          // 47: flotilla.internal.v1.NodeRecord
+	(*NodeDrain)(nil),           // 48: flotilla.internal.v1.NodeDrain
+	(*PlacementRecord)(nil),     // 49: flotilla.internal.v1.PlacementRecord
+	(*ReplicaMove)(nil),         // 50: flotilla.internal.v1.ReplicaMove
+	(*PlacementStepRecord)(nil), // 51: flotilla.internal.v1.PlacementStepRecord
+	(*ReplicaRecord)(nil),       // 52: flotilla.internal.v1.ReplicaRecord
+	nil,                         // 53: flotilla.internal.v1.IssuersRecord.PeopleEntry
+	(*Quarantine)(nil),          // 54: flotilla.internal.v1.Quarantine
+	(*v1.Limits)(nil),           // 55: flotilla.v1.Limits
+	(*v1.Permission)(nil),       // 56: flotilla.v1.Permission
+	(v11.OperatorRole)(0),       // 57: flotilla.admin.v1.OperatorRole
+	(*v1.Issuer)(nil),           // 58: flotilla.v1.Issuer
+	(*SSORecord)(nil),           // 59: flotilla.internal.v1.SSORecord
+	(*v11.AuditEntry)(nil),      // 60: flotilla.admin.v1.AuditEntry
+	(*v1.Usage)(nil),            // 61: flotilla.v1.Usage
+	(*QuarantineRecord)(nil),    // 62: flotilla.internal.v1.QuarantineRecord
 }
 var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
-	51, // 0: flotilla.internal.v1.ShardState.quarantines:type_name -> flotilla.internal.v1.Quarantine
+	54, // 0: flotilla.internal.v1.ShardState.quarantines:type_name -> flotilla.internal.v1.Quarantine
 	11, // 1: flotilla.internal.v1.NamespaceState.drop:type_name -> flotilla.internal.v1.NamespaceDrop
 	8,  // 2: flotilla.internal.v1.NamespaceState.move:type_name -> flotilla.internal.v1.NamespaceMove
 	0,  // 3: flotilla.internal.v1.NamespaceMove.stage:type_name -> flotilla.internal.v1.NamespaceMoveStage
@@ -5007,7 +5187,7 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	13, // 5: flotilla.internal.v1.NamespaceAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
 	13, // 6: flotilla.internal.v1.RequestAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
 	14, // 7: flotilla.internal.v1.RequestAnswers.namespaces:type_name -> flotilla.internal.v1.NamespaceAnswers
-	52, // 8: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
+	55, // 8: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
 	1,  // 9: flotilla.internal.v1.TenantRecord.state:type_name -> flotilla.internal.v1.TenantState
 	21, // 10: flotilla.internal.v1.TenantRecord.restore:type_name -> flotilla.internal.v1.TenantRestore
 	17, // 11: flotilla.internal.v1.TenantRecord.etcd_user:type_name -> flotilla.internal.v1.EtcdUser
@@ -5016,32 +5196,36 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	18, // 14: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
 	25, // 15: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
 	24, // 16: flotilla.internal.v1.NamespaceRecord.rewind:type_name -> flotilla.internal.v1.NamespaceRewind
-	53, // 17: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
-	54, // 18: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
+	56, // 17: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
+	57, // 18: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
 	32, // 19: flotilla.internal.v1.PairKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
 	32, // 20: flotilla.internal.v1.SecretsKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
-	55, // 21: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
-	56, // 22: flotilla.internal.v1.IssuersRecord.sso:type_name -> flotilla.internal.v1.SSORecord
-	50, // 23: flotilla.internal.v1.IssuersRecord.people:type_name -> flotilla.internal.v1.IssuersRecord.PeopleEntry
+	58, // 21: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
+	59, // 22: flotilla.internal.v1.IssuersRecord.sso:type_name -> flotilla.internal.v1.SSORecord
+	53, // 23: flotilla.internal.v1.IssuersRecord.people:type_name -> flotilla.internal.v1.IssuersRecord.PeopleEntry
 	3,  // 24: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
 	2,  // 25: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
-	57, // 26: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
-	58, // 27: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
-	38, // 28: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
-	40, // 29: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
-	43, // 30: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
-	42, // 31: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
-	4,  // 32: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
-	45, // 33: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
-	49, // 34: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
-	47, // 35: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
-	59, // 36: flotilla.internal.v1.PlacementRecord.quarantine:type_name -> flotilla.internal.v1.QuarantineRecord
-	5,  // 37: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
-	38, // [38:38] is the sub-list for method output_type
-	38, // [38:38] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	60, // 26: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
+	61, // 27: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
+	41, // 28: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
+	38, // 29: flotilla.internal.v1.UsageRecord.hours:type_name -> flotilla.internal.v1.HourUsage
+	61, // 30: flotilla.internal.v1.HourUsage.usage:type_name -> flotilla.v1.Usage
+	40, // 31: flotilla.internal.v1.UsageBatchRecord.tenants:type_name -> flotilla.internal.v1.TenantUsage
+	61, // 32: flotilla.internal.v1.TenantUsage.usage:type_name -> flotilla.v1.Usage
+	43, // 33: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
+	46, // 34: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
+	45, // 35: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
+	4,  // 36: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
+	48, // 37: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
+	52, // 38: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
+	50, // 39: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
+	62, // 40: flotilla.internal.v1.PlacementRecord.quarantine:type_name -> flotilla.internal.v1.QuarantineRecord
+	5,  // 41: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
+	42, // [42:42] is the sub-list for method output_type
+	42, // [42:42] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_record_proto_init() }
@@ -5059,7 +5243,7 @@ func file_flotilla_internal_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_record_proto_rawDesc), len(file_flotilla_internal_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   45,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
