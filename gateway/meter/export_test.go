@@ -1,6 +1,13 @@
 package meter
 
-import "github.com/flotillakv/flotilla/tenancy"
+import (
+	"context"
+
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// FlushNow does the periodic write of usage to the ledger.
+func FlushNow(ctx context.Context, m *Meter) error { return m.ledger.flush(ctx) }
 
 // HomeOf returns the node that holds a tenant's token buckets.
 func HomeOf(m *Meter, tenant tenancy.TenantID) string { return m.nodes.now().home(tenant) }

@@ -18,6 +18,13 @@ type Ledger interface {
 	WriteUsage(ctx context.Context, rows []catalog.UsageRow) error
 }
 
+// batchingLedger is a Ledger that may be able to store the rows of several tenants in one record.
+type batchingLedger interface {
+	BatchesUsage() bool
+}
+
+var _ batchingLedger = (*catalog.Catalog)(nil)
+
 const (
 	// flushEvery is the interval between usage writes.
 	flushEvery = 10 * time.Second
@@ -30,6 +37,9 @@ const (
 	flushPause       = time.Second
 	// rowsMax limits the number of usage rows that are kept in memory.
 	rowsMax = 400_000
+	// A write that seemed to fail may still be applied late, and overwrite the next write with older totals. Its rows are
+	// therefore written writesAfterFailure more times.
+	writesAfterFailure = 2
 )
 
 // ledger writes usage to the Ledger. Each row holds this process's running total for one tenant and hour. Repeating a write
@@ -56,6 +66,9 @@ type ledger struct {
 	// rows holds the rows of the current hour. unwritten holds the rows of any hour that still have to be written.
 	rows, unwritten map[rowKey]*row
 	flushes         int
+	// filling holds the batch that new rows join, for each catalog.UsageGroup. batches counts all batches, to name them.
+	filling map[uint64]*batch
+	batches int
 }
 
 type rowKey struct {
@@ -65,6 +78,7 @@ type rowKey struct {
 
 // row is a tenant's usage in one hour on this process.
 type row struct {
+	rowKey
 	usage *flotillav1.Usage
 	boot  string
 	// begun is set once the row has been written successfully. writes is the number of times that the row still has to be
@@ -73,11 +87,12 @@ type row struct {
 	writes int
 	// written is when the row was last written to the ledger.
 	written time.Time
+	batch   *batch // nil if the tenant has no number
 }
 
 func newLedger(cfg Config) *ledger {
 	return &ledger{
-		kept: cfg.Ledger, now: cfg.Now, boot: cfg.BootID,
+		kept: cfg.Ledger, now: cfg.Now, boot: cfg.BootID, filling: make(map[uint64]*batch),
 		watching: make(map[*Tenant]struct{}), rows: make(map[rowKey]*row), unwritten: make(map[rowKey]*row), hour: hourOf(cfg.Now()),
 	}
 }
@@ -118,7 +133,7 @@ func (l *ledger) flush(ctx context.Context) error {
 	over := hourOf(l.now()) != l.hour
 	l.collect(over || l.flushes%watchFlushes == 0)
 	l.rollOver()
-	return l.write(ctx, func(rowKey, *row) bool { return true })
+	return l.write(ctx, func(*row) bool { return true })
 }
 
 // flushAll writes all usage so far, including that of tenants that only have watches.
@@ -129,7 +144,7 @@ func (l *ledger) flushAll(ctx context.Context) error {
 	defer l.mu.Unlock()
 	l.collect(true)
 	l.rollOver()
-	return l.write(ctx, func(rowKey, *row) bool { return true })
+	return l.write(ctx, func(*row) bool { return true })
 }
 
 // flushTenant writes a tenant's usage. It skips rows that were written within the last flushPause.
@@ -138,8 +153,8 @@ func (l *ledger) flushTenant(ctx context.Context, t *Tenant) error {
 	defer l.mu.Unlock()
 	l.take(t)
 	now := l.now()
-	return l.write(ctx, func(key rowKey, r *row) bool {
-		return key.tenant == t.ref && now.Sub(r.written) >= flushPause
+	return l.write(ctx, func(r *row) bool {
+		return r.tenant == t.ref && now.Sub(r.written) >= flushPause
 	})
 }
 
@@ -180,11 +195,26 @@ func (l *ledger) take(t *Tenant) {
 		if l.generation > 0 {
 			boot = fmt.Sprintf("%s-%d", l.boot, l.generation)
 		}
-		r = &row{usage: &flotillav1.Usage{}, boot: boot}
+		r = &row{rowKey: key, usage: &flotillav1.Usage{}, boot: boot}
+		l.addToBatch(r)
 	}
 	l.rows[key], l.unwritten[key] = r, r
 	catalog.AddUsage(r.usage, used)
 	r.writes = max(r.writes, 1)
+}
+
+// addToBatch assigns a new row to a batch. The caller must hold mu.
+func (l *ledger) addToBatch(r *row) {
+	if r.tenant.Number == 0 {
+		return
+	}
+	group := catalog.UsageGroup(r.tenant.Number)
+	if b := l.filling[group]; b == nil || len(b.rows) == catalog.UsageRowsMax {
+		l.batches++
+		l.filling[group] = &batch{number: l.batches}
+	}
+	r.batch = l.filling[group]
+	r.batch.rows = append(r.batch.rows, r)
 }
 
 // rollOver switches to a new hour if the hour has changed. The caller must hold mu.
@@ -195,6 +225,7 @@ func (l *ledger) rollOver() {
 		l.forget()
 	case hour > l.hour:
 		l.rows = make(map[rowKey]*row)
+		clear(l.filling)
 	}
 	l.hour = hour
 }
@@ -203,57 +234,83 @@ func (l *ledger) rollOver() {
 // not overwrite the stored totals. The caller must hold mu.
 func (l *ledger) forget() {
 	l.rows = make(map[rowKey]*row)
+	clear(l.filling)
 	l.generation++
 }
 
-// write stores the unwritten rows for which the given function returns true. It writes them in batches, and stops at the first
-// error. The caller must hold mu.
-func (l *ledger) write(ctx context.Context, chosen func(rowKey, *row) bool) error {
+// write stores the unwritten rows for which the given function returns true. It uses several transactions, and stops at the
+// first error. The caller must hold mu.
+func (l *ledger) write(ctx context.Context, chosen func(*row) bool) error {
 	if l.kept == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 
-	var part []catalog.UsageRow
-	var rows []*row
-	var keys []rowKey
-	flush := func() error {
-		err := l.kept.WriteUsage(ctx, part)
-		for i, r := range rows {
-			if err != nil {
-				// A write that seemed to fail may still be applied late, and overwrite the next write with an older total. The
-				// row is therefore written two more times.
-				r.writes = 2
-				continue
-			}
-			r.begun, r.written = true, l.now()
-			if r.writes--; r.writes == 0 {
-				delete(l.unwritten, keys[i])
-			}
-		}
-		part, rows, keys = part[:0], rows[:0], keys[:0]
-		return err
-	}
-
 	if len(l.unwritten) == 0 {
 		l.unwritten = make(map[rowKey]*row) // an emptied map keeps its memory, and stays slow to iterate
 	}
-	for key, r := range l.unwritten {
-		if !chosen(key, r) {
-			continue
+	batched, limit := false, catalog.UsageRowsMax
+	if kept, ok := l.kept.(batchingLedger); ok && kept.BatchesUsage() {
+		batched, limit = true, catalog.UsageBatchedRowsMax
+	}
+	for left := l.records(chosen, batched); len(left) > 0; {
+		fit := 0
+		for rows := 0; fit < len(left) && rows+len(left[fit].rows) <= limit; fit++ {
+			rows += len(left[fit].rows)
 		}
-		part = append(part, catalog.UsageRow{Tenant: key.tenant, Hour: key.hour, Boot: r.boot, Usage: r.usage, First: !r.begun})
-		rows, keys = append(rows, r), append(keys, key)
-		if len(part) == catalog.UsageRowsMax {
-			if err := flush(); err != nil {
-				return err
+		if err := l.writeRecords(ctx, left[:fit]); err != nil {
+			return err
+		}
+		left = left[fit:]
+	}
+	return nil
+}
+
+// records returns the records that store the chosen unwritten rows. The caller must hold mu.
+func (l *ledger) records(chosen func(*row) bool, batched bool) (list []record) {
+	changed := make(map[*batch][]*row)
+	for _, r := range l.unwritten {
+		switch {
+		case !chosen(r):
+		case batched && r.batch != nil:
+			changed[r.batch] = append(changed[r.batch], r)
+		default:
+			list = append(list, record{rows: []*row{r}})
+		}
+	}
+	for b, rows := range changed {
+		list = append(list, b.next(rows))
+	}
+	return list
+}
+
+// writeRecords stores records in one transaction. The caller must hold mu.
+func (l *ledger) writeRecords(ctx context.Context, records []record) error {
+	var part []catalog.UsageRow
+	for _, rec := range records {
+		for _, r := range rec.rows {
+			part = append(part, catalog.UsageRow{Tenant: r.tenant, Hour: r.hour, Boot: r.boot, Usage: r.usage, First: !r.begun, Batch: rec.name})
+		}
+	}
+	err := l.kept.WriteUsage(ctx, part)
+	now := l.now()
+	for _, rec := range records {
+		if rec.batch != nil {
+			rec.batch.wrote(rec, err)
+		}
+		for _, r := range rec.rows {
+			switch {
+			case r.writes == 0: // unchanged, and only written as part of its batch
+			case err != nil:
+				r.writes = writesAfterFailure
+			default:
+				r.begun, r.written = true, now
+				if r.writes--; r.writes == 0 {
+					delete(l.unwritten, r.rowKey)
+				}
 			}
 		}
 	}
-
-	if len(part) == 0 {
-		return nil
-	}
-	return flush()
+	return err
 }
