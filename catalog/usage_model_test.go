@@ -61,6 +61,8 @@ type usageModel struct {
 	rng     *rand.Rand
 	tenants []int
 	totals  map[modelTotal]uint64
+	// lastHour is the hour of the last write.
+	lastHour uint64
 
 	reader  *ledgerNode
 	packers [2]*ledgerNode
@@ -77,12 +79,16 @@ type usageModel struct {
 func newUsageModel(t *testing.T, seed uint64) *usageModel {
 	t.Helper()
 	m := &usageModel{
-		ledgerCluster: newLedgerCluster(t, "old", packedLevel-1, 33), rng: rand.New(rand.NewPCG(seed, 0)), //nolint:gosec // reproducible
+		ledgerCluster: newLedgerCluster(t, "old", packedLevel-1, 33), rng: rand.New(rand.NewPCG(seed, 0)),
 		tenants: []int{1, 2, 31, 32, 33}, totals: make(map[modelTotal]uint64),
 	}
 	require.NotEqual(t, catalog.UsageGroup(31), catalog.UsageGroup(32))
 	m.reader = m.startNode()
-	m.reader.before = func() { m.pack(m.rng.IntN(2)) }
+	m.reader.before = func() {
+		if m.rng.IntN(3) == 0 {
+			m.pack(m.rng.IntN(2))
+		}
+	}
 	for i := range m.packers {
 		m.restartPacker(i)
 	}
@@ -127,6 +133,7 @@ func (m *usageModel) step() {
 
 // write adds to some totals of an hour, and writes them in any form that the feature level allows.
 func (m *usageModel) write(hour uint64) {
+	m.lastHour = hour
 	boot, form := fmt.Sprint("boot-", m.rng.IntN(3)), 0
 	if m.level >= packedLevel {
 		form = m.rng.IntN(8)
@@ -170,7 +177,7 @@ func (m *usageModel) restartPacker(i int) {
 		case choice == 1 && !m.reading:
 			m.read()
 		case choice == 2 && !m.reading:
-			m.write(m.hour() - m.rng.Uint64N(3))
+			m.write(m.lastHour) // likely a row that is being packed
 		}
 	}
 	n.onWrite = func(apply func() error) error {

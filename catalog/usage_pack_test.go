@@ -157,12 +157,12 @@ func (c *ledgerCluster) use(firstTenant, lastTenant int, hour uint64, boot, batc
 	for number := firstTenant; number <= lastTenant; number++ {
 		rows = append(rows, catalog.UsageRow{Tenant: numbered(number), Hour: hour, Boot: boot, Batch: batch, Usage: &flotillav1.Usage{Requests: requests}})
 	}
-	for i, part := range slices.Collect(slices.Chunk(rows, catalog.UsageRowsMax)) {
-		for j := range part {
-			if batch != "" {
-				part[j].Batch += fmt.Sprint(i)
-			}
+	for i := range rows {
+		if batch != "" { // a batch must not span two writes
+			rows[i].Batch += fmt.Sprint(i / catalog.UsageRowsMax)
 		}
+	}
+	for part := range slices.Chunk(rows, catalog.UsageRowsMax) {
 		require.NoError(c.t, c.WriteUsage(c.t.Context(), part))
 	}
 }
@@ -278,6 +278,62 @@ func TestPackingSurvivesAFailureAtEachWrite(t *testing.T) {
 	require.Equal(t, ledgerRows{daily: 2 * tenants}, c.rows())
 }
 
+func TestPackerKeepsATotalThatIsWrittenMeanwhile(t *testing.T) {
+	t.Parallel()
+	for name, batch := range map[string]string{"batch": "b", "hourly row": ""} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newLedgerCluster(t, "old", packedLevel, 0)
+			hour := c.hour() - 1
+			c.use(1, 1, hour, "a", batch, 1)
+			c.onWrite = func(apply func() error) error {
+				c.onWrite = nil
+				c.use(1, 1, hour, "a", batch, 2)
+				return apply()
+			}
+			c.maintain()
+			require.Equal(t, map[uint64]uint64{hour: 2}, c.requests(1))
+			require.Equal(t, ledgerRows{daily: 1}, c.rows())
+		})
+	}
+}
+
+// Everything is packed just before the reader's first call to the ledger, then before its second call, and so on.
+func TestReadersMissNothingThatIsPackedMeanwhile(t *testing.T) {
+	t.Parallel()
+	for name, read := range map[string]func(*ledgerCluster) map[uint64]uint64{
+		"usage": func(c *ledgerCluster) map[uint64]uint64 { return c.requests(1) },
+		"backup": func(c *ledgerCluster) map[uint64]uint64 {
+			parts, _ := readRecords(c.t, c.Catalog, nil)
+			to := newLedgerCluster(c.t, "new", packedLevel, 0)
+			write := beginRestore(c.t, c.Catalog, to.Catalog)
+			write.End, write.Records = 1, slices.Concat(parts...)
+			require.NoError(c.t, to.WriteRecords(c.t.Context(), write))
+			return to.requests(1)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			for at, calls := 1, 1; at <= calls; at++ {
+				c, want := newLedgerCluster(t, "old", packedLevel, 1), make(map[uint64]uint64)
+				for hour := c.hour() - 20; hour < c.hour(); hour++ { // more rows than the first read returns
+					c.use(1, 1, hour, "a", "b", 1)
+					c.use(1, 1, hour, "b", "", 2)
+					want[hour] = 3
+				}
+				packer := *c
+				packer.ledgerNode, calls = c.startNode(), 0
+				c.before = func() {
+					if calls++; calls == at {
+						packer.maintain()
+					}
+				}
+				require.Equal(t, want, read(c), "packed before call %d", at)
+			}
+		})
+	}
+}
+
 func TestLedgerWorkDoesNotDependOnOtherTenants(t *testing.T) {
 	t.Parallel()
 	c := newLedgerCluster(t, "old", packedLevel, 0)
@@ -323,8 +379,7 @@ func TestDailyRowsExpire(t *testing.T) {
 func TestErasedUsageLeavesSharedBatches(t *testing.T) {
 	t.Parallel()
 	c := newLedgerCluster(t, "old", packedLevel, 2)
-	c.use(1, 2, c.hour(), "a", "b", 1)
-	c.use(1, 2, c.hour()+401*24, "wrong-clock", "b", 1) // no sweep packs it before the erasure
+	c.use(1, 1, c.hour(), "a", "b", 1)
 	erase(t, c.Catalog, "t-1")
 
 	c.clock.move(time.Hour)
@@ -337,12 +392,13 @@ func TestErasedUsageLeavesSharedBatches(t *testing.T) {
 	_, err := stalled.ForgetUsage(t.Context())
 	require.ErrorIs(t, err, errInjected)
 
-	c.clock.move((401*24 - 1) * time.Hour)
+	c.clock.move(401 * 24 * time.Hour)
+	c.use(1, 2, c.hour(), "wrong-clock", "b", 1) // no sweep packs it before the erasure
 	c.maintain()
 	require.NoError(t, delayed())
 	require.Empty(t, c.requests(1))
-	require.Len(t, c.requests(2), 2)
-	require.Equal(t, ledgerRows{daily: 2}, c.rows())
+	require.Len(t, c.requests(2), 1)
+	require.Equal(t, ledgerRows{daily: 1}, c.rows())
 	_, err = c.RemovedTenant(t.Context(), 1)
 	require.ErrorIs(t, err, catalog.ErrRemovedTenantNotFound)
 }
