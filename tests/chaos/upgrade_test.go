@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -49,6 +50,10 @@ func TestUpgrade(t *testing.T) {
 	} else {
 		require.ErrorContains(t, err, "one of get, range, put, delete and txn must be set", "it knows no other operations")
 	}
+	var billed *billedTenant
+	if stored != nil {
+		billed = newBilledTenant(t, c)
+	}
 	versions := []string{before, before, before}
 	replace := func(i int, program string) {
 		if ofFirstRelease := stored == nil && versions[i] == before; !ofFirstRelease {
@@ -59,6 +64,9 @@ func TestUpgrade(t *testing.T) {
 		c.Nodes[i].Home.Program, versions[i] = program, program
 		c.Nodes[i].Start(t)
 		c.WaitReplicated(t, i, 3, replicatedMax)
+		if billed != nil {
+			billed.use(t)
+		}
 	}
 	for i := range c.Nodes {
 		replace(i, "")
@@ -82,6 +90,7 @@ func TestUpgrade(t *testing.T) {
 	require.Eventually(t, func() bool { return acquire() == nil }, replicatedMax, 100*time.Millisecond, "locks are not there though all nodes know them")
 	if stored != nil {
 		stored.goesOn(t)
+		billed.use(t)
 	}
 	calls, failed := p.end()
 	require.Empty(t, failed)
@@ -94,6 +103,46 @@ func TestUpgrade(t *testing.T) {
 		require.NotContains(t, node.Output(), "history")
 	}
 	requireIntact(t, c)
+}
+
+// billedTenant is a tenant whose usage every node must report exactly, whichever version it runs.
+type billedTenant struct {
+	// clients has a client for each node.
+	clients []*flotilla.Client
+	puts    uint64
+}
+
+func newBilledTenant(t *testing.T, c *process.Cluster) *billedTenant {
+	t.Helper()
+	created := c.Operate(t, 0, "tenant", "create", "billed")
+	key, b := regexp.MustCompile(`flk_\S+`).FindString(created.Stdout), &billedTenant{}
+	require.NotEmpty(t, key, created.Stderr)
+	for i := range c.Nodes {
+		client, err := flotilla.New(flotilla.Config{URL: c.APIURLs(i)[0], APIKey: key})
+		require.NoError(t, err)
+		t.Cleanup(func() { client.Close() })
+		b.clients = append(b.clients, client)
+	}
+	b.use(t)
+	return b
+}
+
+// use writes a key through each node, and waits until all nodes report the new total.
+func (b *billedTenant) use(t *testing.T) {
+	t.Helper()
+	for _, client := range b.clients {
+		_, err := client.Namespace("default").KV.Put(t.Context(), "k", nil, nil)
+		require.NoError(t, err)
+		b.puts++
+	}
+	require.Eventually(t, func() bool {
+		exact := true
+		for _, client := range b.clients { // each call also stores the usage that its node has counted
+			used, err := client.Usage(t.Context(), time.Now().Add(-2*time.Hour), time.Now())
+			exact = exact && err == nil && used.GetTotal().GetWriteUnits() == b.puts
+		}
+		return exact
+	}, replicatedMax, 500*time.Millisecond, "not all nodes report %d write units", b.puts)
 }
 
 // requireIntact runs this version's `shard check`. It must report a Raft log in the legacy format as unchecked.
