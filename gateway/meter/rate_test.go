@@ -81,8 +81,12 @@ func TestRateHolds(t *testing.T) {
 					c.latency, c.loss = network.latency, network.loss
 					p := principal(c.tenantOf("c"), limits())
 					c.run(p, 3*time.Second, demand) // use up the burst
-					const seconds = 24
-					admitted := c.run(p, seconds*time.Second, demand)
+					seconds := 24
+					if network.loss > 0 {
+						// Which messages are lost depends on the order of goroutines. A longer run averages that out.
+						seconds *= 5
+					}
+					admitted := c.run(p, time.Duration(seconds)*time.Second, demand)
 					t.Logf("%v = %d, in %d messages", admitted, sum(admitted), c.messages())
 					require.InEpsilon(t, seconds*rate, sum(admitted), 0.05)
 				})
