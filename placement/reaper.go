@@ -138,7 +138,7 @@ func (r *Reaper) runOnce(ctx context.Context) (busy bool) {
 
 	for what, slice := range map[string]func(context.Context) (bool, error){
 		"last-use times of deleted API keys": r.deletions.ForgetKeyUses,
-		"usage of removed tenants":           r.deletions.ForgetUsage,
+		"usage ledger":                       r.deletions.ForgetUsage,
 		"tenant numbers":                     r.deletions.NumberTenants,
 		"number index":                       r.deletions.Index,
 		"changes before old backups":         r.deletions.ForgetChanges,
