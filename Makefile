@@ -326,6 +326,7 @@ chaos-disk: ## Run schedules of disk faults on simulated disks for DISKTIME (15m
 chaos-availability: ## Check that SDK clients are served during SCHEDULES (100) random fault schedules and the loss of regions, and that planted outages are found
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_AVAILABILITY_SCHEDULES=$(SCHEDULES)x $(GO) test -timeout 2h -count 1 -v -run '^TestAvailability$$' ./tests/chaos
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_AVAILABILITY_SCHEDULES=$(REGION_SCHEDULES)x $(GO) test -timeout 2h -count 1 -v -run '^TestAvailabilityInRegions$$' ./tests/chaos
+	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_LARGE_MOVE=1 $(GO) test -timeout 30m -count 1 -v -run '^TestRegionsMoveDataUnderLoad$$' ./tests/chaos
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_PLANTED_BUGS=1 $(GO) test -timeout 60m -count 1 -v -run '^TestPlantedOutages$$' ./tests/chaos
 
 .PHONY: test-upgrade

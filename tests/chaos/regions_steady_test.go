@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -92,13 +93,13 @@ func (c *regionCluster) requireNoThrottling() {
 	send("random nodes", func() int { return rand.IntN(len(c.Nodes)) })
 }
 
-// TestRegionsMoveDataUnderLoad moves a namespace to another shard, and then a replica of that shard to another node. Slow tests
-// use 100 MB. The reads keep a ReadIndex round pending at all times, which makes dragonboat stop its heartbeats to non-voting
-// replicas.
+// TestRegionsMoveDataUnderLoad moves a namespace to another shard, and then a replica of that shard to another node. With
+// FLOTILLA_LARGE_MOVE set, it uses 100 MB. The reads keep a ReadIndex round pending at all times, which makes dragonboat stop
+// its heartbeats to non-voting replicas.
 func TestRegionsMoveDataUnderLoad(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		megabytes, limit := 2, 5*time.Second
-		if process.Slow() {
+		if os.Getenv("FLOTILLA_LARGE_MOVE") != "" {
 			megabytes, limit = 100, time.Minute
 		}
 		c := startRegionCluster(t, regionConfig{replicas: 3})
@@ -113,7 +114,9 @@ func TestRegionsMoveDataUnderLoad(t *testing.T) {
 		began := time.Now()
 		s.move(t)
 		t.Logf("%d MB have moved in %v", megabytes, time.Since(began))
-		require.Less(t, time.Since(began), limit)
+		if fakeclock.Active() { // on the real clock, the duration depends on the machine's load
+			require.Less(t, time.Since(began), limit)
+		}
 
 		shard := s.shard(t)
 		from, to := c.nodesOfB(shard)
