@@ -24,16 +24,16 @@ import (
 
 var errBroken = errors.New("the stream broke")
 
-// wire is a fake stream. Its Send method discards the message, and returns whatever the send field returns.
-type wire struct {
+// fakeStream is a stream for tests. Its Send method discards the message, and returns whatever the send field returns.
+type fakeStream struct {
 	grpc.ClientStream
 	send func() error
 }
 
-func (*wire) Recv() (*internalv1.ExchangeResponse, error) { return nil, errBroken }
-func (*wire) CloseSend() error                            { return nil }
-func (*wire) Context() context.Context                    { return context.Background() }
-func (w *wire) Send(_ *internalv1.ExchangeRequest) error  { return w.send() }
+func (*fakeStream) Recv() (*internalv1.ExchangeResponse, error) { return nil, errBroken }
+func (*fakeStream) CloseSend() error                            { return nil }
+func (*fakeStream) Context() context.Context                    { return context.Background() }
+func (w *fakeStream) Send(_ *internalv1.ExchangeRequest) error  { return w.send() }
 
 // flown is a link without a remote node. The test plays the roles of the sender and receiver goroutines.
 type flown struct {
@@ -113,7 +113,7 @@ func (f *flown) write(t *rapid.T) {
 		s := &session{
 			node: "n", cancel: func(error) {}, wake: f.wake, landed: f.landed, pending: make(map[uint64]*operation), heard: time.Now(),
 		}
-		s.stream = &wire{send: func() error {
+		s.stream = &fakeStream{send: func() error {
 			switch rapid.IntRange(0, 30).Draw(f.t, "breaks") {
 			case 0:
 				s.end(errBroken) // the stream ends, but the write itself succeeds
