@@ -66,7 +66,9 @@ type demand func(at time.Duration) plan.NamespaceLoad
 func writes(load float64) demand {
 	return steady(plan.NamespaceLoad{Writes: 1, WrittenBytes: 300}, load)
 }
+
 func reads(load float64) demand { return steady(plan.NamespaceLoad{Reads: 1, ReadBytes: 300}, load) }
+
 func largeReads(load float64) demand {
 	return steady(plan.NamespaceLoad{Reads: 1, ReadBytes: 1e6}, load)
 }

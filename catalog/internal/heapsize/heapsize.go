@@ -46,7 +46,7 @@ func (w walk) behind(v reflect.Value) (bytes int) {
 		if t := v.Type(); t == reflect.TypeFor[time.Time]() || t == reflect.TypeFor[protoimpl.MessageState]() {
 			return 0
 		}
-		for i := range v.NumField() {
+		for i := range v.NumField() { //nolint:modernize // Value.Fields also builds a description of each field, which is slower
 			bytes += w.behind(v.Field(i))
 		}
 	case reflect.Slice:
