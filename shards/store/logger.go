@@ -57,7 +57,7 @@ func (s *Store) eventListener(compactions *scheduler) *pebble.EventListener {
 		BlobFileRewriteEnd: func(info pebble.BlobFileRewriteInfo) { s.NoteDamage(info.Err) },
 		BackgroundError: func(err error) {
 			if errors.Is(err, pebble.ErrCancelledCompaction) {
-				return // a shard was replaced or removed in the meantime, and Pebble will repeat the flush or compaction
+				return // the store is closing, or a shard was replaced or removed and Pebble will repeat the flush or compaction
 			}
 
 			s.flusher.backgroundError(err)

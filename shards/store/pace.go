@@ -1,10 +1,12 @@
 package store
 
 import (
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -28,6 +30,9 @@ const (
 type pace struct {
 	commits *atomic.Uint64
 	depth   func() int
+	// canceled makes compactions fail at their next write to a table. Pebble's Close would otherwise wait for them to finish,
+	// which can take longer than a node has to shut down.
+	canceled atomic.Bool
 
 	mu     sync.Mutex
 	known  int
@@ -76,7 +81,7 @@ func (f *pacedFiles) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 	if err != nil || category != compactionFiles && category != rewriteFiles {
 		return file, err
 	}
-	return &pacedFile{File: file, pace: f.pace, began: time.Now(), commits: f.pace.commits.Load()}, nil
+	return &pacedFile{File: file, pace: f.pace, isTable: strings.HasSuffix(name, tableSuffix), began: time.Now(), commits: f.pace.commits.Load()}, nil
 }
 
 // Unwrap implements vfs.FS.
@@ -85,6 +90,8 @@ func (f *pacedFiles) Unwrap() vfs.FS { return f.FS }
 type pacedFile struct {
 	vfs.File
 	pace *pace
+	// isTable is false for a blob file, whose writes must not fail (see blobFiles).
+	isTable bool
 	// began is when the current burst of work started, and commits is the store's commit count at that time.
 	began   time.Time
 	commits uint64
@@ -92,6 +99,9 @@ type pacedFile struct {
 
 // Write implements vfs.File.
 func (f *pacedFile) Write(b []byte) (int, error) {
+	if f.isTable && f.pace.canceled.Load() {
+		return 0, pebble.ErrCancelledCompaction
+	}
 	if time.Since(f.began) >= burst {
 		if commits := f.pace.commits.Load(); commits != f.commits {
 			f.commits = commits

@@ -1,7 +1,10 @@
 package store
 
 import (
+	"bytes"
 	"crypto/rand"
+	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -74,6 +77,67 @@ func TestCompactionsAreKnownByTheirCategory(t *testing.T) {
 	require.NoError(t, s.db.Compact(t.Context(), shardBound(1), shardBound(2), false))
 	_, seen := files.seen.Load(compactionFiles)
 	require.True(t, seen)
+}
+
+// heldCompactions blocks compactions when they create a file, until resume is closed.
+type heldCompactions struct {
+	vfs.FS
+	resume        chan struct{}
+	tables, blobs atomic.Int32
+}
+
+func (h *heldCompactions) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if category == compactionFiles {
+		if strings.HasSuffix(name, blobSuffix) {
+			h.blobs.Add(1)
+		} else {
+			h.tables.Add(1)
+		}
+		<-h.resume
+	}
+	return h.FS.Create(name, category)
+}
+
+func TestCloseAndOpenDoNotWaitForCompactions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		files := &heldCompactions{FS: vfs.NewMem(), resume: make(chan struct{})}
+		s, err := Open(Config{Dir: "store", FS: files, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		require.NoError(t, err)
+		// The compaction moves this value to a blob file, which it must be able to finish.
+		commit(t, s.Shard(1), func(b *Batch) { putVersion(t, b, "m", 2, strings.Repeat("v", 1000)) })
+		require.NoError(t, s.Flush(t.Context()))
+		require.NoError(t, s.KeepValuesApart())
+		for rev := mvcc.Revision(3); files.tables.Load() == 0; rev++ {
+			commit(t, s.Shard(1), func(b *Batch) {
+				putVersion(t, b, "a", rev, "small")
+				putVersion(t, b, "z", rev, "small")
+			})
+			require.NoError(t, s.Flush(t.Context()))
+			synctest.Wait()
+		}
+		before, err := dataFiles(s.db)
+		require.NoError(t, err)
+
+		closed := make(chan error)
+		go func() { closed <- s.Close() }()
+		synctest.Wait()
+		close(files.resume)
+		require.NoError(t, <-closed)
+		require.Positive(t, files.blobs.Load())
+		require.NotContains(t, log.String(), "level=ERROR")
+
+		files.resume = make(chan struct{})
+		defer close(files.resume)
+		files.tables.Store(0)
+		s = openStore(t, Config{Dir: "store", FS: files})
+		after, err := dataFiles(s.db)
+		require.NoError(t, err)
+		require.Equal(t, before, after, "the compaction must not have replaced any file")
+		synctest.Wait()
+		require.Positive(t, files.tables.Load(), "the compaction must start again")
+	})
 }
 
 func TestFlushedValuesDoNotCountAsCompacted(t *testing.T) {

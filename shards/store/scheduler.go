@@ -2,6 +2,7 @@ package store
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -22,6 +23,8 @@ type scheduler struct {
 	db         pebble.DBForCompaction
 	wake, quit chan struct{}
 	granter    sync.WaitGroup
+	// opening postpones compactions while the database is being opened, because pebble.Open would wait for them to finish.
+	opening atomic.Bool
 
 	mu          sync.Mutex // Pebble may hold its own lock when it calls the scheduler
 	running     int
@@ -101,6 +104,15 @@ func (s *scheduler) backOff() {
 	}
 }
 
+// postpone keeps compactions from starting until the returned function is called.
+func (s *scheduler) postpone() (resume func()) {
+	s.opening.Store(true)
+	return func() {
+		s.opening.Store(false)
+		s.wakeGranter()
+	}
+}
+
 // grant starts waiting compactions while there are free slots.
 func (s *scheduler) grant() {
 	for s.reserve() {
@@ -119,7 +131,7 @@ func (s *scheduler) reserve() bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Now().Before(s.pausedUntil) || s.running >= s.db.GetAllowedWithoutPermission() {
+	if s.opening.Load() || time.Now().Before(s.pausedUntil) || s.running >= s.db.GetAllowedWithoutPermission() {
 		return false
 	}
 	s.running++

@@ -170,6 +170,9 @@ func (s *Store) open() error {
 
 // openDatabase opens Pebble in a separate goroutine, because pebble.Open never returns after a fatal error.
 func (s *Store) openDatabase(dir string) error {
+	if compactions, ok := s.opts.Experimental.CompactionScheduler.(*scheduler); ok {
+		defer compactions.postpone()()
+	}
 	ended := make(chan error, 1)
 	go func() {
 		db, err := pebble.Open(dir, s.opts)
@@ -248,8 +251,8 @@ func (s *Store) acquire() error {
 
 func (s *Store) release() { s.users.Done() }
 
-// Close waits for all views and batches to be closed, flushes, and closes the store. Later calls on the store and its shards
-// return ErrClosed. If the flush fails, the Raft log still has the unflushed data. It is safe to call Close twice.
+// Close waits for all views and batches to be closed, flushes, cancels compactions, and closes the store. Later calls on the store
+// and its shards return ErrClosed. If the flush fails, the Raft log still has the unflushed data. It is safe to call Close twice.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	if s.closed {
@@ -267,6 +270,7 @@ func (s *Store) Close() error {
 	if _, fatal := errors.AsType[*FatalError](err); fatal {
 		return err // the database is left open, because Pebble may hold its locks forever
 	}
+	s.pace.canceled.Store(true) // only now, because the flush may have had to wait for a compaction
 	s.flusher.close()
 	for _, sn := range s.openSnapshots() {
 		err = errors.Join(err, sn.Close())
