@@ -22,14 +22,14 @@ func purePackages() []string {
 	return []string{
 		"shards/machine", "shards/mvcc", "shards/procedure",
 		"shards/lock", "shards/election", "shards/queue", "shards/schedule", "shards/registry", "shards/config", "shards/workgroup",
-		"internal/pushrules", "internal/shardload", "shards/host/internal/lifecycle",
+		"internal/pushrules", "internal/wire", "internal/shardload", "shards/host/internal/lifecycle",
 		"shards/fair", "placement/plan", "placement/simulate", "tenancy/quota", "tenancy/refusal", "tests/model",
 	}
 }
 
-// impureAmongPure are packages for tests that live beside a pure package.
+// impureAmongPure are packages for tests and code generation that live beside a pure package.
 func impureAmongPure() []string {
-	return []string{"shards/mvcc/mvcctest", "shards/procedure/proceduretest"}
+	return []string{"shards/mvcc/mvcctest", "shards/procedure/proceduretest", "internal/wire/generate"}
 }
 
 // forbiddenImports are packages that reach outside, with those inside them.
