@@ -15,7 +15,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"slices"
 	"sort"
@@ -79,14 +78,9 @@ func Listen(ctx context.Context, address, domain string, services Services, log 
 		services: services, domain: domain, log: log, serial: uint32(time.Now().Unix()), names: newNames(),
 		looking: make(chan struct{}, lookupsMax), guessing: make(chan struct{}, lookupsMax),
 	}
-	var listen net.ListenConfig
-	listener, err := listen.Listen(ctx, "tcp", address)
+	listener, packets, err := listenOnBoth(ctx, address)
 	if err != nil {
 		return nil, fmt.Errorf("listen for DNS queries: %w", err)
-	}
-	packets, err := listen.ListenPacket(ctx, "udp", listener.Addr().String()) // the same port, also if any would do
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("listen for DNS queries: %w", err), listener.Close())
 	}
 	s.udp, s.tcp = dns.Server{PacketConn: packets, Handler: s}, dns.Server{Listener: listener, Handler: s}
 	return s, nil
