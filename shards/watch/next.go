@@ -26,10 +26,6 @@ func (s *Stream) Next(ctx context.Context, dst []Answer) ([]Answer, error) {
 	had := len(dst)
 	s.wasSent()
 	for {
-		if err := s.validate(ctx); err != nil {
-			return dst, err
-		}
-
 		var history *watcher
 		var err error
 		dst, history, err = s.gather(dst, had)
@@ -47,6 +43,9 @@ func (s *Stream) Next(ctx context.Context, dst []Answer) ([]Answer, error) {
 		}
 
 		s.payThrottled(ctx)
+		if dst, err = s.validate(ctx, dst, had); err != nil {
+			return dst, err
+		}
 		if len(dst) > had {
 			s.noteActivity()
 			return dst, nil
@@ -280,21 +279,6 @@ func ticks(timer *time.Timer) <-chan time.Time {
 		return nil
 	}
 	return timer.C
-}
-
-// validate ends the stream if the client's credential is no longer valid. It returns an error only if ctx is done.
-func (s *Stream) validate(ctx context.Context) error {
-	if s.cfg.StillValid == nil {
-		return nil
-	}
-	err := s.cfg.StillValid(ctx)
-	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("wait for events: %w", context.Cause(ctx))
-	}
-	if err != nil {
-		s.End(err)
-	}
-	return nil
 }
 
 func (s *Stream) startTimer() {

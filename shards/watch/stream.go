@@ -26,7 +26,7 @@ type StreamConfig struct {
 	// watch can send that notification, and must not block. It is nil if the stream cannot have watches on other nodes.
 	SpeakAway func()
 	// StillValid returns an error once the caller's credential is no longer valid, and that error ends all watches. It is called
-	// before responses are delivered and also once per second, so it should be cheap. By default, the credential is always valid.
+	// just before responses are delivered and also once per second, so it should be cheap. By default, the credential is always valid.
 	StillValid func(context.Context) error
 	// FromZero makes the assigned watch IDs start at 0 instead of 1.
 	FromZero bool
