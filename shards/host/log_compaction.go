@@ -136,7 +136,8 @@ func (lm *logMaintenance) compactLog(ctx context.Context, s *shard, plan engine.
 	// Read these values before the compaction, because the engine may delete entries before its call returns.
 	bytes, index, first := s.replica.AppliedBytes(), s.replica.AppliedIndex(), s.firstLogIndex()
 	result := Shortened{Replica: s.replicaID, Durable: index}
-	if err := lm.flushAhead(ctx); err != nil {
+	// The engine flushes too, but it has to exit the process if that fails. A disk that is full or failing is noticed here first.
+	if err := lm.Store().Flush(ctx); err != nil {
 		return result, fmt.Errorf("the state cannot be written: %w", err)
 	}
 
@@ -155,18 +156,6 @@ func (lm *logMaintenance) compactLog(ctx context.Context, s *shard, plan engine.
 	s.metrics.snapshots.Inc()
 	result.Durable, result.Dropped = durable, plan.Deletes(first, durable)
 	return result, nil
-}
-
-// flushAhead flushes the state before a log compaction, while the shards keep running. The engine also flushes before it compacts
-// a log, but it applies no entries during that flush, which can take most of a second. Flushing in advance leaves it little to
-// write. The first flush here writes most of the data, and the second writes what arrived during the first.
-func (lm *logMaintenance) flushAhead(ctx context.Context) error {
-	for range 2 {
-		if err := lm.Store().Flush(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // firstLogIndex returns the index of the oldest entry in the replica's log, or 0 while the replica starts.

@@ -154,8 +154,8 @@ func (su *supervisor) startInEngine(s *shard, bootstrap bool) error {
 
 	cfg := engine.ReplicaConfig{
 		Shard: s.id, Replica: s.replicaID, Bootstrap: bootstrap, ElectionTicks: engine.ElectionTicks,
-		// The engine's own log compaction is only a fallback. boundLog normally compacts the log much earlier, and without
-		// blocking.
+		// The engine's own log compaction is only a fallback. boundLog normally compacts the log much earlier, and
+		// survives a flush that fails.
 		SnapshotEntries: 8 * su.cfg.SnapshotEntries, KeptEntries: keptSmallEntries,
 		State: s.replica, Hooks: &applyHooks{shard: s, supervisor: su},
 	}

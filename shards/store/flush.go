@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // Flush makes every batch durable that was committed before the call (S2). Concurrent callers share flushes, but a caller only
@@ -183,4 +184,14 @@ func (f *flusher) fail(err error) {
 	f.fatal = err
 	f.running.end(err)
 	f.waiting.end(err)
+}
+
+// memTableAgeMax limits how long a memtable receives writes. That bounds the part of the Raft logs that a restart has to replay,
+// and the obsolete rows that reads have to step over.
+const memTableAgeMax = time.Minute
+
+// isFlushDue reports whether a memtable of a given size and age should be flushed. The store starts a flush before Pebble would,
+// because the filter of recently written keys (see recents) is cleared only by the flushes that the store starts.
+func (c Config) isFlushDue(bytes uint64, age time.Duration) bool {
+	return bytes >= c.MemTableBytes/4*3 || age >= memTableAgeMax
 }

@@ -4,6 +4,7 @@ import (
 	"hash/maphash"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -45,8 +46,7 @@ func (r *recents) hash(prefix []byte) uint64 { return maphash.Bytes(r.seed, pref
 func (r *recents) commit(entries []overlayEntry, dropped []droppedNamespace, bytes int, commit func() error) (int64, error) {
 	r.committing.RLock()
 	defer r.committing.RUnlock()
-	generations := *r.generations.Load()
-	present := generations[len(generations)-1]
+	present := r.current()
 	for i := range entries {
 		present.add(entries[i].hash)
 	}
@@ -55,6 +55,15 @@ func (r *recents) commit(entries []overlayEntry, dropped []droppedNamespace, byt
 		present.drops.Store(true)
 	}
 	return present.bytes.Add(int64(bytes)), commit()
+}
+
+// age returns the time since the last seal.
+func (r *recents) age(now time.Time) time.Duration { return now.Sub(r.current().began) }
+
+// current returns the generation to which new keys are added.
+func (r *recents) current() *recentKeys {
+	generations := *r.generations.Load()
+	return generations[len(generations)-1]
 }
 
 // seal starts a new generation. It must be called before a flush starts.
@@ -79,6 +88,7 @@ func (r *recents) dropSealed() {
 type recentKeys struct {
 	words []atomic.Uint64 // the length is a power of two
 	bytes atomic.Int64    // bytes committed in this generation
+	began time.Time
 	// drops is set once the filter also contains the prefix of a dropped namespace.
 	drops atomic.Bool
 }
@@ -88,7 +98,7 @@ func newRecentKeys(bytes int) *recentKeys {
 	for words*8 < bytes {
 		words *= 2
 	}
-	return &recentKeys{words: make([]atomic.Uint64, words)}
+	return &recentKeys{words: make([]atomic.Uint64, words), began: time.Now()}
 }
 
 // place returns the index of a hash's word, and the mask of its four bits in that word. The index and the mask come from

@@ -14,7 +14,6 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
-	"github.com/lni/dragonboat/v4/raftpb"
 	enginevfs "github.com/lni/vfs"
 
 	"github.com/flotillakv/flotilla/shards"
@@ -86,7 +85,7 @@ func Start(cfg Config, log *slog.Logger) (*Engine, error) {
 	}
 	e := &Engine{
 		cfg:      cfg,
-		log:      &safeLog{damaged: make(chan struct{}, 1), frozen: make(map[replicaKey]raftpb.Snapshot)},
+		log:      newSafeLog(),
 		Registry: &Registry{nodes: make(map[replicaKey]string)},
 		Streams: newStreams(func(sender replicaKey) bool {
 			return cfg.Hooks.WithholdsSnapshots(shards.ShardID(sender.shard), sender.replica)

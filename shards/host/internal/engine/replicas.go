@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/config"
@@ -28,8 +29,7 @@ type ReplicaConfig struct {
 	// Bootstrap makes a replica without a log the only member of a new group. Otherwise, it joins an existing group.
 	Bootstrap     bool
 	ElectionTicks uint64
-	// The engine compacts the log by itself after every SnapshotEntries entries, and then keeps KeptEntries entries. The replica
-	// applies no entries during such a compaction.
+	// The engine compacts the log by itself after every SnapshotEntries entries, and then keeps KeptEntries entries.
 	SnapshotEntries, KeptEntries uint64
 	// State is the replica's state machine. The caller must have opened it, because dragonboat would exit the process if it
 	// opened the state itself and failed.
@@ -76,7 +76,7 @@ func (e *Engine) StartReplica(cfg ReplicaConfig) error {
 	}
 
 	create := func(uint64, uint64) statemachine.IOnDiskStateMachine {
-		return &stateMachine{cfg.State, cfg.Hooks, e.Streams}
+		return &stateMachine{Replica: cfg.State, key: replicaKey{uint64(cfg.Shard), cfg.Replica}, hooks: cfg.Hooks, streams: e.Streams, log: e.log}
 	}
 	return e.node.StartOnDiskReplica(members, isNew && !cfg.Bootstrap, create, config.Config{
 		ReplicaID: cfg.Replica, ShardID: uint64(cfg.Shard), IsNonVoting: cfg.Replica != shards.FirstReplica,
@@ -119,18 +119,24 @@ func (e *Engine) ForgetRemoval(shard shards.ShardID, replica uint64) error {
 // stateMachine is dragonboat's view of a replica.
 type stateMachine struct {
 	*replica.Replica
+	key     replicaKey
 	hooks   ApplyHooks
 	streams *Streams
+	log     *safeLog
+	// durable is the applied index as of the last flush, or 0 before the first.
+	durable atomic.Uint64
 }
 
 // Open implements statemachine.IOnDiskStateMachine.
 func (m *stateMachine) Open(<-chan struct{}) (uint64, error) {
+	m.log.addState(m)
 	m.hooks.Loaded()
 	return m.AppliedIndex(), nil
 }
 
 // Close implements statemachine.IOnDiskStateMachine.
 func (m *stateMachine) Close() error {
+	m.log.removeState(m)
 	m.hooks.Unloaded()
 	return m.Replica.Close()
 }
@@ -152,14 +158,6 @@ func (m *stateMachine) Update(entries []statemachine.Entry) ([]statemachine.Entr
 		m.hooks.Failed(err)
 	}
 	return entries, nil
-}
-
-// Sync implements statemachine.IOnDiskStateMachine.
-func (m *stateMachine) Sync() error {
-	if err := m.Replica.Sync(); err != nil {
-		m.hooks.FlushFailed(err)
-	}
-	return nil
 }
 
 // SaveSnapshot implements statemachine.IOnDiskStateMachine. dragonboat calls it only for snapshots that it sends.

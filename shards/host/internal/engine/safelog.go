@@ -13,9 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/shards/raftlog"
 )
 
-// safeLog is the engine's view of the Raft logs. It hides damaged entries, on which the engine would panic, and
-// prevents log compaction for halted replicas. ILogDB is the underlying log, or nil if the node uses dragonboat's
-// built-in log store.
+// safeLog is the engine's view of the Raft logs. It hides damaged entries, on which the engine would panic, prevents log
+// compaction for halted replicas, and flushes a replica's state before it records a snapshot (see durability.go). ILogDB is the
+// underlying log, or nil if the node uses dragonboat's built-in log store.
 type safeLog struct {
 	raftio.ILogDB
 	damaged chan struct{}
@@ -24,6 +24,12 @@ type safeLog struct {
 	// frozen holds the replicas whose logs are frozen (see FreezeLog), each with the last snapshot that the engine tried to
 	// save for it.
 	frozen map[replicaKey]raftpb.Snapshot
+	// states holds the state machines of the loaded replicas.
+	states map[replicaKey]*stateMachine
+}
+
+func newSafeLog() *safeLog {
+	return &safeLog{damaged: make(chan struct{}, 1), frozen: make(map[replicaKey]raftpb.Snapshot), states: make(map[replicaKey]*stateMachine)}
 }
 
 // safeLogFactory wraps the logs that the engine creates in a safeLog.
@@ -94,6 +100,10 @@ func (l *safeLog) unsaved(shard, replica uint64) (snapshot raftpb.Snapshot, froz
 
 // SaveSnapshots implements raftio.ILogDB.
 func (l *safeLog) SaveSnapshots(updates []raftpb.Update) error {
+	if err := l.flushBefore(updates); err != nil {
+		return err
+	}
+
 	var saved []raftpb.Update
 	l.mu.Lock()
 	for _, u := range updates {
