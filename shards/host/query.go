@@ -111,8 +111,11 @@ func (sv *serving) serveBatch(ctx context.Context, s *shard, v *View, b *shards.
 // serveShort runs a query as a short read. It returns turns.ErrLong if the query turns out to be a long read.
 func (sv *serving) serveShort(ctx context.Context, v *View, b *shards.QueryBatch, i int) (proto.Message, error) {
 	q := &b.Queries[i]
-	if _, one := q.Request.(*flotillav1.GetRequest); one { // the most common query is always short
+	switch q.Request.(type) {
+	case *flotillav1.GetRequest: // the most common query is always short
 		return v.serve(q, ctx.Err)
+	case *internalv1.ExportNamespace, *internalv1.ExportSmall: // background work, which gives way even to the tenant that it copies
+		return sv.scans.throttle(ctx.Err, func(pause func() error) (proto.Message, error) { return v.serve(q, pause) })
 	}
 	if b.Tenant == tenancy.SystemTenant {
 		// The system's own queries must not wait for slots that tenants occupy.
@@ -131,7 +134,7 @@ func (sv *serving) scan(v *View, q *shards.Query, interrupted func() error) (pro
 func (v *View) serve(q *shards.Query, interrupted func() error) (proto.Message, error) {
 	switch req := q.Request.(type) { // the queries in this switch also work while a namespace is moving to another shard
 	case *internalv1.ExportNamespace:
-		return machine.Export(v.rows, q.Namespace, req)
+		return machine.Export(&slicedRows{Stored: v.rows, pause: interrupted}, q.Namespace, req)
 	case *internalv1.StoredUsageRequest:
 		return machine.StoredUsage(v.rows, q.Namespace, req)
 	case *internalv1.StoredTotalsRequest:
@@ -139,7 +142,7 @@ func (v *View) serve(q *shards.Query, interrupted func() error) (proto.Message, 
 	case *internalv1.ChangedRequest:
 		return machine.Changed(v.rows, req)
 	case *internalv1.ExportSmall:
-		return machine.ExportSmall(v.rows, req)
+		return machine.ExportSmall(&slicedRows{Stored: v.rows, pause: interrupted}, req)
 	}
 	space, state, err := v.Namespace(q.Namespace)
 	if _, ok := q.Request.(*internalv1.NamespaceStateRequest); ok && errors.Is(err, machine.ErrQuarantined) {

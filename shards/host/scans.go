@@ -29,8 +29,8 @@ const (
 // (turns.Turns) do not prevent this, because each page of a paginated scan is a short read.
 //
 // A scan periodically checks whether it has been interrupted. From its first check on, it may run only while it holds one of a
-// limited number of CPU slots. At each check, it releases its slot, waits for a slot again, and yields its thread. Scans are not
-// throttled while only one tenant uses the node.
+// limited number of CPU slots. At each check, it releases its slot, waits for a slot again, and yields its thread. A tenant's scans
+// are not throttled while it is the only one that uses the node. Exports for backups and moves always are.
 type scanPacer struct {
 	slots chan cpuSlot
 	yield func()
@@ -72,6 +72,11 @@ func (p *scanPacer) run(interrupted func() error, read turns.ReadFunc) (proto.Me
 	if until := p.sharedUntil.Load(); until == 0 || int64(shards.Now()) >= until {
 		return read(interrupted)
 	}
+	return p.throttle(interrupted, read)
+}
+
+// throttle is like run, but throttles the read regardless of the number of active tenants.
+func (p *scanPacer) throttle(interrupted func() error, read turns.ReadFunc) (proto.Message, error) {
 	scan := &pacedScan{pacer: p, interrupted: interrupted}
 	defer scan.release()
 	return read(scan.check)
