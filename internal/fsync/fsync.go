@@ -113,8 +113,25 @@ func Overwrite(path string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	_, err = file.Write(data)
-	return Close(file, err)
+	return Close(file, writeInSlices(file, data))
+}
+
+// sliceBytes is the amount of data that writeInSlices sends to the disk at once.
+const sliceBytes = 256 << 10
+
+// writeInSlices writes to an empty file, and waits for the disk after each slice but the last. Otherwise, the final sync of a
+// large file, such as a part of a backup, would fill the disk's queue, and the syncs of a Raft log on that disk would wait.
+func writeInSlices(file *os.File, data []byte) error {
+	for offset := int64(0); len(data) > sliceBytes; data, offset = data[sliceBytes:], offset+sliceBytes {
+		if _, err := file.Write(data[:sliceBytes]); err != nil {
+			return err
+		}
+		if err := writeBack(file, offset, sliceBytes); err != nil {
+			return err
+		}
+	}
+	_, err := file.Write(data)
+	return err
 }
 
 // Close syncs and closes a file. err is the result of writing it: if that failed, Close skips the sync and returns err.

@@ -163,3 +163,14 @@ func TestInjectedFileSystemMustSupportDirectorySync(t *testing.T) {
 	require.NoError(t, fsync.Dir(filepath.Dir(path)))
 	require.ErrorIs(t, fsync.DirWith(disk.FS().OpenDir, filepath.Dir(path)), syscall.EINVAL)
 }
+
+func TestLargeFileIsWrittenCompletely(t *testing.T) {
+	for _, size := range []int{256 << 10, 256<<10 + 1, 1<<20 + 12345} {
+		data, path := make([]byte, size), filepath.Join(t.TempDir(), "file")
+		_, _ = rand.NewChaCha8([32]byte{}).Read(data)
+		require.NoError(t, fsync.WriteFile(path, data))
+		written, err := os.ReadFile(path)
+		require.NoError(t, err)
+		require.Equal(t, data, written)
+	}
+}
