@@ -26,6 +26,8 @@ type bench struct {
 	dir      string // of everything that the run writes
 	// firstScrub is when the measured side starts to scrub. It is zero without -scrub.
 	firstScrub time.Time
+	// serverCPU is the CPU of all servers. It is empty without -pin.
+	serverCPU string
 }
 
 func newBench(o options, out, progressOut io.Writer) (*bench, error) {
@@ -121,7 +123,7 @@ func (b *bench) makeSide(name, path string, describe func(o *options, path, dir 
 	}
 	s.dir = dir
 	for _, member := range s.server.members() {
-		member.syncDelay = b.opts.syncDelay
+		member.syncDelay, member.cpu = b.opts.syncDelay, b.serverCPU
 	}
 	if b.opts.cgroup == "" {
 		return s, nil

@@ -71,6 +71,11 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	if err := b.build(ctx); err != nil {
 		return err
 	}
+	if opts.pin { // after the builds, which should use all CPUs
+		if b.serverCPU, err = pinClients(); err != nil {
+			return err
+		}
+	}
 	if opts.idle > 0 {
 		if err := b.measureIdle(ctx); err != nil {
 			return err

@@ -38,6 +38,7 @@ type options struct {
 	memoryLimit                  byteSize
 	cgroup                       string
 	syncDelay                    time.Duration
+	pin                          bool
 
 	nodes       int
 	restart     bool
@@ -112,6 +113,7 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.Var(&o.memoryLimit, "memory-limit", "GOMEMLIMIT of the servers, such as 1.8GB; also the limit of their -cgroup")
 	f.StringVar(&o.cgroup, "cgroup", "", "directory of a cgroup (v1 memory or v2) in which to make one per server")
 	f.DurationVar(&o.syncDelay, "sync-delay", 0, "hold up each sync to disk of the servers for so long, such as 2ms, as the volumes of clouds do")
+	f.BoolVar(&o.pin, "pin", false, "run the servers on one CPU and the clients on the others, so that the clients can saturate a server")
 	f.DurationVar(&o.idle, "idle", 0, "also measure the CPU and memory of empty servers for this long")
 	f.StringVar(&o.endpoint, "endpoint", endpointAll, "with -nodes 3 -api etcd, the members that clients connect to: all, or the initial leader or a follower")
 	f.IntVar(&o.scale, "scale", 0, "also compare the CPU per put of nine nodes with 64 shards and three nodes with 16, at this many puts per second")

@@ -39,6 +39,8 @@ type server struct {
 	limit *cgroup
 	// syncDelay holds up each of its syncs to disk.
 	syncDelay time.Duration
+	// cpu is the only CPU that it may run on, or empty.
+	cpu string
 	// others are the further members of a cluster, which start, end and are
 	// measured with this one.
 	others []*server
@@ -79,6 +81,9 @@ func (s *server) launch() error {
 			return err
 		}
 		args = append([]string{delaySyncsCommand, s.syncDelay.String(), s.path}, args...)
+	}
+	if s.cpu != "" {
+		path, args = "taskset", append([]string{"--cpu-list", s.cpu, path}, args...)
 	}
 	// Not CommandContext: the process is ended by stop, with its group.
 	cmd := exec.Command(path, args...)
