@@ -15,7 +15,9 @@ type logWithSnapshot struct {
 	err      error
 }
 
-func (l logWithSnapshot) GetSnapshot(uint64, uint64) (raftpb.Snapshot, error) { return l.snapshot, l.err }
+func (l logWithSnapshot) GetSnapshot(uint64, uint64) (raftpb.Snapshot, error) {
+	return l.snapshot, l.err
+}
 
 func TestSyncIsSkippedOnlyIfTheNewestSnapshotIsDurable(t *testing.T) {
 	t.Parallel()
