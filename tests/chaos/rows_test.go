@@ -64,7 +64,14 @@ func TestRowsOfTheLeaderDiffer(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startWithStoredValues(t)
 		plantRow(t, c.Nodes[2], tenantShard)
-		operate(t, c, 0, "placement", "transfer-leader", fmt.Sprint(tenantShard), "n3", "--wait")
+		// A restarted node serves requests before it has registered again, and until then placement treats it as stopping.
+		require.True(t, poll(outageMax, func() bool {
+			result := c.Operate(t, 0, "placement", "transfer-leader", fmt.Sprint(tenantShard), "n3", "--wait")
+			if result.Code != 0 {
+				require.Contains(t, result.Stderr, "n3 cannot lead: it is drained, about to stop")
+			}
+			return result.Code == 0
+		}), "n3 never became able to lead")
 		require.Equal(t, 2, c.WaitLeader(t, tenantShard, outageMax))
 		p := startPulse(t, clusterKVs(t, c, 1))
 		checked := c.Operate(t, 0, "shard", "check")
