@@ -78,6 +78,20 @@ func TestWritesDoNotWaitForPeriodicFlushes(t *testing.T) {
 			g.put([]*host.Host{h}, "a", fmt.Sprint(i))
 		}
 		files.holding.Store(false)
-		close(<-files.held) // the store has started a flush by itself, because its memtable is old
+		close(<-files.held) // a flush has been running in the background
+	})
+}
+
+func TestAnIdleNodeFlushesItsLastWrites(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		_, _, files := startWithHeldFlushes(t)
+		defer files.holding.Store(false)
+		select {
+		case resume := <-files.held:
+			files.holding.Store(false)
+			close(resume)
+		case <-time.After(90 * time.Second):
+			t.Error("the write was not flushed")
+		}
 	})
 }

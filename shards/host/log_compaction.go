@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"github.com/flotillakv/flotilla/internal/waitlock"
 	"github.com/flotillakv/flotilla/shards"
@@ -20,6 +21,9 @@ const (
 	keptSmallEntries = 1024
 	// While the disk is nearly full, the limit on a log's size in bytes is divided by fullDiskLogDivisor.
 	fullDiskLogDivisor = 16
+	// unflushedAgeMax is how long an applied entry may be stored only in the log. Until the state is flushed, damage to the entry
+	// cannot be repaired, and a restart has to apply it again.
+	unflushedAgeMax = time.Minute
 )
 
 // logMaintenance keeps the Raft logs small and intact.
@@ -44,9 +48,12 @@ type logBounds struct {
 	unrepaired atomic.Bool
 }
 
-// boundLogs compacts the logs that have reached their limits, until ctx is done.
+// boundLogs compacts the logs that have reached their limits, and flushes old changes, until ctx is done.
 func (lm *logMaintenance) boundLogs(ctx context.Context) {
-	lm.forEachReplica(ctx, lm.cfg.MaintenanceInterval, func(s *shard) { lm.boundLog(ctx, s) })
+	lm.forEachReplica(ctx, lm.cfg.MaintenanceInterval, func(s *shard) {
+		_ = lm.Store().FlushOlderThan(unflushedAgeMax) // it fails only if the store is closed or has reported a fatal error
+		lm.boundLog(ctx, s)
+	})
 }
 
 // boundLog compacts a replica's log if it has grown too much, either in entries or in bytes. Both limits are needed, because a

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 
 	"google.golang.org/protobuf/proto"
 
@@ -111,17 +112,28 @@ func (sv *serving) serveBatch(ctx context.Context, s *shard, v *View, b *shards.
 // serveShort runs a query as a short read. It returns turns.ErrLong if the query turns out to be a long read.
 func (sv *serving) serveShort(ctx context.Context, v *View, b *shards.QueryBatch, i int) (proto.Message, error) {
 	q := &b.Queries[i]
-	switch q.Request.(type) {
+	switch req := q.Request.(type) {
 	case *flotillav1.GetRequest: // the most common query is always short
 		return v.serve(q, ctx.Err)
-	case *internalv1.ExportNamespace, *internalv1.ExportSmall: // background work, which gives way even to the tenant that it copies
-		return sv.scans.throttle(ctx.Err, func(pause func() error) (proto.Message, error) { return v.serve(q, pause) })
+	case *internalv1.ExportSmall:
+		return sv.backUp(ctx, v, q)
+	case *internalv1.ExportNamespace:
+		if req.GetWhole() {
+			return sv.backUp(ctx, v, q)
+		}
+		// A move must not wait for other scans, because the namespace accepts no writes during its last parts.
+		return v.serve(q, func() error { runtime.Gosched(); return nil })
 	}
 	if b.Tenant == tenancy.SystemTenant {
 		// The system's own queries must not wait for slots that tenants occupy.
 		return v.serve(q, ctx.Err)
 	}
 	return sv.readSlots.Briefly(ctx, b.Tenant, func(interrupted func() error) (proto.Message, error) { return sv.scan(v, q, interrupted) })
+}
+
+// backUp runs a query of a backup, which gives way even to the tenant that it copies.
+func (sv *serving) backUp(ctx context.Context, v *View, q *shards.Query) (proto.Message, error) {
+	return sv.scans.throttle(ctx.Err, func(pause func() error) (proto.Message, error) { return v.serve(q, pause) })
 }
 
 // scan runs a tenant's query that may read many rows. It throttles the query while other tenants are active (see scanPacer).

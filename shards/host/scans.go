@@ -30,7 +30,7 @@ const (
 //
 // A scan periodically checks whether it has been interrupted. From its first check on, it may run only while it holds one of a
 // limited number of CPU slots. At each check, it releases its slot, waits for a slot again, and yields its thread. A tenant's scans
-// are not throttled while it is the only one that uses the node. Exports for backups and moves always are.
+// are not throttled while it is the only one that uses the node. Backups always are.
 type scanPacer struct {
 	slots chan cpuSlot
 	yield func()

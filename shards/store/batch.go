@@ -116,10 +116,11 @@ func (b *Batch) Commit() error {
 	}
 
 	b.visible = true
-	now := time.Now()
-	s.garbage.note(b.shard.number, b.garbage, now)
+	s.garbage.note(b.shard.number, b.garbage, time.Now())
 	s.flusher.commits.Add(1)
-	if s.cfg.isFlushDue(uint64(bytes), s.recents.age(now)) {
+	if uint64(bytes) >= s.cfg.MemTableBytes/4*3 {
+		// The memtable is three quarters full, so start a flush now, before Pebble starts one by itself. The filter of recently
+		// written keys (see recents) is cleared only by the flushes that the store starts.
 		return s.flusher.begin()
 	}
 	return nil

@@ -32,8 +32,8 @@ type Config struct {
 	// which is enough for ten million keys.
 	HeadBytes int64
 
-	// MemTableBytes is the size of a memtable. A memtable is flushed when it is three quarters full, or a minute old. Writers
-	// block while memTablesMax memtables are full. Default: 32 MiB.
+	// MemTableBytes is the size of a memtable. A memtable is flushed when it is three quarters full. Writers block while
+	// memTablesMax memtables are full. Default: 32 MiB.
 	MemTableBytes uint64
 
 	// blobBytesMin is the size from which values are stored in blob files, and blobAge is the minimum age at which a blob file

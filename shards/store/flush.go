@@ -29,6 +29,19 @@ func (sh *Shard) Flush() error {
 	return sh.store.flush()
 }
 
+// FlushOlderThan starts a flush if the last one began longer ago than age, and something has been committed since. It does not
+// wait for the flush.
+func (s *Store) FlushOlderThan(age time.Duration) error {
+	if err := s.acquire(); err != nil {
+		return err
+	}
+	defer s.release()
+	if time.Since(s.recents.current().began) < age {
+		return nil
+	}
+	return s.flusher.begin()
+}
+
 func (s *Store) flush() error { return s.flusher.flush(nil, nil) }
 
 // flusher lets concurrent callers share flushes.
@@ -184,14 +197,4 @@ func (f *flusher) fail(err error) {
 	f.fatal = err
 	f.running.end(err)
 	f.waiting.end(err)
-}
-
-// memTableAgeMax limits how long a memtable receives writes. That bounds the part of the Raft logs that a restart has to replay,
-// and the obsolete rows that reads have to step over.
-const memTableAgeMax = time.Minute
-
-// isFlushDue reports whether a memtable of a given size and age should be flushed. The store starts a flush before Pebble would,
-// because the filter of recently written keys (see recents) is cleared only by the flushes that the store starts.
-func (c Config) isFlushDue(bytes uint64, age time.Duration) bool {
-	return bytes >= c.MemTableBytes/4*3 || age >= memTableAgeMax
 }

@@ -57,9 +57,6 @@ func (r *recents) commit(entries []overlayEntry, dropped []droppedNamespace, byt
 	return present.bytes.Add(int64(bytes)), commit()
 }
 
-// age returns the time since the last seal.
-func (r *recents) age(now time.Time) time.Duration { return now.Sub(r.current().began) }
-
 // current returns the generation to which new keys are added.
 func (r *recents) current() *recentKeys {
 	generations := *r.generations.Load()
@@ -88,7 +85,7 @@ func (r *recents) dropSealed() {
 type recentKeys struct {
 	words []atomic.Uint64 // the length is a power of two
 	bytes atomic.Int64    // bytes committed in this generation
-	began time.Time
+	began time.Time       // when the previous generation was sealed
 	// drops is set once the filter also contains the prefix of a dropped namespace.
 	drops atomic.Bool
 }
