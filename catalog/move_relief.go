@@ -56,6 +56,29 @@ func (st *store) hotTimeLeft(shard *internalv1.ShardRecord) time.Duration {
 	return 0
 }
 
+// NamespacesOnShard returns up to limit namespaces of a shard. Like EmptyShard, it scans one page of the cluster's namespaces from
+// the name after, so it can return none before the end. next is the position for the next call, or "" at the end.
+func (c *namespaceCatalog) NamespacesOnShard(
+	ctx context.Context, shard shards.ShardID, after string, limit int,
+) (ids []tenancy.NamespaceID, next string, err error) {
+	full := false
+	page := span{prefix: namespacesPrefix, after: after, limit: emptyPageMax}
+	more, err := listAs(ctx, c.store, page, func(name string, r record[*internalv1.NamespaceRecord]) error {
+		if full = len(ids) >= limit; full {
+			return nil
+		}
+		if r.message.GetShardId() == uint64(shard) {
+			ids = append(ids, tenancy.NamespaceID(r.message.GetId()))
+		}
+		next = name
+		return nil
+	})
+	if !more && !full {
+		next = ""
+	}
+	return ids, next, err
+}
+
 // MoveCandidate describes a namespace that placement might move.
 type MoveCandidate struct {
 	Tenant tenancy.TenantID
