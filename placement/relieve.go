@@ -17,6 +17,8 @@ import (
 const (
 	// lookupTimeout limits the lookup of one namespace, so that an unresponsive shard does not keep others from being relieved.
 	lookupTimeout = time.Second
+	// listPagesMax limits the catalog pages that one search for a shard's namespaces reads. lookupTimeout limits it too.
+	listPagesMax = 10
 	// adviceTimeout limits all lookups for an operator's request.
 	adviceTimeout = 3 * time.Second
 	// targetLagMax is how many log entries a replica may lag before its shard gets no more namespaces from hot shards.
@@ -30,6 +32,8 @@ type relief struct {
 	policy   plan.Policy
 	reliever plan.Reliever
 	checked  time.Time // the time of the last check
+	// after holds, for each shard, the position in the catalog at which the search for its namespaces continues.
+	after map[uint64]string
 }
 
 // WithPolicy sets the policy that defines a hot shard, and returns m. Call it before Run.
@@ -65,7 +69,10 @@ func (m *Mover) checkHotShards(ctx context.Context) error {
 		return err
 	}
 	candidates := make(map[uint64]catalog.MoveCandidate)
-	t, err := s.tenancy(ctx, view, candidates)
+	if m.relief.after == nil {
+		m.relief.after = make(map[uint64]string)
+	}
+	t, err := s.tenancy(ctx, view, candidates, m.relief.after)
 	if err != nil {
 		return err
 	}
@@ -91,7 +98,7 @@ func (s *Steering) HotShards(ctx context.Context, view plan.View, policy plan.Po
 	}
 	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
 	defer cancel()
-	t, err := s.tenancy(ctx, view, make(map[uint64]catalog.MoveCandidate))
+	t, err := s.tenancy(ctx, view, make(map[uint64]catalog.MoveCandidate), make(map[uint64]string))
 	if err != nil {
 		return []string{fmt.Sprintf("cannot examine the hot shards: %v", err)}
 	}
@@ -99,7 +106,10 @@ func (s *Steering) HotShards(ctx context.Context, view plan.View, policy plan.Po
 }
 
 // tenancy reads what the planner needs to know about namespaces. The namespaces that the planner looks up are added to candidates.
-func (s *Steering) tenancy(ctx context.Context, view plan.View, candidates map[uint64]catalog.MoveCandidate) (plan.Tenancy, error) {
+// Listing a shard's namespaces advances that shard's position in after.
+func (s *Steering) tenancy(
+	ctx context.Context, view plan.View, candidates map[uint64]catalog.MoveCandidate, after map[uint64]string,
+) (plan.Tenancy, error) {
 	states, err := s.catalog.ShardStates(ctx)
 	if err != nil {
 		return plan.Tenancy{}, err
@@ -138,7 +148,35 @@ func (s *Steering) tenancy(ctx context.Context, view plan.View, candidates map[u
 			MovedAt: c.MoveTime, Occupied: c.Occupied,
 		}, err == nil
 	}
+	t.List = func(shard uint64, limit int) (ids []uint64) {
+		ids, after[shard] = s.listNamespaces(ctx, shards.ShardID(shard), after[shard], limit)
+		return ids
+	}
 	return t, nil
+}
+
+// listNamespaces returns up to limit namespaces of a shard, and the position for the next call. The catalog has no index by shard,
+// so it scans from the position after, and wraps around at the end. If a read fails, it returns the namespaces found so far.
+func (s *Steering) listNamespaces(ctx context.Context, shard shards.ShardID, after string, limit int) (ids []uint64, next string) {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	fromStart := false
+	for range listPagesMax {
+		fromStart = fromStart || after == ""
+		page, position, err := s.catalog.NamespacesOnShard(ctx, shard, after, limit-len(ids))
+		if err != nil {
+			break
+		}
+		for _, id := range page {
+			if !slices.Contains(ids, uint64(id)) {
+				ids = append(ids, uint64(id))
+			}
+		}
+		if after = position; len(ids) == limit || after == "" && fromStart {
+			break
+		}
+	}
+	return ids, after
 }
 
 // healthyShards returns the shards that have a leader, and whose replicas have all reported and keep up. The reports tell an idle

@@ -21,6 +21,8 @@ import (
 type hotBench struct {
 	*moverBench
 	loads *Loads
+	// large makes "live" cause all of the load, with writes of 1 GiB.
+	large bool
 }
 
 func newHotBench(t *testing.T) *hotBench {
@@ -44,11 +46,15 @@ func (b *hotBench) lead() []catalog.Move {
 	directory := catalog.NewDirectory()
 	directory.Seed(&internalv1.Directory{Revision: 1, Nodes: map[string]*internalv1.NodeRecord{catalogtest.NodeID: {}}})
 	b.loads = NewLoads(directory, func(_ context.Context, node string) (*internalv1.LoadResponse, error) {
+		hot := &internalv1.ReplicaLoad{Shard: uint64(route.Shard), Leads: true, Applying: 0.9, Writes: 9000, Busiest: []*internalv1.NamespaceLoad{
+			{NamespaceId: 4711, Writes: 5000}, {NamespaceId: uint64(route.Namespace), Writes: 4000},
+		}}
+		if b.large {
+			hot.Writes, hot.AppliedBytes = 0.125, 1<<27
+			hot.Busiest = []*internalv1.NamespaceLoad{{NamespaceId: uint64(route.Namespace), Writes: 0.125, WrittenBytes: 1 << 27}}
+		}
 		return &internalv1.LoadResponse{NodeId: node, DiskFreeBytes: 1 << 40, Replicas: []*internalv1.ReplicaLoad{
-			{Shard: uint64(route.Shard), Leads: true, Applying: 0.9, Writes: 9000, Busiest: []*internalv1.NamespaceLoad{
-				{NamespaceId: 4711, Writes: 5000}, {NamespaceId: uint64(route.Namespace), Writes: 4000},
-			}},
-			{Shard: uint64(5 - route.Shard), Leads: true},
+			hot, {Shard: uint64(5 - route.Shard), Leads: true},
 		}}, nil
 	})
 	m := NewMover("here", leads("here"), b.Catalog, b.loads, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))
@@ -103,6 +109,44 @@ func TestANewLeaderDoesNotMoveANamespaceAgainWithinAnHour(t *testing.T) {
 	require.NoError(t, b.CancelMove(t.Context(), "acme", "live"))
 	b.turn(b.Catalog)
 	require.Empty(t, b.lead(), "an operator has canceled the move")
+}
+
+func TestAQuietNeighborLeavesALargeNamespace(t *testing.T) {
+	t.Parallel()
+	b := newHotBench(t)
+	b.large = true
+	for range 6 {
+		b.write("key")
+	}
+	hot := b.route("live").Shard
+	require.Equal(t, hot, b.route("n2").Shard)
+
+	moves := b.lead()
+	require.Len(t, moves, 1, b.advice())
+	require.Equal(t, "acme/n2", moves[0].Name())
+	require.Contains(t, moves[0].Record.GetReason(), "too large to move")
+	b.turn(b.Catalog)
+	require.Equal(t, 5-hot, b.route("n2").Shard)
+	require.Empty(t, b.lead())
+	require.Contains(t, b.advice(), "acme/live has the shard to itself")
+}
+
+func TestListNamespacesContinuesAndWrapsAround(t *testing.T) {
+	t.Parallel()
+	b := newHotBench(t)
+	_, err := b.CreateNamespaces(t.Context(), "acme", []string{"n3", "n4"}, tenancy.Limits{}.WithDefaults())
+	require.NoError(t, err)
+	shard := b.route("live").Shard
+	all, after := b.steering().listNamespaces(t.Context(), shard, "", 10)
+	require.Len(t, all, 3)
+	require.Empty(t, after)
+
+	ids, after := b.steering().listNamespaces(t.Context(), shard, "", 2)
+	require.Equal(t, all[:2], ids)
+	ids, after = b.steering().listNamespaces(t.Context(), shard, after, 2)
+	require.Equal(t, []uint64{all[2], all[0]}, ids)
+	ids, _ = b.steering().listNamespaces(t.Context(), shard, after, 10)
+	require.ElementsMatch(t, all, ids)
 }
 
 func TestNoReliefWhilePaused(t *testing.T) {

@@ -58,3 +58,12 @@ func (l ShardLoad) shares() []share {
 	})
 	return list
 }
+
+// unreportedMax returns an upper bound for the load of a namespace that is not among the busiest.
+func (l ShardLoad) unreportedMax() float64 {
+	rest, least := l.Utilization(), l.Utilization()
+	for _, ns := range l.shares() {
+		rest, least = rest-ns.load, ns.load
+	}
+	return max(min(rest, least), 0)
+}

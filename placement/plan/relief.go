@@ -12,9 +12,13 @@ import (
 //
 //	H1: a namespace leaves only a shard that was hot in each of the last reliefChecks checks, for a shard that was hot in none.
 //	H2: a namespace stays where it is for MoveCooldown after any move, even one that was aborted.
-//	H3: a move lowers the higher load of its two shards (see spreads), or leaves a dominant namespace with far fewer neighbors
-//	    (see isolates). A hot spot is never merely shifted.
+//	H3: a move lowers the higher load of its two shards (see spreads), leaves a dominant namespace with far fewer neighbors
+//	    (see isolates), or takes a neighbor of a dominant namespace that is too large to move to a shard that stays cool (see
+//	    evacuates). A hot spot is never merely shifted.
 //	H4: the target has all its voters, on healthy nodes that have capacity for the namespace.
+//
+// They apply to quiet neighbors too, as do reliefMovesMax and movedBytesMax. The work per check and hot shard is bounded: the
+// planner looks up only the busiest namespaces and listedMax others.
 
 const (
 	// ReliefInterval is the time between two calls of Reliever.Check.
@@ -29,6 +33,13 @@ const (
 	// movedBytesMax is the size of the largest namespace that is moved automatically. Copying more would add load to a hot shard
 	// for a long time.
 	movedBytesMax = 4 << 30
+	// assumedWriteBytes is the assumed size of a revision if the load reports show no writes to its namespace.
+	assumedWriteBytes = 1 << 10
+	// neighborsMax is the largest number of neighbors that are moved away from a namespace. At reliefMovesMax moves per
+	// reliefChecks checks, that takes five hours or more. Beyond it, an operator must move the one large namespace instead.
+	neighborsMax = 1000
+	// listedMax limits the namespaces of a shard that one check lists. It exceeds reliefMovesMax, because some cannot move.
+	listedMax = 2 * reliefMovesMax
 	// isolationGain is the factor by which a move must reduce the number of a dominant namespace's neighbors.
 	isolationGain = 4
 )
@@ -41,7 +52,7 @@ const (
 	reliefGain = 0.25
 	// quietShard is a load that is too small to matter when a target is chosen for a dominant namespace.
 	quietShard = 0.125
-	// leastShare is the smallest load that is worth a move.
+	// leastShare is the smallest load that is worth a move to reduce the load of a shard.
 	leastShare = 0.025
 )
 
@@ -53,8 +64,12 @@ type Tenancy struct {
 	Moves int
 	// Blocked explains why no namespace may be moved automatically. It is empty if they may.
 	Blocked string
-	// Namespace looks up a namespace, and reports whether that succeeded. It is called only for busy namespaces of hot shards.
+	// Namespace looks up a namespace, and reports whether that succeeded. It is called only for namespaces of hot shards.
 	Namespace func(id uint64) (NamespaceInfo, bool)
+	// List returns up to limit namespaces of a shard, and may return fewer to bound its work. Successive checks must get different
+	// namespaces until all have been listed, so that those that cannot move do not hide the others. It is called at most once per
+	// check and shard. If it is nil, only the namespaces in the load reports move.
+	List func(shard uint64, limit int) []uint64
 }
 
 // DataShard describes the namespaces of a shard.
@@ -178,6 +193,7 @@ type heat struct {
 	group  *group
 	load   float64
 	shares []share
+	listed bool // whether shares includes the result of Tenancy.List
 }
 
 func newSurvey(v View, p Policy, t Tenancy) *survey {
@@ -204,7 +220,7 @@ func (s *survey) split() (hot, others []*heat) {
 }
 
 // relieve plans a limited number of moves from the sources to the targets. Dominant namespaces choose first, so that other moves
-// do not use up the empty shards.
+// do not use up the empty shards. Quiet neighbors come last, because moving them does not reduce the load.
 func (s *survey) relieve(sources, targets []*heat, limit int) (moves []Relief) {
 	for _, helps := range []rule{s.isolates, s.spreads} {
 		for _, from := range sources {
@@ -218,6 +234,17 @@ func (s *survey) relieve(sources, targets []*heat, limit int) (moves []Relief) {
 					"shard %d is hot at %s load, and the namespace causes %s of that", from.id, percent(before), percent(ns.load/before))})
 				s.shift(ns, from, to)
 			}
+		}
+	}
+	for _, from := range sources {
+		for len(moves) < limit {
+			ns, to := s.findNeighbor(from, targets)
+			if to == nil {
+				break
+			}
+			moves = append(moves, Relief{ns.namespace, from.id, to.id, fmt.Sprintf(
+				"shard %d is hot at %s load, and its busiest namespace is too large to move", from.id, percent(from.group.load.Utilization()))})
+			s.shift(ns, from, to)
 		}
 	}
 	return moves
@@ -239,7 +266,7 @@ func (s *survey) find(from *heat, targets []*heat, helps rule) (share, *heat) {
 	for _, ns := range from.shares {
 		var best *heat
 		for _, to := range targets {
-			if ns.load < leastShare*s.hot || to.load >= s.hot || !helps(ns, from, to) || best != nil && s.compareTargets(ns, from, to, best) >= 0 {
+			if to.load >= s.hot || !helps(ns, from, to) || best != nil && s.compareTargets(ns, from, to, best) >= 0 {
 				continue
 			}
 			if s.pinned(ns, from) != "" {
@@ -256,21 +283,65 @@ func (s *survey) find(from *heat, targets []*heat, helps rule) (share, *heat) {
 	return share{}, nil
 }
 
+// findNeighbor is find for the neighbors of a dominant namespace that is too large to move. It lists the shard's namespaces only
+// if none in the load report can move, and a target is available.
+func (s *survey) findNeighbor(from *heat, targets []*heat) (share, *heat) {
+	if from.load < s.hot || from.Namespaces <= 1 || from.Namespaces > neighborsMax+1 || !s.hasLargeDominant(from) {
+		return share{}, nil
+	}
+	if ns, to := s.find(from, targets, s.evacuates); to != nil || from.listed || s.tenancy.List == nil {
+		return ns, to
+	}
+	load := from.group.load.unreportedMax()
+	if !slices.ContainsFunc(targets, func(to *heat) bool { return s.staysCool(to, load) && s.obstacle(from, to, 0) == "" }) {
+		return share{}, nil
+	}
+	from.listed = true
+	for _, id := range s.tenancy.List(from.id, listedMax) {
+		if !slices.ContainsFunc(from.group.load.Busiest, func(ns NamespaceLoad) bool { return ns.ID == id }) {
+			from.shares = append(from.shares, share{namespace: id, load: load})
+		}
+	}
+	return s.find(from, targets, s.evacuates)
+}
+
+// hasLargeDominant reports whether a shard has a dominant namespace that is too large to move.
+func (s *survey) hasLargeDominant(h *heat) bool {
+	return len(h.shares) > 0 && h.isDominatedBy(h.shares[0]) && s.isTooLarge(h.shares[0], h)
+}
+
+// isTooLarge reports whether a namespace is still on a shard, and is too large to move.
+func (s *survey) isTooLarge(ns share, on *heat) bool {
+	info := s.lookUp(ns.namespace)
+	return info != nil && info.Shard == on.id && s.sizeOf(ns) > movedBytesMax
+}
+
 // A rule reports whether moving a namespace between two shards is an improvement (H3).
 type rule func(ns share, from, to *heat) bool
 
 // isolates is the rule for a dominant namespace. It takes its load along, so the move only helps its neighbors. The target must
 // have far fewer of them, and they must not be busier than those that it leaves.
 func (s *survey) isolates(ns share, from, to *heat) bool {
-	return from.isDominatedBy(ns) && from.Namespaces > max(isolationGain*to.Namespaces, 1) && to.load <= from.load-ns.load+quietShard*s.hot
+	return s.isBusy(ns) && from.isDominatedBy(ns) && from.Namespaces > max(isolationGain*to.Namespaces, 1) &&
+		to.load <= from.load-ns.load+quietShard*s.hot
 }
 
 // spreads is the rule that divides a shard's load. If the target would become hot, a dominant namespace stays, and the others
 // leave instead.
 func (s *survey) spreads(ns share, from, to *heat) bool {
 	after := to.load + ns.load
-	return after <= from.load-reliefGain*s.hot && (after < s.hot || !from.isDominatedBy(ns))
+	return s.isBusy(ns) && after <= from.load-reliefGain*s.hot && (after < s.hot || !from.isDominatedBy(ns))
 }
+
+// evacuates is the rule for the neighbors of a dominant namespace that is too large to move. The shard stays hot, so the move only
+// helps the neighbor, however quiet it is.
+func (s *survey) evacuates(ns share, from, to *heat) bool {
+	return !from.isDominatedBy(ns) && s.staysCool(to, ns.load)
+}
+
+func (s *survey) staysCool(h *heat, added float64) bool { return h.load+added < coolShard*s.hot }
+
+func (s *survey) isBusy(ns share) bool { return ns.load >= leastShare*s.hot }
 
 func (h *heat) isDominatedBy(ns share) bool { return ns.load > h.load/2 }
 
@@ -299,7 +370,7 @@ func (s *survey) lookUp(id uint64) *NamespaceInfo {
 // sizeOf estimates the bytes that moving a namespace copies. Its lookup must have succeeded.
 func (s *survey) sizeOf(ns share) uint64 {
 	info := s.lookUp(ns.namespace)
-	return info.Bytes + uint64(float64(info.Revisions)*ns.writeBytes)
+	return info.Bytes + uint64(float64(info.Revisions)*cmp.Or(ns.writeBytes, assumedWriteBytes))
 }
 
 // pinned explains why a namespace cannot leave a shard now, or returns "" if it can.
@@ -313,12 +384,16 @@ func (s *survey) pinned(ns share, from *heat) string {
 	case info.Occupied:
 		return info.Name + " is being backed up or moved"
 	case s.sizeOf(ns) > movedBytesMax:
-		return fmt.Sprintf("%s has more than %d GiB with its history, and moves only with `flotilla placement move-namespace`", info.Name, movedBytesMax>>30)
+		return tooLarge(info.Name) + ", and moves only with `flotilla placement move-namespace`"
 	case !info.MovedAt.IsZero() && s.view.Now.Sub(info.MovedAt).Abs() < MoveCooldown: // a wrong clock must not pin it for good
 		return info.Name + " was moved, or failed to move, less than an hour ago"
 	default:
 		return ""
 	}
+}
+
+func tooLarge(name string) string {
+	return fmt.Sprintf("%s has more than %d GiB with its history", name, movedBytesMax>>30)
 }
 
 // unfit implements survey.obstacle (H4).

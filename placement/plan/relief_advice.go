@@ -3,6 +3,7 @@ package plan
 import (
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // HotShards returns a sentence for each shard that is hot at the moment, hottest first. It says what placement will do about the
@@ -37,8 +38,12 @@ func (s *survey) advise(from *heat, targets []*heat) string {
 
 	s.obstacle = s.unfit
 	if ns, to := s.findAny(from, targets); to != nil {
+		advice := s.lookUp(ns.namespace).Name + " will move to another shard if the load lasts"
+		if !s.isolates(ns, from, to) && !s.spreads(ns, from, to) {
+			advice = tooLarge(busiest.Name) + ", so its neighbors will move to other shards if the load lasts"
+		}
 		s.shift(ns, from, to) // the next hot shard must not count on the same capacity
-		return fmt.Sprintf("%s will move to another shard if the load lasts", s.lookUp(ns.namespace).Name)
+		return advice
 	}
 	s.obstacle = noObstacle
 	if ns, to := s.findAny(from, targets); to != nil {
@@ -54,7 +59,36 @@ func (s *survey) advise(from *heat, targets []*heat) string {
 		}
 		return "the other shards have no capacity to spare: " + what
 	}
-	if len(from.shares) > 0 && from.shares[0].load >= leastShare*s.hot {
+	return s.adviseWithoutMoves(from)
+}
+
+// adviseWithoutMoves explains why no namespace would leave a shard, even if there were an empty shard.
+func (s *survey) adviseWithoutMoves(from *heat) string {
+	const byHand = "to a new shard (`flotilla shard add`, then `flotilla placement move-namespace`)"
+	var large []string
+	for _, ns := range from.shares {
+		if s.isBusy(ns) && s.isTooLarge(ns, from) {
+			large = append(large, s.lookUp(ns.namespace).Name)
+		}
+	}
+	switch {
+	case len(large) > 1:
+		return fmt.Sprintf("%s each have more than %d GiB with their history: move one of them %s",
+			strings.Join(large, ", "), movedBytesMax>>30, byHand)
+	case len(large) == 1 && s.hasLargeDominant(from):
+		if from.Namespaces > neighborsMax+1 {
+			return fmt.Sprintf("%s, and more than %d neighbors: move it %s", tooLarge(large[0]), neighborsMax, byHand)
+		}
+		for _, ns := range from.shares[1:] {
+			if info := s.lookUp(ns.namespace); info != nil && info.Shard != from.id {
+				continue // no longer a neighbor
+			}
+			if reason := s.pinned(ns, from); reason != "" {
+				return tooLarge(large[0]) + ", and a neighbor cannot move either: " + reason
+			}
+		}
+		return tooLarge(large[0]) + ", and the search for neighbors that can move continues"
+	case len(from.shares) > 0 && s.isBusy(from.shares[0]):
 		if reason := s.pinned(from.shares[0], from); reason != "" {
 			return reason
 		}
@@ -66,5 +100,8 @@ func (s *survey) findAny(from *heat, targets []*heat) (share, *heat) {
 	if ns, to := s.find(from, targets, s.isolates); to != nil {
 		return ns, to
 	}
-	return s.find(from, targets, s.spreads)
+	if ns, to := s.find(from, targets, s.spreads); to != nil {
+		return ns, to
+	}
+	return s.findNeighbor(from, targets)
 }

@@ -19,9 +19,13 @@ import (
 
 const (
 	hotShard = 0.4
-	// worldTick is the interval at which nodes measure their load, and moveTime is how long one move takes.
+	// worldTick is the interval at which nodes measure their load. A move takes at least that long.
 	worldTick = 5 * time.Second
-	moveTime  = 20 * time.Second
+	// historyTicks is how long a namespace keeps its history.
+	historyTicks = int(time.Hour / worldTick)
+	// copyRate is the assumed speed of a move in bytes per second: one part of 256 KiB about every 5 ms. A move copies the data,
+	// the history, and everything that is written until it has caught up.
+	copyRate = 50e6
 )
 
 // world simulates namespaces on the shards of a cluster. Like real nodes, it reports moving averages, and only the busiest
@@ -39,32 +43,62 @@ type world struct {
 	// aborts is set if all moves fail.
 	aborts bool
 
+	// listed has the last namespace that was listed on each shard.
+	listed map[uint64]uint64
+
 	pending []*pendingMove
 	moves   []time.Duration // when each move began
 }
 
 // space is a simulated namespace.
 type space struct {
-	id, shard        uint64
-	demand           demand
-	bytes, revisions uint64
-	occupied         bool
-	movedAt          time.Time
+	id, shard uint64
+	demand    demand
+	bytes     uint64
+	occupied  bool
+	movedAt   time.Time
+	// history has the writes of each tick in the last hour, oldest first, and retained is their sum.
+	history  []written
+	retained written
 	// averages has its reported traffic on each shard, by ID, which fades after it has left.
 	averages []plan.NamespaceLoad
 }
 
+type written struct{ revisions, bytes uint64 }
+
+// write adds one tick of traffic to the history, and compacts the revisions that are older than an hour.
+func (ns *space) write(rate plan.NamespaceLoad) {
+	added := written{uint64(rate.Writes * worldTick.Seconds()), uint64(rate.WrittenBytes * worldTick.Seconds())}
+	var expired written
+	if ns.history = append(ns.history, added); len(ns.history) > historyTicks {
+		expired, ns.history = ns.history[0], ns.history[1:]
+	}
+	ns.retained.revisions += added.revisions - expired.revisions
+	ns.retained.bytes += added.bytes - expired.bytes
+}
+
+// fillHistory gives a namespace the history of an hour at its initial demand.
+func (ns *space) fillHistory() {
+	for range historyTicks {
+		ns.write(ns.demand(0))
+	}
+}
+
 type pendingMove struct {
 	plan.Relief
-	left time.Duration
+	left float64 // the bytes that remain to be copied
 }
 
 // A demand returns a namespace's traffic at a time.
 type demand func(at time.Duration) plan.NamespaceLoad
 
-// writes, reads and largeReads return a steady demand for a fraction of a shard's capacity.
+// writes, largeWrites, reads and largeReads return a steady demand for a fraction of a shard's capacity.
 func writes(load float64) demand {
 	return steady(plan.NamespaceLoad{Writes: 1, WrittenBytes: 300}, load)
+}
+
+func largeWrites(load float64) demand {
+	return steady(plan.NamespaceLoad{Writes: 1, WrittenBytes: 4 << 10}, load)
 }
 
 func reads(load float64) demand { return steady(plan.NamespaceLoad{Reads: 1, ReadBytes: 300}, load) }
@@ -112,7 +146,7 @@ func newWorld(t require.TestingT, nodes, dataShards int) *world {
 	for i := range view.Nodes {
 		view.Nodes[i].Load = &plan.NodeLoad{Processor: 0.3, DiskBytes: 1 << 40}
 	}
-	return &world{t: t, view: view, background: make(map[uint64]float64)}
+	return &world{t: t, view: view, background: make(map[uint64]float64), listed: make(map[uint64]uint64)}
 }
 
 func (w *world) add(shard uint64, demands ...demand) {
@@ -157,22 +191,26 @@ func (w *world) begin(moves []plan.Relief) {
 		require.False(w.t, ns.occupied)
 		require.GreaterOrEqual(w.t, w.view.Now.Sub(ns.movedAt).Abs(), time.Hour, "namespace %d moves again at %v", ns.id, w.now)
 		ns.occupied = true
-		w.pending, w.moves = append(w.pending, &pendingMove{m, moveTime}), append(w.moves, w.now)
+		w.pending, w.moves = append(w.pending, &pendingMove{m, float64(ns.bytes + ns.retained.bytes)}), append(w.moves, w.now)
 	}
 	require.LessOrEqual(w.t, len(w.pending), 8)
 }
 
 func (w *world) carryOut() {
-	for _, m := range w.pending[:min(len(w.pending), 2)] {
-		if m.left -= worldTick; m.left == 0 {
-			ns := w.spaces[m.Namespace-1]
+	for i, m := range w.pending {
+		ns := w.spaces[m.Namespace-1]
+		m.left += ns.demand(w.now).WrittenBytes * worldTick.Seconds()
+		if i >= 2 {
+			continue
+		}
+		if m.left -= copyRate * worldTick.Seconds(); m.left <= 0 {
 			ns.occupied, ns.movedAt = false, w.view.Now
 			if !w.aborts {
 				ns.shard = m.To
 			}
 		}
 	}
-	w.pending = slices.DeleteFunc(w.pending, func(m *pendingMove) bool { return m.left == 0 })
+	w.pending = slices.DeleteFunc(w.pending, func(m *pendingMove) bool { return m.left <= 0 })
 }
 
 func (w *world) measure() {
@@ -184,6 +222,7 @@ func (w *world) measure() {
 			}
 		}
 		ns.averages[ns.shard] = plus(ns.averages[ns.shard], part, ns.demand(w.now))
+		ns.write(ns.demand(w.now))
 	}
 }
 
@@ -215,8 +254,18 @@ func (w *world) tenancy() plan.Tenancy {
 	t.Namespace = func(id uint64) (plan.NamespaceInfo, bool) {
 		ns := w.spaces[id-1]
 		return plan.NamespaceInfo{
-			Name: fmt.Sprint("t/", id), Shard: ns.shard, Bytes: ns.bytes, Revisions: ns.revisions, MovedAt: ns.movedAt, Occupied: ns.occupied,
+			Name: fmt.Sprint("t/", id), Shard: ns.shard, Bytes: ns.bytes, Revisions: ns.retained.revisions,
+			MovedAt: ns.movedAt, Occupied: ns.occupied,
 		}, true
+	}
+	t.List = func(shard uint64, limit int) (ids []uint64) {
+		after := w.listed[shard]
+		for _, ns := range slices.Concat(w.spaces[after:], w.spaces[:after]) {
+			if ns.shard == shard && len(ids) < limit {
+				ids, w.listed[shard] = append(ids, ns.id), ns.id
+			}
+		}
+		return ids
 	}
 	if w.edit != nil {
 		w.edit(&t)
@@ -242,25 +291,38 @@ func (w *world) relieved() bool {
 	})
 }
 
-// twoHotShards lists the namespaces that make shards 2 and 3 hot in each scenario.
-func twoHotShards() map[string][2][]demand {
+// hotScenario lists the namespaces that make shards 2 and 3 hot.
+type hotScenario struct {
+	second, third []demand
+	// prepare, if set, changes the first of these namespaces before the simulation starts.
+	prepare func(*space)
+}
+
+func twoHotShards() map[string]hotScenario {
 	several := func(kind func(float64) demand) []demand { return []demand{kind(0.3), kind(0.25), kind(0.2)} }
 	many := slices.Repeat([]demand{writes(0.08)}, 10)
-	return map[string][2][]demand{
-		"several writers":        {several(writes), several(writes)},
-		"many small writers":     {many, many},
-		"dominant writers":       {{writes(0.9)}, {writes(0.7)}},
-		"a dominant and several": {{writes(0.9)}, several(writes)},
-		"several readers":        {several(reads), several(reads)},
-		"large responses":        {{largeReads(0.9)}, several(largeReads)},
+	return map[string]hotScenario{
+		"several writers":                  {several(writes), several(writes), nil},
+		"many small writers":               {many, many, nil},
+		"dominant writers":                 {[]demand{writes(0.9)}, []demand{writes(0.7)}, nil},
+		"a dominant and several":           {[]demand{writes(0.9)}, several(writes), nil},
+		"several readers":                  {several(reads), several(reads), nil},
+		"large responses":                  {[]demand{largeReads(0.9)}, several(largeReads), nil},
+		"dominant writers of large values": {[]demand{largeWrites(0.9)}, []demand{largeWrites(0.5)}, nil},
+		"large values and busy neighbors":  {[]demand{largeWrites(0.9), writes(0.1), reads(0.2)}, several(writes), nil},
+		"a long history at the start":      {[]demand{writes(0.9)}, []demand{writes(0.7)}, (*space).fillHistory},
+		"too much data at the start":       {[]demand{reads(0.9)}, several(reads), func(ns *space) { ns.bytes = 5 << 30 }},
 	}
 }
 
 // hotWorld returns a cluster of 16 data shards, of which two are hot, twelve are quiet and two are unused.
-func hotWorld(t require.TestingT, hot [2][]demand) *world {
+func hotWorld(t require.TestingT, hot hotScenario) *world {
 	w := newWorld(t, 6, 16)
-	w.add(2, hot[0]...)
-	w.add(3, hot[1]...)
+	w.add(2, hot.second...)
+	w.add(3, hot.third...)
+	if hot.prepare != nil {
+		hot.prepare(w.spaces[0])
+	}
 	for shard := range uint64(14) {
 		w.addQuiet(2+shard, 5)
 	}
@@ -288,6 +350,26 @@ func TestTwoHotShardsAreRelievedInTenMinutes(t *testing.T) {
 	}
 }
 
+// Most of the neighbors are in no load report. Those that are listed first cannot move, and must not hide the others.
+func TestAllNeighborsOfALargeNamespaceLeave(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 3, 3)
+	w.add(2, largeWrites(0.9))
+	w.addQuiet(2, 100)
+	for _, ns := range w.spaces[1:41] {
+		ns.occupied = true
+	}
+	w.run(40 * time.Minute)
+	require.Len(t, w.moves, 60)
+	for _, ns := range w.spaces[1:41] {
+		ns.occupied = false
+	}
+	w.run(30 * time.Minute)
+	require.True(t, w.relieved())
+	require.Len(t, w.moves, 100)
+	require.Contains(t, plan.HotShards(w.view, plan.Policy{}, w.tenancy())[0], "t/1 has the shard to itself")
+}
+
 func TestBurstsCauseNoMoves(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3, 4)
@@ -311,7 +393,7 @@ func TestAFluctuatingShardIsNoTarget(t *testing.T) {
 func TestAFailedMoveIsNotRepeatedAtOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3, 2)
-	w.add(2, writes(0.8))
+	w.add(2, reads(0.8))
 	w.addQuiet(2, 3)
 	w.aborts = true
 	w.run(3 * time.Hour)
@@ -323,7 +405,7 @@ func drawWorld(t *rapid.T, vary func(w *world, d demand) demand) *world {
 	shards := rapid.IntRange(1, 8).Draw(t, "shards")
 	w := newWorld(t, 3, shards)
 	for range rapid.IntRange(1, 20).Draw(t, "namespaces") {
-		kind := rapid.SampledFrom([]func(float64) demand{writes, reads, largeReads}).Draw(t, "kind")
+		kind := rapid.SampledFrom([]func(float64) demand{writes, largeWrites, reads, largeReads}).Draw(t, "kind")
 		load := rapid.SampledFrom([]float64{0.0001, 0.01, 0.05, 0.1, 0.15, 0.2, 0.3, 0.39, 0.45, 0.9}).Draw(t, "load")
 		w.add(uint64(2+rapid.IntRange(0, shards-1).Draw(t, "shard")), vary(w, kind(load)))
 	}

@@ -88,8 +88,6 @@ func TestReliefAndAdvice(t *testing.T) {
 		"one busy neighbor":          {func(w *world) { w.add(3, reads(0.2)) }, "add a shard"},
 		"no shard and no CPU":        {func(w *world) { w.addQuiet(3, 10); busyNodes(w) }, "add nodes, and then add a shard"},
 		"no neighbors":               {func(w *world) { w.spaces = w.spaces[:1] }, "t/1 has the shard to itself"},
-		"much data":                  {func(w *world) { w.spaces[0].bytes = 5 << 30 }, "t/1 has more than 4 GiB"},
-		"a long history":             {func(w *world) { w.spaces[0].revisions = 50e6 }, "t/1 has more than 4 GiB"},
 		"a recent move":              {func(w *world) { w.spaces[0].movedAt = w.view.Now }, "less than an hour ago"},
 		"a backup":                   {func(w *world) { w.spaces[0].occupied = true }, "t/1 is being backed up"},
 		"compaction is the cause":    {func(w *world) { w.spaces[0].demand, w.background[2] = writes(0.0001), 0.8 }, "no single namespace"},
@@ -109,7 +107,7 @@ func TestReliefAndAdvice(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, 4, 2)
-			w.add(2, writes(0.8))
+			w.add(2, reads(0.8)) // a writer would become too large to move
 			w.addQuiet(2, 10)
 			tt.change(w)
 			w.run(90 * time.Second)
@@ -125,6 +123,60 @@ func TestReliefAndAdvice(t *testing.T) {
 			} else {
 				require.Empty(t, w.moves)
 			}
+		})
+	}
+}
+
+// In each case, shard 2 has a dominant namespace that is too large to move and two idle neighbors, and shard 3 is the only other
+// data shard.
+func TestNeighborsOfALargeNamespace(t *testing.T) {
+	t.Parallel()
+	neighbors := func(change func(*world, *space)) func(*world) {
+		return func(w *world) {
+			change(w, w.spaces[1])
+			change(w, w.spaces[2])
+		}
+	}
+	shard := func(id uint64, s plan.DataShard) func(*world) {
+		return func(w *world) { w.edit = func(t *plan.Tenancy) { t.Shards[id] = s } }
+	}
+	const (
+		large    = "t/1 has more than 4 GiB with its history, "
+		willMove = large + "so its neighbors will move"
+		pinned   = large + "and a neighbor cannot move either: t/2 "
+	)
+	for name, tt := range map[string]struct {
+		change func(*world)
+		advice string
+		moves  int
+	}{
+		"an unused shard":    {func(*world) {}, willMove, 2},
+		"a crowded shard":    {func(w *world) { w.addQuiet(3, 50) }, willMove, 2},
+		"a warm shard":       {func(w *world) { w.add(3, reads(0.39)) }, "no capacity to spare: add a shard", 0},
+		"a halted replica":   {shard(3, plan.DataShard{Degraded: true}), "t/2 could move to shard 3, but it has no leader", 0},
+		"the most neighbors": {shard(2, plan.DataShard{Namespaces: 1001}), willMove, 2},
+		"too many neighbors": {shard(2, plan.DataShard{Namespaces: 1002}), large + "and more than 1000 neighbors: move it to a new shard", 0},
+		"recent moves":       {neighbors(func(w *world, ns *space) { ns.movedAt = w.view.Now }), pinned + "was moved", 0},
+		"much data":          {neighbors(func(_ *world, ns *space) { ns.bytes = 5 << 30 }), pinned + "has more than 4 GiB", 0},
+		"long histories":     {neighbors(func(_ *world, ns *space) { ns.retained.revisions = 50e6 }), pinned + "has more than 4 GiB", 0},
+		"no listing":         {func(w *world) { w.edit = func(t *plan.Tenancy) { t.List = nil } }, large + "and the search", 0},
+		"moves are blocked":  {func(w *world) { w.edit = func(t *plan.Tenancy) { t.Blocked = "it is paused" } }, "it is paused", 0},
+		"two large writers":  {func(w *world) { w.add(2, largeWrites(0.5)) }, willMove, 2},
+		"no dominant writer": {
+			func(w *world) { w.add(2, largeWrites(0.8), largeWrites(0.7)) },
+			"t/1, t/4, t/5 each have more than 4 GiB with their history: move one of them to a new shard", 0,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t, 3, 2)
+			w.add(2, largeWrites(0.9), writes(0), writes(0))
+			tt.change(w)
+			w.run(2 * time.Minute)
+			require.Contains(t, plan.HotShards(w.view, plan.Policy{}, w.tenancy())[0], tt.advice)
+			w.run(20 * time.Minute)
+			require.Len(t, w.moves, tt.moves)
+			require.EqualValues(t, 2, w.spaces[0].shard)
 		})
 	}
 }
