@@ -358,6 +358,20 @@ test-applications: program $(LAST_RELEASE) ## Run Patroni, Traefik and CoreDNS t
 release: ## Build archives, packages, images and checksums from the last commit, in bin/release
 	cd ops/release && GOTOOLCHAIN=$(RELEASE_GO) $(GO) run . -platforms $(PLATFORMS) $(abspath $(RELEASE_DIR))
 
+.PHONY: release-binary
+release-binary: ## Build only the release's flotilla binary for this machine, in bin/release-binary
+	cd ops/release && GOTOOLCHAIN=$(RELEASE_GO) $(GO) run . -binary-only $(CURDIR)/bin/release-binary
+
+# Calls that were sampled only once (10 ms) are noise.
+.PHONY: hot-calls
+hot-calls: program ## Profile the server under load, and list the calls that release builds optimize in ops/release/hot_calls.txt
+	@set -e; profiles=$$(mktemp -d); trap 'rm -rf "$$profiles"' EXIT; \
+	$(GO) -C tests/bench run . -flotilla $(abspath $(PROGRAM)) -before $(abspath $(PROGRAM)) -profile "$$profiles" \
+		-keys 300000 -callers 512 -workloads put,get,txn,lock,load -rounds 1; \
+	$(GO) tool pprof -proto "$$profiles"/*-server.pprof > "$$profiles/merged"; \
+	$(GO) tool preprofile -i "$$profiles/merged" | \
+		awk 'NR == 1 { print; next } { call = call $$0 "\n" } NR % 3 == 1 { if ($$2 > 1) printf "%s", call; call = "" }' > ops/release/hot_calls.txt
+
 .PHONY: test-release
 test-release: opentofu ## Build a release twice, then install and run its artifacts; needs root on Debian
 	@$(call need,debootstrap,debootstrap)

@@ -101,11 +101,21 @@ func (s *source) linkFlags() string {
 	return "-ldflags=-s -w -buildid= -X " + module + "/ops/version.released=" + s.commit
 }
 
+// compile builds the packages that match a pattern. out is a file, or a directory that ends with a slash.
+func (s *source) compile(ctx context.Context, env []string, pattern, out string) error {
+	pgo, err := s.pgoFlag()
+	if err != nil {
+		return err
+	}
+	_, err = output(ctx, s.root, env, "go", "build", pgo, s.linkFlags(), "-o", out, pattern)
+	return err
+}
+
 // build builds the programs, and finds what they are made of.
 func (s *source) build(ctx context.Context, p platform) (b build, err error) {
 	b.platform = p
 	dir, env := filepath.Join(s.work, p.os+"_"+p.arch), goEnv("GOOS="+p.os, "GOARCH="+p.arch)
-	if _, err := output(ctx, s.root, env, "go", "build", s.linkFlags(), "-o", dir+"/", "./ops/cmd/..."); err != nil {
+	if err := s.compile(ctx, env, "./ops/cmd/...", dir+"/"); err != nil {
 		return b, err
 	}
 	if b.programs, err = readFiles(os.DirFS(dir), ".", "", modeProgram); err != nil {
