@@ -56,10 +56,15 @@ func TestUpgrade(t *testing.T) {
 	}
 	versions := []string{before, before, before}
 	replace := func(i int, program string) {
-		if ofFirstRelease := stored == nil && versions[i] == before; !ofFirstRelease {
+		switch {
+		case versions[i] != before:
 			c.Nodes[i].Stop(t)
-		} else {
+		case stored == nil: // the first release
 			stopReleased(t, c.Nodes[i])
+		default:
+			if code, _ := c.Nodes[i].End(t, false); code != 0 {
+				require.Regexp(t, slowStop, c.Nodes[i].Output())
+			}
 		}
 		c.Nodes[i].Home.Program, versions[i] = program, program
 		c.Nodes[i].Start(t)
@@ -280,11 +285,14 @@ func releasedProgram(t *testing.T) string {
 	return before
 }
 
+// slowStop is the last message of a released version that has waited too long for an LSM compaction. See docs/operate/upgrades.md.
+const slowStop = `it hung while stopping the store; acknowledged writes are on disk\s*$`
+
 // stopReleased stops a node of a released version. As docs/operate/upgrades.md says, the first release can panic while it stops.
 func stopReleased(t *testing.T, node *process.Process) {
 	t.Helper()
 	if code, _ := node.End(t, false); code != 0 {
-		require.Regexp(t, `panic: .* (stream failed|recover failed: .*stopped by the caller)`, node.Output())
+		require.Regexp(t, `panic: .* (stream failed|recover failed: .*stopped by the caller)|`+slowStop, node.Output())
 	}
 }
 
