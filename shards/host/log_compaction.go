@@ -143,8 +143,7 @@ func (lm *logMaintenance) compactLog(ctx context.Context, s *shard, plan engine.
 	// Read these values before the compaction, because the engine may delete entries before its call returns.
 	bytes, index, first := s.replica.AppliedBytes(), s.replica.AppliedIndex(), s.firstLogIndex()
 	result := Shortened{Replica: s.replicaID, Durable: index}
-	// The engine flushes too, but it has to exit the process if that fails. A disk that is full or failing is noticed here first.
-	if err := lm.Store().Flush(ctx); err != nil {
+	if err := lm.flushAhead(ctx); err != nil {
 		return result, fmt.Errorf("the state cannot be written: %w", err)
 	}
 
@@ -163,6 +162,16 @@ func (lm *logMaintenance) compactLog(ctx context.Context, s *shard, plan engine.
 	s.metrics.snapshots.Inc()
 	result.Durable, result.Dropped = durable, plan.Deletes(first, durable)
 	return result, nil
+}
+
+// flushAhead flushes the state before a log compaction. The engine flushes too, but it has to exit the process if that fails, so a
+// disk that is full or failing should be noticed here first. With a legacy log, the engine also applies no entries during its
+// flush. A second flush then writes what arrived during the first, which leaves the engine little to write.
+func (lm *logMaintenance) flushAhead(ctx context.Context) error {
+	if err := lm.Store().Flush(ctx); err != nil || !lm.HasLegacyLog() {
+		return err
+	}
+	return lm.Store().Flush(ctx)
 }
 
 // firstLogIndex returns the index of the oldest entry in the replica's log, or 0 while the replica starts.
