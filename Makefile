@@ -369,8 +369,9 @@ hot-calls: program ## Profile the server under load, and list the calls that rel
 	$(GO) -C tests/bench run . -flotilla $(abspath $(PROGRAM)) -before $(abspath $(PROGRAM)) -profile "$$profiles" \
 		-keys 300000 -callers 512 -workloads put,get,txn,lock,load -rounds 1; \
 	$(GO) tool pprof -proto "$$profiles"/*-server.pprof > "$$profiles/merged"; \
-	$(GO) tool preprofile -i "$$profiles/merged" | \
-		awk 'NR == 1 { print; next } { call = call $$0 "\n" } NR % 3 == 1 { if ($$2 > 1) printf "%s", call; call = "" }' > ops/release/hot_calls.txt
+	$(GO) tool preprofile -i "$$profiles/merged" -o "$$profiles/all"; \
+	awk 'NR == 1 { print; next } { call = call $$0 "\n" } NR % 3 == 1 { if ($$2 > 1) printf "%s", call; call = "" }' "$$profiles/all" > "$$profiles/hot"; \
+	mv "$$profiles/hot" ops/release/hot_calls.txt
 
 .PHONY: test-release
 test-release: opentofu ## Build a release twice, then install and run its artifacts; needs root on Debian

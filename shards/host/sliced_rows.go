@@ -6,7 +6,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// sliceRows is the number of rows that an export reads between two pauses. Reading them takes 0.05 to 0.5 ms.
+// sliceRows is the number of rows that an export reads between two pauses.
 const sliceRows = 64
 
 // slicedRows splits an export into slices, by calling pause after every sliceRows steps of its iterators. One part of an export

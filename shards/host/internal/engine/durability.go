@@ -8,7 +8,7 @@ import (
 
 // dragonboat calls a state machine's Sync method before each log compaction, after it has received a snapshot, and every three
 // minutes. It applies no entries during the call, neither for that shard nor, in the periodic case, for the other shards of the
-// same worker. A flush takes up to a second, so flushing in every call would be the main cause of tail latency.
+// same worker. A flush takes up to a second, so flushing in every call would pause writes for that long.
 //
 // What a restart requires is only this: the state on disk is at least as new as the newest snapshot in the log, unless that
 // snapshot still has its data. The engine therefore flushes in two places:
