@@ -64,6 +64,7 @@ type Batch struct {
 // of entries several times per second.
 type batchMemory struct {
 	overlay    overlay
+	pending    pendingRows
 	gap        gap
 	namespaces map[tenancy.NamespaceID]*namespaceBatch
 	key, row   []byte // scratch buffers
@@ -104,7 +105,7 @@ func (b *Batch) Commit() error {
 	}
 
 	s := b.shard.store
-	if err := errors.Join(b.joinEvents(), s.checkWritable()); err != nil {
+	if err := errors.Join(b.joinPending(), s.checkWritable()); err != nil {
 		return err
 	}
 	b.cacheVersions()
@@ -134,8 +135,11 @@ func (b *Batch) eventWrites() *pebble.Batch {
 	return b.events
 }
 
-// joinEvents appends the pending event writes to the main batch.
-func (b *Batch) joinEvents() error {
+// joinPending appends the pending writes of plain rows and events to the main batch.
+func (b *Batch) joinPending() error {
+	if err := b.joinRows(); err != nil {
+		return fmt.Errorf("add rows to a batch: %w", err)
+	}
 	if b.events.Empty() {
 		return nil
 	}
@@ -173,6 +177,7 @@ func (b *Batch) Close() error {
 	}
 	s := b.shard.store
 	b.overlay.reset()
+	b.pending.reset()
 	b.gap.reset()
 	clear(b.namespaces)
 	b.shard.newest().End()
@@ -183,17 +188,20 @@ func (b *Batch) Close() error {
 }
 
 // Empty reports whether nothing was written.
-func (b *Batch) Empty() bool { return b.writes == nil || b.writes.Empty() && b.events.Empty() }
+func (b *Batch) Empty() bool {
+	return b.writes == nil || b.writes.Empty() && b.events.Empty() && len(b.pending.entries) == 0
+}
 
 // Len is the size of the batch in bytes.
 func (b *Batch) Len() int {
 	if b.writes == nil {
 		return 0
 	}
-	if b.events.Empty() { // do not count the header of an empty batch
-		return b.writes.Len()
+	bytes := b.writes.Len() + b.pending.bytes
+	if !b.events.Empty() { // do not count the header of an empty batch
+		bytes += b.events.Len()
 	}
-	return b.writes.Len() + b.events.Len()
+	return bytes
 }
 
 // Namespace returns a writer for one namespace's keys. It is valid until the batch is closed.
@@ -207,68 +215,6 @@ func (b *Batch) Namespace(ns tenancy.NamespaceID) mvcc.Writer {
 		b.namespaces[ns] = n
 	}
 	return n
-}
-
-// Row returns the value of a plain row, which is a row outside the tables of versions and events (see checkPlain). It returns
-// false if the row does not exist.
-func (b *Batch) Row(table Table, ns tenancy.NamespaceID, key []byte) (value []byte, ok bool, err error) {
-	if err := b.usable(table); err != nil {
-		return nil, false, err
-	}
-	b.key = appendRow(b.key[:0], b.shard.number, ns, table, key)
-	hash := b.hash(b.key)
-	if e := b.overlay.find(hash, b.key); e != nil {
-		return e.value, !e.deleted, nil
-	}
-	return b.findCommittedRow(hash)
-}
-
-// SetRow writes a plain row. Its error may be a *TooLargeError.
-func (b *Batch) SetRow(table Table, ns tenancy.NamespaceID, key, value []byte) error {
-	if err := b.usable(table); err != nil {
-		return err
-	}
-	op, err := b.set(keyBytesMin+len(key), len(value))
-	if err != nil {
-		return err
-	}
-	prefix := appendRow(op.Key[:0], b.shard.number, ns, table, key)
-	copy(op.Value, value)
-	hash := b.hash(prefix)
-	b.overlay.setRow(hash, prefix, op.Value)
-	fresh := b.shard.store.fresh
-	fresh.Put(fresh.Key(prefix, hash), op.Value)
-	return op.Finish()
-}
-
-// DeleteRow deletes a plain row. Deleting a row that does not exist is not an error.
-func (b *Batch) DeleteRow(table Table, ns tenancy.NamespaceID, key []byte) error {
-	if err := b.usable(table); err != nil {
-		return err
-	}
-	op, err := b.delete(keyBytesMin + len(key))
-	if err != nil {
-		return err
-	}
-	prefix := appendRow(op.Key[:0], b.shard.number, ns, table, key)
-	hash := b.hash(prefix)
-	b.overlay.deleteRow(hash, prefix)
-	fresh := b.shard.store.fresh
-	fresh.PutAbsent(fresh.Key(prefix, hash))
-	return op.Finish()
-}
-
-// Rows iterates over the plain rows with keys in [start, end), in byte order. An empty end means no upper bound. The iterator
-// must be closed before the next write.
-func (b *Batch) Rows(table Table, ns tenancy.NamespaceID, start, end []byte) RowIterator {
-	return newRowIterator(b, b.shard.number, ns, table, start, end)
-}
-
-func (b *Batch) usable(table Table) error {
-	if b.err != nil {
-		return b.err
-	}
-	return checkPlain(table)
 }
 
 // set reserves space for a row, whose key and value are then written in place.

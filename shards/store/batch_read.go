@@ -28,12 +28,9 @@ func (b *Batch) committedState(prefix []byte, hash uint64) (*pebble.Iterator, er
 	return b.committed.iterator(b.shard, prefix, hash)
 }
 
-// index converts the batch to an indexed Pebble batch, which supports iterators.
+// index prepares the batch for iterators. It adds the pending writes, and converts the Pebble batch to an indexed one.
 func (b *Batch) index() error {
-	if b.indexed {
-		return nil
-	}
-	if err := b.joinEvents(); err != nil {
+	if err := b.joinPending(); err != nil || b.indexed {
 		return err
 	}
 	indexed := b.shard.store.db.NewIndexedBatch()

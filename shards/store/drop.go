@@ -20,8 +20,8 @@ func (b *Batch) DropNamespace(ns tenancy.NamespaceID) error {
 	if err := b.checkCapacity(len(start) + len(end)); err != nil {
 		return err
 	}
-	// Add the pending event writes to the batch first, so that the deletion covers them too.
-	if err := b.joinEvents(); err != nil {
+	// Add the pending writes to the batch first, so that the deletion covers them too.
+	if err := b.joinPending(); err != nil {
 		return err
 	}
 	if err := b.hide(ns, start, end); err != nil {

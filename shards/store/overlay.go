@@ -7,7 +7,7 @@ import (
 )
 
 // An overlay is a hash index of a batch's writes, by key prefix. It serves point lookups, so that the Pebble batch can stay
-// unindexed. All versions of a key share one entry. Keys and values point into the batch's bytes.
+// unindexed. All versions of a key share one entry. Keys and values point into the Pebble batch, or into pendingRows.
 type overlay struct {
 	first   map[uint64]int32 // maps a hash to the index of the first entry with that hash
 	entries []overlayEntry
@@ -23,6 +23,8 @@ type overlayEntry struct {
 	// deleted means that the plain row was deleted, or that one of the key's versions was. In the second case, only the indexed
 	// batch can determine the newest version.
 	deleted bool
+	// pending means that the plain row's last write is not in the Pebble batch yet (see pendingRows).
+	pending bool
 	// next is the index of the next entry with the same hash, or -1.
 	next int32
 }
@@ -46,28 +48,28 @@ func (o *overlay) find(hash uint64, prefix []byte) *overlayEntry {
 	return nil
 }
 
-// entry returns the entry for a prefix, adding it if necessary. A new entry retains prefix, so the caller must not modify it.
-func (o *overlay) entry(hash uint64, prefix []byte) *overlayEntry {
-	if e := o.find(hash, prefix); e != nil {
-		return e
-	}
-	next, ok := o.first[hash]
+// index returns the position of the entry for a prefix, adding the entry if necessary. A new entry retains prefix, so the caller
+// must not modify it.
+func (o *overlay) index(hash uint64, prefix []byte) int32 {
+	first, ok := o.first[hash]
 	if !ok {
-		next = -1
+		first = -1
 	}
-	o.first[hash] = int32(len(o.entries))
-	o.entries = append(o.entries, overlayEntry{hash: hash, prefix: prefix, next: next})
-	return &o.entries[len(o.entries)-1]
+	for at := first; at >= 0; at = o.entries[at].next {
+		if bytes.Equal(o.entries[at].prefix, prefix) {
+			return at
+		}
+	}
+	at := int32(len(o.entries))
+	o.first[hash] = at
+	o.entries = append(o.entries, overlayEntry{hash: hash, prefix: prefix, next: first})
+	return at
 }
 
-func (o *overlay) setRow(hash uint64, prefix, value []byte) {
-	e := o.entry(hash, prefix)
-	e.value, e.deleted = value, false
-}
-
-func (o *overlay) deleteRow(hash uint64, prefix []byte) {
-	e := o.entry(hash, prefix)
-	e.value, e.deleted = nil, true
+// entry is like index, but returns the entry.
+func (o *overlay) entry(hash uint64, prefix []byte) *overlayEntry {
+	at := o.index(hash, prefix) // may reallocate the entries
+	return &o.entries[at]
 }
 
 // putVersion records a version, and reports whether it is the newest version of its key in the batch.
