@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/flotillakv/flotilla/gateway/apierr"
+	"github.com/flotillakv/flotilla/internal/wire"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -150,5 +151,5 @@ func WaitOf(message any) time.Duration {
 
 func messageBytes(message any) int {
 	m, _ := message.(proto.Message)
-	return proto.Size(m)
+	return wire.Size(m)
 }

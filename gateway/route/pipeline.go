@@ -17,6 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/retry"
 	"github.com/flotillakv/flotilla/gateway/traces"
 	"github.com/flotillakv/flotilla/internal/waitlock"
+	"github.com/flotillakv/flotilla/internal/wire"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -195,7 +196,7 @@ func (op *operation) open() error {
 
 // openCall is open for a request that is wrapped in an Any.
 func (op *operation) openCall(call *anypb.Any) error {
-	message, err := call.UnmarshalNew()
+	message, err := wire.Unpack(call)
 	if err != nil {
 		return &mvcc.InvalidError{Field: "call", Message: "is not supported by this server version"}
 	}

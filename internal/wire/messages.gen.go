@@ -8,11 +8,24 @@ import (
 	protowire "google.golang.org/protobuf/encoding/protowire"
 	proto "google.golang.org/protobuf/proto"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	anypb "google.golang.org/protobuf/types/known/anypb"
 	utf8 "unicode/utf8"
 )
 
 func generated(m proto.Message) bool {
 	switch m := m.(type) {
+	case *v1.ClientProcess:
+		return m != nil
+	case *v1.AcquireLockRequest:
+		return m != nil
+	case *v1.AcquireLockResponse:
+		return m != nil
+	case *v1.ReleaseLockRequest:
+		return m != nil
+	case *v1.ReleaseLockResponse:
+		return m != nil
+	case *anypb.Any:
+		return m != nil
 	case *v1.KeyValue:
 		return m != nil
 	case *v1.GetRequest:
@@ -22,6 +35,8 @@ func generated(m proto.Message) bool {
 	case *v1.PutRequest:
 		return m != nil
 	case *v1.PutResponse:
+		return m != nil
+	case *v1.RangeResponse:
 		return m != nil
 	case *v1.TxnOperation:
 		return m != nil
@@ -38,6 +53,10 @@ func generated(m proto.Message) bool {
 	case *v1.PipelineRequest:
 		return m != nil
 	case *v1.PipelineResponse:
+		return m != nil
+	case *internalv1.LockLine:
+		return m != nil
+	case *internalv1.LockClaim:
 		return m != nil
 	case *internalv1.RequestAnswer:
 		return m != nil
@@ -56,8 +75,20 @@ func generated(m proto.Message) bool {
 	}
 }
 
-func sizeAny(m proto.Message) int {
+func sizeMessage(m proto.Message) int {
 	switch m := m.(type) {
+	case *v1.ClientProcess:
+		return sizeClientProcess(m)
+	case *v1.AcquireLockRequest:
+		return sizeAcquireLockRequest(m)
+	case *v1.AcquireLockResponse:
+		return sizeAcquireLockResponse(m)
+	case *v1.ReleaseLockRequest:
+		return sizeReleaseLockRequest(m)
+	case *v1.ReleaseLockResponse:
+		return sizeReleaseLockResponse(m)
+	case *anypb.Any:
+		return sizeAny(m)
 	case *v1.KeyValue:
 		return sizeKeyValue(m)
 	case *v1.GetRequest:
@@ -68,6 +99,8 @@ func sizeAny(m proto.Message) int {
 		return sizePutRequest(m)
 	case *v1.PutResponse:
 		return sizePutResponse(m)
+	case *v1.RangeResponse:
+		return sizeRangeResponse(m)
 	case *v1.TxnOperation:
 		return sizeTxnOperation(m)
 	case *v1.TxnOperationResponse:
@@ -84,6 +117,10 @@ func sizeAny(m proto.Message) int {
 		return sizePipelineRequest(m)
 	case *v1.PipelineResponse:
 		return sizePipelineResponse(m)
+	case *internalv1.LockLine:
+		return sizeLockLine(m)
+	case *internalv1.LockClaim:
+		return sizeLockClaim(m)
 	case *internalv1.RequestAnswer:
 		return sizeRequestAnswer(m)
 	case *internalv1.NamespaceAnswers:
@@ -101,8 +138,20 @@ func sizeAny(m proto.Message) int {
 	}
 }
 
-func encodeAny(e *encoder, m proto.Message) {
+func encodeMessage(e *encoder, m proto.Message) {
 	switch m := m.(type) {
+	case *v1.ClientProcess:
+		encodeClientProcess(e, m)
+	case *v1.AcquireLockRequest:
+		encodeAcquireLockRequest(e, m)
+	case *v1.AcquireLockResponse:
+		encodeAcquireLockResponse(e, m)
+	case *v1.ReleaseLockRequest:
+		encodeReleaseLockRequest(e, m)
+	case *v1.ReleaseLockResponse:
+		encodeReleaseLockResponse(e, m)
+	case *anypb.Any:
+		encodeAny(e, m)
 	case *v1.KeyValue:
 		encodeKeyValue(e, m)
 	case *v1.GetRequest:
@@ -113,6 +162,8 @@ func encodeAny(e *encoder, m proto.Message) {
 		encodePutRequest(e, m)
 	case *v1.PutResponse:
 		encodePutResponse(e, m)
+	case *v1.RangeResponse:
+		encodeRangeResponse(e, m)
 	case *v1.TxnOperation:
 		encodeTxnOperation(e, m)
 	case *v1.TxnOperationResponse:
@@ -129,6 +180,10 @@ func encodeAny(e *encoder, m proto.Message) {
 		encodePipelineRequest(e, m)
 	case *v1.PipelineResponse:
 		encodePipelineResponse(e, m)
+	case *internalv1.LockLine:
+		encodeLockLine(e, m)
+	case *internalv1.LockClaim:
+		encodeLockClaim(e, m)
 	case *internalv1.RequestAnswer:
 		encodeRequestAnswer(e, m)
 	case *internalv1.NamespaceAnswers:
@@ -146,8 +201,26 @@ func encodeAny(e *encoder, m proto.Message) {
 	}
 }
 
-func decodeAny(b []byte, m proto.Message) bool {
+func decodeMessage(b []byte, m proto.Message) bool {
 	switch m := m.(type) {
+	case *v1.ClientProcess:
+		m.Reset()
+		return decodeClientProcess(b, m, 0)
+	case *v1.AcquireLockRequest:
+		m.Reset()
+		return decodeAcquireLockRequest(b, m, 0)
+	case *v1.AcquireLockResponse:
+		m.Reset()
+		return decodeAcquireLockResponse(b, m, 0)
+	case *v1.ReleaseLockRequest:
+		m.Reset()
+		return decodeReleaseLockRequest(b, m, 0)
+	case *v1.ReleaseLockResponse:
+		m.Reset()
+		return decodeReleaseLockResponse(b, m, 0)
+	case *anypb.Any:
+		m.Reset()
+		return decodeAny(b, m, 0)
 	case *v1.KeyValue:
 		m.Reset()
 		return decodeKeyValue(b, m, 0)
@@ -163,6 +236,9 @@ func decodeAny(b []byte, m proto.Message) bool {
 	case *v1.PutResponse:
 		m.Reset()
 		return decodePutResponse(b, m, 0)
+	case *v1.RangeResponse:
+		m.Reset()
+		return decodeRangeResponse(b, m, 0)
 	case *v1.TxnOperation:
 		m.Reset()
 		return decodeTxnOperation(b, m, 0)
@@ -187,6 +263,12 @@ func decodeAny(b []byte, m proto.Message) bool {
 	case *v1.PipelineResponse:
 		m.Reset()
 		return decodePipelineResponse(b, m, 0)
+	case *internalv1.LockLine:
+		m.Reset()
+		return decodeLockLine(b, m, 0)
+	case *internalv1.LockClaim:
+		m.Reset()
+		return decodeLockClaim(b, m, 0)
 	case *internalv1.RequestAnswer:
 		m.Reset()
 		return decodeRequestAnswer(b, m, 0)
@@ -210,8 +292,20 @@ func decodeAny(b []byte, m proto.Message) bool {
 	}
 }
 
-func unknownAny(found []protoreflect.Message, m proto.Message) []protoreflect.Message {
+func unknownMessage(found []protoreflect.Message, m proto.Message) []protoreflect.Message {
 	switch m := m.(type) {
+	case *v1.ClientProcess:
+		return unknownClientProcess(found, m)
+	case *v1.AcquireLockRequest:
+		return unknownAcquireLockRequest(found, m)
+	case *v1.AcquireLockResponse:
+		return unknownAcquireLockResponse(found, m)
+	case *v1.ReleaseLockRequest:
+		return unknownReleaseLockRequest(found, m)
+	case *v1.ReleaseLockResponse:
+		return unknownReleaseLockResponse(found, m)
+	case *anypb.Any:
+		return unknownAny(found, m)
 	case *v1.KeyValue:
 		return unknownKeyValue(found, m)
 	case *v1.GetRequest:
@@ -222,6 +316,8 @@ func unknownAny(found []protoreflect.Message, m proto.Message) []protoreflect.Me
 		return unknownPutRequest(found, m)
 	case *v1.PutResponse:
 		return unknownPutResponse(found, m)
+	case *v1.RangeResponse:
+		return unknownRangeResponse(found, m)
 	case *v1.TxnOperation:
 		return unknownTxnOperation(found, m)
 	case *v1.TxnOperationResponse:
@@ -238,6 +334,10 @@ func unknownAny(found []protoreflect.Message, m proto.Message) []protoreflect.Me
 		return unknownPipelineRequest(found, m)
 	case *v1.PipelineResponse:
 		return unknownPipelineResponse(found, m)
+	case *internalv1.LockLine:
+		return unknownLockLine(found, m)
+	case *internalv1.LockClaim:
+		return unknownLockClaim(found, m)
 	case *internalv1.RequestAnswer:
 		return unknownRequestAnswer(found, m)
 	case *internalv1.NamespaceAnswers:
@@ -253,6 +353,488 @@ func unknownAny(found []protoreflect.Message, m proto.Message) []protoreflect.Me
 	default:
 		return unknownOther(found, m.ProtoReflect())
 	}
+}
+
+func sizeClientProcess(m *v1.ClientProcess) int {
+	if m == nil {
+		return 0
+	}
+	n := len(m.ProtoReflect().GetUnknown())
+	if len(m.Name) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Name))
+	}
+	if m.Pid != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Pid))
+	}
+	if len(m.Host) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Host))
+	}
+	return n
+}
+
+func encodeClientProcess(e *encoder, m *v1.ClientProcess) {
+	if m == nil {
+		return
+	}
+	e.raw(m.ProtoReflect().GetUnknown())
+	if len(m.Name) > 0 {
+		e.stringField(26, m.Name)
+	}
+	if m.Pid != 0 {
+		e.varintField(16, uint64(m.Pid))
+	}
+	if len(m.Host) > 0 {
+		e.stringField(10, m.Host)
+	}
+}
+
+func decodeClientProcess(b []byte, m *v1.ClientProcess, depth int) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 10:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Host = string(body)
+		case 16:
+			m.Pid = uint32(number)
+		case 26:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Name = string(body)
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownClientProcess(found []protoreflect.Message, m *v1.ClientProcess) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
+		found = append(found, r)
+	}
+	return found
+}
+
+func sizeAcquireLockRequest(m *v1.AcquireLockRequest) int {
+	if m == nil {
+		return 0
+	}
+	n := len(m.ProtoReflect().GetUnknown())
+	if m.Process != nil {
+		n += 1 + protowire.SizeBytes(sizeClientProcess(m.Process))
+	}
+	if m.Fence != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Fence))
+	}
+	if m.LineUp {
+		n += 1 + 1
+	}
+	if m.Wait != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Wait))
+	}
+	if m.Permits != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Permits))
+	}
+	if m.Shared {
+		n += 1 + 1
+	}
+	if m.Lease != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Lease))
+	}
+	if len(m.Name) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Name))
+	}
+	if len(m.RequestId) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.RequestId))
+	}
+	if len(m.Namespace) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Namespace))
+	}
+	return n
+}
+
+func encodeAcquireLockRequest(e *encoder, m *v1.AcquireLockRequest) {
+	if m == nil {
+		return
+	}
+	e.raw(m.ProtoReflect().GetUnknown())
+	if m.Process != nil {
+		end := e.start
+		encodeClientProcess(e, m.Process)
+		e.prefix(82, end)
+	}
+	if m.Fence != nil {
+		end := e.start
+		e.other(m.Fence)
+		e.prefix(74, end)
+	}
+	if m.LineUp {
+		e.varintField(64, 1)
+	}
+	if m.Wait != nil {
+		end := e.start
+		e.other(m.Wait)
+		e.prefix(58, end)
+	}
+	if m.Permits != 0 {
+		e.varintField(48, uint64(m.Permits))
+	}
+	if m.Shared {
+		e.varintField(40, 1)
+	}
+	if m.Lease != 0 {
+		e.varintField(32, uint64(m.Lease))
+	}
+	if len(m.Name) > 0 {
+		e.stringField(26, m.Name)
+	}
+	if len(m.RequestId) > 0 {
+		e.stringField(18, m.RequestId)
+	}
+	if len(m.Namespace) > 0 {
+		e.stringField(10, m.Namespace)
+	}
+}
+
+func decodeAcquireLockRequest(b []byte, m *v1.AcquireLockRequest, depth int) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 10:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Namespace = string(body)
+		case 18:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.RequestId = string(body)
+		case 26:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Name = string(body)
+		case 32:
+			m.Lease = int64(number)
+		case 40:
+			m.Shared = number != 0
+		case 48:
+			m.Permits = uint32(number)
+		case 64:
+			m.LineUp = number != 0
+		case 82:
+			if m.Process == nil {
+				m.Process = new(v1.ClientProcess)
+			}
+			if !decodeClientProcess(body, m.Process, depth+1) {
+				return false
+			}
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownAcquireLockRequest(found []protoreflect.Message, m *v1.AcquireLockRequest) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
+		found = append(found, r)
+	}
+	if m.Process != nil {
+		found = unknownClientProcess(found, m.Process)
+	}
+	if m.Fence != nil {
+		found = unknownOther(found, m.Fence.ProtoReflect())
+	}
+	if m.Wait != nil {
+		found = unknownOther(found, m.Wait.ProtoReflect())
+	}
+	return found
+}
+
+func sizeAcquireLockResponse(m *v1.AcquireLockResponse) int {
+	if m == nil {
+		return 0
+	}
+	n := len(m.ProtoReflect().GetUnknown())
+	if m.Ahead != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Ahead))
+	}
+	if m.Waiting {
+		n += 1 + 1
+	}
+	if m.Token != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Token))
+	}
+	return n
+}
+
+func encodeAcquireLockResponse(e *encoder, m *v1.AcquireLockResponse) {
+	if m == nil {
+		return
+	}
+	e.raw(m.ProtoReflect().GetUnknown())
+	if m.Ahead != 0 {
+		e.varintField(24, uint64(m.Ahead))
+	}
+	if m.Waiting {
+		e.varintField(16, 1)
+	}
+	if m.Token != 0 {
+		e.varintField(8, uint64(m.Token))
+	}
+}
+
+func decodeAcquireLockResponse(b []byte, m *v1.AcquireLockResponse, depth int) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, _, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Token = number
+		case 16:
+			m.Waiting = number != 0
+		case 24:
+			m.Ahead = uint32(number)
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownAcquireLockResponse(found []protoreflect.Message, m *v1.AcquireLockResponse) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
+		found = append(found, r)
+	}
+	return found
+}
+
+func sizeReleaseLockRequest(m *v1.ReleaseLockRequest) int {
+	if m == nil {
+		return 0
+	}
+	n := len(m.ProtoReflect().GetUnknown())
+	if m.Fence != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Fence))
+	}
+	if m.Token != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Token))
+	}
+	if len(m.Name) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Name))
+	}
+	if len(m.RequestId) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.RequestId))
+	}
+	if len(m.Namespace) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Namespace))
+	}
+	return n
+}
+
+func encodeReleaseLockRequest(e *encoder, m *v1.ReleaseLockRequest) {
+	if m == nil {
+		return
+	}
+	e.raw(m.ProtoReflect().GetUnknown())
+	if m.Fence != nil {
+		end := e.start
+		e.other(m.Fence)
+		e.prefix(42, end)
+	}
+	if m.Token != 0 {
+		e.varintField(32, uint64(m.Token))
+	}
+	if len(m.Name) > 0 {
+		e.stringField(26, m.Name)
+	}
+	if len(m.RequestId) > 0 {
+		e.stringField(18, m.RequestId)
+	}
+	if len(m.Namespace) > 0 {
+		e.stringField(10, m.Namespace)
+	}
+}
+
+func decodeReleaseLockRequest(b []byte, m *v1.ReleaseLockRequest, depth int) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 10:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Namespace = string(body)
+		case 18:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.RequestId = string(body)
+		case 26:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Name = string(body)
+		case 32:
+			m.Token = number
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownReleaseLockRequest(found []protoreflect.Message, m *v1.ReleaseLockRequest) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
+		found = append(found, r)
+	}
+	if m.Fence != nil {
+		found = unknownOther(found, m.Fence.ProtoReflect())
+	}
+	return found
+}
+
+func sizeReleaseLockResponse(m *v1.ReleaseLockResponse) int {
+	if m == nil {
+		return 0
+	}
+	n := len(m.ProtoReflect().GetUnknown())
+	return n
+}
+
+func encodeReleaseLockResponse(e *encoder, m *v1.ReleaseLockResponse) {
+	if m == nil {
+		return
+	}
+	e.raw(m.ProtoReflect().GetUnknown())
+}
+
+func decodeReleaseLockResponse(b []byte, m *v1.ReleaseLockResponse, depth int) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, _, _, size := nextField(b)
+		switch tag {
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownReleaseLockResponse(found []protoreflect.Message, m *v1.ReleaseLockResponse) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
+		found = append(found, r)
+	}
+	return found
+}
+
+func sizeAny(m *anypb.Any) int {
+	if m == nil {
+		return 0
+	}
+	n := len(m.ProtoReflect().GetUnknown())
+	if len(m.Value) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Value))
+	}
+	if len(m.TypeUrl) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.TypeUrl))
+	}
+	return n
+}
+
+func encodeAny(e *encoder, m *anypb.Any) {
+	if m == nil {
+		return
+	}
+	e.raw(m.ProtoReflect().GetUnknown())
+	if len(m.Value) > 0 {
+		e.bytesField(18, m.Value)
+	}
+	if len(m.TypeUrl) > 0 {
+		e.stringField(10, m.TypeUrl)
+	}
+}
+
+func decodeAny(b []byte, m *anypb.Any, depth int) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, _, body, size := nextField(b)
+		switch tag {
+		case 10:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.TypeUrl = string(body)
+		case 18:
+			m.Value = clone(body)
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownAny(found []protoreflect.Message, m *anypb.Any) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
+		found = append(found, r)
+	}
+	return found
 }
 
 func sizeKeyValue(m *v1.KeyValue) int {
@@ -711,6 +1293,105 @@ func unknownPutResponse(found []protoreflect.Message, m *v1.PutResponse) []proto
 	return found
 }
 
+func sizeRangeResponse(m *v1.RangeResponse) int {
+	if m == nil {
+		return 0
+	}
+	n := len(m.ProtoReflect().GetUnknown())
+	if m.ReadRevision != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.ReadRevision))
+	}
+	if m.Count != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Count))
+	}
+	if len(m.NextKey) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.NextKey))
+	}
+	if m.More {
+		n += 1 + 1
+	}
+	for i := len(m.Kvs) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(sizeKeyValue(m.Kvs[i]))
+	}
+	if m.Revision != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Revision))
+	}
+	return n
+}
+
+func encodeRangeResponse(e *encoder, m *v1.RangeResponse) {
+	if m == nil {
+		return
+	}
+	e.raw(m.ProtoReflect().GetUnknown())
+	if m.ReadRevision != 0 {
+		e.varintField(48, uint64(m.ReadRevision))
+	}
+	if m.Count != 0 {
+		e.varintField(40, uint64(m.Count))
+	}
+	if len(m.NextKey) > 0 {
+		e.bytesField(34, m.NextKey)
+	}
+	if m.More {
+		e.varintField(24, 1)
+	}
+	for i := len(m.Kvs) - 1; i >= 0; i-- {
+		end := e.start
+		encodeKeyValue(e, m.Kvs[i])
+		e.prefix(18, end)
+	}
+	if m.Revision != 0 {
+		e.varintField(8, uint64(m.Revision))
+	}
+}
+
+func decodeRangeResponse(b []byte, m *v1.RangeResponse, depth int) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Revision = number
+		case 18:
+			element := new(v1.KeyValue)
+			m.Kvs = append(m.Kvs, element)
+			if !decodeKeyValue(body, element, depth+1) {
+				return false
+			}
+		case 24:
+			m.More = number != 0
+		case 34:
+			m.NextKey = clone(body)
+		case 40:
+			m.Count = number
+		case 48:
+			m.ReadRevision = number
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownRangeResponse(found []protoreflect.Message, m *v1.RangeResponse) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
+		found = append(found, r)
+	}
+	for i := len(m.Kvs) - 1; i >= 0; i-- {
+		found = unknownKeyValue(found, m.Kvs[i])
+	}
+	return found
+}
+
 func sizeTxnOperation(m *v1.TxnOperation) int {
 	if m == nil {
 		return 0
@@ -747,7 +1428,7 @@ func sizeTxnOperation(m *v1.TxnOperation) int {
 		}
 	case *v1.TxnOperation_ReleaseLock:
 		if o != nil {
-			n += 1 + protowire.SizeBytes(proto.Size(o.ReleaseLock))
+			n += 1 + protowire.SizeBytes(sizeReleaseLockRequest(o.ReleaseLock))
 		}
 	case *v1.TxnOperation_PutSchedule:
 		if o != nil {
@@ -832,7 +1513,7 @@ func encodeTxnOperation(e *encoder, m *v1.TxnOperation) {
 	case *v1.TxnOperation_ReleaseLock:
 		if o != nil {
 			end := e.start
-			e.other(o.ReleaseLock)
+			encodeReleaseLockRequest(e, o.ReleaseLock)
 			e.prefix(66, end)
 		}
 	case *v1.TxnOperation_PutSchedule:
@@ -926,6 +1607,19 @@ func decodeTxnOperation(b []byte, m *v1.TxnOperation, depth int) bool {
 			if !decodeTxnRequest(body, o.Txn, depth+1) {
 				return false
 			}
+		case 66:
+			o, ok := m.Operation.(*v1.TxnOperation_ReleaseLock)
+			if !ok {
+				both := new(struct {
+					wrapper v1.TxnOperation_ReleaseLock
+					value   v1.ReleaseLockRequest
+				})
+				o, both.wrapper.ReleaseLock = &both.wrapper, &both.value
+				m.Operation = o
+			}
+			if !decodeReleaseLockRequest(body, o.ReleaseLock, depth+1) {
+				return false
+			}
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -974,7 +1668,7 @@ func unknownTxnOperation(found []protoreflect.Message, m *v1.TxnOperation) []pro
 		}
 	case *v1.TxnOperation_ReleaseLock:
 		if o != nil {
-			found = unknownOther(found, o.ReleaseLock.ProtoReflect())
+			found = unknownReleaseLockRequest(found, o.ReleaseLock)
 		}
 	case *v1.TxnOperation_PutSchedule:
 		if o != nil {
@@ -1020,7 +1714,7 @@ func sizeTxnOperationResponse(m *v1.TxnOperationResponse) int {
 		}
 	case *v1.TxnOperationResponse_Range:
 		if o != nil {
-			n += 1 + protowire.SizeBytes(proto.Size(o.Range))
+			n += 1 + protowire.SizeBytes(sizeRangeResponse(o.Range))
 		}
 	case *v1.TxnOperationResponse_Put:
 		if o != nil {
@@ -1044,7 +1738,7 @@ func sizeTxnOperationResponse(m *v1.TxnOperationResponse) int {
 		}
 	case *v1.TxnOperationResponse_ReleaseLock:
 		if o != nil {
-			n += 1 + protowire.SizeBytes(proto.Size(o.ReleaseLock))
+			n += 1 + protowire.SizeBytes(sizeReleaseLockResponse(o.ReleaseLock))
 		}
 	case *v1.TxnOperationResponse_PutSchedule:
 		if o != nil {
@@ -1093,7 +1787,7 @@ func encodeTxnOperationResponse(e *encoder, m *v1.TxnOperationResponse) {
 	case *v1.TxnOperationResponse_Range:
 		if o != nil {
 			end := e.start
-			e.other(o.Range)
+			encodeRangeResponse(e, o.Range)
 			e.prefix(18, end)
 		}
 	case *v1.TxnOperationResponse_Put:
@@ -1129,7 +1823,7 @@ func encodeTxnOperationResponse(e *encoder, m *v1.TxnOperationResponse) {
 	case *v1.TxnOperationResponse_ReleaseLock:
 		if o != nil {
 			end := e.start
-			e.other(o.ReleaseLock)
+			encodeReleaseLockResponse(e, o.ReleaseLock)
 			e.prefix(66, end)
 		}
 	case *v1.TxnOperationResponse_PutSchedule:
@@ -1197,6 +1891,19 @@ func decodeTxnOperationResponse(b []byte, m *v1.TxnOperationResponse, depth int)
 			if !decodeGetResponse(body, o.Get, depth+1) {
 				return false
 			}
+		case 18:
+			o, ok := m.Response.(*v1.TxnOperationResponse_Range)
+			if !ok {
+				both := new(struct {
+					wrapper v1.TxnOperationResponse_Range
+					value   v1.RangeResponse
+				})
+				o, both.wrapper.Range = &both.wrapper, &both.value
+				m.Response = o
+			}
+			if !decodeRangeResponse(body, o.Range, depth+1) {
+				return false
+			}
 		case 26:
 			o, ok := m.Response.(*v1.TxnOperationResponse_Put)
 			if !ok {
@@ -1223,6 +1930,19 @@ func decodeTxnOperationResponse(b []byte, m *v1.TxnOperationResponse, depth int)
 			if !decodeTxnResponse(body, o.Txn, depth+1) {
 				return false
 			}
+		case 66:
+			o, ok := m.Response.(*v1.TxnOperationResponse_ReleaseLock)
+			if !ok {
+				both := new(struct {
+					wrapper v1.TxnOperationResponse_ReleaseLock
+					value   v1.ReleaseLockResponse
+				})
+				o, both.wrapper.ReleaseLock = &both.wrapper, &both.value
+				m.Response = o
+			}
+			if !decodeReleaseLockResponse(body, o.ReleaseLock, depth+1) {
+				return false
+			}
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -1247,7 +1967,7 @@ func unknownTxnOperationResponse(found []protoreflect.Message, m *v1.TxnOperatio
 		}
 	case *v1.TxnOperationResponse_Range:
 		if o != nil {
-			found = unknownOther(found, o.Range.ProtoReflect())
+			found = unknownRangeResponse(found, o.Range)
 		}
 	case *v1.TxnOperationResponse_Put:
 		if o != nil {
@@ -1271,7 +1991,7 @@ func unknownTxnOperationResponse(found []protoreflect.Message, m *v1.TxnOperatio
 		}
 	case *v1.TxnOperationResponse_ReleaseLock:
 		if o != nil {
-			found = unknownOther(found, o.ReleaseLock.ProtoReflect())
+			found = unknownReleaseLockResponse(found, o.ReleaseLock)
 		}
 	case *v1.TxnOperationResponse_PutSchedule:
 		if o != nil {
@@ -1528,7 +2248,7 @@ func sizeOperation(m *v1.Operation) int {
 		}
 	case *v1.Operation_Call:
 		if o != nil {
-			n += 1 + protowire.SizeBytes(proto.Size(o.Call))
+			n += 1 + protowire.SizeBytes(sizeAny(o.Call))
 		}
 	}
 	if len(m.TraceParent) > 0 {
@@ -1579,7 +2299,7 @@ func encodeOperation(e *encoder, m *v1.Operation) {
 	case *v1.Operation_Call:
 		if o != nil {
 			end := e.start
-			e.other(o.Call)
+			encodeAny(e, o.Call)
 			e.prefix(58, end)
 		}
 	}
@@ -1639,6 +2359,19 @@ func decodeOperation(b []byte, m *v1.Operation, depth int) bool {
 			if !decodeTxnRequest(body, o.Txn, depth+1) {
 				return false
 			}
+		case 58:
+			o, ok := m.Operation.(*v1.Operation_Call)
+			if !ok {
+				both := new(struct {
+					wrapper v1.Operation_Call
+					value   anypb.Any
+				})
+				o, both.wrapper.Call = &both.wrapper, &both.value
+				m.Operation = o
+			}
+			if !decodeAny(body, o.Call, depth+1) {
+				return false
+			}
 		case 66:
 			if !utf8.Valid(body) {
 				return false
@@ -1684,7 +2417,7 @@ func unknownOperation(found []protoreflect.Message, m *v1.Operation) []protorefl
 		}
 	case *v1.Operation_Call:
 		if o != nil {
-			found = unknownOther(found, o.Call.ProtoReflect())
+			found = unknownAny(found, o.Call)
 		}
 	}
 	return found
@@ -1702,7 +2435,7 @@ func sizeOperationResult(m *v1.OperationResult) int {
 		}
 	case *v1.OperationResult_Range:
 		if o != nil {
-			n += 1 + protowire.SizeBytes(proto.Size(o.Range))
+			n += 1 + protowire.SizeBytes(sizeRangeResponse(o.Range))
 		}
 	case *v1.OperationResult_Put:
 		if o != nil {
@@ -1722,7 +2455,7 @@ func sizeOperationResult(m *v1.OperationResult) int {
 		}
 	case *v1.OperationResult_Call:
 		if o != nil {
-			n += 1 + protowire.SizeBytes(proto.Size(o.Call))
+			n += 1 + protowire.SizeBytes(sizeAny(o.Call))
 		}
 	}
 	if m.Id != 0 {
@@ -1746,7 +2479,7 @@ func encodeOperationResult(e *encoder, m *v1.OperationResult) {
 	case *v1.OperationResult_Range:
 		if o != nil {
 			end := e.start
-			e.other(o.Range)
+			encodeRangeResponse(e, o.Range)
 			e.prefix(26, end)
 		}
 	case *v1.OperationResult_Put:
@@ -1776,7 +2509,7 @@ func encodeOperationResult(e *encoder, m *v1.OperationResult) {
 	case *v1.OperationResult_Call:
 		if o != nil {
 			end := e.start
-			e.other(o.Call)
+			encodeAny(e, o.Call)
 			e.prefix(66, end)
 		}
 	}
@@ -1807,6 +2540,19 @@ func decodeOperationResult(b []byte, m *v1.OperationResult, depth int) bool {
 			if !decodeGetResponse(body, o.Get, depth+1) {
 				return false
 			}
+		case 26:
+			o, ok := m.Result.(*v1.OperationResult_Range)
+			if !ok {
+				both := new(struct {
+					wrapper v1.OperationResult_Range
+					value   v1.RangeResponse
+				})
+				o, both.wrapper.Range = &both.wrapper, &both.value
+				m.Result = o
+			}
+			if !decodeRangeResponse(body, o.Range, depth+1) {
+				return false
+			}
 		case 34:
 			o, ok := m.Result.(*v1.OperationResult_Put)
 			if !ok {
@@ -1833,6 +2579,19 @@ func decodeOperationResult(b []byte, m *v1.OperationResult, depth int) bool {
 			if !decodeTxnResponse(body, o.Txn, depth+1) {
 				return false
 			}
+		case 66:
+			o, ok := m.Result.(*v1.OperationResult_Call)
+			if !ok {
+				both := new(struct {
+					wrapper v1.OperationResult_Call
+					value   anypb.Any
+				})
+				o, both.wrapper.Call = &both.wrapper, &both.value
+				m.Result = o
+			}
+			if !decodeAny(body, o.Call, depth+1) {
+				return false
+			}
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -1857,7 +2616,7 @@ func unknownOperationResult(found []protoreflect.Message, m *v1.OperationResult)
 		}
 	case *v1.OperationResult_Range:
 		if o != nil {
-			found = unknownOther(found, o.Range.ProtoReflect())
+			found = unknownRangeResponse(found, o.Range)
 		}
 	case *v1.OperationResult_Put:
 		if o != nil {
@@ -1877,7 +2636,7 @@ func unknownOperationResult(found []protoreflect.Message, m *v1.OperationResult)
 		}
 	case *v1.OperationResult_Call:
 		if o != nil {
-			found = unknownOther(found, o.Call.ProtoReflect())
+			found = unknownAny(found, o.Call)
 		}
 	}
 	return found
@@ -2008,6 +2767,255 @@ func unknownPipelineResponse(found []protoreflect.Message, m *v1.PipelineRespons
 	}
 	for i := len(m.Results) - 1; i >= 0; i-- {
 		found = unknownOperationResult(found, m.Results[i])
+	}
+	return found
+}
+
+func sizeLockLine(m *internalv1.LockLine) int {
+	if m == nil {
+		return 0
+	}
+	n := len(m.ProtoReflect().GetUnknown())
+	if m.Version != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Version))
+	}
+	if m.Last != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Last))
+	}
+	if m.Next != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Next))
+	}
+	if m.First != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.First))
+	}
+	if m.Alone {
+		n += 1 + 1
+	}
+	if m.Waiters != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Waiters))
+	}
+	if m.Holders != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Holders))
+	}
+	if m.Election {
+		n += 1 + 1
+	}
+	if m.Permits != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Permits))
+	}
+	return n
+}
+
+func encodeLockLine(e *encoder, m *internalv1.LockLine) {
+	if m == nil {
+		return
+	}
+	e.raw(m.ProtoReflect().GetUnknown())
+	if m.Version != 0 {
+		e.varintField(72, uint64(m.Version))
+	}
+	if m.Last != 0 {
+		e.varintField(64, uint64(m.Last))
+	}
+	if m.Next != 0 {
+		e.varintField(56, uint64(m.Next))
+	}
+	if m.First != 0 {
+		e.varintField(48, uint64(m.First))
+	}
+	if m.Alone {
+		e.varintField(40, 1)
+	}
+	if m.Waiters != 0 {
+		e.varintField(32, uint64(m.Waiters))
+	}
+	if m.Holders != 0 {
+		e.varintField(24, uint64(m.Holders))
+	}
+	if m.Election {
+		e.varintField(16, 1)
+	}
+	if m.Permits != 0 {
+		e.varintField(8, uint64(m.Permits))
+	}
+}
+
+func decodeLockLine(b []byte, m *internalv1.LockLine, depth int) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, _, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Permits = uint32(number)
+		case 16:
+			m.Election = number != 0
+		case 24:
+			m.Holders = uint32(number)
+		case 32:
+			m.Waiters = uint32(number)
+		case 40:
+			m.Alone = number != 0
+		case 48:
+			m.First = number
+		case 56:
+			m.Next = number
+		case 64:
+			m.Last = number
+		case 72:
+			m.Version = number
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownLockLine(found []protoreflect.Message, m *internalv1.LockLine) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
+		found = append(found, r)
+	}
+	return found
+}
+
+func sizeLockClaim(m *internalv1.LockClaim) int {
+	if m == nil {
+		return 0
+	}
+	n := len(m.ProtoReflect().GetUnknown())
+	if len(m.Credential) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Credential))
+	}
+	if m.Process != nil {
+		n += 1 + protowire.SizeBytes(sizeClientProcess(m.Process))
+	}
+	if m.LapsesMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.LapsesMs))
+	}
+	if m.Behind != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Behind))
+	}
+	if m.Before != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Before))
+	}
+	if len(m.Value) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Value))
+	}
+	if m.SinceMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.SinceMs))
+	}
+	if m.Shared {
+		n += 1 + 1
+	}
+	if m.Holds {
+		n += 1 + 1
+	}
+	if m.Lease != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Lease))
+	}
+	return n
+}
+
+func encodeLockClaim(e *encoder, m *internalv1.LockClaim) {
+	if m == nil {
+		return
+	}
+	e.raw(m.ProtoReflect().GetUnknown())
+	if len(m.Credential) > 0 {
+		e.stringField(82, m.Credential)
+	}
+	if m.Process != nil {
+		end := e.start
+		encodeClientProcess(e, m.Process)
+		e.prefix(74, end)
+	}
+	if m.LapsesMs != 0 {
+		e.varintField(64, uint64(m.LapsesMs))
+	}
+	if m.Behind != 0 {
+		e.varintField(56, uint64(m.Behind))
+	}
+	if m.Before != 0 {
+		e.varintField(48, uint64(m.Before))
+	}
+	if len(m.Value) > 0 {
+		e.bytesField(42, m.Value)
+	}
+	if m.SinceMs != 0 {
+		e.varintField(32, uint64(m.SinceMs))
+	}
+	if m.Shared {
+		e.varintField(24, 1)
+	}
+	if m.Holds {
+		e.varintField(16, 1)
+	}
+	if m.Lease != 0 {
+		e.varintField(8, uint64(m.Lease))
+	}
+}
+
+func decodeLockClaim(b []byte, m *internalv1.LockClaim, depth int) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Lease = int64(number)
+		case 16:
+			m.Holds = number != 0
+		case 24:
+			m.Shared = number != 0
+		case 32:
+			m.SinceMs = number
+		case 42:
+			m.Value = clone(body)
+		case 48:
+			m.Before = number
+		case 56:
+			m.Behind = number
+		case 64:
+			m.LapsesMs = number
+		case 74:
+			if m.Process == nil {
+				m.Process = new(v1.ClientProcess)
+			}
+			if !decodeClientProcess(body, m.Process, depth+1) {
+				return false
+			}
+		case 82:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Credential = string(body)
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownLockClaim(found []protoreflect.Message, m *internalv1.LockClaim) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
+		found = append(found, r)
+	}
+	if m.Process != nil {
+		found = unknownClientProcess(found, m.Process)
 	}
 	return found
 }

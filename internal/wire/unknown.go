@@ -6,7 +6,7 @@ import (
 )
 
 // WithUnknownFields returns the messages that have unknown fields, among m and the messages nested in it, in no particular order.
-func WithUnknownFields(m proto.Message) []protoreflect.Message { return unknownAny(nil, m) }
+func WithUnknownFields(m proto.Message) []protoreflect.Message { return unknownMessage(nil, m) }
 
 // unknownOther appends the result of WithUnknownFields to found. It uses reflection.
 func unknownOther(found []protoreflect.Message, m protoreflect.Message) []protoreflect.Message {

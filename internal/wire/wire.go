@@ -1,4 +1,4 @@
-// Package wire encodes and decodes protocol buffers, with generated code for the messages that every put and get passes through.
+// Package wire encodes and decodes protocol buffers, with generated code for the messages of puts, reads and locks.
 //
 // Its functions can replace those of package proto anywhere, including in the state machine. They produce the same bytes as a
 // deterministic proto.Marshal, and the same messages and errors as proto.Unmarshal. The generated code ensures this by handling
@@ -17,7 +17,7 @@ import (
 //go:generate go run ./generate messages.gen.go
 
 // Size is like proto.Size.
-func Size(m proto.Message) int { return sizeAny(m) }
+func Size(m proto.Message) int { return sizeMessage(m) }
 
 // Marshal is like a deterministic proto.Marshal.
 func Marshal(m proto.Message) ([]byte, error) { return Append(nil, m) }
@@ -25,10 +25,10 @@ func Marshal(m proto.Message) ([]byte, error) { return Append(nil, m) }
 // Append is like Marshal, but appends the result to dst.
 func Append(dst []byte, m proto.Message) ([]byte, error) {
 	if generated(m) {
-		size := sizeAny(m)
+		size := sizeMessage(m)
 		grown := slices.Grow(dst, size)[:len(dst)+size]
 		e := encoder{buffer: grown[len(dst):], start: size}
-		if encodeAny(&e, m); !e.failed && size > 0 {
+		if encodeMessage(&e, m); !e.failed && size > 0 {
 			return grown, nil
 		}
 	}
@@ -41,7 +41,7 @@ func Append(dst []byte, m proto.Message) ([]byte, error) {
 
 // Unmarshal is like proto.Unmarshal. The message does not refer to the input afterwards.
 func Unmarshal(b []byte, m proto.Message) error {
-	if decodeAny(b, m) {
+	if decodeMessage(b, m) {
 		return nil
 	}
 	return proto.Unmarshal(b, m)

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/known/anypb"
 	"pgregory.net/rapid"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -77,7 +78,7 @@ func requireSameDecoding(t require.TestingT, kind protoreflect.MessageType, enco
 	clear(input)
 	require.True(t, proto.Equal(want, got), "want %v\ngot  %v", want, got)
 	if wantErr == nil {
-		require.Equal(t, generated(got), decodeAny(encoded, got), "valid input must not be decoded twice")
+		require.Equal(t, generated(got), decodeMessage(encoded, got), "valid input must not be decoded twice")
 		requireSameEncoding(t, got)
 		require.Len(t, WithUnknownFields(got), len(unknownOther(nil, want.ProtoReflect())))
 	}
@@ -93,6 +94,15 @@ func requireSameEncoding(t require.TestingT, m proto.Message) {
 	got, err = Append([]byte("prefix"), m)
 	require.Equal(t, wantErr, err)
 	require.Equal(t, "prefix"+string(want), string(got))
+
+	packed, err := Pack(m)
+	wantPacked, wantErr := anypb.New(m)
+	require.Equal(t, wantErr != nil, err != nil)
+	require.Equal(t, wantPacked.GetTypeUrl(), packed.GetTypeUrl())
+	unpacked, err := Unpack(packed)
+	wantUnpacked, wantErr := wantPacked.UnmarshalNew()
+	require.Equal(t, wantErr != nil, err != nil)
+	require.True(t, proto.Equal(wantUnpacked, unpacked), "want %v\ngot  %v", wantUnpacked, unpacked)
 }
 
 func TestSameResultsAsPackageProto(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/flotillakv/flotilla/internal/wire"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -335,7 +336,7 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 		IsCall:       true, Limits: MaxStored | MaxMessages | History,
 		Key:     func(proto.Message) []byte { return nil },
 		Check:   func(req proto.Message) error { return d.Check(typed[R](req)) },
-		Bytes:   proto.Size,
+		Bytes:   wire.Size,
 		action:  d.Action,
 		span:    func(proto.Message) tenancy.Span { return tenancy.AllKeys() },
 		request: request.ProtoReflect().Type(), answer: answer.ProtoReflect().Type(),
@@ -376,7 +377,7 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 			use.Messages = d.Messages(answer)
 		}
 		if op.Reads() || use.Messages > 0 {
-			use.Returned = proto.Size(answer)
+			use.Returned = wire.Size(answer)
 		}
 		return use
 	}
@@ -519,7 +520,7 @@ func isNil(m proto.Message) bool { return m == nil || !m.ProtoReflect().IsValid(
 // Call encodes a request as an internal.v1.Call, the form in which it is forwarded to other nodes and stored in the log. The
 // request's namespace, request ID and fence are left out of the payload (see besideCall).
 func (o *Op) Call(req proto.Message) (*internalv1.Call, error) {
-	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(req)
+	encoded, err := wire.Marshal(req)
 	if err == nil {
 		encoded, err = without(encoded, o.beside)
 	}
@@ -575,7 +576,7 @@ func (o *Op) Answer(a *internalv1.CallAnswer) (proto.Message, error) {
 
 func decode(kind protoreflect.MessageType, encoded []byte) (proto.Message, error) {
 	message := kind.New().Interface()
-	if err := proto.Unmarshal(encoded, message); err != nil {
+	if err := wire.Unmarshal(encoded, message); err != nil {
 		return nil, fmt.Errorf("decode a %s: %w", kind.Descriptor().FullName(), err)
 	}
 	return message, nil
@@ -586,7 +587,7 @@ func encode(answer proto.Message, err error) (*internalv1.CallAnswer, error) {
 	if err != nil {
 		return nil, err
 	}
-	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(answer)
+	encoded, err := wire.Marshal(answer)
 	if err != nil {
 		return nil, fmt.Errorf("encode a response: %w", err)
 	}

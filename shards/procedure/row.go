@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/flotillakv/flotilla/internal/wire"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -54,7 +55,7 @@ type record[T any] interface {
 // DecodeRow decodes a row into a protobuf message. It calls Fail if the row is malformed.
 func DecodeRow[T any, M record[T]](row []byte) M {
 	message := M(new(T))
-	if err := proto.Unmarshal(row, message); err != nil {
+	if err := wire.Unmarshal(row, message); err != nil {
 		Fail(fmt.Errorf("%w: %w", ErrBadRow, err))
 	}
 	return message
@@ -84,7 +85,7 @@ func WriteRow(tx Tx, key []byte, message proto.Message) { tx.SetRow(key, encodeR
 func AddRow(tx Tx, key []byte, message proto.Message) { tx.AddRow(key, encodeRow(message)) }
 
 func encodeRow(message proto.Message) []byte {
-	row, err := proto.MarshalOptions{Deterministic: true}.Marshal(message)
+	row, err := wire.Marshal(message)
 	if err != nil {
 		Fail(fmt.Errorf("encode a row: %w", err))
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/gateway/unread"
 	"github.com/flotillakv/flotilla/gateway/watching"
+	"github.com/flotillakv/flotilla/internal/wire"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -99,7 +100,7 @@ func (a *API) openWaitStream(ctx context.Context) (end func(), err error) {
 
 // sendHeld sends a stream message, and counts it toward the response buffer until the client has read it.
 func sendHeld(hold *unread.Hold, stall *intercept.Stall, message proto.Message, send func() error) error {
-	if err := hold.Resize(proto.Size(message)); err != nil {
+	if err := hold.Resize(wire.Size(message)); err != nil {
 		return err
 	}
 	defer hold.Release()

@@ -11,6 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/gateway/unread"
+	"github.com/flotillakv/flotilla/internal/wire"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -118,7 +119,7 @@ func (h *kvHandler) resultOf(ctx context.Context, op *flotillav1.Operation, resp
 	result := &flotillav1.OperationResult{Id: op.GetId()}
 	var called *anypb.Any
 	if err == nil && op.GetCall() != nil {
-		called, err = anypb.New(response)
+		called, err = wire.Pack(response)
 	}
 	if err != nil {
 		result.Result = &flotillav1.OperationResult_Error{Error: intercept.OperationError(ctx, err)}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/pluginpb"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -21,6 +22,9 @@ func hotMessages() []proto.Message {
 		&flotillav1.PipelineRequest{}, &flotillav1.Operation{}, &flotillav1.PipelineResponse{}, &flotillav1.OperationResult{},
 		&flotillav1.PutRequest{}, &flotillav1.PutResponse{}, &flotillav1.GetRequest{}, &flotillav1.GetResponse{}, &flotillav1.KeyValue{},
 		&flotillav1.TxnRequest{}, &flotillav1.TxnOperation{}, &flotillav1.TxnResponse{}, &flotillav1.TxnOperationResponse{},
+		&flotillav1.RangeResponse{}, &anypb.Any{},
+		&flotillav1.AcquireLockRequest{}, &flotillav1.AcquireLockResponse{}, &flotillav1.ReleaseLockRequest{}, &flotillav1.ReleaseLockResponse{},
+		&flotillav1.ClientProcess{}, &internalv1.LockLine{}, &internalv1.LockClaim{},
 		&internalv1.Command{}, &internalv1.Call{}, &internalv1.CallAnswer{},
 		&internalv1.RequestAnswers{}, &internalv1.NamespaceAnswers{}, &internalv1.RequestAnswer{},
 	}
