@@ -21,6 +21,9 @@ const (
 	HeartbeatTicks = 1
 )
 
+// rivalTicks is how long a rival may still be collecting pre-votes from distant replicas after the local replica has granted one.
+const rivalTicks = 2
+
 // defaultDeploymentID is the deployment ID that dragonboat expects in a batch if none is configured.
 const defaultDeploymentID = 1
 
@@ -37,7 +40,13 @@ const defaultDeploymentID = 1
 //
 // On slow disks, a pre-vote lasts so long that ordinary elections overlap too, round after round. In any election, early or not,
 // a replica therefore ignores a granted pre-vote if it comes from a better rival that is campaigning at the same time. Deferring
-// to that rival cannot block the election: its response shows that it receives messages, so it can also receive votes.
+// to that rival cannot block the election: its response shows that it receives messages, so it can also receive votes. Two more
+// rules keep an ordinary election from needing a second timeout:
+//
+//   - The replica may have ignored the better rival's request, because its own leader had not quite timed out. The rival does not
+//     repeat the request, so it is delivered again when the replica starts to campaign.
+//   - A rival that received the replica's grant before the replica's request has already counted that grant. If the replica's own
+//     timeout follows within rivalTicks, it therefore defers to that rival, even to a worse one.
 type campaigns struct {
 	tick time.Duration
 	// started is a time before the engine's first tick.
@@ -68,6 +77,11 @@ type campaign struct {
 type preVote struct {
 	message  raftpb.Message
 	received time.Time
+	// responded is set once the local replica has responded to the request. grantedAt is the time of that response if it was a grant.
+	responded bool
+	grantedAt time.Time
+	// ahead is set if the local replica sent its own request to this rival shortly after the grant.
+	ahead bool
 }
 
 // Campaign begins an early election for a replica that has lost its leader. It takes the replica ID of that leader, or 0 if
@@ -120,24 +134,56 @@ func (s *campaigns) begin(shard, replica, former uint64) (advance func() bool) {
 		for i := range c.rivals {
 			messages = append(messages, c.rivals[i].message)
 		}
-		s.deliver(raftpb.MessageBatch{DeploymentId: defaultDeploymentID, BinVer: raftio.TransportBinVersion, Requests: messages})
+		s.inject(messages...)
 		return true
 	}
 }
 
-// sent is called for each outgoing message. It records the replica's own pre-vote request, and ends the early election when the
-// replica requests real votes.
+// inject delivers messages to the local replicas.
+func (s *campaigns) inject(messages ...raftpb.Message) {
+	s.deliver(raftpb.MessageBatch{DeploymentId: defaultDeploymentID, BinVer: raftio.TransportBinVersion, Requests: messages})
+}
+
+// sent is called for each outgoing message, in the order in which its recipient will receive it. It records the replica's own
+// pre-vote request and its responses to rivals, and ends the early election when the replica requests real votes.
 func (s *campaigns) sent(m *raftpb.Message, now time.Time) {
-	if m.Type != raftpb.RequestPreVote && m.Type != raftpb.RequestVote {
+	if m.Type != raftpb.RequestPreVote && m.Type != raftpb.RequestPreVoteResp && m.Type != raftpb.RequestVote {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c := s.of(m.ShardID, now); m.Type == raftpb.RequestPreVote {
-		c.request, c.requestedAt = new(*m), now
-	} else {
+	c := s.of(m.ShardID, now)
+	switch m.Type { //nolint:exhaustive // other messages have returned above
+	case raftpb.RequestVote:
 		c.until = time.Time{}
+	case raftpb.RequestPreVoteResp:
+		if r := c.rival(m.To); r != nil {
+			if r.responded = true; !m.Reject {
+				r.grantedAt = now
+			}
+		}
+	case raftpb.RequestPreVote:
+		c.request, c.requestedAt = new(*m), now
+		r := c.rival(m.To)
+		if r == nil || now.Before(c.until) { // an early election has its own rules
+			return
+		}
+		// If a third replica still waits for a response, the rival may be deferring to that one, and nobody would campaign.
+		stuck := slices.ContainsFunc(c.rivals, func(other preVote) bool { return !other.responded })
+		r.ahead = !stuck && r.message.Term == m.Term && now.Sub(r.grantedAt) < rivalTicks*s.tick
+		if !r.responded && c.yieldsTo(&r.message) {
+			r.received = now
+			s.inject(r.message)
+		}
 	}
+}
+
+// rival returns the recent pre-vote request of a replica, or nil.
+func (c *campaign) rival(replica uint64) *preVote {
+	if i := slices.IndexFunc(c.rivals, func(r preVote) bool { return r.message.From == replica }); i >= 0 {
+		return &c.rivals[i]
+	}
+	return nil
 }
 
 // admits observes an incoming message, and reports whether to deliver it.
@@ -150,12 +196,13 @@ func (s *campaigns) admits(m *raftpb.Message, now time.Time) bool {
 	c := s.of(m.ShardID, now)
 	switch m.Type { //nolint:exhaustive // other messages say nothing about an election
 	case raftpb.RequestPreVote:
-		c.rivals = append(slices.DeleteFunc(c.rivals, func(r preVote) bool { return r.message.From == m.From }), preVote{*m, now})
+		c.rivals = append(slices.DeleteFunc(c.rivals, func(r preVote) bool { return r.message.From == m.From }), preVote{message: *m, received: now})
 	case raftpb.RequestPreVoteResp:
 		early, concurrentSince := now.Before(c.until), c.requestedAt.Add(-s.timeout()/2)
 		return !slices.ContainsFunc(c.rivals, func(r preVote) bool {
 			from := r.message.From
-			return c.yieldsTo(&r.message) && (early && from != c.former || from == m.From && !m.Reject && r.received.After(concurrentSince))
+			grants := from == m.From && !m.Reject
+			return grants && r.ahead || c.yieldsTo(&r.message) && (early && from != c.former || grants && r.received.After(concurrentSince))
 		})
 	case raftpb.Heartbeat, raftpb.Replicate, raftpb.RequestVote, raftpb.TimeoutNow:
 		c.until = time.Time{} // there is a leader, or there is about to be one

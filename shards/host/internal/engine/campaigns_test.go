@@ -83,3 +83,63 @@ func TestCampaignYieldsOnlyToABetterRival(t *testing.T) {
 		require.True(t, s.admits(response, time.Now().Add(s.timeout())), "%s, after an election timeout", name)
 	}
 }
+
+// sendTo records that the local replica, 3, sends its own pre-vote request or a response to replica 2.
+func sendTo(s *campaigns, kind raftpb.MessageType, reject bool, at time.Time) {
+	m := preVoteFrom(3, 10)
+	m.Type, m.To, m.Reject = kind, 2, reject
+	s.sent(m, at)
+}
+
+func TestIgnoredRequestOfABetterRivalIsDeliveredAgain(t *testing.T) {
+	for name, c := range map[string]struct {
+		rival            *raftpb.Message
+		responded, again bool
+	}{
+		"better rival":     {rival: preVoteFrom(2, 11), again: true},
+		"worse rival":      {rival: preVoteFrom(2, 9)},
+		"already answered": {rival: preVoteFrom(2, 11), responded: true},
+	} {
+		s, delivered := newCampaigns()
+		received := time.Now()
+		s.admits(c.rival, received)
+		if c.responded {
+			sendTo(s, raftpb.RequestPreVoteResp, false, received)
+		}
+		timedOut := received.Add(s.timeout() * 3 / 4)
+		sendTo(s, raftpb.RequestPreVote, false, timedOut)
+		var want []raftpb.Message
+		if c.again {
+			want = append(want, *c.rival)
+		}
+		require.Equal(t, want, *delivered, name)
+		// The replica defers exactly if it has revived the rival's campaign.
+		grant := &raftpb.Message{Type: raftpb.RequestPreVoteResp, ShardID: 8, From: 2}
+		require.Equal(t, !c.again, s.admits(grant, timedOut), name)
+	}
+}
+
+func TestReplicaDefersToARivalThatItHasJustGranted(t *testing.T) {
+	for name, c := range map[string]struct {
+		// ticks is the time from the response to the replica's own request.
+		ticks                   int
+		rejected, third, defers bool
+	}{
+		"just granted":     {ticks: 1, defers: true},
+		"granted long ago": {ticks: rivalTicks},
+		"rejected":         {ticks: 1, rejected: true},
+		"another is stuck": {ticks: 1, third: true},
+	} {
+		s, _ := newCampaigns()
+		now := time.Now()
+		if c.third {
+			s.admits(preVoteFrom(1, 10), now)
+		}
+		s.admits(preVoteFrom(2, 10), now) // a worse rival, because it loses the tie
+		sendTo(s, raftpb.RequestPreVoteResp, c.rejected, now)
+		now = now.Add(time.Duration(c.ticks) * s.tick)
+		sendTo(s, raftpb.RequestPreVote, false, now)
+		grant := &raftpb.Message{Type: raftpb.RequestPreVoteResp, ShardID: 8, From: 2}
+		require.Equal(t, !c.defers, s.admits(grant, now), name)
+	}
+}
