@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -348,4 +349,23 @@ func TestRunningRestoresAreNotMistakenForAnOutage(t *testing.T) {
 		require.False(t, busy)
 		require.EqualValues(t, batches*purgesAtOnce, d.attempts.Load())
 	}
+}
+
+func TestReaperWarnsOfLastingFailures(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var logged strings.Builder
+		r := NewReaper("a", &leading{node: "a"}, newDeletions(), slog.New(slog.NewTextHandler(&logged, nil)))
+		failFor := func(duration time.Duration) {
+			for began := time.Now(); time.Since(began) <= duration; <-time.After(time.Minute) {
+				r.logFailure("usage ledger", errDown)
+			}
+		}
+		failFor(warnAfter - time.Minute)
+		r.logFailure("usage ledger", nil)
+		failFor(warnAfter - time.Minute)
+		require.Empty(t, logged.String())
+		failFor(warnAfter)
+		require.Equal(t, 2, strings.Count(logged.String(), `level=WARN msg="catalog cleanup keeps failing" of="usage ledger"`))
+	})
 }
