@@ -86,6 +86,8 @@ type MoveCandidate struct {
 	Route  Route
 	// Bytes is the size of its current data, and Revisions is the length of its history. Both are 0 while it is occupied.
 	Bytes, Revisions uint64
+	// Keys is the number of rows that Bytes counts.
+	Keys uint64
 	// MoveTime is when its last move between shards was completed or aborted. It is zero if none is known.
 	MoveTime time.Time
 	// Occupied is true while a move, backup or restore is using the namespace.
@@ -108,6 +110,7 @@ func (c *namespaceCatalog) MoveCandidate(ctx context.Context, id tenancy.Namespa
 	}
 	state, err := c.client.stateOf(ctx, found.Route.Shard, id)
 	oldest := max(state.GetCompactRevision(), state.GetRestoredRevision())
+	found.Keys = state.GetKeys()
 	found.Bytes, found.Revisions = state.GetLiveBytes(), state.GetRevision()-min(oldest, state.GetRevision())
 	return found, err
 }

@@ -144,7 +144,7 @@ func (s *Steering) tenancy(
 		c, err := s.catalog.MoveCandidate(ctx, tenancy.NamespaceID(id))
 		candidates[id] = c
 		return plan.NamespaceInfo{
-			Name: string(c.Tenant) + "/" + c.Name, Shard: uint64(c.Route.Shard), Bytes: c.Bytes, Revisions: c.Revisions,
+			Name: string(c.Tenant) + "/" + c.Name, Shard: uint64(c.Route.Shard), Bytes: c.Bytes, Revisions: c.Revisions, Keys: c.Keys,
 			MovedAt: c.MoveTime, Occupied: c.Occupied,
 		}, err == nil
 	}

@@ -33,8 +33,10 @@ const (
 	// movedBytesMax is the size of the largest namespace that is moved automatically. Copying more would add load to a hot shard
 	// for a long time.
 	movedBytesMax = 4 << 30
-	// assumedWriteBytes is the assumed size of a revision if the load reports show no writes to its namespace.
+	// assumedWriteBytes is the least assumed size of a revision if the load reports show no writes to its namespace.
 	assumedWriteBytes = 1 << 10
+	// assumedCompression is how many times larger than its whole shard on disk a namespace's history is believed to be at most.
+	assumedCompression = 4
 	// neighborsMax is the largest number of neighbors that are moved away from a namespace. At reliefMovesMax moves per
 	// reliefChecks checks, that takes five hours or more. Beyond it, an operator must move the one large namespace instead.
 	neighborsMax = 1000
@@ -90,6 +92,8 @@ type NamespaceInfo struct {
 	Shard uint64
 	// Bytes is the size of its current data, and Revisions is the length of its history. A move copies both.
 	Bytes, Revisions uint64
+	// Keys is the number of rows that Bytes counts.
+	Keys uint64
 	// MovedAt is when its last move was completed or aborted. It is zero if there was none.
 	MovedAt time.Time
 	// Occupied is set while a backup or a move is using the namespace.
@@ -367,10 +371,19 @@ func (s *survey) lookUp(id uint64) *NamespaceInfo {
 	return s.looked[id]
 }
 
-// sizeOf estimates the bytes that moving a namespace copies. Its lookup must have succeeded.
+// sizeOf estimates the bytes that moving a namespace copies. Its lookup must have succeeded. Shards do not record the size of a
+// history, so this assumes that old revisions are as large as the recent writes, or else as the current values. That is far too
+// much if the writes have just become larger, so the size of the shard limits the result.
 func (s *survey) sizeOf(ns share) uint64 {
 	info := s.lookUp(ns.namespace)
-	return info.Bytes + uint64(float64(info.Revisions)*cmp.Or(ns.writeBytes, assumedWriteBytes))
+	perRevision := cmp.Or(ns.writeBytes, float64(max(assumedWriteBytes, info.Bytes/max(info.Keys, 1))))
+	history := float64(info.Revisions) * perRevision
+	for _, h := range s.shards {
+		if h.id == info.Shard && h.group.load.Bytes > 0 {
+			history = min(history, assumedCompression*float64(h.group.load.Bytes))
+		}
+	}
+	return info.Bytes + uint64(history)
 }
 
 // pinned explains why a namespace cannot leave a shard now, or returns "" if it can.
@@ -378,7 +391,7 @@ func (s *survey) pinned(ns share, from *heat) string {
 	info := s.lookUp(ns.namespace)
 	switch {
 	case info == nil:
-		return fmt.Sprintf("namespace ID %d cannot be looked up", ns.namespace)
+		return fmt.Sprintf("namespace ID %d cannot be looked up, and may have been deleted", ns.namespace)
 	case info.Shard != from.id: // the load is an average over the last minute
 		return info.Name + " has just left it"
 	case info.Occupied:

@@ -40,6 +40,8 @@ type world struct {
 	background map[uint64]float64
 	// edit, if set, changes what the planner learns.
 	edit func(*plan.Tenancy)
+	// shardBytes is the size that every shard reports, or 0 if it is unknown.
+	shardBytes uint64
 	// aborts is set if all moves fail.
 	aborts bool
 
@@ -55,6 +57,7 @@ type space struct {
 	id, shard uint64
 	demand    demand
 	bytes     uint64
+	keys      uint64 // if it is 0, the values are small
 	occupied  bool
 	movedAt   time.Time
 	// history has the writes of each tick in the last hour, oldest first, and retained is their sum.
@@ -239,6 +242,7 @@ func (w *world) report() {
 		}
 		slices.SortStableFunc(busiest, func(a, b plan.NamespaceLoad) int { return cmp.Compare(utilization(b), utilization(a)) })
 		shard.Load = asShard(total)
+		shard.Load.Bytes = w.shardBytes
 		shard.Load.Busiest = busiest[:min(len(busiest), 8)]
 		shard.Load.Applying = w.background[shard.ID] + utilization(plan.NamespaceLoad{Writes: total.Writes, WrittenBytes: total.WrittenBytes})
 	}
@@ -254,7 +258,7 @@ func (w *world) tenancy() plan.Tenancy {
 	t.Namespace = func(id uint64) (plan.NamespaceInfo, bool) {
 		ns := w.spaces[id-1]
 		return plan.NamespaceInfo{
-			Name: fmt.Sprint("t/", id), Shard: ns.shard, Bytes: ns.bytes, Revisions: ns.retained.revisions,
+			Name: fmt.Sprint("t/", id), Shard: ns.shard, Bytes: ns.bytes, Revisions: ns.retained.revisions, Keys: cmp.Or(ns.keys, ns.bytes>>8),
 			MovedAt: ns.movedAt, Occupied: ns.occupied,
 		}, true
 	}

@@ -159,6 +159,7 @@ func TestNeighborsOfALargeNamespace(t *testing.T) {
 		"recent moves":       {neighbors(func(w *world, ns *space) { ns.movedAt = w.view.Now }), pinned + "was moved", 0},
 		"much data":          {neighbors(func(_ *world, ns *space) { ns.bytes = 5 << 30 }), pinned + "has more than 4 GiB", 0},
 		"long histories":     {neighbors(func(_ *world, ns *space) { ns.retained.revisions = 50e6 }), pinned + "has more than 4 GiB", 0},
+		"large values":       {neighbors(func(_ *world, ns *space) { ns.bytes, ns.keys, ns.retained.revisions = 1<<20, 1, 10_000 }), pinned + "has more than 4 GiB", 0},
 		"no listing":         {func(w *world) { w.edit = func(t *plan.Tenancy) { t.List = nil } }, large + "and the search", 0},
 		"moves are blocked":  {func(w *world) { w.edit = func(t *plan.Tenancy) { t.Blocked = "it is paused" } }, "it is paused", 0},
 		"two large writers":  {func(w *world) { w.add(2, largeWrites(0.5)) }, willMove, 2},
@@ -195,3 +196,16 @@ func TestAdviceAfterAMove(t *testing.T) {
 }
 
 func noNamespace(uint64) (plan.NamespaceInfo, bool) { return plan.NamespaceInfo{}, false }
+
+// After many small writes, a few large ones must not make the whole history count as large.
+func TestHistoryIsNoLargerThanItsShardAllows(t *testing.T) {
+	t.Parallel()
+	for shardBytes, advice := range map[uint64]string{100 << 20: "t/1 will move", 2 << 30: "t/1 has more than 4 GiB"} {
+		w := newWorld(t, 3, 2)
+		w.add(2, largeWrites(0.8))
+		w.addQuiet(2, 10)
+		w.spaces[0].retained.revisions, w.shardBytes = 100_000, shardBytes
+		w.run(90 * time.Second)
+		require.Contains(t, plan.HotShards(w.view, plan.Policy{}, w.tenancy())[0], advice)
+	}
+}
