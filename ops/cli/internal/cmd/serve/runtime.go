@@ -75,7 +75,7 @@ const (
 )
 
 // tuneMemory divides the available memory among the nodes in this process, and logs the result. ballast counts toward
-// the Go memory limit, but uses no physical memory.
+// the Go memory limit but uses no physical memory, so it is added to that limit.
 func tuneMemory(env *term.Env, cfg *node.Config, nodes, ballast int) {
 	limits, goLimit := memory.Find(), int64(math.MaxInt64)
 	goMemLimit, _ := env.LookupEnv("GOMEMLIMIT")
@@ -91,9 +91,9 @@ func tuneMemory(env *term.Env, cfg *node.Config, nodes, ballast int) {
 	}
 	if goMemLimit == "" && limits.Contained() {
 		goLimit = goMemory(limits, outsideGo)
-		debug.SetMemoryLimit(goLimit + int64(ballast))
 	}
-	if goLimit < math.MaxInt64 {
+	if goLimit < math.MaxInt64-int64(ballast) {
+		debug.SetMemoryLimit(goLimit + int64(ballast))
 		about = append(about, "go_memory_limit_bytes", goLimit)
 	}
 	cfg.Log.Info("memory limits configured", about...)

@@ -5,11 +5,14 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"runtime/debug"
+	"strconv"
 	"testing"
 
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	"github.com/flotillakv/flotilla/ops/config"
 	"github.com/flotillakv/flotilla/ops/memory"
 	"github.com/flotillakv/flotilla/ops/node"
@@ -91,4 +94,16 @@ func TestContainerIsNotOverfull(t *testing.T) {
 		}
 	}
 	require.EqualValues(t, 128<<20, goMemory(memory.Limits{Container: 512 << 20}, 1<<30), "of a cache that was chosen too large")
+}
+
+// With the ballast inside a small GOMEMLIMIT, the process would collect garbage all the time. The test is not parallel, because
+// the limit belongs to the process.
+func TestBallastIsAddedToTheOperatorsMemoryLimit(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	for chosen, want := range map[int64]int64{64 << 30: 64<<30 + ballastBytes, math.MaxInt64: math.MaxInt64} {
+		debug.SetMemoryLimit(chosen)
+		env := &term.Env{LookupEnv: func(name string) (string, bool) { return strconv.FormatInt(chosen, 10), name == "GOMEMLIMIT" }}
+		tuneMemory(env, &node.Config{Log: slog.New(slog.DiscardHandler)}, 1, ballastBytes)
+		require.Equal(t, want, debug.SetMemoryLimit(-1))
+	}
 }
