@@ -198,7 +198,7 @@ func (op *operation) open() error {
 func (op *operation) openCall(call *anypb.Any) error {
 	message, err := wire.Unpack(call)
 	if err != nil {
-		return &mvcc.InvalidError{Field: "call", Message: "is not supported by this server version"}
+		return &mvcc.InvalidError{Field: "call", Message: "is malformed, or is not supported by this server version"}
 	}
 	request, ok := message.(Request)
 	called := machine.OpOf(message)

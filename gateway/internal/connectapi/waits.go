@@ -77,7 +77,7 @@ func (h *waitHandler) Await(ctx context.Context, stream *connect.BidiStream[flot
 		}
 		for _, wait := range message.GetWaits() {
 			if request, err := wait.GetRequest().UnmarshalNew(); err != nil {
-				emit(wait.GetId(), nil, &mvcc.InvalidError{Field: "request", Message: "is not supported by this server version"})
+				emit(wait.GetId(), nil, &mvcc.InvalidError{Field: "request", Message: "is malformed, or is not supported by this server version"})
 			} else {
 				waits.Begin(ctx, wait.GetId(), request, wait.GetTraceParent())
 			}
