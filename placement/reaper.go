@@ -54,8 +54,6 @@ const (
 	largeAtOnce = 16
 	// listingMax is the maximum number of deleted namespaces or tenants that the reaper reads from the catalog at once.
 	listingMax = 1000
-	// warnAfter is how long a cleanup may keep failing before a warning is logged. Shorter failures are normal during a failover.
-	warnAfter = 5 * time.Minute
 )
 
 // Reaper removes deleted data: tenants whose grace period has ended, the contents of deleted namespaces, the last-use times of
@@ -69,14 +67,13 @@ type Reaper struct {
 	deletions bulkDeletions
 	log       *slog.Logger
 	purged    prometheus.Counter
-	// failingSince has the time of the first failure, or of the last warning, of each cleanup that is failing.
-	failingSince map[string]time.Time
+	failures  *cleanupFailures
 }
 
 // NewReaper returns the reaper for the node with the given ID.
 func NewReaper(self string, leaders Leaders, deletions Deletions, log *slog.Logger) *Reaper {
 	return &Reaper{
-		self: self, leaders: leaders, deletions: inBulk(deletions), log: log, failingSince: make(map[string]time.Time),
+		self: self, leaders: leaders, deletions: inBulk(deletions), log: log, failures: newCleanupFailures(log),
 		purged: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "flotilla_placement_purged_namespaces_total",
 			Help: "Deleted namespaces whose data was removed while this node led the system shard.",
@@ -100,7 +97,7 @@ func (r *Reaper) Run(ctx context.Context) error {
 		if leader, _ := r.leaders.Leader(shards.SystemShard); leader == r.self {
 			busy = r.runOnce(ctx)
 		} else {
-			clear(r.failingSince)
+			clear(r.failures.since)
 		}
 		if busy {
 			pause(ctx, reaperPause)
@@ -140,7 +137,7 @@ func (r *Reaper) runOnce(ctx context.Context) (busy bool) {
 	// A full list of large or stuck namespaces may last indefinitely, so tenants do not wait for it.
 	if len(purges) < listingMax || emptied < listingMax/2 {
 		erased, err := r.erase(ctx, budget)
-		r.logFailure("deleted tenants", err)
+		r.failures.record("deleted tenants", err)
 		busy = busy || erased
 	}
 
@@ -152,27 +149,10 @@ func (r *Reaper) runOnce(ctx context.Context) (busy bool) {
 		"changes before old backups":         r.deletions.ForgetChanges,
 	} {
 		more, err := repeat(ctx, budget, func() (bool, error) { return bounded(ctx, slice) })
-		r.logFailure(what, err)
+		r.failures.record(what, err)
 		busy = busy || more
 	}
 	return busy
-}
-
-// logFailure records the result of a cleanup, and logs a warning if it has been failing for warnAfter.
-func (r *Reaper) logFailure(what string, err error) {
-	since, failing := r.failingSince[what]
-	switch {
-	case err == nil:
-		delete(r.failingSince, what)
-	case failing && time.Since(since) >= warnAfter:
-		r.log.Warn("catalog cleanup keeps failing", "of", what, "err", err)
-		r.failingSince[what] = time.Now()
-	default:
-		r.log.Debug("catalog cleanup failed", "of", what, "err", err)
-		if !failing {
-			r.failingSince[what] = time.Now()
-		}
-	}
 }
 
 // repeat calls the given function until it reports that no work is left, it fails, or the time budget is used up.

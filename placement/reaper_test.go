@@ -355,14 +355,14 @@ func TestReaperWarnsOfLastingFailures(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var logged strings.Builder
-		r := NewReaper("a", &leading{node: "a"}, newDeletions(), slog.New(slog.NewTextHandler(&logged, nil)))
+		failures := newCleanupFailures(slog.New(slog.NewTextHandler(&logged, nil)))
 		failFor := func(duration time.Duration) {
 			for began := time.Now(); time.Since(began) <= duration; <-time.After(time.Minute) {
-				r.logFailure("usage ledger", errDown)
+				failures.record("usage ledger", errDown)
 			}
 		}
 		failFor(warnAfter - time.Minute)
-		r.logFailure("usage ledger", nil)
+		failures.record("usage ledger", nil)
 		failFor(warnAfter - time.Minute)
 		require.Empty(t, logged.String())
 		failFor(warnAfter)
