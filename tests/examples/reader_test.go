@@ -22,7 +22,7 @@ import (
 
 const (
 	// patience limits each wait. Some commands download and compile, on a machine that other tests keep busy.
-	patience = 5 * time.Minute
+	patience = 12 * time.Minute
 	poll     = 50 * time.Millisecond
 )
 
