@@ -49,6 +49,16 @@ func merge(fields []byte, m proto.Message, depth int) bool {
 	return proto.UnmarshalOptions{Merge: true, RecursionLimit: protowire.DefaultRecursionLimit - depth}.Unmarshal(fields, m) == nil
 }
 
+// zero is like the Reset method of a message, but omits its atomic store of the type information, which is also set on first use.
+func zero[M any](m *M) { *m = *new(M) } //nolint:gocritic // a type parameter has no literal
+
+func borrowOrClone(b []byte, borrow bool) []byte {
+	if borrow && len(b) > 0 {
+		return b[:len(b):len(b)]
+	}
+	return clone(b)
+}
+
 // clone copies the value of a bytes field. An empty value becomes nil.
 func clone(b []byte) []byte {
 	if len(b) == 0 {

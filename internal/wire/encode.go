@@ -16,6 +16,9 @@ type encoder struct {
 	start int
 	// failed is set if the message is invalid. Package proto then reports the reason.
 	failed bool
+	// pause is called once start is below pauseAt.
+	pause   func()
+	pauseAt int
 }
 
 func (e *encoder) varint(v uint64) {
@@ -37,6 +40,10 @@ func (e *encoder) raw(b []byte) {
 func (e *encoder) prefix(tag uint64, end int) {
 	e.varint(uint64(end - e.start))
 	e.varint(tag)
+	if e.start < e.pauseAt {
+		e.pauseAt = e.start - SliceBytes
+		e.pause()
+	}
 }
 
 func (e *encoder) varintField(tag, v uint64) {

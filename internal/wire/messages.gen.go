@@ -64,6 +64,8 @@ func generated(m proto.Message) bool {
 		return m != nil
 	case *internalv1.RequestAnswers:
 		return m != nil
+	case *internalv1.MovedRow:
+		return m != nil
 	case *internalv1.Command:
 		return m != nil
 	case *internalv1.Call:
@@ -127,6 +129,8 @@ func sizeMessage(m proto.Message) int {
 		return sizeNamespaceAnswers(m)
 	case *internalv1.RequestAnswers:
 		return sizeRequestAnswers(m)
+	case *internalv1.MovedRow:
+		return sizeMovedRow(m)
 	case *internalv1.Command:
 		return sizeCommand(m)
 	case *internalv1.Call:
@@ -190,6 +194,8 @@ func encodeMessage(e *encoder, m proto.Message) {
 		encodeNamespaceAnswers(e, m)
 	case *internalv1.RequestAnswers:
 		encodeRequestAnswers(e, m)
+	case *internalv1.MovedRow:
+		encodeMovedRow(e, m)
 	case *internalv1.Command:
 		encodeCommand(e, m)
 	case *internalv1.Call:
@@ -201,92 +207,95 @@ func encodeMessage(e *encoder, m proto.Message) {
 	}
 }
 
-func decodeMessage(b []byte, m proto.Message) bool {
+func decodeMessage(b []byte, m proto.Message, borrow bool) bool {
 	switch m := m.(type) {
 	case *v1.ClientProcess:
-		m.Reset()
-		return decodeClientProcess(b, m, 0)
+		zero(m)
+		return decodeClientProcess(b, m, 0, borrow)
 	case *v1.AcquireLockRequest:
-		m.Reset()
-		return decodeAcquireLockRequest(b, m, 0)
+		zero(m)
+		return decodeAcquireLockRequest(b, m, 0, borrow)
 	case *v1.AcquireLockResponse:
-		m.Reset()
-		return decodeAcquireLockResponse(b, m, 0)
+		zero(m)
+		return decodeAcquireLockResponse(b, m, 0, borrow)
 	case *v1.ReleaseLockRequest:
-		m.Reset()
-		return decodeReleaseLockRequest(b, m, 0)
+		zero(m)
+		return decodeReleaseLockRequest(b, m, 0, borrow)
 	case *v1.ReleaseLockResponse:
-		m.Reset()
-		return decodeReleaseLockResponse(b, m, 0)
+		zero(m)
+		return decodeReleaseLockResponse(b, m, 0, borrow)
 	case *anypb.Any:
-		m.Reset()
-		return decodeAny(b, m, 0)
+		zero(m)
+		return decodeAny(b, m, 0, borrow)
 	case *v1.KeyValue:
-		m.Reset()
-		return decodeKeyValue(b, m, 0)
+		zero(m)
+		return decodeKeyValue(b, m, 0, borrow)
 	case *v1.GetRequest:
-		m.Reset()
-		return decodeGetRequest(b, m, 0)
+		zero(m)
+		return decodeGetRequest(b, m, 0, borrow)
 	case *v1.GetResponse:
-		m.Reset()
-		return decodeGetResponse(b, m, 0)
+		zero(m)
+		return decodeGetResponse(b, m, 0, borrow)
 	case *v1.PutRequest:
-		m.Reset()
-		return decodePutRequest(b, m, 0)
+		zero(m)
+		return decodePutRequest(b, m, 0, borrow)
 	case *v1.PutResponse:
-		m.Reset()
-		return decodePutResponse(b, m, 0)
+		zero(m)
+		return decodePutResponse(b, m, 0, borrow)
 	case *v1.RangeResponse:
-		m.Reset()
-		return decodeRangeResponse(b, m, 0)
+		zero(m)
+		return decodeRangeResponse(b, m, 0, borrow)
 	case *v1.TxnOperation:
-		m.Reset()
-		return decodeTxnOperation(b, m, 0)
+		zero(m)
+		return decodeTxnOperation(b, m, 0, borrow)
 	case *v1.TxnOperationResponse:
-		m.Reset()
-		return decodeTxnOperationResponse(b, m, 0)
+		zero(m)
+		return decodeTxnOperationResponse(b, m, 0, borrow)
 	case *v1.TxnRequest:
-		m.Reset()
-		return decodeTxnRequest(b, m, 0)
+		zero(m)
+		return decodeTxnRequest(b, m, 0, borrow)
 	case *v1.TxnResponse:
-		m.Reset()
-		return decodeTxnResponse(b, m, 0)
+		zero(m)
+		return decodeTxnResponse(b, m, 0, borrow)
 	case *v1.Operation:
-		m.Reset()
-		return decodeOperation(b, m, 0)
+		zero(m)
+		return decodeOperation(b, m, 0, borrow)
 	case *v1.OperationResult:
-		m.Reset()
-		return decodeOperationResult(b, m, 0)
+		zero(m)
+		return decodeOperationResult(b, m, 0, borrow)
 	case *v1.PipelineRequest:
-		m.Reset()
-		return decodePipelineRequest(b, m, 0)
+		zero(m)
+		return decodePipelineRequest(b, m, 0, borrow)
 	case *v1.PipelineResponse:
-		m.Reset()
-		return decodePipelineResponse(b, m, 0)
+		zero(m)
+		return decodePipelineResponse(b, m, 0, borrow)
 	case *internalv1.LockLine:
-		m.Reset()
-		return decodeLockLine(b, m, 0)
+		zero(m)
+		return decodeLockLine(b, m, 0, borrow)
 	case *internalv1.LockClaim:
-		m.Reset()
-		return decodeLockClaim(b, m, 0)
+		zero(m)
+		return decodeLockClaim(b, m, 0, borrow)
 	case *internalv1.RequestAnswer:
-		m.Reset()
-		return decodeRequestAnswer(b, m, 0)
+		zero(m)
+		return decodeRequestAnswer(b, m, 0, borrow)
 	case *internalv1.NamespaceAnswers:
-		m.Reset()
-		return decodeNamespaceAnswers(b, m, 0)
+		zero(m)
+		return decodeNamespaceAnswers(b, m, 0, borrow)
 	case *internalv1.RequestAnswers:
-		m.Reset()
-		return decodeRequestAnswers(b, m, 0)
+		zero(m)
+		return decodeRequestAnswers(b, m, 0, borrow)
+	case *internalv1.MovedRow:
+		zero(m)
+		return decodeMovedRow(b, m, 0, borrow)
 	case *internalv1.Command:
-		m.Reset()
-		return decodeCommand(b, m, 0)
+		zero(m)
+		return decodeCommand(b, m, 0, borrow)
 	case *internalv1.Call:
-		m.Reset()
-		return decodeCall(b, m, 0)
+		zero(m)
+		return decodeCall(b, m, 0, borrow)
 	case *internalv1.CallAnswer:
-		m.Reset()
-		return decodeCallAnswer(b, m, 0)
+		zero(m)
+		return decodeCallAnswer(b, m, 0, borrow)
 	default:
 		return false
 	}
@@ -344,6 +353,8 @@ func unknownMessage(found []protoreflect.Message, m proto.Message) []protoreflec
 		return unknownNamespaceAnswers(found, m)
 	case *internalv1.RequestAnswers:
 		return unknownRequestAnswers(found, m)
+	case *internalv1.MovedRow:
+		return unknownMovedRow(found, m)
 	case *internalv1.Command:
 		return unknownCommand(found, m)
 	case *internalv1.Call:
@@ -355,11 +366,262 @@ func unknownMessage(found []protoreflect.Message, m proto.Message) []protoreflec
 	}
 }
 
+func typeURL(m proto.Message) string {
+	switch m := m.(type) {
+	case *v1.ClientProcess:
+		if m == nil {
+			return ""
+		}
+		return urlOfClientProcess
+	case *v1.AcquireLockRequest:
+		if m == nil {
+			return ""
+		}
+		return urlOfAcquireLockRequest
+	case *v1.AcquireLockResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfAcquireLockResponse
+	case *v1.ReleaseLockRequest:
+		if m == nil {
+			return ""
+		}
+		return urlOfReleaseLockRequest
+	case *v1.ReleaseLockResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfReleaseLockResponse
+	case *anypb.Any:
+		if m == nil {
+			return ""
+		}
+		return urlOfAny
+	case *v1.KeyValue:
+		if m == nil {
+			return ""
+		}
+		return urlOfKeyValue
+	case *v1.GetRequest:
+		if m == nil {
+			return ""
+		}
+		return urlOfGetRequest
+	case *v1.GetResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfGetResponse
+	case *v1.PutRequest:
+		if m == nil {
+			return ""
+		}
+		return urlOfPutRequest
+	case *v1.PutResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfPutResponse
+	case *v1.RangeResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfRangeResponse
+	case *v1.TxnOperation:
+		if m == nil {
+			return ""
+		}
+		return urlOfTxnOperation
+	case *v1.TxnOperationResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfTxnOperationResponse
+	case *v1.TxnRequest:
+		if m == nil {
+			return ""
+		}
+		return urlOfTxnRequest
+	case *v1.TxnResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfTxnResponse
+	case *v1.Operation:
+		if m == nil {
+			return ""
+		}
+		return urlOfOperation
+	case *v1.OperationResult:
+		if m == nil {
+			return ""
+		}
+		return urlOfOperationResult
+	case *v1.PipelineRequest:
+		if m == nil {
+			return ""
+		}
+		return urlOfPipelineRequest
+	case *v1.PipelineResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfPipelineResponse
+	case *internalv1.LockLine:
+		if m == nil {
+			return ""
+		}
+		return urlOfLockLine
+	case *internalv1.LockClaim:
+		if m == nil {
+			return ""
+		}
+		return urlOfLockClaim
+	case *internalv1.RequestAnswer:
+		if m == nil {
+			return ""
+		}
+		return urlOfRequestAnswer
+	case *internalv1.NamespaceAnswers:
+		if m == nil {
+			return ""
+		}
+		return urlOfNamespaceAnswers
+	case *internalv1.RequestAnswers:
+		if m == nil {
+			return ""
+		}
+		return urlOfRequestAnswers
+	case *internalv1.MovedRow:
+		if m == nil {
+			return ""
+		}
+		return urlOfMovedRow
+	case *internalv1.Command:
+		if m == nil {
+			return ""
+		}
+		return urlOfCommand
+	case *internalv1.Call:
+		if m == nil {
+			return ""
+		}
+		return urlOfCall
+	case *internalv1.CallAnswer:
+		if m == nil {
+			return ""
+		}
+		return urlOfCallAnswer
+	default:
+		return ""
+	}
+}
+
+func newMessage(url string) proto.Message {
+	switch url {
+	case urlOfClientProcess:
+		return new(v1.ClientProcess)
+	case urlOfAcquireLockRequest:
+		return new(v1.AcquireLockRequest)
+	case urlOfAcquireLockResponse:
+		return new(v1.AcquireLockResponse)
+	case urlOfReleaseLockRequest:
+		return new(v1.ReleaseLockRequest)
+	case urlOfReleaseLockResponse:
+		return new(v1.ReleaseLockResponse)
+	case urlOfAny:
+		return new(anypb.Any)
+	case urlOfKeyValue:
+		return new(v1.KeyValue)
+	case urlOfGetRequest:
+		return new(v1.GetRequest)
+	case urlOfGetResponse:
+		return new(v1.GetResponse)
+	case urlOfPutRequest:
+		return new(v1.PutRequest)
+	case urlOfPutResponse:
+		return new(v1.PutResponse)
+	case urlOfRangeResponse:
+		return new(v1.RangeResponse)
+	case urlOfTxnOperation:
+		return new(v1.TxnOperation)
+	case urlOfTxnOperationResponse:
+		return new(v1.TxnOperationResponse)
+	case urlOfTxnRequest:
+		return new(v1.TxnRequest)
+	case urlOfTxnResponse:
+		return new(v1.TxnResponse)
+	case urlOfOperation:
+		return new(v1.Operation)
+	case urlOfOperationResult:
+		return new(v1.OperationResult)
+	case urlOfPipelineRequest:
+		return new(v1.PipelineRequest)
+	case urlOfPipelineResponse:
+		return new(v1.PipelineResponse)
+	case urlOfLockLine:
+		return new(internalv1.LockLine)
+	case urlOfLockClaim:
+		return new(internalv1.LockClaim)
+	case urlOfRequestAnswer:
+		return new(internalv1.RequestAnswer)
+	case urlOfNamespaceAnswers:
+		return new(internalv1.NamespaceAnswers)
+	case urlOfRequestAnswers:
+		return new(internalv1.RequestAnswers)
+	case urlOfMovedRow:
+		return new(internalv1.MovedRow)
+	case urlOfCommand:
+		return new(internalv1.Command)
+	case urlOfCall:
+		return new(internalv1.Call)
+	case urlOfCallAnswer:
+		return new(internalv1.CallAnswer)
+	default:
+		return nil
+	}
+}
+
+const (
+	urlOfClientProcess        = "type.googleapis.com/flotilla.v1.ClientProcess"
+	urlOfAcquireLockRequest   = "type.googleapis.com/flotilla.v1.AcquireLockRequest"
+	urlOfAcquireLockResponse  = "type.googleapis.com/flotilla.v1.AcquireLockResponse"
+	urlOfReleaseLockRequest   = "type.googleapis.com/flotilla.v1.ReleaseLockRequest"
+	urlOfReleaseLockResponse  = "type.googleapis.com/flotilla.v1.ReleaseLockResponse"
+	urlOfAny                  = "type.googleapis.com/google.protobuf.Any"
+	urlOfKeyValue             = "type.googleapis.com/flotilla.v1.KeyValue"
+	urlOfGetRequest           = "type.googleapis.com/flotilla.v1.GetRequest"
+	urlOfGetResponse          = "type.googleapis.com/flotilla.v1.GetResponse"
+	urlOfPutRequest           = "type.googleapis.com/flotilla.v1.PutRequest"
+	urlOfPutResponse          = "type.googleapis.com/flotilla.v1.PutResponse"
+	urlOfRangeResponse        = "type.googleapis.com/flotilla.v1.RangeResponse"
+	urlOfTxnOperation         = "type.googleapis.com/flotilla.v1.TxnOperation"
+	urlOfTxnOperationResponse = "type.googleapis.com/flotilla.v1.TxnOperationResponse"
+	urlOfTxnRequest           = "type.googleapis.com/flotilla.v1.TxnRequest"
+	urlOfTxnResponse          = "type.googleapis.com/flotilla.v1.TxnResponse"
+	urlOfOperation            = "type.googleapis.com/flotilla.v1.Operation"
+	urlOfOperationResult      = "type.googleapis.com/flotilla.v1.OperationResult"
+	urlOfPipelineRequest      = "type.googleapis.com/flotilla.v1.PipelineRequest"
+	urlOfPipelineResponse     = "type.googleapis.com/flotilla.v1.PipelineResponse"
+	urlOfLockLine             = "type.googleapis.com/flotilla.internal.v1.LockLine"
+	urlOfLockClaim            = "type.googleapis.com/flotilla.internal.v1.LockClaim"
+	urlOfRequestAnswer        = "type.googleapis.com/flotilla.internal.v1.RequestAnswer"
+	urlOfNamespaceAnswers     = "type.googleapis.com/flotilla.internal.v1.NamespaceAnswers"
+	urlOfRequestAnswers       = "type.googleapis.com/flotilla.internal.v1.RequestAnswers"
+	urlOfMovedRow             = "type.googleapis.com/flotilla.internal.v1.MovedRow"
+	urlOfCommand              = "type.googleapis.com/flotilla.internal.v1.Command"
+	urlOfCall                 = "type.googleapis.com/flotilla.internal.v1.Call"
+	urlOfCallAnswer           = "type.googleapis.com/flotilla.internal.v1.CallAnswer"
+)
+
+var unknownOfClientProcess = findUnknown[v1.ClientProcess]()
+
 func sizeClientProcess(m *v1.ClientProcess) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfClientProcess.get(m))
 	if len(m.Name) > 0 {
 		n += 1 + protowire.SizeBytes(len(m.Name))
 	}
@@ -376,7 +638,7 @@ func encodeClientProcess(e *encoder, m *v1.ClientProcess) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfClientProcess.get(m))
 	if len(m.Name) > 0 {
 		e.stringField(26, m.Name)
 	}
@@ -388,7 +650,7 @@ func encodeClientProcess(e *encoder, m *v1.ClientProcess) {
 	}
 }
 
-func decodeClientProcess(b []byte, m *v1.ClientProcess, depth int) bool {
+func decodeClientProcess(b []byte, m *v1.ClientProcess, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -421,17 +683,19 @@ func unknownClientProcess(found []protoreflect.Message, m *v1.ClientProcess) []p
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfClientProcess.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	return found
 }
+
+var unknownOfAcquireLockRequest = findUnknown[v1.AcquireLockRequest]()
 
 func sizeAcquireLockRequest(m *v1.AcquireLockRequest) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfAcquireLockRequest.get(m))
 	if m.Process != nil {
 		n += 1 + protowire.SizeBytes(sizeClientProcess(m.Process))
 	}
@@ -469,7 +733,7 @@ func encodeAcquireLockRequest(e *encoder, m *v1.AcquireLockRequest) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfAcquireLockRequest.get(m))
 	if m.Process != nil {
 		end := e.start
 		encodeClientProcess(e, m.Process)
@@ -508,7 +772,7 @@ func encodeAcquireLockRequest(e *encoder, m *v1.AcquireLockRequest) {
 	}
 }
 
-func decodeAcquireLockRequest(b []byte, m *v1.AcquireLockRequest, depth int) bool {
+func decodeAcquireLockRequest(b []byte, m *v1.AcquireLockRequest, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -542,7 +806,7 @@ func decodeAcquireLockRequest(b []byte, m *v1.AcquireLockRequest, depth int) boo
 			if m.Process == nil {
 				m.Process = new(v1.ClientProcess)
 			}
-			if !decodeClientProcess(body, m.Process, depth+1) {
+			if !decodeClientProcess(body, m.Process, depth+1, borrow) {
 				return false
 			}
 		default:
@@ -559,8 +823,8 @@ func unknownAcquireLockRequest(found []protoreflect.Message, m *v1.AcquireLockRe
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfAcquireLockRequest.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	if m.Process != nil {
 		found = unknownClientProcess(found, m.Process)
@@ -574,11 +838,13 @@ func unknownAcquireLockRequest(found []protoreflect.Message, m *v1.AcquireLockRe
 	return found
 }
 
+var unknownOfAcquireLockResponse = findUnknown[v1.AcquireLockResponse]()
+
 func sizeAcquireLockResponse(m *v1.AcquireLockResponse) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfAcquireLockResponse.get(m))
 	if m.Ahead != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.Ahead))
 	}
@@ -595,7 +861,7 @@ func encodeAcquireLockResponse(e *encoder, m *v1.AcquireLockResponse) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfAcquireLockResponse.get(m))
 	if m.Ahead != 0 {
 		e.varintField(24, uint64(m.Ahead))
 	}
@@ -607,7 +873,7 @@ func encodeAcquireLockResponse(e *encoder, m *v1.AcquireLockResponse) {
 	}
 }
 
-func decodeAcquireLockResponse(b []byte, m *v1.AcquireLockResponse, depth int) bool {
+func decodeAcquireLockResponse(b []byte, m *v1.AcquireLockResponse, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -634,17 +900,19 @@ func unknownAcquireLockResponse(found []protoreflect.Message, m *v1.AcquireLockR
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfAcquireLockResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	return found
 }
+
+var unknownOfReleaseLockRequest = findUnknown[v1.ReleaseLockRequest]()
 
 func sizeReleaseLockRequest(m *v1.ReleaseLockRequest) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfReleaseLockRequest.get(m))
 	if m.Fence != nil {
 		n += 1 + protowire.SizeBytes(proto.Size(m.Fence))
 	}
@@ -667,7 +935,7 @@ func encodeReleaseLockRequest(e *encoder, m *v1.ReleaseLockRequest) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfReleaseLockRequest.get(m))
 	if m.Fence != nil {
 		end := e.start
 		e.other(m.Fence)
@@ -687,7 +955,7 @@ func encodeReleaseLockRequest(e *encoder, m *v1.ReleaseLockRequest) {
 	}
 }
 
-func decodeReleaseLockRequest(b []byte, m *v1.ReleaseLockRequest, depth int) bool {
+func decodeReleaseLockRequest(b []byte, m *v1.ReleaseLockRequest, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -725,8 +993,8 @@ func unknownReleaseLockRequest(found []protoreflect.Message, m *v1.ReleaseLockRe
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfReleaseLockRequest.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	if m.Fence != nil {
 		found = unknownOther(found, m.Fence.ProtoReflect())
@@ -734,11 +1002,13 @@ func unknownReleaseLockRequest(found []protoreflect.Message, m *v1.ReleaseLockRe
 	return found
 }
 
+var unknownOfReleaseLockResponse = findUnknown[v1.ReleaseLockResponse]()
+
 func sizeReleaseLockResponse(m *v1.ReleaseLockResponse) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfReleaseLockResponse.get(m))
 	return n
 }
 
@@ -746,10 +1016,10 @@ func encodeReleaseLockResponse(e *encoder, m *v1.ReleaseLockResponse) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfReleaseLockResponse.get(m))
 }
 
-func decodeReleaseLockResponse(b []byte, m *v1.ReleaseLockResponse, depth int) bool {
+func decodeReleaseLockResponse(b []byte, m *v1.ReleaseLockResponse, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -770,17 +1040,19 @@ func unknownReleaseLockResponse(found []protoreflect.Message, m *v1.ReleaseLockR
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfReleaseLockResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	return found
 }
+
+var unknownOfAny = findUnknown[anypb.Any]()
 
 func sizeAny(m *anypb.Any) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfAny.get(m))
 	if len(m.Value) > 0 {
 		n += 1 + protowire.SizeBytes(len(m.Value))
 	}
@@ -794,7 +1066,7 @@ func encodeAny(e *encoder, m *anypb.Any) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfAny.get(m))
 	if len(m.Value) > 0 {
 		e.bytesField(18, m.Value)
 	}
@@ -803,7 +1075,7 @@ func encodeAny(e *encoder, m *anypb.Any) {
 	}
 }
 
-func decodeAny(b []byte, m *anypb.Any, depth int) bool {
+func decodeAny(b []byte, m *anypb.Any, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -831,17 +1103,19 @@ func unknownAny(found []protoreflect.Message, m *anypb.Any) []protoreflect.Messa
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfAny.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	return found
 }
+
+var unknownOfKeyValue = findUnknown[v1.KeyValue]()
 
 func sizeKeyValue(m *v1.KeyValue) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfKeyValue.get(m))
 	if m.Lease != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.Lease))
 	}
@@ -867,7 +1141,7 @@ func encodeKeyValue(e *encoder, m *v1.KeyValue) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfKeyValue.get(m))
 	if m.Lease != 0 {
 		e.varintField(48, uint64(m.Lease))
 	}
@@ -888,7 +1162,7 @@ func encodeKeyValue(e *encoder, m *v1.KeyValue) {
 	}
 }
 
-func decodeKeyValue(b []byte, m *v1.KeyValue, depth int) bool {
+func decodeKeyValue(b []byte, m *v1.KeyValue, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -921,17 +1195,19 @@ func unknownKeyValue(found []protoreflect.Message, m *v1.KeyValue) []protoreflec
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfKeyValue.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	return found
 }
+
+var unknownOfGetRequest = findUnknown[v1.GetRequest]()
 
 func sizeGetRequest(m *v1.GetRequest) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfGetRequest.get(m))
 	if m.Serializable {
 		n += 1 + 1
 	}
@@ -951,7 +1227,7 @@ func encodeGetRequest(e *encoder, m *v1.GetRequest) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfGetRequest.get(m))
 	if m.Serializable {
 		e.varintField(32, 1)
 	}
@@ -966,7 +1242,7 @@ func encodeGetRequest(e *encoder, m *v1.GetRequest) {
 	}
 }
 
-func decodeGetRequest(b []byte, m *v1.GetRequest, depth int) bool {
+func decodeGetRequest(b []byte, m *v1.GetRequest, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -998,17 +1274,19 @@ func unknownGetRequest(found []protoreflect.Message, m *v1.GetRequest) []protore
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfGetRequest.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	return found
 }
+
+var unknownOfGetResponse = findUnknown[v1.GetResponse]()
 
 func sizeGetResponse(m *v1.GetResponse) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfGetResponse.get(m))
 	if m.Kv != nil {
 		n += 1 + protowire.SizeBytes(sizeKeyValue(m.Kv))
 	}
@@ -1022,7 +1300,7 @@ func encodeGetResponse(e *encoder, m *v1.GetResponse) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfGetResponse.get(m))
 	if m.Kv != nil {
 		end := e.start
 		encodeKeyValue(e, m.Kv)
@@ -1033,7 +1311,7 @@ func encodeGetResponse(e *encoder, m *v1.GetResponse) {
 	}
 }
 
-func decodeGetResponse(b []byte, m *v1.GetResponse, depth int) bool {
+func decodeGetResponse(b []byte, m *v1.GetResponse, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -1046,7 +1324,7 @@ func decodeGetResponse(b []byte, m *v1.GetResponse, depth int) bool {
 			if m.Kv == nil {
 				m.Kv = new(v1.KeyValue)
 			}
-			if !decodeKeyValue(body, m.Kv, depth+1) {
+			if !decodeKeyValue(body, m.Kv, depth+1, borrow) {
 				return false
 			}
 		default:
@@ -1063,8 +1341,8 @@ func unknownGetResponse(found []protoreflect.Message, m *v1.GetResponse) []proto
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfGetResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	if m.Kv != nil {
 		found = unknownKeyValue(found, m.Kv)
@@ -1072,11 +1350,13 @@ func unknownGetResponse(found []protoreflect.Message, m *v1.GetResponse) []proto
 	return found
 }
 
+var unknownOfPutRequest = findUnknown[v1.PutRequest]()
+
 func sizePutRequest(m *v1.PutRequest) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfPutRequest.get(m))
 	if len(m.TtlKey) > 0 {
 		n += 1 + protowire.SizeBytes(len(m.TtlKey))
 	}
@@ -1120,7 +1400,7 @@ func encodePutRequest(e *encoder, m *v1.PutRequest) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfPutRequest.get(m))
 	if len(m.TtlKey) > 0 {
 		e.bytesField(98, m.TtlKey)
 	}
@@ -1165,7 +1445,7 @@ func encodePutRequest(e *encoder, m *v1.PutRequest) {
 	}
 }
 
-func decodePutRequest(b []byte, m *v1.PutRequest, depth int) bool {
+func decodePutRequest(b []byte, m *v1.PutRequest, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -1183,9 +1463,9 @@ func decodePutRequest(b []byte, m *v1.PutRequest, depth int) bool {
 			}
 			m.RequestId = string(body)
 		case 26:
-			m.Key = clone(body)
+			m.Key = borrowOrClone(body, borrow)
 		case 34:
-			m.Value = clone(body)
+			m.Value = borrowOrClone(body, borrow)
 		case 40:
 			m.Lease = int64(number)
 		case 48:
@@ -1195,7 +1475,7 @@ func decodePutRequest(b []byte, m *v1.PutRequest, depth int) bool {
 		case 64:
 			m.IgnoreLease = number != 0
 		case 98:
-			m.TtlKey = clone(body)
+			m.TtlKey = borrowOrClone(body, borrow)
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -1210,8 +1490,8 @@ func unknownPutRequest(found []protoreflect.Message, m *v1.PutRequest) []protore
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfPutRequest.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	if m.Ttl != nil {
 		found = unknownOther(found, m.Ttl.ProtoReflect())
@@ -1225,11 +1505,13 @@ func unknownPutRequest(found []protoreflect.Message, m *v1.PutRequest) []protore
 	return found
 }
 
+var unknownOfPutResponse = findUnknown[v1.PutResponse]()
+
 func sizePutResponse(m *v1.PutResponse) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfPutResponse.get(m))
 	if m.PrevKv != nil {
 		n += 1 + protowire.SizeBytes(sizeKeyValue(m.PrevKv))
 	}
@@ -1243,7 +1525,7 @@ func encodePutResponse(e *encoder, m *v1.PutResponse) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfPutResponse.get(m))
 	if m.PrevKv != nil {
 		end := e.start
 		encodeKeyValue(e, m.PrevKv)
@@ -1254,7 +1536,7 @@ func encodePutResponse(e *encoder, m *v1.PutResponse) {
 	}
 }
 
-func decodePutResponse(b []byte, m *v1.PutResponse, depth int) bool {
+func decodePutResponse(b []byte, m *v1.PutResponse, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -1267,7 +1549,7 @@ func decodePutResponse(b []byte, m *v1.PutResponse, depth int) bool {
 			if m.PrevKv == nil {
 				m.PrevKv = new(v1.KeyValue)
 			}
-			if !decodeKeyValue(body, m.PrevKv, depth+1) {
+			if !decodeKeyValue(body, m.PrevKv, depth+1, borrow) {
 				return false
 			}
 		default:
@@ -1284,8 +1566,8 @@ func unknownPutResponse(found []protoreflect.Message, m *v1.PutResponse) []proto
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfPutResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	if m.PrevKv != nil {
 		found = unknownKeyValue(found, m.PrevKv)
@@ -1293,11 +1575,13 @@ func unknownPutResponse(found []protoreflect.Message, m *v1.PutResponse) []proto
 	return found
 }
 
+var unknownOfRangeResponse = findUnknown[v1.RangeResponse]()
+
 func sizeRangeResponse(m *v1.RangeResponse) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfRangeResponse.get(m))
 	if m.ReadRevision != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.ReadRevision))
 	}
@@ -1323,7 +1607,7 @@ func encodeRangeResponse(e *encoder, m *v1.RangeResponse) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfRangeResponse.get(m))
 	if m.ReadRevision != 0 {
 		e.varintField(48, uint64(m.ReadRevision))
 	}
@@ -1346,7 +1630,7 @@ func encodeRangeResponse(e *encoder, m *v1.RangeResponse) {
 	}
 }
 
-func decodeRangeResponse(b []byte, m *v1.RangeResponse, depth int) bool {
+func decodeRangeResponse(b []byte, m *v1.RangeResponse, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -1358,7 +1642,7 @@ func decodeRangeResponse(b []byte, m *v1.RangeResponse, depth int) bool {
 		case 18:
 			element := new(v1.KeyValue)
 			m.Kvs = append(m.Kvs, element)
-			if !decodeKeyValue(body, element, depth+1) {
+			if !decodeKeyValue(body, element, depth+1, borrow) {
 				return false
 			}
 		case 24:
@@ -1383,8 +1667,8 @@ func unknownRangeResponse(found []protoreflect.Message, m *v1.RangeResponse) []p
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfRangeResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	for i := len(m.Kvs) - 1; i >= 0; i-- {
 		found = unknownKeyValue(found, m.Kvs[i])
@@ -1392,11 +1676,13 @@ func unknownRangeResponse(found []protoreflect.Message, m *v1.RangeResponse) []p
 	return found
 }
 
+var unknownOfTxnOperation = findUnknown[v1.TxnOperation]()
+
 func sizeTxnOperation(m *v1.TxnOperation) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfTxnOperation.get(m))
 	switch o := m.Operation.(type) {
 	case *v1.TxnOperation_Get:
 		if o != nil {
@@ -1466,7 +1752,7 @@ func encodeTxnOperation(e *encoder, m *v1.TxnOperation) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfTxnOperation.get(m))
 	switch o := m.Operation.(type) {
 	case *v1.TxnOperation_Get:
 		if o != nil {
@@ -1561,7 +1847,7 @@ func encodeTxnOperation(e *encoder, m *v1.TxnOperation) {
 	}
 }
 
-func decodeTxnOperation(b []byte, m *v1.TxnOperation, depth int) bool {
+func decodeTxnOperation(b []byte, m *v1.TxnOperation, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -1578,7 +1864,7 @@ func decodeTxnOperation(b []byte, m *v1.TxnOperation, depth int) bool {
 				o, both.wrapper.Get = &both.wrapper, &both.value
 				m.Operation = o
 			}
-			if !decodeGetRequest(body, o.Get, depth+1) {
+			if !decodeGetRequest(body, o.Get, depth+1, borrow) {
 				return false
 			}
 		case 26:
@@ -1591,7 +1877,7 @@ func decodeTxnOperation(b []byte, m *v1.TxnOperation, depth int) bool {
 				o, both.wrapper.Put = &both.wrapper, &both.value
 				m.Operation = o
 			}
-			if !decodePutRequest(body, o.Put, depth+1) {
+			if !decodePutRequest(body, o.Put, depth+1, borrow) {
 				return false
 			}
 		case 42:
@@ -1604,7 +1890,7 @@ func decodeTxnOperation(b []byte, m *v1.TxnOperation, depth int) bool {
 				o, both.wrapper.Txn = &both.wrapper, &both.value
 				m.Operation = o
 			}
-			if !decodeTxnRequest(body, o.Txn, depth+1) {
+			if !decodeTxnRequest(body, o.Txn, depth+1, borrow) {
 				return false
 			}
 		case 66:
@@ -1617,7 +1903,7 @@ func decodeTxnOperation(b []byte, m *v1.TxnOperation, depth int) bool {
 				o, both.wrapper.ReleaseLock = &both.wrapper, &both.value
 				m.Operation = o
 			}
-			if !decodeReleaseLockRequest(body, o.ReleaseLock, depth+1) {
+			if !decodeReleaseLockRequest(body, o.ReleaseLock, depth+1, borrow) {
 				return false
 			}
 		default:
@@ -1634,8 +1920,8 @@ func unknownTxnOperation(found []protoreflect.Message, m *v1.TxnOperation) []pro
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfTxnOperation.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	switch o := m.Operation.(type) {
 	case *v1.TxnOperation_Get:
@@ -1702,11 +1988,13 @@ func unknownTxnOperation(found []protoreflect.Message, m *v1.TxnOperation) []pro
 	return found
 }
 
+var unknownOfTxnOperationResponse = findUnknown[v1.TxnOperationResponse]()
+
 func sizeTxnOperationResponse(m *v1.TxnOperationResponse) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfTxnOperationResponse.get(m))
 	switch o := m.Response.(type) {
 	case *v1.TxnOperationResponse_Get:
 		if o != nil {
@@ -1776,7 +2064,7 @@ func encodeTxnOperationResponse(e *encoder, m *v1.TxnOperationResponse) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfTxnOperationResponse.get(m))
 	switch o := m.Response.(type) {
 	case *v1.TxnOperationResponse_Get:
 		if o != nil {
@@ -1871,7 +2159,7 @@ func encodeTxnOperationResponse(e *encoder, m *v1.TxnOperationResponse) {
 	}
 }
 
-func decodeTxnOperationResponse(b []byte, m *v1.TxnOperationResponse, depth int) bool {
+func decodeTxnOperationResponse(b []byte, m *v1.TxnOperationResponse, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -1888,7 +2176,7 @@ func decodeTxnOperationResponse(b []byte, m *v1.TxnOperationResponse, depth int)
 				o, both.wrapper.Get = &both.wrapper, &both.value
 				m.Response = o
 			}
-			if !decodeGetResponse(body, o.Get, depth+1) {
+			if !decodeGetResponse(body, o.Get, depth+1, borrow) {
 				return false
 			}
 		case 18:
@@ -1901,7 +2189,7 @@ func decodeTxnOperationResponse(b []byte, m *v1.TxnOperationResponse, depth int)
 				o, both.wrapper.Range = &both.wrapper, &both.value
 				m.Response = o
 			}
-			if !decodeRangeResponse(body, o.Range, depth+1) {
+			if !decodeRangeResponse(body, o.Range, depth+1, borrow) {
 				return false
 			}
 		case 26:
@@ -1914,7 +2202,7 @@ func decodeTxnOperationResponse(b []byte, m *v1.TxnOperationResponse, depth int)
 				o, both.wrapper.Put = &both.wrapper, &both.value
 				m.Response = o
 			}
-			if !decodePutResponse(body, o.Put, depth+1) {
+			if !decodePutResponse(body, o.Put, depth+1, borrow) {
 				return false
 			}
 		case 42:
@@ -1927,7 +2215,7 @@ func decodeTxnOperationResponse(b []byte, m *v1.TxnOperationResponse, depth int)
 				o, both.wrapper.Txn = &both.wrapper, &both.value
 				m.Response = o
 			}
-			if !decodeTxnResponse(body, o.Txn, depth+1) {
+			if !decodeTxnResponse(body, o.Txn, depth+1, borrow) {
 				return false
 			}
 		case 66:
@@ -1940,7 +2228,7 @@ func decodeTxnOperationResponse(b []byte, m *v1.TxnOperationResponse, depth int)
 				o, both.wrapper.ReleaseLock = &both.wrapper, &both.value
 				m.Response = o
 			}
-			if !decodeReleaseLockResponse(body, o.ReleaseLock, depth+1) {
+			if !decodeReleaseLockResponse(body, o.ReleaseLock, depth+1, borrow) {
 				return false
 			}
 		default:
@@ -1957,8 +2245,8 @@ func unknownTxnOperationResponse(found []protoreflect.Message, m *v1.TxnOperatio
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfTxnOperationResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	switch o := m.Response.(type) {
 	case *v1.TxnOperationResponse_Get:
@@ -2025,11 +2313,13 @@ func unknownTxnOperationResponse(found []protoreflect.Message, m *v1.TxnOperatio
 	return found
 }
 
+var unknownOfTxnRequest = findUnknown[v1.TxnRequest]()
+
 func sizeTxnRequest(m *v1.TxnRequest) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfTxnRequest.get(m))
 	if m.Fence != nil {
 		n += 1 + protowire.SizeBytes(proto.Size(m.Fence))
 	}
@@ -2055,7 +2345,7 @@ func encodeTxnRequest(e *encoder, m *v1.TxnRequest) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfTxnRequest.get(m))
 	if m.Fence != nil {
 		end := e.start
 		e.other(m.Fence)
@@ -2084,7 +2374,7 @@ func encodeTxnRequest(e *encoder, m *v1.TxnRequest) {
 	}
 }
 
-func decodeTxnRequest(b []byte, m *v1.TxnRequest, depth int) bool {
+func decodeTxnRequest(b []byte, m *v1.TxnRequest, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -2104,13 +2394,13 @@ func decodeTxnRequest(b []byte, m *v1.TxnRequest, depth int) bool {
 		case 34:
 			element := new(v1.TxnOperation)
 			m.Success = append(m.Success, element)
-			if !decodeTxnOperation(body, element, depth+1) {
+			if !decodeTxnOperation(body, element, depth+1, borrow) {
 				return false
 			}
 		case 42:
 			element := new(v1.TxnOperation)
 			m.Failure = append(m.Failure, element)
-			if !decodeTxnOperation(body, element, depth+1) {
+			if !decodeTxnOperation(body, element, depth+1, borrow) {
 				return false
 			}
 		default:
@@ -2127,8 +2417,8 @@ func unknownTxnRequest(found []protoreflect.Message, m *v1.TxnRequest) []protore
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfTxnRequest.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	if m.Fence != nil {
 		found = unknownOther(found, m.Fence.ProtoReflect())
@@ -2145,11 +2435,13 @@ func unknownTxnRequest(found []protoreflect.Message, m *v1.TxnRequest) []protore
 	return found
 }
 
+var unknownOfTxnResponse = findUnknown[v1.TxnResponse]()
+
 func sizeTxnResponse(m *v1.TxnResponse) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfTxnResponse.get(m))
 	for i := len(m.Responses) - 1; i >= 0; i-- {
 		n += 1 + protowire.SizeBytes(sizeTxnOperationResponse(m.Responses[i]))
 	}
@@ -2166,7 +2458,7 @@ func encodeTxnResponse(e *encoder, m *v1.TxnResponse) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfTxnResponse.get(m))
 	for i := len(m.Responses) - 1; i >= 0; i-- {
 		end := e.start
 		encodeTxnOperationResponse(e, m.Responses[i])
@@ -2180,7 +2472,7 @@ func encodeTxnResponse(e *encoder, m *v1.TxnResponse) {
 	}
 }
 
-func decodeTxnResponse(b []byte, m *v1.TxnResponse, depth int) bool {
+func decodeTxnResponse(b []byte, m *v1.TxnResponse, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -2194,7 +2486,7 @@ func decodeTxnResponse(b []byte, m *v1.TxnResponse, depth int) bool {
 		case 26:
 			element := new(v1.TxnOperationResponse)
 			m.Responses = append(m.Responses, element)
-			if !decodeTxnOperationResponse(body, element, depth+1) {
+			if !decodeTxnOperationResponse(body, element, depth+1, borrow) {
 				return false
 			}
 		default:
@@ -2211,8 +2503,8 @@ func unknownTxnResponse(found []protoreflect.Message, m *v1.TxnResponse) []proto
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfTxnResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	for i := len(m.Responses) - 1; i >= 0; i-- {
 		found = unknownTxnOperationResponse(found, m.Responses[i])
@@ -2220,11 +2512,13 @@ func unknownTxnResponse(found []protoreflect.Message, m *v1.TxnResponse) []proto
 	return found
 }
 
+var unknownOfOperation = findUnknown[v1.Operation]()
+
 func sizeOperation(m *v1.Operation) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfOperation.get(m))
 	switch o := m.Operation.(type) {
 	case *v1.Operation_Get:
 		if o != nil {
@@ -2264,7 +2558,7 @@ func encodeOperation(e *encoder, m *v1.Operation) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfOperation.get(m))
 	switch o := m.Operation.(type) {
 	case *v1.Operation_Get:
 		if o != nil {
@@ -2311,7 +2605,7 @@ func encodeOperation(e *encoder, m *v1.Operation) {
 	}
 }
 
-func decodeOperation(b []byte, m *v1.Operation, depth int) bool {
+func decodeOperation(b []byte, m *v1.Operation, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -2330,7 +2624,7 @@ func decodeOperation(b []byte, m *v1.Operation, depth int) bool {
 				o, both.wrapper.Get = &both.wrapper, &both.value
 				m.Operation = o
 			}
-			if !decodeGetRequest(body, o.Get, depth+1) {
+			if !decodeGetRequest(body, o.Get, depth+1, borrow) {
 				return false
 			}
 		case 34:
@@ -2343,7 +2637,7 @@ func decodeOperation(b []byte, m *v1.Operation, depth int) bool {
 				o, both.wrapper.Put = &both.wrapper, &both.value
 				m.Operation = o
 			}
-			if !decodePutRequest(body, o.Put, depth+1) {
+			if !decodePutRequest(body, o.Put, depth+1, borrow) {
 				return false
 			}
 		case 50:
@@ -2356,7 +2650,7 @@ func decodeOperation(b []byte, m *v1.Operation, depth int) bool {
 				o, both.wrapper.Txn = &both.wrapper, &both.value
 				m.Operation = o
 			}
-			if !decodeTxnRequest(body, o.Txn, depth+1) {
+			if !decodeTxnRequest(body, o.Txn, depth+1, borrow) {
 				return false
 			}
 		case 58:
@@ -2369,7 +2663,7 @@ func decodeOperation(b []byte, m *v1.Operation, depth int) bool {
 				o, both.wrapper.Call = &both.wrapper, &both.value
 				m.Operation = o
 			}
-			if !decodeAny(body, o.Call, depth+1) {
+			if !decodeAny(body, o.Call, depth+1, borrow) {
 				return false
 			}
 		case 66:
@@ -2391,8 +2685,8 @@ func unknownOperation(found []protoreflect.Message, m *v1.Operation) []protorefl
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfOperation.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	switch o := m.Operation.(type) {
 	case *v1.Operation_Get:
@@ -2423,11 +2717,13 @@ func unknownOperation(found []protoreflect.Message, m *v1.Operation) []protorefl
 	return found
 }
 
+var unknownOfOperationResult = findUnknown[v1.OperationResult]()
+
 func sizeOperationResult(m *v1.OperationResult) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfOperationResult.get(m))
 	switch o := m.Result.(type) {
 	case *v1.OperationResult_Get:
 		if o != nil {
@@ -2468,7 +2764,7 @@ func encodeOperationResult(e *encoder, m *v1.OperationResult) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfOperationResult.get(m))
 	switch o := m.Result.(type) {
 	case *v1.OperationResult_Get:
 		if o != nil {
@@ -2518,7 +2814,7 @@ func encodeOperationResult(e *encoder, m *v1.OperationResult) {
 	}
 }
 
-func decodeOperationResult(b []byte, m *v1.OperationResult, depth int) bool {
+func decodeOperationResult(b []byte, m *v1.OperationResult, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -2537,7 +2833,7 @@ func decodeOperationResult(b []byte, m *v1.OperationResult, depth int) bool {
 				o, both.wrapper.Get = &both.wrapper, &both.value
 				m.Result = o
 			}
-			if !decodeGetResponse(body, o.Get, depth+1) {
+			if !decodeGetResponse(body, o.Get, depth+1, borrow) {
 				return false
 			}
 		case 26:
@@ -2550,7 +2846,7 @@ func decodeOperationResult(b []byte, m *v1.OperationResult, depth int) bool {
 				o, both.wrapper.Range = &both.wrapper, &both.value
 				m.Result = o
 			}
-			if !decodeRangeResponse(body, o.Range, depth+1) {
+			if !decodeRangeResponse(body, o.Range, depth+1, borrow) {
 				return false
 			}
 		case 34:
@@ -2563,7 +2859,7 @@ func decodeOperationResult(b []byte, m *v1.OperationResult, depth int) bool {
 				o, both.wrapper.Put = &both.wrapper, &both.value
 				m.Result = o
 			}
-			if !decodePutResponse(body, o.Put, depth+1) {
+			if !decodePutResponse(body, o.Put, depth+1, borrow) {
 				return false
 			}
 		case 50:
@@ -2576,7 +2872,7 @@ func decodeOperationResult(b []byte, m *v1.OperationResult, depth int) bool {
 				o, both.wrapper.Txn = &both.wrapper, &both.value
 				m.Result = o
 			}
-			if !decodeTxnResponse(body, o.Txn, depth+1) {
+			if !decodeTxnResponse(body, o.Txn, depth+1, borrow) {
 				return false
 			}
 		case 66:
@@ -2589,7 +2885,7 @@ func decodeOperationResult(b []byte, m *v1.OperationResult, depth int) bool {
 				o, both.wrapper.Call = &both.wrapper, &both.value
 				m.Result = o
 			}
-			if !decodeAny(body, o.Call, depth+1) {
+			if !decodeAny(body, o.Call, depth+1, borrow) {
 				return false
 			}
 		default:
@@ -2606,8 +2902,8 @@ func unknownOperationResult(found []protoreflect.Message, m *v1.OperationResult)
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfOperationResult.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	switch o := m.Result.(type) {
 	case *v1.OperationResult_Get:
@@ -2642,11 +2938,13 @@ func unknownOperationResult(found []protoreflect.Message, m *v1.OperationResult)
 	return found
 }
 
+var unknownOfPipelineRequest = findUnknown[v1.PipelineRequest]()
+
 func sizePipelineRequest(m *v1.PipelineRequest) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfPipelineRequest.get(m))
 	for i := len(m.Operations) - 1; i >= 0; i-- {
 		n += 1 + protowire.SizeBytes(sizeOperation(m.Operations[i]))
 	}
@@ -2657,7 +2955,7 @@ func encodePipelineRequest(e *encoder, m *v1.PipelineRequest) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfPipelineRequest.get(m))
 	for i := len(m.Operations) - 1; i >= 0; i-- {
 		end := e.start
 		encodeOperation(e, m.Operations[i])
@@ -2665,7 +2963,7 @@ func encodePipelineRequest(e *encoder, m *v1.PipelineRequest) {
 	}
 }
 
-func decodePipelineRequest(b []byte, m *v1.PipelineRequest, depth int) bool {
+func decodePipelineRequest(b []byte, m *v1.PipelineRequest, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -2675,7 +2973,7 @@ func decodePipelineRequest(b []byte, m *v1.PipelineRequest, depth int) bool {
 		case 10:
 			element := new(v1.Operation)
 			m.Operations = append(m.Operations, element)
-			if !decodeOperation(body, element, depth+1) {
+			if !decodeOperation(body, element, depth+1, borrow) {
 				return false
 			}
 		default:
@@ -2692,8 +2990,8 @@ func unknownPipelineRequest(found []protoreflect.Message, m *v1.PipelineRequest)
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfPipelineRequest.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	for i := len(m.Operations) - 1; i >= 0; i-- {
 		found = unknownOperation(found, m.Operations[i])
@@ -2701,11 +2999,13 @@ func unknownPipelineRequest(found []protoreflect.Message, m *v1.PipelineRequest)
 	return found
 }
 
+var unknownOfPipelineResponse = findUnknown[v1.PipelineResponse]()
+
 func sizePipelineResponse(m *v1.PipelineResponse) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfPipelineResponse.get(m))
 	for i := len(m.Leaders) - 1; i >= 0; i-- {
 		n += 1 + protowire.SizeBytes(proto.Size(m.Leaders[i]))
 	}
@@ -2719,7 +3019,7 @@ func encodePipelineResponse(e *encoder, m *v1.PipelineResponse) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfPipelineResponse.get(m))
 	for i := len(m.Leaders) - 1; i >= 0; i-- {
 		end := e.start
 		e.other(m.Leaders[i])
@@ -2732,7 +3032,7 @@ func encodePipelineResponse(e *encoder, m *v1.PipelineResponse) {
 	}
 }
 
-func decodePipelineResponse(b []byte, m *v1.PipelineResponse, depth int) bool {
+func decodePipelineResponse(b []byte, m *v1.PipelineResponse, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -2742,7 +3042,7 @@ func decodePipelineResponse(b []byte, m *v1.PipelineResponse, depth int) bool {
 		case 10:
 			element := new(v1.OperationResult)
 			m.Results = append(m.Results, element)
-			if !decodeOperationResult(body, element, depth+1) {
+			if !decodeOperationResult(body, element, depth+1, borrow) {
 				return false
 			}
 		default:
@@ -2759,8 +3059,8 @@ func unknownPipelineResponse(found []protoreflect.Message, m *v1.PipelineRespons
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfPipelineResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	for i := len(m.Leaders) - 1; i >= 0; i-- {
 		found = unknownOther(found, m.Leaders[i].ProtoReflect())
@@ -2771,11 +3071,13 @@ func unknownPipelineResponse(found []protoreflect.Message, m *v1.PipelineRespons
 	return found
 }
 
+var unknownOfLockLine = findUnknown[internalv1.LockLine]()
+
 func sizeLockLine(m *internalv1.LockLine) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfLockLine.get(m))
 	if m.Version != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.Version))
 	}
@@ -2810,7 +3112,7 @@ func encodeLockLine(e *encoder, m *internalv1.LockLine) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfLockLine.get(m))
 	if m.Version != 0 {
 		e.varintField(72, uint64(m.Version))
 	}
@@ -2840,7 +3142,7 @@ func encodeLockLine(e *encoder, m *internalv1.LockLine) {
 	}
 }
 
-func decodeLockLine(b []byte, m *internalv1.LockLine, depth int) bool {
+func decodeLockLine(b []byte, m *internalv1.LockLine, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -2879,17 +3181,19 @@ func unknownLockLine(found []protoreflect.Message, m *internalv1.LockLine) []pro
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfLockLine.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	return found
 }
+
+var unknownOfLockClaim = findUnknown[internalv1.LockClaim]()
 
 func sizeLockClaim(m *internalv1.LockClaim) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfLockClaim.get(m))
 	if len(m.Credential) > 0 {
 		n += 1 + protowire.SizeBytes(len(m.Credential))
 	}
@@ -2927,7 +3231,7 @@ func encodeLockClaim(e *encoder, m *internalv1.LockClaim) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfLockClaim.get(m))
 	if len(m.Credential) > 0 {
 		e.stringField(82, m.Credential)
 	}
@@ -2962,7 +3266,7 @@ func encodeLockClaim(e *encoder, m *internalv1.LockClaim) {
 	}
 }
 
-func decodeLockClaim(b []byte, m *internalv1.LockClaim, depth int) bool {
+func decodeLockClaim(b []byte, m *internalv1.LockClaim, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -2989,7 +3293,7 @@ func decodeLockClaim(b []byte, m *internalv1.LockClaim, depth int) bool {
 			if m.Process == nil {
 				m.Process = new(v1.ClientProcess)
 			}
-			if !decodeClientProcess(body, m.Process, depth+1) {
+			if !decodeClientProcess(body, m.Process, depth+1, borrow) {
 				return false
 			}
 		case 82:
@@ -3011,8 +3315,8 @@ func unknownLockClaim(found []protoreflect.Message, m *internalv1.LockClaim) []p
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfLockClaim.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	if m.Process != nil {
 		found = unknownClientProcess(found, m.Process)
@@ -3020,11 +3324,13 @@ func unknownLockClaim(found []protoreflect.Message, m *internalv1.LockClaim) []p
 	return found
 }
 
+var unknownOfRequestAnswer = findUnknown[internalv1.RequestAnswer]()
+
 func sizeRequestAnswer(m *internalv1.RequestAnswer) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfRequestAnswer.get(m))
 	if m.Key != 0 {
 		n += 1 + 8
 	}
@@ -3053,7 +3359,7 @@ func encodeRequestAnswer(e *encoder, m *internalv1.RequestAnswer) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfRequestAnswer.get(m))
 	if m.Key != 0 {
 		e.fixed64Field(57, m.Key)
 	}
@@ -3077,7 +3383,7 @@ func encodeRequestAnswer(e *encoder, m *internalv1.RequestAnswer) {
 	}
 }
 
-func decodeRequestAnswer(b []byte, m *internalv1.RequestAnswer, depth int) bool {
+func decodeRequestAnswer(b []byte, m *internalv1.RequestAnswer, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -3112,17 +3418,19 @@ func unknownRequestAnswer(found []protoreflect.Message, m *internalv1.RequestAns
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfRequestAnswer.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	return found
 }
+
+var unknownOfNamespaceAnswers = findUnknown[internalv1.NamespaceAnswers]()
 
 func sizeNamespaceAnswers(m *internalv1.NamespaceAnswers) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfNamespaceAnswers.get(m))
 	for i := len(m.Answers) - 1; i >= 0; i-- {
 		n += 1 + protowire.SizeBytes(sizeRequestAnswer(m.Answers[i]))
 	}
@@ -3139,7 +3447,7 @@ func encodeNamespaceAnswers(e *encoder, m *internalv1.NamespaceAnswers) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfNamespaceAnswers.get(m))
 	for i := len(m.Answers) - 1; i >= 0; i-- {
 		end := e.start
 		encodeRequestAnswer(e, m.Answers[i])
@@ -3153,7 +3461,7 @@ func encodeNamespaceAnswers(e *encoder, m *internalv1.NamespaceAnswers) {
 	}
 }
 
-func decodeNamespaceAnswers(b []byte, m *internalv1.NamespaceAnswers, depth int) bool {
+func decodeNamespaceAnswers(b []byte, m *internalv1.NamespaceAnswers, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -3167,7 +3475,7 @@ func decodeNamespaceAnswers(b []byte, m *internalv1.NamespaceAnswers, depth int)
 		case 26:
 			element := new(internalv1.RequestAnswer)
 			m.Answers = append(m.Answers, element)
-			if !decodeRequestAnswer(body, element, depth+1) {
+			if !decodeRequestAnswer(body, element, depth+1, borrow) {
 				return false
 			}
 		default:
@@ -3184,8 +3492,8 @@ func unknownNamespaceAnswers(found []protoreflect.Message, m *internalv1.Namespa
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfNamespaceAnswers.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	for i := len(m.Answers) - 1; i >= 0; i-- {
 		found = unknownRequestAnswer(found, m.Answers[i])
@@ -3193,11 +3501,13 @@ func unknownNamespaceAnswers(found []protoreflect.Message, m *internalv1.Namespa
 	return found
 }
 
+var unknownOfRequestAnswers = findUnknown[internalv1.RequestAnswers]()
+
 func sizeRequestAnswers(m *internalv1.RequestAnswers) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfRequestAnswers.get(m))
 	if m.ClockMs != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.ClockMs))
 	}
@@ -3220,7 +3530,7 @@ func encodeRequestAnswers(e *encoder, m *internalv1.RequestAnswers) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfRequestAnswers.get(m))
 	if m.ClockMs != 0 {
 		e.varintField(40, uint64(m.ClockMs))
 	}
@@ -3242,7 +3552,7 @@ func encodeRequestAnswers(e *encoder, m *internalv1.RequestAnswers) {
 	}
 }
 
-func decodeRequestAnswers(b []byte, m *internalv1.RequestAnswers, depth int) bool {
+func decodeRequestAnswers(b []byte, m *internalv1.RequestAnswers, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -3254,13 +3564,13 @@ func decodeRequestAnswers(b []byte, m *internalv1.RequestAnswers, depth int) boo
 		case 10:
 			element := new(internalv1.RequestAnswer)
 			m.Answers = append(m.Answers, element)
-			if !decodeRequestAnswer(body, element, depth+1) {
+			if !decodeRequestAnswer(body, element, depth+1, borrow) {
 				return false
 			}
 		case 26:
 			element := new(internalv1.NamespaceAnswers)
 			m.Namespaces = append(m.Namespaces, element)
-			if !decodeNamespaceAnswers(body, element, depth+1) {
+			if !decodeNamespaceAnswers(body, element, depth+1, borrow) {
 				return false
 			}
 		case 33:
@@ -3281,8 +3591,8 @@ func unknownRequestAnswers(found []protoreflect.Message, m *internalv1.RequestAn
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfRequestAnswers.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	for i := len(m.Namespaces) - 1; i >= 0; i-- {
 		found = unknownNamespaceAnswers(found, m.Namespaces[i])
@@ -3293,11 +3603,105 @@ func unknownRequestAnswers(found []protoreflect.Message, m *internalv1.RequestAn
 	return found
 }
 
+var unknownOfMovedRow = findUnknown[internalv1.MovedRow]()
+
+func sizeMovedRow(m *internalv1.MovedRow) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfMovedRow.get(m))
+	if m.Removed {
+		n += 1 + 1
+	}
+	if len(m.Value) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Value))
+	}
+	if m.Sub != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Sub))
+	}
+	if m.Revision != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Revision))
+	}
+	if len(m.Key) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Key))
+	}
+	if m.Table != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Table))
+	}
+	return n
+}
+
+func encodeMovedRow(e *encoder, m *internalv1.MovedRow) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfMovedRow.get(m))
+	if m.Removed {
+		e.varintField(48, 1)
+	}
+	if len(m.Value) > 0 {
+		e.bytesField(42, m.Value)
+	}
+	if m.Sub != 0 {
+		e.varintField(32, uint64(m.Sub))
+	}
+	if m.Revision != 0 {
+		e.varintField(24, uint64(m.Revision))
+	}
+	if len(m.Key) > 0 {
+		e.bytesField(18, m.Key)
+	}
+	if m.Table != 0 {
+		e.varintField(8, uint64(m.Table))
+	}
+}
+
+func decodeMovedRow(b []byte, m *internalv1.MovedRow, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Table = uint32(number)
+		case 18:
+			m.Key = clone(body)
+		case 24:
+			m.Revision = number
+		case 32:
+			m.Sub = uint32(number)
+		case 42:
+			m.Value = clone(body)
+		case 48:
+			m.Removed = number != 0
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownMovedRow(found []protoreflect.Message, m *internalv1.MovedRow) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfMovedRow.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfCommand = findUnknown[internalv1.Command]()
+
 func sizeCommand(m *internalv1.Command) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfCommand.get(m))
 	switch o := m.Operation.(type) {
 	case *internalv1.Command_Put:
 		if o != nil {
@@ -3420,7 +3824,7 @@ func encodeCommand(e *encoder, m *internalv1.Command) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfCommand.get(m))
 	switch o := m.Operation.(type) {
 	case *internalv1.Command_Put:
 		if o != nil {
@@ -3578,7 +3982,7 @@ func encodeCommand(e *encoder, m *internalv1.Command) {
 	}
 }
 
-func decodeCommand(b []byte, m *internalv1.Command, depth int) bool {
+func decodeCommand(b []byte, m *internalv1.Command, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -3599,7 +4003,7 @@ func decodeCommand(b []byte, m *internalv1.Command, depth int) bool {
 				o, both.wrapper.Put = &both.wrapper, &both.value
 				m.Operation = o
 			}
-			if !decodePutRequest(body, o.Put, depth+1) {
+			if !decodePutRequest(body, o.Put, depth+1, borrow) {
 				return false
 			}
 		case 42:
@@ -3612,7 +4016,7 @@ func decodeCommand(b []byte, m *internalv1.Command, depth int) bool {
 				o, both.wrapper.Txn = &both.wrapper, &both.value
 				m.Operation = o
 			}
-			if !decodeTxnRequest(body, o.Txn, depth+1) {
+			if !decodeTxnRequest(body, o.Txn, depth+1, borrow) {
 				return false
 			}
 		case 162:
@@ -3625,7 +4029,7 @@ func decodeCommand(b []byte, m *internalv1.Command, depth int) bool {
 				o, both.wrapper.Call = &both.wrapper, &both.value
 				m.Operation = o
 			}
-			if !decodeCall(body, o.Call, depth+1) {
+			if !decodeCall(body, o.Call, depth+1, borrow) {
 				return false
 			}
 		case 104:
@@ -3665,8 +4069,8 @@ func unknownCommand(found []protoreflect.Message, m *internalv1.Command) []proto
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfCommand.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	switch o := m.Operation.(type) {
 	case *internalv1.Command_Put:
@@ -3750,11 +4154,13 @@ func unknownCommand(found []protoreflect.Message, m *internalv1.Command) []proto
 	return found
 }
 
+var unknownOfCall = findUnknown[internalv1.Call]()
+
 func sizeCall(m *internalv1.Call) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfCall.get(m))
 	if m.Sendable != nil {
 		n += 1 + protowire.SizeBytes(proto.Size(m.Sendable))
 	}
@@ -3777,7 +4183,7 @@ func encodeCall(e *encoder, m *internalv1.Call) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfCall.get(m))
 	if m.Sendable != nil {
 		end := e.start
 		e.other(m.Sendable)
@@ -3799,7 +4205,7 @@ func encodeCall(e *encoder, m *internalv1.Call) {
 	}
 }
 
-func decodeCall(b []byte, m *internalv1.Call, depth int) bool {
+func decodeCall(b []byte, m *internalv1.Call, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -3829,8 +4235,8 @@ func unknownCall(found []protoreflect.Message, m *internalv1.Call) []protoreflec
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfCall.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	if m.Sendable != nil {
 		found = unknownOther(found, m.Sendable.ProtoReflect())
@@ -3841,11 +4247,13 @@ func unknownCall(found []protoreflect.Message, m *internalv1.Call) []protoreflec
 	return found
 }
 
+var unknownOfCallAnswer = findUnknown[internalv1.CallAnswer]()
+
 func sizeCallAnswer(m *internalv1.CallAnswer) int {
 	if m == nil {
 		return 0
 	}
-	n := len(m.ProtoReflect().GetUnknown())
+	n := len(unknownOfCallAnswer.get(m))
 	if m.RowsVisited != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.RowsVisited))
 	}
@@ -3862,7 +4270,7 @@ func encodeCallAnswer(e *encoder, m *internalv1.CallAnswer) {
 	if m == nil {
 		return
 	}
-	e.raw(m.ProtoReflect().GetUnknown())
+	e.raw(unknownOfCallAnswer.get(m))
 	if m.RowsVisited != 0 {
 		e.varintField(24, uint64(m.RowsVisited))
 	}
@@ -3874,7 +4282,7 @@ func encodeCallAnswer(e *encoder, m *internalv1.CallAnswer) {
 	}
 }
 
-func decodeCallAnswer(b []byte, m *internalv1.CallAnswer, depth int) bool {
+func decodeCallAnswer(b []byte, m *internalv1.CallAnswer, depth int, borrow bool) bool {
 	if depth >= depthMax {
 		return merge(b, m, depth)
 	}
@@ -3901,8 +4309,8 @@ func unknownCallAnswer(found []protoreflect.Message, m *internalv1.CallAnswer) [
 	if m == nil {
 		return found
 	}
-	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
-		found = append(found, r)
+	if len(unknownOfCallAnswer.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	return found
 }

@@ -1,9 +1,28 @@
 package wire
 
 import (
+	"reflect"
+	"unsafe"
+
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
+
+// unknownAt is the offset at which a message of type M stores its unknown fields. Reading them through ProtoReflect takes
+// longer than encoding a small message.
+type unknownAt[M any] uintptr
+
+func findUnknown[M any]() unknownAt[M] {
+	field, _ := reflect.TypeFor[M]().FieldByName("unknownFields")
+	if field.Type != reflect.TypeFor[[]byte]() {
+		panic("protoc-gen-go has changed how messages store unknown fields") //nolint:forbidigo // it runs at startup, so every test fails
+	}
+	return unknownAt[M](field.Offset)
+}
+
+func (at unknownAt[M]) get(m *M) []byte {
+	return *(*[]byte)(unsafe.Add(unsafe.Pointer(m), at)) //nolint:gosec // findUnknown has checked the type of the field
+}
 
 // WithUnknownFields returns the messages that have unknown fields, among m and the messages nested in it, in no particular order.
 func WithUnknownFields(m proto.Message) []protoreflect.Message { return unknownMessage(nil, m) }

@@ -23,11 +23,21 @@ func Size(m proto.Message) int { return sizeMessage(m) }
 func Marshal(m proto.Message) ([]byte, error) { return Append(nil, m) }
 
 // Append is like Marshal, but appends the result to dst.
-func Append(dst []byte, m proto.Message) ([]byte, error) {
+func Append(dst []byte, m proto.Message) ([]byte, error) { return AppendInSlices(dst, m, nil) }
+
+// SliceBytes is an amount of data that takes well under a millisecond to encode, even if its keys and values are small.
+const SliceBytes = 128 << 10
+
+// AppendInSlices is like Append, but calls pause, unless it is nil, after about every SliceBytes. It does not split a single
+// value, or a message that has no generated code.
+func AppendInSlices(dst []byte, m proto.Message, pause func()) ([]byte, error) {
 	if generated(m) {
 		size := sizeMessage(m)
 		grown := slices.Grow(dst, size)[:len(dst)+size]
-		e := encoder{buffer: grown[len(dst):], start: size}
+		e := encoder{buffer: grown[len(dst):], start: size, pause: pause}
+		if pause != nil {
+			e.pauseAt = size - SliceBytes
+		}
 		if encodeMessage(&e, m); !e.failed && size > 0 {
 			return grown, nil
 		}
@@ -40,8 +50,14 @@ func Append(dst []byte, m proto.Message) ([]byte, error) {
 }
 
 // Unmarshal is like proto.Unmarshal. The message does not refer to the input afterwards.
-func Unmarshal(b []byte, m proto.Message) error {
-	if decodeMessage(b, m) {
+func Unmarshal(b []byte, m proto.Message) error { return unmarshal(b, m, false) }
+
+// UnmarshalBorrowing is like Unmarshal, but the keys and values of puts may refer to the input. Neither may be modified while
+// the other is in use.
+func UnmarshalBorrowing(b []byte, m proto.Message) error { return unmarshal(b, m, true) }
+
+func unmarshal(b []byte, m proto.Message, borrow bool) error {
+	if decodeMessage(b, m, borrow) {
 		return nil
 	}
 	return proto.Unmarshal(b, m)

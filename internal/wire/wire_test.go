@@ -77,8 +77,11 @@ func requireSameDecoding(t require.TestingT, kind protoreflect.MessageType, enco
 	require.Equal(t, wantErr, Unmarshal(input, got))
 	clear(input)
 	require.True(t, proto.Equal(want, got), "want %v\ngot  %v", want, got)
+	borrowed := kind.New().Interface()
+	require.Equal(t, wantErr, UnmarshalBorrowing(encoded, borrowed))
+	require.True(t, proto.Equal(want, borrowed), "want %v\ngot  %v", want, borrowed)
 	if wantErr == nil {
-		require.Equal(t, generated(got), decodeMessage(encoded, got), "valid input must not be decoded twice")
+		require.Equal(t, generated(got), decodeMessage(encoded, got, false), "valid input must not be decoded twice")
 		requireSameEncoding(t, got)
 		require.Len(t, WithUnknownFields(got), len(unknownOther(nil, want.ProtoReflect())))
 	}
@@ -135,6 +138,32 @@ func TestMessagesThatNoDecoderProduces(t *testing.T) {
 		&internalv1.Command{Epoch: 1, Operation: (*internalv1.Command_Put)(nil)},
 	} {
 		requireSameEncoding(t, m)
+	}
+}
+
+func TestAppendingToABorrowedKeyLeavesTheInputUnchanged(t *testing.T) {
+	t.Parallel()
+	encoded, err := Marshal(&flotillav1.PutRequest{Key: []byte("key"), Value: []byte("value")})
+	require.NoError(t, err)
+	before, put := slices.Clone(encoded), &flotillav1.PutRequest{}
+	require.NoError(t, UnmarshalBorrowing(encoded, put))
+	require.Same(t, &encoded[len(encoded)-len("value")], &put.GetValue()[0])
+	put.Key = append(put.Key, "more"...)
+	require.Equal(t, before, encoded)
+}
+
+func TestLargeMessagesAreEncodedInSlices(t *testing.T) {
+	t.Parallel()
+	for _, keys := range []int{1, 10_000} {
+		page := &flotillav1.RangeResponse{Kvs: slices.Repeat([]*flotillav1.KeyValue{{Key: []byte("key"), Value: make([]byte, 100)}}, keys)}
+		m := &flotillav1.PipelineResponse{Results: []*flotillav1.OperationResult{{Result: &flotillav1.OperationResult_Range{Range: page}}}}
+		pauses := 0
+		got, err := AppendInSlices(nil, m, func() { pauses++ })
+		require.NoError(t, err)
+		want, err := proto.Marshal(m)
+		require.NoError(t, err)
+		require.True(t, slices.Equal(want, got))
+		require.Equal(t, len(want)/SliceBytes, pauses)
 	}
 }
 

@@ -39,15 +39,17 @@ func (g *generator) file() error {
 	g.dispatch("generated(m %s) bool", "return m != nil", "return false")
 	g.dispatch("sizeMessage(m %s) int", "return size%s(m)", "return proto.Size(m)")
 	g.dispatch("encodeMessage(e *encoder, m %s)", "encode%s(e, m)", "e.other(m)")
-	g.dispatch("decodeMessage(b []byte, m %s) bool", "m.Reset()\nreturn decode%s(b, m, 0)", "return false")
+	g.dispatch("decodeMessage(b []byte, m %s, borrow bool) bool", "zero(m)\nreturn decode%s(b, m, 0, borrow)", "return false")
 	g.dispatch("unknownMessage(found []protoreflect.Message, m %s) []protoreflect.Message",
 		"return unknown%s(found, m)", "return unknownOther(found, m.ProtoReflect())")
+	g.typeURLs()
 	for _, m := range g.messages {
 		for _, f := range m.Fields {
 			if !supported(f) {
 				return fmt.Errorf("the type of %s is not supported: extend the generator, or remove the message from hotMessages", f.Desc.FullName())
 			}
 		}
+		g.line("var unknownOf%s = findUnknown[%s]()\n", m.GoIdent.GoName, m.GoIdent)
 		g.size(m)
 		g.encode(m)
 		g.decode(m)
@@ -63,6 +65,20 @@ func (g *generator) dispatch(signature, hot, other string) {
 		g.line("case *%s:\n%s", m.GoIdent, strings.ReplaceAll(hot, "%s", m.GoIdent.GoName))
 	}
 	g.line("default:\n%s\n}\n}\n", other)
+}
+
+// typeURLs writes the functions that convert between messages and the type URLs of an Any.
+func (g *generator) typeURLs() {
+	g.dispatch("typeURL(m %s) string", "if m == nil {\nreturn \"\"\n}\nreturn urlOf%s", `return ""`)
+	g.line("func newMessage(url string) proto.Message {\nswitch url {")
+	for _, m := range g.messages {
+		g.line("case urlOf%s:\nreturn new(%s)", m.GoIdent.GoName, m.GoIdent)
+	}
+	g.line("default:\nreturn nil\n}\n}\n\nconst (")
+	for _, m := range g.messages {
+		g.line("urlOf%s = %q", m.GoIdent.GoName, "type.googleapis.com/"+m.Desc.FullName())
+	}
+	g.line(")\n")
 }
 
 // isHot reports whether the message in a field has generated code.
@@ -134,7 +150,7 @@ func (g *generator) eachValue(m *protogen.Message, visit func(f *protogen.Field,
 
 func (g *generator) size(m *protogen.Message) {
 	g.line("func size%s(m *%s) int {\nif m == nil {\nreturn 0\n}", m.GoIdent.GoName, m.GoIdent)
-	g.line("n := len(m.ProtoReflect().GetUnknown())")
+	g.line("n := len(unknownOf%s.get(m))", m.GoIdent.GoName)
 	sizeBytes := protowirePackage.Ident("SizeBytes")
 	g.eachValue(m, func(f *protogen.Field, value string) {
 		switch tagSize := protowire.SizeVarint(tagOf(f)); f.Desc.Kind() {
@@ -159,7 +175,7 @@ func (g *generator) size(m *protogen.Message) {
 
 func (g *generator) encode(m *protogen.Message) {
 	g.line("func encode%s(e *encoder, m *%s) {\nif m == nil {\nreturn\n}", m.GoIdent.GoName, m.GoIdent)
-	g.line("e.raw(m.ProtoReflect().GetUnknown())")
+	g.line("e.raw(unknownOf%s.get(m))", m.GoIdent.GoName)
 	g.eachValue(m, func(f *protogen.Field, value string) {
 		switch tag := tagOf(f); f.Desc.Kind() {
 		case protoreflect.MessageKind:
@@ -188,7 +204,7 @@ func (g *generator) encode(m *protogen.Message) {
 func (g *generator) unknown(m *protogen.Message) {
 	g.line("func unknown%s(found []%s, m *%s) []%[2]s {", m.GoIdent.GoName, reflectPackage.Ident("Message"), m.GoIdent)
 	g.line("if m == nil {\nreturn found\n}")
-	g.line("if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {\nfound = append(found, r)\n}")
+	g.line("if len(unknownOf%s.get(m)) > 0 {\nfound = append(found, m.ProtoReflect())\n}", m.GoIdent.GoName)
 	nested := *m
 	nested.Fields = slices.DeleteFunc(slices.Clone(m.Fields), func(f *protogen.Field) bool { return f.Message == nil })
 	g.eachValue(&nested, func(f *protogen.Field, value string) {
@@ -215,7 +231,7 @@ func (g *generator) decode(m *protogen.Message) {
 			number = "number"
 		}
 	}
-	g.line("func decode%s(b []byte, m *%s, depth int) bool {", m.GoIdent.GoName, m.GoIdent)
+	g.line("func decode%s(b []byte, m *%s, depth int, borrow bool) bool {", m.GoIdent.GoName, m.GoIdent)
 	g.line("if depth >= depthMax {\nreturn merge(b, m, depth)\n}")
 	g.line("for len(b) > 0 {\ntag, %s, %s, size := nextField(b)\nswitch tag {", number, body)
 	for _, f := range fields {
@@ -231,9 +247,12 @@ func (g *generator) decodeField(f *protogen.Field) {
 	case protoreflect.MessageKind:
 		g.decodeMessage(f)
 	case protoreflect.BytesKind:
-		if f.Desc.HasPresence() {
+		switch {
+		case f.Desc.HasPresence():
 			g.line("m.%s = append([]byte{}, body...)", f.GoName)
-		} else {
+		case f.Parent.Desc.FullName() == "flotilla.v1.PutRequest":
+			g.line("m.%s = borrowOrClone(body, borrow)", f.GoName)
+		default:
 			g.line("m.%s = clone(body)", f.GoName)
 		}
 	case protoreflect.StringKind:
@@ -263,5 +282,5 @@ func (g *generator) decodeMessage(f *protogen.Field) {
 	default:
 		g.line("if %s == nil {\n%[1]s = new(%s)\n}", target, f.Message.GoIdent)
 	}
-	g.line("if !decode%s(body, %s, depth+1) {\nreturn false\n}", f.Message.GoIdent.GoName, target)
+	g.line("if !decode%s(body, %s, depth+1, borrow) {\nreturn false\n}", f.Message.GoIdent.GoName, target)
 }
