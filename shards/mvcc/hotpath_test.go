@@ -1,6 +1,7 @@
 package mvcc_test
 
 import (
+	"bytes"
 	"fmt"
 	"testing"
 
@@ -63,6 +64,29 @@ func TestPutCallsStorageThrice(t *testing.T) {
 	}
 }
 
+// The transactions are larger than the memory that requests reuse, and another namespace is written while they are open.
+func TestReusedMemoryDoesNotMixUpValues(t *testing.T) {
+	t.Parallel()
+	s, other := newSpace(), newSpace()
+	value := func(round, i int) []byte { return bytes.Repeat([]byte{byte(round), byte(i)}, 200*i) }
+	for round := range 3 {
+		txn := mvcc.Begin(s.store, &s.state, s.hooks)
+		for i := range 50 {
+			_, err := txn.Put(&flotillav1.PutRequest{Key: fmt.Append(nil, i), Value: value(round, i)})
+			require.NoError(t, err)
+			other.put(t, &flotillav1.PutRequest{Key: b("other"), Value: value(9, i)})
+		}
+		require.NoError(t, txn.Commit())
+		other.put(t, &flotillav1.PutRequest{Key: b("other"), Value: value(9, 99)})
+		require.Equal(t, s.state.Revision, txn.Revision())
+		for i := range 50 {
+			got, err := txn.Get(&flotillav1.GetRequest{Key: fmt.Append(nil, i)})
+			require.NoError(t, err)
+			require.True(t, bytes.Equal(value(round, i), got.GetKv().GetValue()), "key %d", i)
+		}
+	}
+}
+
 // discard is a Writer that stores only the last version written, so that benchmarks exclude the cost of storage.
 type discard struct {
 	mvcc.Writer
@@ -71,6 +95,13 @@ type discard struct {
 
 func (d *discard) Version([]byte, mvcc.Revision) (mvcc.Revision, []byte, bool, error) {
 	return 1, d.stored, len(d.stored) > 0, nil
+}
+
+func (d *discard) Head([]byte) (mvcc.Head, error) {
+	if len(d.stored) == 0 {
+		return mvcc.Head{}, nil
+	}
+	return mvcc.HeadOf(1, d.stored)
 }
 
 func (d *discard) PutVersion(_ []byte, _ mvcc.Revision, value []byte) error {

@@ -25,7 +25,9 @@ func Put(w Writer, st *State, h Hooks, req *flotillav1.PutRequest) (*flotillav1.
 		return nil, err
 	}
 
-	p, err := planPut(h, req, prev, revision)
+	memory := takeScratch()
+	defer memory.release()
+	p, err := planPut(h, req, prev, revision, memory)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +80,7 @@ type putPlan struct {
 }
 
 // planPut computes the effects of a put at revision, given the key's current version prev. The plan does not alias prev's value.
-func planPut(h Hooks, req *flotillav1.PutRequest, prev current, revision Revision) (putPlan, error) {
+func planPut(h Hooks, req *flotillav1.PutRequest, prev current, revision Revision, memory *scratch) (putPlan, error) {
 	if err := checkPrecondition(req.GetPrecondition(), prev); err != nil {
 		return putPlan{}, err
 	}
@@ -101,7 +103,7 @@ func planPut(h Hooks, req *flotillav1.PutRequest, prev current, revision Revisio
 	}
 
 	p := putPlan{
-		stored:    appendVersion(make([]byte, 0, next.encodedBytesMax()), next),
+		stored:    memory.encode(next),
 		leaseFrom: prev.Lease,
 		leaseTo:   next.Lease,
 		response:  &flotillav1.PutResponse{Revision: uint64(revision)},

@@ -72,3 +72,10 @@ type Writer interface {
 	// SetDeletions stores the namespace's record of purged deletions, which is at most 20 KiB.
 	SetDeletions(record []byte) error
 }
+
+// Prefetch tells a Writer that a key is about to be written, if the Writer has a Prefetch method. It affects only performance.
+func Prefetch(w Writer, key []byte) {
+	if p, ok := w.(interface{ Prefetch(key []byte) }); ok {
+		p.Prefetch(key)
+	}
+}

@@ -80,7 +80,7 @@ func (t *Transaction) put(req *flotillav1.PutRequest) (*flotillav1.PutResponse, 
 	if err != nil {
 		return nil, err
 	}
-	p, err := planPut(t.hooks, req, prev, t.revision)
+	p, err := planPut(t.hooks, req, prev, t.revision, t.set.memory())
 	if err != nil {
 		return nil, err
 	}
@@ -157,6 +157,7 @@ func (t *Transaction) Commit() error {
 		}
 	}
 	t.change.apply(t.st, t.revision)
+	t.set.release()
 	return nil
 }
 

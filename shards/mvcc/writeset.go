@@ -25,6 +25,26 @@ type writeSet struct {
 	writes []write
 	// sorted holds indexes into writes, sorted by key. It covers only the writes that existed at the last read.
 	sorted []int
+	// scratch is nil until the first put.
+	scratch *scratch
+}
+
+// memory returns the set's reusable memory.
+func (s *writeSet) memory() *scratch {
+	if s.scratch == nil {
+		s.scratch = takeScratch()
+		s.writes, s.sorted = append(s.scratch.writes, s.writes...), append(s.scratch.sorted, s.sorted...)
+	}
+	return s.scratch
+}
+
+// release empties the set after its writes were stored.
+func (s *writeSet) release() {
+	if s.scratch != nil {
+		s.scratch.writes, s.scratch.sorted = s.writes, s.sorted
+		s.scratch.release()
+	}
+	s.writes, s.sorted, s.scratch = nil, nil, nil
 }
 
 func (s *writeSet) add(writes ...write) { s.writes = append(s.writes, writes...) }

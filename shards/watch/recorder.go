@@ -132,6 +132,9 @@ type unpaired struct {
 	beforeBytes int
 }
 
+// Prefetch passes on the hint of mvcc.Prefetch.
+func (r *recording) Prefetch(key []byte) { mvcc.Prefetch(r.Writer, key) }
+
 // PutVersion implements mvcc.Writer.
 func (r *recording) PutVersion(key []byte, rev mvcc.Revision, value []byte) error {
 	before, beforeBytes := r.versionBefore(key)
