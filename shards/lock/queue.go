@@ -18,6 +18,8 @@ type claimQueue struct {
 	*internalv1.LockLine
 	// turned is true if the transaction has changed the set of holders, or the value that an election's leader publishes.
 	turned bool
+	// joined is the last claim in the queue, if join has just added it. It saves settle from decoding the claim again.
+	joined *internalv1.LockClaim
 }
 
 func openQueue(tx procedure.Tx, name string) *claimQueue {
@@ -133,6 +135,7 @@ func (l *claimQueue) join(w *wish, waiting bool) (token uint64, err error) {
 	}
 	l.Last = token
 	l.Waiters++
+	l.joined = c
 	procedure.AddRow(l.tx, claimKey(l.name, token), c)
 	return token, nil
 }
@@ -180,7 +183,10 @@ func (l *claimQueue) leave(token uint64, c *internalv1.LockClaim) {
 func (l *claimQueue) settle() {
 	for l.GetNext() != 0 {
 		token := l.GetNext()
-		c := presentClaim(l.tx, l.name, token)
+		c := l.joined
+		if c == nil || token != l.GetLast() {
+			c = presentClaim(l.tx, l.name, token)
+		}
 		if !l.admits(c.GetShared()) {
 			break
 		}

@@ -17,7 +17,9 @@ const (
 	claimRows = 2
 )
 
-func queueKey(name string) []byte { return append([]byte{queueRows}, name...) }
+func queueKey(name string) []byte {
+	return append(append(make([]byte, 0, 1+len(name)), queueRows), name...)
+}
 
 func claimKey(name string, token uint64) []byte {
 	return procedure.NumberedKey(claimRows, name, token, 0)

@@ -19,7 +19,7 @@ const addOperation = 7<<8 | 1
 // arbitrary bytes. Replicas of that gateway's version apply such a command and ignore the field. This replica must do the same
 // instead of failing (R4).
 func decodeCommand(raw []byte, c *internalv1.Command) error {
-	err := wire.Unmarshal(raw, c)
+	err := wire.UnmarshalBorrowing(raw, c)
 	if err != nil && LevelOf(raw) < LevelKeyTTLs {
 		// hideTTLs modifies the bytes, so work on a copy. The original bytes are still needed for comparing retries.
 		raw = bytes.Clone(raw)

@@ -93,13 +93,13 @@ func (m *Machine) AnswerBytes() (stored, kept int) {
 func (m *Machine) AnswersIndex() string {
 	var out strings.Builder
 	r := m.requests
-	fmt.Fprintf(&out, "%d kept, %d found, %d of %d bytes\n", r.count, len(r.at), r.entries.kept, r.entries.stored)
+	fmt.Fprintf(&out, "%d kept, %d found, %d of %d bytes\n", r.count, r.numbers.len(), r.entries.kept, r.entries.stored)
 	for _, ns := range slices.Sorted(maps.Keys(r.byNamespace)) {
 		one := r.byNamespace[ns]
 		fmt.Fprintf(&out, "namespace %d: %d after %d\n", ns, one.count, one.forgotten)
 		for number, i := one.oldest, 0; i < one.count; number, i = r.answers.at(number).next, i+1 {
 			a := r.answers.at(number)
-			fmt.Fprintf(&out, "  %x in %d, %d bytes, found %t\n", a.digest, a.entry, a.bytes, r.at[a.digest] == number)
+			fmt.Fprintf(&out, "  %x in %d, %d bytes, found %t\n", a.digest, a.entry, a.bytes, r.numbers.get(a.digest, &r.answers) == number)
 		}
 	}
 

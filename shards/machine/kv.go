@@ -63,7 +63,8 @@ func mutate[R mutation, A proto.Message](
 	}
 
 	allowed := writableOf(c)
-	before, s := ns.state, &scope{
+	before, s := ns.state, &m.scope
+	*s = scope{
 		m: m, batch: b, id: id, ns: ns, quota: quotaOf(c), messagesMax: c.GetMessagesMax(),
 		writable: allowed, sendable: c.GetSendable(), actor: c.GetActor(),
 	}
@@ -75,7 +76,12 @@ func mutate[R mutation, A proto.Message](
 
 	var asked asked
 	if req.GetRequestId() != "" {
-		if asked, err = m.askedOf(c, kind, digestOf(id, req.GetRequestId()), allowed); err != nil {
+		digest := digestOf(id, req.GetRequestId())
+		m.requests.numbers.prefetch(digest)
+		if put := c.GetPut(); put != nil { // wait for both lookups at the same time
+			mvcc.Prefetch(b.Namespace(id), put.GetKey())
+		}
+		if asked, err = m.askedOf(c, kind, digest, allowed); err != nil {
 			return nil, err
 		}
 		answer, err := m.requests.find(b, &asked)

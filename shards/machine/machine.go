@@ -51,7 +51,9 @@ type Machine struct {
 	sentCount int
 	command   internalv1.Command // the command that is being applied; Apply reuses this message
 	encoded   []byte             // the encoded command, while it is being applied
-	inCommand bool               // set while a command is being applied; see Interrupted
+	scope     scope              // the scope of that command, if it changes a namespace
+	memory    txMemory
+	inCommand bool // set while a command is being applied; see Interrupted
 	// maintained is the namespace that a shard-wide command, such as a purge, is currently working on. Interrupted reports it if
 	// the command fails.
 	maintained tenancy.NamespaceID
@@ -233,7 +235,8 @@ func (m *Machine) applyCommand(b Batch, raw []byte) (Result, error) {
 	}
 	m.encoded, m.sent, m.sentCount = raw, nil, 0
 	response, err := m.dispatch(b, &m.command)
-	m.encoded = nil
+	m.encoded, m.scope = nil, scope{}
+	m.memory.reset()
 	switch {
 	case err == nil:
 		return Result{Response: response}, nil

@@ -163,7 +163,7 @@ func (e *export) versions() (done bool, err error) {
 	var key []byte
 	at := mvcc.Revision(0)
 	if place := e.place.GetRow(); len(place) > 8 {
-		key, at = place[8:], mvcc.Revision(binary.BigEndian.Uint64(place))-1
+		key, at = bytes.Clone(place[8:]), mvcc.Revision(binary.BigEndian.Uint64(place))-1
 	}
 	it, last := e.from.AllVersions(e.id, key, at), key
 	for !e.full() && it.Next() {
@@ -177,7 +177,7 @@ func (e *export) versions() (done bool, err error) {
 			e.place.Keys++
 		}
 		e.add(&internalv1.MovedRow{Table: uint32(TableVersions), Key: last, Revision: uint64(it.Revision()), Value: bytes.Clone(value)})
-		e.place.Row = append(binary.BigEndian.AppendUint64(nil, uint64(it.Revision())), last...)
+		e.place.Row = append(binary.BigEndian.AppendUint64(e.place.GetRow()[:0], uint64(it.Revision())), last...)
 	}
 	return !e.full(), closeExport(it)
 }

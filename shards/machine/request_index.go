@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -35,14 +36,8 @@ type requestIndex struct {
 	max     int // the maximum number of stored responses
 	// key is the hash key for the current entry's requests.
 	key     uint64
-	pending []pendingAnswer
+	pending pendingAnswers
 	row     []byte // a reused encoding buffer
-}
-
-// pendingAnswer is a response of the current entry that is not yet written.
-type pendingAnswer struct {
-	ns     tenancy.NamespaceID
-	answer *internalv1.RequestAnswer
 }
 
 func newRequestIndex(max int) *requestIndex {
@@ -53,16 +48,12 @@ func newRequestIndex(max int) *requestIndex {
 // different request. It also returns an error if the caller's permissions differ, because the caller might not have been allowed
 // to make the original request.
 func (r *requestIndex) find(rows Rows, asked *asked) (proto.Message, error) {
-	number, ok := r.at[asked.digest]
-	if !ok {
-		return nil, nil
+	if a := r.pending.byDigest[asked.digest]; a != nil {
+		return asked.answer(a, r.key)
 	}
+	number := r.numbers.get(asked.digest, &r.answers)
 	if number == noAnswer {
-		for _, p := range r.pending {
-			if requestDigest(p.answer.GetDigest()) == asked.digest {
-				return asked.answer(p.answer, r.key)
-			}
-		}
+		return nil, nil
 	}
 
 	entry := r.answers.at(number).entry
@@ -88,24 +79,14 @@ func (r *requestIndex) find(rows Rows, asked *asked) (proto.Message, error) {
 // applied reports whether the request with the given digest is known to have been applied, which is the case while its
 // response is stored.
 func (r *requestIndex) applied(digest requestDigest) bool {
-	_, ok := r.at[digest]
-	return ok
+	return r.pending.byDigest[digest] != nil || r.numbers.get(digest, &r.answers) != noAnswer
 }
 
 // keep stores the response to a request in the current log entry, so that a retry gets the same response.
 func (r *requestIndex) keep(ns tenancy.NamespaceID, asked *asked, revision mvcc.Revision, response proto.Message) {
-	digest := asked.digest // copied, so that the slice does not keep all of asked in memory
-	a := &internalv1.RequestAnswer{
-		Digest: digest[:], Kind: uint32(asked.kind), Revision: uint64(revision),
-		Request: asked.hash(r.key), Writable: asked.writable,
-	}
-	if wire.Size(response) <= answerBytesMax {
-		// The error is ignored, because encoding a newly built message cannot fail. If it did fail, the response would be
-		// treated as too large to store.
-		a.Response, _ = wire.Marshal(response)
-	}
-	r.pending = append(r.pending, pendingAnswer{ns, a})
-	r.at[asked.digest] = noAnswer
+	a := r.pending.encode(asked.digest, response)
+	a.Kind, a.Revision, a.Request, a.Writable = uint32(asked.kind), uint64(revision), asked.hash(r.key), asked.writable
+	r.pending.add(ns, a)
 }
 
 // adopt stores a response that moved here with its namespace, and restarts its retention.
@@ -113,15 +94,14 @@ func (r *requestIndex) adopt(ns tenancy.NamespaceID, answer *internalv1.RequestA
 	digest := requestDigest(answer.GetDigest())
 	// The response may still be stored here if the namespace recently moved away from this shard and is now moving back.
 	if !r.applied(digest) {
-		r.pending = append(r.pending, pendingAnswer{ns, answer})
-		r.at[digest] = noAnswer
+		r.pending.add(ns, answer)
 	}
 }
 
 // endEntry stores the responses of the current log entry, and evicts old responses. From levelFairAnswers on, it evicts from the
 // namespace that has the most. Below that level, it evicts the shard's oldest responses.
 func (r *requestIndex) endEntry(b Batch, namespaces *namespaceCache, index uint64, now moment) error {
-	if len(r.pending) == 0 {
+	if len(r.pending.list) == 0 {
 		return nil
 	}
 	row, outlivedMax := r.pendingRow(now), math.MaxInt
@@ -138,8 +118,7 @@ func (r *requestIndex) endEntry(b Batch, namespaces *namespaceCache, index uint6
 	}
 
 	r.admit(index, row, nil)
-	clear(r.pending)
-	r.pending = r.pending[:0]
+	r.pending.reset()
 	if err := r.forgetOutlived(b, now, outlivedMax); err != nil {
 		return err
 	}
@@ -160,20 +139,20 @@ func (r *requestIndex) pendingRow(now moment) *internalv1.RequestAnswers {
 	} else {
 		row.TimeMs = now.timeMS
 	}
-	if slices.ContainsFunc(r.pending, func(p pendingAnswer) bool { return p.answer.GetRequest() != 0 }) {
+	if slices.ContainsFunc(r.pending.list, func(p pendingAnswer) bool { return p.answer.GetRequest() != 0 }) {
 		row.Key = r.key
 	}
 
 	if now.level < levelFairAnswers {
-		row.Answers = make([]*internalv1.RequestAnswer, len(r.pending))
-		for i, p := range r.pending {
+		row.Answers = make([]*internalv1.RequestAnswer, len(r.pending.list))
+		for i, p := range r.pending.list {
 			row.Answers[i] = p.answer
 		}
 		return row
 	}
 
 	groups := make(map[tenancy.NamespaceID]*internalv1.NamespaceAnswers)
-	for _, p := range r.pending {
+	for _, p := range r.pending.list {
 		group := groups[p.ns]
 		if group == nil {
 			group = &internalv1.NamespaceAnswers{NamespaceId: uint64(p.ns)}
@@ -188,6 +167,7 @@ func (r *requestIndex) pendingRow(now moment) *internalv1.RequestAnswers {
 // admit adds the responses in a log entry's row to the index, except for those that are already evicted. The entry must be newer
 // than all entries in the index.
 func (r *requestIndex) admit(entry uint64, row *internalv1.RequestAnswers, forgotten map[tenancy.NamespaceID]forgottenAnswers) {
+	r.numbers.seedOnce(cmp.Or(r.key, row.GetKey()), &r.answers)
 	e := keptEntry{index: entry, atMS: row.GetTimeMs() + row.GetClockMs(), byClock: row.GetClockMs() != 0}
 	for _, group := range groupsOf(row) {
 		ns, answers := tenancy.NamespaceID(group.GetNamespaceId()), group.GetAnswers()

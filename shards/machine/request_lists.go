@@ -62,18 +62,15 @@ type responseList struct {
 type responseLists struct {
 	byNamespace map[tenancy.NamespaceID]*responseList
 	queue       responseListHeap
-	// at maps a request to the number of its response. The number is noAnswer while the response belongs to the current log
-	// entry, and has not been written yet.
-	at      map[requestDigest]uint32
-	answers keptAnswers
-	free    uint32 // the number of the first unused slot; the unused slots form a linked list
-	count   int
+	numbers     digestTable
+	answers     keptAnswers
+	free        uint32 // the number of the first unused slot; the unused slots form a linked list
+	count       int
 }
 
 func newResponseLists() responseLists {
 	return responseLists{
 		byNamespace: make(map[tenancy.NamespaceID]*responseList),
-		at:          make(map[requestDigest]uint32),
 		answers:     keptAnswers{count: 1}, // number 0 is reserved for noAnswer
 	}
 }
@@ -111,7 +108,7 @@ func (k *responseLists) add(one *responseList, answer keptAnswer) {
 		k.free = k.answers.at(number).next
 	}
 	*k.answers.at(number) = answer
-	k.at[answer.digest] = number
+	k.numbers.set(number, &k.answers)
 	if one.count == 0 {
 		one.oldest = number
 	} else {
@@ -132,10 +129,13 @@ func (k *responseLists) has(one *responseList, entry uint64) bool {
 // the position up to which the list is now evicted, and the size of the evicted responses.
 func (k *responseLists) forget(one *responseList, most int) (f forgottenAnswers, bytes int) {
 	f = forgottenAnswers{entry: k.answers.at(one.oldest).entry, upTo: one.forgotten}
+	for i, a := 0, k.answers.at(one.oldest); i < min(most, one.count) && a.entry == f.entry; i, a = i+1, k.answers.at(a.next) {
+		k.numbers.prefetch(a.digest)
+	}
 	for ; most > 0 && one.count > 0 && k.answers.at(one.oldest).entry == f.entry; most-- {
 		number := one.oldest
 		answer := k.answers.at(number)
-		delete(k.at, answer.digest)
+		k.numbers.remove(answer.digest, &k.answers)
 		bytes += int(answer.bytes)
 		one.oldest = answer.next
 		one.count--

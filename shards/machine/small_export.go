@@ -7,8 +7,8 @@ import (
 	"math"
 
 	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/wire"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -192,8 +192,8 @@ func (s *smallExport) oldestBucket() (uint64, error) {
 
 // AppendRow appends a row with a length prefix, which is the format of backups.
 func AppendRow(dst []byte, row *internalv1.MovedRow) ([]byte, error) {
-	dst = protowire.AppendVarint(dst, uint64(proto.Size(row)))
-	dst, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(dst, row)
+	dst = protowire.AppendVarint(dst, uint64(wire.Size(row)))
+	dst, err := wire.Append(dst, row)
 	if err != nil {
 		return nil, fmt.Errorf("encode a row of a backup: %w", err)
 	}

@@ -130,7 +130,7 @@ func (t *tx) store(row *heldRow) (err error) {
 
 // hang stores or removes a lease attachment.
 func (s *scope) hang(h hanging) (err error) {
-	key := appendAttachedKey(nil, h.lease, append([]byte{h.held.procedure}, h.held.name...))
+	key := append(appendAttachedKey(s.m.memory.buffer(8+1+len(h.held.name)), h.lease, []byte{h.held.procedure}), h.held.name...)
 	held := s.m.leases.find(leaseName{s.id, h.lease})
 	if h.gone {
 		err = s.batch.DeleteRow(TableLeaseHeld, s.id, key)
@@ -187,7 +187,7 @@ func (t procedureTx) Next(start, end []byte) (key, value []byte, ok bool) {
 
 // row returns a row as the transaction sees it, and reads it from storage on first access.
 func (t procedureTx) row(key []byte) *heldRow {
-	full := procedureRows{id: t.id}.key(key)
+	full := t.s.m.memory.key(t.id, key)
 	if row := t.find(full); row != nil {
 		return row
 	}
@@ -195,7 +195,7 @@ func (t procedureTx) row(key []byte) *heldRow {
 	if err != nil {
 		procedure.Fail(fmt.Errorf("read a row of a procedure: %w", err))
 	}
-	return t.hold(&heldRow{key: full, value: bytes.Clone(value), existed: ok, exists: ok, stored: len(value)})
+	return t.hold(heldRow{key: full, value: bytes.Clone(value), existed: ok, exists: ok, stored: len(value)})
 }
 
 // rowsFewMax is the number of rows up to which find uses a linear search.
@@ -215,7 +215,11 @@ func (t *tx) find(key []byte) *heldRow {
 }
 
 // hold adds a row to the transaction.
-func (t *tx) hold(row *heldRow) *heldRow {
+func (t *tx) hold(added heldRow) *heldRow {
+	row := t.s.m.memory.row(added)
+	if t.rows == nil {
+		t.rows = make([]*heldRow, 0, rowsFewMax/2)
+	}
 	t.rows = append(t.rows, row)
 	switch {
 	case t.byKey != nil:
@@ -243,7 +247,7 @@ func (t procedureTx) SetRow(key, value []byte) {
 
 // AddRow implements procedure.Tx.
 func (t procedureTx) AddRow(key, value []byte) {
-	t.hold(&heldRow{key: procedureRows{id: t.id}.key(key), value: value, exists: true, wrote: true})
+	t.hold(heldRow{key: t.s.m.memory.key(t.id, key), value: value, exists: true, wrote: true})
 }
 
 // DeleteRow implements procedure.Tx.
@@ -281,7 +285,7 @@ func (t procedureTx) Signal(name []byte) {
 
 // SignalSome implements procedure.Tx.
 func (t procedureTx) SignalSome(name []byte, most int) {
-	t.signals = append(t.signals, Signal{t.s.id, string(append([]byte{t.id}, name...)), most})
+	t.signals = append(t.signals, Signal{t.s.id, string(t.s.m.memory.key(t.id, name)), most})
 }
 
 // WakeAt implements procedure.Tx.
