@@ -75,27 +75,28 @@ func (b *Batch) writeRow(table Table, ns tenancy.NamespaceID, key, value []byte,
 		p.entries = append(p.entries, at)
 	}
 	p.bytes += size
-	e.pending, e.deleted = true, deleted
-	if fresh := b.shard.store.fresh; deleted {
-		e.value = nil
-		fresh.PutAbsent(fresh.Key(prefix, hash))
-	} else {
+	e.pending, e.deleted, e.value = true, deleted, nil
+	if !deleted {
 		e.value = row[keyBytes:]
-		fresh.Put(fresh.Key(prefix, hash), e.value)
 	}
+	b.shard.store.fresh.Prefetch(hash)
+	b.shard.store.recents.current().prefetch(hash)
 	return nil
 }
 
-// joinRows adds the last write of each pending row to the Pebble batch. It adds them in key order, because Pebble inserts a key
-// into the memtable without a search if it directly follows the previous key.
+// joinRows adds the last write of each pending row to the Pebble batch and to the row cache. Until then, the overlay hides the
+// outdated cache entry. It adds the rows in key order, because Pebble inserts a key into the memtable without a search if it
+// directly follows the previous key.
 func (b *Batch) joinRows() error {
-	p, entries := &b.pending, b.overlay.entries
+	p, entries, fresh := &b.pending, b.overlay.entries, b.shard.store.fresh
 	slices.SortFunc(p.entries, func(x, y int32) int { return bytes.Compare(entries[x].prefix, entries[y].prefix) })
 	for _, at := range p.entries {
 		var err error
 		if e := &entries[at]; e.deleted {
+			fresh.PutAbsent(fresh.Key(e.prefix, e.hash))
 			err = b.writes.Delete(e.prefix, nil)
 		} else {
+			fresh.Put(fresh.Key(e.prefix, e.hash), e.value)
 			err = b.writes.Set(e.prefix, e.value, nil)
 		}
 		if err != nil {
