@@ -16,7 +16,7 @@ import (
 // stall writes.
 const (
 	// burst is how long a compaction runs between pauses.
-	burst = 2 * time.Millisecond
+	burst = time.Millisecond
 	// A pause lasts restMax times as long as a burst while L0 has at most depthEasy sublevels. As L0 gets deeper, the pause
 	// shrinks linearly, and it reaches zero at depthHurried sublevels.
 	restMax      = 6
@@ -26,10 +26,22 @@ const (
 	depthKnownFor = 100 * time.Millisecond
 )
 
-// pace computes how long compactions pause. It is safe for concurrent use.
+// A flush occupies a CPU for about 100 ms. It pauses too, but only while the next memtable is less than flushHurried full. The
+// rest of that memtable, and the one after it, are enough to finish the flush before writes would stall.
+const (
+	flushBurst   = 500 * time.Microsecond
+	flushPause   = 2 * time.Millisecond
+	flushHurried = 0.35
+)
+
+// pace computes how long compactions and flushes pause. It is safe for concurrent use.
 type pace struct {
 	commits *atomic.Uint64
 	depth   func() int
+	// filled returns the used fraction of the memtable that receives writes.
+	filled func() float64
+	// flushing is shared by the files of all flushes. Only one flush runs at a time, but it writes a table and a blob file at once.
+	flushing bursts
 	// canceled makes compactions fail at their next write to a table. Pebble's Close would otherwise wait for them to finish,
 	// which can take longer than a node has to shut down.
 	canceled atomic.Bool
@@ -50,6 +62,18 @@ func (p *pace) pauseTime() time.Duration {
 	return restMax * burst * time.Duration(room) / (depthHurried - depthEasy)
 }
 
+// flushPauseTime returns how long a flush should pause after a burst of work.
+func (p *pace) flushPauseTime() time.Duration {
+	if p.canceled.Load() || p.filled() >= flushHurried {
+		return 0
+	}
+	return flushPause
+}
+
+func (s *Store) memTableFilled() float64 {
+	return float64(s.recents.current().bytes.Load()) / float64(s.cfg.MemTableBytes)
+}
+
 // depth returns the number of L0 sublevels. If the disk is nearly full, it returns depthHurried so that compactions do not
 // pause.
 //
@@ -63,13 +87,14 @@ func (s *Store) depth() int {
 	return int(s.db.Metrics().Levels[0].Sublevels)
 }
 
-// Pebble's write categories for the output of compactions and of blob file rewrites.
+// Pebble's write categories for the output of flushes, compactions and blob file rewrites.
 const (
+	flushFiles      vfs.DiskWriteCategory = "pebble-memtable-flush"
 	compactionFiles vfs.DiskWriteCategory = "pebble-compaction"
 	rewriteFiles    vfs.DiskWriteCategory = "pebble-blob-file-rewrite"
 )
 
-// pacedFiles is a file system that paces compactions by pausing in their writes.
+// pacedFiles is a file system that paces compactions and flushes by pausing in their writes.
 type pacedFiles struct {
 	vfs.FS
 	pace *pace
@@ -78,10 +103,21 @@ type pacedFiles struct {
 // Create implements vfs.FS.
 func (f *pacedFiles) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	file, err := f.FS.Create(name, category)
-	if err != nil || category != compactionFiles && category != rewriteFiles {
-		return file, err
+	if err != nil {
+		return nil, err
 	}
-	return &pacedFile{File: file, pace: f.pace, isTable: strings.HasSuffix(name, tableSuffix), began: time.Now(), commits: f.pace.commits.Load()}, nil
+	paced := &pacedFile{File: file, pace: f.pace}
+	switch category {
+	case flushFiles:
+		paced.bursts, paced.burst, paced.pauseTime = &f.pace.flushing, flushBurst, f.pace.flushPauseTime
+	case compactionFiles, rewriteFiles:
+		paced.bursts, paced.burst, paced.pauseTime = new(bursts), burst, f.pace.pauseTime
+		paced.cancelable = strings.HasSuffix(name, tableSuffix)
+	default:
+		return file, nil
+	}
+	paced.bursts.start(f.pace.commits.Load())
+	return paced, nil
 }
 
 // Unwrap implements vfs.FS.
@@ -89,25 +125,57 @@ func (f *pacedFiles) Unwrap() vfs.FS { return f.FS }
 
 type pacedFile struct {
 	vfs.File
-	pace *pace
-	// isTable is false for a blob file, whose writes must not fail (see blobFiles).
-	isTable bool
-	// began is when the current burst of work started, and commits is the store's commit count at that time.
-	began   time.Time
-	commits uint64
+	pace      *pace
+	bursts    *bursts
+	burst     time.Duration
+	pauseTime func() time.Duration
+	// cancelable is false for a flush, and for a blob file, whose writes must not fail (see blobFiles).
+	cancelable bool
 }
 
 // Write implements vfs.File.
 func (f *pacedFile) Write(b []byte) (int, error) {
-	if f.isTable && f.pace.canceled.Load() {
+	if f.cancelable && f.pace.canceled.Load() {
 		return 0, pebble.ErrCancelledCompaction
 	}
-	if time.Since(f.began) >= burst {
-		if commits := f.pace.commits.Load(); commits != f.commits {
-			f.commits = commits
-			<-time.After(f.pace.pauseTime())
+	if ended, busy := f.bursts.end(f.burst, f.pace.commits.Load()); ended {
+		if busy {
+			<-time.After(f.pauseTime())
 		}
-		f.began = time.Now()
+		f.bursts.resume()
 	}
 	return f.File.Write(b)
+}
+
+// bursts times the bursts of one compaction file, or of a flush. It is safe for concurrent use.
+type bursts struct {
+	mu     sync.Mutex
+	began  time.Time
+	paused bool
+	// commits is the store's commit count at the end of the previous burst.
+	commits uint64
+}
+
+func (b *bursts) start(commits uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.began, b.commits = time.Now(), commits
+}
+
+// end ends the current burst if it has lasted long enough, and the caller must then call resume. busy reports whether batches
+// were committed since the previous burst.
+func (b *bursts) end(after time.Duration, commits uint64) (ended, busy bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.paused || time.Since(b.began) < after {
+		return false, false
+	}
+	busy, b.commits, b.paused = commits != b.commits, commits, true
+	return true, busy
+}
+
+func (b *bursts) resume() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.began, b.paused = time.Now(), false
 }

@@ -30,7 +30,7 @@ func TestCompactionsPauseDuringWrites(t *testing.T) {
 		"it is a bit behind":   {compactionFiles, 1, (depthEasy + depthHurried) / 2, restMax * work / 2},
 		"it is far behind":     {compactionFiles, 1, depthHurried + 5, 0},
 		"values are rewritten": {rewriteFiles, 1, 1, restMax * work},
-		"a flush":              {"pebble-memtable-flush", 1, 1, 0},
+		"another file":         {vfs.WriteCategoryUnspecified, 1, 1, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -52,6 +52,44 @@ func TestCompactionsPauseDuringWrites(t *testing.T) {
 	}
 }
 
+func TestFlushesPauseWhileTheMemTableHasSpace(t *testing.T) {
+	const count = 100
+	for name, c := range map[string]struct {
+		commits uint64
+		filled  float64
+		closing bool
+		pauses  time.Duration
+	}{
+		"nothing is committed":      {},
+		"there is space":            {commits: 1, pauses: count * flushPause},
+		"the memtable is filling":   {commits: 1, filled: flushHurried},
+		"the store is being closed": {commits: 1, closing: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var commits atomic.Uint64
+				files := &pacedFiles{vfs.NewMem(), &pace{commits: &commits, filled: func() float64 { return c.filled }}}
+				files.pace.canceled.Store(c.closing)
+				table, err := files.Create("1"+tableSuffix, flushFiles)
+				require.NoError(t, err)
+				blob, err := files.Create("2"+blobSuffix, flushFiles)
+				require.NoError(t, err)
+
+				began := time.Now()
+				for range count {
+					<-time.After(flushBurst)
+					for _, file := range []vfs.File{table, blob} { // a pause in one file must not count as work in the other
+						commits.Add(c.commits)
+						_, err := file.Write([]byte("block"))
+						require.NoError(t, err)
+					}
+				}
+				require.Equal(t, c.pauses, time.Since(began)-count*flushBurst)
+			})
+		})
+	}
+}
+
 // categories records the write categories of the files that are created.
 type categories struct {
 	vfs.FS
@@ -63,7 +101,7 @@ func (c *categories) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 	return c.FS.Create(name, category)
 }
 
-// Pebble does not export the write category of compactions, so this test detects a change to its name.
+// Pebble does not export its write categories, so this test detects a change to their names.
 func TestCompactionsAreKnownByTheirCategory(t *testing.T) {
 	files := &categories{FS: vfs.NewMem()}
 	s := openStore(t, Config{Dir: "store", FS: files})
@@ -75,8 +113,10 @@ func TestCompactionsAreKnownByTheirCategory(t *testing.T) {
 		require.NoError(t, s.Flush(t.Context()))
 	}
 	require.NoError(t, s.db.Compact(t.Context(), shardBound(1), shardBound(2), false))
-	_, seen := files.seen.Load(compactionFiles)
-	require.True(t, seen)
+	for _, category := range []vfs.DiskWriteCategory{compactionFiles, flushFiles} {
+		_, seen := files.seen.Load(category)
+		require.True(t, seen, category)
+	}
 }
 
 // heldCompactions blocks compactions when they create a file, until resume is closed.

@@ -103,7 +103,7 @@ func Open(cfg Config) (_ *Store, err error) {
 		unopened:   make(chan error, 1),
 	}
 	s.intact, s.markDamaged = context.WithCancelCause(context.Background()) //nolint:forbidigo // the context lives as long as the store
-	s.pace = &pace{commits: &s.flusher.commits, depth: s.depth}
+	s.pace = &pace{commits: &s.flusher.commits, depth: s.depth, filled: s.memTableFilled}
 
 	if err := makeDir(cfg.FS, cfg.Dir); err != nil {
 		return nil, fmt.Errorf("create the data directory: %w", err)
