@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -64,6 +65,8 @@ type proposer struct {
 	dispatch waitlock.Mutex
 	// lastSlowAt is when the latest entry becomes slow, on a slow network. The dispatch lock guards it.
 	lastSlowAt time.Time
+	// buffers holds the memory in which entries are encoded. It is a pool so that an idle shard keeps none.
+	buffers sync.Pool
 
 	mu      sync.Mutex
 	arrived sync.Cond // signaled when the queue gets its first call, and at close
@@ -287,7 +290,13 @@ func (p *proposer) dispatchOne(buf []*shards.Call) (calls []*shards.Call, e sent
 		return calls, e, err
 	}
 
-	entry := p.encode(calls, e.sequence)
+	buffer, _ := p.buffers.Get().(*[]byte)
+	if buffer == nil {
+		buffer = new([]byte)
+	}
+	defer p.buffers.Put(buffer)
+	entry := p.encode((*buffer)[:0], calls, e.sequence)
+	*buffer = entry
 	e.bytes, e.slowAfter = len(entry), p.slowAfter()
 	if e.request, err = p.raft.Propose(entry, p.cfg.ProposeTimeout); err != nil {
 		return calls, e, p.rejectedError(err)
@@ -350,13 +359,13 @@ func (p *proposer) dropExpired(calls []*shards.Call) []*shards.Call {
 	return kept
 }
 
-func (p *proposer) encode(calls []*shards.Call, sequence uint64) []byte {
+func (p *proposer) encode(dst []byte, calls []*shards.Call, sequence uint64) []byte {
 	size := 32
 	for _, c := range calls {
 		size += len(c.Command) + 4
 	}
 	p.cfg.Time.Confirm()
-	entry := machine.AppendHeader(make([]byte, 0, size), machine.Header{
+	entry := machine.AppendHeader(slices.Grow(dst, size), machine.Header{
 		Proposer: p.id, Sequence: sequence, TimeMS: uint64(p.cfg.clusterTime().UnixMilli()), ClockMS: p.clock.NowMS(),
 	})
 	for _, c := range calls {

@@ -80,7 +80,7 @@ func (e *Engine) Proposer(shard shards.ShardID) Proposer {
 	return Proposer{e.node, e.node.GetNoOPSession(uint64(shard))}
 }
 
-// Propose submits an entry without waiting.
+// Propose submits a copy of an entry without waiting. The caller may reuse its bytes.
 func (p Proposer) Propose(entry []byte, timeout time.Duration) (Request, error) {
 	state, err := p.node.Propose(p.session, entry, timeout)
 	if errors.Is(err, dragonboat.ErrShardNotInitialized) {
