@@ -27,6 +27,13 @@ func (ps Permissions) Prefixes(actions Action, namespace string) Prefixes {
 	return prefixes
 }
 
+// Everywhere is equivalent to Prefixes(actions, namespace).All(), but does not allocate.
+func (ps Permissions) Everywhere(actions Action, namespace string) bool {
+	return slices.ContainsFunc(ps, func(p Permission) bool {
+		return len(p.Prefix) == 0 && p.Actions&actions != 0 && (p.Namespace == "" || p.Namespace == namespace)
+	})
+}
+
 // All reports whether the prefixes select every key.
 func (p Prefixes) All() bool { return len(p) > 0 && len(p[0]) == 0 }
 

@@ -49,3 +49,16 @@ func TestPrefixesAgreeWithPermissions(t *testing.T) {
 		}
 	})
 }
+
+func TestEverywhereAgreesWithPrefixes(t *testing.T) {
+	t.Parallel()
+	actions := rapid.SampledFrom([]tenancy.Action{tenancy.ActionRead, tenancy.ActionWrite, tenancy.ActionRead | tenancy.ActionWrite})
+	names := rapid.SampledFrom([]string{"", "a", "b"})
+	permission := rapid.Custom(func(t *rapid.T) tenancy.Permission {
+		return tenancy.Permission{Actions: actions.Draw(t, "actions"), Namespace: names.Draw(t, "namespace"), Prefix: []byte(names.Draw(t, "prefix"))}
+	})
+	rapid.Check(t, func(t *rapid.T) {
+		permissions, asked := tenancy.Permissions(rapid.SliceOfN(permission, 0, 3).Draw(t, "permissions")), actions.Draw(t, "asked")
+		require.Equal(t, permissions.Prefixes(asked, "a").All(), permissions.Everywhere(asked, "a"))
+	})
+}

@@ -5,12 +5,14 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/internal/wire"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -193,6 +195,16 @@ func (h *operatorHandler) EndRestore(ctx context.Context, req *adminv1.EndRestor
 // encodeRows encodes length-prefixed rows, so that the output can be split between any two. Key versions
 // come first.
 func encodeRows(rows []*internalv1.MovedRow) (history, rest []byte, err error) {
+	// Growing the buffers row by row would allocate five times their final size.
+	var historyBytes, restBytes int
+	for _, row := range rows {
+		if size := protowire.SizeBytes(wire.Size(row)); machine.IsHistory(row) {
+			historyBytes += size
+		} else {
+			restBytes += size
+		}
+	}
+	history, rest = slices.Grow(history, historyBytes), slices.Grow(rest, restBytes)
 	for _, row := range rows {
 		to := &rest
 		if machine.IsHistory(row) {
@@ -209,7 +221,7 @@ func decodeRows(encoded []byte) (rows []*internalv1.MovedRow, err error) {
 	for len(encoded) > 0 {
 		one, n := protowire.ConsumeBytes(encoded)
 		row := &internalv1.MovedRow{}
-		if n < 0 || proto.Unmarshal(one, row) != nil {
+		if n < 0 || wire.Unmarshal(one, row) != nil {
 			return nil, &mvcc.InvalidError{Field: "rows", Message: "must be rows that were read from a backup"}
 		}
 		rows, encoded = append(rows, row), encoded[n:]

@@ -97,13 +97,11 @@ func (b *heldBuffer) Put(buffer *[]byte) {
 // encode encodes the message into one buffer. grpc-go does not free unsent buffers when a connection closes, so a
 // cleanup function releases those during garbage collection.
 func (m heldMessage) encode() (mem.BufferSlice, error) {
-	buffer := m.buffer.Get(proto.Size(m.message))
-	encoded, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend((*buffer)[:0], m.message)
+	buffer, err := encodeInSlices(m.message, m.buffer.Get, runtime.Gosched)
 	if err != nil {
 		m.buffer.Put(buffer)
 		return nil, err
 	}
-	*buffer = encoded
 	runtime.AddCleanup(m.buffer, func(release func()) { release() }, m.buffer.release)
 	return mem.BufferSlice{mem.NewBuffer(buffer, m.buffer)}, nil
 }

@@ -179,18 +179,22 @@ func (a *admitted) attachLimits(level uint32) {
 // restrict adds the caller's permissions to a command that attaches to or revokes a lease, because only the shard
 // knows what is attached. Unrestricted permissions are omitted.
 func (a *admitted) restrict() {
+	if a.command == nil {
+		return
+	}
 	touches := false
 	for op, part := range machine.Parts(a.op, a.request) {
 		touches = touches || op.TouchesLease(part) || machine.TTLOf(part) != nil
 	}
-	if a.command == nil || !touches {
+	if !touches {
 		return
 	}
-	if writable := a.allowed.Prefixes(tenancy.ActionWrite, a.namespace); !writable.All() {
-		a.command.Writable = &internalv1.KeyPrefixes{Prefixes: writable}
+	if !a.allowed.Everywhere(tenancy.ActionWrite, a.namespace) {
+		a.command.Writable = &internalv1.KeyPrefixes{Prefixes: a.allowed.Prefixes(tenancy.ActionWrite, a.namespace)}
 	}
 	for _, p := range machine.OnLeases() {
-		if names := a.allowed.Prefixes(p.OnLease, a.namespace); !names.All() {
+		if !a.allowed.Everywhere(p.OnLease, a.namespace) {
+			names := a.allowed.Prefixes(p.OnLease, a.namespace)
 			a.command.Touchable = append(a.command.Touchable, &internalv1.ProcedureNames{
 				Procedure: uint32(p.ID), Names: &internalv1.KeyPrefixes{Prefixes: names},
 			})

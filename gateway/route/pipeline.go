@@ -2,6 +2,7 @@ package route
 
 import (
 	"context"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -76,6 +77,8 @@ const (
 	gatheredReadersMax = 2
 	// gatheredMax is the maximum number of reads in a group.
 	gatheredMax = 2048
+	// startSlice is the number of operations that Start admits before it lets other requests run. They take about a millisecond.
+	startSlice = 256
 )
 
 // operation is one pending operation.
@@ -106,7 +109,12 @@ func (op *operation) isWrite() bool { return op.command != nil }
 func (p *Pipeline) Start(ctx context.Context, sources []*flotillav1.Operation) {
 	ready := make([]*operation, 0, len(sources))
 	now := shards.Now()
-	for _, source := range sources {
+	for i, source := range sources {
+		if i%startSlice == startSlice-1 {
+			p.run(ctx, ready)
+			ready = ready[len(ready):]
+			runtime.Gosched()
+		}
 		op := &operation{source: source}
 		err := op.open()
 		if err == nil && needsPreflight(op.op, op.request) { // must not delay other operations

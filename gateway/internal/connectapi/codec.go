@@ -2,6 +2,7 @@ package connectapi
 
 import (
 	"fmt"
+	"runtime"
 
 	"google.golang.org/protobuf/proto"
 
@@ -17,13 +18,13 @@ func (binaryCodec) Name() string { return "proto" }
 // Marshal implements connect.Codec.
 func (c binaryCodec) Marshal(message any) ([]byte, error) { return c.MarshalAppend(nil, message) }
 
-// MarshalAppend lets Connect reuse its buffers.
+// MarshalAppend lets Connect reuse its buffers. Other requests may run between the slices of a large response.
 func (binaryCodec) MarshalAppend(dst []byte, message any) ([]byte, error) {
 	m, ok := message.(proto.Message)
 	if !ok {
 		return nil, fmt.Errorf("%T is not a message", message)
 	}
-	return wire.Append(dst, m)
+	return wire.AppendInSlices(dst, m, runtime.Gosched)
 }
 
 // Unmarshal implements connect.Codec.
