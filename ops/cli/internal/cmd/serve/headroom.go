@@ -15,8 +15,7 @@ const (
 	// headroomBytesMax and headroomPart, a divisor of the available memory, limit the garbage that may accumulate.
 	headroomBytesMax = 256 << 20
 	headroomPart     = 16
-	// smallHeapBytes is the largest live heap that gets all of this headroom. A larger heap gets correspondingly less, so that the
-	// headroom does not add to a full node's memory.
+	// smallHeapBytes is the largest live heap that gets this headroom, so that it does not add to a full node's memory.
 	smallHeapBytes = 96 << 20
 )
 
@@ -51,13 +50,12 @@ func spaceCollections(stop <-chan struct{}, headroomMax uint64, read func() heap
 
 // percentFor returns the GOGC that allows about headroom bytes of garbage. Each change stops the world, so the result is rounded.
 func percentFor(headroom, live uint64) int {
-	least := 1
 	if live > smallHeapBytes {
-		headroom, least = headroom-min(headroom, live-smallHeapBytes), gcPercent/gcPercentMin
+		return gcPercent
 	}
 	percent := int(100 * max(headroom, live*gcPercent/100) / (live + ballastBytes))
 	if percent >= gcPercent {
 		return percent / gcPercent * gcPercent
 	}
-	return max(least, percent/gcPercentMin) * gcPercentMin
+	return max(1, percent/gcPercentMin) * gcPercentMin
 }

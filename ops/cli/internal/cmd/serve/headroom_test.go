@@ -19,8 +19,7 @@ func TestGOGCFollowsTheAllocationRate(t *testing.T) {
 		"light load, larger heap": {live: 80 << 20, perSecond: 20 << 20, seconds: 300, want: []int{20}},
 		"moderate load":           {live: 32 << 20, perSecond: 40 << 20, seconds: 300, want: []int{10, 20, 30, 40, 50}},
 		"heavy load, then idle":   {live: 32 << 20, perSecond: 300 << 20, seconds: 5, want: []int{200, 150, 100, 50, 40, 30, 20, 10}},
-		"slightly larger heap":    {live: 104 << 20, perSecond: 300 << 20, seconds: 5, want: []int{100, 50}},
-		"large heap":              {live: 160 << 20, perSecond: 1 << 30, seconds: 5},
+		"large heap":              {live: 128 << 20, perSecond: 1 << 30, seconds: 5},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
