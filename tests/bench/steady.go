@@ -60,6 +60,12 @@ func (b *bench) measureSteady(ctx context.Context, sides both[*side], d data) er
 			}
 			rate = perSecond(len(full.latencies), full.elapsed) / 2
 		}
+		// Compactions that are left over from the preload, or from the other server's turn, would compete for the CPUs.
+		for _, idle := range sides.list() {
+			if _, err := settle(ctx, idle.server, b.opts.pause); err != nil {
+				return err
+			}
+		}
 		b.progress.say("%s: %s puts/s for %s", s.name, thousands(rate), b.opts.steady)
 		calls, err := runPaced(ctx, put, callers, rate, b.opts.steady)
 		if err != nil {
@@ -77,8 +83,12 @@ func (b *bench) measureSteady(ctx context.Context, sides both[*side], d data) er
 // runPaced has the callers make so many calls a second together.
 func runPaced(ctx context.Context, w workload, callers []*caller, rate float64, during time.Duration) ([]steadyCall, error) {
 	between := time.Duration(float64(time.Second) / rate)
-	begin := time.Now()
+	// All callers would otherwise grow their lists at the same moment, and that pause would count as the server's latency.
 	calls := make([][]steadyCall, len(callers))
+	for i := range calls {
+		calls[i] = slices.Repeat([]steadyCall{{}}, int(during/between)/len(callers)+1)[:0]
+	}
+	begin := time.Now()
 	errs := make([]error, len(callers))
 	var running sync.WaitGroup
 	for i, c := range callers {
