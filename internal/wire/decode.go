@@ -1,6 +1,8 @@
 package wire
 
 import (
+	"slices"
+
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 )
@@ -54,7 +56,7 @@ func zero[M any](m *M) { *m = *new(M) } //nolint:gocritic // a type parameter ha
 
 func borrowOrClone(b []byte, borrow bool) []byte {
 	if borrow && len(b) > 0 {
-		return b[:len(b):len(b)]
+		return slices.Clip(b)
 	}
 	return clone(b)
 }
