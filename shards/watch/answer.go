@@ -56,6 +56,9 @@ type Answer struct {
 	paid    int   // bytes charged to the throttle
 	// history is true if the events came from the history, so that they can be read again if they are not delivered.
 	history bool
+	// incomplete is true if Stream.complete must load previous values. Of the responses from one call of Next, only the last can
+	// be incomplete, but earlier ones may belong to the same watch.
+	incomplete bool
 }
 
 // Lost describes a watch that failed, so that it can be recreated elsewhere.

@@ -224,7 +224,8 @@ func (s *Stream) complete(a *Answer) bool {
 	}
 	a.source = nil
 
-	if w.mayGiveBack {
+	if a.incomplete {
+		a.incomplete = false
 		s.account.sending.startReading()
 		defer s.account.sending.endReading()
 		if s.postponed(w) {

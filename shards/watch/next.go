@@ -94,7 +94,7 @@ func (s *Stream) gather(dst []Answer, had int) (_ []Answer, history *watcher, er
 		if taken > 0 && dst[len(dst)-1].lacksPrevious() {
 			// If the previous values turn out to be too large, Stream.complete gives some of the events back to the watch. It can
 			// do that only for the last response in dst, so stop gathering here.
-			w.mayGiveBack = true
+			w.mayGiveBack, dst[len(dst)-1].incomplete = true, true
 			break
 		}
 	}
@@ -179,7 +179,8 @@ func (s *Stream) readHistory(w *watcher, dst []Answer) []Answer {
 		a.history = true
 		s.charge(&a)
 		// Events from the feed's cache are shared between watches, so their previous values may not be loaded yet.
-		w.mayGiveBack = a.lacksPrevious()
+		a.incomplete = a.lacksPrevious()
+		w.mayGiveBack = a.incomplete
 		// Responses that were queued during the history read must come first. They may include a stream-wide progress
 		// notification, which does not cover the events that were just read.
 		dst = append(s.giveAnswers(dst), a)

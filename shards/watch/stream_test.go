@@ -109,6 +109,34 @@ func TestPreviousValuesComeFromTheCache(t *testing.T) {
 	})
 }
 
+// One call of Next can return several responses of a watch, of which only the last needs to read previous values.
+func TestPreviousValuesAreReadForALaterResponse(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, cached := newShard(t, watch.Config{}), true
+		s.remembers = func() bool { return cached }
+		s.put("a", "old")
+		s.put("b", "old")
+		c := newClient(t, s, watch.StreamConfig{})
+		spec := prefixSpec("")
+		spec.PrevKV = true
+		c.create(spec)
+		c.next()
+		s.put("a", strings.Repeat("x", 70<<10))
+		cached = false
+		s.put("b", "new")
+		synctest.Wait()
+
+		answers, err := c.Next(t.Context(), nil)
+		require.NoError(t, err)
+		require.Len(t, answers, 2)
+		for _, a := range answers {
+			require.Len(t, a.Events, 1)
+			require.Equal(t, "old", string(a.Events[0].PrevKV().GetValue()), "key %s", a.Events[0].Key)
+		}
+	})
+}
+
 func TestFiltersAndPreviousVersions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
