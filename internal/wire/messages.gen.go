@@ -36,7 +36,11 @@ func generated(m proto.Message) bool {
 		return m != nil
 	case *v1.PutResponse:
 		return m != nil
+	case *v1.DeleteResponse:
+		return m != nil
 	case *v1.RangeResponse:
+		return m != nil
+	case *v1.RangeStreamResponse:
 		return m != nil
 	case *v1.TxnOperation:
 		return m != nil
@@ -49,6 +53,8 @@ func generated(m proto.Message) bool {
 	case *v1.Operation:
 		return m != nil
 	case *v1.OperationResult:
+		return m != nil
+	case *v1.BatchResponse:
 		return m != nil
 	case *v1.PipelineRequest:
 		return m != nil
@@ -101,8 +107,12 @@ func sizeMessage(m proto.Message) int {
 		return sizePutRequest(m)
 	case *v1.PutResponse:
 		return sizePutResponse(m)
+	case *v1.DeleteResponse:
+		return sizeDeleteResponse(m)
 	case *v1.RangeResponse:
 		return sizeRangeResponse(m)
+	case *v1.RangeStreamResponse:
+		return sizeRangeStreamResponse(m)
 	case *v1.TxnOperation:
 		return sizeTxnOperation(m)
 	case *v1.TxnOperationResponse:
@@ -115,6 +125,8 @@ func sizeMessage(m proto.Message) int {
 		return sizeOperation(m)
 	case *v1.OperationResult:
 		return sizeOperationResult(m)
+	case *v1.BatchResponse:
+		return sizeBatchResponse(m)
 	case *v1.PipelineRequest:
 		return sizePipelineRequest(m)
 	case *v1.PipelineResponse:
@@ -166,8 +178,12 @@ func encodeMessage(e *encoder, m proto.Message) {
 		encodePutRequest(e, m)
 	case *v1.PutResponse:
 		encodePutResponse(e, m)
+	case *v1.DeleteResponse:
+		encodeDeleteResponse(e, m)
 	case *v1.RangeResponse:
 		encodeRangeResponse(e, m)
+	case *v1.RangeStreamResponse:
+		encodeRangeStreamResponse(e, m)
 	case *v1.TxnOperation:
 		encodeTxnOperation(e, m)
 	case *v1.TxnOperationResponse:
@@ -180,6 +196,8 @@ func encodeMessage(e *encoder, m proto.Message) {
 		encodeOperation(e, m)
 	case *v1.OperationResult:
 		encodeOperationResult(e, m)
+	case *v1.BatchResponse:
+		encodeBatchResponse(e, m)
 	case *v1.PipelineRequest:
 		encodePipelineRequest(e, m)
 	case *v1.PipelineResponse:
@@ -242,9 +260,15 @@ func decodeMessage(b []byte, m proto.Message, borrow bool) bool {
 	case *v1.PutResponse:
 		zero(m)
 		return decodePutResponse(b, m, 0, borrow)
+	case *v1.DeleteResponse:
+		zero(m)
+		return decodeDeleteResponse(b, m, 0, borrow)
 	case *v1.RangeResponse:
 		zero(m)
 		return decodeRangeResponse(b, m, 0, borrow)
+	case *v1.RangeStreamResponse:
+		zero(m)
+		return decodeRangeStreamResponse(b, m, 0, borrow)
 	case *v1.TxnOperation:
 		zero(m)
 		return decodeTxnOperation(b, m, 0, borrow)
@@ -263,6 +287,9 @@ func decodeMessage(b []byte, m proto.Message, borrow bool) bool {
 	case *v1.OperationResult:
 		zero(m)
 		return decodeOperationResult(b, m, 0, borrow)
+	case *v1.BatchResponse:
+		zero(m)
+		return decodeBatchResponse(b, m, 0, borrow)
 	case *v1.PipelineRequest:
 		zero(m)
 		return decodePipelineRequest(b, m, 0, borrow)
@@ -325,8 +352,12 @@ func unknownMessage(found []protoreflect.Message, m proto.Message) []protoreflec
 		return unknownPutRequest(found, m)
 	case *v1.PutResponse:
 		return unknownPutResponse(found, m)
+	case *v1.DeleteResponse:
+		return unknownDeleteResponse(found, m)
 	case *v1.RangeResponse:
 		return unknownRangeResponse(found, m)
+	case *v1.RangeStreamResponse:
+		return unknownRangeStreamResponse(found, m)
 	case *v1.TxnOperation:
 		return unknownTxnOperation(found, m)
 	case *v1.TxnOperationResponse:
@@ -339,6 +370,8 @@ func unknownMessage(found []protoreflect.Message, m proto.Message) []protoreflec
 		return unknownOperation(found, m)
 	case *v1.OperationResult:
 		return unknownOperationResult(found, m)
+	case *v1.BatchResponse:
+		return unknownBatchResponse(found, m)
 	case *v1.PipelineRequest:
 		return unknownPipelineRequest(found, m)
 	case *v1.PipelineResponse:
@@ -423,11 +456,21 @@ func typeURL(m proto.Message) string {
 			return ""
 		}
 		return urlOfPutResponse
+	case *v1.DeleteResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfDeleteResponse
 	case *v1.RangeResponse:
 		if m == nil {
 			return ""
 		}
 		return urlOfRangeResponse
+	case *v1.RangeStreamResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfRangeStreamResponse
 	case *v1.TxnOperation:
 		if m == nil {
 			return ""
@@ -458,6 +501,11 @@ func typeURL(m proto.Message) string {
 			return ""
 		}
 		return urlOfOperationResult
+	case *v1.BatchResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfBatchResponse
 	case *v1.PipelineRequest:
 		if m == nil {
 			return ""
@@ -542,8 +590,12 @@ func newMessage(url string) proto.Message {
 		return new(v1.PutRequest)
 	case urlOfPutResponse:
 		return new(v1.PutResponse)
+	case urlOfDeleteResponse:
+		return new(v1.DeleteResponse)
 	case urlOfRangeResponse:
 		return new(v1.RangeResponse)
+	case urlOfRangeStreamResponse:
+		return new(v1.RangeStreamResponse)
 	case urlOfTxnOperation:
 		return new(v1.TxnOperation)
 	case urlOfTxnOperationResponse:
@@ -556,6 +608,8 @@ func newMessage(url string) proto.Message {
 		return new(v1.Operation)
 	case urlOfOperationResult:
 		return new(v1.OperationResult)
+	case urlOfBatchResponse:
+		return new(v1.BatchResponse)
 	case urlOfPipelineRequest:
 		return new(v1.PipelineRequest)
 	case urlOfPipelineResponse:
@@ -595,13 +649,16 @@ const (
 	urlOfGetResponse          = "type.googleapis.com/flotilla.v1.GetResponse"
 	urlOfPutRequest           = "type.googleapis.com/flotilla.v1.PutRequest"
 	urlOfPutResponse          = "type.googleapis.com/flotilla.v1.PutResponse"
+	urlOfDeleteResponse       = "type.googleapis.com/flotilla.v1.DeleteResponse"
 	urlOfRangeResponse        = "type.googleapis.com/flotilla.v1.RangeResponse"
+	urlOfRangeStreamResponse  = "type.googleapis.com/flotilla.v1.RangeStreamResponse"
 	urlOfTxnOperation         = "type.googleapis.com/flotilla.v1.TxnOperation"
 	urlOfTxnOperationResponse = "type.googleapis.com/flotilla.v1.TxnOperationResponse"
 	urlOfTxnRequest           = "type.googleapis.com/flotilla.v1.TxnRequest"
 	urlOfTxnResponse          = "type.googleapis.com/flotilla.v1.TxnResponse"
 	urlOfOperation            = "type.googleapis.com/flotilla.v1.Operation"
 	urlOfOperationResult      = "type.googleapis.com/flotilla.v1.OperationResult"
+	urlOfBatchResponse        = "type.googleapis.com/flotilla.v1.BatchResponse"
 	urlOfPipelineRequest      = "type.googleapis.com/flotilla.v1.PipelineRequest"
 	urlOfPipelineResponse     = "type.googleapis.com/flotilla.v1.PipelineResponse"
 	urlOfLockLine             = "type.googleapis.com/flotilla.internal.v1.LockLine"
@@ -1575,6 +1632,83 @@ func unknownPutResponse(found []protoreflect.Message, m *v1.PutResponse) []proto
 	return found
 }
 
+var unknownOfDeleteResponse = findUnknown[v1.DeleteResponse]()
+
+func sizeDeleteResponse(m *v1.DeleteResponse) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfDeleteResponse.get(m))
+	for i := len(m.PrevKvs) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(sizeKeyValue(m.PrevKvs[i]))
+	}
+	if m.Deleted != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Deleted))
+	}
+	if m.Revision != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Revision))
+	}
+	return n
+}
+
+func encodeDeleteResponse(e *encoder, m *v1.DeleteResponse) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfDeleteResponse.get(m))
+	for i := len(m.PrevKvs) - 1; i >= 0; i-- {
+		end := e.start
+		encodeKeyValue(e, m.PrevKvs[i])
+		e.prefix(26, end)
+	}
+	if m.Deleted != 0 {
+		e.varintField(16, uint64(m.Deleted))
+	}
+	if m.Revision != 0 {
+		e.varintField(8, uint64(m.Revision))
+	}
+}
+
+func decodeDeleteResponse(b []byte, m *v1.DeleteResponse, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Revision = number
+		case 16:
+			m.Deleted = number
+		case 26:
+			element := new(v1.KeyValue)
+			m.PrevKvs = append(m.PrevKvs, element)
+			if !decodeKeyValue(body, element, depth+1, borrow) {
+				return false
+			}
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownDeleteResponse(found []protoreflect.Message, m *v1.DeleteResponse) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfDeleteResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	for i := len(m.PrevKvs) - 1; i >= 0; i-- {
+		found = unknownKeyValue(found, m.PrevKvs[i])
+	}
+	return found
+}
+
 var unknownOfRangeResponse = findUnknown[v1.RangeResponse]()
 
 func sizeRangeResponse(m *v1.RangeResponse) int {
@@ -1672,6 +1806,68 @@ func unknownRangeResponse(found []protoreflect.Message, m *v1.RangeResponse) []p
 	}
 	for i := len(m.Kvs) - 1; i >= 0; i-- {
 		found = unknownKeyValue(found, m.Kvs[i])
+	}
+	return found
+}
+
+var unknownOfRangeStreamResponse = findUnknown[v1.RangeStreamResponse]()
+
+func sizeRangeStreamResponse(m *v1.RangeStreamResponse) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfRangeStreamResponse.get(m))
+	if m.Range != nil {
+		n += 1 + protowire.SizeBytes(sizeRangeResponse(m.Range))
+	}
+	return n
+}
+
+func encodeRangeStreamResponse(e *encoder, m *v1.RangeStreamResponse) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfRangeStreamResponse.get(m))
+	if m.Range != nil {
+		end := e.start
+		encodeRangeResponse(e, m.Range)
+		e.prefix(10, end)
+	}
+}
+
+func decodeRangeStreamResponse(b []byte, m *v1.RangeStreamResponse, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, _, body, size := nextField(b)
+		switch tag {
+		case 10:
+			if m.Range == nil {
+				m.Range = new(v1.RangeResponse)
+			}
+			if !decodeRangeResponse(body, m.Range, depth+1, borrow) {
+				return false
+			}
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownRangeStreamResponse(found []protoreflect.Message, m *v1.RangeStreamResponse) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfRangeStreamResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	if m.Range != nil {
+		found = unknownRangeResponse(found, m.Range)
 	}
 	return found
 }
@@ -2010,7 +2206,7 @@ func sizeTxnOperationResponse(m *v1.TxnOperationResponse) int {
 		}
 	case *v1.TxnOperationResponse_Delete:
 		if o != nil {
-			n += 1 + protowire.SizeBytes(proto.Size(o.Delete))
+			n += 1 + protowire.SizeBytes(sizeDeleteResponse(o.Delete))
 		}
 	case *v1.TxnOperationResponse_Txn:
 		if o != nil {
@@ -2087,7 +2283,7 @@ func encodeTxnOperationResponse(e *encoder, m *v1.TxnOperationResponse) {
 	case *v1.TxnOperationResponse_Delete:
 		if o != nil {
 			end := e.start
-			e.other(o.Delete)
+			encodeDeleteResponse(e, o.Delete)
 			e.prefix(34, end)
 		}
 	case *v1.TxnOperationResponse_Txn:
@@ -2205,6 +2401,19 @@ func decodeTxnOperationResponse(b []byte, m *v1.TxnOperationResponse, depth int,
 			if !decodePutResponse(body, o.Put, depth+1, borrow) {
 				return false
 			}
+		case 34:
+			o, ok := m.Response.(*v1.TxnOperationResponse_Delete)
+			if !ok {
+				both := new(struct {
+					wrapper v1.TxnOperationResponse_Delete
+					value   v1.DeleteResponse
+				})
+				o, both.wrapper.Delete = &both.wrapper, &both.value
+				m.Response = o
+			}
+			if !decodeDeleteResponse(body, o.Delete, depth+1, borrow) {
+				return false
+			}
 		case 42:
 			o, ok := m.Response.(*v1.TxnOperationResponse_Txn)
 			if !ok {
@@ -2263,7 +2472,7 @@ func unknownTxnOperationResponse(found []protoreflect.Message, m *v1.TxnOperatio
 		}
 	case *v1.TxnOperationResponse_Delete:
 		if o != nil {
-			found = unknownOther(found, o.Delete.ProtoReflect())
+			found = unknownDeleteResponse(found, o.Delete)
 		}
 	case *v1.TxnOperationResponse_Txn:
 		if o != nil {
@@ -2739,7 +2948,7 @@ func sizeOperationResult(m *v1.OperationResult) int {
 		}
 	case *v1.OperationResult_Delete:
 		if o != nil {
-			n += 1 + protowire.SizeBytes(proto.Size(o.Delete))
+			n += 1 + protowire.SizeBytes(sizeDeleteResponse(o.Delete))
 		}
 	case *v1.OperationResult_Txn:
 		if o != nil {
@@ -2787,7 +2996,7 @@ func encodeOperationResult(e *encoder, m *v1.OperationResult) {
 	case *v1.OperationResult_Delete:
 		if o != nil {
 			end := e.start
-			e.other(o.Delete)
+			encodeDeleteResponse(e, o.Delete)
 			e.prefix(42, end)
 		}
 	case *v1.OperationResult_Txn:
@@ -2862,6 +3071,19 @@ func decodeOperationResult(b []byte, m *v1.OperationResult, depth int, borrow bo
 			if !decodePutResponse(body, o.Put, depth+1, borrow) {
 				return false
 			}
+		case 42:
+			o, ok := m.Result.(*v1.OperationResult_Delete)
+			if !ok {
+				both := new(struct {
+					wrapper v1.OperationResult_Delete
+					value   v1.DeleteResponse
+				})
+				o, both.wrapper.Delete = &both.wrapper, &both.value
+				m.Result = o
+			}
+			if !decodeDeleteResponse(body, o.Delete, depth+1, borrow) {
+				return false
+			}
 		case 50:
 			o, ok := m.Result.(*v1.OperationResult_Txn)
 			if !ok {
@@ -2920,7 +3142,7 @@ func unknownOperationResult(found []protoreflect.Message, m *v1.OperationResult)
 		}
 	case *v1.OperationResult_Delete:
 		if o != nil {
-			found = unknownOther(found, o.Delete.ProtoReflect())
+			found = unknownDeleteResponse(found, o.Delete)
 		}
 	case *v1.OperationResult_Txn:
 		if o != nil {
@@ -2934,6 +3156,67 @@ func unknownOperationResult(found []protoreflect.Message, m *v1.OperationResult)
 		if o != nil {
 			found = unknownAny(found, o.Call)
 		}
+	}
+	return found
+}
+
+var unknownOfBatchResponse = findUnknown[v1.BatchResponse]()
+
+func sizeBatchResponse(m *v1.BatchResponse) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfBatchResponse.get(m))
+	for i := len(m.Results) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(sizeOperationResult(m.Results[i]))
+	}
+	return n
+}
+
+func encodeBatchResponse(e *encoder, m *v1.BatchResponse) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfBatchResponse.get(m))
+	for i := len(m.Results) - 1; i >= 0; i-- {
+		end := e.start
+		encodeOperationResult(e, m.Results[i])
+		e.prefix(10, end)
+	}
+}
+
+func decodeBatchResponse(b []byte, m *v1.BatchResponse, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, _, body, size := nextField(b)
+		switch tag {
+		case 10:
+			element := new(v1.OperationResult)
+			m.Results = append(m.Results, element)
+			if !decodeOperationResult(body, element, depth+1, borrow) {
+				return false
+			}
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownBatchResponse(found []protoreflect.Message, m *v1.BatchResponse) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfBatchResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	for i := len(m.Results) - 1; i >= 0; i-- {
+		found = unknownOperationResult(found, m.Results[i])
 	}
 	return found
 }

@@ -18,7 +18,7 @@ func (binaryCodec) Name() string { return "proto" }
 // Marshal implements connect.Codec.
 func (c binaryCodec) Marshal(message any) ([]byte, error) { return c.MarshalAppend(nil, message) }
 
-// MarshalAppend lets Connect reuse its buffers. Other requests may run between the slices of a large response.
+// MarshalAppend lets Connect reuse its buffers. Other requests may run between the slices of a long list of keys.
 func (binaryCodec) MarshalAppend(dst []byte, message any) ([]byte, error) {
 	m, ok := message.(proto.Message)
 	if !ok {

@@ -16,13 +16,14 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// hotMessages returns the messages that get generated code. Add one only if a profile shows that it matters.
+// hotMessages returns the messages that get generated code. Add one only if a profile shows that it matters, or if it can be
+// so large that it must be encoded in slices.
 func hotMessages() []proto.Message {
 	return []proto.Message{
 		&flotillav1.PipelineRequest{}, &flotillav1.Operation{}, &flotillav1.PipelineResponse{}, &flotillav1.OperationResult{},
 		&flotillav1.PutRequest{}, &flotillav1.PutResponse{}, &flotillav1.GetRequest{}, &flotillav1.GetResponse{}, &flotillav1.KeyValue{},
 		&flotillav1.TxnRequest{}, &flotillav1.TxnOperation{}, &flotillav1.TxnResponse{}, &flotillav1.TxnOperationResponse{},
-		&flotillav1.RangeResponse{}, &anypb.Any{},
+		&flotillav1.RangeResponse{}, &flotillav1.RangeStreamResponse{}, &flotillav1.DeleteResponse{}, &flotillav1.BatchResponse{}, &anypb.Any{},
 		&flotillav1.AcquireLockRequest{}, &flotillav1.AcquireLockResponse{}, &flotillav1.ReleaseLockRequest{}, &flotillav1.ReleaseLockResponse{},
 		&flotillav1.ClientProcess{}, &internalv1.LockLine{}, &internalv1.LockClaim{},
 		&internalv1.Command{}, &internalv1.Call{}, &internalv1.CallAnswer{},
