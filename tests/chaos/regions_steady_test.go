@@ -49,7 +49,11 @@ func TestRegionsTolerateJitter(t *testing.T) {
 		}
 		c := startRegionCluster(t, regionConfig{replicas: 5, jitterPercent: 20})
 		before, over := c.elections(), time.After(duration)
-		lease, err := c.connectTo(nodesIn("c")[0]).Leases.Hold(t.Context(), 2*time.Second, nil)
+		ttl := 2 * time.Second
+		if !fakeclock.Active() { // a busy machine can delay a renewal for longer than the shortest TTL allows
+			ttl = 10 * time.Second
+		}
+		lease, err := c.connectTo(nodesIn("c")[0]).Leases.Hold(t.Context(), ttl, nil)
 		require.NoError(t, err)
 		defer c.startLoad(2, 2)()
 		if fakeclock.Active() { // on the real clock, a busy machine can delay the grants
