@@ -139,6 +139,11 @@ func killLeader(t *testing.T, r *reader, ns *flotilla.Namespace, workers []worke
 // killNode restarts the nodes as separate processes, and kills one while orders are being recorded.
 func killNode(t *testing.T, r *reader, ns *flotilla.Namespace, dev *terminal) {
 	t.Helper()
+	// A worker exits if the cluster is down while it starts. Joining the election is its last step.
+	eventually(t, "both workers take part in the election", func(ctx context.Context) bool {
+		info, err := ns.Locks.Get(ctx, "reporter")
+		return err == nil && info.WaiterCount == 1
+	})
 	dev.interrupt(t)
 	r.run(t, r.command(t, "node.sh"))
 	for _, log := range []string{"n1.log", "n2.log", "n3.log"} {
