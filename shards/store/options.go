@@ -37,9 +37,6 @@ const (
 
 	// tableBytes is the target size of a table on every level except L0.
 	tableBytes = 16 << 20
-	// flushedTableBytes is the target size in L0, including the values in blob files. Each table costs two syncs, and without cgo
-	// also a new zstd encoder of more than a megabyte.
-	flushedTableBytes = 8 << 20
 	// indexBlockBytes is large enough for a table's index to fit in one block. Lookups then do not have to go through a two-level
 	// index.
 	indexBlockBytes = 256 << 10
@@ -77,7 +74,7 @@ func (s *Store) options() *pebble.Options {
 		L0StopWritesThreshold: 2 * depthHurried,
 		LBaseMaxBytes:         256 << 20,
 		// Shards write to separate key ranges concurrently. Splitting flushes into small L0 tables keeps their overlap low.
-		FlushSplitBytes: flushedTableBytes,
+		FlushSplitBytes: 2 << 20,
 	}
 	// The newest versions are read often, so they use the cheapest compression. Older versions are stored in value blocks and
 	// are rarely read before compaction drops them, so zstd is worth its cost for them.
@@ -90,7 +87,6 @@ func (s *Store) options() *pebble.Options {
 	}
 	// A table writer keeps the old versions in memory until the table is complete, so keep tables small on all levels. By
 	// default, Pebble doubles the size with each level.
-	o.TargetFileSizes[0] = flushedTableBytes
 	for i := 1; i < len(o.TargetFileSizes); i++ {
 		o.TargetFileSizes[i] = tableBytes
 	}

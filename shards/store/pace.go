@@ -16,7 +16,7 @@ import (
 // stall writes.
 const (
 	// burst is how long a compaction runs between pauses.
-	burst = time.Millisecond
+	burst = 2 * time.Millisecond
 	// A pause lasts restMax times as long as a burst while L0 has at most depthEasy sublevels. As L0 gets deeper, the pause
 	// shrinks linearly, and it reaches zero at depthHurried sublevels.
 	restMax      = 6
