@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"connectrpc.com/connect"
@@ -101,8 +102,7 @@ func retry[Q, A any](ctx context.Context, c *Copier, call func(context.Context, 
 			limit = left
 		}
 		resp, err = callWithin(ctx, limit, call, req)
-		netErr, lost := errors.AsType[*net.OpError](err)
-		c.reached = c.reached || !lost || netErr.Op != "dial" // a cluster that was never reached may not exist
+		c.reached = c.reached || reachedServer(err) // a cluster that was never reached may not exist
 		if err == nil || !c.reached || !isTransient(err) || ctx.Err() != nil || time.Since(began)+wait >= retryFor {
 			return resp, err
 		}
@@ -112,6 +112,13 @@ func retry[Q, A any](ctx context.Context, c *Copier, call func(context.Context, 
 		}
 		clock.Sleep(ctx, wait)
 	}
+}
+
+// reachedServer reports whether a call's result shows that a server was listening. A server that exits resets the connections that
+// it has not accepted yet, and the client may see that as a failure to connect.
+func reachedServer(err error) bool {
+	netErr, ok := errors.AsType[*net.OpError](err)
+	return !ok || netErr.Op != "dial" || errors.Is(err, syscall.ECONNRESET)
 }
 
 // isTransient reports whether a cluster or network error is worth retrying.

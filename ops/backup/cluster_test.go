@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,12 +20,14 @@ func TestTransientErrorsAreRetried(t *testing.T) {
 	refused := connect.NewError(connect.CodeFailedPrecondition, errors.New("refused"))
 	cut := connect.NewError(connect.CodeCanceled, &net.OpError{Op: "read", Err: errors.New("connection reset")})
 	nobody := connect.NewError(connect.CodeUnavailable, &net.OpError{Op: "dial", Err: errors.New("connection refused")})
+	reset := connect.NewError(connect.CodeUnavailable, &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", syscall.ECONNRESET)})
 	for name, tt := range map[string]struct {
 		answers []error
 		want    error
 	}{
 		"answered":             {answers: []error{nil}},
 		"cut off":              {answers: []error{cut, nobody, nil}},
+		"reset on connect":     {answers: []error{reset, nobody, nil}},
 		"refused":              {answers: []error{refused}, want: refused},
 		"refused after it was": {answers: []error{cut, refused}, want: refused},
 		"nobody is there":      {answers: []error{nobody}, want: nobody},
