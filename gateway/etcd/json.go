@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	goruntime "runtime"
 	"strings"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
@@ -16,6 +17,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/wire"
 	"github.com/flotillakv/flotilla/proto/gen/etcd/v3electionpb"
 	"github.com/flotillakv/flotilla/proto/gen/etcd/v3lockpb"
 )
@@ -50,6 +52,14 @@ func (s *Server) newJSON(life context.Context) (http.Handler, error) {
 // marshaler is etcd's, but for what it makes of requests on streams that are no JSON: they end
 // the requests, of which the generated handlers tell nobody but the log.
 type marshaler struct{ *runtime.JSONPb }
+
+// Marshal implements runtime.Marshaler. Other requests may run between the slices of a large response.
+func (m marshaler) Marshal(value any) ([]byte, error) {
+	if response, ok := value.(proto.Message); ok {
+		return wire.MarshalJSONInSlices(m.MarshalOptions, response, goruntime.Gosched)
+	}
+	return m.JSONPb.Marshal(value)
+}
 
 // NewDecoder implements runtime.Marshaler.
 func (m marshaler) NewDecoder(r io.Reader) runtime.Decoder {

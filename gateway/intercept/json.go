@@ -2,10 +2,13 @@ package intercept
 
 import (
 	"fmt"
+	"runtime"
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/flotillakv/flotilla/internal/wire"
 )
 
 // StrictJSON makes an unknown field of a JSON request an error: it is a typing
@@ -28,7 +31,7 @@ func (jsonCodec) Marshal(message any) ([]byte, error) {
 	if !ok {
 		return nil, fmt.Errorf("%T is not a message", message)
 	}
-	return protojson.Marshal(m)
+	return wire.MarshalJSONInSlices(protojson.MarshalOptions{}, m, runtime.Gosched)
 }
 
 // Unmarshal implements connect.Codec.

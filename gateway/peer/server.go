@@ -84,7 +84,7 @@ type Server struct {
 func NewServer(cfg ServerConfig, reg prometheus.Registerer) *Server {
 	s := &Server{cfg: cfg.withDefaults(), metrics: newMetrics(reg), stopping: make(chan struct{})}
 	options := []grpc.ServerOption{
-		grpc.StreamInterceptor(s.recoverStream), grpc.UnaryInterceptor(s.recoverUnary),
+		grpc.StreamInterceptor(s.recoverStream), grpc.UnaryInterceptor(s.recoverUnary), grpc.ForceServerCodecV2(newResponseCodec()),
 		grpc.MaxRecvMsgSize(requestBytesMax), grpc.MaxSendMsgSize(receiveBytesMax),
 		grpc.InitialWindowSize(windowBytes), grpc.InitialConnWindowSize(windowBytes),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveMin, PermitWithoutStream: true}),

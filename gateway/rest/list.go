@@ -1,8 +1,11 @@
 package rest
 
 import (
+	"bytes"
 	"cmp"
+	"encoding/json"
 	"net/http"
+	"runtime"
 	"strconv"
 	"unicode/utf8"
 
@@ -67,18 +70,47 @@ func (h *Handler) list(w http.ResponseWriter, r *http.Request, t target) error {
 	if err := intercept.ReserveResponse(r.Context(), proto.Size(response)); err != nil {
 		return err
 	}
-	list := keyList{
-		Revision: strconv.FormatUint(response.GetReadRevision(), 10),
-		Keys:     make([]listKey, len(response.GetKvs())), More: response.GetMore(),
-	}
+	list := keyList{Revision: strconv.FormatUint(response.GetReadRevision(), 10), More: response.GetMore()}
 	list.Next, list.NextBase64 = text(response.GetNextKey())
 	if list.Cursor, err = cursorOf(request, response); err != nil {
 		return err
 	}
-	for i, kv := range response.GetKvs() {
-		list.Keys[i] = listKeyOf(kv)
+	encoded, err := encodeKeyList(list, response.GetKvs(), runtime.Gosched)
+	if err == nil {
+		writeEncodedJSON(w, encoded)
 	}
-	return writeJSON(w, list)
+	return err
+}
+
+// listSliceBytes is an amount of JSON that takes less than a millisecond to encode.
+const listSliceBytes = 32 << 10
+
+// encodeKeyList encodes a list with the given keys, and calls pause after about every listSliceBytes.
+func encodeKeyList(list keyList, kvs []*flotillav1.KeyValue, pause func()) ([]byte, error) {
+	list.Keys = []listKey{}
+	empty, err := json.Marshal(list)
+	if err != nil {
+		return nil, err
+	}
+	keysAt := bytes.IndexByte(empty, ']') // only the revision precedes the keys
+	var out bytes.Buffer
+	out.Write(empty[:keysAt])
+	encoder, pauseAt := json.NewEncoder(&out), listSliceBytes
+	for i, kv := range kvs {
+		if i > 0 {
+			out.WriteByte(',')
+		}
+		if err := encoder.Encode(listKeyOf(kv)); err != nil {
+			return nil, err
+		}
+		out.Truncate(out.Len() - 1) // Encode appends a newline
+		if out.Len() >= pauseAt {
+			pause()
+			pauseAt = out.Len() + listSliceBytes
+		}
+	}
+	out.Write(empty[keysAt:])
+	return out.Bytes(), nil
 }
 
 func listKeyOf(kv *flotillav1.KeyValue) listKey {

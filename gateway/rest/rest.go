@@ -173,8 +173,12 @@ func writeJSON(w http.ResponseWriter, body any) error {
 	if err != nil {
 		return err
 	}
+	writeEncodedJSON(w, encoded)
+	return nil
+}
+
+func writeEncodedJSON(w http.ResponseWriter, encoded []byte) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(len(encoded)+1)) // also for HEAD
 	_, _ = w.Write(append(encoded, '\n'))                          // fails only if the client disconnected
-	return nil
 }

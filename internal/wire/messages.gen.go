@@ -12,77 +12,6 @@ import (
 	utf8 "unicode/utf8"
 )
 
-func generated(m proto.Message) bool {
-	switch m := m.(type) {
-	case *v1.ClientProcess:
-		return m != nil
-	case *v1.AcquireLockRequest:
-		return m != nil
-	case *v1.AcquireLockResponse:
-		return m != nil
-	case *v1.ReleaseLockRequest:
-		return m != nil
-	case *v1.ReleaseLockResponse:
-		return m != nil
-	case *anypb.Any:
-		return m != nil
-	case *v1.KeyValue:
-		return m != nil
-	case *v1.GetRequest:
-		return m != nil
-	case *v1.GetResponse:
-		return m != nil
-	case *v1.PutRequest:
-		return m != nil
-	case *v1.PutResponse:
-		return m != nil
-	case *v1.DeleteResponse:
-		return m != nil
-	case *v1.RangeResponse:
-		return m != nil
-	case *v1.RangeStreamResponse:
-		return m != nil
-	case *v1.TxnOperation:
-		return m != nil
-	case *v1.TxnOperationResponse:
-		return m != nil
-	case *v1.TxnRequest:
-		return m != nil
-	case *v1.TxnResponse:
-		return m != nil
-	case *v1.Operation:
-		return m != nil
-	case *v1.OperationResult:
-		return m != nil
-	case *v1.BatchResponse:
-		return m != nil
-	case *v1.PipelineRequest:
-		return m != nil
-	case *v1.PipelineResponse:
-		return m != nil
-	case *internalv1.LockLine:
-		return m != nil
-	case *internalv1.LockClaim:
-		return m != nil
-	case *internalv1.RequestAnswer:
-		return m != nil
-	case *internalv1.NamespaceAnswers:
-		return m != nil
-	case *internalv1.RequestAnswers:
-		return m != nil
-	case *internalv1.MovedRow:
-		return m != nil
-	case *internalv1.Command:
-		return m != nil
-	case *internalv1.Call:
-		return m != nil
-	case *internalv1.CallAnswer:
-		return m != nil
-	default:
-		return false
-	}
-}
-
 func sizeMessage(m proto.Message) int {
 	switch m := m.(type) {
 	case *v1.ClientProcess:
@@ -143,12 +72,18 @@ func sizeMessage(m proto.Message) int {
 		return sizeRequestAnswers(m)
 	case *internalv1.MovedRow:
 		return sizeMovedRow(m)
+	case *internalv1.ExportNamespaceResponse:
+		return sizeExportNamespaceResponse(m)
 	case *internalv1.Command:
 		return sizeCommand(m)
 	case *internalv1.Call:
 		return sizeCall(m)
 	case *internalv1.CallAnswer:
 		return sizeCallAnswer(m)
+	case *internalv1.ExchangeResponse:
+		return sizeExchangeResponse(m)
+	case *internalv1.PeerAnswer:
+		return sizePeerAnswer(m)
 	default:
 		return proto.Size(m)
 	}
@@ -214,12 +149,18 @@ func encodeMessage(e *encoder, m proto.Message) {
 		encodeRequestAnswers(e, m)
 	case *internalv1.MovedRow:
 		encodeMovedRow(e, m)
+	case *internalv1.ExportNamespaceResponse:
+		encodeExportNamespaceResponse(e, m)
 	case *internalv1.Command:
 		encodeCommand(e, m)
 	case *internalv1.Call:
 		encodeCall(e, m)
 	case *internalv1.CallAnswer:
 		encodeCallAnswer(e, m)
+	case *internalv1.ExchangeResponse:
+		encodeExchangeResponse(e, m)
+	case *internalv1.PeerAnswer:
+		encodePeerAnswer(e, m)
 	default:
 		e.other(m)
 	}
@@ -314,6 +255,9 @@ func decodeMessage(b []byte, m proto.Message, borrow bool) bool {
 	case *internalv1.MovedRow:
 		zero(m)
 		return decodeMovedRow(b, m, 0, borrow)
+	case *internalv1.ExportNamespaceResponse:
+		zero(m)
+		return decodeExportNamespaceResponse(b, m, 0, borrow)
 	case *internalv1.Command:
 		zero(m)
 		return decodeCommand(b, m, 0, borrow)
@@ -323,6 +267,12 @@ func decodeMessage(b []byte, m proto.Message, borrow bool) bool {
 	case *internalv1.CallAnswer:
 		zero(m)
 		return decodeCallAnswer(b, m, 0, borrow)
+	case *internalv1.ExchangeResponse:
+		zero(m)
+		return decodeExchangeResponse(b, m, 0, borrow)
+	case *internalv1.PeerAnswer:
+		zero(m)
+		return decodePeerAnswer(b, m, 0, borrow)
 	default:
 		return false
 	}
@@ -388,12 +338,18 @@ func unknownMessage(found []protoreflect.Message, m proto.Message) []protoreflec
 		return unknownRequestAnswers(found, m)
 	case *internalv1.MovedRow:
 		return unknownMovedRow(found, m)
+	case *internalv1.ExportNamespaceResponse:
+		return unknownExportNamespaceResponse(found, m)
 	case *internalv1.Command:
 		return unknownCommand(found, m)
 	case *internalv1.Call:
 		return unknownCall(found, m)
 	case *internalv1.CallAnswer:
 		return unknownCallAnswer(found, m)
+	case *internalv1.ExchangeResponse:
+		return unknownExchangeResponse(found, m)
+	case *internalv1.PeerAnswer:
+		return unknownPeerAnswer(found, m)
 	default:
 		return unknownOther(found, m.ProtoReflect())
 	}
@@ -546,6 +502,11 @@ func typeURL(m proto.Message) string {
 			return ""
 		}
 		return urlOfMovedRow
+	case *internalv1.ExportNamespaceResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfExportNamespaceResponse
 	case *internalv1.Command:
 		if m == nil {
 			return ""
@@ -561,6 +522,16 @@ func typeURL(m proto.Message) string {
 			return ""
 		}
 		return urlOfCallAnswer
+	case *internalv1.ExchangeResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfExchangeResponse
+	case *internalv1.PeerAnswer:
+		if m == nil {
+			return ""
+		}
+		return urlOfPeerAnswer
 	default:
 		return ""
 	}
@@ -626,50 +597,59 @@ func newMessage(url string) proto.Message {
 		return new(internalv1.RequestAnswers)
 	case urlOfMovedRow:
 		return new(internalv1.MovedRow)
+	case urlOfExportNamespaceResponse:
+		return new(internalv1.ExportNamespaceResponse)
 	case urlOfCommand:
 		return new(internalv1.Command)
 	case urlOfCall:
 		return new(internalv1.Call)
 	case urlOfCallAnswer:
 		return new(internalv1.CallAnswer)
+	case urlOfExchangeResponse:
+		return new(internalv1.ExchangeResponse)
+	case urlOfPeerAnswer:
+		return new(internalv1.PeerAnswer)
 	default:
 		return nil
 	}
 }
 
 const (
-	urlOfClientProcess        = "type.googleapis.com/flotilla.v1.ClientProcess"
-	urlOfAcquireLockRequest   = "type.googleapis.com/flotilla.v1.AcquireLockRequest"
-	urlOfAcquireLockResponse  = "type.googleapis.com/flotilla.v1.AcquireLockResponse"
-	urlOfReleaseLockRequest   = "type.googleapis.com/flotilla.v1.ReleaseLockRequest"
-	urlOfReleaseLockResponse  = "type.googleapis.com/flotilla.v1.ReleaseLockResponse"
-	urlOfAny                  = "type.googleapis.com/google.protobuf.Any"
-	urlOfKeyValue             = "type.googleapis.com/flotilla.v1.KeyValue"
-	urlOfGetRequest           = "type.googleapis.com/flotilla.v1.GetRequest"
-	urlOfGetResponse          = "type.googleapis.com/flotilla.v1.GetResponse"
-	urlOfPutRequest           = "type.googleapis.com/flotilla.v1.PutRequest"
-	urlOfPutResponse          = "type.googleapis.com/flotilla.v1.PutResponse"
-	urlOfDeleteResponse       = "type.googleapis.com/flotilla.v1.DeleteResponse"
-	urlOfRangeResponse        = "type.googleapis.com/flotilla.v1.RangeResponse"
-	urlOfRangeStreamResponse  = "type.googleapis.com/flotilla.v1.RangeStreamResponse"
-	urlOfTxnOperation         = "type.googleapis.com/flotilla.v1.TxnOperation"
-	urlOfTxnOperationResponse = "type.googleapis.com/flotilla.v1.TxnOperationResponse"
-	urlOfTxnRequest           = "type.googleapis.com/flotilla.v1.TxnRequest"
-	urlOfTxnResponse          = "type.googleapis.com/flotilla.v1.TxnResponse"
-	urlOfOperation            = "type.googleapis.com/flotilla.v1.Operation"
-	urlOfOperationResult      = "type.googleapis.com/flotilla.v1.OperationResult"
-	urlOfBatchResponse        = "type.googleapis.com/flotilla.v1.BatchResponse"
-	urlOfPipelineRequest      = "type.googleapis.com/flotilla.v1.PipelineRequest"
-	urlOfPipelineResponse     = "type.googleapis.com/flotilla.v1.PipelineResponse"
-	urlOfLockLine             = "type.googleapis.com/flotilla.internal.v1.LockLine"
-	urlOfLockClaim            = "type.googleapis.com/flotilla.internal.v1.LockClaim"
-	urlOfRequestAnswer        = "type.googleapis.com/flotilla.internal.v1.RequestAnswer"
-	urlOfNamespaceAnswers     = "type.googleapis.com/flotilla.internal.v1.NamespaceAnswers"
-	urlOfRequestAnswers       = "type.googleapis.com/flotilla.internal.v1.RequestAnswers"
-	urlOfMovedRow             = "type.googleapis.com/flotilla.internal.v1.MovedRow"
-	urlOfCommand              = "type.googleapis.com/flotilla.internal.v1.Command"
-	urlOfCall                 = "type.googleapis.com/flotilla.internal.v1.Call"
-	urlOfCallAnswer           = "type.googleapis.com/flotilla.internal.v1.CallAnswer"
+	urlOfClientProcess           = "type.googleapis.com/flotilla.v1.ClientProcess"
+	urlOfAcquireLockRequest      = "type.googleapis.com/flotilla.v1.AcquireLockRequest"
+	urlOfAcquireLockResponse     = "type.googleapis.com/flotilla.v1.AcquireLockResponse"
+	urlOfReleaseLockRequest      = "type.googleapis.com/flotilla.v1.ReleaseLockRequest"
+	urlOfReleaseLockResponse     = "type.googleapis.com/flotilla.v1.ReleaseLockResponse"
+	urlOfAny                     = "type.googleapis.com/google.protobuf.Any"
+	urlOfKeyValue                = "type.googleapis.com/flotilla.v1.KeyValue"
+	urlOfGetRequest              = "type.googleapis.com/flotilla.v1.GetRequest"
+	urlOfGetResponse             = "type.googleapis.com/flotilla.v1.GetResponse"
+	urlOfPutRequest              = "type.googleapis.com/flotilla.v1.PutRequest"
+	urlOfPutResponse             = "type.googleapis.com/flotilla.v1.PutResponse"
+	urlOfDeleteResponse          = "type.googleapis.com/flotilla.v1.DeleteResponse"
+	urlOfRangeResponse           = "type.googleapis.com/flotilla.v1.RangeResponse"
+	urlOfRangeStreamResponse     = "type.googleapis.com/flotilla.v1.RangeStreamResponse"
+	urlOfTxnOperation            = "type.googleapis.com/flotilla.v1.TxnOperation"
+	urlOfTxnOperationResponse    = "type.googleapis.com/flotilla.v1.TxnOperationResponse"
+	urlOfTxnRequest              = "type.googleapis.com/flotilla.v1.TxnRequest"
+	urlOfTxnResponse             = "type.googleapis.com/flotilla.v1.TxnResponse"
+	urlOfOperation               = "type.googleapis.com/flotilla.v1.Operation"
+	urlOfOperationResult         = "type.googleapis.com/flotilla.v1.OperationResult"
+	urlOfBatchResponse           = "type.googleapis.com/flotilla.v1.BatchResponse"
+	urlOfPipelineRequest         = "type.googleapis.com/flotilla.v1.PipelineRequest"
+	urlOfPipelineResponse        = "type.googleapis.com/flotilla.v1.PipelineResponse"
+	urlOfLockLine                = "type.googleapis.com/flotilla.internal.v1.LockLine"
+	urlOfLockClaim               = "type.googleapis.com/flotilla.internal.v1.LockClaim"
+	urlOfRequestAnswer           = "type.googleapis.com/flotilla.internal.v1.RequestAnswer"
+	urlOfNamespaceAnswers        = "type.googleapis.com/flotilla.internal.v1.NamespaceAnswers"
+	urlOfRequestAnswers          = "type.googleapis.com/flotilla.internal.v1.RequestAnswers"
+	urlOfMovedRow                = "type.googleapis.com/flotilla.internal.v1.MovedRow"
+	urlOfExportNamespaceResponse = "type.googleapis.com/flotilla.internal.v1.ExportNamespaceResponse"
+	urlOfCommand                 = "type.googleapis.com/flotilla.internal.v1.Command"
+	urlOfCall                    = "type.googleapis.com/flotilla.internal.v1.Call"
+	urlOfCallAnswer              = "type.googleapis.com/flotilla.internal.v1.CallAnswer"
+	urlOfExchangeResponse        = "type.googleapis.com/flotilla.internal.v1.ExchangeResponse"
+	urlOfPeerAnswer              = "type.googleapis.com/flotilla.internal.v1.PeerAnswer"
 )
 
 var unknownOfClientProcess = findUnknown[v1.ClientProcess]()
@@ -802,7 +782,7 @@ func encodeAcquireLockRequest(e *encoder, m *v1.AcquireLockRequest) {
 		e.prefix(74, end)
 	}
 	if m.LineUp {
-		e.varintField(64, 1)
+		e.varintField(64, protowire.EncodeBool(m.LineUp))
 	}
 	if m.Wait != nil {
 		end := e.start
@@ -813,7 +793,7 @@ func encodeAcquireLockRequest(e *encoder, m *v1.AcquireLockRequest) {
 		e.varintField(48, uint64(m.Permits))
 	}
 	if m.Shared {
-		e.varintField(40, 1)
+		e.varintField(40, protowire.EncodeBool(m.Shared))
 	}
 	if m.Lease != 0 {
 		e.varintField(32, uint64(m.Lease))
@@ -923,7 +903,7 @@ func encodeAcquireLockResponse(e *encoder, m *v1.AcquireLockResponse) {
 		e.varintField(24, uint64(m.Ahead))
 	}
 	if m.Waiting {
-		e.varintField(16, 1)
+		e.varintField(16, protowire.EncodeBool(m.Waiting))
 	}
 	if m.Token != 0 {
 		e.varintField(8, uint64(m.Token))
@@ -1286,7 +1266,7 @@ func encodeGetRequest(e *encoder, m *v1.GetRequest) {
 	}
 	e.raw(unknownOfGetRequest.get(m))
 	if m.Serializable {
-		e.varintField(32, 1)
+		e.varintField(32, protowire.EncodeBool(m.Serializable))
 	}
 	if m.Revision != 0 {
 		e.varintField(24, uint64(m.Revision))
@@ -1477,13 +1457,13 @@ func encodePutRequest(e *encoder, m *v1.PutRequest) {
 		e.prefix(74, end)
 	}
 	if m.IgnoreLease {
-		e.varintField(64, 1)
+		e.varintField(64, protowire.EncodeBool(m.IgnoreLease))
 	}
 	if m.IgnoreValue {
-		e.varintField(56, 1)
+		e.varintField(56, protowire.EncodeBool(m.IgnoreValue))
 	}
 	if m.PrevKv {
-		e.varintField(48, 1)
+		e.varintField(48, protowire.EncodeBool(m.PrevKv))
 	}
 	if m.Lease != 0 {
 		e.varintField(40, uint64(m.Lease))
@@ -1752,7 +1732,7 @@ func encodeRangeResponse(e *encoder, m *v1.RangeResponse) {
 		e.bytesField(34, m.NextKey)
 	}
 	if m.More {
-		e.varintField(24, 1)
+		e.varintField(24, protowire.EncodeBool(m.More))
 	}
 	for i := len(m.Kvs) - 1; i >= 0; i-- {
 		end := e.start
@@ -2674,7 +2654,7 @@ func encodeTxnResponse(e *encoder, m *v1.TxnResponse) {
 		e.prefix(26, end)
 	}
 	if m.Succeeded {
-		e.varintField(16, 1)
+		e.varintField(16, protowire.EncodeBool(m.Succeeded))
 	}
 	if m.Revision != 0 {
 		e.varintField(8, uint64(m.Revision))
@@ -3409,7 +3389,7 @@ func encodeLockLine(e *encoder, m *internalv1.LockLine) {
 		e.varintField(48, uint64(m.First))
 	}
 	if m.Alone {
-		e.varintField(40, 1)
+		e.varintField(40, protowire.EncodeBool(m.Alone))
 	}
 	if m.Waiters != 0 {
 		e.varintField(32, uint64(m.Waiters))
@@ -3418,7 +3398,7 @@ func encodeLockLine(e *encoder, m *internalv1.LockLine) {
 		e.varintField(24, uint64(m.Holders))
 	}
 	if m.Election {
-		e.varintField(16, 1)
+		e.varintField(16, protowire.EncodeBool(m.Election))
 	}
 	if m.Permits != 0 {
 		e.varintField(8, uint64(m.Permits))
@@ -3539,10 +3519,10 @@ func encodeLockClaim(e *encoder, m *internalv1.LockClaim) {
 		e.varintField(32, uint64(m.SinceMs))
 	}
 	if m.Shared {
-		e.varintField(24, 1)
+		e.varintField(24, protowire.EncodeBool(m.Shared))
 	}
 	if m.Holds {
-		e.varintField(16, 1)
+		e.varintField(16, protowire.EncodeBool(m.Holds))
 	}
 	if m.Lease != 0 {
 		e.varintField(8, uint64(m.Lease))
@@ -3920,7 +3900,7 @@ func encodeMovedRow(e *encoder, m *internalv1.MovedRow) {
 	}
 	e.raw(unknownOfMovedRow.get(m))
 	if m.Removed {
-		e.varintField(48, 1)
+		e.varintField(48, protowire.EncodeBool(m.Removed))
 	}
 	if len(m.Value) > 0 {
 		e.bytesField(42, m.Value)
@@ -3974,6 +3954,154 @@ func unknownMovedRow(found []protoreflect.Message, m *internalv1.MovedRow) []pro
 	}
 	if len(unknownOfMovedRow.get(m)) > 0 {
 		found = append(found, m.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfExportNamespaceResponse = findUnknown[internalv1.ExportNamespaceResponse]()
+
+func sizeExportNamespaceResponse(m *internalv1.ExportNamespaceResponse) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfExportNamespaceResponse.get(m))
+	for i := len(m.Issued) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Issued[i]))
+	}
+	if m.Copied {
+		n += 1 + 1
+	}
+	if m.GoesOn {
+		n += 1 + 1
+	}
+	if m.Keys != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Keys))
+	}
+	if m.KeysDone != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.KeysDone))
+	}
+	if m.State != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.State))
+	}
+	if m.More {
+		n += 1 + 1
+	}
+	if len(m.To) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.To))
+	}
+	for i := len(m.Answers) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(sizeRequestAnswer(m.Answers[i]))
+	}
+	for i := len(m.Rows) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(sizeMovedRow(m.Rows[i]))
+	}
+	return n
+}
+
+func encodeExportNamespaceResponse(e *encoder, m *internalv1.ExportNamespaceResponse) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfExportNamespaceResponse.get(m))
+	for i := len(m.Issued) - 1; i >= 0; i-- {
+		end := e.start
+		e.other(m.Issued[i])
+		e.prefix(82, end)
+	}
+	if m.Copied {
+		e.varintField(72, protowire.EncodeBool(m.Copied))
+	}
+	if m.GoesOn {
+		e.varintField(64, protowire.EncodeBool(m.GoesOn))
+	}
+	if m.Keys != 0 {
+		e.varintField(56, uint64(m.Keys))
+	}
+	if m.KeysDone != 0 {
+		e.varintField(48, uint64(m.KeysDone))
+	}
+	if m.State != nil {
+		end := e.start
+		e.other(m.State)
+		e.prefix(42, end)
+	}
+	if m.More {
+		e.varintField(32, protowire.EncodeBool(m.More))
+	}
+	if len(m.To) > 0 {
+		e.bytesField(26, m.To)
+	}
+	for i := len(m.Answers) - 1; i >= 0; i-- {
+		end := e.start
+		encodeRequestAnswer(e, m.Answers[i])
+		e.prefix(18, end)
+	}
+	for i := len(m.Rows) - 1; i >= 0; i-- {
+		end := e.start
+		encodeMovedRow(e, m.Rows[i])
+		e.prefix(10, end)
+	}
+}
+
+func decodeExportNamespaceResponse(b []byte, m *internalv1.ExportNamespaceResponse, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 10:
+			element := new(internalv1.MovedRow)
+			m.Rows = append(m.Rows, element)
+			if !decodeMovedRow(body, element, depth+1, borrow) {
+				return false
+			}
+		case 18:
+			element := new(internalv1.RequestAnswer)
+			m.Answers = append(m.Answers, element)
+			if !decodeRequestAnswer(body, element, depth+1, borrow) {
+				return false
+			}
+		case 26:
+			m.To = clone(body)
+		case 32:
+			m.More = number != 0
+		case 48:
+			m.KeysDone = number
+		case 56:
+			m.Keys = number
+		case 64:
+			m.GoesOn = number != 0
+		case 72:
+			m.Copied = number != 0
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownExportNamespaceResponse(found []protoreflect.Message, m *internalv1.ExportNamespaceResponse) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfExportNamespaceResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	for i := len(m.Issued) - 1; i >= 0; i-- {
+		found = unknownOther(found, m.Issued[i].ProtoReflect())
+	}
+	if m.State != nil {
+		found = unknownOther(found, m.State.ProtoReflect())
+	}
+	for i := len(m.Answers) - 1; i >= 0; i-- {
+		found = unknownRequestAnswer(found, m.Answers[i])
+	}
+	for i := len(m.Rows) - 1; i >= 0; i-- {
+		found = unknownMovedRow(found, m.Rows[i])
 	}
 	return found
 }
@@ -4227,7 +4355,7 @@ func encodeCommand(e *encoder, m *internalv1.Command) {
 		e.varintField(200, uint64(m.HistorySeconds))
 	}
 	if m.OnlyKept {
-		e.varintField(192, 1)
+		e.varintField(192, protowire.EncodeBool(m.OnlyKept))
 	}
 	if len(m.Asked) > 0 {
 		e.bytesField(186, m.Asked)
@@ -4244,7 +4372,7 @@ func encodeCommand(e *encoder, m *internalv1.Command) {
 		e.varintField(152, uint64(m.Level))
 	}
 	if m.Compared {
-		e.varintField(144, 1)
+		e.varintField(144, protowire.EncodeBool(m.Compared))
 	}
 	if m.Writable != nil {
 		end := e.start
@@ -4558,7 +4686,7 @@ func encodeCallAnswer(e *encoder, m *internalv1.CallAnswer) {
 		e.varintField(24, uint64(m.RowsVisited))
 	}
 	if m.Withheld {
-		e.varintField(16, 1)
+		e.varintField(16, protowire.EncodeBool(m.Withheld))
 	}
 	if len(m.Answer) > 0 {
 		e.bytesField(10, m.Answer)
@@ -4594,6 +4722,651 @@ func unknownCallAnswer(found []protoreflect.Message, m *internalv1.CallAnswer) [
 	}
 	if len(unknownOfCallAnswer.get(m)) > 0 {
 		found = append(found, m.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfExchangeResponse = findUnknown[internalv1.ExchangeResponse]()
+
+func sizeExchangeResponse(m *internalv1.ExchangeResponse) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfExchangeResponse.get(m))
+	if m.Closing {
+		n += 1 + 1
+	}
+	for i := len(m.Answers) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(sizePeerAnswer(m.Answers[i]))
+	}
+	return n
+}
+
+func encodeExchangeResponse(e *encoder, m *internalv1.ExchangeResponse) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfExchangeResponse.get(m))
+	if m.Closing {
+		e.varintField(16, protowire.EncodeBool(m.Closing))
+	}
+	for i := len(m.Answers) - 1; i >= 0; i-- {
+		end := e.start
+		encodePeerAnswer(e, m.Answers[i])
+		e.prefix(10, end)
+	}
+}
+
+func decodeExchangeResponse(b []byte, m *internalv1.ExchangeResponse, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 10:
+			element := new(internalv1.PeerAnswer)
+			m.Answers = append(m.Answers, element)
+			if !decodePeerAnswer(body, element, depth+1, borrow) {
+				return false
+			}
+		case 16:
+			m.Closing = number != 0
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownExchangeResponse(found []protoreflect.Message, m *internalv1.ExchangeResponse) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfExchangeResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	for i := len(m.Answers) - 1; i >= 0; i-- {
+		found = unknownPeerAnswer(found, m.Answers[i])
+	}
+	return found
+}
+
+var unknownOfPeerAnswer = findUnknown[internalv1.PeerAnswer]()
+
+func sizePeerAnswer(m *internalv1.PeerAnswer) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfPeerAnswer.get(m))
+	switch o := m.Answer.(type) {
+	case *internalv1.PeerAnswer_Error:
+		if o != nil {
+			n += 1 + protowire.SizeBytes(proto.Size(o.Error))
+		}
+	case *internalv1.PeerAnswer_Unread:
+		if o != nil {
+			n += 1 + 1
+		}
+	case *internalv1.PeerAnswer_Get:
+		if o != nil {
+			n += 1 + protowire.SizeBytes(sizeGetResponse(o.Get))
+		}
+	case *internalv1.PeerAnswer_Put:
+		if o != nil {
+			n += 1 + protowire.SizeBytes(sizePutResponse(o.Put))
+		}
+	case *internalv1.PeerAnswer_Range:
+		if o != nil {
+			n += 1 + protowire.SizeBytes(sizeRangeResponse(o.Range))
+		}
+	case *internalv1.PeerAnswer_Delete:
+		if o != nil {
+			n += 1 + protowire.SizeBytes(sizeDeleteResponse(o.Delete))
+		}
+	case *internalv1.PeerAnswer_Txn:
+		if o != nil {
+			n += 1 + protowire.SizeBytes(sizeTxnResponse(o.Txn))
+		}
+	case *internalv1.PeerAnswer_Compact:
+		if o != nil {
+			n += 1 + protowire.SizeBytes(proto.Size(o.Compact))
+		}
+	case *internalv1.PeerAnswer_GrantLease:
+		if o != nil {
+			n += 1 + protowire.SizeBytes(proto.Size(o.GrantLease))
+		}
+	case *internalv1.PeerAnswer_KeepAlive:
+		if o != nil {
+			n += 1 + protowire.SizeBytes(proto.Size(o.KeepAlive))
+		}
+	case *internalv1.PeerAnswer_RevokeLease:
+		if o != nil {
+			n += 1 + protowire.SizeBytes(proto.Size(o.RevokeLease))
+		}
+	case *internalv1.PeerAnswer_GetLease:
+		if o != nil {
+			n += 1 + protowire.SizeBytes(proto.Size(o.GetLease))
+		}
+	case *internalv1.PeerAnswer_ListLeases:
+		if o != nil {
+			n += 1 + protowire.SizeBytes(proto.Size(o.ListLeases))
+		}
+	case *internalv1.PeerAnswer_State:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.State))
+		}
+	case *internalv1.PeerAnswer_LeaseTtls:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.LeaseTtls))
+		}
+	case *internalv1.PeerAnswer_Failed:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.Failed))
+		}
+	case *internalv1.PeerAnswer_DropNamespaceSlice:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.DropNamespaceSlice))
+		}
+	case *internalv1.PeerAnswer_StoredUsage:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.StoredUsage))
+		}
+	case *internalv1.PeerAnswer_History:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.History))
+		}
+	case *internalv1.PeerAnswer_Call:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(sizeCallAnswer(o.Call))
+		}
+	case *internalv1.PeerAnswer_ExportNamespace:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(sizeExportNamespaceResponse(o.ExportNamespace))
+		}
+	case *internalv1.PeerAnswer_MoveNamespace:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.MoveNamespace))
+		}
+	case *internalv1.PeerAnswer_Changed:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.Changed))
+		}
+	case *internalv1.PeerAnswer_ExportSmall:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.ExportSmall))
+		}
+	case *internalv1.PeerAnswer_StoredTotals:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.StoredTotals))
+		}
+	case *internalv1.PeerAnswer_SetMark:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.SetMark))
+		}
+	case *internalv1.PeerAnswer_HashRows:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.HashRows))
+		}
+	case *internalv1.PeerAnswer_RowHash:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.RowHash))
+		}
+	case *internalv1.PeerAnswer_Halt:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.Halt))
+		}
+	case *internalv1.PeerAnswer_ReleaseNamespace:
+		if o != nil {
+			n += 2 + protowire.SizeBytes(proto.Size(o.ReleaseNamespace))
+		}
+	}
+	if m.Query != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Query))
+	}
+	if m.Id != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Id))
+	}
+	return n
+}
+
+func encodePeerAnswer(e *encoder, m *internalv1.PeerAnswer) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfPeerAnswer.get(m))
+	switch o := m.Answer.(type) {
+	case *internalv1.PeerAnswer_Error:
+		if o != nil {
+			end := e.start
+			e.other(o.Error)
+			e.prefix(26, end)
+		}
+	case *internalv1.PeerAnswer_Unread:
+		if o != nil {
+			e.varintField(32, protowire.EncodeBool(o.Unread))
+		}
+	case *internalv1.PeerAnswer_Get:
+		if o != nil {
+			end := e.start
+			encodeGetResponse(e, o.Get)
+			e.prefix(42, end)
+		}
+	case *internalv1.PeerAnswer_Put:
+		if o != nil {
+			end := e.start
+			encodePutResponse(e, o.Put)
+			e.prefix(50, end)
+		}
+	case *internalv1.PeerAnswer_Range:
+		if o != nil {
+			end := e.start
+			encodeRangeResponse(e, o.Range)
+			e.prefix(58, end)
+		}
+	case *internalv1.PeerAnswer_Delete:
+		if o != nil {
+			end := e.start
+			encodeDeleteResponse(e, o.Delete)
+			e.prefix(66, end)
+		}
+	case *internalv1.PeerAnswer_Txn:
+		if o != nil {
+			end := e.start
+			encodeTxnResponse(e, o.Txn)
+			e.prefix(74, end)
+		}
+	case *internalv1.PeerAnswer_Compact:
+		if o != nil {
+			end := e.start
+			e.other(o.Compact)
+			e.prefix(82, end)
+		}
+	case *internalv1.PeerAnswer_GrantLease:
+		if o != nil {
+			end := e.start
+			e.other(o.GrantLease)
+			e.prefix(90, end)
+		}
+	case *internalv1.PeerAnswer_KeepAlive:
+		if o != nil {
+			end := e.start
+			e.other(o.KeepAlive)
+			e.prefix(98, end)
+		}
+	case *internalv1.PeerAnswer_RevokeLease:
+		if o != nil {
+			end := e.start
+			e.other(o.RevokeLease)
+			e.prefix(106, end)
+		}
+	case *internalv1.PeerAnswer_GetLease:
+		if o != nil {
+			end := e.start
+			e.other(o.GetLease)
+			e.prefix(114, end)
+		}
+	case *internalv1.PeerAnswer_ListLeases:
+		if o != nil {
+			end := e.start
+			e.other(o.ListLeases)
+			e.prefix(122, end)
+		}
+	case *internalv1.PeerAnswer_State:
+		if o != nil {
+			end := e.start
+			e.other(o.State)
+			e.prefix(130, end)
+		}
+	case *internalv1.PeerAnswer_LeaseTtls:
+		if o != nil {
+			end := e.start
+			e.other(o.LeaseTtls)
+			e.prefix(138, end)
+		}
+	case *internalv1.PeerAnswer_Failed:
+		if o != nil {
+			end := e.start
+			e.other(o.Failed)
+			e.prefix(146, end)
+		}
+	case *internalv1.PeerAnswer_DropNamespaceSlice:
+		if o != nil {
+			end := e.start
+			e.other(o.DropNamespaceSlice)
+			e.prefix(154, end)
+		}
+	case *internalv1.PeerAnswer_StoredUsage:
+		if o != nil {
+			end := e.start
+			e.other(o.StoredUsage)
+			e.prefix(162, end)
+		}
+	case *internalv1.PeerAnswer_History:
+		if o != nil {
+			end := e.start
+			e.other(o.History)
+			e.prefix(170, end)
+		}
+	case *internalv1.PeerAnswer_Call:
+		if o != nil {
+			end := e.start
+			encodeCallAnswer(e, o.Call)
+			e.prefix(178, end)
+		}
+	case *internalv1.PeerAnswer_ExportNamespace:
+		if o != nil {
+			end := e.start
+			encodeExportNamespaceResponse(e, o.ExportNamespace)
+			e.prefix(186, end)
+		}
+	case *internalv1.PeerAnswer_MoveNamespace:
+		if o != nil {
+			end := e.start
+			e.other(o.MoveNamespace)
+			e.prefix(194, end)
+		}
+	case *internalv1.PeerAnswer_Changed:
+		if o != nil {
+			end := e.start
+			e.other(o.Changed)
+			e.prefix(242, end)
+		}
+	case *internalv1.PeerAnswer_ExportSmall:
+		if o != nil {
+			end := e.start
+			e.other(o.ExportSmall)
+			e.prefix(250, end)
+		}
+	case *internalv1.PeerAnswer_StoredTotals:
+		if o != nil {
+			end := e.start
+			e.other(o.StoredTotals)
+			e.prefix(258, end)
+		}
+	case *internalv1.PeerAnswer_SetMark:
+		if o != nil {
+			end := e.start
+			e.other(o.SetMark)
+			e.prefix(266, end)
+		}
+	case *internalv1.PeerAnswer_HashRows:
+		if o != nil {
+			end := e.start
+			e.other(o.HashRows)
+			e.prefix(274, end)
+		}
+	case *internalv1.PeerAnswer_RowHash:
+		if o != nil {
+			end := e.start
+			e.other(o.RowHash)
+			e.prefix(282, end)
+		}
+	case *internalv1.PeerAnswer_Halt:
+		if o != nil {
+			end := e.start
+			e.other(o.Halt)
+			e.prefix(290, end)
+		}
+	case *internalv1.PeerAnswer_ReleaseNamespace:
+		if o != nil {
+			end := e.start
+			e.other(o.ReleaseNamespace)
+			e.prefix(298, end)
+		}
+	}
+	if m.Query != 0 {
+		e.varintField(16, uint64(m.Query))
+	}
+	if m.Id != 0 {
+		e.varintField(8, uint64(m.Id))
+	}
+}
+
+func decodePeerAnswer(b []byte, m *internalv1.PeerAnswer, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Id = number
+		case 16:
+			m.Query = uint32(number)
+		case 32:
+			m.Answer = &internalv1.PeerAnswer_Unread{Unread: number != 0}
+		case 42:
+			o, ok := m.Answer.(*internalv1.PeerAnswer_Get)
+			if !ok {
+				both := new(struct {
+					wrapper internalv1.PeerAnswer_Get
+					value   v1.GetResponse
+				})
+				o, both.wrapper.Get = &both.wrapper, &both.value
+				m.Answer = o
+			}
+			if !decodeGetResponse(body, o.Get, depth+1, borrow) {
+				return false
+			}
+		case 50:
+			o, ok := m.Answer.(*internalv1.PeerAnswer_Put)
+			if !ok {
+				both := new(struct {
+					wrapper internalv1.PeerAnswer_Put
+					value   v1.PutResponse
+				})
+				o, both.wrapper.Put = &both.wrapper, &both.value
+				m.Answer = o
+			}
+			if !decodePutResponse(body, o.Put, depth+1, borrow) {
+				return false
+			}
+		case 58:
+			o, ok := m.Answer.(*internalv1.PeerAnswer_Range)
+			if !ok {
+				both := new(struct {
+					wrapper internalv1.PeerAnswer_Range
+					value   v1.RangeResponse
+				})
+				o, both.wrapper.Range = &both.wrapper, &both.value
+				m.Answer = o
+			}
+			if !decodeRangeResponse(body, o.Range, depth+1, borrow) {
+				return false
+			}
+		case 66:
+			o, ok := m.Answer.(*internalv1.PeerAnswer_Delete)
+			if !ok {
+				both := new(struct {
+					wrapper internalv1.PeerAnswer_Delete
+					value   v1.DeleteResponse
+				})
+				o, both.wrapper.Delete = &both.wrapper, &both.value
+				m.Answer = o
+			}
+			if !decodeDeleteResponse(body, o.Delete, depth+1, borrow) {
+				return false
+			}
+		case 74:
+			o, ok := m.Answer.(*internalv1.PeerAnswer_Txn)
+			if !ok {
+				both := new(struct {
+					wrapper internalv1.PeerAnswer_Txn
+					value   v1.TxnResponse
+				})
+				o, both.wrapper.Txn = &both.wrapper, &both.value
+				m.Answer = o
+			}
+			if !decodeTxnResponse(body, o.Txn, depth+1, borrow) {
+				return false
+			}
+		case 178:
+			o, ok := m.Answer.(*internalv1.PeerAnswer_Call)
+			if !ok {
+				both := new(struct {
+					wrapper internalv1.PeerAnswer_Call
+					value   internalv1.CallAnswer
+				})
+				o, both.wrapper.Call = &both.wrapper, &both.value
+				m.Answer = o
+			}
+			if !decodeCallAnswer(body, o.Call, depth+1, borrow) {
+				return false
+			}
+		case 186:
+			o, ok := m.Answer.(*internalv1.PeerAnswer_ExportNamespace)
+			if !ok {
+				both := new(struct {
+					wrapper internalv1.PeerAnswer_ExportNamespace
+					value   internalv1.ExportNamespaceResponse
+				})
+				o, both.wrapper.ExportNamespace = &both.wrapper, &both.value
+				m.Answer = o
+			}
+			if !decodeExportNamespaceResponse(body, o.ExportNamespace, depth+1, borrow) {
+				return false
+			}
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownPeerAnswer(found []protoreflect.Message, m *internalv1.PeerAnswer) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfPeerAnswer.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	switch o := m.Answer.(type) {
+	case *internalv1.PeerAnswer_Error:
+		if o != nil {
+			found = unknownOther(found, o.Error.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_Unread:
+		if o != nil {
+		}
+	case *internalv1.PeerAnswer_Get:
+		if o != nil {
+			found = unknownGetResponse(found, o.Get)
+		}
+	case *internalv1.PeerAnswer_Put:
+		if o != nil {
+			found = unknownPutResponse(found, o.Put)
+		}
+	case *internalv1.PeerAnswer_Range:
+		if o != nil {
+			found = unknownRangeResponse(found, o.Range)
+		}
+	case *internalv1.PeerAnswer_Delete:
+		if o != nil {
+			found = unknownDeleteResponse(found, o.Delete)
+		}
+	case *internalv1.PeerAnswer_Txn:
+		if o != nil {
+			found = unknownTxnResponse(found, o.Txn)
+		}
+	case *internalv1.PeerAnswer_Compact:
+		if o != nil {
+			found = unknownOther(found, o.Compact.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_GrantLease:
+		if o != nil {
+			found = unknownOther(found, o.GrantLease.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_KeepAlive:
+		if o != nil {
+			found = unknownOther(found, o.KeepAlive.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_RevokeLease:
+		if o != nil {
+			found = unknownOther(found, o.RevokeLease.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_GetLease:
+		if o != nil {
+			found = unknownOther(found, o.GetLease.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_ListLeases:
+		if o != nil {
+			found = unknownOther(found, o.ListLeases.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_State:
+		if o != nil {
+			found = unknownOther(found, o.State.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_LeaseTtls:
+		if o != nil {
+			found = unknownOther(found, o.LeaseTtls.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_Failed:
+		if o != nil {
+			found = unknownOther(found, o.Failed.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_DropNamespaceSlice:
+		if o != nil {
+			found = unknownOther(found, o.DropNamespaceSlice.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_StoredUsage:
+		if o != nil {
+			found = unknownOther(found, o.StoredUsage.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_History:
+		if o != nil {
+			found = unknownOther(found, o.History.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_Call:
+		if o != nil {
+			found = unknownCallAnswer(found, o.Call)
+		}
+	case *internalv1.PeerAnswer_ExportNamespace:
+		if o != nil {
+			found = unknownExportNamespaceResponse(found, o.ExportNamespace)
+		}
+	case *internalv1.PeerAnswer_MoveNamespace:
+		if o != nil {
+			found = unknownOther(found, o.MoveNamespace.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_Changed:
+		if o != nil {
+			found = unknownOther(found, o.Changed.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_ExportSmall:
+		if o != nil {
+			found = unknownOther(found, o.ExportSmall.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_StoredTotals:
+		if o != nil {
+			found = unknownOther(found, o.StoredTotals.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_SetMark:
+		if o != nil {
+			found = unknownOther(found, o.SetMark.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_HashRows:
+		if o != nil {
+			found = unknownOther(found, o.HashRows.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_RowHash:
+		if o != nil {
+			found = unknownOther(found, o.RowHash.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_Halt:
+		if o != nil {
+			found = unknownOther(found, o.Halt.ProtoReflect())
+		}
+	case *internalv1.PeerAnswer_ReleaseNamespace:
+		if o != nil {
+			found = unknownOther(found, o.ReleaseNamespace.ProtoReflect())
+		}
 	}
 	return found
 }

@@ -19,6 +19,9 @@ import (
 // Size is like proto.Size.
 func Size(m proto.Message) int { return sizeMessage(m) }
 
+// generated reports whether a message has generated code and is not nil.
+func generated(m proto.Message) bool { return typeURL(m) != "" }
+
 // Marshal is like a deterministic proto.Marshal.
 func Marshal(m proto.Message) ([]byte, error) { return Append(nil, m) }
 

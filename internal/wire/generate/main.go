@@ -28,6 +28,7 @@ func hotMessages() []proto.Message {
 		&flotillav1.ClientProcess{}, &internalv1.LockLine{}, &internalv1.LockClaim{},
 		&internalv1.Command{}, &internalv1.Call{}, &internalv1.CallAnswer{},
 		&internalv1.RequestAnswers{}, &internalv1.NamespaceAnswers{}, &internalv1.RequestAnswer{}, &internalv1.MovedRow{},
+		&internalv1.ExchangeResponse{}, &internalv1.PeerAnswer{}, &internalv1.ExportNamespaceResponse{},
 	}
 }
 
