@@ -137,6 +137,38 @@ func TestPreviousValuesAreReadForALaterResponse(t *testing.T) {
 	})
 }
 
+// If the first response of a watch exceeds the tenant's in-flight limit, reading previous values for the second is postponed.
+func TestPostponedReadOfPreviousValuesLosesNoEvents(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const valueBytes = 70 << 10 // fills a response
+		s, cached := newShard(t, watch.Config{SendingBytesMax: valueBytes}), true
+		s.remembers = func() bool { return cached }
+		s.put("a", "old")
+		s.put("b", "old")
+		c := newClient(t, s, watch.StreamConfig{})
+		spec := prefixSpec("")
+		spec.PrevKV = true
+		c.create(spec)
+		c.next()
+		s.put("a", strings.Repeat("x", valueBytes))
+		cached = false
+		s.put("b", "new")
+		synctest.Wait()
+
+		answers, err := c.Next(t.Context(), nil)
+		require.NoError(t, err)
+		require.Len(t, answers, 1, "the second response is postponed")
+		require.Len(t, answers[0].Events, 1)
+		require.Equal(t, "a", string(answers[0].Events[0].Key))
+
+		s.put("c", "new")
+		synctest.Wait()
+		require.Equal(t, []string{"1: b=new/5(was old/3) c=new/6(was nothing) @6"}, c.next())
+		c.nothing()
+	})
+}
+
 func TestFiltersAndPreviousVersions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
