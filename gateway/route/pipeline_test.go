@@ -179,6 +179,45 @@ func TestReadAndWriteOfOneKeyDoNotOvertakeEachOther(t *testing.T) {
 	})
 }
 
+// Start admits a batch in slices of 256 operations.
+func TestWritesKeepTheirOrderAcrossSlices(t *testing.T) {
+	t.Parallel()
+	for _, count := range []uint64{255, 256, 257, 512, 1000} {
+		t.Run(fmt.Sprint(count, " writes"), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				var batch []*flotillav1.Operation
+				want, responses := map[string][]string{}, map[uint64]error{}
+				for id := range count {
+					key, value := fmt.Sprint("k", id%3), fmt.Sprint("v", id)
+					op := put(id, key)
+					op.GetPut().Value = []byte(value)
+					batch = append(batch, op)
+					want[key], responses[id] = append(want[key], value), nil
+				}
+				host := &fakeHost{}
+				p := newPipeline(host) // panics on a second response to an operation
+				p.Start(asTenant(t.Context(), tenancy.FullAccess()), batch)
+				synctest.Wait()
+
+				submitted := map[string][]string{}
+				for _, call := range host.calls {
+					var command internalv1.Command
+					require.NoError(t, proto.Unmarshal(call.Command, &command))
+					key := string(command.GetPut().GetKey())
+					submitted[key] = append(submitted[key], string(command.GetPut().GetValue()))
+				}
+				require.Equal(t, want, submitted)
+				for range count {
+					host.answerPut()
+				}
+				p.Wait()
+				require.Equal(t, responses, p.answered)
+			})
+		})
+	}
+}
+
 func TestOrderIsKeptWhetherOrNotTheNamespaceIsNamed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
