@@ -228,7 +228,7 @@ func (s *Stream) complete(a *Answer) bool {
 		a.incomplete = false
 		s.account.sending.startReading()
 		defer s.account.sending.endReading()
-		if s.postponed(w) {
+		if s.postponed(w, a.charged) {
 			s.giveBack(w, a, 0)
 			return false
 		}

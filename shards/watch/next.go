@@ -154,7 +154,7 @@ func (s *Stream) readHistory(w *watcher, dst []Answer) []Answer {
 	if !ok {
 		s.account.sending.startReading()
 		defer s.account.sending.endReading()
-		if s.postponed(w) {
+		if s.postponed(w, 0) {
 			return dst
 		}
 		p, err = w.readPage(from, to)
@@ -202,11 +202,12 @@ func (s *Stream) readHistory(w *watcher, dst []Answer) []Answer {
 }
 
 // postponed reports whether a watch must delay its read because the tenant is over its in-flight limit. If so, it puts the watch
-// back in the ready queue.
-func (s *Stream) postponed(w *watcher) bool {
+// back in the ready queue. own is the charge for the response that the read would complete. It does not count, or a large response
+// would wait for itself forever.
+func (s *Stream) postponed(w *watcher, own int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.full() {
+	if !s.full() || !s.account.sending.over(s.account.sending.bytes.Load()-own, s.sendingMax) {
 		return false
 	}
 	s.makeReady(w)

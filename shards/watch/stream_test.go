@@ -169,6 +169,23 @@ func TestPostponedReadOfPreviousValuesLosesNoEvents(t *testing.T) {
 	})
 }
 
+// A response that exceeds the in-flight limit on its own must not wait for itself.
+func TestLargeResponseGetsItsPreviousValue(t *testing.T) {
+	t.Parallel()
+	const valueBytes = 70 << 10
+	s := newShard(t, watch.Config{SendingBytesMax: valueBytes})
+	s.remembers = func() bool { return false }
+	s.put("a", "old")
+	c := newClient(t, s, watch.StreamConfig{})
+	spec := keySpec("a")
+	spec.PrevKV = true
+	c.create(spec)
+	c.next()
+	large := strings.Repeat("x", valueBytes)
+	s.put("a", large)
+	require.Equal(t, []string{"1: a=" + large + "/3(was old/2) @3"}, c.next())
+}
+
 func TestFiltersAndPreviousVersions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
