@@ -13,6 +13,7 @@ import (
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/internal/wire"
+	"github.com/flotillakv/flotilla/internal/yield"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -205,7 +206,13 @@ func encodeRows(rows []*internalv1.MovedRow) (history, rest []byte, err error) {
 		}
 	}
 	history, rest = slices.Grow(history, historyBytes), slices.Grow(rest, restBytes)
+	var budget yield.Budget
+	pauseAt := wire.SliceBytes
 	for _, row := range rows {
+		if encoded := len(history) + len(rest); encoded >= pauseAt {
+			budget.Spend(yield.CPU)
+			pauseAt = encoded + wire.SliceBytes
+		}
 		to := &rest
 		if machine.IsHistory(row) {
 			to = &history

@@ -38,7 +38,8 @@ func WritePacks(ctx context.Context, place Place, tenant, namespace []byte) (*Fo
 	if err != nil {
 		return nil, err
 	}
-	for _, pack := range []series{{name: tenantPacks, rows: protowire.AppendBytes(nil, tenant)}, {name: namespacePacks, rows: protowire.AppendBytes(nil, namespace)}} {
+	for i, pack := range []series{{name: tenantPacks}, {name: namespacePacks}} {
+		pack.add(protowire.AppendBytes(nil, [][]byte{tenant, namespace}[i]))
 		pack.parts, pack.first, pack.last = &w.manifest.History, "a", "z"
 		if err := w.flush(ctx, &pack); err != nil {
 			return nil, err

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/flotillakv/flotilla/internal/yield"
 )
 
 const (
@@ -118,8 +120,9 @@ type sealed struct {
 }
 
 func sumOf(data []byte) string {
-	sum := sha256.Sum256(data)
-	return hex.EncodeToString(sum[:])
+	hash := sha256.New()
+	_ = yield.Write(hash, data) // writing to a hash cannot fail
+	return hex.EncodeToString(hash.Sum(nil))
 }
 
 func (m *Manifest) encode() ([]byte, error) {

@@ -201,12 +201,13 @@ func (p *packing) add(ctx context.Context, pack *series, records []*adminv1.Pack
 			p.failed(r.GetName(), true)
 		}
 		size := proto.Size(r)
-		rows, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(protowire.AppendVarint(pack.rows, uint64(size)), r)
+		row, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(protowire.AppendVarint(nil, uint64(size)), r)
 		if err != nil {
 			return fmt.Errorf("encode a backup record: %w", err)
 		}
-		pack.rows, pack.first, pack.last = rows, cmp.Or(pack.first, r.GetName()), r.GetName()
-		if bytes, keys = bytes+size, keys+r.GetKeys(); len(rows) < packBytes {
+		pack.add(row)
+		pack.first, pack.last = cmp.Or(pack.first, r.GetName()), r.GetName()
+		if bytes, keys = bytes+size, keys+r.GetKeys(); pack.size < packBytes {
 			continue
 		}
 		if err := p.w.flush(ctx, pack); err != nil {

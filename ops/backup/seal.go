@@ -12,6 +12,8 @@ import (
 	"filippo.io/age"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"github.com/flotillakv/flotilla/internal/yield"
 )
 
 // Keys encrypts and decrypts backup files with age (age-encryption.org). The zero value does neither.
@@ -36,8 +38,7 @@ func (k Keys) Seal(data []byte) ([]byte, error) {
 	var file bytes.Buffer
 	w, err := age.Encrypt(&file, k.To...)
 	if err == nil {
-		_, err = w.Write(data)
-		err = errors.Join(err, w.Close())
+		err = errors.Join(yield.Write(w, data), w.Close())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("encrypt a backup file: %w", err)

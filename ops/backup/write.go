@@ -1,12 +1,15 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/flotillakv/flotilla/internal/yield"
 )
 
 // partBytes is the target uncompressed size of a part.
@@ -29,10 +32,34 @@ type Writer struct {
 // series buffers the rows for one kind of part.
 type series struct {
 	name  string
-	rows  []byte
 	parts *[]Part
+	// The first size bytes of blocks are the rows. Growing a single buffer would occupy a CPU for milliseconds at a time.
+	blocks [][]byte
+	size   int
 	// first and last are the name range of the buffered records, for a pack.
 	first, last string
+}
+
+// add appends a copy of rows.
+func (s *series) add(rows []byte) {
+	for len(rows) > 0 {
+		i, offset := s.size/yield.SliceBytes, s.size%yield.SliceBytes
+		if i == len(s.blocks) {
+			s.blocks = append(s.blocks, make([]byte, yield.SliceBytes))
+		}
+		n := copy(s.blocks[i][offset:], rows)
+		rows, s.size = rows[n:], s.size+n
+	}
+}
+
+// compress returns the compressed rows, which must not be empty. It works in slices, because a backup often shares its CPUs
+// with a node.
+func (s *series) compress(encoder *zstd.Encoder) ([]byte, error) {
+	compressed := bytes.NewBuffer(make([]byte, 0, encoder.MaxEncodedSize(s.size)))
+	encoder.ResetContentSize(compressed, int64(s.size))
+	last := (s.size - 1) / yield.SliceBytes
+	err := errors.Join(yield.Write(encoder, s.blocks[:last]...), yield.Write(encoder, s.blocks[last][:s.size-last*yield.SliceBytes]), encoder.Close())
+	return compressed.Bytes(), err
 }
 
 // Create starts a backup in a new folder named after now. The rows are encrypted if keys has recipients.
@@ -60,9 +87,10 @@ func (w *Writer) Folder() string { return w.folder }
 
 // Add appends history rows and other rows.
 func (w *Writer) Add(ctx context.Context, history, rows []byte) error {
-	w.history.rows, w.rows.rows = append(w.history.rows, history...), append(w.rows.rows, rows...)
+	w.history.add(history)
+	w.rows.add(rows)
 	for _, s := range []*series{&w.history, &w.rows} {
-		if len(s.rows) >= partBytes {
+		if s.size >= partBytes {
 			if err := w.flush(ctx, s); err != nil {
 				return err
 			}
@@ -75,21 +103,25 @@ func (w *Writer) Add(ctx context.Context, history, rows []byte) error {
 func (w *Writer) Discard(ctx context.Context) error { return w.place.Remove(ctx, w.folder) }
 
 func (w *Writer) flush(ctx context.Context, s *series) error {
-	if len(s.rows) == 0 {
+	if s.size == 0 {
 		return nil
 	}
-	data, err := w.keys.Seal(w.encoder.EncodeAll(s.rows, nil))
+	compressed, err := s.compress(w.encoder)
+	if err != nil {
+		return fmt.Errorf("compress a backup: %w", err)
+	}
+	data, err := w.keys.Seal(compressed)
 	if err != nil {
 		return err
 	}
 	part := Part{
-		Name: fmt.Sprintf("%s-%06d.zst", s.name, len(*s.parts)+1), Bytes: len(data), RowsBytes: len(s.rows), SHA256: sumOf(data),
+		Name: fmt.Sprintf("%s-%06d.zst", s.name, len(*s.parts)+1), Bytes: len(data), RowsBytes: s.size, SHA256: sumOf(data),
 		First: s.first, Last: s.last,
 	}
 	if err := w.place.Write(ctx, w.folder+"/"+part.Name, data); err != nil {
 		return err
 	}
-	*s.parts, s.rows, s.first = append(*s.parts, part), s.rows[:0], ""
+	*s.parts, s.size, s.first = append(*s.parts, part), 0, ""
 	return nil
 }
 

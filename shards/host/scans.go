@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/yield"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/turns"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -18,9 +19,6 @@ const (
 	// cpuWaitMax limits how long a scan waits for a CPU slot. The limit is needed because the scan that holds the slot may be
 	// blocked on the disk.
 	cpuWaitMax = 20 * time.Millisecond
-	// The holders of a CPU slot may spend at most half of their time yielding to other threads. Without that budget, scans would
-	// starve whenever another thread is busy. yieldBurst is the amount by which a slot may temporarily exceed the budget.
-	yieldBurst = 50 * time.Millisecond
 )
 
 // scanPacer keeps scans, which are reads that visit many rows, from delaying other tenants' short requests. A short request
@@ -42,16 +40,13 @@ type scanPacer struct {
 	sharedUntil atomic.Int64
 }
 
-type cpuSlot struct {
-	// balancedAt is the time at which the slot's total yielding time will be back within its budget, which is half of the
-	// elapsed time (see yieldBurst).
-	balancedAt shards.Moment
-}
+// cpuSlot is the right to scan. Its holders share a budget for yielding.
+type cpuSlot struct{ budget yield.Budget }
 
 func newScanPacer(cpus int) *scanPacer {
-	p := &scanPacer{slots: make(chan cpuSlot, cpus), yield: yieldThread, seed: maphash.MakeSeed()}
+	p := &scanPacer{slots: make(chan cpuSlot, cpus), yield: yield.Thread, seed: maphash.MakeSeed()}
 	for range cpus {
-		p.slots <- cpuSlot{balancedAt: shards.Now()}
+		p.slots <- cpuSlot{}
 	}
 	return p
 }
@@ -100,10 +95,7 @@ func (s *pacedScan) check() error {
 	case <-time.After(cpuWaitMax):
 		return nil
 	}
-	if began := shards.Now(); s.slot.balancedAt.Since(began) < yieldBurst {
-		s.pacer.yield()
-		s.slot.balancedAt = max(s.slot.balancedAt, began) + 2*(shards.Now()-began)
-	}
+	s.slot.budget.Spend(s.pacer.yield)
 	return nil
 }
 

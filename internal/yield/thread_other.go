@@ -1,0 +1,6 @@
+//go:build !linux
+
+package yield
+
+// Thread does nothing on this system.
+func Thread() {}

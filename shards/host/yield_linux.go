@@ -1,6 +1,0 @@
-package host
-
-import "syscall"
-
-// yieldThread lets the kernel run another thread on this CPU.
-func yieldThread() { _, _, _ = syscall.Syscall(syscall.SYS_SCHED_YIELD, 0, 0, 0) } // the system call cannot fail
