@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/internal/wire"
+	"github.com/flotillakv/flotilla/gateway/internal/slicedjson"
 	"github.com/flotillakv/flotilla/proto/gen/etcd/v3electionpb"
 	"github.com/flotillakv/flotilla/proto/gen/etcd/v3lockpb"
 )
@@ -56,7 +56,7 @@ type marshaler struct{ *runtime.JSONPb }
 // Marshal implements runtime.Marshaler. Other requests may run between the slices of a large response.
 func (m marshaler) Marshal(value any) ([]byte, error) {
 	if response, ok := value.(proto.Message); ok {
-		return wire.MarshalJSONInSlices(m.MarshalOptions, response, goruntime.Gosched)
+		return slicedjson.Marshal(m.MarshalOptions, response, goruntime.Gosched)
 	}
 	return m.JSONPb.Marshal(value)
 }

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/flotillakv/flotilla/internal/wire"
+	"github.com/flotillakv/flotilla/gateway/internal/slicedjson"
 )
 
 // StrictJSON makes an unknown field of a JSON request an error: it is a typing
@@ -31,7 +31,7 @@ func (jsonCodec) Marshal(message any) ([]byte, error) {
 	if !ok {
 		return nil, fmt.Errorf("%T is not a message", message)
 	}
-	return wire.MarshalJSONInSlices(protojson.MarshalOptions{}, m, runtime.Gosched)
+	return slicedjson.Marshal(protojson.MarshalOptions{}, m, runtime.Gosched)
 }
 
 // Unmarshal implements connect.Codec.

@@ -1,39 +1,42 @@
-package wire
+// Package slicedjson encodes large messages as JSON in slices, so that other requests can run in between.
+package slicedjson
 
 import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/flotillakv/flotilla/internal/wire"
 )
 
-// JSONSliceBytes is like SliceBytes for JSON, which is much slower to encode. It refers to the size of the binary encoding.
-const JSONSliceBytes = 8 << 10
+// sliceBytes is like wire.SliceBytes for JSON, which is much slower to encode. It refers to the size of the binary encoding.
+const sliceBytes = 8 << 10
 
-// MarshalJSONInSlices is like options.Marshal, but calls pause after about every JSONSliceBytes of a list of messages. It does not
+// Marshal is like options.Marshal, but calls pause after about every sliceBytes of a list of messages. It does not
 // check required fields, which proto3 does not have.
-func MarshalJSONInSlices(options protojson.MarshalOptions, m proto.Message, pause func()) ([]byte, error) {
+func Marshal(options protojson.MarshalOptions, m proto.Message, pause func()) ([]byte, error) {
 	options.AllowPartial = true // the check only accepts the library's own implementations of protoreflect.Message
-	if Size(m) > JSONSliceBytes {
-		m = slicedMessage{m.ProtoReflect(), &jsonSlicer{pause: pause}}
+	if wire.Size(m) > sliceBytes {
+		m = slicedMessage{m.ProtoReflect(), &slicer{pause: pause}}
 	}
 	return options.Marshal(m)
 }
 
-// jsonSlicer counts the data that protojson has read since the last pause. protojson has no hooks, so it is given views of the
+// slicer counts the data that protojson has read since the last pause. protojson has no hooks, so it is given views of the
 // messages and lists that do the counting.
-type jsonSlicer struct {
+type slicer struct {
 	pause func()
 	bytes int
 }
 
 // visit is called before a message is encoded, and returns the value to encode instead.
-func (s *jsonSlicer) visit(m protoreflect.Message) protoreflect.Value {
-	size := Size(m.Interface())
-	if s.bytes += size + 1; s.bytes > JSONSliceBytes { // empty messages take time too
+func (s *slicer) visit(m protoreflect.Message) protoreflect.Value {
+	size := wire.Size(m.Interface())
+	if s.bytes += size + 1; s.bytes > sliceBytes { // empty messages take time too
 		s.pause()
 		s.bytes = size
 	}
-	if size > JSONSliceBytes {
+	if size > sliceBytes {
 		m = slicedMessage{m, s}
 	}
 	return protoreflect.ValueOfMessage(m)
@@ -41,7 +44,7 @@ func (s *jsonSlicer) visit(m protoreflect.Message) protoreflect.Value {
 
 type slicedMessage struct {
 	protoreflect.Message
-	slicer *jsonSlicer
+	slicer *slicer
 }
 
 // ProtoReflect implements proto.Message.
@@ -63,7 +66,7 @@ func (m slicedMessage) Range(visit func(protoreflect.FieldDescriptor, protorefle
 
 type slicedList struct {
 	protoreflect.List
-	slicer *jsonSlicer
+	slicer *slicer
 }
 
 // Get implements protoreflect.List.

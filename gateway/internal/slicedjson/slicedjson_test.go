@@ -1,4 +1,4 @@
-package wire
+package slicedjson
 
 import (
 	"slices"
@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/flotillakv/flotilla/internal/wire"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -37,11 +38,11 @@ func TestJSONInSlicesEqualsProtojson(t *testing.T) {
 			want, err := options.Marshal(tt.message)
 			require.NoError(t, err, name)
 			pauses := 0
-			got, err := MarshalJSONInSlices(options, tt.message, func() { pauses++ })
+			got, err := Marshal(options, tt.message, func() { pauses++ })
 			require.NoError(t, err, name)
 			require.Equal(t, want, got, name)
 			if tt.sliced {
-				require.InDelta(t, Size(tt.message)/JSONSliceBytes, pauses, 4, name)
+				require.InDelta(t, wire.Size(tt.message)/sliceBytes, pauses, 4, name)
 			} else {
 				require.Zero(t, pauses, name)
 			}
