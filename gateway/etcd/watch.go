@@ -59,6 +59,7 @@ func (s *watchServer) Watch(stream watchServerStream) error {
 			return s.stillLed(ctx, c.place.Shard)
 		},
 	})
+	w.watches.Contiguous = true // see fragmentOrder
 	// Both goroutines exit with the stream. Do not wait for them: only returning unblocks a stuck send.
 	received, sent := make(chan error, 1), make(chan error, 1)
 	go func() { received <- w.receive(ctx) }()

@@ -26,12 +26,14 @@ const noWatch = -1
 func (w *watchStream) send(ctx context.Context) (err error) {
 	defer intercept.Recovered(&err)
 	var answers []watch.Answer
+	var order fragmentOrder
+	send := func(a *watch.Answer) error { return w.sendResponse(ctx, a) }
 	for {
 		if answers, err = w.watches.Next(ctx, answers[:0]); err != nil {
 			return err
 		}
 		for i := range answers {
-			if err := w.sendResponse(ctx, &answers[i]); err != nil {
+			if err := order.deliver(&answers[i], send); err != nil {
 				return err
 			}
 		}

@@ -44,7 +44,7 @@ func decodeWatchAnswer(node string, p *internalv1.WatchAnswer) watch.Answer {
 func encodeSpec(spec *watch.Spec) *internalv1.WatchBegin {
 	return &internalv1.WatchBegin{
 		WatchId: spec.ID, Start: spec.Start, End: spec.End, From: uint64(spec.From), PrevKv: spec.PrevKV,
-		NoPut: spec.NoPut, NoDelete: spec.NoDelete, Fragment: spec.Fragment, Progress: spec.Progress,
+		NoPut: spec.NoPut, NoDelete: spec.NoDelete, Fragment: spec.Fragment, Contiguous: spec.Contiguous, Progress: spec.Progress,
 		Resumes: spec.Resumes,
 	}
 }
@@ -53,7 +53,7 @@ func encodeSpec(spec *watch.Spec) *internalv1.WatchBegin {
 func decodeSpec(p *internalv1.WatchBegin) watch.Spec {
 	return watch.Spec{
 		ID: p.GetWatchId(), Start: p.GetStart(), End: p.GetEnd(), From: mvcc.Revision(p.GetFrom()), PrevKV: p.GetPrevKv(),
-		NoPut: p.GetNoPut(), NoDelete: p.GetNoDelete(), Fragment: p.GetFragment(), Progress: p.GetProgress(),
+		NoPut: p.GetNoPut(), NoDelete: p.GetNoDelete(), Fragment: p.GetFragment(), Contiguous: p.GetContiguous(), Progress: p.GetProgress(),
 		Resumes: p.GetResumes(),
 	}
 }

@@ -18,7 +18,9 @@ import (
 // Watches holds one caller's watches, and enforces its permissions and limits. All protocols use it.
 type Watches struct {
 	*watching.Watches
-	exec *Executor
+	// Contiguous sets watch.Spec.Contiguous for the watches that are created afterwards.
+	Contiguous bool
+	exec       *Executor
 }
 
 // NewWatches returns a watch stream, which must be closed. Its background work also stops when ctx is done.
@@ -27,7 +29,7 @@ func (e *Executor) NewWatches(ctx context.Context, cfg watch.StreamConfig) *Watc
 		principal, _ := tenancy.FromContext(ctx)
 		return principal
 	})
-	return &Watches{e.router.watching.NewWatches(ctx, cfg), e}
+	return &Watches{Watches: e.router.watching.NewWatches(ctx, cfg), exec: e}
 }
 
 // Create starts a watch for the principal of ctx. The first response has Created set, and also Canceled and an
@@ -69,9 +71,11 @@ func (w *Watches) CreateOne(ctx context.Context, req *flotillav1.WatchCreate) er
 		Tenant: principal.Tenant, WatchesMax: principal.Limits.WatchesMax, StreamsMax: principal.Limits.WatchStreamsMax,
 		Namespace: route.Namespace,
 	}
+	spec := specOf(req)
+	spec.Contiguous = w.Contiguous
 	return w.Begin(ctx, watching.Place{
 		Shard: route.Shard, Owner: owner, Find: w.exec.finder(principal.Tenant, namespace, route.Namespace),
-	}, specOf(req))
+	}, spec)
 }
 
 // WatchUsage returns the numbers of a tenant's watches and streams on this node. The limits apply separately to

@@ -258,6 +258,7 @@ func (s *Stream) complete(a *Answer) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.charge(a)
+	s.noteFragment(w, a)
 	return true
 }
 

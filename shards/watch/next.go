@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -74,7 +75,7 @@ func (s *Stream) gather(dst []Answer, had int) (_ []Answer, history *watcher, er
 	}
 
 	bytes := 0
-	for len(s.ready) > 0 && len(dst)-had < answersMax && bytes < nextBytesMax {
+	for s.chooseNext() && len(dst)-had < answersMax && bytes < nextBytesMax {
 		w := s.ready[0]
 		if w.readsHistory() && !w.ended && len(dst) > had {
 			break // reading history is slow, so return the available responses first
@@ -97,6 +98,9 @@ func (s *Stream) gather(dst []Answer, had int) (_ []Answer, history *watcher, er
 			w.mayGiveBack, dst[len(dst)-1].incomplete = true, true
 			break
 		}
+		if taken > 0 && (w == s.midRevision || w.contiguous && dst[len(dst)-1].Fragment) {
+			break // Stream.complete must first update midRevision
+		}
 	}
 
 	if len(dst) == had && len(s.ready) == 0 {
@@ -117,7 +121,8 @@ func (s *Stream) takeFrom(w *watcher, dst []Answer) (_ []Answer, bytes int) {
 			s.makeReady(w)
 		}
 	}()
-	if events := w.peek(); len(events) > 0 && s.affords(w, events) {
+	events := w.peek()
+	if events = slices.Clip(events[:s.deliverable(w, events)]); len(events) > 0 && s.affords(w, events) {
 		w.take(events)
 		last := events[len(events)-1].Revision
 		a := s.eventsAnswer(w, events)
@@ -165,6 +170,9 @@ func (s *Stream) readHistory(w *watcher, dst []Answer) []Answer {
 	}
 
 	s.mu.Lock()
+	if n := s.deliverable(w, p.events); n < len(p.events) {
+		p.cut(n)
+	}
 	if w.ended || !s.affords(w, p.events) {
 		s.mu.Unlock()
 		return dst

@@ -258,6 +258,7 @@ func (r *randomReader) begin() {
 		spec = keySpec(fmt.Sprintf("k%d", r.random.IntN(20)))
 	}
 	spec.PrevKV, spec.Fragment = r.random.IntN(3) == 0, r.random.IntN(3) == 0
+	spec.Contiguous = r.random.IntN(2) == 0
 	spec.NoPut, spec.NoDelete = r.random.IntN(6) == 0, r.random.IntN(6) == 0
 	if r.random.IntN(2) == 0 {
 		r.s.mu.Lock()
@@ -341,6 +342,11 @@ func (r *randomReader) note(a *watch.Answer) {
 		r.failure = fmt.Errorf("the events of revision %d are in two answers", a.Events[0].Revision)
 	}
 
+	for id, other := range r.watches {
+		if other != w && other.fragment && other.spec.Contiguous && len(a.Events) > 0 {
+			r.failure = fmt.Errorf("events of watch %d between the fragments of watch %d", a.WatchID, id)
+		}
+	}
 	if a.Fragment && !w.spec.Fragment {
 		r.failure = errors.New("a fragment that nobody asked for")
 	}

@@ -69,6 +69,8 @@ type Stream struct {
 	answers []Answer   // queued responses, returned before any local events
 	ready   []*watcher // watches that have something to deliver, without duplicates
 	all     allProgress
+	// midRevision is the watch with Spec.Contiguous whose last response was a fragment, if any. No other watch is served meanwhile.
+	midRevision *watcher
 	// throttledSmall and throttledLarge hold the watches that wait for cfg.Throttle. The size of a watch's largest pending event
 	// determines which of the two queues it joins.
 	throttledSmall, throttledLarge throttledQueue
@@ -138,7 +140,8 @@ func (s *Stream) Create(hub *Hub, owner Owner, spec Spec) error {
 
 	w := &watcher{
 		stream: s, feed: feed, account: account, id: spec.ID, start: spec.Start, end: spec.End,
-		prevKV: spec.PrevKV, noPut: spec.NoPut, noDelete: spec.NoDelete, fragment: spec.Fragment, progress: spec.Progress,
+		prevKV: spec.PrevKV, noPut: spec.NoPut, noDelete: spec.NoDelete, progress: spec.Progress,
+		fragment: spec.Fragment, contiguous: spec.Contiguous,
 		next: position{revision: spec.From}, seen: max(spec.From, 1) - 1, behind: true,
 	}
 	if w.prevKV {

@@ -21,6 +21,8 @@ type Spec struct {
 	NoPut, NoDelete bool
 	// Fragment allows splitting a revision's events across responses.
 	Fragment bool
+	// Contiguous keeps back the events of the stream's other local watches until a revision's last fragment is delivered.
+	Contiguous bool
 	// Resumes is true if the caller has already seen all revisions before From. If the namespace has not reached those revisions,
 	// its data must have been rolled back. The watch then fails with an *mvcc.CompactedError, which makes the caller start over.
 	Resumes bool
@@ -42,7 +44,7 @@ type watcher struct {
 	account    *account
 	start, end []byte
 
-	prevKV, noPut, noDelete, fragment, progress bool
+	prevKV, noPut, noDelete, fragment, contiguous, progress bool
 
 	// The following fields are guarded by feed.mu.
 	group    *group        // the watch's entry in the feed's index, or nil while the watch is lagging
@@ -243,6 +245,6 @@ func (w *watcher) lost(err error) *Lost {
 	}
 	return &Lost{Namespace: w.feed.namespace, Spec: Spec{
 		ID: w.id, Start: w.start, End: w.end, From: w.resume(), PrevKV: w.prevKV,
-		NoPut: w.noPut, NoDelete: w.noDelete, Fragment: w.fragment, Progress: w.progress,
+		NoPut: w.noPut, NoDelete: w.noDelete, Fragment: w.fragment, Contiguous: w.contiguous, Progress: w.progress,
 	}}
 }

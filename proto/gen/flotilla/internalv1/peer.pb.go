@@ -2447,7 +2447,9 @@ type WatchBegin struct {
 	// If true, sends periodic progress notifications while the watch is idle.
 	Progress bool `protobuf:"varint,11,opt,name=progress,proto3" json:"progress,omitempty"`
 	// True if the client has seen every event before `from`.
-	Resumes       bool `protobuf:"varint,12,opt,name=resumes,proto3" json:"resumes,omitempty"`
+	Resumes bool `protobuf:"varint,12,opt,name=resumes,proto3" json:"resumes,omitempty"`
+	// If true, no other watch's events are sent between the fragments of a revision. Older nodes ignore it.
+	Contiguous    bool `protobuf:"varint,13,opt,name=contiguous,proto3" json:"contiguous,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2562,6 +2564,13 @@ func (x *WatchBegin) GetProgress() bool {
 func (x *WatchBegin) GetResumes() bool {
 	if x != nil {
 		return x.Resumes
+	}
+	return false
+}
+
+func (x *WatchBegin) GetContiguous() bool {
+	if x != nil {
+		return x.Contiguous
 	}
 	return false
 }
@@ -2911,7 +2920,7 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"watchesMax\x12\x1f\n" +
 	"\vstreams_max\x18\x03 \x01(\x04R\n" +
 	"streamsMax\x120\n" +
-	"\x14progress_interval_ms\x18\x04 \x01(\x04R\x12progressIntervalMs\"\xc0\x02\n" +
+	"\x14progress_interval_ms\x18\x04 \x01(\x04R\x12progressIntervalMs\"\xe0\x02\n" +
 	"\n" +
 	"WatchBegin\x12\x19\n" +
 	"\bshard_id\x18\x01 \x01(\x04R\ashardId\x12!\n" +
@@ -2926,7 +2935,10 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"\bfragment\x18\n" +
 	" \x01(\bR\bfragment\x12\x1a\n" +
 	"\bprogress\x18\v \x01(\bR\bprogress\x12\x18\n" +
-	"\aresumes\x18\f \x01(\bR\aresumes\"L\n" +
+	"\aresumes\x18\f \x01(\bR\aresumes\x12\x1e\n" +
+	"\n" +
+	"contiguous\x18\r \x01(\bR\n" +
+	"contiguous\"L\n" +
 	"\rWatchResponse\x12;\n" +
 	"\aanswers\x18\x01 \x03(\v2!.flotilla.internal.v1.WatchAnswerR\aanswers\"\xd4\x02\n" +
 	"\vWatchAnswer\x12\x19\n" +
