@@ -33,8 +33,8 @@ SCHEDULES ?= 100
 REGION_SCHEDULES ?= 12
 # How long `make soak` runs. Resource growth is checked only in runs of 25m or more.
 SOAKTIME ?= 30m
-# The releases, oldest first: two snapshots, 0.2.0 and 0.3.0. `make test-upgrade` upgrades from each.
-RELEASED := 1871503 a75e774 d332e564 7fe61c4a
+# The releases, oldest first: two snapshots, 0.2.0, 0.3.0 and 0.4.0. `make test-upgrade` upgrades from each.
+RELEASED := 1871503 a75e774 d332e564 7fe61c4a b1fd5db8
 LAST_RELEASE := bin/released/$(lastword $(RELEASED))/flotilla
 # The first release of the Terraform provider. Tests upgrade from it, and use it to send values that later releases reject in the plan.
 FIRST_PROVIDER := bin/released/7fe61c4a/terraform-plugins

@@ -82,7 +82,7 @@ from ._watch import Change
 from ._wire import Data, Duration, Fence
 from ._workgroup import AsyncPartition, AsyncWorkGroups, AsyncWorker, WorkGroupInfo
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 __all__ = [
     "AccessError",
