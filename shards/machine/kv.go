@@ -74,6 +74,7 @@ func mutate[R mutation, A proto.Message](
 		m.namespaces.touch(ns)
 	}
 
+	m.meter.Limited = m.limitsWork()
 	var asked asked
 	if req.GetRequestId() != "" {
 		digest := digestOf(id, req.GetRequestId())

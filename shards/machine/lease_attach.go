@@ -91,6 +91,8 @@ func attachedTo(b Batch, name leaseName, l Lease) (a attachment, err error) {
 // endLease removes a lease. It deletes the attached keys and procedure objects in one transaction.
 func (s *scope) endLease(id int64, a attachment) (deleted int, err error) {
 	name := leaseName{s.id, id}
+	s.m.meter.Limited = false // a lease must always be able to end, and LeaseKeysMax bounds the work
+	s.m.meter.Write(leaseKeyBytes)
 	// Remove the lease from memory first. Otherwise, deleting each key would update the lease's key count and rewrite its row.
 	s.m.leases.remove(name)
 	s.ns.leases--

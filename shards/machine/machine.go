@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -53,7 +54,9 @@ type Machine struct {
 	encoded   []byte             // the encoded command, while it is being applied
 	scope     scope              // the scope of that command, if it changes a namespace
 	memory    txMemory
-	inCommand bool // set while a command is being applied; see Interrupted
+	meter     work.Meter // the work of that command
+	entryCost work.Cost  // the work of the entry's finished commands
+	inCommand bool       // set while a command is being applied; see Interrupted
 	// maintained is the namespace that a shard-wide command, such as a purge, is currently working on. Interrupted reports it if
 	// the command fails.
 	maintained tenancy.NamespaceID
@@ -135,7 +138,7 @@ func (m *Machine) Apply(b Batch, index uint64, entry []byte, dst []Result) ([]Re
 		return nil, fmt.Errorf("entry %d after %d was applied", index, m.shard.GetAppliedIndex())
 	}
 	previous := m.shard.GetAppliedIndex()
-	m.shard.AppliedIndex = index
+	m.shard.AppliedIndex, m.entryCost = index, work.Cost{}
 	if len(entry) == 0 {
 		return dst, nil
 	}
@@ -157,7 +160,7 @@ func (m *Machine) Apply(b Batch, index uint64, entry []byte, dst []Result) ([]Re
 		if err != nil {
 			return nil, fmt.Errorf("entry %d: %w", index, err)
 		}
-		m.inCommand, m.maintained = true, 0
+		m.inCommand, m.maintained, m.meter = true, 0, work.Meter{}
 		result, err := m.applyCommand(m.noting(b), raw)
 		if err == nil {
 			err = m.hashCommandEffect(b)
@@ -166,6 +169,7 @@ func (m *Machine) Apply(b Batch, index uint64, entry []byte, dst []Result) ([]Re
 			return nil, fmt.Errorf("entry %d: %w", index, err)
 		}
 		m.inCommand = false
+		m.entryCost.Add(m.meter.Cost)
 		dst = append(dst, result)
 	}
 

@@ -27,6 +27,8 @@ type tx struct {
 	signals []Signal
 	// applied lists the request IDs to record as applied.
 	applied []requestDigest
+	// unitsBefore is the work that the command had done when the transaction began.
+	unitsBefore int
 }
 
 // Signal wakes the calls that wait for a name in a namespace, so that they check their condition again. The name starts with the
@@ -65,7 +67,7 @@ type hanging struct {
 }
 
 func (s *scope) begin() *tx {
-	s.tx = &tx{s: s, kv: mvcc.Begin(s.batch.Namespace(s.id), &s.ns.state, s), token: s.ns.token}
+	s.tx = &tx{s: s, kv: mvcc.Begin(s.batch.Namespace(s.id), &s.ns.state, s), token: s.ns.token, unitsBefore: s.m.meter.Units()}
 	return s.tx
 }
 
@@ -180,8 +182,10 @@ func (t procedureTx) MessagesMax() uint64 { return t.s.messagesMax }
 // Next implements procedure.Tx.
 func (t procedureTx) Next(start, end []byte) (key, value []byte, ok bool) {
 	for key, value := range (procedureRows{t.s.batch, t.s.id, t.id}).Visit(start, end) {
+		t.countRead(len(key) + len(value))
 		return bytes.Clone(key), bytes.Clone(value), true
 	}
+	t.countRead(len(start))
 	return nil, nil, false
 }
 
@@ -236,23 +240,38 @@ func (t *tx) hold(added heldRow) *heldRow {
 // Row implements procedure.Reader.
 func (t procedureTx) Row(key []byte) ([]byte, bool) {
 	row := t.row(key)
+	t.countRead(len(key) + len(row.value))
 	return row.value, row.exists
+}
+
+// overwritten returns a row that is about to be replaced. If this is its first access, the old value is loaded for the storage
+// quota, and counts as read.
+func (t procedureTx) overwritten(key []byte) *heldRow {
+	known := len(t.rows)
+	row := t.row(key)
+	if len(t.rows) > known {
+		t.Meter().ReadBytes += row.stored
+	}
+	return row
 }
 
 // SetRow implements procedure.Tx.
 func (t procedureTx) SetRow(key, value []byte) {
-	row := t.row(key)
+	row := t.overwritten(key)
+	t.countWrite(len(key) + len(value))
 	row.value, row.exists, row.wrote = value, true, true
 }
 
 // AddRow implements procedure.Tx.
 func (t procedureTx) AddRow(key, value []byte) {
+	t.countWrite(len(key) + len(value))
 	t.hold(heldRow{key: t.s.m.memory.key(t.id, key), value: value, exists: true, wrote: true})
 }
 
 // DeleteRow implements procedure.Tx.
 func (t procedureTx) DeleteRow(key []byte) {
-	row := t.row(key)
+	row := t.overwritten(key)
+	t.countWrite(len(key))
 	row.value, row.exists, row.wrote = nil, false, true
 }
 
@@ -263,12 +282,14 @@ func (t procedureTx) Hang(lease int64, name []byte) error {
 	} else if err != nil {
 		procedure.Fail(err)
 	}
+	t.countWrite(len(name))
 	t.hangs = append(t.hangs, hanging{lease: lease, held: heldName{t.id, name}})
 	return nil
 }
 
 // Unhang implements procedure.Tx.
 func (t procedureTx) Unhang(lease int64, name []byte) {
+	t.countWrite(len(name))
 	t.hangs = append(t.hangs, hanging{lease: lease, held: heldName{t.id, name}, gone: true})
 }
 
@@ -290,11 +311,13 @@ func (t procedureTx) SignalSome(name []byte, most int) {
 
 // WakeAt implements procedure.Tx.
 func (t procedureTx) WakeAt(clockMS uint64, name []byte) {
+	t.countWrite(len(name))
 	t.timers = append(t.timers, timer{atMS: clockMS, procedure: t.id, name: name})
 }
 
 // LetSleep implements procedure.Tx.
 func (t procedureTx) LetSleep(clockMS uint64, name []byte) {
+	t.countWrite(len(name))
 	t.timers = append(t.timers, timer{atMS: clockMS, procedure: t.id, name: name, gone: true})
 }
 

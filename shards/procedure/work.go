@@ -1,0 +1,26 @@
+package procedure
+
+import "github.com/flotillakv/flotilla/internal/work"
+
+// Metered is an optional interface of a Tx that counts its work. Each access to a row, timer or lease attachment counts.
+type Metered interface {
+	// Meter returns the meter of the running command.
+	Meter() *work.Meter
+	// Spent returns the units of work that the transaction has used so far.
+	Spent() int
+}
+
+// SliceDone reports whether a transaction has done as much work as one timer may. A loop over stored data checks it after each
+// item, and then sets a timer to continue. It is always false below work.Level.
+func SliceDone(tx Tx) bool {
+	metered, ok := tx.(Metered)
+	return ok && tx.Level() >= work.Level && metered.Spent() >= work.SliceUnits
+}
+
+// Rewrote reports that the transaction has written a stored value of the given size again, such as the body of a returned
+// message. If a request caused this, the bytes count toward its tenant's byte rate.
+func Rewrote(tx Tx, bytes int) {
+	if metered, ok := tx.(Metered); ok {
+		metered.Meter().RewrittenBytes += bytes
+	}
+}
