@@ -32,6 +32,7 @@ func (t *Transaction) Add(req *flotillav1.AddRequest) (*flotillav1.AddResponse, 
 	if err != nil {
 		return nil, err
 	}
+	t.meter.read(req.GetKey(), before.Value)
 	if err := checkPrecondition(req.GetPrecondition(), before); err != nil {
 		return nil, err
 	}

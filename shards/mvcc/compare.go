@@ -25,7 +25,8 @@ func (t *Transaction) holds(c *flotillav1.Compare) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return matches(c, cur), nil
+	t.meter.read(c.GetKey(), cur.Value)
+	return matches(c, cur), t.meter.check()
 }
 
 // compared looks up the key of a comparison. It reads the value only if the comparison needs it.
@@ -45,6 +46,9 @@ func (v view) holdsForRange(c *flotillav1.Compare) (bool, error) {
 		return holds, nil
 	}
 	err := v.walk(start, end, v.revision, false, func(_ []byte, cur current) (bool, error) {
+		if _, isValue := c.GetTarget().(*flotillav1.Compare_Value); isValue {
+			v.meter.load(cur.Value)
+		}
 		holds = matches(c, cur)
 		return holds, nil
 	})

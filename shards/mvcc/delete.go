@@ -19,6 +19,9 @@ func (t *Transaction) delete(req *flotillav1.DeleteRequest) (*flotillav1.DeleteR
 	if err := d.collect(req); err != nil {
 		return nil, err
 	}
+	if err := t.meter.check(); err != nil {
+		return nil, err
+	}
 	t.set.add(d.writes...)
 	return &flotillav1.DeleteResponse{
 		Revision: uint64(t.view().revision),
@@ -51,6 +54,7 @@ func (d *deletion) collect(req *flotillav1.DeleteRequest) error {
 	if err != nil {
 		return err
 	}
+	v.meter.read(req.GetKey(), cur.Value)
 	if err := checkPrecondition(req.GetPrecondition(), cur); err != nil {
 		return err
 	}
@@ -84,7 +88,9 @@ func (d *deletion) remove(key []byte, cur current) error {
 		return &DuplicateKeyError{}
 	}
 	d.txn.change.removed(key, cur.valueBytes)
-	d.writes = append(d.writes, write{key: key, stored: d.txn.tombstone, leaseFrom: cur.Lease})
+	w := write{key: key, stored: d.txn.tombstone, leaseFrom: cur.Lease}
+	d.txn.meter.write(w)
+	d.writes = append(d.writes, w)
 	if !d.answerKeys {
 		return nil
 	}

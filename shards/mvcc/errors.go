@@ -173,7 +173,16 @@ func (e *TooLargeError) Error() string {
 func (*TooLargeError) Refusal() {}
 
 // Told returns the client-facing error.
-func (e *TooLargeError) Told() refusal.Error { return (*tenancy.TooLargeError)(e).Told() }
+func (e *TooLargeError) Told() refusal.Error {
+	told := (*tenancy.TooLargeError)(e).Told()
+	switch e.Limit {
+	case limitWork:
+		told.Advice = "split the request into several, each with fewer operations, fewer messages or narrower key ranges"
+	case limitWrittenBytes:
+		told.Advice = "split the request into several that each write fewer keys or messages; a value that is kept counts as written"
+	}
+	return told
+}
 
 // DuplicateKeyError means that some path through a transaction writes a key twice.
 type DuplicateKeyError struct{}

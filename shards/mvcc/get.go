@@ -25,6 +25,10 @@ func (v view) get(req *flotillav1.GetRequest) (*flotillav1.GetResponse, error) {
 	if err != nil {
 		return nil, err
 	}
+	v.meter.read(req.GetKey(), cur.Value)
+	if err := v.meter.check(); err != nil {
+		return nil, err
+	}
 	if !cur.exists {
 		return &flotillav1.GetResponse{Revision: uint64(v.revision)}, nil
 	}

@@ -24,11 +24,16 @@ func Put(w Writer, st *State, h Hooks, req *flotillav1.PutRequest) (*flotillav1.
 	if err != nil {
 		return nil, err
 	}
+	cost := meterOf(h)
+	cost.read(key, prev.Value)
 
 	memory := takeScratch()
 	defer memory.release()
 	p, err := planPut(h, req, prev, revision, memory)
 	if err != nil {
+		return nil, err
+	}
+	if err := cost.put(p.write, prev, req.GetIgnoreValue()); err != nil {
 		return nil, err
 	}
 	if err := h.Quota().check(st, p.change); err != nil {
@@ -73,10 +78,9 @@ func replaced(r headReader, req *flotillav1.PutRequest, newest Revision) (curren
 
 // putPlan describes the effects of a put that has not been stored yet.
 type putPlan struct {
-	stored             []byte // the encoded version
-	leaseFrom, leaseTo int64
-	change             counters
-	response           *flotillav1.PutResponse
+	write
+	change   counters
+	response *flotillav1.PutResponse
 }
 
 // planPut computes the effects of a put at revision, given the key's current version prev. The plan does not alias prev's value.
@@ -103,10 +107,8 @@ func planPut(h Hooks, req *flotillav1.PutRequest, prev current, revision Revisio
 	}
 
 	p := putPlan{
-		stored:    memory.encode(next),
-		leaseFrom: prev.Lease,
-		leaseTo:   next.Lease,
-		response:  &flotillav1.PutResponse{Revision: uint64(revision)},
+		write:    write{key: req.GetKey(), stored: memory.encode(next), leaseFrom: prev.Lease, leaseTo: next.Lease},
+		response: &flotillav1.PutResponse{Revision: uint64(revision)},
 	}
 	if prev.exists {
 		p.change.removed(req.GetKey(), prev.valueBytes)

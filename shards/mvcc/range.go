@@ -46,6 +46,9 @@ func (v view) rangeKeys(req *flotillav1.RangeRequest, lim ReadLimits) (*flotilla
 	if err := p.finish(response); err != nil {
 		return nil, err
 	}
+	for _, kv := range p.kvs {
+		v.meter.load(kv.GetValue())
+	}
 	return response, nil
 }
 

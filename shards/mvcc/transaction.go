@@ -16,6 +16,7 @@ type Transaction struct {
 	set       writeSet
 	change    counters
 	budget    budget
+	meter     meter
 	// interrupt cancels long reads. It is nil for a transaction from the log, which must always run to completion.
 	interrupt *interruptCheck
 	// tombstone is an encoded tombstone, shared by all deletions.
@@ -26,7 +27,7 @@ type Transaction struct {
 func Begin(w Writer, st *State, h Hooks) *Transaction {
 	revision := st.Revision + 1
 	return &Transaction{
-		w: w, st: st, hooks: h, revision: revision,
+		w: w, st: st, hooks: h, revision: revision, meter: meterOf(h),
 		set:       writeSet{base: w, revision: revision},
 		tombstone: appendVersion(nil, Version{Tombstone: true}),
 	}
@@ -34,7 +35,7 @@ func Begin(w Writer, st *State, h Hooks) *Transaction {
 
 // view returns the key space including the transaction's writes so far.
 func (t *Transaction) view() view {
-	v := view{r: &t.set, st: t.st, revision: t.st.Revision, budget: &t.budget, interrupt: t.interrupt}
+	v := view{r: &t.set, st: t.st, revision: t.st.Revision, budget: &t.budget, meter: t.meter, interrupt: t.interrupt}
 	if len(t.set.writes) > 0 {
 		v.revision = t.revision
 	}
@@ -80,8 +81,12 @@ func (t *Transaction) put(req *flotillav1.PutRequest) (*flotillav1.PutResponse, 
 	if err != nil {
 		return nil, err
 	}
+	t.meter.read(req.GetKey(), prev.Value)
 	p, err := planPut(t.hooks, req, prev, t.revision, t.set.memory())
 	if err != nil {
+		return nil, err
+	}
+	if err := t.meter.put(p.write, prev, req.GetIgnoreValue()); err != nil {
 		return nil, err
 	}
 	if p.response.PrevKv != nil {
@@ -90,7 +95,7 @@ func (t *Transaction) put(req *flotillav1.PutRequest) (*flotillav1.PutResponse, 
 		}
 	}
 	t.change.add(p.change)
-	t.set.add(write{key: req.GetKey(), stored: p.stored, leaseFrom: p.leaseFrom, leaseTo: p.leaseTo})
+	t.set.add(p.write)
 	return p.response, nil
 }
 
@@ -112,6 +117,7 @@ func (t *Transaction) DeleteKeys(keys [][]byte) (deleted int, err error) {
 		if err != nil {
 			return 0, err
 		}
+		t.meter.read(key, nil)
 		if !cur.exists {
 			continue
 		}

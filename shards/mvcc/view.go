@@ -15,6 +15,7 @@ type view struct {
 	revision Revision
 	// budget limits the cost of reads. nil means unlimited.
 	budget *budget
+	meter  meter
 	// interrupt cancels long reads. It is nil if they cannot be canceled.
 	interrupt *interruptCheck
 }
@@ -71,6 +72,7 @@ type visitFunc func(key []byte, cur current) (more bool, err error)
 // walk visits the keys of [start, end) that exist at a readable revision, in
 // order, and counts each against the budget.
 func (v view) walk(start, end []byte, at Revision, descending bool, visit visitFunc) error {
+	v.meter.read(start, nil)
 	it := v.r.Versions(start, end, at, descending)
 	err := v.each(it, visit)
 	if closeErr := it.Close(); closeErr != nil {
@@ -106,6 +108,9 @@ func (v view) each(it VersionIterator, visit visitFunc) error {
 		more, err := visit(it.Key(), current{
 			Version: version, exists: true, mod: it.Revision(), valueBytes: len(version.Value),
 		})
+		if v.meter.read(it.Key(), nil); err == nil {
+			err = v.meter.check()
+		}
 		if err != nil || !more {
 			return err
 		}

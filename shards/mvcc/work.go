@@ -2,6 +2,12 @@ package mvcc
 
 import "github.com/flotillakv/flotilla/internal/work"
 
+// These are the names of the limits on a request's work.
+const (
+	limitWork         = "request_work_max"
+	limitWrittenBytes = "request_written_bytes_max"
+)
+
 // MeterHooks is an optional interface for Hooks. It makes writes count their work.
 type MeterHooks interface {
 	// Meter returns the meter of the running command.
@@ -14,9 +20,68 @@ func CheckWork(m *work.Meter) error {
 	case !m.Limited:
 		return nil
 	case m.WrittenBytes > work.RequestWrittenBytesMax:
-		return &TooLargeError{Limit: "request_written_bytes_max", Value: uint64(m.WrittenBytes), Max: work.RequestWrittenBytesMax}
+		return &TooLargeError{Limit: limitWrittenBytes, Value: uint64(m.WrittenBytes), Max: work.RequestWrittenBytesMax}
 	case m.Units() > work.RequestUnitsMax:
-		return &TooLargeError{Limit: "request_work_max", Value: uint64(m.Units()), Max: work.RequestUnitsMax}
+		return &TooLargeError{Limit: limitWork, Value: uint64(m.Units()), Max: work.RequestUnitsMax}
 	}
 	return nil
+}
+
+// meter counts a request's work. The zero value counts nothing, and is used outside the state machine.
+type meter struct{ work *work.Meter }
+
+func meterOf(h Hooks) meter {
+	if metered, ok := h.(MeterHooks); ok {
+		return meter{metered.Meter()}
+	}
+	return meter{}
+}
+
+// read counts a lookup, or a key that a scan visits. value is nil if the request does not need it.
+func (m meter) read(key, value []byte) {
+	if m.work != nil {
+		m.work.Read(len(key) + len(value))
+	}
+}
+
+// load counts the value of a key that was already counted without it.
+func (m meter) load(value []byte) {
+	if m.work != nil {
+		m.work.ReadBytes += len(value)
+	}
+}
+
+// write counts the rows of a planned write: the version, the event, and any lease attachments that change.
+func (m meter) write(w write) {
+	if m.work == nil {
+		return
+	}
+	m.work.Write(len(w.key) + len(w.stored))
+	m.work.Write(len(w.key))
+	if w.leaseFrom == w.leaseTo {
+		return
+	}
+	if w.leaseFrom != 0 {
+		m.work.Write(len(w.key))
+	}
+	if w.leaseTo != 0 {
+		m.work.Write(len(w.key))
+	}
+}
+
+// put counts a planned put, and checks the limits.
+func (m meter) put(w write, prev current, keepsValue bool) error {
+	m.write(w)
+	if keepsValue && m.work != nil {
+		m.work.RewrittenBytes += prev.valueBytes
+	}
+	return m.check()
+}
+
+// check is like CheckWork.
+func (m meter) check() error {
+	if m.work == nil {
+		return nil
+	}
+	return CheckWork(m.work)
 }

@@ -48,6 +48,8 @@ type Batch struct {
 	events *pebble.Batch
 	// eventsPut counts the calls to PutEvent.
 	eventsPut int
+	// skipped is the result of Skipped.
+	skipped int
 
 	committed lookups          // iterators over the committed state, opened on first use
 	merged    *pebble.Iterator // for lookups in the committed state merged with the indexed batch
@@ -203,6 +205,11 @@ func (b *Batch) Len() int {
 	}
 	return bytes
 }
+
+// Skipped returns the physical work of the batch's closed scans that logical work does not count: one step for each deleted or
+// superseded row that they passed, and for each KiB of values that was loaded only for its metadata. It depends on caches and
+// compactions, so no result may depend on it.
+func (b *Batch) Skipped() int { return b.skipped }
 
 // Namespace returns a writer for one namespace's keys. It is valid until the batch is closed.
 func (b *Batch) Namespace(ns tenancy.NamespaceID) mvcc.Writer {

@@ -75,6 +75,9 @@ func (b *Batch) openScan(lower, upper []byte) (*pebble.Iterator, error) {
 }
 
 func (b *Batch) closeScan(it *pebble.Iterator) error {
+	stats := it.Stats()
+	b.skipped += max(0, int(stats.InternalStats.PointCount)-stats.ForwardStepCount[pebble.InterfaceCall]-1)
+	it.ResetStats()
 	if b.indexed {
 		return b.idle.put(it)
 	}
