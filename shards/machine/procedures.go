@@ -30,6 +30,9 @@ var procedures = procedure.NewTable(
 // Ops returns the declarations of all operations of all procedures.
 func Ops() []*procedure.Op { return procedures.Ops() }
 
+// Procedures returns all procedures, ordered by ID.
+func Procedures() []*procedure.Procedure { return procedures.Procedures() }
+
 // InternalOp returns the operation of a request that only the server may build, or nil.
 func InternalOp(req proto.Message) *procedure.Op { return procedures.InternalOp(req) }
 

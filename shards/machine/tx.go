@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
@@ -183,14 +184,20 @@ func (t procedureTx) MessagesMax() uint64 { return t.s.messagesMax }
 func (t procedureTx) Next(start, end []byte) (key, value []byte, ok bool) {
 	for key, value := range (procedureRows{t.s.batch, t.s.id, t.id}).Visit(start, end) {
 		t.countRead(len(key) + len(value))
-		return bytes.Clone(key), bytes.Clone(value), true
+		value = bytes.Clone(value)
+		// The caller usually deletes the row next. Holding it saves a lookup, but changes the order in which rows are stored.
+		if full := t.s.m.memory.key(t.id, key); t.Level() >= work.Level && t.find(full) == nil {
+			t.hold(heldRow{key: full, value: value, existed: true, exists: true, stored: len(value)})
+		}
+		return bytes.Clone(key), value, true
 	}
 	t.countRead(len(start))
 	return nil, nil, false
 }
 
-// row returns a row as the transaction sees it, and reads it from storage on first access.
-func (t procedureTx) row(key []byte) *heldRow {
+// row returns a row as the transaction sees it, and reads it from storage on first access. If the caller is about to replace the
+// row, only the size of the stored value is kept, for the storage quota. Loading it still counts as work.
+func (t procedureTx) row(key []byte, replace bool) *heldRow {
 	full := t.s.m.memory.key(t.id, key)
 	if row := t.find(full); row != nil {
 		return row
@@ -198,6 +205,10 @@ func (t procedureTx) row(key []byte) *heldRow {
 	value, ok, err := t.s.batch.Row(TableProcedures, t.s.id, full)
 	if err != nil {
 		procedure.Fail(fmt.Errorf("read a row of a procedure: %w", err))
+	}
+	if replace {
+		t.Meter().ReadBytes += len(value)
+		return t.hold(heldRow{key: full, existed: ok, stored: len(value)})
 	}
 	return t.hold(heldRow{key: full, value: bytes.Clone(value), existed: ok, exists: ok, stored: len(value)})
 }
@@ -239,25 +250,24 @@ func (t *tx) hold(added heldRow) *heldRow {
 
 // Row implements procedure.Reader.
 func (t procedureTx) Row(key []byte) ([]byte, bool) {
-	row := t.row(key)
+	row := t.row(key, false)
 	t.countRead(len(key) + len(row.value))
 	return row.value, row.exists
 }
 
-// overwritten returns a row that is about to be replaced. If this is its first access, the old value is loaded for the storage
-// quota, and counts as read.
-func (t procedureTx) overwritten(key []byte) *heldRow {
-	known := len(t.rows)
-	row := t.row(key)
-	if len(t.rows) > known {
-		t.Meter().ReadBytes += row.stored
+// HasRow serves procedure.HasRow.
+func (t procedureTx) HasRow(key []byte) bool {
+	t.countRead(len(key))
+	if row := t.find(t.s.m.memory.key(t.id, key)); row != nil {
+		return row.exists
 	}
-	return row
+	_, ok := procedureRows{t.s.batch, t.s.id, t.id}.Row(key)
+	return ok
 }
 
 // SetRow implements procedure.Tx.
 func (t procedureTx) SetRow(key, value []byte) {
-	row := t.overwritten(key)
+	row := t.row(key, true)
 	t.countWrite(len(key) + len(value))
 	row.value, row.exists, row.wrote = value, true, true
 }
@@ -270,7 +280,7 @@ func (t procedureTx) AddRow(key, value []byte) {
 
 // DeleteRow implements procedure.Tx.
 func (t procedureTx) DeleteRow(key []byte) {
-	row := t.overwritten(key)
+	row := t.row(key, true)
 	t.countWrite(len(key))
 	row.value, row.exists, row.wrote = nil, false, true
 }

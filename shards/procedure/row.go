@@ -70,6 +70,17 @@ func ReadRow[T any, M record[T]](rows Reader, key []byte) M {
 	return DecodeRow[T, M](row)
 }
 
+// HasRow reports whether a row exists. Unlike Reader.Row, it does not add the row to a transaction's access order, so an operation
+// may look for a new kind of row at every feature level. That matters because a namespace can move to a shard whose level is
+// about to be raised.
+func HasRow(rows Reader, key []byte) bool {
+	if tx, ok := rows.(interface{ HasRow(key []byte) bool }); ok {
+		return tx.HasRow(key)
+	}
+	_, ok := rows.Row(key)
+	return ok
+}
+
 // OrNew returns message, or an empty message if it is nil.
 func OrNew[T any](message *T) *T {
 	if message == nil {

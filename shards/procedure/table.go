@@ -32,13 +32,29 @@ type Procedure struct {
 	// Fence returns mvcc.ErrFencingTokenStale if the fence is no longer valid or belongs to another procedure. No two
 	// procedures issue the same token.
 	Fence func(rows Reader, f *flotillav1.Fence) error
-	// LeaseEnded is called for each name that is attached to a lease, in the commit that ends the lease.
+	// LeaseEnded is called for each name that is attached to a lease, in the commit that ends the lease. That commit cannot be
+	// rejected, so once it has spent InlineUnits, each call may access only a few small rows.
 	LeaseEnded func(tx Tx, name []byte)
 	// Wake is called for each timer once it is due, in a commit of its own.
 	Wake func(tx Tx, name []byte)
+	// Timers names each kind of timer that the procedure sets. Tests fail if it sets another kind, or if a kind has no case in
+	// tests/worstcase.
+	Timers map[byte]string
+	// TimerKind returns the kind of the timer with the given name. If it is nil, the kind is the name's first byte.
+	TimerKind func(name []byte) byte
 	// Rewind holds the functions that are called when a namespace is rewound to an earlier time. It is nil if the procedure
 	// needs no special handling, because all the tokens that it issues are attached to leases.
 	Rewind *Rewind
+}
+
+// DescribeTimer returns the entry of Timers for the timer with the given name, or false if its kind is not declared.
+func (p *Procedure) DescribeTimer(name []byte) (kind string, ok bool) {
+	number := name[0]
+	if p.TimerKind != nil {
+		number = p.TimerKind(name)
+	}
+	kind, ok = p.Timers[number]
+	return kind, ok
 }
 
 // Rewind holds the functions that a procedure needs when a namespace is rewound to an earlier time. They prevent tokens, receipts

@@ -56,7 +56,8 @@ type Tx interface {
 	// DeleteRow removes a row if it exists.
 	DeleteRow(key []byte)
 	// Next returns the first row in [start, end), or false if there is none. It does not see the writes of the current
-	// transaction. It takes constant time, unless many rows just after start were deleted. The caller owns the returned bytes.
+	// transaction. It takes constant time, unless many rows just after start were deleted. The caller owns the key, but must not
+	// modify the value.
 	Next(start, end []byte) (key, value []byte, ok bool)
 	// Of returns the same transaction, scoped to another procedure's rows.
 	Of(procedure byte) Tx

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
@@ -58,6 +59,8 @@ type Namespace struct {
 	Barred string
 	// OldLevel is the shard's feature level, or 0 for the newest.
 	OldLevel uint32
+	// Overhead is added to the work of each transaction. A high value makes every slice as small as possible.
+	Overhead int
 
 	// first is the Namespace of the procedure under test. It holds the clock, the token counter and the stored responses,
 	// which all procedures share. others holds the Namespaces of the procedures that it depends on.
@@ -71,6 +74,7 @@ type Namespace struct {
 	// stored is a copy of the rows from before the current command. undo holds the functions that revert the command's changes.
 	stored map[string][]byte
 	undo   []func()
+	meter  work.Meter
 }
 
 // New returns an empty namespace for a procedure and its dependencies.
@@ -101,8 +105,15 @@ func (n *Namespace) Next(start, end []byte) (key, value []byte, ok bool) {
 			first, ok = k, true
 		}
 	}
+	n.Meter().Read(len(first) + len(n.stored[first]))
 	return []byte(first), bytes.Clone(n.stored[first]), ok
 }
+
+// Meter implements procedure.Metered. It holds the work of the last request, timer or end of a lease.
+func (n *Namespace) Meter() *work.Meter { return &n.first.meter }
+
+// Spent implements procedure.Metered.
+func (n *Namespace) Spent() int { return n.first.Overhead + n.Meter().Units() }
 
 // Of implements procedure.Tx.
 func (n *Namespace) Of(id byte) procedure.Tx { return n.of(id) }
@@ -140,6 +151,7 @@ func (n *Namespace) SignalSome(name []byte, most int) {
 
 // begin resets the per-command state and takes a snapshot of the rows.
 func (n *Namespace) begin() {
+	n.first.meter = work.Meter{}
 	for _, one := range n.all() {
 		one.undo, one.Reads, one.stored = nil, 0, maps.Clone(one.Rows)
 	}
@@ -149,6 +161,7 @@ func (n *Namespace) begin() {
 func (n *Namespace) Row(key []byte) ([]byte, bool) {
 	n.Reads++
 	value, ok := n.Rows[string(key)]
+	n.Meter().Read(len(key) + len(value))
 	return value, ok
 }
 
@@ -167,6 +180,7 @@ func (n *Namespace) Visit(start, end []byte) iter.Seq2[[]byte, []byte] {
 // SetRow implements procedure.Tx.
 func (n *Namespace) SetRow(key, value []byte) {
 	keep(n, n.Rows, string(key))
+	n.Meter().Write(len(key) + len(value))
 	n.Rows[string(key)] = value
 }
 
@@ -181,6 +195,7 @@ func (n *Namespace) AddRow(key, value []byte) {
 // DeleteRow implements procedure.Tx.
 func (n *Namespace) DeleteRow(key []byte) {
 	keep(n, n.Rows, string(key))
+	n.Meter().Write(len(key))
 	delete(n.Rows, string(key))
 }
 
@@ -223,6 +238,10 @@ func (n *Namespace) WakeOn(timeMS uint64, name []byte) {
 }
 
 func (n *Namespace) set(t Timer) {
+	if _, ok := n.procedure.DescribeTimer([]byte(t.Name)); !ok && n.procedure.Timers != nil {
+		procedure.Fail(fmt.Errorf("%w: the kind of timer %q is missing from Procedure.Timers", procedure.ErrBadRow, t.Name))
+	}
+	n.Meter().Write(len(t.Name))
 	keep(n, n.Timers, t)
 	n.Timers[t] = true
 }
@@ -238,6 +257,7 @@ func (n *Namespace) LetSleepOn(timeMS uint64, name []byte) {
 }
 
 func (n *Namespace) unset(t Timer) {
+	n.Meter().Write(len(t.Name))
 	keep(n, n.Timers, t)
 	delete(n.Timers, t)
 }
@@ -321,9 +341,9 @@ func (n *Namespace) rows(id byte) procedure.Rows { return n.of(id) }
 func (n *Namespace) EndLease(t T, lease int64) {
 	t.Helper()
 	n.Signals, n.Told = nil, 0
+	n.begin()
 	for _, name := range slices.Sorted(maps.Keys(n.Hung)) {
 		if n.Hung[name] == lease {
-			n.begin()
 			n.Unhang(lease, []byte(name))
 			n.procedure.LeaseEnded(n, []byte(name))
 		}
@@ -336,12 +356,12 @@ func (n *Namespace) Pass(t T, clockMS uint64) {
 	n.Signals, n.Told = nil, 0
 	n.Clock += clockMS
 	n.Time += clockMS
-	for n.wake(t) {
+	for n.FireTimer(t) {
 	}
 }
 
-// wake fires the earliest timer that is due. It returns false if no timer is due.
-func (n *Namespace) wake(t T) bool {
+// FireTimer fires the earliest timer that is due. It returns false if no timer is due.
+func (n *Namespace) FireTimer(t T) bool {
 	t.Helper()
 	var whose *Namespace
 	var due Timer
