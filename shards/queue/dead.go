@@ -99,7 +99,7 @@ func redrive(tx procedure.Tx, req *flotillav1.RedriveMessagesRequest) (*flotilla
 	limit, bytes, left, gone := cmp.Or(int(req.GetLimit()), batchMax), 0, 0, 0
 	for int(response.GetMoved())+left+gone < limit && bytes < answerBytesMax {
 		l := dead.front()
-		if l == nil {
+		if l == nil || int(response.GetMoved())+left+gone > 0 && procedure.HasSpent(tx, batchUnits) {
 			break
 		}
 		m := dead.readMessage(dead.messageKey(l.id, l.next()))

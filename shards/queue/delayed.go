@@ -8,10 +8,6 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// wakesMax limits how many messages or other rows are processed each time that a timer fires. The limit is needed because the
-// shard applies no other commands in the meantime.
-const wakesMax = 256
-
 // levelCalendarDelays is the feature level from which delays use the wall clock. At earlier levels, delays use the shard clock,
 // so an outage makes them longer.
 const levelCalendarDelays = 9
@@ -64,10 +60,12 @@ func (q *queue) delay(m *internalv1.QueueMessage, when moment) {
 	if m.LatestMs = when.latestMS; when.latestMS != 0 {
 		q.tx.WakeAt(when.latestMS, q.latestTimer(when.ms, m))
 	}
-	procedure.WriteRow(q.tx, q.delayedKey(when, m.GetMessage().GetId()), m)
+	q.writeMessage(q.delayedKey(when, m.GetMessage().GetId()), m)
 	q.Delayed++
 	if first := q.delayedWake(when.calendar); *first == 0 || when.ms < *first {
 		q.wakeForDelayed(when)
+	} else if from := q.delayedFrom(when.calendar); when.ms == *first { // the wall clock may have been set back during a release
+		*from = min(*from, m.GetMessage().GetId())
 	}
 }
 
@@ -80,6 +78,14 @@ func (q *queue) delayedWake(calendar bool) *uint64 {
 	return &q.DelayedWakeMs
 }
 
+// delayedFrom is like delayedWake, for the message ID at which that check starts.
+func (q *queue) delayedFrom(calendar bool) *uint64 {
+	if calendar {
+		return &q.MomentFromId
+	}
+	return &q.DelayedFromId
+}
+
 // wakeForDelayed schedules the next check for due messages. A time of 0 cancels the check.
 func (q *queue) wakeForDelayed(when moment) {
 	wake := q.delayedWake(when.calendar)
@@ -90,6 +96,9 @@ func (q *queue) wakeForDelayed(when moment) {
 	if *wake != 0 {
 		sleep(*wake, name)
 	}
+	if *wake != when.ms {
+		*q.delayedFrom(when.calendar) = 0
+	}
 	if *wake = when.ms; when.ms != 0 {
 		set(when.ms, name)
 	}
@@ -99,6 +108,9 @@ func (q *queue) wakeForDelayed(when moment) {
 func (q *queue) wakeDelayed(calendar bool) {
 	wake := q.delayedWake(calendar)
 	if *wake == 0 || *wake > q.now(calendar) { // the timer is obsolete, because the check was rescheduled
+		if *wake != 0 && q.limitsWork() { // or it continues a release, and the wall clock was set back
+			q.wakeForDelayed(moment{ms: *wake, calendar: calendar})
+		}
 		return
 	}
 	if before := q.tx.ClockMS() + q.orderedDelayMS(); calendar && q.GetSettings().GetFifo() && q.delaysUntil(before) {
@@ -107,8 +119,8 @@ func (q *queue) wakeDelayed(calendar bool) {
 		// order.
 		q.tx.LetSleep(q.GetDelayedWakeMs(), q.timer(timerDelayed, 0))
 		q.release(false, before)
-		if q.delaysUntil(before) { // more than wakesMax were due, so continue in another timer
-			q.wakeForDelayed(moment{ms: *wake, calendar: true})
+		if q.delaysUntil(before) {
+			q.continueRelease(moment{ms: *wake, calendar: true}, q.GetMomentFromId())
 			return
 		}
 	}
@@ -120,13 +132,13 @@ func (q *queue) delaysUntil(clockMS uint64) bool {
 	return q.GetDelayedWakeMs() != 0 && q.GetDelayedWakeMs() <= clockMS
 }
 
-// release moves up to wakesMax messages that are due by untilMS into their lanes.
+// release moves a slice of the messages that are due by untilMS into their lanes.
 func (q *queue) release(calendar bool, untilMS uint64) {
 	wake := q.delayedWake(calendar)
 	// Start reading at the earliest due time instead of at the start of the key range. This skips the tombstones that previously
 	// released messages have left in the store.
-	from := q.delayedKey(moment{ms: *wake, calendar: calendar}, 0)
-	*wake = 0
+	from := q.delayedKey(moment{ms: *wake, calendar: calendar}, *q.delayedFrom(calendar))
+	*wake, *q.delayedFrom(calendar) = 0, 0
 	q.change()
 	end := q.delayedKey(moment{ms: math.MaxUint64, calendar: calendar}, math.MaxUint64)
 	for looked := 0; ; looked++ {
@@ -135,13 +147,32 @@ func (q *queue) release(calendar bool, untilMS uint64) {
 			return
 		}
 		due := binary.BigEndian.Uint64(key[len(key)-16:])
-		if due > untilMS || looked == wakesMax {
+		if due > untilMS {
 			q.wakeForDelayed(moment{ms: due, calendar: calendar})
 			return
 		}
-		q.releaseOne(key, due, procedure.DecodeRow[internalv1.QueueMessage](value))
+		if q.sliceDone(looked, looked == legacyItemsMax) {
+			q.continueRelease(moment{ms: due, calendar: calendar}, binary.BigEndian.Uint64(key[len(key)-8:]))
+			return
+		}
+		q.releaseOne(key, due, q.decodeMessage(value))
 		from = append(key, 0)
 	}
+}
+
+// continueRelease sets a timer that continues a release at the message with the given due time and ID. The timer uses the shard
+// clock, so that it fires at once even if the wall clock is set back.
+func (q *queue) continueRelease(due moment, id uint64) {
+	if !q.limitsWork() {
+		q.wakeForDelayed(due)
+		return
+	}
+	*q.delayedWake(due.calendar), *q.delayedFrom(due.calendar) = due.ms, id
+	kind := byte(timerDelayed)
+	if due.calendar {
+		kind = timerMoments
+	}
+	q.tx.WakeAt(q.tx.ClockMS(), q.timer(kind, 0))
 }
 
 // releaseOne moves the delayed message at key into its lane, or drops it if it has expired.
@@ -173,10 +204,23 @@ func (q *queue) latestTimer(dueMS uint64, m *internalv1.QueueMessage) []byte {
 func (q *queue) wakeLatest(about []byte) {
 	due := binary.BigEndian.Uint64(about)
 	key := q.delayedKey(moment{ms: due, calendar: true}, binary.BigEndian.Uint64(about[8:]))
-	if m := procedure.ReadRow[internalv1.QueueMessage](q.tx, key); m != nil {
-		q.change()
-		q.releaseOne(key, due, m)
+	// If the message is also due by the wall clock, the release is merely behind. Continuing it keeps the order, and is much
+	// cheaper than one timer per message.
+	behind := q.limitsWork() && due <= q.tx.TimeMS() && q.GetMomentWakeMs() != 0 && q.GetMomentWakeMs() <= due
+	if behind {
+		q.wakeDelayed(true)
 	}
+	row, ok := q.tx.Row(key)
+	if !ok {
+		return
+	}
+	m := q.decodeMessage(row)
+	if behind && q.GetSettings().GetFifo() {
+		q.tx.WakeAt(m.GetLatestMs(), q.latestTimer(due, m))
+		return
+	}
+	q.change()
+	q.releaseOne(key, due, m)
 }
 
 // keepFrom recalculates the end of a message's retention period, so that the period starts at the message's due time on the wall

@@ -20,6 +20,12 @@
 // A returned message is rewritten to a second sequence in its lane, which is served first. Messages are therefore
 // never inserted between others, except for the few in a run (run.go).
 //
+// # Bounded work
+//
+// Timers work in slices (work.go). Each slice handles at least one item, stores where it stopped, and sets a timer for the rest.
+// The end of a lease (lease.go) and a batch of acknowledgments (settle.go) invalidate all their receipts at once, but may leave
+// the messages to a timer.
+//
 // # Push targets
 //
 // A push target (push_target.go) is a consumer that the nodes run (gateway/internal/push). All decisions about it are
@@ -50,6 +56,6 @@
 //     costs a few hundred bytes and no goroutine. A send signals the queue (queue.go) and wakes one receiver per
 //     new message. The gateway then repeats steps 2 to 6 for each.
 //  8. The worker's acknowledgment follows the same path to settle.go, which deletes the message, and the delivery
-//     once it is empty. If the visibility timeout or lease expires first (timer.go, settle.go), the message
+//     once it is empty. If the visibility timeout or lease expires first (timer.go, lease.go), the message
 //     returns to its lane or moves to the dead-letter queue (dead.go).
 package queue

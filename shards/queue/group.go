@@ -168,11 +168,11 @@ func (q *queue) relist() {
 	q.tx.WakeAt(q.tx.ClockMS(), q.laneTimer(timerLanes, laneID{}))
 }
 
-// wakeLanes updates the ring membership of up to wakesMax lanes, starting with the lane that has the given ID. It sets a timer to
+// wakeLanes updates the ring membership of a slice of the lanes, starting with the lane that has the given ID. It sets a timer to
 // process the remaining lanes.
 func (q *queue) wakeLanes(from laneID) {
 	q.change()
-	for range wakesMax {
+	for looked := 0; !q.sliceDone(looked, looked == legacyItemsMax); looked++ {
 		l := q.laneFrom(from)
 		if l == nil {
 			return

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"pgregory.net/rapid"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -24,6 +25,7 @@ func TestNothingOvertakesWhileClocksAreSet(t *testing.T) {
 			settings.DeliveriesMax, settings.DeadLetterQueue = 3, "dead"
 		}
 		n := newNamespace(r, settings)
+		n.Overhead = rapid.SampledFrom([]int{0, work.EntryUnits}).Draw(r, "overhead")
 		n.Time = 10_000_000
 		line := make(map[string][]uint64) // the unfinished messages of each group
 		var held []*flotillav1.Message

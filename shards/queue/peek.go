@@ -83,7 +83,7 @@ func (q *queue) delayedMessages(rows procedure.Rows, skip int) iter.Seq[*flotill
 		if first.ms == 0 {
 			return
 		}
-		for key, value := range rows.Visit(q.delayedKey(first, 0), q.key(momentRows+1, 0)) {
+		for key, value := range rows.Visit(q.delayedKey(first, q.GetMomentFromId()), q.key(momentRows+1, 0)) {
 			if skip > 0 {
 				skip--
 				continue

@@ -71,6 +71,7 @@ func Procedure() *procedure.Procedure {
 		LeaseEnded: leaseEnded,
 		Rewind:     &procedure.Rewind{Issued: issued, Reconcile: reconcile, CoversHeld: true},
 		Wake:       wake,
+		Timers:     timerKinds(),
 	}
 }
 

@@ -63,12 +63,9 @@ func purge(tx procedure.Tx, req *flotillav1.PurgeQueueRequest) (*flotillav1.Purg
 	return response, nil
 }
 
-// removalsMax limits the rows that one timer deletes.
-const removalsMax = 512
-
-// remove deletes up to removalsMax rows of a purged generation, and sets a timer for the rest.
+// remove deletes a slice of the rows of a purged generation, and sets a timer for the rest.
 func remove(tx procedure.Tx, name string, life uint64) {
-	q := &queue{tx: tx, name: name, QueueState: &internalv1.QueueState{Life: life}}
+	q := generation(tx, name, life)
 	progress := procedure.NumberedKey(removalRows, name, life, 0)
 	from, ok := tx.Row(progress)
 	if !ok {
@@ -78,7 +75,7 @@ func remove(tx procedure.Tx, name string, life uint64) {
 		from = procedure.NumberedKey(contentRows, name, life, 0)
 	}
 	contents, end := procedure.NumberedKey(contentRows, name, life, 0), procedure.NumberedKey(contentRows, name, life+1, 0)
-	for range removalsMax {
+	for looked := 0; !q.sliceDone(looked, looked == legacyRemovalsMax); looked++ {
 		key, value, ok := tx.Next(from, end)
 		if !ok {
 			tx.DeleteRow(progress)
@@ -97,15 +94,15 @@ func remove(tx procedure.Tx, name string, life uint64) {
 func (q *queue) removed(kind byte, name, value []byte) {
 	switch kind {
 	case messageRows, delayedRows, momentRows:
-		m := procedure.DecodeRow[internalv1.QueueMessage](value)
+		m := q.decodeMessage(value)
 		if m.GetLatestMs() != 0 {
 			q.tx.LetSleep(m.GetLatestMs(), q.latestTimer(binary.BigEndian.Uint64(name), m))
 		}
 		q.notifyOwner(m)
 	case deliveryRows:
-		d := &delivery{binary.BigEndian.Uint64(name), procedure.DecodeRow[internalv1.QueueDelivery](value)}
+		d := q.decodeDelivery(binary.BigEndian.Uint64(name), value)
 		q.tx.LetSleep(d.GetWakeMs(), q.timer(timerVisibility, d.number))
-		if d.GetLease() != 0 {
+		if d.GetLease() != 0 && !q.orphaned(d) {
 			q.tx.Unhang(d.GetLease(), q.timer(0, d.number)[1:])
 		}
 	case groupRows:

@@ -1,5 +1,7 @@
 package queue
 
+import "github.com/flotillakv/flotilla/shards/procedure"
+
 // probeLanesMax is how many lanes of each ring are searched for a message that has never been delivered (Q2). Lanes move to
 // the end of their ring when they are served, so later probes reach the remaining lanes.
 const probeLanesMax = 32
@@ -14,6 +16,9 @@ const probeSearchesMax = 4
 func (q *queue) probeLane() (oldest *lane) {
 	var oldestMS uint64
 	for _, r := range q.GetRings() {
+		if oldest != nil && procedure.HasSpent(q.tx, batchUnits) {
+			break
+		}
 		first := q.lane(laneID{r.GetPriority(), r.GetFirst()[len(link):]})
 		head := q.readMessage(q.messageKey(first.id, first.next()))
 		if head.GetRetries() == nil {

@@ -22,12 +22,15 @@ const (
 )
 
 // PushWeight returns how much of a sender's capacity a message uses: 1, plus 1 for each 16 KiB.
-func PushWeight(m *flotillav1.Message) int {
+func PushWeight(m *flotillav1.Message) int { return 1 + contentBytes(m)/pushWeightBytes }
+
+// contentBytes returns the size of a message's body and attributes.
+func contentBytes(m *flotillav1.Message) int {
 	size := len(m.GetBody())
 	for name, value := range m.GetAttributes() { //tidy:order because only the sum counts
 		size += len(name) + len(value)
 	}
-	return 1 + size/pushWeightBytes
+	return size
 }
 
 func checkSyncPush(req *internalv1.SyncPushRequest) error {
@@ -117,7 +120,7 @@ func (q *queue) receivePushed(req *internalv1.SyncPushRequest) (*internalv1.Sync
 
 	d := &delivery{q.tx.NextToken(), &internalv1.QueueDelivery{WakeMs: q.tx.ClockMS() + q.pushVisibilityMS()}}
 	capacity, size := int(req.GetWeightMax()), 0
-	for looked := 0; len(d.GetMessages()) < limit && size < answerBytesMax && q.buried < buriedBytesMax && looked < limit+wakesMax; looked++ {
+	for looked := 0; len(d.GetMessages()) < limit && size < answerBytesMax && !q.receiveDone(looked, limit); looked++ {
 		l := q.front()
 		if l == nil {
 			break

@@ -33,6 +33,8 @@ type queue struct {
 	changed bool
 	// large is true if the send request allows large messages (SendMessagesRequest.large).
 	large bool
+	// sending is true if the request contains the messages that the operation stores.
+	sending bool
 	// trusted is true if the messages are sent by another procedure, such as a schedule, instead of by a client.
 	trusted bool
 	// arrived is the number of messages that became available during this operation.
@@ -65,6 +67,7 @@ func (s *session) open(name string) *queue {
 		}
 	}
 	q := openQueue(s.tx, name)
+	procedure.Charge(s.tx, len(q.GetRings())/ringsPerUnit)
 	q.tx, q.others, q.allowed = s.tx, s, q.capacityBefore()
 	s.queues = append(s.queues, q)
 	return q

@@ -75,7 +75,7 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 
 	var l *lane
 	run := 0 // the number of messages from lane l in this delivery
-	for looked := 0; len(d.GetMessages()) < limit && bytes < answerBytesMax && q.buried < buriedBytesMax && looked < limit+wakesMax; looked++ {
+	for looked := 0; len(d.GetMessages()) < limit && bytes < answerBytesMax && !q.receiveDone(looked, limit); looked++ {
 		if !how.runs || !q.runsOn(l, run) {
 			l, run = q.front(), 0
 		}
@@ -100,10 +100,6 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 
 // A manner holds the options of a receive. See ReceiveMessagesRequest.
 type manner struct{ runs, dated, sqs bool }
-
-// buriedBytesMax limits the total size of the messages that one receive moves to the dead-letter queue, because other commands
-// wait meanwhile.
-const buriedBytesMax = 8 << 20
 
 // deliver adds the first message of a lane to a delivery. If that message has expired or has used up its deliveries, deliver
 // removes it from the lane and returns nil. It also returns nil if the lane's group is at its limit.
@@ -206,7 +202,7 @@ func recall(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest, kept *floti
 	response := &flotillav1.ReceiveMessagesResponse{}
 	q := openQueue(tx, req.GetQueue())
 	number, _, _ := ofReceipt(kept.GetMessages()[0].GetReceipt())
-	for _, given := range procedure.ReadRow[internalv1.QueueDelivery](tx, q.deliveryKey(number)).GetMessages() {
+	for _, given := range q.receipted(number) {
 		m := q.readMessage(q.messageKey(laneID{given.GetPriority(), given.GetGroup()}, given.GetPlace()))
 		response.Messages = append(response.Messages, deliveredMessage(m, number, given))
 	}

@@ -57,7 +57,7 @@ func (q *queue) wakeRecount() {
 	c := procedure.OrNew(procedure.ReadRow[internalv1.QueueDelivered](q.tx, q.recountKey()))
 	l := q.lane(laneID{c.GetPriority(), c.GetGroup()})
 	for looked, bytes := 0, 0; !q.GetRecounted(); looked++ {
-		if looked == wakesMax || bytes >= answerBytesMax {
+		if q.sliceDone(looked, looked == legacyItemsMax || bytes >= answerBytesMax) {
 			procedure.WriteRow(q.tx, q.recountKey(), c)
 			q.tx.WakeAt(q.tx.ClockMS()+recountPauseMS, q.timer(timerRecount, 0))
 			return

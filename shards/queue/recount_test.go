@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -112,6 +113,7 @@ func TestManyLanesAreCountedInSteps(t *testing.T) {
 func TestBusyLanesAreCounted(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)
+	n.Overhead = work.SliceUnits * 3 / 4 // the recount needs several steps
 	n.miscount(&flotillav1.QueueSettings{Visibility: durationpb.New(12 * time.Hour)}, "", "", "")
 	n.send(make([]*flotillav1.NewMessage, 1000)...)
 	var held []*flotillav1.Message

@@ -21,10 +21,11 @@ func issued(rows procedure.Reader, key []byte) (numbers []uint64, skipTo []byte)
 	if rest[0] < deliveryRows {
 		return nil, append(procedure.NumberedKey(contentRows, name, life, 1), deliveryRows)
 	}
-	if rest[0] > deliveryRows || openQueue(rows, name).GetLife() != life {
+	q := openQueue(rows, name)
+	if rest[0] > deliveryRows || q.GetLife() != life {
 		return nil, procedure.NumberedKey(contentRows, name, life+1, 0)
 	}
-	for _, given := range procedure.ReadRow[internalv1.QueueDelivery](rows, key).GetMessages() {
+	for _, given := range q.receipted(binary.BigEndian.Uint64(rest[1:])) {
 		numbers = append(numbers, uint64(given.GetNumber()))
 	}
 	return numbers, nil

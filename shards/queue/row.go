@@ -27,6 +27,8 @@ import (
 //	    7 | group                                        -> internal.v1.QueueRoom, while the group's token bucket is not full
 //	    9                                                -> internal.v1.QueueDelivered, during a recount: the position reached
 //	                                                        in a lane, and the number of in-flight messages before it
+//	    10                                               -> the first orphaned delivery (8 B), if there is one: see lease.go
+//	    10 | delivery (8 B)                              -> nothing; marks the delivery as orphaned
 //
 // The names of timers and lease attachments also include the generation (life). Groups are UTF-8, like queue names.
 const (
@@ -47,6 +49,7 @@ const (
 	groupRows    = 7
 	uniqueRows   = 8
 	recountRows  = 9
+	orphanRows   = 10 // above deliveryRows, because a purge needs these rows to delete a delivery
 )
 
 func stateKey(name string) []byte { return append([]byte{stateRows}, name...) }
@@ -86,13 +89,19 @@ func (q *queue) uniqueKey(key string) []byte { return append(q.key(uniqueRows, l
 
 func (q *queue) recountKey() []byte { return q.key(recountRows, 0) }
 
+func (q *queue) firstOrphanKey() []byte { return q.key(orphanRows, 0) }
+
+func (q *queue) orphanKey(number uint64) []byte {
+	return binary.BigEndian.AppendUint64(q.key(orphanRows, 8), number)
+}
+
 var errMessageMissing = fmt.Errorf("%w: a message is missing", procedure.ErrBadRow)
 
 // readMessage reads a message that must exist. It calls procedure.Fail otherwise.
 func (q *queue) readMessage(key []byte) *internalv1.QueueMessage {
-	m := procedure.ReadRow[internalv1.QueueMessage](q.rows, key)
-	if m == nil {
+	row, ok := q.rows.Row(key)
+	if !ok {
 		procedure.Fail(errMessageMissing)
 	}
-	return m
+	return q.decodeMessage(row)
 }

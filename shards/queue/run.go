@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
 // A run is a sequence of messages from one group of a FIFO queue that are delivered together to one receiver. The receiver can
@@ -63,7 +62,7 @@ func (q *queue) placeBack(l *lane, m *internalv1.QueueMessage) uint64 {
 		if !before.GetTakenOut() && before.GetTurn() <= m.GetTurn() {
 			break
 		}
-		procedure.WriteRow(q.tx, q.messageKey(l.id, backPlaces|place), before)
+		q.writeMessage(q.messageKey(l.id, backPlaces|place), before)
 	}
 	return backPlaces | place
 }

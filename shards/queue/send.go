@@ -15,6 +15,7 @@ func send(tx procedure.Tx, req *flotillav1.SendMessagesRequest) (*flotillav1.Sen
 	if err := q.checkAnyVersion(req.GetIfVersion()); err != nil {
 		return nil, err
 	}
+	q.sending = true
 	q.large = req.GetLarge() && tx.Level() >= levelVersions
 	response := &flotillav1.SendMessagesResponse{Results: make([]*flotillav1.SendResult, len(req.GetMessages()))}
 	for i, m := range req.GetMessages() {
@@ -57,6 +58,7 @@ func CheckMessage(name string, m *flotillav1.NewMessage) error {
 
 // send adds a message to the queue. If it returns an error, nothing was changed.
 func (q *queue) send(m *flotillav1.NewMessage, owner []byte) (*flotillav1.SendResult, error) {
+	procedure.Charge(q.rows, sendUnits)
 	when, err := q.checkNew(m)
 	if err != nil {
 		return nil, err
@@ -138,7 +140,7 @@ func (q *queue) leaveBehind(m *internalv1.QueueMessage, lease int64) (receipt st
 		return "", err
 	}
 	q.Delayed++
-	procedure.WriteRow(q.tx, q.messageKey(id, d.GetMessages()[0].GetPlace()), m)
+	q.writeMessage(q.messageKey(id, d.GetMessages()[0].GetPlace()), m)
 	return receiptOf(d.number, d.GetMessages()[0]), nil
 }
 

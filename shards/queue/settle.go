@@ -2,7 +2,6 @@ package queue
 
 import (
 	"cmp"
-	"encoding/binary"
 	"slices"
 
 	"github.com/flotillakv/flotilla/internal/pushrules"
@@ -12,8 +11,19 @@ import (
 )
 
 func ack(tx procedure.Tx, req *flotillav1.AckMessagesRequest) (*flotillav1.AckMessagesResponse, error) {
-	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), true, (*queue).ack)
+	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), true, (*queue).ackOrDefer)
 	return &flotillav1.AckMessagesResponse{Results: results}, err
+}
+
+// ackOrDefer acknowledges a message. Deleting a message loads it, and SDKs batch acknowledgments regardless of size, so the rest
+// of an expensive batch is only marked, and deleted by the delivery's timer. That is not done in a transaction, or for a message
+// with a unique key or an owner, because the caller's next operation may depend on the deletion.
+func (q *queue) ackOrDefer(given *internalv1.QueueDelivered) {
+	if procedure.HasSpent(q.tx, batchUnits) && !q.tx.Whole() && !given.GetOwned() {
+		given.Acked, given.DueMs = true, q.tx.ClockMS()
+		return
+	}
+	q.ack(given)
 }
 
 func (q *queue) ack(given *internalv1.QueueDelivered) {
@@ -73,10 +83,10 @@ func settleEach(
 		}
 		q.change()
 		given := d.GetMessages()[at]
-		if over {
+		do(q, given)
+		if over && !given.GetAcked() {
 			d.Messages = slices.Delete(d.Messages, at, at+1)
 		}
-		do(q, given)
 	}
 	for _, d := range deliveries {
 		q.goOn(d)
@@ -94,7 +104,7 @@ func (q *queue) find(deliveries *[]*delivery, receipt string) (d *delivery, at i
 	}
 	i := slices.IndexFunc(*deliveries, func(d *delivery) bool { return d.number == number })
 	if i < 0 {
-		if d = q.delivery(number); d == nil {
+		if d = q.delivery(number); d == nil || q.orphaned(d) {
 			return nil, 0, ErrReceiptStale
 		}
 		i = len(*deliveries)
@@ -104,7 +114,7 @@ func (q *queue) find(deliveries *[]*delivery, receipt string) (d *delivery, at i
 	at = slices.IndexFunc(d.GetMessages(), func(m *internalv1.QueueDelivered) bool {
 		return m.GetNumber() == named.GetNumber() && m.GetCheck() == named.GetCheck()
 	})
-	if at < 0 {
+	if at < 0 || d.GetMessages()[at].GetAcked() {
 		return nil, 0, ErrReceiptStale
 	}
 	return d, at, nil
@@ -112,10 +122,19 @@ func (q *queue) find(deliveries *[]*delivery, receipt string) (d *delivery, at i
 
 // delivery reads a delivery by number. It returns nil if there is none.
 func (q *queue) delivery(number uint64) *delivery {
-	if stored := procedure.ReadRow[internalv1.QueueDelivery](q.rows, q.deliveryKey(number)); stored != nil {
-		return &delivery{number, stored}
+	if row, ok := q.rows.Row(q.deliveryKey(number)); ok {
+		return q.decodeDelivery(number, row)
 	}
 	return nil
+}
+
+// receipted returns the messages of a delivery whose receipts are valid.
+func (q *queue) receipted(number uint64) []*internalv1.QueueDelivered {
+	d := q.delivery(number)
+	if d == nil || q.orphaned(d) {
+		return nil
+	}
+	return slices.DeleteFunc(d.GetMessages(), (*internalv1.QueueDelivered).GetAcked)
 }
 
 // goOn stores a delivery after some of its messages were settled or extended. It deletes the delivery if no messages remain.
@@ -270,44 +289,21 @@ func (q *queue) exhausted(m *internalv1.QueueMessage) bool {
 	return most > 0 && m.GetMessage().GetDeliveries() >= most+m.GetExcused()
 }
 
-// leaseEnded returns the messages of a delivery to the queue, because the lease under which they were received has ended.
-func leaseEnded(tx procedure.Tx, hung []byte) {
-	name, life, number := procedure.SplitNumbered(hung)
-	s := &session{tx: tx}
-	q := s.open(name)
-	if q.GetLife() != life {
-		return
-	}
-	d := q.delivery(binary.BigEndian.Uint64(number))
-	if d == nil {
-		return
-	}
-	if tx.Level() >= levelLimits {
-		// Mark the queue as changed here, because returning a message that has expired does not do so. The queue would then not
-		// be saved, and the message would count as in flight forever.
-		q.change()
-	}
-	for _, given := range d.GetMessages() {
-		q.giveBack(given, comeback{reason: reasonLease})
-	}
-	tx.LetSleep(d.GetWakeMs(), q.timer(timerVisibility, d.number))
-	tx.DeleteRow(q.deliveryKey(d.number))
-	s.save()
-}
-
 // wakeVisibility returns a delivery's messages to the queue if their visibility timeout has expired.
 func (q *queue) wakeVisibility(number uint64) {
 	d := q.delivery(number)
-	if d == nil {
+	if d == nil || q.orphaned(d) {
 		return
 	}
 	q.change()
 	all := d.Messages
 	d.Messages = nil
-	for _, given := range all {
+	for i, given := range all {
 		switch {
-		case given.GetDueMs() > q.tx.ClockMS():
+		case given.GetDueMs() > q.tx.ClockMS(), q.sliceDone(i-len(d.GetMessages()), false):
 			d.Messages = append(d.Messages, given)
+		case given.GetAcked():
+			q.ack(given)
 		case given.GetAbandoned():
 			q.giveBack(given, comeback{untried: true})
 		default:
@@ -319,6 +315,7 @@ func (q *queue) wakeVisibility(number uint64) {
 		q.end(d)
 		return
 	}
+	// An unfinished delivery keeps its time, so that later deliveries do not overtake it. It needs only a few slices.
 	d.WakeMs = slices.MinFunc(d.GetMessages(), byDue).GetDueMs()
 	q.tx.WakeAt(d.GetWakeMs(), q.timer(timerVisibility, number))
 	procedure.WriteRow(q.tx, q.deliveryKey(number), d.QueueDelivery)

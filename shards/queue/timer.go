@@ -24,7 +24,17 @@ const (
 	timerLanes // continues updating the rings, starting at a given lane
 	timerRecount
 	timerPush
+	timerOrphans // returns the messages of ended leases
 )
+
+func timerKinds() map[byte]string {
+	return map[byte]string{
+		timerVisibility: "visibility", timerDelayed: "shard clock delay", timerDedup: "deduplication", timerIdle: "idle",
+		timerRemoval: "purge", timerExpiry: "retention", timerHeld: "retry delay", timerMoments: "delay",
+		timerLatest: "delay fallback", timerRate: "rate", timerGroup: "group rate", timerLanes: "group limits",
+		timerRecount: "recount", timerPush: "push reminder", timerOrphans: "orphans",
+	}
+}
 
 // timer returns the name of a delivery's timer. For a timer of the whole queue, delivery is 0.
 func (q *queue) timer(kind byte, delivery uint64) []byte {
@@ -76,6 +86,8 @@ func wake(tx procedure.Tx, name []byte) {
 		q.wakeRecount()
 	case timerPush:
 		q.wakePush()
+	case timerOrphans:
+		q.wakeOrphans()
 	}
 	s.save()
 }
@@ -110,8 +122,9 @@ func (q *queue) wakeExpiry(id laneID) {
 	waited := l.GetStopped() || l.GetHeldUntilMs() != 0
 	for looked := 0; l.ready() > 0; looked++ {
 		m := q.readMessage(q.messageKey(l.id, l.next()))
-		if !expired(m, q.tx.ClockMS()) || looked == wakesMax {
+		if !expired(m, q.tx.ClockMS()) || q.sliceDone(looked, looked == legacyItemsMax) {
 			if l.ExpiresMs = m.GetKeptUntilMs(); l.GetExpiresMs() != 0 {
+				l.ExpiresMs = q.notBeforeNow(l.GetExpiresMs())
 				q.tx.WakeAt(l.GetExpiresMs(), q.laneTimer(timerExpiry, id))
 			}
 			break

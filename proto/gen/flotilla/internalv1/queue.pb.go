@@ -69,7 +69,11 @@ type QueueState struct {
 	// The status of the push target. Unset if there is no target.
 	Push *PushStatus `protobuf:"bytes,21,opt,name=push,proto3" json:"push,omitempty"`
 	// The number of in-flight messages with QueueDelivered.pushing set.
-	Pushing       uint32 `protobuf:"varint,22,opt,name=pushing,proto3" json:"pushing,omitempty"`
+	Pushing uint32 `protobuf:"varint,22,opt,name=pushing,proto3" json:"pushing,omitempty"`
+	// No message that is due at delayed_wake_ms has a lower ID. An unfinished release continues here.
+	DelayedFromId uint64 `protobuf:"varint,23,opt,name=delayed_from_id,json=delayedFromId,proto3" json:"delayed_from_id,omitempty"`
+	// Like delayed_from_id, for moment_wake_ms.
+	MomentFromId  uint64 `protobuf:"varint,24,opt,name=moment_from_id,json=momentFromId,proto3" json:"moment_from_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -254,6 +258,20 @@ func (x *QueueState) GetPush() *PushStatus {
 func (x *QueueState) GetPushing() uint32 {
 	if x != nil {
 		return x.Pushing
+	}
+	return 0
+}
+
+func (x *QueueState) GetDelayedFromId() uint64 {
+	if x != nil {
+		return x.DelayedFromId
+	}
+	return 0
+}
+
+func (x *QueueState) GetMomentFromId() uint64 {
+	if x != nil {
+		return x.MomentFromId
 	}
 	return 0
 }
@@ -861,7 +879,9 @@ type QueueDelivered struct {
 	// True while its request to the push target is running.
 	Pushing bool `protobuf:"varint,13,opt,name=pushing,proto3" json:"pushing,omitempty"`
 	// True if the sender canceled its request, so that the delivery does not count when it expires.
-	Abandoned     bool `protobuf:"varint,14,opt,name=abandoned,proto3" json:"abandoned,omitempty"`
+	Abandoned bool `protobuf:"varint,14,opt,name=abandoned,proto3" json:"abandoned,omitempty"`
+	// True if the message was acknowledged, and the delivery's timer has yet to delete it.
+	Acked         bool `protobuf:"varint,15,opt,name=acked,proto3" json:"acked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -994,6 +1014,13 @@ func (x *QueueDelivered) GetAbandoned() bool {
 	return false
 }
 
+func (x *QueueDelivered) GetAcked() bool {
+	if x != nil {
+		return x.Acked
+	}
+	return false
+}
+
 // QueueDedup is the row of a deduplication ID or a unique key. A unique key uses only message_id.
 type QueueDedup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1002,7 +1029,9 @@ type QueueDedup struct {
 	// The expiration time, on the shard clock.
 	UntilMs uint64 `protobuf:"varint,2,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
 	// The next ID in the list.
-	Behind        string `protobuf:"bytes,3,opt,name=behind,proto3" json:"behind,omitempty"`
+	Behind string `protobuf:"bytes,3,opt,name=behind,proto3" json:"behind,omitempty"`
+	// True if the ID was used again since it was appended to the list, so that later IDs may expire first.
+	Reused        bool `protobuf:"varint,4,opt,name=reused,proto3" json:"reused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1058,11 +1087,18 @@ func (x *QueueDedup) GetBehind() string {
 	return ""
 }
 
+func (x *QueueDedup) GetReused() bool {
+	if x != nil {
+		return x.Reused
+	}
+	return false
+}
+
 var File_flotilla_internal_v1_queue_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	" flotilla/internal/v1/queue.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/push.proto\x1a\x17flotilla/v1/queue.proto\"\x8a\x06\n" +
+	" flotilla/internal/v1/queue.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/push.proto\x1a\x17flotilla/v1/queue.proto\"\xd8\x06\n" +
 	"\n" +
 	"QueueState\x126\n" +
 	"\bsettings\x18\x01 \x01(\v2\x1a.flotilla.v1.QueueSettingsR\bsettings\x12\x12\n" +
@@ -1092,7 +1128,9 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\aversion\x18\x13 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05noted\x18\x14 \x01(\bR\x05noted\x124\n" +
 	"\x04push\x18\x15 \x01(\v2 .flotilla.internal.v1.PushStatusR\x04push\x12\x18\n" +
-	"\apushing\x18\x16 \x01(\rR\apushing\"Q\n" +
+	"\apushing\x18\x16 \x01(\rR\apushing\x12&\n" +
+	"\x0fdelayed_from_id\x18\x17 \x01(\x04R\rdelayedFromId\x12$\n" +
+	"\x0emoment_from_id\x18\x18 \x01(\x04R\fmomentFromId\"Q\n" +
 	"\tQueueRoom\x12\x12\n" +
 	"\x04left\x18\x01 \x01(\x04R\x04left\x12\x17\n" +
 	"\afull_ns\x18\x02 \x01(\x04R\x06fullNs\x12\x17\n" +
@@ -1147,7 +1185,7 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\rQueueDelivery\x12@\n" +
 	"\bmessages\x18\x01 \x03(\v2$.flotilla.internal.v1.QueueDeliveredR\bmessages\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x03R\x05lease\x12\x17\n" +
-	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\"\xe6\x02\n" +
+	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\"\xfc\x02\n" +
 	"\x0eQueueDelivered\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12\x14\n" +
@@ -1163,13 +1201,15 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\x04turn\x18\v \x01(\x04R\x04turn\x12\x16\n" +
 	"\x06pushed\x18\f \x01(\bR\x06pushed\x12\x18\n" +
 	"\apushing\x18\r \x01(\bR\apushing\x12\x1c\n" +
-	"\tabandoned\x18\x0e \x01(\bR\tabandoned\"^\n" +
+	"\tabandoned\x18\x0e \x01(\bR\tabandoned\x12\x14\n" +
+	"\x05acked\x18\x0f \x01(\bR\x05acked\"v\n" +
 	"\n" +
 	"QueueDedup\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\x04R\tmessageId\x12\x19\n" +
 	"\buntil_ms\x18\x02 \x01(\x04R\auntilMs\x12\x16\n" +
-	"\x06behind\x18\x03 \x01(\tR\x06behindB\xd6\x01\n" +
+	"\x06behind\x18\x03 \x01(\tR\x06behind\x12\x16\n" +
+	"\x06reused\x18\x04 \x01(\bR\x06reusedB\xd6\x01\n" +
 	"\x18com.flotilla.internal.v1B\n" +
 	"QueueProtoP\x01Z<github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 

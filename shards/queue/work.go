@@ -1,0 +1,76 @@
+package queue
+
+import (
+	"github.com/flotillakv/flotilla/internal/work"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/procedure"
+)
+
+// Below work.Level, these limits apply in place of counted work.
+const (
+	legacyItemsMax       = 256
+	legacyRemovalsMax    = 512
+	legacyBuriedBytesMax = 8 << 20
+)
+
+// These amounts take about one unit of work to decode or encode. See procedure.Charge.
+const (
+	attributesPerUnit = 3
+	deliveredPerUnit  = 4
+	ringsPerUnit      = 4
+)
+
+// sendUnits is the work of validating a new message and building its result.
+const sendUnits = 3
+
+// batchUnits is the work after which an acknowledgment or a redrive stops reading messages. Only large messages reach it.
+const batchUnits = work.EntryUnits
+
+func (q *queue) limitsWork() bool { return q.tx.Level() >= work.Level }
+
+// sliceDone reports whether a timer that has processed the given number of items must leave the rest to another timer. The first
+// item is always processed. Below work.Level, the result is legacy.
+func (q *queue) sliceDone(items int, legacy bool) bool {
+	if !q.limitsWork() {
+		return legacy
+	}
+	return items > 0 && procedure.SliceDone(q.tx)
+}
+
+// receiveDone is like sliceDone, for a receive of up to limit messages. It bounds the expired and dead messages that are skipped.
+func (q *queue) receiveDone(items, limit int) bool {
+	if !q.limitsWork() {
+		return q.buried >= legacyBuriedBytesMax || items >= limit+legacyItemsMax
+	}
+	return items > 0 && procedure.HasSpent(q.tx, procedure.InlineUnits)
+}
+
+// notBeforeNow returns the time for a timer that may already be due. Timers fire in time order, so unfinished work that kept its
+// original time would hold up the namespace's other timers.
+func (q *queue) notBeforeNow(clockMS uint64) uint64 {
+	if !q.limitsWork() {
+		return clockMS
+	}
+	return max(clockMS, q.tx.ClockMS())
+}
+
+func (q *queue) decodeMessage(row []byte) *internalv1.QueueMessage {
+	m := procedure.DecodeRow[internalv1.QueueMessage](row)
+	procedure.Charge(q.rows, len(m.GetMessage().GetAttributes())/attributesPerUnit)
+	return m
+}
+
+// writeMessage stores a message. Unless the request has just sent it, the message counts as rewritten.
+func (q *queue) writeMessage(key []byte, m *internalv1.QueueMessage) {
+	procedure.Charge(q.rows, len(m.GetMessage().GetAttributes())/attributesPerUnit)
+	if !q.sending {
+		procedure.Rewrote(q.tx, contentBytes(m.GetMessage()))
+	}
+	procedure.WriteRow(q.tx, key, m)
+}
+
+func (q *queue) decodeDelivery(number uint64, row []byte) *delivery {
+	d := &delivery{number, procedure.DecodeRow[internalv1.QueueDelivery](row)}
+	procedure.Charge(q.rows, len(d.GetMessages())/deliveredPerUnit)
+	return d
+}
