@@ -16,8 +16,7 @@ const (
 	valueBytesMax = 4096
 	// listMax limits the locks per response.
 	listMax = 1000
-	// holdersMax limits the concurrent holders of a lock. It also bounds the cost of a release, which may grant the lock to that
-	// many waiters in one command.
+	// holdersMax limits the concurrent holders of a lock.
 	holdersMax = 1000
 	// waitersMax limits the length of a lock's wait queue.
 	waitersMax = 100_000

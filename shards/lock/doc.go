@@ -4,7 +4,8 @@
 // lock's claims form a queue in arrival order, with holders before waiters. A free lock has no rows.
 //
 //	L1: claims are granted in order, so tokens increase from holder to holder.
-//	L2: after every change, all claims that can hold the lock are granted.
+//	L2: after every change, all claims that can hold the lock are granted. If that is too much work for one commit, at least
+//	    the first is granted, and a timer grants the rest.
 //	L3: when a claim is granted or removed, only that claim is signaled.
 //	L4: an operation's cost depends on the claims that it grants, not on the queue's length.
 //

@@ -42,7 +42,9 @@ func Procedure() *procedure.Procedure {
 		OnLease:    tenancy.ActionLock,
 		Fence:      CheckFence,
 		LeaseEnded: leaseEnded,
-		Wake:       lapse,
+		Wake:       wake,
+		Timers:     map[byte]string{timerLapse: "wait timeout", timerGrant: "grant"},
+		TimerKind:  timerKind,
 	}
 }
 

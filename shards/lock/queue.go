@@ -20,10 +20,12 @@ type claimQueue struct {
 	turned bool
 	// joined is the last claim in the queue, if join has just added it. It saves settle from decoding the claim again.
 	joined *internalv1.LockClaim
+	// budget is the work after which settle leaves further grants to a timer.
+	budget int
 }
 
 func openQueue(tx procedure.Tx, name string) *claimQueue {
-	return &claimQueue{tx: tx, name: name, LockLine: procedure.OrNew(readQueue(tx, name))}
+	return &claimQueue{tx: tx, name: name, LockLine: procedure.OrNew(readQueue(tx, name)), budget: procedure.InlineUnits}
 }
 
 // presentClaim returns a claim that must exist. It calls procedure.Fail otherwise.
@@ -181,13 +183,17 @@ func (l *claimQueue) leave(token uint64, c *internalv1.LockClaim) {
 
 // settle grants the lock to as many waiters as possible (L2), and stores the lock's row.
 func (l *claimQueue) settle() {
-	for l.GetNext() != 0 {
+	for granted := 0; l.GetNext() != 0; granted++ {
 		token := l.GetNext()
 		c := l.joined
 		if c == nil || token != l.GetLast() {
 			c = presentClaim(l.tx, l.name, token)
 		}
 		if !l.admits(c.GetShared()) {
+			break
+		}
+		if granted > 0 && procedure.HasSpent(l.tx, l.budget) {
+			l.tx.WakeAt(l.tx.ClockMS(), hungName(l.name, 0))
 			break
 		}
 		l.Waiters--
@@ -252,18 +258,6 @@ func release(tx procedure.Tx, name string, token uint64, election bool) error {
 func leaseEnded(tx procedure.Tx, hung []byte) {
 	name, token, _ := procedure.SplitNumbered(hung)
 	c := presentClaim(tx, name, token)
-	openQueue(tx, name).remove(token, c)
-}
-
-// lapse removes a claim whose wait has timed out. It is the fallback for a leave request that never arrived.
-func lapse(tx procedure.Tx, hung []byte) {
-	name, token, _ := procedure.SplitNumbered(hung)
-	c := presentClaim(tx, name, token)
-	if c.GetHolds() {
-		procedure.Fail(fmt.Errorf("%w: claim %d timed out, but is not waiting", procedure.ErrBadRow, token))
-	}
-	tx.SetApplied(leaveID(token))
-	tx.Unhang(c.GetLease(), hung)
 	openQueue(tx, name).remove(token, c)
 }
 
