@@ -17,13 +17,15 @@ type group struct {
 	turned map[uint32]bool
 }
 
-// open reads a work group for a transaction. It returns nil if the group does not exist.
+// open reads a work group for a transaction, and removes its expired workers. It returns nil if the group does not exist.
 func open(tx procedure.Tx, name string) *group {
 	state := readState(tx, name)
 	if state == nil {
 		return nil
 	}
-	return newGroup(tx, name, state)
+	g := newGroup(tx, name, state)
+	g.removeExpired()
+	return g
 }
 
 func newGroup(tx procedure.Tx, name string, state *internalv1.WorkGroupState) *group {
@@ -108,6 +110,7 @@ func (g *group) remove(w *internalv1.WorkGroupWorker) {
 func (g *group) settle() {
 	g.resize()
 	g.share()
+	charge(g.tx, g.WorkGroupState)
 	for _, w := range g.GetWorkers() {
 		if !g.turned[w.GetNumber()] {
 			continue

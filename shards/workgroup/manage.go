@@ -51,7 +51,7 @@ func remove(tx procedure.Tx, req *flotillav1.DeleteWorkGroupRequest) (*flotillav
 func assignment(rows procedure.Rows, req *flotillav1.AwaitAssignmentRequest) (answer *flotillav1.AwaitAssignmentResponse, ready bool, err error) {
 	state := readState(rows, req.GetName())
 	w, next := withToken(state, req.GetToken())
-	if w == nil {
+	if w == nil || expired(rows, req.GetName(), req.GetToken()) {
 		return nil, false, ErrNoWorker
 	}
 	answer = &flotillav1.AwaitAssignmentResponse{Settings: state.GetSettings()}

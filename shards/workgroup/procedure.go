@@ -35,6 +35,7 @@ func Procedure() *procedure.Procedure {
 		Fence:      checkFence,
 		LeaseEnded: leaseEnded,
 		Wake:       wake,
+		Timers:     map[byte]string{timerAway: "grace period", timerProgress: "progress", timerExpired: "expired workers"},
 		Rewind:     &procedure.Rewind{Issued: issued, Reconcile: reconcile},
 	}
 }

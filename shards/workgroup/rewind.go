@@ -6,7 +6,7 @@ import "github.com/flotillakv/flotilla/shards/procedure"
 // that the list is not empty even if the group has no partitions.
 func issued(rows procedure.Reader, key []byte) (numbers []uint64, skipTo []byte) {
 	if key[0] != stateRows {
-		return nil, []byte{progressRows + 1}
+		return nil, []byte{expiredRows + 1}
 	}
 	return append(readState(rows, string(key[1:])).GetTokens(), 0), nil
 }

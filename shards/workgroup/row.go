@@ -16,6 +16,7 @@ import (
 //	1 | name                           -> internal.v1.WorkGroupState
 //	2 | name | 0xff | partition (4 B)  -> internal.v1.WorkGroupPartition, while the partition has a valid token
 //	3 | name | 0xff | token (8 B)      -> internal.v1.WorkGroupProgress of a worker that must report progress
+//	4 | name | 0xff | token (8 B)      -> nothing; marks a worker as expired: see lease.go
 //
 // With the partition rows, the fencing token of a write can be checked without reading the state row, which may be large. A
 // worker is attached to its lease under the name "name | 0xff | token". The same name identifies the worker's signal, and is part
@@ -24,6 +25,7 @@ const (
 	stateRows     = 1
 	partitionRows = 2
 	progressRows  = 3
+	expiredRows   = 4
 )
 
 func stateKey(name string) []byte { return append([]byte{stateRows}, name...) }
@@ -37,6 +39,10 @@ func progressKey(name string, token uint64) []byte {
 	return procedure.NumberedKey(progressRows, name, token, 0)
 }
 
+func expiredKey(name string, token uint64) []byte {
+	return procedure.NumberedKey(expiredRows, name, token, 0)
+}
+
 // workerName returns the name of a worker's lease attachment and signal.
 func workerName(group string, token uint64) []byte {
 	return procedure.NumberedKey(0, group, token, 0)[1:]
@@ -44,7 +50,15 @@ func workerName(group string, token uint64) []byte {
 
 // readState returns a work group's stored state, or nil if the group does not exist.
 func readState(rows procedure.Reader, name string) *internalv1.WorkGroupState {
-	return procedure.ReadRow[internalv1.WorkGroupState](rows, stateKey(name))
+	state := procedure.ReadRow[internalv1.WorkGroupState](rows, stateKey(name))
+	charge(rows, state)
+	return state
+}
+
+// charge counts the work of decoding a group, or of rebalancing and encoding it.
+func charge(rows procedure.Reader, state *internalv1.WorkGroupState) {
+	const workersPerUnit, partitionsPerUnit = 4, 64
+	procedure.Charge(rows, len(state.GetWorkers())/workersPerUnit+len(state.GetOwners())/partitionsPerUnit)
 }
 
 // checkFence returns mvcc.ErrFencingTokenStale unless the token belongs to a partition's current owner. The fence names the
@@ -59,7 +73,7 @@ func checkFence(rows procedure.Reader, f *flotillav1.Fence) error {
 		return mvcc.ErrFencingTokenStale
 	}
 	owner := procedure.ReadRow[internalv1.WorkGroupPartition](rows, partitionKey(f.GetLock()[:slash], uint32(number)))
-	if owner.GetToken() == 0 || owner.GetToken() != f.GetToken() {
+	if owner.GetToken() == 0 || owner.GetToken() != f.GetToken() || ownerExpired(rows, f.GetLock()[:slash], number) {
 		return mvcc.ErrFencingTokenStale
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 const (
 	timerAway     = 1 // ends an absent worker's grace period; its name has the worker's number instead of a token
 	timerProgress = 2
+	timerExpired  = 3 // opens the group, which removes its expired workers
 )
 
 func awayTimer(group string, worker uint32) []byte {
@@ -25,7 +26,7 @@ func progressTimer(group string, token uint64) []byte {
 func wake(tx procedure.Tx, timer []byte) {
 	name, which, _ := procedure.SplitNumbered(timer[1:])
 	g := open(tx, name)
-	if g == nil {
+	if g == nil || timer[0] == timerExpired {
 		return
 	}
 	if timer[0] == timerProgress {

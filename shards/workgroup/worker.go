@@ -123,8 +123,12 @@ func release(tx procedure.Tx, req *flotillav1.ReleasePartitionsRequest) (*flotil
 
 // release takes the partitions with these tokens from a worker.
 func (g *group) release(w *internalv1.WorkGroupWorker, tokens []uint64) {
+	released := make(map[uint64]bool, len(tokens))
+	for _, token := range tokens {
+		released[token] = true
+	}
 	for p, token := range g.GetTokens() {
-		if token == 0 || g.GetOwners()[p] != w.GetNumber() || !slices.Contains(tokens, token) {
+		if token == 0 || g.GetOwners()[p] != w.GetNumber() || !released[token] {
 			continue
 		}
 		g.take(p)
@@ -168,21 +172,15 @@ func leave(tx procedure.Tx, req *flotillav1.LeaveWorkGroupRequest) (*flotillav1.
 	return &flotillav1.LeaveWorkGroupResponse{}, nil
 }
 
-// leaseEnded removes a worker or successor whose lease has ended.
-func leaseEnded(tx procedure.Tx, name []byte) {
-	group, token, _ := procedure.SplitNumbered(name)
-	g := open(tx, group)
-	if g == nil {
-		return
-	}
-	if w, next := withToken(g.WorkGroupState, token); w != nil {
-		g.end(w, next, false)
-	}
-}
-
 // end removes either a worker or the successor that is waiting to replace it. The caller must already have detached it from
 // its lease. A worker that leaves for good gets no grace period in which to return.
 func (g *group) end(w *internalv1.WorkGroupWorker, next, forGood bool) {
+	g.drop(w, next, forGood)
+	g.settle()
+}
+
+// drop is like end, but does not rebalance or store the group.
+func (g *group) drop(w *internalv1.WorkGroupWorker, next, forGood bool) {
 	switch grace := uint64(g.GetSettings().GetGrace().AsDuration().Milliseconds()); {
 	case next:
 		g.dismiss(w.GetNextToken())
@@ -205,5 +203,4 @@ func (g *group) end(w *internalv1.WorkGroupWorker, next, forGood bool) {
 		w.Token, w.Lease, w.SinceMs, w.AwayUntilMs = 0, 0, g.tx.TimeMS(), g.tx.ClockMS()+grace
 		g.tx.WakeAt(w.GetAwayUntilMs(), awayTimer(g.name, w.GetNumber()))
 	}
-	g.settle()
 }
