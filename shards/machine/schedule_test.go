@@ -191,8 +191,8 @@ func TestCatchUpIsSpreadOverCommands(t *testing.T) {
 		// that those messages belong to.
 		first, firstNamespaces int
 	}{
-		"many schedules":          {level: machine.Level, namespaces: 2, schedules: 5, first: 200, firstNamespaces: 2},
-		"many namespaces":         {level: machine.Level, namespaces: 22, schedules: 1, first: 2000, firstNamespaces: 20},
+		"many schedules":          {level: 11, namespaces: 2, schedules: 5, first: 200, firstNamespaces: 2},
+		"many namespaces":         {level: 11, namespaces: 22, schedules: 1, first: 2000, firstNamespaces: 20},
 		"as older replicas do it": {level: 9, namespaces: 2, schedules: 5, first: 1000, firstNamespaces: 2},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -109,7 +109,7 @@ func (s *schedule) followClock() {
 	now := s.tx.TimeMS()
 	if every := s.times.everyMS; every != 0 && s.GetMadeMs() > now+lateMS {
 		s.MadeMs -= min((s.GetMadeMs()-now+every-1)/every, s.GetMadeMs()/every) * every
-		s.times = storedTimes(s.ScheduleState)
+		s.parseTimes()
 	}
 	next := s.times.after(now)
 	if next == 0 || next >= s.GetNextMs() {

@@ -6,10 +6,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutScheduleResponse, error) {
@@ -33,7 +35,7 @@ func put(tx procedure.Tx, req *flotillav1.PutScheduleRequest) (*flotillav1.PutSc
 	}
 
 	s.Schedule, s.StepsAreStars = wanted, tx.Level() >= levelSteppedStars
-	s.times = storedTimes(s.ScheduleState)
+	s.parseTimes()
 	if s.GetCoveredMs() > tx.TimeMS()+clockSlackMS {
 		// The last processed due time is far in the future, so it was recorded while the wall clock was wrong.
 		s.CoveredMs = 0
@@ -115,6 +117,7 @@ func pause(tx procedure.Tx, req *flotillav1.PauseScheduleRequest) (*flotillav1.P
 	s.sendQueued()
 	s.run()
 	s.Schedule.Paused = !req.GetResume()
+	procedure.Rewrote(tx, len(s.GetSchedule().GetBody()))
 	s.save()
 	return &flotillav1.PauseScheduleResponse{}, nil
 }
@@ -126,6 +129,9 @@ func runNow(tx procedure.Tx, req *flotillav1.RunScheduleRequest) (*flotillav1.Ru
 	}
 	if err := checkQueue(tx, s.GetSchedule()); err != nil {
 		return nil, err
+	}
+	if len(s.GetGoing()) >= goingMax && s.GetSchedule().GetOverlap() != flotillav1.Overlap_OVERLAP_ALLOW && tx.Level() >= work.Level {
+		return nil, &tenancy.QuotaError{Limit: "schedule_unfinished_runs_max", Value: goingMax}
 	}
 	id, err := s.send(tx.TimeMS(), s.GetRuns()+1, true)
 	if err != nil {

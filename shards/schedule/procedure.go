@@ -43,6 +43,7 @@ func Procedure() *procedure.Procedure {
 			procedure.Read(sending(procedure.OfPage(7, level, sends, checkList)).Inspecting(), list),
 		},
 		Wake:   wake,
+		Timers: map[byte]string{timerDue: "due", timerEnded: "run ended", timerSetBack: "clock set back"},
 		Rewind: &procedure.Rewind{Issued: issued, Reconcile: reconcile},
 	}
 }

@@ -15,8 +15,10 @@ import (
 )
 
 const (
-	// timesMax limits how many due times a schedule processes each time that its timer fires (S3).
+	// timesMax limits how many due times a request processes (S3). Below work.Level, it also applies to timers.
 	timesMax = 1000
+	// goingMax limits the unfinished runs that a schedule tracks in its row. Only manual runs can reach it.
+	goingMax = 10_000
 	// lateMS is how late a run may start if catch-up is disabled.
 	lateMS = 60_000
 	// runsKept is the number of entries in a schedule's ledger, which is its run history.
@@ -58,7 +60,11 @@ func (s *schedule) cover(most int, lateMS uint64) {
 	if tracked {
 		spans = s.readSpans()
 	}
-	for _, at := range s.advance(most) {
+	for i, at := range s.advance(most) {
+		if i > 0 && s.sliced && procedure.SliceDone(s.tx) {
+			s.NextMs = at
+			break
+		}
 		var added bool
 		if most == none || most == 0 && at+lateMS < now {
 			s.skip(at, skippedMissed)
@@ -74,13 +80,13 @@ func (s *schedule) cover(most int, lateMS uint64) {
 }
 
 // advance moves the schedule past the due times that have passed. It returns the newest of these times, up to the given number
-// but at least one, and records the earlier times as missed. If more than timesMax times have passed, it returns nil and leaves
+// but at least one, and records the earlier times as missed. If too many times have passed, it returns nil and leaves
 // the rest for the next firing of the timer.
 func (s *schedule) advance(most int) []uint64 {
 	now := s.tx.TimeMS()
 	var due []uint64
 	for looked := 0; s.GetNextMs() != 0 && s.sentMS(s.GetNextMs()) <= now; looked++ {
-		if looked == timesMax {
+		if s.advanceDone(looked, len(due)) {
 			// Even newer times may be due, so the times collected so far may not be the newest. Leave them for the next firing of
 			// the timer.
 			if len(due) > 0 {
@@ -97,6 +103,15 @@ func (s *schedule) advance(most int) []uint64 {
 		}
 	}
 	return due
+}
+
+// advanceDone reports whether advance must stop after looking at the given number of due times. The next firing looks at the
+// pending times again, so a slice must skip more than that many to keep the total work linear.
+func (s *schedule) advanceDone(looked, pending int) bool {
+	if !s.sliced {
+		return looked == timesMax
+	}
+	return looked > 2*pending && procedure.SliceDone(s.tx)
 }
 
 // begin starts, queues or skips a run, depending on the overlap policy and on whether an earlier run is still in progress.

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"hash/fnv"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
@@ -33,6 +34,8 @@ type schedule struct {
 	times *times
 	// newest caches the newest entry of the run history.
 	newest *flotillav1.ScheduleRun
+	// sliced is true in a timer that leaves due times to its next firing once it has done a slice of work.
+	sliced bool
 }
 
 // open returns a schedule, or nil if there is none.
@@ -41,7 +44,19 @@ func open(tx procedure.Tx, name string) *schedule {
 	if state == nil {
 		return nil
 	}
-	return &schedule{tx: tx, name: name, ScheduleState: state, times: storedTimes(state)}
+	s := &schedule{tx: tx, name: name, ScheduleState: state}
+	s.parseTimes()
+	return s
+}
+
+// parseTimes sets s.times. It also counts the work of decoding, parsing and encoding the schedule.
+func (s *schedule) parseTimes() {
+	const cronBytesPerUnit, offsetsPerUnit, attributesPerUnit, runsPerUnit = 16, 8, 2, 128
+	settings := s.GetSchedule()
+	procedure.Charge(s.tx, len(settings.GetCron())/cronBytesPerUnit+len(settings.GetOffsets())/offsetsPerUnit+
+		len(settings.GetAttributes())/attributesPerUnit+len(s.GetGoing())/runsPerUnit)
+	s.times = storedTimes(s.ScheduleState)
+	s.times.tx = s.tx
 }
 
 // readState returns a schedule's stored state, or nil if the schedule does not exist.
@@ -66,6 +81,9 @@ func (s *schedule) save() {
 	}
 	if s.GetNextMs() != 0 && !s.GetSchedule().GetPaused() {
 		s.WakeMs = s.sentMS(s.GetNextMs())
+		if s.sliced { // a schedule that is catching up lets the namespace's other timers go first
+			s.WakeMs = max(s.GetWakeMs(), s.tx.TimeMS())
+		}
 		s.tx.WakeOn(s.GetWakeMs(), s.timer(timerDue, 0))
 	}
 	procedure.WriteRow(s.tx, stateKey(s.name), s.ScheduleState)
@@ -121,6 +139,7 @@ func wake(tx procedure.Tx, timer []byte) {
 		s.putOff(untilMS)
 		return
 	} else {
+		s.sliced = tx.Level() >= work.Level
 		s.run()
 	}
 	s.save()

@@ -3,6 +3,7 @@ package schedule
 import (
 	"cmp"
 	"math"
+	"sort"
 	"strconv"
 	"strings"
 	"time"
@@ -12,6 +13,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
 // times computes a schedule's due times.
@@ -25,6 +27,8 @@ type times struct {
 	everyMS, madeMS uint64
 	atMS            uint64
 	endsMS          uint64 // 0 if the schedule never ends
+	// tx is charged for searching the calendar. It is nil in a read.
+	tx procedure.Tx
 }
 
 // allHours is the hour bitmask of a cron expression that matches every hour.
@@ -141,21 +145,16 @@ func (t *times) after(ms uint64) uint64 {
 
 // last returns the latest due time in the range [from, until]. The start of the range must itself be a due time.
 func (t *times) last(from, until uint64) uint64 {
-	// Search backward in a window that starts small and doubles, so that only a few due times have to be enumerated.
-	for back := uint64(1000); ; back *= 2 {
-		begin := max(from, until-min(back, until)) - 1
-		next := t.after(begin)
-		if next == 0 || next > until {
-			if begin+1 == from {
-				return from
-			}
-			continue
+	// Use a binary search, because the range can contain millions of due times.
+	for from < until {
+		middle := from + (until-from)/2
+		if next := t.after(middle); next != 0 && next <= until {
+			from = next
+		} else {
+			until = middle
 		}
-		for at := next; at != 0 && at <= until; at = t.after(at) {
-			next = at
-		}
-		return next
 	}
+	return from
 }
 
 // cronAfter returns the first due time of a cron schedule after the given time, or 0 if there is none. Both times are in Unix
@@ -178,6 +177,8 @@ func (t *times) cronAfter(after int64) int64 {
 		if at := t.atWall(wall); at > after {
 			return at
 		}
+		// Skip the other local times that have passed, because an expression can match every second of them.
+		wall += int64(sort.Search(2*dayOfChange, func(ahead int) bool { return t.atWall(wall+int64(ahead)+1) > after }))
 	}
 }
 
@@ -210,9 +211,17 @@ func (t *times) nextOnWall(wall int64) int64 {
 		next = t.spec.Next(from)
 	}
 	if next.IsZero() {
+		t.charge(from.AddDate(yearsLooked, 0, 0).Unix() - wall)
 		return 0
 	}
+	t.charge(next.Unix() - wall)
 	return next.Unix()
+}
+
+// charge counts the work of a search that has covered the given number of seconds.
+func (t *times) charge(seconds int64) {
+	const searchUnits, secondsPerUnit = 2, 32 * 24 * 3600
+	procedure.Charge(t.tx, searchUnits+int(seconds/secondsPerUnit))
 }
 
 const (
