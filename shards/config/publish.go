@@ -68,6 +68,7 @@ func rollback(tx procedure.Tx, req *flotillav1.RollbackConfigRequest) (*flotilla
 	if back == nil {
 		return nil, ErrNotFound
 	}
+	procedure.Rewrote(tx, len(back.GetBody()))
 	back.Aborted = false
 	back.Name, back.Comment, back.Author, back.RollbackTo = "", req.GetComment(), req.GetAuthor(), req.GetVersion()
 	return &flotillav1.RollbackConfigResponse{Version: d.add(back, d.keptRollout(req))}, nil

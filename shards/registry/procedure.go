@@ -36,6 +36,8 @@ func Procedure() *procedure.Procedure {
 		OnLease:    tenancy.ActionServiceRegister,
 		LeaseEnded: leaseEnded,
 		Wake:       wake,
+		Timers:     map[byte]string{0: "removal"},
+		TimerKind:  func([]byte) byte { return 0 },
 	}
 }
 
