@@ -45,10 +45,16 @@ func (v view) holdsForRange(c *flotillav1.Compare) (bool, error) {
 	if empty {
 		return holds, nil
 	}
-	err := v.walk(start, end, v.revision, false, func(_ []byte, cur current) (bool, error) {
-		if _, isValue := c.GetTarget().(*flotillav1.Compare_Value); isValue {
-			v.meter.load(cur.Value)
-		}
+	w := walker{view: v, at: v.revision, need: DetailHead}
+	switch c.GetTarget().(type) {
+	case *flotillav1.Compare_Value:
+		w.need = detailValue
+	case *flotillav1.Compare_ModRevision:
+		w.need = DetailRevision
+	case *flotillav1.Compare_Lease:
+		w.need = DetailSize
+	}
+	err := w.walk(start, end, func(_ []byte, cur current) (bool, error) {
 		holds = matches(c, cur)
 		return holds, nil
 	})

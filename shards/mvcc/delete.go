@@ -23,6 +23,10 @@ func (t *Transaction) delete(req *flotillav1.DeleteRequest) (*flotillav1.DeleteR
 		return nil, err
 	}
 	t.set.add(d.writes...)
+	if len(d.writes) > 1 { // only a range has several keys, and skipping a single key would save nothing
+		start, end, _ := Bounds(req.GetRange())
+		t.set.cleared.add(start, end)
+	}
 	return &flotillav1.DeleteResponse{
 		Revision: uint64(t.view().revision),
 		Deleted:  uint64(len(d.writes)),
@@ -48,7 +52,11 @@ func (d *deletion) collect(req *flotillav1.DeleteRequest) error {
 		if empty {
 			return nil
 		}
-		return v.walk(start, end, v.revision, false, d.visit)
+		w := walker{view: v, at: v.revision, need: DetailSize}
+		if d.answerKeys {
+			w.need = detailValue
+		}
+		return w.walk(start, end, d.visit)
 	}
 	cur, err := d.present(req.GetKey(), v.revision)
 	if err != nil {

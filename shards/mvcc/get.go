@@ -7,7 +7,7 @@ func Get(r Reader, st *State, req *flotillav1.GetRequest) (*flotillav1.GetRespon
 	if err := CheckGet(req, HardLimits); err != nil {
 		return nil, err
 	}
-	return view{r: r, st: st, revision: st.Revision}.get(req)
+	return view{r: r, base: r, st: st, revision: st.Revision}.get(req)
 }
 
 // getAnswer combines the messages of a response, so that they need only one allocation.

@@ -102,6 +102,7 @@ type budget struct {
 	keys         int
 	removedBytes int
 	answerBytes  int
+	passedBytes  uint64
 }
 
 // visit counts a key that a range visits.
@@ -110,6 +111,22 @@ func (b *budget) visit() error {
 		return nil
 	}
 	return spend(&b.keys, 1, "txn_keys_max", TxnKeysMax)
+}
+
+// passedBytesFree is the smallest allowance of a request for values that its scans pass without needing them.
+const passedBytesFree = 4 << 30
+
+// pass counts a version whose value a scan does not need, and returns the bytes that count as read. The storage usually avoids
+// loading such values, but cannot always. They are therefore free only up to twice the namespace's size, which is enough to
+// compare any range and then delete it.
+func (b *budget) pass(storedBytes int, st *State) int {
+	if b == nil {
+		return 0
+	}
+	if b.passedBytes += uint64(storedBytes); b.passedBytes <= max(passedBytesFree, 2*st.LiveBytes) {
+		return 0
+	}
+	return storedBytes
 }
 
 // remove counts a key that a range removes.

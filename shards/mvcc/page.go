@@ -8,28 +8,51 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// page builds the response to a range request.
+// page builds the response to a range request. Exceeding the budget of an enclosing transaction fails the request instead of
+// truncating the response.
 type page struct {
+	walker
 	req      *flotillav1.RangeRequest
 	keysMax  uint64 // 0 means unlimited
 	bytesMax int    // 0 means unlimited
-	// budget is the enclosing transaction's budget, or nil. Exceeding it fails the request instead of truncating the response.
-	budget *budget
 
 	arena arena
 	kvs   []*flotillav1.KeyValue
 	bytes int // the size of kvs, counted as for ReadLimits.BytesMax
 	count uint64
 	more  bool
+	// unloaded holds the sizes of the values that are loaded only if their keys remain after sorting.
+	unloaded map[*flotillav1.KeyValue]int
 }
 
-func newPage(req *flotillav1.RangeRequest, lim ReadLimits, b *budget) *page {
-	p := &page{req: req, keysMax: req.GetLimit(), bytesMax: lim.BytesMax, budget: b}
+func newPage(req *flotillav1.RangeRequest, lim ReadLimits, w walker) *page {
+	p := &page{walker: w, req: req, keysMax: req.GetLimit(), bytesMax: lim.BytesMax}
 	if bound := uint64(lim.KeysMax); bound > 0 && (p.keysMax == 0 || bound < p.keysMax) {
 		p.keysMax = bound
 	}
+	switch {
+	case req.GetCountOnly():
+		p.need = DetailRevision
+	case filters(req), !p.collectsValues(), p.defersValues():
+		p.need = DetailHead
+	default:
+		p.need = detailValue
+	}
 	return p
 }
+
+// collectsValues reports whether the keys that pass the filters need values, for the response or for sorting.
+func (p *page) collectsValues() bool {
+	return !p.req.GetKeysOnly() || p.req.GetSortTarget() == flotillav1.SortTarget_SORT_TARGET_VALUE
+}
+
+// defersValues reports whether values are loaded after sorting, because the request's limit may drop most keys.
+func (p *page) defersValues() bool {
+	return p.req.GetLimit() > 0 && !inKeyOrder(p.req) && p.req.GetSortTarget() != flotillav1.SortTarget_SORT_TARGET_VALUE
+}
+
+// deferredBytesMin is the size of the smallest value that is deferred. Copying a smaller one is cheaper than a later lookup.
+const deferredBytesMin = 128
 
 // visitCounting counts a key for a count-only request.
 func (p *page) visitCounting([]byte, current) (more bool, err error) {
@@ -49,13 +72,21 @@ func (p *page) visitInOrder(key []byte, cur current) (more bool, err error) {
 	}
 	size := p.size(key, cur)
 	if p.full(size) {
-		p.more = true
+		p.more, p.need = true, DetailRevision
 		return p.req.GetCountTotal(), nil
 	}
 	if err := p.budget.answer(size); err != nil {
 		return false, err
 	}
+	if !p.req.GetKeysOnly() {
+		if err := p.loadValue(&cur); err != nil {
+			return false, err
+		}
+	}
 	p.add(key, cur, p.req.GetKeysOnly(), size)
+	if uint64(len(p.kvs)) == p.keysMax && !filters(p.req) {
+		p.need = DetailRevision // it only matters whether there is another key
+	}
 	return true, nil
 }
 
@@ -66,12 +97,22 @@ func (p *page) visitToSort(key []byte, cur current) (more bool, err error) {
 	if !passes(p.req, cur) {
 		return true, nil
 	}
-	keysOnly := p.req.GetKeysOnly() && p.req.GetSortTarget() != flotillav1.SortTarget_SORT_TARGET_VALUE
-	size := answerBytes(key, cur.Value)
-	if keysOnly {
-		size = answerBytes(key, nil)
+	size := answerBytes(key, nil)
+	switch {
+	case !p.collectsValues():
+		p.add(key, cur, true, size)
+	case p.defersValues() && cur.valueBytes >= deferredBytesMin:
+		p.add(key, cur, true, size+cur.valueBytes)
+		if p.unloaded == nil {
+			p.unloaded = make(map[*flotillav1.KeyValue]int)
+		}
+		p.unloaded[p.kvs[len(p.kvs)-1]] = cur.valueBytes
+	default:
+		if err := p.loadValue(&cur); err != nil {
+			return false, err
+		}
+		p.add(key, cur, false, size+cur.valueBytes)
 	}
-	p.add(key, cur, keysOnly, size)
 	if len(p.kvs) > SortKeysMax {
 		return false, &TooLargeError{Limit: "sort_keys_max", Value: uint64(len(p.kvs)), Max: SortKeysMax}
 	}
@@ -86,7 +127,7 @@ func (p *page) size(key []byte, cur current) int {
 	if p.req.GetKeysOnly() {
 		return answerBytes(key, nil)
 	}
-	return answerBytes(key, cur.Value)
+	return answerBytes(key, nil) + cur.valueBytes
 }
 
 // full reports whether a key of this size no longer fits. The first key always fits, or pagination could never advance.
@@ -144,7 +185,7 @@ func (p *page) sort() error {
 		if p.req.GetKeysOnly() {
 			kv.Value = nil
 		}
-		size := answerBytes(kv.GetKey(), kv.GetValue())
+		size := answerBytes(kv.GetKey(), kv.GetValue()) + p.unloaded[kv]
 		if p.full(size) {
 			p.more = true
 			break
@@ -152,10 +193,18 @@ func (p *page) sort() error {
 		if err := p.budget.answer(size); err != nil {
 			return err
 		}
+		if p.unloaded[kv] > 0 {
+			cur, err := lookup(p.r, kv.GetKey(), p.at)
+			if err != nil {
+				return err
+			}
+			p.meter.read(kv.GetKey(), cur.Value)
+			kv.Value = p.arena.copy(cur.Value)
+		}
 		p.kvs, p.bytes = append(p.kvs, kv), p.bytes+size
 	}
 	clear(gathered[len(p.kvs):])
-	return nil
+	return p.meter.check()
 }
 
 // ordering returns a function that compares keys by one field, in ascending order.

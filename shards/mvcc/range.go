@@ -16,7 +16,7 @@ func Range(r Reader, st *State, req *flotillav1.RangeRequest, lim ReadLimits) (*
 	if err := CheckRange(req, HardLimits); err != nil {
 		return nil, err
 	}
-	return view{r: r, st: st, revision: st.Revision, interrupt: newInterruptCheck(lim.Interrupted)}.rangeKeys(req, lim)
+	return view{r: r, base: r, st: st, revision: st.Revision, interrupt: newInterruptCheck(lim.Interrupted)}.rangeKeys(req, lim)
 }
 
 func (v view) rangeKeys(req *flotillav1.RangeRequest, lim ReadLimits) (*flotillav1.RangeResponse, error) {
@@ -30,24 +30,20 @@ func (v view) rangeKeys(req *flotillav1.RangeRequest, lim ReadLimits) (*flotilla
 		return response, nil
 	}
 
-	p := newPage(req, lim, v.budget)
+	p := newPage(req, lim, walker{view: v, at: at, descending: req.GetDescending()})
 	visit := p.visitInOrder
-	descending := req.GetDescending()
 	switch {
 	case req.GetCountOnly():
 		visit = p.visitCounting
 	case !inKeyOrder(req):
-		visit, descending = p.visitToSort, false
+		visit, p.descending = p.visitToSort, false
 	}
 
-	if err := v.walk(start, end, at, descending, visit); err != nil {
+	if err := p.walk(start, end, visit); err != nil {
 		return nil, err
 	}
 	if err := p.finish(response); err != nil {
 		return nil, err
-	}
-	for _, kv := range p.kvs {
-		v.meter.load(kv.GetValue())
 	}
 	return response, nil
 }
@@ -56,6 +52,11 @@ func (v view) rangeKeys(req *flotillav1.RangeRequest, lim ReadLimits) (*flotilla
 func inKeyOrder(req *flotillav1.RangeRequest) bool {
 	target := req.GetSortTarget()
 	return target == flotillav1.SortTarget_SORT_TARGET_UNSPECIFIED || target == flotillav1.SortTarget_SORT_TARGET_KEY
+}
+
+// filters reports whether the request has any of the filters that passes checks.
+func filters(req *flotillav1.RangeRequest) bool {
+	return req.GetMinModRevision()|req.GetMaxModRevision()|req.GetMinCreateRevision()|req.GetMaxCreateRevision() != 0
 }
 
 // passes reports whether a key satisfies the request's filters on the modification and creation revisions.

@@ -35,7 +35,7 @@ func Begin(w Writer, st *State, h Hooks) *Transaction {
 
 // view returns the key space including the transaction's writes so far.
 func (t *Transaction) view() view {
-	v := view{r: &t.set, st: t.st, revision: t.st.Revision, budget: &t.budget, meter: t.meter, interrupt: t.interrupt}
+	v := view{r: &t.set, base: t.w, st: t.st, revision: t.st.Revision, budget: &t.budget, meter: t.meter, interrupt: t.interrupt}
 	if len(t.set.writes) > 0 {
 		v.revision = t.revision
 	}
@@ -96,6 +96,7 @@ func (t *Transaction) put(req *flotillav1.PutRequest) (*flotillav1.PutResponse, 
 	}
 	t.change.add(p.change)
 	t.set.add(p.write)
+	t.set.cleared.written(p.key)
 	return p.response, nil
 }
 

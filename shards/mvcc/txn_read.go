@@ -21,6 +21,9 @@ type readOnly struct{ Reader }
 
 var errReadOnly = errors.New("a read-only transaction attempted a write")
 
+// UnwrapReader implements ReaderWrapper.
+func (r readOnly) UnwrapReader() Reader { return r.Reader }
+
 // Head implements Writer.
 func (r readOnly) Head(key []byte) (Head, error) {
 	rev, stored, ok, err := r.Version(key, math.MaxUint64)

@@ -23,6 +23,14 @@ const (
 	kindTombstone byte = 2
 )
 
+// TombstoneBytes is the stored size of a tombstone. All other versions are larger.
+const TombstoneBytes = 1
+
+// IsTombstone reports whether a stored version is a tombstone.
+func IsTombstone(stored []byte) bool {
+	return len(stored) == TombstoneBytes && stored[0] == kindTombstone
+}
+
 // ErrCorruptVersion means that a stored version cannot be decoded. It is a storage failure, not a refusal.
 var ErrCorruptVersion = errors.New("a stored version is corrupt")
 

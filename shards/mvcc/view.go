@@ -1,16 +1,17 @@
 package mvcc
 
-// versionReader is the part of the storage interface that reads need. It is implemented by a Reader and by a transaction's
+// versionReader is the part of the storage interface that lookups need. It is implemented by a Reader and by a transaction's
 // writeSet.
 type versionReader interface {
 	Version(key []byte, at Revision) (rev Revision, value []byte, ok bool, err error)
-	Versions(start, end []byte, at Revision, descending bool) VersionIterator
 }
 
 // view is the key space as one request sees it.
 type view struct {
-	r  versionReader
-	st *State
+	r versionReader
+	// base is the storage without the transaction's writes.
+	base Reader
+	st   *State
 	// revision is the newest visible revision. It is the State's revision, or the running transaction's after its first write.
 	revision Revision
 	// budget limits the cost of reads. nil means unlimited.
@@ -63,57 +64,4 @@ func lookupHead(r headReader, key []byte) (current, error) {
 		mod:        h.ModRevision,
 		valueBytes: h.ValueBytes,
 	}, nil
-}
-
-// visitFunc is called for each existing key of a range. Its arguments are valid only during the call. It stops the scan by
-// returning false or an error.
-type visitFunc func(key []byte, cur current) (more bool, err error)
-
-// walk visits the keys of [start, end) that exist at a readable revision, in
-// order, and counts each against the budget.
-func (v view) walk(start, end []byte, at Revision, descending bool, visit visitFunc) error {
-	v.meter.read(start, nil)
-	it := v.r.Versions(start, end, at, descending)
-	err := v.each(it, visit)
-	if closeErr := it.Close(); closeErr != nil {
-		// Return only the storage error, and do not join it with err. The failed read may have caused err to be a rejection, and
-		// a joined error would then count as a rejection too. This replica would use it as the request's result, and diverge from
-		// the others.
-		return closeErr
-	}
-	return err
-}
-
-func (v view) each(it VersionIterator, visit visitFunc) error {
-	for it.Next() {
-		if err := v.interrupt.visit(); err != nil {
-			return err
-		}
-		stored, err := it.Value()
-		if err != nil {
-			return err
-		}
-
-		version, err := DecodeVersion(stored)
-		if err != nil {
-			return err
-		}
-		if version.Tombstone {
-			continue
-		}
-		if err := v.budget.visit(); err != nil {
-			return err
-		}
-
-		more, err := visit(it.Key(), current{
-			Version: version, exists: true, mod: it.Revision(), valueBytes: len(version.Value),
-		})
-		if v.meter.read(it.Key(), nil); err == nil {
-			err = v.meter.check()
-		}
-		if err != nil || !more {
-			return err
-		}
-	}
-	return nil
 }

@@ -45,9 +45,9 @@ func (m meter) read(key, value []byte) {
 }
 
 // load counts the value of a key that was already counted without it.
-func (m meter) load(value []byte) {
+func (m meter) load(bytes int) {
 	if m.work != nil {
-		m.work.ReadBytes += len(value)
+		m.work.ReadBytes += bytes
 	}
 }
 

@@ -24,7 +24,8 @@ type writeSet struct {
 	// writes is in execution order, which determines the order of the revision's events.
 	writes []write
 	// sorted holds indexes into writes, sorted by key. It covers only the writes that existed at the last read.
-	sorted []int
+	sorted  []int
+	cleared clearedRanges
 	// scratch is nil until the first put.
 	scratch *scratch
 }
@@ -44,7 +45,7 @@ func (s *writeSet) release() {
 		s.scratch.writes, s.scratch.sorted = s.writes, s.sorted
 		s.scratch.release()
 	}
-	s.writes, s.sorted, s.scratch = nil, nil, nil
+	s.writes, s.sorted, s.cleared, s.scratch = nil, nil, nil, nil
 }
 
 func (s *writeSet) add(writes ...write) { s.writes = append(s.writes, writes...) }
@@ -78,9 +79,9 @@ func (s *writeSet) Head(key []byte) (Head, error) {
 	return s.base.Head(key)
 }
 
-// Versions implements versionReader.
-func (s *writeSet) Versions(start, end []byte, at Revision, descending bool) VersionIterator {
-	stored := s.base.Versions(start, end, at, descending)
+// versions is like LiveReader.LiveVersions.
+func (s *writeSet) versions(start, end []byte, at Revision, descending bool) VersionIterator {
+	stored := liveVersions(s.base, start, end, at, descending)
 	if at < s.revision || len(s.writes) == 0 {
 		return stored
 	}
@@ -89,11 +90,7 @@ func (s *writeSet) Versions(start, end []byte, at Revision, descending bool) Ver
 	if len(end) > 0 {
 		high, _ = s.find(end)
 	}
-	pending := slices.Clone(s.sorted[low:max(low, high)])
-	if descending {
-		slices.Reverse(pending)
-	}
-	return newOverlaidIterator(s, pending, stored, descending)
+	return newOverlaidIterator(s, s.sorted[low:max(low, high)], stored, descending)
 }
 
 // at returns the i-th write in key order.
@@ -141,7 +138,7 @@ func (s *writeSet) sort() {
 // overlaidIterator merges a transaction's pending writes with the stored versions. If a key has both, the write wins.
 type overlaidIterator struct {
 	set        *writeSet
-	pending    []int // the indexes of the remaining writes, including the current one
+	pending    []int // the indexes of the remaining writes in ascending key order, including the current one
 	stored     VersionIterator
 	storedOK   bool // whether stored is positioned on a version
 	descending bool
@@ -158,7 +155,9 @@ func newOverlaidIterator(set *writeSet, pending []int, stored VersionIterator, d
 
 // Next implements VersionIterator.
 func (it *overlaidIterator) Next() bool {
-	if it.onWrite {
+	if it.onWrite && it.descending {
+		it.pending = it.pending[:len(it.pending)-1]
+	} else if it.onWrite {
 		it.pending = it.pending[1:]
 	}
 	if it.onStored {
@@ -175,7 +174,12 @@ func (it *overlaidIterator) Next() bool {
 	return it.onWrite || it.onStored
 }
 
-func (it *overlaidIterator) write() *write { return &it.set.writes[it.pending[0]] }
+func (it *overlaidIterator) write() *write {
+	if it.descending {
+		return &it.set.writes[it.pending[len(it.pending)-1]]
+	}
+	return &it.set.writes[it.pending[0]]
+}
 
 // Key implements VersionIterator.
 func (it *overlaidIterator) Key() []byte {

@@ -35,7 +35,7 @@ const batchBytesKept = 4 << 20
 // Pebble merges the batch with the committed state, and each write also costs a skip-list insertion. DESIGN.md has the
 // measurements.
 type Batch struct {
-	shard *Shard
+	scanState
 	*batchMemory
 
 	// writes is the Pebble batch, and indexed reports whether it is an indexed batch. After indexing, plain keeps the original
@@ -48,8 +48,6 @@ type Batch struct {
 	events *pebble.Batch
 	// eventsPut counts the calls to PutEvent.
 	eventsPut int
-	// skipped is the result of Skipped.
-	skipped int
 
 	committed lookups          // iterators over the committed state, opened on first use
 	merged    *pebble.Iterator // for lookups in the committed state merged with the indexed batch
@@ -57,6 +55,9 @@ type Batch struct {
 
 	dropped []droppedNamespace // namespaces that this batch drops
 	garbage []garbageNote      // deleted bytes, by namespace, for Reclaim
+
+	spansBefore *knownSpans // the shard's spans when the batch began
+	surveys     []survey    // requested after the commit
 
 	visible bool  // set once Commit has succeeded
 	err     error // the reason why the batch cannot be used, or nil
@@ -77,7 +78,7 @@ var _ machine.Batch = (*Batch)(nil)
 
 // NewBatch starts a batch, which the caller must close. If the store is closed, the batch's operations return ErrClosed.
 func (sh *Shard) NewBatch() *Batch {
-	b := &Batch{shard: sh}
+	b := &Batch{scanState: scanState{shard: sh}}
 	if b.err = sh.store.acquire(); b.err != nil {
 		return b
 	}
@@ -92,6 +93,8 @@ func (sh *Shard) NewBatch() *Batch {
 	b.writes = sh.store.db.NewBatch(pebble.WithMaxRetainedSizeBytes(batchBytesKept))
 	b.events = sh.store.db.NewBatch(pebble.WithMaxRetainedSizeBytes(batchBytesKept))
 	sh.newest().Begin()
+	b.spansBefore = sh.spans.beginWrite()
+	b.known.sets = b.spansBefore.sets.clone()
 	return b
 }
 
@@ -103,7 +106,7 @@ func (b *Batch) Commit() error {
 	}
 	b.err = errBatchDone
 	if b.Empty() {
-		return nil
+		return b.shard.spans.commit(b, func() error { return nil })
 	}
 
 	s := b.shard.store
@@ -112,13 +115,14 @@ func (b *Batch) Commit() error {
 	}
 	b.cacheVersions()
 	bytes, err := s.recents.commit(b.overlay.entries, b.dropped, b.memTableBytes(), func() error {
-		return b.writes.Commit(pebble.NoSync)
+		return b.shard.spans.commit(b, func() error { return b.writes.Commit(pebble.NoSync) })
 	})
 	if err != nil {
 		return fmt.Errorf("commit: %w", err)
 	}
 
 	b.visible = true
+	b.shard.requestSurveys(b.surveys...)
 	s.garbage.note(b.shard.number, b.garbage, time.Now())
 	s.flusher.commits.Add(1)
 	if uint64(bytes) >= s.cfg.MemTableBytes/4*3 {
@@ -183,8 +187,9 @@ func (b *Batch) Close() error {
 	b.gap.reset()
 	clear(b.namespaces)
 	b.shard.newest().End()
+	b.shard.spans.endWrite()
 	s.batches.Put(b.batchMemory)
-	*b = Batch{shard: b.shard, err: errBatchDone}
+	*b = Batch{scanState: scanState{shard: b.shard}, err: errBatchDone}
 	s.release()
 	return err
 }
@@ -206,7 +211,7 @@ func (b *Batch) Len() int {
 	return bytes
 }
 
-// Skipped returns the physical work of the batch's closed scans that logical work does not count: one step for each deleted or
+// Skipped returns the physical work of the batch's reads that logical work does not count: one step for each deleted or
 // superseded row that they passed, and for each KiB of values that was loaded only for its metadata. It depends on caches and
 // compactions, so no result may depend on it.
 func (b *Batch) Skipped() int { return b.skipped }

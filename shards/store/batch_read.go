@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	"github.com/flotillakv/flotilla/shards/fault"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -56,6 +57,13 @@ func (b *Batch) mergedState() (*pebble.Iterator, error) {
 	return b.merged, err
 }
 
+func (b *Batch) prepareScan() (*scanState, error) {
+	if b.err != nil {
+		return nil, b.err
+	}
+	return &b.scanState, b.joinRows() // pending rows are not reflected in the spans
+}
+
 func (b *Batch) openScan(lower, upper []byte) (*pebble.Iterator, error) {
 	if b.err != nil {
 		return nil, b.err
@@ -75,9 +83,6 @@ func (b *Batch) openScan(lower, upper []byte) (*pebble.Iterator, error) {
 }
 
 func (b *Batch) closeScan(it *pebble.Iterator) error {
-	stats := it.Stats()
-	b.skipped += max(0, int(stats.InternalStats.PointCount)-stats.ForwardStepCount[pebble.InterfaceCall]-1)
-	it.ResetStats()
 	if b.indexed {
 		return b.idle.put(it)
 	}
@@ -90,7 +95,12 @@ type namespaceBatch struct {
 	ns tenancy.NamespaceID
 }
 
-var _ mvcc.Writer = (*namespaceBatch)(nil)
+var _ interface {
+	mvcc.Writer
+	mvcc.LiveReader
+	mvcc.SizeReader
+	mvcc.EventSeeker
+} = (*namespaceBatch)(nil)
 
 // Prefetch starts loading the cache entries that a write of the key needs. See mvcc.Prefetch.
 func (n *namespaceBatch) Prefetch(key []byte) {
@@ -130,6 +140,7 @@ func (n *namespaceBatch) Head(key []byte) (mvcc.Head, error) {
 	if err != nil || !ok {
 		return mvcc.Head{}, err
 	}
+	b.skipped += len(stored) / work.UnitBytes
 	head, err := mvcc.HeadOf(rev, stored)
 	if err == nil {
 		heads.Put(known, head)
@@ -139,18 +150,43 @@ func (n *namespaceBatch) Head(key []byte) (mvcc.Head, error) {
 
 // Version implements mvcc.Reader.
 func (n *namespaceBatch) Version(key []byte, at mvcc.Revision) (mvcc.Revision, []byte, bool, error) {
+	found, err := n.find(key, at, true)
+	if found.it != nil {
+		found.stored, err = found.it.ValueAndErr()
+	}
+	return found.rev, found.stored, found.ok && err == nil, err
+}
+
+// VersionSize implements mvcc.SizeReader.
+func (n *namespaceBatch) VersionSize(key []byte, at mvcc.Revision) (rev mvcc.Revision, storedBytes int, ok bool, err error) {
+	found, err := n.find(key, at, false) // the cache would copy the value
+	if found.it != nil {
+		return found.rev, infoOf(found.it).bytes, true, nil
+	}
+	return found.rev, len(found.stored), found.ok, err
+}
+
+// A versionLocation is either in memory or at the position of an iterator.
+type versionLocation struct {
+	ok     bool
+	rev    mvcc.Revision
+	stored []byte
+	it     *pebble.Iterator
+}
+
+func (n *namespaceBatch) find(key []byte, at mvcc.Revision, useCache bool) (versionLocation, error) {
 	b := n.b
 	if b.err != nil {
-		return 0, nil, false, b.err
+		return versionLocation{}, b.err
 	}
 
 	b.key = appendVersion(b.key[:0], b.shard.number, n.ns, key, at)
 	prefix := b.key[:len(b.key)-versionSuffixBytes]
 	hash := b.hash(prefix)
 	e := b.overlay.find(hash, prefix)
-	if e == nil {
+	if e == nil && useCache {
 		if rev, stored, ok := b.committedNewest(hash, prefix, at); ok {
-			return rev, stored, true, nil
+			return versionLocation{ok: true, rev: rev, stored: stored}, nil
 		}
 	}
 
@@ -163,20 +199,19 @@ func (n *namespaceBatch) Version(key []byte, at mvcc.Revision) (mvcc.Revision, [
 		it, err = b.committedState(prefix, hash)
 	}
 	if err != nil {
-		return 0, nil, false, err
+		return versionLocation{}, err
 	}
 
 	rev, ok, err := findOlderVersion(it, b.key, at)
 	switch {
 	case err != nil:
-		return 0, nil, false, err
+		return versionLocation{}, err
 	case e != nil && (!ok || rev < e.rev):
-		return e.rev, e.value, true, nil
+		return versionLocation{ok: true, rev: e.rev, stored: e.value}, nil
 	case !ok:
-		return 0, nil, false, nil
+		return versionLocation{}, nil
 	}
-	value, err := it.ValueAndErr()
-	return rev, value, err == nil, err
+	return versionLocation{ok: true, rev: rev, it: it}, nil
 }
 
 // Remembered returns a key's newest version if it is in memory. The bytes are only valid until the next call.
@@ -206,12 +241,22 @@ func (b *Batch) committedNewest(hash uint64, prefix []byte, at mvcc.Revision) (r
 
 // Versions implements mvcc.Reader.
 func (n *namespaceBatch) Versions(start, end []byte, at mvcc.Revision, descending bool) mvcc.VersionIterator {
-	return newVersionIterator(n.b, n.b.shard.number, n.ns, start, end, at, descending)
+	return newVersionIterator(n.b, n.b.shard.number, n.ns, noRows, start, end, at, descending)
+}
+
+// LiveVersions implements mvcc.LiveReader.
+func (n *namespaceBatch) LiveVersions(start, end []byte, at mvcc.Revision, descending bool) mvcc.VersionIterator {
+	return newVersionIterator(n.b, n.b.shard.number, n.ns, noKeys, start, end, at, descending)
 }
 
 // Events implements mvcc.Reader.
 func (n *namespaceBatch) Events(from mvcc.Revision) mvcc.EventIterator {
-	return newEventIterator(n.b, n.b.shard.number, n.ns, from)
+	return n.EventsFrom(from, 0)
+}
+
+// EventsFrom implements mvcc.EventSeeker.
+func (n *namespaceBatch) EventsFrom(from mvcc.Revision, sub uint32) mvcc.EventIterator {
+	return newEventIterator(n.b, n.b.shard.number, n.ns, from, sub)
 }
 
 // Deletions implements mvcc.Reader.
@@ -236,7 +281,9 @@ func (n *namespaceBatch) PutVersion(key []byte, rev mvcc.Revision, value []byte)
 	copy(op.Value, value)
 	prefix := k[:len(k)-versionSuffixBytes]
 	hash := b.hash(prefix)
-	if b.overlay.putVersion(hash, prefix, rev, op.Value) {
+	newest := b.overlay.putVersion(hash, prefix, rev, op.Value)
+	b.noteVersion(prefix, rev, newest && mvcc.IsTombstone(value))
+	if newest {
 		b.noteHead(hash, prefix, rev, op.Value)
 	}
 	return op.Finish()
@@ -254,6 +301,8 @@ func (b *Batch) StoreVersion(ns tenancy.NamespaceID, key []byte, rev mvcc.Revisi
 	prefix := k[:len(k)-versionSuffixBytes]
 	hash := b.hash(prefix)
 	b.overlay.deleteVersion(hash, prefix) // forces later lookups of this key to use the indexed batch
+	b.overlay.entry(hash, prefix).imported = true
+	b.noteVersion(prefix, rev, false)
 	heads := b.shard.store.heads
 	heads.Remove(heads.Key(prefix, hash))
 	b.shard.store.newest.Remove(hash, prefix, nil)

@@ -59,6 +59,7 @@ func (b *Batch) writeRow(table Table, ns tenancy.NamespaceID, key, value []byte,
 		return err
 	}
 
+	b.changes++
 	p := &b.pending
 	if cap(p.buffer)-len(p.buffer) < size { // earlier rows stay in the old buffer, which the overlay keeps alive
 		p.buffer = make([]byte, 0, max(size, min(2*cap(p.buffer), batchBytesKept), 4<<10))
@@ -94,9 +95,11 @@ func (b *Batch) joinRows() error {
 		var err error
 		if e := &entries[at]; e.deleted {
 			fresh.PutAbsent(fresh.Key(e.prefix, e.hash))
+			b.known.sets[noRows].Deleted(e.prefix, 0)
 			err = b.writes.Delete(e.prefix, nil)
 		} else {
 			fresh.Put(fresh.Key(e.prefix, e.hash), e.value)
+			b.known.sets[noRows].Written(e.prefix)
 			err = b.writes.Set(e.prefix, e.value, nil)
 		}
 		if err != nil {

@@ -16,6 +16,7 @@
 //	    written again, never just synced again.
 //	S7: a read of damaged data fails. It never returns wrong or partial data, and never exits the
 //	    process (damage.go, scrub.go).
+//	S8: a batch or view skips only spans that have no live rows in the state that it reads (spans.go).
 //
 // The store needs no write-ahead log other than the Raft log. This follows from S1, and from the fact that each batch stores
 // its applied index (R1).

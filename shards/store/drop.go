@@ -29,6 +29,10 @@ func (b *Batch) DropNamespace(ns tenancy.NamespaceID) error {
 	}
 	b.dropped = append(b.dropped, droppedNamespace(start[:namespaceBytes]))
 	b.shard.newest().Drop(droppedNamespace(start[:namespaceBytes]))
+	b.changes++
+	for i := range b.known.sets {
+		b.known.sets[i].Forget(start, end)
+	}
 	// Clearing the cache also evicts the rows of other namespaces. They are reloaded on demand.
 	b.shard.store.fresh.Clear()
 	for i := range b.overlay.entries {

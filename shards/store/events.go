@@ -16,8 +16,8 @@ type eventIterator struct {
 	key []byte
 }
 
-func newEventIterator(from scanner, shard uint32, ns tenancy.NamespaceID, rev mvcc.Revision) *eventIterator {
-	lower := appendEvent(nil, shard, ns, rev, 0)
+func newEventIterator(from scanner, shard uint32, ns tenancy.NamespaceID, rev mvcc.Revision, sub uint32) *eventIterator {
+	lower := appendEvent(nil, shard, ns, rev, sub)
 	upper := appendTableEnd(nil, shard, ns, machine.TableEvents)
 	return &eventIterator{scan: boundedScan(from, lower, upper)}
 }

@@ -98,6 +98,7 @@ func (s *Store) options() *pebble.Options {
 	// Without a write-ahead log, a crash would lose an ingested table that is still queued behind the memtables. See
 	// Shard.replace.
 	o.Experimental.DisableIngestAsFlushable = func() bool { return true }
+	o.Experimental.ShortAttributeExtractor = attributeOf
 	// Value separation has no effect until the store's format is formatBlobs.
 	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy {
 		garbage := blobGarbage

@@ -25,6 +25,8 @@ type overlayEntry struct {
 	deleted bool
 	// pending means that the plain row's last write is not in the Pebble batch yet (see pendingRows).
 	pending bool
+	// imported means that StoreVersion wrote a version of the key.
+	imported bool
 	// next is the index of the next entry with the same hash, or -1.
 	next int32
 }

@@ -88,10 +88,14 @@ func (sh *Shard) replace(tables []string) error {
 	if err := sh.store.flush(); err != nil {
 		return err
 	}
-	if err := sh.newest().Replace(func() error { return sh.store.ingest(tables, sh.span()) }); err != nil {
+	ingest := func() error {
+		err := sh.store.ingest(tables, sh.span())
+		sh.store.heads.Clear() // also evicts other shards' entries, which are reloaded on demand
+		sh.store.fresh.Clear()
+		return err
+	}
+	if err := sh.spans.replace(func() error { return sh.newest().Replace(ingest) }); err != nil {
 		return fmt.Errorf("replace the data: %w", err)
 	}
-	sh.store.heads.Clear() // also evicts other shards' entries, which are reloaded on demand
-	sh.store.fresh.Clear()
 	return nil
 }

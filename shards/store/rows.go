@@ -33,11 +33,21 @@ func newRowIterator(from scanner, shard uint32, ns tenancy.NamespaceID, table Ta
 	if err := checkPlain(table); err != nil {
 		return &rowIterator{scan{err: err}}
 	}
-	return &rowIterator{rangeScan(from, shard, ns, table, start, end)}
+	lower, upper := rangeBounds(shard, ns, table, start, end)
+	return &rowIterator{skippingScan(from, noRows, lower, upper, 0, false)}
 }
 
 // Next implements RowIterator.
-func (r *rowIterator) Next() bool { return r.next() }
+func (r *rowIterator) Next() bool {
+	for !r.nextPrefix() {
+		if !r.nextSegment() {
+			return false
+		}
+	}
+	key := r.it.Key()
+	r.reachedLive(key[:splitKey(key)])
+	return true
+}
 
 // Key implements RowIterator.
 func (r *rowIterator) Key() []byte { return rowKey(r.it.Key()) }

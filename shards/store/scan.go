@@ -13,6 +13,8 @@ import (
 // A scanner opens iterators over one consistent state. A nil iterator represents an empty range. Each opened iterator must be
 // passed to closeScan.
 type scanner interface {
+	// prepareScan brings the known spans up to date.
+	prepareScan() (*scanState, error)
 	openScan(lower, upper []byte) (*pebble.Iterator, error)
 	closeScan(it *pebble.Iterator) error
 }
@@ -60,18 +62,19 @@ type scan struct {
 	// begun is set once the iterator has been positioned.
 	begun bool
 	err   error
+	skip  skipping
 }
 
-// rangeScan scans a table's rows with keys in [start, end). An empty end means no upper bound.
-func rangeScan(from scanner, shard uint32, ns tenancy.NamespaceID, table machine.Table, start, end []byte) scan {
-	lower := appendRow(make([]byte, 0, keyBytesMin+len(start)), shard, ns, table, start)
-	upper := make([]byte, 0, keyBytesMin+len(end))
+// rangeBounds returns the bounds of a table's rows with keys in [start, end). An empty end means no upper bound.
+func rangeBounds(shard uint32, ns tenancy.NamespaceID, table machine.Table, start, end []byte) (lower, upper []byte) {
+	lower = appendRow(make([]byte, 0, keyBytesMin+len(start)), shard, ns, table, start)
+	upper = make([]byte, 0, keyBytesMin+len(end))
 	if len(end) == 0 {
 		upper = appendTableEnd(upper, shard, ns, table)
 	} else {
 		upper = appendRow(upper, shard, ns, table, end)
 	}
-	return boundedScan(from, lower, upper)
+	return lower, upper
 }
 
 func boundedScan(from scanner, lower, upper []byte) scan {
@@ -94,6 +97,14 @@ func (s *scan) next() bool {
 	return s.it.Next()
 }
 
+// nextPrefix is like next, but seeks past the rest of the current prefix, including a row's superseded writes.
+func (s *scan) nextPrefix() bool {
+	if s.it != nil && s.begun {
+		return s.it.NextPrefix()
+	}
+	return s.next()
+}
+
 // fail ends the iteration with an error, which Close returns.
 func (s *scan) fail(err error) bool {
 	s.err = errors.Join(err, s.release())
@@ -104,6 +115,7 @@ func (s *scan) release() error {
 	if s.it == nil {
 		return nil
 	}
+	s.shareSpans()
 	err := s.from.closeScan(s.it)
 	s.it = nil
 	return err

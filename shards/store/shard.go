@@ -14,6 +14,7 @@ type Shard struct {
 	store  *Store
 	id     uint64
 	number uint32
+	spans  *shardSpans
 
 	// lower and upper bound the shard's keys.
 	lower, upper []byte

@@ -37,6 +37,10 @@ type Store struct {
 	garbage   garbage
 	restoring semaphore // limits concurrent restores
 
+	spansMu sync.Mutex
+	spans   map[uint32]*shardSpans // by shard number; guarded by spansMu
+
+	runSteps   int    // runStepsDefault; smaller in tests
 	tableBytes uint64 // target size of the tables that Restore writes; smaller in tests
 
 	batches   sync.Pool // a pool of *batchMemory values
@@ -98,6 +102,8 @@ func Open(cfg Config) (_ *Store, err error) {
 		fresh:      rowcache.NewRows(),
 		throttle:   &throttle{bytesPerSecond: cfg.SnapshotBytesPerSecond},
 		restoring:  make(semaphore, restoresMax),
+		spans:      make(map[uint32]*shardSpans),
+		runSteps:   runStepsDefault,
 		tableBytes: tableBytes,
 		snapshots:  make(map[*Snapshot]struct{}),
 		unopened:   make(chan error, 1),
@@ -296,7 +302,7 @@ func (s *Store) Shard(id uint64) *Shard {
 	if id >= 1 && id <= MaxShardID {
 		number = uint32(id)
 	}
-	sh := &Shard{store: s, id: id, number: number, lower: shardBound(number)}
+	sh := &Shard{store: s, id: id, number: number, spans: s.spansOf(number), lower: shardBound(number)}
 	if number == invalidShard {
 		sh.upper = sh.lower
 	} else {

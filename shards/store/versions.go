@@ -58,17 +58,22 @@ type versionIterator struct {
 	view *View // nil when reading from a batch
 	at   mvcc.Revision
 
-	key []byte // user key of the current version; points into the iterator's buffer
-	rev mvcc.Revision
+	key     []byte // user key of the current version; points into the iterator's buffer
+	rev     mvcc.Revision
+	current []byte // the key prefix that contains key
+	info    valueInfo
+	// isNewest is set if the key is known to have no newer version.
+	isNewest bool
 	// seek and apart are scratch buffers. The first holds the key to seek to, and the second holds a value that was read from the
 	// version cache.
 	seek, apart []byte
 }
 
 func newVersionIterator(
-	from scanner, shard uint32, ns tenancy.NamespaceID, start, end []byte, at mvcc.Revision, descending bool,
+	from scanner, shard uint32, ns tenancy.NamespaceID, kind spanKind, start, end []byte, at mvcc.Revision, descending bool,
 ) mvcc.VersionIterator {
-	v := versionIterator{scan: rangeScan(from, shard, ns, machine.TableVersions, start, end), at: at}
+	lower, upper := rangeBounds(shard, ns, machine.TableVersions, start, end)
+	v := versionIterator{scan: skippingScan(from, kind, lower, upper, at, descending), at: at}
 	v.view, _ = from.(*View)
 	if descending {
 		return &versionsDown{versionIterator: v}
@@ -78,24 +83,24 @@ func newVersionIterator(
 
 // Next implements mvcc.VersionIterator.
 func (v *versionIterator) Next() bool {
-	if v.it == nil {
-		return false
+	for !v.step() {
+		if !v.nextSegment() {
+			return false
+		}
 	}
+	return v.reached(v.Value)
+}
 
-	var valid bool
-	if v.begun {
-		valid = v.it.NextPrefix()
-	} else {
-		v.begun = true
-		valid = v.it.First()
-	}
-
+// step moves to the next key in the current segment.
+func (v *versionIterator) step() bool {
+	valid := v.nextPrefix()
 	for steps := 0; valid; steps++ {
 		if !v.load() {
 			return v.fail(errNotAVersion)
 		}
 		switch {
 		case v.rev <= v.at:
+			v.info = infoOf(v.it)
 			return true
 		case steps < stepsBeforeSeek:
 			valid = v.it.Next()
@@ -106,9 +111,29 @@ func (v *versionIterator) Next() bool {
 	return false
 }
 
+// reached adds the current version to the scan's search for spans. It returns false on an error.
+func (v *versionIterator) reached(load func() ([]byte, error)) bool {
+	v.isNewest = !v.skip.newer
+	if v.skip.kind == noKeys && v.info.bytes == mvcc.TombstoneBytes {
+		stored, err := load()
+		if err != nil {
+			return v.fail(err)
+		}
+		if mvcc.IsTombstone(stored) {
+			v.reachedTombstone(v.current, v.rev)
+			return true
+		}
+	}
+	v.reachedLive(v.current)
+	return true
+}
+
 // load decodes the iterator's current key into key and rev.
 func (v *versionIterator) load() (ok bool) {
-	v.key, v.rev, ok = decodeVersion(v.it.Key())
+	k := v.it.Key()
+	v.key, v.rev, ok = decodeVersion(k)
+	v.current = k[:splitKey(k)]
+	v.skip.newer = v.skip.newer || v.rev > v.at
 	return ok
 }
 
@@ -141,6 +166,27 @@ func newEveryVersion(from scanner, shard uint32, ns tenancy.NamespaceID, key []b
 
 // Next implements mvcc.VersionIterator.
 func (v *everyVersion) Next() bool { return v.next() && (v.load() || v.fail(errNotAVersion)) }
+
+// keyHistory iterates over the versions of one key, oldest first.
+type keyHistory struct{ versionIterator }
+
+func newKeyHistory(from scanner, shard uint32, ns tenancy.NamespaceID, key []byte, first mvcc.Revision) *keyHistory {
+	lower := appendRow(nil, shard, ns, machine.TableVersions, key)
+	upper := appendVersion(nil, shard, ns, key, max(first, 1)-1)
+	return &keyHistory{versionIterator{scan: boundedScan(from, lower, upper)}}
+}
+
+// Next implements mvcc.VersionIterator.
+func (v *keyHistory) Next() bool {
+	if v.it == nil {
+		return false
+	}
+	move := v.it.Prev
+	if !v.begun {
+		v.begun, move = true, v.it.Last
+	}
+	return move() && (v.load() || v.fail(errNotAVersion))
+}
 
 // Key implements mvcc.VersionIterator.
 func (v *versionIterator) Key() []byte { return v.key }

@@ -2,6 +2,10 @@ package store
 
 import (
 	"bytes"
+	"errors"
+	"math"
+
+	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
@@ -14,12 +18,16 @@ type versionsDown struct {
 	versionIterator
 	// found is the copied version.
 	found struct {
-		prefix []byte
-		rev    mvcc.Revision
-		value  []byte
+		prefix   []byte
+		rev      mvcc.Revision
+		value    []byte
+		hasValue bool
 	}
 	remembered bool // set if the current version is the copy in the found field
 	ahead      bool // set if Pebble's iterator is already on the next key's oldest version
+	paused     bool // set if it has left the current key, but has not looked for the next one
+	// wantsValues is set if the caller read the last separated value, and will probably read the next one too.
+	wantsValues bool
 }
 
 // rememberedValueBytesMax is the size of the largest value that is copied. For larger values, two seeks are cheaper.
@@ -27,6 +35,17 @@ const rememberedValueBytesMax = 16 << 10
 
 // Next implements mvcc.VersionIterator.
 func (d *versionsDown) Next() bool {
+	for !d.step() {
+		if !d.nextSegment() {
+			return false
+		}
+	}
+	d.wantsValues = d.wantsValues && !d.info.separated
+	return d.reached(d.loadValue)
+}
+
+// step moves to the next key in the current segment.
+func (d *versionsDown) step() bool {
 	if d.it == nil {
 		return false
 	}
@@ -47,6 +66,9 @@ func (d *versionsDown) nextKey() bool {
 	case !d.begun:
 		d.begun = true
 		return d.it.Last()
+	case d.paused:
+		d.ahead, d.paused = false, false
+		return d.it.Prev()
 	case d.ahead:
 		d.ahead = false
 		return d.it.Valid()
@@ -59,41 +81,72 @@ func (d *versionsDown) nextKey() bool {
 // revision must not exceed d.at.
 func (d *versionsDown) newest() bool {
 	for range stepsBeforeSeek + 1 {
-		if lazy := d.it.LazyValue(); lazy.Len() > rememberedValueBytesMax {
-			break
-		}
-		value, err := d.versionIterator.Value()
-		if err != nil {
-			return d.fail(err)
+		d.info = infoOf(d.it)
+		d.found.hasValue = d.info.bytes <= rememberedValueBytesMax && (d.wantsValues || !d.info.separated)
+		if d.found.hasValue {
+			value, err := d.versionIterator.Value()
+			if err != nil {
+				return d.fail(err)
+			}
+			d.found.value = append(d.found.value[:0], value...)
 		}
 		d.found.prefix = append(d.found.prefix[:0], d.prefix()...)
 		d.found.rev = d.rev
-		d.found.value = append(d.found.value[:0], value...)
-		valid := d.it.Prev()
+		// The limit stops Pebble from stepping over the deleted rows before this key, which the caller may not need.
+		state := d.it.PrevWithLimit(d.found.prefix)
+		d.paused = state == pebble.IterAtLimit
 		if err := d.it.Error(); err != nil {
 			return d.fail(err)
 		}
-		d.ahead = !valid || !bytes.Equal(d.prefix(), d.found.prefix)
+		d.ahead = state != pebble.IterValid || !bytes.Equal(d.prefix(), d.found.prefix)
 		if !d.ahead && !d.load() {
 			return d.fail(errNotAVersion)
 		}
 		if d.ahead || d.rev > d.at {
 			d.remembered, d.key, d.rev = true, rowKey(d.found.prefix), d.found.rev
+			d.current = d.found.prefix
 			return true
 		}
 	}
 
-	d.remembered = false
-	if !d.it.SeekGE(d.versionAt()) {
+	d.skip.newer = d.skip.newer || d.at < math.MaxUint64 && d.hasNewer()
+	return d.it != nil && d.seekFound()
+}
+
+// hasNewer reports whether the key in the found field has a version that is newer than d.at.
+func (d *versionsDown) hasNewer() bool {
+	if !d.it.SeekGE(d.found.prefix) {
 		return d.fail(d.it.Error())
 	}
+	_, rev, _ := decodeVersion(d.it.Key())
+	return rev > d.at
+}
+
+// seekFound moves Pebble's iterator to the version at d.at of the key in the found field.
+func (d *versionsDown) seekFound() bool {
+	d.remembered, d.ahead, d.paused = false, false, false
+	d.seek = appendRevision(append(d.seek[:0], d.found.prefix...), d.at)
+	if !d.it.SeekGE(d.seek) {
+		return d.fail(d.it.Error())
+	}
+	d.info = infoOf(d.it)
 	return d.load() || d.fail(errNotAVersion)
 }
 
 // Value implements mvcc.VersionIterator.
 func (d *versionsDown) Value() ([]byte, error) {
+	d.wantsValues = d.wantsValues || d.info.separated
+	return d.loadValue()
+}
+
+func (d *versionsDown) loadValue() ([]byte, error) {
 	if d.remembered && d.it != nil {
-		return d.found.value, nil
+		if d.found.hasValue {
+			return d.found.value, nil
+		}
+		if !d.seekFound() {
+			return nil, errors.Join(errNotPositioned, d.err)
+		}
 	}
 	return d.versionIterator.Value()
 }

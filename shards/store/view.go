@@ -17,7 +17,7 @@ import (
 //
 // Returned byte slices are valid until the next call.
 type View struct {
-	shard *Shard
+	scanState
 	lookups
 	idle idleScans
 	seen rowcache.Stamp
@@ -31,16 +31,38 @@ var _ machine.Stored = (*View)(nil)
 // NewView opens a view, which the caller must close. Opening a view costs about as much as two reads, and one view can serve
 // thousands. If the store is closed, the view's reads return ErrClosed.
 func (sh *Shard) NewView() *View {
-	v := &View{shard: sh}
+	v := &View{scanState: scanState{shard: sh}}
 	if v.err = sh.store.acquire(); v.err != nil {
 		return v
 	}
 	v.seen = sh.newest().Stamp()
-	if v.lookups, v.err = sh.newLookups(); v.err != nil {
+	if v.err = v.open(); v.err != nil {
 		sh.store.release()
 	}
 	sh.newest().Opened(&v.seen)
 	return v
+}
+
+// open pins the shard's current state, together with the spans that describe it. It tries again if the spans change in the
+// meantime, and does without them if that keeps happening.
+func (v *View) open() (err error) {
+	const attemptsMax = 4
+	for attempt := 1; ; attempt++ {
+		known := v.shard.spans.current.Load()
+		if v.lookups, err = v.shard.newLookups(); err != nil {
+			return err
+		}
+		if v.shard.spans.current.Load() == known {
+			v.known = *known
+			return nil
+		}
+		if attempt == attemptsMax {
+			return nil
+		}
+		if err := v.close(); err != nil {
+			return err
+		}
+	}
 }
 
 // Close releases the view. The caller must close the view's iterators first. It is safe to call twice.
@@ -86,6 +108,8 @@ func (v *View) Rows(table Table, ns tenancy.NamespaceID, start, end []byte) RowI
 	return newRowIterator(v, v.shard.number, ns, table, start, end)
 }
 
+func (v *View) prepareScan() (*scanState, error) { return &v.scanState, v.err }
+
 func (v *View) openScan(lower, upper []byte) (*pebble.Iterator, error) {
 	if v.err != nil {
 		return nil, v.err
@@ -106,6 +130,12 @@ type namespaceView struct {
 	// present is the namespace's revision; 0 if it is not known.
 	present mvcc.Revision
 }
+
+var _ interface {
+	mvcc.LiveReader
+	mvcc.EventSeeker
+	mvcc.KeyHistoryReader
+} = (*namespaceView)(nil)
 
 // Version implements mvcc.Reader.
 func (n *namespaceView) Version(key []byte, at mvcc.Revision) (rev mvcc.Revision, value []byte, ok bool, err error) {
@@ -150,12 +180,27 @@ func (v *View) remembered(buffer *[]byte, key []byte, rev mvcc.Revision) (value 
 
 // Versions implements mvcc.Reader.
 func (n *namespaceView) Versions(start, end []byte, at mvcc.Revision, descending bool) mvcc.VersionIterator {
-	return newVersionIterator(n.v, n.v.shard.number, n.ns, start, end, at, descending)
+	return newVersionIterator(n.v, n.v.shard.number, n.ns, noRows, start, end, at, descending)
+}
+
+// LiveVersions implements mvcc.LiveReader.
+func (n *namespaceView) LiveVersions(start, end []byte, at mvcc.Revision, descending bool) mvcc.VersionIterator {
+	return newVersionIterator(n.v, n.v.shard.number, n.ns, noKeys, start, end, at, descending)
+}
+
+// KeyHistory implements mvcc.KeyHistoryReader.
+func (n *namespaceView) KeyHistory(key []byte, from mvcc.Revision) mvcc.VersionIterator {
+	return newKeyHistory(n.v, n.v.shard.number, n.ns, key, from)
 }
 
 // Events implements mvcc.Reader.
 func (n *namespaceView) Events(from mvcc.Revision) mvcc.EventIterator {
-	return newEventIterator(n.v, n.v.shard.number, n.ns, from)
+	return n.EventsFrom(from, 0)
+}
+
+// EventsFrom implements mvcc.EventSeeker.
+func (n *namespaceView) EventsFrom(from mvcc.Revision, sub uint32) mvcc.EventIterator {
+	return newEventIterator(n.v, n.v.shard.number, n.ns, from, sub)
 }
 
 // Deletions implements mvcc.Reader.

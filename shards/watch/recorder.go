@@ -132,6 +132,9 @@ type unpaired struct {
 	beforeBytes int
 }
 
+// UnwrapReader implements mvcc.ReaderWrapper.
+func (r *recording) UnwrapReader() mvcc.Reader { return r.Writer }
+
 // Prefetch passes on the hint of mvcc.Prefetch.
 func (r *recording) Prefetch(key []byte) { mvcc.Prefetch(r.Writer, key) }
 

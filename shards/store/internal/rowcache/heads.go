@@ -10,9 +10,9 @@ import (
 // head in the cache, the put needs no read. Without the cache, finding the previous version takes 60% of the time to apply a put,
 // because it requires a seek through all LSM levels and usually a disk read. A cached key typically uses 20 to 25 bytes.
 //
-// Only a shard's open batch uses the cache (S4). The cache includes that batch's uncommitted writes, so views must not use it,
-// and a batch that is discarded evicts the keys that it wrote. A newly written version always becomes the key's head, because
-// versions are written in revision order (see mvcc.Writer).
+// Only a shard's open batch writes to the cache (S4). The cache includes that batch's uncommitted writes, so a view may use only
+// the head of a revision that it has found itself, and a batch that is discarded evicts the keys that it wrote. A newly written
+// version always becomes the key's head, because versions are written in revision order (see mvcc.Writer).
 type Heads struct{ *packed }
 
 // NewHeads returns a cache that grows to at most the given size.

@@ -29,6 +29,8 @@ type Shard struct {
 	begun, ended atomic.Uint64
 	// generation is incremented to invalidate all entries of the shard.
 	generation atomic.Uint32
+	// invalidatedIn is the value of begun at the last call of Invalidate.
+	invalidatedIn atomic.Uint64
 
 	mu sync.Mutex // serializes the updates of the dropped field
 	// dropped is the set of namespaces that were dropped, and whose cached entries must be ignored. It can be nil.
@@ -56,19 +58,26 @@ type Stamp struct {
 	dropped    *map[Namespace]struct{}
 	// unsure is set if entries were invalidated while the view was being opened. Such a view does not use the cache.
 	unsure bool
+	// replacing is set if entries were invalidated by a change that had not ended.
+	replacing bool
 }
 
 // Stamp captures the state of the shard. Call it before opening a view.
 func (s *Shard) Stamp() Stamp {
 	ended, generation, dropped := s.ended.Load(), s.generation.Load(), s.dropped.Load()
 	begun := s.begun.Load()
-	return Stamp{begun: begun, idle: begun == ended, generation: generation, dropped: dropped}
+	return Stamp{begun: begun, idle: begun == ended, generation: generation, dropped: dropped, replacing: s.invalidatedIn.Load() > ended}
 }
 
 // Opened must be called with a view's stamp right after the view has been opened. It records in the stamp whether entries were
 // invalidated in the meantime.
 func (s *Shard) Opened(stamp *Stamp) {
 	stamp.unsure = s.generation.Load() != stamp.generation || s.dropped.Load() != stamp.dropped
+}
+
+// Unreplaced reports whether no restore or reopened namespace has invalidated the shard's entries since a view was opened.
+func (s *Shard) Unreplaced(stamp *Stamp) bool {
+	return !stamp.replacing && s.generation.Load() == stamp.generation
 }
 
 // covers reports whether the view with this stamp may use the cached entries of a key's namespace.
@@ -159,6 +168,7 @@ func (s *Shard) Drop(ns Namespace) {
 func (s *Shard) Invalidate() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.invalidatedIn.Store(s.begun.Load())
 	s.generation.Add(1)
 	s.dropped.Store(nil)
 }
