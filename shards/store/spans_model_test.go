@@ -100,6 +100,16 @@ func (m *spanModel) check(t *testing.T, rng *rand.Rand, plain spanReader, r mvcc
 	require.False(t, rows.Next())
 	require.NoError(t, rows.Close())
 
+	if histories, ok := r.(mvcc.KeyHistoryReader); ok {
+		from := mvcc.Revision(rng.Uint64N(uint64(m.revision) + 2))
+		it := histories.KeyHistory([]byte(start), from)
+		for _, v := range m.versions[start] {
+			require.True(t, v.rev < from || it.Next() && it.Revision() == v.rev)
+		}
+		require.False(t, it.Next())
+		require.NoError(t, it.Close())
+	}
+
 	at, descending, onlyLive := mvcc.Revision(math.MaxUint64), rng.IntN(2) == 0, rng.IntN(4) > 0
 	if rng.IntN(2) == 0 {
 		at = m.revision - min(m.revision, mvcc.Revision(rng.IntN(30)))

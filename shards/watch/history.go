@@ -94,7 +94,10 @@ func (w *watcher) readPage(from position, to mvcc.Revision) (p page, err error) 
 
 // scan fills the page with events, without their previous values.
 func (w *watcher) scan(r mvcc.Reader, p *page, from position, to mvcc.Revision) (err error) {
-	it := r.Events(from.revision)
+	if keys, ok := r.(mvcc.KeyHistoryReader); ok && from.sub == 0 && isKey(w.start, w.end) {
+		return w.scanKey(keys, p, from.revision, to)
+	}
+	it := mvcc.EventsNear(r, from.revision, from.sub)
 	defer func() {
 		if closeErr := it.Close(); err == nil {
 			err = closeErr
@@ -149,6 +152,11 @@ func readEvent(r mvcc.Reader, at position, key []byte) (*Event, error) {
 	if !ok || rev != at.revision {
 		return nil, fmt.Errorf("%w: there is none for event %d of revision %d", mvcc.ErrCorruptVersion, at.sub, at.revision)
 	}
+	return copyEvent(at, key, stored)
+}
+
+// copyEvent builds an event from copies of a key and its stored version.
+func copyEvent(at position, key, stored []byte) (*Event, error) {
 	own := make([]byte, len(key)+len(stored))
 	copy(own[copy(own, key):], stored)
 	return newEvent(at.revision, at.sub, own[:len(key):len(key)], own[len(key):])

@@ -270,3 +270,22 @@ func TestOverflowDuringTheLastHistoryPageLosesNoEvent(t *testing.T) {
 		require.Equal(t, []string{"k/first", "k/a", "k/b", "k/overflow"}, keys)
 	})
 }
+
+func TestAResumedKeyWatchReadsOnlyItsKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newShard(t, watch.Config{})
+		s.put("a", "early")
+		s.txn("first", "other", "a")
+		for range 1000 {
+			s.put("other", "v")
+		}
+		s.put("a", "last")
+		s.store.FailAt(20) // limits the number of storage calls
+		c, spec := newClient(t, s, watch.StreamConfig{}), keySpec("a")
+		spec.From = 3
+		c.create(spec)
+		c.next()
+		require.Equal(t, []string{"1: a=first/3 a=last/1004 @1004"}, c.next())
+	})
+}

@@ -104,3 +104,20 @@ func (s *Store) close(closed *bool) {
 		s.open--
 	}
 }
+
+// keyHistory visits the versions of one key.
+type keyHistory struct {
+	versionIterator
+	versions []StoredVersion // those that have not been visited yet
+}
+
+// Next implements mvcc.VersionIterator.
+func (it *keyHistory) Next() bool {
+	spoil(it.key)
+	spoil(it.value)
+	if it.err != nil || len(it.versions) == 0 {
+		return false
+	}
+	it.current, it.versions, it.err = it.versions[0], it.versions[1:], it.store.call()
+	return it.err == nil
+}

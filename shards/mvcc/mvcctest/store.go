@@ -98,6 +98,14 @@ func (s *Store) Versions(start, end []byte, at mvcc.Revision, descending bool) m
 	return it
 }
 
+// KeyHistory implements mvcc.KeyHistoryReader.
+func (s *Store) KeyHistory(key []byte, from mvcc.Revision) mvcc.VersionIterator {
+	versions := s.versions[string(key)]
+	first, _ := findVersion(versions, from)
+	s.open++
+	return &keyHistory{versionIterator{store: s, err: s.call()}, versions[first:]}
+}
+
 // Events implements mvcc.Reader.
 func (s *Store) Events(from mvcc.Revision) mvcc.EventIterator {
 	i, _ := s.findEvent(from, 0)
