@@ -123,6 +123,7 @@ func (t *tx) store(row *heldRow) (err error) {
 		err = t.s.batch.SetRow(TableProcedures, t.s.id, row.key, row.value)
 	default:
 		err = t.s.batch.DeleteRow(TableProcedures, t.s.id, row.key)
+		mvcc.NoteGarbage(t.s.batch.Namespace(t.s.id), len(row.key)+row.stored)
 	}
 	if err != nil {
 		return fmt.Errorf("store a row of a procedure: %w", err)

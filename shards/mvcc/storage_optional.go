@@ -80,6 +80,9 @@ func versionSize(r Reader, key []byte, at Revision) (rev Revision, storedBytes i
 		return sizes.VersionSize(key, at)
 	}
 	rev, stored, ok, err := r.Version(key, at)
+	if err == nil && ok {
+		_, err = DecodeVersion(stored)
+	}
 	return rev, len(stored), ok, err
 }
 
@@ -89,4 +92,12 @@ func EventsNear(r Reader, from Revision, sub uint32) EventIterator {
 		return seeker.EventsFrom(from, sub)
 	}
 	return r.Events(from)
+}
+
+// NoteGarbage tells the storage that rows of the given size were deleted from a Writer's namespace outside its key space, if the
+// Writer has a NoteGarbage method. It affects only when disk space is reclaimed.
+func NoteGarbage(w Writer, bytes int) {
+	if n, ok := optional[interface{ NoteGarbage(bytes int) }](w); ok {
+		n.NoteGarbage(bytes)
+	}
 }

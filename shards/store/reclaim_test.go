@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -179,4 +180,28 @@ func TestGarbageIsBounded(t *testing.T) {
 	require.Equal(t, int64(2*garbageRangesMax)<<20, g.ranges[whole].bytes, "garbage without its own range is attributed to the whole shard")
 	g.forget(whole, g.ranges[whole].bytes)
 	require.Empty(t, g.ranges)
+}
+
+func TestReclaimFreesDeletedPlainRows(t *testing.T) {
+	t.Parallel()
+	const rows = 100
+	s := openStore(t, testConfig(vfs.NewMem()))
+	value := make([]byte, 64<<10)
+	commit(t, s.Shard(1), func(b *Batch) {
+		for i := range rows {
+			_, _ = rand.Read(value)
+			require.NoError(t, b.SetRow(machine.TableProcedures, 1, job(i), value))
+		}
+	})
+	before := tablesSize(t, s)
+	require.Zero(t, reclaimAll(t, s, false))
+	commit(t, s.Shard(1), func(b *Batch) {
+		for i := range rows {
+			require.NoError(t, b.DeleteRow(machine.TableProcedures, 1, job(i)))
+			mvcc.NoteGarbage(b.Namespace(1), len(value))
+		}
+	})
+	later(s)
+	require.Positive(t, reclaimAll(t, s, false))
+	require.Less(t, tablesSize(t, s), before/10)
 }
