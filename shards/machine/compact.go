@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -14,6 +15,10 @@ import (
 
 // AgeBucketMS is the resolution at which the age of revisions is recorded, in milliseconds.
 const AgeBucketMS = 5 * 60 * 1000
+
+// namespaceUpkeepRows is the number of rows that are counted for each namespace that is compacted by age or purged. Its state is
+// read and written, as are up to two rows of bookkeeping, such as its entry in the purge list.
+const namespaceUpkeepRows = 4
 
 // compact makes a namespace's old revisions unreadable immediately, and adds the namespace to the purge list. Later PurgeSlice
 // commands delete the rows of those revisions, a limited number at a time.
@@ -45,16 +50,17 @@ func (m *Machine) unlistPurge(b Batch, id tenancy.NamespaceID) error {
 // purgeSlice deletes a limited amount of compacted history. It goes through the namespaces on the purge list in ID order, until
 // it has visited the requested number of events. The leader starts each PurgeSlice command after the namespace at which the
 // previous command ended. A namespace therefore waits for at most one command per other namespace, however much history the
-// others have.
+// others have. From work.Level on, the command also stops when it has done the work that purgeUnits allows.
 func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message, error) {
 	response := &internalv1.PurgeSliceResponse{}
 	id := tenancy.NamespaceID(req.GetAfterNamespaceId())
+	units := purgeUnits(req.GetEventsMax())
 	for budget := int(req.GetEventsMax()); ; {
 		ns, err := m.nextPurge(b, id)
 		if err != nil {
 			return nil, err
 		}
-		if response.More = ns != nil; ns == nil || budget <= 0 {
+		if response.More = ns != nil; ns == nil || budget <= 0 || m.limitsWork() && units <= 0 {
 			return response, nil
 		}
 
@@ -62,7 +68,12 @@ func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message
 		if m.shard.GetLevel() >= levelDeletions {
 			ns.state.RememberDeletions()
 		}
-		result, err := mvcc.Purge(b.Namespace(id), &ns.state, budget)
+		var result mvcc.PurgeResult
+		if m.limitsWork() {
+			result, err = mvcc.PurgeWithin(b.Namespace(id), &ns.state, budget, units)
+		} else {
+			result, err = mvcc.Purge(b.Namespace(id), &ns.state, budget)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("purge: %w", err)
 		}
@@ -72,12 +83,22 @@ func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message
 		response.Purged += uint64(result.Versions)
 		response.LastNamespaceId = uint64(id)
 		budget -= max(result.Events, 1)
-		if result.Done {
-			if err := m.unlistPurge(b, id); err != nil {
-				return nil, err
-			}
+		result.Cost.Rows += namespaceUpkeepRows
+		m.meter.Add(result.Cost)
+		units -= result.Cost.Units()
+		if !result.Done {
+			units = 0 // the namespace has used as much of the budget as it could
+		} else if err := m.unlistPurge(b, id); err != nil {
+			return nil, err
 		}
 	}
+}
+
+// purgeUnits returns the work that a PurgeSlice command may do. That is work.BackgroundUnits for up to 1,024 events. A leader
+// asks for more only after purging has lagged behind writes for a while, and the budget then grows so that it can catch up.
+func purgeUnits(eventsMax uint32) int {
+	const unitsPerEvent = 8
+	return int(min(max(uint64(eventsMax)*unitsPerEvent, work.BackgroundUnits), work.EntryUnits))
 }
 
 // nextPurge returns the first namespace after id on the purge list that can be purged now, or nil. It wraps around at the end of
@@ -148,7 +169,8 @@ func (m *Machine) compactAged(b Batch, req *internalv1.CompactAged) (proto.Messa
 		}
 		oldest := m.backlog.oldest
 		response.More = oldest.bucket < req.GetBeforeMs()/AgeBucketMS
-		if !response.GetMore() || response.GetCompacted() == uint64(req.GetNamespacesMax()) {
+		spent := m.limitsWork() && m.meter.Units() >= work.BackgroundUnits
+		if !response.GetMore() || spent || response.GetCompacted() == uint64(req.GetNamespacesMax()) {
 			return response, nil
 		}
 		revision, n := binary.Uvarint(row)
@@ -161,6 +183,9 @@ func (m *Machine) compactAged(b Batch, req *internalv1.CompactAged) (proto.Messa
 		if err := m.compactTo(b, oldest.id, oldest.bucket, mvcc.Revision(revision), row); err != nil {
 			return nil, err
 		}
+		m.meter.Read(len(row))
+		m.meter.Write(0)
+		m.meter.Rows += namespaceUpkeepRows
 		response.Compacted++
 	}
 }

@@ -2,12 +2,14 @@ package machine_test
 
 import (
 	"bytes"
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -199,4 +201,38 @@ func compactTo(revision uint64) *internalv1.Command {
 	return &internalv1.Command{NamespaceId: 1, Epoch: 1, Operation: &internalv1.Command_Compact{
 		Compact: &flotillav1.CompactRequest{Revision: revision},
 	}}
+}
+
+func TestALargeCompactRevisionIsPurgedInSlices(t *testing.T) {
+	t.Parallel()
+	const keys, events = 5000, 1000
+	for level, wantSlices := range map[uint32]int{work.Level - 1: keys / events, work.Level: 2 * keys / events} {
+		s := newShard(t)
+		s.entry(hourMS, raise(level))
+		for i := range keys {
+			s.entry(hourMS, put(1, 1, fmt.Sprint(i), "v", ""))
+		}
+		s.entry(hourMS, &internalv1.Command{NamespaceId: 1, Epoch: 1, Operation: &internalv1.Command_Delete{
+			Delete: &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Range{Range: &flotillav1.KeyRange{Start: []byte("0")}}},
+		}})
+		s.compactEach(hourMS, 1, 1)
+		var purged uint64
+		for range wantSlices {
+			s.load()
+			require.Equal(t, 1, s.machine.Backlog().Purges)
+			response, ok := s.entry(hourMS, &internalv1.Command{Operation: &internalv1.Command_PurgeSlice{
+				PurgeSlice: &internalv1.PurgeSlice{EventsMax: events},
+			}})[0].Response.(*internalv1.PurgeSliceResponse)
+			require.True(t, ok)
+			purged += response.GetPurged()
+			if cost := s.machine.EntryCost(); level == work.Level {
+				require.Greater(t, cost.Units(), events)
+				require.LessOrEqual(t, cost.Units(), work.BackgroundUnits)
+			} else {
+				require.Zero(t, s.state(1).PurgeCursor)
+			}
+		}
+		require.Zero(t, s.machine.Backlog().Purges)
+		require.EqualValues(t, keys, purged)
+	}
 }

@@ -105,6 +105,7 @@ func RestoredState(id tenancy.NamespaceID, backup, base *internalv1.NamespaceSta
 	// The state can describe only one range of lost revisions. If the namespace was already restored before this backup, the
 	// history before that earlier restore therefore counts as compacted.
 	state.PurgedRevision, state.CompactRevision = base.GetPurgedRevision(), max(base.GetCompactRevision(), backup.GetRestoredRevision())
+	state.PurgeCursorRevision, state.PurgeCursorSub = 0, 0 // the full backup may have rows that were purged later
 	state.BackupRevision, state.RestoredRevision = backup.GetRevision(), max(backup.GetRevision()+raise, lowest)
 	state.Revision = state.GetRestoredRevision()
 	state.FencingToken = max(backup.GetFencingToken()+raise, lowest)
@@ -145,7 +146,8 @@ func ArrivedState(left *internalv1.NamespaceState, now time.Time) (*internalv1.N
 		return nil, &mvcc.InvalidError{Field: "state", Message: "does not belong to a namespace that has left its cluster"}
 	}
 	state := proto.CloneOf(left)
-	if state.GetAsleep() { // it arrives awake, so its leases get their full TTLs, as in a restore
+	state.PurgeCursorRevision, state.PurgeCursorSub = 0, 0 // this cluster may be below the feature level that stores them
+	if state.GetAsleep() {                                 // it arrives awake, so its leases get their full TTLs, as in a restore
 		state.Move.Stage = internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_UNSPECIFIED
 	}
 	state.Backups, state.Asleep, state.Sleeps = nil, false, 0

@@ -135,6 +135,7 @@ func StateOf(rec *internalv1.NamespaceState) mvcc.State {
 		Revision:        mvcc.Revision(rec.GetRevision()),
 		CompactRevision: mvcc.Revision(rec.GetCompactRevision()),
 		PurgedRevision:  mvcc.Revision(rec.GetPurgedRevision()),
+		PurgeCursor:     mvcc.EventPosition{Revision: mvcc.Revision(rec.GetPurgeCursorRevision()), Sub: rec.GetPurgeCursorSub()},
 		DeletionsFrom:   mvcc.Revision(rec.GetDeletionsFrom()),
 		Keys:            rec.GetKeys(),
 		LiveBytes:       rec.GetLiveBytes(),
@@ -156,6 +157,9 @@ func StateProto(state mvcc.State) *internalv1.NamespaceState {
 
 		BackupRevision:   uint64(state.BackupRevision),
 		RestoredRevision: uint64(state.RestoredRevision),
+
+		PurgeCursorRevision: uint64(state.PurgeCursor.Revision),
+		PurgeCursorSub:      state.PurgeCursor.Sub,
 	}
 }
 

@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
+
+	"github.com/flotillakv/flotilla/internal/work"
 )
 
 // PurgeResult describes the work of one call of Purge.
@@ -15,7 +18,17 @@ type PurgeResult struct {
 	Events int
 	// Done is set if nothing is left to reclaim until the next compaction.
 	Done bool
+	// Cost is the counted work.
+	Cost work.Cost
 }
+
+const (
+	// purgeEventRowsMax is the number of rows that purging an event can take: the event and two versions are each read and deleted.
+	purgeEventRowsMax = 6
+	// purgeValueDiscount divides the size of the versions that a purge looks up. It does not need their values, but the storage
+	// loads those that it keeps next to their keys.
+	purgeValueDiscount = 16
+)
 
 // Purge reclaims part of the space of compacted revisions. It resumes its scan of the history where it stopped, and visits up to
 // eventsMax events, but at least one. Call it repeatedly until it is done. It never affects reads or history at or above the
@@ -34,47 +47,33 @@ type PurgeResult struct {
 // versions that the events of C superseded are removed too.
 //
 // The events below C are deleted once they are visited, so the next call resumes at the first event that remains. The events of C
-// are kept, so a call could not tell which of them were already visited, and they must all be visited in one call. That call may
-// exceed eventsMax, but costs no more than the transaction that wrote those events.
+// are kept, and Purge visits them all in one call, which may exceed eventsMax. PurgeWithin has no such exception.
 func Purge(w Writer, st *State, eventsMax int) (PurgeResult, error) {
-	if st.PurgedRevision == st.CompactRevision {
-		return PurgeResult{Done: true}, nil
-	}
-	p := purger{w: w, compact: st.CompactRevision}
-	done, err := p.gather(st.PurgedRevision, max(eventsMax, 1))
-	if err != nil {
-		return PurgeResult{}, err
-	}
-	if err := p.findUnreachable(); err != nil {
-		return PurgeResult{}, err
-	}
-	if st.DeletionsFrom == NoRevision {
-		p.deleted = nil
-	}
+	p := purger{w: w, compact: st.CompactRevision, unitsMax: math.MaxInt}
+	return p.run(st, EventPosition{Revision: st.PurgedRevision}, eventsMax)
+}
 
-	if err := p.remember(); err != nil {
-		return PurgeResult{}, err
+// PurgeWithin is like Purge, but can stop at any event, and stores its position in st.PurgeCursor. Its work exceeds unitsMax only
+// if that of its first event does.
+func PurgeWithin(w Writer, st *State, eventsMax, unitsMax int) (PurgeResult, error) {
+	from := EventPosition{Revision: st.PurgedRevision}
+	// A cursor in an earlier compact revision equals neither of these. That revision must be visited again, to remove its events.
+	if at := st.PurgeCursor.Revision; at == st.PurgedRevision || at == st.CompactRevision {
+		from = st.PurgeCursor
 	}
-	if err := p.remove(); err != nil {
-		return PurgeResult{}, err
-	}
-
-	switch {
-	case done:
-		st.PurgedRevision = st.CompactRevision
-	case len(p.events) > 0:
-		// The last revision may have more events, so the next call starts with that revision.
-		st.PurgedRevision = p.events[len(p.events)-1].revision
-	}
-	return PurgeResult{Versions: len(p.dropped), Events: len(p.events), Done: done}, nil
+	p := purger{w: w, compact: st.CompactRevision, unitsMax: unitsMax, usesCursor: true}
+	return p.run(st, from, min(eventsMax, unitsMax/purgeEventRowsMax))
 }
 
 // purger holds the state of one call of Purge. It does all its reads before it removes anything, because reading from a batch
 // with pending writes is slower than reading committed data.
 type purger struct {
-	w       Writer
-	compact Revision
+	w          Writer
+	compact    Revision
+	unitsMax   int
+	usesCursor bool
 
+	cost    work.Cost
 	arena   arena
 	events  []event        // the events to visit
 	dropped []foundVersion // the versions to remove
@@ -94,12 +93,67 @@ type foundVersion struct {
 	tombstone  bool
 }
 
+func (p *purger) run(st *State, from EventPosition, eventsMax int) (PurgeResult, error) {
+	if st.PurgedRevision == st.CompactRevision {
+		return PurgeResult{Done: true}, nil
+	}
+	done, err := p.gather(from, max(eventsMax, 1))
+	if err != nil {
+		return PurgeResult{}, err
+	}
+	for {
+		fitting, err := p.findUnreachable()
+		if err != nil {
+			return PurgeResult{}, err
+		}
+		if fitting == len(p.events) {
+			break
+		}
+		// The events that fit are not the first ones in the history, so try again with fewer.
+		p.events, done = p.events[:max(1, min(fitting, len(p.events)/2))], false
+	}
+	if st.DeletionsFrom == NoRevision {
+		p.deleted = nil
+	}
+
+	if err := p.remember(); err != nil {
+		return PurgeResult{}, err
+	}
+	if err := p.remove(); err != nil {
+		return PurgeResult{}, err
+	}
+
+	if done {
+		st.PurgedRevision, st.PurgeCursor = st.CompactRevision, EventPosition{}
+	} else {
+		p.pause(st)
+	}
+	return PurgeResult{Versions: len(p.dropped), Events: len(p.events), Done: done, Cost: p.cost}, nil
+}
+
+// pause records where the next call resumes. PurgedRevision reaches the compact revision only when purging is done.
+func (p *purger) pause(st *State) {
+	for _, e := range slices.Backward(p.events) {
+		if e.revision < p.compact {
+			st.PurgedRevision = e.revision // this revision may have more events
+			break
+		}
+	}
+	st.PurgeCursor = EventPosition{}
+	if last := p.events[len(p.events)-1]; p.usesCursor {
+		st.PurgeCursor = EventPosition{Revision: last.revision, Sub: last.sub + 1}
+	}
+}
+
 // gather collects the events to visit. done is true if no further events need purging.
-func (p *purger) gather(from Revision, eventsMax int) (done bool, err error) {
-	it := p.w.Events(from)
+func (p *purger) gather(from EventPosition, eventsMax int) (done bool, err error) {
+	it := EventsNear(p.w, from.Revision, from.Sub)
 	done = true
 	for it.Next() && it.Revision() <= p.compact {
-		if len(p.events) >= eventsMax && it.Revision() < p.compact {
+		if it.Revision() == from.Revision && it.Sub() < from.Sub {
+			continue
+		}
+		if len(p.events) >= eventsMax && (p.usesCursor || it.Revision() < p.compact) {
 			done = false
 			break
 		}
@@ -113,46 +167,60 @@ func (p *purger) gather(from Revision, eventsMax int) (done bool, err error) {
 // wrote that tombstone lists it, and no version may be listed twice.
 //
 // Versions are read in storage order, by key and newest first. Many events of one key then need only one seek.
-func (p *purger) findUnreachable() error {
+//
+// It counts the work, including that of the removals. It gives up at unitsMax, and returns the number of events that fit.
+func (p *purger) findUnreachable() (fitting int, err error) {
+	p.cost, p.dropped, p.deleted = work.Cost{}, p.dropped[:0], p.deleted[:0]
 	byKey := slices.Clone(p.events)
 	slices.SortFunc(byKey, func(a, b event) int { return cmp.Or(bytes.Compare(a.key, b.key), cmp.Compare(b.revision, a.revision)) })
 	var v foundVersion
-	var err error
-	for _, e := range byKey {
+	for i, e := range byKey {
+		if p.cost.Read(len(e.key)); e.revision < p.compact {
+			p.cost.Write(0)
+		}
 		if v.revision != e.revision || !bytes.Equal(v.key, e.key) {
 			if v, err = p.versionAt(e.key, e.revision); err != nil {
-				return err
+				return 0, err
 			}
 		}
 		if v.revision != e.revision {
-			return fmt.Errorf("%w: there is none for event %d of revision %d", ErrCorruptVersion, e.sub, e.revision)
+			return 0, fmt.Errorf("%w: there is none for event %d of revision %d", ErrCorruptVersion, e.sub, e.revision)
 		}
 		if v.tombstone && e.revision < p.compact {
-			p.deleted, p.dropped = append(p.deleted, e), append(p.dropped, v)
+			p.deleted = append(p.deleted, e)
+			p.drop(v)
 		}
 		if v, err = p.versionAt(e.key, e.revision-1); err != nil {
-			return err
+			return 0, err
 		}
 		if v.revision != NoRevision && !v.tombstone {
-			p.dropped = append(p.dropped, v)
+			p.drop(v)
+		}
+		if p.cost.Units() > p.unitsMax && len(byKey) > 1 {
+			return i, nil
 		}
 	}
 
 	// Sort the deletions back into history order. The stored record can depend on their order, and all replicas must store the
 	// same record, whichever version they run (R4).
 	slices.SortFunc(p.deleted, func(a, b event) int { return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub)) })
-	return nil
+	return len(byKey), nil
+}
+
+func (p *purger) drop(v foundVersion) {
+	p.cost.Write(len(v.key))
+	p.dropped = append(p.dropped, v)
 }
 
 // versionAt finds the newest version of a key that is not newer than the given revision. It returns the zero value if there is
 // none.
 func (p *purger) versionAt(key []byte, at Revision) (foundVersion, error) {
-	revision, stored, ok, err := p.w.Version(key, at)
+	revision, size, ok, err := versionSize(p.w, key, at)
+	p.cost.Read(len(key) + size/purgeValueDiscount)
 	if err != nil || !ok {
 		return foundVersion{}, err
 	}
-	v, err := DecodeVersion(stored)
-	return foundVersion{key: key, revision: revision, valueBytes: len(stored), tombstone: v.Tombstone}, err
+	return foundVersion{key: key, revision: revision, valueBytes: size, tombstone: size == TombstoneBytes}, nil
 }
 
 // remember adds the keys of the purged tombstones to the record of deletions. See RememberDeletions.

@@ -11,6 +11,8 @@ type State struct {
 	CompactRevision Revision
 	// PurgedRevision is the revision that purging has reached. See Purge.
 	PurgedRevision Revision
+	// PurgeCursor is the event at which PurgeWithin stopped. It is always safe to reset it to zero.
+	PurgeCursor EventPosition
 	// DeletionsFrom is the first revision whose purged deletions are recorded, or 0 if none are. See RememberDeletions.
 	DeletionsFrom Revision
 	// Keys is the number of keys, plus the rows that are stored outside the key space. See Transaction.Hold.
@@ -20,6 +22,13 @@ type State struct {
 	// BackupRevision is the revision of the backup that the namespace was restored from, and RestoredRevision is the revision at
 	// which it resumed. Both are 0 if it was never restored. The revisions in between were lost, and cannot be read.
 	BackupRevision, RestoredRevision Revision
+}
+
+// EventPosition identifies an event in a namespace's history.
+type EventPosition struct {
+	Revision Revision
+	// Sub is the event's position within its revision.
+	Sub uint32
 }
 
 // NewState is the state of a namespace that was never written.

@@ -637,9 +637,13 @@ type NamespaceState struct {
 	// The number of the mark that the shard had when the namespace last changed.
 	ChangedIn uint64 `protobuf:"varint,32,opt,name=changed_in,json=changedIn,proto3" json:"changed_in,omitempty"`
 	// Mirrors ShardState.quarantines, so that a read needs only this row.
-	Quarantined   bool `protobuf:"varint,33,opt,name=quarantined,proto3" json:"quarantined,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Quarantined bool `protobuf:"varint,33,opt,name=quarantined,proto3" json:"quarantined,omitempty"`
+	// The revision in which an unfinished purge stopped, or 0. Stored from feature level 12 on.
+	PurgeCursorRevision uint64 `protobuf:"varint,34,opt,name=purge_cursor_revision,json=purgeCursorRevision,proto3" json:"purge_cursor_revision,omitempty"`
+	// The position of the next event to purge in that revision.
+	PurgeCursorSub uint32 `protobuf:"varint,35,opt,name=purge_cursor_sub,json=purgeCursorSub,proto3" json:"purge_cursor_sub,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NamespaceState) Reset() {
@@ -887,6 +891,20 @@ func (x *NamespaceState) GetQuarantined() bool {
 		return x.Quarantined
 	}
 	return false
+}
+
+func (x *NamespaceState) GetPurgeCursorRevision() uint64 {
+	if x != nil {
+		return x.PurgeCursorRevision
+	}
+	return 0
+}
+
+func (x *NamespaceState) GetPurgeCursorSub() uint32 {
+	if x != nil {
+		return x.PurgeCursorSub
+	}
+	return 0
 }
 
 // NamespaceMove is the progress of a move to or from this shard.
@@ -4701,7 +4719,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\bproposer\x18\r \x01(\x06R\bproposer\x12'\n" +
 	"\x0fproposers_after\x18\x0e \x01(\x04R\x0eproposersAfter\x12)\n" +
 	"\x10former_proposers\x18\x0f \x01(\rR\x0fformerProposers\x12B\n" +
-	"\vquarantines\x18\x10 \x03(\v2 .flotilla.internal.v1.QuarantineR\vquarantines\"\xd7\b\n" +
+	"\vquarantines\x18\x10 \x03(\v2 .flotilla.internal.v1.QuarantineR\vquarantines\"\xb5\t\n" +
 	"\x0eNamespaceState\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12)\n" +
@@ -4737,7 +4755,9 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x06sleeps\x18\x1f \x01(\x04R\x06sleeps\x12\x1d\n" +
 	"\n" +
 	"changed_in\x18  \x01(\x04R\tchangedIn\x12 \n" +
-	"\vquarantined\x18! \x01(\bR\vquarantinedB\t\n" +
+	"\vquarantined\x18! \x01(\bR\vquarantined\x122\n" +
+	"\x15purge_cursor_revision\x18\" \x01(\x04R\x13purgeCursorRevision\x12(\n" +
+	"\x10purge_cursor_sub\x18# \x01(\rR\x0epurgeCursorSubB\t\n" +
 	"\a_leader\"\xc1\x01\n" +
 	"\rNamespaceMove\x12>\n" +
 	"\x05stage\x18\x01 \x01(\x0e2(.flotilla.internal.v1.NamespaceMoveStageR\x05stage\x12\x18\n" +
