@@ -228,3 +228,19 @@ func TestRetryWithATTLMatchesInEitherForm(t *testing.T) {
 		}
 	}
 }
+
+func TestReusedTTLLeaseIsCheckedAgain(t *testing.T) { // replicas must agree whether or not they have restarted (R4)
+	t.Parallel()
+	s := newTTLShard(t)
+	require.NoError(t, s.entry(1, putWithTTL("b", 60))[0].Err)
+	lease := s.leaseOfOnlyKey()
+	for _, result := range s.entry(1,
+		put(1, 1, "b", "v", ""),            // leaves the lease empty
+		writing(putOn(1, lease, "a"), "a"), // caches that "a" covers its keys
+		put(1, 1, "a", "v", ""),            // leaves it empty again
+		writing(putWithTTL("b", 60), "b"),
+	) {
+		require.NoError(t, result.Err)
+	}
+	requireLeaseDenied(t, s.entry(1, writing(revoke(1, lease), "a"))[0].Err)
+}

@@ -34,8 +34,9 @@ func (s *scope) MoveLease(key []byte, from, to int64) error {
 		}
 	}
 	if to != 0 {
-		if !s.writable.has(key) {
-			s.m.leases.setWithin(leaseName{s.id, to}, keysDigest{})
+		// A write with a TTL reuses a lease without checkWritable, so the cached prefixes may be those of another caller.
+		if name := (leaseName{s.id, to}); !s.writable.has(key) || s.m.leases.within[name] != s.writable.digest {
+			s.m.leases.setWithin(name, keysDigest{})
 		}
 		if err := s.batch.SetRow(TableLeaseKeys, s.id, appendAttachedKey(nil, to, key), nil); err != nil {
 			return fmt.Errorf("attach a key to a lease: %w", err)
