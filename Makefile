@@ -31,6 +31,8 @@ DISKTIME ?= 15m
 SCHEDULES ?= 100
 # How many schedules that lose each region in turn it runs afterwards.
 REGION_SCHEDULES ?= 12
+# How long `make test-determinism` tries new seeds.
+DETERMINISMTIME ?= 20m
 # How long `make soak` runs. Resource growth is checked only in runs of 25m or more.
 SOAKTIME ?= 30m
 # The releases, oldest first: two snapshots, 0.2.0, 0.3.0 and 0.4.0. `make test-upgrade` upgrades from each.
@@ -339,6 +341,17 @@ test-upgrade: ## Test a rolling upgrade from each release, under load
 		(cd "$$before/$$released" && $(GO) build -o flotilla ./ops/cmd/flotilla); \
 		FLOTILLA_BEFORE="$$before/$$released/flotilla" $(GO) test -count 1 -v -run TestUpgrade ./tests/chaos; \
 	done
+
+.PHONY: test-determinism
+test-determinism: ## Compare replicas on random logs for DETERMINISMTIME (20m)
+	$(TEST_BUILD) FLOTILLA_DETERMINISM=$(DETERMINISMTIME) $(GO) test -timeout 0 -count 1 ./tests/determinism
+
+.PHONY: record-log
+record-log: ## Record the log that tests/determinism replays, with the code of the last release
+	@set -e; source=$$(mktemp -d); trap 'rm -rf "$$source"' EXIT; git archive $(lastword $(RELEASED)) | tar -x -C "$$source"; \
+		rm -rf "$$source/tests/determinism"; cp -R tests/determinism "$$source/tests"; \
+		$(TEST_BUILD) FLOTILLA_RECORD=$(lastword $(RELEASED)) $(GO) -C "$$source" test -vet=off -count 1 -v -run '^TestRecord$$' ./tests/determinism; \
+		cp "$$source"/tests/determinism/testdata/* tests/determinism/testdata
 
 # The binary of a release. It has the tests' build flags, to share their compiled dependencies.
 bin/released/%/flotilla:

@@ -1,0 +1,150 @@
+package determinism
+
+import (
+	"encoding/binary"
+	"go/ast"
+	"go/build"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"sync"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/lock"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/shards/queue"
+	"github.com/flotillakv/flotilla/shards/registry"
+	"github.com/flotillakv/flotilla/shards/schedule"
+	"github.com/flotillakv/flotilla/shards/workgroup"
+)
+
+// requiredOperations lists everything that a log can contain. A read reaches the log only as part of a transaction.
+func requiredOperations() (names []string) {
+	for _, op := range slices.Concat(machine.Ops(), machine.Requests()) {
+		if !op.Reads() {
+			names = append(names, nameOf(op.Request()))
+		}
+	}
+	for _, m := range []proto.Message{&internalv1.Command{}, &flotillav1.TxnOperationResponse{}} {
+		members := m.ProtoReflect().Descriptor().Oneofs().Get(0).Fields()
+		for i := range members.Len() {
+			names = append(names, string(members.Get(i).FullName()))
+		}
+	}
+	for number, step := range internalv1.MoveStep_name {
+		if number != 0 {
+			names = append(names, step)
+		}
+	}
+	return names
+}
+
+// cover counts the operations of a command that has succeeded.
+func (g *generator) cover(c command, response proto.Message) {
+	g.covered[memberOf(c.Command)]++
+	if c.request != nil {
+		g.covered[nameOf(c.request)]++
+	}
+	if move := c.GetMoveNamespace(); move != nil {
+		g.covered[move.GetStep().String()]++
+	}
+	for _, part := range as[*flotillav1.TxnResponse](response).GetResponses() {
+		g.covered[memberOf(part)]++
+	}
+}
+
+func memberOf(m proto.Message) string {
+	return string(m.ProtoReflect().WhichOneof(m.ProtoReflect().Descriptor().Oneofs().Get(0)).FullName())
+}
+
+// runUntilCovered adds phases until everything required has happened, so that coverage does not depend on a lucky seed.
+func (g *generator) runUntilCovered(required []string) {
+	for phase := 0; ; phase++ {
+		required = slices.DeleteFunc(required, func(name string) bool { return g.covered[name] > 0 })
+		if len(required) == 0 {
+			return
+		}
+		require.Less(g.t, phase, 400, "these have no generator, or never succeed: %v", required)
+		g.run(1)
+	}
+}
+
+// timerKind is a procedure's ID and its number for a kind of timer.
+type timerKind [2]byte
+
+func kindOf(owner byte, name []byte) timerKind {
+	switch owner {
+	case 0, registry.ID:
+		return timerKind{owner}
+	case lock.ID:
+		if _, claim, _ := procedure.SplitNumbered(name); claim == 0 {
+			return timerKind{owner, 2}
+		}
+		return timerKind{owner, 1}
+	default:
+		return timerKind{owner, name[0]}
+	}
+}
+
+// timerKinds names all kinds of timers. It reads the timer... constants from the source, because version 0.4.0, which records
+// the log, has no Procedure.Timers.
+var timerKinds = sync.OnceValue(func() map[timerKind]string {
+	kinds := map[timerKind]string{{0}: "clock sweep", {lock.ID, 1}: "lock.timerLapse", {registry.ID}: "instance removal"}
+	isKind := regexp.MustCompile(`^timer[A-Z]`)
+	for id, name := range map[byte]string{lock.ID: "lock", queue.ID: "queue", schedule.ID: "schedule", workgroup.ID: "workgroup"} {
+		dir, fset := "../../shards/"+name, token.NewFileSet()
+		var files []*ast.File
+		for _, file := range must(build.ImportDir(dir, 0)).GoFiles {
+			files = append(files, must(parser.ParseFile(fset, dir+"/"+file, nil, 0)))
+		}
+		// The imports are not resolved, which does not affect these constants.
+		pkg, _ := (&types.Config{IgnoreFuncBodies: true, Error: func(error) {}}).Check(name, fset, files, nil)
+		for _, declared := range pkg.Scope().Names() {
+			// timerSetBack is never stored: the clock sweep delivers it.
+			if c, ok := pkg.Scope().Lookup(declared).(*types.Const); ok && isKind.MatchString(declared) && declared != "timerSetBack" {
+				kinds[timerKind{id, byte(must(strconv.Atoi(c.Val().String())))}] = name + "." + declared
+			}
+		}
+	}
+	return kinds
+})
+
+func requiredTimers() []string {
+	return append(slices.Collect(maps.Values(timerKinds())), "lease expiry")
+}
+
+// expire applies an entry with only an expiry command, and counts the due timers that it has consumed.
+func (g *generator) expire(req *internalv1.ExpireLeases) *internalv1.ExpireLeasesResponse {
+	// A timer's key is its time (8 B), namespace (8 B), procedure (1 B) and name. The first bit selects the wall clock.
+	const wallClock = 1 << 63
+	at := func(ms uint64) []byte { return binary.BigEndian.AppendUint64(nil, ms) }
+	due := slices.Concat(
+		g.node.keys(machine.TableTimers, nil, at(g.header.ClockMS+1)),
+		g.node.keys(machine.TableTimers, at(wallClock), at(wallClock+g.header.TimeMS+1)),
+	)
+	result := g.commit(shardCommand(req))[0]
+	require.NoError(g.t, result.Err)
+	for _, key := range due {
+		kind := timerKinds()[kindOf(key[16], key[17:])]
+		require.NotEmpty(g.t, kind, "add the kind of timer %q to timerKinds", key)
+		if g.covered[kind] > 0 || len(g.node.keys(machine.TableTimers, key, append(key, 0))) > 0 {
+			continue
+		}
+		// The timers of a deleted namespace are discarded without firing.
+		if owner := binary.BigEndian.Uint64(key[8:]); owner == 0 || (client{generator: g, ns: &namespace{id: owner}}).state().Revision != 0 {
+			g.covered[kind]++
+		}
+	}
+	response := as[*internalv1.ExpireLeasesResponse](result.Response)
+	g.covered["lease expiry"] += int(response.GetLeases())
+	return response
+}

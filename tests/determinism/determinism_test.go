@@ -1,0 +1,105 @@
+package determinism
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tests/process"
+)
+
+// releasedLevel is the feature level of the last release.
+const releasedLevel = 11
+
+func TestReplicasAgree(t *testing.T) {
+	t.Parallel()
+	duration, err := time.ParseDuration(cmp.Or(os.Getenv("FLOTILLA_DETERMINISM"), "0"))
+	require.NoError(t, err, "FLOTILLA_DETERMINISM")
+	if duration == 0 && process.Slow() {
+		duration = 2 * time.Minute
+	}
+	for seed, began := process.Seed(t), time.Now(); ; seed++ {
+		passed := t.Run(fmt.Sprint("FLOTILLA_SEED=", seed), func(t *testing.T) {
+			t.Run("current", func(t *testing.T) { compareReplicas(t, seed, 1, atCurrentLevel) })
+			t.Run("released", func(t *testing.T) { compareReplicas(t, seed, 2, atReleasedLevel) })
+			t.Run("upgraded", func(t *testing.T) { compareReplicas(t, seed, 3, acrossUpgrade) })
+		})
+		if !passed || time.Since(began) >= duration {
+			return
+		}
+	}
+}
+
+func atCurrentLevel(g *generator) {
+	g.upgradeLegacyQueue(machine.Level)
+	g.fireRareTimers()
+	for _, burst := range bursts {
+		g.run(4)
+		g.burst(burst, pick(g, undisturbed, pick(g, workflows...)))
+	}
+	g.runUntilCovered(append(requiredOperations(), requiredTimers()...))
+}
+
+func atReleasedLevel(g *generator) {
+	g.raise(releasedLevel)
+	g.run(22)
+	g.burst(pick(g, bursts...), pick(g, workflows...))
+}
+
+func acrossUpgrade(g *generator) {
+	g.raise(releasedLevel)
+	g.run(12)
+	g.burst(pick(g, bursts...), func(g *generator, _ *namespace) { g.raise(machine.Level) })
+	g.run(12)
+}
+
+func compareReplicas(t *testing.T, seed, stream uint64, generate func(*generator)) {
+	t.Helper()
+	t.Parallel()
+	g := newGenerator(t, seed, stream)
+	generate(g)
+	log := g.finish()
+	t.Log(statistics(log))
+
+	t.Run("restarting", func(t *testing.T) {
+		n, random := newNode(t), rand.New(rand.NewPCG(seed, 4))
+		n.replay(log, func() int {
+			switch draw := random.IntN(200); {
+			case draw < 2:
+				require.NoError(t, n.replica.Sync())
+				n.open(n.disk)
+			case draw < 150:
+				n.restart()
+			}
+			return 1
+		})
+	})
+	t.Run("restored", func(t *testing.T) {
+		// Two nodes take turns, so that a snapshot also replaces older rows and warm caches.
+		n, behind, random := newNode(t), newNode(t), rand.New(rand.NewPCG(seed, 5))
+		for end := 0; end < len(log); n, behind = behind, n {
+			end = min(end+1+random.IntN(200), len(log))
+			n.replay(log[:end], func() int { return pick(random, 2, 5, 20, 100) })
+			behind.restore(n.snapshot())
+		}
+	})
+}
+
+func statistics(log []entry) string {
+	outcomes, commands := map[string]int{}, 0
+	for _, e := range log {
+		commands += len(e.Results)
+		for _, result := range e.Results {
+			outcome, _, _ := strings.Cut(strings.TrimPrefix(result, "REASON_"), " ")
+			outcomes[outcome]++
+		}
+	}
+	return fmt.Sprintf("%d entries, %d commands, row hash %.8s, outcomes %v", len(log), commands, log[len(log)-1].Rows, outcomes)
+}
