@@ -34,14 +34,17 @@ type Call struct {
 	// TellsSlow is true if the submitter logs the call itself when the call is slow. If it is false, the host logs a slow call,
 	// with less detail.
 	TellsSlow bool
+	// RewriteRate is the tenant's limit on bytes per second if the command may write stored values again, and otherwise 0.
+	RewriteRate uint64
 
 	state atomic.Uint32
 	// submitted is when the call was queued. entry holds the timings of its log entry, once it has one.
 	submitted Moment
 	entry     atomic.Pointer[EntryTimes]
+	rewritten atomic.Int64
 }
 
-// These are the states of a call. A call leaves the state callWaiting only once.
+// These are the states of a call.
 const (
 	callWaiting uint32 = iota
 	callTaken          // the call is part of a log entry, so Done will be called
@@ -54,6 +57,20 @@ func (c *Call) Cancel() bool { return c.state.CompareAndSwap(callWaiting, callCa
 
 // Take marks a queued call as in flight. If it returns false, the call was canceled and Done must not be called.
 func (c *Call) Take() bool { return c.state.CompareAndSwap(callWaiting, callTaken) }
+
+// Requeue reverses Take, for a call that was not applied and waits in its queue again.
+func (c *Call) Requeue() { c.state.CompareAndSwap(callTaken, callWaiting) }
+
+// Complete completes a call with the result of its command.
+func (c *Call) Complete(r machine.Result) {
+	if r.RewrittenBytes > 0 {
+		c.rewritten.Store(int64(r.RewrittenBytes))
+	}
+	c.Done(r)
+}
+
+// RewrittenBytes returns the size of the stored values that the command wrote again. It is 0 until the call is complete.
+func (c *Call) RewrittenBytes() int { return int(c.rewritten.Load()) }
 
 // Fail completes a call with an error.
 func (c *Call) Fail(err error) { c.Done(machine.Result{Err: err}) }

@@ -20,7 +20,8 @@ const (
 	Read
 	// Write is a request that changes data and has a small response.
 	Write
-	// Unsized is a write whose size in bytes is known only after it has run, such as a put that returns the previous value.
+	// Unsized is a write whose size in bytes is known only after it has run, such as a put that returns or keeps the
+	// previous value.
 	Unsized
 	// Receive is an Unsized write that delivers queue messages.
 	Receive
@@ -55,11 +56,34 @@ func ClassOf(op *procedure.Op, request proto.Message) Class {
 		return Read
 	}
 	for op, part := range machine.Parts(op, request) {
-		if returnsData(op, part) {
+		if returnsData(op, part) || rewrites(part) {
 			return Unsized
 		}
 	}
 	return Write
+}
+
+// Rewrites reports whether a request asks to write stored values again, without sending them. Nacks are left out, because
+// receiving their messages is already throttled.
+func Rewrites(op *procedure.Op, request proto.Message) bool {
+	for _, part := range machine.Parts(op, request) {
+		if rewrites(part) {
+			return true
+		}
+	}
+	return false
+}
+
+func rewrites(part proto.Message) bool {
+	switch part := part.(type) {
+	case *flotillav1.PutRequest:
+		return part.GetIgnoreValue()
+	case *flotillav1.RedriveMessagesRequest, *flotillav1.RedriveMessageRequest, *flotillav1.RescheduleMessageRequest,
+		*flotillav1.RollbackConfigRequest, *flotillav1.PauseScheduleRequest, *flotillav1.RunScheduleRequest:
+		return true
+	default:
+		return false
+	}
 }
 
 // returnsData reports whether one part of a write returns stored keys or values.

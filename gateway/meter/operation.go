@@ -132,6 +132,13 @@ func (o Operation) Answered(cost Cost) {
 	o.Delivered(cost)
 }
 
+// Rewrote charges the stored values that the operation wrote again to the tenant's byte rate. They are not billed.
+func (o Operation) Rewrote(bytes int) {
+	if o.tenant != nil && bytes > 0 {
+		o.settle(bytes)
+	}
+}
+
 // Delivered bills a response whose bytes were already charged to the rate, such as events that passed an EventThrottle.
 func (o Operation) Delivered(cost Cost) {
 	if o.tenant != nil {

@@ -119,7 +119,7 @@ func (x *exchange) submit(op *internalv1.PeerOperation, deadline time.Time) {
 	x.answers.Begin(1, bytes)
 	call := &shards.Call{
 		Tenant: tenancy.TenantID(op.GetTenant()), Weight: int(op.GetWeight()), Command: op.GetCommand(), FreesSpace: op.GetFreesSpace(),
-		Deadline: deadline,
+		Deadline: deadline, RewriteRate: op.GetRewriteRate(),
 	}
 
 	var span trace.Span
@@ -131,7 +131,7 @@ func (x *exchange) submit(op *internalv1.PeerOperation, deadline time.Time) {
 	answer := func(r machine.Result) {
 		traces.Logged(span, call, submitted)
 		traces.End(span, r.Err)
-		a := &internalv1.PeerAnswer{Id: id}
+		a := &internalv1.PeerAnswer{Id: id, RewrittenBytes: uint64(r.RewrittenBytes)}
 		encodeAnswer(a, r.Response, r.Err)
 		x.answers.add(a, 1, bytes)
 	}

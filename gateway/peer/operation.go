@@ -65,9 +65,9 @@ func (op *operation) encode(id uint64, now time.Time, into *internalv1.PeerOpera
 	into.Id, into.ShardId, into.Tenant = id, uint64(op.shard), string(op.tenant)
 	into.TimeoutMs = uint64(max(1, op.deadline.Sub(now).Milliseconds()))
 	into.Weight = uint32(min(max(op.weight(), 0), fair.WeightMax))
-	into.Command, into.FreesSpace, into.Queries, into.TraceParents = nil, false, nil, op.parents
+	into.Command, into.FreesSpace, into.RewriteRate, into.Queries, into.TraceParents = nil, false, 0, nil, op.parents
 	if op.call != nil {
-		into.Command, into.FreesSpace = op.call.Command, op.call.FreesSpace
+		into.Command, into.FreesSpace, into.RewriteRate = op.call.Command, op.call.FreesSpace, op.call.RewriteRate
 		return
 	}
 	into.Queries = op.group.queries
@@ -101,7 +101,7 @@ func (op *operation) answer(node string, a *internalv1.PeerAnswer) (complete boo
 		return true
 	}
 	response, err := decodeAnswer(node, a)
-	op.call.Done(machine.Result{Response: response, Err: err})
+	op.call.Complete(machine.Result{Response: response, Err: err, RewrittenBytes: int(a.GetRewrittenBytes())})
 	return true
 }
 

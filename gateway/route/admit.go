@@ -60,6 +60,9 @@ type admitted struct {
 func (a *admitted) answered(response proto.Message, err error) {
 	if a.counted.Tenant() != nil {
 		a.counted.Answered(meter.CostOf(a.op, a.request, response, err).Visiting(a.rowsVisited))
+		if call := a.timing.call; call != nil {
+			a.counted.Rewrote(call.RewrittenBytes())
+		}
 	}
 }
 
@@ -113,6 +116,9 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, met
 	}
 	if err := e.preflight(ctx, &a); err != nil {
 		return admitted{}, err
+	}
+	if metered.Class == meter.Unsized && meter.Rewrites(op, req) {
+		a.timing.rewriteRate = uint64(a.limits.BytesPerSecond)
 	}
 	a.attachLimits(level)
 	if level >= machine.LevelCallers {

@@ -103,7 +103,7 @@ func (r *Router) attempt(node string, shard shards.ShardID, call *shards.Call, t
 	} else {
 		r.count(shard, call.Tenant, 1)
 	}
-	t.node, t.call = node, call
+	t.node, t.call, call.RewriteRate = node, call, t.rewriteRate
 	call.TellsSlow = r.cfg.Slow != nil && t.came != 0 // the shard logs the platform's own slow commands
 	switch node {
 	case r.cfg.NodeID:

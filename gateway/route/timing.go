@@ -25,6 +25,8 @@ type timing struct {
 	// node and call describe the last attempt of a write.
 	node string
 	call *shards.Call
+	// rewriteRate is the shards.Call.RewriteRate of each attempt.
+	rewriteRate uint64
 	// unknown is the error of an attempt that may have been applied.
 	unknown error
 	// read is set once a read has been sent.

@@ -4924,6 +4924,9 @@ func sizePeerAnswer(m *internalv1.PeerAnswer) int {
 			n += 2 + protowire.SizeBytes(proto.Size(o.ReleaseNamespace))
 		}
 	}
+	if m.RewrittenBytes != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.RewrittenBytes))
+	}
 	if m.Query != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.Query))
 	}
@@ -5118,6 +5121,9 @@ func encodePeerAnswer(e *encoder, m *internalv1.PeerAnswer) {
 			e.prefix(298, end)
 		}
 	}
+	if m.RewrittenBytes != 0 {
+		e.varintField(304, uint64(m.RewrittenBytes))
+	}
 	if m.Query != 0 {
 		e.varintField(16, uint64(m.Query))
 	}
@@ -5230,6 +5236,8 @@ func decodePeerAnswer(b []byte, m *internalv1.PeerAnswer, depth int, borrow bool
 			if !decodeExportNamespaceResponse(body, o.ExportNamespace, depth+1, borrow) {
 				return false
 			}
+		case 304:
+			m.RewrittenBytes = number
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false

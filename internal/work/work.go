@@ -66,4 +66,30 @@ type Meter struct {
 	Cost
 	// Limited is set while the command runs a client's request that can still be rejected, on a shard that has reached Level.
 	Limited bool
+	// OnLarge, if set, is called once when the command has read or written LargeBytes.
+	OnLarge func()
+}
+
+// LargeBytes is the amount of data from which a node limits how many shards may apply it at the same time. It affects no result.
+const LargeBytes = 4 << 20
+
+// Read counts a row that is read.
+func (m *Meter) Read(bytes int) {
+	if m.Cost.Read(bytes); m.ReadBytes >= LargeBytes {
+		m.large()
+	}
+}
+
+// Write counts a row that is written or deleted.
+func (m *Meter) Write(bytes int) {
+	if m.Cost.Write(bytes); m.WrittenBytes >= LargeBytes {
+		m.large()
+	}
+}
+
+func (m *Meter) large() {
+	if notify := m.OnLarge; notify != nil {
+		m.OnLarge = nil
+		notify()
+	}
 }

@@ -52,7 +52,9 @@ func (r *routing) start(ctx context.Context) (func() error, error) {
 	metering.Ledger, metering.BootID = r.catalog, r.bootID
 	r.meter = meter.New(metering, r.metrics)
 	if r.storage.host != nil {
-		r.storage.host.SetTerms(scheduleAdmission{r.catalog, r.meter}.termsOf)
+		admission := scheduleAdmission{r.catalog, r.meter}
+		r.storage.host.SetTerms(admission.termsOf)
+		r.storage.host.SetOwners(admission.ownersOf)
 	}
 	r.exec = route.NewExecutor(r.router, r.catalog, r.meter)
 	r.pusher, err = r.newPusher()

@@ -46,6 +46,15 @@ func (a scheduleAdmission) termsOf(ctx context.Context, due []machine.DueSchedul
 	}
 }
 
+// ownersOf implements host.Owners.
+func (a scheduleAdmission) ownersOf(ctx context.Context, namespaces []tenancy.NamespaceID) map[tenancy.NamespaceID]tenancy.TenantID {
+	owners := make(map[tenancy.NamespaceID]tenancy.TenantID, len(namespaces))
+	for _, terms := range a.catalog.TermsOf(ctx, namespaces) {
+		owners[tenancy.NamespaceID(terms.GetNamespaceId())] = terms.Tenant.ID
+	}
+	return owners
+}
+
 // dueTenants groups the due schedules by tenant, in namespace order. It also returns each namespace's meter.
 func (a scheduleAdmission) dueTenants(found []catalog.Terms, due map[uint64]machine.DueSchedules) (tenants []*dueTenant, metered map[uint64]*meter.Tenant) {
 	byNumber := make(map[tenancy.TenantNumber]*dueTenant)

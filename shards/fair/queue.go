@@ -72,6 +72,8 @@ type Queue[K comparable, T any] struct {
 	// spare keeps one empty tenantQueue for reuse. Without it, a client that sends one write at a time would cause an allocation
 	// for every write, because its queue is removed whenever it becomes empty.
 	spare *tenantQueue[K, T]
+	// price is the function from SetPrice, or nil.
+	price func(T) int
 	items int
 	cost  int
 }
@@ -122,6 +124,28 @@ func (q *Queue[K, T]) Push(key K, weight int, item T, cost int) error {
 	return nil
 }
 
+// PushFront returns an item that was taken to the front of its tenant's queue. The item was admitted before, so no limit applies.
+func (q *Queue[K, T]) PushFront(key K, weight int, item T, cost int) {
+	l := q.queues[key]
+	if l == nil {
+		l = q.join(key)
+		l.weight = min(max(weight, 1), WeightMax)
+	}
+	if l.head == 0 { // make space for many items at once
+		l.head = len(l.entries)/2 + 1
+		l.entries = append(make([]entry[T], l.head, l.head+len(l.entries)), l.entries...)
+	}
+	l.head--
+	l.entries[l.head] = entry[T]{item, cost}
+	l.cost += cost
+	q.items++
+	q.cost += cost
+}
+
+// SetPrice sets a function that estimates what an item will cost once it is taken. If that is more than the cost that was passed to
+// Push, it replaces that cost in F2 and in the limit of Take. It does not affect the capacity of the queue.
+func (q *Queue[K, T]) SetPrice(price func(T) int) { q.price = price }
+
 // checkCapacity returns an error if an item does not fit. l is nil if the tenant has nothing queued.
 func (q *Queue[K, T]) checkCapacity(key K, l *tenantQueue[K, T], cost int) error {
 	items, held, full := 0, 0, ErrQueueFull
@@ -159,10 +183,14 @@ func (q *Queue[K, T]) TakeIf(dst []T, itemsMax, costMax int, may func(T) bool) [
 
 		for l.head < len(l.entries) && itemsMax > 0 {
 			e := &l.entries[l.head]
-			if e.cost > l.deficit {
+			price := e.cost
+			if q.price != nil {
+				price = max(price, q.price(e.item))
+			}
+			if price > l.deficit {
 				break
 			}
-			if !first && taken+e.cost > costMax {
+			if !first && taken+price > costMax {
 				return dst
 			}
 
@@ -172,9 +200,9 @@ func (q *Queue[K, T]) TakeIf(dst []T, itemsMax, costMax int, may func(T) bool) [
 			}
 			first = false
 			dst = append(dst, e.item)
-			taken += e.cost
+			taken += price
 			itemsMax--
-			l.deficit -= e.cost
+			l.deficit -= price
 			q.drop(l, e)
 		}
 

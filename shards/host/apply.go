@@ -85,7 +85,7 @@ type applyListener struct {
 func (l *applyListener) Applied(header machine.Header, results []machine.Result) {
 	if header.Proposer == l.shard.proposer.id {
 		l.shard.apply.proposed = true
-		l.shard.proposer.applied(header.Sequence, results, l.shard.apply.began)
+		l.shard.proposer.applied(header.Sequence, results, l.shard.replica.Effort(), l.shard.apply.began)
 	}
 }
 

@@ -104,9 +104,10 @@ func (h *Host) newShard(id shards.ShardID, replicaID uint64) *shard {
 	s.watches = h.newHub(s)
 	s.waits = newWaits(h.waitBudget, s.readForWaits)
 	s.replica = replica.New(s.rows, s.clock, &applyListener{shard: s, serving: h.serving}, s.watches)
+	s.replica.LimitLargeBatches(h.largeBatches)
 	s.served = newServedTime(s.clock, s.replica, h.cfg.ElectionTimeout)
 	overlap := func() time.Duration { return h.OverlapInterval(id) }
-	s.proposer = newProposer(id, h.engine.Proposer(id), h.cfg, proposerID, s.clock, s.metrics, s.checkProposable, overlap)
+	s.proposer = newProposer(id, h.engine.Proposer(id), h.cfg, proposerID, s.clock, s.metrics, s.checkProposable, overlap, s.replica.Level, h.scans.shared)
 	s.reader = newReader(id, h.engine, h.cfg, s.metrics, overlap)
 	s.gauges = h.metrics.watchReplica(id, s.replica, h.cfg.clusterTime)
 	return s

@@ -26,13 +26,17 @@ const (
 
 // expiryState ensures that a leader has only one lease expiry command in progress at a time.
 type expiryState struct {
-	// confirming is set while expireWithQuorum runs. proposed is set while an expiry command is in flight.
+	// confirming is set while expireWithQuorum runs. proposed is set while an expiry command is in flight, and during the
+	// pause after it.
 	confirming, proposed atomic.Bool
+	// unused holds the runs of schedules that tenants have paid for, but that did not fit into the last command.
+	unused atomic.Pointer[[]*internalv1.NamespaceTerms]
 }
 
 // expireLeases expires the leases of the shards that this node leads, until ctx is done. One goroutine serves all shards. A shard
 // without leases costs only two comparisons per check.
 func (sm *stateMaintenance) expireLeases(ctx context.Context) {
+	sm.workers.Go(func() { sm.attributeCharges(ctx) })
 	ticker := time.NewTicker(leaseInterval)
 	defer ticker.Stop()
 	more := make(chan struct{}, 1) // signaled when an expiry command has reached its size limit
@@ -109,8 +113,8 @@ func (sm *stateMaintenance) proposeExpiry(
 	}
 	due := s.replica.NextExpiry()
 	done := func(r machine.Result) {
-		s.expiry.proposed.Store(false)
 		response, _ := r.Response.(*internalv1.ExpireLeasesResponse)
+		s.expiry.unused.Store(new(response.GetUnusedTerms()))
 		if count != nil && len(response.GetSent()) > 0 {
 			count(response.GetSent())
 		}
@@ -118,12 +122,17 @@ func (sm *stateMaintenance) proposeExpiry(
 		if now := s.clock.NowMS(); response.GetLeases() > 0 && now >= due {
 			s.metrics.leaseDelay.Observe(s.served.lateness(time.Duration(now-due) * time.Millisecond).Seconds())
 		}
-		if r.Err == nil && response.GetMore() && leasesMax > 0 {
+		if !response.GetMore() || leasesMax == 0 {
+			s.expiry.proposed.Store(false)
+			return
+		}
+		time.AfterFunc(sm.chargeBackground(s, response), func() {
+			s.expiry.proposed.Store(false)
 			select {
 			case more <- struct{}{}:
 			default:
 			}
-		}
+		})
 	}
 	grace := s.served.grace()
 	expire := &internalv1.Command{Operation: &internalv1.Command_ExpireLeases{

@@ -28,13 +28,13 @@ const (
 	readSample = 16
 )
 
-// work has a replica's totals since it replayed its log. The replay is not counted, because it is not caused by current traffic.
-type work struct {
+// totals has a replica's work since it replayed its log. The replay is not counted, because it is not caused by current traffic.
+type totals struct {
 	writes, reads, bytes, nanos, readBytes atomic.Int64
 }
 
 // applied adds a batch of applied entries, and the time that applying it took, to the totals.
-func (w *work) applied(batch engine.Batch, took time.Duration) {
+func (w *totals) applied(batch engine.Batch, took time.Duration) {
 	w.writes.Add(int64(batch.Commands))
 	w.bytes.Add(int64(batch.Bytes))
 	w.nanos.Add(int64(took))
@@ -42,7 +42,7 @@ func (w *work) applied(batch engine.Batch, took time.Duration) {
 
 // load converts a replica's work into rates per second.
 type load struct {
-	work work
+	work totals
 
 	// mu guards the fields below.
 	mu        sync.Mutex

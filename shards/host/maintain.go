@@ -20,10 +20,16 @@ type stateMaintenance struct {
 	sliceSlots chan struct{}
 	// terms holds the value that was last passed to SetTerms, or nil before the first call.
 	terms atomic.Pointer[Terms]
+	// owners does the same for SetOwners, and charges holds the work that waits for that function.
+	owners  atomic.Pointer[Owners]
+	charges chan backgroundCharge
 }
 
 func newStateMaintenance(env *environment, sv *serving) *stateMaintenance {
-	return &stateMaintenance{environment: env, serving: sv, sliceSlots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))}
+	return &stateMaintenance{
+		environment: env, serving: sv, sliceSlots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+		charges: make(chan backgroundCharge, backgroundChargesMax),
+	}
 }
 
 // maintain raises the feature levels of shards and starts compactions, until ctx is done. Checking an idle shard takes only a few

@@ -15,19 +15,19 @@ import (
 // namespace, of which there can be very many. Histograms have the shard label too, because their purpose is to find a slow shard.
 // They have few buckets to limit the number of series.
 type metrics struct {
-	entries, commands, refused, failed, readRounds, snapshots, expiredLeases, queries, purged *prometheus.CounterVec
-	queued, logged, applied, readWait                                                         *prometheus.HistogramVec
-	leader                                                                                    *prometheus.GaugeVec
-	leaseDelay                                                                                prometheus.Histogram
-	tornTails, logRepairs, rowMismatches                                                      prometheus.Counter
-	reg                                                                                       prometheus.Registerer
+	entries, commands, refused, deferred, failed, readRounds, snapshots, expiredLeases, queries, purged *prometheus.CounterVec
+	queued, logged, applied, readWait                                                                   *prometheus.HistogramVec
+	leader                                                                                              *prometheus.GaugeVec
+	leaseDelay                                                                                          prometheus.Histogram
+	tornTails, logRepairs, rowMismatches                                                                prometheus.Counter
+	reg                                                                                                 prometheus.Registerer
 }
 
 type shardMetrics struct {
-	entries, commands, refused, failed, readRounds, snapshots, expiredLeases, queries, purged prometheus.Counter
-	queued, logged, applied, readWait                                                         prometheus.Observer
-	leader                                                                                    prometheus.Gauge
-	leaseDelay                                                                                prometheus.Observer // all shards share this metric
+	entries, commands, refused, deferred, failed, readRounds, snapshots, expiredLeases, queries, purged prometheus.Counter
+	queued, logged, applied, readWait                                                                   prometheus.Observer
+	leader                                                                                              prometheus.Gauge
+	leaseDelay                                                                                          prometheus.Observer // all shards share this metric
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -75,6 +75,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		entries:       counter("flotilla_shard_proposed_entries_total", "Log entries proposed by this node."),
 		commands:      counter("flotilla_shard_proposed_commands_total", "Commands proposed by this node. Divide by proposed entries for the group commit size."),
 		refused:       counter("flotilla_shard_refused_commands_total", "Commands rejected because a queue was full."),
+		deferred:      counter("flotilla_shard_deferred_commands_total", "Commands that did not fit into the work budget of their entry, and were proposed again."),
 		failed:        counter("flotilla_shard_failed_entries_total", "Entries that were dropped, or whose outcome is unknown."),
 		readRounds:    counter("flotilla_shard_read_rounds_total", "ReadIndex rounds. Each round serves all waiting reads."),
 		snapshots:     counter("flotilla_shard_bounded_logs_total", "Log compactions triggered by the log's size."),
@@ -90,6 +91,7 @@ func (m *metrics) of(shard shards.ShardID) *shardMetrics {
 	return &shardMetrics{
 		entries: m.entries.WithLabelValues(label), commands: m.commands.WithLabelValues(label),
 		refused: m.refused.WithLabelValues(label), failed: m.failed.WithLabelValues(label),
+		deferred:      m.deferred.WithLabelValues(label),
 		readRounds:    m.readRounds.WithLabelValues(label),
 		snapshots:     m.snapshots.WithLabelValues(label),
 		expiredLeases: m.expiredLeases.WithLabelValues(label),

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/waitlock"
+	"github.com/flotillakv/flotilla/internal/work"
 	"github.com/flotillakv/flotilla/shards"
-	"github.com/flotillakv/flotilla/shards/fair"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/replica"
@@ -22,13 +22,13 @@ import (
 
 // A proposer turns the calls of all tenants into entries of one shard's Raft log.
 //
-//	callers ──> fair queue ──> dispatch (one at a time) ──> entry 1 ─┐
+//	callers ──> writeQueue ──> dispatch (one at a time) ──> entry 1 ─┐
 //	            by tenant      takes the waiting calls,     entry 2  ├─> Raft ─> replica.Applied
 //	                           up to a limit                ...      ┘           completes the calls
 //
 // This is group commit. It maintains these invariants:
 //
-//	P1: the calls of one tenant enter the log in the order in which they were submitted.
+//	P1: the calls of one tenant run in the order in which they were submitted, except that renewals may overtake other calls.
 //	P2: at most InFlightMax entries are in flight, apart from a limited volume of slow ones (see detach).
 //	P3: every call that leaves the queue is completed exactly once, unless its caller has canceled it.
 //	P4: a call succeeds only after its entry is committed and applied on this replica. It fails with an error other than
@@ -36,7 +36,8 @@ import (
 //
 // P1 holds because the queue is FIFO for each tenant, and because the dispatch lock is held from taking calls until the engine
 // has their entry. The engine appends entries in the order in which it receives them. The proposer never resends an entry, so a
-// leader change can drop a call but cannot reorder or repeat it. Retries are the caller's job, and request IDs make them safe.
+// leader change can drop a call but cannot reorder or repeat it. Retries are the caller's job, and request IDs make them safe. Only
+// a call that the state machine has deferred is proposed again. The comment on writeQueue explains how it keeps its position.
 //
 // P2 holds because each of the InFlightMax senders waits for its entry before it takes more calls. While all senders wait, calls
 // accumulate in the queue. Entries therefore grow with the load, and a single caller never waits for a batch to fill. On a slow
@@ -60,6 +61,9 @@ type proposer struct {
 	check func() error
 	// overlap returns the shard's Host.OverlapInterval.
 	overlap func() time.Duration
+	// level returns the shard's feature level.
+	level func() uint32
+	queue *writeQueue
 
 	// dispatch is held from taking calls off the queue until the engine has their entry, which ensures P1. Lock it before mu.
 	dispatch waitlock.Mutex
@@ -68,10 +72,7 @@ type proposer struct {
 	// buffers holds the memory in which entries are encoded. It is a pool so that an idle shard keeps none.
 	buffers sync.Pool
 
-	mu      sync.Mutex
-	arrived sync.Cond // signaled when the queue gets its first call, and at close
-	queue   *fair.Queue[tenancy.TenantID, *shards.Call]
-	closed  bool
+	mu sync.Mutex
 	// waiting has the entries in flight, by sequence number.
 	waiting  map[uint64]entryCalls
 	sequence uint64
@@ -86,7 +87,7 @@ type proposer struct {
 
 // entryCalls has the calls of one log entry, and their shared timings.
 type entryCalls struct {
-	calls []*shards.Call
+	calls []queuedCall
 	times *shards.EntryTimes
 }
 
@@ -98,14 +99,13 @@ func newProposerID() uint64 {
 
 func newProposer(
 	shard shards.ShardID, raft engine.Proposer, cfg Config, id uint64, clock *replica.Clock, m *shardMetrics,
-	check func() error, overlap func() time.Duration,
+	check func() error, overlap func() time.Duration, level func() uint32, shared func() bool,
 ) *proposer {
 	p := &proposer{
 		shard: shard, raft: raft, cfg: cfg, id: id, clock: clock, metrics: m, check: check, overlap: overlap,
-		queue:   fair.New[tenancy.TenantID, *shards.Call](cfg.Queue, tenancy.SystemTenant),
+		level: level, queue: newWriteQueue(shard, cfg.Queue, shared),
 		waiting: make(map[uint64]entryCalls), settled: make(chan struct{}),
 	}
-	p.arrived.L = &p.mu
 	for range cfg.InFlightMax {
 		p.senders.Go(p.send)
 	}
@@ -120,37 +120,22 @@ func (p *proposer) submit(c *shards.Call) error {
 	if c.Deadline.IsZero() {
 		c.Deadline = time.Now().Add(p.cfg.ProposeTimeout)
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.closed {
-		return shards.ErrStopping
-	}
-	if err := p.queue.Push(c.Tenant, c.Weight, c, c.Cost()); err != nil {
+	err := p.queue.push(c)
+	if err != nil && !errors.Is(err, shards.ErrStopping) {
 		p.metrics.refused.Inc()
-		queue := "shard"
-		if errors.Is(err, fair.ErrTenantFull) {
-			queue = "tenant"
-		}
-		return &shards.BusyError{Shard: p.shard, Queue: queue, RetryAfter: 50 * time.Millisecond}
 	}
-	if p.queue.Len() == 1 {
-		p.arrived.Signal()
-	}
-	return nil
+	return err
 }
 
 // close rejects new calls, and waits until the queued calls are completed.
 func (p *proposer) close() {
-	p.mu.Lock()
-	p.closed = true
-	p.arrived.Broadcast()
-	p.mu.Unlock()
+	p.queue.close()
 	p.senders.Wait()
 }
 
 // send proposes one entry at a time, until the proposer is closed and drained. InFlightMax goroutines run it.
 func (p *proposer) send() {
-	var calls []*shards.Call
+	var calls []queuedCall
 	slow := time.NewTimer(0)
 	for {
 		var e sentEntry
@@ -181,7 +166,7 @@ func (p *proposer) send() {
 	}
 }
 
-func (p *proposer) finish(calls []*shards.Call, e sentEntry, err error) {
+func (p *proposer) finish(calls []queuedCall, e sentEntry, err error) {
 	p.measure(calls)
 	if err != nil {
 		p.fail(e.sequence, err)
@@ -218,7 +203,7 @@ func (p *proposer) slowAfter() time.Duration {
 // detach hands the wait for a slow entry to a background goroutine, so that the sender can propose the next entry. It returns
 // false if that would exceed detachedWeightMax. Without this, a few small entries on a slow disk or network would occupy all
 // senders, and double the latency of the calls queued behind them.
-func (p *proposer) detach(calls []*shards.Call, e sentEntry) bool {
+func (p *proposer) detach(calls []queuedCall, e sentEntry) bool {
 	weight := int64(max(e.bytes, len(calls)*entryBytesMax/p.cfg.EntryCommandsMax, entryWeightMin))
 	if p.detached.Add(weight) > detachedWeightMax {
 		p.detached.Add(-weight)
@@ -233,9 +218,9 @@ func (p *proposer) detach(calls []*shards.Call, e sentEntry) bool {
 
 // measure records how long calls were queued, and logs the slow ones. The sender does this after the calls are completed,
 // so that it adds no latency.
-func (p *proposer) measure(calls []*shards.Call) {
+func (p *proposer) measure(calls []queuedCall) {
 	for _, c := range calls {
-		p.measureOne(c)
+		p.measureOne(c.Call)
 	}
 }
 
@@ -247,11 +232,11 @@ func (p *proposer) measureOne(c *shards.Call) {
 
 // sentEntry is a log entry that has been proposed, and whose outcome is not known yet.
 type sentEntry struct {
-	sequence  uint64
-	bytes     int
-	slowAfter time.Duration
-	request   engine.Request
-	settled   <-chan struct{}
+	sequence, round uint64
+	bytes           int
+	slowAfter       time.Duration
+	request         engine.Request
+	settled         <-chan struct{}
 }
 
 // wait waits for the outcome of an entry, and returns nil if the entry was applied. It returns errEntrySlow if the given timer
@@ -278,7 +263,7 @@ func (p *proposer) beginSettling() (giveUp func()) {
 }
 
 // dispatchOne takes the next calls and proposes them as one entry. It returns no calls once the proposer is closed and drained.
-func (p *proposer) dispatchOne(buf []*shards.Call) (calls []*shards.Call, e sentEntry, err error) {
+func (p *proposer) dispatchOne(buf []queuedCall) (calls []queuedCall, e sentEntry, err error) {
 	p.dispatch.Lock()
 	defer p.dispatch.Unlock()
 	if calls, e = p.next(buf); len(calls) == 0 {
@@ -295,7 +280,7 @@ func (p *proposer) dispatchOne(buf []*shards.Call) (calls []*shards.Call, e sent
 		buffer = new([]byte)
 	}
 	defer p.buffers.Put(buffer)
-	entry := p.encode((*buffer)[:0], calls, e.sequence)
+	entry := p.encode((*buffer)[:0], calls, e)
 	*buffer = entry
 	e.bytes, e.slowAfter = len(entry), p.slowAfter()
 	if e.request, err = p.raft.Propose(entry, p.cfg.ProposeTimeout); err != nil {
@@ -305,11 +290,14 @@ func (p *proposer) dispatchOne(buf []*shards.Call) (calls []*shards.Call, e sent
 }
 
 // next waits for calls, and registers them as the next entry.
-func (p *proposer) next(buf []*shards.Call) ([]*shards.Call, sentEntry) {
+func (p *proposer) next(buf []queuedCall) ([]queuedCall, sentEntry) {
 	for {
-		taken := p.take(buf[:0])
+		taken, round := p.queue.take(buf[:0], p.cfg.EntryCommandsMax)
 		if len(taken) == 0 {
 			return nil, sentEntry{}
+		}
+		if p.level() < work.Level { // older replicas cannot decode an entry that has a round
+			round = 0
 		}
 		times := &shards.EntryTimes{Taken: shards.Now()}
 		for _, c := range taken {
@@ -322,51 +310,44 @@ func (p *proposer) next(buf []*shards.Call) ([]*shards.Call, sentEntry) {
 			// calls shares its memory with buf. The waiting map can hold it without a copy, because the sender reuses buf only
 			// after this log entry is completed.
 			p.waiting[p.sequence] = entryCalls{calls, times}
-			return calls, sentEntry{sequence: p.sequence, settled: p.settled}
+			return calls, sentEntry{sequence: p.sequence, round: round, settled: p.settled}
 		}
+		p.queue.finish(nil, nil, replica.Effort{})
 		buf = taken
 	}
 }
 
-// entryBytesMax limits the total size of an entry's commands, unless a single command is larger.
-const entryBytesMax = 1 << 20
-
-// take waits for calls, and removes enough for one entry from the queue.
-func (p *proposer) take(buf []*shards.Call) []*shards.Call {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for p.queue.Len() == 0 && !p.closed {
-		p.arrived.Wait()
-	}
-	return p.queue.Take(buf, p.cfg.EntryCommandsMax, entryBytesMax)
-}
-
-// dropExpired filters out the calls that are canceled or past their deadline, and returns the rest. It completes the expired
-// calls with an error, which runs their callbacks, so mu must not be held.
-func (p *proposer) dropExpired(calls []*shards.Call) []*shards.Call {
+// dropExpired filters out the calls that are canceled, past their deadline or over their byte rate, and returns the rest. It
+// completes them with an error, which runs their callbacks, so mu must not be held.
+func (p *proposer) dropExpired(calls []queuedCall) []queuedCall {
 	now := time.Now()
 	kept := calls[:0]
 	for _, c := range calls {
 		switch {
 		case !c.Take(): // the caller has canceled the call
 		case now.After(c.Deadline):
-			p.measureOne(c)
+			p.measureOne(c.Call)
 			c.Fail(context.DeadlineExceeded)
+		case c.overRate:
+			p.metrics.refused.Inc()
+			c.Fail(&tenancy.QuotaError{Limit: "bytes_per_second", Value: c.RewriteRate, RetryAfter: time.Second})
 		default:
 			kept = append(kept, c)
+			continue
 		}
+		p.queue.withdraw(c)
 	}
 	return kept
 }
 
-func (p *proposer) encode(dst []byte, calls []*shards.Call, sequence uint64) []byte {
-	size := 32
+func (p *proposer) encode(dst []byte, calls []queuedCall, e sentEntry) []byte {
+	size := 64
 	for _, c := range calls {
 		size += len(c.Command) + 4
 	}
 	p.cfg.Time.Confirm()
 	entry := machine.AppendHeader(slices.Grow(dst, size), machine.Header{
-		Proposer: p.id, Sequence: sequence, TimeMS: uint64(p.cfg.clusterTime().UnixMilli()), ClockMS: p.clock.NowMS(),
+		Proposer: p.id, Sequence: e.sequence, Round: e.round, TimeMS: uint64(p.cfg.clusterTime().UnixMilli()), ClockMS: p.clock.NowMS(),
 	})
 	for _, c := range calls {
 		entry = machine.AppendCommand(entry, c.Command)
@@ -378,21 +359,31 @@ func (p *proposer) encode(dst []byte, calls []*shards.Call, sequence uint64) []b
 
 // applied completes the calls of an entry that has this proposer's ID. The last argument is the time at which the replica started
 // to apply the entry.
-func (p *proposer) applied(sequence uint64, results []machine.Result, began shards.Moment) {
+func (p *proposer) applied(sequence uint64, results []machine.Result, effort replica.Effort, began shards.Moment) {
 	e := p.release(sequence)
 	if len(e.calls) == 0 {
 		return
 	}
 	e.times.Applied(began)
 	p.metrics.logged.Observe(began.Since(e.times.Taken).Seconds())
+	// Finish first, so that a caller's next call is priced by this entry, and is not sent in a round that has ended.
+	p.queue.finish(e.calls, results, effort)
 	for i, c := range e.calls {
-		c.Done(results[i])
+		if isDeferred(results[i]) {
+			p.metrics.deferred.Inc()
+		} else {
+			c.Complete(results[i])
+		}
 	}
 }
 
 func (p *proposer) fail(sequence uint64, err error) {
 	p.metrics.failed.Inc()
-	for _, c := range p.release(sequence).calls {
+	calls := p.release(sequence).calls
+	if len(calls) > 0 {
+		p.queue.finish(calls, nil, replica.Effort{})
+	}
+	for _, c := range calls {
 		c.Fail(err)
 	}
 }
@@ -437,11 +428,4 @@ func (p *proposer) rejectedError(err error) error {
 	default:
 		return fmt.Errorf("propose to shard %d: %w: %w", p.shard, shards.ErrOutcomeUnknown, err)
 	}
-}
-
-// queued returns the number of calls in the queue.
-func (p *proposer) queued() int {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.queue.Len()
 }

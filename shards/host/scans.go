@@ -62,9 +62,15 @@ func (p *scanPacer) observe(tenant tenancy.TenantID) {
 	}
 }
 
+// shared reports whether several tenants have recently used the node.
+func (p *scanPacer) shared() bool {
+	until := p.sharedUntil.Load()
+	return until != 0 && int64(shards.Now()) < until
+}
+
 // run calls a read function. While several tenants are active, it throttles the read as described at scanPacer.
 func (p *scanPacer) run(interrupted func() error, read turns.ReadFunc) (proto.Message, error) {
-	if until := p.sharedUntil.Load(); until == 0 || int64(shards.Now()) >= until {
+	if !p.shared() {
 		return read(interrupted)
 	}
 	return p.throttle(interrupted, read)

@@ -3,6 +3,8 @@ package host
 import (
 	"context"
 	"errors"
+	"runtime"
+	"runtime/debug"
 	"sync/atomic"
 	"time"
 
@@ -25,12 +27,18 @@ type serving struct {
 	waitBudget   *waitBudget
 	watchUsage   watch.Accounts
 	watchMetrics *watch.Metrics
+	// largeBatches is a semaphore for the replicas that are applying large amounts of data.
+	largeBatches chan struct{}
 	// pushReady holds the function to call when a push target has deliverable messages. OnPushReady sets it.
 	pushReady atomic.Pointer[pushListener]
 }
 
+// largeBatchMemory is the part of the memory limit of the Go runtime that allows for one large batch.
+const largeBatchMemory = 512 << 20
+
 func newServing(env *environment, reg prometheus.Registerer) *serving {
 	sv := &serving{environment: env, readSlots: turns.New(env.cfg.LongReadsMax), scans: newScanPacer(env.cfg.LongReadsMax), waitBudget: newWaitBudget()}
+	sv.largeBatches = make(chan struct{}, max(1, min(debug.SetMemoryLimit(-1)/largeBatchMemory, int64(runtime.GOMAXPROCS(0)))))
 	sv.watchMetrics = watch.NewMetrics(reg, &sv.watchUsage)
 	env.metrics.watchReadSlots(sv.readSlots)
 	return sv

@@ -106,7 +106,7 @@ func (s *shard) report() shards.ReplicaStatus {
 	return shards.ReplicaStatus{
 		Shard: s.id, Replica: s.replicaID, State: status.State.String(),
 		Leader: leader, LeaderNode: s.env.engine.Registry.Node(s.id, leader), Leaderless: leaderless,
-		Term: s.leader.term.Load(), Applied: s.replica.AppliedIndex(), Queued: s.proposer.queued(),
+		Term: s.leader.term.Load(), Applied: s.replica.AppliedIndex(), Queued: s.proposer.queue.len(),
 		SlowDisk: s.disk.slowWrites.slow(), VerySlowDisk: s.disk.slowWrites.verySlow(),
 		Stale: s.isStale(), Verdict: s.verdict(), RowsDiffer: status.RowsDiffer,
 		HaltedAt: s.failedEntry(), ShardHalted: status.ShardHalted, Quarantined: len(s.replica.Quarantines()),

@@ -35,5 +35,30 @@ func (sm *stateMaintenance) termsOfDue(ctx context.Context, s *shard, ask Terms)
 	if err != nil || len(due) == 0 {
 		return nil, nil
 	}
-	return ask(ctx, due, expireLeasesMax)
+	var unused []*internalv1.NamespaceTerms
+	if last := s.expiry.unused.Swap(nil); last != nil {
+		unused = *last
+	}
+	paid := deductPaidRuns(due, unused)
+	terms, count := ask(ctx, due, expireLeasesMax)
+	for _, t := range terms {
+		t.Runs += paid[t.GetNamespaceId()]
+	}
+	return terms, count
+}
+
+// deductPaidRuns subtracts the runs that an earlier command left unused from the due runs, so that they count toward their
+// tenants' request rates only once. It returns the subtracted runs by namespace.
+func deductPaidRuns(due []machine.DueSchedules, unused []*internalv1.NamespaceTerms) map[uint64]uint32 {
+	paid := make(map[uint64]uint32, len(unused))
+	for _, t := range unused {
+		paid[t.GetNamespaceId()] = t.GetRuns()
+	}
+	for i := range due {
+		if id := uint64(due[i].Namespace); paid[id] > 0 {
+			paid[id] = min(paid[id], uint32(due[i].Runs))
+			due[i].Runs -= int(paid[id])
+		}
+	}
+	return paid
 }

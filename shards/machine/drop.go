@@ -121,6 +121,7 @@ func (m *Machine) dropRows(b Batch, ns *namespace, budget int) (removed uint64, 
 		return removed, nil
 	}
 	timers, more, err := dropTimers(b, ns, budget)
+	m.meter.Rows += int(timers)
 	if err == nil && !more {
 		ns.drop = &internalv1.NamespaceDrop{Done: true, Moved: true}
 	}
@@ -161,6 +162,7 @@ func leasesAfter(b Batch, ns tenancy.NamespaceID, after int64, most int) (names 
 
 // dropLease removes a lease without deleting its keys.
 func (m *Machine) dropLease(b Batch, name leaseName) error {
+	m.meter.Write(leaseKeyBytes)
 	m.leases.remove(name)
 	if err := b.DeleteRow(TableLeases, shardRows, LeaseKey(name.ns, name.id)); err != nil {
 		return fmt.Errorf("drop a lease: %w", err)

@@ -9,11 +9,12 @@ import (
 
 // An entry of the Raft log holds the commands of one group commit:
 //
-//	byte  0      format, 2
+//	byte  0      format: 2, or 3 if the entry has a round
 //	bytes 1-8    proposer: a random number chosen each time a replica starts, little endian
 //	bytes 9-16   the proposer's sequence number for the entry, little endian
 //	bytes 17-24  the proposing leader's wall clock, in milliseconds since 1970, little endian
 //	bytes 25-32  the proposing leader's estimate of the shard clock, in milliseconds, little endian
+//	bytes 33-40  only in format 3: the round, little endian (see entry_budget.go)
 //	then for each command
 //	             its length (uvarint), and an internal.v1.Command
 //
@@ -27,6 +28,9 @@ import (
 const (
 	entryFormat = 2
 	headerBytes = 33
+
+	roundFormat = 3
+	roundBytes  = 8
 )
 
 // Header is the fixed part of an entry.
@@ -38,6 +42,8 @@ type Header struct {
 	// ClockMS is the proposing leader's estimate of the shard's clock in
 	// milliseconds.
 	ClockMS uint64
+	// Round identifies a series of entries that are deferred together, or is 0. It requires work.Level.
+	Round uint64
 }
 
 // ErrBadEntry means that a log entry cannot be decoded. The replica must halt, because skipping the entry would make it diverge
@@ -46,11 +52,17 @@ var ErrBadEntry = errors.New("malformed log entry")
 
 // AppendHeader begins an entry.
 func AppendHeader(dst []byte, h Header) []byte {
+	start := len(dst)
 	dst = append(dst, entryFormat)
 	dst = binary.LittleEndian.AppendUint64(dst, h.Proposer)
 	dst = binary.LittleEndian.AppendUint64(dst, h.Sequence)
 	dst = binary.LittleEndian.AppendUint64(dst, h.TimeMS)
-	return binary.LittleEndian.AppendUint64(dst, h.ClockMS)
+	dst = binary.LittleEndian.AppendUint64(dst, h.ClockMS)
+	if h.Round == 0 {
+		return dst
+	}
+	dst[start] = roundFormat
+	return binary.LittleEndian.AppendUint64(dst, h.Round)
 }
 
 // AppendCommand adds an encoded command to an entry.
@@ -61,18 +73,22 @@ func AppendCommand(dst, command []byte) []byte {
 
 // DecodeHeader splits an entry into its header and its commands.
 func DecodeHeader(entry []byte) (h Header, commands []byte, err error) {
-	if len(entry) < headerBytes {
+	if len(entry) < headerBytes || entry[0] == roundFormat && len(entry) < headerBytes+roundBytes {
 		return Header{}, nil, fmt.Errorf("%w: %d bytes are less than a header", ErrBadEntry, len(entry))
 	}
-	if entry[0] != entryFormat {
-		return Header{}, nil, fmt.Errorf("%w: format %d, this version knows %d", ErrBadEntry, entry[0], entryFormat)
+	if entry[0] != entryFormat && entry[0] != roundFormat {
+		return Header{}, nil, fmt.Errorf("%w: format %d, this version knows %d", ErrBadEntry, entry[0], roundFormat)
 	}
-	return Header{
+	h = Header{
 		Proposer: binary.LittleEndian.Uint64(entry[1:]),
 		Sequence: binary.LittleEndian.Uint64(entry[9:]),
 		TimeMS:   binary.LittleEndian.Uint64(entry[17:]),
 		ClockMS:  binary.LittleEndian.Uint64(entry[25:]),
-	}, entry[headerBytes:], nil
+	}
+	if commands = entry[headerBytes:]; entry[0] == roundFormat {
+		h.Round, commands = binary.LittleEndian.Uint64(commands), commands[roundBytes:]
+	}
+	return h, commands, nil
 }
 
 // splitCommands visits the encoded commands of an entry.

@@ -139,6 +139,7 @@ func (s *scope) startTTL(ttl startedTTL) error {
 		l.Keys, l.Held = held.Keys, held.Held
 		s.m.leases.remove(name)
 	}
+	s.m.meter.Write(leaseKeyBytes)
 	s.m.leases.add(name, l)
 	return storeLease(s.batch, s.ns, ttl.lease, l)
 }

@@ -101,6 +101,7 @@ func mutate[R mutation, A proto.Message](
 		return nil, errNotKept
 	}
 	response, err := apply(s, req)
+	m.meter.Rows += s.writable.looks
 	if err != nil {
 		return nil, err
 	}

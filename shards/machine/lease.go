@@ -106,6 +106,7 @@ func grantLease(c *internalv1.GrantLease) func(*scope, *flotillav1.GrantLeaseReq
 			return nil, err
 		}
 		l := Lease{TTLSeconds: ttl, DeadlineMS: s.m.deadline(ttl)}
+		s.m.meter.Write(leaseKeyBytes)
 		s.m.leases.add(name, l)
 		s.ns.leases++
 		return &flotillav1.GrantLeaseResponse{
@@ -178,6 +179,7 @@ func ascending(ids []int64) []int {
 
 // renew resets a lease to its full TTL. It returns the TTL in seconds, or 0 if the lease does not exist.
 func (m *Machine) renew(b Batch, ns *namespace, id int64) (ttlSeconds int64, err error) {
+	m.meter.Write(leaseKeyBytes)
 	held := m.leases.find(leaseName{ns.id, id})
 	if held == nil {
 		return 0, nil

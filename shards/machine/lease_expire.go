@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // dueLease is a lease whose deadline has passed.
@@ -25,32 +26,61 @@ func (m *Machine) expireLeases(b Batch, req *internalv1.ExpireLeases) (proto.Mes
 		return nil, err
 	}
 
-	response := &internalv1.ExpireLeasesResponse{Leases: uint64(len(due))}
+	response, spent := &internalv1.ExpireLeasesResponse{}, backgroundWork{}
 	for _, d := range due {
+		if m.backgroundDone() {
+			m.leases.putBack(m.leases.find(d.name))
+			continue
+		}
+		before := m.meter.Units()
 		m.maintained = d.name.ns
 		deleted, err := m.expire(b, d)
 		if err != nil {
 			return nil, err
 		}
 		m.maintained = 0
+		response.Leases++
 		response.Keys += uint64(deleted)
+		if m.limitsWork() {
+			m.shard.LeaseTurn = uint64(d.name.ns)
+			spent[d.name.ns] += m.meter.Units() - before
+		}
 	}
 
-	if err := m.wakeDue(b, int(req.GetLeasesMax())-len(due)); err != nil {
+	if m.limitsWork() {
+		err = m.fireTimers(b, req, spent)
+		response.Work, response.UnusedTerms = spent.list(), unusedTerms(req.GetTerms())
+	} else {
+		err = m.wakeDue(b, int(req.GetLeasesMax())-len(due))
+	}
+	if err != nil {
 		return nil, err
 	}
 	response.Sent = m.sent
-	atMS, ok := m.leases.settle(m.Clock())
+	atMS, ok := m.leases.nextDeadline(m.Clock(), 0)
 	onlySpared := req.GetGrace() != nil && len(due) == 0
 	response.More = ok && atMS <= m.Clock() && !onlySpared || m.timersDue()
 	return response, nil
+}
+
+// fireTimers fires due timers, unless the command only logs the shard clock. Afterwards, timersDue is exact.
+func (m *Machine) fireTimers(b Batch, req *internalv1.ExpireLeases, spent backgroundWork) (err error) {
+	if req.GetLeasesMax() > 0 {
+		err = m.fireInTurns(b, spent)
+	}
+	for i := range m.timers {
+		if line := &m.timers[i]; err == nil && line.from <= m.reached(line) {
+			err = m.findNextTimer(b, line)
+		}
+	}
+	return err
 }
 
 // dueLeases takes expired leases from the expiry queue, until it reaches the command's limit on leases or on keys. A lease that
 // exceeds the key limit by itself still expires, but as the only lease of its command.
 func (m *Machine) dueLeases(b Batch, req *internalv1.ExpireLeases) ([]dueLease, error) {
 	var due []dueLease
-	keys := uint64(0)
+	keys, turn := uint64(0), tenancy.NamespaceID(m.shard.GetLeaseTurn())
 	var spared []*heldLease
 	defer func() {
 		for _, held := range spared {
@@ -59,10 +89,16 @@ func (m *Machine) dueLeases(b Batch, req *internalv1.ExpireLeases) ([]dueLease, 
 	}()
 
 	for uint64(len(due)+len(spared)) < uint64(req.GetLeasesMax()) {
-		held := m.leases.takeDue(m.Clock())
+		var held *heldLease
+		if m.limitsWork() {
+			held = m.leases.takeInTurn(turn, m.Clock())
+		} else {
+			held = m.leases.takeDue(m.Clock())
+		}
 		if held == nil {
 			break
 		}
+		turn = held.name.ns
 		if inGrace(held.Lease, req.GetGrace()) {
 			spared = append(spared, held)
 			continue
@@ -112,7 +148,7 @@ const expiryAheadMS = 1000
 // NextExpiry returns the earliest shard clock value, in milliseconds, at which a lease may expire or a timer may be due. ok is
 // false if there are no leases or timers.
 func (m *Machine) NextExpiry() (clockMS uint64, ok bool) {
-	if clockMS, ok = m.leases.settle(m.Clock() + expiryAheadMS); !ok {
+	if clockMS, ok = m.leases.nextDeadline(m.Clock(), expiryAheadMS); !ok {
 		clockMS = m.nextTimer()
 		return clockMS, clockMS != noTimer
 	}

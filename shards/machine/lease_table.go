@@ -23,10 +23,11 @@ type leaseName struct {
 // deadlines and names, and never on the queue's history (R4). A replica that reloads the rows builds a different queue, but takes
 // the same leases from it in the same order.
 type leaseTable struct {
-	byName map[leaseName]leaseSlot
-	held   []heldLease // indexed by leaseSlot
-	free   []leaseSlot
-	queue  leaseQueue
+	byName  map[leaseName]leaseSlot
+	held    []heldLease // indexed by leaseSlot
+	free    []leaseSlot
+	queue   leaseQueue
+	overdue overdueLeases
 	// within caches the results of checkWritable. It maps a lease to the digest of a set of writable key prefixes, if those
 	// prefixes are known to cover all of the lease's keys. The cache only saves reads, and never changes the result of a command.
 	within map[leaseName]keysDigest
@@ -48,7 +49,10 @@ type heldLease struct {
 }
 
 func newLeaseTable() *leaseTable {
-	return &leaseTable{byName: make(map[leaseName]leaseSlot), within: make(map[leaseName]keysDigest)}
+	return &leaseTable{
+		byName: make(map[leaseName]leaseSlot), within: make(map[leaseName]keysDigest),
+		overdue: overdueLeases{queues: make(map[tenancy.NamespaceID]*leaseQueue)},
+	}
 }
 
 // load fills the table from the stored lease rows. It calls the given function to learn how far a namespace's clock is ahead

@@ -207,7 +207,13 @@ func (m *Machine) raiseLevel(rows Rows, req *internalv1.RaiseLevel) (proto.Messa
 			return nil, err
 		}
 	}
+	limited := m.limitsWork()
 	m.shard.Level = max(m.shard.GetLevel(), level)
+	if m.limitsWork() && !limited { // replicas differ in which paused timers they have passed, but the cursors must agree
+		if err := m.findTimers(rows); err != nil {
+			return nil, err
+		}
+	}
 	if m.shard.GetLevel() >= levelAccounting && m.shard.GetAccountedFromMs() == 0 {
 		m.shard.AccountedFromMs = max(m.Now(), 1) // 0 means that accounting has not started
 	}

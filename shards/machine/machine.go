@@ -21,6 +21,8 @@ type Result struct {
 	Response proto.Message
 	// Err is nil or a rejection (mvcc.IsRefusal), which changes nothing.
 	Err error
+	// Units is the command's work, and RewrittenBytes is the size of the stored values that it wrote again. See package work.
+	Units, RewrittenBytes int
 }
 
 // Change reports that a namespace has advanced to a new revision.
@@ -56,7 +58,9 @@ type Machine struct {
 	memory    txMemory
 	meter     work.Meter // the work of that command
 	entryCost work.Cost  // the work of the entry's finished commands
-	inCommand bool       // set while a command is being applied; see Interrupted
+	budget    entryBudget
+	observer  Observer
+	inCommand bool // set while a command is being applied; see Interrupted
 	// maintained is the namespace that a shard-wide command, such as a purge, is currently working on. Interrupted reports it if
 	// the command fails.
 	maintained tenancy.NamespaceID
@@ -108,7 +112,7 @@ func (m *Machine) Load(rows Rows) (applied uint64, err error) {
 	if err := m.leases.load(rows, func(ns tenancy.NamespaceID) (int64, bool, error) { return m.leaseClock(rows, ns) }); err != nil {
 		return 0, err
 	}
-	if err := m.findTimers(rows); err != nil {
+	if err := m.loadTimers(rows); err != nil {
 		return 0, err
 	}
 	return m.shard.GetAppliedIndex(), nil
@@ -155,12 +159,12 @@ func (m *Machine) Apply(b Batch, index uint64, entry []byte, dst []Result) ([]Re
 	}
 
 	m.shard.ClockMs = max(m.shard.GetClockMs(), header.ClockMS)
-	m.requests.key = header.Proposer
+	m.requests.key, m.budget = header.Proposer, m.newBudget(header.Round)
 	for raw, err := range splitCommands(commands) {
 		if err != nil {
 			return nil, fmt.Errorf("entry %d: %w", index, err)
 		}
-		m.inCommand, m.maintained, m.meter = true, 0, work.Meter{}
+		m.inCommand, m.maintained, m.meter = true, 0, work.Meter{OnLarge: m.observer.Large}
 		result, err := m.applyCommand(m.noting(b), raw)
 		if err == nil {
 			err = m.hashCommandEffect(b)
@@ -169,8 +173,10 @@ func (m *Machine) Apply(b Batch, index uint64, entry []byte, dst []Result) ([]Re
 			return nil, fmt.Errorf("entry %d: %w", index, err)
 		}
 		m.inCommand = false
-		m.entryCost.Add(m.meter.Cost)
-		dst = append(dst, result)
+		dst = append(dst, m.countCommand(result))
+	}
+	if m.limitsWork() && m.budget.full() {
+		m.shard.EndedRound = header.Round
 	}
 
 	if err := m.requests.endEntry(b, m.namespaces, index, m.moment()); err != nil {
@@ -236,6 +242,9 @@ func (m *Machine) applyCommand(b Batch, raw []byte) (Result, error) {
 	}
 	if m.blockedByQuarantine(&m.command) {
 		return Result{Err: ErrQuarantined}, nil
+	}
+	if m.limitsWork() && !m.budget.admits(&m.command) {
+		return Result{Err: ErrDeferred}, nil
 	}
 	m.encoded, m.sent, m.sentCount = raw, nil, 0
 	response, err := m.dispatch(b, &m.command)

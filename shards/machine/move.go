@@ -342,6 +342,7 @@ func (s *moveStep) takeRows(table Table, most int) (keys [][]byte, err error) {
 		return nil, err
 	}
 	for _, key := range keys {
+		s.m.meter.Write(len(key))
 		if err := s.b.DeleteRow(table, s.ns.id, key); err != nil {
 			return nil, fmt.Errorf("clean up after a move: %w", err)
 		}

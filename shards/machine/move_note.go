@@ -53,6 +53,7 @@ func (m *Machine) isResting(rows Rows, id tenancy.NamespaceID) (bool, error) {
 func (m *Machine) restLeases(b Batch, id tenancy.NamespaceID) error {
 	names, err := leasesAfter(b, id, 0, math.MaxInt)
 	for _, name := range names {
+		m.meter.Read(leaseKeyBytes)
 		m.leases.remove(name)
 	}
 	return err
@@ -64,6 +65,7 @@ func (m *Machine) resumeLeases(b Batch, ns *namespace) error {
 		return nil
 	}
 	return eachLease(b, ns.id, func(id int64, l Lease) error {
+		m.meter.Read(leaseKeyBytes)
 		l.DeadlineMS -= uint64(ns.clockAhead)
 		m.leases.add(leaseName{ns.id, id}, l)
 		return nil
@@ -83,6 +85,7 @@ func (m *Machine) renewLeases(b Batch, ns *namespace) error {
 		return err
 	}
 	for _, id := range ids {
+		m.meter.Write(leaseKeyBytes)
 		if err := storeLease(b, ns, id, m.leases.find(leaseName{ns.id, id}).Lease); err != nil {
 			return err
 		}
@@ -137,6 +140,7 @@ func (s *moveStep) restTimers() (more bool, err error) {
 	s.ns.move.Place = next
 	s.m.namespaces.touch(s.ns)
 	for _, key := range own {
+		s.m.meter.Write(len(key))
 		if err := s.b.DeleteRow(TableTimers, shardRows, key); err != nil {
 			return false, fmt.Errorf("have a timer rest: %w", err)
 		}

@@ -37,7 +37,7 @@ func isMoved(row *internalv1.MovedRow) bool {
 		return len(key) >= restingTimerNameAt
 	case TableLeaseKeys, TableLeaseHeld, TableStoredHours, TableProcedures, TableDeletions:
 		return true
-	case TableState, TableRequests, TablePurges, TableChanges, TableChanged, TableProposers, TableQuarantined:
+	case TableState, TableRequests, TablePurges, TableChanges, TableChanged, TableProposers, TableQuarantined, TableOverdue:
 	}
 	return false
 }
@@ -48,6 +48,7 @@ const bucketBytes = 8
 // take stores one part of an incoming namespace.
 func (s *moveStep) take() error {
 	for _, row := range s.req.GetRows() {
+		s.m.meter.Write(len(row.GetKey()) + len(row.GetValue()))
 		if err := s.takeRow(row); err != nil {
 			return fmt.Errorf("import a row of a moving namespace: %w", err)
 		}

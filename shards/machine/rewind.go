@@ -174,7 +174,7 @@ func (s *moveStep) reconcile() error {
 	}
 	before, left := s.ns.state, reconcileCost
 	for _, row := range s.req.GetIssued() {
-		if left <= 0 {
+		if left <= 0 || s.m.backgroundDone() {
 			break
 		}
 		cost, err := s.m.alone(s.b, s.ns).reconcile(row.GetKey(), row.GetNumbers())

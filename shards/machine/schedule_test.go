@@ -146,21 +146,21 @@ func TestSchedulesTakeTurns(t *testing.T) {
 	require.NoError(t, errors.Join(err, view.Close()))
 	require.Equal(t, []machine.DueSchedules{{Namespace: 1, Timers: 1000, Runs: 1000}, {Namespace: 2, Timers: 2, Runs: 2}}, due)
 
-	require.True(t, wake(midnight, &internalv1.NamespaceTerms{NamespaceId: 1, Turns: 998, Runs: 100, LaterMs: 500, ApartMs: 10},
+	require.True(t, wake(midnight, &internalv1.NamespaceTerms{NamespaceId: 1, Turns: 298, Runs: 100, LaterMs: 500, ApartMs: 10},
 		&internalv1.NamespaceTerms{NamespaceId: 2, Turns: 2, Runs: 2}))
 	require.EqualValues(t, 100, ready(1))
-	require.EqualValues(t, 2, ready(2), "these schedules do not wait for the other namespace's remaining 2,002")
+	require.EqualValues(t, 2, ready(2), "these schedules do not wait for the other namespace's backlog")
 
 	require.True(t, wake(midnight, &internalv1.NamespaceTerms{NamespaceId: 1}), "the remaining schedules have not been given a turn yet")
 	require.EqualValues(t, 100, ready(1))
-	for range 3 {
-		wake(midnight, &internalv1.NamespaceTerms{NamespaceId: 1, Turns: 1000, Runs: 1000})
+	for more := true; more; {
+		more = wake(midnight, &internalv1.NamespaceTerms{NamespaceId: 1, Turns: 1000, Runs: 1000})
 	}
-	require.EqualValues(t, many-898, ready(1), "898 schedules were postponed")
+	require.EqualValues(t, many-198, ready(1), "198 schedules were postponed")
 	require.False(t, wake(midnight+499))
-	require.EqualValues(t, many-898, ready(1))
+	require.EqualValues(t, many-198, ready(1))
 	require.False(t, wake(midnight+600), "the next schedule is not due yet")
-	require.EqualValues(t, many-898+11, ready(1), "one schedule runs every 10 ms")
+	require.EqualValues(t, many-198+11, ready(1), "one schedule runs every 10 ms")
 	wake(midnight + 20_000)
 	require.EqualValues(t, many, ready(1), "no run is lost")
 }

@@ -57,6 +57,8 @@ const (
 	TableProposers Table = 16
 	// TableQuarantined maps the ID of each quarantined namespace to the log entry that failed in it. See quarantine.go.
 	TableQuarantined Table = 17
+	// TableOverdue lists the due timers that wait for their namespace's turn. See timer_turns.go.
+	TableOverdue Table = 18
 )
 
 // shardRows is the reserved namespace ID under which the shard-wide tables are stored.

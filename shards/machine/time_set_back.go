@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	"github.com/flotillakv/flotilla/shards/schedule"
 )
 
@@ -47,9 +48,11 @@ func (m *Machine) sweep(b Batch, from []byte) error {
 	if err != nil {
 		return err
 	}
+	limit := m.meter.Units() + work.SliceUnits
 	for i, key := range keys {
+		m.meter.Read(len(key))
 		switch {
-		case i == sweptTimersMax:
+		case i == sweptTimersMax, m.limitsWork() && m.meter.Units() >= limit:
 			return m.sweepLater(b, key)
 		case len(key) > timerNameAt && key[timerNameAt-1] == schedule.ID && schedule.IsRun(key[timerNameAt:]):
 			if err := m.wake(b, timerOwner(key), schedule.ID, schedule.SetBackTimer(key[timerNameAt:])); err != nil {

@@ -102,7 +102,8 @@ func TestTimersWakeInTheirOrder(t *testing.T) {
 	waiters := func() uint32 { return s.lockNamed(1, "a").GetWaiterCount() }
 	require.False(t, wake(15_001, 10))
 	require.EqualValues(t, 3, waiters())
-	require.True(t, wake(20_000, 1), "another timer is due")
+	require.True(t, wake(15_002, 0), "a command that only logs the clock fires no timer")
+	require.False(t, wake(15_002, 10))
 	require.EqualValues(t, 2, waiters())
 	require.False(t, wake(20_000, 10))
 	require.EqualValues(t, 1, waiters())

@@ -7,7 +7,6 @@ import (
 	"math"
 
 	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/shards/schedule"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -31,7 +30,7 @@ type timerQueue struct {
 	// flag is the constant calendar for the queue of wall clock timers, and 0 for the other queue. The same flag is set in the
 	// timers' keys.
 	flag uint64
-	// from is a lower bound for the time of the first timer, or noTimer if there is none.
+	// from is a lower bound for the time of the first timer that the search has not passed, or noTimer if there is none.
 	from uint64
 }
 
@@ -63,10 +62,8 @@ func (s *scope) setTimer(t timer) (err error) {
 		if err = s.batch.DeleteRow(TableTimers, shardRows, key); err == nil && s.ns.move != nil {
 			err = s.batch.DeleteRow(TableTimers, s.id, restingTimerKey(t.atMS, t.procedure, t.name))
 		}
-	} else {
-		line := &s.m.timers[moment/calendar]
-		line.from = min(line.from, moment&^calendar)
-		err = s.batch.SetRow(TableTimers, shardRows, key, nil)
+	} else if err = s.batch.SetRow(TableTimers, shardRows, key, nil); err == nil {
+		err = s.m.trackTimer(s.batch, key)
 	}
 	if err != nil {
 		return fmt.Errorf("store a timer: %w", err)
@@ -80,16 +77,24 @@ func (m *Machine) forgetTimers(from uint64) {
 	m.timers = [2]timerQueue{{0, from}, {calendar, from}}
 }
 
-// findTimers finds the time of the first timer in each queue. It scans from the start of the table, so it also finds timers
-// that earlier scans have skipped.
+// findTimers restarts the search for timers at the start of the table, so that it also finds the timers that it has passed while
+// their namespaces were paused.
 func (m *Machine) findTimers(rows Rows) error {
+	m.shard.ClockCursor, m.shard.CalendarCursor = nil, nil
+	return m.loadTimers(rows)
+}
+
+// loadTimers finds the time of the next timer in each queue.
+func (m *Machine) loadTimers(rows Rows) (err error) {
 	m.forgetTimers(0)
-	for i := range m.timers {
-		if _, err := m.takeTimers(rows, &m.timers[i], 0); err != nil {
-			return err
+	for i := 0; i < len(m.timers) && err == nil; i++ {
+		if m.limitsWork() {
+			err = m.findNextTimer(rows, &m.timers[i])
+		} else {
+			_, err = m.takeTimers(rows, &m.timers[i], 0)
 		}
 	}
-	return nil
+	return err
 }
 
 // reached returns the current value of the clock that a queue uses.
@@ -102,11 +107,14 @@ func (m *Machine) reached(line *timerQueue) uint64 {
 
 // timersDue reports whether there may be a timer that is due.
 func (m *Machine) timersDue() bool {
-	return m.timers[0].from <= m.Clock() || m.timers[1].from <= m.Now()
+	return m.shard.GetOverdueGroups() > 0 || m.timers[0].from <= m.Clock() || m.timers[1].from <= m.Now()
 }
 
 // nextTimer returns the earliest shard clock value at which a timer may be due, or noTimer if there are no timers.
 func (m *Machine) nextTimer() uint64 {
+	if m.shard.GetOverdueGroups() > 0 {
+		return m.Clock()
+	}
 	next := m.timers[0].from
 	if at := m.timers[1].from; at != noTimer {
 		next = min(next, m.Clock()+at-min(at, m.Now()))
@@ -128,9 +136,8 @@ const (
 	noMoreTimers
 )
 
-// visitTimers visits the shard's timers whose times are in [from, before), in order.
-func visitTimers(rows Rows, from, before uint64, visit func(atMS uint64, owner tenancy.NamespaceID, key []byte) (timerStep, error)) error {
-	start, end := binary.BigEndian.AppendUint64(nil, from), binary.BigEndian.AppendUint64(nil, before)
+// visitTimers visits the shard's timers whose keys are in [start, end), in order.
+func visitTimers(rows Rows, start, end []byte, visit func(atMS uint64, owner tenancy.NamespaceID, key []byte) (timerStep, error)) error {
 	for skipped := 0; start != nil; skipped++ {
 		it := rows.Rows(TableTimers, shardRows, start, end)
 		start = nil
@@ -164,103 +171,16 @@ func closed(it RowIterator) error {
 	return nil
 }
 
-// takeTimers returns the keys of the due timers in a queue, up to the given number. It skips the timers of paused namespaces,
-// and the schedule timers of namespaces that have reached their limit for this command (see takeTurn). It sets the queue's
-// lower bound to the time of the first timer that remains.
-func (m *Machine) takeTimers(rows Rows, line *timerQueue, most int) (due [][]byte, err error) {
-	if line.from == noTimer {
-		return nil, nil
-	}
-	from, before := line.flag|line.from, uint64(calendar)
-	if line.flag == calendar {
-		before = math.MaxUint64
-	}
-
-	line.from = noTimer
-	err = visitTimers(rows, from, before, func(atMS uint64, owner tenancy.NamespaceID, key []byte) (timerStep, error) {
-		if atMS > m.reached(line) || len(due) == most {
-			line.from = min(line.from, atMS)
-			return noMoreTimers, nil
-		}
-		if isSweep(key) {
-			due = append(due, bytes.Clone(key))
-			return nextTimer, nil
-		}
-		if rests, err := m.isResting(rows, owner); err != nil || rests {
-			return nextTimer, err
-		}
-		if key[timerNameAt-1] == schedule.ID && !m.takeTurn(owner) {
-			line.from = min(line.from, atMS)
-			return skipTimers, nil
-		}
-		due = append(due, bytes.Clone(key))
-		return nextTimer, nil
-	})
-	return due, err
-}
-
-// wakeDue fires at most the given number of due timers. Thousands of timers can be due at the same time, so it collects them
-// in one scan instead of seeking to each timer.
-func (m *Machine) wakeDue(b Batch, most int) error {
-	for i := range m.timers {
-		for line := &m.timers[i]; most > 0 && line.from <= m.reached(line); {
-			due, err := m.takeTimers(b, line, most)
-			if err != nil {
-				return err
-			}
-			if len(due) == 0 { // any due timers must wait for a later command
-				break
-			}
-			most -= len(due)
-			postponed, err := m.wakeAll(b, line, due)
-			if err != nil {
-				return err
-			}
-			if postponed {
-				break
-			}
-		}
-	}
-	return nil
-}
-
-// scheduledMessagesMax limits how many messages schedules may send in one command. Once it is reached, the command fires no
-// more schedule timers.
-const scheduledMessagesMax = 2000
-
-// wakeAll fires the timers that takeTimers has returned. It reports whether it has postponed some of them to a later command.
-//
-// A schedule that catches up on missed runs sends many messages for one timer. Each message therefore counts against the
-// namespace's limit for this command, as a timer does. Otherwise, the work per command would grow with the shard's backlog, and a
-// shard that is behind would fall further behind.
-func (m *Machine) wakeAll(b Batch, line *timerQueue, due [][]byte) (postponed bool, err error) {
-	turns := make(map[tenancy.NamespaceID]int)
-	for _, key := range due {
-		turns[timerOwner(key)]++
-	}
-	for _, key := range due {
-		exhausted := turns[timerOwner(key)] <= 0 || m.sentCount >= scheduledMessagesMax
-		if exhausted && key[timerNameAt-1] == schedule.ID && m.ShardLevel() >= levelBoundedCatchUp {
-			line.from, postponed = min(line.from, binary.BigEndian.Uint64(key)&^calendar), true
-			continue
-		}
-		before := m.sentCount
-		if err := m.wakeOne(b, key); err != nil {
-			return false, err
-		}
-		turns[timerOwner(key)] -= m.sentCount - before
-	}
-	return postponed, nil
-}
-
 // wakeOne fires a timer, unless an earlier timer in the same command has canceled it.
 func (m *Machine) wakeOne(b Batch, key []byte) error {
+	m.meter.Read(len(key))
 	if _, set, err := b.Row(TableTimers, shardRows, key); err != nil || !set {
 		return err
 	}
 	if err := b.DeleteRow(TableTimers, shardRows, key); err != nil {
 		return fmt.Errorf("remove a timer: %w", err)
 	}
+	m.meter.Write(len(key))
 	if isSweep(key) {
 		return m.sweep(b, key[timerNameAt:])
 	}

@@ -1,9 +1,14 @@
 package machine
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/flotillakv/flotilla/internal/work"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 var (
@@ -16,6 +21,46 @@ func (m *Machine) limitsWork() bool { return m.shard.GetLevel() >= work.Level }
 
 // EntryCost returns the work of the last entry that was applied.
 func (m *Machine) EntryCost() work.Cost { return m.entryCost }
+
+// An Observer follows the physical cost of commands, which differs between replicas and cannot affect their results. Its functions
+// may be nil.
+type Observer struct {
+	// Large is called while a command is running, once it has handled work.LargeBytes. It may block until memory is available.
+	Large func()
+	// Finished is called after each command, with the command's units of work.
+	Finished func(units int)
+}
+
+// Observe sets the machine's observer.
+func (m *Machine) Observe(o Observer) { m.observer = o }
+
+// countCommand adds the work of a finished command to its entry and its result.
+func (m *Machine) countCommand(r Result) Result {
+	if r.Units = m.meter.Units(); r.Err == nil {
+		r.RewrittenBytes = m.meter.RewrittenBytes
+	}
+	m.entryCost.Add(m.meter.Cost)
+	m.budget.spend(&m.command, r.Units)
+	if m.observer.Finished != nil {
+		m.observer.Finished(r.Units)
+	}
+	return r
+}
+
+// backgroundWork holds the units that one command has spent on the timers and expired leases of each namespace.
+type backgroundWork map[tenancy.NamespaceID]int
+
+func (w backgroundWork) list() (list []*internalv1.NamespaceWork) {
+	for _, id := range slices.Sorted(maps.Keys(w)) {
+		list = append(list, &internalv1.NamespaceWork{NamespaceId: uint64(id), Units: uint64(w[id])})
+	}
+	return list
+}
+
+// backgroundDone reports whether a maintenance command has used its budget.
+func (m *Machine) backgroundDone() bool {
+	return m.limitsWork() && m.meter.Units() >= work.BackgroundUnits
+}
 
 // Meter implements mvcc.MeterHooks.
 func (s *scope) Meter() *work.Meter { return &s.m.meter }

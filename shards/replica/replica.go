@@ -39,9 +39,9 @@ type Listener interface {
 //	    results, so a watch that starts after a write was acknowledged does not report that write.
 //	R3: Update returns an error only if the replica cannot continue. The batch is discarded, and Update must not be called again.
 //
-// All entries that dragonboat passes to one call of Update share one batch, so the fixed cost of a commit is paid once for all of
-// their commands. The exception is an entry with a HashRows command. It ends its batch early, so that all replicas hash the same
-// state.
+// The entries that dragonboat passes to one call of Update share a batch until it is large, so that the fixed cost of a commit is
+// paid once for many commands. An entry with a HashRows command also ends its batch, so that all replicas hash the same state. An
+// entry is never split between batches.
 type Replica struct {
 	shard    *store.Shard
 	machine  *machine.Machine
@@ -68,6 +68,11 @@ type Replica struct {
 	signals []machine.Signal
 	// histories holds the machine's history hash after each entry.
 	histories []uint64
+	work      []machine.Work
+	meter     batchMeter
+	effort    Effort
+	// round is the round of the last entry that had one.
+	round uint64
 
 	past   past
 	hashes hashes
@@ -80,6 +85,7 @@ func New(shard *store.Shard, clock *Clock, listener Listener, watches *watch.Hub
 		shard: shard, machine: machine.New(), clock: clock,
 		listener: listener, recorder: watch.NewRecorder(watches),
 	}
+	r.machine.Observe(machine.Observer{Large: r.meter.acquireSlot, Finished: r.meter.finishCommand})
 	r.expiry.Store(NoExpiry)
 	r.hashes.added = make(chan struct{})
 	return r
@@ -121,9 +127,9 @@ func (r *Replica) Backlog() machine.Backlog {
 	return machine.Backlog{}
 }
 
-// Work returns the number of commands that were applied to each namespace in the most recent batch. It may be called only on the
-// goroutine that calls Update.
-func (r *Replica) Work() []machine.Work { return r.machine.Work() }
+// Work returns the number of commands that were applied to each namespace in each batch of the last Update. It may be called
+// only on the goroutine that calls Update.
+func (r *Replica) Work() []machine.Work { return r.work }
 
 // noteTime copies the state machine's clocks, next expiry, lease count, feature level, quarantines and backlog to atomic fields,
 // so that other goroutines can read them.
@@ -170,14 +176,29 @@ func (r *Replica) load() (uint64, error) {
 
 // Update implements statemachine.IOnDiskStateMachine.
 func (r *Replica) Update(entries []statemachine.Entry) ([]statemachine.Entry, error) {
+	r.work = r.work[:0]
 	for rest := entries; len(rest) > 0; rest = rest[len(r.ends):] {
-		if err := r.apply(rest); err != nil {
+		err := r.apply(rest)
+		if _, tooLarge := errors.AsType[*store.TooLargeError](err); tooLarge && len(r.ends) > 0 {
+			// An entry from before work was limited may fit only into a batch of its own, as it did on the leader.
+			err = r.reapply(rest[:len(r.ends)])
+		}
+		if err != nil {
 			r.listener.Halted(err)
 			return nil, err
 		}
 		r.publish(rest[:len(r.ends)])
 	}
 	return entries, nil
+}
+
+// reapply applies entries whose batch was discarded.
+func (r *Replica) reapply(entries []statemachine.Entry) error {
+	r.signals = r.machine.TakeSignals(r.signals[:0])
+	if _, err := r.load(); err != nil {
+		return err
+	}
+	return r.apply(entries)
 }
 
 // publish delivers the changes and results of the entries that were just applied.
@@ -193,6 +214,7 @@ func (r *Replica) publish(entries []statemachine.Entry) {
 	start := 0
 	for i := range entries {
 		results := r.results[start:r.ends[i]]
+		r.effort = Effort{Commands: r.meter.commands[start:r.ends[i]], UnitTime: r.meter.unitTime, EndedRound: r.machine.EndedRound()}
 		start = r.ends[i]
 		entries[i].Result = statemachine.Result{Value: uint64(len(results))}
 		if len(results) > 0 {
@@ -203,12 +225,14 @@ func (r *Replica) publish(entries []statemachine.Entry) {
 	}
 }
 
-// apply applies entries in one batch and commits it. It stops early after an entry that asks for a hash of rows, so len(r.ends)
+// apply applies entries in one batch and commits it. It may stop early, so len(r.ends)
 // gives the number of entries that it has applied. It leaves their results in r.results, and their changes in r.changes.
 func (r *Replica) apply(entries []statemachine.Entry) (err error) {
 	clear(r.results)
 	r.results, r.ends, r.changes, r.histories = r.results[:0], r.ends[:0], r.changes[:0], r.histories[:0]
 	batch := r.shard.NewBatch()
+	r.meter.begin(batch)
+	defer r.meter.end()
 	defer func() { err = errors.Join(err, batch.Close()) }()
 	recorded := r.recorder.Begin(batch)
 	size := 0
@@ -228,6 +252,9 @@ func (r *Replica) apply(entries []statemachine.Entry) (err error) {
 		r.ends = append(r.ends, len(r.results))
 		r.histories = append(r.histories, r.machine.History())
 		toHash = slicesToHash(r.results[first:])
+		if r.startsRound(entries[i].Cmd) || r.meter.full() {
+			break
+		}
 	}
 
 	entries = entries[:len(r.ends)]
@@ -257,10 +284,22 @@ func (r *Replica) apply(entries []statemachine.Entry) (err error) {
 		}
 	}
 
+	r.work = append(r.work, r.machine.Work()...)
 	r.bytes.Add(int64(size))
 	r.events.Add(int64(batch.EventsPut()))
 	r.noteTime()
 	return nil
+}
+
+// startsRound reports whether an entry is the first of its round. Its commands have already waited for an expensive request, so
+// their results must not wait for the next entry, which may hold another.
+func (r *Replica) startsRound(entry []byte) bool {
+	header, _, _ := machine.DecodeHeader(entry) // Raft's internal entries have no header, and so no round
+	if header.Round == 0 || header.Round == r.round {
+		return false
+	}
+	r.round = header.Round
+	return true
 }
 
 // Lookup implements statemachine.IOnDiskStateMachine. It is unused, because the host reads the store directly once Raft has

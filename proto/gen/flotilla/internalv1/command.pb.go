@@ -1281,7 +1281,11 @@ type ExpireLeasesResponse struct {
 	// True if more work remains.
 	More bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
 	// The messages sent by schedules. Not stored.
-	Sent          []*NamespaceSent `protobuf:"bytes,4,rep,name=sent,proto3" json:"sent,omitempty"`
+	Sent []*NamespaceSent `protobuf:"bytes,4,rep,name=sent,proto3" json:"sent,omitempty"`
+	// From feature level 12: the work that was done for each namespace.
+	Work []*NamespaceWork `protobuf:"bytes,5,rep,name=work,proto3" json:"work,omitempty"`
+	// From feature level 12: the command's terms whose runs were not all used, with the remaining runs.
+	UnusedTerms   []*NamespaceTerms `protobuf:"bytes,6,rep,name=unused_terms,json=unusedTerms,proto3" json:"unused_terms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1344,6 +1348,75 @@ func (x *ExpireLeasesResponse) GetSent() []*NamespaceSent {
 	return nil
 }
 
+func (x *ExpireLeasesResponse) GetWork() []*NamespaceWork {
+	if x != nil {
+		return x.Work
+	}
+	return nil
+}
+
+func (x *ExpireLeasesResponse) GetUnusedTerms() []*NamespaceTerms {
+	if x != nil {
+		return x.UnusedTerms
+	}
+	return nil
+}
+
+// NamespaceWork is the work of a namespace's timers and expired leases in one command.
+type NamespaceWork struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The namespace ID.
+	NamespaceId uint64 `protobuf:"varint,1,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
+	// The units of work.
+	Units         uint64 `protobuf:"varint,2,opt,name=units,proto3" json:"units,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NamespaceWork) Reset() {
+	*x = NamespaceWork{}
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NamespaceWork) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NamespaceWork) ProtoMessage() {}
+
+func (x *NamespaceWork) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NamespaceWork.ProtoReflect.Descriptor instead.
+func (*NamespaceWork) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *NamespaceWork) GetNamespaceId() uint64 {
+	if x != nil {
+		return x.NamespaceId
+	}
+	return 0
+}
+
+func (x *NamespaceWork) GetUnits() uint64 {
+	if x != nil {
+		return x.Units
+	}
+	return 0
+}
+
 // NamespaceSent describes the messages sent by a namespace's schedules.
 type NamespaceSent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1357,7 +1430,7 @@ type NamespaceSent struct {
 
 func (x *NamespaceSent) Reset() {
 	*x = NamespaceSent{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1369,7 +1442,7 @@ func (x *NamespaceSent) String() string {
 func (*NamespaceSent) ProtoMessage() {}
 
 func (x *NamespaceSent) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1382,7 +1455,7 @@ func (x *NamespaceSent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceSent.ProtoReflect.Descriptor instead.
 func (*NamespaceSent) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{14}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NamespaceSent) GetNamespaceId() uint64 {
@@ -1413,7 +1486,7 @@ type PurgeSlice struct {
 
 func (x *PurgeSlice) Reset() {
 	*x = PurgeSlice{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[15]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1425,7 +1498,7 @@ func (x *PurgeSlice) String() string {
 func (*PurgeSlice) ProtoMessage() {}
 
 func (x *PurgeSlice) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[15]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1438,7 +1511,7 @@ func (x *PurgeSlice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeSlice.ProtoReflect.Descriptor instead.
 func (*PurgeSlice) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{15}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PurgeSlice) GetEventsMax() uint32 {
@@ -1470,7 +1543,7 @@ type PurgeSliceResponse struct {
 
 func (x *PurgeSliceResponse) Reset() {
 	*x = PurgeSliceResponse{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[16]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1482,7 +1555,7 @@ func (x *PurgeSliceResponse) String() string {
 func (*PurgeSliceResponse) ProtoMessage() {}
 
 func (x *PurgeSliceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[16]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1495,7 +1568,7 @@ func (x *PurgeSliceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeSliceResponse.ProtoReflect.Descriptor instead.
 func (*PurgeSliceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{16}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PurgeSliceResponse) GetPurged() uint64 {
@@ -1532,7 +1605,7 @@ type CompactAged struct {
 
 func (x *CompactAged) Reset() {
 	*x = CompactAged{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[17]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1544,7 +1617,7 @@ func (x *CompactAged) String() string {
 func (*CompactAged) ProtoMessage() {}
 
 func (x *CompactAged) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[17]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1557,7 +1630,7 @@ func (x *CompactAged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactAged.ProtoReflect.Descriptor instead.
 func (*CompactAged) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{17}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CompactAged) GetBeforeMs() uint64 {
@@ -1587,7 +1660,7 @@ type CompactAgedResponse struct {
 
 func (x *CompactAgedResponse) Reset() {
 	*x = CompactAgedResponse{}
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[18]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1599,7 +1672,7 @@ func (x *CompactAgedResponse) String() string {
 func (*CompactAgedResponse) ProtoMessage() {}
 
 func (x *CompactAgedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_command_proto_msgTypes[18]
+	mi := &file_flotilla_internal_v1_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1612,7 +1685,7 @@ func (x *CompactAgedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactAgedResponse.ProtoReflect.Descriptor instead.
 func (*CompactAgedResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{18}
+	return file_flotilla_internal_v1_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CompactAgedResponse) GetCompacted() uint64 {
@@ -1726,12 +1799,17 @@ const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\x05turns\x18\x05 \x01(\rR\x05turns\x12\x12\n" +
 	"\x04runs\x18\x06 \x01(\rR\x04runs\x12\x19\n" +
 	"\blater_ms\x18\a \x01(\rR\alaterMs\x12\x19\n" +
-	"\bapart_ms\x18\b \x01(\rR\aapartMs\"\x8f\x01\n" +
+	"\bapart_ms\x18\b \x01(\rR\aapartMs\"\x91\x02\n" +
 	"\x14ExpireLeasesResponse\x12\x16\n" +
 	"\x06leases\x18\x01 \x01(\x04R\x06leases\x12\x12\n" +
 	"\x04keys\x18\x02 \x01(\x04R\x04keys\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x127\n" +
-	"\x04sent\x18\x04 \x03(\v2#.flotilla.internal.v1.NamespaceSentR\x04sent\"H\n" +
+	"\x04sent\x18\x04 \x03(\v2#.flotilla.internal.v1.NamespaceSentR\x04sent\x127\n" +
+	"\x04work\x18\x05 \x03(\v2#.flotilla.internal.v1.NamespaceWorkR\x04work\x12G\n" +
+	"\funused_terms\x18\x06 \x03(\v2$.flotilla.internal.v1.NamespaceTermsR\vunusedTerms\"H\n" +
+	"\rNamespaceWork\x12!\n" +
+	"\fnamespace_id\x18\x01 \x01(\x04R\vnamespaceId\x12\x14\n" +
+	"\x05units\x18\x02 \x01(\x04R\x05units\"H\n" +
 	"\rNamespaceSent\x12!\n" +
 	"\fnamespace_id\x18\x01 \x01(\x04R\vnamespaceId\x12\x14\n" +
 	"\x05bytes\x18\x02 \x03(\x04R\x05bytes\"Y\n" +
@@ -1764,7 +1842,7 @@ func file_flotilla_internal_v1_command_proto_rawDescGZIP() []byte {
 	return file_flotilla_internal_v1_command_proto_rawDescData
 }
 
-var file_flotilla_internal_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_flotilla_internal_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_flotilla_internal_v1_command_proto_goTypes = []any{
 	(*Command)(nil),                    // 0: flotilla.internal.v1.Command
 	(*ProcedureNames)(nil),             // 1: flotilla.internal.v1.ProcedureNames
@@ -1780,57 +1858,60 @@ var file_flotilla_internal_v1_command_proto_goTypes = []any{
 	(*LeaseGrace)(nil),                 // 11: flotilla.internal.v1.LeaseGrace
 	(*NamespaceTerms)(nil),             // 12: flotilla.internal.v1.NamespaceTerms
 	(*ExpireLeasesResponse)(nil),       // 13: flotilla.internal.v1.ExpireLeasesResponse
-	(*NamespaceSent)(nil),              // 14: flotilla.internal.v1.NamespaceSent
-	(*PurgeSlice)(nil),                 // 15: flotilla.internal.v1.PurgeSlice
-	(*PurgeSliceResponse)(nil),         // 16: flotilla.internal.v1.PurgeSliceResponse
-	(*CompactAged)(nil),                // 17: flotilla.internal.v1.CompactAged
-	(*CompactAgedResponse)(nil),        // 18: flotilla.internal.v1.CompactAgedResponse
-	(*v1.PutRequest)(nil),              // 19: flotilla.v1.PutRequest
-	(*v1.DeleteRequest)(nil),           // 20: flotilla.v1.DeleteRequest
-	(*v1.TxnRequest)(nil),              // 21: flotilla.v1.TxnRequest
-	(*v1.CompactRequest)(nil),          // 22: flotilla.v1.CompactRequest
-	(*v1.KeepAliveRequest)(nil),        // 23: flotilla.v1.KeepAliveRequest
-	(*v1.RevokeLeaseRequest)(nil),      // 24: flotilla.v1.RevokeLeaseRequest
-	(*MoveNamespace)(nil),              // 25: flotilla.internal.v1.MoveNamespace
-	(*SetMark)(nil),                    // 26: flotilla.internal.v1.SetMark
-	(*RowSlice)(nil),                   // 27: flotilla.internal.v1.RowSlice
-	(*ReleaseNamespace)(nil),           // 28: flotilla.internal.v1.ReleaseNamespace
-	(*v1.Fence)(nil),                   // 29: flotilla.v1.Fence
-	(*v1.GrantLeaseRequest)(nil),       // 30: flotilla.v1.GrantLeaseRequest
+	(*NamespaceWork)(nil),              // 14: flotilla.internal.v1.NamespaceWork
+	(*NamespaceSent)(nil),              // 15: flotilla.internal.v1.NamespaceSent
+	(*PurgeSlice)(nil),                 // 16: flotilla.internal.v1.PurgeSlice
+	(*PurgeSliceResponse)(nil),         // 17: flotilla.internal.v1.PurgeSliceResponse
+	(*CompactAged)(nil),                // 18: flotilla.internal.v1.CompactAged
+	(*CompactAgedResponse)(nil),        // 19: flotilla.internal.v1.CompactAgedResponse
+	(*v1.PutRequest)(nil),              // 20: flotilla.v1.PutRequest
+	(*v1.DeleteRequest)(nil),           // 21: flotilla.v1.DeleteRequest
+	(*v1.TxnRequest)(nil),              // 22: flotilla.v1.TxnRequest
+	(*v1.CompactRequest)(nil),          // 23: flotilla.v1.CompactRequest
+	(*v1.KeepAliveRequest)(nil),        // 24: flotilla.v1.KeepAliveRequest
+	(*v1.RevokeLeaseRequest)(nil),      // 25: flotilla.v1.RevokeLeaseRequest
+	(*MoveNamespace)(nil),              // 26: flotilla.internal.v1.MoveNamespace
+	(*SetMark)(nil),                    // 27: flotilla.internal.v1.SetMark
+	(*RowSlice)(nil),                   // 28: flotilla.internal.v1.RowSlice
+	(*ReleaseNamespace)(nil),           // 29: flotilla.internal.v1.ReleaseNamespace
+	(*v1.Fence)(nil),                   // 30: flotilla.v1.Fence
+	(*v1.GrantLeaseRequest)(nil),       // 31: flotilla.v1.GrantLeaseRequest
 }
 var file_flotilla_internal_v1_command_proto_depIdxs = []int32{
-	19, // 0: flotilla.internal.v1.Command.put:type_name -> flotilla.v1.PutRequest
-	20, // 1: flotilla.internal.v1.Command.delete:type_name -> flotilla.v1.DeleteRequest
-	21, // 2: flotilla.internal.v1.Command.txn:type_name -> flotilla.v1.TxnRequest
-	22, // 3: flotilla.internal.v1.Command.compact:type_name -> flotilla.v1.CompactRequest
-	15, // 4: flotilla.internal.v1.Command.purge_slice:type_name -> flotilla.internal.v1.PurgeSlice
-	17, // 5: flotilla.internal.v1.Command.compact_aged:type_name -> flotilla.internal.v1.CompactAged
+	20, // 0: flotilla.internal.v1.Command.put:type_name -> flotilla.v1.PutRequest
+	21, // 1: flotilla.internal.v1.Command.delete:type_name -> flotilla.v1.DeleteRequest
+	22, // 2: flotilla.internal.v1.Command.txn:type_name -> flotilla.v1.TxnRequest
+	23, // 3: flotilla.internal.v1.Command.compact:type_name -> flotilla.v1.CompactRequest
+	16, // 4: flotilla.internal.v1.Command.purge_slice:type_name -> flotilla.internal.v1.PurgeSlice
+	18, // 5: flotilla.internal.v1.Command.compact_aged:type_name -> flotilla.internal.v1.CompactAged
 	9,  // 6: flotilla.internal.v1.Command.grant_lease:type_name -> flotilla.internal.v1.GrantLease
-	23, // 7: flotilla.internal.v1.Command.keep_alive:type_name -> flotilla.v1.KeepAliveRequest
-	24, // 8: flotilla.internal.v1.Command.revoke_lease:type_name -> flotilla.v1.RevokeLeaseRequest
+	24, // 7: flotilla.internal.v1.Command.keep_alive:type_name -> flotilla.v1.KeepAliveRequest
+	25, // 8: flotilla.internal.v1.Command.revoke_lease:type_name -> flotilla.v1.RevokeLeaseRequest
 	10, // 9: flotilla.internal.v1.Command.expire_leases:type_name -> flotilla.internal.v1.ExpireLeases
 	5,  // 10: flotilla.internal.v1.Command.drop_namespace_slice:type_name -> flotilla.internal.v1.DropNamespaceSlice
 	7,  // 11: flotilla.internal.v1.Command.raise_level:type_name -> flotilla.internal.v1.RaiseLevel
 	2,  // 12: flotilla.internal.v1.Command.call:type_name -> flotilla.internal.v1.Call
-	25, // 13: flotilla.internal.v1.Command.move_namespace:type_name -> flotilla.internal.v1.MoveNamespace
-	26, // 14: flotilla.internal.v1.Command.set_mark:type_name -> flotilla.internal.v1.SetMark
-	27, // 15: flotilla.internal.v1.Command.hash_rows:type_name -> flotilla.internal.v1.RowSlice
-	28, // 16: flotilla.internal.v1.Command.release_namespace:type_name -> flotilla.internal.v1.ReleaseNamespace
+	26, // 13: flotilla.internal.v1.Command.move_namespace:type_name -> flotilla.internal.v1.MoveNamespace
+	27, // 14: flotilla.internal.v1.Command.set_mark:type_name -> flotilla.internal.v1.SetMark
+	28, // 15: flotilla.internal.v1.Command.hash_rows:type_name -> flotilla.internal.v1.RowSlice
+	29, // 16: flotilla.internal.v1.Command.release_namespace:type_name -> flotilla.internal.v1.ReleaseNamespace
 	4,  // 17: flotilla.internal.v1.Command.writable:type_name -> flotilla.internal.v1.KeyPrefixes
 	1,  // 18: flotilla.internal.v1.Command.touchable:type_name -> flotilla.internal.v1.ProcedureNames
 	4,  // 19: flotilla.internal.v1.Command.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
 	4,  // 20: flotilla.internal.v1.ProcedureNames.names:type_name -> flotilla.internal.v1.KeyPrefixes
-	29, // 21: flotilla.internal.v1.Call.fence:type_name -> flotilla.v1.Fence
+	30, // 21: flotilla.internal.v1.Call.fence:type_name -> flotilla.v1.Fence
 	4,  // 22: flotilla.internal.v1.Call.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
-	30, // 23: flotilla.internal.v1.GrantLease.request:type_name -> flotilla.v1.GrantLeaseRequest
+	31, // 23: flotilla.internal.v1.GrantLease.request:type_name -> flotilla.v1.GrantLeaseRequest
 	12, // 24: flotilla.internal.v1.ExpireLeases.terms:type_name -> flotilla.internal.v1.NamespaceTerms
 	11, // 25: flotilla.internal.v1.ExpireLeases.grace:type_name -> flotilla.internal.v1.LeaseGrace
-	14, // 26: flotilla.internal.v1.ExpireLeasesResponse.sent:type_name -> flotilla.internal.v1.NamespaceSent
-	27, // [27:27] is the sub-list for method output_type
-	27, // [27:27] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	15, // 26: flotilla.internal.v1.ExpireLeasesResponse.sent:type_name -> flotilla.internal.v1.NamespaceSent
+	14, // 27: flotilla.internal.v1.ExpireLeasesResponse.work:type_name -> flotilla.internal.v1.NamespaceWork
+	12, // 28: flotilla.internal.v1.ExpireLeasesResponse.unused_terms:type_name -> flotilla.internal.v1.NamespaceTerms
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_command_proto_init() }
@@ -1867,7 +1948,7 @@ func file_flotilla_internal_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_command_proto_rawDesc), len(file_flotilla_internal_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -461,7 +461,9 @@ type PeerOperation struct {
 	Weight uint32 `protobuf:"varint,8,opt,name=weight,proto3" json:"weight,omitempty"`
 	// The spans of the traced callers, as in PeerWait. One operation can combine queries from several
 	// callers.
-	TraceParents  []string `protobuf:"bytes,9,rep,name=trace_parents,json=traceParents,proto3" json:"trace_parents,omitempty"`
+	TraceParents []string `protobuf:"bytes,9,rep,name=trace_parents,json=traceParents,proto3" json:"trace_parents,omitempty"`
+	// The tenant's bytes per second, if the command may write stored values again.
+	RewriteRate   uint64 `protobuf:"varint,10,opt,name=rewrite_rate,json=rewriteRate,proto3" json:"rewrite_rate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -557,6 +559,13 @@ func (x *PeerOperation) GetTraceParents() []string {
 		return x.TraceParents
 	}
 	return nil
+}
+
+func (x *PeerOperation) GetRewriteRate() uint64 {
+	if x != nil {
+		return x.RewriteRate
+	}
+	return 0
 }
 
 // PeerQueries contains queries that read the same snapshot of a shard.
@@ -1533,9 +1542,11 @@ type PeerAnswer struct {
 	//	*PeerAnswer_RowHash
 	//	*PeerAnswer_Halt
 	//	*PeerAnswer_ReleaseNamespace
-	Answer        isPeerAnswer_Answer `protobuf_oneof:"answer"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Answer isPeerAnswer_Answer `protobuf_oneof:"answer"`
+	// The size of the stored values that the command wrote again.
+	RewrittenBytes uint64 `protobuf:"varint,38,opt,name=rewritten_bytes,json=rewrittenBytes,proto3" json:"rewritten_bytes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PeerAnswer) Reset() {
@@ -1857,6 +1868,13 @@ func (x *PeerAnswer) GetReleaseNamespace() *ReleaseNamespace {
 		}
 	}
 	return nil
+}
+
+func (x *PeerAnswer) GetRewrittenBytes() uint64 {
+	if x != nil {
+		return x.RewrittenBytes
+	}
+	return 0
 }
 
 type isPeerAnswer_Answer interface {
@@ -2779,7 +2797,7 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"\x0fExchangeRequest\x12C\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2#.flotilla.internal.v1.PeerOperationR\n" +
-	"operations\"\xa6\x02\n" +
+	"operations\"\xc9\x02\n" +
 	"\rPeerOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x19\n" +
 	"\bshard_id\x18\x02 \x01(\x04R\ashardId\x12\x16\n" +
@@ -2791,7 +2809,9 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"freesSpace\x12;\n" +
 	"\aqueries\x18\a \x01(\v2!.flotilla.internal.v1.PeerQueriesR\aqueries\x12\x16\n" +
 	"\x06weight\x18\b \x01(\rR\x06weight\x12#\n" +
-	"\rtrace_parents\x18\t \x03(\tR\ftraceParents\"\x96\x01\n" +
+	"\rtrace_parents\x18\t \x03(\tR\ftraceParents\x12!\n" +
+	"\frewrite_rate\x18\n" +
+	" \x01(\x04R\vrewriteRate\"\x96\x01\n" +
 	"\vPeerQueries\x12\"\n" +
 	"\fserializable\x18\x01 \x01(\bR\fserializable\x12(\n" +
 	"\x10answer_bytes_max\x18\x02 \x01(\x04R\x0eanswerBytesMax\x129\n" +
@@ -2851,7 +2871,7 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"\fbyte_seconds\x18\x02 \x01(\x04R\vbyteSeconds\"h\n" +
 	"\x10ExchangeResponse\x12:\n" +
 	"\aanswers\x18\x01 \x03(\v2 .flotilla.internal.v1.PeerAnswerR\aanswers\x12\x18\n" +
-	"\aclosing\x18\x02 \x01(\bR\aclosing\"\xe8\x0f\n" +
+	"\aclosing\x18\x02 \x01(\bR\aclosing\"\x91\x10\n" +
 	"\n" +
 	"PeerAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
@@ -2890,7 +2910,8 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"\thash_rows\x18\" \x01(\v2\x1e.flotilla.internal.v1.RowSliceH\x00R\bhashRows\x12:\n" +
 	"\brow_hash\x18# \x01(\v2\x1d.flotilla.internal.v1.RowHashH\x00R\arowHash\x128\n" +
 	"\x04halt\x18$ \x01(\v2\".flotilla.internal.v1.HaltResponseH\x00R\x04halt\x12U\n" +
-	"\x11release_namespace\x18% \x01(\v2&.flotilla.internal.v1.ReleaseNamespaceH\x00R\x10releaseNamespaceB\b\n" +
+	"\x11release_namespace\x18% \x01(\v2&.flotilla.internal.v1.ReleaseNamespaceH\x00R\x10releaseNamespace\x12'\n" +
+	"\x0frewritten_bytes\x18& \x01(\x04R\x0erewrittenBytesB\b\n" +
 	"\x06answer\"\xd8\x02\n" +
 	"\tPeerError\x127\n" +
 	"\x04kind\x18\x01 \x01(\x0e2#.flotilla.internal.v1.PeerErrorKindR\x04kind\x12\x12\n" +

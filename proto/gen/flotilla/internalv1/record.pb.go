@@ -434,7 +434,19 @@ type ShardState struct {
 	// The number of rows that record former proposers.
 	FormerProposers uint32 `protobuf:"varint,15,opt,name=former_proposers,json=formerProposers,proto3" json:"former_proposers,omitempty"`
 	// The quarantined namespaces.
-	Quarantines   []*Quarantine `protobuf:"bytes,16,rep,name=quarantines,proto3" json:"quarantines,omitempty"`
+	Quarantines []*Quarantine `protobuf:"bytes,16,rep,name=quarantines,proto3" json:"quarantines,omitempty"`
+	// The round of the last entry that used its whole work budget. See machine.ErrDeferred.
+	EndedRound uint64 `protobuf:"fixed64,17,opt,name=ended_round,json=endedRound,proto3" json:"ended_round,omitempty"`
+	// The key at which the search for due timers on the shard clock continues.
+	ClockCursor []byte `protobuf:"bytes,18,opt,name=clock_cursor,json=clockCursor,proto3" json:"clock_cursor,omitempty"`
+	// The same for the timers on the wall clock.
+	CalendarCursor []byte `protobuf:"bytes,19,opt,name=calendar_cursor,json=calendarCursor,proto3" json:"calendar_cursor,omitempty"`
+	// The number of rows in the table of overdue timers.
+	OverdueGroups uint64 `protobuf:"varint,20,opt,name=overdue_groups,json=overdueGroups,proto3" json:"overdue_groups,omitempty"`
+	// The key in that table at which the next turn starts.
+	TimerTurn []byte `protobuf:"bytes,21,opt,name=timer_turn,json=timerTurn,proto3" json:"timer_turn,omitempty"`
+	// The namespace of the last lease that expired.
+	LeaseTurn     uint64 `protobuf:"varint,22,opt,name=lease_turn,json=leaseTurn,proto3" json:"lease_turn,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -565,6 +577,48 @@ func (x *ShardState) GetQuarantines() []*Quarantine {
 		return x.Quarantines
 	}
 	return nil
+}
+
+func (x *ShardState) GetEndedRound() uint64 {
+	if x != nil {
+		return x.EndedRound
+	}
+	return 0
+}
+
+func (x *ShardState) GetClockCursor() []byte {
+	if x != nil {
+		return x.ClockCursor
+	}
+	return nil
+}
+
+func (x *ShardState) GetCalendarCursor() []byte {
+	if x != nil {
+		return x.CalendarCursor
+	}
+	return nil
+}
+
+func (x *ShardState) GetOverdueGroups() uint64 {
+	if x != nil {
+		return x.OverdueGroups
+	}
+	return 0
+}
+
+func (x *ShardState) GetTimerTurn() []byte {
+	if x != nil {
+		return x.TimerTurn
+	}
+	return nil
+}
+
+func (x *ShardState) GetLeaseTurn() uint64 {
+	if x != nil {
+		return x.LeaseTurn
+	}
+	return 0
 }
 
 // NamespaceState is a namespace's metadata row. A namespace without this row is empty and at its
@@ -4703,7 +4757,7 @@ var File_flotilla_internal_v1_record_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
-	"!flotilla/internal/v1/record.proto\x12\x14flotilla.internal.v1\x1a\x1dflotilla/admin/v1/admin.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a\x1eflotilla/internal/v1/sso.proto\x1a\x18flotilla/v1/tenant.proto\"\xcf\x03\n" +
+	"!flotilla/internal/v1/record.proto\x12\x14flotilla.internal.v1\x1a\x1dflotilla/admin/v1/admin.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a\x1eflotilla/internal/v1/sso.proto\x1a\x18flotilla/v1/tenant.proto\"\xa1\x05\n" +
 	"\n" +
 	"ShardState\x12#\n" +
 	"\rapplied_index\x18\x01 \x01(\x04R\fappliedIndex\x12\x17\n" +
@@ -4719,7 +4773,16 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\bproposer\x18\r \x01(\x06R\bproposer\x12'\n" +
 	"\x0fproposers_after\x18\x0e \x01(\x04R\x0eproposersAfter\x12)\n" +
 	"\x10former_proposers\x18\x0f \x01(\rR\x0fformerProposers\x12B\n" +
-	"\vquarantines\x18\x10 \x03(\v2 .flotilla.internal.v1.QuarantineR\vquarantines\"\xb5\t\n" +
+	"\vquarantines\x18\x10 \x03(\v2 .flotilla.internal.v1.QuarantineR\vquarantines\x12\x1f\n" +
+	"\vended_round\x18\x11 \x01(\x06R\n" +
+	"endedRound\x12!\n" +
+	"\fclock_cursor\x18\x12 \x01(\fR\vclockCursor\x12'\n" +
+	"\x0fcalendar_cursor\x18\x13 \x01(\fR\x0ecalendarCursor\x12%\n" +
+	"\x0eoverdue_groups\x18\x14 \x01(\x04R\roverdueGroups\x12\x1d\n" +
+	"\n" +
+	"timer_turn\x18\x15 \x01(\fR\ttimerTurn\x12\x1d\n" +
+	"\n" +
+	"lease_turn\x18\x16 \x01(\x04R\tleaseTurn\"\xb5\t\n" +
 	"\x0eNamespaceState\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12)\n" +

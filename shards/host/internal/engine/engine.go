@@ -156,9 +156,13 @@ func (c *Config) nodeHost(registry *Registry, transport config.TransportFactory)
 			TransportFactory:    transport,
 			LogDB:               logs,
 			Engine: config.EngineConfig{
-				ExecShards: c.LogStores, CommitShards: 4, ApplyShards: 4,
+				ExecShards: c.LogStores, CommitShards: 4, ApplyShards: applyWorkers,
 				SnapshotShards: snapshotWorkers, CloseShards: 2,
 			},
 		},
 	}
 }
+
+// applyWorkers is the number of goroutines that apply entries. dragonboat assigns a shard to the worker with its ID modulo this
+// number, and a long entry blocks the worker's other shards. This gives each shard of a default cluster a worker of its own.
+const applyWorkers = 17

@@ -1,0 +1,260 @@
+package host
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/flotillakv/flotilla/internal/work"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/fair"
+	"github.com/flotillakv/flotilla/shards/host/internal/share"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/replica"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// entryBytesMax limits the total size of an entry's commands, unless a single command is larger.
+const entryBytesMax = 1 << 20
+
+// effortBytes converts a command's expected effort to its price in the fair queue, which counts bytes.
+const effortBytes = entryBytesMax / share.EntryEffort
+
+// A writeQueue decides which calls go into a shard's next log entry. It serves tenants in proportion to their weights, and prices
+// each call by its size or by the effort of its tenant's latest calls, whichever is more. It holds back a tenant that has used
+// more than its share (see package share).
+//
+// It also queues the calls again that the state machine has deferred (see machine.ErrDeferred). When an entry ends its round, the
+// queue waits for the results of all entries in flight. It then puts their deferred calls back in their original order, ahead of
+// their tenants' other calls (P1), and starts the next round.
+type writeQueue struct {
+	shard shards.ShardID
+	// shared reports whether several tenants are using the node.
+	shared func() bool
+	start  shards.Moment
+
+	mu     sync.Mutex
+	ready  sync.Cond // signaled when take may be able to continue
+	calls  *fair.Queue[*share.Account, queuedCall]
+	ledger *share.Ledger
+	closed bool
+	// activeUntil is a second after the last call of a tenant.
+	activeUntil time.Duration
+	// inFlight is the number of entries that were taken and are not finished.
+	inFlight int
+
+	round      uint64
+	roundEnded bool
+	deferred   []queuedCall
+	// overtaken is set if a later call may have run before a deferred call. That takes a lost entry, a leader change or an
+	// upgrade. The deferred calls then fail like dropped calls, and their gateways decide which can still be retried.
+	overtaken bool
+
+	// usage is reused to add up an entry's effort by account.
+	usage map[*share.Account]share.Usage
+}
+
+// queuedCall is a call, and the account that pays for it.
+type queuedCall struct {
+	*shards.Call
+	account *share.Account
+	// take sets these fields. expected is the effort that was added to the account's InFlight, and overRate means that the call
+	// must be rejected because its tenant has rewritten too many bytes.
+	expected int
+	overRate bool
+}
+
+func newWriteQueue(shard shards.ShardID, cfg fair.Config, shared func() bool) *writeQueue {
+	q := &writeQueue{shard: shard, shared: shared, start: shards.Now(), ledger: share.NewLedger(), usage: make(map[*share.Account]share.Usage)}
+	q.round = newProposerID()>>1 + 1 // not 0, and different from the rounds of other proposers
+	q.calls = fair.New[*share.Account, queuedCall](cfg, q.ledger.Platform())
+	q.calls.SetPrice(func(c queuedCall) int { return min(c.account.Estimate(), work.RequestUnitsMax) * effortBytes })
+	q.ready.L = &q.mu
+	return q
+}
+
+func (q *writeQueue) now() time.Duration { return shards.Now().Since(q.start) }
+
+// push queues a call, or returns shards.ErrStopping or a *shards.BusyError.
+func (q *writeQueue) push(c *shards.Call) error {
+	key, now := share.Key{Tenant: c.Tenant, Renewals: machine.IsRenewal(c.Command)}, q.now()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.closed {
+		return shards.ErrStopping
+	}
+	account, idle := q.ledger.Use(key, min(c.Weight, fair.WeightMax), now), !q.calls.Ready()
+	if err := q.calls.Push(account, c.Weight, queuedCall{Call: c, account: account}, c.Cost()); err != nil {
+		queue := "shard"
+		if errors.Is(err, fair.ErrTenantFull) {
+			queue = "tenant"
+		}
+		return &shards.BusyError{Shard: q.shard, Queue: queue, RetryAfter: 50 * time.Millisecond}
+	}
+	if account != q.ledger.Platform() {
+		q.activeUntil = now + time.Second
+	}
+	if account.Queued++; idle {
+		q.ready.Signal()
+	}
+	return nil
+}
+
+// take waits for calls, and removes enough for one entry. The caller must pass them to finish. It returns no calls once the
+// queue is closed and all calls are finished.
+func (q *writeQueue) take(calls []queuedCall, most int) (_ []queuedCall, round uint64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for len(calls) == 0 {
+		for q.roundEnded || !q.calls.Ready() {
+			if q.closed && q.inFlight == 0 {
+				return nil, 0
+			}
+			q.ready.Wait()
+		}
+		now, shared := q.now(), q.shared() && !q.closed
+		calls = q.calls.TakeIf(calls, most, entryBytesMax, func(c queuedCall) bool { return !shared || q.maySend(c.account, now) })
+		for i := range calls {
+			c := &calls[i]
+			c.expected, c.overRate = c.account.Estimate(), c.RewriteRate > 0 && !c.account.MayRewrite(now)
+			c.account.Queued--
+			c.account.InFlight += c.expected
+		}
+	}
+	q.inFlight++
+	return calls, q.round
+}
+
+// maySend reports whether an account may add a call to an entry while other tenants are active. If not, the account is resumed
+// when one of its entries finishes, or when its pause is over.
+func (q *writeQueue) maySend(a *share.Account, now time.Duration) bool {
+	if a.InFlight >= share.EntryEffort {
+		return false
+	}
+	pause := a.Pause(now)
+	if pause > 0 {
+		time.AfterFunc(pause, func() {
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			q.calls.Resume(a)
+			q.ready.Signal()
+		})
+	}
+	return pause == 0
+}
+
+// withdraw takes back a call that take returned, but that is left out of the entry.
+func (q *writeQueue) withdraw(c queuedCall) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.release(c)
+}
+
+func (q *writeQueue) release(c queuedCall) {
+	blocked := c.account.InFlight >= share.EntryEffort
+	if c.account.InFlight -= c.expected; blocked {
+		q.calls.Resume(c.account)
+	}
+}
+
+// finish records the outcome of an entry, which has no results if it failed. It takes over the calls that were deferred. The
+// caller completes the others.
+func (q *writeQueue) finish(calls []queuedCall, results []machine.Result, effort replica.Effort) {
+	q.mu.Lock()
+	for _, c := range calls {
+		q.release(c)
+	}
+	q.charge(calls, results, effort)
+	q.overtaken = q.overtaken || len(results) < len(calls) && len(q.deferred) > 0
+	q.roundEnded = q.roundEnded || effort.EndedRound == q.round || len(q.deferred) > 0
+	var dropped []queuedCall
+	if q.inFlight--; q.inFlight == 0 && q.roundEnded {
+		dropped = q.startRound()
+	}
+	if q.calls.Ready() || q.closed {
+		q.ready.Broadcast()
+	}
+	q.mu.Unlock()
+	for _, c := range dropped {
+		c.Fail(&shards.NotLeaderError{Shard: q.shard})
+	}
+}
+
+// charge debits the effort of an entry's commands from their accounts, and collects the deferred calls.
+func (q *writeQueue) charge(calls []queuedCall, results []machine.Result, effort replica.Effort) {
+	now, waiting := q.now(), len(q.deferred) > 0
+	for i := 0; i < len(results); {
+		account := calls[i].account
+		usage := q.usage[account]
+		for ; i < len(results) && calls[i].account == account; i++ {
+			if isDeferred(results[i]) {
+				account.Queued++
+				q.deferred = append(q.deferred, calls[i])
+				continue
+			}
+			usage.Add(effort.Commands[i])
+			account.Rewrote(results[i].RewrittenBytes, calls[i].RewriteRate, now)
+			q.overtaken = q.overtaken || waiting && results[i].Err == nil && !account.Renewals && account != q.ledger.Platform()
+		}
+		if usage != (share.Usage{}) {
+			q.usage[account] = usage
+		}
+	}
+	shared := q.shared()
+	for account, usage := range q.usage {
+		q.ledger.Charge(account, usage, effort.UnitTime, now, shared)
+	}
+	clear(q.usage)
+}
+
+func isDeferred(r machine.Result) bool { return r.Err != nil && errors.Is(r.Err, machine.ErrDeferred) }
+
+// startRound queues the deferred calls again, or returns them if they may have been overtaken.
+func (q *writeQueue) startRound() (dropped []queuedCall) {
+	if q.overtaken {
+		dropped = q.deferred
+	}
+	for _, c := range slices.Backward(q.deferred) {
+		if q.overtaken {
+			c.account.Queued--
+			continue
+		}
+		c.Requeue()
+		q.calls.PushFront(c.account, c.Weight, c, c.Cost())
+	}
+	q.round, q.roundEnded, q.deferred, q.overtaken = q.round+1, false, nil, false
+	return dropped
+}
+
+// chargeBackground debits the work of a tenant's timers.
+func (q *writeQueue) chargeBackground(tenant tenancy.TenantID, effort int, took time.Duration) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.ledger.Use(share.Key{Tenant: tenant}, 0, q.now()).ChargeBackground(effort, took)
+}
+
+// active reports whether a tenant has written to the shard within the last second.
+func (q *writeQueue) active() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.now() < q.activeUntil
+}
+
+// close rejects new calls, and ends all pauses so that the queue drains.
+func (q *writeQueue) close() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.closed = true
+	for paused := true; paused; {
+		paused = q.calls.ResumeFirst()
+	}
+	q.ready.Broadcast()
+}
+
+// len returns the number of queued calls.
+func (q *writeQueue) len() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.calls.Len() + len(q.deferred)
+}
