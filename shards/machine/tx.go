@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 
-	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
@@ -30,6 +29,7 @@ type tx struct {
 	applied []requestDigest
 	// unitsBefore is the work that the command had done when the transaction began.
 	unitsBefore int
+	scan        *txScan
 }
 
 // Signal wakes the calls that wait for a name in a namespace, so that they check their condition again. The name starts with the
@@ -181,21 +181,6 @@ func (t procedureTx) MaySend(queue string) bool { return isAmong(t.s.sendable, q
 // MessagesMax implements procedure.Tx.
 func (t procedureTx) MessagesMax() uint64 { return t.s.messagesMax }
 
-// Next implements procedure.Tx.
-func (t procedureTx) Next(start, end []byte) (key, value []byte, ok bool) {
-	for key, value := range (procedureRows{t.s.batch, t.s.id, t.id}).Visit(start, end) {
-		t.countRead(len(key) + len(value))
-		value = bytes.Clone(value)
-		// The caller usually deletes the row next. Holding it saves a lookup, but changes the order in which rows are stored.
-		if full := t.s.m.memory.key(t.id, key); t.Level() >= work.Level && t.find(full) == nil {
-			t.hold(heldRow{key: full, value: value, existed: true, exists: true, stored: len(value)})
-		}
-		return bytes.Clone(key), value, true
-	}
-	t.countRead(len(start))
-	return nil, nil, false
-}
-
 // row returns a row as the transaction sees it, and reads it from storage on first access. If the caller is about to replace the
 // row, only the size of the stored value is kept, for the storage quota. Loading it still counts as work.
 func (t procedureTx) row(key []byte, replace bool) *heldRow {
@@ -276,7 +261,12 @@ func (t procedureTx) SetRow(key, value []byte) {
 // AddRow implements procedure.Tx.
 func (t procedureTx) AddRow(key, value []byte) {
 	t.countWrite(len(key) + len(value))
-	t.hold(heldRow{key: t.s.m.memory.key(t.id, key), value: value, exists: true, wrote: true})
+	full := t.s.m.memory.key(t.id, key)
+	row := t.find(full)
+	if row == nil {
+		row = t.hold(heldRow{key: full})
+	}
+	row.value, row.exists, row.wrote = value, true, true
 }
 
 // DeleteRow implements procedure.Tx.

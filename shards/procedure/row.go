@@ -92,7 +92,7 @@ func OrNew[T any](message *T) *T {
 // WriteRow stores a message in a row. The encoding is deterministic, so all replicas store the same bytes.
 func WriteRow(tx Tx, key []byte, message proto.Message) { tx.SetRow(key, encodeRow(message)) }
 
-// AddRow is like WriteRow, for a row that has never existed. See Tx.AddRow.
+// AddRow is like WriteRow, for a row that cannot exist. See Tx.AddRow.
 func AddRow(tx Tx, key []byte, message proto.Message) { tx.AddRow(key, encodeRow(message)) }
 
 func encodeRow(message proto.Message) []byte {

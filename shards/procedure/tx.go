@@ -50,7 +50,7 @@ type Tx interface {
 	Caller
 	// SetRow writes a row. It retains the value, so the caller must not modify it afterwards.
 	SetRow(key, value []byte)
-	// AddRow is like SetRow, but does not read the old row first. Use it only for a row that has never existed, such as a row
+	// AddRow is like SetRow, but does not read the old row first. Use it only for a row that cannot exist, such as a row
 	// whose key contains a new token.
 	AddRow(key, value []byte)
 	// DeleteRow removes a row if it exists.

@@ -263,7 +263,7 @@ func (q *queue) push(m *internalv1.QueueMessage, back bool) {
 	if place == l.next() && q.tx.Level() >= levelHeadSent {
 		l.HeadSentMs = new(uint64(m.GetMessage().GetSentAt().AsTime().UnixMilli()))
 	}
-	q.writeMessage(q.messageKey(l.id, place), m)
+	q.writeMessage(q.messageKey(l.id, place), m, !back || !q.GetSettings().GetFifo())
 	q.Ready++
 	q.arrived++
 	kept := m.GetKeptUntilMs()

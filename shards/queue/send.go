@@ -58,7 +58,7 @@ func CheckMessage(name string, m *flotillav1.NewMessage) error {
 
 // send adds a message to the queue. If it returns an error, nothing was changed.
 func (q *queue) send(m *flotillav1.NewMessage, owner []byte) (*flotillav1.SendResult, error) {
-	procedure.Charge(q.rows, sendUnits)
+	q.chargeSend(m)
 	when, err := q.checkNew(m)
 	if err != nil {
 		return nil, err
@@ -140,7 +140,7 @@ func (q *queue) leaveBehind(m *internalv1.QueueMessage, lease int64) (receipt st
 		return "", err
 	}
 	q.Delayed++
-	q.writeMessage(q.messageKey(id, d.GetMessages()[0].GetPlace()), m)
+	q.writeMessage(q.messageKey(id, d.GetMessages()[0].GetPlace()), m, true)
 	return receiptOf(d.number, d.GetMessages()[0]), nil
 }
 

@@ -3,6 +3,7 @@ package queue
 import (
 	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
@@ -16,14 +17,18 @@ const (
 // These amounts take about one unit of work to decode or encode. See procedure.Charge.
 const (
 	attributesPerUnit = 3
-	deliveredPerUnit  = 4
 	ringsPerUnit      = 4
 )
 
-// sendUnits is the work of validating a new message and building its result.
-const sendUnits = 3
+// These are charged for each element of a batch, in addition to its rows. They keep the largest transaction below a second.
+const (
+	sendUnits    = 8
+	receiptUnits = 8
+	// labelUnits is for each group, deduplication ID or unique key of a new message, whose lookup usually misses the caches.
+	labelUnits = 8
+)
 
-// batchUnits is the work after which an acknowledgment or a redrive stops reading messages. Only large messages reach it.
+// batchUnits is the work after which an acknowledgment or a redrive stops reading messages.
 const batchUnits = work.EntryUnits
 
 func (q *queue) limitsWork() bool { return q.tx.Level() >= work.Level }
@@ -60,17 +65,32 @@ func (q *queue) decodeMessage(row []byte) *internalv1.QueueMessage {
 	return m
 }
 
-// writeMessage stores a message. Unless the request has just sent it, the message counts as rewritten.
-func (q *queue) writeMessage(key []byte, m *internalv1.QueueMessage) {
+func (q *queue) chargeSend(m *flotillav1.NewMessage) {
+	units := sendUnits
+	for _, label := range [...]string{m.GetGroup(), m.GetDedupId(), m.GetUniqueKey()} {
+		if label != "" {
+			units += labelUnits
+		}
+	}
+	procedure.Charge(q.rows, units)
+}
+
+// writeMessage stores a message. If vacant is true, no row has that key, which saves a lookup. Unless the request has just sent the
+// message, it counts as rewritten.
+func (q *queue) writeMessage(key []byte, m *internalv1.QueueMessage, vacant bool) {
 	procedure.Charge(q.rows, len(m.GetMessage().GetAttributes())/attributesPerUnit)
 	if !q.sending {
 		procedure.Rewrote(q.tx, contentBytes(m.GetMessage()))
 	}
-	procedure.WriteRow(q.tx, key, m)
+	if vacant && q.limitsWork() {
+		procedure.AddRow(q.tx, key, m)
+	} else {
+		procedure.WriteRow(q.tx, key, m)
+	}
 }
 
 func (q *queue) decodeDelivery(number uint64, row []byte) *delivery {
 	d := &delivery{number, procedure.DecodeRow[internalv1.QueueDelivery](row)}
-	procedure.Charge(q.rows, len(d.GetMessages())/deliveredPerUnit)
+	procedure.Charge(q.rows, len(d.GetMessages()))
 	return d
 }
