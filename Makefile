@@ -313,7 +313,7 @@ test-slow: ## Run the slow tests: more crashes, longer histories, larger data
 
 .PHONY: chaos
 chaos: ## Kill, pause, partition and replace cluster nodes; takes about 100 minutes
-	FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v ./tests/linear ./tests/chaos
+	FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v ./tests/linear ./tests/chaos ./shards/replica
 	cd tests/conformance && FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v -parallel 4 -run 'TestRobustness|TestWatchesOutlive' .
 	FLOTILLA_REAL_PROCESSES=1 $(GO) test -timeout 30m -count 1 ./tests/e2e ./shards/host ./gateway/peer ./placement
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_ALL_LINK_FAULTS=1 $(GO) test -timeout 30m -count 1 -run 'BrokenLink' ./tests/chaos

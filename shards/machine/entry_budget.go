@@ -7,6 +7,8 @@ import (
 	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/queue"
+	"github.com/flotillakv/flotilla/shards/workgroup"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
@@ -94,16 +96,15 @@ func IsRenewal(command []byte) bool {
 				return false
 			}
 			operation, _ := protowire.ConsumeVarint(call[tagSize:])
-			op := procedures.OpOf(&internalv1.Call{Operation: uint32(operation)})
-			return op == extendOp || op == progressOp
+			return operation == extendOperation || operation == progressOperation
 		}
 		command = command[size:]
 	}
 	return false
 }
 
-//nolint:gochecknoglobals // rows of a constant table
-var (
-	extendOp   = procedures.Op(&flotillav1.ExtendMessagesRequest{})
-	progressOp = procedures.Op(&flotillav1.ReportProgressRequest{})
+// These numbers identify operations in the log.
+const (
+	extendOperation   = queue.ID<<8 | 5
+	progressOperation = workgroup.ID<<8 | 4
 )

@@ -34,12 +34,13 @@ type recorder struct {
 	t       require.TestingT
 	results map[uint64][]machine.Result
 	unsent  error
+	mayHalt bool
 }
 
 func (r *recorder) Applied(h machine.Header, results []machine.Result) {
 	r.results[h.Sequence] = append([]machine.Result(nil), results...)
 }
-func (r *recorder) Halted(err error)        { require.NoError(r.t, err) }
+func (r *recorder) Halted(err error)        { require.True(r.t, r.mayHalt, err) }
 func (r *recorder) Unsent(err error)        { r.unsent = err }
 func (*recorder) Signaled([]machine.Signal) {}
 

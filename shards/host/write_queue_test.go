@@ -1,0 +1,174 @@
+package host
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/fair"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/replica"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// simulatedShard applies the entries of a writeQueue on the fake clock. A unit of effort takes a microsecond.
+type simulatedShard struct {
+	t       *testing.T
+	queue   *writeQueue
+	efforts sync.Map // by call
+	end     time.Time
+	running sync.WaitGroup
+}
+
+const simulatedFor = time.Minute
+
+func simulateShard(t *testing.T, shared bool) *simulatedShard {
+	t.Helper()
+	s := &simulatedShard{t: t, queue: newWriteQueue(2, fair.Config{}, func() bool { return shared }), end: time.Now().Add(simulatedFor)}
+	t.Cleanup(s.queue.close)
+	go func() {
+		for calls, _ := s.queue.take(nil, 512); len(calls) > 0; calls, _ = s.queue.take(nil, 512) {
+			effort := replica.Effort{UnitTime: time.Microsecond}
+			for _, c := range calls {
+				stored, _ := s.efforts.LoadAndDelete(c.Call)
+				units, _ := stored.(int)
+				effort.Commands = append(effort.Commands, units)
+				<-time.After(time.Duration(units) * effort.UnitTime)
+			}
+			s.queue.finish(calls, make([]machine.Result, len(calls)), effort)
+			for _, c := range calls {
+				c.Done(machine.Result{})
+			}
+		}
+	}()
+	return s
+}
+
+// simulatedCaller repeats one call.
+type simulatedCaller struct {
+	tenant         tenancy.TenantID
+	weight, effort int
+	command        []byte
+	interval       time.Duration
+
+	share   float64
+	longest time.Duration
+}
+
+func (s *simulatedShard) run(callers ...*simulatedCaller) {
+	for _, c := range callers {
+		s.running.Go(func() {
+			for began := time.Now(); began.Before(s.end); began = <-time.After(c.interval) {
+				done := make(chan struct{})
+				call := &shards.Call{Tenant: c.tenant, Weight: c.weight, Command: c.command, Done: func(machine.Result) { close(done) }}
+				s.efforts.Store(call, c.effort)
+				if err := s.queue.push(call); err != nil {
+					s.t.Error(err)
+					return
+				}
+				<-done
+				c.share, c.longest = c.share+float64(c.effort)/float64(simulatedFor.Microseconds()), max(c.longest, time.Since(began))
+			}
+		})
+	}
+	s.running.Wait()
+}
+
+func TestExpensiveTenantGetsItsShare(t *testing.T) {
+	t.Parallel()
+	const expensive = 300_000
+	for name, it := range map[string]struct {
+		weight, quiet, busy int
+		want                float64
+	}{
+		"alone":                   {weight: 1, want: 1},
+		"beside a quiet tenant":   {weight: 1, quiet: 1, want: 0.5},
+		"beside 20 quiet tenants": {weight: 1, quiet: 20, want: 0.5},
+		"with a higher weight":    {weight: 3, quiet: 1, want: 0.75},
+		"beside busy tenants":     {weight: 1, quiet: 1, busy: 2, want: 0.25},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				callers := []*simulatedCaller{{tenant: "expensive", weight: it.weight, effort: expensive}}
+				for i := range it.quiet {
+					callers = append(callers, &simulatedCaller{tenant: tenancy.TenantID(fmt.Sprint("quiet", i)), effort: 3, interval: 100 * time.Millisecond})
+				}
+				for i := range it.busy {
+					callers = append(callers, &simulatedCaller{tenant: tenancy.TenantID(fmt.Sprint("busy", i)), effort: 20_000})
+				}
+				simulateShard(t, it.quiet > 0).run(callers...)
+				require.InDelta(t, it.want, callers[0].share, 0.03)
+			})
+		})
+	}
+}
+
+func TestExpensiveTenantKeepsItsLeases(t *testing.T) {
+	t.Parallel()
+	command, err := shards.Encode(&internalv1.Command{Operation: &internalv1.Command_KeepAlive{KeepAlive: &flotillav1.KeepAliveRequest{Ids: []int64{1}}}})
+	require.NoError(t, err)
+	synctest.Test(t, func(t *testing.T) {
+		s := simulateShard(t, true)
+		// The simulation defers nothing, so the queue must learn the effort from a single call.
+		s.end = time.Now().Add(time.Millisecond)
+		s.run(&simulatedCaller{tenant: "a", effort: 300_000})
+		s.end = time.Now().Add(simulatedFor)
+		callers := []*simulatedCaller{{tenant: "a", effort: 1, command: command, interval: time.Second}}
+		for range 20 {
+			callers = append(callers, &simulatedCaller{tenant: "a", effort: 300_000})
+		}
+		s.run(callers...)
+		require.Less(t, callers[0].longest, 310*time.Millisecond)
+		require.Greater(t, callers[1].longest, 10*time.Second)
+	})
+}
+
+func TestTimersCountTowardTheShare(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := simulateShard(t, true)
+		s.running.Go(func() {
+			for ; time.Now().Before(s.end); <-time.After(100 * time.Millisecond) {
+				s.queue.chargeBackground("a", 30_000, 30*time.Millisecond)
+			}
+		})
+		caller := &simulatedCaller{tenant: "a", effort: 50_000}
+		s.run(caller)
+		require.InDelta(t, 0.2, caller.share, 0.03)
+	})
+}
+
+// A deferred call must not be proposed again if a later call may have run.
+func TestOvertakenCallIsNotProposedAgain(t *testing.T) {
+	t.Parallel()
+	deferred, effort := []machine.Result{{Err: machine.ErrDeferred}}, replica.Effort{Commands: []int{1}}
+	for name, later := range map[string][]machine.Result{"applied": {{}}, "unknown outcome": nil} {
+		q := newWriteQueue(2, fair.Config{}, func() bool { return false })
+		var err error
+		require.NoError(t, q.push(&shards.Call{Tenant: "a", Done: func(r machine.Result) { err = r.Err }}))
+		require.NoError(t, q.push(&shards.Call{Tenant: "a"}))
+		first, _ := q.take(nil, 1)
+		second, _ := q.take(nil, 1)
+		q.finish(first, deferred, effort)
+		require.NoError(t, err, name)
+		q.finish(second, later, effort)
+		require.ErrorAs(t, err, new(*shards.NotLeaderError), name)
+		require.Zero(t, q.len(), name)
+	}
+}
+
+func TestUnusedRunsArePaidForOnce(t *testing.T) {
+	t.Parallel()
+	due := []machine.DueSchedules{{Namespace: 1, Runs: 10}, {Namespace: 2, Runs: 3}, {Namespace: 3, Runs: 5}}
+	paid := deductPaidRuns(due, []*internalv1.NamespaceTerms{{NamespaceId: 1, Runs: 4}, {NamespaceId: 2, Runs: 9}})
+	require.Equal(t, map[uint64]uint32{1: 4, 2: 3}, paid)
+	require.Equal(t, []machine.DueSchedules{{Namespace: 1, Runs: 6}, {Namespace: 2}, {Namespace: 3, Runs: 5}}, due)
+}
