@@ -57,6 +57,9 @@ need-modules = $(PYTHON) -c 'import importlib.util, sys; sys.exit(not all(map(im
 	{ apt-get update -qq && apt-get install -y -qq --no-install-recommends $(2) >/dev/null; } || \
 	{ echo "install $(2), which the tests need"; exit 1; }
 
+# $(call need-commit,COMMIT) fails unless the clone contains a release.
+need-commit = git cat-file -e '$(1)^{commit}' || { echo "this clone lacks release $(1): run git fetch --unshallow"; exit 1; }
+
 # The slowest packages start first, so that the others fill the gaps. Those that mostly wait run beside the TypeScript and Python suites.
 SLOWEST := ./sdk/go ./gateway ./gateway/peer ./gateway/etcd ./ops/cli ./catalog \
 	./shards/host ./gateway/meter ./shards/store ./shards/config/document ./tests/model
@@ -143,7 +146,7 @@ fmt: $(BUF) ## Format Go and proto files
 	$(BUF) format --write
 
 .PHONY: lint
-lint: $(BUF) ## Lint Go, proto, TypeScript and Python files; the first run takes several minutes
+lint: $(BUF) lint-breaking ## Lint Go, proto, TypeScript and Python files; the first run takes several minutes
 	$(BUF) lint
 	$(BUF) format --diff --exit-code
 	$(LINT) run
@@ -151,6 +154,11 @@ lint: $(BUF) ## Lint Go, proto, TypeScript and Python files; the first run takes
 	@set -e; for module in $(filter-out tests/conformance,$(NESTED)); do echo "lint $$module"; (cd "$$module" && $(LINT) run); done
 	cd tests/conformance && $(TEST_BUILD) $(GO) vet ./...
 	$(MAKE) lint-ts lint-python
+
+.PHONY: lint-breaking
+lint-breaking: $(BUF) ## Check that the proto files are compatible with the last release
+	@$(call need-commit,$(lastword $(RELEASED)))
+	git archive $(lastword $(RELEASED)) buf.yaml proto | $(BUF) breaking --against '-#format=tar'
 
 .PHONY: lint-ts
 lint-ts: $(BUF) $(TS_MODULES) ## Check the TypeScript SDK, the console and the sample, and that their generated files are up to date
@@ -190,12 +198,12 @@ test-go: $(GOTESTSUM) faults-program
 	@$(TEST_BUILD) $(TEST_ENV) $(GO_TEST) $(SLOWEST) $$(echo "$(TESTED)" | grep -v $(SYSTEM:.%=-e '%$$'))
 
 .PHONY: test-system
-test-system: $(GOTESTSUM) faults-program ## Run the end-to-end tests, and test tenant isolation and clusters with faults
+test-system: $(GOTESTSUM) faults-program $(LAST_RELEASE) ## Run the end-to-end tests, and test tenant isolation, clusters with faults and a rolling upgrade
 	@$(IN_MEMORY) MAKE='$(MAKE)' tests/run.sh test-system-packages
 
 .PHONY: test-system-packages
-test-system-packages: $(GOTESTSUM) faults-program
-	@$(TEST_BUILD) $(TEST_ENV) $(GO_TEST) $(SYSTEM)
+test-system-packages: $(GOTESTSUM) faults-program $(LAST_RELEASE)
+	@$(TEST_BUILD) $(TEST_ENV) FLOTILLA_LAST_RELEASE=$(abspath $(LAST_RELEASE)) $(GO_TEST) $(SYSTEM)
 
 # Integration tests are never cached, because Go's test cache sees neither installed programs nor the sources of other modules.
 .PHONY: test-programs
@@ -355,6 +363,7 @@ record-log: ## Record the log that tests/determinism replays, with the code of t
 
 # The binary of a release. It has the tests' build flags, to share their compiled dependencies.
 bin/released/%/flotilla:
+	@$(call need-commit,$*)
 	@echo "Building release $*."
 	@set -e; source=$$(mktemp -d); trap 'rm -rf "$$source"' EXIT; git archive $* | tar -x -C "$$source"; \
 		$(TEST_BUILD) $(GO) -C "$$source" build -tags= -ldflags=-w -o $(CURDIR)/$@ ./ops/cmd/flotilla

@@ -23,7 +23,10 @@ import (
 // Each node but the last goes back to the old version once.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	before := releasedProgram(t)
+	before := os.Getenv("FLOTILLA_LAST_RELEASE") // set by `make test-system`, which runs no other upgrade test
+	if before == "" {
+		before = releasedProgram(t)
+	}
 	seed := process.Seed(t)
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 3, Flags: []string{"--data-shards", "3"}, Program: before})
 	c.WaitReplicated(t, 0, 3, replicatedMax)
@@ -93,6 +96,11 @@ func TestUpgrade(t *testing.T) {
 		}
 	}
 	require.Eventually(t, func() bool { return acquire() == nil }, replicatedMax, 100*time.Millisecond, "locks are not there though all nodes know them")
+	c.Home.Program = "" // for commands; each node has its own Home
+	require.Eventually(t, func() bool {
+		var status upgradeStatus
+		return json.Unmarshal([]byte(c.Operate(t, 0, "upgrade", "status", "-o", "json").Stdout), &status) == nil && status.Level == machine.Level
+	}, replicatedMax, 100*time.Millisecond, "the cluster does not reach this version's feature level")
 	if stored != nil {
 		stored.goesOn(t)
 		billed.use(t)
