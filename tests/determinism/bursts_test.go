@@ -14,6 +14,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
 const (
@@ -90,16 +91,18 @@ func leaseBurst(c client) uint64 {
 	return burstSize
 }
 
-// attachmentBurst revokes a lease that has many keys, a worker, and a lock with shared waiters.
+// attachmentBurst revokes a lease that has many keys, a message, a worker, and a lock with shared waiters.
 func attachmentBurst(c client) uint64 {
 	for lease := int64(1); lease <= 4; lease++ {
 		c.call(&flotillav1.GrantLeaseRequest{Id: lease, Ttl: seconds(3 * 3600)})
 		c.call(&flotillav1.AcquireLockRequest{Name: "l", Lease: lease, Shared: lease > 1, LineUp: true})
 		c.call(&flotillav1.JoinWorkGroupRequest{Name: "g", Worker: fmt.Sprint(lease), Lease: lease, Partitions: 64})
 	}
+	c.call(&flotillav1.SendMessagesRequest{Queue: burstQueue, Messages: []*flotillav1.NewMessage{{}}})
+	c.call(&flotillav1.ReceiveMessagesRequest{Queue: burstQueue, Limit: 1, Lease: 1, Visibility: seconds(12 * 3600)})
 	c.putKeys(1)
 	require.NoError(c.t, c.commit(must(c.admit(&flotillav1.RevokeLeaseRequest{Id: 1})))[0].Err)
-	return 0
+	return 1
 }
 
 // retentionBurst lets messages and their deduplication IDs expire.
@@ -123,10 +126,10 @@ func keyBurst(c client) uint64 {
 	scan := &flotillav1.TxnRequest{Success: []*flotillav1.TxnOperation{
 		operation(&flotillav1.RangeRequest{Keys: keys, CountOnly: true}), operation(&flotillav1.PutRequest{Key: []byte("scanned")}),
 	}}
-	c.flood(12, scan)
+	c.flood(20, scan)
 	deleted := c.call(&flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Range{Range: keys}})
 	require.EqualValues(c.t, burstSize, as[*flotillav1.DeleteResponse](deleted).GetDeleted())
-	c.flood(12, scan)
+	c.flood(20, scan)
 	c.call(&flotillav1.CompactRequest{Revision: uint64(c.state().Revision)})
 	return 0
 }
@@ -182,6 +185,9 @@ func (c client) call(req proto.Message) proto.Message { return c.do(must(c.admit
 func (c client) flood(count int, req proto.Message) {
 	results := c.commit(append(slices.Repeat([]command{must(c.admit(req))}, count), c.commands(8)...)...)
 	require.NoError(c.t, results[0].Err)
+	if rejected, _ := refusal.Of(results[count-1].Err); rejected.Reason == flotillav1.Reason_REASON_SHARD_BUSY {
+		c.covered["deferred"]++
+	}
 }
 
 func (c client) putKeys(lease int64) {

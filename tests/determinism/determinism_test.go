@@ -44,6 +44,7 @@ func atCurrentLevel(g *generator) {
 		g.run(4)
 		g.burst(burst, pick(g, undisturbed, pick(g, workflows...)))
 	}
+	require.Positive(g.t, g.covered["deferred"], "no burst has used up the budget of an entry")
 	g.runUntilCovered(append(requiredOperations(), requiredTimers()...))
 }
 
