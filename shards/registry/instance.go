@@ -87,7 +87,7 @@ func deregister(tx procedure.Tx, req *flotillav1.DeregisterInstanceRequest) (*fl
 // openInstance returns a service and one of its instances. The instance is nil if it does not exist, or if its token differs from
 // the given token. A token of 0 matches any instance.
 func openInstance(tx procedure.Tx, name, id string, token uint64) (*service, *internalv1.RegisteredInstance) {
-	s, i := openService(tx, name), readInstance(tx, name, id)
+	s, i := openService(tx, name), readOpaque(tx, name, id)
 	if token != 0 && i.GetInstance().GetToken() != token {
 		return s, nil
 	}

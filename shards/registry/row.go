@@ -44,13 +44,8 @@ func ofHung(name []byte) (service, id string, token uint64) {
 	return string(before), string(after), binary.BigEndian.Uint64(name[end+1:])
 }
 
-// metadataPerUnit is how many metadata entries take one unit of work to decode and encode again.
-const metadataPerUnit = 2
-
 func readInstance(rows procedure.Reader, service, id string) *internalv1.RegisteredInstance {
-	i := procedure.ReadRow[internalv1.RegisteredInstance](rows, instanceKey(service, id))
-	procedure.Charge(rows, len(i.GetInstance().GetMetadata())/metadataPerUnit)
-	return i
+	return procedure.ReadRow[internalv1.RegisteredInstance](rows, instanceKey(service, id))
 }
 
 // A service is a transaction's view of a service's state.
