@@ -1,0 +1,174 @@
+package worstcase_test
+
+import (
+	"fmt"
+	"maps"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/internal/work"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/shards/store"
+	"github.com/flotillakv/flotilla/shards/store/storetest"
+)
+
+// A worstCase is a scenario that makes some steps as expensive as possible.
+type worstCase struct {
+	name string
+	// n is the smaller size in the test, and full is the size in the benchmark.
+	n, full int
+	// bounds lists the steps that the case covers. Each must occur after the call of shard.measure.
+	bounds bounds
+	// failsBefore is set if the case must exceed its bounds below work.Level, which shows that it is large enough.
+	failsBefore bool
+	run         func(s *shard, n int)
+}
+
+// bounds maps a step to the most units of work that it may do at once, at any size. A step is a request or command such as "Put",
+// a kind of timer such as "queue timer: purge", or the end of a lease for one attachment, such as "queue lease".
+type bounds map[string]int
+
+const (
+	// few is the bound of a step that accesses a fixed number of small rows.
+	few = 64
+	// slice is the default bound of a timer. largeSlice leaves space for the largest message, which is never split.
+	slice      = 2 * work.SliceUnits
+	largeSlice = 8 * work.SliceUnits
+	// background is the bound of a maintenance command, and the default for ExpireLeases.
+	background = work.BackgroundUnits + largeSlice
+	// inline is the bound of a step that leaves the rest to a timer.
+	inline = procedure.InlineUnits + largeSlice
+	// request is the bound of an atomic request that is rejected at the limit.
+	request = work.RequestUnitsMax + largeSlice
+	// scan is the bound of a read that may visit a whole namespace. It runs outside the log, and can be interrupted.
+	scan = 10_000_000
+)
+
+func cases() []worstCase {
+	return slices.Concat(keyCases(), leaseCases(), commandCases(), queueRequestCases(), queueTimerCases(), lockCases(), scheduleCases(),
+		registryCases(), configCases(), workGroupCases())
+}
+
+func TestEveryStepDeclaresItsWorstCase(t *testing.T) {
+	declared := bounds{
+		"Call":        0, // only wraps the operations of procedures
+		"WatchCreate": 0, // never reaches the state machine; shards/watch tests its cost
+	}
+	for _, c := range cases() {
+		maps.Copy(declared, c.bounds)
+	}
+	var steps []string
+	ops := machine.Requests()
+	for _, p := range machine.Procedures() {
+		ops = append(ops, p.Ops...)
+		require.Equal(t, p.Wake != nil, len(p.Timers) > 0, "procedure %d must list its timers in Procedure.Timers", p.ID)
+		for _, kind := range p.Timers {
+			steps = append(steps, timerStep(p, kind))
+		}
+		if p.LeaseEnded != nil {
+			steps = append(steps, leaseStep(p))
+		}
+	}
+	for _, op := range ops {
+		steps = append(steps, stepOf(op.Request().ProtoReflect().Descriptor()))
+	}
+	commands := (&internalv1.Command{}).ProtoReflect().Descriptor().Oneofs().ByName("operation").Fields()
+	for i := range commands.Len() {
+		steps = append(steps, stepOf(commands.Get(i).Message()))
+	}
+	steps = slices.DeleteFunc(steps, func(step string) bool { _, ok := declared[step]; return ok })
+	require.Empty(t, steps, "add each of these steps to the bounds of a case")
+}
+
+func TestWorkIsBoundedAndLinear(t *testing.T) {
+	for _, c := range cases() {
+		t.Run(c.name, func(t *testing.T) {
+			small, large := c.runAt(t, inMemory(), machine.Level, c.n), c.runAt(t, inMemory(), machine.Level, 10*c.n)
+			t.Logf("total %d and %d, most %v", small.total, large.total, large.most)
+			require.Empty(t, c.violations(small))
+			require.Empty(t, c.violations(large))
+			for step := range c.bounds {
+				require.Contains(t, large.most, step, "the case does not run a step that it declares")
+			}
+			// The margin is for work that only the larger size leaves to timers. Quadratic work would grow 100 times.
+			require.LessOrEqual(t, large.total, 15*small.total+slice, "the total work grows faster than the size")
+		})
+	}
+}
+
+func TestCasesExceedTheirBoundsAtThePreviousLevel(t *testing.T) {
+	for _, c := range cases() {
+		if c.failsBefore {
+			t.Run(c.name, func(t *testing.T) {
+				violations := c.violations(c.runAt(t, inMemory(), work.Level-1, 10*c.n))
+				t.Log(violations)
+				require.NotEmpty(t, violations)
+			})
+		}
+	}
+}
+
+func BenchmarkWorstCase(b *testing.B) {
+	for _, c := range cases() {
+		b.Run(c.name, func(b *testing.B) {
+			var u *usage
+			for b.Loop() {
+				u = c.runAt(b, store.Config{Dir: b.TempDir()}, machine.Level, c.full)
+			}
+			b.ReportMetric(0, "ns/op") // it would include the preparation
+			b.ReportMetric(u.longest.Seconds()*1000, "ms/longest-"+u.longestStep)
+			b.ReportMetric(u.longestExpiry.Seconds()*1000, "ms/longest-timers")
+			b.ReportMetric(u.cpu.Seconds(), "s/total")
+			b.ReportMetric(float64(u.total), "units/total")
+			for _, violation := range c.violations(u) {
+				b.Log(violation)
+			}
+		})
+	}
+}
+
+func inMemory() store.Config {
+	cfg := storetest.NewDisk().Config()
+	cfg.MemTableBytes = 32 << 20 // so that compactions do not hide deleted rows
+	return cfg
+}
+
+func (c worstCase) runAt(tb testing.TB, cfg store.Config, level uint32, n int) *usage {
+	tb.Helper()
+	runtime.LockOSThread() // for threadCPU
+	defer runtime.UnlockOSThread()
+	st, err := store.Open(cfg)
+	require.NoError(tb, err)
+	defer func() { require.NoError(tb, st.Close()) }()
+	s := newShard(tb, st.Shard(1), level)
+	defer s.observeProcedures()()
+	c.run(s, n)
+	s.pass(0)
+	return s.usage
+}
+
+func (c worstCase) violations(u *usage) []string {
+	found := slices.Sorted(maps.Values(u.uncounted))
+	for _, step := range slices.Sorted(maps.Keys(u.most)) {
+		bound, declared := c.bounds[step]
+		switch {
+		case declared:
+		case step == "ExpireLeases":
+			bound = background
+		case strings.Contains(step, " timer: "):
+			bound = slice
+		default:
+			bound = few
+		}
+		if u.most[step] > bound {
+			found = append(found, fmt.Sprintf("%s did %d units of work, and its bound is %d", step, u.most[step], bound))
+		}
+	}
+	return found
+}
