@@ -165,7 +165,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	return b.report.writeJSON(opts.jsonFile)
 }
 
-// measureClusters runs -scale, -backup, -failover and -regions, if requested.
+// measureClusters runs -scale, -backup, -failover, -regions and -worst-cases, if requested.
 func (b *bench) measureClusters(ctx context.Context) (err error) {
 	if b.opts.scale > 0 {
 		err = b.measureScale(ctx)
@@ -178,6 +178,9 @@ func (b *bench) measureClusters(ctx context.Context) (err error) {
 	}
 	if err == nil && b.opts.regions > 0 {
 		err = b.measureRegions(ctx)
+	}
+	if err == nil && b.opts.worstCases != "" {
+		err = b.measureWorstCases(ctx)
 	}
 	return err
 }

@@ -52,6 +52,7 @@ type options struct {
 	queues      bool
 	sqs         bool
 	queueDepth  int
+	worstCases  string
 	services    int
 	tenants     int
 	fleet       int
@@ -141,6 +142,7 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.IntVar(&o.waiters, "waiters", 0, "also measure a node on which so many wait for one lock, and how it passes from one to the next")
 	f.BoolVar(&o.queues, "queues", false, "also measure how many messages get through a queue, beside NATS JetStream and, if it is installed, Redis")
 	f.BoolVar(&o.sqs, "sqs", false, "also measure SQS's protocol with AWS's SDK for Go, beside the API")
+	f.StringVar(&o.worstCases, "worst-cases", "", "also measure a quiet tenant beside the most expensive requests and timers: all, or a list of cases")
 	f.IntVar(&o.queueDepth, "queue-depth", 0, "also measure what it costs that so many messages wait in a queue, and what a quiet group notices of a busy one")
 	f.IntVar(&o.services, "services", 0, "also measure a registry with so many instances of 100 services: how fast a change reaches 1,000 watchers, and its DNS front")
 	f.IntVar(&o.kubernetes, "kubernetes", 0, "also put the storage load of a Kubernetes cluster of so many nodes on the etcd port of both")

@@ -49,6 +49,7 @@ type report struct {
 	Queues     []*queuesResult     `json:"queues,omitempty"`
 	Push       *pushResult         `json:"push,omitempty"`
 	QueueDepth *queueDepthResult   `json:"queue_depth,omitempty"`
+	WorstCases []worstCaseResult   `json:"worst_cases,omitempty"`
 	Services   *servicesResult     `json:"services,omitempty"`
 	Fleet      []fleetResult       `json:"fleet,omitempty"`
 	Tenants    *tenantsResult      `json:"tenants,omitempty"`
