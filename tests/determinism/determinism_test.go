@@ -50,6 +50,7 @@ func atCurrentLevel(g *generator) {
 
 func atReleasedLevel(g *generator) {
 	g.raise(releasedLevel)
+	g.runKeys(20)
 	g.run(22)
 	g.burst(pick(g, bursts...), pick(g, workflows...))
 }

@@ -90,6 +90,15 @@ func (g *generator) run(phases int) {
 	}
 }
 
+// runKeys adds phases of key operations only. They are cheap, and pass through the most caches.
+func (g *generator) runKeys(phases int) {
+	for range phases {
+		g.startPhase()
+		g.feature = features[0]
+		g.traffic(30)
+	}
+}
+
 func (g *generator) startPhase() {
 	g.phases++
 	g.focus, g.feature, g.names = pick(g, g.namespaces...), features[g.phases%len(features)], pick(g, 1, 1, 2)
