@@ -36,7 +36,7 @@ type writeQueue struct {
 
 	mu     sync.Mutex
 	ready  sync.Cond // signaled when take may be able to continue
-	calls  *fair.Queue[*share.Account, queuedCall]
+	calls  *fair.Queue[*share.Balance, queuedCall]
 	ledger *share.Ledger
 	closed bool
 	// activeUntil is a second after the last call of a tenant.
@@ -51,25 +51,25 @@ type writeQueue struct {
 	// upgrade. The deferred calls then fail like dropped calls, and their gateways decide which can still be retried.
 	overtaken bool
 
-	// usage is reused to add up an entry's effort by account.
-	usage map[*share.Account]share.Usage
+	// usage is reused to add up an entry's effort by balance.
+	usage map[*share.Balance]share.Usage
 }
 
-// queuedCall is a call, and the account that pays for it.
+// queuedCall is a call, and the balance that pays for it.
 type queuedCall struct {
 	*shards.Call
-	account *share.Account
-	// take sets these fields. expected is the effort that was added to the account's InFlight, and overRate means that the call
+	balance *share.Balance
+	// take sets these fields. expected is the effort that was added to the balance's InFlight, and overRate means that the call
 	// must be rejected because its tenant has rewritten too many bytes.
 	expected int
 	overRate bool
 }
 
 func newWriteQueue(shard shards.ShardID, cfg fair.Config, shared func() bool) *writeQueue {
-	q := &writeQueue{shard: shard, shared: shared, start: shards.Now(), ledger: share.NewLedger(), usage: make(map[*share.Account]share.Usage)}
+	q := &writeQueue{shard: shard, shared: shared, start: shards.Now(), ledger: share.NewLedger(), usage: make(map[*share.Balance]share.Usage)}
 	q.round = newProposerID()>>1 + 1 // not 0, and different from the rounds of other proposers
-	q.calls = fair.New[*share.Account, queuedCall](cfg, q.ledger.Platform())
-	q.calls.SetPrice(func(c queuedCall) int { return min(c.account.Estimate(), work.RequestUnitsMax) * effortBytes })
+	q.calls = fair.New[*share.Balance, queuedCall](cfg, q.ledger.Platform())
+	q.calls.SetPrice(func(c queuedCall) int { return min(c.balance.Estimate(), work.RequestUnitsMax) * effortBytes })
 	q.ready.L = &q.mu
 	return q
 }
@@ -84,18 +84,18 @@ func (q *writeQueue) push(c *shards.Call) error {
 	if q.closed {
 		return shards.ErrStopping
 	}
-	account, idle := q.ledger.Use(key, min(c.Weight, fair.WeightMax), now), !q.calls.Ready()
-	if err := q.calls.Push(account, c.Weight, queuedCall{Call: c, account: account}, c.Cost()); err != nil {
+	balance, idle := q.ledger.Use(key, min(c.Weight, fair.WeightMax), now), !q.calls.Ready()
+	if err := q.calls.Push(balance, c.Weight, queuedCall{Call: c, balance: balance}, c.Cost()); err != nil {
 		queue := "shard"
 		if errors.Is(err, fair.ErrTenantFull) {
 			queue = "tenant"
 		}
 		return &shards.BusyError{Shard: q.shard, Queue: queue, RetryAfter: 50 * time.Millisecond}
 	}
-	if account != q.ledger.Platform() {
+	if balance != q.ledger.Platform() {
 		q.activeUntil = now + time.Second
 	}
-	if account.Queued++; idle {
+	if balance.Queued++; idle {
 		q.ready.Signal()
 	}
 	return nil
@@ -114,30 +114,30 @@ func (q *writeQueue) take(calls []queuedCall, most int) (_ []queuedCall, round u
 			q.ready.Wait()
 		}
 		now, shared := q.now(), q.shared() && !q.closed
-		calls = q.calls.TakeIf(calls, most, entryBytesMax, func(c queuedCall) bool { return !shared || q.maySend(c.account, now) })
+		calls = q.calls.TakeIf(calls, most, entryBytesMax, func(c queuedCall) bool { return !shared || q.maySend(c.balance, now) })
 		for i := range calls {
 			c := &calls[i]
-			c.expected, c.overRate = c.account.Estimate(), c.RewriteRate > 0 && !c.account.MayRewrite(now)
-			c.account.Queued--
-			c.account.InFlight += c.expected
+			c.expected, c.overRate = c.balance.Estimate(), c.RewriteRate > 0 && !c.balance.MayRewrite(now)
+			c.balance.Queued--
+			c.balance.InFlight += c.expected
 		}
 	}
 	q.inFlight++
 	return calls, q.round
 }
 
-// maySend reports whether an account may add a call to an entry while other tenants are active. If not, the account is resumed
+// maySend reports whether a balance may add a call to an entry while other tenants are active. If not, the balance is resumed
 // when one of its entries finishes, or when its pause is over.
-func (q *writeQueue) maySend(a *share.Account, now time.Duration) bool {
-	if a.InFlight >= share.EntryEffort {
+func (q *writeQueue) maySend(b *share.Balance, now time.Duration) bool {
+	if b.InFlight >= share.EntryEffort {
 		return false
 	}
-	pause := a.Pause(now)
+	pause := b.Pause(now)
 	if pause > 0 {
 		time.AfterFunc(pause, func() {
 			q.mu.Lock()
 			defer q.mu.Unlock()
-			q.calls.Resume(a)
+			q.calls.Resume(b)
 			q.ready.Signal()
 		})
 	}
@@ -152,9 +152,9 @@ func (q *writeQueue) withdraw(c queuedCall) {
 }
 
 func (q *writeQueue) release(c queuedCall) {
-	blocked := c.account.InFlight >= share.EntryEffort
-	if c.account.InFlight -= c.expected; blocked {
-		q.calls.Resume(c.account)
+	blocked := c.balance.InFlight >= share.EntryEffort
+	if c.balance.InFlight -= c.expected; blocked {
+		q.calls.Resume(c.balance)
 	}
 }
 
@@ -181,29 +181,29 @@ func (q *writeQueue) finish(calls []queuedCall, results []machine.Result, effort
 	}
 }
 
-// charge debits the effort of an entry's commands from their accounts, and collects the deferred calls.
+// charge debits the effort of an entry's commands from their balances, and collects the deferred calls.
 func (q *writeQueue) charge(calls []queuedCall, results []machine.Result, effort replica.Effort) {
 	now, waiting := q.now(), len(q.deferred) > 0
 	for i := 0; i < len(results); {
-		account := calls[i].account
-		usage := q.usage[account]
-		for ; i < len(results) && calls[i].account == account; i++ {
+		balance := calls[i].balance
+		usage := q.usage[balance]
+		for ; i < len(results) && calls[i].balance == balance; i++ {
 			if isDeferred(results[i]) {
-				account.Queued++
+				balance.Queued++
 				q.deferred = append(q.deferred, calls[i])
 				continue
 			}
 			usage.Add(effort.Commands[i])
-			account.Rewrote(results[i].RewrittenBytes, calls[i].RewriteRate, now)
-			q.overtaken = q.overtaken || waiting && results[i].Err == nil && !account.Renewals && account != q.ledger.Platform()
+			balance.Rewrote(results[i].RewrittenBytes, calls[i].RewriteRate, now)
+			q.overtaken = q.overtaken || waiting && results[i].Err == nil && !balance.Renewals && balance != q.ledger.Platform()
 		}
 		if usage != (share.Usage{}) {
-			q.usage[account] = usage
+			q.usage[balance] = usage
 		}
 	}
 	shared := q.shared()
-	for account, usage := range q.usage {
-		q.ledger.Charge(account, usage, effort.UnitTime, now, shared)
+	for balance, usage := range q.usage {
+		q.ledger.Charge(balance, usage, effort.UnitTime, now, shared)
 	}
 	clear(q.usage)
 }
@@ -217,11 +217,11 @@ func (q *writeQueue) startRound() (dropped []queuedCall) {
 	}
 	for _, c := range slices.Backward(q.deferred) {
 		if q.overtaken {
-			c.account.Queued--
+			c.balance.Queued--
 			continue
 		}
 		c.Requeue()
-		q.calls.PushFront(c.account, c.Weight, c, c.Cost())
+		q.calls.PushFront(c.balance, c.Weight, c, c.Cost())
 	}
 	q.round, q.roundEnded, q.deferred, q.overtaken = q.round+1, false, nil, false
 	return dropped

@@ -59,7 +59,7 @@ type Machine struct {
 	meter     work.Meter // the work of that command
 	entryCost work.Cost  // the work of the entry's finished commands
 	budget    entryBudget
-	observer  Observer
+	monitor   Monitor
 	inCommand bool // set while a command is being applied; see Interrupted
 	// maintained is the namespace that a shard-wide command, such as a purge, is currently working on. Interrupted reports it if
 	// the command fails.
@@ -164,7 +164,7 @@ func (m *Machine) Apply(b Batch, index uint64, entry []byte, dst []Result) ([]Re
 		if err != nil {
 			return nil, fmt.Errorf("entry %d: %w", index, err)
 		}
-		m.inCommand, m.maintained, m.meter = true, 0, work.Meter{OnLarge: m.observer.Large}
+		m.inCommand, m.maintained, m.meter = true, 0, work.Meter{OnLarge: m.monitor.Large}
 		result, err := m.applyCommand(m.noting(b), raw)
 		if err == nil {
 			err = m.hashCommandEffect(b)

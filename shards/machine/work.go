@@ -22,17 +22,17 @@ func (m *Machine) limitsWork() bool { return m.shard.GetLevel() >= work.Level }
 // EntryCost returns the work of the last entry that was applied.
 func (m *Machine) EntryCost() work.Cost { return m.entryCost }
 
-// An Observer follows the physical cost of commands, which differs between replicas and cannot affect their results. Its functions
+// A Monitor follows the physical cost of commands, which differs between replicas and cannot affect their results. Its functions
 // may be nil.
-type Observer struct {
+type Monitor struct {
 	// Large is called while a command is running, once it has handled work.LargeBytes. It may block until memory is available.
 	Large func()
 	// Finished is called after each command, with the command's units of work.
 	Finished func(units int)
 }
 
-// Observe sets the machine's observer.
-func (m *Machine) Observe(o Observer) { m.observer = o }
+// SetMonitor sets the machine's monitor.
+func (m *Machine) SetMonitor(o Monitor) { m.monitor = o }
 
 // countCommand adds the work of a finished command to its entry and its result.
 func (m *Machine) countCommand(r Result) Result {
@@ -41,8 +41,8 @@ func (m *Machine) countCommand(r Result) Result {
 	}
 	m.entryCost.Add(m.meter.Cost)
 	m.budget.spend(&m.command, r.Units)
-	if m.observer.Finished != nil {
-		m.observer.Finished(r.Units)
+	if m.monitor.Finished != nil {
+		m.monitor.Finished(r.Units)
 	}
 	return r
 }

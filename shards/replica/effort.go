@@ -47,7 +47,7 @@ func (m *batchMeter) begin(batch *store.Batch) {
 	*m = batchMeter{largeSlots: m.largeSlots, batch: batch, began: time.Now(), commands: m.commands[:0]}
 }
 
-// finishCommand implements machine.Observer.Finished.
+// finishCommand implements machine.Monitor.Finished.
 func (m *batchMeter) finishCommand(units int) {
 	effort := max(units, 1) + m.batch.Skipped() - m.skipped
 	m.commands, m.effort, m.skipped = append(m.commands, effort), m.effort+effort, m.batch.Skipped()
@@ -56,7 +56,7 @@ func (m *batchMeter) finishCommand(units int) {
 	}
 }
 
-// acquireSlot implements machine.Observer.Large. The tenants are not charged for the wait.
+// acquireSlot implements machine.Monitor.Large. The tenants are not charged for the wait.
 func (m *batchMeter) acquireSlot() {
 	if m.holdsSlot || m.largeSlots == nil {
 		return

@@ -85,7 +85,7 @@ func New(shard *store.Shard, clock *Clock, listener Listener, watches *watch.Hub
 		shard: shard, machine: machine.New(), clock: clock,
 		listener: listener, recorder: watch.NewRecorder(watches),
 	}
-	r.machine.Observe(machine.Observer{Large: r.meter.acquireSlot, Finished: r.meter.finishCommand})
+	r.machine.SetMonitor(machine.Monitor{Large: r.meter.acquireSlot, Finished: r.meter.finishCommand})
 	r.expiry.Store(NoExpiry)
 	r.hashes.added = make(chan struct{})
 	return r
