@@ -1,6 +1,10 @@
 package mvcc
 
-import flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+import (
+	"slices"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+)
 
 // Delete removes one key, or up to TxnKeysMax keys in a range. The revision does not advance if no key is removed.
 //
@@ -98,6 +102,9 @@ func (d *deletion) remove(key []byte, cur current) error {
 	d.txn.change.removed(key, cur.valueBytes)
 	w := write{key: key, stored: d.txn.tombstone, leaseFrom: cur.Lease}
 	d.txn.meter.write(w)
+	if len(d.writes) == cap(d.writes) {
+		d.writes = slices.Grow(d.writes, len(d.writes)) // append would copy a large slice more often
+	}
 	d.writes = append(d.writes, w)
 	if !d.answerKeys {
 		return nil

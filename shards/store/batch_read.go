@@ -202,7 +202,9 @@ func (n *namespaceBatch) find(key []byte, at mvcc.Revision, useCache bool) (vers
 		return versionLocation{}, err
 	}
 
+	points := pointsOf(it)
 	rev, ok, err := findOlderVersion(it, b.key, at)
+	b.skipped += max(0, int(pointsOf(it)-points)-1)
 	switch {
 	case err != nil:
 		return versionLocation{}, err

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
@@ -64,6 +65,9 @@ func (o *overlay) index(hash uint64, prefix []byte) int32 {
 	}
 	at := int32(len(o.entries))
 	o.first[hash] = at
+	if len(o.entries) == cap(o.entries) {
+		o.entries = slices.Grow(o.entries, len(o.entries)) // append would copy a large slice more often
+	}
 	o.entries = append(o.entries, overlayEntry{hash: hash, prefix: prefix, next: first})
 	return at
 }

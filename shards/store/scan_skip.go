@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"math"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/store/internal/spans"
 )
@@ -128,12 +130,15 @@ func (s *scan) reachedTombstone(prefix []byte, rev mvcc.Revision) {
 // countSteps adds the internal keys that Pebble has visited since the last call to the run, plus an adjustment.
 func (s *scan) countSteps(adjustment int) {
 	k := &s.skip
-	points := s.it.Stats().InternalStats.PointCount
+	points := pointsOf(s.it)
 	steps := max(0, int(points-k.points)+adjustment)
 	k.points = points
 	k.steps += steps
 	k.state.skipped += steps
 }
+
+// pointsOf returns the number of internal keys that an iterator has visited, including deleted and superseded ones.
+func pointsOf(it *pebble.Iterator) uint64 { return it.Stats().InternalStats.PointCount }
 
 // shareSpans requests a survey of the range in which a view's scan has found spans.
 func (s *scan) shareSpans() {
