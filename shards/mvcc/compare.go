@@ -51,8 +51,6 @@ func (v view) holdsForRange(c *flotillav1.Compare) (bool, error) {
 		w.need = detailValue
 	case *flotillav1.Compare_ModRevision:
 		w.need = DetailRevision
-	case *flotillav1.Compare_Lease:
-		w.need = DetailSize
 	}
 	err := w.walk(start, end, func(_ []byte, cur current) (bool, error) {
 		holds = matches(c, cur)

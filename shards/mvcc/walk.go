@@ -114,21 +114,22 @@ func (w *walker) read(cur *current) (err error) {
 	if w.need >= DetailSize {
 		cur.Lease, cur.valueBytes = head.Lease, head.ValueBytes
 	}
-	if w.need >= DetailHead {
-		cur.CreateRevision, cur.Version.Version = head.CreateRevision, head.Version
+	if w.need < DetailHead {
+		w.meter.load(w.budget.pass(storedBytes, w.st))
+		return nil
 	}
-	w.meter.load(w.budget.pass(storedBytes, w.st))
+	cur.CreateRevision, cur.Version.Version = head.CreateRevision, head.Version
+	w.meter.load(head.ValueBytes) // these fields are stored with the value, so only a cache can avoid loading it
 	return nil
 }
 
-// loadValue adds the value to the key that is being visited.
+// loadValue adds the value to the key that is being visited. The key must have been read with at least DetailHead, which
+// has counted the value.
 func (w *walker) loadValue(cur *current) error {
 	if w.loaded {
 		return nil
 	}
-	err := w.decode(cur)
-	w.meter.load(len(cur.Value))
-	return err
+	return w.decode(cur)
 }
 
 func (w *walker) decode(cur *current) error {

@@ -56,14 +56,14 @@ func TestCountedWork(t *testing.T) {
 		"range":           {list{all}, 1 + keys, keys, 0},
 		"first":           {list{&flotillav1.RangeRequest{Keys: numberedKeys, Limit: 1}}, 3, 1, 0},
 		"count":           {list{&flotillav1.RangeRequest{Keys: numberedKeys, CountOnly: true}}, 1 + keys, 0, 0},
-		"keys":            {list{&flotillav1.RangeRequest{Keys: numberedKeys, KeysOnly: true}}, 1 + keys, 0, 0},
-		"filtered":        {list{&flotillav1.RangeRequest{Keys: numberedKeys, MaxModRevision: 3}}, 1 + keys, 2, 0},
+		"keys":            {list{&flotillav1.RangeRequest{Keys: numberedKeys, KeysOnly: true}}, 1 + keys, keys, 0},
+		"filtered":        {list{&flotillav1.RangeRequest{Keys: numberedKeys, MaxModRevision: 3}}, 1 + keys, keys, 0},
 		"old revision":    {list{&flotillav1.RangeRequest{Keys: numberedKeys, Revision: 1}}, 1 + 2*keys, 0, 0},
 		"delete":          {list{deleteRange(numberedKeys)}, 1 + 4*keys, 0, 0},
 		"delete, re-read": {list{deleteRange(numberedKeys), all, all, deleteRange(numberedKeys)}, 1 + 4*keys, 0, 0},
 		"oldest": {
 			list{&flotillav1.RangeRequest{Keys: numberedKeys, Limit: 1, SortTarget: flotillav1.SortTarget_SORT_TARGET_CREATE_REVISION}},
-			2 + keys, 1, 0,
+			2 + keys, keys + 1, 0,
 		},
 	} {
 		cost, err := numberedSpace(t, keys, valueBytes).cost(0, tt.requests...)
