@@ -97,7 +97,7 @@ func TestOnlyRequestsAreTooLarge(t *testing.T) {
 	t.Parallel()
 	for _, limit := range []string{
 		"lease_keys_max", "txn_keys_max", "txn_answer_bytes_max", "sort_keys_max", "key_bytes_max",
-		"request_work_max", "request_written_bytes_max",
+		"request_work_max", "request_written_bytes_max", "request_rewritten_bytes_max", "lease_bytes_max",
 	} {
 		told, fault := toStatus(fmt.Errorf("propose to shard 3: %w", &mvcc.TooLargeError{Limit: limit, Value: 8, Max: 7}))
 		require.False(t, fault)

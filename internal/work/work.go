@@ -18,7 +18,7 @@ const (
 	// SliceUnits is the work after which a timer stops, and sets another timer to continue.
 	SliceUnits = 1 << 10
 	// BackgroundUnits is the work after which a maintenance command, such as a purge, leaves the rest to a later command.
-	BackgroundUnits = 1 << 13
+	BackgroundUnits = 1 << 12
 	// EntryUnits is the work after which a log entry starts no more commands.
 	EntryUnits = 1 << 15
 	// RequestUnitsMax limits the work of one request. It is enough to delete 100,000 keys.
@@ -27,6 +27,10 @@ const (
 
 // RequestWrittenBytesMax limits the bytes that one request writes. They stay in memory until the request is committed.
 const RequestWrittenBytesMax = 64 << 20
+
+// RequestRewrittenBytesMax limits the stored values among those bytes, because they are also read and copied. It is enough to
+// return a delivery of 100 messages of 256 KiB.
+const RequestRewrittenBytesMax = 32 << 20
 
 // Cost is an amount of work.
 type Cost struct {

@@ -31,8 +31,14 @@ func (sm *stateMaintenance) chargeBackground(s *shard, response *internalv1.Expi
 	if response.GetLeases() > 0 || !sm.serving.scans.shared() && !s.proposer.queue.active() {
 		return 0
 	}
+	if s.store.Congested(0) {
+		return min(congestedBackoff*pause, congestedBackoff*leaseInterval)
+	}
 	return min(pause, leaseInterval)
 }
+
+// congestedBackoff multiplies the pause between expiry commands while the store is congested. Leases still expire within a second.
+const congestedBackoff = 4
 
 // backgroundCharge is the work of one expiry command, before its tenants are known.
 type backgroundCharge struct {

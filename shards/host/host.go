@@ -107,7 +107,8 @@ func (h *Host) newShard(id shards.ShardID, replicaID uint64) *shard {
 	s.replica.LimitLargeBatches(h.largeBatches)
 	s.served = newServedTime(s.clock, s.replica, h.cfg.ElectionTimeout)
 	overlap := func() time.Duration { return h.OverlapInterval(id) }
-	s.proposer = newProposer(id, h.engine.Proposer(id), h.cfg, proposerID, s.clock, s.metrics, s.checkProposable, overlap, s.replica.Level, h.scans.shared)
+	queue := newWriteQueue(id, h.cfg.Queue, h.scans.shared, st.Congested)
+	s.proposer = newProposer(id, h.engine.Proposer(id), h.cfg, proposerID, s.clock, s.metrics, s.checkProposable, overlap, s.replica.Level, queue)
 	s.reader = newReader(id, h.engine, h.cfg, s.metrics, overlap)
 	s.gauges = h.metrics.watchReplica(id, s.replica, h.cfg.clusterTime)
 	return s

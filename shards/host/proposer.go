@@ -99,11 +99,11 @@ func newProposerID() uint64 {
 
 func newProposer(
 	shard shards.ShardID, raft engine.Proposer, cfg Config, id uint64, clock *replica.Clock, m *shardMetrics,
-	check func() error, overlap func() time.Duration, level func() uint32, shared func() bool,
+	check func() error, overlap func() time.Duration, level func() uint32, queue *writeQueue,
 ) *proposer {
 	p := &proposer{
 		shard: shard, raft: raft, cfg: cfg, id: id, clock: clock, metrics: m, check: check, overlap: overlap,
-		level: level, queue: newWriteQueue(shard, cfg.Queue, shared),
+		level: level, queue: queue,
 		waiting: make(map[uint64]entryCalls), settled: make(chan struct{}),
 	}
 	for range cfg.InFlightMax {

@@ -21,6 +21,12 @@ const entryBytesMax = 1 << 20
 // effortBytes converts a command's expected effort to its price in the fair queue, which counts bytes.
 const effortBytes = entryBytesMax / share.EntryEffort
 
+// While the store is congested, a tenant whose commands rewrite largeRewriteBytes checks again after every congestionPause.
+const (
+	largeRewriteBytes = 64 << 10
+	congestionPause   = 20 * time.Millisecond
+)
+
 // A writeQueue decides which calls go into a shard's next log entry. It serves tenants in proportion to their weights, and prices
 // each call by its size or by the effort of its tenant's latest calls, whichever is more. It holds back a tenant that has used
 // more than its share (see package share).
@@ -32,7 +38,9 @@ type writeQueue struct {
 	shard shards.ShardID
 	// shared reports whether several tenants are using the node.
 	shared func() bool
-	start  shards.Moment
+	// congested reports whether the store should finish a flush before it gets the given number of bytes.
+	congested func(bytes int) bool
+	start     shards.Moment
 
 	mu     sync.Mutex
 	ready  sync.Cond // signaled when take may be able to continue
@@ -65,8 +73,11 @@ type queuedCall struct {
 	overRate bool
 }
 
-func newWriteQueue(shard shards.ShardID, cfg fair.Config, shared func() bool) *writeQueue {
-	q := &writeQueue{shard: shard, shared: shared, start: shards.Now(), ledger: share.NewLedger(), usage: make(map[*share.Balance]share.Usage)}
+func newWriteQueue(shard shards.ShardID, cfg fair.Config, shared func() bool, congested func(bytes int) bool) *writeQueue {
+	q := &writeQueue{
+		shard: shard, shared: shared, congested: congested, start: shards.Now(),
+		ledger: share.NewLedger(), usage: make(map[*share.Balance]share.Usage),
+	}
 	q.round = newProposerID()>>1 + 1 // not 0, and different from the rounds of other proposers
 	q.calls = fair.New[*share.Balance, queuedCall](cfg, q.ledger.Platform())
 	q.calls.SetPrice(func(c queuedCall) int { return min(c.balance.Estimate(), work.RequestUnitsMax) * effortBytes })
@@ -133,6 +144,10 @@ func (q *writeQueue) maySend(b *share.Balance, now time.Duration) bool {
 		return false
 	}
 	pause := b.Pause(now)
+	// Values can be rewritten faster than they are flushed. A full store would stall the writes of all tenants.
+	if bytes := b.ExpectedRewrite(now); pause == 0 && bytes >= largeRewriteBytes && q.congested(bytes) {
+		pause = congestionPause
+	}
 	if pause > 0 {
 		time.AfterFunc(pause, func() {
 			q.mu.Lock()

@@ -13,6 +13,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/fair"
+	"github.com/flotillakv/flotilla/shards/host/internal/share"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/replica"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -31,7 +32,7 @@ const simulatedFor = time.Minute
 
 func simulateShard(t *testing.T, shared bool) *simulatedShard {
 	t.Helper()
-	s := &simulatedShard{t: t, queue: newWriteQueue(2, fair.Config{}, func() bool { return shared }), end: time.Now().Add(simulatedFor)}
+	s := &simulatedShard{t: t, queue: newWriteQueue(2, fair.Config{}, func() bool { return shared }, nil), end: time.Now().Add(simulatedFor)}
 	t.Cleanup(s.queue.close)
 	go func() {
 		for calls, _ := s.queue.take(nil, 512); len(calls) > 0; calls, _ = s.queue.take(nil, 512) {
@@ -151,7 +152,7 @@ func TestOvertakenCallIsNotProposedAgain(t *testing.T) {
 	t.Parallel()
 	deferred, effort := []machine.Result{{Err: machine.ErrDeferred}}, replica.Effort{Commands: []int{1}}
 	for name, later := range map[string][]machine.Result{"applied": {{}}, "unknown outcome": nil} {
-		q := newWriteQueue(2, fair.Config{}, func() bool { return false })
+		q := newWriteQueue(2, fair.Config{}, func() bool { return false }, nil)
 		var err error
 		require.NoError(t, q.push(&shards.Call{Tenant: "a", Done: func(r machine.Result) { err = r.Err }}))
 		require.NoError(t, q.push(&shards.Call{Tenant: "a"}))
@@ -171,4 +172,20 @@ func TestUnusedRunsArePaidForOnce(t *testing.T) {
 	paid := deductPaidRuns(due, []*internalv1.NamespaceTerms{{NamespaceId: 1, Runs: 4}, {NamespaceId: 2, Runs: 9}})
 	require.Equal(t, map[uint64]uint32{1: 4, 2: 3}, paid)
 	require.Equal(t, []machine.DueSchedules{{Namespace: 1, Runs: 6}, {Namespace: 2}, {Namespace: 3, Runs: 5}}, due)
+}
+
+func TestRewritesWaitForACongestedStore(t *testing.T) {
+	t.Parallel()
+	for congestion, want := range map[time.Duration]time.Duration{0: 0, time.Second: time.Second, time.Hour: share.PauseMax} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			q := newWriteQueue(2, fair.Config{}, func() bool { return true }, func(int) bool { return time.Since(began) < congestion })
+			for range 2 {
+				require.NoError(t, q.push(&shards.Call{Tenant: "a"}))
+				calls, _ := q.take(nil, 1)
+				q.finish(calls, []machine.Result{{RewrittenBytes: 1 << 20}}, replica.Effort{Commands: []int{1}})
+			}
+			require.Equal(t, want, time.Since(began))
+		})
+	}
 }

@@ -118,7 +118,12 @@ const lapseSpare = 10 * time.Second
 // join appends a new claim to the queue.
 func (l *claimQueue) join(w *wish, waiting bool) (token uint64, err error) {
 	token = l.tx.NextToken()
-	if err := l.tx.Hang(w.lease, hungName(l.name, token)); err != nil {
+	// Handing the lock over rewrites several rows that have its name, and the next candidate's value, which is not known yet.
+	size := 4 * len(l.name)
+	if w.election {
+		size += valueBytesMax
+	}
+	if err := procedure.HangLarge(l.tx, w.lease, hungName(l.name, token), size); err != nil {
 		return 0, err
 	}
 	l.change(l.GetLast(), func(last *internalv1.LockClaim) { last.Behind = token })

@@ -94,7 +94,7 @@ func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message
 	}
 }
 
-// purgeUnits returns the work that a PurgeSlice command may do. That is work.BackgroundUnits for up to 1,024 events. A leader
+// purgeUnits returns the work that a PurgeSlice command may do. That is work.BackgroundUnits for up to 512 events. A leader
 // asks for more only after purging has lagged behind writes for a while, and the budget then grows so that it can catch up.
 func purgeUnits(eventsMax uint32) int {
 	const unitsPerEvent = 8

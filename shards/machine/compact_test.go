@@ -205,7 +205,7 @@ func compactTo(revision uint64) *internalv1.Command {
 
 func TestALargeCompactRevisionIsPurgedInSlices(t *testing.T) {
 	t.Parallel()
-	const keys, events = 5000, 1000
+	const keys, events = 5000, 500
 	for level, wantSlices := range map[uint32]int{work.Level - 1: keys / events, work.Level: 2 * keys / events} {
 		s := newShard(t)
 		s.entry(hourMS, raise(level))

@@ -136,7 +136,7 @@ func (s *scope) startTTL(ttl startedTTL) error {
 		_, err := s.m.renew(s.batch, s.ns, ttl.lease)
 		return err
 	default: // the deadline may be earlier, so the lease needs a new position in the expiry queue
-		l.Keys, l.Held = held.Keys, held.Held
+		l.Keys, l.Held, l.Bytes = held.Keys, held.Held, held.Bytes
 		s.m.leases.remove(name)
 	}
 	s.m.meter.Write(leaseKeyBytes)

@@ -20,16 +20,20 @@ func (s *scope) checkAttach(name leaseName) error {
 	if held.attached() >= LeaseKeysMax {
 		return &mvcc.TooLargeError{Limit: "lease_keys_max", Value: held.attached() + 1, Max: LeaseKeysMax}
 	}
+	if held.Bytes >= leaseBytesMax {
+		return &mvcc.TooLargeError{Limit: "lease_bytes_max", Value: held.Bytes + 1, Max: leaseBytesMax}
+	}
 	return s.checkWritable(name, held)
 }
 
 // MoveLease implements mvcc.Hooks. It moves a key from one lease to another. An ID of 0 means no lease.
 func (s *scope) MoveLease(key []byte, from, to int64) error {
 	if from != 0 {
-		if err := s.batch.DeleteRow(TableLeaseKeys, s.id, appendAttachedKey(nil, from, key)); err != nil {
+		held := s.m.leases.find(leaseName{s.id, from})
+		if err := s.detach(TableLeaseKeys, appendAttachedKey(nil, from, key), held); err != nil {
 			return fmt.Errorf("detach a key from a lease: %w", err)
 		}
-		if err := s.countKey(from, -1); err != nil {
+		if err := s.countKey(held, -1); err != nil {
 			return err
 		}
 	}
@@ -38,23 +42,23 @@ func (s *scope) MoveLease(key []byte, from, to int64) error {
 		if name := (leaseName{s.id, to}); !s.writable.has(key) || s.m.leases.within[name] != s.writable.digest {
 			s.m.leases.setWithin(name, keysDigest{})
 		}
-		if err := s.batch.SetRow(TableLeaseKeys, s.id, appendAttachedKey(nil, to, key), nil); err != nil {
+		held := s.m.leases.find(leaseName{s.id, to})
+		if err := s.attach(TableLeaseKeys, appendAttachedKey(nil, to, key), held, len(key)); err != nil {
 			return fmt.Errorf("attach a key to a lease: %w", err)
 		}
-		return s.countKey(to, 1)
+		return s.countKey(held, 1)
 	}
 	return nil
 }
 
 // countKey updates a lease's key count. It does nothing for a lease that is not in the in-memory lease table. That is the case
 // for a lease that is being ended, and for a lease that the current command is about to create for a key with a TTL.
-func (s *scope) countKey(id int64, change int) error {
-	held := s.m.leases.find(leaseName{s.id, id})
+func (s *scope) countKey(held *heldLease, change int) error {
 	if held == nil {
 		return nil
 	}
 	held.Keys += uint64(change) // a negative change wraps around in the conversion, so adding it subtracts
-	return storeLease(s.batch, s.ns, id, held.Lease)
+	return storeLease(s.batch, s.ns, held.name.id, held.Lease)
 }
 
 // attachment lists the keys and procedure objects that are attached to a lease.
@@ -92,7 +96,7 @@ func attachedTo(b Batch, name leaseName, l Lease) (a attachment, err error) {
 // endLease removes a lease. It deletes the attached keys and procedure objects in one transaction.
 func (s *scope) endLease(id int64, a attachment) (deleted int, err error) {
 	name := leaseName{s.id, id}
-	s.m.meter.Limited = false // a lease must always be able to end, and LeaseKeysMax bounds the work
+	s.m.meter.Limited = false // a lease must always be able to end, and its own limits bound the work
 	s.m.meter.Write(leaseKeyBytes)
 	// Remove the lease from memory first. Otherwise, deleting each key would update the lease's key count and rewrite its row.
 	s.m.leases.remove(name)

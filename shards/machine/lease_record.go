@@ -12,10 +12,10 @@ import (
 //
 //	TableLeases     shard      namespace id (8 B) | lease id (8 B)
 //	                           -> format (1 B) | TTL | deadline | keys   (uvarints)
-//	                              followed by held, if that is not 0
+//	                              followed by held and bytes, without trailing zeros
 //	                              The deadline uses the namespace's clock (M2).
-//	TableLeaseKeys  namespace  lease id (8 B) | key -> nothing
-//	TableLeaseHeld  namespace  lease id (8 B) | procedure id (1 B) | name -> nothing
+//	TableLeaseKeys  namespace  lease id (8 B) | key -> nothing, or its size (see lease_size.go)
+//	TableLeaseHeld  namespace  lease id (8 B) | procedure id (1 B) | name -> the same
 //
 // IDs are positive and big endian, so the rows are sorted by ID.
 const leaseFormat = 1
@@ -31,6 +31,8 @@ type Lease struct {
 	Keys uint64
 	// Held is the number of procedure objects, such as lock claims, that are attached to the lease.
 	Held uint64
+	// Bytes is the total size of the large attachments.
+	Bytes uint64
 }
 
 func (l Lease) attached() uint64 { return l.Keys + l.Held }
@@ -69,8 +71,11 @@ func appendLease(dst []byte, l Lease) []byte {
 	dst = binary.AppendUvarint(dst, l.TTLSeconds)
 	dst = binary.AppendUvarint(dst, l.DeadlineMS)
 	dst = binary.AppendUvarint(dst, l.Keys)
-	if l.Held > 0 { // omit a zero count, because older versions can decode only three fields
+	if l.Held > 0 || l.Bytes > 0 { // omit a zero count, because older versions can decode only three fields
 		dst = binary.AppendUvarint(dst, l.Held)
+	}
+	if l.Bytes > 0 {
+		dst = binary.AppendUvarint(dst, l.Bytes)
 	}
 	return dst
 }
@@ -81,7 +86,7 @@ func DecodeLease(row []byte) (Lease, error) {
 		return Lease{}, errBadLease
 	}
 	row = row[1:]
-	var fields [4]uint64
+	var fields [5]uint64
 	count := 0
 	for ; len(row) > 0; count++ {
 		value, n := binary.Uvarint(row)
@@ -90,10 +95,10 @@ func DecodeLease(row []byte) (Lease, error) {
 		}
 		fields[count], row = value, row[n:]
 	}
-	if count < 3 || count == 4 && fields[3] == 0 {
+	if count < 3 || count > 3 && fields[count-1] == 0 {
 		return Lease{}, errBadLease
 	}
-	return Lease{TTLSeconds: fields[0], DeadlineMS: fields[1], Keys: fields[2], Held: fields[3]}, nil
+	return Lease{TTLSeconds: fields[0], DeadlineMS: fields[1], Keys: fields[2], Held: fields[3], Bytes: fields[4]}, nil
 }
 
 // LeaseKeysRange returns the key range of a lease's rows in TableLeaseKeys.

@@ -65,6 +65,7 @@ type hanging struct {
 	lease int64
 	held  heldName
 	gone  bool
+	size  int // see leaseBytesMax
 }
 
 func (s *scope) begin() *tx {
@@ -137,9 +138,9 @@ func (s *scope) hang(h hanging) (err error) {
 	key := append(appendAttachedKey(s.m.memory.buffer(8+1+len(h.held.name)), h.lease, []byte{h.held.procedure}), h.held.name...)
 	held := s.m.leases.find(leaseName{s.id, h.lease})
 	if h.gone {
-		err = s.batch.DeleteRow(TableLeaseHeld, s.id, key)
+		err = s.detach(TableLeaseHeld, key, held)
 	} else {
-		err = s.batch.SetRow(TableLeaseHeld, s.id, key, nil)
+		err = s.attach(TableLeaseHeld, key, held, h.size)
 	}
 	if err != nil {
 		return fmt.Errorf("store a lease attachment: %w", err)

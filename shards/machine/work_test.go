@@ -153,3 +153,21 @@ func TestTimersFireInTurns(t *testing.T) {
 		})
 	}
 }
+
+func TestLeaseLimitsTheSizeOfItsAttachments(t *testing.T) {
+	t.Parallel()
+	s := newShard(t)
+	key := func(i int) string { return fmt.Sprintf("%4096d", i) }
+	s.entry(0, raise(work.Level-1), grant(1, 1, time.Hour), putOn(1, 1, key(0)), raise(work.Level))
+	for i := range 2048 {
+		require.NoError(t, s.entry(0, putOn(1, 1, key(1+i)))[0].Err)
+	}
+	s.load()
+	require.NoError(t, s.entry(0, putOn(1, 0, key(0)))[0].Err)
+	require.ErrorContains(t, s.entry(0, putOn(1, 1, "k"))[0].Err, "lease_bytes_max", "the key from before the upgrade was never counted")
+	require.NoError(t, s.entry(0, putOn(1, 0, key(1)))[0].Err)
+	require.NoError(t, s.entry(0, callOf(t, 1, &flotillav1.CampaignRequest{Name: "e", Lease: 1}))[0].Err)
+	require.ErrorContains(t, s.entry(0, putOn(1, 1, "k"))[0].Err, "lease_bytes_max")
+	require.NoError(t, s.entry(0, revoke(1, 1))[0].Err)
+	require.EqualValues(t, 2, s.state(1).Keys)
+}

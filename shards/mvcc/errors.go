@@ -178,7 +178,9 @@ func (e *TooLargeError) Told() refusal.Error {
 	switch e.Limit {
 	case limitWork:
 		told.Advice = "split the request into several, each with fewer operations, fewer messages or narrower key ranges"
-	case limitWrittenBytes:
+	case "lease_bytes_max":
+		told.Advice = "use another lease for further keys, locks and instances"
+	case limitWrittenBytes, limitRewrittenBytes:
 		told.Advice = "split the request into several that each write fewer keys or messages; a value that is kept counts as written"
 	}
 	return told

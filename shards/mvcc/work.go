@@ -4,8 +4,9 @@ import "github.com/flotillakv/flotilla/internal/work"
 
 // These are the names of the limits on a request's work.
 const (
-	limitWork         = "request_work_max"
-	limitWrittenBytes = "request_written_bytes_max"
+	limitWork           = "request_work_max"
+	limitWrittenBytes   = "request_written_bytes_max"
+	limitRewrittenBytes = "request_rewritten_bytes_max"
 )
 
 // MeterHooks is an optional interface for Hooks. It makes writes count their work.
@@ -19,6 +20,8 @@ func CheckWork(m *work.Meter) error {
 	switch {
 	case !m.Limited:
 		return nil
+	case m.RewrittenBytes > work.RequestRewrittenBytesMax:
+		return &TooLargeError{Limit: limitRewrittenBytes, Value: uint64(m.RewrittenBytes), Max: work.RequestRewrittenBytesMax}
 	case m.WrittenBytes > work.RequestWrittenBytesMax:
 		return &TooLargeError{Limit: limitWrittenBytes, Value: uint64(m.WrittenBytes), Max: work.RequestWrittenBytesMax}
 	case m.Units() > work.RequestUnitsMax:

@@ -107,15 +107,24 @@ func TestTombstonesCountOnlyAtOldRevisions(t *testing.T) {
 	require.InDelta(t, work.RequestUnitsMax, cost.Units(), 2, "the scan stops at the limit")
 }
 
+func TestWrittenBytesAreLimited(t *testing.T) {
+	t.Parallel()
+	m := work.Meter{Limited: true}
+	m.Write(work.RequestWrittenBytesMax)
+	require.NoError(t, mvcc.CheckWork(&m))
+	m.Write(1)
+	require.ErrorContains(t, mvcc.CheckWork(&m), "request_written_bytes_max")
+}
+
 func TestKeptValuesCountAsWritten(t *testing.T) {
 	t.Parallel()
-	const keys = 17
+	const keys = 9
 	s := numberedSpace(t, keys, mvcc.HardLimits.ValueBytesMax)
 	var puts []proto.Message
 	for i := range keys {
 		puts = append(puts, &flotillav1.PutRequest{Key: numbered(i), IgnoreValue: true})
 	}
-	s.refuses(t, "request_written_bytes_max", func() error {
+	s.refuses(t, "request_rewritten_bytes_max", func() error {
 		_, err := s.cost(0, puts...)
 		return err
 	})

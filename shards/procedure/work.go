@@ -41,3 +41,13 @@ func Rewrote(tx Tx, bytes int) {
 		metered.Meter().RewrittenBytes += bytes
 	}
 }
+
+// HangLarge is like Tx.Hang, for an object whose removal reads and writes a number of bytes that the caller controls. The size
+// counts toward the lease's limit.
+func HangLarge(tx Tx, lease int64, name []byte, size int) error {
+	err := tx.Hang(lease, name)
+	if sized, ok := tx.(interface{ SetHungSize(size int) }); ok && err == nil {
+		sized.SetHungSize(size)
+	}
+	return err
+}

@@ -114,7 +114,8 @@ func (b *Batch) Commit() error {
 		return err
 	}
 	b.cacheVersions()
-	bytes, err := s.recents.commit(b.overlay.entries, b.dropped, b.memTableBytes(), func() error {
+	size := b.memTableBytes()
+	bytes, err := s.recents.commit(b.overlay.entries, b.dropped, size, func() error {
 		return b.shard.spans.commit(b, func() error { return b.writes.Commit(pebble.NoSync) })
 	})
 	if err != nil {
@@ -125,9 +126,9 @@ func (b *Batch) Commit() error {
 	b.shard.requestSurveys(b.surveys...)
 	s.garbage.note(b.shard.number, b.garbage, time.Now())
 	s.flusher.commits.Add(1)
-	if uint64(bytes) >= s.cfg.MemTableBytes/4*3 {
-		// The memtable is three quarters full, so start a flush now, before Pebble starts one by itself. The filter of recently
-		// written keys (see recents) is cleared only by the flushes that the store starts.
+	if uint64(bytes) >= s.cfg.MemTableBytes/4*3 || uint64(bytes)+uint64(size) >= s.cfg.MemTableBytes {
+		// The memtable is three quarters full, or has no space for another such batch. Start a flush now, before Pebble starts one
+		// by itself. The filter of recently written keys (see recents) is cleared only by the flushes that the store starts.
 		return s.flusher.begin()
 	}
 	return nil

@@ -70,7 +70,22 @@ func (p *pace) flushPauseTime() time.Duration {
 	return flushPause
 }
 
+// Congested reports whether two writes of the given size would fill half of a memtable before the previous one is flushed.
+// Writers that can wait should then do so, because Pebble blocks all writers once its memtables are full. It also ends the pauses
+// of that flush.
+func (s *Store) Congested(bytes int) bool {
+	current := s.recents.current()
+	if len(*s.recents.generations.Load()) == 1 || uint64(current.bytes.Load())+2*uint64(bytes) < s.cfg.MemTableBytes/2 {
+		return false
+	}
+	current.awaited.Store(true)
+	return true
+}
+
 func (s *Store) memTableFilled() float64 {
+	if s.recents.current().awaited.Load() {
+		return 1
+	}
 	return float64(s.recents.current().bytes.Load()) / float64(s.cfg.MemTableBytes)
 }
 

@@ -90,6 +90,8 @@ type recentKeys struct {
 	began time.Time       // when the previous generation was sealed
 	// drops is set once the filter also contains the prefix of a dropped namespace.
 	drops atomic.Bool
+	// awaited is set if a writer is waiting for the flush of the previous generation. See Store.Congested.
+	awaited atomic.Bool
 }
 
 func newRecentKeys(bytes int) *recentKeys {

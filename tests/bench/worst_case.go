@@ -198,7 +198,7 @@ func await(ctx context.Context, holds func() (bool, error)) error {
 		if ok, err := holds(); ok || err != nil {
 			return err
 		}
-		if err := wait(ctx, 50*time.Millisecond); err != nil {
+		if err := wait(ctx, 250*time.Millisecond); err != nil {
 			return err
 		}
 	}

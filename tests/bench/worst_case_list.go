@@ -23,8 +23,8 @@ const (
 
 func worstCases() map[string]worstCase {
 	return map[string]worstCase{
-		"due":          dueMessages(standardMessagesMax, 200),
-		"due-large":    dueMessages(8000, 250_000),
+		"due":          dueMessages(standardMessagesMax, 200, 35*time.Second),
+		"due-large":    dueMessages(8000, 250_000, time.Minute),
 		"consumer":     deadConsumer,
 		"schedules":    dueSchedules,
 		"ttls":         expiringKeys,
@@ -74,10 +74,21 @@ func (w *worstCaseRun) whenDue(ctx context.Context, name string, count int, due 
 	return w.step(ctx, name, func() error { return w.awaitReady(ctx, count, due) })
 }
 
-func dueMessages(count, size int) worstCase {
+func dueMessages(count, size int, preparation time.Duration) worstCase {
 	return func(ctx context.Context, w *worstCaseRun) error {
-		due := time.Now().Add(time.Duration(w.opts.nodes) * 50 * time.Second)
-		err := w.fill(ctx, count, size, func(int) flotilla.Op { return flotilla.OpSend("q", randomBytes(size), &flotilla.SendOptions{At: due}) })
+		due := time.Now().Add(time.Duration(w.opts.nodes) * preparation)
+		per := min(1000, 1<<20/size)
+		w.progress.begin("prepare", count, "messages")
+		err := inParallel(ctx, 4, count/per, func(ctx context.Context, _ int) error {
+			messages := make([]flotilla.NewMessage, per)
+			for i := range messages {
+				messages[i] = flotilla.NewMessage{Body: randomBytes(size), SendOptions: flotilla.SendOptions{At: due}}
+			}
+			defer w.progress.add(per)
+			_, err := w.busy.Queue("q").SendAll(ctx, messages...)
+			return err
+		})
+		w.progress.end()
 		if err == nil {
 			err = w.whenDue(ctx, fmt.Sprintf("release %d messages of %d B", count, size), count, due)
 		}
@@ -191,7 +202,7 @@ func largePrefix(ranges, size int) worstCase {
 }
 
 func rewrittenValues(ctx context.Context, w *worstCaseRun) error {
-	const count = 63
+	const count = 32
 	if err := w.fillKeys(ctx, count, 1<<20, nil); err != nil {
 		return err
 	}

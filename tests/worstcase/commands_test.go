@@ -30,7 +30,7 @@ func commandCases() []worstCase {
 				s.measure()
 				s.do(&internalv1.SetMark{Mark: &internalv1.Mark{Number: 1}}, &internalv1.RaiseLevel{Level: s.level}, &internalv1.RowSlice{BytesMax: 1 << 20}, &internalv1.ReleaseNamespace{})
 				s.repeat(&internalv1.CompactAged{BeforeMs: s.timeMS, NamespacesMax: 1024})
-				s.repeat(&internalv1.PurgeSlice{EventsMax: 1024})
+				s.repeat(&internalv1.PurgeSlice{EventsMax: 512})
 			},
 		},
 		{

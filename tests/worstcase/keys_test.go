@@ -24,8 +24,8 @@ func keyCases() []worstCase {
 			},
 		},
 		{
-			name: "puts that keep large values", n: 7, full: 128, failsBefore: true,
-			bounds: bounds{"Txn": 2*work.RequestWrittenBytesMax/work.UnitBytes + largeSlice},
+			name: "puts that keep large values", n: 4, full: 128, failsBefore: true,
+			bounds: bounds{"Txn": 2*work.RequestRewrittenBytesMax/work.UnitBytes + largeSlice},
 			run: func(s *shard, n int) {
 				s.fill(n, 1<<20, 0)
 				s.measure()
@@ -39,7 +39,7 @@ func keyCases() []worstCase {
 				s.fill(n, 200, 0)
 				s.measure()
 				s.do(&flotillav1.CompactRequest{Revision: s.deleteAll()})
-				s.repeat(&internalv1.PurgeSlice{EventsMax: 1024})
+				s.repeat(&internalv1.PurgeSlice{EventsMax: 512})
 			},
 		},
 		{

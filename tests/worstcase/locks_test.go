@@ -66,7 +66,7 @@ func lockCases() []worstCase {
 			},
 		},
 		{
-			name: "lease with the largest leaderships", n: 30, full: 10_000,
+			name: "lease with the largest leaderships", n: 30, full: 1024,
 			bounds: bounds{"RevokeLease": few * machine.LeaseKeysMax, "lock lease": few},
 			run: func(s *shard, n int) {
 				for _, lease := range []int64{s.lease(), s.lease()} {

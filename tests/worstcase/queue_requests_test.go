@@ -95,7 +95,7 @@ func queueRequestCases() []worstCase {
 			},
 		},
 		{
-			name: "nacking large messages", n: 1, full: 63,
+			name: "nacking large messages", n: 1, full: 31,
 			bounds: bounds{"NackMessages": request},
 			run: func(s *shard, n int) {
 				s.send(n, plain(large))

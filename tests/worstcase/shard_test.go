@@ -85,7 +85,7 @@ func (s *shard) attempt(req proto.Message) (accepted bool) {
 	if _, err := s.try(req); err != nil {
 		var tooLarge *mvcc.TooLargeError
 		require.ErrorAs(s.tb, err, &tooLarge)
-		require.Contains(s.tb, []string{"request_work_max", "request_written_bytes_max", "txn_keys_max"}, tooLarge.Limit)
+		require.Contains(s.tb, []string{"request_work_max", "request_written_bytes_max", "request_rewritten_bytes_max", "txn_keys_max"}, tooLarge.Limit)
 		return false
 	}
 	return true

@@ -47,6 +47,9 @@ type Balance struct {
 	weight int
 	// estimate is the average effort of the balance's commands in its latest entry.
 	estimate int
+	// rewritten is the number of stored bytes that its latest command wrote again, at the time rewrittenAt.
+	rewritten   int
+	rewrittenAt time.Duration
 	// effort holds the totals of the current and the previous window.
 	effort [2]int
 	usedAt time.Duration
@@ -64,9 +67,18 @@ func (b *Balance) Pause(now time.Duration) time.Duration { return max(b.pausedUn
 
 // Rewrote counts the stored bytes that a command wrote again, given the tenant's bytes per second. A rate of 0 is unlimited.
 func (b *Balance) Rewrote(bytes int, rate uint64, now time.Duration) {
-	if bytes > 0 && rate > 0 {
+	if b.rewritten, b.rewrittenAt = bytes, now; bytes > 0 && rate > 0 {
 		b.rewrittenUntil = max(b.rewrittenUntil, now) + time.Duration(float64(bytes)/float64(rate)*float64(time.Second))
 	}
+}
+
+// ExpectedRewrite returns the bytes that the next command is expected to rewrite. It returns 0 once the balance has waited for
+// PauseMax, so that a store that is always busy does not stop the tenant altogether.
+func (b *Balance) ExpectedRewrite(now time.Duration) int {
+	if now-b.rewrittenAt >= PauseMax {
+		return 0
+	}
+	return b.rewritten
 }
 
 // MayRewrite reports whether the balance's commands may rewrite more values. A gateway learns their size only from the response,
@@ -138,7 +150,7 @@ func (u *Usage) Add(effort int) {
 
 // expensive reports whether other tenants would notice the work. Cheaper commands are interleaved well by the fair queue.
 func (u *Usage) expensive() bool {
-	return u.largest >= work.SliceUnits || u.effort >= work.BackgroundUnits
+	return u.largest >= work.SliceUnits || u.effort >= EntryEffort/2
 }
 
 // Charge records the commands of a balance that have just been applied. unitTime is the time that a unit of effort took, and
