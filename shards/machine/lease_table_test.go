@@ -49,7 +49,7 @@ func TestDamagedLeaseRowsAreDetected(t *testing.T) {
 	decoded, err = DecodeLease(holding)
 	require.NoError(t, err)
 	require.EqualValues(t, 2, decoded.Held)
-	for _, bad := range [][]byte{nil, {2, 1, 1, 1}, good[:len(good)-1], append(good, 0), append(holding, 1)} {
+	for _, bad := range [][]byte{nil, {2, 1, 1, 1}, good[:len(good)-1], append(good, 0), append(holding, 1, 1)} {
 		_, err := DecodeLease(bad)
 		require.ErrorIs(t, err, errBadLease)
 	}

@@ -161,7 +161,9 @@ func TestSchedulesTakeTurns(t *testing.T) {
 	require.EqualValues(t, many-198, ready(1))
 	require.False(t, wake(midnight+600), "the next schedule is not due yet")
 	require.EqualValues(t, many-198+11, ready(1), "one schedule runs every 10 ms")
-	wake(midnight + 20_000)
+	for more := true; more; {
+		more = wake(midnight + 20_000)
+	}
 	require.EqualValues(t, many, ready(1), "no run is lost")
 }
 

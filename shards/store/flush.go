@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2"
 )
 
 // Flush makes every batch durable that was committed before the call (S2). Concurrent callers share flushes, but a caller only
@@ -43,6 +45,20 @@ func (s *Store) FlushOlderThan(age time.Duration) error {
 }
 
 func (s *Store) flush() error { return s.flusher.flush(nil, nil) }
+
+// awaitFreeMemTable waits while Pebble has no space for another memtable, which one large batch can cause. Starting a flush would
+// then block all commits until an earlier flush has finished, although the current memtable could still take them.
+func (s *Store) awaitFreeMemTable(db *pebble.DB) {
+	const interval = 10 * time.Millisecond
+	for db.Metrics().MemTable.Size >= memTablesMax*s.cfg.MemTableBytes {
+		s.recents.current().awaited.Store(true)
+		select {
+		case <-time.After(interval):
+		case <-s.flusher.quit:
+			return
+		}
+	}
+}
 
 // flusher lets concurrent callers share flushes.
 type flusher struct {

@@ -161,6 +161,7 @@ func (s *Store) open() error {
 	db := s.db
 	s.flusher.start = func() (<-chan struct{}, error) {
 		s.recents.seal()
+		s.awaitFreeMemTable(db)
 		return db.AsyncFlush()
 	}
 	s.flusher.succeeded = s.recents.dropSealed
