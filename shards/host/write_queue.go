@@ -210,7 +210,10 @@ func (q *writeQueue) charge(calls []queuedCall, results []machine.Result, effort
 			}
 			usage.Add(effort.Commands[i])
 			balance.Rewrote(results[i].RewrittenBytes, calls[i].RewriteRate, now)
-			q.overtaken = q.overtaken || waiting && results[i].Err == nil && !balance.Renewals && balance != q.ledger.Platform()
+			// Renewals, expiry and the rejections of a quarantine do not wait for the next round, and overtake nothing.
+			if waiting && !balance.Renewals && balance != q.ledger.Platform() && !machine.IsQuarantined(results[i].Err) {
+				q.overtaken = true
+			}
 		}
 		if usage != (share.Usage{}) {
 			q.usage[balance] = usage
@@ -236,6 +239,7 @@ func (q *writeQueue) startRound() (dropped []queuedCall) {
 			continue
 		}
 		c.Requeue()
+		c.balance.Deferred()
 		q.calls.PushFront(c.balance, c.Weight, c, c.Cost())
 	}
 	q.round, q.roundEnded, q.deferred, q.overtaken = q.round+1, false, nil, false

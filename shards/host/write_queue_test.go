@@ -2,6 +2,7 @@ package host
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -15,6 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/fair"
 	"github.com/flotillakv/flotilla/shards/host/internal/share"
 	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/replica"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -151,7 +153,7 @@ func TestTimersCountTowardTheShare(t *testing.T) {
 func TestOvertakenCallIsNotProposedAgain(t *testing.T) {
 	t.Parallel()
 	deferred, effort := []machine.Result{{Err: machine.ErrDeferred}}, replica.Effort{Commands: []int{1}}
-	for name, later := range map[string][]machine.Result{"applied": {{}}, "unknown outcome": nil} {
+	for name, later := range map[string][]machine.Result{"applied": {{}}, "rejected": {{Err: mvcc.ErrKeyExists}}, "unknown outcome": nil} {
 		q := newWriteQueue(2, fair.Config{}, func() bool { return false }, nil)
 		var err error
 		require.NoError(t, q.push(&shards.Call{Tenant: "a", Done: func(r machine.Result) { err = r.Err }}))
@@ -188,4 +190,26 @@ func TestRewritesWaitForACongestedStore(t *testing.T) {
 			require.Equal(t, want, time.Since(began))
 		})
 	}
+}
+
+func TestCheapCallsAreNotDeferredAgainAndAgain(t *testing.T) {
+	t.Parallel()
+	const count = 10_000
+	q := newWriteQueue(2, fair.Config{}, func() bool { return false }, nil)
+	for i := range count {
+		require.NoError(t, q.push(&shards.Call{Tenant: "a", FreesSpace: i%100 == 99})) // the flag marks the expensive calls
+	}
+	proposed := 0
+	for q.len() > 0 {
+		calls, _ := q.take(nil, 512)
+		proposed += len(calls)
+		results, effort := make([]machine.Result, len(calls)), replica.Effort{Commands: slices.Repeat([]int{3}, len(calls))}
+		if i := slices.IndexFunc(calls, func(c queuedCall) bool { return c.FreesSpace }); i >= 0 {
+			for effort.Commands[i] = 40_000; i+1 < len(calls); i++ {
+				results[i+1].Err = machine.ErrDeferred
+			}
+		}
+		q.finish(calls, results, effort)
+	}
+	require.Less(t, proposed, count*3/2)
 }

@@ -78,7 +78,7 @@ func (g *group) expect(token uint64, progress *internalv1.WorkGroupProgress) {
 // it fires. A report therefore writes only one row.
 func report(tx procedure.Tx, req *flotillav1.ReportProgressRequest) (*flotillav1.ReportProgressResponse, error) {
 	answer := &flotillav1.ReportProgressResponse{}
-	if _, next := withToken(readState(tx, req.GetName()), req.GetToken()); next {
+	if _, next := withToken(readState(tx, req.GetName()), req.GetToken()); next && !expired(tx, req.GetName(), req.GetToken()) {
 		return answer, nil // a waiting successor has no progress deadline yet
 	}
 	g, w, err := openWorker(tx, req.GetName(), req.GetToken())

@@ -1,8 +1,10 @@
 package determinism
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"os"
+	"reflect"
 	"testing"
 	"time"
 
@@ -208,6 +210,19 @@ func (g *generator) expiry() *internalv1.ExpireLeases {
 
 // commit adds an entry to the log, and returns its results with the responses of calls decoded.
 func (g *generator) commit(commands ...command) []machine.Result {
+	// The generator must also compile in the last release, which has no rounds.
+	if round := reflect.ValueOf(&g.header).Elem().FieldByName("Round"); round.IsValid() && g.node.replica.Level() > releasedLevel {
+		round.SetUint(g.header.Sequence + 1)
+	}
+	results := g.commitInRound(commands...)
+	if last := len(results) - 1; last >= 0 && fmt.Sprintf("%T", results[last].Err) == "machine.deferredError" {
+		g.commitInRound(commands[last]) // an entry that was already in flight
+	}
+	return results
+}
+
+// commitInRound is like commit, but stays in the round of the previous entry.
+func (g *generator) commitInRound(commands ...command) []machine.Result {
 	g.header.Sequence++
 	e := entry{Index: g.header.Sequence}
 	e.Quarantine, g.quarantineNext = g.quarantineNext, 0

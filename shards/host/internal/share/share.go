@@ -47,6 +47,8 @@ type Balance struct {
 	weight int
 	// estimate is the average effort of the balance's commands in its latest entry.
 	estimate int
+	// estimateMin keeps the estimate high for a few entries after a deferral. See Deferred.
+	estimateMin int
 	// rewritten is the number of stored bytes that its latest command wrote again, at the time rewrittenAt.
 	rewritten   int
 	rewrittenAt time.Duration
@@ -60,7 +62,11 @@ type Balance struct {
 }
 
 // Estimate returns the expected effort of the balance's next command. It is at least 1.
-func (b *Balance) Estimate() int { return max(b.estimate, 1) }
+func (b *Balance) Estimate() int { return max(b.estimate, b.estimateMin, 1) }
+
+// Deferred records that commands did not fit, after their entry was charged. The estimate then falls only gradually. Otherwise, a
+// tenant that mixes expensive and cheap commands would have its whole queue logged again behind each expensive command.
+func (b *Balance) Deferred() { b.estimateMin = min(b.Estimate(), work.SliceUnits) }
 
 // Pause returns how much longer the balance's calls must wait, or 0.
 func (b *Balance) Pause(now time.Duration) time.Duration { return max(b.pausedUntil-now, 0) }
@@ -159,7 +165,7 @@ func (l *Ledger) Charge(b *Balance, u Usage, unitTime, now time.Duration, shared
 	if b == l.platform { // its commands limit and pace themselves
 		return
 	}
-	b.estimate = u.effort / u.commands
+	b.estimate, b.estimateMin = u.effort/u.commands, b.estimateMin*7/8
 	b.effort[0] += u.effort
 	if !shared || !u.expensive() {
 		return
