@@ -95,7 +95,7 @@ func DecodeLease(row []byte) (Lease, error) {
 		}
 		fields[count], row = value, row[n:]
 	}
-	if count < 3 || count > 3 && fields[count-1] == 0 {
+	if count < 3 || count == 4 && fields[3] == 0 || count == 5 && fields[4] == 0 {
 		return Lease{}, errBadLease
 	}
 	return Lease{TTLSeconds: fields[0], DeadlineMS: fields[1], Keys: fields[2], Held: fields[3], Bytes: fields[4]}, nil

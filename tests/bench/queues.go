@@ -45,10 +45,15 @@ type queuesResult struct {
 func (b *bench) measureQueues(ctx context.Context) error {
 	var peers []queuePeer
 	var results []*queuesResult
-	for _, kind := range []struct {
+	type kind struct {
 		name    string
 		connect func(context.Context, *bench) (queuePeer, error)
-	}{{"flotilla", newFlotillaQueue}, {"limited", newLimitedQueue}, {"nats", newNATSQueue}, {"redis", newRedisQueue}} {
+	}
+	kinds := []kind{{"flotilla", newFlotillaQueue}, {"limited", newLimitedQueue}, {"nats", newNATSQueue}, {"redis", newRedisQueue}}
+	if b.opts.beforePath != "" {
+		kinds = []kind{kinds[0], {"before", newBeforeQueue}}
+	}
+	for _, kind := range kinds {
 		peer, err := kind.connect(ctx, b)
 		if errors.Is(err, errNoServer) {
 			b.progress.say("%s is left out: %v", kind.name, err)
@@ -175,7 +180,7 @@ const queueLimit = 1000
 
 // newLimitedQueue makes a queue of Flotilla's that has a limit of messages under way.
 func newLimitedQueue(ctx context.Context, b *bench) (queuePeer, error) {
-	q, err := startFlotillaQueue(ctx, b, "limited")
+	q, err := startFlotillaQueue(ctx, b, "limited", b.opts.flotillaPath)
 	if err != nil {
 		return nil, err
 	}
@@ -183,11 +188,15 @@ func newLimitedQueue(ctx context.Context, b *bench) (queuePeer, error) {
 }
 
 func newFlotillaQueue(ctx context.Context, b *bench) (queuePeer, error) {
-	return startFlotillaQueue(ctx, b, "queues")
+	return startFlotillaQueue(ctx, b, "queues", b.opts.flotillaPath)
 }
 
-func startFlotillaQueue(ctx context.Context, b *bench, name string) (*flotillaQueue, error) {
-	s, err := b.makeSide(name, b.opts.flotillaPath, newFlotillaSide)
+func newBeforeQueue(ctx context.Context, b *bench) (queuePeer, error) {
+	return startFlotillaQueue(ctx, b, "queues-before", b.opts.beforePath)
+}
+
+func startFlotillaQueue(ctx context.Context, b *bench, name, path string) (*flotillaQueue, error) {
+	s, err := b.makeSide(name, path, newFlotillaSide)
 	if err != nil {
 		return nil, err
 	}

@@ -129,11 +129,11 @@ func (g *generator) traffic(entries int) {
 }
 
 func (g *generator) tick() {
-	g.advance(pick[time.Duration](g, 0, 1, 20, 100, 600) * time.Millisecond)
+	g.advance(time.Duration(pick(g, 0, 1, 20, 100, 600)) * time.Millisecond)
 	switch {
 	case g.steady:
 	case g.oneIn(40):
-		g.advance(pick[time.Duration](g, 5, 5, 30, 70, 400, 8000) * time.Second)
+		g.advance(time.Duration(pick(g, 5, 5, 30, 70, 400, 8000)) * time.Second)
 	case g.oneIn(100): // a new leader, whose wall clock may be wrong
 		g.header.Proposer = g.Uint64()
 		g.header.TimeMS += uint64(pick(g, -200_000, -5000, 0, 200_000))
