@@ -73,6 +73,7 @@ func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message
 			result, err = mvcc.PurgeWithin(b.Namespace(id), &ns.state, budget, units)
 		} else {
 			result, err = mvcc.Purge(b.Namespace(id), &ns.state, budget)
+			result.Cost.Rows = 3*result.Events + result.Versions // an estimate, which only schedules work at these levels
 		}
 		if err != nil {
 			return nil, fmt.Errorf("purge: %w", err)

@@ -18,7 +18,7 @@ type PurgeResult struct {
 	Events int
 	// Done is set if nothing is left to reclaim until the next compaction.
 	Done bool
-	// Cost is the counted work.
+	// Cost is the counted work. Only PurgeWithin sets it, because existing callers of Purge compare whole results.
 	Cost work.Cost
 }
 
@@ -50,7 +50,9 @@ const (
 // are kept, and Purge visits them all in one call, which may exceed eventsMax. PurgeWithin has no such exception.
 func Purge(w Writer, st *State, eventsMax int) (PurgeResult, error) {
 	p := purger{w: w, compact: st.CompactRevision, unitsMax: math.MaxInt}
-	return p.run(st, EventPosition{Revision: st.PurgedRevision}, eventsMax)
+	result, err := p.run(st, EventPosition{Revision: st.PurgedRevision}, eventsMax)
+	result.Cost = work.Cost{}
+	return result, err
 }
 
 // PurgeWithin is like Purge, but can stop at any event, and stores its position in st.PurgeCursor. Its work exceeds unitsMax only
