@@ -33,7 +33,7 @@ func register(tx procedure.Tx, req *flotillav1.RegisterInstanceRequest) (*flotil
 	if before != nil {
 		s.remove(id, before)
 	}
-	if err := procedure.HangLarge(tx, req.GetLease(), hungName(name, id, instance.GetToken()), proto.Size(req.GetInstance())); err != nil {
+	if err := tx.Hang(req.GetLease(), hungName(name, id, instance.GetToken())); err != nil {
 		return nil, err
 	}
 

@@ -10,7 +10,7 @@ import (
 func registryCases() []worstCase {
 	return []worstCase{
 		{
-			name: "lease with the largest instances", n: 50, full: 2000,
+			name: "lease with the largest instances", n: 50, full: 10_000,
 			bounds: bounds{
 				"RegisterInstance": few, "SetHealth": few, "DeregisterInstance": few, "AwaitInstance": few, "SetService": few,
 				"ListServices": few, "registry lease": few, "registry timer: removal": few, "ResolveService": largeSlice,
