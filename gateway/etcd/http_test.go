@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -233,14 +234,12 @@ func TestJSONWatch(t *testing.T) {
 // TestHealth asks as load balancers, probes and installers do: without a credential.
 func TestHealth(t *testing.T) {
 	t.Parallel()
-	trouble := make(chan error, 1)
+	var noLeader atomic.Bool
 	s := serve(t, etcd.Config{Ready: func() error {
-		select {
-		case err := <-trouble:
-			return err
-		default:
-			return nil
+		if noLeader.Load() {
+			return errors.New("no leader")
 		}
+		return nil
 	}})
 	c := s.web("")
 	for _, test := range []struct {
@@ -258,9 +257,7 @@ func TestHealth(t *testing.T) {
 		{"/readyz/linearizable_read", true, 503, "[-]linearizable_read failed: no leader\n\n"},
 		{"/version", false, 200, `{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}`},
 	} {
-		if test.trouble {
-			trouble <- errors.New("no leader")
-		}
+		noLeader.Store(test.trouble)
 		status, body := c.get(test.path)
 		require.Equal(t, test.status, status, test.path)
 		require.Equal(t, test.body, body, test.path)
