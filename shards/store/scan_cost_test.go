@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"testing"
@@ -185,6 +186,22 @@ func TestScansLoadOnlyNeededValues(t *testing.T) {
 		require.Less(t, k.readInView(names), keys)
 	}
 	k.forget()
+	require.Less(t, k.apply(k.deleteAll), keys)
+	require.Zero(t, k.state.LiveBytes)
+}
+
+func TestRestoredValuesMoveToBlobFiles(t *testing.T) {
+	t.Parallel()
+	const keys, valueBytes = 100, 10 << 10
+	source, k := newKeySpace(t), newKeySpace(t)
+	source.fill(keys, valueBytes)
+	stream := streamOf(t, source.shard)
+	require.NoError(t, k.shard.Restore(bytes.NewReader(stream), nil))
+	require.Equal(t, stream, streamOf(t, k.shard))
+
+	require.Eventually(t, func() bool { return k.shard.store.db.Metrics().BlobFiles.ValueSize >= keys*valueBytes }, waitMax, waitTick)
+	require.Equal(t, stream, streamOf(t, k.shard))
+	k.state = source.state
 	require.Less(t, k.apply(k.deleteAll), keys)
 	require.Zero(t, k.state.LiveBytes)
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/flotillakv/flotilla/shards/machine"
 )
 
 const lowestLevel = 6
@@ -21,6 +23,8 @@ type tableBuilder struct {
 	paths  []string // all tables so far, including the current one
 	table  *sstable.Writer
 	prefix []byte // key prefix of the previous row
+	// markers is the number of deletion markers that markForRewrite has yet to write.
+	markers int
 }
 
 func newTableBuilder(s *Store, dir string) *tableBuilder {
@@ -40,6 +44,11 @@ func (t *tableBuilder) add(key, value []byte) error {
 			return err
 		}
 	}
+	if len(prefix) < len(key) && !bytes.Equal(prefix, t.prefix) {
+		if err := t.markForRewrite(prefix, len(value)); err != nil {
+			return fmt.Errorf("write a table: %w", err)
+		}
+	}
 	t.prefix = append(t.prefix[:0], prefix...)
 	if err := t.table.Set(key, value); err != nil {
 		return fmt.Errorf("write a table: %w", err)
@@ -47,7 +56,21 @@ func (t *tableBuilder) add(key, value []byte) error {
 	return nil
 }
 
+// markForRewrite is called before the newest version of each key. It makes Pebble rewrite the tables that have many large values.
+//
+// Pebble cannot ingest blob files, so restored values are stored next to their keys, where every scan has to load them. It also has
+// no call to rewrite a table on the lowest level. However, it rewrites a table in the background if a tenth of its entries are
+// deletions, and then separates the values. The markers delete keys without a revision, which never exist.
+func (t *tableBuilder) markForRewrite(prefix []byte, valueBytes int) error {
+	if t.markers += valueBytes / machine.LargeVersionBytes; t.markers == 0 {
+		return nil
+	}
+	t.markers--
+	return t.table.Delete(prefix)
+}
+
 func (t *tableBuilder) begin() error {
+	t.markers = 0
 	files := t.store.cfg.FS
 	if len(t.paths) == 0 {
 		if err := files.MkdirAll(t.dir, 0o750); err != nil {
