@@ -70,7 +70,7 @@ func (m *Machine) purgeSlice(b Batch, req *internalv1.PurgeSlice) (proto.Message
 		}
 		var result mvcc.PurgeResult
 		if m.limitsWork() {
-			result, err = mvcc.PurgeWithin(b.Namespace(id), &ns.state, budget, units)
+			result, err = mvcc.PurgeWithin(&headWriter{b.Namespace(id), b, id}, &ns.state, budget, units)
 		} else {
 			result, err = mvcc.Purge(b.Namespace(id), &ns.state, budget)
 			result.Cost.Rows = 3*result.Events + result.Versions // an estimate, which only schedules work at these levels

@@ -35,6 +35,8 @@ type scope struct {
 	// full response. If forgets is true, no response is stored.
 	kept    *internalv1.CallAnswer
 	forgets bool
+	// writer is returned by keySpace, which saves an allocation per command.
+	writer headWriter
 }
 
 // alone returns the scope for work that the machine runs by itself, such as a lease expiry. Such work has no caller, so
@@ -172,11 +174,11 @@ func (m *Machine) owned(b Batch, id tenancy.NamespaceID, epoch uint64) (*namespa
 }
 
 func putKey(s *scope, req *flotillav1.PutRequest) (*flotillav1.PutResponse, error) {
-	return mvcc.Put(s.batch.Namespace(s.id), &s.ns.state, s, req)
+	return mvcc.Put(s.keySpace(), &s.ns.state, s, req)
 }
 
 func deleteKeys(s *scope, req *flotillav1.DeleteRequest) (*flotillav1.DeleteResponse, error) {
-	return mvcc.Delete(s.batch.Namespace(s.id), &s.ns.state, s, req)
+	return mvcc.Delete(s.keySpace(), &s.ns.state, s, req)
 }
 
 func runTxn(s *scope, req *flotillav1.TxnRequest) (*flotillav1.TxnResponse, error) {

@@ -164,7 +164,7 @@ func restingKey(key []byte, clockAhead int64) []byte {
 func ownerOf(table Table, ns tenancy.NamespaceID, key []byte) (owner tenancy.NamespaceID, ok bool) {
 	switch {
 	case ns != shardRows: // timers in a namespace's own rows are paused, and are not exported
-		return ns, table != TableState && table != TableChanges && table != TableTimers
+		return ns, table != TableState && table != TableChanges && table != TableTimers && table != TableHeads
 	case table == TableLeases && len(key) == leaseKeyBytes:
 		return tenancy.NamespaceID(binary.BigEndian.Uint64(key)), true
 	case (table == TableTimers || table == TableAges) && len(key) >= 16:

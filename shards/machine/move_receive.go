@@ -37,7 +37,7 @@ func isMoved(row *internalv1.MovedRow) bool {
 		return len(key) >= restingTimerNameAt
 	case TableLeaseKeys, TableLeaseHeld, TableStoredHours, TableProcedures, TableDeletions:
 		return true
-	case TableState, TableRequests, TablePurges, TableChanges, TableChanged, TableProposers, TableQuarantined, TableOverdue:
+	case TableState, TableRequests, TablePurges, TableChanges, TableChanged, TableProposers, TableQuarantined, TableOverdue, TableHeads:
 	}
 	return false
 }
@@ -63,6 +63,11 @@ func (s *moveStep) takeRow(row *internalv1.MovedRow) error {
 	id, key, revision := s.ns.id, row.GetKey(), mvcc.Revision(row.GetRevision())
 	switch table := Table(row.GetTable()); table {
 	case TableVersions:
+		if s.m.limitsWork() {
+			if err := storeHead(s.b, id, key, revision, row.GetValue()); err != nil {
+				return err
+			}
+		}
 		return s.b.StoreVersion(id, key, revision, row.GetValue())
 	case TableEvents:
 		return s.b.Namespace(id).PutEvent(revision, row.GetSub(), key)

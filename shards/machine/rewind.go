@@ -259,7 +259,7 @@ func (s *scope) endStaleHeld(row []byte) (cost int, err error) {
 // recreateKey deletes a key and writes it again, which gives it a new create revision. It does nothing if the key was already
 // created after the restore.
 func (s *scope) recreateKey(key []byte) (cost int, err error) {
-	keys := s.batch.Namespace(s.id)
+	keys := s.keySpace()
 	found, err := mvcc.Get(keys, &s.ns.state, &flotillav1.GetRequest{Key: key})
 	kv := found.GetKv()
 	if err != nil || kv == nil || kv.GetCreateRevision() > uint64(s.ns.state.RestoredRevision) {

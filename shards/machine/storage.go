@@ -59,6 +59,8 @@ const (
 	TableQuarantined Table = 17
 	// TableOverdue lists the due timers that wait for their namespace's turn. See timer_turns.go.
 	TableOverdue Table = 18
+	// TableHeads holds the metadata of a namespace's large versions. See heads.go.
+	TableHeads Table = 19
 )
 
 // shardRows is the reserved namespace ID under which the shard-wide tables are stored.

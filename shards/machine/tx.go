@@ -69,7 +69,7 @@ type hanging struct {
 }
 
 func (s *scope) begin() *tx {
-	s.tx = &tx{s: s, kv: mvcc.Begin(s.batch.Namespace(s.id), &s.ns.state, s), token: s.ns.token, unitsBefore: s.m.meter.Units()}
+	s.tx = &tx{s: s, kv: mvcc.Begin(s.keySpace(), &s.ns.state, s), token: s.ns.token, unitsBefore: s.m.meter.Units()}
 	return s.tx
 }
 

@@ -66,7 +66,7 @@ func (d *deletion) collect(req *flotillav1.DeleteRequest) error {
 	if err != nil {
 		return err
 	}
-	v.meter.read(req.GetKey(), cur.Value)
+	v.meter.lookup(req.GetKey(), cur)
 	if err := checkPrecondition(req.GetPrecondition(), cur); err != nil {
 		return err
 	}

@@ -179,7 +179,7 @@ func (e *TooLargeError) Told() refusal.Error {
 	case limitWork:
 		told.Advice = "split the request into several, each with fewer operations, fewer messages or narrower key ranges"
 	case "lease_bytes_max":
-		told.Advice = "use another lease for further keys, locks and instances"
+		told.Advice = "use another lease for further keys and locks"
 	case limitWrittenBytes, limitRewrittenBytes:
 		told.Advice = "split the request into several that each write fewer keys or messages; a value that is kept counts as written"
 	}

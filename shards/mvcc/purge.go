@@ -25,9 +25,6 @@ type PurgeResult struct {
 const (
 	// purgeEventRowsMax is the number of rows that purging an event can take: the event and two versions are each read and deleted.
 	purgeEventRowsMax = 6
-	// purgeValueDiscount divides the size of the versions that a purge looks up. It does not need their values, but the storage
-	// loads those that it keeps next to their keys.
-	purgeValueDiscount = 16
 )
 
 // Purge reclaims part of the space of compacted revisions. It resumes its scan of the history where it stopped, and visits up to
@@ -218,7 +215,7 @@ func (p *purger) drop(v foundVersion) {
 // none.
 func (p *purger) versionAt(key []byte, at Revision) (foundVersion, error) {
 	revision, size, ok, err := versionSize(p.w, key, at)
-	p.cost.Read(len(key) + size/purgeValueDiscount)
+	p.cost.Read(len(key) + size/unusedValueDiscount)
 	if err != nil || !ok {
 		return foundVersion{}, err
 	}

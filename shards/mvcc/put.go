@@ -25,7 +25,7 @@ func Put(w Writer, st *State, h Hooks, req *flotillav1.PutRequest) (*flotillav1.
 		return nil, err
 	}
 	cost := meterOf(h)
-	cost.read(key, prev.Value)
+	cost.lookup(key, prev)
 
 	memory := takeScratch()
 	defer memory.release()

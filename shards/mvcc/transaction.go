@@ -81,7 +81,7 @@ func (t *Transaction) put(req *flotillav1.PutRequest) (*flotillav1.PutResponse, 
 	if err != nil {
 		return nil, err
 	}
-	t.meter.read(req.GetKey(), prev.Value)
+	t.meter.lookup(req.GetKey(), prev)
 	p, err := planPut(t.hooks, req, prev, t.revision, t.set.memory())
 	if err != nil {
 		return nil, err
@@ -118,7 +118,7 @@ func (t *Transaction) DeleteKeys(keys [][]byte) (deleted int, err error) {
 		if err != nil {
 			return 0, err
 		}
-		t.meter.read(key, nil)
+		t.meter.lookup(key, cur)
 		if !cur.exists {
 			continue
 		}

@@ -47,6 +47,17 @@ func (m meter) read(key, value []byte) {
 	}
 }
 
+// unusedValueDiscount divides the size of a value that a lookup does not need. The storage still loads some of them, such as those
+// that it keeps next to their keys.
+const unusedValueDiscount = 16
+
+// lookup counts the lookup of a key that is replaced or deleted, with or without its value.
+func (m meter) lookup(key []byte, cur current) {
+	if m.work != nil {
+		m.work.Read(len(key) + max(len(cur.Value), cur.valueBytes/unusedValueDiscount))
+	}
+}
+
 // load counts the value of a key that was already counted without it.
 func (m meter) load(bytes int) {
 	if m.work != nil {

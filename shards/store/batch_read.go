@@ -6,7 +6,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/flotillakv/flotilla/internal/work"
 	"github.com/flotillakv/flotilla/shards/fault"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -133,15 +132,14 @@ func (n *namespaceBatch) Head(key []byte) (mvcc.Head, error) {
 		return head, nil
 	}
 
-	rev, stored, ok, err := n.Version(key, math.MaxUint64)
-	if err == nil && !ok && b.committed.all != nil {
+	found, err := n.find(key, math.MaxUint64, true)
+	if err == nil && !found.ok && b.committed.all != nil {
 		err = b.gap.noteAbsent(b.committed.all, b.key[:splitKey(b.key)])
 	}
-	if err != nil || !ok {
+	if err != nil || !found.ok {
 		return mvcc.Head{}, err
 	}
-	b.skipped += len(stored) / work.UnitBytes
-	head, err := mvcc.HeadOf(rev, stored)
+	head, err := b.headAt(found)
 	if err == nil {
 		heads.Put(known, head)
 	}

@@ -4,6 +4,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/flotillakv/flotilla/internal/work"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
@@ -80,9 +81,55 @@ func (v *versionIterator) head(need mvcc.Detail, load func() ([]byte, error)) (m
 	if head, ok := s.heads.Find(key); ok && head.ModRevision == v.rev && (v.view == nil || state.shard.newest().Unreplaced(&v.view.seen)) {
 		return head, nil
 	}
-	head, err := decode()
+	var head mvcc.Head
+	var err error
+	if b, ok := v.from.(*Batch); ok {
+		head, err = b.storedHead(v.current, v.rev, v.info)
+	}
+	if err == nil && !head.Exists {
+		head, err = decode()
+	}
 	if err == nil && v.view == nil && v.isNewest && v.skip.changes == state.changes {
 		s.heads.Put(key, head)
 	}
+	return head, err
+}
+
+// headAt returns the metadata of a version that a lookup has found.
+func (b *Batch) headAt(found versionLocation) (mvcc.Head, error) {
+	if found.it != nil {
+		key := found.it.Key()
+		head, err := b.storedHead(key[:splitKey(key)], found.rev, infoOf(found.it))
+		if err != nil || head.Exists {
+			return head, err
+		}
+		if found.stored, err = found.it.ValueAndErr(); err != nil {
+			return mvcc.Head{}, err
+		}
+	}
+	b.skipped += len(found.stored) / work.UnitBytes
+	return mvcc.HeadOf(found.rev, found.stored)
+}
+
+// storedHead reads a version's row in machine.TableHeads. It returns the zero Head if there is none, or if the value is already in
+// memory. A separated version was committed before the batch began, so the batch's own writes do not matter.
+func (b *Batch) storedHead(prefix []byte, rev mvcc.Revision, info valueInfo) (head mvcc.Head, err error) {
+	if !info.separated || info.bytes < machine.LargeVersionBytes {
+		return head, nil
+	}
+	if b.headRows == nil { // sharing an iterator with the versions would reopen tables at every lookup
+		options := b.shard.iterOptions()
+		if b.headRows, err = b.shard.store.db.NewIter(&options); err != nil {
+			return head, err
+		}
+	}
+	b.headKey = append(append(b.headKey[:0], prefix[:namespaceBytes]...), byte(machine.TableHeads))
+	b.headKey = append(machine.AppendHeadKey(b.headKey, rowKey(prefix), rev), sentinel)
+	row, ok, err := findRow(b.headRows, b.headKey)
+	if err != nil || !ok {
+		return head, err
+	}
+	head, err = mvcc.HeadOf(rev, row)
+	head.ValueBytes = info.bytes - len(row)
 	return head, err
 }

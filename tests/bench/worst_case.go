@@ -46,6 +46,7 @@ type worstCaseResult struct {
 // worstCaseRun is a cluster with one data shard, which an expensive tenant shares with a quiet tenant.
 type worstCaseRun struct {
 	*bench
+	cluster     *server
 	opsURL      string
 	busy, quiet *flotilla.Namespace
 	// note is added to the result of the running step.
@@ -112,7 +113,7 @@ func (b *bench) runWorstCase(ctx context.Context, name string, run worstCase) er
 		return err
 	}
 	defer busy.Close()
-	return run(ctx, &worstCaseRun{bench: b, opsURL: info.OpsURL, busy: busy.Namespace("default"), quiet: quiet.Namespace("default")})
+	return run(ctx, &worstCaseRun{bench: b, cluster: s.server, opsURL: info.OpsURL, busy: busy.Namespace("default"), quiet: quiet.Namespace("default")})
 }
 
 // step runs a function while the quiet tenant writes in a loop and holds a lock.
@@ -162,6 +163,17 @@ func (w *worstCaseRun) repeat(ctx context.Context, name string, txn flotilla.Txn
 			return err
 		})
 	})
+}
+
+// emptyCaches restarts the cluster.
+func (w *worstCaseRun) emptyCaches(ctx context.Context) error {
+	w.progress.say("restart")
+	w.cluster.stop()
+	if _, err := w.cluster.start(ctx); err != nil {
+		return err
+	}
+	_, err := w.busy.KV.Put(ctx, "done", nil, nil)
+	return errors.Join(err, w.awaitIdle(ctx))
 }
 
 // shardMetric returns a metric of the data shard on the first node.

@@ -25,6 +25,8 @@ func worstCases() map[string]worstCase {
 	return map[string]worstCase{
 		"due":          dueMessages(standardMessagesMax, 200, 35*time.Second),
 		"due-large":    dueMessages(8000, 250_000, time.Minute),
+		"cold-lease":   coldLease,
+		"cold-prefix":  coldPrefix,
 		"consumer":     deadConsumer,
 		"schedules":    dueSchedules,
 		"ttls":         expiringKeys,
@@ -154,18 +156,54 @@ func expiringKeys(ctx context.Context, w *worstCaseRun) error {
 	return w.expiry(ctx, fmt.Sprintf("expire %d keys with a TTL", standardLeasesMax))
 }
 
-func fullLeases(ctx context.Context, w *worstCaseRun) error {
-	leases := make([]int64, 50)
+// fillLeases grants leases, and attaches as many keys as they can have.
+func (w *worstCaseRun) fillLeases(ctx context.Context, count, size int, ttl time.Duration) ([]int64, error) {
+	leases := make([]int64, count)
 	for i := range leases {
-		granted, err := w.busy.Leases.Grant(ctx, time.Duration(w.opts.nodes)*15*time.Second, nil)
+		granted, err := w.busy.Leases.Grant(ctx, ttl, nil)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		leases[i] = granted.ID
 	}
-	if err := w.fill(ctx, len(leases)*leaseKeysMax, 200, func(i int) flotilla.Op {
-		return flotilla.OpPut(jobKey(i), randomBytes(200), &flotilla.PutOptions{Lease: leases[i/leaseKeysMax]})
-	}); err != nil {
+	return leases, w.fill(ctx, count*leaseKeysMax, size, func(i int) flotilla.Op {
+		return flotilla.OpPut(jobKey(i), randomBytes(size), &flotilla.PutOptions{Lease: leases[i/leaseKeysMax]})
+	})
+}
+
+func coldLease(ctx context.Context, w *worstCaseRun) error {
+	const size = 200_000
+	leases, err := w.fillLeases(ctx, 1, size, time.Hour)
+	if err == nil {
+		err = w.emptyCaches(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return w.step(ctx, fmt.Sprintf("after a restart, revoke a lease with %d keys of %d B", leaseKeysMax, size), func() error {
+		_, err := w.busy.Leases.Revoke(ctx, leases[0])
+		return err
+	})
+}
+
+func coldPrefix(ctx context.Context, w *worstCaseRun) error {
+	const size = 20_000
+	_, err := w.fillLeases(ctx, rangeKeysMax/leaseKeysMax, size, time.Hour)
+	if err == nil {
+		err = w.emptyCaches(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return w.step(ctx, fmt.Sprintf("after a restart, delete %d leased keys of %d B", rangeKeysMax, size), func() error {
+		_, err := w.busy.KV.DeleteRange(ctx, jobKeys(0), nil)
+		return err
+	})
+}
+
+func fullLeases(ctx context.Context, w *worstCaseRun) error {
+	leases, err := w.fillLeases(ctx, 50, 200, time.Duration(w.opts.nodes)*15*time.Second)
+	if err != nil {
 		return err
 	}
 	return w.expiry(ctx, fmt.Sprintf("expire %d leases with %d keys each", len(leases), leaseKeysMax))

@@ -1,0 +1,103 @@
+package machine_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/store"
+	"github.com/flotillakv/flotilla/shards/store/storetest"
+)
+
+const largeKeys = 50
+
+// withLargeKeys returns a shard whose namespace has moved in with lease 1 and large keys, and a function that empties its caches.
+// A third of the keys were written before the move, a third during it, and a third afterwards.
+func withLargeKeys(t *testing.T) (m *mover, reopen func()) {
+	t.Helper()
+	disk := storetest.NewDisk()
+	st, err := store.Open(disk.Config())
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, st.Close()) })
+	require.NoError(t, st.KeepValuesApart())
+	m = &mover{t: t, from: levelled(t), to: &shard{t: t, rows: st.Shard(1)}, epoch: 1, bytesMax: 1 << 20}
+	m.to.load()
+	m.to.entry(1, raise(machine.Level))
+
+	at := m.from
+	require.NoError(t, m.do(at, grant(moving, 1, time.Hour)).Err)
+	for i := range largeKeys {
+		switch i {
+		case largeKeys / 3:
+			m.begin()
+			m.copy()
+		case largeKeys / 3 * 2:
+			m.finish()
+			at = m.to
+		}
+		c := put(moving, m.epoch, fmt.Sprint("k", i), strings.Repeat("v", 60_000+i), "")
+		if c.GetPut().Lease = 1; i%2 == 0 {
+			c = inTxn(c)
+		}
+		require.NoError(t, m.do(at, m.inNamespace(c)).Err)
+	}
+	return m, func() {
+		require.NoError(t, st.Flush(t.Context()))
+		require.NoError(t, st.Close())
+		st, err = store.Open(disk.Config())
+		require.NoError(t, err)
+		m.to.rows = st.Shard(1)
+		m.to.load()
+	}
+}
+
+func TestLargeValuesAreNotLoadedToRemoveThem(t *testing.T) {
+	t.Parallel()
+	var puts []*internalv1.Command
+	for i := range largeKeys {
+		puts = append(puts, put(moving, 0, fmt.Sprint("k", i), "small", ""))
+	}
+	for name, commands := range map[string][]*internalv1.Command{
+		"overwrite": puts,
+		"revoke":    {revoke(moving, 1)},
+		"delete": {{Operation: &internalv1.Command_Delete{Delete: &flotillav1.DeleteRequest{
+			Target: &flotillav1.DeleteRequest_Range{Range: &flotillav1.KeyRange{Prefix: []byte("k")}},
+		}}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			warm, _ := withLargeKeys(t)
+			m, reopen := withLargeKeys(t)
+			reopen()
+			for _, c := range commands {
+				m.inNamespace(c)
+			}
+			warm.to.entry(m.now, commands...)
+
+			batch := m.to.rows.NewBatch()
+			m.to.index++
+			_, err := m.to.machine.Apply(batch, m.to.index, encodeEntry(t, m.now, commands...), nil)
+			_, finishErr := m.to.machine.Finish(batch, nil)
+			skipped := batch.Skipped()
+			require.NoError(t, errors.Join(err, finishErr, batch.Commit(), batch.Close()))
+			require.Less(t, skipped, largeKeys, "a single loaded value counts more")
+			require.Equal(t, warm.to.hash(), m.to.hash())
+
+			newest := revision(t, m.do(m.to, put(moving, m.epoch, "last", "", "")))
+			require.NoError(t, m.do(m.to, m.inNamespace(compactTo(newest))).Err)
+			m.to.purge(m.now)
+			view := m.to.rows.NewView()
+			heads := view.Rows(machine.TableHeads, moving, nil, nil)
+			left := heads.Next()
+			require.NoError(t, errors.Join(heads.Close(), view.Close()))
+			require.False(t, left, "the rows are purged with their versions")
+		})
+	}
+}
