@@ -38,6 +38,10 @@ SOAKTIME ?= 30m
 # The releases, oldest first: two snapshots, 0.2.0, 0.3.0 and 0.4.0. `make test-upgrade` upgrades from each.
 RELEASED := 1871503 a75e774 d332e564 7fe61c4a b1fd5db8
 LAST_RELEASE := bin/released/$(lastword $(RELEASED))/flotilla
+# The stages of `make chaos` and `make release-check`.
+CHAOS_STAGES := chaos-clusters chaos-etcd chaos-processes chaos-links chaos-disk chaos-availability test-upgrade
+RELEASE_STAGES := cross-compile test-openapi test-terraform test-python-hosts test-runtimes test-applications test-console endure-python \
+	test-determinism $(CHAOS_STAGES) soak test-chart test-control-plane test-release
 # The first release of the Terraform provider. Tests upgrade from it, and use it to send values that later releases reject in the plan.
 FIRST_PROVIDER := bin/released/7fe61c4a/terraform-plugins
 # Where `make test-applications` keeps the programs that it installs, and their logs.
@@ -321,11 +325,23 @@ test-slow: ## Run the slow tests: more crashes, longer histories, larger data
 
 .PHONY: chaos
 chaos: ## Kill, pause, partition and replace cluster nodes; takes about 100 minutes
+	@set -e; for stage in $(CHAOS_STAGES); do $(MAKE) $$stage; done
+
+.PHONY: chaos-clusters
+chaos-clusters:
 	FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v ./tests/linear ./tests/chaos ./shards/replica
+
+.PHONY: chaos-etcd
+chaos-etcd:
 	cd tests/conformance && FLOTILLA_SLOW_TESTS=1 $(GO) test -timeout 90m -count 1 -v -parallel 4 -run 'TestRobustness|TestWatchesOutlive' .
+
+.PHONY: chaos-processes
+chaos-processes:
 	FLOTILLA_REAL_PROCESSES=1 $(GO) test -timeout 30m -count 1 ./tests/e2e ./shards/host ./gateway/peer ./placement
+
+.PHONY: chaos-links
+chaos-links:
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_ALL_LINK_FAULTS=1 $(GO) test -timeout 30m -count 1 -run 'BrokenLink' ./tests/chaos
-	$(MAKE) chaos-disk chaos-availability test-upgrade
 
 .PHONY: chaos-disk
 chaos-disk: ## Run schedules of disk faults on simulated disks for DISKTIME (15m), then check that they find planted bugs
@@ -379,6 +395,17 @@ test-applications: program $(LAST_RELEASE) ## Run Patroni, Traefik and CoreDNS t
 .PHONY: release
 release: ## Build archives, packages, images and checksums from the last commit, in bin/release
 	cd ops/release && GOTOOLCHAIN=$(RELEASE_GO) $(GO) run . -platforms $(PLATFORMS) $(abspath $(RELEASE_DIR))
+
+.PHONY: release-check
+release-check: ## Run the checks of a release that this commit has not passed yet, or only those in STAGES; takes hours
+	@MAKE='$(MAKE)' STAGES='$(STAGES)' tests/release-check.sh $(RELEASE_STAGES)
+
+.PHONY: cross-compile
+cross-compile: ## Compile the binary and the Terraform provider for all PLATFORMS
+	@set -e; for platform in $$(echo $(PLATFORMS) | tr , ' '); do \
+		echo "compile for $$platform"; export CGO_ENABLED=0 GOOS=$${platform%/*} GOARCH=$${platform#*/}; \
+		$(GO) build -o /dev/null ./ops/cmd/flotilla; $(GO) -C ops/terraform build -o /dev/null .; \
+	done
 
 .PHONY: release-binary
 release-binary: ## Build only the release's flotilla binary for this machine, in bin/release-binary
