@@ -517,3 +517,16 @@ func FuzzCron(f *testing.F) {
 		}
 	})
 }
+
+func TestUnfinishedManualRunsAreLimited(t *testing.T) {
+	t.Parallel()
+	n := newNamespace(t, "2026-01-01T00:00:00Z")
+	n.mustPut(every(time.Hour))
+	run := &flotillav1.RunScheduleRequest{Name: "s"}
+	for range 10_000 {
+		do[*flotillav1.RunScheduleResponse](n, run)
+	}
+	_, err := n.Do(t, run)
+	require.ErrorContains(t, err, "schedule_unfinished_runs_max")
+	require.True(t, mvcc.IsRefusal(err))
+}
