@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/host/internal/share"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -16,19 +17,23 @@ func (sm *stateMaintenance) SetOwners(owners Owners) { sm.owners.Store(&owners) 
 
 // chargeBackground is called on the apply goroutine for an expiry command that has left work for the next command. It debits the
 // work from the tenants' shares of the shard, and returns how long the next command must wait. A backlog of timers gets half of
-// the shard's time while there are requests to serve. Expired leases do not wait.
+// the shard's time while there are requests to serve. Expired leases wait only after a lease that was too large for one slice, and only
+// if the node has other tenants.
 func (sm *stateMaintenance) chargeBackground(s *shard, response *internalv1.ExpireLeasesResponse) (pause time.Duration) {
-	unitTime := s.replica.Effort().UnitTime
+	var units uint64
 	for _, w := range response.GetWork() {
-		pause += time.Duration(w.GetUnits()) * unitTime
+		units += w.GetUnits()
 	}
+	unitTime := s.replica.Effort().UnitTime
+	pause = time.Duration(units) * unitTime
 	if sm.serving.scans.shared() {
 		select {
 		case sm.charges <- backgroundCharge{s, response.GetWork(), unitTime}:
 		default:
 		}
 	}
-	if response.GetLeases() > 0 || !sm.serving.scans.shared() && !s.proposer.queue.active() {
+	largeLease := units >= share.EntryEffort && sm.serving.scans.shared()
+	if response.GetLeases() > 0 && !largeLease || !sm.serving.scans.shared() && !s.proposer.queue.active() {
 		return 0
 	}
 	if s.store.Congested(0) {

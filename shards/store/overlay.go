@@ -32,8 +32,9 @@ type overlayEntry struct {
 	next int32
 }
 
-// overlayKept is the maximum number of entries for which an overlay's memory is reused by the next batch.
-const overlayKept = 1 << 14
+// overlayKept is the maximum number of entries for which an overlay's memory is reused by the next batch. It is enough for
+// the end of a full lease.
+const overlayKept = 1 << 15
 
 func newOverlay() overlay { return overlay{first: make(map[uint64]int32)} }
 
@@ -95,7 +96,13 @@ func (o *overlay) reset() {
 		*o = newOverlay()
 		return
 	}
-	clear(o.first)
+	if len(o.entries) < cap(o.entries)/64 { // clearing a map takes time in proportion to its largest size
+		for i := range o.entries {
+			delete(o.first, o.entries[i].hash)
+		}
+	} else {
+		clear(o.first)
+	}
 	clear(o.entries)
 	o.entries = o.entries[:0]
 }
