@@ -45,8 +45,8 @@ import (
 //
 // The first argument has three limits. It assumes that monotonic clocks run at the rate of real time. It counts the TTL from the
 // request: a holder may count from the response only if that arrives within the margin of 250 ms. And the leadership check in
-// step 4 is not atomic with the proposal. If the leader is deposed in between, Raft can forward the entry to the next leader. If
-// that leader's clock is behind, the entry violates C1 and shortens its leases by the difference.
+// step 4 is not atomic with the proposal. The entry of a leader that is deposed in between is dropped (engine.Gate), so C1 can
+// fail only if the same replica is also elected again before Raft takes that entry.
 //
 // A Clock runs freely until the first call of RunFor. It is safe for concurrent use.
 type Clock struct {

@@ -99,7 +99,8 @@ func (g *Gate) admit(messages []raftpb.Message, now time.Time) []raftpb.Message 
 	kept, dropped := messages, false
 	// Iterate by index, because taking the address of a loop variable would copy each message to the heap.
 	for i := range messages {
-		rejected := g.isolates(messages[i].ShardID) || g.hooks.Rejects(describe(&messages[i])) || !g.campaigns.admits(&messages[i], now)
+		rejected := g.isolates(messages[i].ShardID) || forwardsCommands(&messages[i]) ||
+			g.hooks.Rejects(describe(&messages[i])) || !g.campaigns.admits(&messages[i], now)
 		switch {
 		case rejected && !dropped:
 			kept, dropped = slices.Clone(messages[:i]), true
@@ -110,9 +111,19 @@ func (g *Gate) admit(messages []raftpb.Message, now time.Time) []raftpb.Message 
 	return kept
 }
 
+// forwardsCommands reports whether a message passes a deposed leader's commands on to its successor. They carry the old leader's
+// shard clock, which may be ahead and would then shorten leases (C1 of replica.Clock). Both nodes drop such a message, because one
+// of them may run an older version. Membership changes have no clock, and are forwarded in messages of their own.
+func forwardsCommands(m *raftpb.Message) bool {
+	return m.Type == raftpb.Propose && len(m.Entries) > 0 && !m.Entries[0].IsConfigChange()
+}
+
 // sends waits until an outgoing message may be sent, and then returns true. It returns false if the message must be dropped.
 // It may add a stamp to the message (see roundTrips).
 func (g *Gate) sends(m *raftpb.Message) bool {
+	if forwardsCommands(m) {
+		return false
+	}
 	// A message must not announce a commit index that the leader has not saved yet (see Hooks.AwaitSaved). Only Replicate
 	// messages need this check, because dragonboat sends all others after it has saved its log.
 	if m.Type == raftpb.Replicate && !g.hooks.AwaitSaved(shards.ShardID(m.ShardID), m.From, m.Commit) {

@@ -23,3 +23,13 @@ func TestGateCopiesMessagesOnlyToDropSome(t *testing.T) {
 	require.Equal(t, original, messages)
 	require.Zero(t, testing.AllocsPerRun(10, func() { g.admit(kept, time.Now()) }))
 }
+
+func TestOnlyMembershipChangesAreForwarded(t *testing.T) {
+	g := &Gate{hooks: Hooks{Rejects: func(Message) bool { return false }}}
+	messages := []raftpb.Message{
+		{Type: raftpb.Propose, Entries: []raftpb.Entry{{Type: raftpb.EncodedEntry}}},
+		{Type: raftpb.Propose, Entries: []raftpb.Entry{{Type: raftpb.ConfigChangeEntry}}},
+	}
+	require.Equal(t, messages[1:], g.admit(messages, time.Now()))
+	require.False(t, g.sends(&messages[0]))
+}
