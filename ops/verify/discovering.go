@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -18,8 +19,9 @@ const (
 	// discoveredInstances is the number of service instances. Each is managed by its own goroutine, which publishes a change
 	// counter as the instance's version.
 	discoveredInstances = 6
-	// dyingTTL is the lease TTL of the instance that is left to expire at the end.
-	dyingTTL = 2 * time.Second
+	// dyingInstance is the ID of an additional instance that is left to expire at the end, and dyingTTL is the TTL of its lease.
+	dyingInstance = discoveredInstances
+	dyingTTL      = 2 * time.Second
 )
 
 // discovering checks the service registry. It registers and changes instances, while other clients resolve and watch the service.
@@ -37,7 +39,7 @@ type discoveryHistory struct {
 }
 
 // discoveryState holds the change counter of each instance, or 0 for an instance that is not listed.
-type discoveryState [discoveredInstances]int
+type discoveryState [discoveredInstances + 1]int
 
 // discoveryLook records a lookup of an instance right after a change. It holds the change counter that the lookup found, and
 // the counter that the change had written. A counter of 0 means that the instance is not registered.
@@ -139,35 +141,52 @@ func (d *discovering) look(ctx context.Context, registry *flotilla.Registry, id,
 	d.saw.looks = append(d.saw.looks, discoveryLook{id, stateOf(instances)[id], made})
 }
 
-// settle lets an instance's lease expire, and waits until all watchers have seen the instance disappear.
+// settle lets an instance's lease expire, and waits until all watchers have seen the instance appear and disappear. A watcher that
+// is reconnecting can miss the instance's whole life, so it is registered again until each watcher has seen it.
 func (d *discovering) settle(ctx context.Context) {
-	space := d.spaces[0]
-	lease, err := space.Leases.Hold(ctx, dyingTTL, nil)
-	if err == nil {
-		_, err = space.Registry.Register(ctx, flotilla.Instance{Service: discovered, ID: "0", Address: "127.0.0.1", Version: "1000000"}, &flotilla.RegisterOptions{Lease: lease})
-	}
-	if err != nil {
-		d.fail(fmt.Errorf("register an expiring instance: %w", err))
-		return
-	}
-	lease.Release()
-
-	for ctx.Err() == nil {
+	for next := time.Now(); ctx.Err() == nil; clock.Sleep(ctx, 10*time.Millisecond) {
 		d.mu.Lock()
-		left := len(d.saw.states)
-		for _, states := range d.saw.states {
-			if last := len(states) - 1; last > 0 && states[last][0] == 0 {
-				left--
-			}
-		}
+		unseen, listed := d.saw.awaitingExpiry()
 		failed := d.err
 		d.mu.Unlock()
-		if left == 0 || failed != nil {
+		if unseen+listed == 0 || failed != nil {
 			return
 		}
-		clock.Sleep(ctx, 10*time.Millisecond)
+		if unseen > 0 && !time.Now().Before(next) {
+			if err := d.registerDying(ctx); err != nil {
+				d.fail(fmt.Errorf("register an expiring instance: %w", err))
+				return
+			}
+			next = time.Now().Add(2 * dyingTTL)
+		}
 	}
-	d.fail(errors.New("a dead instance is still listed"))
+	d.fail(errors.New("a dead instance was never seen to be removed"))
+}
+
+// registerDying registers an instance with a lease that is not renewed.
+func (d *discovering) registerDying(ctx context.Context) error {
+	space := d.spaces[0]
+	lease, err := space.Leases.Hold(ctx, dyingTTL, nil)
+	if err != nil {
+		return err
+	}
+	defer lease.Release()
+	instance := flotilla.Instance{Service: discovered, ID: strconv.Itoa(dyingInstance), Address: "127.0.0.1", Version: "1"}
+	_, err = space.Registry.Register(ctx, instance, &flotilla.RegisterOptions{Lease: lease})
+	return err
+}
+
+// awaitingExpiry counts the watchers that have never seen the dying instance, and those that still list it.
+func (h *discoveryHistory) awaitingExpiry() (unseen, listed int) {
+	lists := func(state discoveryState) bool { return state[dyingInstance] != 0 }
+	for _, states := range h.states {
+		if !slices.ContainsFunc(states, lists) {
+			unseen++
+		} else if lists(states[len(states)-1]) {
+			listed++
+		}
+	}
+	return unseen, listed
 }
 
 // check returns an error if a lookup was stale, or if a watcher saw an instance go back to an older version.
