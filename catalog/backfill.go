@@ -3,6 +3,7 @@ package catalog
 import (
 	"context"
 	"strings"
+	"sync/atomic"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
@@ -17,6 +18,9 @@ import (
 type backfillCatalog struct {
 	*store
 	allocator *allocator
+	moves     *moveCatalog
+	// stagesChecked is the last namespace that checkSomeStages has visited.
+	stagesChecked atomic.Pointer[string]
 
 	// allocator.mu protects these fields. indexed is the last key that Index has processed.
 	numbering numbering
@@ -40,9 +44,18 @@ var errNotIndexed = &refusal.Error{
 	What: "the cluster is still indexing tenants after an upgrade, which takes a few minutes per million tenants", Advice: "try again",
 }
 
-// Index backfills a batch of index entries, once every node maintains the index. It reports whether more work is
-// ready.
+// Index backfills a batch of index entries, once every node maintains the index. After the indexes, it checks the stages
+// of the namespaces. It reports whether more work is ready.
 func (c *backfillCatalog) Index(ctx context.Context) (more bool, err error) {
+	more, stages, err := c.indexNext(ctx)
+	if stages { // this waits for data shards, so it must not hold allocator.mu
+		more, err = true, retryConflicts(ctx, func() error { return c.checkSomeStages(ctx) })
+	}
+	return more && err == nil, err
+}
+
+// indexNext backfills a batch of the first incomplete index. If there is none, it reports whether stages remain to be checked.
+func (c *backfillCatalog) indexNext(ctx context.Context) (more, stages bool, err error) {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
 	err = retryConflicts(ctx, func() error {
@@ -59,10 +72,12 @@ func (c *backfillCatalog) Index(ctx context.Context) (more bool, err error) {
 		case !is.GetAuditIndexed() && is.GetTenantsNumbered() && is.GetLevel() >= machine.LevelTenantSettings:
 			more = true
 			return c.indexSomeAudit(ctx, cluster)
+		case !is.GetStagesChecked() && is.GetLevel() >= machine.LevelStages:
+			stages = true
 		}
 		return nil
 	})
-	return more && err == nil, err
+	return more, stages, err
 }
 
 // indexSome indexes the next records under a prefix, and sets done in the cluster's record after the last one.

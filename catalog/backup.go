@@ -161,7 +161,7 @@ func (c *backupCatalog) ReadBackup(
 func (c *backupCatalog) EndBackup(ctx context.Context, b Backup) error {
 	m, err := c.backup(ctx, b)
 	if err == nil {
-		err = c.moves.GiveMoveUp(ctx, m, "")
+		err = c.moves.abortMove(ctx, m, "", b.since)
 	}
 	if errors.Is(err, errBackupOver) || errors.Is(err, ErrMoveOver) {
 		return nil
@@ -170,9 +170,6 @@ func (c *backupCatalog) EndBackup(ctx context.Context, b Backup) error {
 		return err
 	}
 	// Send the new epoch to the shard now. Otherwise it would reject reads until the mover runs.
-	if _, err := c.client.TakeMoveStep(ctx, stayAt(m), &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_STAY, Backup: b.since}); err != nil {
-		return err
-	}
 	return c.moves.settle(ctx, m, stayAt(m), internalv1.MoveStep_MOVE_STEP_STAY, internalv1.MoveStep_MOVE_STEP_SETTLE)
 }
 

@@ -64,7 +64,7 @@ var (
 	clusterFields = map[string]coverage{
 		"last_tenant_number": {by: "ExportCluster"},
 		"cluster_id":         machines, "next_namespace_id": machines, "replication": machines,
-		"tenants_numbered": rebuilt, "namespaces_indexed": rebuilt, "tenants_indexed": rebuilt, "audit_indexed": rebuilt,
+		"tenants_numbered": rebuilt, "namespaces_indexed": rebuilt, "tenants_indexed": rebuilt, "audit_indexed": rebuilt, "stages_checked": rebuilt,
 		"pause": unsettled, "upgrade_hold": unsettled,
 		"level":             {excluded: "it depends on the versions of the new nodes, and a restore requires at least the backup's level"},
 		"preferred_regions": {excluded: "the new cluster may be in other regions, and the old ones may be the ones that were lost"},

@@ -117,7 +117,7 @@ func New(host Host, directory *Directory, cfg Config, now func() time.Time, log 
 		tenants: c.tenantCatalog, owners: newOwners(),
 	}
 	c.clusterCatalog = &clusterCatalog{store: st, moves: c.moveCatalog}
-	c.backfillCatalog = &backfillCatalog{store: st, allocator: c.allocator}
+	c.backfillCatalog = &backfillCatalog{store: st, allocator: c.allocator, moves: c.moveCatalog}
 	c.usageCatalog = &usageCatalog{store: st, client: c.shardClient}
 	c.backupCatalog = &backupCatalog{store: st, client: c.shardClient, moves: c.moveCatalog, namespaces: c.namespaceCatalog, usage: c.usageCatalog}
 	c.purgeCatalog = &purgeCatalog{store: st, allocator: c.allocator, client: c.shardClient, usage: c.usageCatalog}

@@ -57,12 +57,13 @@ func verbOf(step internalv1.MoveStep) string {
 }
 
 // takeSteps runs each step to completion, at consecutive epochs. It returns false if a step still has work left
-// after the time limit.
+// after the time limit. It skips a step whose epoch has passed. That does not prove that the step was applied, because a client's
+// write raises the epoch too, so removeMove checks the outcome.
 func (c *shardClient) takeSteps(ctx context.Context, at Route, rowsMax uint32, most time.Duration, kinds ...internalv1.MoveStep) (done bool, err error) {
 	for began := time.Now(); len(kinds) > 0; {
 		part, err := c.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: kinds[0], RowsMax: rowsMax})
 		late, ok := errors.AsType[*machine.WrongEpochError](err)
-		further := ok && len(kinds) > 1 && late.Epoch == at.Epoch+1 // another node has completed this step
+		further := ok && len(kinds) > 1 && late.Epoch == at.Epoch+1
 		switch {
 		case err != nil && !further:
 			return false, err

@@ -57,6 +57,7 @@ func (c *clusterCatalog) ensureCluster(ctx context.Context, b Bootstrap) error {
 		cluster.message.NamespacesIndexed = b.Node.GetLevel() >= machine.LevelPacks
 		cluster.message.TenantsIndexed = cluster.message.GetNamespacesIndexed()
 		cluster.message.AuditIndexed = b.Node.GetLevel() >= machine.LevelTenantSettings
+		cluster.message.StagesChecked = b.Node.GetLevel() >= machine.LevelStages
 		for _, id := range b.DataShards {
 			t.replace(shardKey(id), 0, &internalv1.ShardRecord{})
 			// The node's agent starts it.

@@ -30,6 +30,9 @@ type moveCatalog struct {
 // moveTimeout is how long a move may take before it is aborted.
 const moveTimeout = time.Hour
 
+// stopTrackingTime limits how long an unavailable shard delays the end of a backup.
+const stopTrackingTime = 4 * time.Second
+
 // abortEpochs is how much a namespace's epoch increases when its move is aborted.
 const abortEpochs = 3
 
@@ -199,6 +202,14 @@ func (c *moveCatalog) PrepareMove(ctx context.Context, m *Move) (finish func(con
 
 // GiveMoveUp aborts a move. The namespace stays on the source shard.
 func (c *moveCatalog) GiveMoveUp(ctx context.Context, m *Move, reason string) error {
+	return c.abortMove(ctx, m, reason, 0)
+}
+
+// abortMove is GiveMoveUp. If backup is not 0, the shard remembers that ID for incremental backups.
+func (c *moveCatalog) abortMove(ctx context.Context, m *Move, reason string, backup uint64) error {
+	if m.Record.GetToShardId() == 0 && m.Record.GetDeparture() < departureCopying {
+		c.stopTracking(ctx, m, backup)
+	}
 	m.Record.Reason = reason
 	return retryConflicts(ctx, func() error {
 		decide, err := c.decideMove(ctx, m, moveAborted, func(r *internalv1.NamespaceRecord) {
@@ -209,6 +220,19 @@ func (c *moveCatalog) GiveMoveUp(ctx context.Context, m *Move, reason string) er
 		}
 		return decide(ctx)
 	})
+}
+
+// stopTracking ends a backup on its shard before clients learn the next epoch, so that their writes cannot overtake the step. It uses
+// the backup's own epoch, which cannot undo a LEAVE. If it fails, the steps after the abort stop the tracking, and the next backup is
+// a full backup.
+func (c *moveCatalog) stopTracking(ctx context.Context, m *Move, backup uint64) {
+	ctx, cancel := context.WithTimeout(ctx, stopTrackingTime)
+	defer cancel()
+	at := stayAt(m)
+	at.Epoch = m.Record.GetEpoch()
+	if _, err := c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_STAY, Backup: backup}); err != nil {
+		c.log.Debug("cannot end a backup on its shard, will retry", "namespace_id", uint64(m.Namespace), "err", err)
+	}
 }
 
 // decideMove reads a move's records and returns a function that commits its outcome. The function can return
@@ -291,18 +315,50 @@ const moveStepsMax = 200
 
 // EndMove deletes the record of a finished move, and adds its outcome to the placement history.
 func (c *moveCatalog) EndMove(ctx context.Context, m *Move, text string) error {
+	return c.removeMove(ctx, m, func(t *change) error { return c.logMoveStep(ctx, t, "move", m.Record.GetFromShardId(), text) })
+}
+
+// removeMove deletes the record of a finished move, and lets the given function add to the transaction. Below
+// machine.LevelStages, the source keeps tracking changes if a client's write has overtaken STAY. The record is then replaced with
+// one that repeats the cleanup.
+func (c *moveCatalog) removeMove(ctx context.Context, m *Move, also func(*change) error) error {
 	return retryConflicts(ctx, func() error {
 		present, err := c.readMove(ctx, m.Namespace)
 		if err != nil || !present.exists() || present.message.GetEpoch() != m.Record.GetEpoch() {
 			return err
 		}
+		var cleanup *internalv1.NamespaceMoveRecord
+		if r := present.message; r.GetState() == moveAborted {
+			at := Route{Namespace: m.Namespace, Shard: shards.ShardID(r.GetFromShardId()), Epoch: r.GetEpoch() + abortEpochs}
+			if cleanup, err = c.cleanupFor(ctx, r.GetTenant(), r.GetNamespace(), at); err != nil {
+				return err
+			}
+		}
 		var t change
-		t.removeAt(moveKey(m.Namespace), present.revision)
-		if err := c.logMoveStep(ctx, &t, "move", m.Record.GetFromShardId(), text); err != nil {
+		if cleanup != nil {
+			t.replace(moveKey(m.Namespace), present.revision, cleanup)
+		} else {
+			t.removeAt(moveKey(m.Namespace), present.revision)
+		}
+		if err := also(&t); err != nil {
 			return err
 		}
 		return c.commit(ctx, &t)
 	})
+}
+
+// cleanupFor returns nil unless a shard is tracking a namespace's changes. Otherwise it returns the record of a backup that has timed
+// out, which the mover will end. Sending STAY without a record would be unsafe: the next move uses the same epoch, and a delayed
+// step would stop its tracking.
+func (c *moveCatalog) cleanupFor(ctx context.Context, tenant, name string, at Route) (*internalv1.NamespaceMoveRecord, error) {
+	state, err := c.client.stateOf(ctx, at.Shard, at.Namespace)
+	if err != nil || state.GetMove().GetStage() != internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_FOLLOWED {
+		return nil, err
+	}
+	return &internalv1.NamespaceMoveRecord{
+		Tenant: tenant, Namespace: name, FromShardId: uint64(at.Shard), Epoch: at.Epoch,
+		State: moveCopying, SinceMs: c.nowMS(), By: ActorOf(ctx), Reason: "an earlier backup or move is being cleaned up",
+	}, nil
 }
 
 // logMoveStep adds an entry to the placement history, in the slot after that of the newest move.
@@ -369,15 +425,7 @@ func (c *moveCatalog) settle(ctx context.Context, m *Move, at Route, kinds ...in
 	if done, err := c.client.takeSteps(ctx, at, cancelRowsMax, settleTime, kinds...); err != nil || !done {
 		return err
 	}
-	return retryConflicts(ctx, func() error {
-		present, err := c.readMove(ctx, m.Namespace)
-		if err != nil || !present.exists() || present.message.GetEpoch() != m.Record.GetEpoch() {
-			return err
-		}
-		var t change
-		t.removeAt(moveKey(m.Namespace), present.revision)
-		return c.commit(ctx, &t)
-	})
+	return c.removeMove(ctx, m, func(*change) error { return nil })
 }
 
 // occupied rejects an operation because a move, backup or restore is using the namespace.

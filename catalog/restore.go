@@ -468,7 +468,7 @@ func (c *restoreCatalog) vacate(
 	}
 	at := Route{Namespace: id, Shard: shards.ShardID(present.message.GetShardId()), Epoch: m.message.GetEpoch()}
 	_, err = c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW, WithoutLeases: true})
-	if late, ok := errors.AsType[*machine.WrongEpochError](err); err != nil && (!ok || late.Epoch != at.Epoch+1) { // an earlier attempt has applied LEAVE
+	if late, ok := errors.AsType[*machine.WrongEpochError](err); err != nil && (!ok || late.Epoch != at.Epoch+1) { // LEAVE checks an earlier attempt's stage
 		return err
 	}
 	at.Epoch++

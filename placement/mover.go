@@ -81,7 +81,8 @@ type Moves interface {
 //  7. SETTLE activates the timers on the target. The mover then drops the source's copy, and deletes the record.
 //
 // Until step 6, the move can be aborted by a transaction that sets the route to (source, e+3) and the record to GIVEN_UP. STAY
-// (e+2) and SETTLE (e+3) then reactivate the source, and the target's copy is dropped (e+2).
+// (e+2) and SETTLE (e+3) then reactivate the source, and the target's copy is dropped (e+2). If the source has not left, a client's
+// write at e+3 can arrive before STAY, and then takes its place. shards/machine/move_stage.go has the state table.
 //
 // # Requests during a move
 //
@@ -99,9 +100,8 @@ type Moves interface {
 //     is skipped or repeated. A watch that is cut off in the middle of a revision cannot be resumed this way. It is canceled
 //     with the revision from which the client must restart it (watch.Answer.Lost).
 //   - A lease is granted, renewed and revoked by writes. Its deadline is stored by the namespace's clock, which stands still
-//     from LEAVE until ARRIVE or STAY. The lease cannot expire in that time, and continues with the time that it had left.
-//     The clock does run between ARRIVE and step 6, although renewals cannot reach the target yet. That is normally the
-//     duration of one catalog write, but includes the failover if the mover crashes just then.
+//     from LEAVE until STAY, or until the target gets its first write or SETTLE, both of which follow step 6. The lease cannot
+//     expire in that time, and continues with the time that it had left.
 //
 // # No acknowledged write is lost or applied twice
 //
@@ -455,12 +455,11 @@ func (w *moving) change(ctx context.Context, place []byte, arrived bool) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, pauseMax, errPause)
 	defer cancel()
 	began := time.Now()
-	if !w.left {
-		if _, err := w.step(ctx, w.from(1), &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_LEAVE}); err != nil {
-			return err
-		}
-		w.left = true
+	// LEAVE is repeated after an earlier attempt, because only its success proves that the source has stopped serving.
+	if _, err := w.step(ctx, w.from(1), &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_LEAVE}); err != nil {
+		return err
 	}
+	w.left = true
 
 	for !arrived {
 		if _, arrived, err = w.part(ctx, &place, lastPartBytes); err != nil {

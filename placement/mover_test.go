@@ -18,6 +18,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -35,7 +36,12 @@ func newMoverBench(t *testing.T) *moverBench {
 	t.Helper()
 	host := shardstest.Start(t, prometheus.NewRegistry(), 2, 3)
 	shardstest.RaiseLevel(t, host, 2, 3)
-	b := &moverBench{t: t, host: catalogtest.NewHost(host), now: time.Now()}
+	return newMoverBenchOn(t, host)
+}
+
+func newMoverBenchOn(t *testing.T, h *host.Host) *moverBench {
+	t.Helper()
+	b := &moverBench{t: t, host: catalogtest.NewHost(h), now: time.Now()}
 	catalogtest.New(t, b.host, 2, 3)
 	var err error
 	b.Catalog, err = catalog.New(b.host, catalog.NewDirectory(), catalog.Config{}, func() time.Time { return b.now }, slog.New(slog.DiscardHandler))

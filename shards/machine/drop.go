@@ -28,12 +28,12 @@ func (m *Machine) dropNamespaceSlice(b Batch, c *internalv1.Command, req *intern
 		return nil, err
 	}
 
-	left := req.GetMoved() && ns.move.GetStage() == internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_LEFT
+	left := req.GetMoved() && ns.move.GetStage() == stageLeft
 	if c.GetEpoch() < ns.epoch || c.GetEpoch() == ns.epoch && ns.drop == nil && !left {
 		return nil, &WrongEpochError{Epoch: ns.epoch}
 	}
 	if ns.drop == nil {
-		rest := ns.isElsewhere() || ns.asleep || ns.quarantined
+		rest := ns.clockStopped() || ns.asleep || ns.quarantined
 		if rest && m.ShardLevel() >= LevelRowHashes {
 			// While the namespace was moving, asleep or quarantined, the search for due timers skipped its timers and went past
 			// them. Restart that search from the beginning, so that this replica finds and deletes them. Otherwise only a

@@ -155,21 +155,22 @@ func (m *Machine) owned(b Batch, id tenancy.NamespaceID, epoch uint64) (*namespa
 	switch {
 	case err != nil:
 		return nil, err
-	case !ns.here():
+	case !ns.here(), epoch < ns.epoch:
 		return nil, &WrongEpochError{Epoch: ns.epoch}
 	case ns.epoch == 0 && epoch > 1 && m.shard.GetLevel() >= LevelMoves: // the namespace has moved, but this shard has not received it
 		return nil, &WrongEpochError{}
 	case epoch == ns.epoch:
 		ns.commands++
 		ns.commandBytes += len(m.encoded)
-		return ns, m.wakeUp(b, ns)
+	default:
+		// Store the new epoch even if the command is rejected, or a restarted replica would treat older commands
+		// differently (R4).
+		m.namespaces.touch(ns)
 	}
-	if err := ns.claim(epoch); err != nil {
+	if err := m.noteRouted(b, ns, epoch); err != nil {
 		return nil, err
 	}
-	// Store the new epoch even if the command is rejected, or a restarted replica would treat older commands
-	// differently (R4).
-	m.namespaces.touch(ns)
+	ns.epoch = epoch // a newer epoch is safe, because the catalog assigns a namespace to only one shard at a time
 	return ns, m.wakeUp(b, ns)
 }
 

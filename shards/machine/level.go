@@ -158,6 +158,10 @@ const LevelRelief = 11
 // aborted before its first step.
 const levelEarlyAbort = 11
 
+// LevelStages is the feature level from which a client's command can advance the stage of a move (see stepRouted), and from which
+// schedules follow a wall clock that was set back while their namespace was paused.
+const LevelStages = 12
+
 // fieldsOfLevels lists the highest field number of internal.v1.Command that each level introduced. Level 3 added no field.
 //
 //nolint:gochecknoglobals // a constant table

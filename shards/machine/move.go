@@ -33,14 +33,9 @@ import (
 // M2: a move does not change a namespace's rows. The times in them therefore use the namespace's own clock, which continues on
 // the target where it stopped on the source. It is ahead of the shard clock by clockAhead.
 //
-// While neither shard serves the namespace, its clock is stopped, so its leases and timers are paused.
-
-const (
-	stageFollowed = internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_FOLLOWED
-	stageLeft     = internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_LEFT
-	stageComing   = internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_COMING
-	stageSettling = internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_SETTLING
-)
+// While clients cannot reach the namespace on either shard, its clock is stopped, so its leases and timers are paused.
+//
+// move_stage.go has the state table, and this file has the work of each transition.
 
 // backupsMax is the number of recent backup IDs that a namespace remembers. An incremental backup can build only on those
 // backups.
@@ -56,6 +51,9 @@ func (n *namespace) isElsewhere() bool { return isElsewhere(n.move) }
 
 // here reports whether the shard serves the namespace.
 func (n *namespace) here() bool { return n.drop == nil && !n.isElsewhere() }
+
+// clockStopped reports whether a move has stopped the namespace's clock.
+func (n *namespace) clockStopped() bool { return n.isElsewhere() || n.move.GetStage() == stageArrived }
 
 // isFollowed reports whether the namespace's changes are being tracked for a move or a backup.
 func (n *namespace) isFollowed() bool { return n.move.GetStage() == stageFollowed }
@@ -107,18 +105,8 @@ func (m *Machine) moveNamespace(b Batch, c *internalv1.Command, req *internalv1.
 
 	step := moveStep{m: m, b: b, ns: ns, epoch: c.GetEpoch(), req: req, response: &internalv1.MoveNamespaceResponse{}}
 	switch req.GetStep() {
-	case internalv1.MoveStep_MOVE_STEP_FOLLOW:
-		err = step.follow()
-	case internalv1.MoveStep_MOVE_STEP_LEAVE:
-		err = step.leave()
-	case internalv1.MoveStep_MOVE_STEP_STAY:
-		err = step.stay()
-	case internalv1.MoveStep_MOVE_STEP_RECEIVE:
-		err = step.receive()
-	case internalv1.MoveStep_MOVE_STEP_ARRIVE:
-		err = step.arrive()
-	case internalv1.MoveStep_MOVE_STEP_SETTLE:
-		err = step.settle()
+	case stepFollow, stepLeave, stepStay, stepReceive, stepArrive, stepSettle:
+		err = step.advance(req.GetStep())
 	case internalv1.MoveStep_MOVE_STEP_SLEEP, internalv1.MoveStep_MOVE_STEP_WAKE:
 		err = step.sleepOrWake(req.GetStep() == internalv1.MoveStep_MOVE_STEP_SLEEP)
 	case internalv1.MoveStep_MOVE_STEP_RECONCILE:
@@ -129,11 +117,6 @@ func (m *Machine) moveNamespace(b Batch, c *internalv1.Command, req *internalv1.
 	return step.response, err
 }
 
-// notNow returns the error for a step of a move that arrives out of order.
-func notNow(why string) error {
-	return &mvcc.InvalidError{Field: "step", Message: "cannot run now: " + why}
-}
-
 type moveStep struct {
 	m        *Machine
 	b        Batch
@@ -141,86 +124,78 @@ type moveStep struct {
 	epoch    uint64
 	req      *internalv1.MoveNamespace
 	response *internalv1.MoveNamespaceResponse
+	// to is the stage that the step's transition leads to.
+	to stage
 }
 
-// enter advances the move to a new stage, and sets the namespace's epoch to that of the current step.
+// enter advances the move to the transition's stage, and sets the namespace's epoch to that of the current step.
 func (s *moveStep) enter(move *internalv1.NamespaceMove) {
+	move.Stage = s.to
 	s.ns.epoch, s.ns.notified = s.epoch, false
 	s.m.setMove(s.ns, move)
 }
 
+func (s *moveStep) storeEpoch() error {
+	s.ns.epoch = s.epoch
+	s.m.namespaces.touch(s.ns)
+	return nil
+}
+
 func (s *moveStep) follow() error {
-	switch {
-	case !s.ns.here():
-		return &WrongEpochError{Epoch: s.ns.epoch}
-	case s.ns.isFollowed():
-		return nil
-	case s.ns.move != nil:
-		return notNow("an earlier move is not finished")
-	}
-	s.enter(&internalv1.NamespaceMove{Stage: stageFollowed, WithoutLeases: s.req.GetWithoutLeases()})
+	s.enter(&internalv1.NamespaceMove{WithoutLeases: s.req.GetWithoutLeases()})
+	return nil
+}
+
+func (s *moveStep) reportCounters() error {
+	s.response.State = StateProto(s.ns.state)
+	s.response.State.Leases = s.ns.leases
 	return nil
 }
 
 func (s *moveStep) leave() error {
-	s.response.State = StateProto(s.ns.state)
-	s.response.State.Leases = s.ns.leases
-	switch {
-	case s.ns.move.GetStage() == stageLeft && s.epoch == s.ns.epoch:
-		return nil
-	case !s.ns.isFollowed():
-		return notNow("the namespace's changes are not being tracked")
-	}
 	// Record the storage usage up to now before the namespace leaves. The target may have started to record usage later than this
 	// shard, and would then not count all of the time since the last update.
 	if err := s.m.accountUntilNow(s.m.noting(s.b), s.ns, s.ns.state.LiveBytes); err != nil {
 		return err
 	}
-	s.enter(&internalv1.NamespaceMove{Stage: stageLeft, Changes: s.ns.move.GetChanges(), ClockMs: s.ns.clock(s.m)})
-	return s.m.restLeases(s.b, s.ns.id)
+	s.enter(&internalv1.NamespaceMove{Changes: s.ns.move.GetChanges(), ClockMs: s.ns.clock(s.m)})
+	if err := s.m.restLeases(s.b, s.ns.id); err != nil {
+		return err
+	}
+	return s.reportCounters()
 }
 
-func (s *moveStep) stay() error {
-	switch {
-	case s.ns.drop != nil, s.ns.move.GetStage() == stageComing:
-		return notNow("the shard does not have the namespace")
-	case s.ns.move == nil, s.ns.move.GetStage() == stageSettling:
-		s.ns.epoch = s.epoch
-		s.m.namespaces.touch(s.ns)
-		return nil
-	}
-
-	if s.ns.move.GetStage() == stageLeft {
-		if more, err := s.restTimers(); err != nil || more {
-			s.response.More = more
-			return err
-		}
-	}
-
-	left := s.ns.move
-	if id := s.req.GetBackup(); id != 0 && left.GetStage() == stageFollowed {
+// unfollow stops tracking changes.
+func (s *moveStep) unfollow() error {
+	if id := s.req.GetBackup(); id != 0 {
 		s.ns.backups = append(slices.Clone(s.ns.backups[max(len(s.ns.backups)+1-backupsMax, 0):]), id)
 	}
-	s.enter(&internalv1.NamespaceMove{Stage: stageSettling})
-	if left.GetStage() != stageLeft {
-		return nil
-	}
+	s.enter(&internalv1.NamespaceMove{})
+	return nil
+}
 
-	leftAt := left.GetClockMs() - uint64(s.ns.clockAhead)
-	s.ns.clockAhead -= int64(s.m.Clock() - leftAt) // the namespace's clock has been stopped since LEAVE
+// undoLeave makes the source serve the namespace again. It first pauses the timers, because their times on the shard clock change.
+func (s *moveStep) undoLeave() (err error) {
+	if s.response.More, err = s.restTimers(); err != nil || s.response.GetMore() {
+		return err
+	}
+	return s.startClock()
+}
+
+// resume starts the clock of a namespace that has arrived. Its timers are left to the next SETTLE step.
+func (s *moveStep) resume() error {
+	s.response.More = true
+	return s.startClock()
+}
+
+// startClock lets the namespace's clock continue from where LEAVE has stopped it.
+func (s *moveStep) startClock() error {
+	s.ns.clockAhead = int64(s.ns.move.GetClockMs() - s.m.Clock())
+	s.enter(&internalv1.NamespaceMove{})
 	return s.m.resumeLeases(s.b, s.ns)
 }
 
 func (s *moveStep) receive() error {
-	if s.ns.here() && s.epoch == s.ns.epoch {
-		s.response.Arrived = true
-		return nil
-	}
-	if s.ns.move.GetStage() != stageComing || s.epoch != s.ns.epoch {
-		if err := s.open(); err != nil {
-			return err
-		}
-	}
 	if s.response.To = s.ns.move.GetPlace(); !bytes.Equal(s.req.GetFrom(), s.response.GetTo()) || len(s.req.GetTo()) == 0 {
 		return nil
 	}
@@ -233,16 +208,9 @@ func (s *moveStep) receive() error {
 	return nil
 }
 
-// open prepares the target shard to receive the namespace.
+// open prepares the target shard to receive the namespace, and stores the first part if the step has one.
 func (s *moveStep) open() error {
-	switch {
-	case s.ns.drop == nil && (s.ns.epoch != 0 || s.ns.move != nil):
-		return notNow("the shard has the namespace already")
-	case s.ns.drop != nil && !s.ns.drop.GetDone():
-		return notNow("the shard has not yet removed its old copy of the namespace")
-	case s.ns.drop != nil && s.epoch == s.ns.epoch:
-		return &WrongEpochError{Epoch: s.ns.epoch}
-	case s.ns.drop != nil:
+	if s.ns.drop != nil {
 		if err := s.b.ReopenNamespace(s.ns.id); err != nil {
 			return fmt.Errorf("take a namespace back: %w", err)
 		}
@@ -250,18 +218,13 @@ func (s *moveStep) open() error {
 	s.ns.drop = nil
 	// Reset the limits, so that they are the same as on a replica that has restarted since the old copy was dropped (R4).
 	s.ns.limits, s.ns.messagesMax = mvcc.Quota{}, 0
-	s.enter(&internalv1.NamespaceMove{Stage: stageComing})
+	s.enter(&internalv1.NamespaceMove{})
 	s.ns.notified = true // an incoming namespace has no watches to notify
-	return nil
+	return s.receive()
 }
 
 func (s *moveStep) arrive() error {
 	switch {
-	case s.ns.here() && s.epoch == s.ns.epoch:
-		s.response.Arrived = true
-		return nil
-	case s.ns.move.GetStage() != stageComing || s.epoch != s.ns.epoch:
-		return notNow("the namespace is not moving to this shard")
 	case !bytes.Equal(s.req.GetFrom(), s.ns.move.GetPlace()):
 		// The last part does not start where the stored parts end, because another mover has sent parts in the meantime.
 		s.response.To = s.ns.move.GetPlace()
@@ -277,7 +240,11 @@ func (s *moveStep) arrive() error {
 	s.ns.restore(state)
 	s.ns.written = s.ns.state.Revision
 	s.ns.clockAhead = int64(state.GetMove().GetClockMs() - s.m.Clock())
-	s.enter(&internalv1.NamespaceMove{Stage: stageSettling})
+	move := &internalv1.NamespaceMove{}
+	if s.to == stageArrived {
+		move.ClockMs = state.GetMove().GetClockMs()
+	}
+	s.enter(move)
 	s.response.Arrived = true
 	resume := s.m.resumeLeases
 	// If the counters do not come from a LEAVE step, the namespace was restored from a backup. Its leases then get their full
@@ -298,30 +265,19 @@ func (s *moveStep) arrive() error {
 // settle applies the SETTLE step, which finishes a move. It reactivates the namespace's paused timers, and deletes the changes
 // that were tracked for the move. Each step handles a limited number of rows, and the move ends when none are left.
 func (s *moveStep) settle() error {
-	if s.ns.move.GetStage() != stageSettling {
-		// If the move was aborted before FOLLOW, there is nothing to clean up. The epoch must still be stored, because reads fail
-		// until the shard has the same epoch as the catalog.
-		if s.ns.move == nil && s.ns.drop == nil && s.ns.epoch != 0 && s.m.ShardLevel() >= levelEarlyAbort {
-			s.ns.epoch = s.epoch
-			s.m.namespaces.touch(s.ns)
-		}
-		return nil
-	}
-
 	s.ns.epoch = s.epoch
 	s.m.namespaces.touch(s.ns)
 	budget := max(int(s.req.GetRowsMax()), 1)
-	timers, err := s.takeRows(TableTimers, budget)
+	timers, err := keysIn(s.b, TableTimers, s.ns.id, nil, nil, budget)
 	if err != nil {
 		return err
 	}
-
-	scope := s.m.alone(s.b, s.ns)
 	for _, key := range timers {
-		if len(key) < restingTimerNameAt {
-			return errBadTimer
+		if s.m.backgroundDone() {
+			s.response.More = true
+			return nil
 		}
-		if err := scope.setTimer(timerOf(key)); err != nil {
+		if err := s.activateTimer(key); err != nil {
 			return err
 		}
 	}
@@ -334,6 +290,23 @@ func (s *moveStep) settle() error {
 		s.m.setMove(s.ns, nil)
 	}
 	return nil
+}
+
+// activateTimer moves a paused timer to the shard's table.
+func (s *moveStep) activateTimer(key []byte) error {
+	if len(key) < restingTimerNameAt {
+		return errBadTimer
+	}
+	s.m.meter.Write(len(key))
+	if err := s.b.DeleteRow(TableTimers, s.ns.id, key); err != nil {
+		return fmt.Errorf("activate a timer: %w", err)
+	}
+	t := timerOf(key)
+	if err := s.m.alone(s.b, s.ns).setTimer(t); err != nil || s.m.ShardLevel() < LevelStages {
+		return err
+	}
+	// No sweep sees a paused timer. The slack allows for the usual skew between the source and the target.
+	return s.m.correctSchedule(s.b, s.ns.id, t.procedure, t.name, timeSlackMS)
 }
 
 // takeRows deletes at most the given number of the namespace's rows from the start of a table, and returns their keys.

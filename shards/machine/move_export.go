@@ -57,6 +57,9 @@ func Export(from Stored, id tenancy.NamespaceID, req *internalv1.ExportNamespace
 	if stage != stageFollowed && (stage != stageLeft || req.GetWhole()) || req.GetEpoch() != 0 && req.GetEpoch() != state.GetEpoch() {
 		return nil, &WrongEpochError{Epoch: state.GetEpoch()}
 	}
+	if !req.GetWhole() && state.GetMove().GetWithoutLeases() { // the copy would miss lease changes; aborting the move repairs this
+		return nil, notNow("an earlier backup is not finished")
+	}
 	e := &export{
 		from: from, id: id, state: &state, whole: req.GetWhole(), rows: exportedRowsMax, bytes: max(int(req.GetBytesMax()), 1),
 		response: &internalv1.ExportNamespaceResponse{Keys: state.GetKeys()},

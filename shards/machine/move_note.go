@@ -61,7 +61,7 @@ func (m *Machine) restLeases(b Batch, id tenancy.NamespaceID) error {
 
 // resumeLeases reloads a namespace's paused leases, with the time that they had left when its clock stopped.
 func (m *Machine) resumeLeases(b Batch, ns *namespace) error {
-	if ns.asleep || ns.quarantined {
+	if ns.clockStopped() || ns.asleep || ns.quarantined {
 		return nil
 	}
 	return eachLease(b, ns.id, func(id int64, l Lease) error {
@@ -114,7 +114,7 @@ func (m *Machine) leaseClock(rows Rows, id tenancy.NamespaceID) (ahead int64, re
 	if err != nil {
 		return 0, false, err
 	}
-	return ns.clockAhead, ns.isElsewhere() || ns.asleep || ns.quarantined || ns.drop.GetLeasesRest(), nil
+	return ns.clockAhead, ns.clockStopped() || ns.asleep || ns.quarantined || ns.drop.GetLeasesRest(), nil
 }
 
 // timersOf returns the keys of a namespace's timers. The timers of all namespaces are in one table that is sorted by time, so

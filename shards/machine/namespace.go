@@ -93,16 +93,6 @@ type namespace struct {
 	lru     *list.Element
 }
 
-// claim compares a command's epoch with the namespace's. It rejects an older epoch, and stores a newer one. Accepting a newer
-// epoch is safe, because the catalog assigns a namespace to only one shard at a time.
-func (n *namespace) claim(epoch uint64) error {
-	if epoch < n.epoch {
-		return &WrongEpochError{Epoch: n.epoch}
-	}
-	n.epoch = epoch
-	return nil
-}
-
 // DecodeNamespaceState decodes a namespace's row for readers. If the namespace has no row, the caller must use NewState instead.
 // It returns a *WrongEpochError if the namespace was dropped, or if this shard does not serve it because of a move. For a
 // quarantined namespace, it returns the state together with ErrQuarantined.
@@ -125,6 +115,9 @@ func clockOf(rows Rows, id tenancy.NamespaceID, clockMS uint64) (uint64, error) 
 	var rec internalv1.NamespaceState
 	if err := readState(rows, id, &rec); err != nil {
 		return 0, err
+	}
+	if rec.GetMove().GetStage() == stageArrived {
+		return rec.GetMove().GetClockMs(), nil
 	}
 	return clockMS + uint64(rec.GetClockAheadMs()), nil
 }
@@ -163,7 +156,7 @@ func StateProto(state mvcc.State) *internalv1.NamespaceState {
 	}
 }
 
-// Counters returns the same record as StateProto, but also fills in the namespace's number of leases from its stored row.
+// Counters returns the same record as StateProto, but also fills in the namespace's number of leases and its move.
 func Counters(rows Rows, id tenancy.NamespaceID, state mvcc.State) (*internalv1.NamespaceState, error) {
 	var stored internalv1.NamespaceState
 	row, _, err := rows.Row(TableState, id, nil)
@@ -174,7 +167,7 @@ func Counters(rows Rows, id tenancy.NamespaceID, state mvcc.State) (*internalv1.
 		return nil, fmt.Errorf("read a namespace's state: %w", err)
 	}
 	counters := StateProto(state)
-	counters.Leases = stored.GetLeases()
+	counters.Leases, counters.Move = stored.GetLeases(), stored.GetMove()
 	return counters, nil
 }
 

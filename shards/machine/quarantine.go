@@ -121,7 +121,12 @@ func (m *Machine) release(b Batch, id tenancy.NamespaceID) error {
 			return err
 		}
 	}
-	if !ns.here() || ns.asleep {
+	if m.ShardLevel() >= LevelStages { // sweeps have skipped the namespace's schedules
+		if err := m.startSweep(b); err != nil {
+			return err
+		}
+	}
+	if !ns.here() || ns.clockStopped() || ns.asleep {
 		return nil
 	}
 	return m.renewLeases(b, ns)

@@ -30,6 +30,9 @@ func (s *moveStep) sleepOrWake(sleep bool) error {
 	case number < ns.sleeps, number == ns.sleeps && sleep:
 		return nil
 	}
+	if err := s.m.noteRouted(s.b, ns, ns.epoch); err != nil {
+		return err
+	}
 	ns.sleeps = number
 	s.m.namespaces.touch(ns)
 	if !sleep {

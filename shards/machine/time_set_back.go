@@ -6,13 +6,15 @@ import (
 	"fmt"
 
 	"github.com/flotillakv/flotilla/internal/work"
+	"github.com/flotillakv/flotilla/shards/procedure"
 	"github.com/flotillakv/flotilla/shards/schedule"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // When the machine's time is set back, schedules may be waiting for due times that are now far in the future. The machine
 // therefore sweeps over all wall clock timers, and notifies their schedules so that they can compute new due times. The sweep
 // runs in steps. Each step is triggered by a timer that belongs to no namespace, and the name of that timer is the key at which
-// the sweep continues.
+// the sweep continues. A sweep skips paused namespaces, so their schedules are checked when the move or the quarantine ends.
 const (
 	// setBackMinMS is how far the time must go backwards to start a sweep. Smaller jumps are ignored, because they can happen at
 	// every change of leader.
@@ -31,6 +33,10 @@ func (m *Machine) setTime(b Batch, proposedMS uint64) error {
 	if m.Now()+setBackMinMS > before || m.ShardLevel() < schedule.LevelSetBack {
 		return nil
 	}
+	return m.startSweep(b)
+}
+
+func (m *Machine) startSweep(b Batch) error {
 	return m.sweepLater(b, binary.BigEndian.AppendUint64(nil, calendar|m.Now()))
 }
 
@@ -54,11 +60,34 @@ func (m *Machine) sweep(b Batch, from []byte) error {
 		switch {
 		case i == sweptTimersMax, m.limitsWork() && m.meter.Units() >= limit:
 			return m.sweepLater(b, key)
-		case len(key) > timerNameAt && key[timerNameAt-1] == schedule.ID && schedule.IsRun(key[timerNameAt:]):
-			if err := m.wake(b, timerOwner(key), schedule.ID, schedule.SetBackTimer(key[timerNameAt:])); err != nil {
+		case len(key) > timerNameAt:
+			if err := m.correctSchedule(b, timerOwner(key), key[timerNameAt-1], key[timerNameAt:], 0); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// correctSchedule notifies the schedule that a timer starts, if any, that the time may have been set back. From LevelStages on, it
+// does so only if the schedule is more than slackMS ahead, because the notification wakes a sleeping namespace.
+func (m *Machine) correctSchedule(b Batch, id tenancy.NamespaceID, whose byte, name []byte, slackMS uint64) error {
+	if whose != schedule.ID || len(name) == 0 || !schedule.IsRun(name) {
+		return nil
+	}
+	if m.ShardLevel() >= LevelStages {
+		ns, err := m.namespaces.get(b, id)
+		if err != nil || !ns.here() || ns.quarantined {
+			return err
+		}
+		m.maintained = id
+		var ahead bool
+		if err := procedure.Try(func() { ahead = schedule.IsAhead(m.alone(b, ns).begin().of(whose), name, m.Now()+slackMS) }); err != nil {
+			return err
+		}
+		if m.maintained = 0; !ahead {
+			return nil
+		}
+	}
+	return m.wake(b, id, whose, schedule.SetBackTimer(name))
 }

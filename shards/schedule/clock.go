@@ -3,6 +3,8 @@ package schedule
 import (
 	"encoding/binary"
 	"slices"
+
+	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
 // LevelSetBack is the feature level from which a schedule recomputes its next due time when the wall clock is set back.
@@ -100,13 +102,24 @@ func (s *schedule) forgetEarlyRuns(sameTimes bool) {
 // schedule that the wall clock was set back.
 func SetBackTimer(timer []byte) []byte { return append([]byte{timerSetBack}, timer[1:]...) }
 
+// IsAhead reports whether a schedule would run earlier if the wall clock were set back to nowMS. It takes the name of a timer that
+// starts a run, and writes nothing.
+func IsAhead(tx procedure.Tx, timer []byte, nowMS uint64) bool {
+	name, life, _ := procedure.SplitNumbered(timer[1:])
+	s := open(tx, name)
+	if s == nil || s.GetLife() != life {
+		return false
+	}
+	s.followClock(nowMS)
+	return s.GetWakeMs() > max(s.sentMS(s.GetNextMs()), nowMS)
+}
+
 // followClock adjusts the schedule after the wall clock was set back. If the schedule's next due time was computed while the
 // clock was ahead, followClock computes it again from the current time.
-func (s *schedule) followClock() {
+func (s *schedule) followClock(now uint64) {
 	if s.tx.Level() < LevelSetBack {
 		return
 	}
-	now := s.tx.TimeMS()
 	if every := s.times.everyMS; every != 0 && s.GetMadeMs() > now+lateMS {
 		s.MadeMs -= min((s.GetMadeMs()-now+every-1)/every, s.GetMadeMs()/every) * every
 		s.parseTimes()

@@ -113,7 +113,7 @@ func pause(tx procedure.Tx, req *flotillav1.PauseScheduleRequest) (*flotillav1.P
 		return &flotillav1.PauseScheduleResponse{}, nil
 	}
 	s.Schedule.Paused = false
-	s.followClock()
+	s.followClock(s.tx.TimeMS())
 	s.sendQueued()
 	s.run()
 	s.Schedule.Paused = !req.GetResume()

@@ -132,7 +132,7 @@ func wake(tx procedure.Tx, timer []byte) {
 		return
 	}
 	if timer[0] == timerSetBack {
-		s.followClock()
+		s.followClock(s.tx.TimeMS())
 	} else if timer[0] != timerDue {
 		s.ended(binary.BigEndian.Uint64(run))
 	} else if untilMS, off := tx.PutOff(); off {

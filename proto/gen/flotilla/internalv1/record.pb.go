@@ -37,6 +37,8 @@ const (
 	NamespaceMoveStage_NAMESPACE_MOVE_STAGE_COMING NamespaceMoveStage = 3
 	// The shard serves the namespace, but has not taken over all of its timers.
 	NamespaceMoveStage_NAMESPACE_MOVE_STAGE_SETTLING NamespaceMoveStage = 4
+	// The shard has the whole namespace, but keeps its clock stopped until requests are routed to it. Requires feature level 12.
+	NamespaceMoveStage_NAMESPACE_MOVE_STAGE_ARRIVED NamespaceMoveStage = 5
 )
 
 // Enum value maps for NamespaceMoveStage.
@@ -47,6 +49,7 @@ var (
 		2: "NAMESPACE_MOVE_STAGE_LEFT",
 		3: "NAMESPACE_MOVE_STAGE_COMING",
 		4: "NAMESPACE_MOVE_STAGE_SETTLING",
+		5: "NAMESPACE_MOVE_STAGE_ARRIVED",
 	}
 	NamespaceMoveStage_value = map[string]int32{
 		"NAMESPACE_MOVE_STAGE_UNSPECIFIED": 0,
@@ -54,6 +57,7 @@ var (
 		"NAMESPACE_MOVE_STAGE_LEFT":        2,
 		"NAMESPACE_MOVE_STAGE_COMING":      3,
 		"NAMESPACE_MOVE_STAGE_SETTLING":    4,
+		"NAMESPACE_MOVE_STAGE_ARRIVED":     5,
 	}
 )
 
@@ -968,7 +972,7 @@ type NamespaceMove struct {
 	Stage NamespaceMoveStage `protobuf:"varint,1,opt,name=stage,proto3,enum=flotilla.internal.v1.NamespaceMoveStage" json:"stage,omitempty"`
 	// FOLLOWED: the number of tracked changes.
 	Changes uint64 `protobuf:"varint,2,opt,name=changes,proto3" json:"changes,omitempty"`
-	// LEFT: the time of departure, on the namespace's clock.
+	// LEFT and ARRIVED: the time of departure, on the namespace's clock.
 	ClockMs uint64 `protobuf:"varint,3,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"`
 	// COMING: the export cursor. LEFT: the cursor for processing timers after the move is aborted.
 	Place []byte `protobuf:"bytes,4,opt,name=place,proto3" json:"place,omitempty"`
@@ -3902,8 +3906,10 @@ type ClusterRecord struct {
 	AuditIndexed bool `protobuf:"varint,13,opt,name=audit_indexed,json=auditIndexed,proto3" json:"audit_indexed,omitempty"`
 	// The regions that should lead the shards, best first. It is set only from feature level 11.
 	PreferredRegions []string `protobuf:"bytes,14,rep,name=preferred_regions,json=preferredRegions,proto3" json:"preferred_regions,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Every namespace was checked for change tracking that an older version has left behind.
+	StagesChecked bool `protobuf:"varint,15,opt,name=stages_checked,json=stagesChecked,proto3" json:"stages_checked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterRecord) Reset() {
@@ -4018,6 +4024,13 @@ func (x *ClusterRecord) GetPreferredRegions() []string {
 		return x.PreferredRegions
 	}
 	return nil
+}
+
+func (x *ClusterRecord) GetStagesChecked() bool {
+	if x != nil {
+		return x.StagesChecked
+	}
+	return false
 }
 
 // UpgradeHold records who is holding the cluster's feature level, and why.
@@ -5063,7 +5076,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x03 \x01(\x04R\n" +
-	"namespaces\"\x97\x04\n" +
+	"namespaces\"\xbe\x04\n" +
 	"\rClusterRecord\x12*\n" +
 	"\x11next_namespace_id\x18\x01 \x01(\x04R\x0fnextNamespaceId\x12\x1d\n" +
 	"\n" +
@@ -5078,7 +5091,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x0ftenants_indexed\x18\v \x01(\bR\x0etenantsIndexed\x12D\n" +
 	"\fupgrade_hold\x18\f \x01(\v2!.flotilla.internal.v1.UpgradeHoldR\vupgradeHold\x12#\n" +
 	"\raudit_indexed\x18\r \x01(\bR\fauditIndexed\x12+\n" +
-	"\x11preferred_regions\x18\x0e \x03(\tR\x10preferredRegions\"P\n" +
+	"\x11preferred_regions\x18\x0e \x03(\tR\x10preferredRegions\x12%\n" +
+	"\x0estages_checked\x18\x0f \x01(\bR\rstagesChecked\"P\n" +
 	"\vUpgradeHold\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
@@ -5143,13 +5157,14 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\x04R\treplicaId\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x128\n" +
-	"\x05state\x18\x03 \x01(\x0e2\".flotilla.internal.v1.ReplicaStateR\x05state*\xc0\x01\n" +
+	"\x05state\x18\x03 \x01(\x0e2\".flotilla.internal.v1.ReplicaStateR\x05state*\xe2\x01\n" +
 	"\x12NamespaceMoveStage\x12$\n" +
 	" NAMESPACE_MOVE_STAGE_UNSPECIFIED\x10\x00\x12!\n" +
 	"\x1dNAMESPACE_MOVE_STAGE_FOLLOWED\x10\x01\x12\x1d\n" +
 	"\x19NAMESPACE_MOVE_STAGE_LEFT\x10\x02\x12\x1f\n" +
 	"\x1bNAMESPACE_MOVE_STAGE_COMING\x10\x03\x12!\n" +
-	"\x1dNAMESPACE_MOVE_STAGE_SETTLING\x10\x04*{\n" +
+	"\x1dNAMESPACE_MOVE_STAGE_SETTLING\x10\x04\x12 \n" +
+	"\x1cNAMESPACE_MOVE_STAGE_ARRIVED\x10\x05*{\n" +
 	"\vTenantState\x12\x1c\n" +
 	"\x18TENANT_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13TENANT_STATE_ACTIVE\x10\x01\x12\x1a\n" +
