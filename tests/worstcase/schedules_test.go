@@ -67,6 +67,8 @@ func scheduleCases() []worstCase {
 			name: "large schedules after the clock is set back", n: 6, full: 2000,
 			bounds: bounds{"schedule timer: clock set back": slice, "ListSchedules": background},
 			run: func(s *shard, n int) {
+				const aheadMS = 50 * 365 * 24 * 3600 * 1000 // past a due time, so that the schedules need a correction
+				s.timeMS += aheadMS
 				for i := range n {
 					put := cron(i, "0 0 29 2 */7")
 					put.Schedule.Body = make([]byte, 256<<10)
@@ -74,10 +76,23 @@ func scheduleCases() []worstCase {
 				}
 				s.measure()
 				s.do(&flotillav1.ListSchedulesRequest{})
-				s.timeMS -= 24 * 3600 * 1000
+				s.timeMS -= aheadMS
 				for range n {
 					s.pass(time.Second)
 				}
+			},
+		},
+		{
+			name: "large schedules that move", n: 6, full: 2000,
+			bounds: bounds{"MoveNamespace": background},
+			run: func(s *shard, n int) {
+				for i := range n {
+					put := cron(i, "0 0 29 2 */7")
+					put.Schedule.Body = make([]byte, 256<<10)
+					s.do(put)
+				}
+				s.measure()
+				s.move()
 			},
 		},
 	}
