@@ -164,10 +164,31 @@ func TestJSONRefuses(t *testing.T) {
 			status, answer := c.post(test.path, test.body)
 			require.Equal(t, test.status, status, answer)
 			require.InDelta(t, test.code, answer["code"], 0)
+			require.Equal(t, answer["message"], answer["error"])
 			if test.message != "" {
 				require.Equal(t, test.message, answer["message"])
 			}
 		})
+	}
+}
+
+func TestKeysOnlyShowsLeases(t *testing.T) {
+	t.Parallel()
+	s := serve(t, etcd.Config{})
+	c := s.web(s.newTenant("tenant"))
+	c.post("/v3/lease/grant", `{"ID": 7, "TTL": 3600}`)
+	c.post("/v3/kv/put", `{"key": "YQ==", "value": "YQ==", "lease": 7}`)
+	for _, more := range []string{``, `, "range_end": "Yg=="`, `, "range_end": "Yg==", "sort_target": "MOD"`} {
+		read := `{"key": "YQ==", "keys_only": true` + more + `}`
+		for body, path := range map[string]string{
+			read: "/v3/kv/range",
+			`{"success": [{"request_range": ` + read + `}]}`:                                   "/v3/kv/txn",
+			`{"success": [{"request_range": ` + read + `}, {"request_put": {"key": "eg=="}}]}`: "/v3/kv/txn",
+		} {
+			_, response := c.post(path, body)
+			require.Contains(t, fmt.Sprint(response), "lease:7", body)
+			require.NotContains(t, fmt.Sprint(response), "value:", body)
+		}
 	}
 }
 
@@ -192,7 +213,7 @@ func TestJSONCounts(t *testing.T) {
 		require.Equal(t, "1", response.header.Get("Retry-After"))
 		text, err := io.ReadAll(response.body)
 		require.NoError(t, err)
-		require.JSONEq(t, `{"code": 8, "message": "etcdserver: too many requests"}`, string(text))
+		require.JSONEq(t, `{"code": 8, "message": "etcdserver: too many requests", "error": "etcdserver: too many requests"}`, string(text))
 	})
 }
 
@@ -227,7 +248,9 @@ func TestJSONWatch(t *testing.T) {
 	require.True(t, next().Result.Created)
 	s.stop()
 	require.True(t, lines.Scan(), "it is told why it ends")
-	require.JSONEq(t, `{"error": {"code": 14, "message": "etcdserver: server stopped"}}`, lines.Text())
+	require.JSONEq(t, `{"error": {
+		"code": 14, "grpc_code": 14, "http_code": 503, "http_status": "Service Unavailable", "message": "etcdserver: server stopped"
+	}}`, lines.Text())
 	require.False(t, lines.Scan())
 }
 

@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/etcdserverpb/gw"
+	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -54,9 +56,22 @@ func (s *Server) newJSON(life context.Context) (http.Handler, error) {
 type marshaler struct{ *runtime.JSONPb }
 
 // Marshal implements runtime.Marshaler. Other requests may run between the slices of a large response.
+//
+// Errors also get the fields that etcd had until 3.5. Without them, Patroni cannot tell errors apart, and the etcd client of
+// APISIX fails on a stream's error instead of trying another node.
 func (m marshaler) Marshal(value any) ([]byte, error) {
-	if response, ok := value.(proto.Message); ok {
-		return slicedjson.Marshal(m.MarshalOptions, response, goruntime.Gosched)
+	switch v := value.(type) {
+	case *statuspb.Status:
+		return json.Marshal(map[string]any{"code": v.GetCode(), "message": v.GetMessage(), "error": v.GetMessage()})
+	case map[string]proto.Message:
+		if s, ok := v["error"].(*statuspb.Status); ok { // the last line of a failed stream
+			code := runtime.HTTPStatusFromCode(codes.Code(s.GetCode()))
+			return json.Marshal(map[string]any{"error": map[string]any{
+				"code": s.GetCode(), "message": s.GetMessage(), "grpc_code": s.GetCode(), "http_code": code, "http_status": http.StatusText(code),
+			}})
+		}
+	case proto.Message:
+		return slicedjson.Marshal(m.MarshalOptions, v, goruntime.Gosched)
 	}
 	return m.JSONPb.Marshal(value)
 }

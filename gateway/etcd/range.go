@@ -231,16 +231,13 @@ func cutRange(response *pb.RangeResponse, r *pb.RangeRequest) {
 	bareKeys(response.GetKvs(), r)
 }
 
-// bareKeys applies keys_only. As in etcd, it also drops leases, unless the keys are sorted by value.
+// bareKeys applies keys_only. Unlike etcd 3.7, it keeps leases, which clients of earlier versions expect.
 func bareKeys(kvs []*mvccpb.KeyValue, r *pb.RangeRequest) {
 	if !r.GetKeysOnly() {
 		return
 	}
 	for _, kv := range kvs {
 		kv.Value = nil
-		if r.GetSortTarget() != pb.RangeRequest_VALUE {
-			kv.Lease = 0
-		}
 	}
 }
 

@@ -46,6 +46,15 @@ func leaseCases() []testCase {
 			name: "grant with a negative id", differs: "the id of a lease is greater than 0",
 			run: granting("", -5, 60).run,
 		},
+		{name: "keys only", differs: "keys_only returns leases", run: func(t *testing.T, w *world) {
+			lease, err := w.client.Grant(w.ctx, 3600)
+			require.NoError(t, err)
+			_, err = w.putRPC(w.ctx, &pb.PutRequest{Key: w.bytes("a"), Lease: int64(lease.ID)})
+			require.NoError(t, err)
+			call(w, "range", w.rangeRPC, &pb.RangeRequest{Key: w.bytes("a"), RangeEnd: w.bytes("b"), KeysOnly: true})
+			_, err = w.client.Revoke(w.ctx, lease.ID)
+			require.NoError(t, err)
+		}},
 		{name: "grant twice", run: func(_ *testing.T, w *world) {
 			for range 2 {
 				granted, err := rpc(w).LeaseGrant(w.ctx, &pb.LeaseGrantRequest{ID: 99, TTL: 100})

@@ -94,7 +94,7 @@ func serviceCases() []testCase {
 			cancel()
 			w.note("%s", errorText(<-failed))
 			w.awaitDeleted(t, w.key("l/402"))
-			call(w, "left", w.rangeRPC, &pb.RangeRequest{Key: w.bytes("l/"), RangeEnd: w.bytes("l0"), KeysOnly: true})
+			call(w, "left", w.rangeRPC, &pb.RangeRequest{Key: w.bytes("l/"), RangeEnd: w.bytes("l0")})
 		}},
 		{name: "a lease that ends while it waits for a lock", run: func(t *testing.T, w *world) {
 			first, second := grant(t, w, 0x501), grant(t, w, 0x502)
