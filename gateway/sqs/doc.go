@@ -3,7 +3,7 @@
 //
 // # The life of a call
 //
-//  1. server.go passes the request to gateway/intercept. signature.go verifies its time, region and signature,
+//  1. server.go passes the request to gateway/intercept. signature.go verifies its time and signature,
 //     with a secret derived from the API key (tenancy/auth/aws_key.go). The key selects the tenant and namespace.
 //  2. request.go (JSON) or query.go decodes the request into the same struct.
 //  3. action.go looks up the action. Sends and receives use queue attributes that the node caches by version

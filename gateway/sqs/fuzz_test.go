@@ -70,7 +70,7 @@ func FuzzSignature(f *testing.F) {
 		r.Header.Set("Authorization", header)
 		r.Header.Set("X-Amz-Date", "20260101T000000Z")
 		r.URL.RawQuery = query
-		s, err := signatureOf(r, RegionDefault, time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))
+		s, err := signatureOf(r, time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))
 		if err == nil {
 			err = s.verify(r, nil, "secret")
 		}

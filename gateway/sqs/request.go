@@ -22,11 +22,27 @@ const (
 	jsonForm
 )
 
-func formOf(r *http.Request) form {
-	if r.Header.Get(targetHeader) != "" {
+// declaredForm guesses the protocol from the headers, for errors that are returned before the body is verified.
+func declaredForm(r *http.Request) form {
+	if r.Header.Get(targetHeader) == "" || strings.HasPrefix(r.Header.Get("Content-Type"), "application/x-www-form-urlencoded") {
+		return queryForm
+	}
+	return jsonForm
+}
+
+// formOf returns the protocol of a verified request. Some query clients also send targetHeader. Content-Type must not decide,
+// because it need not be signed: changing it would turn the text of a JSON message into parameters.
+func formOf(r *http.Request, body []byte) form {
+	switch {
+	case r.Header.Get(targetHeader) == "":
+		return queryForm
+	case bytes.HasPrefix(bytes.TrimSpace(body), []byte("{")):
+		return jsonForm
+	case bytes.Contains(body, []byte("Action=")) || r.URL.Query().Has("Action"):
+		return queryForm
+	default:
 		return jsonForm
 	}
-	return queryForm
 }
 
 // A request holds the parameters of every action. The field names match those of the JSON protocol, ignoring case.

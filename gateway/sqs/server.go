@@ -11,6 +11,7 @@ import (
 
 	"connectrpc.com/connect"
 	"go.opentelemetry.io/otel/trace"
+	"golang.org/x/time/rate"
 
 	"github.com/flotillakv/flotilla/gateway/access"
 	"github.com/flotillakv/flotilla/gateway/intercept"
@@ -22,7 +23,7 @@ import (
 )
 
 const (
-	// RegionDefault is the default signing region.
+	// RegionDefault is the default region in ARNs.
 	RegionDefault = "us-east-1"
 	// transferMax is the timeout for reading a request.
 	transferMax = 30 * time.Second
@@ -30,7 +31,7 @@ const (
 
 // Config configures the SQS server.
 type Config struct {
-	// Region is the AWS region that requests must be signed for. It also appears in ARNs.
+	// Region is the AWS region in ARNs. Requests may be signed for any region.
 	Region string
 	// ClusterID makes message IDs unique across clusters.
 	ClusterID string
@@ -57,6 +58,7 @@ type Server struct {
 	keys       intercept.PairKeys
 	middleware *intercept.Middleware
 	known      *knownQueues
+	lookups    *rate.Limiter // see lookupsPerSecond
 	// unverified limits the memory of bodies whose signatures are not yet verified.
 	unverified *unread.Answers
 	http       *http.Server
@@ -66,6 +68,7 @@ type Server struct {
 func New(cfg Config, kv *route.Executor, keys intercept.PairKeys, auth *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger) *Server {
 	s := &Server{
 		cfg: cfg, exec: kv, keys: keys, known: newKnownQueues(), unverified: unread.New(unverifiedBytesMax),
+		lookups:    rate.NewLimiter(lookupsPerSecond, lookupsPerSecond),
 		middleware: intercept.NewMiddleware(intercept.Config{Authenticator: auth, Meter: kv.Meter(), Metrics: metrics, Log: log, Tracing: cfg.Tracing}),
 	}
 	s.http = intercept.NewHTTPServer(intercept.HTTPConfig{
@@ -88,7 +91,7 @@ func (s *Server) Stop(ctx context.Context) {
 }
 
 func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
-	c := &call{Server: s, request: r, form: formOf(r), began: time.Now()}
+	c := &call{Server: s, request: r, form: declaredForm(r), began: time.Now()}
 	c.Procedure, c.Timeout = "sqs other", transferMax+waitMax+intercept.TimeoutDefault
 	s.middleware.RunHTTP(w, r, &c.HTTPCall, c, func(string) string { return "" })
 }
@@ -96,7 +99,7 @@ func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
 // Authenticate implements intercept.Protocol. The signature covers the body, so this also reads and decodes the request.
 func (c *call) Authenticate(ctx context.Context) (*tenancy.Principal, error) {
 	c.Header().Set("X-Amzn-Requestid", c.ID())
-	signed, err := signatureOf(c.request, c.cfg.Region, time.Now())
+	signed, err := signatureOf(c.request, time.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +114,7 @@ func (c *call) Authenticate(ctx context.Context) (*tenancy.Principal, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.namespace, c.RequestBytes = namespaceOf(c.principal), len(body)
+	c.namespace, c.RequestBytes, c.form = namespaceOf(c.principal), len(body), formOf(c.request, body)
 	if c.action, c.malformed = c.form.read(c.request, body, &c.params); actions[c.action] != nil {
 		c.Procedure = "sqs " + c.action
 		trace.SpanFromContext(ctx).SetName(c.Procedure)
@@ -142,8 +145,8 @@ func (c *call) Handle(ctx context.Context) error {
 // Fail implements intercept.Protocol.
 func (c *call) Fail(ctx context.Context, err error) (connect.Code, bool) {
 	f := c.faultOf(err) // faultOf also logs internal errors
-	if result, ok := c.throttledResult(err); ok {
-		c.respondThrottled(ctx, result)
+	if c.isThrottledPoll(err) {
+		c.respondThrottled(ctx)
 	} else {
 		c.form.writeFault(c, f, c.ID())
 	}

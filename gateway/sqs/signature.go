@@ -38,8 +38,9 @@ type signature struct {
 	sum     string
 }
 
-// signatureOf parses a request's signature, and rejects it if it is malformed, old, or for another region or service.
-func signatureOf(r *http.Request, region string, now time.Time) (signature, error) {
+// signatureOf parses a request's signature, and rejects it if it is malformed, old, or for another service. Any region is
+// accepted: an access key is valid in one cluster, so the region adds no protection, and some clients guess it from the host name.
+func signatureOf(r *http.Request, now time.Time) (signature, error) {
 	parts, err := partsOf(r)
 	if err != nil {
 		return signature{}, err
@@ -68,8 +69,6 @@ func signatureOf(r *http.Request, region string, now time.Time) (signature, erro
 		return s, wrongSignature.with("'X-Amz-Target' must be a 'SignedHeader' in the AWS Authorization.")
 	case s.scope[0] != at.Format("20060102"):
 		return s, wrongSignature.with("Date in Credential scope does not match YYYYMMDD from ISO-8601 version of date from HTTP.")
-	case s.scope[1] != region:
-		return s, wrongSignature.with("Credential should be scoped to a valid region. This endpoint is in %s.", region)
 	case s.scope[2] != "sqs":
 		return s, wrongSignature.with("Credential should be scoped to correct service: 'sqs'.")
 	case s.scope[3] != "aws4_request":

@@ -7,17 +7,21 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/meter"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
 // Polling calls are not rejected when a tenant exceeds its limits, because Celery workers exit if such a call returns 403. The
 // polling calls are ReceiveMessage and GetQueueUrl, which some Celery versions call before every receive. Both wait for the rate
-// limiter instead. If a call is still not admitted after the wait, it gets a successful response that is built without contacting
-// a shard. The metrics and the access log still record such a call as throttled.
+// limiter instead. If a call is still not admitted after the wait, it gets a substitute response.
+// The metrics and the access log still record such a call as throttled.
 
 // throttledWaitMin is the minimum time that a throttled poll waits. It keeps a client that uses short polls from spinning.
 const throttledWaitMin = time.Second
+
+// lookupsPerSecond limits the reads that a node makes for throttled GetQueueUrl calls, which no tenant's rate limit covers.
+const lookupsPerSecond = 10
 
 // admitReceive authorizes a receive and admits it under the tenant's rate limits. If the tenant is throttled, it waits for as
 // long as the call would have waited for messages.
@@ -42,27 +46,36 @@ func (c *call) admitWithin(ctx context.Context, wait time.Duration) error {
 	})
 }
 
-// throttledResult returns a substitute result for a polling call that exceeded a limit. It returns false if the call must
-// fail.
-func (c *call) throttledResult(err error) (result, bool) {
-	if !refusedFor(err, flotillav1.Reason_REASON_QUOTA_EXCEEDED) {
-		return nil, false
-	}
-	switch name := c.params.QueueName; {
-	case c.action == receiveAction:
-		return receiveResult{}, true
-	case c.action == urlAction && c.may(tenancy.ActionQueueReceive, name):
-		// This uses only the cache, so it may return the URL of a queue that was deleted through another node. The client finds
-		// out with its next call that is admitted.
-		q, _ := c.known.get(c.ref(name))
-		return urlResult{c.urlOf(name)}, q.version != 0
-	}
-	return nil, false
+// isThrottledPoll reports whether a polling call has exceeded a limit.
+func (c *call) isThrottledPoll(err error) bool {
+	return refusedFor(err, flotillav1.Reason_REASON_QUOTA_EXCEEDED) &&
+		(c.action == receiveAction || c.action == urlAction && c.may(tenancy.ActionQueueReceive, c.params.QueueName))
 }
 
-// respondThrottled sends the result of a throttled poll once throttledWaitMin has passed since the call began. It responds
+// isMissing reports whether the queue of a throttled GetQueueUrl call is known not to exist. Applications create the queue in that
+// case. If in doubt, it returns false, and the client finds out with its next call that is admitted.
+func (c *call) isMissing(ctx context.Context, name string) bool {
+	if !isQueueName(name) {
+		return true
+	}
+	if _, cached := c.known.get(c.ref(name)); cached || !c.lookups.Allow() {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(meter.Within(ctx), intercept.TimeoutDefault)
+	defer cancel()
+	q, err := c.read(c.unrestricted(ctx), name)
+	if err != nil {
+		return false
+	}
+	if q.version != 0 {
+		c.remember(q)
+	}
+	return q.version == 0
+}
+
+// respondThrottled responds to a throttled poll once throttledWaitMin has passed since the call began. It responds
 // immediately if the tenant has reached its limit on the memory that waiting calls may hold.
-func (c *call) respondThrottled(ctx context.Context, result result) {
+func (c *call) respondThrottled(ctx context.Context) {
 	_ = intercept.Block(tenancy.NewContext(ctx, c.principal), c.RequestBytes, func(ctx context.Context) error {
 		select {
 		case <-time.After(throttledWaitMin - time.Since(c.began)):
@@ -70,6 +83,14 @@ func (c *call) respondThrottled(ctx context.Context, result result) {
 		}
 		return nil
 	})
-	response, _ := c.form.encode(c.action, result, c.ID()) // encoding cannot fail for these results
+	var substitute result = receiveResult{}
+	if name := c.params.QueueName; c.action == urlAction {
+		if c.isMissing(ctx, name) {
+			c.form.writeFault(c, c.faultOf(c.noSuchQueue()), c.ID())
+			return
+		}
+		substitute = urlResult{c.urlOf(name)}
+	}
+	response, _ := c.form.encode(c.action, substitute, c.ID()) // encoding cannot fail for these results
 	c.form.write(c, http.StatusOK, response)
 }

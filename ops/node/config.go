@@ -96,7 +96,7 @@ type Config struct {
 	EtcdOperators []string
 	// EtcdServerNames maps TLS server names to namespaces, as NAMESPACE=HOST.
 	EtcdServerNames []string
-	// SQSRegion is the region that SQS clients sign requests for. Default us-east-1.
+	// SQSRegion is the region in the ARNs of SQS queues. Default us-east-1.
 	SQSRegion string
 	Shards    host.Config
 	Store     store.Config

@@ -84,7 +84,7 @@ func (c Config) listeners() []listener {
 	}, {
 		name: sqsListener, title: "the SQS API", label: "SQS", hint: "create an access key with 'key create --aws'", example: "127.0.0.1:9324",
 		cert: apiCert, stage: stageClients, newServer: newSQSServer, validate: Config.checkSQS,
-		flags: []Flag{{Name: "sqs-region", Usage: "region that SQS clients sign requests for; must be the same on all nodes", initial: sqs.RegionDefault}},
+		flags: []Flag{{Name: "sqs-region", Usage: "region in the ARNs of SQS queues; must be the same on all nodes", initial: sqs.RegionDefault}},
 	}, {
 		name: opsListener, title: "the ops port", label: "operators", console: "operators",
 		hint: "/readyz /status /metrics /debug/pprof", defaultAddress: "127.0.0.1:7703",

@@ -56,7 +56,6 @@ func TestGuards(t *testing.T) {
 			const mismatch, forbidden = "SignatureDoesNotMatch", http.StatusForbidden
 			e := with(t)
 			signed := func(how signing) *http.Request { return e.signed(t, "ListQueues", "{}", how) }
-			requireRefused(t, signed(signing{region: "eu-west-1"}), forbidden, mismatch, "This endpoint is in us-east-1")
 			requireRefused(t, signed(signing{service: "s3"}), forbidden, mismatch, "correct service")
 			requireRefused(t, signed(signing{at: time.Now().Add(-20 * time.Minute)}), forbidden, mismatch, "Signature expired")
 			requireRefused(t, signed(signing{at: time.Now().Add(20 * time.Minute)}), forbidden, mismatch, "not yet current")
@@ -66,6 +65,9 @@ func TestGuards(t *testing.T) {
 				func(r *http.Request) { r.URL.Path = "/other" },
 				func(r *http.Request) { r.URL.RawQuery = "a=b" },
 				func(r *http.Request) { r.Host = "other" },
+				func(r *http.Request) {
+					r.Header.Set("Authorization", strings.Replace(r.Header.Get("Authorization"), "us-east-1", "eu-west-1", 1))
+				},
 			} {
 				r := signed(signing{})
 				change(r)
@@ -73,7 +75,9 @@ func TestGuards(t *testing.T) {
 			}
 			r := e.signed(t, "", "Action=ListQueues", signing{})
 			r.Header.Set("X-Amz-Target", "AmazonSQS.PurgeQueue")
-			requireRefused(t, r, forbidden, mismatch, "X-Amz-Target")
+			status, _, response := exchange(t, r)
+			require.Equal(t, forbidden, status)
+			require.Regexp(t, "<Code>"+mismatch+"</Code>.*X-Amz-Target", string(response))
 			r = signed(signing{})
 			r.Header.Set("Authorization", "Bearer "+node.Info.APIKey)
 			requireRefused(t, r, http.StatusBadRequest, "IncompleteSignature", "key create --aws")
@@ -83,6 +87,30 @@ func TestGuards(t *testing.T) {
 			requireRefused(t, signed(signing{}), forbidden, mismatch, "does not match")
 			e.pair.AccessKeyID = "FLKAAAAAAAAAAAAAAAAA"
 			requireRefused(t, signed(signing{}), forbidden, "InvalidClientTokenId", "security token")
+		},
+		"any region reaches the same queue": func(t *testing.T) {
+			q := user{t, e.viaJSON()}.create(nil)
+			for _, region := range []string{"eu-west-1", "example"} {
+				status, response := answerTo(t, e.signed(t, "GetQueueUrl", `{"QueueName":"`+q.name+`"}`, signing{region: region}))
+				require.Equal(t, http.StatusOK, status, response)
+				require.Equal(t, q.url, text(response, "QueueUrl"))
+			}
+		},
+		"the parameters select the protocol": func(t *testing.T) {
+			q := user{t, e.viaJSON()}.create(nil)
+			params := "Action=GetQueueUrl&QueueName=" + q.name
+			for _, c := range []struct{ query, body, want string }{
+				{"", params, "<QueueUrl>"},
+				{params, "", "<QueueUrl>"},
+				{"", `{"QueueName":"` + q.name + `","Label":"&Action=ListQueues&"}`, `"QueueUrl":"`},
+			} {
+				r := e.signed(t, "", c.body, signing{})
+				r.URL.RawQuery = c.query
+				r.Header.Set("X-Amz-Target", "AmazonSQS.GetQueueUrl")
+				e.sign(t, r, c.body, signing{})
+				_, _, response := exchange(t, r)
+				require.Contains(t, string(response), c.want+q.url)
+			}
 		},
 		"a signed URL of the queue": func(t *testing.T) {
 			q := user{t, e.viaJSON()}.create(nil)

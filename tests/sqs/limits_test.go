@@ -96,7 +96,7 @@ func TestLimits(t *testing.T) {
 		"a URL is returned while the tenant stays throttled": func(t *testing.T) {
 			q := tenant(t, "looks-up")
 			sender := endpoint{e.url, pairOf(t, node.Home, "key", "create", "--aws", "--tenant", "looks-up", "--allow", "queue-send:default:")}
-			lookedUp, deleted := q.create(long()), q.create(long())
+			lookedUp, uncached, deleted := q.create(long()), q.create(long()), q.create(long())
 			lookedUp.until("", "GetQueueUrl", obj{"QueueName": lookedUp.name})
 			deleted.send("work")
 			deleted.do("DeleteQueue")
@@ -108,8 +108,9 @@ func TestLimits(t *testing.T) {
 			}
 			require.Equal(t, q.url, lookUp(q.user, q.name))
 			require.Equal(t, lookedUp.url, lookUp(q.user, lookedUp.name))
-			require.Equal(t, throttled, lookUp(q.user, deleted.name))
-			require.Equal(t, throttled, lookUp(q.user, "unknown"))
+			require.Equal(t, uncached.url, lookUp(q.user, uncached.name))
+			require.Contains(t, lookUp(q.user, deleted.name), "NonExistentQueue")
+			require.Contains(t, lookUp(q.user, "unknown"), "NonExistentQueue")
 			require.Equal(t, throttled, lookUp(user{t, sender.viaJSON()}, q.name), "only consumers poll")
 		},
 		"a receive that stays throttled is empty": func(t *testing.T) {

@@ -81,7 +81,7 @@ etcd:
 # The SQS protocol, on port 9324: see docs/migrate/sqs.md.
 sqs:
   enabled: false
-  # The region that clients sign requests for. Default: us-east-1.
+  # The region in queue ARNs. Clients can use any region. Default: us-east-1.
   region: ""
 
 # The addresses at which browsers reach the cluster, such as https://kv.example.com. Single sign-on requires them:
