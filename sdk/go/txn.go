@@ -162,7 +162,10 @@ func OpReleaseLock(lock *Lock) Op {
 	return op
 }
 
-// OpReleaseFence is like OpReleaseLock for a lock that another process holds.
+// OpResign is like OpReleaseLock for a leadership. It requires feature level 12.
+func OpResign(leadership *Leadership) Op { return OpReleaseLock(&Lock{claim: leadership.claim}) }
+
+// OpReleaseFence is like OpReleaseLock for a lock or leadership that another process holds.
 func OpReleaseFence(held Fence) Op {
 	req := &flotillav1.ReleaseLockRequest{Name: held.Lock, Token: held.Token}
 	return Op{operation: &flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_ReleaseLock{ReleaseLock: req}}, bytes: len(held.Lock)}

@@ -350,6 +350,18 @@ func TestTokensOfTheWrongKindAreRejected(t *testing.T) {
 	require.Equal(t, before, n.Rows)
 }
 
+func TestTransactionsReleaseLeadershipsFromLevel12(t *testing.T) {
+	t.Parallel()
+	for level, want := range map[uint32]error{11: lock.ErrOfLeader, 12: nil} {
+		n := newNamespace()
+		token := must[*flotillav1.CampaignResponse](t, n, &flotillav1.CampaignRequest{Name: "a", Lease: 1}).GetToken()
+		n.OldLevel, n.Part = level, true
+		_, err := n.Do(t, &flotillav1.ReleaseLockRequest{Name: "a", Token: token})
+		require.ErrorIs(t, err, want)
+		require.Equal(t, want == nil, len(n.Rows) == 0)
+	}
+}
+
 // The size limits for names and values are the same for all tenants, so the advice must not refer to the tenant's limits.
 func TestSizeErrorsHaveUsefulAdvice(t *testing.T) {
 	t.Parallel()

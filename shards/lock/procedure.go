@@ -16,6 +16,10 @@ const ID = 1
 // level is the feature level that introduced locks.
 const level = 4
 
+// levelResignInTxn is the feature level from which ReleaseLock also releases a leadership if it is part of a transaction.
+// Transactions have no Resign operation, and a fence does not show which kind of claim it belongs to.
+const levelResignInTxn = 12
+
 // Procedure returns the lock and election procedure for the state machine.
 func Procedure() *procedure.Procedure {
 	return &procedure.Procedure{

@@ -249,7 +249,7 @@ func release(tx procedure.Tx, name string, token uint64, election bool) error {
 	}
 	l := openQueue(tx, name)
 	switch {
-	case l.GetElection() && !election:
+	case l.GetElection() && !election && (!tx.Whole() || tx.Level() < levelResignInTxn):
 		return ErrOfLeader
 	case !l.GetElection() && election:
 		return ErrOfLock

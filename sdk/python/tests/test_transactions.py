@@ -19,6 +19,11 @@ class Transactions(Case):
             self.assertEqual((lock.held, lock.lost, self.client.locks.get("reports")), (False, None, None))
         eventually(lambda: not list(self.client.leases.ids()))
 
+    def test_a_leader_resigns_with_its_last_write(self):
+        with self.client.elections.campaign("boss", ttl=3600) as term:
+            self.client.transaction([txn.put("a", "1"), txn.release(term)])
+            self.assertEqual((term.held, term.lost, self.client.elections.leader("boss")), (False, None, None))
+
     def test_a_release_keeps_the_lease_of_the_caller(self):
         with self.client.leases.hold(3600) as lease:
             self.client.transaction([txn.release(self.client.locks.acquire("reports", lease=lease))])

@@ -171,7 +171,7 @@ def publish(
 def release(lock: Lock | AsyncLock | Fence) -> Operation:
     """Release a lock. If it is no longer held, the transaction raises LostError. The result is None.
 
-    Pass a Fence to release a lock that another process holds.
+    Pass a Fence to release a lock that another process holds. Releasing a leadership requires feature level 12.
     """
     if isinstance(lock, Fence):
         return Operation("releaseLock", {"name": lock.lock, "token": lock.token}, lambda _: None)

@@ -166,7 +166,7 @@ export class Locks {
   #release(name: string, token: bigint, election: boolean) {
     const line = this.#lines.get(name);
     claimOf(line, token);
-    if (line?.election !== election) {
+    if (line?.election !== election && !this.#space.whole) {
       throw new Refused("LOCK_DIFFERS", `the fencing token is one of ${election ? "a lock" : "an election"}`, {
         kind: election ? "lock" : "election",
       });
