@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -22,6 +23,16 @@ import (
 // dropTimeout limits the removal of a replica's files.
 const dropTimeout = 5 * time.Second
 
+// If every replacement of a replica diverges again, their copies would fill the disk. After setAsideBurst copies of a shard
+// within setAsideWindow, the node waits before each further copy. The delay doubles from setAsideDelayMin to setAsideDelayMax.
+// The maximum is short, because the waiting replacement counts toward the limit of concurrent replica moves.
+const (
+	setAsideBurst    = 3
+	setAsideWindow   = 24 * time.Hour
+	setAsideDelayMin = time.Minute
+	setAsideDelayMax = time.Hour
+)
+
 // setAsideHost is a host that loses no committed entry when it drops a replica.
 type setAsideHost struct {
 	placement.Host
@@ -36,7 +47,8 @@ func (h setAsideHost) DropReplica(_ context.Context, shard shards.ShardID, repli
 	if damage := s.host.Store().Damage(); damage != nil {
 		return damage // nothing is deleted before the other replicas are verified
 	}
-	if err := s.setAside(h.life, s.host, r); err != nil {
+	pace := func() error { return checkSetAsideRate(s.dir.Path(), shard, time.Now()) }
+	if err := s.setAside(h.life, s.host, r, pace); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(h.life, dropTimeout)
@@ -49,8 +61,26 @@ func (h setAsideHost) DropReplica(_ context.Context, shard shards.ShardID, repli
 	return nil
 }
 
-// setAside saves a replica outside the store if it has committed entries that its group lacks.
-func (s *storage) setAside(ctx context.Context, h *host.Host, r datadir.Replica) error {
+// checkSetAsideRate returns an error while the node must wait before it sets aside another replica of a shard. It counts the files,
+// so the delay survives a restart, and ends when the operator deletes them.
+func checkSetAsideRate(dataDir string, shard shards.ShardID, now time.Time) error {
+	saved, err := setaside.List(dataDir)
+	saved = slices.DeleteFunc(saved, func(r setaside.Replica) bool {
+		return r.Shard != uint64(shard) || r.SetAside.After(now) || now.Sub(r.SetAside) > setAsideWindow
+	})
+	if err != nil || len(saved) < setAsideBurst {
+		return err
+	}
+	next := saved[len(saved)-1].SetAside.Add(min(setAsideDelayMin<<min(len(saved)-setAsideBurst, 10), setAsideDelayMax))
+	if now.Before(next) {
+		return fmt.Errorf("the shard's replicas keep diverging on this node: %d were set aside, so the next repair waits until %s",
+			len(saved), next.Format(time.RFC3339))
+	}
+	return nil
+}
+
+// setAside saves a replica outside the store if it has committed entries that its group lacks. pace can postpone that with an error.
+func (s *storage) setAside(ctx context.Context, h *host.Host, r datadir.Replica, pace func() error) error {
 	var members []string
 	for _, other := range s.directory.Placement(r.Shard).GetReplicas() {
 		if other.GetReplicaId() == r.Replica && other.GetNodeId() == s.id() {
@@ -61,6 +91,9 @@ func (s *storage) setAside(ctx context.Context, h *host.Host, r datadir.Replica)
 		}
 	}
 	return h.SetAside(ctx, r.Shard, r.Replica, members, func(d host.Diverged) error {
+		if err := pace(); err != nil {
+			return err
+		}
 		s.log.Warn("a replica differs from the others, and is being copied", "shard_id", uint64(r.Shard), "replica_id", r.Replica)
 		path, err := setaside.Save(s.dir.Path(), setaside.Replica{
 			Shard: uint64(r.Shard), Replica: r.Replica, AppliedIndex: d.AppliedIndex, LastWrite: d.LastWrite,
@@ -104,7 +137,7 @@ func (s *storage) setAsideAll(ctx context.Context) (err error) {
 	for _, r := range s.dir.Replicas() {
 		err := retry(ctx, s.log, "comparing this node's replicas with the cluster's", func(ctx context.Context) error {
 			_, _ = s.peers.refreshDirectory(ctx) // it updates the directory; setAside fails if that is still too old
-			return s.setAside(ctx, h, r)
+			return s.setAside(ctx, h, r, func() error { return nil })
 		})
 		if err != nil {
 			return fmt.Errorf("compare shard %d with the cluster: %w", r.Shard, err)

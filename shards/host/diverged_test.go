@@ -144,3 +144,20 @@ func TestSnapshotOverwritesNoDivergedReplica(t *testing.T) {
 		})
 	}
 }
+
+func TestRepeatedReplacementsDoNotReplayTheLog(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		n1, n2, _ := g.three()
+		g.put([]*host.Host{n1, n2}, "key", "value")
+		for replica := uint64(4); replica <= 5; replica++ {
+			require.EqualValues(t, 1, n1.FirstLogIndex(dataShard))
+			require.NoError(t, n1.AddNonVoting(g.ctx(), dataShard, replica, nodeID("04")))
+			require.NoError(t, n1.RemoveReplica(g.ctx(), dataShard, replica))
+		}
+		require.Eventually(t, func() bool { return n1.FirstLogIndex(dataShard) > 1 }, waitMax, 10*time.Millisecond)
+		n4 := g.start("04")
+		g.add(n1, n4, "04", 6)
+		require.Equal(t, "value", g.get(n4, "key"))
+	})
+}

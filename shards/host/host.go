@@ -47,11 +47,11 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	env := newEnvironment(ctx, cfg, st, newMetrics(reg), log, onHalt)
 	h := &Host{environment: env, cancel: cancel}
 	h.serving = newServing(env, reg)
-	h.membership = &membership{env}
+	h.logMaintenance = &logMaintenance{environment: env, serving: h.serving}
+	h.membership = &membership{env, h.preventReplay}
 	h.leadership = newLeadership(env, h.membership)
 	h.supervisor = newSupervisor(env, markers, h.leadership, h.newShard)
 	h.stateMaintenance = newStateMaintenance(env, h.serving)
-	h.logMaintenance = &logMaintenance{environment: env, serving: h.serving}
 	h.integrity = &integrity{env, h.supervisor, h.membership}
 	h.quarantine = &quarantine{env, h.supervisor}
 	h.recovery = &recovery{env, h.supervisor, h.membership}

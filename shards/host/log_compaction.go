@@ -46,6 +46,8 @@ type logBounds struct {
 	appliedIndex atomic.Uint64
 	// unrepaired is set if the last attempt to repair the log has failed.
 	unrepaired atomic.Bool
+	// removals counts the members that this replica has removed as the leader.
+	removals atomic.Uint64
 }
 
 // boundLogs compacts the logs that have reached their limits, and flushes old changes, until ctx is done.
@@ -91,6 +93,18 @@ func (lm *logMaintenance) boundLog(ctx context.Context, s *shard) {
 	}
 	if _, err := lm.compactLog(ctx, s, lm.planCompaction(s, keep, bytesMax)); err != nil && ctx.Err() == nil {
 		lm.log.Warn("log compaction failed, will retry", "shard_id", uint64(s.id), "err", err)
+	}
+}
+
+// preventReplay makes a shard's new replicas start from a snapshot once members have been removed repeatedly. While the log is
+// complete, a new replica replays it. If a bug made a replica diverge at some entry, each replacement could diverge there too.
+func (lm *logMaintenance) preventReplay(ctx context.Context, id shards.ShardID) {
+	s, err := lm.shard(id)
+	if err != nil || s.logBounds.removals.Add(1) == 1 || s.firstLogIndex() != 1 {
+		return
+	}
+	if _, err := lm.compactLog(ctx, s, engine.Compaction{Through: 1}); err != nil && ctx.Err() == nil {
+		s.logger().Warn("log compaction failed, so a new replica will replay the log", "err", err)
 	}
 }
 

@@ -12,7 +12,11 @@ import (
 )
 
 // membership reads and changes the members of Raft groups. Every change can be repeated safely.
-type membership struct{ *environment }
+type membership struct {
+	*environment
+	// onRemoved is called after this node has removed a member of a shard.
+	onRemoved func(context.Context, shards.ShardID)
+}
 
 // Membership lists the current members of a shard's Raft group, ordered by replica ID. The catalog's record may lag behind
 // it. ctx must have a deadline.
@@ -90,7 +94,11 @@ func (m *membership) RemoveReplica(ctx context.Context, id shards.ShardID, repli
 	if err != nil || !isMember(group, replica) {
 		return err
 	}
-	return describeChange(m.engine.RemoveMember(ctx, id, replica, group.LastChange), "remove", id, replica)
+	if err := m.engine.RemoveMember(ctx, id, replica, group.LastChange); err != nil {
+		return describeChange(err, "remove", id, replica)
+	}
+	m.onRemoved(ctx, id)
+	return nil
 }
 
 func isMember(group engine.Group, replica uint64) bool {
