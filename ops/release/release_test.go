@@ -214,6 +214,7 @@ func TestAllHaveOneVersion(t *testing.T) {
 		"docs/operate/upgrades.md":            {"\n| " + version + " "},
 		"docs/use/sdks.md":                    {"flotilla-client-" + version + ".tgz", "flotilla-go-sdk-" + version + ".tar.gz"},
 		"docs/start/install.md":               {"flotilla_" + version + "_"},
+		"package.json":                        {`"version": "` + version + `"`},
 		"sdk/ts/package.json":                 {`"version": "` + version + `"`},
 		"sdk/python/pyproject.toml":           {"\nversion = " + version + "\n"},
 		"sdk/python/src/flotilla/__init__.py": {"\n__version__ = " + version + "\n"},

@@ -11,7 +11,7 @@ import (
 // topLevel is what the root of the tree holds besides files that end in .md.
 func topLevel() []string {
 	return []string{
-		".ci", "LICENSE", "Makefile", "buf.gen.yaml", "buf.yaml", "go.mod", "go.sum",
+		".ci", "LICENSE", "Makefile", "buf.gen.yaml", "buf.yaml", "go.mod", "go.sum", "package.json",
 		"catalog", "docs", "examples", "gateway", "internal", "ops", "placement", "proto", "sdk", "shards", "tenancy", "tests",
 	}
 }

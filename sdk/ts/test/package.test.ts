@@ -68,3 +68,11 @@ it("needs no newer Node than it says", async () => {
   }
   createClient({ url: "http://127.0.0.1:1", apiKey: "a" }).close();
 });
+
+it("is the same package when it is installed from a git URL", () => {
+  const [root, own] = [require("../../../package.json"), require("../package.json")];
+  for (const field of ["name", "version", "engines", "sideEffects", "dependencies", "peerDependencies", "peerDependenciesMeta"]) {
+    assert.deepEqual(root[field], own[field], `copy ${field} to the package.json in the repository root`);
+  }
+  assert.deepEqual(root.exports, JSON.parse(JSON.stringify(own.exports).replaceAll("./dist/", "./sdk/ts/dist/")));
+});
