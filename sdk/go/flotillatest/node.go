@@ -42,8 +42,8 @@ type Node struct {
 	exited  chan struct{}
 }
 
-// Run starts a node and waits until it is ready, or until ctx is canceled. The caller must close the node. On Linux,
-// the node also stops if the test binary crashes or times out.
+// Run starts a node and waits until it is ready, or until ctx is canceled. The caller must close the node.
+// The node also stops if the test binary crashes or times out.
 func Run(ctx context.Context, cfg Config) (*Node, error) {
 	if slices.ContainsFunc(cfg.Flags, func(flag string) bool { return strings.HasPrefix(flag+"=", "--data-dir=") }) {
 		return nil, errors.New("flotillatest: --data-dir is not supported, because the node's data is temporary")
@@ -80,6 +80,9 @@ func (n *Node) start(ctx context.Context, cfg Config) error {
 	defer cancel()
 	cmd, printed := n.command(cfg), newOutput()
 	cmd.Stdout, cmd.Stderr = printed, printed
+	if _, err := cmd.StdinPipe(); err != nil { // it stays open until the node or this process exits
+		return err
+	}
 
 	started := make(chan error)
 	go func() {
@@ -115,6 +118,7 @@ func (n *Node) command(cfg Config) *exec.Cmd {
 	// The node must neither use the developer's settings nor become the default target of their CLI.
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "FLOTILLA_") })
 	cmd.Env = append(cmd.Env, "HOME="+n.dir, "XDG_CONFIG_HOME="+n.dir, "APPDATA="+n.dir)
+	cmd.Env = append(cmd.Env, "FLOTILLA_STOP_ON_EOF=true") // an older binary would reject the flag
 	cmd.SysProcAttr = processAttributes()
 	cmd.WaitDelay = time.Second // a wrapper script may leave a child that keeps the output open
 	return cmd

@@ -1,12 +1,15 @@
 """The helper that applications use to start a node in their tests."""
 
 import os
+import subprocess
+import sys
 import tempfile
+from pathlib import Path
 from unittest import TestCase, mock
 
 from flotilla.testing import DevNode
 
-from .rig import PATIENCE, PROGRAM
+from .rig import PATIENCE, PROGRAM, eventually
 
 
 class Nodes(TestCase):
@@ -37,6 +40,12 @@ class Nodes(TestCase):
                 with node.client() as client:
                     self.assertEqual(client.with_timeout(PATIENCE).kv.add("n").value, count)
         self.assertEqual(os.listdir(self.directory), ["kept"])
+
+    def test_a_node_stops_when_its_test_process_is_killed(self):
+        program = "import os, flotilla.testing as t; t.DevNode(flags=['--data-shards', '1']); os.kill(os.getpid(), 9)"
+        subprocess.run([sys.executable, "-c", program], env={**os.environ, "TMPDIR": self.directory})
+        [output] = Path(self.directory).glob("*/output")
+        eventually(lambda: "flotilla stopped" in output.read_text())
 
     def test_a_failed_start_is_explained(self):
         with self.assertRaisesRegex(RuntimeError, "FLOTILLA_PROGRAM"):

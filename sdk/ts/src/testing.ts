@@ -56,7 +56,9 @@ export class DevNode {
     const program = options.program ?? process.env["FLOTILLA_PROGRAM"] ?? "flotilla";
     const dir = options.dataDir ?? (await mkdtemp(join(tmpdir(), "flotilla-")));
     const free = ["--listen-api", "127.0.0.1:0", "--listen-ops", "127.0.0.1:0", "--listen-etcd", "127.0.0.1:0"];
-    const child = spawn(program, ["dev", "--data-dir", dir, ...free, ...(options.flags ?? [])], { stdio: ["ignore", "pipe", "pipe"] });
+    // The node's standard input closes even if this process is killed. An older binary would reject the flag.
+    const env = { ...process.env, FLOTILLA_STOP_ON_EOF: "true" };
+    const child = spawn(program, ["dev", "--data-dir", dir, ...free, ...(options.flags ?? [])], { env });
     process.off("exit", killAll).once("exit", killAll);
     running.add(child);
     child.once("exit", () => running.delete(child));

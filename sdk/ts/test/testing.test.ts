@@ -3,12 +3,17 @@ import { execFile } from "node:child_process";
 import { it } from "node:test";
 import { flags } from "./server.js";
 
-it("leaves no node behind when a program ends by an error", { timeout: 60_000 }, async () => {
+it("leaves no node behind when a program ends by an error", { timeout: 60_000 }, () => outlive('throw new Error("of the program")'));
+
+it("leaves no node behind when a program is killed", { timeout: 60_000 }, () => outlive('process.kill(process.pid, "SIGKILL")'));
+
+/** Runs a program that starts a node and then runs `end`, and waits until the node is gone. */
+async function outlive(end: string): Promise<void> {
   const program = `
     import { DevNode } from "@flotilla/client/testing";
     const node = await DevNode.start({ flags: ${JSON.stringify(flags)} });
     process.stdout.write(node.url);
-    throw new Error("of the program");`;
+    ${end};`;
   const url = await new Promise<string>((resolve) => {
     execFile(process.execPath, ["--input-type=module", "--eval", program], (_error, printed) => resolve(printed));
   });
@@ -19,4 +24,4 @@ it("leaves no node behind when a program ends by an error", { timeout: 60_000 },
       () => false,
     );
   }
-});
+}

@@ -33,7 +33,7 @@ _OUTPUT_MAX = 10_000  # the characters of the node's output that an error includ
 class DevNode:
     """A real node for tests. It runs `flotilla dev` on free ports, with a ready-to-use tenant.
 
-    The node stops at the end of its `with` block, or at the latest when the interpreter exits.
+    The node stops at the end of its `with` block, or at the latest when the interpreter exits or is killed.
     """
 
     url: str
@@ -62,11 +62,12 @@ class DevNode:
         # The node must neither use the developer's settings nor become the default target of their CLI.
         environment = {name: value for name, value in os.environ.items() if not name.startswith("FLOTILLA_")}
         environment |= dict.fromkeys(("HOME", "XDG_CONFIG_HOME", "APPDATA"), str(home))
+        environment["FLOTILLA_STOP_ON_EOF"] = "true"  # an older binary would reject the flag
         command = [program, "dev", "--data-dir", str(data), *ports, *flags]
         try:
             with (home / "output").open("wb") as output:
                 self._process = subprocess.Popen(
-                    command, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output
+                    command, env=environment, stdin=subprocess.PIPE, stdout=output, stderr=output
                 )
         except OSError as error:
             shutil.rmtree(home)
@@ -151,5 +152,5 @@ _running: set[DevNode] = set()
 def _remove(process: subprocess.Popen[bytes], home: Path, pid: int) -> None:
     if pid == os.getpid():  # a forked child leaves the node to its parent
         process.kill()
-        process.wait()
+        process.communicate()  # also closes the pipe
         shutil.rmtree(home, ignore_errors=True)

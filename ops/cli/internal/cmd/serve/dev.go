@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"math/rand/v2"
@@ -41,8 +42,9 @@ const (
 // devOptions holds the flags of `dev`.
 type devOptions struct {
 	nodeOptions
-	config node.Config
-	nodes  int
+	config    node.Config
+	nodes     int
+	stopOnEOF bool
 }
 
 // NewDevCommand returns `flotilla dev`. See NewCommand for embedded.
@@ -75,6 +77,7 @@ file given by --config (listen_api).`,
 	f.StringVar(&opts.config.DataDir, "data-dir", target.DataDirDefault, "data directory")
 	f.IntVar(&opts.nodes, "nodes", 1, "number of nodes; cannot be changed after the first start")
 	f.IntVar(&opts.config.DataShards, dataShardsFlag, 0, "number of data shards; can be raised but not lowered (default: 4 in a new directory, otherwise unchanged)")
+	f.BoolVar(&opts.stopOnEOF, "stop-on-eof", false, "stop when standard input is closed, so that the node does not outlive a killed test")
 	f.StringSliceVar(&opts.config.Push.Allow, "push-allow", []string{"127.0.0.0/8", "::1"}, pushAllowUsage)
 	bindListeners(f, opts.config.ListenerFlags(true))
 	opts.config.AllowOrigins = []string{"tenants"} // makes 'flotilla origin set' take effect
@@ -120,6 +123,14 @@ func (o *devOptions) checkConfigs() error {
 }
 
 func runDev(ctx context.Context, env *term.Env, opts *devOptions) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	if opts.stopOnEOF {
+		go func() {
+			_, _ = io.Copy(io.Discard, env.In) // an error also means that the input has ended
+			stop()
+		}()
+	}
 	cfg := opts.config
 	defer TuneRuntime(env, opts.embedded, &cfg, opts.nodes)()
 	cfg.Etcd.Anonymous = &etcd.Anonymous{Tenant: devTenant, Namespace: tenancy.DefaultNamespace}

@@ -9,7 +9,7 @@ import (
 
 // groupFlags sorts the flags of `serve` or `dev` by topic for the help. Add each new flag to one of the lists.
 func groupFlags(f *pflag.FlagSet) {
-	cmdline.NodeFlags.Add(f, config.FileFlag, "data-dir", "node-name", "region", "roles", "zone")
+	cmdline.NodeFlags.Add(f, config.FileFlag, "data-dir", "node-name", "region", "roles", "stop-on-eof", "zone")
 	cmdline.ClusterFlags.Add(f, "bootstrap", "bootstrap-expect", dataShardsFlag, "election-timeout", "first-operator-file", "hold-upgrade",
 		"hot-shard-percent", "join", "join-timeout", "nodes", "replace-after", "replicas", "snapshot-bytes-per-second", "tenant")
 	cmdline.AddressFlags.Add(f, "advertise-api", "advertise-etcd", "advertise-peer", "advertise-raft",
