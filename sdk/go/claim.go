@@ -85,6 +85,8 @@ func (c *Client) claim(ctx context.Context, leases *Leases, name string, opts cl
 	if err := opts.complete(); err != nil {
 		return nil, err
 	}
+	ctx, leave := c.pending.enter(ctx)
+	defer leave()
 	c.streamsTo(c.endpoints.serving(leases.namespace)) // probe now, so the result is ready for the first wait
 	taken := &claim{client: c, leases: leases, name: name, ops: l, waits: waits, opts: opts, held: newHolding()}
 	for n := 1; ; n++ {
@@ -96,13 +98,16 @@ func (c *Client) claim(ctx context.Context, leases *Leases, name string, opts cl
 			return taken, nil
 		}
 		taken.giveUp(ctx, err)
-		lost, again := errors.AsType[positionLostError](err)
-		switch {
-		case !again:
-			return nil, c.stopped(ctx, err)
-		case !waits || !sleep(ctx, time.Now().Add(time.Hour), backoff(n)):
-			return nil, c.stopped(ctx, lost.error)
+		if lost, again := errors.AsType[positionLostError](err); again {
+			if waits && sleep(ctx, time.Now().Add(time.Hour), backoff(n)) {
+				continue
+			}
+			err = lost.error
 		}
+		if errors.Is(context.Cause(ctx), ErrClosed) {
+			return nil, unreachable(ErrClosed, false)
+		}
+		return nil, c.stopped(ctx, err)
 	}
 }
 

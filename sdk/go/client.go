@@ -39,6 +39,7 @@ type Client struct {
 	renewer      *leaseRenewer
 	waits        *waits
 	waiterCounts waiterCounts
+	pending      pendingClaims
 	budget       retryBudget
 	ids          requestIDs
 	closing      sync.Once
@@ -109,7 +110,9 @@ func (c *Client) probe(ctx context.Context) error {
 }
 
 // Close closes the client's connections. Pending calls and watches fail, and leases are no longer renewed.
+// Calls that wait for a lock or a leadership first leave their wait queues, for up to two seconds.
 func (c *Client) Close() error {
+	c.pending.withdraw()
 	c.closing.Do(func() { close(c.closed) })
 	c.renewer.close()
 	c.waits.close()

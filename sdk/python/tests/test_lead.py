@@ -3,6 +3,8 @@
 import asyncio
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import flotilla
 
@@ -91,6 +93,75 @@ class Lead(Case):
             self.assertEqual(leaders[1].text, "first")
         with self.assertRaises(asyncio.CancelledError):
             await leading
+
+
+@mock.patch("flotilla._lock.LEAVE_SECONDS", PATIENCE)
+class Stop(Case):
+    def standby(self, client, **options):
+        """Run a candidate in a thread, and return its future once it is waiting."""
+        pool = ThreadPoolExecutor()
+        leading = pool.submit(client.elections.lead, "boss", self.fail, **options)
+        pool.shutdown(wait=False)
+        eventually(lambda: leading.done() or self.client.locks.get("boss").waiter_count)
+        return leading
+
+    def test_a_stopped_candidate_leaves_the_election(self):
+        self.client.elections.campaign("boss", ttl=3600)
+        for how in ("close", "close with a lease", "stop"):
+            with self.subTest(how):
+                client, stop = self.connect(), threading.Event()
+                options = {"lease": client.leases.hold(3600)} if "lease" in how else {"ttl": 3600}
+                if how == "stop":
+                    leading = self.standby(client, stop=stop, **options)
+                    stop.set()
+                else:
+                    leading = self.standby(client, **options)
+                    client.close()
+                self.assertIsInstance(leading.exception(PATIENCE), flotilla.ClosedError)
+                self.assertEqual(self.client.locks.get("boss").waiter_count, 0)
+
+    def test_an_interrupted_candidate_has_left_before_the_process_can_exit(self):
+        self.client.elections.campaign("boss", ttl=3600)
+        client, latch = self.connect(), flotilla._host.latch()
+        patch = mock.patch("flotilla._host.latch", return_value=latch)
+
+        def interrupt(_):
+            patch.stop()
+            del latch.wait
+            eventually(lambda: self.client.locks.get("boss").waiter_count)
+            raise KeyboardInterrupt
+
+        latch.wait = interrupt
+        with mock.patch("flotilla._bridge.LEAVE_SECONDS", PATIENCE), self.assertRaises(KeyboardInterrupt):
+            patch.start()
+            client.elections.lead("boss", self.fail, ttl=3600)
+        self.assertEqual(self.client.locks.get("boss").waiter_count, 0)
+
+    def test_a_stopped_leader_resigns_after_its_work_has_returned(self):
+        elections, stop = self.client.elections, threading.Event()
+
+        def work(leadership):
+            self.assertFalse(leadership.wait_lost(0))
+            stop.set()
+            self.assertTrue(leadership.wait_lost(PATIENCE))
+            self.assertRaises(flotilla.ClosedError, leadership.check)
+            return elections.leader("boss").text
+
+        self.assertEqual(elections.lead("boss", work, "first", ttl=3600, stop=stop), "first")
+        self.assertRaises(flotilla.ClosedError, elections.lead, "boss", self.fail, stop=stop)
+        self.assertIsNone(elections.leader("boss"))
+
+    @asynchronous
+    async def test_a_stop_cancels_asyncio_work(self, client):
+        stop = asyncio.Event()
+
+        async def work(_):
+            stop.set()
+            await asyncio.Future()
+
+        with self.refused(flotilla.ClosedError, "CLOSED"):
+            await client.elections.lead("boss", work, ttl=3600, stop=stop)
+        self.assertIsNone(await client.elections.leader("boss"))
 
 
 class Resume(Case):

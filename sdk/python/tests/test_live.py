@@ -1,5 +1,6 @@
 """Live views of keys."""
 
+import asyncio
 import queue
 import threading
 from unittest import mock
@@ -72,6 +73,45 @@ class Live(Case):
             with self.refused(flotilla.InvalidError, "TOO_LARGE"):
                 kv.live("f/", bytes_max=200)
         self.assertEqual(live.error.reason, "TOO_LARGE")
+
+    def test_the_timeout_applies_to_each_page(self):
+        self.client.transaction([txn.put(f"f/{n}", "") for n in range(3)])
+        pages, hour = flotilla.AsyncKV._pages, 3600
+
+        def skip(seconds):
+            loop = asyncio.get_running_loop()
+            loop.time = lambda before=loop.time: before() + seconds
+
+        async def slow_pages(*args):
+            async for page in pages(*args):
+                skip(0.6 * hour)
+                yield page
+
+        async def load():
+            async with flotilla.AsyncClient(self.node.url, self.api_key, timeout=hour) as client:
+                async with client.namespace(self.namespace).kv.live("f/") as live:
+                    return len(live.entries())
+
+        with mock.patch("flotilla._kv._PAGE_KEYS", 1), mock.patch.object(flotilla.AsyncKV, "_pages", slow_pages):
+            self.assertEqual(asyncio.run(load()), 3)
+
+    @asynchronous
+    async def test_it_reaches_a_revision_that_changed_none_of_its_keys(self, client):
+        async def silent(_, feed, **options):
+            await feed.extend([])
+            await asyncio.Future()
+
+        await client.transaction([txn.put(f"f/{n}", "") for n in range(3)])
+        for change in (txn.put("f/1", "new"), txn.delete("f/1")):
+            with mock.patch("flotilla._live.Watch.run", silent):
+                live = await client.kv.live("f/")
+            async with live:
+                await client.kv.put("other", "")
+                nothing = await client.transaction([txn.delete("f/missing")])
+                self.assertTrue(await live.wait_revision(nothing.revision, PATIENCE))
+                await client.transaction([change])
+                await live._skip_unchanged()
+                self.assertEqual(live.revision, nothing.revision)
 
     def test_it_fails_at_once_if_it_cannot_start(self):
         key = self.client.tenant.create_api_key(permissions=[Permission(["read"])])

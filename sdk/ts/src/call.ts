@@ -10,6 +10,8 @@ export interface CallOptions {
    * is retried for at most nine minutes, because the server remembers request IDs for ten.
    */
   readonly timeoutMs?: number;
+  /** @internal Lets an unbatched cleanup call run although the client is closed. */
+  readonly afterClose?: boolean;
 }
 
 /** The part of a connection that its own components use to reach the server. */

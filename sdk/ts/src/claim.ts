@@ -258,6 +258,7 @@ class Waiter {
   }
 
   async acquire(name: string): Promise<ClaimArgs> {
+    this.#connection.closed.throwIfAborted(); // otherwise giveUp would join, only to leave again
     const { ttlMs = ttlMsDefault, noticeMs } = this.#options;
     const lease = this.#options.lease ?? (await this.#retry((options) => this.#leases.begin(ttlMs, options, noticeMs, true)));
     this.#lease = lease;
@@ -298,13 +299,18 @@ class Waiter {
     return lease.lost !== undefined || reason === "LEASE_NOT_FOUND";
   }
 
-  /** Leaves the wait queue after the caller has stopped waiting. */
+  /** Leaves the wait queue after the caller has stopped waiting, or has closed the client. */
   async giveUp(why: unknown): Promise<void> {
     const lease = this.#lease;
+    const { closed } = this.#connection;
+    const options = { timeoutMs: leaveMs, afterClose: true };
+    const interrupted = this.#options.signal?.aborted || closed.aborted;
     if (this.#ownsLease) {
       await lease?.release().catch(() => lease.leave()); // the position ends with the lease, at the latest after the TTL
-    } else if (lease !== undefined && (this.#token !== undefined || this.#options.signal?.aborted || fromCall(why).outcomeUnknown)) {
-      const options = { timeoutMs: leaveMs };
+      if (lease !== undefined && closed.aborted) {
+        await this.#leases.revoke(lease.id, options).catch(() => {});
+      }
+    } else if (lease !== undefined && (this.#token !== undefined || interrupted || fromCall(why).outcomeUnknown)) {
       try {
         // If the response with the token was lost, repeat the same request to get it.
         const token = this.#token ?? (await this.#waitQueue.join(this.#joinId, lease.id, options)).token;

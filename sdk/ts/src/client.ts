@@ -117,7 +117,7 @@ export class Client extends Namespace {
     return namespace;
   }
 
-  /** Closes the client. Calls and watches in progress fail. */
+  /** Closes the client. Calls and watches in progress fail. Calls that wait for a lock or leadership first leave the wait queue. */
   close(): void {
     this.#connection.close();
   }

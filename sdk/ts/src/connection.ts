@@ -212,7 +212,7 @@ export class Connection implements Caller {
       make: (signal: AbortSignal, leftMs: number) => this.#endpoints.attempt(call, signal, leftMs),
       check: () => void encoded(encode),
     };
-    const end = anySignal(this.closed, options.signal);
+    const end = anySignal(options.afterClose ? new AbortController().signal : this.closed, options.signal);
     try {
       return await this.#retries.run(attempt, Math.min(timeoutMs, timerMaxMs), end.signal);
     } finally {

@@ -68,7 +68,7 @@ from ._jobs import Job, JobKind, Jobs
 from ._kv import AsyncKV, Snapshot, Sum
 from ._lease import AsyncLease, AsyncLeases, LeaseInfo
 from ._live import AsyncLiveKeys
-from ._lock import AsyncElections, AsyncLeadership, AsyncLock, AsyncLocks, Holder, Leader, LockInfo
+from ._lock import AsyncElections, AsyncLeadership, AsyncLock, AsyncLocks, Holder, Leader, LockInfo, StopEvent
 from ._message import AsyncMessage, MessageInfo, NewMessage, Sent
 from ._push_handler import PushHandler, PushResponse
 from ._push_targets import AsyncPushTargets, PushAttempt, PushTargetInfo
@@ -187,6 +187,7 @@ __all__ = [
     "ServiceInfo",
     "Snapshot",
     "State",
+    "StopEvent",
     "Stream",
     "Sum",
     "Tenant",

@@ -34,7 +34,7 @@ from ._jobs import Job
 from ._kv import AsyncKV, Snapshot, Sum
 from ._lease import AsyncLease, AsyncLeases, LeaseInfo
 from ._live import AsyncLiveKeys
-from ._lock import AsyncElections, AsyncLeadership, AsyncLock, AsyncLocks, Holder, Leader, LockInfo
+from ._lock import AsyncElections, AsyncLeadership, AsyncLock, AsyncLocks, Holder, Leader, LockInfo, StopEvent
 from ._message import AsyncMessage, MessageInfo, NewMessage, Sent
 from ._push_targets import AsyncPushTargets, PushAttempt, PushTargetInfo
 from ._queue import AsyncQueue, QueueInfo, QueueSettings
@@ -178,7 +178,10 @@ class Client(Facade, of=AsyncClient):
         return wrap(self._inner.state)
 
     def close(self) -> None:
-        """Cancel all calls and background tasks. Held resources are marked as lost, and expire after their TTL."""
+        """Cancel all calls and background tasks. Held resources are marked as lost, and expire after their TTL.
+
+        Calls that wait for a lock or a leadership first leave their wait queues, for up to two seconds.
+        """
         clean_up(self._inner.close())
 
     def __enter__(self: T) -> T:
@@ -549,7 +552,7 @@ class KV(Facade, of=AsyncKV):
     ) -> LiveKeys:
         """Return an in-memory copy of the keys with a prefix, which the client keeps up to date.
 
-        This returns after the initial read. The copy uses one watch.
+        This returns after the initial read. The client's timeout applies to each page. The copy uses one watch.
 
         :param bytes_max: the maximum size of the keys and values. Beyond it, updates stop with the reason TOO_LARGE.
         :param on_change: called with the copy after the initial read and after each change, one call at a time.
@@ -663,14 +666,18 @@ class Elections(Facade, of=AsyncElections):
         ttl: Duration | None = None,
         notice: Duration | None = None,
         lease: Lease | None = None,
+        stop: StopEvent | None = None,
     ) -> T:
         """Campaign, call `work` as the leader, resign, and return the result of `work` or raise its exception.
 
         If the leadership is lost, this waits for `work` to end, discards its outcome, and campaigns again. An asyncio
         function is cancelled at that point. A blocking function runs on the calling thread, and must watch for the
-        loss with `wait_lost` or `check`. See `campaign` for the options.
+        loss with `wait_lost` or `check`. See `campaign` for the other options.
+
+        :param stop: set this event to stop. A waiting candidate leaves the election and raises ClosedError. A leader's
+            work is notified as for a loss, but keeps the leadership until it has ended.
         """
-        return lead(self._inner._candidate(name, value, ttl=ttl, notice=notice, lease=unwrap(lease)), work)
+        return lead(self._inner._candidate(name, value, ttl=ttl, notice=notice, lease=unwrap(lease), stop=stop), work)
 
     def leader(self, name: str) -> Leader | None:
         """Return the current leader, or None."""
@@ -1378,7 +1385,7 @@ class LiveKeys(Running, of=AsyncLiveKeys):
         return wrap(resumed(self._inner).error)
 
     def wait_revision(self, revision: int, timeout: Duration | None = None) -> bool:
-        """Wait until the copy includes a revision, such as that of your own write to one of its keys.
+        """Wait until the copy includes a revision, such as that of your own write or transaction.
 
         Return False if the timeout expires or the copy is closed first. Raise `error` if updates have failed.
         """
@@ -1437,6 +1444,14 @@ class Leadership(Lock, of=AsyncLeadership):
     """The leadership of an election. Releasing it resigns."""
 
     __slots__ = ()
+
+    def check(self) -> None:
+        """Raise an exception if the leadership is no longer held, or if `lead` was stopped."""
+        wrap(self._inner.check())
+
+    def wait_lost(self, timeout: Duration | None = None) -> bool:
+        """Wait until the leadership is lost or released, or `lead` is stopped. Return False on a timeout."""
+        return run(self._inner.wait_lost(timeout))
 
     def proclaim(self, value: Data) -> None:
         """Publish a new leader value to observers."""

@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 from . import _host
 from ._errors import ClosedError
 from ._handles import AsyncHeld, AsyncRunning, AsyncStream
-from ._lock import Candidate
+from ._lock import LEAVE_SECONDS, Candidate
 from ._tasks import Scope, Slots, Threaded, fire, first, ignore_exception, signal
 
 T = TypeVar("T")
@@ -192,8 +192,10 @@ def run(work: Coroutine[Any, Any, Any]) -> Any:
         # Python runs signal handlers between waits, also for a signal that has arrived at another thread.
         while not call.done.wait(0.5):
             pass
-    except BaseException:
+    except BaseException as error:
         loop.call_soon_threadsafe(call.abandon)
+        if isinstance(error, (KeyboardInterrupt, SystemExit)) and call.task is not None and not call.task.done():
+            call.done.wait(LEAVE_SECONDS)  # the process is about to exit, and a waiter must first leave its wait queue
         raise
     assert call.task is not None
     return wrap(call.task.result())

@@ -64,6 +64,8 @@ class Link:
         self.servers = [Http(settings, self.tasks, url) for url in settings.urls]
         self.batchers = [Batcher(http, self.tasks) for http in self.servers]
         self.polls = 0
+        self.withdrawals: set[Callable[[], Awaitable[None]]] = set()  # one for each claim that is not held yet
+        self.withdrawing = False
         self.renewals: dict[str, list[Any]] = {}  # the leases that are due, by namespace
         self.problems: dict[object, tuple[float, FlotillaError]] = {}  # the start time and latest error
         self._request_prefix = secrets.token_urlsafe(15)
@@ -99,6 +101,11 @@ class Link:
             return random.uniform(0.5, 1) * _SPREAD_SECONDS
         self._budget -= _RETRY_COST
         return 0
+
+    async def withdraw(self) -> None:
+        """Leave all wait queues. A claim that stayed would be granted, and block its lock until it expires."""
+        self.withdrawing = True
+        await asyncio.gather(*(withdraw() for withdraw in self.withdrawals))
 
     async def close(self) -> None:
         fire(self.tasks.closing)
@@ -156,8 +163,13 @@ class Shared:
 
     async def close(self) -> None:
         link = self._own_link()
-        self._closed = True
-        if link is not None:
+        if link is None:
+            self._closed = True
+            return
+        try:
+            await link.withdraw()
+        finally:
+            self._closed = True
             await link.close()
 
     def _own_link(self) -> Link | None:

@@ -151,7 +151,10 @@ class AsyncClient:
         return self._caller.shared.state
 
     async def close(self) -> None:
-        """Cancel all calls and background tasks. Held resources are marked as lost, and expire after their TTL."""
+        """Cancel all calls and background tasks. Held resources are marked as lost, and expire after their TTL.
+
+        Calls that wait for a lock or a leadership first leave their wait queues, for up to two seconds.
+        """
         await self._caller.shared.close()
 
     async def __aenter__(self: T) -> T:

@@ -186,7 +186,7 @@ class AsyncKV:
     ) -> AsyncLiveKeys:
         """Return an in-memory copy of the keys with a prefix, which the client keeps up to date.
 
-        This returns after the initial read. The copy uses one watch.
+        This returns after the initial read. The client's timeout applies to each page. The copy uses one watch.
 
         :param bytes_max: the maximum size of the keys and values. Beyond it, updates stop with the reason TOO_LARGE.
         :param on_change: called with the copy after the initial read and after each change, one call at a time.

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 
 from ._calls import Caller, RetryLoop
 from ._entry import Entry, entry_of
 from ._errors import FlotillaError, InvalidError, timed_out
 from ._handles import AsyncRunning, Feed, inherited, limit_of
-from ._tasks import backoff, fire, first, ignore_exception, notify, signal
+from ._tasks import Interrupted, backoff, fire, first, ignore_exception, notify, signal, until
 from ._watch import Change, Watch
 from ._wire import Data, Duration, Json, int_of, to_bytes
 
 _OVERHEAD_BYTES = 64  # counted for each entry, as in the Go SDK
 _RESUME_SECONDS = 2  # how long the first read in a forked process waits for the server
+_EVENT_SECONDS = 0.1  # how long wait_revision relies on the watch before it asks the server
 
 
 class AsyncLiveKeys(AsyncRunning):
@@ -44,6 +46,9 @@ class AsyncLiveKeys(AsyncRunning):
         self._revision = 0
         self._loaded = signal()
         self._advanced = signal()
+        self._watching = False
+        self._most_read = 0  # a read that starts over makes no progress until it has more keys than this
+        self._progress_at = self._tasks.loop.time()
 
     def get(self, key: Data) -> Entry | None:
         """Return a key's entry, or None."""
@@ -64,21 +69,19 @@ class AsyncLiveKeys(AsyncRunning):
         return self._error
 
     async def wait_revision(self, revision: int, timeout: Duration | None = None) -> bool:
-        """Wait until the copy includes a revision, such as that of your own write to one of its keys.
+        """Wait until the copy includes a revision, such as that of your own write or transaction.
 
         Return False if the timeout expires or the copy is closed first. Raise `error` if updates have failed.
         """
         if self._tasks.forked:
             raise inherited()
-        limit, loop = limit_of(timeout), self._tasks.loop
-        deadline = None if limit is None else loop.time() + limit
-        while self._revision < revision:
-            left = None if deadline is None else deadline - loop.time()
-            if self._ended.done() or (left is not None and left <= 0):
-                await self.wait(0)
-                return False
-            await first(self._advanced, self._ended, timeout=left)
-        return True
+        limit = limit_of(timeout)
+        if self._revision < revision:
+            with contextlib.suppress(Interrupted):
+                await until(self._reach(revision), self._ended, timeout=limit)
+        if self._revision < revision:
+            await self.wait(0)
+        return self._revision >= revision
 
     def __repr__(self) -> str:
         return f"<LiveKeys {self._prefix!r}>"
@@ -96,12 +99,37 @@ class AsyncLiveKeys(AsyncRunning):
     async def _begin(self) -> None:
         self._start(self._run())
         try:
-            await first(self._loaded, self._ended, timeout=self._caller.timeout)
+            # The timeout applies to each page and to the start of the watch, but not to on_change.
+            while not (self._watching or self._ended.done()):
+                if (left := self._progress_at + self._caller.timeout - self._tasks.loop.time()) <= 0:
+                    break
+                await first(self._loaded, self._ended, timeout=left)
+            if self._watching:
+                await first(self._loaded, self._ended)
             if not self._loaded.done():
                 raise self._error or self._caller.shared.state.error or timed_out(sent=False)
         except BaseException:
             fire(self._stopping)
             raise
+
+    async def _reach(self, revision: int) -> None:
+        """Wait for a revision. If it has changed none of the keys, the watch reports it only many seconds later."""
+        delay = _EVENT_SECONDS
+        while self._revision < revision:
+            await first(advanced := self._advanced, timeout=delay)
+            if not advanced.done():
+                delay *= 2
+                with contextlib.suppress(FlotillaError, Interrupted):  # the watch reports lasting errors
+                    await until(self._skip_unchanged(), advanced)
+
+    async def _skip_unchanged(self) -> None:
+        """Advance to the server's revision if it has as many keys as the copy, and none of them is newer."""
+        known = self._revision
+        request = {"keys": self._keys, "minModRevision": known + 1, "limit": 1, "keysOnly": True, "countTotal": True}
+        newer = await self._caller.read("KVService/Range", request)
+        same = not newer.get("kvs") and not newer.get("more") and int_of(newer, "count") == len(self._entries)
+        if same and self._revision == known:
+            self._advance(max(known, int_of(newer, "readRevision")))
 
     def _functions(self) -> list[object]:
         return [self._on_change]
@@ -147,8 +175,10 @@ class AsyncLiveKeys(AsyncRunning):
 
         async def receive(changes: Iterable[Change]) -> None:
             nonlocal unreported
-            changed = self._apply(changes)
-            self._advance(watch.revision)
+            self._watching = True
+            # After _skip_unchanged, the copy is ahead of the watch.
+            changed = self._apply(change for change in changes if change.revision > self._revision)
+            self._advance(max(self._revision, watch.revision))
             self._check_size(self._bytes)
             if (changed or unreported) and self._on_change is not None:
                 await notify(self._on_change, self)
@@ -165,6 +195,8 @@ class AsyncLiveKeys(AsyncRunning):
                 entries[entry.key] = entry
                 size += _size(entry)
             self._check_size(size)
+            if len(entries) > self._most_read:
+                self._most_read, self._progress_at = len(entries), self._tasks.loop.time()
         return entries, size, int_of(page, "readRevision")
 
     def _apply(self, changes: Iterable[Change]) -> bool:

@@ -12,11 +12,20 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from ._calls import Caller, RetryLoop
-from ._errors import FlotillaError, InvalidError, LockHeldError, LostError, UnavailableError, invalid
-from ._handles import AsyncHeld, AsyncStream, Feed, open_stream, opens
+from ._errors import (
+    ClosedError,
+    FlotillaError,
+    InvalidError,
+    LockHeldError,
+    LostError,
+    UnavailableError,
+    closed,
+    invalid,
+)
+from ._handles import AsyncHeld, AsyncStream, Feed, limit_of, open_stream, opens
 from ._lease import AsyncLease, hold
 from ._tasks import Interrupted, backoff, fire, first, ignore_exception, invoke, log, signal, until
 from ._tracing import leave_trace
@@ -27,6 +36,14 @@ T = TypeVar("T")
 _SHORT_SECONDS = 0.1  # most locks are released sooner, and never need to be monitored
 LEAVE_SECONDS = 2  # the timeout for leaving the wait queue after the caller gives up
 _PROCESS_BYTES_MAX = 255  # the server's limit for a host or process name
+_STOP_POLL_SECONDS = 0.1  # an event loop cannot wait for a threading.Event
+
+
+class StopEvent(Protocol):
+    """An event that stops `Elections.lead`, such as a `threading.Event` or an `asyncio.Event`."""
+
+    def is_set(self) -> bool:
+        """Report whether to stop. This must not block."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +115,7 @@ class _Claim:
         self._join_id = caller.link.request_id()
         self._leave_id = caller.link.request_id()
         self._maybe_joined = False
+        self._withdrawal: asyncio.Task[None] | None = None
 
     async def join(self) -> bool:
         """Join the wait queue. Return whether the claim has to wait."""
@@ -141,6 +159,11 @@ class _Claim:
             await self.join()  # the response was lost, so repeat the request to get the token
         await self.caller.write(self.calls.leave, {"name": self.name, "token": self.token}, self._leave_id)
 
+    async def withdraw(self) -> None:
+        """Give up once, however many callers ask, and wait briefly for the result."""
+        self._withdrawal = self._withdrawal or self.lease._tasks.spawn(self.give_up())
+        await first(self._withdrawal, timeout=LEAVE_SECONDS)
+
     async def give_up(self) -> None:
         """Leave the wait queue. On the caller's lease, keep retrying, because an abandoned claim blocks the lock."""
         if self.own:
@@ -170,8 +193,12 @@ async def _take(
     seconds = None if wait is None else to_seconds(wait, "wait")
     deadline = None if seconds is None else time.monotonic() + seconds
     request = {**request, "lineUp": seconds != 0}
-    tasks = caller.link.tasks
-    retries = RetryLoop(caller.link, worked=worked)
+    link = caller.link
+    retries = RetryLoop(link, worked=worked)
+
+    def check_open() -> None:
+        if link.withdrawing:
+            raise closed()
 
     async def step(attempt: Callable[[], Awaitable[T]]) -> T:
         return await (retries.retry(attempt) if deadline is None else attempt())
@@ -182,7 +209,9 @@ async def _take(
     for attempts in itertools.count(1):
         on = await step(grant) if lease is None else lease
         place = _Claim(caller, calls, request, on, own=lease is None)
+        link.withdrawals.add(place.withdraw)
         try:
+            check_open()
             if await step(place.join):
                 left = None if deadline is None else deadline - time.monotonic()
                 try:
@@ -194,16 +223,21 @@ async def _take(
             while place.own and on.held and not on._stop_waiting():
                 await step(on._is_alive)
             on.check()
+            check_open()
             return place
         except BaseException as error:
             try:
+                if isinstance(error, LostError):
+                    check_open()
                 # Rejoin if the dedicated lease expired, but not if an administrator removed the claim.
                 again = place.own and isinstance(error, LostError) and not await step(on._is_alive)
             finally:
-                await first(tasks.spawn(place.give_up()), timeout=LEAVE_SECONDS)
+                await place.withdraw()
             if not again or (deadline is not None and time.monotonic() >= deadline):
                 raise
-        await tasks.sleep(backoff(attempts))
+        finally:
+            link.withdrawals.remove(place.withdraw)
+        await link.tasks.sleep(backoff(attempts))
     raise AssertionError("unreachable")
 
 
@@ -292,10 +326,41 @@ class AsyncLock(AsyncHeld):
 class AsyncLeadership(AsyncLock):
     """The leadership of an election. Releasing it resigns."""
 
+    def __init__(self, place: _Claim, stop: StopEvent | None = None) -> None:
+        super().__init__(place)
+        self._stop = stop
+
+    def check(self) -> None:
+        """Raise an exception if the leadership is no longer held, or if `lead` was stopped."""
+        super().check()
+        _check_stop(self._stop)
+
+    async def wait_lost(self, timeout: Duration | None = None) -> bool:
+        """Wait until the leadership is lost or released, or `lead` is stopped. Return False on a timeout."""
+        if self.held:
+            await _first_or_stop(self._stop, self._ended, self._tasks.closing, timeout=limit_of(timeout))
+        return not self.held or (self._stop is not None and self._stop.is_set())
+
     async def proclaim(self, value: Data) -> None:
         """Publish a new leader value to observers."""
         request = {"name": self.name, "token": self.token, "value": to_bytes(value, "value")}
         await self._caller.write("ElectionService/Proclaim", request)
+
+
+def _check_stop(stop: StopEvent | None) -> None:
+    if stop is not None and stop.is_set():
+        raise ClosedError("the candidate was stopped", "CLOSED")
+
+
+async def _first_or_stop(stop: StopEvent | None, *futures: asyncio.Future[Any], timeout: float | None = None) -> None:
+    """Like `first`, but also return once `stop` is set."""
+
+    async def poll(event: StopEvent) -> None:
+        while not event.is_set():
+            await asyncio.sleep(_STOP_POLL_SECONDS)
+
+    with contextlib.suppress(Interrupted):
+        await (first(*futures, timeout=timeout) if stop is None else until(poll(stop), *futures, timeout=timeout))
 
 
 class Candidate:
@@ -309,8 +374,10 @@ class Candidate:
         ttl: Duration | None,
         notice: Duration | None,
         lease: AsyncLease | None,
+        stop: StopEvent | None,
     ) -> None:
         self._caller = caller
+        self._stop = stop
         self._request = {"name": name, "value": to_bytes(value, "value")}
         self._options = ttl, notice, lease
         self._leadership: AsyncLeadership | None = None
@@ -319,8 +386,18 @@ class Candidate:
 
     async def campaign(self) -> AsyncLeadership:
         worked = self._leadership is not None
-        place = await _take(self._caller, _ELECTION, self._request, None, *self._options, worked)
-        self._leadership = AsyncLeadership(place)
+        _check_stop(self._stop)
+        taking = asyncio.create_task(_take(self._caller, _ELECTION, self._request, None, *self._options, worked))
+        try:
+            await _first_or_stop(self._stop, taking)
+            _check_stop(self._stop)
+        except (Exception, asyncio.CancelledError):
+            taking.cancel()
+            await first(taking)
+            if not taking.cancelled() and taking.exception() is None:  # it was elected at the same moment
+                await taking.result().withdraw()
+            raise
+        self._leadership = AsyncLeadership(taking.result(), self._stop)
         return self._leadership
 
     async def resign(self, error: BaseException | None) -> None:
@@ -349,9 +426,9 @@ async def _serve(leadership: AsyncLeadership, work: Callable[[AsyncLeadership], 
     working.add_done_callback(ignore_exception)
     cancelled: asyncio.CancelledError | None = None
     try:
-        await first(working, leadership._ended, leadership._tasks.closing)
+        await _first_or_stop(leadership._stop, working, leadership._ended, leadership._tasks.closing)
         if leadership.lost is None:  # the work may have resigned
-            await first(working)
+            await _first_or_stop(leadership._stop, working)
     except asyncio.CancelledError as error:
         cancelled = error
     while working.cancel():
@@ -361,6 +438,8 @@ async def _serve(leadership: AsyncLeadership, work: Callable[[AsyncLeadership], 
             cancelled = error
     if cancelled is not None:
         raise cancelled
+    if working.cancelled():
+        _check_stop(leadership._stop)
     return None if working.cancelled() and leadership.lost is not None else working.result()
 
 
@@ -441,14 +520,18 @@ class AsyncElections:
         ttl: Duration | None = None,
         notice: Duration | None = None,
         lease: AsyncLease | None = None,
+        stop: StopEvent | None = None,
     ) -> T:
         """Campaign, call `work` as the leader, resign, and return the result of `work` or raise its exception.
 
         If the leadership is lost, this waits for `work` to end, discards its outcome, and campaigns again. An asyncio
         function is cancelled at that point. A blocking function runs on the calling thread, and must watch for the
-        loss with `wait_lost` or `check`. See `campaign` for the options.
+        loss with `wait_lost` or `check`. See `campaign` for the other options.
+
+        :param stop: set this event to stop. A waiting candidate leaves the election and raises ClosedError. A leader's
+            work is notified as for a loss, but keeps the leadership until it has ended.
         """
-        candidate = self._candidate(name, value, ttl=ttl, notice=notice, lease=lease)
+        candidate = self._candidate(name, value, ttl=ttl, notice=notice, lease=lease, stop=stop)
         while True:
             leadership = await candidate.campaign()
             try:
@@ -472,9 +555,16 @@ class AsyncElections:
         return await follow(self._caller, "ElectionService/Leader", {"name": name}, _leader)
 
     def _candidate(
-        self, name: str, value: Data, *, ttl: Duration | None, notice: Duration | None, lease: AsyncLease | None
+        self,
+        name: str,
+        value: Data,
+        *,
+        ttl: Duration | None,
+        notice: Duration | None,
+        lease: AsyncLease | None,
+        stop: StopEvent | None,
     ) -> Candidate:
-        return Candidate(self._caller, name, value, ttl, notice, lease)
+        return Candidate(self._caller, name, value, ttl, notice, lease, stop)
 
 
 async def follow(caller: Caller, rpc: str, request: Json, decode: Callable[[Json], T]) -> AsyncStream[T]:
