@@ -39,7 +39,7 @@ SOAKTIME ?= 30m
 RELEASED := 1871503 a75e774 d332e564 7fe61c4a b1fd5db8
 LAST_RELEASE := bin/released/$(lastword $(RELEASED))/flotilla
 # The stages of `make chaos` and `make release-check`.
-CHAOS_STAGES := chaos-clusters chaos-etcd chaos-processes chaos-links chaos-disk chaos-availability test-upgrade
+CHAOS_STAGES := chaos-clusters chaos-etcd chaos-processes chaos-links chaos-disk chaos-availability chaos-operations test-upgrade
 RELEASE_STAGES := cross-compile test-openapi test-terraform test-python-hosts test-runtimes test-applications test-console endure-python \
 	test-determinism $(CHAOS_STAGES) soak test-chart test-control-plane test-release
 # The first release of the Terraform provider. Tests upgrade from it, and use it to send values that later releases reject in the plan.
@@ -354,6 +354,11 @@ chaos-availability: ## Check that SDK clients are served during SCHEDULES (100) 
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_AVAILABILITY_SCHEDULES=$(REGION_SCHEDULES)x $(GO) test -timeout 2h -count 1 -v -run '^TestAvailabilityInRegions$$' ./tests/chaos
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_LARGE_MOVE=1 $(GO) test -timeout 30m -count 1 -v -run '^TestRegionsMoveDataUnderLoad$$' ./tests/chaos
 	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_PLANTED_BUGS=1 $(GO) test -timeout 60m -count 1 -v -run '^TestPlantedOutages$$' ./tests/chaos
+
+.PHONY: chaos-operations
+chaos-operations: ## Run SCHEDULES (100) random schedules of backups, moves and other operations under load, and check that they find planted bugs
+	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_OPERATION_SCHEDULES=$(SCHEDULES)x $(GO) test -timeout 2h -count 1 -v -run '^TestOperationsUnderLoad$$' ./tests/chaos
+	$(TEST_BUILD) $(IN_MEMORY) FLOTILLA_PLANTED_BUGS=1 $(GO) test -timeout 60m -count 1 -v -run '^TestPlantedOperationBugs$$' ./tests/chaos
 
 .PHONY: test-upgrade
 test-upgrade: ## Test a rolling upgrade from each release, under load

@@ -15,6 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/simdisk"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/shards/store/storetest"
+	"github.com/flotillakv/flotilla/tests/faultnet"
 	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
 )
@@ -38,11 +39,13 @@ type faultyCluster struct {
 	damaged map[int]bool
 }
 
-func startFaultyCluster(t *testing.T, nodes int, seed uint64) *faultyCluster {
+func startFaultyCluster(t *testing.T, nodes, dataShards int, network *faultnet.Network, seed uint64) *faultyCluster {
 	t.Helper()
 	c := &faultyCluster{t: t, random: rand.New(rand.NewPCG(seed, 0)), bulk: map[string]string{}, damaged: map[int]bool{}}
 	c.voters = map[int]int{1: 1, 2: 1, 3: 3, 5: pick(c.random, 3, 5)}[nodes]
-	c.Cluster = process.NewCluster(t, nodes, "--data-shards", "1", "--replicas", fmt.Sprint(max(3, c.voters)))
+	c.Cluster = process.StartCluster(t, process.ClusterConfig{
+		Nodes: nodes, Network: network, Flags: []string{"--data-shards", fmt.Sprint(dataShards), "--replicas", fmt.Sprint(max(3, c.voters))},
+	})
 	c.space = c.Client(t, 0).Namespace(c.Info.Namespace)
 	c.heal()
 	c.logf("nodes: %d, voters: %d", nodes, c.voters)

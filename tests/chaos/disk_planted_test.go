@@ -82,6 +82,7 @@ func plantBugs(t *testing.T, bugs []plantedBug) map[string]string {
 func TestPlantedBugsMatchTheSource(t *testing.T) {
 	require.NotEmpty(t, plantBugs(t, plantedBugs))
 	require.NotEmpty(t, plantBugs(t, plantedOutages))
+	require.NotEmpty(t, plantBugs(t, plantedOperationBugs))
 }
 
 func TestPlantedDiskBugs(t *testing.T) {

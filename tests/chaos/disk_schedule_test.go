@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"runtime"
@@ -104,8 +105,8 @@ func runDiskSchedule(t *testing.T, seed uint64) bool {
 					t.Skip("real processes have no simulated disks")
 				}
 				t.Logf("to run it again: %s=%d go test -count 1 -run TestDiskFaults ./tests/chaos", schedulesVariable, seed)
-				c := startFaultyCluster(t, nodes, seed)
-				parts := startModels(t, c.Cluster, seed)
+				c := startFaultyCluster(t, nodes, 1, nil, seed)
+				parts := startModels(t.Context(), prepareModels(t, c.Cluster, seed, "keys", "watches", "leases", "locks", "queues"), nodes)
 				for _, fault := range chooseDiskFaults(seed) {
 					c.strike(fault)
 					for _, part := range parts {
@@ -120,21 +121,27 @@ func runDiskSchedule(t *testing.T, seed uint64) bool {
 	})
 }
 
-func startModels(t *testing.T, c *process.Cluster, seed uint64) []*verify.Part {
+// stageOf returns the environment for a model.
+type stageOf func(namespace string, rate float64) verify.Stage
+
+func prepareModels(t *testing.T, c *process.Cluster, seed uint64, namespaces ...string) stageOf {
 	t.Helper()
 	target, err := verify.Connect(flotilla.Config{URLs: c.APIURLs(0), APIKey: c.Info.APIKey, AttemptsMax: 1000, DialContext: process.Dial})
 	require.NoError(t, err)
 	t.Cleanup(target.Close)
-	require.NoError(t, c.Client(t, 0).CreateNamespaces(t.Context(), "keys", "watches", "leases", "locks", "queues"))
-	stage := func(namespace string, rate float64) verify.Stage {
+	require.NoError(t, c.Client(t, 0).CreateNamespaces(t.Context(), namespaces...))
+	return func(namespace string, rate float64) verify.Stage {
 		return verify.Stage{Target: target, Namespace: namespace, Seed: seed, Rate: rate}
 	}
+}
+
+func startModels(ctx context.Context, stage stageOf, nodes int) []*verify.Part {
 	return []*verify.Part{
-		verify.StartKeys(t.Context(), stage("keys", 30)).Part,
-		verify.StartWatches(t.Context(), stage("watches", 10), 8<<10),
-		verify.StartLeases(t.Context(), stage("leases", 3)),
-		verify.StartContention(t.Context(), stage("locks", 5), "locks", 1+2/len(c.Nodes), verify.Exclusive).Part,
-		verify.StartQueue(t.Context(), stage("queues", 10)),
+		verify.StartKeys(ctx, stage("keys", 30)).Part,
+		verify.StartWatches(ctx, stage("watches", 10), 8<<10),
+		verify.StartLeases(ctx, stage("leases", 3)),
+		verify.StartContention(ctx, stage("locks", 5), "locks", 1+2/nodes, verify.Exclusive).Part,
+		verify.StartQueue(ctx, stage("queues", 10)),
 	}
 }
 
