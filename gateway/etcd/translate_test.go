@@ -80,7 +80,7 @@ func TestEncodedEvents(t *testing.T) {
 		{Revision: 11, Events: []*watch.Event{large, written, large, large, deleted}},
 		{WatchID: -5, Revision: 10, PrevKV: true, Events: []*watch.Event{deleted}},
 	} {
-		want := &pb.WatchResponse{Header: s.header(c, uint64(max(a.Revision, a.Latest))), WatchId: a.WatchID, Fragment: a.Fragment}
+		want := &pb.WatchResponse{Header: s.header(c, position(&a)), WatchId: a.WatchID, Fragment: a.Fragment}
 		for _, e := range a.Events {
 			event := &mvccpb.Event{Kv: keyValue(e.KeyValue())}
 			if e.IsDelete() {

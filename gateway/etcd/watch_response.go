@@ -54,15 +54,21 @@ func (w *watchStream) sendResponse(ctx context.Context, a *watch.Answer) error {
 		return nil
 	}
 	response := &pb.WatchResponse{WatchId: a.WatchID, Created: a.Created}
-	revision := a.Revision
 	if a.All {
 		response.WatchId = noWatch
 	}
-	if a.Created {
-		revision = max(a.Revision, a.Latest)
-	}
-	response.Header = w.header(w.caller, uint64(revision))
+	response.Header = w.header(w.caller, position(a))
 	return w.sends.send(w.grpc, response)
+}
+
+// position returns the revision for a response's header: the last revision whose events have all been sent. It must not be the
+// namespace's newest revision, because clients such as jetcd and etcd3 for Node.js resume from the header, even from that of a
+// created response.
+func position(a *watch.Answer) uint64 {
+	if a.Fragment {
+		return uint64(a.Revision - 1)
+	}
+	return uint64(max(a.Revision, 1)) // revision 1 has no events, and clients treat 0 as unset
 }
 
 // sendCanceled reports that a watch was canceled or rejected.
@@ -89,7 +95,11 @@ func (w *watchStream) sendCanceled(ctx context.Context, a *watch.Answer) error {
 	if err != nil {
 		return err
 	}
-	response.Header = w.header(w.caller, uint64(state.Revision))
+	revision := uint64(state.Revision)
+	if a.Resume != 0 { // the watch may have had unsent events
+		revision = min(revision, uint64(max(a.Resume-1, 1)))
+	}
+	response.Header = w.header(w.caller, revision)
 	return w.sends.send(w.grpc, response)
 }
 
@@ -123,7 +133,7 @@ const (
 // encode encodes a WatchResponse with events.
 func (w *watchStream) encode(a *watch.Answer) encodedMessage {
 	b := make([]byte, 0, 64)
-	header, _ := proto.Marshal(w.header(w.caller, uint64(max(a.Revision, a.Latest)))) // cannot fail
+	header, _ := proto.Marshal(w.header(w.caller, position(a))) // cannot fail
 	b = protowire.AppendTag(b, fieldHeader, protowire.BytesType)
 	b = protowire.AppendBytes(b, header)
 	if a.WatchID != 0 {

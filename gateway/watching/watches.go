@@ -266,10 +266,16 @@ func (w *Watches) Next(ctx context.Context, dst []watch.Answer) ([]watch.Answer,
 	for {
 		dst, err := w.stream.Next(ctx, dst)
 		kept := dst[:had]
+		moved := false
 		for _, a := range dst[had:] {
-			if !w.leaves(&a) && !w.isBack(&a) {
+			if w.leaves(&a) {
+				moved = true
+			} else if !w.isBack(&a) {
 				kept = append(kept, a)
 			}
+		}
+		if moved {
+			w.stream.VoidProgress(kept[had:])
 		}
 		clear(dst[len(kept):])
 		if len(kept) > had {

@@ -120,3 +120,26 @@ func TestEndedStreamReturnsItsError(t *testing.T) {
 	require.ErrorIs(t, c.Create(s.hub, watch.Owner{Namespace: testNamespace}, keySpec("a")), why)
 	require.Zero(t, s.accounts.Watches())
 }
+
+// A watch can fail while Next loads previous values, for example because its namespace moves.
+func TestWatchResumesAtEventsThatWereNotDelivered(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newShard(t, watch.Config{})
+		s.put("a", "1")
+		c := newClient(t, s, watch.StreamConfig{})
+		spec := keySpec("a")
+		spec.PrevKV = true
+		c.create(spec)
+		c.next()
+		revision := s.put("a", "2")
+		synctest.Wait()
+		s.fail = errors.New("moved")
+		s.afterRead = func() { s.hub.EndAll(s.fail) }
+
+		answers, err := c.Next(t.Context(), nil)
+		require.NoError(t, err)
+		require.Equal(t, `1: canceled "moved" resume=3 @2`, describe(answers[0]))
+		require.Equal(t, revision, answers[0].Lost.Spec.From)
+	})
+}

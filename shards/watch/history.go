@@ -291,9 +291,27 @@ func (s *Stream) giveBack(w *watcher, a *Answer, n int) {
 		w.giveBack(rest, a.history)
 		s.makeReady(w)
 	}
-	w.sent = rest[0].Revision - 1
+	if w.sent = rest[0].Revision - 1; w.ended {
+		s.rewindCanceled(w, w.fragment && rest[0].position().sub != 0)
+	}
 	if a.Events = a.Events[:n:n]; n > 0 {
 		a.Revision = a.Events[n-1].Revision
 		a.Fragment = rest[0].Revision == a.Revision
+	}
+}
+
+// rewindCanceled corrects the queued Canceled response of a watch that ended while its previous values were being loaded. That
+// response assumed that all events would be delivered. The caller must hold mu.
+func (s *Stream) rewindCanceled(w *watcher, midRevision bool) {
+	i := slices.IndexFunc(s.answers, func(a Answer) bool { return a.WatchID == w.id && a.Resume != 0 })
+	if i < 0 {
+		return
+	}
+	a := &s.answers[i]
+	a.Resume, a.Revision, a.Latest = w.sent+1, w.sent, w.sent
+	if midRevision {
+		a.Lost = nil
+	} else if a.Lost != nil {
+		a.Lost.Spec.From = a.Resume
 	}
 }

@@ -101,6 +101,20 @@ func (s *Stream) ProgressAll() {
 	}
 }
 
+// VoidProgress removes the revision from the stream-wide progress notifications that are queued or in pending, which Next has
+// returned. Call it after taking back a watch that had failed, because those notifications did not wait for its events.
+func (s *Stream) VoidProgress(pending []Answer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, answers := range [][]Answer{pending, s.answers} {
+		for i := range answers {
+			if answers[i].All {
+				answers[i] = Answer{All: true}
+			}
+		}
+	}
+}
+
 // startAll starts a stream-wide progress request. It returns the watches by feed, to be passed to askAll. The caller must hold
 // mu.
 func (s *Stream) startAll() map[*feed][]*watcher {

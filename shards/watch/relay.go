@@ -74,7 +74,7 @@ func (r *Relay) Take(spec *Spec) (int64, error) {
 		s.relayed = make(map[int64]*relayed)
 	}
 	s.all.mixed = true // a pending stream-wide progress request does not cover this watch
-	w := &relayed{relay: r}
+	w := &relayed{relay: r, resume: spec.From}
 	s.relayed[id], r.watches[id] = w, w
 	return id, nil
 }
@@ -95,6 +95,7 @@ func (r *Relay) Adopt(id int64) bool {
 	if w == nil {
 		return false
 	}
+	r.stream.all.mixed = true // the node that a pending progress request went to no longer covers this watch
 	from := w.relay
 	delete(from.watches, id)
 	if from.lost && len(from.watches) == 0 {

@@ -262,3 +262,21 @@ func TestLostWatchReportsHowToResume(t *testing.T) {
 		require.Equal(t, &watch.Lost{Namespace: testNamespace, Spec: spec}, answers[0].Lost)
 	})
 }
+
+func TestWatchKeepsItsPositionBetweenNodes(t *testing.T) {
+	t.Parallel()
+	s := newShard(t, watch.Config{})
+	c := newClient(t, s, watch.StreamConfig{})
+	serving, err := c.NewRelay(s.accounts, watch.Owner{Tenant: "t"}, func() {})
+	require.NoError(t, err)
+	unassigned, err := c.NewRelay(s.accounts, watch.Owner{Tenant: "t"}, nil)
+	require.NoError(t, err)
+	id, err := serving.Take(&watch.Spec{From: 5})
+	require.NoError(t, err)
+
+	c.ProgressAll()
+	unassigned.Adopt(id)
+	serving.Put([]watch.Answer{{All: true, Revision: 9}})
+	c.End(errors.New("stopping"))
+	require.Equal(t, []string{"all: progress @0", `1: canceled "stopping" resume=5 @0`}, c.next())
+}

@@ -79,6 +79,17 @@ func (s *rawStream) create(t *testing.T, r *pb.WatchCreateRequest) {
 	require.NoError(t, s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}}))
 }
 
+// createInPast creates a watch, and notes the response without its revision. That differs deliberately: etcd reports its newest
+// revision, so a client that resumes from there misses events.
+func (s *rawStream) createInPast(t *testing.T, r *pb.WatchCreateRequest) {
+	t.Helper()
+	s.create(t, r)
+	response, err := s.Recv()
+	require.NoError(t, err)
+	response.Header.Revision = 0
+	s.w.answer("answer", response, nil)
+}
+
 func (s *rawStream) cancel(t *testing.T, id int64) {
 	t.Helper()
 	require.NoError(t, s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{
@@ -313,11 +324,10 @@ func requestCases() []testCase {
 			call(w, "compact", w.compactRPC, &pb.CompactionRequest{Revision: w.base + 2})
 			r := s.all()
 			r.StartRevision = w.base + 1
-			s.create(t, r)
-			s.note(2)
-			r.StartRevision = w.base + 2
-			s.create(t, r)
+			s.createInPast(t, r)
 			s.note(1)
+			r.StartRevision = w.base + 2
+			s.createInPast(t, r)
 			s.noteEvents(t, 2)
 		}),
 		streamCase("request several watches of one key", func(t *testing.T, w *world, s *rawStream) {

@@ -2,12 +2,19 @@ package watch
 
 import (
 	"context"
+	"fmt"
+	"math"
 	"math/rand/v2"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/flotillakv/flotilla/ops/verify/watches"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -35,6 +42,10 @@ func TestWatchesShowWhatHappened(t *testing.T) {
 	defer cancel()
 	stop, ended := make(chan struct{}), make(chan error, 1)
 	go func() { ended <- load.Run(ctx, stop) }()
+	positions := make(chan error, 1)
+	etcd := etcdWatcher(t, node)
+	token := node.Info.APIKey
+	go func() { positions <- checkPositions(metadata.AppendToOutgoingContext(ctx, "token", token), etcd, seed) }()
 	for round := range rounds {
 		moment(random, 300*time.Millisecond, 300*time.Millisecond+spread)
 		if round%3 == 2 {
@@ -51,6 +62,45 @@ func TestWatchesShowWhatHappened(t *testing.T) {
 	require.NoError(t, <-ended)
 	t.Log(load)
 	require.NoError(t, load.Check())
+	cancel()
+	require.NoError(t, <-positions)
+}
+
+func etcdWatcher(t *testing.T, node *process.Process) pb.WatchClient {
+	t.Helper()
+	conn, err := grpc.NewClient(strings.TrimPrefix(node.Info.EtcdURL, "http://"), grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)))
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	return pb.NewWatchClient(conn)
+}
+
+// checkPositions runs random etcd watches until ctx is done. A client may resume after the revision of any header, so no event of
+// that revision or an earlier one may follow it.
+func checkPositions(ctx context.Context, client pb.WatchClient, seed uint64) error {
+	random := rand.New(rand.NewPCG(seed, 1))
+	for position := int64(0); ctx.Err() == nil; moment(random, 0, 100*time.Millisecond) {
+		watching, cancel := context.WithCancel(ctx)
+		stream, err := client.Watch(watching)
+		if err == nil {
+			err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
+				RangeEnd: []byte{0}, StartRevision: position, Fragment: random.IntN(2) == 0, PrevKv: random.IntN(2) == 0,
+			}}})
+		}
+		for left := 2 + random.IntN(20); err == nil && left > 0; left-- {
+			var response *pb.WatchResponse
+			response, err = stream.Recv()
+			if events := response.GetEvents(); len(events) > 0 && events[0].GetKv().GetModRevision() <= position {
+				cancel()
+				return fmt.Errorf("an event of revision %d follows a header with revision %d", events[0].GetKv().GetModRevision(), position)
+			}
+			if position = response.GetHeader().GetRevision(); response.GetCanceled() {
+				break
+			}
+		}
+		cancel()
+	}
+	return nil
 }
 
 // moment lets a random time pass. Nothing is waited for: the moment is what is
