@@ -97,7 +97,7 @@ func New(cfg Config) (*Client, error) {
 		c.pipelines = append(c.pipelines, newPipeline(kv, &all.support[index], all.learn))
 	}
 	c.renewer = newLeaseRenewer(c.openRenewals, c.renewSeparately)
-	c.waits = &waits{open: c.openWaits, endpoints: all, tracing: c.cfg.Tracing, sessions: make(map[int]*waitSession)}
+	c.waits = &waits{open: c.openWaits, check: c.checkWait, endpoints: all, tracing: c.cfg.Tracing, sessions: make(map[int]*waitSession)}
 	return c, nil
 }
 

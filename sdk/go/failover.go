@@ -56,6 +56,16 @@ func (v *attemptTracker) ended(err error) {
 	v.leaderErrors = 0
 }
 
+// waits marks the attempt as a watch or a wait. The server has already waited for an election before it fails those with a
+// leader error, so a single error causes a failover.
+func (v *attemptTracker) waits() { v.leaderErrors = leaderErrorsMax }
+
+// isNotLeader reports whether an endpoint could not reach the namespace's leader.
+func isNotLeader(err error) bool {
+	failed, ok := errors.AsType[*Error](err)
+	return ok && failed.Reason == flotillav1.Reason_REASON_NOT_LEADER
+}
+
 // trust records a success on an endpoint. It is on the hot path.
 func (e *endpoints) trust(index int) {
 	if e.failingSince[index].Load() != nil {

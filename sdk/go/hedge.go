@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -162,4 +163,13 @@ func waitOf(request any) time.Duration {
 		return r.GetWait().AsDuration()
 	}
 	return 0
+}
+
+// withoutWait returns a copy of a long poll that gets an immediate response.
+func withoutWait[Req any](request *Req) *Req {
+	original, _ := any(request).(proto.Message)
+	m := proto.Clone(original).ProtoReflect()
+	m.Clear(m.Descriptor().Fields().ByName("wait"))
+	copied, _ := any(m.Interface()).(*Req)
+	return copied
 }

@@ -141,6 +141,14 @@ func try[Req, Res any](ctx context.Context, c *Client, req *Req, call func(conte
 	err = c.retry(ctx, deadline, reads, func(ctx context.Context) (err error) {
 		index := c.endpoints.serving(namespace)
 		tracker.start(index)
+		if reads && waitOf(req) > 0 {
+			tracker.waits()
+			defer func() {
+				if isNotLeader(err) { // see checkWait
+					req = withoutWait(req)
+				}
+			}()
+		}
 		if delay := c.hedgeDelay(deadline); delay > 0 && (reads || isRepeatable(req)) {
 			response, err = hedge[*Res]{
 				client: c, tracker: &tracker, namespace: namespace, reads: reads, after: delay, send: send,

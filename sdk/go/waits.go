@@ -38,6 +38,7 @@ var (
 // waits multiplexes all of a client's waits over one stream per endpoint.
 type waits struct {
 	open      func(ctx context.Context, index int) (*waitStream, error)
+	check     func(ctx context.Context, namespace string, request *anypb.Any)
 	endpoints *endpoints
 	tracing   *Tracing
 
@@ -67,6 +68,12 @@ func (c *Client) openWaits(ctx context.Context, index int) (*waitStream, error) 
 	return &waitStream{BidiStreamForClientSimple: stream, tracker: to}, err
 }
 
+// checkWait sends the request of a failed wait as an ordinary read. A wait is silent on a healthy endpoint too, whereas a read is
+// hedged until it finds such an endpoint, and then shows that the client is connected again.
+func (c *Client) checkWait(ctx context.Context, namespace string, request *anypb.Any) {
+	_, _ = c.Namespace(namespace).KV.operatePacked(ctx, request) // the repeated wait gets the result
+}
+
 // await blocks until the request's condition is met, reconnecting as needed. A nil response is too large for
 // the stream and must be fetched separately. On errNoStream, the caller must long-poll.
 func (w *waits) await(ctx context.Context, namespace string, request *anypb.Any) (*anypb.Any, error) {
@@ -92,8 +99,8 @@ func (w *waits) await(ctx context.Context, namespace string, request *anypb.Any)
 }
 
 // ask waits on the namespace's stream, without retries.
-func (w *waits) ask(ctx context.Context, namespace string, request *anypb.Any) (*anypb.Any, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
+func (w *waits) ask(caller context.Context, namespace string, request *anypb.Any) (*anypb.Any, error) {
+	ctx, cancel := context.WithCancelCause(caller)
 	defer cancel(nil)
 	index, release := w.endpoints.bind(namespace, cancel)
 	defer release()
@@ -108,7 +115,16 @@ func (w *waits) ask(ctx context.Context, namespace string, request *anypb.Any) (
 			return nil, s.err
 		}
 		if result.GetError() != nil {
-			return nil, fromProto(result.GetError())
+			err := fromProto(result.GetError())
+			if isNotLeader(err) {
+				tracker := attemptTracker{all: w.endpoints, index: index}
+				tracker.waits()
+				tracker.ended(err)
+				if w.check(caller, namespace, request); over(caller) {
+					return nil, interrupted(context.Cause(caller), caller.Err(), false)
+				}
+			}
+			return nil, err
 		}
 		return result.GetAnswer(), nil
 	case <-ctx.Done():

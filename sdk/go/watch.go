@@ -101,9 +101,7 @@ func (k *KV) WatchBatches(ctx context.Context, keys KeyRange, opts *WatchOptions
 				return
 			}
 			err = clearUnknown(err)
-			if w.progressed {
-				w.progressed, tracker.leaderErrors = false, 0
-			}
+			w.progressed = false
 			if over(ctx) {
 				yield(nil, interrupted(context.Cause(ctx), context.Cause(ctx), false))
 				return
@@ -184,6 +182,7 @@ func (w *watchState) attempt(ctx context.Context, tracker *attemptTracker, yield
 	index, release := all.bind(w.kv.namespace, cancel)
 	defer release()
 	tracker.start(index)
+	tracker.waits()
 	idle := idleTimer{end: cancel}
 	if len(all.urls) > 1 { // the timeout grows, in case all endpoints are slow
 		idle.timeout = hedgeAfter << min(w.slowStarts/2, 3)

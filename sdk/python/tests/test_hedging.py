@@ -8,6 +8,7 @@ import unittest
 from unittest import mock
 
 import flotilla
+from flotilla._calls import RetryLoop
 from flotilla._errors import timed_out
 from flotilla._http import Http
 
@@ -40,6 +41,10 @@ class Hedging(unittest.TestCase):
         async def call(http, rpc, body, timeout, parent=""):
             request, server = json.loads(body), by_url[http._url]
             self.request_ids.add(request.get("requestId"))
+            if server.get("cut_off"):
+                raise flotilla.UnavailableError("the node is cut off", "NOT_LEADER")
+            if "wait" in request:
+                await asyncio.sleep(15)
             delay = server.get(request.get("namespace"), 0) if not rpc.endswith("Lease") else 0
             await asyncio.sleep(min(delay, timeout))
             if delay > timeout:
@@ -80,6 +85,18 @@ class Hedging(unittest.TestCase):
         with self.assertRaises(flotilla.ConflictError) as caught:
             self.against([{"a": HANGS}, {"rejects": True}], put)
         self.assertTrue(caught.exception.outcome_unknown)
+
+    def test_a_long_poll_leaves_a_server_that_is_cut_off_or_reports_it(self):
+        async def work(client):
+            caller = client.kv._caller
+            poll = asyncio.create_task(caller.wait_for("ElectionService/Leader", {}, bool, RetryLoop(caller.link)))
+            await asyncio.sleep(3)
+            outcome = poll.done(), client.state.connected
+            poll.cancel()
+            return outcome
+
+        self.assertEqual(self.against([{"cut_off": True}, {}], work), (True, True))
+        self.assertEqual(self.against([{"cut_off": True}], work), (False, False))
 
     def test_a_lease_is_kept(self):
         async def work(client):

@@ -142,17 +142,26 @@ export class Connection implements Caller {
     input: MessageInitShape<I>,
     options: CallOptions = {},
   ): Promise<MessageShape<O>> {
-    const request = create(method.input, input);
+    let request = create(method.input, input);
     const traceparent = this.#traceparent();
     const header = traceparent === undefined ? undefined : { traceparent };
     const send = async (node: number, signal: AbortSignal, leftMs: number) => {
-      const response = await (this.#transports[node] as Transport).unary(method, signal, leftMs, header, request);
-      return response.message;
+      try {
+        return (await (this.#transports[node] as Transport).unary(method, signal, leftMs, header, request)).message;
+      } catch (error) {
+        // A long poll is silent on a healthy node too. An ordinary read is hedged, and shows that the client is connected again.
+        if (!changes && call.waitMs && fromCall(error).reason === "NOT_LEADER") {
+          request = { ...request, wait: undefined };
+          call.waitMs = 0;
+        }
+        throw error;
+      }
     };
     const changes = method.idempotency !== noSideEffects;
     const { namespace = "", requestId, wait } = request as Routing;
     const repeatable = !changes || Boolean(requestId) || method.name === "KeepAlive";
-    return this.#retry(options, { namespace, changes, repeatable, waitMs: msOf(wait), send }, () => toBinary(method.input, request));
+    const call: Routed<MessageShape<O>> = { namespace, changes, repeatable, waitMs: msOf(wait), send };
+    return this.#retry(options, call, () => toBinary(method.input, request));
   }
 
   /** Sends an operation in a batch with concurrent operations. */

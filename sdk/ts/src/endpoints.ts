@@ -1,6 +1,8 @@
 import type { Transport } from "@connectrpc/connect";
 import { anySignal, onAbort } from "./abort.js";
-import { fromCall, UnavailableError, withOutcome } from "./errors.js";
+import { fromCall, fromMessage, UnavailableError, withOutcome } from "./errors.js";
+import type { AwaitResponse } from "./gen/flotilla/v1/wait_pb.js";
+import type { WatchOneResponse } from "./gen/flotilla/v1/watch_pb.js";
 import { retryDelay } from "./retry.js";
 import { background } from "./time.js";
 
@@ -21,7 +23,7 @@ export interface Routed<T> {
   /** Whether it can arrive twice, in any order with later writes. */
   readonly repeatable: boolean;
   /** How long the server may hold it, if it is a long poll. */
-  readonly waitMs?: number;
+  waitMs?: number;
   /** Reports whether a write has succeeded without storing its request ID, as a receive from an empty queue does. */
   readonly isEmpty?: ((response: T) => boolean) | undefined;
   send(node: number, signal: AbortSignal, leftMs: number): Promise<T>;
@@ -159,9 +161,12 @@ export class Endpoints {
           slow.abort();
         };
         const timer = background(giveUp, hedgeAfterMs << Math.min(this.#slowStarts >> 1, 3)); // it grows, in case all nodes are slow
-        const started = () => {
+        const started = (message: unknown) => {
           clearTimeout(timer);
           this.#slowStarts = 0;
+          if (reportsNoLeader(message as Streamed)) {
+            this.#leave(node);
+          }
         };
         const finish = (error?: unknown) => {
           clearTimeout(timer);
@@ -217,10 +222,23 @@ export class Endpoints {
   }
 }
 
-async function* observed<T>(messages: AsyncIterable<T>, each: () => void, finish: (error?: unknown) => unknown): AsyncGenerator<T> {
+/** A message of a stream of watches or waits. */
+type Streamed = Partial<Pick<WatchOneResponse, "watch"> & Pick<AwaitResponse, "results">>;
+
+/** Reports whether a watch or a wait has failed because its node is cut off. The stream itself does not fail then. */
+function reportsNoLeader({ watch, results = [] }: Streamed): boolean {
+  const errors = [watch?.error, ...results.map(({ result }) => (result.case === "error" ? result.value : undefined))];
+  return errors.some((error) => error !== undefined && fromMessage(error).reason === "NOT_LEADER");
+}
+
+async function* observed<T>(
+  messages: AsyncIterable<T>,
+  each: (message: T) => void,
+  finish: (error?: unknown) => unknown,
+): AsyncGenerator<T> {
   try {
     for await (const message of messages) {
-      each();
+      each(message);
       yield message;
     }
   } catch (error) {

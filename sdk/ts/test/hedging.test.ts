@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { it, type TestContext } from "node:test";
-import { ConnectError, createRouterTransport, type Transport } from "@connectrpc/connect";
+import { Code, ConnectError, createRouterTransport, type Transport } from "@connectrpc/connect";
 import type { Caller } from "../dist/call.js";
-import { Reason } from "../dist/gen/flotilla/v1/error_pb.js";
+import { ElectionService } from "../dist/gen/flotilla/v1/election_pb.js";
+import { ErrorInfoSchema, Reason } from "../dist/gen/flotilla/v1/error_pb.js";
 import { KVService } from "../dist/gen/flotilla/v1/kv_pb.js";
 import { LeaseService } from "../dist/gen/flotilla/v1/lease_pb.js";
 import { WatchService } from "../dist/gen/flotilla/v1/watch_pb.js";
@@ -16,9 +17,10 @@ const { Connection } = (await import("../dist/connection.js")) as unknown as {
 const Keys = KV as unknown as new (connection: Caller, namespace: string) => KV;
 
 const hangs = 3_600_000;
+const noLeader = { reason: Reason.NOT_LEADER };
 
-/** The delays of a node by namespace, and whether it rejects writes. */
-type SlowNode = { a?: number; b?: number; watch?: number; rejects?: boolean };
+/** The delays of a node by namespace, whether it rejects writes, and whether it cannot reach the leader. */
+type SlowNode = { a?: number; b?: number; watch?: number; rejects?: boolean; cutOff?: boolean };
 
 /** Connects to fake nodes on a fake clock. Each responds with its number as the revision. */
 function cluster(t: TestContext, ...nodes: SlowNode[]) {
@@ -45,9 +47,19 @@ function cluster(t: TestContext, ...nodes: SlowNode[]) {
         await wait(node.a, signal);
         return { leases: [{ ttl: { seconds: 15n } }] };
       });
+      rpc(ElectionService.method.leader, async (request, { signal }) => {
+        if (node.cutOff) {
+          throw new ConnectError("cut off", Code.Unavailable, undefined, [{ desc: ErrorInfoSchema, value: noLeader }]);
+        }
+        await wait(request.wait ? hangs : 0, signal);
+        return {};
+      });
       rpc(WatchService.method.watchOne, async function* (_, { signal }) {
         await wait(node.watch, signal);
         yield { watch: { created: true, revision } };
+        if (node.cutOff) {
+          yield { watch: { canceled: true, error: { info: noLeader } } };
+        }
         await wait(hangs, signal);
       });
     });
@@ -124,3 +136,17 @@ for (const [name, first] of Object.entries({ "does not start it": { watch: hangs
     assert.equal(await seconds(watchUntilSecond().catch(watchUntilSecond)), 2);
   });
 }
+
+it("moves a watch from a node that is cut off", async (t) => {
+  const { seconds, connection } = cluster(t, { cutOff: true }, {});
+  const batches = new Keys(connection, "a").watchBatches({ prefix: "" });
+  await seconds(batches.next());
+  const resumed = batches.next();
+  await seconds(resumed);
+  assert.equal((await resumed).value?.revision, 2n);
+});
+
+it("repeats a long poll without waiting if its node is cut off", async (t) => {
+  const { seconds, connection } = cluster(t, { cutOff: true }, {});
+  assert.equal(await seconds(connection.unary(ElectionService.method.leader, { wait: { seconds: 15n } })), 0);
+});

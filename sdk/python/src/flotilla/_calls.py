@@ -221,7 +221,7 @@ class RetryLoop:
             self._misconfigured_at = None
         else:
             raise error
-        if not outage:
+        if not outage or error.reason == "NOT_LEADER":  # the server responds, so the link does not report it
             self.rejected = True
             self._link.record_problem(self, error)
         self._failures += 1
@@ -349,6 +349,8 @@ class Caller:
                     or (error.reason == "QUOTA_EXCEEDED" and error.retry_after is not None)
                     or (error.reason == "WRONG_SERVER" and wrong_servers < servers)
                 )
+                if waits and not changes and error.reason == "NOT_LEADER":
+                    raise  # wait_for reports it, and finds a healthy server with a read that does not wait
                 least = error.retry_after or 0
                 left = deadline - time.monotonic() - _ATTEMPT_SECONDS_MIN
                 if not retryable or left <= least or (unknown and "requestId" not in request):
