@@ -190,14 +190,6 @@ func streamEnd(ctx context.Context, method string, err error) error {
 	return err
 }
 
-// stillLed fails a stream that requires a leader once its shard has had none for a while.
-func (s *Server) stillLed(ctx context.Context, shard shards.ShardID) error {
-	if requiresLeader(ctx) && s.leaderlessFor(shard) > shards.LeaderlessMax {
-		return rpctypes.ErrGRPCNoLeader
-	}
-	return nil
-}
-
 // leaderlessFor returns how long the local replica has been without a leader. It is 0 if there is a leader or no
 // local replica.
 func (s *Server) leaderlessFor(shard shards.ShardID) time.Duration {

@@ -147,6 +147,7 @@ func (q queues) follow(ctx context.Context, create *flotillav1.WatchCreate, visi
 	defer cancel()
 	watches := q.exec.NewWatches(ctx, watch.StreamConfig{StillValid: q.resolver.auth.StillValid}) // checked before each event
 	defer watches.Close()
+	watches.AllowStale = !requiresLeader(ctx)
 	create.Namespace = c.namespace
 	watches.Create(ctx, create)
 	var answers []watch.Answer

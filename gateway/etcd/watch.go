@@ -52,13 +52,9 @@ func (s *watchServer) Watch(stream watchServerStream) error {
 		ProgressInterval: s.cfg.ProgressInterval, FromZero: true,
 		// Clients that did not request progress notifications may mistake them for events, so they get none.
 		SilenceMax: s.cfg.SilenceMax,
-		StillValid: func(ctx context.Context) error {
-			if err := s.resolver.auth.StillValid(ctx); err != nil {
-				return err
-			}
-			return s.stillLed(ctx, c.place.Shard)
-		},
+		StillValid: s.resolver.auth.StillValid,
 	})
+	w.watches.AllowStale = !requiresLeader(ctx)
 	w.watches.Contiguous = true // see fragmentOrder
 	// Both goroutines exit with the stream. Do not wait for them: only returning unblocks a stuck send.
 	received, sent := make(chan error, 1), make(chan error, 1)

@@ -67,6 +67,7 @@ func (s *Server) Watch(stream watchStream) error {
 	w := &watches{Server: s, stream: watch.NewStream(cfg), owner: watch.Owner{
 		Tenant:     tenancy.TenantID(open.GetTenant()),
 		WatchesMax: int(open.GetWatchesMax()), StreamsMax: int(open.GetStreamsMax()),
+		RequiresLeader: len(metadata.ValueFromIncomingContext(ctx, requiresLeaderKey)) > 0,
 	}}
 	defer w.stream.Close()
 

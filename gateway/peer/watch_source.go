@@ -7,6 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
 	"github.com/flotillakv/flotilla/shards"
@@ -16,6 +19,9 @@ import (
 
 // requestsMax limits the unsent requests of a watchSource. At the limit, callers block.
 const requestsMax = 64
+
+// requiresLeaderKey is the metadata key for watch.Owner.RequiresLeader. Older versions ignore it.
+const requiresLeaderKey = "flotilla-requires-leader"
 
 var errSourceClosed = errors.New("the watches are closed")
 
@@ -46,7 +52,13 @@ func (p *Pool) OpenWatches(ctx context.Context, node string, owner watch.Owner, 
 		return nil, err
 	}
 
-	stream, _, cancel, err := openStream(ctx, l, internalv1grpc.NewPeerServiceClient(conn).Watch, &internalv1.WatchRequest{
+	open := func(ctx context.Context, opts ...grpc.CallOption) (internalv1grpc.PeerService_WatchClient, error) {
+		if owner.RequiresLeader {
+			ctx = metadata.AppendToOutgoingContext(ctx, requiresLeaderKey, "true")
+		}
+		return internalv1grpc.NewPeerServiceClient(conn).Watch(ctx, opts...)
+	}
+	stream, _, cancel, err := openStream(ctx, l, open, &internalv1.WatchRequest{
 		Request: &internalv1.WatchRequest_Open{Open: &internalv1.WatchOpen{
 			Tenant: string(owner.Tenant), WatchesMax: uint64(max(0, owner.WatchesMax)), StreamsMax: uint64(max(0, owner.StreamsMax)),
 			ProgressIntervalMs: uint64(max(0, progress.Milliseconds())),

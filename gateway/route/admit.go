@@ -11,6 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/access"
 	"github.com/flotillakv/flotilla/gateway/intercept"
+	"github.com/flotillakv/flotilla/gateway/internal/reach"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/internal/wire"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -104,6 +105,10 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, met
 	}
 	if a.route, err = e.catalog.Route(ctx, principal.Tenant, namespace); err != nil {
 		return admitted{}, err
+	}
+	// After a wait has failed, clients repeat it as an ordinary read. A timeout would keep them on this node.
+	if op.Waits() && e.router.isCutOff(a.route.Shard) && !isInQueue(ctx) {
+		return admitted{}, reach.ErrCutOff
 	}
 	a.address()
 	level := e.router.cfg.Level()

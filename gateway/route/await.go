@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/flotillakv/flotilla/gateway/internal/reach"
 	"github.com/flotillakv/flotilla/gateway/retry"
 	"github.com/flotillakv/flotilla/gateway/traces"
 	"github.com/flotillakv/flotilla/gateway/watching"
@@ -44,19 +45,38 @@ func (e *Executor) await(ctx context.Context, a *admitted) (proto.Message, error
 	defer cancel()
 	response, err := e.router.Await(waiting, a.route.Shard, a.tenant, a.route.Namespace, a.call)
 	if err != nil && waiting.Err() != nil && ctx.Err() == nil || response.GetWithheld() {
-		return shards.Ask(ctx, e.router, a.route.Shard, a.tenant, a.consistency, a.query())
+		return e.readAfterWait(ctx, a)
 	}
 	return as[proto.Message](response, err)
 }
 
-// Await waits at the shard's leader, across leader changes, until there is a response or ctx is done.
+// readAfterWait reads the state at the end of a long poll. Like the wait, it fails once this node is found to be cut off.
+func (e *Executor) readAfterWait(ctx context.Context, a *admitted) (response proto.Message, err error) {
+	read := func(ctx context.Context) (err error) {
+		response, err = shards.Ask(ctx, e.router, a.route.Shard, a.tenant, a.consistency, a.query())
+		return err
+	}
+	if isInQueue(ctx) {
+		err = read(ctx)
+	} else {
+		err = reach.UntilCutOff(ctx, e.router.monitor, a.route.Shard, read)
+	}
+	return response, err
+}
+
+// Await waits at the shard's leader, across leader changes, until there is a response or ctx is done. It fails if this
+// node cannot reach a leader for several seconds.
 func (r *Router) Await(ctx context.Context, shard shards.ShardID, tenant tenancy.TenantID, ns tenancy.NamespaceID, call *internalv1.Call) (*internalv1.CallAnswer, error) {
 	type result struct {
 		response *internalv1.CallAnswer
 		err      error
 	}
 	answered := make(chan result, 1)
-	a := r.begin(ctx, watching.Place{Shard: shard}, shards.Wait{Tenant: tenant, Namespace: ns, Call: call}, r.spanOf(ctx), func(response *internalv1.CallAnswer, err error) {
+	place := watching.Place{Shard: shard}
+	if !isInQueue(ctx) {
+		place.Monitor = r.monitor
+	}
+	a := r.begin(ctx, place, shards.Wait{Tenant: tenant, Namespace: ns, Call: call}, r.spanOf(ctx), func(response *internalv1.CallAnswer, err error) {
 		answered <- result{response, err}
 	})
 	select {
@@ -86,6 +106,8 @@ type awaiting struct {
 	timer   *time.Timer  // starts the next attempt
 	asked   time.Time
 	pacer   retry.Pacer
+	// unmonitor stops monitoring the shard of the last attempt. It may be nil.
+	unmonitor func()
 }
 
 // begin starts a wait and sets its Done. done must not block. It is called once, unless cancel returns true.
@@ -114,13 +136,37 @@ func (a *awaiting) ask() {
 		return
 	}
 	a.asked, a.place = time.Now(), place
-	err := a.router.askWait(node, place.Shard, &wait, a.span)
+	err := a.monitor()
+	if err == nil {
+		err = a.router.askWait(node, place.Shard, &wait, a.span)
+	}
 	if err == nil {
 		a.present = &wait
 	}
 	a.mu.Unlock()
 	if err != nil {
 		a.answered(node, nil, err)
+	}
+}
+
+// monitor makes the wait fail if this node is cut off from its current shard. It needs mu.
+func (a *awaiting) monitor() error {
+	if a.place.Monitor == nil {
+		return nil
+	}
+	stop, err := a.place.Monitor(a.place.Shard, func() {
+		if a.cancel() {
+			a.done(nil, reach.ErrCutOff)
+		}
+	})
+	a.stopMonitoring()
+	a.unmonitor = stop
+	return err
+}
+
+func (a *awaiting) stopMonitoring() {
+	if a.unmonitor != nil {
+		a.unmonitor()
 	}
 }
 
@@ -149,6 +195,7 @@ func (a *awaiting) answered(node string, response *internalv1.CallAnswer, err er
 		return
 	}
 	a.over = true
+	a.stopMonitoring()
 	a.mu.Unlock()
 	a.done(response, err)
 }
@@ -161,6 +208,7 @@ func (a *awaiting) cancel() bool {
 		return false
 	}
 	a.over = true
+	a.stopMonitoring()
 	if a.timer != nil {
 		a.timer.Stop()
 	}
@@ -206,6 +254,11 @@ func (e *Executor) poll(ctx context.Context, a *admitted, response proto.Message
 	return response, nil
 }
 
+// inQueueKey marks the context of a wait that must outlast outages, because an error would cost the caller its position.
+type inQueueKey struct{}
+
+func isInQueue(ctx context.Context) bool { return ctx.Value(inQueueKey{}) != nil }
+
 // waitInQueue blocks a write that joined a wait queue, if the caller asked to wait. A caller that gives up leaves
 // the queue. A disconnected caller with a request ID can retry, so it keeps its position until its lease expires.
 func (e *Executor) waitInQueue(ctx context.Context, a *admitted, response proto.Message) (proto.Message, error) {
@@ -213,7 +266,7 @@ func (e *Executor) waitInQueue(ctx context.Context, a *admitted, response proto.
 	if await == nil || wait <= 0 {
 		return response, nil
 	}
-	next, err := e.ask(ctx, await)
+	next, err := e.ask(context.WithValue(ctx, inQueueKey{}, true), await)
 	if err == nil {
 		if _, still, _, _ := a.op.Queue(a.request, next); still == nil {
 			return next, nil

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/gateway/internal/catchup"
+	"github.com/flotillakv/flotilla/gateway/internal/reach"
 	"github.com/flotillakv/flotilla/gateway/retry"
 	"github.com/flotillakv/flotilla/gateway/traces"
 	"github.com/flotillakv/flotilla/gateway/watching"
@@ -78,6 +79,7 @@ type Router struct {
 	leaders   leaders
 	forwarded forwardedReads
 	watching  *watching.Nodes
+	reach     *reach.Monitor
 	calls     atomic.Pointer[callCounts]
 }
 
@@ -92,8 +94,12 @@ func NewRouter(cfg RouterConfig) *Router {
 	r := &Router{cfg: cfg}
 	r.calls.Store(&callCounts{})
 	r.watching = watching.NewNodes(watchRouter{r}, cfg.Remote)
+	r.reach = reach.NewMonitor(r.probe)
 	return r
 }
+
+// Close stops the router's background work.
+func (r *Router) Close() { r.reach.Close() }
 
 // attempt submits a write to the shard's replica on a node once, and records that in t. If it returns an error,
 // call.Done is never called. span is nil if the write is not traced.

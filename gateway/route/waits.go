@@ -62,7 +62,7 @@ func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, par
 		w.emit(id, nil, err)
 		return
 	}
-	place := watching.Place{Shard: a.route.Shard, Find: w.exec.finder(a.tenant, a.namespace, a.route.Namespace)}
+	place := watching.Place{Shard: a.route.Shard, Find: w.exec.finder(a.tenant, a.namespace, a.route.Namespace), Monitor: w.exec.router.monitor}
 	begun := w.exec.router.begin(ctx, place, shards.Wait{Tenant: a.tenant, Namespace: a.route.Namespace, Call: a.call}, span,
 		func(response *internalv1.CallAnswer, err error) {
 			a.endSpan(span, response, err)

@@ -20,6 +20,8 @@ type Watches struct {
 	*watching.Watches
 	// Contiguous sets watch.Spec.Contiguous for the watches that are created afterwards.
 	Contiguous bool
+	// AllowStale keeps the watches open while this node cannot reach their shard's leader. Set it before creating any.
+	AllowStale bool
 	exec       *Executor
 }
 
@@ -69,13 +71,15 @@ func (w *Watches) CreateOne(ctx context.Context, req *flotillav1.WatchCreate) er
 	}
 	owner := watch.Owner{
 		Tenant: principal.Tenant, WatchesMax: principal.Limits.WatchesMax, StreamsMax: principal.Limits.WatchStreamsMax,
-		Namespace: route.Namespace,
+		Namespace: route.Namespace, RequiresLeader: !w.AllowStale,
 	}
 	spec := specOf(req)
 	spec.Contiguous = w.Contiguous
-	return w.Begin(ctx, watching.Place{
-		Shard: route.Shard, Owner: owner, Find: w.exec.finder(principal.Tenant, namespace, route.Namespace),
-	}, spec)
+	place := watching.Place{Shard: route.Shard, Owner: owner, Find: w.exec.finder(principal.Tenant, namespace, route.Namespace)}
+	if owner.RequiresLeader {
+		place.Monitor = w.exec.router.monitor
+	}
+	return w.Begin(ctx, place, spec)
 }
 
 // WatchUsage returns the numbers of a tenant's watches and streams on this node. The limits apply separately to

@@ -30,4 +30,7 @@
 //     (place.go), and watches resume there in the same way, a few at a time.
 //
 // Steps 7 and 8 also apply to watches on local replicas.
+//
+// If A itself is cut off, only the client can move the watch. gateway/internal/reach detects that, and cutoff.go fails the
+// watch with the revision to resume from. The exceptions are internal watches, and etcd watches that do not require a leader.
 package watching

@@ -15,6 +15,9 @@ type Place struct {
 	// Find finds the shard again once the namespace has left the one where it was; nil for
 	// a namespace that never moves.
 	Find func(ctx context.Context, left shards.ShardID) (shards.ShardID, error)
+	// Monitor calls cutOff whenever this node cannot reach a shard's leader, until stop is called. It returns an error if that
+	// is already the case. If it is nil, the watch or wait stays open during outages.
+	Monitor func(shard shards.ShardID, cutOff func()) (stop func(), err error)
 	// moved says that it has left the shard.
 	moved bool
 }

@@ -40,7 +40,7 @@ func (w *Watches) lose(rem *remote, err error) {
 			a.began = nil
 		case a.canceled:
 			w.strand(a, err)
-			w.finish(a, nil)
+			w.finish(a, a.failure)
 		default:
 			w.strand(a, err)
 			moved = append(moved, a)
@@ -101,7 +101,7 @@ func (w *Watches) goOn(ctx context.Context, a *awayWatch) error {
 	return retry.Do(ctx, func(ctx context.Context) (retry.Next, error) {
 		attempt := a.interruptions.attempts
 		a.interruptions.attempts++
-		err := a.FindAgain(ctx)
+		err := w.locate(ctx, &a.Place)
 		if err == nil && w.nodes.remote == nil {
 			err = w.comeBack(ctx, a)
 		} else if err == nil {
@@ -142,7 +142,9 @@ func (w *Watches) leaves(a *watch.Answer) bool {
 	if err != nil {
 		return false
 	}
+	w.mu.Lock()
 	moved.resumed = true
+	w.mu.Unlock()
 	w.resume([]*awayWatch{moved})
 	return true
 }

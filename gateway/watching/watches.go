@@ -2,9 +2,11 @@ package watching
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
+	"github.com/flotillakv/flotilla/gateway/internal/reach"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/retry"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -52,6 +54,8 @@ type Watches struct {
 	away map[int64]*awayWatch
 	// owners holds the owners of the locally hosted namespaces.
 	owners map[tenancy.NamespaceID]Place
+	// monitors holds the functions that stop monitoring the shard of each namespace.
+	monitors map[tenancy.NamespaceID]func()
 	// back holds locally resumed watches whose creation was already reported.
 	back    map[int64]bool
 	workers sync.WaitGroup
@@ -74,8 +78,9 @@ type awayWatch struct {
 	given, ahead int
 	// asked is set while a progress request is pending.
 	asked bool
-	// canceled is set when its caller wants it no more.
+	// canceled is set when the watch is to end. failure is the reason, or nil if the caller canceled it.
 	canceled bool
+	failure  error
 	// interruptions decides when and where the watch resumes.
 	interruptions interruptions
 }
@@ -85,7 +90,7 @@ func (n *Nodes) NewWatches(ctx context.Context, cfg watch.StreamConfig) *Watches
 	w := &Watches{
 		nodes: n, progress: cfg.ProgressInterval, unasked: cfg.Unasked,
 		remotes: make(map[string]*remote), away: make(map[int64]*awayWatch), owners: make(map[tenancy.NamespaceID]Place),
-		back: make(map[int64]bool),
+		back: make(map[int64]bool), monitors: make(map[tenancy.NamespaceID]func()),
 	}
 	w.ctx, w.cancel = context.WithCancel(ctx)
 	cfg.SpeakAway = w.speakAway
@@ -100,12 +105,23 @@ func (w *Watches) CountFor(operation meter.Operation) { w.counted.begin(operatio
 // but an error is only returned.
 func (w *Watches) Begin(ctx context.Context, from Place, spec watch.Spec) error {
 	defer w.counted.watches(w.Len)
+	if from.Monitor == nil {
+		return w.begin(ctx, from, spec)
+	}
+	err := reach.UntilCutOff(ctx, from.Monitor, from.Shard, func(ctx context.Context) error { return w.begin(ctx, from, spec) })
+	if errors.Is(err, reach.ErrCutOff) && w.replay(ctx, from, spec) {
+		return nil
+	}
+	return err
+}
+
+func (w *Watches) begin(ctx context.Context, from Place, spec watch.Spec) error {
 	var away *awayWatch
 	var attempt int
 	err := retry.Do(ctx, func(ctx context.Context) (next retry.Next, err error) {
 		attempt++
 		next = retry.AtOnce
-		switch err = from.FindAgain(ctx); {
+		switch err = w.locate(ctx, &from); {
 		case err != nil:
 		case away == nil && w.nodes.router.AsksLocal(from.Shard):
 			if err = w.beginHere(ctx, from, spec); err != nil && retry.NotApplied(err) {
@@ -300,6 +316,9 @@ func (w *Watches) Close() {
 	w.mu.Lock()
 	for _, rem := range w.remotes {
 		rem.source.Close()
+	}
+	for _, stop := range w.monitors {
+		stop()
 	}
 	w.mu.Unlock()
 	w.workers.Wait()

@@ -40,6 +40,7 @@ func (r *routing) start(ctx context.Context) (func() error, error) {
 		cfg.Remote, cfg.Directory = pool, r.directory
 		metering.Remote, metering.Directory = pool, r.directory
 		stop = func() error {
+			r.router.Close()
 			pool.Close()
 			return nil
 		}

@@ -61,8 +61,8 @@ func (sv *serving) Watches(ctx context.Context, id shards.ShardID, within time.D
 }
 
 // watchForIsolation ends the watches of a replica that has had no leader for shards.LeaderlessMax, because other replicas may be
-// applying changes that it misses. It does so only once per outage. If the other replicas have no leader either, the watches can
-// therefore resume on this replica without being ended again.
+// applying changes that it misses. It does so only once per outage. If the other replicas have no leader either, watches that
+// do not require a leader can therefore resume on this replica without being ended again.
 func (sv *serving) watchForIsolation(ctx context.Context) {
 	sv.forEachReplica(ctx, sv.cfg.MaintenanceInterval, func(s *shard) {
 		since := s.leader.lostAt.Load()
@@ -76,6 +76,12 @@ func (sv *serving) watchForIsolation(ctx context.Context) {
 func (sv *serving) newHub(s *shard) *watch.Hub {
 	cfg := sv.cfg.Watch
 	cfg.Confirmed = func() bool { return s.state().IsCaughtUp() }
+	cfg.CheckLeader = func() error {
+		if elapsed, _ := s.leaderlessFor(); elapsed > shards.LeaderlessMax {
+			return s.notLeader()
+		}
+		return nil
+	}
 	return watch.NewHub(cfg, &sv.watchUsage, sv.watchMetrics, func(ns tenancy.NamespaceID, read func(mvcc.Reader, mvcc.State) error) error {
 		return s.readNow(func(v *View) error {
 			space, state, err := v.Namespace(ns)

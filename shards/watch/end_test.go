@@ -143,3 +143,12 @@ func TestWatchResumesAtEventsThatWereNotDelivered(t *testing.T) {
 		require.Equal(t, revision, answers[0].Lost.Spec.From)
 	})
 }
+
+func TestReplicaWithoutALeaderRejectsWatchesThatRequireOne(t *testing.T) {
+	t.Parallel()
+	noLeader := errors.New("no leader")
+	s := newShard(t, watch.Config{CheckLeader: func() error { return noLeader }})
+	c := newClient(t, s, watch.StreamConfig{})
+	require.ErrorIs(t, c.Create(s.hub, watch.Owner{Tenant: "t", Namespace: testNamespace, RequiresLeader: true}, keySpec("a")), noLeader)
+	c.create(keySpec("a"))
+}

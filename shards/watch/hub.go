@@ -45,6 +45,9 @@ type Config struct {
 	// Confirmed reports whether this replica is known to be at least as new as any revision that a client has seen. If it is
 	// nil, the replica is always assumed to be that new.
 	Confirmed func() bool
+	// CheckLeader returns an error if this replica has been without a leader for so long that it may be missing changes. It
+	// may be nil.
+	CheckLeader func() error
 }
 
 // WithDefaults returns the configuration with its zero fields set to the defaults.

@@ -119,12 +119,19 @@ type Owner struct {
 	StreamsMax int
 	// Namespace is the watched namespace.
 	Namespace tenancy.NamespaceID
+	// RequiresLeader keeps the watch off replicas that have lost their leader. See Config.CheckLeader.
+	RequiresLeader bool
 }
 
 // Create starts a watch on a namespace of the hub's shard. The stream returns a Created response before the watch's events.
 // Create can fail with ErrWatchIDInUse, a *tenancy.QuotaError, the error of a closed hub, or a read error. If it fails, it
 // creates no watch and queues no response.
 func (s *Stream) Create(hub *Hub, owner Owner, spec Spec) error {
+	if owner.RequiresLeader && hub.cfg.CheckLeader != nil {
+		if err := hub.cfg.CheckLeader(); err != nil {
+			return err
+		}
+	}
 	if err := s.join(hub, owner); err != nil {
 		return err
 	}
@@ -255,6 +262,18 @@ func (s *Stream) Cancel(id int64) {
 	s.mu.Unlock()
 	if w == nil || !s.cancel(w, nil) {
 		s.answer(Answer{WatchID: id, Canceled: true, Err: ErrWatchNotFound})
+	}
+}
+
+// FailNamespace ends the stream's local watches on a namespace with an error.
+func (s *Stream) FailNamespace(ns tenancy.NamespaceID, err error) {
+	s.mu.Lock()
+	watches := s.sorted()
+	s.mu.Unlock()
+	for _, w := range watches {
+		if w.feed.namespace == ns {
+			s.cancel(w, err)
+		}
 	}
 }
 

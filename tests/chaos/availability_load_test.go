@@ -30,7 +30,7 @@ type tenantLoad struct {
 	lock  *flotilla.Lock
 	// acquired receives the result of the lock's waiter.
 	acquired chan error
-	// watched is the last revision that the watch has delivered.
+	// watched is the last revision that the watch has delivered. Its client makes no other calls either.
 	watched atomic.Uint64
 }
 
@@ -54,8 +54,11 @@ func (c *degradedCluster) addTenant(plan string) {
 		_, err := l.space.Locks.Acquire(ctx, "lock", &flotilla.AcquireOptions{TTL: heldTTL})
 		l.acquired <- err
 	}()
+	watcher, err := l.newClient(c.APIURLs(c.minority[0]))
+	require.NoError(c.t, err)
+	c.t.Cleanup(func() { _ = watcher.Close() })
 	go func() {
-		for batch, err := range l.space.KV.WatchBatches(ctx, flotilla.Prefix(""), nil) {
+		for batch, err := range watcher.Namespace("default").KV.WatchBatches(ctx, flotilla.Prefix(""), nil) {
 			if err == nil {
 				l.watched.Store(batch.Revision)
 			} else if ctx.Err() == nil {

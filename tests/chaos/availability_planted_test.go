@@ -15,6 +15,9 @@ var plantedOutages = []plantedBug{
 	{"the SDK stays with a node that hangs", 1, outageSymptom, [][3]string{
 		{"sdk/go/hedge.go", "c.cfg.AttemptsMax == 1 {", "c.cfg.AttemptsMax == 1 || PLANTED {"},
 	}},
+	{"watches stay on a node that is cut off", 1, outageSymptom, [][3]string{
+		{"gateway/route/watch.go", "!w.AllowStale,", "!w.AllowStale && !PLANTED,"},
+	}},
 }
 
 func TestPlantedOutages(t *testing.T) {

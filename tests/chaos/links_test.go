@@ -63,6 +63,15 @@ func (c linkCluster) clientOf(node int) *flotilla.Namespace {
 	return client.Namespace(c.Info.Namespace)
 }
 
+// etcdOf connects to the etcd port of one node.
+func (c linkCluster) etcdOf(node int) *grpc.ClientConn {
+	conn, err := grpc.NewClient("passthrough:///"+strings.TrimPrefix(c.EtcdEndpoints()[node], "http://"), grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return process.Dial(ctx, "tcp", address) }))
+	require.NoError(c.t, err)
+	c.t.Cleanup(func() { _ = conn.Close() })
+	return conn
+}
+
 // lockThroughEachNode acquires locks, and returns a function that checks that they are still held.
 func (c linkCluster) lockThroughEachNode() (requireHeld func()) {
 	var locks []*flotilla.Lock
@@ -83,11 +92,8 @@ func (c linkCluster) lockThroughEachNode() (requireHeld func()) {
 func (c linkCluster) requireEachNodeServes(period time.Duration) {
 	errs := make([]error, len(c.Nodes))
 	var callers sync.WaitGroup
-	for i, endpoint := range c.EtcdEndpoints() {
-		conn, err := grpc.NewClient("passthrough:///"+strings.TrimPrefix(endpoint, "http://"), grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return process.Dial(ctx, "tcp", address) }))
-		require.NoError(c.t, err)
-		defer func() { _ = conn.Close() }()
+	for i := range c.Nodes {
+		conn := c.etcdOf(i)
 		login, err := etcdserverpb.NewAuthClient(conn).Authenticate(c.t.Context(), &etcdserverpb.AuthenticateRequest{Name: c.Info.Tenant + "/" + c.Info.Namespace, Password: c.Info.APIKey})
 		require.NoError(c.t, err)
 		kv := etcdserverpb.NewKVClient(conn)
