@@ -32,22 +32,18 @@ func (m *Machine) expireLeases(b Batch, req *internalv1.ExpireLeases) (proto.Mes
 			m.leases.putBack(m.leases.find(d.name))
 			continue
 		}
-		before := m.meter.Units()
-		m.maintained = d.name.ns
-		deleted, err := m.expire(b, d)
-		if err != nil {
+		if err := m.expireAndCount(b, d, response, spent); err != nil {
 			return nil, err
 		}
-		m.maintained = 0
-		response.Leases++
-		response.Keys += uint64(deleted)
 		if m.limitsWork() {
 			m.shard.LeaseTurn = uint64(d.name.ns)
-			spent[d.name.ns] += m.meter.Units() - before
 		}
 	}
 
 	if m.limitsWork() {
+		if err := m.expireSmallLeases(b, req, response, spent); err != nil {
+			return nil, err
+		}
 		err = m.fireTimers(b, req, spent)
 		response.Work, response.UnusedTerms = spent.list(), unusedTerms(req.GetTerms())
 	} else {
@@ -123,6 +119,20 @@ func (m *Machine) dueLeases(b Batch, req *internalv1.ExpireLeases) ([]dueLease, 
 func inGrace(l Lease, grace *internalv1.LeaseGrace) bool {
 	return grace != nil && l.DeadlineMS > grace.GetDeadlineAfterMs() &&
 		l.DeadlineMS < grace.GetRenewedBeforeMs()+l.TTLSeconds*1000+leaseGraceMS
+}
+
+func (m *Machine) expireAndCount(b Batch, d dueLease, response *internalv1.ExpireLeasesResponse, spent backgroundWork) error {
+	before := m.meter.Units()
+	m.maintained = d.name.ns
+	deleted, err := m.expire(b, d)
+	if err != nil {
+		return err
+	}
+	m.maintained = 0
+	response.Leases++
+	response.Keys += uint64(deleted)
+	spent[d.name.ns] += m.meter.Units() - before
+	return nil
 }
 
 func (m *Machine) expire(b Batch, d dueLease) (deleted int, err error) {

@@ -3,6 +3,9 @@ package machine
 import (
 	"container/heap"
 
+	"github.com/flotillakv/flotilla/internal/work"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -64,4 +67,40 @@ func (t *leaseTable) nextDeadline(clockMS, aheadMS uint64) (atMS uint64, ok bool
 		return held.DeadlineMS, true
 	}
 	return t.settle(clockMS + aheadMS)
+}
+
+// smallLeaseMax is the number of attachments up to which a lease may expire out of turn.
+const smallLeaseMax = 16
+
+// expireSmallLeases spends one more slice on the other namespaces whose next due lease is small, after a command has ended many keys.
+// A lock would otherwise wait for one command per namespace that has a large lease. It does not change whose turn is next.
+func (m *Machine) expireSmallLeases(b Batch, req *internalv1.ExpireLeases, response *internalv1.ExpireLeasesResponse, spent backgroundWork) error {
+	if m.meter.Units() < work.SliceUnits {
+		return nil
+	}
+	turn, limit := tenancy.NamespaceID(m.shard.GetLeaseTurn()), m.meter.Units()+work.SliceUnits
+	seen := make(map[tenancy.NamespaceID]bool)
+	for n := response.GetLeases(); n < uint64(req.GetLeasesMax()) && m.meter.Units() < limit; n++ {
+		held := m.leases.takeInTurn(turn, m.Clock())
+		if held == nil {
+			break
+		}
+		if turn = held.name.ns; seen[turn] {
+			m.leases.putBack(held)
+			break
+		}
+		if seen[turn] = true; spent[turn] > 0 || held.attached() > smallLeaseMax || inGrace(held.Lease, req.GetGrace()) {
+			m.leases.putBack(held)
+			continue
+		}
+		m.maintained = turn
+		attached, err := attachedTo(b, held.name, held.Lease)
+		if err != nil {
+			return err
+		}
+		if err := m.expireAndCount(b, dueLease{held.name, attached}, response, spent); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -93,6 +93,26 @@ func TestLeasesExpireInTurns(t *testing.T) {
 	require.EqualValues(t, 1, s.expire(endMS(5000, 1), 1000, 1000).GetLeases())
 }
 
+func TestSmallLeaseDoesNotWaitForLargeLeases(t *testing.T) {
+	t.Parallel()
+	const large, keys = 3, 1500
+	s := newShard(t)
+	s.entry(0, raise(work.Level), grant(large+1, 1, time.Second), putOn(large+1, 1, "lock"))
+	for ns := uint64(1); ns <= large; ns++ {
+		commands := []*internalv1.Command{grant(ns, 1, time.Second)}
+		for i := range keys {
+			commands = append(commands, putOn(ns, 1, fmt.Sprint(i)))
+		}
+		s.entry(0, commands...)
+	}
+	for ns := tenancy.NamespaceID(1); ns <= large; ns++ {
+		require.EqualValues(t, keys, s.state(ns).Keys)
+		require.Equal(t, ns < large, s.expire(5000, 1000, 2000).GetMore())
+		require.Zero(t, s.state(ns).Keys, "the large leases keep their turns")
+		require.Zero(t, s.state(large+1).Keys)
+	}
+}
+
 func (s *shard) ready(ns tenancy.NamespaceID) uint64 {
 	got, _ := s.ask(ns, &flotillav1.GetQueueRequest{Queue: "q"}).(*flotillav1.GetQueueResponse)
 	return got.GetQueue().GetReady()
