@@ -70,6 +70,8 @@ type Meter struct {
 	Cost
 	// Limited is set while the command runs a client's request that can still be rejected, on a shard that has reached Level.
 	Limited bool
+	// ExemptUnits is the work before the request itself began, such as resuming its namespace's leases. It is not limited.
+	ExemptUnits int
 	// OnLarge, if set, is called once when the command has read or written LargeBytes.
 	OnLarge func()
 }

@@ -76,7 +76,7 @@ func mutate[R mutation, A proto.Message](
 		m.namespaces.touch(ns)
 	}
 
-	m.meter.Limited = m.limitsWork()
+	m.meter.Limited, m.meter.ExemptUnits = m.limitsWork(), m.meter.Units()
 	var asked asked
 	if req.GetRequestId() != "" {
 		digest := digestOf(id, req.GetRequestId())

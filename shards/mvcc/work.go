@@ -24,8 +24,8 @@ func CheckWork(m *work.Meter) error {
 		return &TooLargeError{Limit: limitRewrittenBytes, Value: uint64(m.RewrittenBytes), Max: work.RequestRewrittenBytesMax}
 	case m.WrittenBytes > work.RequestWrittenBytesMax:
 		return &TooLargeError{Limit: limitWrittenBytes, Value: uint64(m.WrittenBytes), Max: work.RequestWrittenBytesMax}
-	case m.Units() > work.RequestUnitsMax:
-		return &TooLargeError{Limit: limitWork, Value: uint64(m.Units()), Max: work.RequestUnitsMax}
+	case m.Units()-m.ExemptUnits > work.RequestUnitsMax:
+		return &TooLargeError{Limit: limitWork, Value: uint64(m.Units() - m.ExemptUnits), Max: work.RequestUnitsMax}
 	}
 	return nil
 }
