@@ -47,10 +47,12 @@ func (s *Store) FlushOlderThan(age time.Duration) error {
 func (s *Store) flush() error { return s.flusher.flush(nil, nil) }
 
 // awaitFreeMemTable waits while Pebble has no space for another memtable, which one large batch can cause. Starting a flush would
-// then block all commits until an earlier flush has finished, although the current memtable could still take them.
+// then block all commits until an earlier flush has finished, although the current memtable could still take them. The wait
+// ends after two flushes, because busy writers can take each free memtable first.
 func (s *Store) awaitFreeMemTable(db *pebble.DB) {
 	const interval = 10 * time.Millisecond
-	for db.Metrics().MemTable.Size >= memTablesMax*s.cfg.MemTableBytes {
+	m := db.Metrics()
+	for last := m.Flush.Count + 2; m.MemTable.Size >= memTablesMax*s.cfg.MemTableBytes && m.Flush.Count < last; m = db.Metrics() {
 		s.recents.current().awaited.Store(true)
 		select {
 		case <-time.After(interval):

@@ -89,7 +89,7 @@ func (v *versionIterator) head(need mvcc.Detail, load func() ([]byte, error)) (m
 	if err == nil && !head.Exists {
 		head, err = decode()
 	}
-	if err == nil && v.view == nil && v.isNewest && v.skip.changes == state.changes {
+	if err == nil && need == mvcc.DetailHead && v.view == nil && v.isNewest && v.skip.changes == state.changes {
 		s.heads.Put(key, head)
 	}
 	return head, err
