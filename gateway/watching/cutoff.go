@@ -23,7 +23,13 @@ func (w *Watches) replay(ctx context.Context, from Place, spec watch.Spec) bool 
 	if err != nil || w.stream.Create(hub, from.Owner, spec) != nil {
 		return false
 	}
-	time.AfterFunc(replayMax, func() { w.cutOff(from.Owner.Namespace) })
+	// One timer serves all watches of the namespace, because each call of cutOff visits the whole stream.
+	if _, running := w.replaying.LoadOrStore(from.Owner.Namespace, true); !running {
+		time.AfterFunc(replayMax, func() {
+			w.replaying.Delete(from.Owner.Namespace)
+			w.cutOff(from.Owner.Namespace)
+		})
+	}
 	return true
 }
 

@@ -56,6 +56,8 @@ type Watches struct {
 	owners map[tenancy.NamespaceID]Place
 	// monitors holds the functions that stop monitoring the shard of each namespace.
 	monitors map[tenancy.NamespaceID]func()
+	// replaying holds the IDs of the namespaces for which replay has started a timer.
+	replaying sync.Map
 	// back holds locally resumed watches whose creation was already reported.
 	back    map[int64]bool
 	workers sync.WaitGroup
