@@ -5,7 +5,6 @@ import (
 
 	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-
 	"github.com/flotillakv/flotilla/tenancy"
 )
 

@@ -98,8 +98,8 @@ func (c linkCluster) listen(ctx context.Context, urls []string, name string) map
 		}
 	}()
 	observe := func(observer *listener) {
-		for leader := range observer.client.Namespace(c.Info.Namespace).Elections.Observe(ctx, name) {
-			observer.changed.Store(string(leader.Value) == name)
+		for leader, err := range observer.client.Namespace(c.Info.Namespace).Elections.Observe(ctx, name) {
+			observer.changed.Store(err == nil && string(leader.Value) == name)
 		}
 	}
 	go observe(streaming)

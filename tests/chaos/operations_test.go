@@ -111,7 +111,7 @@ func otherModels(ctx context.Context, stage stageOf) []*verify.Part {
 func (c *faultyCluster) delayLinks(network *faultnet.Network) {
 	for from := range c.Nodes {
 		for to := range from {
-			link := faultnet.Condition{Delay: pick[time.Duration](c.random, 2, 10, 30) * time.Millisecond}
+			link := faultnet.Condition{Delay: time.Duration(pick(c.random, 2, 10, 30)) * time.Millisecond}
 			network.Set(from, to, link)
 			network.Set(to, from, link)
 		}
