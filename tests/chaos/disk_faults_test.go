@@ -196,8 +196,9 @@ func (c *faultyCluster) stall() {
 		c.cutPower(node)
 	}
 	close(resumed)
-	c.heal()
-	require.Zero(c.t, c.Operate(c.t, 0, "placement", "resume").Code)
+	c.launch(node)
+	// The restart can reveal earlier damage, and the node then cannot heal while placement is paused.
+	require.True(c.t, poll(healMax, func() bool { return c.Operate(c.t, (node+1)%len(c.Nodes), "placement", "resume").Code == 0 }))
 }
 
 // fill takes all free space away at once, so the node has no time to use its reserve. It may exit, and then waits for space.
