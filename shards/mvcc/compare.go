@@ -25,7 +25,7 @@ func (t *Transaction) holds(c *flotillav1.Compare) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	t.meter.read(c.GetKey(), cur.Value)
+	t.meter.lookup(c.GetKey(), cur)
 	return matches(c, cur), t.meter.check()
 }
 

@@ -51,7 +51,7 @@ func (m meter) read(key, value []byte) {
 // that it keeps next to their keys.
 const unusedValueDiscount = 16
 
-// lookup counts the lookup of a key that is replaced or deleted, with or without its value.
+// lookup counts the lookup of a key that is compared, replaced or deleted, with or without its value.
 func (m meter) lookup(key []byte, cur current) {
 	if m.work != nil {
 		m.work.Read(len(key) + max(len(cur.Value), cur.valueBytes/unusedValueDiscount))

@@ -129,3 +129,28 @@ func TestKeptValuesCountAsWritten(t *testing.T) {
 		return err
 	})
 }
+
+func TestLookupsCountPartOfAnUnusedValue(t *testing.T) {
+	t.Parallel()
+	const valueBytes = 160_000
+	key := numbered(0)
+	for name, request := range map[string]proto.Message{
+		"put":    &flotillav1.PutRequest{Key: key},
+		"delete": &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: key}},
+		"compare": &flotillav1.TxnRequest{Compare: []*flotillav1.Compare{{
+			Subject: &flotillav1.Compare_Key{Key: key}, Target: &flotillav1.Compare_Version{Version: 1}, Relation: flotillav1.Compare_RELATION_EQUAL,
+		}}},
+	} {
+		cost, err := numberedSpace(t, 1, valueBytes).cost(0, request)
+		require.NoError(t, err, name)
+		require.Equal(t, len(key)+valueBytes/16, cost.ReadBytes, name)
+	}
+}
+
+func TestWorkBeforeARequestIsNotLimited(t *testing.T) {
+	t.Parallel()
+	m := work.Meter{Cost: work.Cost{Rows: work.RequestUnitsMax + 10}, Limited: true, ExemptUnits: 10}
+	require.NoError(t, mvcc.CheckWork(&m))
+	m.Read(0)
+	require.ErrorContains(t, mvcc.CheckWork(&m), "request_work_max")
+}
