@@ -40,17 +40,16 @@ func (s *Store) Scrub(ctx context.Context, pace func(bytes int) error) error {
 
 	for name := range files { // in random order, so that a node that restarts often still covers them all
 		found := s.scrubFile(ctx, uncachedFiles{s.cfg.FS}, name, files[name], pace)
-		if found == nil {
-			continue
-		}
-		live, err := s.liveFiles()
-		if err != nil {
-			return err
-		}
-		// Ignore the error if the file is no longer in use, because a compaction has replaced it in the meantime.
-		if _, needed := live[name]; needed {
-			s.NoteDamage(found)
-			return found
+		if found != nil {
+			live, err := s.liveFiles()
+			if err != nil {
+				return err
+			}
+			// Ignore the error if the file is no longer in use, because a compaction has replaced it in the meantime.
+			if _, needed := live[name]; needed {
+				s.NoteDamage(found)
+				return found
+			}
 		}
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
