@@ -13,7 +13,7 @@ import (
 //	TableHeads  namespace  key | revision (8 B) -> the stored version without its value
 //
 // The row is written and purged together with its version. It is not exported, because an import writes it again. No result
-// depends on it: the store loads the value of a version that has no such row.
+// depends on it: the store loads the value of a version that has no such row. See also heads_backfill.go.
 
 // LargeVersionBytes is the stored size from which a version has a row in TableHeads.
 const LargeVersionBytes = 4 << 10
@@ -23,13 +23,22 @@ func AppendHeadKey(dst, key []byte, rev mvcc.Revision) []byte {
 	return binary.BigEndian.AppendUint64(append(dst, key...), uint64(rev))
 }
 
-// storeHead writes the row of a version, if the version is large.
-func storeHead(b Batch, ns tenancy.NamespaceID, key []byte, rev mvcc.Revision, stored []byte) error {
+// headRow returns the value of a version's row, or nil if the version needs no row.
+func headRow(stored []byte) []byte {
 	if len(stored) < LargeVersionBytes {
 		return nil
 	}
-	if v, err := mvcc.DecodeVersion(stored); err == nil { // an imported version is not validated until it is read
-		return b.SetRow(TableHeads, ns, AppendHeadKey(nil, key, rev), stored[:len(stored)-len(v.Value)])
+	v, err := mvcc.DecodeVersion(stored)
+	if err != nil { // an imported version is not validated until it is read
+		return nil
+	}
+	return stored[:len(stored)-len(v.Value)]
+}
+
+// storeHead writes the row of a version, if the version is large.
+func storeHead(b Batch, ns tenancy.NamespaceID, key []byte, rev mvcc.Revision, stored []byte) error {
+	if head := headRow(stored); head != nil {
+		return b.SetRow(TableHeads, ns, AppendHeadKey(nil, key, rev), head)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -19,17 +20,19 @@ import (
 const largeKeys = 50
 
 // withLargeKeys returns a shard whose namespace has moved in with lease 1 and large keys, and a function that empties its caches.
-// A third of the keys were written before the move, a third during it, and a third afterwards.
-func withLargeKeys(t *testing.T) (m *mover, reopen func()) {
+// A third of the keys were written before the move, a third during it, and a third afterwards. If the given feature level is
+// old, the shard is then upgraded.
+func withLargeKeys(t *testing.T, level uint32) (m *mover, reopen func()) {
 	t.Helper()
 	disk := storetest.NewDisk()
 	st, err := store.Open(disk.Config())
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, st.Close()) })
 	require.NoError(t, st.KeepValuesApart())
-	m = &mover{t: t, from: levelled(t), to: &shard{t: t, rows: st.Shard(1)}, epoch: 1, bytesMax: 1 << 20}
+	m = &mover{t: t, from: newShard(t), to: &shard{t: t, rows: st.Shard(1)}, epoch: 1, bytesMax: 1 << 20}
 	m.to.load()
-	m.to.entry(1, raise(machine.Level))
+	m.from.entry(1, raise(level))
+	m.to.entry(1, raise(level))
 
 	at := m.from
 	require.NoError(t, m.do(at, grant(moving, 1, time.Hour)).Err)
@@ -48,6 +51,10 @@ func withLargeKeys(t *testing.T) (m *mover, reopen func()) {
 		}
 		require.NoError(t, m.do(at, m.inNamespace(c)).Err)
 	}
+	require.NoError(t, m.do(m.to, raise(machine.Level)).Err)
+	for m.to.expire(m.now, 100, 100).GetMore() {
+		m.to.load()
+	}
 	return m, func() {
 		require.NoError(t, st.Flush(t.Context()))
 		require.NoError(t, st.Close())
@@ -60,6 +67,16 @@ func withLargeKeys(t *testing.T) (m *mover, reopen func()) {
 
 func TestLargeValuesAreNotLoadedToRemoveThem(t *testing.T) {
 	t.Parallel()
+	removeLargeValues(t, machine.Level)
+}
+
+func TestLargeValuesFromBeforeTheUpgradeAreNotLoadedToRemoveThem(t *testing.T) {
+	t.Parallel()
+	removeLargeValues(t, work.Level-1)
+}
+
+func removeLargeValues(t *testing.T, level uint32) {
+	t.Helper()
 	var puts []*internalv1.Command
 	for i := range largeKeys {
 		puts = append(puts, put(moving, 0, fmt.Sprint("k", i), "small", ""))
@@ -73,8 +90,8 @@ func TestLargeValuesAreNotLoadedToRemoveThem(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			warm, _ := withLargeKeys(t)
-			m, reopen := withLargeKeys(t)
+			warm, _ := withLargeKeys(t, level)
+			m, reopen := withLargeKeys(t, level)
 			reopen()
 			for _, c := range commands {
 				m.inNamespace(c)

@@ -201,20 +201,23 @@ func LevelOf(command []byte) uint32 {
 }
 
 // raiseLevel raises the shard's feature level, which enables that level's behavior. It never lowers the level.
-func (m *Machine) raiseLevel(rows Rows, req *internalv1.RaiseLevel) (proto.Message, error) {
+func (m *Machine) raiseLevel(b Batch, req *internalv1.RaiseLevel) (proto.Message, error) {
 	level := req.GetLevel()
 	if level > Level {
 		return nil, fmt.Errorf("%w: the shard is raised to feature level %d, this version knows %d: a newer version wrote it", ErrBadEntry, level, Level)
 	}
 	if before := m.shard.GetLevel(); before > 0 && before < LevelRowHashes && level >= LevelRowHashes {
-		if err := m.findTimers(rows); err != nil { // dropNamespaceSlice explains why the timers are scanned again
+		if err := m.findTimers(b); err != nil { // dropNamespaceSlice explains why the timers are scanned again
 			return nil, err
 		}
 	}
 	limited := m.limitsWork()
 	m.shard.Level = max(m.shard.GetLevel(), level)
 	if m.limitsWork() && !limited { // replicas differ in which paused timers they have passed, but the cursors must agree
-		if err := m.findTimers(rows); err != nil {
+		if err := m.findTimers(b); err != nil {
+			return nil, err
+		}
+		if err := m.startBackfill(b); err != nil {
 			return nil, err
 		}
 	}

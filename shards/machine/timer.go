@@ -181,6 +181,9 @@ func (m *Machine) wakeOne(b Batch, key []byte) error {
 		return fmt.Errorf("remove a timer: %w", err)
 	}
 	m.meter.Write(len(key))
+	if isSweep(key) && key[timerNameAt-1] == backfillTimer {
+		return m.backfill(b, key[timerNameAt:])
+	}
 	if isSweep(key) {
 		return m.sweep(b, key[timerNameAt:])
 	}

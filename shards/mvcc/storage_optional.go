@@ -56,8 +56,8 @@ type HeadIterator interface {
 	StoredBytes() int
 }
 
-// optional finds an optional interface of a Reader.
-func optional[T any](r Reader) (T, bool) {
+// Optional finds an optional interface of a Reader.
+func Optional[T any](r Reader) (T, bool) {
 	for {
 		found, ok := r.(T)
 		wrapper, wraps := r.(ReaderWrapper)
@@ -69,14 +69,14 @@ func optional[T any](r Reader) (T, bool) {
 }
 
 func liveVersions(r Reader, start, end []byte, at Revision, descending bool) VersionIterator {
-	if live, ok := optional[LiveReader](r); ok {
+	if live, ok := Optional[LiveReader](r); ok {
 		return live.LiveVersions(start, end, at, descending)
 	}
 	return r.Versions(start, end, at, descending)
 }
 
 func versionSize(r Reader, key []byte, at Revision) (rev Revision, storedBytes int, ok bool, err error) {
-	if sizes, ok := optional[SizeReader](r); ok {
+	if sizes, ok := Optional[SizeReader](r); ok {
 		return sizes.VersionSize(key, at)
 	}
 	rev, stored, ok, err := r.Version(key, at)
@@ -88,7 +88,7 @@ func versionSize(r Reader, key []byte, at Revision) (rev Revision, storedBytes i
 
 // EventsNear is like r.Events, but may omit the first revision's events before position sub.
 func EventsNear(r Reader, from Revision, sub uint32) EventIterator {
-	if seeker, ok := optional[EventSeeker](r); ok {
+	if seeker, ok := Optional[EventSeeker](r); ok {
 		return seeker.EventsFrom(from, sub)
 	}
 	return r.Events(from)
@@ -97,7 +97,7 @@ func EventsNear(r Reader, from Revision, sub uint32) EventIterator {
 // NoteGarbage tells the storage that rows of the given size were deleted from a Writer's namespace outside its key space, if the
 // Writer has a NoteGarbage method. It affects only when disk space is reclaimed.
 func NoteGarbage(w Writer, bytes int) {
-	if n, ok := optional[interface{ NoteGarbage(bytes int) }](w); ok {
+	if n, ok := Optional[interface{ NoteGarbage(bytes int) }](w); ok {
 		n.NoteGarbage(bytes)
 	}
 }

@@ -3,22 +3,38 @@ package store
 import (
 	"encoding/binary"
 	"errors"
+	"math"
 
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
+
+var _ machine.NamespaceLister = (*namespaceBatch)(nil)
 
 // Namespaces lists the namespaces that have rows in the shard, in ascending order. It costs one seek per namespace.
 func (sh *Shard) Namespaces() (ids []tenancy.NamespaceID, err error) {
 	v := sh.NewView()
 	defer func() { err = errors.Join(err, v.Close()) }()
-	it, err := v.openScan(appendRow(nil, sh.number, 1, 0, nil), appendRow(nil, sh.number+1, 0, 0, nil))
+	return listNamespaces(v, sh.number, 1, math.MaxInt)
+}
+
+// NamespacesFrom implements machine.NamespaceLister.
+func (n *namespaceBatch) NamespacesFrom(first tenancy.NamespaceID, most int) ([]tenancy.NamespaceID, error) {
+	if _, err := n.b.prepareScan(); err != nil {
+		return nil, err
+	}
+	return listNamespaces(n.b, n.b.shard.number, first, most)
+}
+
+func listNamespaces(from scanner, shard uint32, first tenancy.NamespaceID, most int) (ids []tenancy.NamespaceID, err error) {
+	it, err := from.openScan(appendRow(nil, shard, first, 0, nil), appendRow(nil, shard+1, 0, 0, nil))
 	if err != nil {
 		return nil, err
 	}
-	for found := it.First(); found; {
+	for found := it.First(); found && len(ids) < most; {
 		id := tenancy.NamespaceID(binary.BigEndian.Uint64(it.Key()[shardBytes:]))
 		ids = append(ids, id)
-		found = it.SeekGE(appendRow(nil, sh.number, id, tableMax+1, nil))
+		found = it.SeekGE(appendRow(nil, shard, id, tableMax+1, nil))
 	}
-	return ids, v.closeScan(it)
+	return ids, errors.Join(it.Error(), from.closeScan(it))
 }

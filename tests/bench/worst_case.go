@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -79,7 +80,11 @@ func (b *bench) measureWorstCases(ctx context.Context) (err error) {
 }
 
 func (b *bench) runWorstCase(ctx context.Context, name string, run worstCase) error {
-	s, err := b.makeCluster(name, b.opts.flotillaPath, b.opts.nodes)
+	path := b.opts.flotillaPath
+	if b.opts.beforePath != "" && strings.HasPrefix(name, "cold-") {
+		path = b.opts.beforePath
+	}
+	s, err := b.makeCluster(name, path, b.opts.nodes)
 	if err != nil {
 		return err
 	}
@@ -165,24 +170,52 @@ func (w *worstCaseRun) repeat(ctx context.Context, name string, txn flotilla.Txn
 	})
 }
 
-// emptyCaches restarts the cluster.
+// emptyCaches restarts the cluster. If the binary of -before has written the data, it first measures the upgrade.
 func (w *worstCaseRun) emptyCaches(ctx context.Context) error {
+	if w.cluster.path != w.opts.flotillaPath {
+		if err := w.upgrade(ctx); err != nil {
+			return err
+		}
+	}
+	return errors.Join(w.restart(ctx), w.awaitIdle(ctx))
+}
+
+func (w *worstCaseRun) upgrade(ctx context.Context) error {
+	for _, member := range w.cluster.members() {
+		member.path = w.opts.flotillaPath
+	}
+	if err := w.restart(ctx); err != nil {
+		return err
+	}
+	return w.step(ctx, "upgrade", func() error {
+		raised := await(ctx, func() (bool, error) {
+			level, err := w.metric(ctx, "flotilla_cluster_feature_level")
+			return level >= work.Level, err
+		})
+		return errors.Join(raised, w.awaitIdle(ctx))
+	})
+}
+
+func (w *worstCaseRun) restart(ctx context.Context) error {
 	w.progress.say("restart")
 	w.cluster.stop()
 	if _, err := w.cluster.start(ctx); err != nil {
 		return err
 	}
 	_, err := w.busy.KV.Put(ctx, "done", nil, nil)
-	return errors.Join(err, w.awaitIdle(ctx))
+	return err
 }
 
 // shardMetric returns a metric of the data shard on the first node.
-func (w *worstCaseRun) shardMetric(ctx context.Context, name string) (value float64, err error) {
-	series := fmt.Sprintf("\nflotilla_shard_%s{shard=\"%d\"} ", name, loadedShard)
+func (w *worstCaseRun) shardMetric(ctx context.Context, name string) (float64, error) {
+	return w.metric(ctx, fmt.Sprintf("flotilla_shard_%s{shard=\"%d\"}", name, loadedShard))
+}
+
+func (w *worstCaseRun) metric(ctx context.Context, series string) (value float64, err error) {
 	err = fetch(ctx, w.opsURL+"/metrics", func(response *http.Response) error {
 		text, err := io.ReadAll(response.Body)
 		if err == nil {
-			_, rest, _ := strings.Cut(string(text), series)
+			_, rest, _ := strings.Cut(string(text), "\n"+series+" ")
 			_, err = fmt.Sscan(rest, &value)
 		}
 		return err

@@ -81,9 +81,12 @@ func (g *generator) runUntilCovered(required []string) {
 // timerKind is a procedure's ID and its number for a kind of timer.
 type timerKind [2]byte
 
+// backfillTimer takes the place of the procedure ID in the timer that runs after the upgrade to feature level 12.
+const backfillTimer = 0x80
+
 func kindOf(owner byte, name []byte) timerKind {
 	switch owner {
-	case 0, registry.ID:
+	case 0, backfillTimer, registry.ID:
 		return timerKind{owner}
 	case lock.ID:
 		if _, claim, _ := procedure.SplitNumbered(name); claim == 0 {
@@ -99,6 +102,9 @@ func kindOf(owner byte, name []byte) timerKind {
 // the log, has no Procedure.Timers.
 var timerKinds = sync.OnceValue(func() map[timerKind]string {
 	kinds := map[timerKind]string{{0}: "clock sweep", {lock.ID, 1}: "lock.timerLapse", {registry.ID}: "instance removal"}
+	if machine.Level >= 12 {
+		kinds[timerKind{backfillTimer}] = "backfill"
+	}
 	isKind := regexp.MustCompile(`^timer[A-Z]`)
 	for id, name := range map[byte]string{lock.ID: "lock", queue.ID: "queue", schedule.ID: "schedule", workgroup.ID: "workgroup"} {
 		dir, fset := "../../shards/"+name, token.NewFileSet()

@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tests/process"
 )
@@ -58,7 +60,20 @@ func atReleasedLevel(g *generator) {
 func acrossUpgrade(g *generator) {
 	g.raise(releasedLevel)
 	g.run(12)
-	g.burst(pick(g, bursts...), func(g *generator, _ *namespace) { g.raise(machine.Level) })
+	// The backfill of these values takes several entries.
+	c := client{generator: g, ns: g.newNamespace()}
+	g.steady = true
+	for i := range 12 {
+		c.call(&flotillav1.PutRequest{Key: fmt.Append(nil, i), Value: make([]byte, 500_000)})
+	}
+	g.burst(pick(g, bursts...), func(g *generator, _ *namespace) {
+		// Only some replicas have stored the counters of this namespace when the backfill starts.
+		client{generator: g, ns: g.newNamespace()}.call(&flotillav1.GrantLeaseRequest{Id: 1, Ttl: seconds(60)})
+		g.raise(machine.Level)
+		g.expire(&internalv1.ExpireLeases{})
+		c.call(&flotillav1.PutRequest{Key: []byte("9")})
+	})
+	g.drop(c.ns, c.ns.epoch+1, false)
 	g.run(12)
 }
 

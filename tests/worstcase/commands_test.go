@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/flotillakv/flotilla/internal/work"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -31,6 +32,23 @@ func commandCases() []worstCase {
 				s.do(&internalv1.SetMark{Mark: &internalv1.Mark{Number: 1}}, &internalv1.RaiseLevel{Level: s.level}, &internalv1.RowSlice{BytesMax: 1 << 20}, &internalv1.ReleaseNamespace{})
 				s.repeat(&internalv1.CompactAged{BeforeMs: s.timeMS, NamespacesMax: 1024})
 				s.repeat(&internalv1.PurgeSlice{EventsMax: 512})
+			},
+		},
+		{
+			name: "upgrading a shard with large values", n: 30, full: 3000,
+			bounds: bounds{"ExpireLeases": background},
+			run: func(s *shard, n int) {
+				s.startAt(work.Level - 1)
+				s.fill(100*n, 10, 0)
+				s.namespace++
+				s.fill(n, 100_000, 0)
+				for range 3 * n {
+					s.namespace++
+					s.fill(1, machine.LargeVersionBytes, 0)
+				}
+				s.measure()
+				s.pass(0)
+				require.Equal(s.tb, 4*n, s.countRows(machine.TableHeads))
 			},
 		},
 		{
@@ -72,6 +90,20 @@ func commandCases() []worstCase {
 
 // leasesMax is the standard plan's quota. A move pauses and resumes all of a namespace's leases in one command.
 const leasesMax = 100_000
+
+// countRows counts a table's rows in all namespaces up to the current one.
+func (s *shard) countRows(table machine.Table) (count int) {
+	view := s.rows.NewView()
+	for id := range s.namespace {
+		it := view.Rows(table, id+1, nil, nil)
+		for it.Next() {
+			count++
+		}
+		require.NoError(s.tb, it.Close())
+	}
+	require.NoError(s.tb, view.Close())
+	return count
+}
 
 // populate creates n keys, leases and timers.
 func (s *shard) populate(n int) {
