@@ -101,6 +101,8 @@ func compareReplicas(t *testing.T, seed, stream uint64, generate func(*generator
 	t.Run("restored", func(t *testing.T) {
 		// Two nodes take turns, so that a snapshot also replaces older rows and warm caches.
 		n, behind, random := newNode(t), newNode(t), rand.New(rand.NewPCG(seed, 5))
+		n.watch(g.lastID)
+		behind.watch(g.lastID)
 		for end := 0; end < len(log); n, behind = behind, n {
 			end = min(end+1+random.IntN(200), len(log))
 			n.replay(log[:end], func() int { return pick(random, 2, 5, 20, 100) })

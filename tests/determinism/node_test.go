@@ -19,10 +19,12 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/replica"
 	"github.com/flotillakv/flotilla/shards/store"
 	"github.com/flotillakv/flotilla/shards/store/storetest"
 	"github.com/flotillakv/flotilla/shards/watch"
+	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
@@ -47,6 +49,7 @@ type node struct {
 	store   *store.Store
 	shard   *store.Shard
 	replica *replica.Replica
+	hub     *watch.Hub
 	// results holds the results of the last call of apply, by log index.
 	results map[uint64][]machine.Result
 }
@@ -82,10 +85,24 @@ func (n *node) open(disk *storetest.Disk) {
 // restart replaces the replica and its state machine, but keeps the store open.
 func (n *node) restart() {
 	accounts := &watch.Accounts{}
-	hub := watch.NewHub(watch.Config{}, accounts, watch.NewMetrics(prometheus.NewRegistry(), accounts), nil)
+	hub := watch.NewHub(watch.Config{}, accounts, watch.NewMetrics(prometheus.NewRegistry(), accounts),
+		func(id tenancy.NamespaceID, read func(mvcc.Reader, mvcc.State) error) error {
+			return read(nil, machine.NewState(id))
+		})
+	n.hub = hub
 	n.replica = replica.New(n.shard, replica.NewClock(1, replica.SystemMonotonic()), n, hub)
 	_, err := n.replica.Open(nil)
 	require.NoError(n.t, err)
+}
+
+// watch starts watches that nobody reads. The replica then writes through the wrappers that record events.
+func (n *node) watch(lastNamespace uint64) {
+	stream := watch.NewStream(watch.StreamConfig{})
+	n.t.Cleanup(stream.Close)
+	for id := range tenancy.NamespaceID(lastNamespace) {
+		owner := watch.Owner{Namespace: id + 1, WatchesMax: math.MaxInt, StreamsMax: 1}
+		require.NoError(n.t, stream.Create(n.hub, owner, watch.Spec{Start: []byte{0}, PrevKV: true}))
+	}
 }
 
 func (n *node) snapshot() []byte {
