@@ -51,7 +51,7 @@ type Batch struct {
 
 	committed lookups          // iterators over the committed state, opened on first use
 	merged    *pebble.Iterator // for lookups in the committed state merged with the indexed batch
-	headRows  *pebble.Iterator // for lookups in machine.TableHeads, opened on first use
+	headRows  headLookups      // for machine.TableHeads
 	idle      idleScans        // reusable iterators for scans of the committed state merged with the batch
 
 	dropped []droppedNamespace // namespaces that this batch drops
@@ -67,12 +67,12 @@ type Batch struct {
 // batchMemory holds the allocations that are reused between batches. Without reuse, an overlay would have to grow to thousands
 // of entries several times per second.
 type batchMemory struct {
-	overlay           overlay
-	pending           pendingRows
-	gap               gap
-	namespaces        map[tenancy.NamespaceID]*namespaceBatch
-	key, row, headKey []byte // scratch buffers
-	remembered        []byte // scratch buffer for committedNewest
+	overlay    overlay
+	pending    pendingRows
+	gap        gap
+	namespaces map[tenancy.NamespaceID]*namespaceBatch
+	key, row   []byte // scratch buffers
+	remembered []byte // scratch buffer for committedNewest
 }
 
 var _ machine.Batch = (*Batch)(nil)
@@ -176,8 +176,8 @@ func (b *Batch) Close() error {
 		b.forgetWritten() // must run before b.writes is closed, because the overlay points into its bytes
 	}
 	err := errors.Join(b.idle.close(), b.committed.close())
-	if b.headRows != nil {
-		err = errors.Join(err, b.headRows.Close())
+	if b.headRows.it != nil {
+		err = errors.Join(err, b.headRows.it.Close())
 	}
 	if b.merged != nil {
 		err = errors.Join(err, b.merged.Close())

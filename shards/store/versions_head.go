@@ -1,6 +1,8 @@
 package store
 
 import (
+	"bytes"
+
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/flotillakv/flotilla/internal/work"
@@ -84,7 +86,7 @@ func (v *versionIterator) head(need mvcc.Detail, load func() ([]byte, error)) (m
 	var head mvcc.Head
 	var err error
 	if b, ok := v.from.(*Batch); ok {
-		head, err = b.storedHead(v.current, v.rev, v.info)
+		head, err = b.storedHead(v.current, v.rev, v.info, true)
 	}
 	if err == nil && !head.Exists {
 		head, err = decode()
@@ -99,7 +101,7 @@ func (v *versionIterator) head(need mvcc.Detail, load func() ([]byte, error)) (m
 func (b *Batch) headAt(found versionLocation) (mvcc.Head, error) {
 	if found.it != nil {
 		key := found.it.Key()
-		head, err := b.storedHead(key[:splitKey(key)], found.rev, infoOf(found.it))
+		head, err := b.storedHead(key[:splitKey(key)], found.rev, infoOf(found.it), false)
 		if err != nil || head.Exists {
 			return head, err
 		}
@@ -113,23 +115,59 @@ func (b *Batch) headAt(found versionLocation) (mvcc.Head, error) {
 
 // storedHead reads a version's row in machine.TableHeads. It returns the zero Head if there is none, or if the value is already in
 // memory. A separated version was committed before the batch began, so the batch's own writes do not matter.
-func (b *Batch) storedHead(prefix []byte, rev mvcc.Revision, info valueInfo) (head mvcc.Head, err error) {
+func (b *Batch) storedHead(prefix []byte, rev mvcc.Revision, info valueInfo, scanning bool) (head mvcc.Head, err error) {
 	if !info.separated || info.bytes < machine.LargeVersionBytes {
 		return head, nil
 	}
-	if b.headRows == nil { // sharing an iterator with the versions would reopen tables at every lookup
+	h := &b.headRows
+	if h.it == nil { // sharing an iterator with the versions would reopen tables at every lookup
 		options := b.shard.iterOptions()
-		if b.headRows, err = b.shard.store.db.NewIter(&options); err != nil {
+		if h.it, err = b.shard.store.db.NewIter(&options); err != nil {
 			return head, err
 		}
 	}
-	b.headKey = append(append(b.headKey[:0], prefix[:namespaceBytes]...), byte(machine.TableHeads))
-	b.headKey = append(machine.AppendHeadKey(b.headKey, rowKey(prefix), rev), sentinel)
-	row, ok, err := findRow(b.headRows, b.headKey)
+	h.key = append(append(h.key[:0], prefix[:namespaceBytes]...), byte(machine.TableHeads))
+	h.key = append(machine.AppendHeadKey(h.key, rowKey(prefix), rev), sentinel)
+	row, ok, err := h.find(scanning)
 	if err != nil || !ok {
 		return head, err
 	}
 	head, err = mvcc.HeadOf(rev, row)
 	head.ValueBytes = info.bytes - len(row)
 	return head, err
+}
+
+// headLookups finds a batch's rows in machine.TableHeads.
+type headLookups struct {
+	it         *pebble.Iterator // opened on first use
+	key, limit []byte
+	// canStep is set while the iterator is on a row that a scan has found.
+	canStep bool
+	// sparse is set once a step has passed more than headStepRowsMax deleted rows. The batch then only seeks.
+	sparse bool
+}
+
+const headStepRowsMax = 64
+
+// find returns the row at h.key. For a scan, it first tries the row after the previous result, which is much cheaper than a seek.
+func (h *headLookups) find(scanning bool) (value []byte, ok bool, err error) {
+	if !scanning || h.sparse {
+		h.canStep = false
+		return findRow(h.it, h.key)
+	}
+	h.limit = append(append(h.limit[:0], h.key...), sentinel)
+	if h.canStep {
+		points := pointsOf(h.it)
+		ok = h.found(h.it.NextWithLimit(h.limit))
+		h.sparse = pointsOf(h.it)-points > headStepRowsMax
+	}
+	if h.canStep = ok || h.found(h.it.SeekGEWithLimit(h.key, h.limit)); !h.canStep {
+		return nil, false, h.it.Error()
+	}
+	value, err = h.it.ValueAndErr()
+	return value, err == nil, err
+}
+
+func (h *headLookups) found(state pebble.IterValidityState) bool {
+	return state == pebble.IterValid && bytes.Equal(h.it.Key(), h.key)
 }
