@@ -1,6 +1,11 @@
 package host
 
 import (
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -57,4 +62,24 @@ func (h *Host) FreezeLog(id shards.ShardID) {
 func (h *Host) KnowsGroup(id shards.ShardID) bool {
 	_, ok := h.engine.LocalGroup(id)
 	return ok
+}
+
+// StallNextEntry sets an idle leader's shard clock ahead. It calls stall once the next entry has that clock, before the engine gets it.
+func (h *Host) StallNextEntry(id shards.ShardID, ahead time.Duration, stall func()) {
+	s, _ := h.shard(id)
+	s.clock.Observe(0, s.clock.NowMS()+uint64(ahead.Milliseconds()))
+	s.metrics.entries = hookedCounter{s.metrics.entries, sync.OnceFunc(stall)}
+}
+
+type hookedCounter struct {
+	prometheus.Counter
+	hook func()
+}
+
+func (c hookedCounter) Inc() { c.hook() }
+
+// SetVerdict replaces the result of a replica's last comparison.
+func (h *Host) SetVerdict(id shards.ShardID, verdict shards.Verdict) {
+	s, _ := h.shard(id)
+	s.history.verdict.Store(int32(verdict))
 }

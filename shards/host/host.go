@@ -96,6 +96,7 @@ func (h *Host) newShard(id shards.ShardID, replicaID uint64) *shard {
 	_, s.alone = h.cfg.Transport.(engine.NoPeers)
 	s.leader.lostAt.Store(time.Now().UnixNano())
 	s.disk.slowWrites.electionTimeout = h.cfg.ElectionTimeout
+	s.expiry.warnings.Interval = time.Minute
 	s.history.firstDone = make(chan struct{})
 	s.history.awaitFirst = func(ctx context.Context) error { return h.awaitFirstComparison(ctx, s) }
 

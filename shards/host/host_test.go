@@ -1,6 +1,7 @@
 package host_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -87,6 +88,7 @@ type node struct {
 	cfg     host.Config
 	store   *store.Store
 	metrics *prometheus.Registry
+	log     *slog.Logger
 	host    *host.Host
 }
 
@@ -115,7 +117,7 @@ func (n *node) open() {
 	require.NoError(n.t, err)
 	n.cfg.Dir = n.dir + "/raft"
 	n.metrics = prometheus.NewRegistry()
-	n.host, err = host.Start(n.t.Context(), n.cfg, n.store, n.markers, n.metrics, slog.New(slog.DiscardHandler),
+	n.host, err = host.Start(n.t.Context(), n.cfg, n.store, n.markers, n.metrics, cmp.Or(n.log, slog.New(slog.DiscardHandler)),
 		func(err error) { n.t.Errorf("halted: %v", err) })
 	require.NoError(n.t, err)
 	for _, shard := range []shards.ShardID{shards.SystemShard, dataShard} {

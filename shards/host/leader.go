@@ -52,6 +52,11 @@ type leaderView struct {
 // leads reports whether the replica believes that it leads its shard.
 func (s *shard) leads() bool { return s.leader.id.Load() == s.replicaID }
 
+// mayCampaign reports whether the replica may become a candidate. A deposed leader must first have noticed that it was deposed, and
+// have given its last entry to the engine, which then drops it. Otherwise, the entry could be appended in the replica's next term
+// with the shard clock of its previous term (C1 of replica.Clock). The two flags are read in the opposite order of dispatchOne.
+func (s *shard) mayCampaign() bool { return !s.leads() && !s.proposer.proposing.Load() }
+
 // leaderlessFor reports whether the replica knows no leader, and for how long.
 func (s *shard) leaderlessFor() (elapsed time.Duration, leaderless bool) {
 	if since := s.leader.lostAt.Load(); since != 0 {

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/protobuf/proto"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -31,6 +32,8 @@ type expiryState struct {
 	confirming, proposed atomic.Bool
 	// unused holds the runs of schedules that tenants have paid for, but that did not fit into the last command.
 	unused atomic.Pointer[[]*internalv1.NamespaceTerms]
+	// warnings limits the log messages about rejected commands, which are retried every leaseInterval.
+	warnings rate.Sometimes
 }
 
 // expireLeases expires the leases of the shards that this node leads, until ctx is done. One goroutine serves all shards. A shard
@@ -150,7 +153,7 @@ func (sm *stateMaintenance) proposeExpiry(
 	if err != nil {
 		s.expiry.proposed.Store(false)
 		if _, moved := errors.AsType[*shards.NotLeaderError](err); !moved && !errors.Is(err, shards.ErrStopping) {
-			sm.log.Warn("lease expiry postponed", "shard_id", uint64(s.id), "err", err)
+			s.expiry.warnings.Do(func() { sm.log.Warn("lease expiry postponed", "shard_id", uint64(s.id), "err", err) })
 		}
 	}
 }

@@ -1,7 +1,12 @@
 package host_test
 
 import (
+	"context"
+	"io"
+	"log/slog"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -125,5 +130,61 @@ func TestLeasesLiveOnAFullDisk(t *testing.T) {
 			KeepAlive: &flotillav1.KeepAliveRequest{Ids: []int64{7}},
 		}})
 		n.awaitGone(1, "k")
+	})
+}
+
+// A leader stalls with an entry whose clock is ahead of its successor's. Meanwhile, the successor grants a lease and hands back.
+func TestReelectedLeaderShortensNoLease(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		if !fakeclock.Active() {
+			t.Skip("it requires the fake clock")
+		}
+		g := newGroup(t, host.Config{})
+		n1, n2, _ := g.three()
+		synctest.Wait()
+		stalled, resume := context.WithCancel(t.Context())
+		n1.StallNextEntry(dataShard, time.Hour, func() { <-stalled.Done() })
+		proposed := make(chan struct{})
+		go func() {
+			defer close(proposed)
+			_, _ = n1.Propose(t.Context(), dataShard, "tenant", putCommand(10, "a", "stalled"))
+		}()
+		synctest.Wait()
+
+		require.NoError(t, n1.TransferLeader(g.ctx(), dataShard, 2))
+		synctest.Wait()
+		successor := &node{t: t, host: n2}
+		successor.grant(1, 7, 600)
+		_ = n2.TransferLeader(g.ctx(), dataShard, 1) // may fail during the stall
+		resume()
+		<-proposed
+		synctest.Wait()
+
+		require.NoError(t, n2.TransferLeader(g.ctx(), dataShard, 1))
+		g.put([]*host.Host{n1}, "a", "after")
+		remaining, _ := successor.remaining(1, 7)
+		require.Greater(t, remaining, 5*time.Minute)
+	})
+}
+
+func TestPostponedExpiryIsLoggedOncePerMinute(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		if !fakeclock.Active() {
+			t.Skip("it requires the fake clock")
+		}
+		var warnings atomic.Int64
+		n := newNode(t, host.Config{})
+		n.stop()
+		n.log = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+			if a.Value.String() == "lease expiry postponed" {
+				warnings.Add(1)
+			}
+			return a
+		}}))
+		n.start()
+		n.grant(1, 7, 3600)
+		n.host.SetVerdict(dataShard, shards.VerdictSplit)
+		<-time.After(90 * time.Second)
+		require.EqualValues(t, 2, warnings.Load())
 	})
 }

@@ -67,6 +67,8 @@ type proposer struct {
 
 	// dispatch is held from taking calls off the queue until the engine has their entry, which ensures P1. Lock it before mu.
 	dispatch waitlock.Mutex
+	// proposing is set from before the leadership check until the engine has the entry. See shard.mayCampaign.
+	proposing atomic.Bool
 	// lastSlowAt is when the latest entry becomes slow, on a slow network. The dispatch lock guards it.
 	lastSlowAt time.Time
 	// buffers holds the memory in which entries are encoded. It is a pool so that an idle shard keeps none.
@@ -270,6 +272,8 @@ func (p *proposer) dispatchOne(buf []queuedCall) (calls []queuedCall, e sentEntr
 		return nil, e, nil
 	}
 
+	p.proposing.Store(true)
+	defer p.proposing.Store(false)
 	// Leadership may have moved while the calls were queued.
 	if err := p.check(); err != nil {
 		return calls, e, err

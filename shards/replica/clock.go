@@ -31,6 +31,9 @@ import (
 //     that it received, it falls back to the machine's clock before its first proposal (servedTime.elected, from
 //     machine.LevelOutageGrace on).
 //  6. After a restart or a snapshot, the estimate starts from the stored clock (Replica.load). That only loses time.
+//  7. The leadership check of step 4 is not atomic with the proposal. The entry of a leader that is deposed in between is dropped.
+//     It is not forwarded (engine.Gate), and the replica cannot become a candidate until Raft has the entry (shard.mayCampaign).
+//     Raft empties its queue of proposals in every step, and winning the election takes a further step.
 //
 // A lease that is not renewed does expire, provided that the shard has a leader and a quorum, and disk space for its log:
 //
@@ -44,9 +47,8 @@ import (
 //     lease alive (servedTime.grace). Leases do pause while their namespace is asleep, quarantined or between two shards.
 //
 // The first argument has three limits. It assumes that monotonic clocks run at the rate of real time. It counts the TTL from the
-// request: a holder may count from the response only if that arrives within the margin of 250 ms. And the leadership check in
-// step 4 is not atomic with the proposal. The entry of a leader that is deposed in between is dropped (engine.Gate), so C1 can
-// fail only if the same replica is also elected again before Raft takes that entry.
+// request: a holder may count from the response only if that arrives within the margin of 250 ms. And a sole voter elects itself
+// without messages, so step 7 does not hold if all other voters are removed while one proposal is stalled.
 //
 // A Clock runs freely until the first call of RunFor. It is safe for concurrent use.
 type Clock struct {

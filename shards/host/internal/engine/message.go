@@ -18,6 +18,8 @@ const (
 	Replicate
 	// PreVote asks whether the sender could win an election.
 	PreVote
+	// PreVoteResponse can make the recipient a candidate.
+	PreVoteResponse
 	// TakeOver asks the recipient to become leader. The Raft paper calls it TimeoutNow.
 	TakeOver
 	// Acknowledgment reports that a follower has stored log entries.
@@ -48,6 +50,8 @@ func describe(m *raftpb.Message) Message {
 		d.Kind = HeartbeatResponse
 	case raftpb.RequestPreVote:
 		d.Kind = PreVote
+	case raftpb.RequestPreVoteResp:
+		d.Kind = PreVoteResponse
 	case raftpb.TimeoutNow:
 		d.Kind = TakeOver
 	case raftpb.ReplicateResp:
