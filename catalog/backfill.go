@@ -3,11 +3,11 @@ package catalog
 import (
 	"context"
 	"strings"
-	"sync/atomic"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/waitlock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -19,8 +19,10 @@ type backfillCatalog struct {
 	*store
 	allocator *allocator
 	moves     *moveCatalog
-	// stagesChecked is the last namespace that checkSomeStages has visited.
-	stagesChecked atomic.Pointer[string]
+
+	// stagesMu protects stages, and is held while waiting for data shards.
+	stagesMu waitlock.Mutex
+	stages   stagesPass
 
 	// allocator.mu protects these fields. indexed is the last key that Index has processed.
 	numbering numbering
