@@ -10,6 +10,12 @@ for stage in $selected; do
 	[[ " $* " == *" $stage "* ]] || { echo "unknown stage $stage: expected any of $*" >&2; exit 2; }
 done
 
+# make runs this script even in a dry run, and passes its options on. Every stage would then seem to pass.
+if [[ ${MAKEFLAGS:-} =~ ^[[:alpha:]]*[int] ]]; then
+	echo "make -n, -t and -i record no results. The selected stages are: $selected" >&2
+	exit 2
+fi
+
 commit=$(git rev-parse --short=12 HEAD) || exit
 unchanged() { [ -z "$(git status --porcelain)" ] && [ "$(git rev-parse --short=12 HEAD)" = "$commit" ]; }
 unchanged || { echo "the results would not describe a commit: commit or stash your changes first" >&2; exit 2; }

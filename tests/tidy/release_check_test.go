@@ -25,11 +25,12 @@ func TestReleaseCheckSelectsAndResumesStages(t *testing.T) {
 		return string(output)
 	}
 	const check, commit = `"$CHECK" first second third`, "git add -A && git -c user.name=test -c user.email=test@example.com commit -qm test"
-	write("Makefile", "first third:\n\t@echo running $@\nsecond:\n\t@test -e bin/repaired\n")
+	write("Makefile", "first third:\n\t@echo running $@\nsecond:\n\t@test -e bin/repaired\ncheck:\n\t+@$(CHECK) second\n")
 	write(".gitignore", "bin\n")
 	run(0, "git init -q && "+commit)
 
 	require.Contains(t, run(2, "STAGES=fourth "+check), "unknown stage fourth")
+	require.Contains(t, run(2, "make -n check"), "record no results")
 	require.Regexp(t, `first +ok .*\nsecond +not run\nthird +not run`, run(0, "STAGES=first "+check))
 	output := run(1, check)
 	require.NotContains(t, output, "running first")
