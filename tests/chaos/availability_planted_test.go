@@ -21,5 +21,5 @@ var plantedOutages = []plantedBug{
 }
 
 func TestPlantedOutages(t *testing.T) {
-	findPlanted(t, plantedOutages, "TestAvailability", availabilityVariable)
+	findPlanted(t, plantedOutages, randomTest{dir: ".", name: "TestAvailability", seedVariable: availabilityVariable})
 }

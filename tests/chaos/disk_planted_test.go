@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -58,11 +59,11 @@ var plantedBugs = []plantedBug{
 	}},
 }
 
-// plantBugs returns the edited sources by their paths.
-func plantBugs(t *testing.T, bugs []plantedBug) map[string]string {
+// plantBugs returns the edited sources by their paths. They contain all bugs, so that the tests share their compiled packages.
+func plantBugs(t *testing.T) map[string]string {
 	t.Helper()
 	sources := make(map[string]string)
-	for _, bug := range bugs {
+	for _, bug := range slices.Concat(plantedBugs, plantedOutages, plantedOperationBugs, plantedWatchBugs, plantedDivergences) {
 		for _, edit := range bug.edits {
 			path, err := filepath.Abs(filepath.Join("../..", edit[0]))
 			require.NoError(t, err)
@@ -80,29 +81,42 @@ func plantBugs(t *testing.T, bugs []plantedBug) map[string]string {
 }
 
 func TestPlantedBugsMatchTheSource(t *testing.T) {
-	require.NotEmpty(t, plantBugs(t, plantedBugs))
-	require.NotEmpty(t, plantBugs(t, plantedOutages))
-	require.NotEmpty(t, plantBugs(t, plantedOperationBugs))
+	require.NotEmpty(t, plantBugs(t))
 }
 
 func TestPlantedDiskBugs(t *testing.T) {
-	findPlanted(t, plantedBugs, "TestDiskFaults", schedulesVariable)
+	findPlanted(t, plantedBugs, randomTest{dir: ".", name: "TestDiskFaults", seedVariable: schedulesVariable})
+}
+
+// A randomTest is a test whose seed comes from an environment variable.
+type randomTest struct {
+	dir, name, seedVariable string
+	// startsBinary is set if its nodes are real processes.
+	startsBinary bool
 }
 
 // findPlanted looks for a schedule of a test that fails with each bug and passes without it.
-func findPlanted(t *testing.T, bugs []plantedBug, test, seedVariable string) {
+func findPlanted(t *testing.T, bugs []plantedBug, test randomTest) {
 	t.Helper()
 	if os.Getenv("FLOTILLA_PLANTED_BUGS") == "" {
 		t.Skip("it builds the server again: run make chaos")
 	}
 	const schedulesMax = 60
-	binary := buildWith(t, plantBugs(t, bugs))
+	binary, server := buildPlanted(t, test.dir, "test", "-c", "-vet=off"), ""
+	if test.startsBinary {
+		server = buildPlanted(t, "../../ops/cmd/flotilla", "build")
+	}
 	for _, bug := range bugs {
 		t.Run(bug.name, func(t *testing.T) {
 			t.Parallel()
 			run := func(seed uint64, bug string) (string, error) {
-				cmd := exec.CommandContext(t.Context(), binary, "-test.run=^"+test+"$", "-test.timeout=5m")
-				cmd.Env = append(os.Environ(), fmt.Sprint(seedVariable, "=", seed), plantedVariable+"="+bug)
+				cmd := exec.CommandContext(t.Context(), binary, "-test.run=^"+test.name+"$", "-test.timeout=5m")
+				cmd.Dir, cmd.Env = test.dir, append(os.Environ(), fmt.Sprint(test.seedVariable, "=", seed), plantedVariable+"="+bug)
+				if test.startsBinary { // a node does not inherit the test's environment
+					script := filepath.Join(t.TempDir(), "flotilla")
+					require.NoError(t, os.WriteFile(script, fmt.Appendf(nil, "#!/bin/sh\nexport %s=%q\nexec %q \"$@\"\n", plantedVariable, bug, server), 0o700))
+					cmd.Env = append(cmd.Env, "FLOTILLA_PROGRAM="+script)
+				}
 				output, err := cmd.CombinedOutput()
 				return string(output), err
 			}
@@ -122,18 +136,18 @@ func findPlanted(t *testing.T, bugs []plantedBug, test, seedVariable string) {
 	}
 }
 
-// buildWith builds this package's tests with some sources replaced.
-func buildWith(t *testing.T, sources map[string]string) (binary string) {
+// buildPlanted runs a go command that builds a package with the planted bugs.
+func buildPlanted(t *testing.T, pkg string, command ...string) (binary string) {
 	t.Helper()
 	dir, replace := t.TempDir(), make(map[string]string)
-	for path, source := range sources {
+	for path, source := range plantBugs(t) {
 		replace[path] = filepath.Join(dir, fmt.Sprint(len(replace), ".go"))
 		require.NoError(t, os.WriteFile(replace[path], []byte(source), 0o600))
 	}
 	overlay, err := json.Marshal(map[string]any{"Replace": replace})
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(dir+"/overlay.json", overlay, 0o600))
-	output, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-overlay", dir+"/overlay.json", "-o", dir+"/planted.test").CombinedOutput()
+	output, err := exec.CommandContext(t.Context(), "go", append(command, "-overlay", dir+"/overlay.json", "-o", dir+"/planted", pkg)...).CombinedOutput()
 	require.NoError(t, err, "%s", output)
-	return dir + "/planted.test"
+	return dir + "/planted"
 }

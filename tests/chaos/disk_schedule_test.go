@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/internal/fakeclock"
@@ -106,7 +107,7 @@ func runDiskSchedule(t *testing.T, seed uint64) bool {
 				}
 				t.Logf("to run it again: %s=%d go test -count 1 -run TestDiskFaults ./tests/chaos", schedulesVariable, seed)
 				c := startFaultyCluster(t, nodes, 1, nil, seed)
-				parts := startModels(t.Context(), prepareModels(t, c.Cluster, seed, "keys", "watches", "leases", "locks", "queues"), nodes)
+				parts := startModels(t.Context(), prepareModels(t, c.Cluster, nil, seed, "keys", "watches", "leases", "locks", "queues"), nodes)
 				for _, fault := range chooseDiskFaults(seed) {
 					c.strike(fault)
 					for _, part := range parts {
@@ -124,9 +125,10 @@ func runDiskSchedule(t *testing.T, seed uint64) bool {
 // stageOf returns the environment for a model.
 type stageOf func(namespace string, rate float64) verify.Stage
 
-func prepareModels(t *testing.T, c *process.Cluster, seed uint64, namespaces ...string) stageOf {
+// prepareModels creates the namespaces. If transport is nil, the clients use that of the SDK.
+func prepareModels(t *testing.T, c *process.Cluster, transport connect.HTTPClient, seed uint64, namespaces ...string) stageOf {
 	t.Helper()
-	target, err := verify.Connect(flotilla.Config{URLs: c.APIURLs(0), APIKey: c.Info.APIKey, AttemptsMax: 1000, DialContext: process.Dial})
+	target, err := verify.Connect(flotilla.Config{URLs: c.APIURLs(0), APIKey: c.Info.APIKey, AttemptsMax: 1000, DialContext: process.Dial, HTTPClient: transport})
 	require.NoError(t, err)
 	t.Cleanup(target.Close)
 	require.NoError(t, c.Client(t, 0).CreateNamespaces(t.Context(), namespaces...))

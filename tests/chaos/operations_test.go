@@ -45,22 +45,9 @@ func TestOperationsUnderLoad(t *testing.T) {
 	runSchedules(t, cmp.Or(os.Getenv(operationsVariable), operationsSeeds), runOperationsSchedule)
 }
 
-var plantedOperationBugs = []plantedBug{
-	{"a write overtakes the end of a backup", 1, `left over: |violated: `, [][3]string{
-		{"shards/machine/move_stage.go", "return newerEpoch(s) &&", "return !PLANTED && newerEpoch(s) &&"},
-		{"catalog/move.go", "c.stopTracking(ctx, m, backup)", "if !PLANTED { c.stopTracking(ctx, m, backup) }"},
-		{"catalog/move.go", "if cleanup != nil {", "if cleanup != nil && !PLANTED {"},
-		{"shards/machine/move_export.go", "if !req.GetWhole() &&", "if !PLANTED && !req.GetWhole() &&"},
-	}},
-}
-
-func TestPlantedOperationBugs(t *testing.T) {
-	findPlanted(t, plantedOperationBugs, "TestOperationsUnderLoad", operationsVariable)
-}
-
 func runOperationsSchedule(t *testing.T, seed uint64) bool {
 	t.Helper()
-	nodes := []int{1, 3, 3, 3}[seed%4]
+	nodes := operationsClusterSize(seed)
 	return t.Run(fmt.Sprint(seed), func(t *testing.T) {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
 			inprocess.Test(t, func(t *testing.T) {
@@ -70,15 +57,16 @@ func runOperationsSchedule(t *testing.T, seed uint64) bool {
 				t.Logf("to run it again: %s=%d go test -count 1 -run TestOperationsUnderLoad ./tests/chaos", operationsVariable, seed)
 				network := process.NewNetwork(t)
 				c := startFaultyCluster(t, nodes, 2, network, seed)
-				c.delayLinks(network)
+				links := c.delayLinks(network)
 				operate(t, c.Cluster, 0, "tenant", "set-limits", c.Info.Tenant, "--plan", tenancy.PlanStandard)
-				stage := prepareModels(t, c.Cluster, seed, modelNamespaces...)
+				keys := newKeyring(c.Info.APIKey)
+				stage := prepareModels(t, c.Cluster, keys, seed, modelNamespaces...)
 				parts := append(startModels(t.Context(), stage, nodes), otherModels(t.Context(), stage)...)
-				stop := c.startOperators(seed)
+				stop := c.startOperators(seed, keys)
 				defer stop()
-				for range 2 {
+				for _, fault := range chooseOperationFaults(seed, links) {
 					<-time.After(c.between(time.Second, 4*time.Second))
-					c.strike(pick(c.random, diskFault{"crash", (*faultyCluster).crash}, diskFault{"restart", (*faultyCluster).restart}))
+					c.strike(fault)
 					for _, part := range parts {
 						part.Advance()
 					}
@@ -107,16 +95,57 @@ func otherModels(ctx context.Context, stage stageOf) []*verify.Part {
 	}
 }
 
+func operationsClusterSize(seed uint64) int { return []int{1, 3, 3, 3}[seed%4] }
+
+// chooseOperationFaults returns two faults. If there are several nodes, one of three schedules has no partition.
+func chooseOperationFaults(seed uint64, links delayedLinks) []diskFault {
+	random := rand.New(rand.NewPCG(seed, 1))
+	stops := []diskFault{{"crash", (*faultyCluster).crash}, {"restart", (*faultyCluster).restart}}
+	chosen := []diskFault{pick(random, stops...), pick(random, stops...)}
+	if operationsClusterSize(seed) > 1 && seed%3 != 0 {
+		chosen[random.IntN(len(chosen))] = diskFault{"partition", links.partition}
+	}
+	return chosen
+}
+
+// delayedLinks has the normal condition of each link between two nodes.
+type delayedLinks struct {
+	network *faultnet.Network
+	normal  map[[2]int]faultnet.Condition
+}
+
 // delayLinks makes the steps of an operation take time on the fake clock, so that requests and faults can come between them.
-func (c *faultyCluster) delayLinks(network *faultnet.Network) {
+func (c *faultyCluster) delayLinks(network *faultnet.Network) delayedLinks {
+	links := delayedLinks{network, make(map[[2]int]faultnet.Condition)}
 	for from := range c.Nodes {
 		for to := range from {
-			link := faultnet.Condition{Delay: time.Duration(pick(c.random, 2, 10, 30)) * time.Millisecond}
-			network.Set(from, to, link)
-			network.Set(to, from, link)
+			links.normal[[2]int{from, to}] = faultnet.Condition{Delay: time.Duration(pick(c.random, 2, 10, 30)) * time.Millisecond}
 		}
 	}
+	links.restore()
 	c.t.Cleanup(network.Heal)
+	return links
+}
+
+func (l delayedLinks) restore() {
+	for link, condition := range l.normal {
+		l.network.SetBetween(link[0], link[1], condition)
+	}
+}
+
+// partition breaks one link, both links of a node, or all three links for a while. Clients and operators still reach every node.
+func (l delayedLinks) partition(c *faultyCluster) {
+	n := c.victims()
+	how := pick(c.random, faultnet.Condition{Cut: true}, faultnet.Condition{Cut: true}, faultnet.Condition{Reset: true})
+	directions := pick(c.random, []int{0, 1}, []int{0, 1}, []int{0}, []int{1})
+	for _, link := range [][2]int{{n[0], n[1]}, {n[0], n[2]}, {n[1], n[2]}}[:pick(c.random, 1, 2, 2, 2, 3)] {
+		for _, from := range directions {
+			c.logf("the link from n%d to n%d is %s", link[from]+1, link[1-from]+1, how)
+			l.network.Set(link[from], link[1-from], how)
+		}
+	}
+	<-time.After(c.between(time.Second, 12*time.Second))
+	l.restore()
 }
 
 // crash cuts the power of any number of nodes.
@@ -129,27 +158,31 @@ func (c *faultyCluster) restart() { c.Nodes[c.victims()[0]].Stop(c.t) }
 
 // An operator runs one random operation after another.
 type operator struct {
-	c      *faultyCluster
-	random *rand.Rand
-	client *flotilla.Client
+	c       *faultyCluster
+	random  *rand.Rand
+	client  *flotilla.Client
+	keys    *keyring
+	urls    []string
+	running *sync.WaitGroup
 	// flags connect the CLI to the operator's node, and backups is its backup location.
 	flags   []string
 	backups string
 }
 
 // startOperators returns a function that waits for the running operations, and starts no more.
-func (c *faultyCluster) startOperators(seed uint64) (stop func()) {
+func (c *faultyCluster) startOperators(seed uint64, keys *keyring) (stop func()) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	var running sync.WaitGroup
 	for i := range operatorCount {
 		node := i % len(c.Nodes)
 		o := &operator{
-			c: c, random: rand.New(rand.NewPCG(seed, uint64(10+i))), client: c.Client(c.t, node), backups: c.t.TempDir(),
+			c: c, running: &running, keys: keys, urls: c.APIURLs(0),
+			random: rand.New(rand.NewPCG(seed, uint64(10+i))), client: c.Client(c.t, node), backups: c.t.TempDir(),
 			flags: []string{"--ops-url", c.OpsURL(node), "--operator-token-file", filepath.Join(c.Nodes[0].DataDir, "operator.token")},
 		}
 		running.Go(func() {
 			for ; ctx.Err() == nil; o.pause(time.Second) {
-				pick(o.random, o.backUp, o.backUp, o.move, o.move, o.abortMove, o.sleep, o.fork, o.compact, o.rotateKey, o.throttle)()
+				pick(o.random, o.backUp, o.backUp, o.move, o.move, o.abortMove, o.sleep, o.fork, o.compact, o.rotateKey, o.retireKey, o.throttle)()
 			}
 		})
 	}
@@ -214,13 +247,6 @@ func (o *operator) compact() {
 		err = kv.Compact(o.c.t.Context(), state.Revision)
 	}
 	o.c.logf("compact %s: %v", name, err)
-}
-
-// rotateKey rotates one of the tenant's keys, beginning with the key that the models use. The old key stays valid until the end.
-func (o *operator) rotateKey() {
-	if keys, err := o.client.APIKeys(o.c.t.Context()); err == nil {
-		o.run("key", "rotate", pick(o.random, keys...).ID, "--tenant", o.c.Info.Tenant)
-	}
 }
 
 func (o *operator) throttle() {
