@@ -70,14 +70,7 @@ func TestClosingTheHubCancelsWatches(t *testing.T) {
 		synctest.Wait()
 		stopping := errors.New("the shard moves")
 		s.hub.Close(stopping)
-		var got []string
-		for len(got) < 3 {
-			got = append(got, c.next()...)
-		}
-		require.Equal(t, []string{
-			`1: canceled "the shard moves" resume=22 @1`, "2: k=0/2 k=1/3 k=2/4 k=3/5 k=4/6 k=5/7 k=6/8 @8",
-			`2: canceled "the shard moves" resume=9 @8`,
-		}, got)
+		require.ElementsMatch(t, []string{`1: canceled "the shard moves" resume=22 @1`, `2: canceled "the shard moves" resume=2 @1`}, c.next())
 		require.ErrorIs(t, c.Create(s.hub, watch.Owner{Namespace: testNamespace}, keySpec("a")), stopping)
 		require.Zero(t, s.accounts.Watches())
 	})
@@ -151,4 +144,21 @@ func TestReplicaWithoutALeaderRejectsWatchesThatRequireOne(t *testing.T) {
 	c := newClient(t, s, watch.StreamConfig{})
 	require.ErrorIs(t, c.Create(s.hub, watch.Owner{Tenant: "t", Namespace: testNamespace, RequiresLeader: true}, keySpec("a")), noLeader)
 	c.create(keySpec("a"))
+}
+
+// A lagging watch that stayed on an isolated replica would catch up there, and then miss all changes without an error.
+func TestEndAllEndsLaggingWatches(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newShard(t, watch.Config{})
+		spec := keySpec("a")
+		spec.From = s.put("a", "1")
+		c := newClient(t, s, watch.StreamConfig{})
+		c.create(spec)
+		s.hub.EndAll(errors.New("isolated"))
+
+		answers, err := c.Next(t.Context(), nil)
+		require.NoError(t, err)
+		require.Equal(t, `1: canceled "isolated" resume=2 @1`, describe(answers[len(answers)-1]))
+	})
 }

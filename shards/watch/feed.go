@@ -1,6 +1,8 @@
 package watch
 
 import (
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -44,8 +46,8 @@ type feed struct {
 	passed  atomic.Uint64
 	touched []*watcher // a temporary list that feed.match reuses
 
-	// behind is the number of lagging watches. recent caches the newest events for them (see recent.go).
-	behind int
+	// behind holds the lagging watches. recent caches the newest events for them (see recent.go).
+	behind map[*watcher]struct{}
 	recent recentEvents
 }
 
@@ -204,12 +206,14 @@ func (f *feed) toHistory() {
 	}
 }
 
+// cancelAll cancels the live and the lagging watches. The history of an isolated replica is readable, so a lagging watch would not
+// fail by itself.
 func (f *feed) cancelAll(err error) {
 	f.mu.Lock()
-	var live []*watcher
-	f.index.all(func(w *watcher) { live = append(live, w) })
+	all := slices.Collect(maps.Keys(f.behind))
+	f.index.all(func(w *watcher) { all = append(all, w) })
 	f.mu.Unlock()
-	for _, w := range live {
+	for _, w := range all {
 		w.stream.cancel(w, err)
 	}
 }

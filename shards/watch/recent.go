@@ -25,10 +25,14 @@ func (f *feed) countBehind(w *watcher, behind bool) {
 	}
 	w.counted = behind
 	if behind {
-		f.behind++
+		if f.behind == nil {
+			f.behind = make(map[*watcher]struct{})
+		}
+		f.behind[w] = struct{}{}
 		return
 	}
-	if f.behind--; f.behind == 0 {
+	if delete(f.behind, w); len(f.behind) == 0 {
+		f.behind = nil // a map does not shrink
 		f.forget()
 	}
 }
@@ -43,7 +47,7 @@ func (f *feed) forget() {
 // caller must hold mu.
 func (f *feed) remember(p *parcel) {
 	r := &f.recent
-	if f.behind == 0 || r.from == 0 && len(p.events) == 0 {
+	if len(f.behind) == 0 || r.from == 0 && len(p.events) == 0 {
 		return
 	}
 

@@ -51,7 +51,7 @@ type watcher struct {
 	place    int           // the watch's index in group.watches
 	liveFrom mvcc.Revision // the feed skips older events for this watch
 	staged   []*Event      // matching events of the batch that the worker is processing
-	counted  bool          // the watch is included in the count feed.behind
+	counted  bool          // the watch is in feed.behind
 
 	// The following fields are guarded by stream.mu.
 	next      position
