@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway/internal/reach"
+	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/watch"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -18,16 +19,19 @@ func (w *Watches) replay(ctx context.Context, from Place, spec watch.Spec) bool 
 	if spec.From == 0 || spec.Resumes {
 		return false
 	}
-	from.Owner.RequiresLeader = false
-	hub, err := w.nodes.router.WatchesHere(ctx, from.Shard)
-	if err != nil || w.stream.Create(hub, from.Owner, spec) != nil {
+	stale := from.Owner
+	stale.RequiresLeader = false
+	hub, err := w.hubHere(ctx, from)
+	if err != nil || w.stream.Create(hub, stale, spec) != nil {
 		return false
 	}
-	// One timer serves all watches of the namespace, because each call of cutOff visits the whole stream.
+	// One timer serves all watches of the namespace, because each call of FailNamespace visits the whole stream.
 	if _, running := w.replaying.LoadOrStore(from.Owner.Namespace, true); !running {
 		time.AfterFunc(replayMax, func() {
 			w.replaying.Delete(from.Owner.Namespace)
-			w.cutOff(from.Owner.Namespace)
+			// This error starts a failover, which fails only if the node is still cut off. Otherwise, the watches continue on a
+			// replica that has a leader.
+			w.stream.FailNamespace(from.Owner.Namespace, &shards.NotLeaderError{Shard: from.Shard})
 		})
 	}
 	return true

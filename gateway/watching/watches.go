@@ -157,14 +157,23 @@ func (w *Watches) after(at *Place, next retry.Next, err error) retry.Next {
 
 // beginHere begins a watch on this node's replica, if that is current in time.
 func (w *Watches) beginHere(ctx context.Context, from Place, spec watch.Spec) error {
-	hub, err := w.nodes.router.WatchesHere(ctx, from.Shard)
+	hub, err := w.hubHere(ctx, from)
 	if err != nil {
 		return err
 	}
-	w.mu.Lock()
-	w.owners[from.Owner.Namespace] = from
-	w.mu.Unlock()
 	return w.stream.Create(hub, from.Owner, spec)
+}
+
+// hubHere returns the hub of this node's replica, and records the namespace's place so that its watches can fail over.
+func (w *Watches) hubHere(ctx context.Context, from Place) (*watch.Hub, error) {
+	hub, err := w.nodes.router.WatchesHere(ctx, from.Shard)
+	if err != nil {
+		return nil, err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.owners[from.Owner.Namespace] = from
+	return hub, nil
 }
 
 // take assigns an ID to a remote watch.
