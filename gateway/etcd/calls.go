@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"sync"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -52,12 +53,16 @@ func (c *calls) RegisterService(service *grpc.ServiceDesc, server any) {
 	}
 }
 
+// requireLeaderHeader is how JSON clients require a leader. The JSON gateway does not forward metadata headers by itself.
+const requireLeaderHeader = "Grpc-Metadata-Hasleader"
+
 // incoming is the context of a call as its handler sees it.
 func incoming(ctx context.Context, method string) (context.Context, *responseMetadata) {
 	sent, _ := metadata.FromOutgoingContext(ctx)
 	if r, ok := ctx.Value(requestKey{}).(*http.Request); ok { // the JSON gateway adds itself to them
 		sent.Set(intercept.ForwardedFor, r.Header.Values(intercept.ForwardedFor)...)
 		sent.Set(traces.ParentKey, r.Header.Values(traces.ParentKey)...)
+		sent.Set(rpctypes.MetadataRequireLeaderKey, r.Header.Values(requireLeaderHeader)...)
 	}
 	t := &responseMetadata{method: method}
 	ctx = metadata.NewOutgoingContext(metadata.NewIncomingContext(ctx, sent), nil)

@@ -7,6 +7,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,6 +25,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/internal/fakeclock"
+	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/shards/shardstest"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -31,9 +33,20 @@ import (
 )
 
 // node is a host with room on its disk.
-type node struct{ *host.Host }
+type node struct {
+	*host.Host
+	leaderless *atomic.Bool
+}
 
 func (node) ReadOnly() bool { return false }
+
+func (n node) ShardStatus(shard shards.ShardID) (shards.ReplicaStatus, bool) {
+	status, ok := n.Host.ShardStatus(shard)
+	if n.leaderless.Load() {
+		status.Leaderless = time.Minute
+	}
+	return status, ok
+}
 
 const (
 	waitMax   = 20 * time.Second
@@ -48,6 +61,8 @@ type served struct {
 	catalog *catalog.Catalog
 	metrics *prometheus.Registry
 	meter   *meter.Meter
+	// leaderless makes the replicas report that they have no leader.
+	leaderless atomic.Bool
 	// stop stops serving, which the end of the test does too.
 	stop func()
 }
@@ -68,7 +83,7 @@ func (s *served) serve(cfg etcd.Config, log *slog.Logger) (address string) {
 	cfg.TempDir = s.t.TempDir()
 	listener, err := fakeclock.Listen(s.t.Context())
 	require.NoError(s.t, err)
-	server := etcd.New(cfg, route.NewExecutor(route.NewRouter(route.RouterConfig{Local: s.host}), s.catalog, s.meter), node{s.host}, intercept.NewAuthenticator(intercept.AuthConfig{
+	server := etcd.New(cfg, route.NewExecutor(route.NewRouter(route.RouterConfig{Local: s.host}), s.catalog, s.meter), node{s.host, &s.leaderless}, intercept.NewAuthenticator(intercept.AuthConfig{
 		Records: s.catalog, Guard: intercept.NewLoginLimiter(time.Now, prometheus.NewRegistry()), Now: time.Now, ClusterID: catalogtest.ClusterID,
 	}), s.metrics, log)
 	var serving sync.WaitGroup
