@@ -18,19 +18,22 @@ import (
 
 const urlAction = "GetQueueUrl"
 
+// A handler runs an SQS action.
+type handler func(c *call, ctx context.Context, req *request) (result, error)
+
 // actions lists all SQS actions by name.
 //
 //nolint:gochecknoglobals // a read-only table
-var actions = map[string]func(*call, context.Context, *request) (result, error){
+var actions = map[string]handler{
 	"CreateQueue":                  (*call).createQueue,
 	urlAction:                      (*call).getQueueURL,
-	"ListQueues":                   (*call).listQueues,
+	"ListQueues":                   atStartup(listLookups, (*call).listQueues),
 	"ListMessageMoveTasks":         (*call).listMoves,
 	"StartMessageMoveTask":         (*call).startMove,
 	"CancelMessageMoveTask":        (*call).cancelMove,
 	"DeleteQueue":                  onQueue((*call).deleteQueue),
 	"PurgeQueue":                   onQueue((*call).purgeQueue),
-	"GetQueueAttributes":           onQueue((*call).getAttributes),
+	"GetQueueAttributes":           atStartup(1, onQueue((*call).getAttributes)),
 	"SetQueueAttributes":           onQueue((*call).setAttributes),
 	"ListDeadLetterSourceQueues":   onQueue((*call).listSources),
 	"TagQueue":                     onQueue((*call).tagQueue),
@@ -52,7 +55,7 @@ type queueAction func(c *call, ctx context.Context, name string, req *request) (
 
 // onQueue adapts a queueAction by extracting the queue name from QueueUrl. The URL's host and account ID are ignored, because the
 // request's access key determines the tenant. URLs that were issued by Amazon SQS therefore keep working.
-func onQueue(do queueAction) func(*call, context.Context, *request) (result, error) {
+func onQueue(do queueAction) handler {
 	return func(c *call, ctx context.Context, req *request) (result, error) {
 		if req.QueueURL == "" {
 			return nil, missing("QueueUrl")

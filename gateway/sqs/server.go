@@ -11,7 +11,6 @@ import (
 
 	"connectrpc.com/connect"
 	"go.opentelemetry.io/otel/trace"
-	"golang.org/x/time/rate"
 
 	"github.com/flotillakv/flotilla/gateway/access"
 	"github.com/flotillakv/flotilla/gateway/intercept"
@@ -58,7 +57,7 @@ type Server struct {
 	keys       intercept.PairKeys
 	middleware *intercept.Middleware
 	known      *knownQueues
-	lookups    *rate.Limiter // see lookupsPerSecond
+	lookups    *lookupAllowances
 	// unverified limits the memory of bodies whose signatures are not yet verified.
 	unverified *unread.Answers
 	http       *http.Server
@@ -68,7 +67,7 @@ type Server struct {
 func New(cfg Config, kv *route.Executor, keys intercept.PairKeys, auth *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger) *Server {
 	s := &Server{
 		cfg: cfg, exec: kv, keys: keys, known: newKnownQueues(), unverified: unread.New(unverifiedBytesMax),
-		lookups:    rate.NewLimiter(lookupsPerSecond, lookupsPerSecond),
+		lookups:    newLookupAllowances(),
 		middleware: intercept.NewMiddleware(intercept.Config{Authenticator: auth, Meter: kv.Meter(), Metrics: metrics, Log: log, Tracing: cfg.Tracing}),
 	}
 	s.http = intercept.NewHTTPServer(intercept.HTTPConfig{

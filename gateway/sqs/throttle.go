@@ -20,9 +20,6 @@ import (
 // throttledWaitMin is the minimum time that a throttled poll waits. It keeps a client that uses short polls from spinning.
 const throttledWaitMin = time.Second
 
-// lookupsPerSecond limits the reads that a node makes for throttled GetQueueUrl calls, which no tenant's rate limit covers.
-const lookupsPerSecond = 10
-
 // admitReceive authorizes a receive and admits it under the tenant's rate limits. If the tenant is throttled, it waits for as
 // long as the call would have waited for messages.
 func (c *call) admitReceive(ctx context.Context, name string, req *request) error {
@@ -58,7 +55,7 @@ func (c *call) isMissing(ctx context.Context, name string) bool {
 	if !isQueueName(name) {
 		return true
 	}
-	if _, cached := c.known.get(c.ref(name)); cached || !c.lookups.Allow() {
+	if _, cached := c.known.get(c.ref(name)); cached || !c.lookups.of(c.principal.Ref()).Allow() {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(meter.Within(ctx), intercept.TimeoutDefault)

@@ -113,6 +113,17 @@ func TestLimits(t *testing.T) {
 			require.Contains(t, lookUp(q.user, "unknown"), "NonExistentQueue")
 			require.Equal(t, throttled, lookUp(user{t, sender.viaJSON()}, q.name), "only consumers poll")
 		},
+		"a worker can start while the tenant stays throttled": func(t *testing.T) {
+			q := tenant(t, "starts")
+			inspector := endpoint{e.url, pairOf(t, node.Home, "key", "create", "--aws", "--tenant", "starts", "--allow", "inspect:default:")}
+			mustRun(t, node.Home, "tenant", "set-limits", "starts", "--limit", "bytes_per_second=1", "--limit", "bytes_burst=1")
+			q.until(throttled, "SendMessage", body(strings.Repeat("x", 1000)))
+			require.Contains(t, fmt.Sprint(q.must("ListQueues", obj{})), q.url)
+			attributes := q.must("GetQueueAttributes", q.with(obj{"AttributeNames": []any{"QueueArn"}}))
+			require.Contains(t, text(attributes, "Attributes", "QueueArn"), q.name)
+			_, response := user{t, inspector.viaJSON()}.call(t, "ListQueues", obj{})
+			require.Equal(t, throttled, text(response, "Error", "Code"), "only consumers have an allowance")
+		},
 		"a receive that stays throttled is empty": func(t *testing.T) {
 			q := tenant(t, "owes", "bytes_per_second=1", "bytes_burst=1")
 			q.until(throttled, "SendMessage", body(strings.Repeat("x", 1000)))
