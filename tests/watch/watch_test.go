@@ -6,13 +6,14 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
-	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 
@@ -33,7 +34,8 @@ func TestWatchesShowWhatHappened(t *testing.T) {
 	}
 	seed := process.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
-	node := process.Dev(t)
+	etcdAddress := process.FreeAddress(t) // it must stay the same across restarts
+	node := process.Dev(t, "--listen-etcd", etcdAddress)
 	load := watches.New(watches.Config{
 		KV:   func() *flotilla.KV { return node.Client(t).Namespace(node.Info.Namespace).KV },
 		Seed: seed, Padding: 200 << 10, Pace: func(context.Context) {},
@@ -43,9 +45,12 @@ func TestWatchesShowWhatHappened(t *testing.T) {
 	stop, ended := make(chan struct{}), make(chan error, 1)
 	go func() { ended <- load.Run(ctx, stop) }()
 	positions := make(chan error, 1)
-	etcd := etcdWatcher(t, node)
+	etcd := etcdWatcher(t, etcdAddress)
 	token := node.Info.APIKey
-	go func() { positions <- checkPositions(metadata.AppendToOutgoingContext(ctx, "token", token), etcd, seed) }()
+	var checked atomic.Int64
+	go func() {
+		positions <- checkPositions(metadata.AppendToOutgoingContext(ctx, "token", token), etcd, seed, &checked)
+	}()
 	for round := range rounds {
 		moment(random, 300*time.Millisecond, 300*time.Millisecond+spread)
 		if round%3 == 2 {
@@ -53,10 +58,12 @@ func TestWatchesShowWhatHappened(t *testing.T) {
 		} else {
 			node.Kill(t)
 		}
-		node.Start(t)
+		node.Start(t, "--listen-etcd", etcdAddress)
 	}
 	moment(random, 300*time.Millisecond, 300*time.Millisecond+spread)
 	require.Eventually(t, func() bool { return load.Count() >= watches.Needed }, time.Minute, 20*time.Millisecond, "there is too little to check")
+	require.Eventually(t, func() bool { return checked.Load() >= positionsMin || len(positions) > 0 }, time.Minute, 20*time.Millisecond,
+		"the etcd watches received too few events")
 	close(stop)
 	defer time.AfterFunc(time.Minute, cancel).Stop()
 	require.NoError(t, <-ended)
@@ -66,18 +73,23 @@ func TestWatchesShowWhatHappened(t *testing.T) {
 	require.NoError(t, <-positions)
 }
 
-func etcdWatcher(t *testing.T, node *process.Process) pb.WatchClient {
+func etcdWatcher(t *testing.T, address string) pb.WatchClient {
 	t.Helper()
-	conn, err := grpc.NewClient(strings.TrimPrefix(node.Info.EtcdURL, "http://"), grpc.WithTransportCredentials(insecure.NewCredentials()),
+	const redial = 50 * time.Millisecond // the default is longer than the node runs between restarts
+	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: redial, Multiplier: 1, MaxDelay: redial}, MinConnectTimeout: time.Minute}),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	return pb.NewWatchClient(conn)
 }
 
+// positionsMin is the number of responses with events that checkPositions must have checked.
+const positionsMin = 20
+
 // checkPositions runs random etcd watches until ctx is done. A client may resume after the revision of any header, so no event of
-// that revision or an earlier one may follow it.
-func checkPositions(ctx context.Context, client pb.WatchClient, seed uint64) error {
+// that revision or an earlier one may follow it. checked counts the responses with events.
+func checkPositions(ctx context.Context, client pb.WatchClient, seed uint64, checked *atomic.Int64) error {
 	random := rand.New(rand.NewPCG(seed, 1))
 	for position := int64(0); ctx.Err() == nil; moment(random, 0, 100*time.Millisecond) {
 		watching, cancel := context.WithCancel(ctx)
@@ -93,6 +105,9 @@ func checkPositions(ctx context.Context, client pb.WatchClient, seed uint64) err
 			if events := response.GetEvents(); len(events) > 0 && events[0].GetKv().GetModRevision() <= position {
 				cancel()
 				return fmt.Errorf("an event of revision %d follows a header with revision %d", events[0].GetKv().GetModRevision(), position)
+			}
+			if len(response.GetEvents()) > 0 {
+				checked.Add(1)
 			}
 			if position = response.GetHeader().GetRevision(); response.GetCanceled() {
 				break
