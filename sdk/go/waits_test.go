@@ -123,24 +123,11 @@ func TestClosingAClientEndsItsWaits(t *testing.T) {
 	require.ErrorIs(t, <-waiting, flotilla.ErrClosed)
 }
 
-// A candidate that stayed in the wait queue would be elected, and block the election for its TTL.
-func TestClosingAClientWithdrawsItsCandidates(t *testing.T) {
+func TestTransactionResignsALeadership(t *testing.T) {
 	t.Parallel()
-	ns := wholeNamespace("close-candidates")
+	ns := wholeNamespace("resign-in-txn")
 	leader, err := ns.Elections.Campaign(t.Context(), "a", nil, &flotilla.CampaignOptions{TTL: time.Hour})
 	require.NoError(t, err)
-	client, err := flotilla.New(flotilla.Config{URL: exampleNode.URL, APIKey: exampleNode.APIKey, Timeout: time.Minute})
-	require.NoError(t, err)
-	waiting := make(chan error, 1)
-	go func() {
-		_, err := client.Namespace(ns.Name).Elections.Campaign(t.Context(), "a", nil, &flotilla.CampaignOptions{TTL: time.Hour})
-		waiting <- err
-	}()
-	waitFor(t, ns, "a", 1)
-	require.NoError(t, client.Close())
-	require.ErrorIs(t, <-waiting, flotilla.ErrClosed)
-	waitFor(t, ns, "a", 0)
-
 	_, err = ns.KV.Txn(t.Context(), flotilla.Txn{Then: []flotilla.Op{flotilla.OpResign(leader)}})
 	require.NoError(t, err)
 	<-leader.Lost()

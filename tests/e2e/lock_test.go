@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/tests/inprocess"
@@ -285,5 +286,32 @@ func TestWaitingAndLeadingOutlastOutages(t *testing.T) {
 		for range 2 {
 			require.ErrorIs(t, <-over, context.Canceled)
 		}
+	})
+}
+
+// A candidate that stayed in the wait queue would be elected, and block the election for its TTL.
+func TestClosingAClientWithdrawsItsCandidates(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		if !fakeclock.Active() {
+			t.Skip("Close gives up after two seconds, which depends on the load with a real clock")
+		}
+		node := process.Dev(t)
+		leader, standby := node.Client(t), node.Client(t)
+		campaign := func(client *flotilla.Client) error {
+			_, err := client.Namespace("default").Elections.Campaign(t.Context(), "a", nil, &flotilla.CampaignOptions{TTL: time.Hour})
+			return err
+		}
+		waiters := func() int {
+			info, err := leader.Namespace("default").Locks.Get(t.Context(), "a")
+			require.NoError(t, err)
+			return info.WaiterCount
+		}
+		require.NoError(t, campaign(leader))
+		waiting := make(chan error, 1)
+		go func() { waiting <- campaign(standby) }()
+		require.Eventually(t, func() bool { return waiters() == 1 }, time.Minute, 10*time.Millisecond)
+		require.NoError(t, standby.Close())
+		require.ErrorIs(t, <-waiting, flotilla.ErrClosed)
+		require.Zero(t, waiters())
 	})
 }

@@ -4,7 +4,7 @@ import { LostError } from "@flotilla/client";
 import { createMemoryClient } from "@flotilla/client/testing";
 import { client, node } from "./node.js";
 import { Relay } from "./relay.js";
-import { patienceMs, shortTtlMs } from "./timing.js";
+import { shortTtlMs } from "./timing.js";
 
 describe("an election", () => {
   it("tells all who leads", async () => {
@@ -21,23 +21,6 @@ describe("an election", () => {
     await observer.return();
     assert.deepEqual(seen, [undefined, "a", "a, port 8080", undefined]);
     await assert.rejects(leadership.proclaim("still me"), LostError);
-  });
-
-  it("loses the candidates of a closed client", { timeout: patienceMs }, async ({ signal }) => {
-    const ttlMs = 3_600_000;
-    const waiters = async (count: number) => {
-      while ((await client.locks.get("standby", { signal }))?.waiters !== count) {}
-    };
-    const leadership = await client.elections.campaign("standby", "a", { ttlMs });
-    for (const dedicated of [true, false]) {
-      const standby = node.client();
-      const waiting = standby.elections.campaign("standby", "b", dedicated ? { ttlMs } : { lease: await standby.leases.hold(ttlMs) });
-      await waiters(1);
-      standby.close();
-      await assert.rejects(waiting);
-      await waiters(0);
-    }
-    await leadership.release();
   });
 
   it("can be resigned in a transaction", async () => {
