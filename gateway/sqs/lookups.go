@@ -67,3 +67,13 @@ func atStartup(lookups int, do handler) handler {
 func (c *call) isConsumer() bool {
 	return slices.ContainsFunc(c.principal.Permissions, func(p tenancy.Permission) bool { return p.Actions&tenancy.ActionQueueReceive != 0 })
 }
+
+// isCachedLookup reports whether a consumer asks for the URL of a queue that this node has cached. Such a call succeeds during an
+// outage, because Celery 5.2 makes it before every receive, and exits if it keeps failing.
+func (c *call) isCachedLookup() bool {
+	if c.action != urlAction || !c.may(tenancy.ActionQueueReceive, c.params.QueueName) {
+		return false
+	}
+	_, cached := c.known.get(c.ref(c.params.QueueName))
+	return cached
+}

@@ -144,9 +144,12 @@ func (c *call) Handle(ctx context.Context) error {
 // Fail implements intercept.Protocol.
 func (c *call) Fail(ctx context.Context, err error) (connect.Code, bool) {
 	f := c.faultOf(err) // faultOf also logs internal errors
-	if c.isThrottledPoll(err) {
+	switch {
+	case c.isThrottledPoll(err):
 		c.respondThrottled(ctx)
-	} else {
+	case f.status == http.StatusServiceUnavailable && c.isCachedLookup():
+		c.writeSubstitute(urlResult{c.urlOf(c.params.QueueName)})
+	default:
 		c.form.writeFault(c, f, c.ID())
 	}
 	return f.outcome, false

@@ -88,6 +88,11 @@ func (c *call) respondThrottled(ctx context.Context) {
 		}
 		substitute = urlResult{c.urlOf(name)}
 	}
+	c.writeSubstitute(substitute)
+}
+
+// writeSubstitute sends a successful response in place of an error.
+func (c *call) writeSubstitute(substitute result) {
 	response, _ := c.form.encode(c.action, substitute, c.ID()) // encoding cannot fail for these results
 	c.form.write(c, http.StatusOK, response)
 }
