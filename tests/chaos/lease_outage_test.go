@@ -92,11 +92,13 @@ func requireLeasesSurvive(t *testing.T, outage func(leaseCluster) (heal func()))
 	heal := outage(c)
 	<-time.After(40 * time.Second)
 	require.Error(t, handle.Err(), "the SDK cannot know that nobody else has a quorum")
+	healing := time.Now()
 	heal()
 
-	<-time.After(time.Second)
+	// The shard can be served seconds before the last node is ready. That time counts toward the TTL and the grace period.
+	<-time.After(min(time.Second, 3*time.Second-time.Since(healing)))
 	remaining, _ := c.remaining(long)
-	require.Greater(t, remaining, 24*time.Second)
+	require.Greater(t, remaining, 25*time.Second-time.Since(healing))
 	for range 10 {
 		kept, err := c.leases().KeepAlive(t.Context(), &flotillav1.KeepAliveRequest{Ids: []int64{renewed}})
 		require.NoError(t, err)
