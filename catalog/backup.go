@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,7 +66,7 @@ func (c *backupCatalog) BeginBackup(ctx context.Context, tenant tenancy.TenantID
 		}
 		r, err := c.requireServed(ctx, tenant, name)
 		if err != nil {
-			return err
+			return cmp.Or(checkHandedOver(r.message), err) // a set skips a namespace that has moved, but must wait for one that is moving
 		}
 		b = Backup{namespace: tenancy.NamespaceID(r.message.GetId()), epoch: r.message.GetEpoch(), since: c.nowMS()}
 		present, err := c.readMove(ctx, b.namespace)

@@ -137,11 +137,11 @@ func (c *backupCatalog) PackNamespaces(ctx context.Context, mark *internalv1.Clu
 	return list, nil
 }
 
-// leaveOut empties the records of namespaces that another cluster serves, or whose tenants were created after a mark (K3).
+// leaveOut empties the records of namespaces that another cluster has, or whose tenants were created after a mark (K3).
 func (c *backupCatalog) leaveOut(ctx context.Context, mark *internalv1.ClusterMark, names []string, records []record[*internalv1.NamespaceRecord]) error {
 	var late []int
 	for i, r := range records {
-		if r.message.GetElsewhere() != nil {
+		if !holdsData(r.message) {
 			records[i] = record[*internalv1.NamespaceRecord]{}
 		} else if r.exists() && r.message.GetId() >= mark.GetNextNamespaceId() {
 			late = append(late, i)

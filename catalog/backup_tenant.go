@@ -36,7 +36,7 @@ func (c *backupCatalog) ExportTenant(ctx context.Context, id tenancy.TenantID) (
 		return nil, nil, err
 	}
 	_, err = listAs(ctx, c.store, span{prefix: namespacePrefix(id)}, func(name string, r record[*internalv1.NamespaceRecord]) error {
-		if r.message.GetElsewhere() == nil { // else another cluster has its data
+		if holdsData(r.message) {
 			namespaces = append(namespaces, name)
 		}
 		return nil

@@ -89,6 +89,11 @@ func checkHandedOver(r *internalv1.NamespaceRecord) error {
 	return nil
 }
 
+// holdsData reports whether this cluster's backups are responsible for a namespace. They are until its move has finished (D2).
+func holdsData(r *internalv1.NamespaceRecord) bool {
+	return r.GetElsewhere() == nil || checkHandedOver(r) != nil
+}
+
 // departing has the records of a namespace and its move, if any.
 type departing struct {
 	tenant    tenancy.TenantID

@@ -34,7 +34,7 @@ func WithPart(text, part []byte) []byte {
 
 // WritePacks writes a packed set with one arbitrary record of each kind.
 func WritePacks(ctx context.Context, place Place, tenant, namespace []byte) (*Found, error) {
-	w, err := Create(ctx, place, Keys{}, "", "", time.Now())
+	w, err := (&Copier{Place: place}).beginSet(ctx, "", time.Now(), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -46,6 +46,9 @@ func WritePacks(ctx context.Context, place Place, tenant, namespace []byte) (*Fo
 		}
 	}
 	w.manifest.Format, w.manifest.Packed = packedFormat, &Packing{}
-	m, err := finishSet(ctx, w, nil, members{}, End{Time: time.Now()})
-	return &Found{Folder: w.Folder(), Manifest: m}, err
+	return finishSet(ctx, w, members{}, End{Time: time.Now()})
+
 }
+
+// SetClock sets the clock that dates backups.
+func (c *Copier) SetClock(now func() time.Time) { c.clock = now }

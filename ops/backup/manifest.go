@@ -37,6 +37,12 @@ type Manifest struct {
 	Members []string `json:"members,omitempty"`
 	// Missing lists each TENANT or TENANT/NAMESPACE of a set that could not be backed up.
 	Missing []string `json:"missing,omitempty"`
+	// Stale lists the members that could not be backed up either, but for which the set contains an older backup.
+	Stale []string `json:"stale,omitempty"`
+	// FailingSince maps each missing or stale member of a cluster set to the time of the last cluster set that backed it up.
+	FailingSince map[string]time.Time `json:"failing_since,omitempty"`
+	// ForPackedSet marks a namespace backup that a packed set has written.
+	ForPackedSet bool `json:"for_packed_set,omitempty"`
 	// Packed is set only for a packed set. History then lists the packs.
 	Packed *Packing `json:"packed,omitempty"`
 	// Records is the folder with the records of a cluster set. It is empty below feature level 11.
@@ -208,6 +214,8 @@ type Found struct {
 	// Newest means that the backup was selected as the newest, not by name. An interrupted restore then resumes
 	// from the backup that it started with.
 	Newest bool
+	// FutureDated lists the folders that were skipped in that selection. See SkipFutureDated.
+	FutureDated []string
 
 	// chain caches the result of Chain.
 	chain []*Found

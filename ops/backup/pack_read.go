@@ -166,10 +166,11 @@ func (r *packReader) tenant(ctx context.Context, set *Found, tenant string) (*Fo
 	}
 	slices.Sort(m.Members)
 	for _, name := range set.Missing {
-		if strings.HasPrefix(name, tenant+"/") || strings.Contains(name, " ") { // an entry with a space may affect any tenant
+		if name != tenant && mayOverlap(name, tenant) {
 			m.Missing = append(m.Missing, name)
 		}
 	}
+	m.Stale = slices.DeleteFunc(slices.Clone(set.Stale), func(name string) bool { return !mayOverlap(name, tenant) })
 	return &Found{Folder: set.Folder, Manifest: m, unpacked: &unpacked{record, set, r, size}}, nil
 }
 
@@ -249,14 +250,19 @@ func (c *Copier) NewestSet(ctx context.Context, tenant string) (*Found, error) {
 	if err != nil {
 		return nil, err
 	}
+	list, skipped, err := SkipFutureDated(ctx, c.Place, list, tenant, "")
+	if err != nil {
+		return nil, err
+	}
 	packed, err := c.Unpack(ctx, list, tenant, "", time.Time{})
 	if err != nil {
 		return nil, err
 	}
-	damaged := slices.DeleteFunc(slices.Clone(list[len(folders[tenant]):]), func(b Found) bool { return b.Err == nil }) // they may contain the tenant
-	list = slices.Concat(damaged, list[:len(folders[tenant])], packed)
+	own := slices.DeleteFunc(slices.Clone(list), func(b Found) bool { return nameOf(b.Folder) != tenant })
+	damaged := slices.DeleteFunc(list[len(own):], func(b Found) bool { return b.Err == nil }) // they may contain the tenant
+	list = slices.Concat(damaged, own, packed)
 	slices.SortStableFunc(list, func(a, b Found) int {
 		return strings.Compare(a.Folder[len(nameOf(a.Folder)):], b.Folder[len(nameOf(b.Folder)):])
 	})
-	return newestSet(list, tenant)
+	return newestSet(list, tenant, skipped)
 }

@@ -44,9 +44,9 @@ type packing struct {
 	unnamed int
 }
 
-// savePacked backs up all tenants and the operators as a packed set. It returns nil if the cluster is too small
+// savePacked backs up all tenants as a packed set. It returns nil if the cluster is too small
 // or too old for packing.
-func (s *saving) savePacked(ctx context.Context, operators []byte) (*Found, error) {
+func (s *saving) savePacked(ctx context.Context, w *Writer) (*Found, error) {
 	from, ok := s.copier.Cluster.(packer)
 	if !ok {
 		return nil, nil
@@ -66,17 +66,18 @@ func (s *saving) savePacked(ctx context.Context, operators []byte) (*Found, erro
 	if err != nil {
 		return nil, err
 	}
-	p := &packing{saving: s, from: from, mark: marked.GetMark(), members: members{finish: s.finishCluster}}
+	s.packed = true
+	p := &packing{saving: s, from: from, w: w, mark: marked.GetMark(), members: members{finish: s.finishCluster}}
 	for _, shard := range marked.GetUnreachedShards() {
 		p.members.missing = append(p.members.missing, fmt.Sprintf("recent changes on shard %d", shard))
 	}
-	if p.w, err = Create(ctx, s.copier.Place, s.copier.Keys, "", "", began); err != nil {
-		return nil, err
-	}
+
 	end := End{Time: began.UTC(), Source: s.cluster}
 	var changed *changes
 	if base != nil && marked.GetGoesOn() {
-		changed, err = p.listChanged(ctx, base)
+		if changed, err = p.listChanged(ctx, base); err != nil {
+			return nil, err
+		}
 	}
 	if changed != nil {
 		end.Base, p.since = base.Folder, base.Time
@@ -84,14 +85,7 @@ func (s *saving) savePacked(ctx context.Context, operators []byte) (*Found, erro
 	} else {
 		s.expect(int(marked.GetNamespaces()))
 	}
-	set := &Found{Folder: p.w.Folder()}
-	if err == nil {
-		set.Manifest, err = p.write(ctx, changed, operators, end)
-	}
-	if err != nil {
-		return nil, errors.Join(err, p.w.Discard(context.WithoutCancel(ctx)))
-	}
-	return set, nil
+	return p.write(ctx, changed, end)
 }
 
 // packedBase returns the base for the next set, or nil for a full backup. That is due once the increments are
@@ -145,7 +139,7 @@ func (p *packing) listChanged(ctx context.Context, base *Found) (*changes, error
 }
 
 // write writes the changes, or everything if changed is nil. Tenants go first, so that none misses a namespace.
-func (p *packing) write(ctx context.Context, changed *changes, operators []byte, end End) (_ *Manifest, err error) {
+func (p *packing) write(ctx context.Context, changed *changes, end End) (_ *Found, err error) {
 	changed = cmp.Or(changed, &changes{})
 	if p.made.Tenants, err = p.writePacks(ctx, tenantPacks, changed.tenants); err != nil {
 		return nil, err
@@ -158,7 +152,7 @@ func (p *packing) write(ctx context.Context, changed *changes, operators []byte,
 		p.made.Mark, p.members.missing = nil, append(p.members.missing, fmt.Sprintf("%d more", p.unnamed))
 	}
 	p.w.manifest.Format, p.w.manifest.Packed = packedFormat, &p.made
-	return finishSet(ctx, p.w, operators, p.members, end)
+	return finishSet(ctx, p.w, p.members, end)
 }
 
 // writePacks writes the named records, or all records if names is nil, and returns their count.
@@ -258,5 +252,7 @@ func (p *packing) failed(name string, missing bool) {
 	}
 	if p.made.Again = append(p.made.Again, name); missing {
 		p.members.missing = append(p.members.missing, name)
+	} else {
+		p.members.stale = append(p.members.stale, name)
 	}
 }

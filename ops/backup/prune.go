@@ -36,6 +36,9 @@ type Fate struct {
 	Keep []string
 }
 
+// group identifies the backups that share a name and a cluster.
+func (f *Fate) group() string { return nameOf(f.Folder) + "/" + f.Cluster() }
+
 // period is a rule that keeps one backup of each of the newest hours, days and so on.
 type period struct {
 	count uint
@@ -65,9 +68,6 @@ func (r Rules) periods() []period {
 func PlanPrune(ctx context.Context, place Place, rules Rules, now time.Time) ([]Fate, error) {
 	return planPrune(ctx, place, rules, now, nil)
 }
-
-// inFuture reports whether a backup was dated by a clock that was ahead. Its real age is unknown.
-func inFuture(dated, now time.Time) bool { return dated.Sub(now) > clustertime.Tolerance }
 
 // planPrune also keeps the backups whose deletion the clock defers. The clock can be nil.
 func planPrune(ctx context.Context, place Place, rules Rules, now time.Time, clock *clustertime.Clock) ([]Fate, error) {
@@ -110,6 +110,9 @@ func planPrune(ctx context.Context, place Place, rules Rules, now time.Time, clo
 		plan = append(plan, fate)
 	}
 	rules.apply(plan)
+	if err := keepForRunningSets(ctx, place, plan); err != nil {
+		return nil, err
+	}
 	keepNeeded(plan)
 	return plan, keepLocked(ctx, place, plan, now)
 }
@@ -119,12 +122,14 @@ func (r Rules) apply(plan []Fate) {
 	groups := make(map[string][]*Fate)
 	for i := range plan {
 		if b := &plan[i]; b.Err == nil && len(b.Keep) == 0 {
-			name := nameOf(b.Folder) + "/" + b.Cluster()
-			groups[name] = append(groups[name], b)
+			groups[b.group()] = append(groups[b.group()], b)
 		}
 	}
 	for _, group := range groups {
 		slices.SortFunc(group, newestFirst)
+	}
+	dropFormerMembers(groups)
+	for _, group := range groups {
 		for _, b := range group {
 			if r.Within > 0 && group[0].Time.Sub(b.Time) <= r.Within {
 				b.Keep = append(b.Keep, "within")
@@ -143,6 +148,38 @@ func (r Rules) apply(plan []Fate) {
 		whole := slices.IndexFunc(group, func(b *Fate) bool { return len(b.Missing) == 0 })
 		if group[0].Packed != nil && whole > 0 && len(group[whole].Keep) == 0 {
 			group[whole].Keep = []string{"the last that lacks nothing"}
+		}
+	}
+}
+
+// dropFormerMembers takes backups out of their groups if a packed set has written them, and the cluster's last complete set has no
+// folder of their namespace, usually because it was deleted. They then last only as long as their sets. The rules would keep the
+// newest of them forever. Each group must be sorted newest first.
+func dropFormerMembers(groups map[string][]*Fate) {
+	complete, current := make(map[string]time.Time), make(map[string]bool)
+	for _, sets := range groups {
+		last := slices.IndexFunc(sets, func(b *Fate) bool { return b.Tenant == "" && len(b.Failed()) == 0 })
+		if last < 0 {
+			continue
+		}
+		complete[sets[last].Cluster()] = sets[last].Time
+		next := sets[last].Folder
+		for _, set := range sets[last:] {
+			if set.Folder != next {
+				continue
+			}
+			for _, member := range set.Members {
+				current[nameOf(member)+"/"+set.Cluster()] = true
+			}
+			next = set.Base
+		}
+	}
+	for name, group := range groups {
+		if current[name] || !group[0].Time.Before(complete[group[0].Cluster()]) {
+			continue
+		}
+		if groups[name] = slices.DeleteFunc(group, func(b *Fate) bool { return b.ForPackedSet }); len(groups[name]) == 0 {
+			delete(groups, name)
 		}
 	}
 }
@@ -195,8 +232,16 @@ func keepNeeded(plan []Fate) {
 }
 
 // Prune removes the backups that a plan does not keep. Dependents go first, so a failure leaves the rest restorable.
+// It spares the backups that other backups have begun to use since the plan was made.
 func Prune(ctx context.Context, place Place, plan []Fate, progress func(done, all uint64, what string)) error {
-	gone := slices.DeleteFunc(slices.Clone(plan), func(b Fate) bool { return len(b.Keep) > 0 })
+	if !slices.ContainsFunc(plan, func(b Fate) bool { return len(b.Keep) == 0 }) {
+		return nil
+	}
+	plan, err := refreshPlan(ctx, place, plan)
+	if err != nil {
+		return err
+	}
+	gone := slices.DeleteFunc(plan, func(b Fate) bool { return len(b.Keep) > 0 })
 	rank := func(b Fate) int { // cluster sets, tenant sets, namespaces, then unfinished folders
 		switch {
 		case b.Manifest == nil:

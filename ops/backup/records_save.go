@@ -102,7 +102,7 @@ func (r *savedRecords) finish(ctx context.Context, set *Manifest) error {
 	if err := r.w.Add(ctx, nil, protowire.AppendBytes(nil, exported.GetState())); err != nil {
 		return err
 	}
-	if _, err := r.w.Finish(ctx, r.end); err != nil {
+	if _, err := r.w.finishIfIntact(ctx, r.end); err != nil {
 		return err
 	}
 	if !r.secrets && exported.GetHasAwsAccessKeys() {

@@ -67,13 +67,22 @@ func (w *Rewind) request() string {
 	}
 }
 
-// repeats reports whether the last rewind had the same target. A rewind to the newest backup always runs.
+// repeats reports whether the last rewind had the same target. For the newest backup, see repeatsBackup.
 func (w *Rewind) repeats(last *adminv1.Rewind) bool {
 	if w.Again || w.Revision == 0 && w.At.IsZero() || last.GetRequest() != w.request() {
 		return false
 	}
 	return w.Ago == 0 || w.At.Before(last.GetTime().AsTime())
 }
+
+// repeatsBackup reports whether a rewind without a target has selected the same backup as the last rewind.
+func (w *Rewind) repeatsBackup(last *adminv1.Rewind, p Point) bool {
+	return !w.Again && w.At.IsZero() && last.GetRequest() == w.request() && last.GetKeysRevision() == p.Revision &&
+		last.GetKeysTime().AsTime().Equal(p.Time)
+}
+
+// errRepeated ends the staging of a rewind that has already happened.
+var errRepeated = errors.New("the rewind is a repetition")
 
 func (w *Rewind) confirm(plan *Rewound) error {
 	if w.Confirm == nil {
@@ -89,10 +98,10 @@ func (c *Copier) Rewind(ctx context.Context, w Rewind) (done Rewound, err error)
 	if err != nil {
 		return done, err
 	}
-	if w.repeats(last) {
+	r, err := c.stageRewind(ctx, w, last, &done)
+	if errors.Is(err, errRepeated) {
 		return Rewound{Was: last.GetKeysRevision(), Repeated: last.GetTime().AsTime()}, nil
 	}
-	r, err := c.stageRewind(ctx, w, last, &done)
 	if err != nil {
 		return done, err
 	}
@@ -126,6 +135,9 @@ func (c *Copier) lastRewind(ctx context.Context, tenant, namespace string) (*adm
 
 // stageRewind prepares the copy from the namespace's own history if possible, and otherwise from its backups.
 func (c *Copier) stageRewind(ctx context.Context, w Rewind, last *adminv1.Rewind, done *Rewound) (r *restore, err error) {
+	if w.repeats(last) {
+		return nil, errRepeated
+	}
 	if w.Revision != 0 || !w.At.IsZero() {
 		if r, err = c.stageFromHistory(ctx, w, last, done); !errors.As(err, new(noHistoryError)) || w.Revision != 0 || len(w.Backups) == 0 {
 			return r, err
@@ -140,6 +152,9 @@ func (c *Copier) stageRewind(ctx context.Context, w Rewind, last *adminv1.Rewind
 	skipped, damaged := Skipped(w.Backups, w.Tenant, w.Namespace, p, w.At)
 	if damaged != nil || p.Before == nil {
 		return nil, errors.Join(err, cmp.Or(damaged, foreign, pointErr))
+	}
+	if w.repeatsBackup(last, p) {
+		return nil, errRepeated
 	}
 	stage := func(p Point, earlier bool) (*restore, error) {
 		*done = Rewound{Was: p.Revision, Point: &p, Earlier: earlier, Skipped: strings.Join(skipped, "; ")}

@@ -44,8 +44,10 @@ type Runner struct {
 	log   *slog.Logger
 
 	// last is the time of the newest backup in Unix milliseconds, or 0 if unknown.
-	last     atomic.Int64
-	failures prometheus.Counter
+	last atomic.Int64
+	// protected is the time before which all changes are backed up, in the same form. It is valid while last is not 0.
+	protected atomic.Int64
+	failures  prometheus.Counter
 	// omitted lists the omissions of the previous backup, so that they are not logged after every backup.
 	omitted []Omission
 }
@@ -63,7 +65,7 @@ func NewRunner(copier *Copier, policy Policy, leads func() bool, now func() time
 
 //nolint:gochecknoglobals // effectively a constant
 var ageDesc = prometheus.NewDesc("flotilla_backup_age_seconds",
-	"Age of the newest cluster backup, or +Inf if there is none. Reported only by the node that takes backups.", nil, nil)
+	"Time since all namespaces were last backed up, or +Inf if they never were. Reported only by the node that takes backups.", nil, nil)
 
 // Describe implements prometheus.Collector.
 func (*Runner) Describe(descs chan<- *prometheus.Desc) { descs <- ageDesc }
@@ -74,7 +76,7 @@ func (r *Runner) Collect(metrics chan<- prometheus.Metric) {
 		return
 	}
 	age := math.Inf(1)
-	if last := r.last.Load(); last > 0 && !inFuture(time.UnixMilli(last), r.now()) {
+	if last := min(r.last.Load(), r.protected.Load()); last > 0 && !inFuture(time.UnixMilli(last), r.now()) {
 		age = max(r.now().Sub(time.UnixMilli(last)).Seconds(), 0)
 	}
 	metrics <- prometheus.MustNewConstMetric(ageDesc, prometheus.GaugeValue, age)
@@ -128,7 +130,7 @@ func (r *Runner) backUpIfDue(ctx context.Context) error {
 			return err
 		}
 		if last != nil {
-			r.last.Store(last.Time.UnixMilli())
+			r.setLast(last)
 		}
 	}
 	if r.now().Before(time.UnixMilli(r.last.Load()).Add(r.policy.Every)) {
@@ -142,7 +144,7 @@ func (r *Runner) backUpIfDue(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.last.Store(made.Time.UnixMilli())
+	r.setLast(made)
 	r.log.Info("cluster backup completed", "folder", made.Folder, "took", r.now().Sub(began))
 	if omitted := made.Omissions(); !slices.Equal(omitted, r.omitted) {
 		if r.omitted = omitted; len(omitted) > 0 {
@@ -150,14 +152,19 @@ func (r *Runner) backUpIfDue(ctx context.Context) error {
 				"advice", "a complete backup requires --backup-encrypt-to and feature level 11")
 		}
 	}
-	if len(made.Missing) > 0 {
+	if len(made.Failed()) > 0 {
 		r.failures.Inc()
-		r.log.Warn("cluster backup is incomplete", "folder", made.Folder, "missing", made.Missing)
+		r.log.Warn("cluster backup is incomplete", "folder", made.Folder, "missing", made.Missing, "stale", made.Stale)
 	}
 	if err := r.prune(ctx, made.Cluster()); err != nil && ctx.Err() == nil {
 		r.log.Warn("pruning old backups failed, and will be retried after the next backup", "err", err)
 	}
 	return nil
+}
+
+func (r *Runner) setLast(set *Found) {
+	r.protected.Store(set.protectedUntil().UnixMilli())
+	r.last.Store(set.Time.UnixMilli())
 }
 
 // prune removes the backups of a cluster that the policy does not keep.

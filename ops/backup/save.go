@@ -99,7 +99,8 @@ func (c *Copier) copy(ctx context.Context, id string, w *Writer, earlier *Found)
 	if err != nil {
 		return nil, err
 	}
-	made, err := w.Finish(ctx, end)
+	w.manifest.ForPackedSet = c.forPackedSet
+	made, err := w.finishIfIntact(ctx, end)
 	return &Found{Folder: w.Folder(), Manifest: made}, err
 }
 

@@ -23,7 +23,7 @@ import (
 //	_cluster.20261220T114231Z/part-000001.zst   the operators, from AdminService.ExportOperators
 //	                          manifest.json     the folders of its tenant sets, and of its records (records.go)
 //
-// Members are ordinary backups, each taken at a different time. They are written before the set (F1).
+// Members are ordinary backups, each taken at a different time. They are written before the set's manifest (F1).
 
 const (
 	// clusterName is the folder prefix of cluster sets. It is not a valid tenant name.
@@ -62,31 +62,40 @@ func nameOf(folder string) string {
 	return folder[:i]
 }
 
-// saveSet writes a set whose members have been written.
-func (c *Copier) saveSet(ctx context.Context, cluster, tenant string, now time.Time, state []byte, members members) (*Found, error) {
+// beginSet writes a set's catalog state. From then on, a prune keeps the backups that the set may use.
+func (c *Copier) beginSet(ctx context.Context, tenant string, now time.Time, state []byte) (*Writer, error) {
 	w, err := Create(ctx, c.Place, c.Keys, tenant, "", now)
 	if err != nil {
 		return nil, err
 	}
-	set := &Found{Folder: w.Folder()}
-	if set.Manifest, err = finishSet(ctx, w, state, members, End{Time: now.UTC(), Source: cluster}); err != nil {
-		return nil, errors.Join(err, w.Discard(context.WithoutCancel(ctx)))
+	w.rows.add(append(binary.AppendUvarint(nil, uint64(len(state))), state...))
+	if err := w.flush(ctx, &w.rows); err != nil {
+		return nil, w.abort(ctx, err)
 	}
-	return set, nil
+	return w, nil
 }
 
-// finishSet writes a set's catalog state and manifest.
-func finishSet(ctx context.Context, w *Writer, state []byte, members members, end End) (*Manifest, error) {
-	w.manifest.Members, w.manifest.Missing = members.folders, members.missing
+// abort discards a backup that has failed, and returns the cause.
+func (w *Writer) abort(ctx context.Context, cause error) error {
+	if err := w.Discard(context.WithoutCancel(ctx)); err != nil {
+		return errors.Join(cause, err)
+	}
+	return cause
+}
+
+// finishSet writes the manifest of a set whose members have been written.
+func finishSet(ctx context.Context, w *Writer, members members, end End) (*Found, error) {
+	w.manifest.Members, w.manifest.Missing, w.manifest.Stale = members.folders, members.missing, members.stale
 	if members.finish != nil {
 		if err := members.finish(ctx, &w.manifest); err != nil {
 			return nil, err
 		}
 	}
-	if err := w.Add(ctx, nil, append(binary.AppendUvarint(nil, uint64(len(state))), state...)); err != nil {
+	made, err := w.finishIfIntact(ctx, end)
+	if err != nil {
 		return nil, err
 	}
-	return w.Finish(ctx, end)
+	return &Found{Folder: w.Folder(), Manifest: made}, nil
 }
 
 // stateOf reads a set's catalog state.
@@ -167,11 +176,15 @@ func NewestSet(ctx context.Context, place Place, tenant string) (*Found, error) 
 	if err != nil {
 		return nil, err
 	}
-	return newestSet(list, tenant)
+	list, skipped, err := SkipFutureDated(ctx, place, list, tenant, "")
+	if err != nil {
+		return nil, err
+	}
+	return newestSet(list, tenant, skipped)
 }
 
 // newestSet selects from a list that is sorted oldest first.
-func newestSet(list []Found, tenant string) (*Found, error) {
+func newestSet(list []Found, tenant string, futureDated []string) (*Found, error) {
 	var set *Found
 	var newest, clusters []string
 	for i := range slices.Backward(list) {
@@ -189,7 +202,7 @@ func newestSet(list []Found, tenant string) (*Found, error) {
 	case len(clusters) > 1:
 		return nil, &ClustersError{Newest: newest}
 	case set != nil:
-		set.Newest = true
+		set.Newest, set.FutureDated = true, futureDated
 		return set, nil
 	case tenant == "":
 		return nil, &noneError{of: "the whole cluster"}

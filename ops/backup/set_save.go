@@ -34,6 +34,8 @@ type saving struct {
 	// isOwner and records are set for a cluster set. records is nil if the cluster cannot export them.
 	isOwner bool
 	records *savedRecords
+	// packed is true once the set has turned out to be a packed set.
+	packed bool
 }
 
 func (c *Copier) newSaving(ctx context.Context, cluster string, incremental bool) (s *saving, err error) {
@@ -82,18 +84,22 @@ func (c *Copier) SaveCluster(ctx context.Context, incremental bool) (made *Found
 		return nil, false, err
 	}
 	s.isOwner = operators
-	if s.records, err = s.saveRecords(ctx, began); err != nil {
+	w, err := c.beginSet(ctx, "", began, exported.GetState())
+	if err != nil {
 		return nil, false, err
 	}
-	if made, err = s.allTenants(ctx, began, exported.GetState()); err != nil {
-		return nil, false, errors.Join(err, s.records.discard(ctx))
+	if s.records, err = s.saveRecords(ctx, began); err != nil {
+		return nil, false, w.abort(ctx, err)
+	}
+	if made, err = s.allTenants(ctx, began, w); err != nil {
+		return nil, false, errors.Join(w.abort(ctx, err), s.records.discard(ctx))
 	}
 	return made, operators, nil
 }
 
 // allTenants backs up the tenants, and writes the cluster set.
-func (s *saving) allTenants(ctx context.Context, began time.Time, operators []byte) (*Found, error) {
-	if made, err := s.savePacked(ctx, operators); made != nil || err != nil {
+func (s *saving) allTenants(ctx context.Context, began time.Time, w *Writer) (*Found, error) {
+	if made, err := s.savePacked(ctx, w); made != nil || err != nil {
 		return made, err
 	}
 	tenants, err := s.listTenants(ctx)
@@ -111,7 +117,7 @@ func (s *saving) allTenants(ctx context.Context, began time.Time, operators []by
 		return nil, err
 	}
 	members.finish = s.finishCluster
-	return s.copier.saveSet(ctx, s.cluster, "", began, operators, members)
+	return finishSet(ctx, w, members, End{Time: began.UTC(), Source: s.cluster})
 }
 
 // finishCluster completes the records, and the manifest of the cluster set.
@@ -119,8 +125,8 @@ func (s *saving) finishCluster(ctx context.Context, set *Manifest) error {
 	if !s.isOwner {
 		set.Omitted = []Omission{OmitsOperators}
 	}
-	if s.records == nil {
-		return nil
+	if err := s.dateFailures(ctx, set); err != nil || s.records == nil {
+		return err
 	}
 	return s.records.finish(ctx, set)
 }
@@ -147,13 +153,13 @@ func (s *saving) listTenants(ctx context.Context) (tenants []string, err error) 
 // members lists the contents of a set.
 type members struct {
 	folders []string
-	// missing names the members that could not be backed up.
-	missing []string
+	// missing names the members that could not be backed up, and stale those among the folders that are older copies.
+	missing, stale []string
 	// finish is called just before the set is written, and can change its manifest. It may be nil.
 	finish func(context.Context, *Manifest) error
 }
 
-// members backs up the members of a set. A failed member falls back to its last backup, or is listed as
+// members backs up the members of a set. A failed member falls back to its last backup and is listed as stale, or is listed as
 // missing. If no member has a backup, the first error is returned.
 func (s *saving) members(ctx context.Context, names []string, save func(ctx context.Context, name string) (*Found, error)) (m members, err error) {
 	made, rejected := make([]*Found, len(names)), make([]*MemberError, len(names))
@@ -168,9 +174,8 @@ func (s *saving) members(ctx context.Context, names []string, save func(ctx cont
 		case !isMemberFailure(ctx, err):
 			return err
 		}
-		if made[i], err = s.fallBack(ctx, own, func(*Found) bool { return true }); made[i] == nil {
-			rejected[i] = own
-		}
+		rejected[i] = own
+		made[i], err = s.fallBack(ctx, own, func(*Found) bool { return true })
 		return err
 	})
 	if err != nil {
@@ -180,6 +185,9 @@ func (s *saving) members(ctx context.Context, names []string, save func(ctx cont
 	for i, b := range made {
 		if b != nil {
 			m.folders, m.missing = append(m.folders, b.Folder), append(m.missing, b.Missing...)
+			if m.stale = append(m.stale, b.Stale...); rejected[i] != nil {
+				m.stale = append(m.stale, rejected[i].Member)
+			}
 		} else if rejected[i] != nil {
 			m.missing, first = append(m.missing, rejected[i].Member), cmp.Or(first, error(rejected[i]))
 		}
@@ -253,18 +261,21 @@ func (s *saving) tenant(ctx context.Context, tenant string) (made *Found, err er
 	if err != nil {
 		return nil, &MemberError{Member: tenant, Err: err}
 	}
+	w, err := s.copier.beginSet(ctx, tenant, began, exported.GetState())
+	if err != nil {
+		return nil, err
+	}
 	s.expect(len(exported.GetNamespaces()))
 	members, err := s.members(ctx, exported.GetNamespaces(), func(ctx context.Context, namespace string) (*Found, error) {
 		return s.namespace(ctx, tenant, namespace)
 	})
-	if err != nil {
-		return nil, err
+	if err == nil {
+		made, err = finishSet(ctx, w, members, End{Time: began.UTC(), Source: s.cluster})
 	}
-	err = s.work(ctx, func(c *Copier) error {
-		made, err = c.saveSet(ctx, s.cluster, tenant, began, exported.GetState(), members)
-		return err
-	})
-	return made, err
+	if err != nil {
+		return nil, w.abort(ctx, err)
+	}
+	return made, nil
 }
 
 // namespace backs up a namespace. Its error is a *MemberError.
@@ -279,6 +290,7 @@ func (s *saving) namespace(ctx context.Context, tenant, namespace string) (made 
 					return err
 				}
 			}
+			c.forPackedSet = s.packed
 			made, err = c.Save(ctx, tenant, namespace, earlier)
 			return err
 		})

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"testing"
 	"time"
 
@@ -55,6 +56,43 @@ func TestRepeatedRewindChangesNothing(t *testing.T) {
 
 		require.Regexp(t, `source: +the backup dev\.default\..*\n +earlier: `, operate(t, dev, done, rewind+at.UTC().Format(time.RFC3339Nano)+" --again"))
 		require.Len(t, p.values(0), 1)
+	})
+}
+
+func TestRepeatedRewindToTheNewestBackupChangesNothing(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		dev := process.Dev(t)
+		p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
+		for backups := 1; backups <= 2; backups++ {
+			p.put(fmt.Sprint("in backup ", backups), "", 0)
+			operate(t, dev, done, "backup create dev/default backups")
+			for _, step := range []struct {
+				flag  string
+				later int
+			}{{"", 0}, {"", 1}, {" --again", 0}} {
+				p.put("later", "", 0)
+				operate(t, dev, done, "backup rewind dev/default backups"+step.flag)
+				require.Len(t, p.values(0), backups+step.later)
+			}
+		}
+	})
+}
+
+func TestNamespaceRestoreDoesNotChooseBetweenClusters(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		production, drill, place := process.Dev(t), process.Dev(t), t.TempDir()
+		planeOf(t, production, production, "dev/default", production.Info.APIKey).put("production", "", 0)
+		operate(t, production, done, "backup create dev/default "+place)
+		source := regexp.MustCompile(`which cluster (\S+) took at`).FindStringSubmatch(operate(t, drill, done, "backup restore "+place+" dev/default"))
+		require.Len(t, source, 2)
+		planeOf(t, drill, drill, "dev/default", drill.Info.APIKey).put("drill", "", 0)
+		operate(t, drill, done, "backup create dev/default "+place)
+
+		restore := "backup restore " + place + " dev/copy"
+		require.Contains(t, operate(t, production, usage, restore), source[1]+" (last backup at ")
+		require.Contains(t, operate(t, production, usage, restore+" --from-cluster other"), "no backup of cluster other")
+		require.Contains(t, operate(t, production, done, restore+" --from-cluster "+source[1]), source[0])
+		require.Len(t, planeOf(t, production, production, "dev/copy", production.Info.APIKey).values(0), 1)
 	})
 }
 

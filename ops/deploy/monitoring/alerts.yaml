@@ -280,7 +280,7 @@ groups:
           severity: critical
         annotations:
           summary: The cluster has no recent backup.
-          description: The newest backup is older than twice --backup-every, or there is none.
+          description: Some or all namespaces have not been backed up for twice --backup-every.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillabackuptooold
 
       - alert: FlotillaBackupsAbsent

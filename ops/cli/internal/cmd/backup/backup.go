@@ -39,6 +39,8 @@ type backupJSON struct {
 	Members   int               `json:"members,omitempty"`
 	Packed    *packedJSON       `json:"packed,omitempty"`
 	Missing   []string          `json:"missing,omitempty"`
+	Stale     []string          `json:"stale,omitempty"`
+	Cluster   string            `json:"cluster,omitempty"`
 	Records   string            `json:"records,omitempty"`
 	Omitted   []backup.Omission `json:"omitted,omitempty"`
 	Encrypted bool              `json:"encrypted,omitempty"`
@@ -66,7 +68,7 @@ func backupToJSON(at location, folder string, m *backup.Manifest, err error) bac
 	if m != nil {
 		result.Tenant, result.Namespace, result.Time, result.Revision, result.Keys, result.Bytes = m.Tenant, m.Namespace, &m.Time, m.Revision, m.Keys, m.Bytes()
 		result.Base, result.Members, result.Missing, result.Encrypted = m.Base, len(m.Members), m.Missing, len(m.EncryptedTo) > 0
-		result.Records, result.Omitted = m.Records, m.Omissions()
+		result.Records, result.Omitted, result.Stale, result.Cluster = m.Records, m.Omissions(), m.Stale, m.Cluster()
 		if m.Packed != nil {
 			result.Packed = &packedJSON{m.Packed.Tenants, m.Packed.Namespaces}
 		}

@@ -108,8 +108,8 @@ func createSet(ctx context.Context, out *output.Printer, copier *backup.Copier, 
 		contents = packedText(made.Manifest)
 	}
 	err = out.PrintResult(backupToJSON(place, made.Folder, made.Manifest, nil), "%s is in %s: %s\n", what, term.ShellQuote(place.path(made.Folder)), contents)
-	if err == nil && len(made.Missing) > 0 {
-		err = fmt.Errorf("the backup is incomplete: failed to back up %s", strings.Join(made.Missing, ", "))
+	if err == nil && len(made.Failed()) > 0 {
+		err = fmt.Errorf("the backup is incomplete: failed to back up %s", strings.Join(made.Failed(), ", "))
 	}
 	return err
 }

@@ -77,6 +77,9 @@ func stateText(b backupJSON, state string) string {
 	if len(b.Missing) > 0 {
 		words = append(words, "lacks "+strings.Join(b.Missing, " and "))
 	}
+	if len(b.Stale) > 0 {
+		words = append(words, "has only an older copy of "+strings.Join(b.Stale, " and "))
+	}
 	if b.Tenant == "" && len(b.Omitted) > 0 { // every tenant backup has the same omissions
 		words = append(words, "omits "+strings.Trim(fmt.Sprint(b.Omitted), "[]"))
 	}
@@ -195,8 +198,15 @@ func (o *pruneOptions) run(ctx context.Context, args []string) error {
 	if err := o.out.ConfirmDelete(ctx, o.yes, what); err != nil {
 		return err
 	}
-	if err := backup.Prune(ctx, at, plan, output.NewProgressBar(o.out.Env).Draw); err != nil {
+	deleted, bar := 0, output.NewProgressBar(o.out.Env)
+	if err := backup.Prune(ctx, at, plan, func(done, all uint64, unit string) {
+		deleted++
+		bar.Draw(done, all, unit)
+	}); err != nil {
 		return err
+	}
+	if deleted < gone {
+		what = fmt.Sprintf("%d backups, and kept %d that newer backups may need", deleted, gone-deleted)
 	}
 	o.out.Notef("deleted %s", what)
 	return nil

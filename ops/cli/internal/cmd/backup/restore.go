@@ -28,6 +28,7 @@ type restoreOptions struct {
 	locations   locationFlags
 	at          cmdline.PastTime
 	from        string
+	fromCluster string
 	all         bool
 	apiKeys     string
 	yes         bool
@@ -59,6 +60,7 @@ that were revoked after the backup work again. If the command is interrupted, ru
 	cmd.Args = setArgs(&r.all)
 	cmd.Flags().Var(&r.at, "at", "restore keys as of this time, between two backups in LOCATION; other data comes from the earlier backup")
 	cmd.Flags().StringVar(&r.from, "from", "", "source TENANT/NAMESPACE or TENANT, if LOCATION contains several (default: same as the destination)")
+	cmd.Flags().StringVar(&r.fromCluster, "from-cluster", "", "for a namespace: `ID` of the source cluster, if several clusters have backed it up to LOCATION")
 	cmd.Flags().BoolVar(&r.all, "all", false, "restore all tenants of a cluster")
 	cmd.Flags().StringVar(&r.apiKeys, "api-keys", r.apiKeys, "for tenants: keep restores the API keys; new creates one key per tenant and restores no operators or sessions")
 	cmd.Flags().BoolVar(&r.yes, "yes", false, "replace empty tenants without confirmation")
@@ -94,6 +96,9 @@ func (r *restoreOptions) namespace(ctx context.Context, address, name string) er
 		return err
 	}
 	from := cmp.Or(r.from, name)
+	if list, err = r.candidates(ctx, place, list, from); err != nil {
+		return err
+	}
 	unreadable := slices.DeleteFunc(slices.Clone(list), func(b backup.Found) bool { return b.Err == nil })
 	if list, err = r.fromSets(ctx, place, list, from); err != nil {
 		return err
@@ -107,6 +112,7 @@ func (r *restoreOptions) namespace(ctx context.Context, address, name string) er
 	if err != nil {
 		return err
 	}
+	noteSource(r.env, point.Before)
 	for _, note := range skipped {
 		r.env.Note("skipped:", note)
 	}
@@ -121,7 +127,8 @@ func (r *restoreOptions) namespace(ctx context.Context, address, name string) er
 	}
 	WarnOfPausedTargets(r.env, copier)
 	return r.admin.Out.PrintResult(output.Object{
-		{"tenant", tenant}, {"namespace", namespace}, {"revision", revision}, {"time", &point.Time}, // a pointer keeps the nanoseconds
+		{"tenant", tenant}, {"namespace", namespace}, {"revision", revision}, {"cluster", point.Before.Cluster()},
+		{"time", &point.Time}, // a pointer keeps the nanoseconds
 	}, "restored %s from %s/%s as of %s; it continues at revision %d\n",
 		name, point.Before.Tenant, point.Before.Namespace, point.Time.Format(time.RFC3339), revision)
 }
@@ -181,6 +188,9 @@ func choosePoint(list []backup.Found, path, namespace string, at time.Time) (bac
 		return backup.Point{}, exit.Usagef("%s has %d backups, but none of %s: specify a backup, or select a namespace with --from: %s",
 			path, len(list), namespace, strings.Join(names, ", "))
 	}
+	if err := requireOneCluster(of[namespace], path); err != nil {
+		return backup.Point{}, err
+	}
 	if at.IsZero() {
 		newest := slices.MaxFunc(of[namespace], func(a, b backup.Found) int { return a.Time.Compare(b.Time) })
 		return backup.Point{Before: &newest, Time: newest.Time}, nil
@@ -237,6 +247,8 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 	switch {
 	case r.apiKeys != "keep" && r.apiKeys != "new":
 		return exit.Usagef("invalid --api-keys %q: expected keep or new", r.apiKeys)
+	case r.fromCluster != "":
+		return exit.Usagef("--from-cluster requires a single namespace: for a tenant or a cluster, specify the backup's folder")
 	case !r.at.IsZero():
 		return exit.Usagef("--at requires a single namespace: specify TENANT/NAMESPACE")
 	}
@@ -247,6 +259,11 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 	}
 	if err != nil {
 		return err
+	}
+	noteFutureDated(r.env, set.FutureDated)
+	noteSource(r.env, set)
+	if len(set.Stale) > 0 {
+		r.env.Notef("the backup is incomplete, and has only an older copy of: %s", strings.Join(set.Stale, ", "))
 	}
 	if len(set.Missing) > 0 {
 		r.env.Notef("the backup is incomplete, and does not contain: %s", strings.Join(set.Missing, ", "))

@@ -42,8 +42,8 @@ must start over. All later writes and the history are deleted, so take a backup 
 
 The command first prints the target time, the source and what will be lost. On a terminal, it asks
 for confirmation unless --yes is given. If it is interrupted, either nothing or everything has
-changed: run it again. Repeating the same --at or --revision changes nothing. Requires an owner
-credential.`,
+changed: run it again. Repeating a rewind to the same time, revision or backup changes nothing.
+Requires an owner credential.`,
 		Example: `  $ flotilla backup rewind acme/live --at 3m
   $ flotilla backup rewind acme/live backups --at 2h --or-earlier`,
 		PreRunE: cmdline.NamespaceArg(0, &o.rewind.Tenant, &o.rewind.Namespace),
@@ -105,7 +105,7 @@ func (o *rewindOptions) run(ctx context.Context, args []string) (err error) {
 func describeRewind(w *backup.Rewind, plan *backup.Rewound) []string {
 	when, source, lost := output.Time(w.At), "its own history", "all later changes to keys"
 	if p := plan.Point; p != nil {
-		source = "the backup " + p.Before.Folder
+		source = "the backup " + p.Before.Folder + " of cluster " + p.Before.Cluster()
 		if p.After != nil {
 			source += ", with the history in " + p.After.Folder
 		}
@@ -124,6 +124,7 @@ func describeRewind(w *backup.Rewind, plan *backup.Rewound) []string {
 		lost += fmt.Sprintf(" (it is at revision %d now)", plan.GoesOn)
 	}
 	lines := []string{fmt.Sprintf("Rewinding %s/%s", w.Tenant, w.Namespace), "  moment:  " + when, "  source:  " + source}
+
 	if plan.Earlier {
 		lines = append(lines, "  earlier: no history has "+output.Time(w.At)+", so --or-earlier selects the last backup before it")
 	}
@@ -163,6 +164,13 @@ func backupsOf(ctx context.Context, env *term.Env, locations *locationFlags, add
 			return place, nil, exit.Usage(err)
 		}
 		return place, []backup.Found{*member}, nil
+	}
+	if w.At.IsZero() && w.Revision == 0 {
+		var skipped []string
+		if list, skipped, err = backup.SkipFutureDated(ctx, place, list, tenant, namespace); err != nil {
+			return place, nil, err
+		}
+		noteFutureDated(env, skipped)
 	}
 	packed, err := newCopier(env, nil, place).Unpack(ctx, list, tenant, namespace, w.At)
 	if err != nil {
