@@ -68,6 +68,9 @@ func (c *backupCatalog) BeginBackup(ctx context.Context, tenant tenancy.TenantID
 		if err != nil {
 			return cmp.Or(checkHandedOver(r.message), err) // a set skips a namespace that has moved, but must wait for one that is moving
 		}
+		if err := checkNotLost(r.message); err != nil {
+			return err
+		}
 		b = Backup{namespace: tenancy.NamespaceID(r.message.GetId()), epoch: r.message.GetEpoch(), since: c.nowMS()}
 		present, err := c.readMove(ctx, b.namespace)
 		if err != nil {

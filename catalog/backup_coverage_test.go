@@ -59,6 +59,7 @@ var (
 		"id":                  machines, "shard_id": machines, "epoch": machines, "asleep": machines, "sleeps": machines, "arrival_ticket": unsettled,
 		"move_time_ms":   machines,
 		"create_time_ms": ofCopy, "restored": ofCopy, "restored_revision": ofCopy, "rewind": ofCopy, "original": ofCopy,
+		"lost":      {excluded: "a backup lists the namespace as missing"},
 		"elsewhere": {excluded: "another cluster has the namespace"},
 	}
 	clusterFields = map[string]coverage{

@@ -96,7 +96,7 @@ type PackedNamespace struct {
 	Rows []byte
 	// Ages are the rows that map times to revisions.
 	Ages []*internalv1.MovedRow
-	// Unreached is true if the namespace's shard could not be marked.
+	// Unreached is true if the namespace's shard could not be marked, or if a recovery has lost the namespace.
 	Unreached bool
 }
 
@@ -131,6 +131,9 @@ func (c *backupCatalog) PackNamespaces(ctx context.Context, mark *internalv1.Clu
 				break
 			}
 			one.State.State, one.Rows, one.Ages, exported[shard] = left[0].GetState(), left[0].GetRows(), left[0].GetAges(), left[1:]
+		}
+		if r.message.GetLost() {
+			one.State.State, one.Rows, one.Ages, one.Unreached = nil, nil, nil, true
 		}
 		list = append(list, one)
 	}

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -63,7 +64,7 @@ func namespaceOf(name string, r *internalv1.NamespaceRecord) Namespace {
 	}
 }
 
-// unserved is cached instead of a Route if the namespace is asleep or served by another cluster.
+// unserved is cached instead of a Route if the namespace is asleep, lost or served by another cluster.
 type unserved struct {
 	Route
 	elsewhere error // nil if it sleeps
@@ -122,7 +123,7 @@ func (c *namespaceCatalog) findRoute(ctx context.Context, tenant tenancy.TenantI
 }
 
 func cachedRoute(r *internalv1.NamespaceRecord) any {
-	if err := checkHere(r); err != nil || r.GetAsleep() {
+	if err := cmp.Or(checkHere(r), checkNotLost(r)); err != nil || r.GetAsleep() {
 		return unserved{routeOf(r), err}
 	}
 	return routeOf(r)

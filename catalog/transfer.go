@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -163,7 +164,7 @@ func (c *transferCatalog) BeginDeparture(ctx context.Context, tenant tenancy.Ten
 		if d, err = c.departing(ctx, tenant, name); err != nil || d.stage() == departureCommitted {
 			return err
 		}
-		if err := checkHere(d.namespace.message); err != nil {
+		if err := cmp.Or(checkHere(d.namespace.message), checkNotLost(d.namespace.message)); err != nil {
 			return err
 		}
 		if d.stage() >= departureCopying {

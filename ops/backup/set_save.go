@@ -247,7 +247,7 @@ func isGone(err error) bool {
 
 // isBusy reports whether the resource's current state prevents the request.
 func isBusy(err error) bool {
-	return err != nil && connect.CodeOf(err) == connect.CodeFailedPrecondition && !isGone(err)
+	return err != nil && connect.CodeOf(err) == connect.CodeFailedPrecondition && !isGone(err) && !hasMetadata(err, "lost")
 }
 
 // tenant backs up a tenant.

@@ -245,7 +245,11 @@ func (r *Recovery) look() error {
 
 	r.level = directory.GetCluster().GetLevel()
 	r.report.Obstacles = slices.Concat(r.obstacles(directory, knowsCatalog), r.skipObstacles(), r.haltObstacles())
-	return nil
+	r.readHoldings()
+	if len(r.report.Obstacles) > 0 || r.cfg.After != nil {
+		return nil
+	}
+	return r.checkMoves(ctx, present{r.host}, true)
 }
 
 // obstacles selects the replica from which each shard continues, and returns the reasons, if any, why the recovery cannot

@@ -5,7 +5,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -24,6 +26,10 @@ type Report struct {
 	Shards []Shard `json:"shards"`
 	// Others are the other nodes of the cluster.
 	Others []Other `json:"other_nodes"`
+	// MissedMoves lists the namespaces that are lost, or that continue on another shard, because the surviving replicas have missed
+	// part of a move. MovesUnchecked is set instead if the namespaces of a shard are unknown.
+	MissedMoves    []catalog.MissedMove `json:"missed_moves,omitempty"`
+	MovesUnchecked bool                 `json:"moves_unchecked,omitempty"`
 	// Obstacles lists the reasons why the recovery cannot proceed, each with advice on what to do.
 	Obstacles []string `json:"obstacles,omitempty"`
 	// Recovered is the ID of the new cluster, and is set once the recovery has completed. Directory is the new cluster's
@@ -50,6 +56,8 @@ type Shard struct {
 	// Namespaces lists the shard's namespaces, if the shard is still to be recovered on another node. That node needs the list to
 	// advance their revisions, and cannot read it from the catalog.
 	Namespaces []tenancy.NamespaceID `json:"namespaces,omitempty"`
+	// Holdings describes the namespaces in the node's replica, for the node that is recovered first. It is nil if they are unknown.
+	Holdings map[tenancy.NamespaceID]machine.Holding `json:"holdings,omitzero"`
 }
 
 // Copy describes the progress of a replica's log.

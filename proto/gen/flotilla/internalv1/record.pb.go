@@ -2251,7 +2251,9 @@ type NamespaceRecord struct {
 	Original string `protobuf:"bytes,13,opt,name=original,proto3" json:"original,omitempty"`
 	// When its last move between shards was completed or aborted, in Unix milliseconds. Written from
 	// feature level 11.
-	MoveTimeMs    uint64 `protobuf:"varint,14,opt,name=move_time_ms,json=moveTimeMs,proto3" json:"move_time_ms,omitempty"`
+	MoveTimeMs uint64 `protobuf:"varint,14,opt,name=move_time_ms,json=moveTimeMs,proto3" json:"move_time_ms,omitempty"`
+	// True if a recovery found no copy of its data. It rejects requests until it is restored or deleted.
+	Lost          bool `protobuf:"varint,15,opt,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2382,6 +2384,13 @@ func (x *NamespaceRecord) GetMoveTimeMs() uint64 {
 		return x.MoveTimeMs
 	}
 	return 0
+}
+
+func (x *NamespaceRecord) GetLost() bool {
+	if x != nil {
+		return x.Lost
+	}
+	return false
 }
 
 // NamespaceRewind is the stored form of flotilla.admin.v1.Rewind.
@@ -4938,7 +4947,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x0ecreate_time_ms\x18\x04 \x01(\x04R\fcreateTimeMs\x12$\n" +
 	"\x0eremove_time_ms\x18\x05 \x01(\x04R\fremoveTimeMs\x12(\n" +
 	"\x10named_usage_hour\x18\x06 \x01(\x04R\x0enamedUsageHour\x12/\n" +
-	"\x14named_usage_end_hour\x18\a \x01(\x04R\x11namedUsageEndHour\"\x8e\x04\n" +
+	"\x14named_usage_end_hour\x18\a \x01(\x04R\x11namedUsageEndHour\"\xa2\x04\n" +
 	"\x0fNamespaceRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x19\n" +
 	"\bshard_id\x18\x02 \x01(\x04R\ashardId\x12\x14\n" +
@@ -4955,7 +4964,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x13deletion_protection\x18\f \x01(\bR\x12deletionProtection\x12\x1a\n" +
 	"\boriginal\x18\r \x01(\tR\boriginal\x12 \n" +
 	"\fmove_time_ms\x18\x0e \x01(\x04R\n" +
-	"moveTimeMs\"\x8e\x01\n" +
+	"moveTimeMs\x12\x12\n" +
+	"\x04lost\x18\x0f \x01(\bR\x04lost\"\x8e\x01\n" +
 	"\x0fNamespaceRewind\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\tR\arequest\x12#\n" +
 	"\rkeys_revision\x18\x02 \x01(\x04R\fkeysRevision\x12 \n" +

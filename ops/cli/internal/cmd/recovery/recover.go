@@ -207,6 +207,7 @@ func printRecovery(w io.Writer, r *recovery.Report, obstacles bool) error {
 		return err
 	}
 	printDamaged(w, r)
+	printMissedMoves(w, r)
 	switch {
 	case len(r.Obstacles) > 0 && !obstacles:
 		return nil
@@ -220,13 +221,34 @@ func printRecovery(w io.Writer, r *recovery.Report, obstacles bool) error {
 	if len(lost) == 0 {
 		return nil
 	}
+	kept := "All data"
+	if len(r.MissedMoves) > 0 {
+		kept = "All other data"
+	}
 	err := term.Fprintf(w, `
-All data up to the last entries above is kept. These nodes will be removed: %[1]s.
+%[2]s up to the last entries above is kept. These nodes will be removed: %[1]s.
 Later writes that they acknowledged without this node are lost, and they cannot rejoin with their
 old data. If they are still running, stop them permanently. If enough of their disks can be saved,
 do not continue: start those nodes instead, and nothing is lost.
-`, strings.Join(lost, ", "))
+`, strings.Join(lost, ", "), kept)
 	return err
+}
+
+// printMissedMoves names the namespaces whose move the surviving nodes have partly missed.
+func printMissedMoves(w io.Writer, r *recovery.Report) {
+	if r.MovesUnchecked {
+		term.Writef(w, "\nThe namespaces of some shards are unknown, so a recently moved namespace may be lost without\nbeing listed here. Create all reports with this version, and pass them with --with.\n")
+	}
+	if len(r.MissedMoves) > 0 {
+		term.Writef(w, "\nThe surviving replicas have missed part of a move, restore or deletion of these namespaces:\n")
+	}
+	for _, m := range r.MissedMoves {
+		if m.Lost {
+			term.Writef(w, "  %[1]s is lost. Once the cluster runs: flotilla backup restore LOCATION %[1]s\n", m.Namespace)
+		} else {
+			term.Writef(w, "  %s continues from its copy on shard %d, which may lack recent writes.\n", m.Namespace, m.Shard)
+		}
+	}
 }
 
 // printDamaged lists the shards that may have lost writes on this node.
@@ -261,6 +283,7 @@ func shardName(id uint64) string {
 
 // printRecovered prints the next steps.
 func printRecovered(w io.Writer, r *recovery.Report, followed bool) error {
+	printMissedMoves(w, r) // uncommitted entries may have changed the list
 	term.Writef(w, "\nNode %s now belongs to cluster %s. Start it as usual, then start new nodes\nwith empty data directories and --join.\n", r.Node, r.Recovered)
 	needed := make(map[string]bool)
 	for _, s := range r.Shards {

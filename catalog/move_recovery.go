@@ -1,0 +1,174 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
+)
+
+// After a loss of quorum, each surviving replica may have stopped at a different time. The catalog, the source and the target of a
+// move can then disagree in ways that the mover never sees otherwise, and it could drop the only copy of a namespace. A recovery
+// therefore routes such a namespace to its newest complete copy, with a move record that leaves only the cleanup to the mover.
+// If there is no complete copy, it marks the namespace as lost.
+
+// epochsSkipped covers the log entries that another surviving node applies only after it has reported its holdings.
+const epochsSkipped = 1000
+
+// Holdings lists what each recovered shard has of each namespace.
+type Holdings map[shards.ShardID]map[tenancy.NamespaceID]machine.Holding
+
+// A MissedMove is a namespace whose newest data is not on the shard that the catalog names.
+type MissedMove struct {
+	// Namespace is TENANT/NAMESPACE.
+	Namespace string `json:"namespace"`
+	// Shard has the copy from which the namespace continues, unless the namespace is lost.
+	Shard shards.ShardID `json:"shard,omitempty"`
+	Lost  bool           `json:"lost,omitempty"`
+}
+
+// checkNotLost rejects the use of a namespace that a recovery has marked as lost. It must not appear to be empty.
+func checkNotLost(r *internalv1.NamespaceRecord) error {
+	if !r.GetLost() {
+		return nil
+	}
+	err := stateError("the namespace was lost when the cluster was recovered", "ask an operator to restore it from a backup, or delete it")
+	err.Facts = refusal.Facts{"lost": "true"}
+	return err
+}
+
+// routeRepair is the plan for a namespace on which the catalog and the shards disagree.
+type routeRepair struct {
+	MissedMove
+	namespace record[*internalv1.NamespaceRecord]
+	kept      machine.Holding
+	// other is a shard with a copy that is no longer needed, or 0. otherHasData is false if its deletion has already begun.
+	other        shards.ShardID
+	otherHasData bool
+	// epoch is the highest epoch that is known to be in use.
+	epoch uint64
+}
+
+// RepairRoutes makes the catalog agree with the shards during a recovery, and returns the namespaces that are lost, change their
+// shard, or had already left it. It ignores the namespaces of shards that are not listed.
+// Unless it is a dry run, call PassOver first.
+func (c *moveCatalog) RepairRoutes(ctx context.Context, held Holdings, dryRun bool) (missed []MissedMove, err error) {
+	moves, err := c.Moves(ctx)
+	if err != nil {
+		return nil, err
+	}
+	moving := make(map[uint64]bool, len(moves))
+	for _, m := range moves {
+		moving[uint64(m.Namespace)] = true
+	}
+	var repairs []routeRepair
+	order := slices.Sorted(maps.Keys(held))
+	_, err = listAs(ctx, c.store, span{prefix: namespacesPrefix}, func(name string, r record[*internalv1.NamespaceRecord]) error {
+		at := routeOf(r.message)
+		if r.message.GetLost() { // an interrupted recovery may not have reported it
+			missed = append(missed, MissedMove{Namespace: name, Lost: true})
+		} else if plan := held.plan(order, name, r); held[at.Shard] != nil && plan.isNeeded(moving[r.message.GetId()]) {
+			if repairs = append(repairs, plan); plan.Shard != at.Shard || plan.kept.Stage == internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_LEFT {
+				missed = append(missed, plan.MissedMove)
+			}
+		}
+		return nil
+	})
+	for i := 0; i < len(repairs) && err == nil && !dryRun; i++ {
+		if repairs[i].Lost {
+			err = c.markLost(ctx, &repairs[i])
+		} else {
+			err = c.reroute(ctx, &repairs[i])
+		}
+	}
+	return missed, err
+}
+
+func (h Holdings) plan(order []shards.ShardID, name string, r record[*internalv1.NamespaceRecord]) routeRepair {
+	at := routeOf(r.message)
+	p := routeRepair{MissedMove: MissedMove{Namespace: name}, namespace: r}
+	for _, shard := range order {
+		has := h[shard][at.Namespace]
+		if p.epoch = max(p.epoch, at.Epoch, has.Epoch); has.Complete() && has.NewerThan(p.kept) {
+			p.Shard, p.kept = shard, has
+		}
+	}
+	p.Lost = p.Shard == 0
+	for _, shard := range order {
+		has := h[shard][at.Namespace]
+		if has.Epoch > 0 && shard != cmp.Or(p.Shard, at.Shard) && (p.other == 0 || !has.Dropped) {
+			p.other, p.otherHasData = shard, !has.Dropped
+		}
+	}
+	return p
+}
+
+func (p *routeRepair) isNeeded(hasMoveRecord bool) bool {
+	r := p.namespace.message
+	switch {
+	case r.GetElsewhere() != nil: // the other cluster may be serving it (D1)
+		return false
+	case p.Lost: // a shard has no state for a namespace that was never written
+		return p.epoch > firstEpoch || r.GetRestored()
+	default:
+		return hasMoveRecord || p.otherHasData || uint64(p.Shard) != r.GetShardId() || p.kept != machine.Holding{Epoch: r.GetEpoch()}
+	}
+}
+
+// reroute records a move that has ended on the shard with the kept copy.
+func (c *moveCatalog) reroute(ctx context.Context, p *routeRepair) error {
+	r, before := p.namespace.message, routeOf(p.namespace.message)
+	move := &internalv1.NamespaceMoveRecord{
+		FromShardId: uint64(p.Shard), ToShardId: uint64(p.other), Epoch: p.epoch + epochsSkipped, State: moveAborted,
+		SinceMs: c.nowMS(), By: ActorOf(ctx), Reason: "the cluster was recovered",
+	}
+	move.Tenant, move.Namespace, _ = strings.Cut(p.Namespace, "/")
+	r.ShardId, r.Epoch = uint64(p.Shard), move.GetEpoch()+abortEpochs
+	if p.kept.Stage == internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_ARRIVED { // the only stage that rejects STAY
+		move.FromShardId, move.ToShardId, move.State, r.Epoch = uint64(p.other), uint64(p.Shard), moveDone, move.GetEpoch()+1
+	}
+	var t change
+	t.replace(namespacesPrefix+p.Namespace, p.namespace.revision, r)
+	t.put(moveKey(before.Namespace), move)
+	if p.Shard != before.Shard {
+		if err := c.countNamespaces(ctx, &t, map[shards.ShardID]int64{before.Shard: -1, p.Shard: 1}); err != nil {
+			return err
+		}
+	}
+	return c.commit(ctx, &t)
+}
+
+// markLost gives the name to an empty namespace that rejects requests, which a restore can replace. Partial copies are purged.
+func (c *moveCatalog) markLost(ctx context.Context, p *routeRepair) error {
+	r, id := p.namespace.message, routeOf(p.namespace.message).Namespace
+	tenant, name, _ := strings.Cut(p.Namespace, "/")
+	owner, err := c.requireTenant(ctx, tenancy.TenantID(tenant))
+	if err != nil {
+		return err
+	}
+	cluster, err := c.readCluster(ctx)
+	if err != nil {
+		return err
+	}
+	ref := refOf(tenancy.TenantID(tenant), owner.message)
+	purge := purgeOf(ref, r, cluster.message.GetLevel())
+	purge.Epoch, purge.CopyShardId = p.epoch+epochsSkipped, uint64(p.other)
+	beginAbove(cluster.message, r, c.now())
+
+	var t change
+	t.remove(moveKey(id))
+	t.put(purgeKey(id), purge)
+	t.replace(namespacesPrefix+p.Namespace, p.namespace.revision, &internalv1.NamespaceRecord{
+		Id: nextNumber(cluster.message, c.now()), ShardId: r.GetShardId(), Epoch: firstEpoch, CreateTimeMs: c.nowMS(), Lost: true,
+		DeletionProtection: r.GetDeletionProtection(), ArrivalTicket: r.GetArrivalTicket(),
+	})
+	t.replace(clusterKey, cluster.revision, cluster.message)
+	return c.commitAudited(ctx, &t, ref, name, "lost: no surviving replica has its data")
+}

@@ -1,0 +1,149 @@
+package placement
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/encoding/protodelim"
+
+	"github.com/flotillakv/flotilla/catalog"
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
+	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/shards/shardstest"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// partlyMove applies only the given number of a move's three steps in the catalog, on the source and on the target.
+func (b *leaseBench) partlyMove(inCatalog, onSource, onTarget int) {
+	ctx, from := b.t.Context(), b.route()
+	left, to := from, catalog.Route{Namespace: from.Namespace, Shard: 5 - from.Shard, Epoch: from.Epoch + 1}
+	left.Epoch++
+	exported, err := b.host.Query(ctx, from.Shard, 0, shards.Linearizable, &internalv1.ExportSmall{NamespaceIds: []uint64{uint64(from.Namespace)}, Epochs: []uint64{from.Epoch}})
+	require.NoError(b.t, err)
+	response, _ := exported.(*internalv1.ExportSmallResponse)
+	small := response.GetNamespaces()[0]
+	small.State.Move = &internalv1.NamespaceMove{Stage: internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_LEFT}
+	var rows []*internalv1.MovedRow
+	for encoded := bytes.NewReader(small.GetRows()); encoded.Len() > 0; {
+		rows = append(rows, &internalv1.MovedRow{})
+		require.NoError(b.t, protodelim.UnmarshalFrom(encoded, rows[len(rows)-1]))
+	}
+
+	step := func(at catalog.Route, req *internalv1.MoveNamespace) func() error {
+		return func() error {
+			_, err := b.TakeMoveStep(ctx, at, req)
+			return err
+		}
+	}
+	move := &catalog.Move{Namespace: from.Namespace, Record: &internalv1.NamespaceMoveRecord{
+		Tenant: "acme", Namespace: "live", FromShardId: uint64(from.Shard), ToShardId: uint64(to.Shard), Epoch: from.Epoch,
+	}}
+	for _, do := range slices.Concat([]func() error{
+		func() error { return b.BeginMove(ctx, "acme", "live", to.Shard, "") },
+		func() error {
+			finish, err := b.PrepareMove(ctx, move)
+			require.NoError(b.t, err)
+			return finish(ctx)
+		},
+		func() error { return b.EndMove(ctx, move, "") },
+	}[:inCatalog], []func() error{
+		step(from, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW}),
+		step(left, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_LEAVE}),
+		func() error {
+			_, err := b.DropMoved(ctx, left, sliceRows)
+			return err
+		},
+	}[:onSource], []func() error{
+		step(to, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_RECEIVE}),
+		step(to, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_ARRIVE, Rows: rows, State: small.GetState()}),
+		step(to, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_SETTLE}),
+	}[:onTarget]) {
+		require.NoError(b.t, do())
+	}
+}
+
+// The catalog, the source and the target of a move can each have stopped at any step.
+func TestRecoveryKeepsOrNamesAPartlyMovedNamespace(t *testing.T) {
+	t.Parallel()
+	ctx, host := t.Context(), shardstest.Start(t, prometheus.NewRegistry(), 2, 3)
+	shardstest.RaiseLevel(t, host, 2, 3)
+	b := &leaseBench{moverBench: newMoverBenchOn(t, host)}
+	holdings := func(id tenancy.NamespaceID) catalog.Holdings {
+		held := catalog.Holdings{}
+		for _, shard := range []shards.ShardID{2, 3} {
+			view := host.Store().Shard(uint64(shard)).NewView()
+			has, err := machine.HoldingOf(view, id)
+			require.NoError(t, errors.Join(err, view.Close()))
+			held[shard] = map[tenancy.NamespaceID]machine.Holding{id: has}
+		}
+		return held
+	}
+	b.write("in the backup")
+	saved := b.save("live")
+	for n := range 4 * 4 * 4 {
+		inCatalog, onSource, onTarget := n/16, n/4%4, n%4
+		steps := fmt.Sprintf("catalog %d, source %d, target %d", inCatalog, onSource, onTarget)
+		b.remake("live")
+		id := b.route().Namespace
+		missed, err := b.RepairRoutes(ctx, holdings(id), true)
+		require.NoError(t, err)
+		require.Empty(t, missed, "an unused namespace is not lost")
+		b.write("key")
+		b.partlyMove(inCatalog, onSource, onTarget)
+
+		before := b.route()
+		planned, err := b.RepairRoutes(ctx, holdings(id), true)
+		require.NoError(t, err)
+		require.Equal(t, before, b.route(), steps)
+		missed, err = b.RepairRoutes(ctx, holdings(id), false)
+		require.NoError(t, err)
+		require.Equal(t, planned, missed, steps)
+		_, err = b.RepairRoutes(ctx, holdings(id), false) // a resumed recovery
+		require.NoError(t, err)
+
+		if b.forget(); onSource == 3 && onTarget < 2 {
+			require.Equal(t, []catalog.MissedMove{{Namespace: "acme/live", Lost: true}}, missed, steps)
+			_, err := b.Route(ctx, "acme", "live")
+			require.ErrorContains(t, err, "was lost", steps)
+			_, err = b.BeginBackup(ctx, "acme", "live", "")
+			require.ErrorContains(t, err, "was lost", steps)
+			require.NoError(t, b.load(saved, "live"), steps)
+		} else if now := b.route(); now.Shard != before.Shard {
+			require.Equal(t, []catalog.MissedMove{{Namespace: "acme/live", Shard: now.Shard}}, missed, steps)
+		}
+		b.finish(b.Catalog)
+		at := b.route()
+		held := holdings(at.Namespace)
+		require.Equal(t, machine.Holding{Epoch: at.Epoch}, held[at.Shard][at.Namespace], steps)
+		other := held[5-at.Shard][at.Namespace]
+		require.True(t, other.Epoch == 0 || other.Dropped, steps)
+		b.write("later")
+		require.EqualValues(t, 2, b.count(), steps)
+	}
+}
+
+// The other cluster may not have the namespace yet, so its backups cannot have it either.
+func TestBackupDoesNotSkipAnUnfinishedDeparture(t *testing.T) {
+	t.Parallel()
+	ctx, b := t.Context(), newMoverBench(t)
+	departure, _, err := b.BeginDeparture(ctx, "acme", "live")
+	require.NoError(t, err)
+	require.NoError(t, b.PauseDeparture(ctx, "acme", "live", departure))
+	require.NoError(t, b.CommitDeparture(ctx, "acme", "live", departure, &internalv1.NamespaceElsewhere{Address: "west", DepartureTicket: "1"}))
+	_, namespaces, err := b.ExportTenant(ctx, "acme")
+	require.NoError(t, err)
+	require.Contains(t, namespaces, "live")
+	_, err = b.BeginBackup(ctx, "acme", "live", "")
+	require.ErrorContains(t, err, "is not finished")
+
+	require.NoError(t, b.EndDeparture(ctx, "acme", "live", "1"))
+	_, namespaces, err = b.ExportTenant(ctx, "acme")
+	require.NoError(t, err)
+	require.NotContains(t, namespaces, "live")
+}
