@@ -47,7 +47,6 @@ func WritePacks(ctx context.Context, place Place, tenant, namespace []byte) (*Fo
 	}
 	w.manifest.Format, w.manifest.Packed = packedFormat, &Packing{}
 	return finishSet(ctx, w, members{}, End{Time: time.Now()})
-
 }
 
 // SetClock sets the clock that dates backups.

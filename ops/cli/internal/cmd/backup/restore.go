@@ -127,7 +127,10 @@ func (r *restoreOptions) namespace(ctx context.Context, address, name string) er
 	}
 	WarnOfPausedTargets(r.env, copier)
 	return r.admin.Out.PrintResult(output.Object{
-		{"tenant", tenant}, {"namespace", namespace}, {"revision", revision}, {"cluster", point.Before.Cluster()},
+		{"tenant", tenant},
+		{"namespace", namespace},
+		{"revision", revision},
+		{"cluster", point.Before.Cluster()},
 		{"time", &point.Time}, // a pointer keeps the nanoseconds
 	}, "restored %s from %s/%s as of %s; it continues at revision %d\n",
 		name, point.Before.Tenant, point.Before.Namespace, point.Time.Format(time.RFC3339), revision)
