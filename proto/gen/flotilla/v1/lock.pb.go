@@ -628,7 +628,8 @@ type ReleaseLockRequest struct {
 	// The name of the lock.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// The fencing token returned by AcquireLock. Fails with FENCING_TOKEN_STALE unless it belongs to
-	// a holder or waiter. A token from Campaign fails with LOCK_DIFFERS.
+	// a holder or waiter. A token from Campaign fails with LOCK_DIFFERS, except in a transaction from
+	// feature level 12, where it resigns the leadership.
 	Token uint64 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
 	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`

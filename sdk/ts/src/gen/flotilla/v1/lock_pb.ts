@@ -407,7 +407,8 @@ export type ReleaseLockRequest = Message<"flotilla.v1.ReleaseLockRequest"> & {
 
   /**
    * The fencing token returned by AcquireLock. Fails with FENCING_TOKEN_STALE unless it belongs to
-   * a holder or waiter. A token from Campaign fails with LOCK_DIFFERS.
+   * a holder or waiter. A token from Campaign fails with LOCK_DIFFERS, except in a transaction from
+   * feature level 12, where it resigns the leadership.
    *
    * @generated from field: uint64 token = 4;
    */
