@@ -19,11 +19,11 @@ import (
 // therefore routes such a namespace to its newest complete copy, with a move record that leaves only the cleanup to the mover.
 // If there is no complete copy, it marks the namespace as lost.
 
-// epochsSkipped covers the log entries that another surviving node applies only after it has reported its holdings.
+// epochsSkipped covers the log entries that another surviving node applies only after it has reported its copies.
 const epochsSkipped = 1000
 
-// Holdings lists what each recovered shard has of each namespace.
-type Holdings map[shards.ShardID]map[tenancy.NamespaceID]machine.Holding
+// NamespaceCopies lists the state of each namespace on each recovered shard.
+type NamespaceCopies map[shards.ShardID]map[tenancy.NamespaceID]machine.NamespaceCopy
 
 // A MissedMove is a namespace whose newest data is not on the shard that the catalog names.
 type MissedMove struct {
@@ -32,6 +32,8 @@ type MissedMove struct {
 	// Shard has the copy from which the namespace continues, unless the namespace is lost.
 	Shard shards.ShardID `json:"shard,omitempty"`
 	Lost  bool           `json:"lost,omitempty"`
+	// Uncertain is set if the outcome depends on log entries that another node has yet to apply.
+	Uncertain bool `json:"uncertain,omitempty"`
 }
 
 // checkNotLost rejects the use of a namespace that a recovery has marked as lost. It must not appear to be empty.
@@ -48,7 +50,7 @@ func checkNotLost(r *internalv1.NamespaceRecord) error {
 type routeRepair struct {
 	MissedMove
 	namespace record[*internalv1.NamespaceRecord]
-	kept      machine.Holding
+	kept      machine.NamespaceCopy
 	// other is a shard with a copy that is no longer needed, or 0. otherHasData is false if its deletion has already begun.
 	other        shards.ShardID
 	otherHasData bool
@@ -57,9 +59,9 @@ type routeRepair struct {
 }
 
 // RepairRoutes makes the catalog agree with the shards during a recovery, and returns the namespaces that are lost, change their
-// shard, or had already left it. It ignores the namespaces of shards that are not listed.
-// Unless it is a dry run, call PassOver first.
-func (c *moveCatalog) RepairRoutes(ctx context.Context, held Holdings, dryRun bool) (missed []MissedMove, err error) {
+// shard, or had already left it. A namespace is never marked as lost if its shard is not listed, or if it may still arrive on one
+// of the pending shards, which have unapplied log entries. Unless it is a dry run, call PassOver first.
+func (c *moveCatalog) RepairRoutes(ctx context.Context, held NamespaceCopies, pending []shards.ShardID, dryRun bool) (missed []MissedMove, err error) {
 	moves, err := c.Moves(ctx)
 	if err != nil {
 		return nil, err
@@ -74,10 +76,18 @@ func (c *moveCatalog) RepairRoutes(ctx context.Context, held Holdings, dryRun bo
 		at := routeOf(r.message)
 		if r.message.GetLost() { // an interrupted recovery may not have reported it
 			missed = append(missed, MissedMove{Namespace: name, Lost: true})
-		} else if plan := held.plan(order, name, r); held[at.Shard] != nil && plan.isNeeded(moving[r.message.GetId()]) {
-			if repairs = append(repairs, plan); plan.Shard != at.Shard || plan.kept.Stage == internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_LEFT {
-				missed = append(missed, plan.MissedMove)
-			}
+			return nil
+		}
+		plan := held.plan(order, name, r)
+		if plan.Lost && held[at.Shard] == nil || !plan.isNeeded(moving[r.message.GetId()]) {
+			return nil
+		}
+		plan.Uncertain = slices.Contains(pending, cmp.Or(plan.Shard, at.Shard)) || plan.Lost && plan.otherHasData && slices.Contains(pending, plan.other)
+		if !plan.Lost || !plan.Uncertain {
+			repairs = append(repairs, plan)
+		}
+		if plan.Shard != at.Shard || plan.kept.Stage == internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_LEFT {
+			missed = append(missed, plan.MissedMove)
 		}
 		return nil
 	})
@@ -91,7 +101,7 @@ func (c *moveCatalog) RepairRoutes(ctx context.Context, held Holdings, dryRun bo
 	return missed, err
 }
 
-func (h Holdings) plan(order []shards.ShardID, name string, r record[*internalv1.NamespaceRecord]) routeRepair {
+func (h NamespaceCopies) plan(order []shards.ShardID, name string, r record[*internalv1.NamespaceRecord]) routeRepair {
 	at := routeOf(r.message)
 	p := routeRepair{MissedMove: MissedMove{Namespace: name}, namespace: r}
 	for _, shard := range order {
@@ -118,7 +128,7 @@ func (p *routeRepair) isNeeded(hasMoveRecord bool) bool {
 	case p.Lost: // a shard has no state for a namespace that was never written
 		return p.epoch > firstEpoch || r.GetRestored()
 	default:
-		return hasMoveRecord || p.otherHasData || uint64(p.Shard) != r.GetShardId() || p.kept != machine.Holding{Epoch: r.GetEpoch()}
+		return hasMoveRecord || p.otherHasData || uint64(p.Shard) != r.GetShardId() || p.kept != machine.NamespaceCopy{Epoch: r.GetEpoch()}
 	}
 }
 

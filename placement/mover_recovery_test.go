@@ -74,13 +74,13 @@ func TestRecoveryKeepsOrNamesAPartlyMovedNamespace(t *testing.T) {
 	ctx, host := t.Context(), shardstest.Start(t, prometheus.NewRegistry(), 2, 3)
 	shardstest.RaiseLevel(t, host, 2, 3)
 	b := &leaseBench{moverBench: newMoverBenchOn(t, host)}
-	holdings := func(id tenancy.NamespaceID) catalog.Holdings {
-		held := catalog.Holdings{}
+	copies := func(id tenancy.NamespaceID) catalog.NamespaceCopies {
+		held := catalog.NamespaceCopies{}
 		for _, shard := range []shards.ShardID{2, 3} {
 			view := host.Store().Shard(uint64(shard)).NewView()
-			has, err := machine.HoldingOf(view, id)
+			has, err := machine.NamespaceCopyOf(view, id)
 			require.NoError(t, errors.Join(err, view.Close()))
-			held[shard] = map[tenancy.NamespaceID]machine.Holding{id: has}
+			held[shard] = map[tenancy.NamespaceID]machine.NamespaceCopy{id: has}
 		}
 		return held
 	}
@@ -91,20 +91,25 @@ func TestRecoveryKeepsOrNamesAPartlyMovedNamespace(t *testing.T) {
 		steps := fmt.Sprintf("catalog %d, source %d, target %d", inCatalog, onSource, onTarget)
 		b.remake("live")
 		id := b.route().Namespace
-		missed, err := b.RepairRoutes(ctx, holdings(id), true)
+		missed, err := b.RepairRoutes(ctx, copies(id), nil, true)
 		require.NoError(t, err)
 		require.Empty(t, missed, "an unused namespace is not lost")
 		b.write("key")
 		b.partlyMove(inCatalog, onSource, onTarget)
 
 		before := b.route()
-		planned, err := b.RepairRoutes(ctx, holdings(id), true)
+		planned, err := b.RepairRoutes(ctx, copies(id), nil, true)
 		require.NoError(t, err)
+		if len(planned) > 0 && planned[0].Lost {
+			missed, err = b.RepairRoutes(ctx, copies(id), []shards.ShardID{2, 3}, false)
+			require.NoError(t, err)
+			require.True(t, missed[0].Uncertain, "the rest of the move may be in another node's log")
+		}
 		require.Equal(t, before, b.route(), steps)
-		missed, err = b.RepairRoutes(ctx, holdings(id), false)
+		missed, err = b.RepairRoutes(ctx, copies(id), nil, false)
 		require.NoError(t, err)
 		require.Equal(t, planned, missed, steps)
-		_, err = b.RepairRoutes(ctx, holdings(id), false) // a resumed recovery
+		_, err = b.RepairRoutes(ctx, copies(id), nil, false) // a resumed recovery
 		require.NoError(t, err)
 
 		if b.forget(); onSource == 3 && onTarget < 2 {
@@ -119,8 +124,8 @@ func TestRecoveryKeepsOrNamesAPartlyMovedNamespace(t *testing.T) {
 		}
 		b.finish(b.Catalog)
 		at := b.route()
-		held := holdings(at.Namespace)
-		require.Equal(t, machine.Holding{Epoch: at.Epoch}, held[at.Shard][at.Namespace], steps)
+		held := copies(at.Namespace)
+		require.Equal(t, machine.NamespaceCopy{Epoch: at.Epoch}, held[at.Shard][at.Namespace], steps)
 		other := held[5-at.Shard][at.Namespace]
 		require.True(t, other.Epoch == 0 || other.Dropped, steps)
 		b.write("later")

@@ -86,7 +86,12 @@ func (w *Writer) finishIfIntact(ctx context.Context, end End) (*Manifest, error)
 	}
 	for _, b := range list {
 		if b.Err != nil {
-			return nil, fmt.Errorf("%s was deleted or damaged while %s was being written, which depends on it: run the backup again", b.Folder, w.folder)
+			return nil, fmt.Errorf("%s depends on %s, which was deleted or damaged during the backup: run it again", w.folder, b.Folder)
+		}
+	}
+	if w.manifest.IsSet() && !w.manifest.IsRecords() { // a set that runs for a day looks abandoned
+		if _, err := (partOf{w.manifest.Parts[0], &Found{Folder: w.folder}}).read(ctx, w.place); err != nil {
+			return nil, err
 		}
 	}
 	return w.Finish(ctx, end)

@@ -168,7 +168,13 @@ func TestBackupFailsIfAMemberIsDeletedMeanwhile(t *testing.T) {
 			if began, ok := strings.CutPrefix(path.Dir(next), "acme.b."); ok {
 				require.NoError(t, place.Remove(t.Context(), "acme.a."+began))
 			}
-		}), "was deleted or damaged while")
+		}), "was deleted or damaged during")
+		require.ErrorContains(t, saveInSteps(t.Context(), backup.Copier{Cluster: cluster, Place: place}, func(next string) {
+			if strings.HasPrefix(next, "acme.a.") {
+				<-time.After(25 * time.Hour)
+				pruneToLast(t, place)()
+			}
+		}), "part-000001.zst is missing")
 		_, err := backup.NewestSet(t.Context(), place, "")
 		require.ErrorIs(t, err, backup.ErrNoBackup)
 	})

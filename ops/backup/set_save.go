@@ -189,7 +189,10 @@ func (s *saving) members(ctx context.Context, names []string, save func(ctx cont
 				m.stale = append(m.stale, rejected[i].Member)
 			}
 		} else if rejected[i] != nil {
-			m.missing, first = append(m.missing, rejected[i].Member), cmp.Or(first, error(rejected[i]))
+			m.missing = append(m.missing, rejected[i].Member)
+			if !hasMetadata(rejected[i], "lost") { // that can last, and the tenant's credentials still need a backup
+				first = cmp.Or(first, error(rejected[i]))
+			}
 		}
 	}
 	if len(m.folders) == 0 {

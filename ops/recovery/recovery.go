@@ -245,7 +245,7 @@ func (r *Recovery) look() error {
 
 	r.level = directory.GetCluster().GetLevel()
 	r.report.Obstacles = slices.Concat(r.obstacles(directory, knowsCatalog), r.skipObstacles(), r.haltObstacles())
-	r.readHoldings()
+	r.readNamespaceCopies()
 	if len(r.report.Obstacles) > 0 || r.cfg.After != nil {
 		return nil
 	}

@@ -56,8 +56,8 @@ type Shard struct {
 	// Namespaces lists the shard's namespaces, if the shard is still to be recovered on another node. That node needs the list to
 	// advance their revisions, and cannot read it from the catalog.
 	Namespaces []tenancy.NamespaceID `json:"namespaces,omitempty"`
-	// Holdings describes the namespaces in the node's replica, for the node that is recovered first. It is nil if they are unknown.
-	Holdings map[tenancy.NamespaceID]machine.Holding `json:"holdings,omitzero"`
+	// NamespaceCopies describes the namespaces in the node's replica, for the node that is recovered first. It is nil if they are unknown.
+	NamespaceCopies map[tenancy.NamespaceID]machine.NamespaceCopy `json:"namespace_copies,omitzero"`
 }
 
 // Copy describes the progress of a replica's log.

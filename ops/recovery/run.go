@@ -71,7 +71,7 @@ func (r *Recovery) act(cluster string) error {
 
 	r.report.Recovered = cluster
 	for i := range r.report.Shards {
-		r.report.Shards[i].Holdings = nil
+		r.report.Shards[i].NamespaceCopies = nil
 	}
 	if r.report.Directory, err = protojson.Marshal(directory); err != nil {
 		return fmt.Errorf("encode the directory for the other nodes: %w", err)
@@ -187,7 +187,7 @@ func (r *Recovery) settle(ctx context.Context, cluster string) (*internalv1.Dire
 		return nil, fmt.Errorf("update the catalog: %w", err)
 	}
 
-	r.readHoldings() // the replicas have now applied their uncommitted entries too
+	r.readNamespaceCopies() // the replicas have now applied their uncommitted entries too
 	if err := r.checkMoves(ctx, r.host, false); err != nil {
 		return nil, err
 	}

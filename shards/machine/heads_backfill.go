@@ -22,7 +22,7 @@ const (
 	// backfillTimer takes the place of the procedure ID in the timer's key.
 	backfillTimer = 0x80
 	// backfilledNamespacesMax limits the namespaces that one slice visits, and namespaceUnits is the work of finding one.
-	backfilledNamespacesMax = work.SliceUnits / namespaceUnits
+	backfilledNamespacesMax = (work.SliceUnits + namespaceUnits - 1) / namespaceUnits
 	namespaceUnits          = 16
 )
 

@@ -83,16 +83,20 @@ func TestNamespaceRestoreDoesNotChooseBetweenClusters(t *testing.T) {
 		production, drill, place := process.Dev(t), process.Dev(t), t.TempDir()
 		planeOf(t, production, production, "dev/default", production.Info.APIKey).put("production", "", 0)
 		operate(t, production, done, "backup create dev/default "+place)
-		source := regexp.MustCompile(`which cluster (\S+) took at`).FindStringSubmatch(operate(t, drill, done, "backup restore "+place+" dev/default"))
+		source := regexp.MustCompile(`cluster (\S+), taken at`).FindStringSubmatch(operate(t, drill, done, "backup restore "+place+" dev/default"))
 		require.Len(t, source, 2)
 		planeOf(t, drill, drill, "dev/default", drill.Info.APIKey).put("drill", "", 0)
 		operate(t, drill, done, "backup create dev/default "+place)
 
 		restore := "backup restore " + place + " dev/copy"
 		require.Contains(t, operate(t, production, usage, restore), source[1]+" (last backup at ")
-		require.Contains(t, operate(t, production, usage, restore+" --from-cluster other"), "no backup of cluster other")
+		require.Contains(t, operate(t, production, usage, restore+" --from-cluster other"), "from cluster other")
 		require.Contains(t, operate(t, production, done, restore+" --from-cluster "+source[1]), source[0])
 		require.Len(t, planeOf(t, production, production, "dev/copy", production.Info.APIKey).values(0), 1)
+
+		operate(t, drill, done, "backup fork dev/default dev/other")
+		operate(t, drill, done, "backup create dev/other "+place)
+		require.Contains(t, operate(t, production, usage, "backup restore "+place+" dev/other --from-cluster "+source[1]), "no backup of dev/other")
 	})
 }
 

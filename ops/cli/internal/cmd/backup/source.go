@@ -53,14 +53,6 @@ func (r *restoreOptions) targetCluster(ctx context.Context) string {
 
 // candidates narrows a location's backups to those that a restore of the given namespace may choose from.
 func (r *restoreOptions) candidates(ctx context.Context, at location, list []backup.Found, from string) ([]backup.Found, error) {
-	if r.fromCluster != "" {
-		if list = slices.DeleteFunc(list, func(b backup.Found) bool { return b.Err == nil && b.Cluster() != r.fromCluster }); len(list) == 0 {
-			return nil, exit.Usagef("%s has no backup of cluster %s", at.address, r.fromCluster)
-		}
-	}
-	if !r.at.IsZero() {
-		return list, nil
-	}
 	names := make(map[string]bool)
 	for _, b := range list {
 		if b.Err == nil && (!b.IsSet() || b.Packed != nil) {
@@ -71,6 +63,17 @@ func (r *restoreOptions) candidates(ctx context.Context, at location, list []bac
 		from = slices.Collect(maps.Keys(names))[0]
 	}
 	tenant, namespace, _ := strings.Cut(from, "/")
+	if r.fromCluster != "" {
+		list = slices.DeleteFunc(list, func(b backup.Found) bool {
+			return b.Err == nil && (b.Cluster() != r.fromCluster || !b.IsSet() && (b.Tenant != tenant || b.Namespace != namespace))
+		})
+		if len(list) == 0 {
+			return nil, exit.Usagef("%s has no backup of %s from cluster %s", at.address, from, r.fromCluster)
+		}
+	}
+	if !r.at.IsZero() {
+		return list, nil
+	}
 	list, skipped, err := backup.SkipFutureDated(ctx, at, list, tenant, namespace)
 	noteFutureDated(r.env, skipped)
 	return list, err
@@ -97,7 +100,7 @@ func requireOneCluster(list []backup.Found, address string) error {
 
 // noteSource shows which backup a restore has chosen.
 func noteSource(env *term.Env, b *backup.Found) {
-	term.Writef(env.Err, "using %s, which cluster %s took at %s\n", b.Folder, b.Cluster(), b.Time.Format(time.RFC3339))
+	term.Writef(env.Err, "using backup %s (cluster %s, taken at %s)\n", b.Folder, b.Cluster(), b.Time.Format(time.RFC3339))
 }
 
 func noteFutureDated(env *term.Env, folders []string) {

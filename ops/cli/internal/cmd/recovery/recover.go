@@ -243,9 +243,12 @@ func printMissedMoves(w io.Writer, r *recovery.Report) {
 		term.Writef(w, "\nThe surviving replicas have missed part of a move, restore or deletion of these namespaces:\n")
 	}
 	for _, m := range r.MissedMoves {
-		if m.Lost {
-			term.Writef(w, "  %[1]s is lost. Once the cluster runs: flotilla backup restore LOCATION %[1]s\n", m.Namespace)
-		} else {
+		switch {
+		case m.Uncertain:
+			term.Writef(w, "  %s may be lost. If it stays unavailable, delete it and restore it from a backup.\n", m.Namespace)
+		case m.Lost:
+			term.Writef(w, "  %[1]s is lost. After starting the cluster, run: flotilla backup restore LOCATION %[1]s\n", m.Namespace)
+		default:
 			term.Writef(w, "  %s continues from its copy on shard %d, which may lack recent writes.\n", m.Namespace, m.Shard)
 		}
 	}
