@@ -175,6 +175,7 @@ func TestPostponedExpiryIsLoggedOncePerMinute(t *testing.T) {
 		var warnings atomic.Int64
 		n := newNode(t, host.Config{})
 		n.stop()
+		//nolint:sloglint // DiscardHandler would not call ReplaceAttr, which counts the messages
 		n.log = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 			if a.Value.String() == "lease expiry postponed" {
 				warnings.Add(1)
