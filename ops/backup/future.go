@@ -31,7 +31,7 @@ func SkipFutureDated(ctx context.Context, place Place, list []Found, tenant, nam
 	}
 	for _, b := range future {
 		other, ok := newest[b.Cluster()]
-		if !ok {
+		if !ok || b.Source == other.Source && b.Revision > other.Revision { // a higher revision proves that it is newer
 			continue
 		}
 		written, err := place.Written(ctx, b.Folder)
