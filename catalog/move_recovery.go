@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -34,6 +35,8 @@ type MissedMove struct {
 	Lost  bool           `json:"lost,omitempty"`
 	// Uncertain is set if the outcome depends on log entries that another node has yet to apply.
 	Uncertain bool `json:"uncertain,omitempty"`
+	// RewindUndone is set if the namespace continues from the data that it had before its last rewind.
+	RewindUndone bool `json:"rewind_undone,omitempty"`
 }
 
 // checkNotLost rejects the use of a namespace that a recovery has marked as lost. It must not appear to be empty.
@@ -56,6 +59,8 @@ type routeRepair struct {
 	otherHasData bool
 	// epoch is the highest epoch that is known to be in use.
 	epoch uint64
+	// original is the ID that the namespace had before the rewind, if that is undone.
+	original tenancy.NamespaceID
 }
 
 // RepairRoutes makes the catalog agree with the shards during a recovery, and returns the namespaces that are lost, change their
@@ -82,11 +87,16 @@ func (c *moveCatalog) RepairRoutes(ctx context.Context, held NamespaceCopies, pe
 		if plan.Lost && held[at.Shard] == nil || !plan.isNeeded(moving[r.message.GetId()]) {
 			return nil
 		}
+		if plan.Lost && r.message.GetRewind() != nil {
+			if err := c.planOriginal(ctx, held, order, &plan); err != nil {
+				return err
+			}
+		}
 		plan.Uncertain = slices.Contains(pending, cmp.Or(plan.Shard, at.Shard)) || plan.Lost && plan.otherHasData && slices.Contains(pending, plan.other)
 		if !plan.Lost || !plan.Uncertain {
 			repairs = append(repairs, plan)
 		}
-		if plan.Shard != at.Shard || plan.kept.Stage == internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_LEFT {
+		if plan.RewindUndone || plan.Shard != at.Shard || plan.kept.Stage == internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_LEFT {
 			missed = append(missed, plan.MissedMove)
 		}
 		return nil
@@ -120,6 +130,32 @@ func (h NamespaceCopies) plan(order []shards.ShardID, name string, r record[*int
 	return p
 }
 
+// planOriginal changes the plan for a lost rewound copy if the namespace that it replaced has not been purged yet.
+func (c *moveCatalog) planOriginal(ctx context.Context, held NamespaceCopies, order []shards.ShardID, p *routeRepair) error {
+	tenant, _, _ := strings.Cut(p.Namespace, "/")
+	owner, err := c.requireTenant(ctx, tenancy.TenantID(tenant))
+	if err != nil {
+		return err
+	}
+	_, err = listAs(ctx, c.store, span{prefix: purgesPrefix}, func(number string, purge record[*internalv1.PurgeRecord]) error {
+		id, err := strconv.ParseUint(number, 10, 64)
+		if err != nil || id < uint64(p.original) || purge.message.GetTenant() != tenant || purge.message.GetTenantNumber() != owner.message.GetNumber() {
+			return err
+		}
+		index, err := read(ctx, c.store, numberKey(tenancy.NamespaceID(id)), &internalv1.IndexRecord{})
+		if err != nil || index.message.GetName() != p.Namespace {
+			return err
+		}
+		former := &internalv1.NamespaceRecord{Id: id, ShardId: purge.message.GetShardId(), Epoch: purge.message.GetEpoch()}
+		if found := held.plan(order, p.Namespace, record[*internalv1.NamespaceRecord]{message: former}); !found.Lost {
+			found.namespace, found.original, found.RewindUndone = p.namespace, tenancy.NamespaceID(id), true
+			*p = found
+		}
+		return nil
+	})
+	return err
+}
+
 func (p *routeRepair) isNeeded(hasMoveRecord bool) bool {
 	r := p.namespace.message
 	switch {
@@ -145,8 +181,14 @@ func (c *moveCatalog) reroute(ctx context.Context, p *routeRepair) error {
 		move.FromShardId, move.ToShardId, move.State, r.Epoch = uint64(p.other), uint64(p.Shard), moveDone, move.GetEpoch()+1
 	}
 	var t change
+	if p.RewindUndone { // the incomplete copy is purged instead of the original, and has no usage to bill
+		t.remove(purgeKey(p.original))
+		t.remove(moveKey(before.Namespace))
+		t.put(purgeKey(before.Namespace), &internalv1.PurgeRecord{ShardId: uint64(before.Shard), Epoch: before.Epoch + epochsSkipped})
+		r.Id, r.Rewind = uint64(p.original), nil
+	}
 	t.replace(namespacesPrefix+p.Namespace, p.namespace.revision, r)
-	t.put(moveKey(before.Namespace), move)
+	t.put(moveKey(routeOf(r).Namespace), move)
 	if p.Shard != before.Shard {
 		if err := c.countNamespaces(ctx, &t, map[shards.ShardID]int64{before.Shard: -1, p.Shard: 1}); err != nil {
 			return err

@@ -133,6 +133,39 @@ func TestRecoveryKeepsOrNamesAPartlyMovedNamespace(t *testing.T) {
 	}
 }
 
+// The catalog has swapped in a rewound copy that its shard has missed. The original, which awaits its purge, is then the only copy.
+func TestRecoveryKeepsTheOriginalOfAMissedRewind(t *testing.T) {
+	t.Parallel()
+	ctx, b, limits := t.Context(), newLeaseBench(t, machine.Level), tenancy.Limits{}.WithDefaults()
+	b.write("in the backup")
+	saved := b.save("live")
+	b.write("after the backup")
+	original := b.route()
+	id, err := b.BeginReplacement(ctx, "acme", "live", limits, saved.state)
+	require.NoError(t, err)
+	for i, rows := range saved.parts {
+		require.NoError(t, b.WriteRestore(ctx, id, uint64(i), rows))
+	}
+	_, err = b.CompleteRestore(ctx, id, saved.whole())
+	require.NoError(t, err)
+	_, err = b.Rewind(ctx, id, "acme", "live", limits, saved.state, &internalv1.NamespaceRewind{})
+	require.NoError(t, err)
+
+	held := catalog.NamespaceCopies{2: {}, 3: {}}
+	held[original.Shard][original.Namespace] = machine.NamespaceCopy{Epoch: original.Epoch + 1, Stage: internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_LEFT}
+	for _, dryRun := range []bool{true, false} {
+		missed, err := b.RepairRoutes(ctx, held, nil, dryRun)
+		require.NoError(t, err)
+		require.Len(t, missed, 1)
+		require.False(t, missed[0].Lost)
+		require.True(t, missed[0].RewindUndone)
+	}
+	b.reap(1)
+	b.finish(b.Catalog)
+	b.write("later")
+	require.EqualValues(t, 3, b.count())
+}
+
 // The other cluster may not have the namespace yet, so its backups cannot have it either.
 func TestBackupDoesNotSkipAnUnfinishedDeparture(t *testing.T) {
 	t.Parallel()

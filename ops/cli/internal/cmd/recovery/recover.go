@@ -243,6 +243,9 @@ func printMissedMoves(w io.Writer, r *recovery.Report) {
 		term.Writef(w, "\nThe surviving replicas have missed part of a move, restore or deletion of these namespaces:\n")
 	}
 	for _, m := range r.MissedMoves {
+		if m.RewindUndone {
+			term.Writef(w, "  %s returns to its state before its last rewind.\n", m.Namespace)
+		}
 		switch {
 		case m.Uncertain:
 			term.Writef(w, "  %s may be lost. If it stays unavailable, delete it and restore it from a backup.\n", m.Namespace)
