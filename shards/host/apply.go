@@ -17,6 +17,8 @@ import (
 // time after the replica is started and stopped.
 type applyState struct {
 	loaded, unloaded atomic.Bool
+	// restoring is set while the replica restores a snapshot.
+	restoring atomic.Bool
 	// began is when the current batch was handed to the replica. Only the apply goroutine uses it.
 	began shards.Moment
 	// proposed is set once the replica has applied an entry that it proposed itself, so it has replayed its log. Only the apply
@@ -71,10 +73,15 @@ func (a *applyHooks) EndApply(batch engine.Batch) {
 	}
 }
 
-func (a *applyHooks) BeginRestore()         { a.shard.views.changes.Add(1) }
-func (a *applyHooks) EndRestore()           { a.shard.views.changes.Add(1) }
+func (a *applyHooks) BeginRestore()         { a.setRestoring(true) }
+func (a *applyHooks) EndRestore()           { a.setRestoring(false) }
 func (a *applyHooks) Failed(err error)      { a.supervisor.fail(a.shard, err) }
 func (a *applyHooks) FlushFailed(err error) { a.supervisor.exit(a.shard, err) }
+
+func (a *applyHooks) setRestoring(restoring bool) {
+	a.shard.apply.restoring.Store(restoring)
+	a.shard.views.changes.Add(1)
+}
 
 // applyListener implements replica.Listener. It passes the results of applied entries to the callers that wait for them.
 type applyListener struct {

@@ -83,6 +83,9 @@ const (
 
 // reportHistory serves another replica's comparison request.
 func (in *integrity) reportHistory(ctx context.Context, s *shard, req *internalv1.HistoryRequest) (*internalv1.HistoryResponse, error) {
+	if req.GetToIndex() == 0 && s.apply.restoring.Load() {
+		return &internalv1.HistoryResponse{Restoring: true}, nil
+	}
 	waiting, cancel := context.WithTimeout(ctx, respondTimeout)
 	defer cancel()
 	err := s.reader.catchUp(waiting)

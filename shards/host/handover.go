@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 )
 
@@ -42,10 +43,25 @@ func (l *leadership) transfer(ctx context.Context, s *shard, replica uint64) err
 		return err
 	}
 
+	if l.isRestoring(ctx, s, replica) {
+		return shards.ErrSuccessorNotReady
+	}
 	if err := l.engine.TransferLeader(s.id, replica); err != nil {
 		return err
 	}
 	return l.poll(ctx, 2*l.cfg.ElectionTimeout, errTransferLate, func() bool { return s.leader.id.Load() == replica })
+}
+
+// isRestoring reports whether another replica is known to be restoring a snapshot. It then stores entries, but cannot lead.
+func (l *leadership) isRestoring(ctx context.Context, s *shard, replica uint64) bool {
+	if l.cfg.Ask == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.served.silenceMax)
+	defer cancel()
+	message, err := l.cfg.Ask(ctx, l.engine.Registry.Node(s.id, replica), s.id, &internalv1.HistoryRequest{})
+	response, _ := message.(*internalv1.HistoryResponse)
+	return err == nil && response.GetRestoring()
 }
 
 // HandOver transfers all of this node's leaderships, for example before a shutdown. The candidates are node IDs. For each shard,

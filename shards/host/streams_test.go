@@ -199,3 +199,25 @@ func TestLogIsKeptForAReplicaThatRestoresASnapshot(t *testing.T) {
 		require.Equal(t, 1, g.network.SnapshotsMade())
 	})
 }
+
+func TestLeadershipIsNotHandedToAReplicaThatRestoresASnapshot(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, shortLogs())
+		held, begun, release := storetest.HoldRestores(store.Config{})
+		defer release()
+		g.stores = map[string]store.Config{"03": held}
+		n1, _, n3 := g.three()
+		g.network.Cut(nodeID("03"), true)
+		g.put([]*host.Host{n1}, "a", "missed")
+		for missed := n1.Replicas()[0].Applied; n1.FirstLogIndex(dataShard) <= missed+1; {
+			g.put([]*host.Host{n1}, "a", "missed")
+			<-time.After(time.Millisecond) // the log is compacted on a timer
+		}
+		g.network.Cut(nodeID("03"), false)
+		<-begun
+		require.ErrorIs(t, n1.TransferLeader(g.ctx(), dataShard, 3), shards.ErrSuccessorNotReady)
+		release()
+		require.NoError(t, n3.Current(g.ctx(), dataShard))
+		require.NoError(t, n1.TransferLeader(g.ctx(), dataShard, 3))
+	})
+}

@@ -45,6 +45,8 @@ type pace struct {
 	// canceled makes compactions fail at their next write to a table. Pebble's Close would otherwise wait for them to finish,
 	// which can take longer than a node has to shut down.
 	canceled atomic.Bool
+	// awaited counts the restores that wait for compactions, which then do not pause.
+	awaited atomic.Int32
 
 	mu     sync.Mutex
 	known  int
@@ -53,6 +55,9 @@ type pace struct {
 
 // pauseTime returns how long a compaction should pause after a burst of work.
 func (p *pace) pauseTime() time.Duration {
+	if p.awaited.Load() > 0 {
+		return 0
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if time.Since(p.looked) > depthKnownFor {

@@ -29,9 +29,13 @@ func (sh *Shard) Restore(r io.Reader, stop <-chan struct{}) error {
 	}
 	defer free()
 	dir := s.cfg.FS.PathJoin(s.cfg.Dir, incomingName, strconv.FormatUint(s.restores.Add(1), 10))
-	rows, err := sh.restore(r, stop, dir)
+	tables := newTableBuilder(s, dir)
+	rows, err := sh.restore(r, stop, tables)
 	// Ingested tables are hard-linked into the database, so the directory can be removed.
 	err = errors.Join(err, s.cfg.FS.RemoveAll(dir))
+	if err == nil && tables.largeBytes > s.tableBytes {
+		err = sh.awaitRewrite(stop)
+	}
 	if err != nil {
 		return fmt.Errorf("restore shard %d: %w", sh.id, err)
 	}
@@ -39,13 +43,12 @@ func (sh *Shard) Restore(r io.Reader, stop <-chan struct{}) error {
 	return nil
 }
 
-func (sh *Shard) restore(r io.Reader, stop <-chan struct{}, dir string) (rows uint64, err error) {
+func (sh *Shard) restore(r io.Reader, stop <-chan struct{}, tables *tableBuilder) (rows uint64, err error) {
 	in, err := newStreamReader(r, stop)
 	if err != nil {
 		return 0, err
 	}
 	defer in.close()
-	tables := newTableBuilder(sh.store, dir)
 	if err := sh.build(in, tables); err != nil {
 		return 0, errors.Join(err, tables.abort())
 	}

@@ -196,10 +196,9 @@ func TestRestoredValuesMoveToBlobFiles(t *testing.T) {
 	source, k := newKeySpace(t), newKeySpace(t)
 	source.fill(keys, valueBytes)
 	stream := streamOf(t, source.shard)
+	k.shard.store.tableBytes = 10 * valueBytes
 	require.NoError(t, k.shard.Restore(bytes.NewReader(stream), nil))
-	require.Equal(t, stream, streamOf(t, k.shard))
-
-	require.Eventually(t, func() bool { return k.shard.store.db.Metrics().BlobFiles.ValueSize >= keys*valueBytes }, waitMax, waitTick)
+	require.GreaterOrEqual(t, k.shard.store.db.Metrics().BlobFiles.ValueSize, uint64(keys*valueBytes))
 	require.Equal(t, stream, streamOf(t, k.shard))
 	k.state = source.state
 	require.Less(t, k.apply(k.deleteAll), keys)

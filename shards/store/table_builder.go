@@ -25,6 +25,8 @@ type tableBuilder struct {
 	prefix []byte // key prefix of the previous row
 	// markers is the number of deletion markers that markForRewrite has yet to write.
 	markers int
+	// largeBytes is the total size of the values that need the rewrite.
+	largeBytes uint64
 }
 
 func newTableBuilder(s *Store, dir string) *tableBuilder {
@@ -62,6 +64,9 @@ func (t *tableBuilder) add(key, value []byte) error {
 // no call to rewrite a table on the lowest level. However, it rewrites a table in the background if a tenth of its entries are
 // deletions, and then separates the values. The markers delete keys without a revision, which never exist.
 func (t *tableBuilder) markForRewrite(prefix []byte, valueBytes int) error {
+	if valueBytes >= machine.LargeVersionBytes {
+		t.largeBytes += uint64(valueBytes)
+	}
 	if t.markers += valueBytes / machine.LargeVersionBytes; t.markers == 0 {
 		return nil
 	}

@@ -1059,7 +1059,9 @@ type HistoryResponse struct {
 	// The history hash at that index.
 	History uint64 `protobuf:"varint,3,opt,name=history,proto3" json:"history,omitempty"`
 	// The proposer of the entry at to_index, 0 if it is not known. It is known for far older entries than the history.
-	Proposer      uint64 `protobuf:"fixed64,4,opt,name=proposer,proto3" json:"proposer,omitempty"`
+	Proposer uint64 `protobuf:"fixed64,4,opt,name=proposer,proto3" json:"proposer,omitempty"`
+	// True while the replica restores a snapshot. Only a request without a range reports this.
+	Restoring     bool `protobuf:"varint,5,opt,name=restoring,proto3" json:"restoring,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1120,6 +1122,13 @@ func (x *HistoryResponse) GetProposer() uint64 {
 		return x.Proposer
 	}
 	return 0
+}
+
+func (x *HistoryResponse) GetRestoring() bool {
+	if x != nil {
+		return x.Restoring
+	}
+	return false
 }
 
 // NamespaceStateRequest requests a namespace's counters. It returns a NamespaceState.
@@ -2844,12 +2853,13 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"\x0eHistoryRequest\x12\x1d\n" +
 	"\n" +
 	"from_index\x18\x01 \x01(\x04R\tfromIndex\x12\x19\n" +
-	"\bto_index\x18\x02 \x01(\x04R\atoIndex\"\x82\x01\n" +
+	"\bto_index\x18\x02 \x01(\x04R\atoIndex\"\xa0\x01\n" +
 	"\x0fHistoryResponse\x12#\n" +
 	"\rapplied_index\x18\x01 \x01(\x04R\fappliedIndex\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x18\n" +
 	"\ahistory\x18\x03 \x01(\x04R\ahistory\x12\x1a\n" +
-	"\bproposer\x18\x04 \x01(\x06R\bproposer\"\x17\n" +
+	"\bproposer\x18\x04 \x01(\x06R\bproposer\x12\x1c\n" +
+	"\trestoring\x18\x05 \x01(\bR\trestoring\"\x17\n" +
 	"\x15NamespaceStateRequest\"\x12\n" +
 	"\x10LeaseTTLsRequest\"b\n" +
 	"\x11LeaseTTLsResponse\x12\x1a\n" +
