@@ -315,7 +315,27 @@ func (c *restoreCatalog) EndRestore(
 	if err != nil {
 		return 0, err
 	}
-	return revision, c.open(ctx, restoredAt(id, r.message), tenant, name, limits, restoredNaming(what.Backup, revision))
+	at := restoredAt(id, r.message)
+	if err := c.invalidate(ctx, at); err != nil {
+		return 0, err
+	}
+	return revision, c.open(ctx, at, tenant, name, limits, restoredNaming(what.Backup, revision))
+}
+
+// invalidate makes a complete restore reject the fencing tokens and receipts of its backup (shards/machine/invalidate.go). After an
+// error, the next call continues where this one stopped.
+func (c *restoreCatalog) invalidate(ctx context.Context, at Route) error {
+	if err := c.RequireLevel(ctx, machine.LevelInvalidate); errors.As(err, new(*shards.LevelError)) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	for {
+		step, err := c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_INVALIDATE})
+		if err != nil || !step.GetMore() {
+			return err
+		}
+	}
 }
 
 // naming has the options of assignName.

@@ -121,9 +121,10 @@ func (d *doc) setSchema(schema string) {
 // clients if rollout is nil.
 func (d *doc) add(version *flotillav1.ConfigDocument, rollout *flotillav1.Rollout) uint64 {
 	if d.GetNewest() == 0 {
-		deleted := deletedUpTo(d.tx)
+		deleted := max(deletedUpTo(d.tx), procedure.LostUpTo(d.tx))
 		d.Newest, d.Oldest = deleted, deleted+1
 	}
+	d.skipTo(procedure.LostUpTo(d.tx))
 	d.Newest++
 	version.Serial, version.PublishTime = d.tx.NextToken(), procedure.Time(d.tx.TimeMS())
 	former := d.GetCurrent()
@@ -154,6 +155,13 @@ func (d *doc) add(version *flotillav1.ConfigDocument, rollout *flotillav1.Rollou
 	return d.GetNewest()
 }
 
+// skipTo makes sure that the next version has a higher number than the given one.
+func (d *doc) skipTo(version uint64) {
+	d.Gaps, d.Newest = d.gaps().Skip(d.GetNewest(), version), max(d.GetNewest(), version)
+}
+
+func (d *doc) gaps() procedure.Gaps { return d.GetGaps() }
+
 // serve makes a version the current version for all clients.
 func (d *doc) serve(version, serial uint64) {
 	d.Former, d.Current, d.CurrentSerial = d.GetCurrent(), version, serial
@@ -175,10 +183,11 @@ func sizeOf(body *internalv1.ConfigBody) uint64 {
 // current before this change. That version may have been kept beyond the limits because it was being served. If so, it is now
 // deleted too.
 func (d *doc) forgetOld(former uint64) {
-	for d.GetOldest() < d.GetNewest() && (d.GetNewest()-d.GetOldest() >= versionsMax || d.GetBytes() > versionsBytesMax) {
+	for d.GetOldest() < d.GetNewest() && (d.GetOldest() <= d.gaps().Back(d.GetNewest(), versionsMax) || d.GetBytes() > versionsBytesMax) {
 		d.forget(d.GetOldest())
-		d.Oldest++
+		d.Oldest = d.gaps().After(d.GetOldest())
 	}
+	d.Gaps = d.gaps().From(d.GetOldest())
 	if former != 0 && former < d.GetOldest() {
 		d.forget(former)
 	}
@@ -202,7 +211,7 @@ func remove(tx procedure.Tx, req *flotillav1.DeleteConfigRequest) (*flotillav1.D
 	}
 	current := d.GetCurrent()
 	d.Current = 0
-	for version := d.GetOldest(); version <= d.GetNewest(); version++ {
+	for version := d.GetOldest(); version <= d.GetNewest(); version = d.gaps().After(version) {
 		d.forget(version)
 	}
 	d.forget(current)

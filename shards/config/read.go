@@ -77,7 +77,7 @@ func history(rows procedure.Rows, req *flotillav1.ListConfigVersionsRequest) (*f
 	if req.GetBefore() != 0 {
 		next = min(next, req.GetBefore()-1)
 	}
-	for ; next > 0 && next >= state.GetOldest(); next-- {
+	for gaps := procedure.Gaps(state.GetGaps()); next > 0 && next >= state.GetOldest(); next = gaps.Back(next-1, 0) {
 		info := readInfo(rows, req.GetName(), next)
 		if info == nil { // this version was discarded by a rewind
 			continue
@@ -100,7 +100,7 @@ func compare(rows procedure.Rows, req *flotillav1.DiffConfigRequest) (*flotillav
 	answer := &flotillav1.DiffConfigResponse{To: cmp.Or(req.GetTo(), state.GetNewest())}
 	answer.From = cmp.Or(req.GetFrom(), max(answer.GetTo(), 1)-1)
 	for req.GetFrom() == 0 && answer.GetFrom() > state.GetOldest() && answer.GetFrom() < state.GetNewest() && readInfo(rows, req.GetName(), answer.GetFrom()) == nil {
-		answer.From-- // skip a version that was discarded by a rewind
+		answer.From = procedure.Gaps(state.GetGaps()).Back(answer.GetFrom()-1, 0) // skip the versions that a rewind or restore discarded
 	}
 	var bodies [2][]byte
 	for i, version := range []uint64{answer.GetFrom(), answer.GetTo()} {

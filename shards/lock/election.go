@@ -53,7 +53,7 @@ func proclaim(tx procedure.Tx, req *flotillav1.ProclaimRequest) (*flotillav1.Pro
 	if err := requireElection(l.LockLine); err != nil {
 		return nil, err
 	}
-	c := readClaim(tx, req.GetName(), req.GetToken())
+	c := validClaim(tx, req.GetName(), req.GetToken())
 	if c == nil {
 		return nil, ErrNoClaim
 	}

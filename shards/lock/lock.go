@@ -63,7 +63,7 @@ func claimOf[R ofClaim](req R) []byte { return hungName(req.GetName(), req.GetTo
 // holds reports whether a claim holds the lock. It returns ErrNoClaim if the claim no longer exists. Callers that wait to be
 // notified when they lose the lock learn of the loss through this error.
 func holds(rows procedure.Reader, req ofClaim) (bool, error) {
-	c := readClaim(rows, req.GetName(), req.GetToken())
+	c := validClaim(rows, req.GetName(), req.GetToken())
 	if c == nil {
 		return false, ErrNoClaim
 	}
@@ -119,7 +119,7 @@ func forced(req *flotillav1.ForceReleaseLockRequest, answer proto.Message) (subj
 
 // CheckFence returns mvcc.ErrFencingTokenStale unless the token holds the lock or leadership.
 func CheckFence(rows procedure.Reader, f *flotillav1.Fence) error {
-	if len(f.GetLock()) > nameBytesMax || !readClaim(rows, f.GetLock(), f.GetToken()).GetHolds() {
+	if len(f.GetLock()) > nameBytesMax || !validClaim(rows, f.GetLock(), f.GetToken()).GetHolds() {
 		return mvcc.ErrFencingTokenStale
 	}
 	return nil

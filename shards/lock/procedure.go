@@ -43,12 +43,13 @@ func Procedure() *procedure.Procedure {
 			procedure.Wait(declare(10, checkAwait[*flotillav1.LeaderRequest]).Inspecting(), func(req *flotillav1.LeaderRequest) []byte { return queueKey(req.GetName()) }, leader),
 			procedure.Wait(declare(11, checkAwait[*flotillav1.AwaitLeadershipRequest]), claimOf[*flotillav1.AwaitLeadershipRequest], awaitLeadership),
 		},
-		OnLease:    tenancy.ActionLock,
-		Fence:      CheckFence,
-		LeaseEnded: leaseEnded,
-		Wake:       wake,
-		Timers:     map[byte]string{timerLapse: "wait timeout", timerGrant: "grant"},
-		TimerKind:  timerKind,
+		OnLease:      tenancy.ActionLock,
+		Fence:        CheckFence,
+		LeaseEnded:   leaseEnded,
+		RestoredHeld: restored,
+		Wake:         wake,
+		Timers:       map[byte]string{timerLapse: "wait timeout", timerGrant: "grant"},
+		TimerKind:    timerKind,
 	}
 }
 

@@ -225,7 +225,7 @@ func (l *claimQueue) settle() {
 // waitOn restarts the timeout of a waiting claim whose caller has reconnected. If the wait has already timed out, it returns
 // the given error, so that the caller sees the same timeout again.
 func waitOn(tx procedure.Tx, name string, token uint64, wait time.Duration, late error) error {
-	c := readClaim(tx, name, token)
+	c := validClaim(tx, name, token)
 	switch {
 	case c == nil && tx.Applied(leaveID(token)):
 		return late
@@ -243,7 +243,7 @@ func waitOn(tx procedure.Tx, name string, token uint64, wait time.Duration, late
 // release removes the claim with the given token, and grants the lock to the next waiters. It returns an error if the token
 // belongs to an election but the request is for a lock, or the other way around.
 func release(tx procedure.Tx, name string, token uint64, election bool) error {
-	c := readClaim(tx, name, token)
+	c := validClaim(tx, name, token)
 	if c == nil {
 		return ErrNoClaim
 	}

@@ -9,7 +9,8 @@ import (
 
 // These are the kinds of timers. Both are named by hungName.
 const (
-	// timerLapse removes a claim whose wait has timed out. It is the fallback for a leave request that never arrived.
+	// timerLapse removes a claim whose wait has timed out. It is the fallback for a leave request that never arrived. It also
+	// frees a restored lock.
 	timerLapse = iota + 1
 	// timerGrant continues granting a lock to its waiters. Its name has the token 0.
 	timerGrant
@@ -29,7 +30,7 @@ func wake(tx procedure.Tx, timer []byte) {
 		l = openQueue(tx, name)
 	} else {
 		c := presentClaim(tx, name, token)
-		if c.GetHolds() {
+		if c.GetHolds() && !isRestored(c) {
 			procedure.Fail(fmt.Errorf("%w: claim %d timed out, but is not waiting", procedure.ErrBadRow, token))
 		}
 		tx.SetApplied(leaveID(token))

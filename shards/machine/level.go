@@ -226,3 +226,6 @@ func (m *Machine) raiseLevel(b Batch, req *internalv1.RaiseLevel) (proto.Message
 	}
 	return &internalv1.RaiseLevelResponse{Level: m.shard.GetLevel()}, nil
 }
+
+// LevelInvalidate is the feature level from which a restore invalidates the fencing tokens and receipts of its backup (B4).
+const LevelInvalidate = 12

@@ -111,6 +111,8 @@ func (m *Machine) moveNamespace(b Batch, c *internalv1.Command, req *internalv1.
 		err = step.sleepOrWake(req.GetStep() == internalv1.MoveStep_MOVE_STEP_SLEEP)
 	case internalv1.MoveStep_MOVE_STEP_RECONCILE:
 		err = step.reconcile()
+	case internalv1.MoveStep_MOVE_STEP_INVALIDATE:
+		err = step.invalidate()
 	case internalv1.MoveStep_MOVE_STEP_UNSPECIFIED:
 		err = &mvcc.InvalidError{Field: "step", Message: "must be set"}
 	}

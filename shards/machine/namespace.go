@@ -62,6 +62,8 @@ type namespace struct {
 	byteMS, accountedMS uint64
 	// token is the last fencing token issued.
 	token uint64
+	// lostUpTo is the result of procedure.LostUpTo.
+	lostUpTo uint64
 	// limits and messagesMax are the quotas in the last command that could add data. They are remembered for background work,
 	// such as schedules, which has no command from the tenant to take them from.
 	limits      mvcc.Quota
@@ -178,7 +180,7 @@ func (n *namespace) record() *internalv1.NamespaceState {
 	rec := StateProto(n.state)
 	rec.Epoch, rec.AgeBucket, rec.HistorySeconds, rec.Leases = n.epoch, n.ageBucket, n.historySeconds, n.leases
 	rec.ByteMs, rec.AccountedMs = n.byteMS, n.accountedMS
-	rec.FencingToken = n.token
+	rec.FencingToken, rec.LostUpTo = n.token, n.lostUpTo
 	rec.KeysMax, rec.StoredBytesMax, rec.MessagesMax = n.limits.KeysMax, n.limits.StoredBytesMax, n.messagesMax
 	rec.AnswersForgottenIndex, rec.AnswersForgotten = n.forgotten.entry, n.forgotten.upTo
 	rec.Asleep, rec.Sleeps, rec.Quarantined = n.asleep, n.sleeps, n.quarantined
@@ -193,7 +195,7 @@ func (n *namespace) restore(rec *internalv1.NamespaceState) {
 	n.wroteMS, n.markedMS, n.backups = rec.GetWroteMs(), rec.GetMarkedMs(), rec.GetBackups()
 	n.leases, n.state = rec.GetLeases(), StateOf(rec)
 	n.byteMS, n.accountedMS = rec.GetByteMs(), rec.GetAccountedMs()
-	n.token = rec.GetFencingToken()
+	n.token, n.lostUpTo = rec.GetFencingToken(), rec.GetLostUpTo()
 	n.asleep, n.sleeps = rec.GetAsleep(), rec.GetSleeps()
 	n.limits, n.messagesMax = mvcc.Quota{KeysMax: rec.GetKeysMax(), StoredBytesMax: rec.GetStoredBytesMax()}, rec.GetMessagesMax()
 }

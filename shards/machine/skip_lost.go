@@ -26,6 +26,9 @@ func (m *Machine) SkipLost(b Batch, id tenancy.NamespaceID, floor uint64) error 
 	state.Revision = max(state.Revision+restoreRaise, mvcc.Revision(floor))
 	state.RestoredRevision = state.Revision
 	ns.token = max(ns.token+restoreRaise, floor)
+	if m.ShardLevel() >= LevelInvalidate {
+		ns.lostUpTo = ns.token
+	}
 	ns.backups = nil // the next backup is a full one
 	m.namespaces.touch(ns)
 	if state.PurgedRevision != state.CompactRevision && !ns.quarantined {

@@ -45,6 +45,12 @@ type Procedure struct {
 	// Rewind holds the functions that are called when a namespace is rewound to an earlier time. It is nil if the procedure
 	// needs no special handling, because all the tokens that it issues are attached to leases.
 	Rewind *Rewind
+	// RestoredRow is called for each of the procedure's rows after a restore from a backup, to invalidate the receipts in it. It may
+	// return a greater key at which the scan continues. It is nil if the procedure issues no receipts.
+	RestoredRow func(tx Tx, key []byte) (skipTo []byte)
+	// RestoredHeld is called after a restore from a backup for each name that was attached to a lease, and is now detached. It must
+	// invalidate the object's fencing tokens, but keep others from taking it for the lease's TTL. If it is nil, the names stay attached.
+	RestoredHeld func(tx Tx, name []byte, ttlMS uint64)
 }
 
 // DescribeTimer returns the entry of Timers for the timer with the given name, or false if its kind is not declared.

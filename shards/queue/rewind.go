@@ -70,3 +70,15 @@ func reconcile(tx procedure.Tx, key []byte, live []uint64) {
 	// settleEach cannot fail here, because the receipts are still valid in the rewound copy of the namespace.
 	_, _ = settleEach(tx, name, stale, true, func(q *queue, given *internalv1.QueueDelivered) { q.giveBack(given, comeback{untried: true}) })
 }
+
+// restored implements procedure.Procedure.RestoredRow. It is a rewind in which every receipt has become stale.
+func restored(tx procedure.Tx, key []byte) (skipTo []byte) {
+	if key[0] == stateRows { // a queue's version is a token, so it is never reused
+		return []byte{stateRows + 1}
+	}
+	receipts, skipTo := issued(tx, key)
+	if len(receipts) > 0 {
+		reconcile(tx, key, nil)
+	}
+	return skipTo
+}

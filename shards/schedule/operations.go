@@ -133,7 +133,7 @@ func runNow(tx procedure.Tx, req *flotillav1.RunScheduleRequest) (*flotillav1.Ru
 	if len(s.GetGoing()) >= goingMax && s.GetSchedule().GetOverlap() != flotillav1.Overlap_OVERLAP_ALLOW && tx.Level() >= work.Level {
 		return nil, &tenancy.QuotaError{Limit: "schedule_unfinished_runs_max", Value: goingMax}
 	}
-	id, err := s.send(tx.TimeMS(), s.GetRuns()+1, true)
+	id, err := s.send(tx.TimeMS(), s.nextRun(), true)
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +149,7 @@ func remove(tx procedure.Tx, req *flotillav1.DeleteScheduleRequest) (*flotillav1
 	if s.GetWakeMs() != 0 {
 		tx.LetSleepOn(s.GetWakeMs(), s.timer(timerDue, 0))
 	}
-	for number := s.GetRuns(); number > 0 && number+runsKept > s.GetRuns(); number-- {
+	for number := range keptRuns(s.ScheduleState) {
 		tx.DeleteRow(runKey(s.name, number))
 	}
 	if _, ok := tx.Row(spansKey(s.name)); ok {
@@ -213,7 +213,7 @@ func runs(rows procedure.Rows, req *flotillav1.ListRunsRequest) (*flotillav1.Lis
 	if err := checkQueue(rows, state.GetSchedule()); err != nil {
 		return nil, err
 	}
-	for number := state.GetRuns(); number > 0 && number > state.GetRuns()-min(state.GetRuns(), runsKept); number-- {
+	for number := range keptRuns(state) {
 		entry := procedure.ReadRow[flotillav1.ScheduleRun](rows, runKey(req.GetName(), number))
 		if entry == nil { // this entry was discarded by a rewind
 			continue

@@ -19,9 +19,13 @@ func reconcile(tx procedure.Tx, key []byte, live []uint64) {
 	if state == nil || len(live) == 0 || live[0] <= state.GetRuns() {
 		return
 	}
-	for number := state.GetRuns(); number > 0 && number+runsKept > state.GetRuns(); number-- {
-		if number+runsKept <= live[0] {
-			tx.DeleteRow(runKey(name, number))
+	if tx.Level() >= procedure.LevelGaps {
+		state.Gaps = procedure.Gaps(state.GetGaps()).Skip(state.GetRuns(), live[0])
+	} else {
+		for number := range keptRuns(state) {
+			if number+runsKept <= live[0] {
+				tx.DeleteRow(runKey(name, number))
+			}
 		}
 	}
 	state.Runs = live[0]

@@ -2,12 +2,14 @@ package schedule
 
 import (
 	"errors"
+	"iter"
 	"maps"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
 	"github.com/flotillakv/flotilla/shards/queue"
@@ -119,9 +121,9 @@ func (s *schedule) begin(dueMS uint64) {
 	overlap := s.GetSchedule().GetOverlap()
 	switch {
 	case len(s.GetGoing()) == 0 || overlap == flotillav1.Overlap_OVERLAP_ALLOW:
-		s.start(dueMS, s.GetRuns()+1)
+		s.start(dueMS, s.nextRun())
 	case overlap == flotillav1.Overlap_OVERLAP_QUEUE_ONE && s.GetQueuedMs() == 0:
-		s.QueuedMs, s.QueuedRun = dueMS, s.GetRuns()+1
+		s.QueuedMs, s.QueuedRun = dueMS, s.nextRun()
 		s.note(&flotillav1.ScheduleRun{DueAt: procedure.Time(dueMS), Waits: true})
 	default:
 		s.skip(dueMS, skippedOverlap)
@@ -206,8 +208,8 @@ func (s *schedule) sendQueued() {
 		return
 	}
 	s.QueuedMs, s.QueuedRun = 0, 0
-	if number == 0 || number+runsKept <= s.GetRuns() { // the run has no entry in the run history, or its entry was deleted
-		number = s.GetRuns() + 1
+	if number <= lastDeletedRun(s.ScheduleState) { // the run has no entry in the run history, or its entry was deleted
+		number = s.nextRun()
 	}
 	s.start(queued, number)
 }
@@ -246,11 +248,31 @@ func (s *schedule) skipAll() {
 
 // note appends an entry to the run history, and deletes the oldest entry if the history is full.
 func (s *schedule) note(entry *flotillav1.ScheduleRun) {
-	s.Runs++
+	s.Gaps, s.Runs = procedure.Gaps(s.GetGaps()).Skip(s.GetRuns(), procedure.LostUpTo(s.tx)), s.nextRun()
 	entry.Number = s.GetRuns()
 	s.newest = entry
-	if s.GetRuns() > runsKept {
-		s.tx.DeleteRow(runKey(s.name, s.GetRuns()-runsKept))
+	if number := lastDeletedRun(s.ScheduleState); number > 0 {
+		s.tx.DeleteRow(runKey(s.name, number))
+		s.Gaps = procedure.Gaps(s.GetGaps()).From(number)
 	}
 	procedure.WriteRow(s.tx, runKey(s.name, s.GetRuns()), entry)
+}
+
+// nextRun returns the number of the next entry in the run history.
+func (s *schedule) nextRun() uint64 { return max(s.GetRuns(), procedure.LostUpTo(s.tx)) + 1 }
+
+// lastDeletedRun returns the highest number that no longer fits in the run history, or 0.
+func lastDeletedRun(state *internalv1.ScheduleState) uint64 {
+	return procedure.Gaps(state.GetGaps()).Back(state.GetRuns(), runsKept)
+}
+
+// keptRuns yields the numbers in the run history, newest first.
+func keptRuns(state *internalv1.ScheduleState) iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		for age := range uint64(runsKept) {
+			if number := procedure.Gaps(state.GetGaps()).Back(state.GetRuns(), age); number == 0 || !yield(number) {
+				return
+			}
+		}
+	}
 }

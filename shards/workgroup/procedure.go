@@ -31,12 +31,13 @@ func Procedure() *procedure.Procedure {
 			procedure.Read(declare(8, checkNamed[*flotillav1.GetWorkGroupRequest]).Inspecting(), get),
 			procedure.Read(procedure.OfPage(9, level, tenancy.ActionWorkGroup, checkList).Inspecting(), list),
 		},
-		OnLease:    tenancy.ActionWorkGroup,
-		Fence:      checkFence,
-		LeaseEnded: leaseEnded,
-		Wake:       wake,
-		Timers:     map[byte]string{timerAway: "grace period", timerProgress: "progress", timerExpired: "expired workers"},
-		Rewind:     &procedure.Rewind{Issued: issued, Reconcile: reconcile},
+		OnLease:      tenancy.ActionWorkGroup,
+		Fence:        checkFence,
+		LeaseEnded:   leaseEnded,
+		RestoredHeld: restored,
+		Wake:         wake,
+		Timers:       map[byte]string{timerAway: "grace period", timerProgress: "progress", timerExpired: "expired workers"},
+		Rewind:       &procedure.Rewind{Issued: issued, Reconcile: reconcile},
 	}
 }
 

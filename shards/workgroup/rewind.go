@@ -31,3 +31,26 @@ func reconcile(tx procedure.Tx, key []byte, live []uint64) {
 	}
 	g.settle()
 }
+
+// restored implements procedure.Procedure.RestoredHeld. It treats the worker as absent, with a grace period of at least one TTL.
+func restored(tx procedure.Tx, hung []byte, ttlMS uint64) {
+	name, token, _ := procedure.SplitNumbered(hung)
+	g := open(tx, name)
+	if g == nil {
+		return
+	}
+	w, next := withToken(g.WorkGroupState, token)
+	if w == nil {
+		return
+	}
+	if w.GetNextToken() != 0 { // the successor's token is from the backup too
+		if !next {
+			tx.Unhang(w.GetNextLease(), workerName(name, w.GetNextToken()))
+		}
+		g.drop(w, true, false)
+	}
+	if !next {
+		g.reserve(w, max(ttlMS, uint64(g.GetSettings().GetGrace().AsDuration().Milliseconds())))
+	}
+	g.settle()
+}

@@ -198,9 +198,14 @@ func (g *group) drop(w *internalv1.WorkGroupWorker, next, forGood bool) {
 		g.takeAll(w, true)
 		g.remove(w)
 	default:
-		g.dismiss(w.GetToken())
-		g.takeAll(w, false)
-		w.Token, w.Lease, w.SinceMs, w.AwayUntilMs = 0, 0, g.tx.TimeMS(), g.tx.ClockMS()+grace
-		g.tx.WakeAt(w.GetAwayUntilMs(), awayTimer(g.name, w.GetNumber()))
+		g.reserve(w, grace)
 	}
+}
+
+// reserve invalidates a worker's tokens, and keeps its partitions for a grace period in milliseconds, in case it joins again.
+func (g *group) reserve(w *internalv1.WorkGroupWorker, grace uint64) {
+	g.dismiss(w.GetToken())
+	g.takeAll(w, false)
+	w.Token, w.Lease, w.SinceMs, w.AwayUntilMs = 0, 0, g.tx.TimeMS(), g.tx.ClockMS()+grace
+	g.tx.WakeAt(w.GetAwayUntilMs(), awayTimer(g.name, w.GetNumber()))
 }

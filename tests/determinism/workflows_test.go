@@ -21,6 +21,8 @@ const (
 	stepSleep     = internalv1.MoveStep_MOVE_STEP_SLEEP
 	stepWake      = internalv1.MoveStep_MOVE_STEP_WAKE
 	stepReconcile = internalv1.MoveStep_MOVE_STEP_RECONCILE
+	// stepInvalidate is a number, because this package must also compile with the last release to record its log.
+	stepInvalidate = internalv1.MoveStep(10)
 )
 
 // workflows are the administrative actions that take several commands. Clients continue to send requests between the steps.
@@ -49,7 +51,7 @@ func (g *generator) abortMove(ns *namespace) {
 	g.stay(ns, 0)
 }
 
-// rewind takes a backup, and later replaces the namespace with it.
+// rewind takes a backup, and later replaces the namespace with it, either by a rewind or by a plain restore.
 func (g *generator) rewind(ns *namespace) {
 	g.step(ns, ns.epoch, &internalv1.MoveNamespace{Step: stepFollow, WithoutLeases: true})
 	parts := g.export(ns, nil, true)
@@ -65,8 +67,14 @@ func (g *generator) rewind(ns *namespace) {
 		}
 	}
 	g.receive(restored, parts)
-	for rows := machine.DifferingRows(g.issued(restored), g.issued(ns), nil); len(rows) > 0; {
-		rows = rows[g.step(restored, restored.epoch, &internalv1.MoveNamespace{Step: stepReconcile, Issued: rows}).GetReconciled():]
+	if g.node.replica.Level() >= 12 && pick(g, true, false) {
+		g.untilDone(func(uint32) bool {
+			return g.step(restored, restored.epoch, &internalv1.MoveNamespace{Step: stepInvalidate}).GetMore()
+		})
+	} else {
+		for rows := machine.DifferingRows(g.issued(restored), g.issued(ns), nil); len(rows) > 0; {
+			rows = rows[g.step(restored, restored.epoch, &internalv1.MoveNamespace{Step: stepReconcile, Issued: rows}).GetReconciled():]
+		}
 	}
 	g.settle(restored)
 	g.drop(ns, ns.epoch+1, false)

@@ -47,16 +47,21 @@ func (d *drill) coordinate(t *testing.T, node *process.Process) {
 	}
 }
 
-// requireCoordination requires that everything from coordinate has its holder and fencing token, and that later tokens are higher.
+// requireCoordination requires that everything from coordinate is still taken, that its tokens are rejected, and that later tokens
+// are higher.
 func (d *drill) requireCoordination(t *testing.T, node *process.Process) {
 	t.Helper()
 	ctx, shop := t.Context(), clientOf(t, node, d.key).Namespace("default")
 	restored := []uint64{
 		succeeds(shop.Locks.Get(ctx, "report"))(t).Holders[0].Token,
 		succeeds(shop.Locks.Get(ctx, "scheduler"))(t).Holders[0].Token,
-		succeeds(shop.WorkGroups.Get(ctx, "shards"))(t).Workers[0].Partitions[0].Token,
 	}
-	require.Equal(t, d.tokens, restored)
+	require.Equal(t, d.tokens[:2], restored)
+	require.Len(t, succeeds(shop.WorkGroups.Get(ctx, "shards"))(t).Workers[0].Partitions, 1)
+	for i, name := range []string{"report", "scheduler", "shards/0"} {
+		_, err := shop.KV.Put(ctx, "fenced", nil, &flotilla.PutOptions{Fence: &flotilla.Fence{Lock: name, Token: d.tokens[i]}})
+		require.ErrorIs(t, err, flotilla.ErrFencingTokenStale, name)
+	}
 	require.Equal(t, 8080, succeeds(shop.Registry.Resolve(ctx, "web", nil))(t)[0].Port)
 	_, err := shop.Locks.TryAcquire(ctx, "report", nil)
 	require.ErrorIs(t, err, flotilla.ErrLockHeld)

@@ -1,6 +1,7 @@
 package worstcase_test
 
 import (
+	"strconv"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -82,6 +83,22 @@ func commandCases() []worstCase {
 				s.move()
 				ack := &flotillav1.AckMessagesRequest{Queue: "q", Receipts: receipts[n-1:]}
 				require.NotNil(s.tb, call[*flotillav1.AckMessagesResponse](s, ack).GetResults()[0].GetError())
+				s.requireReady("q", n)
+			},
+		},
+		{
+			name: "invalidating the locks and receipts of a restored namespace", n: 300, full: 100_000,
+			bounds: bounds{"MoveNamespace": background},
+			run: func(s *shard, n int) {
+				s.send(n, plain(200))
+				s.receive(n, s.lease())
+				for i := range n - 1 {
+					s.do(&flotillav1.AcquireLockRequest{Name: strconv.Itoa(i / 2), Lease: s.lease(), LineUp: true})
+				}
+				s.do(&internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW})
+				s.do(&internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_STAY}) // the same stage as after a restore
+				s.measure()
+				s.repeat(&internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_INVALIDATE})
 				s.requireReady("q", n)
 			},
 		},

@@ -40,7 +40,9 @@ type ConfigState struct {
 	// The active rollout, if any.
 	Rollout *ConfigRollout `protobuf:"bytes,7,opt,name=rollout,proto3" json:"rollout,omitempty"`
 	// The version that was served before the current one; 0 if there was none.
-	Former        uint64 `protobuf:"varint,8,opt,name=former,proto3" json:"former,omitempty"`
+	Former uint64 `protobuf:"varint,8,opt,name=former,proto3" json:"former,omitempty"`
+	// The ranges of skipped version numbers, each as its first and its last number.
+	Gaps          []uint64 `protobuf:"varint,9,rep,packed,name=gaps,proto3" json:"gaps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -129,6 +131,13 @@ func (x *ConfigState) GetFormer() uint64 {
 		return x.Former
 	}
 	return 0
+}
+
+func (x *ConfigState) GetGaps() []uint64 {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
 }
 
 // ConfigRollout is an active rollout.
@@ -255,7 +264,7 @@ var File_flotilla_internal_v1_config_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_config_proto_rawDesc = "" +
 	"\n" +
-	"!flotilla/internal/v1/config.proto\x12\x14flotilla.internal.v1\x1a\x18flotilla/v1/config.proto\"\x90\x02\n" +
+	"!flotilla/internal/v1/config.proto\x12\x14flotilla.internal.v1\x1a\x18flotilla/v1/config.proto\"\xa4\x02\n" +
 	"\vConfigState\x12\x16\n" +
 	"\x06newest\x18\x01 \x01(\x04R\x06newest\x12\x16\n" +
 	"\x06oldest\x18\x02 \x01(\x04R\x06oldest\x12\x18\n" +
@@ -264,7 +273,8 @@ const file_flotilla_internal_v1_config_proto_rawDesc = "" +
 	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\x12#\n" +
 	"\rschema_serial\x18\x06 \x01(\x04R\fschemaSerial\x12=\n" +
 	"\arollout\x18\a \x01(\v2#.flotilla.internal.v1.ConfigRolloutR\arollout\x12\x16\n" +
-	"\x06former\x18\b \x01(\x04R\x06former\"k\n" +
+	"\x06former\x18\b \x01(\x04R\x06former\x12\x12\n" +
+	"\x04gaps\x18\t \x03(\x04R\x04gaps\"k\n" +
 	"\rConfigRollout\x12.\n" +
 	"\arollout\x18\x01 \x01(\v2\x14.flotilla.v1.RolloutR\arollout\x12\x16\n" +
 	"\x06serial\x18\x02 \x01(\x04R\x06serial\x12\x12\n" +

@@ -144,7 +144,7 @@ func (x *LockLine) GetVersion() uint64 {
 // LockClaim is the row of a holder or waiter.
 type LockClaim struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The lease that the claim is attached to.
+	// The lease that the claim is attached to, or 0 for a holder that was restored from a backup.
 	Lease int64 `protobuf:"varint,1,opt,name=lease,proto3" json:"lease,omitempty"`
 	// True for a holder.
 	Holds bool `protobuf:"varint,2,opt,name=holds,proto3" json:"holds,omitempty"`

@@ -45,21 +45,24 @@ const (
 	MoveStep_MOVE_STEP_WAKE MoveStep = 8
 	// Not part of a move: a rewound copy invalidates whatever is stale in the namespace that it replaces. Requires feature level 10.
 	MoveStep_MOVE_STEP_RECONCILE MoveStep = 9
+	// Not part of a move: a restored copy invalidates the fencing tokens and receipts of its backup. Requires feature level 12.
+	MoveStep_MOVE_STEP_INVALIDATE MoveStep = 10
 )
 
 // Enum value maps for MoveStep.
 var (
 	MoveStep_name = map[int32]string{
-		0: "MOVE_STEP_UNSPECIFIED",
-		1: "MOVE_STEP_FOLLOW",
-		2: "MOVE_STEP_LEAVE",
-		3: "MOVE_STEP_STAY",
-		4: "MOVE_STEP_RECEIVE",
-		5: "MOVE_STEP_ARRIVE",
-		6: "MOVE_STEP_SETTLE",
-		7: "MOVE_STEP_SLEEP",
-		8: "MOVE_STEP_WAKE",
-		9: "MOVE_STEP_RECONCILE",
+		0:  "MOVE_STEP_UNSPECIFIED",
+		1:  "MOVE_STEP_FOLLOW",
+		2:  "MOVE_STEP_LEAVE",
+		3:  "MOVE_STEP_STAY",
+		4:  "MOVE_STEP_RECEIVE",
+		5:  "MOVE_STEP_ARRIVE",
+		6:  "MOVE_STEP_SETTLE",
+		7:  "MOVE_STEP_SLEEP",
+		8:  "MOVE_STEP_WAKE",
+		9:  "MOVE_STEP_RECONCILE",
+		10: "MOVE_STEP_INVALIDATE",
 	}
 	MoveStep_value = map[string]int32{
 		"MOVE_STEP_UNSPECIFIED": 0,
@@ -72,6 +75,7 @@ var (
 		"MOVE_STEP_SLEEP":       7,
 		"MOVE_STEP_WAKE":        8,
 		"MOVE_STEP_RECONCILE":   9,
+		"MOVE_STEP_INVALIDATE":  10,
 	}
 )
 
@@ -982,7 +986,7 @@ const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"cluster_id\x18\x04 \x01(\tR\tclusterId\x12!\n" +
 	"\fnamespace_id\x18\x05 \x01(\x04R\vnamespaceId\x12\x0e\n" +
 	"\x02id\x18\x06 \x01(\x04R\x02id\x12/\n" +
-	"\x13deletion_protection\x18\a \x01(\bR\x12deletionProtection*\xe9\x01\n" +
+	"\x13deletion_protection\x18\a \x01(\bR\x12deletionProtection*\x83\x02\n" +
 	"\bMoveStep\x12\x19\n" +
 	"\x15MOVE_STEP_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10MOVE_STEP_FOLLOW\x10\x01\x12\x13\n" +
@@ -993,7 +997,9 @@ const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"\x10MOVE_STEP_SETTLE\x10\x06\x12\x13\n" +
 	"\x0fMOVE_STEP_SLEEP\x10\a\x12\x12\n" +
 	"\x0eMOVE_STEP_WAKE\x10\b\x12\x17\n" +
-	"\x13MOVE_STEP_RECONCILE\x10\tB\xd5\x01\n" +
+	"\x13MOVE_STEP_RECONCILE\x10\t\x12\x18\n" +
+	"\x14MOVE_STEP_INVALIDATE\x10\n" +
+	"B\xd5\x01\n" +
 	"\x18com.flotilla.internal.v1B\tMoveProtoP\x01Z<github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 
 var (

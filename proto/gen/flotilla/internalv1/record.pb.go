@@ -700,8 +700,10 @@ type NamespaceState struct {
 	PurgeCursorRevision uint64 `protobuf:"varint,34,opt,name=purge_cursor_revision,json=purgeCursorRevision,proto3" json:"purge_cursor_revision,omitempty"`
 	// The position of the next event to purge in that revision.
 	PurgeCursorSub uint32 `protobuf:"varint,35,opt,name=purge_cursor_sub,json=purgeCursorSub,proto3" json:"purge_cursor_sub,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// An upper bound for the configuration versions and schedule run numbers from before the last restore.
+	LostUpTo      uint64 `protobuf:"varint,36,opt,name=lost_up_to,json=lostUpTo,proto3" json:"lost_up_to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NamespaceState) Reset() {
@@ -961,6 +963,13 @@ func (x *NamespaceState) GetPurgeCursorRevision() uint64 {
 func (x *NamespaceState) GetPurgeCursorSub() uint32 {
 	if x != nil {
 		return x.PurgeCursorSub
+	}
+	return 0
+}
+
+func (x *NamespaceState) GetLostUpTo() uint64 {
+	if x != nil {
+		return x.LostUpTo
 	}
 	return 0
 }
@@ -4804,7 +4813,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"timer_turn\x18\x15 \x01(\fR\ttimerTurn\x12\x1d\n" +
 	"\n" +
-	"lease_turn\x18\x16 \x01(\x04R\tleaseTurn\"\xb5\t\n" +
+	"lease_turn\x18\x16 \x01(\x04R\tleaseTurn\"\xd3\t\n" +
 	"\x0eNamespaceState\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12)\n" +
@@ -4842,7 +4851,9 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"changed_in\x18  \x01(\x04R\tchangedIn\x12 \n" +
 	"\vquarantined\x18! \x01(\bR\vquarantined\x122\n" +
 	"\x15purge_cursor_revision\x18\" \x01(\x04R\x13purgeCursorRevision\x12(\n" +
-	"\x10purge_cursor_sub\x18# \x01(\rR\x0epurgeCursorSubB\t\n" +
+	"\x10purge_cursor_sub\x18# \x01(\rR\x0epurgeCursorSub\x12\x1c\n" +
+	"\n" +
+	"lost_up_to\x18$ \x01(\x04R\blostUpToB\t\n" +
 	"\a_leader\"\xc1\x01\n" +
 	"\rNamespaceMove\x12>\n" +
 	"\x05stage\x18\x01 \x01(\x0e2(.flotilla.internal.v1.NamespaceMoveStageR\x05stage\x12\x18\n" +

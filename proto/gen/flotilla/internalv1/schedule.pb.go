@@ -49,6 +49,8 @@ type ScheduleState struct {
 	// If true, day fields such as `*/2` count as an asterisk. Schedules saved before this rule
 	// existed keep their old behavior.
 	StepsAreStars bool `protobuf:"varint,11,opt,name=steps_are_stars,json=stepsAreStars,proto3" json:"steps_are_stars,omitempty"`
+	// The ranges of skipped run numbers, each as its first and its last number.
+	Gaps          []uint64 `protobuf:"varint,12,rep,packed,name=gaps,proto3" json:"gaps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -160,11 +162,18 @@ func (x *ScheduleState) GetStepsAreStars() bool {
 	return false
 }
 
+func (x *ScheduleState) GetGaps() []uint64 {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
 var File_flotilla_internal_v1_schedule_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_schedule_proto_rawDesc = "" +
 	"\n" +
-	"#flotilla/internal/v1/schedule.proto\x12\x14flotilla.internal.v1\x1a\x1aflotilla/v1/schedule.proto\"\xce\x02\n" +
+	"#flotilla/internal/v1/schedule.proto\x12\x14flotilla.internal.v1\x1a\x1aflotilla/v1/schedule.proto\"\xe2\x02\n" +
 	"\rScheduleState\x121\n" +
 	"\bschedule\x18\x01 \x01(\v2\x15.flotilla.v1.ScheduleR\bschedule\x12\x12\n" +
 	"\x04life\x18\x02 \x01(\x04R\x04life\x12\x17\n" +
@@ -179,7 +188,8 @@ const file_flotilla_internal_v1_schedule_proto_rawDesc = "" +
 	" \x01(\x04R\tqueuedRun\x12\x1d\n" +
 	"\n" +
 	"covered_ms\x18\t \x01(\x04R\tcoveredMs\x12&\n" +
-	"\x0fsteps_are_stars\x18\v \x01(\bR\rstepsAreStarsB\xd9\x01\n" +
+	"\x0fsteps_are_stars\x18\v \x01(\bR\rstepsAreStars\x12\x12\n" +
+	"\x04gaps\x18\f \x03(\x04R\x04gapsB\xd9\x01\n" +
 	"\x18com.flotilla.internal.v1B\rScheduleProtoP\x01Z<github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 
 var (
