@@ -34,21 +34,13 @@ func (c *backupCatalog) ExportCluster(ctx context.Context, secrets bool) (*inter
 	if !secrets || has == (MasterKeys{}) {
 		return state, has, nil
 	}
+	ring, err := c.readKeyring(ctx) // unwrapped, so that a restore does not need the root key
+	if err != nil {
+		return nil, has, err
+	}
 	if err := c.Note(ctx, tenancy.TenantRef{}, "cluster", "master keys backed up"); err != nil {
 		return nil, has, err
 	}
-	if has.Pair {
-		state.PairKeys = append(pair.message.GetInherited(), &internalv1.InheritedKey{ClusterId: state.GetClusterId(), Key: pair.message.GetKey()})
-	}
-	if has.Secrets {
-		state.SecretsKeys = append(encrypting.message.GetInherited(), &internalv1.InheritedKey{ClusterId: state.GetClusterId(), Key: encrypting.message.GetKey()})
-	}
+	state.PairKeys, state.SecretsKeys = exportKeys(ring.keys[kindAWS]), exportKeys(ring.keys[kindSecrets])
 	return state, has, nil
-}
-
-func (c *backupCatalog) readMasterKeys(ctx context.Context) (pair record[*internalv1.PairKeyRecord], secrets record[*internalv1.SecretsKeyRecord], err error) {
-	if pair, err = read(ctx, c.store, pairKeyKey, &internalv1.PairKeyRecord{}); err == nil {
-		secrets, err = read(ctx, c.store, secretsKeyKey, &internalv1.SecretsKeyRecord{})
-	}
-	return pair, secrets, err
 }

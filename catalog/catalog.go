@@ -43,6 +43,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/internal/clustertime"
+	"github.com/flotillakv/flotilla/internal/secrets"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -69,6 +70,8 @@ type Config struct {
 	Time *clustertime.Clock
 	// Shards, if set, lets new namespaces avoid the shards that are unavailable.
 	Shards ShardMonitor
+	// RootKeys, if set, wrap and unwrap the master keys.
+	RootKeys *secrets.RootKeys
 }
 
 // A Catalog reads and changes the records. Per-request lookups use a bounded cache, which Run keeps up to date. A
@@ -100,7 +103,7 @@ type Catalog struct {
 // clock for cache freshness, and the default for Config.Time.
 func New(host Host, directory *Directory, cfg Config, now func() time.Time, log *slog.Logger) (*Catalog, error) {
 	st := &store{host: host, directory: directory, now: now, log: log, cache: newCache(cacheBytesMax), manyDue: make(chan struct{}, 1)}
-	st.monitor = cfg.Shards
+	st.monitor, st.rootKeys = cfg.Shards, cfg.RootKeys
 	if cfg.Time != nil {
 		st.now, st.clock = cfg.Time.Now, cfg.Time
 	}

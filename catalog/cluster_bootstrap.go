@@ -58,6 +58,9 @@ func (c *clusterCatalog) ensureCluster(ctx context.Context, b Bootstrap) error {
 		cluster.message.TenantsIndexed = cluster.message.GetNamespacesIndexed()
 		cluster.message.AuditIndexed = b.Node.GetLevel() >= machine.LevelTenantSettings
 		cluster.message.StagesChecked = b.Node.GetLevel() >= machine.LevelStages
+		if b.Node.GetLevel() >= machine.LevelMasterKeys {
+			cluster.message.RootKeyId = cmp.Or(b.Node.GetRootKeyIds()...)
+		}
 		for _, id := range b.DataShards {
 			t.replace(shardKey(id), 0, &internalv1.ShardRecord{})
 			// The node's agent starts it.

@@ -3,6 +3,7 @@ package catalog
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -99,7 +100,7 @@ func (t *Change) putLevels(cluster *internalv1.ClusterRecord) {
 	}
 }
 
-// UpgradeAlone records the version of a node without a peer port, which neither joins a cluster nor runs the
+// UpgradeAlone records the version and root keys of a node without a peer port, which neither joins a cluster nor runs the
 // placement loop. If it is the only node and the upgrade is not held, the cluster rises to its feature level.
 func (c *clusterCatalog) UpgradeAlone(ctx context.Context, id string, reported *internalv1.NodeRecord) error {
 	return retryConflicts(ctx, func() error {
@@ -108,10 +109,11 @@ func (c *clusterCatalog) UpgradeAlone(ctx context.Context, id string, reported *
 			return err
 		}
 		node := proto.CloneOf(records.Directory.GetNodes()[id])
-		if node == nil || SupportedLevel(node) == reported.GetLevel() && node.GetVersion() == reported.GetVersion() {
+		sameKeys := slices.Equal(node.GetRootKeyIds(), reported.GetRootKeyIds()) && node.GetLostRootKeyId() == reported.GetLostRootKeyId()
+		if node == nil || SupportedLevel(node) == reported.GetLevel() && node.GetVersion() == reported.GetVersion() && sameKeys {
 			return nil
 		}
-		node.Version = reported.GetVersion()
+		node.Version, node.RootKeyIds, node.LostRootKeyId = reported.GetVersion(), reported.GetRootKeyIds(), reported.GetLostRootKeyId()
 		cluster := proto.CloneOf(records.Directory.GetCluster())
 		SetSupportedLevel(node, reported.GetLevel(), cluster)
 		changed := records.Change()

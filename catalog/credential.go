@@ -52,6 +52,8 @@ type APIKey struct {
 	// Person names the signed-in person who created the key, directly or through other credentials. It is empty if none is
 	// known. For a key that predates machine.LevelPeople, only ListAPIKeys looks beyond CreatedBy.
 	Person string
+	// AWSMasterKey is the ID of the master key of a new key's AWS access key, if it has one. Lookups leave it empty.
+	AWSMasterKey string
 }
 
 // isPermanentAdmin reports whether the key can create other keys and never expires.
@@ -91,6 +93,7 @@ func putAPIKey(ctx context.Context, t *change, key *APIKey) {
 		Tenant: string(key.Tenant), SecretHash: key.SecretHash,
 		Description: key.Description, CreateTimeMs: uint64(key.CreateTime.UnixMilli()),
 		KeepsNamespaces: key.KeepsNamespaces, Origin: key.Origin, AllowList: key.AllowList.Ranges(), CreatedBy: key.CreatedBy, Person: key.Person,
+		AwsMasterKeyId: &key.AWSMasterKey,
 	}
 	if !key.Expire.IsZero() {
 		record.ExpireTimeMs = uint64(key.Expire.UnixMilli())

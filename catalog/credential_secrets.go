@@ -2,55 +2,64 @@ package catalog
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 
 	"github.com/flotillakv/flotilla/internal/secrets"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/tenancy"
 )
 
 var errNoSecretsKey = errors.New("the cluster has no key for secrets")
 
-// SecretsKey returns the key that encrypts stored secrets, using the cache. It creates the key on first use. The key
-// never changes, but a restore can add inherited keys to it.
+// SecretsKey returns the key that encrypts stored secrets, using the cache. It creates the key on first use.
 func (c *credentialCatalog) SecretsKey(ctx context.Context) (*secrets.Key, error) {
-	key, err := find(ctx, c.store, secretsKeyKey, errNoSecretsKey, secretsKeyOf)
-	if !errors.Is(err, errNoSecretsKey) {
-		return key, err
+	key, err := find(ctx, c.store, secretsKeyKey, errNoSecretsKey, c.decodeSecretsKey)
+	if errors.Is(err, errNoSecretsKey) {
+		return c.ReadSecretsKey(ctx)
 	}
-	var record *internalv1.SecretsKeyRecord
-	err = retryConflicts(ctx, func() error {
-		stored, err := read(ctx, c.store, secretsKeyKey, &internalv1.SecretsKeyRecord{})
-		if record = stored.message; err != nil || stored.exists() {
-			return err
-		}
-		record = &internalv1.SecretsKeyRecord{Key: make([]byte, secrets.KeyBytes)}
-		_, _ = rand.Read(record.GetKey()) // never fails
-		var t change
-		t.replace(secretsKeyKey, 0, record)
-		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, secretsKeyKey, "master key for secrets created")
-	})
+	return key, err
+}
+
+// ReadSecretsKey is like SecretsKey, but linearizable.
+func (c *credentialCatalog) ReadSecretsKey(ctx context.Context) (*secrets.Key, error) {
+	stored, err := read(ctx, c.store, secretsKeyKey, &internalv1.SecretsKeyRecord{})
 	if err != nil {
 		return nil, err
 	}
-	return secretsKeyOf(record)
+	if stored.exists() {
+		return c.decodeSecretsKey(stored.message)
+	}
+	keys, err := c.ensureKeys(ctx, kindSecrets, secretsKeyKey)
+	if err != nil {
+		return nil, err
+	}
+	return secretsKeyOf(keys)
 }
 
 // InheritsSecrets reports whether SecretsKey decrypts the secrets of another cluster, using the cache.
 func (c *credentialCatalog) InheritsSecrets(ctx context.Context, clusterID string) (bool, error) {
-	key, err := find(ctx, c.store, secretsKeyKey, errNoSecretsKey, secretsKeyOf)
+	key, err := find(ctx, c.store, secretsKeyKey, errNoSecretsKey, c.decodeSecretsKey)
 	if errors.Is(err, errNoSecretsKey) {
 		return false, nil
 	}
 	return err == nil && key.Inherits(clusterID), err
 }
 
-func secretsKeyOf(r *internalv1.SecretsKeyRecord) (*secrets.Key, error) {
-	key, err := secrets.NewKey(r.GetKey())
-	for _, other := range r.GetInherited() {
+func (c *credentialCatalog) decodeSecretsKey(r *internalv1.SecretsKeyRecord) (*secrets.Key, error) {
+	keys := keysIn(r, "")
+	if err := unwrapKeys(c.rootKeys, kindSecrets, keys...); err != nil {
+		return nil, err
+	}
+	return secretsKeyOf(keys)
+}
+
+func secretsKeyOf(keys []*masterKey) (*secrets.Key, error) {
+	if len(keys) == 0 {
+		return nil, errNoSecretsKey
+	}
+	key, err := secrets.NewKey(keys[0].key)
+	for _, other := range keys[1:] {
 		if err == nil {
-			key, err = key.Inherit(other.GetClusterId(), other.GetKey())
+			key, err = key.Inherit(other.origin, other.key)
 		}
 	}
 	return key, err

@@ -3,8 +3,6 @@ package catalog
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"errors"
 	"slices"
 	"time"
 
@@ -26,87 +24,106 @@ type TokenKey struct {
 	CreateTime time.Time
 }
 
-func tokenKeyOf(id string, r *internalv1.TokenKeyRecord) (*TokenKey, error) {
-	key, err := auth.NewTokenKey(id, r.GetSeed())
-	return &TokenKey{TokenKey: key, CreateTime: timeOf(r.GetCreateTimeMs())}, err
+func tokenKeyOf(k *masterKey) (*TokenKey, error) {
+	key, err := auth.NewTokenKey(k.id, k.key)
+	return &TokenKey{TokenKey: key, CreateTime: timeOf(k.createMS)}, err
+}
+
+func (c *credentialCatalog) unwrapTokenKey(k *masterKey) (*TokenKey, error) {
+	if err := unwrapKeys(c.rootKeys, kindTokens, k); err != nil {
+		return nil, err
+	}
+	return tokenKeyOf(k)
 }
 
 // TokenKey looks up a signing key by ID, using the cache. It returns tenancy.ErrUnauthenticated for an unknown
 // key.
 func (c *credentialCatalog) TokenKey(ctx context.Context, id string) (*TokenKey, error) {
-	return find(ctx, c.store, tokenKeyKey(id), tenancy.ErrUnauthenticated, func(r *internalv1.TokenKeyRecord) (*TokenKey, error) { return tokenKeyOf(id, r) })
+	return find(ctx, c.store, tokenKeyKey(id), tenancy.ErrUnauthenticated, func(r *internalv1.TokenKeyRecord) (*TokenKey, error) {
+		return c.unwrapTokenKey(&masterKey{id: id, key: r.GetSeed(), createMS: r.GetCreateTimeMs()})
+	})
 }
 
 // TokenKeys lists the signing keys, newest first.
 func (c *credentialCatalog) TokenKeys(ctx context.Context) ([]*TokenKey, error) {
-	var list []*TokenKey
-	_, err := listAs(ctx, c.store, span{prefix: tokenKeysPrefix}, func(id string, r record[*internalv1.TokenKeyRecord]) error {
-		key, err := tokenKeyOf(id, r.message)
-		list = append(list, key)
-		return err
-	})
-	slices.SortStableFunc(list, func(a, b *TokenKey) int { return b.CreateTime.Compare(a.CreateTime) })
-	return list, err
-}
-
-// SigningKey returns the newest key that has been published for a day, or else the oldest key. If the newest key
-// is a week old, it creates the next key and deletes keys whose tokens have all expired. Rotation therefore needs
-// no background task.
-func (c *credentialCatalog) SigningKey(ctx context.Context) (*TokenKey, error) {
-	var signing *TokenKey
-	err := retryConflicts(ctx, func() error {
-		list, err := c.TokenKeys(ctx)
-		if err != nil {
-			return err
-		}
-		if len(list) == 0 || c.now().Sub(list[0].CreateTime) >= tokenKeyLife {
-			next, err := c.renewTokenKey(ctx, list)
-			if err != nil {
-				return err
-			}
-			list = slices.Insert(list, 0, next)
-		}
-		signing = list[len(list)-1]
-		if known := slices.IndexFunc(list, func(k *TokenKey) bool { return c.now().Sub(k.CreateTime) >= tokenKeyNotice }); known >= 0 {
-			signing = list[known]
-		}
-		return nil
-	})
-	if errors.Is(err, ErrConflict) && signing != nil {
-		return signing, nil
+	keys, err := c.readTokenKeys(ctx, map[string]uint64{})
+	list := make([]*TokenKey, len(keys))
+	for i := 0; err == nil && i < len(keys); i++ {
+		list[i], err = c.unwrapTokenKey(keys[i])
 	}
-	return signing, err
-}
-
-// renewTokenKey creates the next key. It keeps the newest listed key, which signs during the notice period, and
-// deletes the others, which have not signed for days.
-func (c *credentialCatalog) renewTokenKey(ctx context.Context, list []*TokenKey) (*TokenKey, error) {
-	id, seed, err := auth.GenerateTokenKey(rand.Reader)
 	if err != nil {
 		return nil, err
 	}
-	record := &internalv1.TokenKeyRecord{Seed: seed, CreateTimeMs: c.nowMS()}
-	var t change
-	t.replace(tokenKeyKey(id), 0, record)
-	for _, old := range list[min(1, len(list)):] {
-		t.remove(tokenKeyKey(old.ID))
+	return list, nil
+}
+
+// SigningKey returns the newest key whose notice period is over, or else the oldest key. If the newest key
+// is a week old, it creates the next key and deletes keys whose tokens have all expired. Rotation therefore needs
+// no background task.
+func (c *credentialCatalog) SigningKey(ctx context.Context) (*TokenKey, error) {
+	isRecent := func(keys []*masterKey) bool {
+		return len(keys) > 0 && c.now().Sub(timeOf(keys[0].createMS)) < tokenKeyLife
 	}
-	if err := c.commitAudited(ctx, &t, tenancy.TenantRef{}, id, "token signing key created"); err != nil {
+	keys, err := c.readTokenKeys(ctx, map[string]uint64{})
+	if err != nil {
 		return nil, err
 	}
-	return tokenKeyOf(id, record)
+	if isRecent(keys) {
+		return c.unwrapTokenKey(keys[signingIndex(keys, c.now())])
+	}
+	ring, err := c.changeKeyring(ctx, func(ring *keyring) (string, []string, error) {
+		keys := ring.keys[kindTokens]
+		if isRecent(keys) {
+			return "", nil, nil
+		}
+		// The newest key signs during the notice period. The others have not signed for days.
+		ring.keys[kindTokens] = keys[:min(1, len(keys))]
+		return ring.generate(kindTokens).id, []string{describeKind(kindTokens) + " created"}, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	keys = ring.keys[kindTokens]
+	return tokenKeyOf(keys[signingIndex(keys, c.now())])
+}
+
+// signingIndex finds the key that signs, among token keys that are sorted from newest to oldest.
+func signingIndex(keys []*masterKey, now time.Time) int {
+	if i := slices.IndexFunc(keys, func(k *masterKey) bool { return k.info.GetSignsNow() || !now.Before(k.signsFrom()) }); i >= 0 {
+		return i
+	}
+	return len(keys) - 1
+}
+
+// signsFrom returns the end of a token key's notice period.
+func (k *masterKey) signsFrom() time.Time {
+	if k.info.GetSignsNow() {
+		return timeOf(k.createMS)
+	}
+	return timeOf(k.createMS).Add(tokenKeyNotice)
 }
 
 // PairKey looks up the key from which AWS secret access keys are derived, using the cache. It returns
 // tenancy.ErrUnauthenticated if no AWS access key was ever issued.
 func (c *credentialCatalog) PairKey(ctx context.Context) (auth.PairKey, error) {
-	return find(ctx, c.store, pairKeyKey, tenancy.ErrUnauthenticated, pairKeyOf)
+	return find(ctx, c.store, pairKeyKey, tenancy.ErrUnauthenticated, c.decodePairKey)
 }
 
-func pairKeyOf(r *internalv1.PairKeyRecord) (auth.PairKey, error) {
-	key, err := auth.NewPairKey(r.GetKey())
-	for _, other := range r.GetInherited() {
-		inherited, invalid := auth.NewPairKey(other.GetKey())
+func (c *credentialCatalog) decodePairKey(r *internalv1.PairKeyRecord) (auth.PairKey, error) {
+	keys := keysIn(r, "")
+	if err := unwrapKeys(c.rootKeys, kindAWS, keys...); err != nil {
+		return auth.PairKey{}, err
+	}
+	return pairKeyOf(keys)
+}
+
+func pairKeyOf(keys []*masterKey) (auth.PairKey, error) {
+	if len(keys) == 0 {
+		return auth.PairKey{}, tenancy.ErrUnauthenticated
+	}
+	key, err := auth.NewPairKey(keys[0].key)
+	for _, other := range keys[1:] {
+		inherited, invalid := auth.NewPairKey(other.key)
 		key, err = key.Inherit(inherited), cmp.Or(err, invalid)
 	}
 	return key, err
@@ -118,24 +135,11 @@ func (c *credentialCatalog) HasPairKey(ctx context.Context) (bool, error) {
 	return stored.exists(), err
 }
 
-// MakePairKey is like PairKey, but creates the key if necessary. The key never changes.
+// MakePairKey is like PairKey, but is linearizable, and creates the key if necessary.
 func (c *credentialCatalog) MakePairKey(ctx context.Context) (auth.PairKey, error) {
-	var record *internalv1.PairKeyRecord
-	err := retryConflicts(ctx, func() error {
-		stored, err := read(ctx, c.store, pairKeyKey, &internalv1.PairKeyRecord{})
-		if record = stored.message; err != nil || stored.exists() {
-			return err
-		}
-		record = &internalv1.PairKeyRecord{Key: make([]byte, auth.PairKeyBytes)}
-		if _, err := rand.Read(record.GetKey()); err != nil {
-			return err
-		}
-		var t change
-		t.replace(pairKeyKey, 0, record)
-		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, pairKeyKey, "master key for AWS access keys created")
-	})
+	keys, err := c.ensureKeys(ctx, kindAWS, pairKeyKey)
 	if err != nil {
 		return auth.PairKey{}, err
 	}
-	return pairKeyOf(record)
+	return pairKeyOf(keys)
 }

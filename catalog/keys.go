@@ -26,6 +26,7 @@ const (
 	purgesPrefix        = "purges/"
 	pairKeyKey          = "pair-key"
 	secretsKeyKey       = "secrets-key"
+	keyringKey          = "master-keys" // rewritten whenever a master key changes
 	tokenKeysPrefix     = "token-keys/"
 	duePrefix           = "due/"
 	endedKeysPrefix     = "ended-keys/"

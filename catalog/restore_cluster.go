@@ -3,13 +3,13 @@ package catalog
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/secrets"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -102,13 +102,13 @@ func (c *restoreCatalog) beginClusterRestore(ctx context.Context, r ClusterResto
 	if err != nil {
 		return found, err
 	}
-	pair, encrypting, err := c.backups.readMasterKeys(ctx)
+	ring, err := c.readKeyring(ctx)
 	if err != nil {
 		return found, err
 	}
-	isSource := func(key *internalv1.InheritedKey) bool { return key.GetClusterId() == id }
+	isSource := func(key *masterKey) bool { return key.origin == id }
 	found = ClusterFound{Begun: source.exists(), Keys: MasterKeys{
-		Pair: slices.ContainsFunc(pair.message.GetInherited(), isSource), Secrets: slices.ContainsFunc(encrypting.message.GetInherited(), isSource),
+		Pair: slices.ContainsFunc(ring.keys[kindAWS], isSource), Secrets: slices.ContainsFunc(ring.keys[kindSecrets], isSource),
 	}}
 	resumes := source.exists() && bytes.Equal(source.message.GetBackup(), r.Digest)
 	if resumes {
@@ -132,35 +132,39 @@ func (c *restoreCatalog) beginClusterRestore(ctx context.Context, r ClusterResto
 		t.replace(clusterKey, cluster.revision, cluster.message)
 		details = append(details, fmt.Sprintf("restoring a backup of the cluster %s of %s", id, made))
 	}
-	if inherit(&pair.message.Key, &pair.message.Inherited, r.Backup.GetPairKeys(), auth.PairKeyBytes) {
-		t.replace(pairKeyKey, pair.revision, pair.message)
+	if ring.inherit(kindAWS, r.Backup.GetPairKeys()) {
 		details = append(details, "master key for AWS access keys restored from the cluster "+id)
 	}
-	if inherit(&encrypting.message.Key, &encrypting.message.Inherited, r.Backup.GetSecretsKeys(), secrets.KeyBytes) {
-		t.replace(secretsKeyKey, encrypting.revision, encrypting.message)
+	if ring.inherit(kindSecrets, r.Backup.GetSecretsKeys()) {
 		details = append(details, "master key for secrets restored from the cluster "+id)
 	}
-	if max(len(pair.message.GetInherited()), len(encrypting.message.GetInherited())) > inheritedKeysMax {
+	if max(len(ring.keys[kindAWS]), len(ring.keys[kindSecrets])) > inheritedKeysMax+1 {
 		return found, &tenancy.QuotaError{Limit: "master keys of restored clusters", Value: inheritedKeysMax}
 	}
 	if dryRun || len(details) == 0 {
 		return found, nil
 	}
+	if err := ring.write(&t, c.rootKeys); err != nil {
+		return found, err
+	}
 	return found, c.commitAudited(ctx, &t, tenancy.TenantRef{}, "cluster", details...)
 }
 
-// inherit adds the keys of a backup that a record lacks, and reports whether there were any. If the cluster has no key of its
+// inherit adds the keys of a backup that the cluster lacks, and reports whether there were any. If the cluster has no key of its
 // own, it generates one, so that old backups reveal nothing about new secrets.
-func inherit(own *[]byte, inherited *[]*internalv1.InheritedKey, backup []*internalv1.InheritedKey, keyBytes int) (changed bool) {
+func (r *keyring) inherit(kind adminv1.MasterKeyKind, backup []*internalv1.InheritedKey) (changed bool) {
 	for _, key := range backup {
-		same := func(known *internalv1.InheritedKey) bool { return bytes.Equal(known.GetKey(), key.GetKey()) }
-		if !bytes.Equal(*own, key.GetKey()) && !slices.ContainsFunc(*inherited, same) {
-			*inherited, changed = append(*inherited, key), true
+		if slices.ContainsFunc(r.keys[kind], func(known *masterKey) bool { return bytes.Equal(known.key, key.GetKey()) }) {
+			continue
 		}
-	}
-	if changed && len(*own) == 0 {
-		*own = make([]byte, keyBytes)
-		_, _ = rand.Read(*own) // never fails
+		if len(r.keys[kind]) == 0 {
+			r.generate(kind)
+		}
+		k := &masterKey{key: key.GetKey(), origin: key.GetClusterId()}
+		if info := key.GetInfo(); info != nil { // the other cluster's rotation does not continue here
+			k.info = &internalv1.MasterKeyInfo{CreateTimeMs: info.GetCreateTimeMs(), AlwaysWrapped: info.GetAlwaysWrapped() && r.cluster.GetRootKeyId() != ""}
+		}
+		r.keys[kind], changed = append(r.keys[kind], k), true
 	}
 	return changed
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/clustertime"
+	"github.com/flotillakv/flotilla/internal/secrets"
 	"github.com/flotillakv/flotilla/shards"
 )
 
@@ -17,6 +18,7 @@ type store struct {
 	now       func() time.Time
 	clock     *clustertime.Clock // nil if now is always trusted
 	monitor   ShardMonitor       // may be nil
+	rootKeys  *secrets.RootKeys  // may be nil
 	log       *slog.Logger
 	cache     *cache
 	freshness freshness

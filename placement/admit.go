@@ -74,6 +74,9 @@ func (m *Membership) admit(ctx context.Context, records *catalog.Records, req *J
 		return nil, rejectJoin("the cluster uses feature level %d, but node version %s supports only level %d: upgrade the node",
 			cluster.GetLevel(), cmp.Or(req.Node.GetVersion(), "?"), req.Node.GetLevel())
 	}
+	if err := catalog.CheckRootKey(cluster, req.Node); err != nil {
+		return nil, rejectJoin("%s", err)
+	}
 
 	known := records.Directory.GetNodes()[req.NodeID]
 	if err := m.admitKnown(ctx, known, req, peers); err != nil {

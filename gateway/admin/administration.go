@@ -163,7 +163,7 @@ func (a *administration) createAPIKey(ctx context.Context, tenant tenancy.Tenant
 	return &flotillav1.CreateAPIKeyResponse{ApiKey: apiKeyOf(&created, time.Time{}), Secret: secret, Aws: awsKey}, nil
 }
 
-// awsKeyOf returns the AWS access key for a new API key, or nil if none was requested.
+// awsKeyOf returns the AWS access key for a new API key, or nil if none was requested. It records the master key in key.
 func (a *administration) awsKeyOf(ctx context.Context, key *catalog.APIKey, wanted bool) (*flotillav1.AWSPair, error) {
 	if !wanted {
 		return nil, nil //nolint:nilnil // none
@@ -172,6 +172,7 @@ func (a *administration) awsKeyOf(ctx context.Context, key *catalog.APIKey, want
 	if err != nil {
 		return nil, err
 	}
+	key.AWSMasterKey = from.ID()
 	return &flotillav1.AWSPair{AccessKeyId: auth.AccessKeyID(key.ID), SecretAccessKey: from.Secret(key.ID, key.SecretHash)}, nil
 }
 

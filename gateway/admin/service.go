@@ -83,6 +83,7 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 	mux.Handle(adminv1connect.NewSettingsAdminServiceHandler(operators, options))
 	pusher := push.NewSender(push.Config{Off: true, ClusterID: cfg.ClusterID, Exec: cfg.KV, Catalog: cfg.Catalog, Log: cfg.Log})
 	mux.Handle(adminv1connect.NewClusterBackupServiceHandler(&clusterBackupHandler{cfg.Catalog, pusher}, options))
+	mux.Handle(adminv1connect.NewMasterKeyServiceHandler(&masterKeyHandler{cfg.Catalog, pusher, cfg.Now}, options))
 	if cfg.AskReplica != nil {
 		mux.Handle(adminv1connect.NewQuarantineServiceHandler(&quarantineHandler{cfg.Catalog, cfg.Directory, cfg.AskReplica}, options))
 	}
@@ -156,6 +157,11 @@ var roles = map[string]catalog.Role{
 	adminv1connect.SettingsAdminServiceUpdateAPIKeyProcedure:    catalog.RoleOperator,
 	adminv1connect.SettingsAdminServiceGetAllowListProcedure:    catalog.RoleViewer,
 	adminv1connect.SettingsAdminServiceSetAllowListProcedure:    catalog.RoleOperator,
+	// Retiring a master key can invalidate credentials of every tenant.
+	adminv1connect.MasterKeyServiceListMasterKeysProcedure:   catalog.RoleViewer,
+	adminv1connect.MasterKeyServiceScanDependentsProcedure:   catalog.RoleOperator,
+	adminv1connect.MasterKeyServiceRotateMasterKeysProcedure: catalog.RoleOwner,
+	adminv1connect.MasterKeyServiceRetireMasterKeyProcedure:  catalog.RoleOwner,
 	// A quarantine skips committed writes.
 	adminv1connect.QuarantineServiceQuarantineNamespaceProcedure: catalog.RoleOwner,
 	adminv1connect.QuarantineServiceListHaltsProcedure:           catalog.RoleViewer,

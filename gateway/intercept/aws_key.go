@@ -15,7 +15,7 @@ type PairKeys interface {
 
 // Signed returns the principal of a request signed with an AWS access key, and fails like Authenticate. It calls verify
 // only if the key exists, and returns its error, which counts as a failed login if it wraps tenancy.ErrUnauthenticated.
-// After such an error, it calls verify again with the secret of each restored cluster.
+// After such an error, it calls verify again with the secret of each other master key.
 func (a *Authenticator) Signed(ctx context.Context, keys PairKeys, accessKeyID, address string, verify func(secret string) error) (*tenancy.Principal, error) {
 	id, ok := auth.ParseAccessKeyID(accessKeyID)
 	return limitLogins(a.limiter, address, id, func() (*tenancy.Principal, error) {

@@ -45,6 +45,8 @@ type tokens struct {
 // verified holds a token's verified claims.
 type verified struct {
 	claims auth.Claims
+	// signer is the ID of the key that signed a token of this cluster.
+	signer string
 	// ofIssuer is the principal of a token of a tenant's issuer; nil for others.
 	ofIssuer *tenancy.Principal
 	expire   time.Time
@@ -136,7 +138,9 @@ func (t *tokens) verify(ctx context.Context, text string, hash tokenHash) (*veri
 // changed.
 func (t *tokens) holds(ctx context.Context, v *verified) bool {
 	if v.ofIssuer == nil {
-		return true // its API key is looked at with each request
+		// The caller checks its API key. An outage of the catalog does not invalidate the token.
+		_, err := t.records.TokenKey(ctx, v.signer)
+		return !errors.Is(err, tenancy.ErrUnauthenticated)
 	}
 	issuers, err := t.records.Issuers(ctx, v.ofIssuer.Tenant)
 	return err == nil && issuers.Revision == v.ofIssuer.IssuerRevision
@@ -146,17 +150,19 @@ func (t *tokens) look(ctx context.Context, text string, now time.Time) (*verifie
 	if peeked, err := auth.PeekIssuerToken(text); err == nil && peeked.Issuer != t.issuer {
 		return t.lookIssuer(ctx, text, peeked, now)
 	}
+	var signer string
 	claims, err := auth.VerifyToken(text, t.issuer, now, func(id string) (ed25519.PublicKey, error) {
 		key, err := t.records.TokenKey(ctx, id)
 		if err != nil {
 			return nil, err
 		}
+		signer = key.ID
 		return key.Public(), nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &verified{claims: claims, expire: claims.Expire, lookAgain: claims.Expire}, nil
+	return &verified{claims: claims, signer: signer, expire: claims.Expire, lookAgain: claims.Expire}, nil
 }
 
 // lookIssuer verifies a token from a tenant's issuer. To hide whether the issuer exists, the error wraps

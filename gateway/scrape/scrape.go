@@ -356,7 +356,7 @@ func (s *Scraper) readTargets(ctx context.Context, ns *namespace, prefix, after 
 		ns.targets = make(map[string]*target)
 	}
 	for _, view := range page.GetViews() {
-		hasSecrets, err := push.HasSecrets(ctx, s.catalog, s.ClusterID, p.Tenant, view.GetRecord().GetOwner())
+		hasSecrets, err := push.HasSecrets(ctx, s.catalog, p.Tenant, view.GetRecord())
 		if err != nil {
 			return err
 		}

@@ -2,6 +2,7 @@
 //
 // The cluster's key is in the catalog, and only an encrypted cluster backup contains it. Encrypted secrets can therefore be
 // stored with ordinary data. A cluster that restores such a backup keeps its own key, and inherits the other for decryption.
+// A rotation inherits the replaced key in the same way. RootKeys encrypt the cluster's keys themselves.
 package secrets
 
 import (
@@ -9,6 +10,7 @@ import (
 	"crypto/cipher"
 	"crypto/hmac"
 	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"slices"
 )
@@ -18,15 +20,16 @@ const KeyBytes = 32
 
 // A Key encrypts with AES-256-GCM. It is safe for concurrent use.
 type Key struct {
+	id        string
 	aead      cipher.AEAD
 	digestKey []byte
 	inherited []inheritedKey
 }
 
-// inheritedKey is the key of another cluster.
+// inheritedKey is a key from another cluster or from a rotation.
 type inheritedKey struct {
 	origin string
-	aead   cipher.AEAD
+	*Key
 }
 
 // NewKey derives a Key from KeyBytes random bytes.
@@ -39,7 +42,25 @@ func NewKey(random []byte) (*Key, error) {
 		return nil, err
 	}
 	aead, err := cipher.NewGCMWithRandomNonce(block)
-	return &Key{aead: aead, digestKey: mac(random, []byte("digest"))}, err
+	return &Key{id: ID(random), aead: aead, digestKey: mac(random, []byte("digest"))}, err
+}
+
+// idBytes is the length of a key's ID before it is encoded.
+const idBytes = 8
+
+// ID identifies a key without revealing it.
+func ID(random []byte) string { return hex.EncodeToString(mac(random, []byte("id"))[:idBytes]) }
+
+// ID identifies the key that Encrypt uses.
+func (k *Key) ID() string { return k.id }
+
+// All returns k, followed by the keys that it has inherited.
+func (k *Key) All() []*Key {
+	all := []*Key{k}
+	for _, other := range k.inherited {
+		all = append(all, other.Key)
+	}
+	return all
 }
 
 // Inherit returns a copy of k that also decrypts what another key has encrypted. origin names the owner of that key.
@@ -49,7 +70,7 @@ func (k *Key) Inherit(origin string, random []byte) (*Key, error) {
 		return nil, err
 	}
 	both := *k
-	both.inherited = append(slices.Clip(k.inherited), inheritedKey{origin, other.aead})
+	both.inherited = append(slices.Clip(k.inherited), inheritedKey{origin, other})
 	return &both, nil
 }
 
@@ -65,14 +86,18 @@ func (k *Key) Encrypt(scope string, secret []byte) []byte {
 
 // Decrypt reverses Encrypt. It fails if the key or scope differs, or if the data was modified.
 func (k *Key) Decrypt(scope string, encrypted []byte) ([]byte, error) {
-	secret, err := k.aead.Open(nil, nil, encrypted, []byte(scope))
-	for i := 0; err != nil && i < len(k.inherited); i++ {
-		secret, err = k.inherited[i].aead.Open(nil, nil, encrypted, []byte(scope))
+	secret, _, err := k.Open(scope, encrypted)
+	return secret, err
+}
+
+// Open is like Decrypt, but also returns the ID of the key that had encrypted the secret.
+func (k *Key) Open(scope string, encrypted []byte) (secret []byte, id string, err error) {
+	for _, key := range k.All() {
+		if secret, err = key.aead.Open(nil, nil, encrypted, []byte(scope)); err == nil {
+			return secret, key.id, nil
+		}
 	}
-	if err != nil {
-		return nil, fmt.Errorf("decrypt a secret: %w", err)
-	}
-	return secret, nil
+	return nil, "", fmt.Errorf("decrypt a secret: %w", err)
 }
 
 // Digest returns a keyed hash, which can be stored without allowing anyone to guess the secrets in data.

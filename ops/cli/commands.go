@@ -21,6 +21,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/lease"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/lock"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/login"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/masterkey"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/namespace"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/network"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/node"
@@ -62,8 +63,8 @@ func addCommands(root *cobra.Command, e *Env) {
 	cmdline.AddCommands(root, "Control access",
 		key.NewCommand(env), issuer.NewCommand(env), sso.NewCommand(env, false), origin.NewCommand(env), network.NewCommand(env))
 	cmdline.AddCommands(root, "Operate a cluster",
-		serve.NewCommand(env, e.Embedded), cert.NewCommand(env), tenant.NewCommand(env), operator.NewCommand(env), node.NewCommand(env),
-		shard.NewCommand(env), placement.NewCommand(env), upgrade.NewCommand(env), backup.NewCommand(env), recovery.NewCommand(env))
+		serve.NewCommand(env, e.Embedded), cert.NewCommand(env), tenant.NewCommand(env), operator.NewCommand(env), masterkey.NewCommand(env),
+		node.NewCommand(env), shard.NewCommand(env), placement.NewCommand(env), upgrade.NewCommand(env), backup.NewCommand(env), recovery.NewCommand(env))
 	cmdline.AddCommands(root, "Test and troubleshoot",
 		verify.NewCommand(env), bench.NewCommand(env), debug.NewCommand(env), newVersionCommand(e))
 	root.AddCommand(child.NewSupervisorCommand())

@@ -33,6 +33,7 @@ func TestNounsHaveTheStandardVerbs(t *testing.T) {
 		"election":     "delete",          // it ends when its candidates exit
 		"etcd":         "get list delete", // not a resource
 		"lock":         "delete",          // `lock delete -- COMMAND` acquires the lock named "delete"
+		"master-key":   "get delete",      // a key is never shown, and only `retire` deletes it
 		"operator sso": "list",            // there is one provider
 		"origin":       "get",             // an origin has nothing but its name
 		"placement":    "list delete",     // there is one per cluster

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -99,9 +100,14 @@ func (a *adminService) ensureOperator(ctx context.Context) error {
 	return err
 }
 
-// loadFirstOperator reads FirstOperatorFile. Every node does so at every start, so that an invalid file is reported
-// before a cluster is created without an operator.
+// loadFirstOperator creates CredentialsDir and reads FirstOperatorFile. Every node does so at every start, so that a mistake is
+// reported before a cluster is created without an operator.
 func (a *adminService) loadFirstOperator(context.Context) (func() error, error) {
+	if dir := a.cfg.CredentialsDir; dir != "" {
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			return nil, fmt.Errorf("--credentials-dir: %w", err)
+		}
+	}
 	if a.cfg.FirstOperatorFile == "" {
 		return noStop, nil
 	}
@@ -146,7 +152,9 @@ func (a *adminService) operatorKey() (auth.OperatorKey, error) {
 	return key, nil
 }
 
-func (a *adminService) operatorFile() string { return filepath.Join(a.dir.Path(), operatorFile) }
+func (a *adminService) operatorFile() string {
+	return filepath.Join(cmp.Or(a.cfg.CredentialsDir, a.dir.Path()), operatorFile)
+}
 
 // newOwnerEvery is how often the data directory is checked for a request of `flotilla operator recover`.
 const newOwnerEvery = 2 * time.Second

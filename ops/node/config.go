@@ -41,8 +41,14 @@ type Config struct {
 	// many, including this node. 0 disables it.
 	BootstrapExpect int
 	// FirstOperatorFile contains the credential for a new cluster's first operator. By default, a credential is
-	// generated and stored in the data directory.
+	// generated and stored in CredentialsDir.
 	FirstOperatorFile string
+	// CredentialsDir is where generated credentials are stored. The default is the data directory.
+	CredentialsDir string
+	// RootKeyFile contains the keys that wrap the cluster's master keys, starting with the preferred key.
+	RootKeyFile string
+	// LostRootKey is the ID of a root key to start without. Once all nodes name it, the master keys are replaced.
+	LostRootKey string
 	// Join lists peer addresses of the cluster's nodes. A new data directory requires Join or Bootstrap. Later, Join
 	// helps to find the other nodes if all their addresses have changed.
 	Join []string

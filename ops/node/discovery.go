@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,6 +52,9 @@ func (d *discovery) openDataDir(ctx context.Context) (func() error, error) {
 		cluster, err = d.findCluster(ctx)
 	default:
 		err = fmt.Errorf("the data directory %s is new: start the cluster's first node with --bootstrap, and the others with --join and the peer address of a running node", d.cfg.DataDir)
+	}
+	if err == nil && !known {
+		err = d.checkRootKey()
 	}
 	if err == nil && !known && !d.bootstraps {
 		err = datadir.EndFounding(d.cfg.DataDir) // an earlier start may have stopped before it wrote an identity
@@ -173,7 +177,7 @@ func (d *discovery) checkOthers(ctx context.Context, known bool) error {
 	if err := d.checkClone(ctx); err != nil {
 		return err
 	}
-	return d.checkName(d.directory.Nodes())
+	return cmp.Or(d.checkName(d.directory.Nodes()), d.checkRootKey())
 }
 
 // checkCluster fails if Join leads to another cluster. It succeeds if no node responds, because this node may be

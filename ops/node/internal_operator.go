@@ -27,14 +27,15 @@ func (o *internalOperator) Operator(_ context.Context, name string) (*catalog.Op
 	return (*catalog.Operator)(o), nil
 }
 
-// operatorClient is a client of the services that backups use.
+// operatorClient is a client of the services that the node itself uses.
 type operatorClient struct {
 	adminv1connect.AdminServiceClient
 	adminv1connect.ClusterBackupServiceClient
+	adminv1connect.MasterKeyServiceClient
 }
 
 // asOperator returns an in-process client, whose actions appear in the audit log under name.
-func asOperator(cfg admin.Config, name string) (adminv1connect.AdminServiceClient, error) {
+func asOperator(cfg admin.Config, name string) (*operatorClient, error) {
 	key, secret, err := auth.GenerateOperatorKey(name, rand.Reader)
 	if err != nil {
 		return nil, err
@@ -50,7 +51,10 @@ func asOperator(cfg admin.Config, name string) (adminv1connect.AdminServiceClien
 	})
 	client, url := &http.Client{Transport: inProcessTransport{handler}}, "http://"+name+".inside"
 	options := connect.WithClientOptions(connect.WithInterceptors(bearer), connect.WithAcceptCompression("gzip", nil, nil))
-	return operatorClient{adminv1connect.NewAdminServiceClient(client, url, options), adminv1connect.NewClusterBackupServiceClient(client, url, options)}, nil
+	return &operatorClient{
+		adminv1connect.NewAdminServiceClient(client, url, options), adminv1connect.NewClusterBackupServiceClient(client, url, options),
+		adminv1connect.NewMasterKeyServiceClient(client, url, options),
+	}, nil
 }
 
 // inProcessTransport sends requests directly to a handler.

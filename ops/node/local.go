@@ -10,6 +10,7 @@ import (
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/internal/clustertime"
+	"github.com/flotillakv/flotilla/internal/secrets"
 	"github.com/flotillakv/flotilla/ops/datadir"
 	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -25,6 +26,7 @@ type localNode struct {
 	bootID      string // identifies this process
 	started     time.Time
 	clusterTime *clustertime.Clock
+	rootKeys    *secrets.RootKeys // nil without RootKeyFile
 
 	dir       *datadir.Dir // nil until discovery has opened it
 	directory *catalog.Directory

@@ -100,6 +100,7 @@ func Run(ctx context.Context, cfg Config, ready func(context.Context, *Node) err
 func (n *Node) parts() []part {
 	return slices.Concat([]part{
 		{"the certificates", n.certs.load},
+		{"the root key", n.local.loadRootKeys},
 		{"the first operator's credential", n.admin.loadFirstOperator},
 		{"the ports", n.ports.listen}, // a port that is in use is reported before anything is written
 		{"the DNS check", n.ports.checkNames},
@@ -223,6 +224,7 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 	id, cfg, log := local.id(), local.cfg, local.log
 	n.load.cluster = placement.NewLoads(local.directory, n.load.of)
 	tasks := []func(context.Context) error{cat.Run, local.saveDirectory, n.middleware.keyUses.Run, n.load.run, n.certs.watchExpiry}
+	tasks = append(tasks, (&rootKeyWatcher{local, cat, n.adminConfig}).run)
 	if host != nil {
 		agent := placement.NewAgent(id, setAsideHost{rollbackHost{host, n.rollback}, n.storage, ctx}, cat, local.directory, log).WithLinks(n.peers.links)
 		for _, r := range append(local.dir.Replicas(), local.dir.Outdated()...) {

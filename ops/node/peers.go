@@ -57,6 +57,7 @@ func (c *peerClient) record() *internalv1.NodeRecord {
 	record := &internalv1.NodeRecord{
 		Name: c.cfg.Name, Region: c.cfg.Region, Zone: c.cfg.Zone, BootId: c.bootID, BootTimeMs: c.bootTimeMs,
 		Version: version.String(), Level: machine.Level, Hosts: c.cfg.hosts(), Pushes: !c.cfg.Push.Off,
+		RootKeyIds: c.rootKeys.IDs(), LostRootKeyId: c.cfg.LostRootKey,
 	}
 	for _, p := range c.ports.open {
 		if p.publish != nil {

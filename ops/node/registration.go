@@ -89,6 +89,13 @@ func (r *registration) register(ctx context.Context, timeout time.Duration) erro
 		}
 	}
 	if r.cfg.standalone() {
+		records, err := r.routing.catalog.Records(ctx)
+		if err != nil {
+			return err
+		}
+		if err := catalog.CheckRootKey(records.Directory.GetCluster(), r.peers.record()); err != nil {
+			return permanent(err)
+		}
 		if err := r.holdUpgrade(ctx); err != nil {
 			return err
 		}

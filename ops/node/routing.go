@@ -47,7 +47,7 @@ func (r *routing) start(ctx context.Context) (func() error, error) {
 	}
 	r.router = route.NewRouter(cfg)
 	var err error
-	if r.catalog, err = catalog.New(r.router, r.directory, catalog.Config{Time: r.clusterTime, Shards: r.peers.links}, r.cfg.System.Now, r.log); err != nil {
+	if r.catalog, err = catalog.New(r.router, r.directory, catalog.Config{Time: r.clusterTime, Shards: r.peers.links, RootKeys: r.rootKeys}, r.cfg.System.Now, r.log); err != nil {
 		return nil, err
 	}
 	metering.Ledger, metering.BootID = r.catalog, r.bootID

@@ -104,6 +104,7 @@ func TestLifeOfThePackage(t *testing.T) {
 	require.Empty(t, d.run("for page in /usr/share/man/man1/flotilla*; do MANWIDTH=200 man --warnings -l $page 2>&1 >/dev/null; done"))
 	require.Contains(t, d.run(`set +e; . /usr/share/bash-completion/bash_completion; __load_completion flotilla; COMP_WORDS=(flotilla backu); COMP_CWORD=1; COMP_LINE='flotilla backu'
 		COMP_POINT=14; __start_flotilla 2>/dev/null; echo "${COMPREPLY[@]}"`), "backup")
+	require.Equal(t, "root flotilla 640", d.run("stat -c '%U %G %a' /etc/flotilla/root.key"))
 	d.run("systemctl start flotilla")
 	d.awaitLog("first node with --bootstrap")
 	d.run("dpkg --purge flotilla; rm -rf /var/lib/flotilla")
@@ -111,7 +112,8 @@ func TestLifeOfThePackage(t *testing.T) {
 	require.Empty(t, d.files(), "without data nothing is left")
 
 	t.Log("an upgrade restarts the node, with its settings and data")
-	d.run("dpkg -i /root/old.deb; printf 'bootstrap: true\\ntenant: acme\\n' >> /etc/flotilla/flotilla.yaml; systemctl enable --now flotilla; " + ready)
+	d.run("dpkg -i /root/old.deb; cd /etc/flotilla; rm -r root.key root-key.env credentials") // the released scripts created none of them
+	d.run("printf 'bootstrap: true\\ntenant: acme\\n' >> /etc/flotilla/flotilla.yaml; systemctl enable --now flotilla; " + ready)
 	d.run("timeout 120 sh -c 'until [ -s /var/lib/flotilla/tenant-acme.json ]; do sleep 0.1; done'")
 	d.run(as + "flotilla kv put greeting hello; flotilla queue send mails welcome")
 	before := d.run(pid)

@@ -162,6 +162,9 @@ const levelEarlyAbort = 11
 // schedules follow a wall clock that was set back while their namespace was paused.
 const LevelStages = 12
 
+// LevelMasterKeys is the feature level that introduced root keys and the rotation of master keys.
+const LevelMasterKeys = 12
+
 // fieldsOfLevels lists the highest field number of internal.v1.Command that each level introduced. Level 3 added no field.
 //
 //nolint:gochecknoglobals // a constant table

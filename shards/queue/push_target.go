@@ -20,6 +20,9 @@ import (
 // levelPush is the feature level that introduced push targets.
 const levelPush = 10
 
+// levelReencrypt is the feature level that introduced PUSH_CHANGE_REENCRYPT.
+const levelReencrypt = 12
+
 var (
 	// ErrPushTargetNotFound means that a queue has no push target.
 	ErrPushTargetNotFound = refusal.ByState(refusal.Error{
@@ -49,16 +52,23 @@ func declarePush[R named](number uint8, action tenancy.Action, check func(R) err
 // target can always be paused. Setting a target must still respect the quota, so setTarget has its own check.
 func declareChangePush(number uint8) procedure.Declaration[*internalv1.ChangePushRequest] {
 	d := declarePush(number, tenancy.ActionQueuePush|receives, checkNamed[*internalv1.ChangePushRequest]).FreeingSpace()
+	d.LevelOf = func(req *internalv1.ChangePushRequest) uint32 {
+		if req.GetChange() == internalv1.PushChange_PUSH_CHANGE_REENCRYPT {
+			return levelReencrypt
+		}
+		return levelPush
+	}
 	d.Audit = func(req *internalv1.ChangePushRequest, _ proto.Message) (subject, detail string) {
 		_, host, _ := strings.Cut(req.GetRecord().GetSettings().GetUrl(), "//")
 		host = host[:strings.IndexAny(host+"/", "/?")] // only the host is logged, because the rest of the URL may contain a token
 		return req.GetQueue(), map[internalv1.PushChange]string{
-			internalv1.PushChange_PUSH_CHANGE_SET:    "push target set to " + host,
-			internalv1.PushChange_PUSH_CHANGE_DELETE: "push target deleted",
-			internalv1.PushChange_PUSH_CHANGE_PAUSE:  "push target paused",
-			internalv1.PushChange_PUSH_CHANGE_RESUME: "push target resumed",
-			internalv1.PushChange_PUSH_CHANGE_ROTATE: "push target's secret rotated",
-			internalv1.PushChange_PUSH_CHANGE_TEST:   "push target tested",
+			internalv1.PushChange_PUSH_CHANGE_SET:       "push target set to " + host,
+			internalv1.PushChange_PUSH_CHANGE_DELETE:    "push target deleted",
+			internalv1.PushChange_PUSH_CHANGE_PAUSE:     "push target paused",
+			internalv1.PushChange_PUSH_CHANGE_RESUME:    "push target resumed",
+			internalv1.PushChange_PUSH_CHANGE_ROTATE:    "push target's secret rotated",
+			internalv1.PushChange_PUSH_CHANGE_TEST:      "push target tested",
+			internalv1.PushChange_PUSH_CHANGE_REENCRYPT: "push target's secrets encrypted with a new master key",
 		}[req.GetChange()]
 	}
 	return d
@@ -90,6 +100,9 @@ func changePushRetries() procedure.Poll[*internalv1.ChangePushRequest, *internal
 func changePush(tx procedure.Tx, req *internalv1.ChangePushRequest) (*internalv1.ChangePushResponse, error) {
 	s := &session{tx: tx}
 	q := s.open(req.GetQueue())
+	if req.GetChange() == internalv1.PushChange_PUSH_CHANGE_REENCRYPT && tx.Level() >= levelReencrypt {
+		return q.reencryptTarget(req)
+	}
 	target, caller := q.pushTarget(), req.GetRecord().GetOwner()
 	q.pauseIfInvalid(caller.GetLocation(), req.GetRevokedVersion() == target.GetVersion())
 	switch change := req.GetChange(); {
@@ -131,6 +144,20 @@ func changePush(tx procedure.Tx, req *internalv1.ChangePushRequest) (*internalv1
 	return &internalv1.ChangePushResponse{
 		View: q.pushView(), Generated: req.GetGenerated() && bytes.Equal(q.target.GetSecret(), req.GetRecord().GetSecret()),
 	}, nil
+}
+
+// reencryptTarget keeps the target's version, so that a rotation of the master key fails no conditional change by the tenant.
+func (q *queue) reencryptTarget(req *internalv1.ChangePushRequest) (*internalv1.ChangePushResponse, error) {
+	target, from := q.pushTarget(), req.GetRecord()
+	if target == nil {
+		return nil, ErrPushTargetNotFound
+	}
+	if req.GetIfVersion() != target.GetVersion() {
+		return nil, errTargetVersion.With(refusal.Facts{"version": target.GetVersion()})
+	}
+	target.Secret, target.PreviousSecret, target.SecretHeaders = from.GetSecret(), from.GetPreviousSecret(), from.GetSecretHeaders()
+	procedure.WriteRow(q.tx, q.pushKey(targetRows), target)
+	return &internalv1.ChangePushResponse{}, nil
 }
 
 func (q *queue) setTarget(req *internalv1.ChangePushRequest) error {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -249,6 +250,22 @@ func TestPushResumeCanRequireAVersion(t *testing.T) {
 	_, err := n.Do(n.t, &internalv1.ChangePushRequest{Queue: "q", Change: internalv1.PushChange_PUSH_CHANGE_RESUME, IfVersion: &version})
 	require.Error(t, err)
 	require.Equal(t, flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED, read().GetStatus().GetPaused())
+}
+
+func TestPushReencryptionChangesOnlyTheSecrets(t *testing.T) {
+	t.Parallel()
+	n := withTarget(t, nil)
+	want := proto.CloneOf(do[*internalv1.PushView](n, &internalv1.ReadPushRequest{Queue: "q"}))
+	want.Record.Secret = []byte("new")
+	req := &internalv1.ChangePushRequest{
+		Queue: "q", Change: internalv1.PushChange_PUSH_CHANGE_REENCRYPT, Record: &internalv1.PushTargetRecord{Secret: []byte("new")},
+		IfVersion: new(want.GetRecord().GetVersion()),
+	}
+	do[*internalv1.ChangePushResponse](n, req)
+	require.True(t, proto.Equal(want, do[*internalv1.PushView](n, &internalv1.ReadPushRequest{Queue: "q"})))
+	n.changeTarget(internalv1.PushChange_PUSH_CHANGE_ROTATE)
+	_, err := n.Do(n.t, req)
+	require.Error(t, err, "it must not undo the tenant's change")
 }
 
 func TestPushOutageUsesNoAttemptsOfALoneMessage(t *testing.T) {

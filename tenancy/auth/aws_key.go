@@ -8,6 +8,8 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+
+	"github.com/flotillakv/flotilla/internal/secrets"
 )
 
 // An API key can also be used as an AWS access key, which consists of an access key ID and a secret. The names in this file
@@ -26,7 +28,7 @@ const (
 // PairKey is the cluster's key for deriving AWS secret access keys.
 type PairKey struct {
 	key []byte
-	// inherited holds the keys of the clusters whose backups were restored into this one.
+	// inherited holds the keys of rotations, and of the clusters whose backups were restored into this one.
 	inherited []PairKey
 }
 
@@ -38,7 +40,10 @@ func NewPairKey(random []byte) (PairKey, error) {
 	return PairKey{key: random}, nil
 }
 
-// Inherit returns a copy of k that also accepts the secrets of another cluster's key.
+// ID identifies the key that Secret uses, without revealing it.
+func (k PairKey) ID() string { return secrets.ID(k.key) }
+
+// Inherit returns a copy of k that also accepts the secrets of another key.
 func (k PairKey) Inherit(other PairKey) PairKey {
 	k.inherited = append(slices.Clip(k.inherited), other)
 	return k

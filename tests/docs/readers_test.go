@@ -133,6 +133,7 @@ flotilla tenant create acme; flotilla namespace create --tenant acme prod; floti
 		names: []string{"https://kv.example.com", "$API", "listen_api: 127.0.0.1:7700", "listen_api: 127.0.0.1:0", "serve --config", "serve --listen-etcd 127.0.0.1:0 --listen-ops 127.0.0.1:0 --listen-peer 127.0.0.1:0 --listen-raft 127.0.0.1:0 --config"},
 		goOn:  map[string]goesOn{"serve --config": {shows: "flotilla is ready"}},
 	},
+	"master-keys.md": {shows: map[string]string{"master-key list": "root key: none"}},
 	"cluster.md": {
 		alone: true,
 		// Each node has a machine of its own in the page, and this one has only loopback addresses for them.
@@ -144,7 +145,7 @@ flotilla tenant create acme; flotilla namespace create --tenant acme prod; floti
 			":2379", "localhost:0",
 			":7700", "localhost:0", ":7701 --listen-raft :7702 --bootstrap", " localhost:$PEER --listen-raft localhost:0 --bootstrap", ":7701", "localhost:0", ":7702", "localhost:0",
 			"n1.example.com:7701", "localhost:$PEER", "localhost:7703", "localhost:$OPS",
-			"https://localhost:7700", `$(grep '"api_url"' a/tenant-acme.json | cut -d'"' -f4)`, "flk_...", `$(grep '"api_key"' a/tenant-acme.json | cut -d'"' -f4)`,
+			"https://localhost:7700", `$(grep '"api_url"' credentials/tenant-acme.json | cut -d'"' -f4)`, "flk_...", `$(grep '"api_key"' credentials/tenant-acme.json | cut -d'"' -f4)`,
 		},
 		goOn: map[string]goesOn{
 			"--node-name n1": {shows: "flotilla is ready", through: "kv get"},
@@ -198,7 +199,7 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 	"operations.md": {
 		alone: true, has: twoNodes,
 		names: []string{
-			"localhost:7703", "localhost:$OPS", "/var/lib/flotilla/operator", "n1/operator", "explain 7", "explain 1",
+			"localhost:7703", "localhost:$OPS", "credentials/operator", "n1/operator", "explain 7", "explain 1",
 			"placement move-namespace", "namespace create --tenant acme live; flotilla placement move-namespace",
 		},
 		goOn: map[string]goesOn{"status --watch": {shows: "LEADS"}},
@@ -235,7 +236,7 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		goOn:  map[string]goesOn{"--node-name n2": {shows: "flotilla is ready", through: "kill=us-east"}},
 		shows: map[string]string{"kill=r1": "3 regions", "kill=us-east": "2 regions"},
 	},
-	"runbooks.md": {alone: true, has: twoNodes, names: []string{"localhost:7703", "localhost:$OPS", "/var/lib/flotilla/operator", "n1/operator"}},
+	"runbooks.md": {alone: true, has: twoNodes, names: []string{"localhost:7703", "localhost:$OPS", "credentials/operator", "n1/operator"}},
 	"schedules.md": {
 		has:  program("make-report", "cat"),
 		goOn: map[string]goesOn{"queue consume": {shows: "all"}},
@@ -272,7 +273,7 @@ until flotilla service resolve orders | grep -q 8080; do kill -0 $!; sleep 0.05;
 			"flotilla tenant create gone; flotilla tenant delete gone --grace 0; until flotilla tenant list --removed | grep -q gone; do :; done; flotilla cert ca --dir certs\n",
 		leaves: map[string]string{"curl --cert": "this node has no certificate"},
 		names: []string{
-			"sudo cat /var/lib/flotilla/", "cat flotilla-data/", "--role owner", "--role owner | tee eve", "=flo_eve_...", "=$(cat eve)",
+			"sudo cat credentials/", "cat flotilla-data/", "--role owner", "--role owner | tee eve", "=flo_eve_...", "=$(cat eve)",
 			"--number 17", "--number $(flotilla tenant list --removed | awk '/gone/ {print $1}')", "kvu2hbl4ykk5xtsq", "$(flotilla key list | awk '/billing/ {print $1; exit}')",
 		},
 	},

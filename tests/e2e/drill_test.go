@@ -38,6 +38,8 @@ import (
 
 // A drill holds what the users of a cluster know: their credentials, their bill and their audit log.
 type drill struct {
+	// flags are those of the original cluster.
+	flags    []string
 	provider *drillProvider
 	receiver *pushReceiver
 
@@ -92,7 +94,7 @@ func (d *drill) useForAMonth(t *testing.T, node *process.Process) {
 	d.month = began.Format("2006-01")
 	node.Stop(t)
 	<-time.After(time.Until(time.Date(began.Year(), began.Month()+1, 1, 2, 30, 0, 0, time.UTC)))
-	node.Start(t, drillFlags(drillNodes)...)
+	node.Start(t, d.flags...)
 	operate(t, node, done, "namespace delete --tenant shop old --yes")
 	operate(t, node, done, "tenant delete leaving --grace 24h")
 	operate(t, node, done, "tenant delete gone --grace 0 --yes")
@@ -277,12 +279,25 @@ func (c packingClient) WriteRecords(ctx context.Context, req *adminv1.WriteRecor
 }
 
 // TestDisasterRecoveryDrill destroys a cluster that uses every feature, and restores it from each kind of cluster backup.
-func TestDisasterRecoveryDrill(t *testing.T) {
+func TestDisasterRecoveryDrill(t *testing.T) { runDrill(t, false) }
+
+// TestDisasterRecoveryDrillWithRootKey rotates the master keys first, and restores them under another root key and under none.
+func TestDisasterRecoveryDrillWithRootKey(t *testing.T) { runDrill(t, true) }
+
+func runDrill(t *testing.T, rootKey bool) {
+	t.Helper()
 	inprocess.Test(t, func(t *testing.T) {
 		if !fakeclock.Active() {
 			t.Skip("a billing month must end, which requires the fake clock")
 		}
-		d, old := &drill{provider: newDrillProvider(t), receiver: newPushReceiver(t, nil)}, drillCluster(t, drillNodes)
+		newFlags := func() []string {
+			if !rootKey {
+				return drillFlags(drillNodes)
+			}
+			return append(append(drillFlags(drillNodes), "--credentials-dir", t.TempDir()), rootKeyFlags(t, newRootKey())...)
+		}
+		d := &drill{flags: newFlags(), provider: newDrillProvider(t), receiver: newPushReceiver(t, nil)}
+		old := process.Dev(t, d.flags...)
 		d.useForAMonth(t, old)
 		d.useEveryFeature(t, old)
 		d.hourlyPeriod = &flotillav1.GetUsageRequest{StartTime: timestampAt(-24 * time.Hour), EndTime: timestampAt(-time.Hour)}
@@ -300,8 +315,16 @@ func TestDisasterRecoveryDrill(t *testing.T) {
 		require.NoError(t, os.WriteFile(keyFile, []byte(identity.String()), 0o600))
 		encrypted, packed, plain, byOperator := t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()
 		encrypt := " --encrypt-to " + identity.Recipient().String()
-		require.NotContains(t, operate(t, old, done, "backup create --all "+encrypted+encrypt), "missing")
-		packedSet, _, err := (&backup.Copier{Cluster: newPackingClient(t, old), Place: backup.Dir(packed), Keys: keys}).SaveCluster(t.Context(), true)
+		saveCluster := (&backup.Copier{Cluster: newPackingClient(t, old), Place: backup.Dir(packed), Keys: keys}).SaveCluster
+		if rootKey { // the backups below are incremental, and must include the re-encrypted secrets
+			operate(t, old, done, "backup create --all "+encrypted+encrypt)
+			_, _, err := saveCluster(t.Context(), true)
+			require.NoError(t, err)
+			operate(t, old, done, "master-key rotate all --sign-now")
+			operate(t, old, done, "master-key retire --force "+oldMasterKeys(t, old, "SECRETS")[0])
+		}
+		require.NotContains(t, operate(t, old, done, "backup create --all --incremental "+encrypted+encrypt), "missing")
+		packedSet, _, err := saveCluster(t.Context(), true)
 		require.NoError(t, err)
 		require.NotNil(t, packedSet.Packed)
 		requireOmissions(t, operate(t, old, done, "backup create --all "+plain))
@@ -315,7 +338,7 @@ func TestDisasterRecoveryDrill(t *testing.T) {
 		require.NoError(t, os.RemoveAll(old.DataDir))
 
 		// This cluster already has master keys of its own, which must keep working.
-		first := drillCluster(t, drillNodes)
+		first := process.Dev(t, newFlags()...)
 		own := newPushUser(t, first.Info.APIURL, first.Info.APIKey, "")
 		ownAWS := succeeds(own.CreateAPIKey(t.Context(), &flotillav1.CreateAPIKeyRequest{Aws: true}))(t).GetAws()
 		restore := "backup restore --all --yes --identity " + keyFile + " "

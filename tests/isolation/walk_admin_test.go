@@ -22,6 +22,11 @@ func walkAdmin() map[string]catalog.Role {
 		"QuarantineService.GetQuarantinedEntry": operator,
 		"QuarantineService.ReleaseNamespace":    operator,
 
+		"MasterKeyService.ListMasterKeys":   viewer,
+		"MasterKeyService.ScanDependents":   operator,
+		"MasterKeyService.RotateMasterKeys": owner,
+		"MasterKeyService.RetireMasterKey":  owner,
+
 		"ClusterBackupService.ReadRecords":         operator,
 		"ClusterBackupService.ExportCluster":       operator,
 		"ClusterBackupService.BeginClusterRestore": owner,

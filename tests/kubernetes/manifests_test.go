@@ -229,7 +229,9 @@ func TestInstallLooksForStorageAndUpgradesKeepSecrets(t *testing.T) {
 
 	// No Job runs here, so these upgrades also show that they need no running node.
 	first, operator := s.secret(t, "flotilla-tls"), s.secret(t, "flotilla-operator")
+	root := s.secret(t, "flotilla-root-key")
 	require.NoError(t, s.upgrade(t, `image: {tag: next}`)())
+	require.Equal(t, root, s.secret(t, "flotilla-root-key"))
 	require.Equal(t, first, s.secret(t, "flotilla-tls"))
 	require.Equal(t, operator, s.secret(t, "flotilla-operator"))
 
@@ -244,7 +246,10 @@ func TestInstallLooksForStorageAndUpgradesKeepSecrets(t *testing.T) {
 
 	require.ErrorContains(t, s.upgrade(t, `persistence: {size: 40Gi}`)(), "--cascade=orphan")
 	require.ErrorContains(t, s.upgrade(t, `replicas: 1`)(), "cannot shrink below its replication")
-	for secret, says := range map[string]string{"flotilla-ca": "would reject certificates from a new CA", "flotilla-operator": "would not accept a new credential"} {
+	for secret, says := range map[string]string{
+		"flotilla-ca": "would reject certificates from a new CA", "flotilla-operator": "would not accept a new credential",
+		"flotilla-root-key": "would not start without it",
+	} {
 		secrets := s.CoreV1().Secrets(namespace)
 		was, err := secrets.Get(t.Context(), secret, metav1.GetOptions{})
 		require.NoError(t, err)

@@ -2,6 +2,7 @@ package connectapi
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -98,7 +99,9 @@ func (h *authHandler) signingKey(ctx context.Context) (*catalog.TokenKey, error)
 	h.mu.Unlock()
 	now := time.Now()
 	if key != nil && now.Sub(had) < signingKeyKept {
-		return key, nil
+		if _, err := h.Catalog.TokenKey(ctx, key.ID); !errors.Is(err, tenancy.ErrUnauthenticated) { // it may have been retired
+			return key, nil
+		}
 	}
 	key, err := h.Catalog.SigningKey(ctx)
 	if err != nil {

@@ -74,10 +74,10 @@ func (s *Sender) beginChange(ctx context.Context, req queueRequest, kind interna
 	if err := c.readCurrent(ctx); err != nil {
 		return nil, nil, err
 	}
-	if c.operation.Record.Owner, err = s.ownerOf(ctx, c.ns, c.current.GetOwner()); err != nil {
+	if c.key, err = s.keyFor(ctx, c.ns.tenant, c.current); err != nil {
 		return nil, nil, err
 	}
-	c.key, err = s.cfg.Catalog.SecretsKey(ctx)
+	c.operation.Record.Owner, err = s.ownerOf(ctx, c.ns, s.secretScope(c.key, c.ns.tenant, c.current))
 	return ctx, c, err
 }
 
@@ -147,5 +147,12 @@ func (c *change) apply(ctx context.Context) (*internalv1.ChangePushResponse, err
 	if err != nil {
 		return nil, fmt.Errorf("encode a request: %w", err)
 	}
-	return route.DoInternal[*internalv1.ChangePushResponse](ctx, c.cfg.Exec, c.ns.id, c.operation, c.key.Digest(asked))
+	var response *internalv1.ChangePushResponse
+	for _, key := range c.key.All() { // the first attempt may have used another master key
+		response, err = route.DoInternal[*internalv1.ChangePushResponse](ctx, c.cfg.Exec, c.ns.id, c.operation, key.Digest(asked))
+		if described, _ := refusal.Of(err); described.Reason != flotillav1.Reason_REASON_REQUEST_ID_REUSED {
+			break
+		}
+	}
+	return response, err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/internal/secrets"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -20,35 +21,47 @@ const scopePrefix = "push/"
 
 func (s *Sender) location(ns namespace) string { return catalog.Location(s.cfg.ClusterID, ns.id) }
 
+func isScopeOf(scope string, tenant tenancy.TenantID) bool {
+	_, name, _ := strings.Cut(strings.TrimPrefix(scope, scopePrefix), "/")
+	return name == string(tenant)
+}
+
 // secretScope returns the scope of a target's secrets, which keeps a tenant from using the secrets in a copy of another tenant's
-// namespace. A restored target keeps its scope if this cluster has inherited the key. current can be nil.
-func (s *Sender) secretScope(ctx context.Context, tenant tenancy.TenantID, current *internalv1.PushOwner) (string, error) {
-	readable, err := HasSecrets(ctx, s.cfg.Catalog, s.cfg.ClusterID, tenant, current)
-	if readable {
-		return current.GetSecretScope(), nil
+// namespace. A target keeps its scope as long as key decrypts its secrets. Otherwise the scope differs, which makes the state
+// machine require new secrets. current can be nil.
+func (s *Sender) secretScope(key *secrets.Key, tenant tenancy.TenantID, current *internalv1.PushTargetRecord) string {
+	had := current.GetOwner().GetSecretScope()
+	if canDecrypt(key, tenant, current) {
+		return had
 	}
-	return scopePrefix + s.cfg.ClusterID + "/" + string(tenant), err
+	if scope := scopePrefix + s.cfg.ClusterID + "/" + string(tenant); scope != had {
+		return scope
+	}
+	return scopePrefix + s.cfg.ClusterID + "+" + key.ID() + "/" + string(tenant) // its master key was retired or lost
 }
 
-// HasSecrets reports whether a tenant of the given cluster can use the secrets of a target.
-func HasSecrets(ctx context.Context, records *catalog.Catalog, clusterID string, tenant tenancy.TenantID, owner *internalv1.PushOwner) (bool, error) {
-	origin, name, _ := strings.Cut(strings.TrimPrefix(owner.GetSecretScope(), scopePrefix), "/")
-	switch {
-	case name != string(tenant):
-		return false, nil
-	case origin == clusterID:
-		return true, nil
-	default:
-		return records.InheritsSecrets(ctx, origin)
-	}
+func canDecrypt(key *secrets.Key, tenant tenancy.TenantID, record *internalv1.PushTargetRecord) bool {
+	survey, _ := surveySecrets(key, tenant, record)
+	return !survey.Missing
 }
 
-// ownerOf describes the caller. current is the target's present owner, or nil.
-func (s *Sender) ownerOf(ctx context.Context, ns namespace, current *internalv1.PushOwner) (*internalv1.PushOwner, error) {
-	scope, err := s.secretScope(ctx, ns.tenant, current)
-	if err != nil {
-		return nil, err
+// HasSecrets reports whether a tenant can use the secrets of a target.
+func HasSecrets(ctx context.Context, records *catalog.Catalog, tenant tenancy.TenantID, record *internalv1.PushTargetRecord) (bool, error) {
+	key, err := records.SecretsKey(ctx)
+	return err == nil && canDecrypt(key, tenant, record), err
+}
+
+// keyFor returns the master key for a target, which can be nil. A stale cache must not make its secrets look lost.
+func (s *Sender) keyFor(ctx context.Context, tenant tenancy.TenantID, record *internalv1.PushTargetRecord) (*secrets.Key, error) {
+	key, err := s.cfg.Catalog.SecretsKey(ctx)
+	if err != nil || record == nil || canDecrypt(key, tenant, record) {
+		return key, err
 	}
+	return s.cfg.Catalog.ReadSecretsKey(ctx)
+}
+
+// ownerOf describes the caller.
+func (s *Sender) ownerOf(ctx context.Context, ns namespace, scope string) (*internalv1.PushOwner, error) {
 	p, _ := tenancy.FromContext(ctx)
 	owner := &internalv1.PushOwner{Actor: p.Actor(), Issuer: p.Issuer, Location: s.location(ns), SecretScope: scope}
 	if p.KeyID == "" {

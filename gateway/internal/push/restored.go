@@ -139,7 +139,7 @@ func (r *resumption) pausedByEarlierRestore(view *internalv1.PushView, original 
 // resume resumes a target, or records why it cannot deliver.
 func (r *resumption) resume(ctx context.Context, ns namespace, view *internalv1.PushView) error {
 	owner := proto.CloneOf(view.GetRecord().GetOwner())
-	hasSecrets, err := HasSecrets(ctx, r.cfg.Catalog, r.cfg.ClusterID, ns.tenant, owner)
+	hasSecrets, err := HasSecrets(ctx, r.cfg.Catalog, ns.tenant, view.GetRecord())
 	if err != nil {
 		return err
 	}

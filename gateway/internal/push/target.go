@@ -18,6 +18,8 @@ import (
 // target is one version of a push target.
 type target struct {
 	record *internalv1.PushTargetRecord
+	// key is kept, because re-encryption does not change the version: record can outlive its master key.
+	key *secrets.Key
 	// endpoint is nil until prepare succeeds. overlaps is true if it also signs with the previous secret.
 	endpoint endpoint
 	overlaps bool
@@ -33,16 +35,15 @@ func (s *Sender) prepare(ctx context.Context, tenant tenancy.TenantID, t *target
 	if t.endpoint != nil && t.overlaps == overlaps {
 		return nil
 	}
-	key, err := s.cfg.Catalog.SecretsKey(ctx)
-	if err != nil {
-		return err
-	}
-	scope, err := s.secretScope(ctx, tenant, t.record.GetOwner())
-	if err != nil {
-		return err
+	if t.key == nil {
+		key, err := s.keyFor(ctx, tenant, t.record)
+		if err != nil {
+			return err
+		}
+		t.key = key
 	}
 	t.overlaps = overlaps
-	if opened, err := s.open(key, scope, t); err != nil {
+	if opened, err := s.open(t.key, s.secretScope(t.key, tenant, t.record), t); err != nil {
 		t.endpoint = func(context.Context, string, *webhook.Envelope) webhook.Result {
 			return webhook.Result{Outcome: webhook.Unreachable, Reason: err.Error()}
 		}

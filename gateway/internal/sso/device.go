@@ -106,17 +106,19 @@ func (r realm) userCode(random string, issued time.Time) string {
 	return random + letters(r.derive("check", random+issued.UTC().Format("200601021504")), checkLetters)
 }
 
-// parseUserCode normalizes a typed code, and checks that this realm has issued it recently.
-func (r realm) parseUserCode(typed string, now time.Time) (string, error) {
+// parseUserCode normalizes a typed code, and checks that this realm has issued it recently. Like open, it sets flowMaster.
+func (r *realm) parseUserCode(typed string, now time.Time) (string, error) {
 	code := strings.Map(func(c rune) rune {
 		if c < 'A' || c > 'Z' {
 			return -1
 		}
 		return c
 	}, strings.ToUpper(typed))
-	for age := -time.Minute; len(code) == randomLetters+checkLetters && age <= flowLifetime; age += time.Minute { // another node's clock may be ahead
-		if code == r.userCode(code[:randomLetters], now.Add(-age)) {
-			return code, nil
+	for _, r.flowMaster = range r.key.All() {
+		for age := -time.Minute; len(code) == randomLetters+checkLetters && age <= flowLifetime; age += time.Minute { // another node's clock may be ahead
+			if code == r.userCode(code[:randomLetters], now.Add(-age)) {
+				return code, nil
+			}
 		}
 	}
 	return "", &oauthError{codeInvalidRequest, "the code is mistyped, has expired, or is for another account"}

@@ -1,6 +1,7 @@
 package sso
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"time"
@@ -43,17 +44,20 @@ func (r realm) seal(purpose string, f *flow) string {
 	return base64.RawURLEncoding.EncodeToString(r.flowKey().Encrypt(purpose, plain))
 }
 
-// open reverses seal. It rejects a flow that has expired, or belongs to another purpose or realm.
-func (r realm) open(purpose, text string, now time.Time) (*flow, error) {
+// open reverses seal. It rejects a flow that has expired, or belongs to another purpose or realm. It sets flowMaster, so
+// that a sign-in continues across a rotation.
+func (r *realm) open(purpose, text string, now time.Time) (*flow, error) {
 	encrypted, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil {
 		return nil, errBadFlow
 	}
-	f := &flow{}
-	if plain, err := r.flowKey().Decrypt(purpose, encrypted); err != nil || json.Unmarshal(plain, f) != nil || milliseconds(now) >= f.ExpireMS {
-		return nil, errBadFlow
+	for _, r.flowMaster = range r.key.All() {
+		f := &flow{}
+		if plain, err := r.flowKey().Decrypt(purpose, encrypted); err == nil && json.Unmarshal(plain, f) == nil && milliseconds(now) < f.ExpireMS {
+			return f, nil
+		}
 	}
-	return f, nil
+	return nil, errBadFlow
 }
 
 // flowKey keeps anonymous requests from using up the nonces of the key that protects stored secrets.
@@ -69,5 +73,5 @@ func (r realm) verifier(f *flow) string {
 
 // derive returns a value that only the cluster can compute.
 func (r realm) derive(purpose, from string) []byte {
-	return r.key.Digest([]byte(r.scope(purpose) + "/" + from))
+	return cmp.Or(r.flowMaster, r.key).Digest([]byte(r.scope(purpose) + "/" + from))
 }

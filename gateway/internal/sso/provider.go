@@ -32,6 +32,8 @@ type realm struct {
 	*internalv1.SSORecord
 	tenant tenancy.TenantID
 	key    *secrets.Key
+	// flowMaster is the master key with which the current sign-in began, if it began in an earlier request.
+	flowMaster *secrets.Key
 }
 
 // errNoProvider does not reveal whether the tenant exists.
@@ -46,7 +48,7 @@ func (s *Service) realm(ctx context.Context, tenant tenancy.TenantID) (realm, er
 		return realm{}, errNoProvider
 	}
 	key, err := s.cfg.Catalog.SecretsKey(ctx)
-	return realm{settings, tenant, key}, err
+	return realm{SSORecord: settings, tenant: tenant, key: key}, err
 }
 
 // scope binds an encrypted value to its purpose, tenant and provider.
@@ -71,7 +73,7 @@ func (s *Service) client(ctx context.Context, r realm) (*client, error) {
 	p, c := r.GetProvider(), &client{realm: r, providers: s.providersOf(r.tenant)}
 	secret, err := r.key.Decrypt(secretScope(r.tenant, p), r.GetClientSecret())
 	if err != nil {
-		return nil, &oauthError{codeServerError, "the provider was restored without its client secret: an administrator must set the secret again"}
+		return nil, &oauthError{codeServerError, "the provider was restored without its client secret, or its master key is missing: an administrator must set the secret again"}
 	}
 	if c.endpoints, err = c.providers.find(ctx, p.GetIssuer()); err != nil {
 		return nil, &oauthError{codeUnavailable, err.Error()}
@@ -146,6 +148,9 @@ func (r rejectionError) Error() string { return string(r) }
 func (c *client) refresh(ctx context.Context, session *internalv1.SSOSessionRecord) (identity, error) {
 	ctx = gooidc.ClientContext(ctx, c.providers.http)
 	previous, err := c.key.Decrypt(c.scope("refresh"), session.GetRefreshToken())
+	if err != nil && len(session.GetRefreshToken()) > 0 {
+		return identity{}, rejectionError("its master key was retired or lost")
+	}
 	if err != nil {
 		return identity{}, err
 	}

@@ -116,7 +116,17 @@ func TestCodesBelongToOneRealmAndExpire(t *testing.T) {
 	require.Equal(t, [2]bool{true, true}, accepted(r, 9*time.Minute))
 	require.Zero(t, accepted(r, 11*time.Minute))
 	require.Zero(t, accepted(realm{tenant: "b", key: key}, 0))
-	require.Zero(t, accepted(realm{&internalv1.SSORecord{Registration: "new"}, "a", key}, 0))
+	require.Zero(t, accepted(realm{SSORecord: &internalv1.SSORecord{Registration: "new"}, tenant: "a", key: key}, 0))
+	next, err := secrets.NewKey([]byte(strings.Repeat("n", secrets.KeyBytes)))
+	require.NoError(t, err)
+	rotated := realm{tenant: "a", key: next}
+	require.Zero(t, accepted(rotated, 0), "the master key was retired")
+	rotated.key, err = next.Inherit("", make([]byte, secrets.KeyBytes))
+	require.NoError(t, err)
+	require.Equal(t, [2]bool{true, true}, accepted(rotated, 0))
+	begun, err := rotated.open(asState, sealed, now)
+	require.NoError(t, err)
+	require.Equal(t, r.verifier(begun), rotated.verifier(begun), "a sign-in continues across a rotation")
 	_, err = r.open(asCode, sealed, now)
 	require.ErrorIs(t, err, errBadFlow)
 }

@@ -151,7 +151,7 @@ func (o *AdminOptions) bindToken(f *pflag.FlagSet) {
 }
 
 // ErrNoOperator means that no operator credential was found.
-var ErrNoOperator = errors.New("no operator credential: set " + OperatorTokenVariable + " or use --operator-token-file; the initial credential is in operator.token in the data directory of the cluster's first node")
+var ErrNoOperator = errors.New("no operator credential: set " + OperatorTokenVariable + " or use --operator-token-file; the initial credential is in operator.token in the --credentials-dir or data directory of the cluster's first node")
 
 var errOperatorFile = errors.New("read the operator credential")
 

@@ -16,6 +16,9 @@ type QuarantineClient = adminv1connect.QuarantineServiceClient
 // ClusterBackupClient backs up and restores a cluster's records, and resumes its push targets.
 type ClusterBackupClient = adminv1connect.ClusterBackupServiceClient
 
+// MasterKeyClient rotates and retires master keys.
+type MasterKeyClient = adminv1connect.MasterKeyServiceClient
+
 // QuarantineCommand is LongAdminCommand for a QuarantineClient. Each call has its own timeout, so that prompts do not count.
 func QuarantineCommand(env *term.Env, cmd *cobra.Command, run RunFunc[QuarantineClient]) *cobra.Command {
 	return adminServiceCommand(env, cmd, adminv1connect.NewQuarantineServiceClient, run)
@@ -24,6 +27,11 @@ func QuarantineCommand(env *term.Env, cmd *cobra.Command, run RunFunc[Quarantine
 // ClusterBackupCommand is QuarantineCommand for a ClusterBackupClient.
 func ClusterBackupCommand(env *term.Env, cmd *cobra.Command, run RunFunc[ClusterBackupClient]) *cobra.Command {
 	return adminServiceCommand(env, cmd, adminv1connect.NewClusterBackupServiceClient, run)
+}
+
+// MasterKeyCommand is QuarantineCommand for a MasterKeyClient.
+func MasterKeyCommand(env *term.Env, cmd *cobra.Command, run RunFunc[MasterKeyClient]) *cobra.Command {
+	return adminServiceCommand(env, cmd, adminv1connect.NewMasterKeyServiceClient, run)
 }
 
 func adminServiceCommand[C any](env *term.Env, cmd *cobra.Command, create constructor[C], run RunFunc[C]) *cobra.Command {

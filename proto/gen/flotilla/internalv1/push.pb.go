@@ -40,6 +40,9 @@ const (
 	PushChange_PUSH_CHANGE_ROTATE PushChange = 5
 	// TestPushTarget, which changes nothing, but is authorized and audited like a change.
 	PushChange_PUSH_CHANGE_TEST PushChange = 6
+	// Replaces the encrypted secrets if the target has if_version, and keeps that version. Requires
+	// feature level 12.
+	PushChange_PUSH_CHANGE_REENCRYPT PushChange = 7
 )
 
 // Enum value maps for PushChange.
@@ -52,6 +55,7 @@ var (
 		4: "PUSH_CHANGE_RESUME",
 		5: "PUSH_CHANGE_ROTATE",
 		6: "PUSH_CHANGE_TEST",
+		7: "PUSH_CHANGE_REENCRYPT",
 	}
 	PushChange_value = map[string]int32{
 		"PUSH_CHANGE_UNSPECIFIED": 0,
@@ -61,6 +65,7 @@ var (
 		"PUSH_CHANGE_RESUME":      4,
 		"PUSH_CHANGE_ROTATE":      5,
 		"PUSH_CHANGE_TEST":        6,
+		"PUSH_CHANGE_REENCRYPT":   7,
 	}
 )
 
@@ -1815,7 +1820,7 @@ const file_flotilla_internal_v1_push_proto_rawDesc = "" +
 	"\arequest\x18\x03 \x01(\v2\".flotilla.v1.TestPushTargetRequestR\arequest\x12>\n" +
 	"\x06record\x18\x04 \x01(\v2&.flotilla.internal.v1.PushTargetRecordR\x06record\"F\n" +
 	"\x10TestPushResponse\x122\n" +
-	"\aattempt\x18\x01 \x01(\v2\x18.flotilla.v1.PushAttemptR\aattempt*\xb3\x01\n" +
+	"\aattempt\x18\x01 \x01(\v2\x18.flotilla.v1.PushAttemptR\aattempt*\xce\x01\n" +
 	"\n" +
 	"PushChange\x12\x1b\n" +
 	"\x17PUSH_CHANGE_UNSPECIFIED\x10\x00\x12\x13\n" +
@@ -1824,7 +1829,8 @@ const file_flotilla_internal_v1_push_proto_rawDesc = "" +
 	"\x11PUSH_CHANGE_PAUSE\x10\x03\x12\x16\n" +
 	"\x12PUSH_CHANGE_RESUME\x10\x04\x12\x16\n" +
 	"\x12PUSH_CHANGE_ROTATE\x10\x05\x12\x14\n" +
-	"\x10PUSH_CHANGE_TEST\x10\x06B\xd5\x01\n" +
+	"\x10PUSH_CHANGE_TEST\x10\x06\x12\x19\n" +
+	"\x15PUSH_CHANGE_REENCRYPT\x10\aB\xd5\x01\n" +
 	"\x18com.flotilla.internal.v1B\tPushProtoP\x01Z<github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 
 var (

@@ -2584,9 +2584,11 @@ type APIKeyRecord struct {
 	// Who created it, as named in the audit log.
 	CreatedBy string `protobuf:"bytes,11,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
 	// The person behind the credential that created it, from feature level 11 on.
-	Person        string `protobuf:"bytes,12,opt,name=person,proto3" json:"person,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Person string `protobuf:"bytes,12,opt,name=person,proto3" json:"person,omitempty"`
+	// The master key of its AWS access key, or empty if it has none. Older versions omit it.
+	AwsMasterKeyId *string `protobuf:"bytes,13,opt,name=aws_master_key_id,json=awsMasterKeyId,proto3,oneof" json:"aws_master_key_id,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *APIKeyRecord) Reset() {
@@ -2699,6 +2701,13 @@ func (x *APIKeyRecord) GetCreatedBy() string {
 func (x *APIKeyRecord) GetPerson() string {
 	if x != nil {
 		return x.Person
+	}
+	return ""
+}
+
+func (x *APIKeyRecord) GetAwsMasterKeyId() string {
+	if x != nil && x.AwsMasterKeyId != nil {
+		return *x.AwsMasterKeyId
 	}
 	return ""
 }
@@ -2838,10 +2847,12 @@ func (x *OperatorRecord) GetDescription() string {
 // token-keys/<id>.
 type TokenKeyRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The seed of the Ed25519 private key.
+	// The seed of the Ed25519 private key. It is wrapped if the cluster has a root key.
 	Seed []byte `protobuf:"bytes,1,opt,name=seed,proto3" json:"seed,omitempty"`
 	// When it was created, in Unix milliseconds.
-	CreateTimeMs  uint64 `protobuf:"varint,2,opt,name=create_time_ms,json=createTimeMs,proto3" json:"create_time_ms,omitempty"`
+	CreateTimeMs uint64 `protobuf:"varint,2,opt,name=create_time_ms,json=createTimeMs,proto3" json:"create_time_ms,omitempty"`
+	// The key's history.
+	Info          *MasterKeyInfo `protobuf:"bytes,3,opt,name=info,proto3" json:"info,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2890,13 +2901,24 @@ func (x *TokenKeyRecord) GetCreateTimeMs() uint64 {
 	return 0
 }
 
+func (x *TokenKeyRecord) GetInfo() *MasterKeyInfo {
+	if x != nil {
+		return x.Info
+	}
+	return nil
+}
+
 // PairKeyRecord is the key from which AWS secret access keys are derived. Catalog key: pair-key.
 type PairKeyRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 32 random bytes.
+	// 32 random bytes. In the catalog, they are wrapped if the cluster has a root key. In the catalog, they are wrapped if the cluster has a root key.
 	Key []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// The keys of restored clusters, from feature level 11 on.
-	Inherited     []*InheritedKey `protobuf:"bytes,2,rep,name=inherited,proto3" json:"inherited,omitempty"`
+	// The keys of restored clusters (from feature level 11) and of rotations (from level 12).
+	Inherited []*InheritedKey `protobuf:"bytes,2,rep,name=inherited,proto3" json:"inherited,omitempty"`
+	// The key's history.
+	Info *MasterKeyInfo `protobuf:"bytes,3,opt,name=info,proto3" json:"info,omitempty"`
+	// True if a key from before feature level 12 was lost with the root key.
+	UntrackedLost bool `protobuf:"varint,4,opt,name=untracked_lost,json=untrackedLost,proto3" json:"untracked_lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2945,13 +2967,29 @@ func (x *PairKeyRecord) GetInherited() []*InheritedKey {
 	return nil
 }
 
+func (x *PairKeyRecord) GetInfo() *MasterKeyInfo {
+	if x != nil {
+		return x.Info
+	}
+	return nil
+}
+
+func (x *PairKeyRecord) GetUntrackedLost() bool {
+	if x != nil {
+		return x.UntrackedLost
+	}
+	return false
+}
+
 // SecretsKeyRecord is the key that encrypts stored secrets. Catalog key: secrets-key.
 type SecretsKeyRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 32 random bytes.
+	// 32 random bytes. In the catalog, they are wrapped if the cluster has a root key.
 	Key []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// The keys of restored clusters, from feature level 11 on.
-	Inherited     []*InheritedKey `protobuf:"bytes,2,rep,name=inherited,proto3" json:"inherited,omitempty"`
+	// The keys of restored clusters (from feature level 11) and of rotations (from level 12).
+	Inherited []*InheritedKey `protobuf:"bytes,2,rep,name=inherited,proto3" json:"inherited,omitempty"`
+	// The key's history.
+	Info          *MasterKeyInfo `protobuf:"bytes,3,opt,name=info,proto3" json:"info,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3000,21 +3038,112 @@ func (x *SecretsKeyRecord) GetInherited() []*InheritedKey {
 	return nil
 }
 
-// InheritedKey is another cluster's master key. It verifies or decrypts what that cluster created,
-// and is never used for anything new.
+func (x *SecretsKeyRecord) GetInfo() *MasterKeyInfo {
+	if x != nil {
+		return x.Info
+	}
+	return nil
+}
+
+// MasterKeyInfo is the history of a master key. It is written from feature level 12.
+type MasterKeyInfo struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the key was created, in Unix milliseconds. 0 if that was before feature level 12.
+	CreateTimeMs uint64 `protobuf:"varint,1,opt,name=create_time_ms,json=createTimeMs,proto3" json:"create_time_ms,omitempty"`
+	// When a rotation replaced it, in Unix milliseconds. Not set for token keys.
+	ReplaceTimeMs uint64 `protobuf:"varint,2,opt,name=replace_time_ms,json=replaceTimeMs,proto3" json:"replace_time_ms,omitempty"`
+	// True if an unfinished rotation will make it the current key. Not set for token keys.
+	Next bool `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`
+	// True if it was never stored without a root key.
+	AlwaysWrapped bool `protobuf:"varint,4,opt,name=always_wrapped,json=alwaysWrapped,proto3" json:"always_wrapped,omitempty"`
+	// True if a token key signs without a notice period.
+	SignsNow      bool `protobuf:"varint,5,opt,name=signs_now,json=signsNow,proto3" json:"signs_now,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MasterKeyInfo) Reset() {
+	*x = MasterKeyInfo{}
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MasterKeyInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MasterKeyInfo) ProtoMessage() {}
+
+func (x *MasterKeyInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MasterKeyInfo.ProtoReflect.Descriptor instead.
+func (*MasterKeyInfo) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *MasterKeyInfo) GetCreateTimeMs() uint64 {
+	if x != nil {
+		return x.CreateTimeMs
+	}
+	return 0
+}
+
+func (x *MasterKeyInfo) GetReplaceTimeMs() uint64 {
+	if x != nil {
+		return x.ReplaceTimeMs
+	}
+	return 0
+}
+
+func (x *MasterKeyInfo) GetNext() bool {
+	if x != nil {
+		return x.Next
+	}
+	return false
+}
+
+func (x *MasterKeyInfo) GetAlwaysWrapped() bool {
+	if x != nil {
+		return x.AlwaysWrapped
+	}
+	return false
+}
+
+func (x *MasterKeyInfo) GetSignsNow() bool {
+	if x != nil {
+		return x.SignsNow
+	}
+	return false
+}
+
+// InheritedKey is a master key from another cluster or from a rotation. It only verifies and
+// decrypts.
 type InheritedKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The cluster that generated the key.
 	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// 32 random bytes.
-	Key           []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	// 32 random bytes. In the catalog, they are wrapped if the cluster has a root key.
+	Key []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	// The key's history.
+	Info          *MasterKeyInfo `protobuf:"bytes,3,opt,name=info,proto3" json:"info,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *InheritedKey) Reset() {
 	*x = InheritedKey{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3026,7 +3155,7 @@ func (x *InheritedKey) String() string {
 func (*InheritedKey) ProtoMessage() {}
 
 func (x *InheritedKey) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3039,7 +3168,7 @@ func (x *InheritedKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InheritedKey.ProtoReflect.Descriptor instead.
 func (*InheritedKey) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *InheritedKey) GetClusterId() string {
@@ -3052,6 +3181,13 @@ func (x *InheritedKey) GetClusterId() string {
 func (x *InheritedKey) GetKey() []byte {
 	if x != nil {
 		return x.Key
+	}
+	return nil
+}
+
+func (x *InheritedKey) GetInfo() *MasterKeyInfo {
+	if x != nil {
+		return x.Info
 	}
 	return nil
 }
@@ -3074,7 +3210,7 @@ type IssuersRecord struct {
 
 func (x *IssuersRecord) Reset() {
 	*x = IssuersRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3086,7 +3222,7 @@ func (x *IssuersRecord) String() string {
 func (*IssuersRecord) ProtoMessage() {}
 
 func (x *IssuersRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3099,7 +3235,7 @@ func (x *IssuersRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuersRecord.ProtoReflect.Descriptor instead.
 func (*IssuersRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *IssuersRecord) GetIssuers() []*v1.Issuer {
@@ -3163,7 +3299,7 @@ type PurgeRecord struct {
 
 func (x *PurgeRecord) Reset() {
 	*x = PurgeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3175,7 +3311,7 @@ func (x *PurgeRecord) String() string {
 func (*PurgeRecord) ProtoMessage() {}
 
 func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3188,7 +3324,7 @@ func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRecord.ProtoReflect.Descriptor instead.
 func (*PurgeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PurgeRecord) GetShardId() uint64 {
@@ -3292,7 +3428,7 @@ type NamespaceMoveRecord struct {
 
 func (x *NamespaceMoveRecord) Reset() {
 	*x = NamespaceMoveRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3304,7 +3440,7 @@ func (x *NamespaceMoveRecord) String() string {
 func (*NamespaceMoveRecord) ProtoMessage() {}
 
 func (x *NamespaceMoveRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3317,7 +3453,7 @@ func (x *NamespaceMoveRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceMoveRecord.ProtoReflect.Descriptor instead.
 func (*NamespaceMoveRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *NamespaceMoveRecord) GetTenant() string {
@@ -3430,7 +3566,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3442,7 +3578,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3455,7 +3591,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *AuditRecord) GetEntry() *v11.AuditEntry {
@@ -3484,7 +3620,7 @@ type UsageRecord struct {
 
 func (x *UsageRecord) Reset() {
 	*x = UsageRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3496,7 +3632,7 @@ func (x *UsageRecord) String() string {
 func (*UsageRecord) ProtoMessage() {}
 
 func (x *UsageRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3509,7 +3645,7 @@ func (x *UsageRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRecord.ProtoReflect.Descriptor instead.
 func (*UsageRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *UsageRecord) GetUsage() *v1.Usage {
@@ -3546,7 +3682,7 @@ type HourUsage struct {
 
 func (x *HourUsage) Reset() {
 	*x = HourUsage{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3558,7 +3694,7 @@ func (x *HourUsage) String() string {
 func (*HourUsage) ProtoMessage() {}
 
 func (x *HourUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3571,7 +3707,7 @@ func (x *HourUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HourUsage.ProtoReflect.Descriptor instead.
 func (*HourUsage) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *HourUsage) GetHour() uint32 {
@@ -3601,7 +3737,7 @@ type UsageBatchRecord struct {
 
 func (x *UsageBatchRecord) Reset() {
 	*x = UsageBatchRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3613,7 +3749,7 @@ func (x *UsageBatchRecord) String() string {
 func (*UsageBatchRecord) ProtoMessage() {}
 
 func (x *UsageBatchRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3626,7 +3762,7 @@ func (x *UsageBatchRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageBatchRecord.ProtoReflect.Descriptor instead.
 func (*UsageBatchRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UsageBatchRecord) GetTenants() []*TenantUsage {
@@ -3649,7 +3785,7 @@ type TenantUsage struct {
 
 func (x *TenantUsage) Reset() {
 	*x = TenantUsage{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3661,7 +3797,7 @@ func (x *TenantUsage) String() string {
 func (*TenantUsage) ProtoMessage() {}
 
 func (x *TenantUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3674,7 +3810,7 @@ func (x *TenantUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantUsage.ProtoReflect.Descriptor instead.
 func (*TenantUsage) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TenantUsage) GetNumber() uint64 {
@@ -3706,7 +3842,7 @@ type StoredRun struct {
 
 func (x *StoredRun) Reset() {
 	*x = StoredRun{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3718,7 +3854,7 @@ func (x *StoredRun) String() string {
 func (*StoredRun) ProtoMessage() {}
 
 func (x *StoredRun) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3731,7 +3867,7 @@ func (x *StoredRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredRun.ProtoReflect.Descriptor instead.
 func (*StoredRun) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StoredRun) GetStartHour() uint64 {
@@ -3774,7 +3910,7 @@ type ShardRecord struct {
 
 func (x *ShardRecord) Reset() {
 	*x = ShardRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3786,7 +3922,7 @@ func (x *ShardRecord) String() string {
 func (*ShardRecord) ProtoMessage() {}
 
 func (x *ShardRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3799,7 +3935,7 @@ func (x *ShardRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRecord.ProtoReflect.Descriptor instead.
 func (*ShardRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ShardRecord) GetNamespaces() uint64 {
@@ -3845,7 +3981,7 @@ type ShardRemoval struct {
 
 func (x *ShardRemoval) Reset() {
 	*x = ShardRemoval{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3857,7 +3993,7 @@ func (x *ShardRemoval) String() string {
 func (*ShardRemoval) ProtoMessage() {}
 
 func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3870,7 +4006,7 @@ func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRemoval.ProtoReflect.Descriptor instead.
 func (*ShardRemoval) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ShardRemoval) GetSinceMs() uint64 {
@@ -3926,13 +4062,15 @@ type ClusterRecord struct {
 	PreferredRegions []string `protobuf:"bytes,14,rep,name=preferred_regions,json=preferredRegions,proto3" json:"preferred_regions,omitempty"`
 	// Every namespace was checked for change tracking that an older version has left behind.
 	StagesChecked bool `protobuf:"varint,15,opt,name=stages_checked,json=stagesChecked,proto3" json:"stages_checked,omitempty"`
+	// The root key that wraps all master keys, if any. It is set only from feature level 12.
+	RootKeyId     string `protobuf:"bytes,16,opt,name=root_key_id,json=rootKeyId,proto3" json:"root_key_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3944,7 +4082,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3957,7 +4095,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ClusterRecord) GetNextNamespaceId() uint64 {
@@ -4051,6 +4189,13 @@ func (x *ClusterRecord) GetStagesChecked() bool {
 	return false
 }
 
+func (x *ClusterRecord) GetRootKeyId() string {
+	if x != nil {
+		return x.RootKeyId
+	}
+	return ""
+}
+
 // UpgradeHold records who is holding the cluster's feature level, and why.
 type UpgradeHold struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4066,7 +4211,7 @@ type UpgradeHold struct {
 
 func (x *UpgradeHold) Reset() {
 	*x = UpgradeHold{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4078,7 +4223,7 @@ func (x *UpgradeHold) String() string {
 func (*UpgradeHold) ProtoMessage() {}
 
 func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4091,7 +4236,7 @@ func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeHold.ProtoReflect.Descriptor instead.
 func (*UpgradeHold) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *UpgradeHold) GetSinceMs() uint64 {
@@ -4132,7 +4277,7 @@ type PlacementPause struct {
 
 func (x *PlacementPause) Reset() {
 	*x = PlacementPause{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4144,7 +4289,7 @@ func (x *PlacementPause) String() string {
 func (*PlacementPause) ProtoMessage() {}
 
 func (x *PlacementPause) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4157,7 +4302,7 @@ func (x *PlacementPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementPause.ProtoReflect.Descriptor instead.
 func (*PlacementPause) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PlacementPause) GetSinceMs() uint64 {
@@ -4230,14 +4375,18 @@ type NodeRecord struct {
 	// True if the node sends requests to push targets.
 	Pushes bool `protobuf:"varint,17,opt,name=pushes,proto3" json:"pushes,omitempty"`
 	// The failure domain above the zone. Zones with the same name in different regions are different zones.
-	Region        string `protobuf:"bytes,18,opt,name=region,proto3" json:"region,omitempty"`
+	Region string `protobuf:"bytes,18,opt,name=region,proto3" json:"region,omitempty"`
+	// The node's root keys, starting with the preferred key.
+	RootKeyIds []string `protobuf:"bytes,19,rep,name=root_key_ids,json=rootKeyIds,proto3" json:"root_key_ids,omitempty"`
+	// The root key that the operator has declared lost on this node.
+	LostRootKeyId string `protobuf:"bytes,20,opt,name=lost_root_key_id,json=lostRootKeyId,proto3" json:"lost_root_key_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeRecord) Reset() {
 	*x = NodeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4249,7 +4398,7 @@ func (x *NodeRecord) String() string {
 func (*NodeRecord) ProtoMessage() {}
 
 func (x *NodeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4262,7 +4411,7 @@ func (x *NodeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRecord.ProtoReflect.Descriptor instead.
 func (*NodeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{41}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *NodeRecord) GetName() string {
@@ -4391,6 +4540,20 @@ func (x *NodeRecord) GetRegion() string {
 	return ""
 }
 
+func (x *NodeRecord) GetRootKeyIds() []string {
+	if x != nil {
+		return x.RootKeyIds
+	}
+	return nil
+}
+
+func (x *NodeRecord) GetLostRootKeyId() string {
+	if x != nil {
+		return x.LostRootKeyId
+	}
+	return ""
+}
+
 // NodeDrain is a request to move all replicas off a node.
 type NodeDrain struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4406,7 +4569,7 @@ type NodeDrain struct {
 
 func (x *NodeDrain) Reset() {
 	*x = NodeDrain{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4418,7 +4581,7 @@ func (x *NodeDrain) String() string {
 func (*NodeDrain) ProtoMessage() {}
 
 func (x *NodeDrain) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4431,7 +4594,7 @@ func (x *NodeDrain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDrain.ProtoReflect.Descriptor instead.
 func (*NodeDrain) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{42}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *NodeDrain) GetSinceMs() uint64 {
@@ -4479,7 +4642,7 @@ type PlacementRecord struct {
 
 func (x *PlacementRecord) Reset() {
 	*x = PlacementRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4491,7 +4654,7 @@ func (x *PlacementRecord) String() string {
 func (*PlacementRecord) ProtoMessage() {}
 
 func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4504,7 +4667,7 @@ func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementRecord.ProtoReflect.Descriptor instead.
 func (*PlacementRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{43}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PlacementRecord) GetReplicas() []*ReplicaRecord {
@@ -4575,7 +4738,7 @@ type ReplicaMove struct {
 
 func (x *ReplicaMove) Reset() {
 	*x = ReplicaMove{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[44]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4587,7 +4750,7 @@ func (x *ReplicaMove) String() string {
 func (*ReplicaMove) ProtoMessage() {}
 
 func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[44]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4600,7 +4763,7 @@ func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaMove.ProtoReflect.Descriptor instead.
 func (*ReplicaMove) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{44}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ReplicaMove) GetFromNodeId() string {
@@ -4657,7 +4820,7 @@ type PlacementStepRecord struct {
 
 func (x *PlacementStepRecord) Reset() {
 	*x = PlacementStepRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[45]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4669,7 +4832,7 @@ func (x *PlacementStepRecord) String() string {
 func (*PlacementStepRecord) ProtoMessage() {}
 
 func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[45]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4682,7 +4845,7 @@ func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementStepRecord.ProtoReflect.Descriptor instead.
 func (*PlacementStepRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{45}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PlacementStepRecord) GetTimeMs() uint64 {
@@ -4735,7 +4898,7 @@ type ReplicaRecord struct {
 
 func (x *ReplicaRecord) Reset() {
 	*x = ReplicaRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[46]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4747,7 +4910,7 @@ func (x *ReplicaRecord) String() string {
 func (*ReplicaRecord) ProtoMessage() {}
 
 func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[46]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4760,7 +4923,7 @@ func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRecord.ProtoReflect.Descriptor instead.
 func (*ReplicaRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{46}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ReplicaRecord) GetReplicaId() uint64 {
@@ -4989,7 +5152,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
 	"\x06ticket\x18\x03 \x01(\tR\x06ticket\x12#\n" +
 	"\rvoided_ticket\x18\x04 \x01(\tR\fvoidedTicket\x12)\n" +
-	"\x10departure_ticket\x18\x05 \x01(\tR\x0fdepartureTicket\"\xaa\x03\n" +
+	"\x10departure_ticket\x18\x05 \x01(\tR\x0fdepartureTicket\"\xf0\x03\n" +
 	"\fAPIKeyRecord\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -5007,7 +5170,9 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	" \x03(\tR\tallowList\x12\x1d\n" +
 	"\n" +
 	"created_by\x18\v \x01(\tR\tcreatedBy\x12\x16\n" +
-	"\x06person\x18\f \x01(\tR\x06person\"'\n" +
+	"\x06person\x18\f \x01(\tR\x06person\x12.\n" +
+	"\x11aws_master_key_id\x18\r \x01(\tH\x00R\x0eawsMasterKeyId\x88\x01\x01B\x14\n" +
+	"\x12_aws_master_key_id\"'\n" +
 	"\fKeyUseRecord\x12\x17\n" +
 	"\atime_ms\x18\x01 \x01(\x04R\x06timeMs\"\xd4\x01\n" +
 	"\x0eOperatorRecord\x12\x1f\n" +
@@ -5016,20 +5181,31 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x04role\x18\x02 \x01(\x0e2\x1f.flotilla.admin.v1.OperatorRoleR\x04role\x12$\n" +
 	"\x0ecreate_time_ms\x18\x03 \x01(\x04R\fcreateTimeMs\x12$\n" +
 	"\x0eexpire_time_ms\x18\x04 \x01(\x04R\fexpireTimeMs\x12 \n" +
-	"\vdescription\x18\x05 \x01(\tR\vdescription\"J\n" +
+	"\vdescription\x18\x05 \x01(\tR\vdescription\"\x83\x01\n" +
 	"\x0eTokenKeyRecord\x12\x12\n" +
 	"\x04seed\x18\x01 \x01(\fR\x04seed\x12$\n" +
-	"\x0ecreate_time_ms\x18\x02 \x01(\x04R\fcreateTimeMs\"c\n" +
+	"\x0ecreate_time_ms\x18\x02 \x01(\x04R\fcreateTimeMs\x127\n" +
+	"\x04info\x18\x03 \x01(\v2#.flotilla.internal.v1.MasterKeyInfoR\x04info\"\xc3\x01\n" +
 	"\rPairKeyRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12@\n" +
-	"\tinherited\x18\x02 \x03(\v2\".flotilla.internal.v1.InheritedKeyR\tinherited\"f\n" +
+	"\tinherited\x18\x02 \x03(\v2\".flotilla.internal.v1.InheritedKeyR\tinherited\x127\n" +
+	"\x04info\x18\x03 \x01(\v2#.flotilla.internal.v1.MasterKeyInfoR\x04info\x12%\n" +
+	"\x0euntracked_lost\x18\x04 \x01(\bR\runtrackedLost\"\x9f\x01\n" +
 	"\x10SecretsKeyRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12@\n" +
-	"\tinherited\x18\x02 \x03(\v2\".flotilla.internal.v1.InheritedKeyR\tinherited\"D\n" +
+	"\tinherited\x18\x02 \x03(\v2\".flotilla.internal.v1.InheritedKeyR\tinherited\x127\n" +
+	"\x04info\x18\x03 \x01(\v2#.flotilla.internal.v1.MasterKeyInfoR\x04info\"\xb5\x01\n" +
+	"\rMasterKeyInfo\x12$\n" +
+	"\x0ecreate_time_ms\x18\x01 \x01(\x04R\fcreateTimeMs\x12&\n" +
+	"\x0freplace_time_ms\x18\x02 \x01(\x04R\rreplaceTimeMs\x12\x12\n" +
+	"\x04next\x18\x03 \x01(\bR\x04next\x12%\n" +
+	"\x0ealways_wrapped\x18\x04 \x01(\bR\ralwaysWrapped\x12\x1b\n" +
+	"\tsigns_now\x18\x05 \x01(\bR\bsignsNow\"}\n" +
 	"\fInheritedKey\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x15\n" +
-	"\x03key\x18\x02 \x01(\fB\x03\x80\x01\x01R\x03key\"\xa4\x02\n" +
+	"\x03key\x18\x02 \x01(\fB\x03\x80\x01\x01R\x03key\x127\n" +
+	"\x04info\x18\x03 \x01(\v2#.flotilla.internal.v1.MasterKeyInfoR\x04info\"\xa4\x02\n" +
 	"\rIssuersRecord\x12-\n" +
 	"\aissuers\x18\x01 \x03(\v2\x13.flotilla.v1.IssuerR\aissuers\x12-\n" +
 	"\x12keeping_namespaces\x18\x02 \x03(\tR\x11keepingNamespaces\x121\n" +
@@ -5097,7 +5273,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x03 \x01(\x04R\n" +
-	"namespaces\"\xbe\x04\n" +
+	"namespaces\"\xde\x04\n" +
 	"\rClusterRecord\x12*\n" +
 	"\x11next_namespace_id\x18\x01 \x01(\x04R\x0fnextNamespaceId\x12\x1d\n" +
 	"\n" +
@@ -5113,7 +5289,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\fupgrade_hold\x18\f \x01(\v2!.flotilla.internal.v1.UpgradeHoldR\vupgradeHold\x12#\n" +
 	"\raudit_indexed\x18\r \x01(\bR\fauditIndexed\x12+\n" +
 	"\x11preferred_regions\x18\x0e \x03(\tR\x10preferredRegions\x12%\n" +
-	"\x0estages_checked\x18\x0f \x01(\bR\rstagesChecked\"P\n" +
+	"\x0estages_checked\x18\x0f \x01(\bR\rstagesChecked\x12\x1e\n" +
+	"\vroot_key_id\x18\x10 \x01(\tR\trootKeyId\"P\n" +
 	"\vUpgradeHold\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
@@ -5122,7 +5299,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06lifted\x18\x04 \x01(\bR\x06lifted\"\xbc\x04\n" +
+	"\x06lifted\x18\x04 \x01(\bR\x06lifted\"\x87\x05\n" +
 	"\n" +
 	"NodeRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -5145,7 +5322,10 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x05drain\x18\x0f \x01(\v2\x1f.flotilla.internal.v1.NodeDrainR\x05drain\x12'\n" +
 	"\x0fsupported_level\x18\x10 \x01(\rR\x0esupportedLevel\x12\x16\n" +
 	"\x06pushes\x18\x11 \x01(\bR\x06pushes\x12\x16\n" +
-	"\x06region\x18\x12 \x01(\tR\x06region\"R\n" +
+	"\x06region\x18\x12 \x01(\tR\x06region\x12 \n" +
+	"\froot_key_ids\x18\x13 \x03(\tR\n" +
+	"rootKeyIds\x12'\n" +
+	"\x10lost_root_key_id\x18\x14 \x01(\tR\rlostRootKeyId\"R\n" +
 	"\tNodeDrain\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1a\n" +
@@ -5231,7 +5411,7 @@ func file_flotilla_internal_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
+var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(NamespaceMoveStage)(0),     // 0: flotilla.internal.v1.NamespaceMoveStage
 	(TenantState)(0),            // 1: flotilla.internal.v1.TenantState
@@ -5265,40 +5445,41 @@ var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(*TokenKeyRecord)(nil),      // 29: flotilla.internal.v1.TokenKeyRecord
 	(*PairKeyRecord)(nil),       // 30: flotilla.internal.v1.PairKeyRecord
 	(*SecretsKeyRecord)(nil),    // 31: flotilla.internal.v1.SecretsKeyRecord
-	(*InheritedKey)(nil),        // 32: flotilla.internal.v1.InheritedKey
-	(*IssuersRecord)(nil),       // 33: flotilla.internal.v1.IssuersRecord
-	(*PurgeRecord)(nil),         // 34: flotilla.internal.v1.PurgeRecord
-	(*NamespaceMoveRecord)(nil), // 35: flotilla.internal.v1.NamespaceMoveRecord
-	(*AuditRecord)(nil),         // 36: flotilla.internal.v1.AuditRecord
-	(*UsageRecord)(nil),         // 37: flotilla.internal.v1.UsageRecord
-	(*HourUsage)(nil),           // 38: flotilla.internal.v1.HourUsage
-	(*UsageBatchRecord)(nil),    // 39: flotilla.internal.v1.UsageBatchRecord
-	(*TenantUsage)(nil),         // 40: flotilla.internal.v1.TenantUsage
-	(*StoredRun)(nil),           // 41: flotilla.internal.v1.StoredRun
-	(*ShardRecord)(nil),         // 42: flotilla.internal.v1.ShardRecord
-	(*ShardRemoval)(nil),        // 43: flotilla.internal.v1.ShardRemoval
-	(*ClusterRecord)(nil),       // 44: flotilla.internal.v1.ClusterRecord
-	(*UpgradeHold)(nil),         // 45: flotilla.internal.v1.UpgradeHold
-	(*PlacementPause)(nil),      // 46: flotilla.internal.v1.PlacementPause
-	(*NodeRecord)(nil),          // 47: flotilla.internal.v1.NodeRecord
-	(*NodeDrain)(nil),           // 48: flotilla.internal.v1.NodeDrain
-	(*PlacementRecord)(nil),     // 49: flotilla.internal.v1.PlacementRecord
-	(*ReplicaMove)(nil),         // 50: flotilla.internal.v1.ReplicaMove
-	(*PlacementStepRecord)(nil), // 51: flotilla.internal.v1.PlacementStepRecord
-	(*ReplicaRecord)(nil),       // 52: flotilla.internal.v1.ReplicaRecord
-	nil,                         // 53: flotilla.internal.v1.IssuersRecord.PeopleEntry
-	(*Quarantine)(nil),          // 54: flotilla.internal.v1.Quarantine
-	(*v1.Limits)(nil),           // 55: flotilla.v1.Limits
-	(*v1.Permission)(nil),       // 56: flotilla.v1.Permission
-	(v11.OperatorRole)(0),       // 57: flotilla.admin.v1.OperatorRole
-	(*v1.Issuer)(nil),           // 58: flotilla.v1.Issuer
-	(*SSORecord)(nil),           // 59: flotilla.internal.v1.SSORecord
-	(*v11.AuditEntry)(nil),      // 60: flotilla.admin.v1.AuditEntry
-	(*v1.Usage)(nil),            // 61: flotilla.v1.Usage
-	(*QuarantineRecord)(nil),    // 62: flotilla.internal.v1.QuarantineRecord
+	(*MasterKeyInfo)(nil),       // 32: flotilla.internal.v1.MasterKeyInfo
+	(*InheritedKey)(nil),        // 33: flotilla.internal.v1.InheritedKey
+	(*IssuersRecord)(nil),       // 34: flotilla.internal.v1.IssuersRecord
+	(*PurgeRecord)(nil),         // 35: flotilla.internal.v1.PurgeRecord
+	(*NamespaceMoveRecord)(nil), // 36: flotilla.internal.v1.NamespaceMoveRecord
+	(*AuditRecord)(nil),         // 37: flotilla.internal.v1.AuditRecord
+	(*UsageRecord)(nil),         // 38: flotilla.internal.v1.UsageRecord
+	(*HourUsage)(nil),           // 39: flotilla.internal.v1.HourUsage
+	(*UsageBatchRecord)(nil),    // 40: flotilla.internal.v1.UsageBatchRecord
+	(*TenantUsage)(nil),         // 41: flotilla.internal.v1.TenantUsage
+	(*StoredRun)(nil),           // 42: flotilla.internal.v1.StoredRun
+	(*ShardRecord)(nil),         // 43: flotilla.internal.v1.ShardRecord
+	(*ShardRemoval)(nil),        // 44: flotilla.internal.v1.ShardRemoval
+	(*ClusterRecord)(nil),       // 45: flotilla.internal.v1.ClusterRecord
+	(*UpgradeHold)(nil),         // 46: flotilla.internal.v1.UpgradeHold
+	(*PlacementPause)(nil),      // 47: flotilla.internal.v1.PlacementPause
+	(*NodeRecord)(nil),          // 48: flotilla.internal.v1.NodeRecord
+	(*NodeDrain)(nil),           // 49: flotilla.internal.v1.NodeDrain
+	(*PlacementRecord)(nil),     // 50: flotilla.internal.v1.PlacementRecord
+	(*ReplicaMove)(nil),         // 51: flotilla.internal.v1.ReplicaMove
+	(*PlacementStepRecord)(nil), // 52: flotilla.internal.v1.PlacementStepRecord
+	(*ReplicaRecord)(nil),       // 53: flotilla.internal.v1.ReplicaRecord
+	nil,                         // 54: flotilla.internal.v1.IssuersRecord.PeopleEntry
+	(*Quarantine)(nil),          // 55: flotilla.internal.v1.Quarantine
+	(*v1.Limits)(nil),           // 56: flotilla.v1.Limits
+	(*v1.Permission)(nil),       // 57: flotilla.v1.Permission
+	(v11.OperatorRole)(0),       // 58: flotilla.admin.v1.OperatorRole
+	(*v1.Issuer)(nil),           // 59: flotilla.v1.Issuer
+	(*SSORecord)(nil),           // 60: flotilla.internal.v1.SSORecord
+	(*v11.AuditEntry)(nil),      // 61: flotilla.admin.v1.AuditEntry
+	(*v1.Usage)(nil),            // 62: flotilla.v1.Usage
+	(*QuarantineRecord)(nil),    // 63: flotilla.internal.v1.QuarantineRecord
 }
 var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
-	54, // 0: flotilla.internal.v1.ShardState.quarantines:type_name -> flotilla.internal.v1.Quarantine
+	55, // 0: flotilla.internal.v1.ShardState.quarantines:type_name -> flotilla.internal.v1.Quarantine
 	11, // 1: flotilla.internal.v1.NamespaceState.drop:type_name -> flotilla.internal.v1.NamespaceDrop
 	8,  // 2: flotilla.internal.v1.NamespaceState.move:type_name -> flotilla.internal.v1.NamespaceMove
 	0,  // 3: flotilla.internal.v1.NamespaceMove.stage:type_name -> flotilla.internal.v1.NamespaceMoveStage
@@ -5306,7 +5487,7 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	13, // 5: flotilla.internal.v1.NamespaceAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
 	13, // 6: flotilla.internal.v1.RequestAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
 	14, // 7: flotilla.internal.v1.RequestAnswers.namespaces:type_name -> flotilla.internal.v1.NamespaceAnswers
-	55, // 8: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
+	56, // 8: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
 	1,  // 9: flotilla.internal.v1.TenantRecord.state:type_name -> flotilla.internal.v1.TenantState
 	21, // 10: flotilla.internal.v1.TenantRecord.restore:type_name -> flotilla.internal.v1.TenantRestore
 	17, // 11: flotilla.internal.v1.TenantRecord.etcd_user:type_name -> flotilla.internal.v1.EtcdUser
@@ -5315,36 +5496,40 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	18, // 14: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
 	25, // 15: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
 	24, // 16: flotilla.internal.v1.NamespaceRecord.rewind:type_name -> flotilla.internal.v1.NamespaceRewind
-	56, // 17: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
-	57, // 18: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
-	32, // 19: flotilla.internal.v1.PairKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
-	32, // 20: flotilla.internal.v1.SecretsKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
-	58, // 21: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
-	59, // 22: flotilla.internal.v1.IssuersRecord.sso:type_name -> flotilla.internal.v1.SSORecord
-	53, // 23: flotilla.internal.v1.IssuersRecord.people:type_name -> flotilla.internal.v1.IssuersRecord.PeopleEntry
-	3,  // 24: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
-	2,  // 25: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
-	60, // 26: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
-	61, // 27: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
-	41, // 28: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
-	38, // 29: flotilla.internal.v1.UsageRecord.hours:type_name -> flotilla.internal.v1.HourUsage
-	61, // 30: flotilla.internal.v1.HourUsage.usage:type_name -> flotilla.v1.Usage
-	40, // 31: flotilla.internal.v1.UsageBatchRecord.tenants:type_name -> flotilla.internal.v1.TenantUsage
-	61, // 32: flotilla.internal.v1.TenantUsage.usage:type_name -> flotilla.v1.Usage
-	43, // 33: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
-	46, // 34: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
-	45, // 35: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
-	4,  // 36: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
-	48, // 37: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
-	52, // 38: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
-	50, // 39: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
-	62, // 40: flotilla.internal.v1.PlacementRecord.quarantine:type_name -> flotilla.internal.v1.QuarantineRecord
-	5,  // 41: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
-	42, // [42:42] is the sub-list for method output_type
-	42, // [42:42] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	57, // 17: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
+	58, // 18: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
+	32, // 19: flotilla.internal.v1.TokenKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	33, // 20: flotilla.internal.v1.PairKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
+	32, // 21: flotilla.internal.v1.PairKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	33, // 22: flotilla.internal.v1.SecretsKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
+	32, // 23: flotilla.internal.v1.SecretsKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	32, // 24: flotilla.internal.v1.InheritedKey.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	59, // 25: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
+	60, // 26: flotilla.internal.v1.IssuersRecord.sso:type_name -> flotilla.internal.v1.SSORecord
+	54, // 27: flotilla.internal.v1.IssuersRecord.people:type_name -> flotilla.internal.v1.IssuersRecord.PeopleEntry
+	3,  // 28: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
+	2,  // 29: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
+	61, // 30: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
+	62, // 31: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
+	42, // 32: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
+	39, // 33: flotilla.internal.v1.UsageRecord.hours:type_name -> flotilla.internal.v1.HourUsage
+	62, // 34: flotilla.internal.v1.HourUsage.usage:type_name -> flotilla.v1.Usage
+	41, // 35: flotilla.internal.v1.UsageBatchRecord.tenants:type_name -> flotilla.internal.v1.TenantUsage
+	62, // 36: flotilla.internal.v1.TenantUsage.usage:type_name -> flotilla.v1.Usage
+	44, // 37: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
+	47, // 38: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
+	46, // 39: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
+	4,  // 40: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
+	49, // 41: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
+	53, // 42: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
+	51, // 43: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
+	63, // 44: flotilla.internal.v1.PlacementRecord.quarantine:type_name -> flotilla.internal.v1.QuarantineRecord
+	5,  // 45: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
+	46, // [46:46] is the sub-list for method output_type
+	46, // [46:46] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_record_proto_init() }
@@ -5356,13 +5541,14 @@ func file_flotilla_internal_v1_record_proto_init() {
 	file_flotilla_internal_v1_sso_proto_init()
 	file_flotilla_internal_v1_record_proto_msgTypes[1].OneofWrappers = []any{}
 	file_flotilla_internal_v1_record_proto_msgTypes[7].OneofWrappers = []any{}
+	file_flotilla_internal_v1_record_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_record_proto_rawDesc), len(file_flotilla_internal_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   48,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -2,6 +2,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -88,7 +89,7 @@ file given by --config (listen_api), except --accept-older-copy, which applies t
 	f.StringVar(&c.Zone, "zone", "", "failure domain, such as a data center; replicas are spread across zones")
 	f.BoolVar(&c.Bootstrap, "bootstrap", false, "create a cluster if the data directory is new")
 	f.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0, "create a cluster once all nodes in --join respond, none has a cluster, and there are at least `count` of them")
-	f.StringVar(&c.FirstOperatorFile, "first-operator-file", "", "file with the initial operator credential for a new cluster (default: generate operator.token in the data directory)")
+	f.StringVar(&c.FirstOperatorFile, "first-operator-file", "", "file with the initial operator credential for a new cluster (default: generate operator.token in --credentials-dir)")
 	f.StringSliceVar(&c.Join, "join", nil, "comma-separated peer addresses of cluster nodes")
 	f.BoolVar(&c.AcceptOlderCopy, acceptOlderCopyFlag, false, "start from an older copy of the data directory; later writes may be lost")
 	config.ForOneStart(f, acceptOlderCopyFlag)
@@ -100,7 +101,7 @@ file given by --config (listen_api), except --accept-older-copy, which applies t
 	f.Float64Var(&c.HotShardPercent, "hot-shard-percent", 40, "load at which namespaces move off a shard, in percent of its capacity; use the same value on all nodes")
 	f.DurationVar(&c.ElectionTimeout, "election-timeout", node.ElectionTimeoutDefault, "how long followers wait for a silent leader; use at least five times the slowest disk sync, on all nodes")
 	f.DurationVar(&c.ScrubInterval, "scrub-interval", node.ScrubIntervalDefault, "how often the node verifies the checksums of all its files, and compares its rows with other replicas")
-	f.StringVar(&opts.tenant, "tenant", "", "create this tenant on the unlimited plan, and write its API key to tenant-NAME.json in the data directory")
+	f.StringVar(&opts.tenant, "tenant", "", "create this tenant on the unlimited plan, and write its API key to tenant-NAME.json in --credentials-dir")
 	bindListeners(f, c.ListenerFlags(false))
 	f.StringVar(&c.TLS.Dir, "cert-dir", "", "directory with ca.crt, node-NAME.crt and node-NAME.key from 'flotilla cert'; used by all ports without their own certificate")
 	f.BoolVar(&opts.push, "push", true, "send requests to push targets from this node; with --push=false, other nodes send them")
@@ -134,6 +135,9 @@ func (o *serveOptions) complete() error {
 		o.config.ListenRaft = ""
 	}
 	if o.tenant != "" {
+		if o.config.RootKeyFile != "" && o.config.CredentialsDir == "" {
+			return errors.New("with --root-key-file, the API key of --tenant is not written to the data directory: set --credentials-dir")
+		}
 		if err := tenancy.ValidateName("tenant", o.tenant); err != nil {
 			return fmt.Errorf("--tenant: %w", err)
 		}
@@ -152,7 +156,7 @@ func runServe(ctx context.Context, env *term.Env, opts *serveOptions) error {
 		if opts.tenant == "" {
 			return env.Printf("%s", banner(false, n))
 		}
-		file := filepath.Join(cfg.DataDir, "tenant-"+opts.tenant+".json")
+		file := filepath.Join(cmp.Or(cfg.CredentialsDir, cfg.DataDir), "tenant-"+opts.tenant+".json")
 		if _, err := prepareTenant(ctx, n, tenancy.TenantID(opts.tenant), file); err != nil {
 			return fmt.Errorf("prepare the tenant %s: %w", opts.tenant, err)
 		}
@@ -216,6 +220,9 @@ func (o *nodeOptions) bind(f *pflag.FlagSet, c *node.Config, level slog.Level) {
 	f.StringSliceVar(&c.EtcdOperators, "etcd-operators", nil, "comma-separated `operators` who may manage users and roles through the etcd v3 API; COMMON-NAME=OPERATOR maps a client certificate to an operator, as in root=kamaji (default none)")
 	f.StringSliceVar(&c.EtcdServerNames, "etcd-server-names", nil, "comma-separated TLS server `names` that select a namespace on the etcd port, as in events=events.etcd.example.com (default none)")
 	f.StringSliceVar(&c.ListenEtcdNamespaces, "listen-etcd-namespaces", nil, "additional comma-separated etcd v3 API `addresses` that each select a namespace, as in events=127.0.0.1:2381 (default none)")
+	f.StringVar(&c.RootKeyFile, "root-key-file", "", "`file` outside the data directory with the keys that encrypt the master keys, one per line; use the same keys on all nodes (default none)")
+	f.StringVar(&c.LostRootKey, "lost-root-key", "", "start without the root key with this `ID`; once all nodes do, the master keys are replaced: see 'flotilla master-key'")
+	f.StringVar(&c.CredentialsDir, "credentials-dir", "", "`directory` for a new cluster's first credentials, such as operator.token (default: the data directory)")
 	f.Int64Var(&c.Store.CacheBytes, "cache-bytes", 0, "size of the store's cache; 0 means a quarter of the available memory")
 	f.Uint64Var(&o.reserve, "disk-reserve-bytes", 0, "reject writes when free disk space falls below this; 0 means 512 MiB")
 	o.logLevel = level

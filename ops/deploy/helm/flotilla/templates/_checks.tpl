@@ -72,6 +72,12 @@
   {{- $faults = append $faults (printf "the Secret %s is missing, and the running cluster would not accept a new credential: put an owner's credential into a Secret under the key token, and name it in operator.existingSecret. If none is left, run 'flotilla operator recover --data-dir /var/lib/flotilla' in a pod." (include "flotilla.operatorSecret" .)) -}}
 {{- end -}}
 
+{{- range dig "spec" "template" "spec" "volumes" list $running -}}
+  {{- if and (eq .name "root-key") (not (include "flotilla.rootKeySecret" $)) -}}
+    {{- $faults = append $faults "the running cluster has a root key, and its pods would not start without it: restore its Secret, and name it in rootKey.existingSecret. If the key is lost, see docs/operate/master-keys.md." -}}
+  {{- end -}}
+{{- end -}}
+
 {{/* A list of Secrets is an object even if it has no items, and Helm needs the permission for it anyway. */}}
 {{- if and (or (eq $tls.source "helm") (not $v.operator.existingSecret)) (not (lookup "v1" "Secret" .Release.Namespace "")) -}}
   {{- $faults = append $faults "the chart is rendered without access to a cluster, as by helm template and Argo CD, so each rendering would generate new secrets and overwrite the only owner credential or the certificate authority. Set operator.existingSecret, and set tls.source to certManager or secret: see docs/operate/helm.md. To preview an install, use helm install --dry-run=server." -}}

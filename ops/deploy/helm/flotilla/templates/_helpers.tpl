@@ -53,6 +53,17 @@ labels:
 {{- .Values.operator.existingSecret | default (printf "%s-operator" (include "flotilla.name" .)) -}}
 {{- end }}
 
+{{/* The Secret with the root keys, or nothing. Only an install with access to the cluster generates it. */}}
+{{- define "flotilla.rootKeySecret" -}}
+{{- $existing := (.Values.rootKey | default dict).existingSecret -}}
+{{- $generated := printf "%s-root-key" (include "flotilla.name" .) -}}
+{{- if $existing -}}
+  {{- $existing -}}
+{{- else if lookup "v1" "Secret" .Release.Namespace (.Release.IsInstall | ternary "" $generated) -}}
+  {{- $generated -}}
+{{- end -}}
+{{- end }}
+
 {{- define "flotilla.serviceAccount" -}}
 {{- .Values.serviceAccount.name | default (.Values.serviceAccount.create | ternary (include "flotilla.name" .) "default") -}}
 {{- end }}

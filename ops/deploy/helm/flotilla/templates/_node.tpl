@@ -7,6 +7,7 @@
 {{- $etcd := .Values.etcd | default dict -}}
 {{- $sqs := .Values.sqs | default dict -}}
 {{- $regions := ne (.Values.spread.regions | default "ignored") "ignored" -}}
+{{- $rootKey := include "flotilla.rootKeySecret" . -}}
 metadata:
   {{- include "flotilla.podMetadata" (list . "node") | nindent 2 }}
 spec:
@@ -57,6 +58,9 @@ spec:
         - --bootstrap-expect=$(NODE_COUNT)
         - --replicas={{ int .Values.replication }}
         - --first-operator-file=/etc/flotilla/operator/token
+        {{- if $rootKey }}
+        - --root-key-file=/etc/flotilla/root-key/keys
+        {{- end }}
         - --listen-api=:7700
         - --listen-peer=:7701
         - --listen-raft=:7702
@@ -188,6 +192,9 @@ spec:
         - {name: data, mountPath: /var/lib/flotilla}
         - {name: tls, mountPath: /etc/flotilla/tls, readOnly: true}
         - {name: operator, mountPath: /etc/flotilla/operator, readOnly: true}
+        {{- if $rootKey }}
+        - {name: root-key, mountPath: /etc/flotilla/root-key, readOnly: true}
+        {{- end }}
         {{- if $backup.googleCredentialsKey }}
         - {name: backup-credentials, mountPath: /etc/flotilla/backup, readOnly: true}
         {{- end }}
@@ -210,6 +217,11 @@ spec:
     - name: operator
       secret:
         secretName: {{ include "flotilla.operatorSecret" . | quote }}
+    {{- with $rootKey }}
+    - name: root-key
+      secret:
+        secretName: {{ quote . }}
+    {{- end }}
     {{- if $backup.googleCredentialsKey }}
     - name: backup-credentials
       secret:
