@@ -31,6 +31,12 @@ func (c *backupCatalog) ExportCluster(ctx context.Context, secrets bool) (*inter
 	state := &internalv1.ClusterBackupState{
 		ClusterId: cluster.GetClusterId(), Level: cluster.GetLevel(), TimeMs: c.nowMS(), LastTenantNumber: cluster.GetLastTenantNumber(),
 	}
+	if cluster.GetHasRevocations() {
+		state.Revocations = &internalv1.RevocationsRecord{}
+		if _, err := read(ctx, c.store, revocationsKey, state.GetRevocations()); err != nil {
+			return nil, has, err
+		}
+	}
 	if !secrets || has == (MasterKeys{}) {
 		return state, has, nil
 	}

@@ -37,6 +37,7 @@ var recordKinds = map[string]coverage{
 
 	"audit": inRecords, "usage": inRecords, "usage-new": inRecords, "key-uses": inRecords, "removed-tenants": inRecords, "sessions": inRecords, "etcd-roles": inRecords,
 	"due": inRecords, "purges": inRecords, // only their usage
+	"etcd-revoked": inRecords, "revocations": {by: "ExportCluster"},
 	"due-usage": {excluded: "it occurs only in backups"},
 
 	"tenant-audit": rebuilt, "tenant-keys": rebuilt, "tenant-numbers": rebuilt, "namespace-numbers": rebuilt, "usage-ends": rebuilt,
@@ -67,7 +68,7 @@ var (
 		"last_tenant_number": {by: "ExportCluster"},
 		"cluster_id":         machines, "next_namespace_id": machines, "replication": machines,
 		"tenants_numbered": rebuilt, "namespaces_indexed": rebuilt, "tenants_indexed": rebuilt, "audit_indexed": rebuilt, "stages_checked": rebuilt,
-		"pause": unsettled, "upgrade_hold": unsettled,
+		"pause": unsettled, "upgrade_hold": unsettled, "has_revocations": rebuilt,
 		"level":             {excluded: "it depends on the versions of the new nodes, and a restore requires at least the backup's level"},
 		"root_key_id":       {excluded: "a backup must restore without the root key, and the new cluster has its own"},
 		"preferred_regions": {excluded: "the new cluster may be in other regions, and the old ones may be the ones that were lost"},

@@ -65,6 +65,7 @@ func recordSections() []recordSection {
 		{keyUsesPrefix, (*recordsReader).ledgerHistory},
 		{auditPrefix, (*recordsReader).auditLog},
 		{etcdRolesPrefix, (*recordsReader).unassignedRoles},
+		{etcdRevokedPrefix, (*recordsReader).systemHistory},
 		{sessionsPrefix, (*recordsReader).sessions},
 	}
 }

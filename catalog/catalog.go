@@ -2,6 +2,7 @@
 // other package constructs their keys.
 //
 //	cluster                      ClusterRecord
+//	revocations                  RevocationsRecord
 //	nodes/<node>                 NodeRecord
 //	live/<node>                  the node's boot id, kept by a lease of the node
 //	placements/<shard>           PlacementRecord
@@ -23,6 +24,7 @@
 //	token-keys/<id>              TokenKeyRecord
 //	operators/<name>             OperatorRecord
 //	etcd-users/<user>            EtcdNameRecord, as are etcd-roles/<role> and etcd-homes/<name>
+//	etcd-revoked/<user>          CertificateSet: the certificates of a deleted user
 //
 // Names consist of [a-z0-9-], key IDs are alphanumeric and node IDs are UUIDs, so none of them contains a slash.
 //
@@ -131,7 +133,7 @@ func New(host Host, directory *Directory, cfg Config, now func() time.Time, log 
 	c.credentialCatalog = &credentialCatalog{store: st}
 	c.ssoCatalog = &ssoCatalog{store: st, credentials: c.credentialCatalog}
 	c.restoreCatalog = &restoreCatalog{
-		store: st, allocator: c.allocator, client: c.shardClient, moves: c.moveCatalog,
+		store: st, allocator: c.allocator, client: c.shardClient, moves: c.moveCatalog, cluster: c.clusterCatalog,
 		namespaces: c.namespaceCatalog, backups: c.backupCatalog, etcd: c.etcdCatalog, credentials: c.credentialCatalog, sso: c.ssoCatalog,
 	}
 	c.transferCatalog = &transferCatalog{

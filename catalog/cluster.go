@@ -46,7 +46,11 @@ func (c *clusterCatalog) Records(ctx context.Context) (*Records, error) {
 			return nil, err
 		}
 	}
-	for _, prefix := range []string{nodesPrefix, livePrefix, placementsPrefix} {
+	prefixes := []string{nodesPrefix, livePrefix, placementsPrefix}
+	if r.Directory.GetCluster().GetHasRevocations() {
+		prefixes = append(prefixes, revocationsKey)
+	}
+	for _, prefix := range prefixes {
 		part := span{prefix: prefix, revision: r.Directory.GetRevision()}
 		if _, err := c.list(ctx, part, func(_ string, kv *flotillav1.KeyValue) error { return r.add(kv) }); err != nil {
 			return nil, err
@@ -99,6 +103,11 @@ func (t *Change) PutStep(slot int, step *internalv1.PlacementStepRecord) {
 	t.txn.put(stepKey(slot%StepsMax), step)
 }
 
+// AuditChange adds an audit log entry to a change.
+func (c *clusterCatalog) AuditChange(ctx context.Context, t *Change, subject, detail string) {
+	c.audit(ctx, &t.txn, tenancy.TenantRef{}, subject, detail)
+}
+
 // Commit applies a change atomically, or returns ErrConflict and changes nothing.
 func (c *clusterCatalog) Commit(ctx context.Context, t *Change) error { return c.commit(ctx, &t.txn) }
 
@@ -115,7 +124,7 @@ func (c *clusterCatalog) ChangeRecords(ctx context.Context, edit func(*Records, 
 		if err != nil || detail == "" {
 			return err
 		}
-		c.audit(ctx, &t.txn, tenancy.TenantRef{}, subject, detail)
+		c.AuditChange(ctx, t, subject, detail)
 		return c.Commit(ctx, t)
 	})
 }

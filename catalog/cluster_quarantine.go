@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -16,6 +17,14 @@ import (
 // entry (Q3 in shards/host). It returns ErrConflict if the attempt was aborted, or a replica was added since. name is the
 // namespace's name for the audit log.
 func (c *clusterCatalog) CommitQuarantine(ctx context.Context, id shards.ShardID, seen *internalv1.PlacementRecord, failed *internalv1.FailedEntry, name string) error {
+	return c.CommitQuarantineWithout(ctx, id, seen, failed, name, nil)
+}
+
+// CommitQuarantineWithout is CommitQuarantine for an attempt that declares the replicas with the given IDs lost (Q4 in
+// shards/host). It marks them for removal.
+func (c *clusterCatalog) CommitQuarantineWithout(
+	ctx context.Context, id shards.ShardID, seen *internalv1.PlacementRecord, failed *internalv1.FailedEntry, name string, lost []uint64,
+) error {
 	return c.ChangeRecords(ctx, func(records *Records, t *Change) (subject, detail string, err error) {
 		placed := proto.CloneOf(records.Directory.GetPlacements()[uint64(id)])
 		record := placed.GetQuarantine()
@@ -26,8 +35,15 @@ func (c *clusterCatalog) CommitQuarantine(ctx context.Context, id shards.ShardID
 			return "", "", ErrConflict
 		}
 		placed.Quarantine = &internalv1.QuarantineRecord{Attempts: record.GetAttempts() + 1, Entries: append(record.GetEntries(), failed)}
+		details := []string{fmt.Sprintf("quarantined namespace ID %d at entry %d (%s) of shard %d", failed.GetNamespaceId(), failed.GetIndex(), failed.GetOperation(), id)}
+		for _, r := range placed.GetReplicas() {
+			if slices.Contains(lost, r.GetReplicaId()) {
+				r.State = internalv1.ReplicaState_REPLICA_STATE_REMOVING
+				details = append(details, fmt.Sprintf("declared replica %d on %s lost", r.GetReplicaId(), records.Directory.GetNodes()[r.GetNodeId()].GetName()))
+			}
+		}
 		t.PutPlacement(id, placed)
-		return name, fmt.Sprintf("quarantined namespace ID %d at entry %d (%s) of shard %d", failed.GetNamespaceId(), failed.GetIndex(), failed.GetOperation(), id), nil
+		return name, strings.Join(details, "; "), nil
 	})
 }
 

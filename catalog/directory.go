@@ -234,7 +234,7 @@ func shallowCopy(d *internalv1.Directory) *internalv1.Directory {
 	next := emptyDirectory()
 	maps.Copy(next.Nodes, d.GetNodes())
 	maps.Copy(next.Placements, d.GetPlacements())
-	next.Cluster = d.GetCluster()
+	next.Cluster, next.Revocations = d.GetCluster(), d.GetRevocations()
 	return next
 }
 
@@ -253,7 +253,7 @@ func sameDirectory(a, b *internalv1.Directory) bool {
 // inDirectory reports whether a directory holds the record with this key.
 func inDirectory(key []byte) bool {
 	k := string(key)
-	return k == clusterKey || strings.HasPrefix(k, nodesPrefix) || strings.HasPrefix(k, placementsPrefix)
+	return k == clusterKey || k == revocationsKey || strings.HasPrefix(k, nodesPrefix) || strings.HasPrefix(k, placementsPrefix)
 }
 
 // setRecord sets or removes a record in a directory. If decoding fails, the previous record stays.
@@ -267,6 +267,13 @@ func setRecord(d *internalv1.Directory, key, value []byte, remove bool) error {
 			return err
 		}
 		return setIn(d.GetPlacements(), uint64(id), "placement", value, remove, &internalv1.PlacementRecord{})
+	}
+	if string(key) == revocationsKey {
+		revoked, err := decode(revocationsKey, value, &internalv1.RevocationsRecord{})
+		if err == nil {
+			d.Revocations = revoked
+		}
+		return err
 	}
 	cluster, err := decode("cluster", value, &internalv1.ClusterRecord{})
 	if err == nil && !remove {

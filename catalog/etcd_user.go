@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/flotillakv/flotilla/internal/allowlist"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -26,6 +28,8 @@ type etcdCatalog struct {
 	tenants    *tenantCatalog
 	namespaces *namespaceCatalog
 	purges     *purgeCatalog
+	// sweptName is the position of sweepRevocations. allocator.mu protects it.
+	sweptName string
 }
 
 // An etcd user is a tenant with one API key, whose permissions come from the user's roles. The user and its roles
@@ -117,6 +121,7 @@ func (c *etcdCatalog) etcdNames(ctx context.Context, prefix, what string) ([]str
 func (c *etcdCatalog) AddEtcdUser(ctx context.Context, name string, password EtcdPassword, namespaces []string) error {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
+	c.sweepRevocations(ctx)
 	return c.changeEtcd(ctx, func(e *etcdChange) error {
 		present, err := e.owner(ctx, etcdUsersPrefix+name)
 		if err != nil {
@@ -136,6 +141,9 @@ func (c *etcdCatalog) AddEtcdUser(ctx context.Context, name string, password Etc
 			return err
 		}
 		owner.user.Name, owner.user.Salt, owner.user.SecretHash = name, password.Salt, password.SecretHash
+		if err := c.inheritRevocations(ctx, &e.change, owner.user); err != nil {
+			return err
+		}
 		return e.store(ctx, owner, fmt.Sprintf("etcd user %q added", name))
 	})
 }
@@ -286,12 +294,16 @@ func etcdKeysOf(user *internalv1.EtcdUser) (keys []string) {
 	return keys
 }
 
-// updateEtcdIndex adds the index updates for a changed user to t (U1). It skips keys that t already writes.
+// updateEtcdIndex adds the index updates for a changed user to t (U1). It skips keys that t already writes. If the user
+// is deleted, it also revokes its certificates (U3).
 func updateEtcdIndex(t *change, tenant tenancy.TenantID, before, after *internalv1.EtcdUser) {
 	had, has := etcdKeysOf(before), etcdKeysOf(after)
 	for _, key := range had {
 		if !slices.Contains(has, key) && !slices.Contains(t.keys, key) {
 			t.remove(key)
+			if key == etcdUsersPrefix+before.GetName() {
+				revokeCertificates(t, before)
+			}
 		}
 	}
 	for _, key := range has {
@@ -477,7 +489,7 @@ func (c *etcdCatalog) checkEtcdNames(ctx context.Context, t *change, restore Ten
 
 // restoreEtcdUser adds writes to t that replace a tenant's etcd user with the user in its backup.
 func (c *etcdCatalog) restoreEtcdUser(ctx context.Context, t *change, restore TenantRestore, is *internalv1.TenantRecord) error {
-	user := restore.Backup.GetRecord().GetEtcdUser()
+	user := proto.CloneOf(restore.Backup.GetRecord().GetEtcdUser())
 	if user == nil {
 		return nil
 	}
@@ -493,6 +505,12 @@ func (c *etcdCatalog) restoreEtcdUser(ctx context.Context, t *change, restore Te
 			removeAPIKey(t, restore.ID, id, c.now())
 			is.ApiKeys = max(is.GetApiKeys(), 1) - 1
 		}
+	}
+	if err := c.inheritRevocations(ctx, t, user); err != nil {
+		return err
+	}
+	if is.GetEtcdUser().GetName() == user.GetName() {
+		user.UsedCertificates = unionOf(user.GetUsedCertificates(), is.GetEtcdUser().GetUsedCertificates())
 	}
 	updateEtcdIndex(t, restore.ID, is.GetEtcdUser(), user)
 	is.EtcdUser = user

@@ -12,6 +12,7 @@ import (
 
 const (
 	clusterKey          = "cluster"
+	revocationsKey      = "revocations"
 	nodesPrefix         = "nodes/"
 	livePrefix          = "live/"
 	placementsPrefix    = "placements/"

@@ -120,6 +120,9 @@ func fitting(list []*erasure, sizeOf func(*erasure) (namespaces, keys int)) []*e
 	for i, e := range list {
 		namespaces, keys := sizeOf(e)
 		left -= ofTenant + len(etcdKeysOf(e.owner.message.GetEtcdUser())) + ofNamespace*namespaces + ofKey*keys + len(e.sessions)
+		if e.owner.message.GetEtcdUser() != nil {
+			left-- // for its certificates
+		}
 		if left < 0 && i > 0 {
 			return list[:i]
 		}

@@ -21,6 +21,7 @@ import (
 // restoreCatalog restores namespaces and tenants from backups.
 type restoreCatalog struct {
 	*store
+	cluster     *clusterCatalog
 	allocator   *allocator
 	client      *shardClient
 	moves       *moveCatalog

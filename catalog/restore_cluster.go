@@ -120,6 +120,11 @@ func (c *restoreCatalog) beginClusterRestore(ctx context.Context, r ClusterResto
 	if err := c.RequireLevel(ctx, max(r.Backup.GetLevel(), machine.LevelClusterRestores)); err != nil {
 		return found, err
 	}
+	if !resumes { // it rewrites the cluster's record, so the change below succeeds in the next attempt
+		if err := c.cluster.restoreRevocations(ctx, r.Backup, dryRun); err != nil {
+			return found, err
+		}
+	}
 
 	var t change
 	var details []string

@@ -106,6 +106,7 @@ type restoredRecords struct {
 	keyUses  map[string]*internalv1.KeyUseRecord
 	removed  map[tenancy.TenantNumber]*internalv1.RemovedTenantRecord
 	roles    map[string]*internalv1.EtcdNameRecord
+	revoked  map[string]*internalv1.CertificateSet
 	sessions map[tenancy.TenantID][]Session
 }
 
@@ -149,6 +150,9 @@ func (p *restoredRecords) add(key string, value []byte) error {
 			return errInvalidRecord
 		}
 		return nil
+	case etcdRevokedPrefix:
+		_, err := decodeInto(&p.revoked, key, value)
+		return err
 	case sessionsPrefix:
 		tenant, id, _ := strings.Cut(name, "/")
 		r, err := decode(kind, value, &internalv1.SSOSessionRecord{})
@@ -226,6 +230,9 @@ func (p *restoredRecords) write(ctx context.Context) error {
 		return err
 	}
 	if err := inChanges(ctx, p.roles, p.writeRoles); err != nil {
+		return err
+	}
+	if err := inChanges(ctx, p.revoked, p.writeRevoked); err != nil {
 		return err
 	}
 	for tenant, list := range p.sessions {

@@ -59,6 +59,14 @@ func (st *store) RequireLevel(ctx context.Context, level uint32) error {
 	return err
 }
 
+// HasLevel reports whether the cluster is known to have reached a feature level. It uses the directory once that is loaded.
+func (st *store) HasLevel(ctx context.Context, level uint32) bool {
+	if known := st.directory.Level(); known != 0 {
+		return known >= level
+	}
+	return st.RequireLevel(ctx, level) == nil
+}
+
 // requireServed reads the record of a namespace that this cluster serves.
 func (st *store) requireServed(ctx context.Context, tenant tenancy.TenantID, name string) (record[*internalv1.NamespaceRecord], error) {
 	r, err := st.requireNamespace(ctx, tenant, name)

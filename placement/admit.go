@@ -78,6 +78,12 @@ func (m *Membership) admit(ctx context.Context, records *catalog.Records, req *J
 		return nil, rejectJoin("%s", err)
 	}
 
+	for _, c := range req.Node.GetCertificates() {
+		if revoked := records.Directory.GetRevocations().GetTimesMs(); revoked[c.GetKeyFingerprint()] != 0 || revoked[c.GetFingerprint()] != 0 {
+			return nil, rejectJoin("the certificate %s is revoked: give the node a certificate with a new key", c.GetKeyFingerprint())
+		}
+	}
+
 	known := records.Directory.GetNodes()[req.NodeID]
 	if err := m.admitKnown(ctx, known, req, peers); err != nil {
 		return nil, err
@@ -114,8 +120,27 @@ func (m *Membership) admit(ctx context.Context, records *catalog.Records, req *J
 	// Rewriting the cluster record makes this join conflict with concurrent joins, so that two nodes never get the same name. It
 	// also makes the join conflict with a concurrent increase of the feature level.
 	change.PutCluster(cluster)
+	m.auditJoin(ctx, change, req, known, replaced)
 	m.log.Info("node joins", "node", req.NodeID, "name", node.GetName(), "address", node.GetPeerAddress(), "new", known == nil)
 	return change, nil
+}
+
+// auditJoin records a node that is new, or has another name or certificate. It ignores plain restarts, because a crash loop
+// would fill the audit log.
+func (m *Membership) auditJoin(ctx context.Context, change *catalog.Change, req *Joining, known *internalv1.NodeRecord, replaced []string) {
+	node, verb := req.Node, "joined"
+	if known != nil {
+		if known.GetName() == node.GetName() && catalog.SameCertificates(known.GetCertificates(), node.GetCertificates()) {
+			return
+		}
+		verb = "rejoined"
+	}
+	detail := fmt.Sprintf("node %s %s with %s", req.NodeID, verb, catalog.DescribeCertificates(node.GetCertificates()))
+	if len(replaced) > 0 {
+		detail += ", and replaced node " + strings.Join(replaced, ", ")
+	}
+	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + node.GetName(), Address: node.GetPeerAddress(), Procedure: "join"})
+	m.catalog.AuditChange(ctx, change, node.GetName(), detail)
 }
 
 // gone returns the IDs of the removed nodes that no longer have any replicas, in the order in which they joined.

@@ -37,9 +37,10 @@ type quarantineHandler struct {
 // replicaReport is a replica's response to a survey, or the error of the request.
 type replicaReport struct {
 	*internalv1.HaltResponse
-	node  string
-	voter bool
-	err   error
+	node    string
+	voter   bool
+	replica *internalv1.ReplicaRecord
+	err     error
 }
 
 // ListHalts implements QuarantineService. It uses the cached directory, because the system shard may be halted.
@@ -121,7 +122,7 @@ func (h *quarantineHandler) survey(ctx context.Context, shard uint64, placed *in
 			})
 			reports[i] = replicaReport{
 				HaltResponse: response, err: err, node: cmp.Or(h.directory.Node(r.GetNodeId()).GetName(), r.GetNodeId()),
-				voter: r.GetState() == internalv1.ReplicaState_REPLICA_STATE_VOTER,
+				voter: r.GetState() == internalv1.ReplicaState_REPLICA_STATE_VOTER, replica: r,
 			}
 		})
 	}

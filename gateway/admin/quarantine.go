@@ -35,7 +35,11 @@ func (h *quarantineHandler) QuarantineNamespace(ctx context.Context, req *adminv
 	if shards.ShardID(req.GetShard()) == shards.SystemShard {
 		return nil, haltError("the system shard cannot be quarantined", installFix)
 	}
-	if err := h.catalog.RequireLevel(ctx, machine.LevelQuarantine); err != nil {
+	level := uint32(machine.LevelQuarantine)
+	if len(req.GetLostNodes()) > 0 {
+		level = machine.LevelRevocations
+	}
+	if err := h.catalog.RequireLevel(ctx, level); err != nil {
 		return nil, err
 	}
 	placed, err := h.placement(ctx, req.GetShard())
@@ -63,17 +67,23 @@ func (h *quarantineHandler) QuarantineNamespace(ctx context.Context, req *adminv
 	case len(decided) >= quarantinesMax:
 		return nil, haltError(fmt.Sprintf("the shard has reached its limit of %d quarantines", quarantinesMax), installFix)
 	}
+	reports, lost, err := withoutLost(reports, req.GetLostNodes())
+	if err != nil {
+		return nil, err
+	}
 	if err := checkReplicas(reports, failed, nil); err != nil || req.GetDryRun() {
 		return done, err
 	}
-	return done, h.attempt(ctx, req.GetShard(), placed, failed)
+	return done, h.attempt(ctx, req.GetShard(), placed, failed, lost)
 }
 
-func (h *quarantineHandler) attempt(ctx context.Context, shard uint64, placed *internalv1.PlacementRecord, failed *internalv1.FailedEntry) error {
-	hold := &internalv1.QuarantineRecord{Attempts: placed.GetQuarantine().GetAttempts(), Entries: placed.GetQuarantine().GetEntries(), Held: failed}
-	err := checkReplicas(h.survey(ctx, shard, placed, &internalv1.HaltRequest{Record: hold}), failed, hold)
+func (h *quarantineHandler) attempt(ctx context.Context, shard uint64, placed *internalv1.PlacementRecord, failed *internalv1.FailedEntry, lost []uint64) error {
+	hold := &internalv1.QuarantineRecord{Attempts: placed.GetQuarantine().GetAttempts(), Entries: placed.GetQuarantine().GetEntries(), Held: failed, HeldWithout: lost}
+	remaining := proto.CloneOf(placed)
+	remaining.Replicas = slices.DeleteFunc(remaining.Replicas, func(r *internalv1.ReplicaRecord) bool { return slices.Contains(lost, r.GetReplicaId()) })
+	err := checkReplicas(h.survey(ctx, shard, remaining, &internalv1.HaltRequest{Record: hold}), failed, hold)
 	if err == nil {
-		err = h.catalog.CommitQuarantine(ctx, shards.ShardID(shard), placed, failed, h.nameOf(ctx, failed.GetNamespaceId()))
+		err = h.catalog.CommitQuarantineWithout(ctx, shards.ShardID(shard), placed, failed, h.nameOf(ctx, failed.GetNamespaceId()), lost)
 	}
 	if err != nil {
 		_ = h.catalog.AbortQuarantine(ctx, shards.ShardID(shard), hold.GetAttempts()) // otherwise the holds time out
@@ -81,19 +91,58 @@ func (h *quarantineHandler) attempt(ctx context.Context, shard uint64, placed *i
 	return err
 }
 
+// withoutLost separates the missing replicas on the given nodes from the others, which must include a majority of the voters.
+// A name can match both a lost node and the new node that has replaced it.
+func withoutLost(reports []replicaReport, nodes []string) (remaining []replicaReport, lost []uint64, err error) {
+	for _, node := range nodes {
+		if !slices.ContainsFunc(reports, func(r replicaReport) bool { return r.isMissingOn(node) }) {
+			return nil, nil, haltError(fmt.Sprintf("node %.64q has no replica of the shard, or its replica still responds", node), seeHalts)
+		}
+	}
+	margin := 0
+	for _, r := range reports {
+		if !slices.ContainsFunc(nodes, r.isMissingOn) {
+			if remaining = append(remaining, r); r.voter {
+				margin++
+			}
+			continue
+		}
+		lost = append(lost, r.replica.GetReplicaId())
+		// The record does not show whether a promotion or removal has taken effect.
+		if state := r.replica.GetState(); r.voter || state == internalv1.ReplicaState_REPLICA_STATE_PROMOTING || state == internalv1.ReplicaState_REPLICA_STATE_REMOVING {
+			margin--
+		}
+	}
+	if len(lost) > 0 && margin <= 0 {
+		return nil, nil, haltError("the remaining voters are not a majority of the shard", "use `flotilla recover --quarantine`")
+	}
+	return remaining, lost, nil
+}
+
+// isMissing reports whether the replica's state is unknown.
+func (r replicaReport) isMissing() bool { return r.err != nil || r.GetAbsent() && r.voter }
+
+func (r replicaReport) isMissingOn(node string) bool {
+	return r.isMissing() && (r.node == node || r.replica.GetNodeId() == node)
+}
+
 // checkReplicas returns an error if a replica may have applied an entry. Unless hold is nil, each must have stored that hold.
 func checkReplicas(reports []replicaReport, failed *internalv1.FailedEntry, hold *internalv1.QuarantineRecord) error {
 	for _, r := range reports {
 		replica := "the replica on " + r.node
 		switch {
-		case r.err != nil || r.GetAbsent() && r.voter:
-			return haltError(replica+" did not respond, and may have acknowledged the entry", "start the node and try again, or "+installFix)
+		case r.isMissing():
+			return haltError(replica+" did not respond, and may have acknowledged the entry",
+				"start the node and try again, "+installFix+", or add `--lost "+r.node+"` if its data is permanently lost")
 		case r.GetAppliedIndex() >= failed.GetIndex():
 			return haltError(replica+" has applied the entry, and may have acknowledged it", "restart the halted nodes with the binary of that node")
 		case r.GetHaltedAt() != nil && !proto.Equal(r.GetHaltedAt(), failed):
 			return haltError(replica+" is halted at another entry or operation", seeHalts)
-		case hold != nil && (r.GetRecord().GetAttempts() != hold.GetAttempts() || !proto.Equal(r.GetRecord().GetHeld(), failed)):
+		case hold != nil && (r.GetRecord().GetAttempts() != hold.GetAttempts() || !proto.Equal(r.GetRecord().GetHeld(), failed) ||
+			!slices.Equal(r.GetRecord().GetHeldWithout(), hold.GetHeldWithout())):
 			return haltError(replica+" is part of another quarantine attempt", "try again")
+		case len(hold.GetHeldWithout()) > 0 && r.voter && r.GetHaltedAt() == nil: // the hold has halted every replica that has the entry
+			return haltError(replica+" has not received the entry, but all remaining voters must be halted at it", installFix+", or use `flotilla recover --quarantine`")
 		}
 	}
 	return nil

@@ -84,6 +84,7 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 	pusher := push.NewSender(push.Config{Off: true, ClusterID: cfg.ClusterID, Exec: cfg.KV, Catalog: cfg.Catalog, Log: cfg.Log})
 	mux.Handle(adminv1connect.NewClusterBackupServiceHandler(&clusterBackupHandler{cfg.Catalog, pusher}, options))
 	mux.Handle(adminv1connect.NewMasterKeyServiceHandler(&masterKeyHandler{cfg.Catalog, pusher, cfg.Now}, options))
+	mux.Handle(adminv1connect.NewCertificateServiceHandler(certificateHandler{cfg.Catalog}, options))
 	if cfg.AskReplica != nil {
 		mux.Handle(adminv1connect.NewQuarantineServiceHandler(&quarantineHandler{cfg.Catalog, cfg.Directory, cfg.AskReplica}, options))
 	}
@@ -162,6 +163,10 @@ var roles = map[string]catalog.Role{
 	adminv1connect.MasterKeyServiceScanDependentsProcedure:   catalog.RoleOperator,
 	adminv1connect.MasterKeyServiceRotateMasterKeysProcedure: catalog.RoleOwner,
 	adminv1connect.MasterKeyServiceRetireMasterKeyProcedure:  catalog.RoleOwner,
+	// A revocation can lock out any tenant's clients.
+	adminv1connect.CertificateServiceRevokeCertificateProcedure:   catalog.RoleOwner,
+	adminv1connect.CertificateServiceUnrevokeCertificateProcedure: catalog.RoleOwner,
+	adminv1connect.CertificateServiceListCertificatesProcedure:    catalog.RoleViewer,
 	// A quarantine skips committed writes.
 	adminv1connect.QuarantineServiceQuarantineNamespaceProcedure: catalog.RoleOwner,
 	adminv1connect.QuarantineServiceListHaltsProcedure:           catalog.RoleViewer,

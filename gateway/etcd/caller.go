@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"context"
+	"crypto/x509"
 	"net/http"
 	"net/netip"
 	"strings"
@@ -114,8 +115,8 @@ func (d *resolver) identify(ctx context.Context, address string) (*tenancy.Princ
 	if request != nil && intercept.FromPage(request) {
 		return nil, "", rpctypes.ErrGRPCUserEmpty
 	}
-	if name := commonName(p); name != "" {
-		principal, namespace, err := d.byCertificate(ctx, name)
+	if commonName(p) != "" {
+		principal, namespace, err := d.byCertificate(ctx, leafOf(p))
 		return principal, namespace, authFailed(d.auth.UseCertificate(ctx, err))
 	}
 	if d.anonymous != nil && isLoopback(address) && (request == nil || namesThisMachine(request)) {
@@ -130,12 +131,16 @@ func (d *resolver) identify(ctx context.Context, address string) (*tenancy.Princ
 }
 
 // byCertificate returns the principal of a certificate whose common name identifies an API key or a user.
-func (d *resolver) byCertificate(ctx context.Context, name string) (*tenancy.Principal, string, error) {
+func (d *resolver) byCertificate(ctx context.Context, leaf *x509.Certificate) (*tenancy.Principal, string, error) {
+	name := leaf.Subject.CommonName
 	if user, err := intercept.ParseUser(name); err == nil {
 		principal, err := d.auth.Vouched(ctx, user)
 		return principal, user.Namespace, err
 	}
 	tenant, err := d.user(ctx, name)
+	if err == nil {
+		err = d.catalog.UseEtcdCertificate(ctx, tenant, leaf)
+	}
 	if err != nil {
 		return nil, "", err
 	}
@@ -168,11 +173,19 @@ func tokenOf(ctx context.Context) string {
 
 // commonName is the name in the client's certificate, if it was verified.
 func commonName(p *peer.Peer) string {
+	if leaf := leafOf(p); leaf != nil {
+		return leaf.Subject.CommonName
+	}
+	return ""
+}
+
+// leafOf returns the client's certificate if it was verified, and otherwise nil.
+func leafOf(p *peer.Peer) *x509.Certificate {
 	info, ok := p.AuthInfo.(credentials.TLSInfo)
 	if !ok || len(info.State.VerifiedChains) == 0 || len(info.State.VerifiedChains[0]) == 0 {
-		return ""
+		return nil
 	}
-	return info.State.VerifiedChains[0][0].Subject.CommonName
+	return info.State.VerifiedChains[0][0]
 }
 
 // address returns the client's address, or "" if it is unknown.

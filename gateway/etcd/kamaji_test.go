@@ -87,7 +87,7 @@ func (p *platform) records() (keys []string) {
 		page, ok := answer.(*flotillav1.RangeResponse)
 		require.True(p.t, ok)
 		for _, kv := range page.GetKvs() {
-			if kind, _, _ := strings.Cut(string(kv.GetKey()), "/"); !slices.Contains([]string{"audit", "tenant-audit", "removed-tenants", "usage-ends", "ended-keys"}, kind) {
+			if kind, _, _ := strings.Cut(string(kv.GetKey()), "/"); !slices.Contains([]string{"audit", "tenant-audit", "removed-tenants", "usage-ends", "ended-keys", "etcd-revoked"}, kind) {
 				keys = append(keys, string(kv.GetKey()))
 			}
 		}

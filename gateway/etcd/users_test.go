@@ -213,3 +213,24 @@ func TestRevokedSecretStaysRevoked(t *testing.T) {
 	require.NoError(t, err)
 	require.NotEqual(t, leaked.SecretHash, renewed.SecretHash)
 }
+
+func TestDeletingAUserRevokesItsCertificates(t *testing.T) {
+	t.Parallel()
+	p := newPlatform(t)
+	p.root.setUp(t, "ann", "a")
+	for _, remove := range []func(){
+		func() { p.root.tearDown(t, "ann", "a", 0) },
+		func() { must(t)(p.catalog.DeleteTenant(t.Context(), p.tenantOf("ann").ID, 0)) },
+	} {
+		old := p.connect("ann")
+		// A call does not wait for a slow catalog to record its certificate.
+		for i := 0; i < 100 && p.tenantOf("ann").EtcdUser.GetUsedCertificates() == nil; i++ {
+			require.NoError(t, old.put(t, "/a/k"))
+		}
+		remove()
+		p.purge()
+		p.root.setUp(t, "ann", "a")
+		require.ErrorIs(t, old.put(t, "/a/k"), rpctypes.ErrGRPCAuthFailed)
+	}
+	require.NoError(t, p.connect("ann").put(t, "/a/k"))
+}

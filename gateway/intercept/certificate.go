@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -51,6 +52,8 @@ type certificate struct {
 	acceptedBy atomic.Pointer[Authenticator]
 	streams    atomic.Int32
 	draining   atomic.Bool
+	// revoked is set once a call has found that the certificate belongs to a deleted etcd user.
+	revoked atomic.Bool
 }
 
 // TrackCertificate records the verified client certificate of a new gRPC connection. goAway asks the client to
@@ -104,6 +107,9 @@ func (a *Authenticator) UseCertificate(ctx context.Context, err error) error {
 	call, c := callFrom(ctx), meter.StateOf[certificate](ConnectionOf(ctx))
 	if call == nil || c == nil || c.connection == nil {
 		return err
+	}
+	if errors.Is(err, catalog.ErrCertificateRevoked) {
+		c.revoked.Store(true)
 	}
 	c.startReviews(call.middleware)
 	if err := c.check(a.now(), err); err != nil {
@@ -167,6 +173,9 @@ func (c *certificate) review(ctx context.Context, a *Authenticator) (left time.D
 
 // validity returns how long both the certificate and its API key remain valid, and whether the key has a successor.
 func (c *certificate) validity(ctx context.Context, a *Authenticator) (left time.Duration, rotated bool) {
+	if c.revoked.Load() {
+		return 0, false
+	}
 	left = c.notAfter.Sub(a.now())
 	if c.user.KeyID == "" {
 		return left, false

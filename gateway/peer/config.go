@@ -8,6 +8,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/revocation"
 	"github.com/flotillakv/flotilla/shards/fair"
 )
 
@@ -20,6 +21,8 @@ type PoolConfig struct {
 	// TLS holds this node's client certificate and verifies the certificates of other nodes. Nil disables encryption. Unless
 	// ServerName is set, a node's certificate must be valid for the host in its address.
 	TLS *tls.Config
+	// Revocations, if set, rejects and closes the connections of revoked certificates.
+	Revocations *revocation.Guard
 	// Source is the local address of outgoing connections. If it is nil, the operating system chooses one.
 	Source net.IP
 	// Dial, if set, is called instead of dialer.DialContext.

@@ -30,7 +30,7 @@ const (
 func dial(cfg *PoolConfig, node string, window int32) (*grpc.ClientConn, error) {
 	security := insecure.NewCredentials()
 	if cfg.TLS != nil {
-		security = hostCredentials{credentials.NewTLS(cfg.TLS)}
+		security = hostCredentials{credentials.NewTLS(cfg.TLS), cfg}
 	}
 
 	return grpc.NewClient("passthrough:///"+node,
@@ -120,6 +120,7 @@ type hostConn struct {
 // against the dial target, which is the node ID.
 type hostCredentials struct {
 	credentials.TransportCredentials
+	cfg *PoolConfig
 }
 
 // ClientHandshake implements credentials.TransportCredentials.
@@ -127,10 +128,10 @@ func (c hostCredentials) ClientHandshake(ctx context.Context, authority string, 
 	if named, ok := raw.(hostConn); ok {
 		authority, raw = named.host, named.Conn
 	}
-	return c.TransportCredentials.ClientHandshake(ctx, authority, raw)
+	return credentials.NewTLS(c.cfg.Revocations.Bind(c.cfg.TLS, raw)).ClientHandshake(ctx, authority, raw)
 }
 
 // Clone implements credentials.TransportCredentials.
 func (c hostCredentials) Clone() credentials.TransportCredentials {
-	return hostCredentials{c.TransportCredentials.Clone()}
+	return hostCredentials{c.TransportCredentials.Clone(), c.cfg}
 }

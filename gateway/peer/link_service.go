@@ -21,7 +21,7 @@ type LinkHandler interface {
 }
 
 // OpenLink opens a link connection on top of an existing network connection, which must lead to a node's peer port. That node
-// passes its end of the link connection to ServerConfig.Links. Only the ClusterID and TLS fields of cfg are used. Closing raw
+// passes its end of the link connection to ServerConfig.Links. It uses only ClusterID, TLS and Revocations. Closing raw
 // makes a pending OpenLink call fail, and closes the connection that OpenLink has returned.
 func OpenLink(ctx context.Context, cfg PoolConfig, raw net.Conn, node, address string) (net.Conn, error) {
 	var used atomic.Bool

@@ -122,6 +122,9 @@ func (c *certificates) load(context.Context) (_ func() error, err error) {
 		} else if cert.tls, cert.clientTLS, err = cert.identity.Nodes(); err != nil {
 			return nil, err
 		}
+		if cert.tls.ClientAuth != tls.NoClientCert {
+			cert.tls = c.guard.Server(cert.tls)
+		}
 		c.loaded = append(c.loaded, cert)
 	}
 	return noStop, nil

@@ -165,7 +165,7 @@ func (d *discovery) clusterOf(found []*internalv1.HelloResponse) (string, error)
 	return id, nil
 }
 
-var errNoResponse = errors.New("no address in --join responds: check that a node is running there, and that its certificate is from the same CA")
+var errNoResponse = errors.New("no address in --join responds: check that a node is running there, and that both certificates are from the same CA and not revoked")
 
 // checkOthers checks with other nodes that this node may start with its data directory.
 func (d *discovery) checkOthers(ctx context.Context, known bool) error {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/internal/clustertime"
+	"github.com/flotillakv/flotilla/internal/revocation"
 	"github.com/flotillakv/flotilla/internal/secrets"
 	"github.com/flotillakv/flotilla/ops/datadir"
 	"github.com/flotillakv/flotilla/placement"
@@ -30,6 +31,8 @@ type localNode struct {
 
 	dir       *datadir.Dir // nil until discovery has opened it
 	directory *catalog.Directory
+	// guard enforces the directory's certificate revocations.
+	guard *revocation.Guard
 	// bootstraps is set if this node creates a new cluster.
 	bootstraps bool
 	// registered is closed once the catalog has recorded this process.

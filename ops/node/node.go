@@ -14,6 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/admin"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/internal/clustertime"
+	"github.com/flotillakv/flotilla/internal/revocation"
 	"github.com/flotillakv/flotilla/ops/internal/links"
 	"github.com/flotillakv/flotilla/placement"
 	"github.com/flotillakv/flotilla/shards"
@@ -48,6 +49,7 @@ func newNode(cfg Config) *Node {
 		cfg: cfg, bootID: rand.Text(), metrics: prometheus.NewRegistry(), directory: catalog.NewDirectoryIn(cfg.Region),
 		started: time.Now(), clusterTime: clustertime.New(cfg.System.withDefaults().Now), registered: make(chan struct{}),
 	}
+	local.guard = revocation.NewGuard(local.directory.IsRevoked)
 	local.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	n := &Node{local: local, telemetry: &telemetry{localNode: local, access: access.New(cfg.AccessLog)}}
 	local.log = n.telemetry.recent.tee(cfg.Log)
@@ -225,6 +227,7 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 	n.load.cluster = placement.NewLoads(local.directory, n.load.of)
 	tasks := []func(context.Context) error{cat.Run, local.saveDirectory, n.middleware.keyUses.Run, n.load.run, n.certs.watchExpiry}
 	tasks = append(tasks, (&rootKeyWatcher{local, cat, n.adminConfig}).run)
+	tasks = append(tasks, n.certs.closeRevoked, n.registration.recordCertificates)
 	if host != nil {
 		agent := placement.NewAgent(id, setAsideHost{rollbackHost{host, n.rollback}, n.storage, ctx}, cat, local.directory, log).WithLinks(n.peers.links)
 		for _, r := range append(local.dir.Replicas(), local.dir.Outdated()...) {

@@ -59,6 +59,7 @@ func (c *peerClient) record() *internalv1.NodeRecord {
 		Version: version.String(), Level: machine.Level, Hosts: c.cfg.hosts(), Pushes: !c.cfg.Push.Off,
 		RootKeyIds: c.rootKeys.IDs(), LostRootKeyId: c.cfg.LostRootKey,
 	}
+	record.Certificates = c.ports.certs.fingerprints()
 	for _, p := range c.ports.open {
 		if p.publish != nil {
 			p.publish(record, p)
@@ -102,7 +103,7 @@ func (c *peerClient) hello(ctx context.Context, address string) (*internalv1.Hel
 func (c *peerClient) dial(address string) (*grpc.ClientConn, error) {
 	security := insecure.NewCredentials()
 	if cfg := c.ports.get(peerListener).clientTLS; cfg != nil {
-		security = credentials.NewTLS(cfg)
+		security = credentials.NewTLS(c.guard.Bind(cfg, nil)) // the connection lasts for only one call
 	}
 	dialer := net.Dialer{Timeout: helloTimeout}
 	if from := sourceIP(c.cfg.ListenPeer); from != nil {
@@ -216,7 +217,7 @@ func (c *peerClient) knownAddresses() []string {
 func (c *peerClient) newPool(ctx context.Context) *peer.Pool {
 	return peer.NewPool(context.WithoutCancel(ctx), peer.PoolConfig{
 		ClusterID: c.clusterID(), Address: c.peerAddress, TLS: c.ports.get(peerListener).clientTLS, Log: c.log,
-		Source: sourceIP(c.cfg.ListenPeer), Dial: c.connect,
+		Source: sourceIP(c.cfg.ListenPeer), Dial: c.connect, Revocations: c.guard,
 	})
 }
 

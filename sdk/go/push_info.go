@@ -53,6 +53,8 @@ type PushTarget struct {
 	PauseReason flotillav1.PushPauseReason
 	// SetBy is the credential that last set or resumed the target. Revoking it pauses the target.
 	SetBy string
+	// KeyPerson is set if SetBy is an API key that belonged to a person.
+	KeyPerson string
 	// Running is the number of running requests.
 	Running int
 	// Succeeded and Failed count the attempts since the target was created.
@@ -109,6 +111,7 @@ func pushTargetOf(p *flotillav1.PushTarget) *PushTarget {
 			RetryPeriod: s.GetRetryPeriod().AsDuration(), BackoffMin: s.GetBackoffMin().AsDuration(), BackoffMax: s.GetBackoffMax().AsDuration(),
 		},
 		PauseReason: p.GetPauseReason(), SetBy: p.GetSetBy(), Running: int(p.GetRunning()), Succeeded: p.GetSucceeded(), Failed: p.GetFailed(),
+		KeyPerson: p.GetKeyPerson(),
 		UpdatedAt: optional(p.GetUpdatedAt()), LastSuccessAt: optional(p.GetLastSuccessAt()), LastFailureAt: optional(p.GetLastFailureAt()),
 		NextAttemptAt: optional(p.GetNextAttemptAt()), PreviousSecretExpiresAt: optional(p.GetPreviousSecretExpiresAt()),
 	}

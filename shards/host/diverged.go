@@ -121,7 +121,7 @@ func (in *integrity) admitsSnapshot(id shards.ShardID, sender, receiver uint64) 
 	if s == nil || in.cfg.Ask == nil {
 		return true
 	}
-	if !s.state().MayReceiveSnapshot() || in.awaitCommitted(in.ctx, s) != nil {
+	if in.isLost(s, sender) || !s.state().MayReceiveSnapshot() || in.awaitCommitted(in.ctx, s) != nil {
 		return false
 	}
 	first, last := s.replica.Known()

@@ -23,6 +23,9 @@ func (su *supervisor) rejects(m engine.Message) bool {
 	if s == nil {
 		return false
 	}
+	if su.isLost(s, m.From) {
+		return true
+	}
 	status, log := s.status(), s.log.Load()
 	if log == nil || !status.MayVote() || m.Kind == engine.TakeOver && !status.MayLead() {
 		return true // Raft resends the message if it is still needed

@@ -24,6 +24,8 @@ import (
 //	Q2: a hold is durable, and applies even after an upgrade. It ends only when the catalog commits or aborts that attempt.
 //	Q3: the catalog commits an attempt only if every replica holds the entry. A replica that is added afterwards
 //	    receives the decision before it starts.
+//	Q4: an attempt can declare a minority of replicas lost, and Q3 then excludes them. They may have applied the entry, so a
+//	    replica drops their messages and snapshots from its hold on. After a commit, it does so for the rest of its life.
 type quarantine struct {
 	*environment
 	supervisor *supervisor
@@ -147,7 +149,7 @@ func (q *quarantine) followRecord(ctx context.Context, id shards.ShardID, replic
 	if asked.GetHeld() == nil || record.GetHeld() != nil || hasEntry(record, asked.GetHeld()) {
 		return nil
 	}
-	record.Attempts, record.Held = asked.GetAttempts(), asked.GetHeld()
+	record.Attempts, record.Held, record.HeldWithout = asked.GetAttempts(), asked.GetHeld(), asked.GetHeldWithout()
 	if s == nil {
 		return rows.SetQuarantineRecord(record)
 	}
@@ -186,6 +188,24 @@ func (q *quarantine) hold(ctx context.Context, s *shard, record *internalv1.Quar
 	return s.replica.SetQuarantineRecord(record)
 }
 
+// isLost reports whether a local replica must ignore another replica (Q4). A recovery has no peers, and sends messages on behalf
+// of all other replicas.
+func (e *environment) isLost(s *shard, other uint64) bool {
+	record := s.replica.QuarantineRecord()
+	return e.cfg.Ask != nil && (slices.Contains(record.GetLostReplicas(), other) || slices.Contains(record.GetHeldWithout(), other))
+}
+
+// forgetLost prepares a stored record for a new replica. A group removes its lost replicas before it adds any, and a shard that
+// is created again reuses their IDs.
+func forgetLost(rows *store.Shard) error {
+	record, err := rows.QuarantineRecord()
+	if err != nil || len(record.GetLostReplicas())+len(record.GetHeldWithout()) == 0 {
+		return err
+	}
+	record.LostReplicas, record.HeldWithout = nil, nil
+	return rows.SetQuarantineRecord(record)
+}
+
 // adoptQuarantine stores the catalog's decisions for a replica that is about to start.
 func adoptQuarantine(rows *store.Shard, decided *internalv1.QuarantineRecord) error {
 	if decided == nil {
@@ -201,9 +221,15 @@ func adoptQuarantine(rows *store.Shard, decided *internalv1.QuarantineRecord) er
 // mergeRecords adds the catalog's decisions to a replica's record. It never removes an entry, so it is safe to pass an outdated
 // record from the catalog.
 func mergeRecords(local, decided *internalv1.QuarantineRecord) (merged *internalv1.QuarantineRecord, changed bool) {
-	merged = &internalv1.QuarantineRecord{Attempts: local.GetAttempts(), Entries: slices.Clip(local.GetEntries()), Held: local.GetHeld()}
+	merged = &internalv1.QuarantineRecord{
+		Attempts: local.GetAttempts(), Entries: slices.Clip(local.GetEntries()),
+		Held: local.GetHeld(), HeldWithout: local.GetHeldWithout(), LostReplicas: local.GetLostReplicas(),
+	}
 	if local.GetHeld() != nil && decided.GetAttempts() > local.GetAttempts() {
-		merged.Held, changed = nil, true
+		merged.Held, merged.HeldWithout, changed = nil, nil, true
+		if hasEntry(decided, local.GetHeld()) {
+			merged.LostReplicas = slices.Concat(local.GetLostReplicas(), local.GetHeldWithout())
+		}
 	}
 	for _, failed := range decided.GetEntries() {
 		if !hasEntry(merged, failed) {

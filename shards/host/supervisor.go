@@ -111,7 +111,8 @@ func (su *supervisor) prepareNew(spec shards.ReplicaSpec) error {
 	if spec.First != (spec.Replica == shards.FirstReplica) {
 		return fmt.Errorf("start replica %d of shard %d: only replica %d can bootstrap a shard", spec.Replica, spec.Shard, shards.FirstReplica)
 	}
-	if err := su.Store().Shard(uint64(spec.Shard)).Destroy(); err != nil {
+	rows := su.Store().Shard(uint64(spec.Shard))
+	if err := errors.Join(rows.Destroy(), forgetLost(rows)); err != nil {
 		su.Store().NoteDamage(err)
 		return fmt.Errorf("start shard %d: %w", spec.Shard, err)
 	}

@@ -158,6 +158,10 @@ const LevelRelief = 11
 // aborted before its first step.
 const levelEarlyAbort = 11
 
+// LevelRevocations is the feature level from which all nodes reject revoked certificates and lost replicas, and record what a
+// later revocation needs: the certificates of etcd users, and the person behind a push target.
+const LevelRevocations = 12
+
 // LevelStages is the feature level from which a client's command can advance the stage of a move (see stepRouted), and from which
 // schedules follow a wall clock that was set back while their namespace was paused.
 const LevelStages = 12

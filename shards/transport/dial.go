@@ -89,7 +89,7 @@ func (t *Transport) introduce(ctx context.Context, raw net.Conn, address string,
 		if err != nil {
 			return nil, err
 		}
-		secure := tls.Client(raw, cfg)
+		secure := tls.Client(raw, t.cfg.Revocations.Bind(cfg, raw))
 		if err := secure.HandshakeContext(ctx); err != nil {
 			return nil, &tlsError{err}
 		}

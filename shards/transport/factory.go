@@ -9,6 +9,8 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/flotillakv/flotilla/internal/revocation"
 )
 
 // connectionsMax limits concurrent incoming connections. Each other node opens one for messages, and the Raft library
@@ -25,6 +27,8 @@ type Config struct {
 	// certificate and the CA, which goes into ClientCAs for ServerTLS and into RootCAs for ClientTLS. The transport always
 	// enforces TLS 1.3, mutual authentication and VerifyNode. It ignores GetConfigForClient.
 	ServerTLS, ClientTLS *tls.Config
+	// Revocations, if set, rejects and closes the connections of revoked certificates.
+	Revocations *revocation.Guard
 	// Resolve returns a node's address as host:port. It is called before each connection attempt.
 	Resolve func(nodeID string) (address string, ok bool)
 	// Source is the local address for outgoing connections, or nil for any. Setting it ensures that firewalls see a single

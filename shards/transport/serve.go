@@ -64,7 +64,7 @@ func (t *Transport) receive(ctx context.Context, raw net.Conn) (net.Conn, hello,
 	}
 	conn := raw
 	if t.serverTLS != nil {
-		secure := tls.Server(raw, t.serverTLS)
+		secure := tls.Server(raw, t.cfg.Revocations.Bind(t.serverTLS, raw))
 		if err := secure.HandshakeContext(ctx); err != nil {
 			return nil, hello{}, &tlsError{err}
 		}

@@ -9,10 +9,14 @@ import (
 	"encoding/json"
 	"log/slog"
 	"net"
+	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -22,6 +26,8 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/peer"
 	"github.com/flotillakv/flotilla/ops/node"
+	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/shards"
@@ -157,6 +163,85 @@ func TestQuarantineBindsFixedAndNewReplicas(t *testing.T) {
 		for _, node := range c.Nodes {
 			require.NotContains(t, node.Output(), "diverged")
 		}
+	})
+}
+
+func TestQuarantineWithoutALostNode(t *testing.T) {
+	for _, fate := range []string{"down", "removed", "replaced"} {
+		t.Run(fate, func(t *testing.T) {
+			inprocess.Test(t, func(t *testing.T) {
+				c := startCluster(t)
+				neighbor := namespaceOnShard(t, c, "neighbor", "2")
+				c.Nodes[2].Stop(t)
+				haltShard(t, c)
+				switch fate {
+				case "removed":
+					require.True(t, poll(time.Minute, func() bool { return c.Operate(t, 0, "node", "remove", "n3").Code == 0 }))
+				case "replaced":
+					c.Nodes[2].Wipe(t)
+					c.Nodes[2].Launch(t)
+					require.True(t, poll(2*time.Minute, func() bool { return opsPage(c, 2, "/readyz?exclude=disk&exclude=quorum") == "ready\n" }))
+				}
+				require.Contains(t, operateFails(t, c, "shard", "quarantine", "2"), "--lost n3")
+				require.Contains(t, operateFails(t, c, "shard", "quarantine", "2", "--lost", "n2,n3"), "still responds")
+				require.Contains(t, c.Operate(t, 0, "shard", "quarantine", "2", "--lost", "n3", "--dry-run").Stderr, "Warning")
+				for range 2 {
+					operate(t, c, 0, "shard", "quarantine", "2", "--lost", "n3")
+				}
+				require.Contains(t, operate(t, c, 0, "audit", "list"), "on n3 lost")
+				_, err := neighbor.Put(t.Context(), "resumed", nil, nil)
+				require.NoError(t, err)
+			})
+		})
+	}
+}
+
+func TestLostReplicaNeverRejoins(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		c := startCluster(t)
+		lost := c.Status(2).Shards[tenantShard-1].Replica
+		c.Nodes[2].Stop(t)
+		fix := haltShard(t, c)
+		fix(c.Nodes[2])
+
+		// Unlike the command, the call returns before the shard can remove the replica.
+		token, err := os.ReadFile(filepath.Join(c.Nodes[0].DataDir, "operator.token"))
+		require.NoError(t, err)
+		admin := adminv1connect.NewQuarantineServiceClient(http.DefaultClient, c.OpsURL(0), connect.WithInterceptors(process.Bearer(strings.TrimSpace(string(token)))))
+		list, err := admin.ListHalts(t.Context(), &adminv1.ListHaltsRequest{Shard: tenantShard})
+		require.NoError(t, err)
+		halt := list.GetHalts()[0]
+		_, err = admin.QuarantineNamespace(t.Context(), &adminv1.QuarantineNamespaceRequest{
+			Shard: tenantShard, Index: halt.GetIndex(), NamespaceId: halt.GetNamespaceId(), LostNodes: []string{"n3"},
+		})
+		require.NoError(t, err)
+		c.Nodes[1].Kill(t)
+		c.Nodes[2].Launch(t)
+		require.False(t, poll(30*time.Second, func() bool {
+			status := c.Status(2)
+			return status != nil && len(status.Shards) == 4 && status.Shards[tenantShard-1].LeaderNode != ""
+		}), "the lost replica has formed a quorum")
+
+		c.Nodes[1].Start(t)
+		c.WaitReplicated(t, 0, 3, replicatedMax)
+		require.NotContains(t, c.Status(0).ReplicasOf(tenantShard), lost)
+		requireQuarantined(t, c)
+	})
+}
+
+func TestQuarantineReplacesALostReplicaThatAppliedTheEntry(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		c := startCluster(t)
+		fix := haltShard(t, c)
+		c.Nodes[2].Stop(t)
+		fix(c.Nodes[2])
+		c.Nodes[2].Start(t)
+		require.Contains(t, operateFails(t, c, "shard", "quarantine", "2"), "has applied the entry")
+		c.Nodes[2].Stop(t)
+		require.True(t, poll(time.Minute, func() bool { return c.Operate(t, 0, "shard", "quarantine", "2", "--lost", "n3").Code == 0 }))
+		c.Nodes[2].Start(t)
+		c.WaitReplicated(t, 0, 3, replicatedMax)
+		requireQuarantined(t, c)
 	})
 }
 

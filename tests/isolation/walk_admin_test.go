@@ -27,6 +27,10 @@ func walkAdmin() map[string]catalog.Role {
 		"MasterKeyService.RotateMasterKeys": owner,
 		"MasterKeyService.RetireMasterKey":  owner,
 
+		"CertificateService.ListCertificates":    viewer,
+		"CertificateService.RevokeCertificate":   owner,
+		"CertificateService.UnrevokeCertificate": owner,
+
 		"ClusterBackupService.ReadRecords":         operator,
 		"ClusterBackupService.ExportCluster":       operator,
 		"ClusterBackupService.BeginClusterRestore": owner,

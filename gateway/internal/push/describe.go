@@ -44,7 +44,7 @@ func targetOf(view *internalv1.PushView) *flotillav1.PushTarget {
 		State: StateOf(status), PauseReason: status.GetPaused(), SetBy: record.GetOwner().GetActor(), UpdatedAt: timeOf(record.GetUpdatedMs()),
 		PreviousSecretExpiresAt: future(record.GetPreviousUntilMs()), NextAttemptAt: future(status.GetNextAttemptMs()),
 		Running: view.GetRunning(), Succeeded: status.GetSucceeded(), Failed: status.GetFailed(),
-		LastSuccessAt: timeOf(status.GetLastSuccessMs()), LastFailureAt: timeOf(status.GetLastFailureMs()),
+		LastSuccessAt: timeOf(status.GetLastSuccessMs()), LastFailureAt: timeOf(status.GetLastFailureMs()), KeyPerson: record.GetOwner().GetPerson(),
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/internal/secrets"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -67,9 +68,16 @@ func (s *Sender) ownerOf(ctx context.Context, ns namespace, scope string) (*inte
 	if p.KeyID == "" {
 		return owner, nil
 	}
+	own, err := s.cfg.Catalog.APIKey(ctx, p.KeyID)
+	if err != nil {
+		return nil, err
+	}
+	if own.Person != "" && s.cfg.Catalog.HasLevel(ctx, machine.LevelRevocations) {
+		owner.Person = own.Person // the target outlives the key if someone else rotates it
+	}
 	key, err := s.cfg.Catalog.LatestAPIKey(ctx, p.KeyID) // earlier versions rotated keys without recording the origin
 	if errors.Is(err, tenancy.ErrUnauthenticated) {
-		key, err = s.cfg.Catalog.APIKey(ctx, p.KeyID)
+		key, err = own, nil
 	}
 	if err != nil {
 		return nil, err

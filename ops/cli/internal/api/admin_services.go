@@ -13,6 +13,9 @@ import (
 // QuarantineClient manages halted shards and quarantined namespaces.
 type QuarantineClient = adminv1connect.QuarantineServiceClient
 
+// CertificateClient lists and revokes certificates.
+type CertificateClient = adminv1connect.CertificateServiceClient
+
 // ClusterBackupClient backs up and restores a cluster's records, and resumes its push targets.
 type ClusterBackupClient = adminv1connect.ClusterBackupServiceClient
 
@@ -22,6 +25,11 @@ type MasterKeyClient = adminv1connect.MasterKeyServiceClient
 // QuarantineCommand is LongAdminCommand for a QuarantineClient. Each call has its own timeout, so that prompts do not count.
 func QuarantineCommand(env *term.Env, cmd *cobra.Command, run RunFunc[QuarantineClient]) *cobra.Command {
 	return adminServiceCommand(env, cmd, adminv1connect.NewQuarantineServiceClient, run)
+}
+
+// CertificateCommand is QuarantineCommand for a CertificateClient.
+func CertificateCommand(env *term.Env, cmd *cobra.Command, run RunFunc[CertificateClient]) *cobra.Command {
+	return adminServiceCommand(env, cmd, adminv1connect.NewCertificateServiceClient, run)
 }
 
 // ClusterBackupCommand is QuarantineCommand for a ClusterBackupClient.

@@ -35,7 +35,9 @@ type ClusterBackupState struct {
 	// The keys from which AWS secret access keys are derived. Only an encrypted backup has them.
 	PairKeys []*InheritedKey `protobuf:"bytes,5,rep,name=pair_keys,json=pairKeys,proto3" json:"pair_keys,omitempty"`
 	// The keys that encrypt stored secrets. Only an encrypted backup has them.
-	SecretsKeys   []*InheritedKey `protobuf:"bytes,6,rep,name=secrets_keys,json=secretsKeys,proto3" json:"secrets_keys,omitempty"`
+	SecretsKeys []*InheritedKey `protobuf:"bytes,6,rep,name=secrets_keys,json=secretsKeys,proto3" json:"secrets_keys,omitempty"`
+	// The certificates that operators have revoked.
+	Revocations   *RevocationsRecord `protobuf:"bytes,7,opt,name=revocations,proto3" json:"revocations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -108,6 +110,13 @@ func (x *ClusterBackupState) GetPairKeys() []*InheritedKey {
 func (x *ClusterBackupState) GetSecretsKeys() []*InheritedKey {
 	if x != nil {
 		return x.SecretsKeys
+	}
+	return nil
+}
+
+func (x *ClusterBackupState) GetRevocations() *RevocationsRecord {
+	if x != nil {
+		return x.Revocations
 	}
 	return nil
 }
@@ -455,7 +464,7 @@ var File_flotilla_internal_v1_cluster_backup_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_cluster_backup_proto_rawDesc = "" +
 	"\n" +
-	")flotilla/internal/v1/cluster_backup.proto\x12\x14flotilla.internal.v1\x1a!flotilla/internal/v1/record.proto\"\x98\x02\n" +
+	")flotilla/internal/v1/cluster_backup.proto\x12\x14flotilla.internal.v1\x1a&flotilla/internal/v1/certificate.proto\x1a!flotilla/internal/v1/record.proto\"\xe3\x02\n" +
 	"\x12ClusterBackupState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -463,7 +472,8 @@ const file_flotilla_internal_v1_cluster_backup_proto_rawDesc = "" +
 	"\atime_ms\x18\x03 \x01(\x04R\x06timeMs\x12,\n" +
 	"\x12last_tenant_number\x18\x04 \x01(\x04R\x10lastTenantNumber\x12?\n" +
 	"\tpair_keys\x18\x05 \x03(\v2\".flotilla.internal.v1.InheritedKeyR\bpairKeys\x12E\n" +
-	"\fsecrets_keys\x18\x06 \x03(\v2\".flotilla.internal.v1.InheritedKeyR\vsecretsKeys\"6\n" +
+	"\fsecrets_keys\x18\x06 \x03(\v2\".flotilla.internal.v1.InheritedKeyR\vsecretsKeys\x12I\n" +
+	"\vrevocations\x18\a \x01(\v2'.flotilla.internal.v1.RevocationsRecordR\vrevocations\"6\n" +
 	"\fBackupRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\"o\n" +
@@ -509,17 +519,19 @@ var file_flotilla_internal_v1_cluster_backup_proto_goTypes = []any{
 	(*SourceRecord)(nil),       // 4: flotilla.internal.v1.SourceRecord
 	(*TenantNumberRange)(nil),  // 5: flotilla.internal.v1.TenantNumberRange
 	(*InheritedKey)(nil),       // 6: flotilla.internal.v1.InheritedKey
+	(*RevocationsRecord)(nil),  // 7: flotilla.internal.v1.RevocationsRecord
 }
 var file_flotilla_internal_v1_cluster_backup_proto_depIdxs = []int32{
 	6, // 0: flotilla.internal.v1.ClusterBackupState.pair_keys:type_name -> flotilla.internal.v1.InheritedKey
 	6, // 1: flotilla.internal.v1.ClusterBackupState.secrets_keys:type_name -> flotilla.internal.v1.InheritedKey
-	2, // 2: flotilla.internal.v1.RecordsCursor.since:type_name -> flotilla.internal.v1.RecordsMark
-	5, // 3: flotilla.internal.v1.SourceRecord.numbers:type_name -> flotilla.internal.v1.TenantNumberRange
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	7, // 2: flotilla.internal.v1.ClusterBackupState.revocations:type_name -> flotilla.internal.v1.RevocationsRecord
+	2, // 3: flotilla.internal.v1.RecordsCursor.since:type_name -> flotilla.internal.v1.RecordsMark
+	5, // 4: flotilla.internal.v1.SourceRecord.numbers:type_name -> flotilla.internal.v1.TenantNumberRange
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_cluster_backup_proto_init() }
@@ -527,6 +539,7 @@ func file_flotilla_internal_v1_cluster_backup_proto_init() {
 	if File_flotilla_internal_v1_cluster_backup_proto != nil {
 		return
 	}
+	file_flotilla_internal_v1_certificate_proto_init()
 	file_flotilla_internal_v1_record_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -298,7 +298,9 @@ type Directory struct {
 	// The revision of the system namespace that it was read at.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The cluster.
-	Cluster       *ClusterRecord `protobuf:"bytes,4,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Cluster *ClusterRecord `protobuf:"bytes,4,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// They are here so that a restarted node enforces them before it can read the catalog.
+	Revocations   *RevocationsRecord `protobuf:"bytes,5,opt,name=revocations,proto3" json:"revocations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -357,6 +359,13 @@ func (x *Directory) GetRevision() uint64 {
 func (x *Directory) GetCluster() *ClusterRecord {
 	if x != nil {
 		return x.Cluster
+	}
+	return nil
+}
+
+func (x *Directory) GetRevocations() *RevocationsRecord {
+	if x != nil {
+		return x.Revocations
 	}
 	return nil
 }
@@ -1029,7 +1038,7 @@ var File_flotilla_internal_v1_membership_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\n" +
-	"%flotilla/internal/v1/membership.proto\x12\x14flotilla.internal.v1\x1a!flotilla/internal/v1/record.proto\"\x95\x01\n" +
+	"%flotilla/internal/v1/membership.proto\x12\x14flotilla.internal.v1\x1a&flotilla/internal/v1/certificate.proto\x1a!flotilla/internal/v1/record.proto\"\x95\x01\n" +
 	"\fHelloRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -1054,14 +1063,15 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x0e2\x1c.flotilla.internal.v1.MemoryR\x05value:\x028\x01\x1aY\n" +
 	"\tSeenEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x126\n" +
-	"\x05value\x18\x02 \x01(\v2 .flotilla.internal.v1.NodeRecordR\x05value:\x028\x01\"\xbb\x03\n" +
+	"\x05value\x18\x02 \x01(\v2 .flotilla.internal.v1.NodeRecordR\x05value:\x028\x01\"\x86\x04\n" +
 	"\tDirectory\x12@\n" +
 	"\x05nodes\x18\x01 \x03(\v2*.flotilla.internal.v1.Directory.NodesEntryR\x05nodes\x12O\n" +
 	"\n" +
 	"placements\x18\x02 \x03(\v2/.flotilla.internal.v1.Directory.PlacementsEntryR\n" +
 	"placements\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12=\n" +
-	"\acluster\x18\x04 \x01(\v2#.flotilla.internal.v1.ClusterRecordR\acluster\x1aZ\n" +
+	"\acluster\x18\x04 \x01(\v2#.flotilla.internal.v1.ClusterRecordR\acluster\x12I\n" +
+	"\vrevocations\x18\x05 \x01(\v2'.flotilla.internal.v1.RevocationsRecordR\vrevocations\x1aZ\n" +
 	"\n" +
 	"NodesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x126\n" +
@@ -1173,7 +1183,8 @@ var file_flotilla_internal_v1_membership_proto_goTypes = []any{
 	nil,                        // 18: flotilla.internal.v1.CallCounts.ByShardEntry
 	(*NodeRecord)(nil),         // 19: flotilla.internal.v1.NodeRecord
 	(*ClusterRecord)(nil),      // 20: flotilla.internal.v1.ClusterRecord
-	(*PlacementRecord)(nil),    // 21: flotilla.internal.v1.PlacementRecord
+	(*RevocationsRecord)(nil),  // 21: flotilla.internal.v1.RevocationsRecord
+	(*PlacementRecord)(nil),    // 22: flotilla.internal.v1.PlacementRecord
 }
 var file_flotilla_internal_v1_membership_proto_depIdxs = []int32{
 	19, // 0: flotilla.internal.v1.HelloRequest.node:type_name -> flotilla.internal.v1.NodeRecord
@@ -1184,20 +1195,21 @@ var file_flotilla_internal_v1_membership_proto_depIdxs = []int32{
 	15, // 5: flotilla.internal.v1.Directory.nodes:type_name -> flotilla.internal.v1.Directory.NodesEntry
 	16, // 6: flotilla.internal.v1.Directory.placements:type_name -> flotilla.internal.v1.Directory.PlacementsEntry
 	20, // 7: flotilla.internal.v1.Directory.cluster:type_name -> flotilla.internal.v1.ClusterRecord
-	9,  // 8: flotilla.internal.v1.LoadResponse.replicas:type_name -> flotilla.internal.v1.ReplicaLoad
-	8,  // 9: flotilla.internal.v1.LoadResponse.calls:type_name -> flotilla.internal.v1.CallCounts
-	17, // 10: flotilla.internal.v1.LoadResponse.round_trip_micros:type_name -> flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
-	18, // 11: flotilla.internal.v1.CallCounts.by_shard:type_name -> flotilla.internal.v1.CallCounts.ByShardEntry
-	10, // 12: flotilla.internal.v1.ReplicaLoad.busiest:type_name -> flotilla.internal.v1.NamespaceLoad
-	0,  // 13: flotilla.internal.v1.HelloResponse.MemoryEntry.value:type_name -> flotilla.internal.v1.Memory
-	19, // 14: flotilla.internal.v1.HelloResponse.SeenEntry.value:type_name -> flotilla.internal.v1.NodeRecord
-	19, // 15: flotilla.internal.v1.Directory.NodesEntry.value:type_name -> flotilla.internal.v1.NodeRecord
-	21, // 16: flotilla.internal.v1.Directory.PlacementsEntry.value:type_name -> flotilla.internal.v1.PlacementRecord
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	21, // 8: flotilla.internal.v1.Directory.revocations:type_name -> flotilla.internal.v1.RevocationsRecord
+	9,  // 9: flotilla.internal.v1.LoadResponse.replicas:type_name -> flotilla.internal.v1.ReplicaLoad
+	8,  // 10: flotilla.internal.v1.LoadResponse.calls:type_name -> flotilla.internal.v1.CallCounts
+	17, // 11: flotilla.internal.v1.LoadResponse.round_trip_micros:type_name -> flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
+	18, // 12: flotilla.internal.v1.CallCounts.by_shard:type_name -> flotilla.internal.v1.CallCounts.ByShardEntry
+	10, // 13: flotilla.internal.v1.ReplicaLoad.busiest:type_name -> flotilla.internal.v1.NamespaceLoad
+	0,  // 14: flotilla.internal.v1.HelloResponse.MemoryEntry.value:type_name -> flotilla.internal.v1.Memory
+	19, // 15: flotilla.internal.v1.HelloResponse.SeenEntry.value:type_name -> flotilla.internal.v1.NodeRecord
+	19, // 16: flotilla.internal.v1.Directory.NodesEntry.value:type_name -> flotilla.internal.v1.NodeRecord
+	22, // 17: flotilla.internal.v1.Directory.PlacementsEntry.value:type_name -> flotilla.internal.v1.PlacementRecord
+	18, // [18:18] is the sub-list for method output_type
+	18, // [18:18] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_membership_proto_init() }
@@ -1205,6 +1217,7 @@ func file_flotilla_internal_v1_membership_proto_init() {
 	if File_flotilla_internal_v1_membership_proto != nil {
 		return
 	}
+	file_flotilla_internal_v1_certificate_proto_init()
 	file_flotilla_internal_v1_record_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -226,7 +226,9 @@ type PushOwner struct {
 	// The cluster and namespace IDs. A copy of the namespace has another location.
 	Location string `protobuf:"bytes,4,opt,name=location,proto3" json:"location,omitempty"`
 	// The cluster ID and tenant name, which determine whether the secrets can be decrypted.
-	SecretScope   string `protobuf:"bytes,5,opt,name=secret_scope,json=secretScope,proto3" json:"secret_scope,omitempty"`
+	SecretScope string `protobuf:"bytes,5,opt,name=secret_scope,json=secretScope,proto3" json:"secret_scope,omitempty"`
+	// The person to whom the API key belongs, from feature level 12 on.
+	Person        string `protobuf:"bytes,6,opt,name=person,proto3" json:"person,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -292,6 +294,13 @@ func (x *PushOwner) GetLocation() string {
 func (x *PushOwner) GetSecretScope() string {
 	if x != nil {
 		return x.SecretScope
+	}
+	return ""
+}
+
+func (x *PushOwner) GetPerson() string {
+	if x != nil {
+		return x.Person
 	}
 	return ""
 }
@@ -1698,14 +1707,15 @@ const file_flotilla_internal_v1_push_proto_rawDesc = "" +
 	"\x05owner\x18\a \x01(\v2\x1f.flotilla.internal.v1.PushOwnerR\x05owner\x12\x18\n" +
 	"\aversion\x18\b \x01(\x04R\aversion\x12\x1d\n" +
 	"\n" +
-	"updated_ms\x18\t \x01(\x04R\tupdatedMs\"\x97\x01\n" +
+	"updated_ms\x18\t \x01(\x04R\tupdatedMs\"\xaf\x01\n" +
 	"\tPushOwner\x12\x14\n" +
 	"\x05actor\x18\x01 \x01(\tR\x05actor\x12\x1d\n" +
 	"\n" +
 	"key_origin\x18\x02 \x01(\tR\tkeyOrigin\x12\x16\n" +
 	"\x06issuer\x18\x03 \x01(\tR\x06issuer\x12\x1a\n" +
 	"\blocation\x18\x04 \x01(\tR\blocation\x12!\n" +
-	"\fsecret_scope\x18\x05 \x01(\tR\vsecretScope\"\xb9\x05\n" +
+	"\fsecret_scope\x18\x05 \x01(\tR\vsecretScope\x12\x16\n" +
+	"\x06person\x18\x06 \x01(\tR\x06person\"\xb9\x05\n" +
 	"\n" +
 	"PushStatus\x12 \n" +
 	"\vconcurrency\x18\x01 \x01(\rR\vconcurrency\x12\x16\n" +

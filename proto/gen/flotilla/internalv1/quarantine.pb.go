@@ -100,7 +100,11 @@ type QuarantineRecord struct {
 	// They remain after a release, because a new replica may replay them.
 	Entries []*FailedEntry `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"`
 	// The entry that a replica must not apply until `attempts` rises. Never set in the catalog.
-	Held          *FailedEntry `protobuf:"bytes,3,opt,name=held,proto3" json:"held,omitempty"`
+	Held *FailedEntry `protobuf:"bytes,3,opt,name=held,proto3" json:"held,omitempty"`
+	// The replicas that the attempt of `held` declares lost. Never set in the catalog.
+	HeldWithout []uint64 `protobuf:"varint,4,rep,packed,name=held_without,json=heldWithout,proto3" json:"held_without,omitempty"`
+	// The replicas that committed attempts have declared lost. Never set in the catalog.
+	LostReplicas  []uint64 `protobuf:"varint,5,rep,packed,name=lost_replicas,json=lostReplicas,proto3" json:"lost_replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -152,6 +156,20 @@ func (x *QuarantineRecord) GetEntries() []*FailedEntry {
 func (x *QuarantineRecord) GetHeld() *FailedEntry {
 	if x != nil {
 		return x.Held
+	}
+	return nil
+}
+
+func (x *QuarantineRecord) GetHeldWithout() []uint64 {
+	if x != nil {
+		return x.HeldWithout
+	}
+	return nil
+}
+
+func (x *QuarantineRecord) GetLostReplicas() []uint64 {
+	if x != nil {
+		return x.LostReplicas
 	}
 	return nil
 }
@@ -413,11 +431,13 @@ const file_flotilla_internal_v1_quarantine_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\x06R\x04hash\x12!\n" +
 	"\fnamespace_id\x18\x03 \x01(\x04R\vnamespaceId\x12\x1c\n" +
-	"\toperation\x18\x04 \x01(\tR\toperation\"\xa2\x01\n" +
+	"\toperation\x18\x04 \x01(\tR\toperation\"\xea\x01\n" +
 	"\x10QuarantineRecord\x12\x1a\n" +
 	"\battempts\x18\x01 \x01(\x04R\battempts\x12;\n" +
 	"\aentries\x18\x02 \x03(\v2!.flotilla.internal.v1.FailedEntryR\aentries\x125\n" +
-	"\x04held\x18\x03 \x01(\v2!.flotilla.internal.v1.FailedEntryR\x04held\"]\n" +
+	"\x04held\x18\x03 \x01(\v2!.flotilla.internal.v1.FailedEntryR\x04held\x12!\n" +
+	"\fheld_without\x18\x04 \x03(\x04R\vheldWithout\x12#\n" +
+	"\rlost_replicas\x18\x05 \x03(\x04R\flostReplicas\"]\n" +
 	"\n" +
 	"Quarantine\x127\n" +
 	"\x05entry\x18\x01 \x01(\v2!.flotilla.internal.v1.FailedEntryR\x05entry\x12\x16\n" +

@@ -1775,9 +1775,13 @@ type EtcdUser struct {
 	// The roles that a user of this tenant had when it was deleted. The tenant is kept while one of them covers a key.
 	FormerRoles []string `protobuf:"bytes,7,rep,name=former_roles,json=formerRoles,proto3" json:"former_roles,omitempty"`
 	// The allow-list of the user's API key, which must outlast that key's replacement.
-	AllowList     []string `protobuf:"bytes,8,rep,name=allow_list,json=allowList,proto3" json:"allow_list,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AllowList []string `protobuf:"bytes,8,rep,name=allow_list,json=allowList,proto3" json:"allow_list,omitempty"`
+	// The certificates that the user has authenticated with, from feature level 12 on.
+	UsedCertificates *CertificateSet `protobuf:"bytes,9,opt,name=used_certificates,json=usedCertificates,proto3" json:"used_certificates,omitempty"`
+	// The certificates that deleted users of the same name had used.
+	RevokedCertificates *CertificateSet `protobuf:"bytes,10,opt,name=revoked_certificates,json=revokedCertificates,proto3" json:"revoked_certificates,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *EtcdUser) Reset() {
@@ -1862,6 +1866,20 @@ func (x *EtcdUser) GetFormerRoles() []string {
 func (x *EtcdUser) GetAllowList() []string {
 	if x != nil {
 		return x.AllowList
+	}
+	return nil
+}
+
+func (x *EtcdUser) GetUsedCertificates() *CertificateSet {
+	if x != nil {
+		return x.UsedCertificates
+	}
+	return nil
+}
+
+func (x *EtcdUser) GetRevokedCertificates() *CertificateSet {
+	if x != nil {
+		return x.RevokedCertificates
 	}
 	return nil
 }
@@ -4063,9 +4081,11 @@ type ClusterRecord struct {
 	// Every namespace was checked for change tracking that an older version has left behind.
 	StagesChecked bool `protobuf:"varint,15,opt,name=stages_checked,json=stagesChecked,proto3" json:"stages_checked,omitempty"`
 	// The root key that wraps all master keys, if any. It is set only from feature level 12.
-	RootKeyId     string `protobuf:"bytes,16,opt,name=root_key_id,json=rootKeyId,proto3" json:"root_key_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RootKeyId string `protobuf:"bytes,16,opt,name=root_key_id,json=rootKeyId,proto3" json:"root_key_id,omitempty"`
+	// True if there is a RevocationsRecord, which saves other clusters a read.
+	HasRevocations bool `protobuf:"varint,17,opt,name=has_revocations,json=hasRevocations,proto3" json:"has_revocations,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ClusterRecord) Reset() {
@@ -4194,6 +4214,13 @@ func (x *ClusterRecord) GetRootKeyId() string {
 		return x.RootKeyId
 	}
 	return ""
+}
+
+func (x *ClusterRecord) GetHasRevocations() bool {
+	if x != nil {
+		return x.HasRevocations
+	}
+	return false
 }
 
 // UpgradeHold records who is holding the cluster's feature level, and why.
@@ -4380,6 +4407,8 @@ type NodeRecord struct {
 	RootKeyIds []string `protobuf:"bytes,19,rep,name=root_key_ids,json=rootKeyIds,proto3" json:"root_key_ids,omitempty"`
 	// The root key that the operator has declared lost on this node.
 	LostRootKeyId string `protobuf:"bytes,20,opt,name=lost_root_key_id,json=lostRootKeyId,proto3" json:"lost_root_key_id,omitempty"`
+	// The certificates on the node's ports.
+	Certificates  []*NodeCertificate `protobuf:"bytes,21,rep,name=certificates,proto3" json:"certificates,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4552,6 +4581,13 @@ func (x *NodeRecord) GetLostRootKeyId() string {
 		return x.LostRootKeyId
 	}
 	return ""
+}
+
+func (x *NodeRecord) GetCertificates() []*NodeCertificate {
+	if x != nil {
+		return x.Certificates
+	}
+	return nil
 }
 
 // NodeDrain is a request to move all replicas off a node.
@@ -4951,7 +4987,7 @@ var File_flotilla_internal_v1_record_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
-	"!flotilla/internal/v1/record.proto\x12\x14flotilla.internal.v1\x1a\x1dflotilla/admin/v1/admin.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a\x1eflotilla/internal/v1/sso.proto\x1a\x18flotilla/v1/tenant.proto\"\xa1\x05\n" +
+	"!flotilla/internal/v1/record.proto\x12\x14flotilla.internal.v1\x1a\x1dflotilla/admin/v1/admin.proto\x1a&flotilla/internal/v1/certificate.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a\x1eflotilla/internal/v1/sso.proto\x1a\x18flotilla/v1/tenant.proto\"\xa1\x05\n" +
 	"\n" +
 	"ShardState\x12#\n" +
 	"\rapplied_index\x18\x01 \x01(\x04R\fappliedIndex\x12\x17\n" +
@@ -5086,7 +5122,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x13deletion_protection\x18\x0f \x01(\bR\x12deletionProtection\x121\n" +
 	"\x14protected_namespaces\x18\x10 \x01(\x04R\x13protectedNamespaces\x12\x1d\n" +
 	"\n" +
-	"allow_list\x18\x11 \x03(\tR\tallowList\"\xf8\x01\n" +
+	"allow_list\x18\x11 \x03(\tR\tallowList\"\xa4\x03\n" +
 	"\bEtcdUser\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x124\n" +
 	"\x05roles\x18\x02 \x03(\v2\x1e.flotilla.internal.v1.EtcdRoleR\x05roles\x12\x14\n" +
@@ -5097,7 +5133,10 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"secretHash\x12!\n" +
 	"\fformer_roles\x18\a \x03(\tR\vformerRoles\x12\x1d\n" +
 	"\n" +
-	"allow_list\x18\b \x03(\tR\tallowList\"f\n" +
+	"allow_list\x18\b \x03(\tR\tallowList\x12Q\n" +
+	"\x11used_certificates\x18\t \x01(\v2$.flotilla.internal.v1.CertificateSetR\x10usedCertificates\x12W\n" +
+	"\x14revoked_certificates\x18\n" +
+	" \x01(\v2$.flotilla.internal.v1.CertificateSetR\x13revokedCertificates\"f\n" +
 	"\bEtcdRole\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12F\n" +
 	"\vpermissions\x18\x02 \x03(\v2$.flotilla.internal.v1.EtcdPermissionR\vpermissions\"R\n" +
@@ -5273,7 +5312,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x03 \x01(\x04R\n" +
-	"namespaces\"\xde\x04\n" +
+	"namespaces\"\x87\x05\n" +
 	"\rClusterRecord\x12*\n" +
 	"\x11next_namespace_id\x18\x01 \x01(\x04R\x0fnextNamespaceId\x12\x1d\n" +
 	"\n" +
@@ -5290,7 +5329,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\raudit_indexed\x18\r \x01(\bR\fauditIndexed\x12+\n" +
 	"\x11preferred_regions\x18\x0e \x03(\tR\x10preferredRegions\x12%\n" +
 	"\x0estages_checked\x18\x0f \x01(\bR\rstagesChecked\x12\x1e\n" +
-	"\vroot_key_id\x18\x10 \x01(\tR\trootKeyId\"P\n" +
+	"\vroot_key_id\x18\x10 \x01(\tR\trootKeyId\x12'\n" +
+	"\x0fhas_revocations\x18\x11 \x01(\bR\x0ehasRevocations\"P\n" +
 	"\vUpgradeHold\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
@@ -5299,7 +5339,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06lifted\x18\x04 \x01(\bR\x06lifted\"\x87\x05\n" +
+	"\x06lifted\x18\x04 \x01(\bR\x06lifted\"\xd2\x05\n" +
 	"\n" +
 	"NodeRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -5325,7 +5365,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x06region\x18\x12 \x01(\tR\x06region\x12 \n" +
 	"\froot_key_ids\x18\x13 \x03(\tR\n" +
 	"rootKeyIds\x12'\n" +
-	"\x10lost_root_key_id\x18\x14 \x01(\tR\rlostRootKeyId\"R\n" +
+	"\x10lost_root_key_id\x18\x14 \x01(\tR\rlostRootKeyId\x12I\n" +
+	"\fcertificates\x18\x15 \x03(\v2%.flotilla.internal.v1.NodeCertificateR\fcertificates\"R\n" +
 	"\tNodeDrain\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1a\n" +
@@ -5470,13 +5511,15 @@ var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	nil,                         // 54: flotilla.internal.v1.IssuersRecord.PeopleEntry
 	(*Quarantine)(nil),          // 55: flotilla.internal.v1.Quarantine
 	(*v1.Limits)(nil),           // 56: flotilla.v1.Limits
-	(*v1.Permission)(nil),       // 57: flotilla.v1.Permission
-	(v11.OperatorRole)(0),       // 58: flotilla.admin.v1.OperatorRole
-	(*v1.Issuer)(nil),           // 59: flotilla.v1.Issuer
-	(*SSORecord)(nil),           // 60: flotilla.internal.v1.SSORecord
-	(*v11.AuditEntry)(nil),      // 61: flotilla.admin.v1.AuditEntry
-	(*v1.Usage)(nil),            // 62: flotilla.v1.Usage
-	(*QuarantineRecord)(nil),    // 63: flotilla.internal.v1.QuarantineRecord
+	(*CertificateSet)(nil),      // 57: flotilla.internal.v1.CertificateSet
+	(*v1.Permission)(nil),       // 58: flotilla.v1.Permission
+	(v11.OperatorRole)(0),       // 59: flotilla.admin.v1.OperatorRole
+	(*v1.Issuer)(nil),           // 60: flotilla.v1.Issuer
+	(*SSORecord)(nil),           // 61: flotilla.internal.v1.SSORecord
+	(*v11.AuditEntry)(nil),      // 62: flotilla.admin.v1.AuditEntry
+	(*v1.Usage)(nil),            // 63: flotilla.v1.Usage
+	(*NodeCertificate)(nil),     // 64: flotilla.internal.v1.NodeCertificate
+	(*QuarantineRecord)(nil),    // 65: flotilla.internal.v1.QuarantineRecord
 }
 var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	55, // 0: flotilla.internal.v1.ShardState.quarantines:type_name -> flotilla.internal.v1.Quarantine
@@ -5492,44 +5535,47 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	21, // 10: flotilla.internal.v1.TenantRecord.restore:type_name -> flotilla.internal.v1.TenantRestore
 	17, // 11: flotilla.internal.v1.TenantRecord.etcd_user:type_name -> flotilla.internal.v1.EtcdUser
 	18, // 12: flotilla.internal.v1.EtcdUser.roles:type_name -> flotilla.internal.v1.EtcdRole
-	19, // 13: flotilla.internal.v1.EtcdRole.permissions:type_name -> flotilla.internal.v1.EtcdPermission
-	18, // 14: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
-	25, // 15: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
-	24, // 16: flotilla.internal.v1.NamespaceRecord.rewind:type_name -> flotilla.internal.v1.NamespaceRewind
-	57, // 17: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
-	58, // 18: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
-	32, // 19: flotilla.internal.v1.TokenKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	33, // 20: flotilla.internal.v1.PairKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
-	32, // 21: flotilla.internal.v1.PairKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	33, // 22: flotilla.internal.v1.SecretsKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
-	32, // 23: flotilla.internal.v1.SecretsKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	32, // 24: flotilla.internal.v1.InheritedKey.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	59, // 25: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
-	60, // 26: flotilla.internal.v1.IssuersRecord.sso:type_name -> flotilla.internal.v1.SSORecord
-	54, // 27: flotilla.internal.v1.IssuersRecord.people:type_name -> flotilla.internal.v1.IssuersRecord.PeopleEntry
-	3,  // 28: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
-	2,  // 29: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
-	61, // 30: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
-	62, // 31: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
-	42, // 32: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
-	39, // 33: flotilla.internal.v1.UsageRecord.hours:type_name -> flotilla.internal.v1.HourUsage
-	62, // 34: flotilla.internal.v1.HourUsage.usage:type_name -> flotilla.v1.Usage
-	41, // 35: flotilla.internal.v1.UsageBatchRecord.tenants:type_name -> flotilla.internal.v1.TenantUsage
-	62, // 36: flotilla.internal.v1.TenantUsage.usage:type_name -> flotilla.v1.Usage
-	44, // 37: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
-	47, // 38: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
-	46, // 39: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
-	4,  // 40: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
-	49, // 41: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
-	53, // 42: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
-	51, // 43: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
-	63, // 44: flotilla.internal.v1.PlacementRecord.quarantine:type_name -> flotilla.internal.v1.QuarantineRecord
-	5,  // 45: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
-	46, // [46:46] is the sub-list for method output_type
-	46, // [46:46] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	57, // 13: flotilla.internal.v1.EtcdUser.used_certificates:type_name -> flotilla.internal.v1.CertificateSet
+	57, // 14: flotilla.internal.v1.EtcdUser.revoked_certificates:type_name -> flotilla.internal.v1.CertificateSet
+	19, // 15: flotilla.internal.v1.EtcdRole.permissions:type_name -> flotilla.internal.v1.EtcdPermission
+	18, // 16: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
+	25, // 17: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
+	24, // 18: flotilla.internal.v1.NamespaceRecord.rewind:type_name -> flotilla.internal.v1.NamespaceRewind
+	58, // 19: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
+	59, // 20: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
+	32, // 21: flotilla.internal.v1.TokenKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	33, // 22: flotilla.internal.v1.PairKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
+	32, // 23: flotilla.internal.v1.PairKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	33, // 24: flotilla.internal.v1.SecretsKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
+	32, // 25: flotilla.internal.v1.SecretsKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	32, // 26: flotilla.internal.v1.InheritedKey.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	60, // 27: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
+	61, // 28: flotilla.internal.v1.IssuersRecord.sso:type_name -> flotilla.internal.v1.SSORecord
+	54, // 29: flotilla.internal.v1.IssuersRecord.people:type_name -> flotilla.internal.v1.IssuersRecord.PeopleEntry
+	3,  // 30: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
+	2,  // 31: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
+	62, // 32: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
+	63, // 33: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
+	42, // 34: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
+	39, // 35: flotilla.internal.v1.UsageRecord.hours:type_name -> flotilla.internal.v1.HourUsage
+	63, // 36: flotilla.internal.v1.HourUsage.usage:type_name -> flotilla.v1.Usage
+	41, // 37: flotilla.internal.v1.UsageBatchRecord.tenants:type_name -> flotilla.internal.v1.TenantUsage
+	63, // 38: flotilla.internal.v1.TenantUsage.usage:type_name -> flotilla.v1.Usage
+	44, // 39: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
+	47, // 40: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
+	46, // 41: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
+	4,  // 42: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
+	49, // 43: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
+	64, // 44: flotilla.internal.v1.NodeRecord.certificates:type_name -> flotilla.internal.v1.NodeCertificate
+	53, // 45: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
+	51, // 46: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
+	65, // 47: flotilla.internal.v1.PlacementRecord.quarantine:type_name -> flotilla.internal.v1.QuarantineRecord
+	5,  // 48: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
+	49, // [49:49] is the sub-list for method output_type
+	49, // [49:49] is the sub-list for method input_type
+	49, // [49:49] is the sub-list for extension type_name
+	49, // [49:49] is the sub-list for extension extendee
+	0,  // [0:49] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_record_proto_init() }
@@ -5537,6 +5583,7 @@ func file_flotilla_internal_v1_record_proto_init() {
 	if File_flotilla_internal_v1_record_proto != nil {
 		return
 	}
+	file_flotilla_internal_v1_certificate_proto_init()
 	file_flotilla_internal_v1_quarantine_proto_init()
 	file_flotilla_internal_v1_sso_proto_init()
 	file_flotilla_internal_v1_record_proto_msgTypes[1].OneofWrappers = []any{}

@@ -361,6 +361,8 @@ type PushTarget struct {
 	LastFailureAt *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=last_failure_at,json=lastFailureAt,proto3" json:"last_failure_at,omitempty"`
 	// The earliest time of the next request, while the target is down or has sent Retry-After.
 	NextAttemptAt *timestamppb.Timestamp `protobuf:"bytes,15,opt,name=next_attempt_at,json=nextAttemptAt,proto3" json:"next_attempt_at,omitempty"`
+	// If `set_by` is an API key that belonged to a person, that person. It outlasts the key.
+	KeyPerson     string `protobuf:"bytes,16,opt,name=key_person,json=keyPerson,proto3" json:"key_person,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -498,6 +500,13 @@ func (x *PushTarget) GetNextAttemptAt() *timestamppb.Timestamp {
 		return x.NextAttemptAt
 	}
 	return nil
+}
+
+func (x *PushTarget) GetKeyPerson() string {
+	if x != nil {
+		return x.KeyPerson
+	}
+	return ""
 }
 
 // PushAttempt is one request to a push target.
@@ -1663,7 +1672,7 @@ const file_flotilla_v1_push_proto_rawDesc = "" +
 	"backoffMax\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd9\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf8\x05\n" +
 	"\n" +
 	"PushTarget\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x125\n" +
@@ -1682,7 +1691,9 @@ const file_flotilla_v1_push_proto_rawDesc = "" +
 	"\x06failed\x18\f \x01(\x04R\x06failed\x12B\n" +
 	"\x0flast_success_at\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\rlastSuccessAt\x12B\n" +
 	"\x0flast_failure_at\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\rlastFailureAt\x12B\n" +
-	"\x0fnext_attempt_at\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampR\rnextAttemptAt\"\x9a\x02\n" +
+	"\x0fnext_attempt_at\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampR\rnextAttemptAt\x12\x1d\n" +
+	"\n" +
+	"key_person\x18\x10 \x01(\tR\tkeyPerson\"\x9a\x02\n" +
 	"\vPushAttempt\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\x04R\tmessageId\x12\x18\n" +

@@ -1,4 +1,4 @@
-// Package cert implements `flotilla cert`, which creates and renews TLS certificates.
+// Package cert implements `flotilla cert`, which creates, renews and revokes TLS certificates.
 package cert
 
 import (
@@ -19,8 +19,9 @@ import (
 
 // NewCommand returns `flotilla cert`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("cert", "Create and renew TLS certificates",
-		newCACommand(env), newNodeCommand(env), newClientCommand(env), newRenewCommand(env))
+	return cmdline.Group("cert", "Create, renew and revoke TLS certificates",
+		newCACommand(env), newNodeCommand(env), newClientCommand(env), newRenewCommand(env),
+		newListCommand(env), newRevokeCommand(env), newUnrevokeCommand(env))
 }
 
 const (

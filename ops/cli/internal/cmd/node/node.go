@@ -136,7 +136,8 @@ func newRemoveCommand(env *term.Env) *cobra.Command {
 		Aliases: []string{"delete"},
 		Short:   "Permanently remove a node from the cluster",
 		Long: `Removes a node by name or ID. Its replicas are replaced immediately, and it cannot rejoin. A running
-node cannot be removed, so stop it first.`,
+node cannot be removed, so stop it first. Then run 'cert revoke', so that nobody can use its
+certificate to join as a new node.`,
 		Example: "  $ flotilla node remove n3",
 	}, func(ctx context.Context, client api.AdminClient, args []string) (string, error) {
 		_, err := client.RemoveNode(ctx, &adminv1.RemoveNodeRequest{Node: args[0]})

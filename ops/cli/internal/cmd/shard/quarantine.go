@@ -17,6 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/ops/config"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
@@ -54,6 +55,7 @@ func newHaltsCommand(env *term.Env) *cobra.Command {
 func newQuarantineCommand(env *term.Env) *cobra.Command {
 	var id uint64
 	var yes, dryRun bool
+	var lost []string
 	cmd := &cobra.Command{
 		Use:   "quarantine SHARD",
 		Short: "Resume a halted shard without the namespace that halted it",
@@ -62,12 +64,18 @@ resume. The namespace keeps its data and rejects all calls until 'shard release'
 that entry on are skipped. None of them was acknowledged.
 
 Every replica must respond, and none may have applied the entry. The system shard cannot be
-quarantined. The command requires an owner credential, and is safe to interrupt or repeat.`,
-		Example: "  $ flotilla shard quarantine 7 --dry-run\n  $ flotilla shard quarantine 7",
+quarantined. The command requires an owner credential, and is safe to interrupt or repeat.
+
+If a node is permanently lost, name it with --lost. The remaining voters must be halted at the entry,
+and form a majority. The lost replica can never rejoin. If it has acknowledged writes to the
+namespace from that entry on, they are lost.`,
+		Example: "  $ flotilla shard quarantine 7 --dry-run\n  $ flotilla shard quarantine 7\n  $ flotilla shard quarantine 7 --lost n3",
 		PreRunE: cmdline.Arg(0, &id, cmdline.ParseShard),
 	}
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "skip the confirmation prompt")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check the replicas and show the plan, but change nothing")
+	cmd.Flags().StringSliceVar(&lost, "lost", nil, "names or IDs of nodes whose replicas are permanently lost")
+	config.OnCommandLine(cmd.Flags(), "lost")
 	return api.QuarantineCommand(env, cmd, func(ctx context.Context, client api.QuarantineClient, out *output.Printer, _ []string) error {
 		list, err := client.ListHalts(ctx, &adminv1.ListHaltsRequest{Shard: id})
 		if err != nil {
@@ -82,12 +90,16 @@ quarantined. The command requires an owner credential, and is safe to interrupt 
 			return out.PrintDone(nameOf(list.GetHalts()[len(list.GetHalts())-1]) + " is already quarantined")
 		}
 		halt := list.GetHalts()[i]
-		req := &adminv1.QuarantineNamespaceRequest{Shard: id, Index: halt.GetIndex(), NamespaceId: halt.GetNamespaceId(), DryRun: true}
+		req := &adminv1.QuarantineNamespaceRequest{Shard: id, Index: halt.GetIndex(), NamespaceId: halt.GetNamespaceId(), LostNodes: lost, DryRun: true}
 		if _, err := client.QuarantineNamespace(ctx, req); err != nil {
 			return err
 		}
 		term.Writef(out.Err, "Shard %d is halted at entry %d (%s) of %s.\nThat namespace will keep its data, skip its writes from this entry on, and reject all calls.\n"+
 			"The shard's other namespaces will resume.\n", id, halt.GetIndex(), halt.GetOperation(), nameOf(halt))
+		if len(lost) > 0 {
+			term.Writef(out.Err, "Warning: a replica on %s may have applied and acknowledged those writes. They will be lost,\n"+
+				"and that replica can never rejoin the shard.\n", strings.Join(lost, " or "))
+		}
 		if dryRun {
 			return out.PrintDone("dry run: nothing was changed")
 		}

@@ -143,10 +143,12 @@ func (o *offboarding) pushTargets(ctx context.Context, namespace string, found *
 		kind, _, _ := strings.Cut(target.SetBy, ":")
 		_, name, _ := strings.Cut(target.SetBy, "/")
 		theirs := map[string]bool{
-			"user": strings.EqualFold(name, o.person), "key": slices.Contains(found.GetApiKeyIds(), name), "issuer": slices.Contains(found.GetIssuers(), name),
+			"user":   strings.EqualFold(name, o.person),
+			"key":    slices.Contains(found.GetApiKeyIds(), name) || strings.EqualFold(target.KeyPerson, o.person),
+			"issuer": slices.Contains(found.GetIssuers(), name),
 		}
-		if _, exists := o.keys[name]; kind == "key" && !exists && target.PauseReason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_UNSPECIFIED {
-			// The key's successor keeps the target running, and nothing records whose key it was.
+		if _, exists := o.keys[name]; kind == "key" && !exists && target.KeyPerson == "" && target.PauseReason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_UNSPECIFIED {
+			// The key's successor keeps the target running, and the target may be too old to have recorded a person.
 			o.out.Notef("check the URL of push target %s: it was set with API key %s, which has since been rotated", term.Quote(namespace+"/"+target.Queue), term.Quote(name))
 		}
 		if !theirs[kind] || target.PauseReason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED {

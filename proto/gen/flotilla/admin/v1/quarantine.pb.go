@@ -232,7 +232,11 @@ type QuarantineNamespaceRequest struct {
 	// The namespace's ID.
 	NamespaceId uint64 `protobuf:"varint,3,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
 	// Only check the request against the state of the replicas.
-	DryRun        bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// The names or IDs of nodes whose replicas are permanently lost, and can then never rejoin. The
+	// remaining voters must be halted at the entry, and form a majority. The namespace loses any writes
+	// that a lost replica acknowledged from the entry on. Requires feature level 12.
+	LostNodes     []string `protobuf:"bytes,5,rep,name=lost_nodes,json=lostNodes,proto3" json:"lost_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -293,6 +297,13 @@ func (x *QuarantineNamespaceRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *QuarantineNamespaceRequest) GetLostNodes() []string {
+	if x != nil {
+		return x.LostNodes
+	}
+	return nil
 }
 
 // QuarantineNamespaceResponse is the response from QuarantineNamespace.
@@ -542,12 +553,14 @@ const file_flotilla_admin_v1_quarantine_proto_rawDesc = "" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\"o\n" +
 	"\x11ListHaltsResponse\x12-\n" +
 	"\x05halts\x18\x01 \x03(\v2\x17.flotilla.admin.v1.HaltR\x05halts\x12+\n" +
-	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\x84\x01\n" +
+	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xa3\x01\n" +
 	"\x1aQuarantineNamespaceRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12!\n" +
 	"\fnamespace_id\x18\x03 \x01(\x04R\vnamespaceId\x12\x17\n" +
-	"\adry_run\x18\x04 \x01(\bR\x06dryRun\"\x1d\n" +
+	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12\x1d\n" +
+	"\n" +
+	"lost_nodes\x18\x05 \x03(\tR\tlostNodes\"\x1d\n" +
 	"\x1bQuarantineNamespaceResponse\"U\n" +
 	"\x1aGetQuarantinedEntryRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12!\n" +

@@ -53,7 +53,8 @@ type QuarantineServiceClient interface {
 	// ListHalts lists halted replicas and quarantined namespaces. Role: viewer.
 	ListHalts(context.Context, *v1.ListHaltsRequest) (*v1.ListHaltsResponse, error)
 	// QuarantineNamespace resumes a halted shard without one namespace. It fails with WRONG_STATE
-	// unless every replica responds and none has applied the entry. It is safe to repeat. Role: owner.
+	// unless every replica responds or is declared lost, and none has applied the entry. It is safe to
+	// repeat. Role: owner.
 	QuarantineNamespace(context.Context, *v1.QuarantineNamespaceRequest) (*v1.QuarantineNamespaceResponse, error)
 	// GetQuarantinedEntry returns a quarantined namespace's part of the failed entry. Role: operator.
 	GetQuarantinedEntry(context.Context, *v1.GetQuarantinedEntryRequest) (*v1.GetQuarantinedEntryResponse, error)
@@ -134,7 +135,8 @@ type QuarantineServiceHandler interface {
 	// ListHalts lists halted replicas and quarantined namespaces. Role: viewer.
 	ListHalts(context.Context, *v1.ListHaltsRequest) (*v1.ListHaltsResponse, error)
 	// QuarantineNamespace resumes a halted shard without one namespace. It fails with WRONG_STATE
-	// unless every replica responds and none has applied the entry. It is safe to repeat. Role: owner.
+	// unless every replica responds or is declared lost, and none has applied the entry. It is safe to
+	// repeat. Role: owner.
 	QuarantineNamespace(context.Context, *v1.QuarantineNamespaceRequest) (*v1.QuarantineNamespaceResponse, error)
 	// GetQuarantinedEntry returns a quarantined namespace's part of the failed entry. Role: operator.
 	GetQuarantinedEntry(context.Context, *v1.GetQuarantinedEntryRequest) (*v1.GetQuarantinedEntryResponse, error)

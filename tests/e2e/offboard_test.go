@@ -1,0 +1,40 @@
+package e2e
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tests/inprocess"
+	"github.com/flotillakv/flotilla/tests/process"
+)
+
+func TestOffboardingPausesATargetWhoseKeyWasRotated(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		provider, receiver, node, ctx := newDrillProvider(t), newPushReceiver(t, nil), process.Dev(t, "--allow-private-issuers"), t.Context()
+		role := &flotillav1.SSORole{Name: "all", Claims: map[string]string{"sub": "ada"}, Permissions: tenancy.FullAccess().Proto()}
+		succeeds(bearerClient(flotillav1connect.NewSSOServiceClient, node.Info.APIURL, node.Info.APIKey).SetSSOProvider(ctx, &flotillav1.SetSSOProviderRequest{
+			ClientSecret: drillClientSecret, Provider: &flotillav1.SSOProvider{Issuer: provider.url, ClientId: "flotilla", Roles: []*flotillav1.SSORole{role}},
+		}))(t)
+		session := signIn(t, node.Info.APIURL+"/sso/tenants/"+node.Info.Tenant+"/")
+		hers := succeeds(tenantService(node, session).CreateAPIKey(ctx, &flotillav1.CreateAPIKeyRequest{}))(t)
+		newPushUser(t, node.Info.APIURL, hers.GetSecret(), "").set(&flotillav1.PushSettings{Url: receiver.url})
+
+		other := tenantService(node, node.Info.APIKey)
+		successor := succeeds(other.RotateAPIKey(ctx, &flotillav1.RotateAPIKeyRequest{Id: hers.GetApiKey().GetId()}))(t)
+		succeeds(other.RevokeAPIKey(ctx, &flotillav1.RevokeAPIKeyRequest{Id: hers.GetApiKey().GetId()}))(t)
+		user := newPushUser(t, node.Info.APIURL, successor.GetSecret(), "")
+		offboard := func(person string) flotillav1.PushState {
+			result := node.Home.Run(t, "sso", "offboard", person, "--yes")
+			require.Zero(t, result.Code, result.Stderr)
+			return user.get().GetTarget().GetState()
+		}
+		require.Equal(t, flotillav1.PushState_PUSH_STATE_ACTIVE, offboard("bob"))
+		require.Equal(t, flotillav1.PushState_PUSH_STATE_PAUSED, offboard(hers.GetApiKey().GetPerson()))
+		require.NoError(t, user.resume())
+		require.Equal(t, flotillav1.PushState_PUSH_STATE_ACTIVE, offboard(hers.GetApiKey().GetPerson()), "someone else has taken it over")
+	})
+}
