@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -43,6 +44,8 @@ const (
 	slowestBytes = 64 << 10
 	// atOnce is the concurrency limit for reading or removing files.
 	atOnce = 8
+	// claimPrefix starts the name of the file that reserves a folder.
+	claimPrefix = "claim-"
 )
 
 var errTimeout = errors.New("the request timed out")
@@ -91,11 +94,27 @@ func (b *bucket) object(name string) string {
 	return strings.TrimPrefix(b.address.bucket.Path+"/", "/") + name
 }
 
-// Claim implements Place. Object storage has no folders, so a concurrent backup is detected only once it has
-// written a file. That is enough, because the cluster allows only one backup of a namespace at a time.
+// Claim implements Place.
 func (b *bucket) Claim(ctx context.Context, folder string) (bool, error) {
+	return b.claim(ctx, folder, b.Write)
+}
+
+// claim writes a file with a random name, and succeeds if the folder then has no other file. Clusters with the same schedule
+// choose the same folder names, and not all stores have conditional writes. The file also shows prunes that a backup is running.
+func (b *bucket) claim(ctx context.Context, folder string, write func(context.Context, string, []byte) error) (bool, error) {
+	if files, err := b.files(ctx, folder+"/"); err != nil || len(files) > 0 {
+		return false, err
+	}
+	name := folder + "/" + claimPrefix + rand.Text()
+	if err := write(ctx, name, []byte("\n")); err != nil {
+		return false, err
+	}
 	files, err := b.files(ctx, folder+"/")
-	return len(files) == 0, err
+	if err == nil && len(files) <= 1 {
+		return true, nil
+	}
+	_ = b.removeObject(ctx, b.object(name)) // otherwise, it is pruned with the folder
+	return false, err
 }
 
 // Write implements Place.
@@ -164,7 +183,21 @@ func (b *bucket) newestFile(ctx context.Context, folder string) (buckets.File, e
 	if len(files) == 0 {
 		return buckets.File{}, err
 	}
+	// A failed claim can arrive after the backup is complete.
+	if data := slices.DeleteFunc(slices.Clone(files), isClaim); len(data) > 0 {
+		files = data
+	}
 	return slices.MaxFunc(files, func(x, y buckets.File) int { return x.Written.Compare(y.Written) }), err
+}
+
+func isClaim(f buckets.File) bool { return strings.HasPrefix(path.Base(f.Name), claimPrefix) }
+
+func (b *bucket) writeTimes(ctx context.Context, folder string) (times []time.Time, err error) {
+	files, err := b.files(ctx, folder+"/")
+	for _, f := range files {
+		times = append(times, f.Written)
+	}
+	return times, err
 }
 
 // Written implements Place.

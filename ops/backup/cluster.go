@@ -58,6 +58,8 @@ type Copier struct {
 	verified map[string]bool
 	// reached is set once the cluster was reachable, and reported once an outage was passed to Trouble.
 	reached, reported bool
+	// forSet means that a set has chosen the base of a namespace backup.
+	forSet bool
 	// forPackedSet is stored in the manifests of namespace backups.
 	forPackedSet bool
 	// clock dates backups. If it is nil, the system clock does.

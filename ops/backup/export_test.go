@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/flotillakv/flotilla/ops/buckets"
 )
 
 // Seal wraps arbitrary text in a manifest file with a valid checksum.
@@ -51,3 +53,11 @@ func WritePacks(ctx context.Context, place Place, tenant, namespace []byte) (*Fo
 
 // SetClock sets the clock that dates backups.
 func (c *Copier) SetClock(now func() time.Time) { c.clock = now }
+
+// BucketOn returns a location in the given object storage.
+func BucketOn(objects buckets.Objects) Place {
+	return &bucket{objects: objects, retryPolicy: retryPolicy{tries: 1, quiet: 1000 * time.Hour}}
+}
+
+// Attempt runs one round of Run.
+func (r *Runner) Attempt(ctx context.Context) error { return r.attempt(ctx) }

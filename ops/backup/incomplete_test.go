@@ -103,3 +103,34 @@ func TestRestoreDoesNotPreferAFutureDatedBackup(t *testing.T) {
 		require.ErrorContains(t, err, "is dated in the future, so it may be older or newer")
 	})
 }
+
+func TestFutureDatedBackupIsComparedOnlyWithItsAlternatives(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p, c := newPackedCarrier(t)
+		c.Place = newMemoryPlace()
+		save := func(ahead time.Duration, changed *adminv1.Packed) {
+			<-time.After(time.Minute)
+			c.SetClock(func() time.Time { return time.Now().Add(ahead) })
+			p.set(changed)
+			_, _, err := c.SaveCluster(t.Context(), false)
+			require.NoError(t, err)
+		}
+		check := func(cluster, namespace string) error {
+			list, err := backup.List(t.Context(), c.Place)
+			require.NoError(t, err)
+			_, skipped, err := c.SkipFutureDated(t.Context(), list, cluster, "acme", namespace)
+			require.Empty(t, skipped)
+			return err
+		}
+		save(time.Hour, &adminv1.Packed{Name: "acme/a"})
+		save(0, &adminv1.Packed{Name: "acme/a", Gone: true})
+		require.NoError(t, check("", "a"), "only the future-dated set has it")
+		save(0, &adminv1.Packed{Name: "acme/b"})
+		save(time.Hour, &adminv1.Packed{Name: "acme/b", Gone: true})
+		require.NoError(t, check("", "b"), "no future-dated set has it")
+		save(time.Hour, &adminv1.Packed{Name: "acme/b"})
+		require.ErrorContains(t, check("one", "b"), "may be older or newer")
+		require.NoError(t, check("other", "b"))
+	})
+}

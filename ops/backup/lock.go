@@ -87,6 +87,11 @@ func (b *lockedBucket) until() time.Time {
 	return b.now().Add(b.lockFor).Truncate(step).Add(step).UTC()
 }
 
+// Claim implements Place. The claim is locked too, because a bucket's policy may reject unlocked files.
+func (b *lockedBucket) Claim(ctx context.Context, folder string) (bool, error) {
+	return b.claim(ctx, folder, b.Write)
+}
+
 // Write implements Place.
 func (b *lockedBucket) Write(ctx context.Context, name string, data []byte) error {
 	folder, until := path.Dir(name), b.until()

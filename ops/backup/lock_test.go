@@ -116,7 +116,7 @@ func TestIntegrationLockedBackups(t *testing.T) {
 	for _, folder := range []string{first, second, third} {
 		require.Equal(t, map[string]bool{"2030-02-07T00:00:00Z": true}, v.locksOf(folder), folder)
 	}
-	require.Len(t, v.until, 4*3, "each file is locked")
+	require.Len(t, v.until, 4*4, "each file is locked")
 	newest := writeOne(t, plain, now.Add(time.Hour), "", func() {})
 
 	kept := func(at time.Time) map[string]string {

@@ -219,6 +219,8 @@ type Found struct {
 
 	// chain caches the result of Chain.
 	chain []*Found
+	// written caches the result of writtenAt.
+	written time.Time
 	// intact is set once the backup has passed its integrity check.
 	intact bool
 	// unpacked is set for a backup inside a packed set. Folder is then the set's folder.

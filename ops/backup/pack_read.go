@@ -202,6 +202,18 @@ func (r *packReader) namespace(ctx context.Context, set *Found, name string) (b 
 	return b, nil
 }
 
+// extract returns the backup of a namespace, a tenant or the cluster in a packed set, or nil. It returns other backups unchanged.
+func (r *packReader) extract(ctx context.Context, b *Found, tenant, namespace string) (*Found, error) {
+	switch {
+	case b.Packed == nil || tenant == "":
+		return b, nil
+	case namespace == "":
+		return r.tenant(ctx, b, tenant)
+	default:
+		return r.namespace(ctx, b, tenant+"/"+namespace)
+	}
+}
+
 // member opens a member of a set.
 func (b *Found) member(ctx context.Context, place Place, name string) (*Found, error) {
 	if !strings.Contains(name, "/") {
@@ -221,12 +233,7 @@ func (c *Copier) Unpack(ctx context.Context, list []Found, tenant, namespace str
 		if done[sets[i].Cluster()] {
 			continue
 		}
-		var b *Found
-		if namespace == "" {
-			b, err = reader.tenant(ctx, &sets[i], tenant)
-		} else {
-			b, err = reader.namespace(ctx, &sets[i], tenant+"/"+namespace)
-		}
+		b, err := reader.extract(ctx, &sets[i], tenant, namespace)
 		if err != nil {
 			return nil, err
 		}
@@ -250,7 +257,7 @@ func (c *Copier) NewestSet(ctx context.Context, tenant string) (*Found, error) {
 	if err != nil {
 		return nil, err
 	}
-	list, skipped, err := SkipFutureDated(ctx, c.Place, list, tenant, "")
+	list, skipped, err := c.SkipFutureDated(ctx, list, "", tenant, "")
 	if err != nil {
 		return nil, err
 	}

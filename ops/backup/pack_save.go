@@ -91,7 +91,7 @@ func (s *saving) savePacked(ctx context.Context, w *Writer) (*Found, error) {
 // packedBase returns the base for the next set, or nil for a full backup. That is due once the increments are
 // as large as the last full backup, so a restore reads at most twice what it needs, and deleted data ages out.
 func (s *saving) packedBase(ctx context.Context) (*Found, error) {
-	base, err := s.copier.newest(ctx, s.earlier[clusterName], s.cluster)
+	base, err := s.earlier.newest(ctx, clusterName)
 	if err != nil || base == nil || base.Packed == nil || len(base.Packed.Mark) == 0 || !s.copier.Keys.sameAs(base.Manifest) {
 		return nil, err
 	}
@@ -219,7 +219,7 @@ func (p *packing) saveAlone(ctx context.Context, r *adminv1.Packed) error {
 	tenant, namespace, _ := strings.Cut(r.GetName(), "/")
 	made, err := p.namespace(ctx, tenant, namespace)
 	switch {
-	case isGone(err):
+	case isDeleted(err):
 		r.Gone = true
 		return nil
 	case err != nil && !isMemberFailure(ctx, err):

@@ -22,7 +22,6 @@ import (
 
 	"github.com/flotillakv/flotilla/ops/backup"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
-	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
 // packedCluster returns the test's records in small pages.
@@ -245,7 +244,7 @@ func TestPruneKeepsTheLastSetThatLacksNothing(t *testing.T) {
 	require.Equal(t, []string{"the last that lacks nothing"}, plan[0].Keep)
 }
 
-// A failed large namespace keeps its newest copy. If it moved to another cluster, it is omitted without a retry.
+// A failed large namespace keeps its newest copy. So does one that moves to another cluster during the backup.
 func TestNamespaceThatCannotBeBackedUpAlone(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
@@ -257,13 +256,13 @@ func TestNamespaceThatCannotBeBackedUpAlone(t *testing.T) {
 	p.refuses = map[string][]error{"acme/live": {connect.NewError(connect.CodeInternal, errors.New("it fails"))}}
 	require.EqualValues(t, 5, revisionIn(t, c, p.save(t, c), "live"))
 
-	elsewhere := connect.NewError(connect.CodeFailedPrecondition, errors.New("the namespace is served by west"))
-	detail, err := connect.NewErrorDetail(&flotillav1.ErrorInfo{Metadata: map[string]string{"elsewhere": "west"}})
-	require.NoError(t, err)
-	elsewhere.AddDetail(detail)
-	p.refuses["acme/live"] = []error{elsewhere, nil} // a second try would succeed
+	p.refuses["acme/live"] = []error{elsewhere(), nil} // a second try would succeed
 	set := p.save(t, c)
-	require.Empty(t, set.Missing)
+	require.Equal(t, []string{"acme/live"}, set.Failed())
+	require.EqualValues(t, 5, revisionIn(t, c, set, "live"))
+	p.records["acme/live"] = &adminv1.Packed{Name: "acme/live", Gone: true}
+	set = p.save(t, c)
+	require.Empty(t, set.Failed())
 	require.Zero(t, revisionIn(t, c, set, "live"))
 }
 

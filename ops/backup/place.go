@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -98,18 +99,23 @@ func (d Dir) Read(_ context.Context, name string) ([]byte, error) {
 }
 
 // Written implements Place.
-func (d Dir) Written(_ context.Context, folder string) (last time.Time, err error) {
+func (d Dir) Written(ctx context.Context, folder string) (last time.Time, err error) {
+	times, err := d.writeTimes(ctx, folder)
+	return slices.MaxFunc(append(times, time.Time{}), time.Time.Compare), err
+}
+
+func (d Dir) writeTimes(_ context.Context, folder string) (times []time.Time, err error) {
 	path := filepath.Join(string(d), folder)
 	entries, err := os.ReadDir(path)
-	if info, err := os.Stat(path); err == nil && len(entries) == 0 { // claimed, but still empty
-		last = info.ModTime()
-	}
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil && info.ModTime().After(last) { // skip deleted and renamed files
-			last = info.ModTime()
+		if info, err := e.Info(); err == nil { // skip deleted and renamed files
+			times = append(times, info.ModTime())
 		}
 	}
-	return last, err
+	if info, err := os.Stat(path); err == nil && len(times) == 0 { // claimed, but still empty
+		times = append(times, info.ModTime())
+	}
+	return times, err
 }
 
 // Remove implements Place.

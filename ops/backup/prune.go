@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/clustertime"
@@ -87,11 +88,17 @@ func planPrune(ctx context.Context, place Place, rules Rules, now time.Time, clo
 			if nameOf(b.Folder) == "" {
 				continue
 			}
-			written, err := place.Written(ctx, b.Folder)
+			written, err := fate.writtenAt(ctx, place)
 			if err != nil {
 				return nil, err
 			}
-			if now.Sub(written) < abandonedAfter || clock.Defers(written.Add(abandonedAfter)) {
+			deadline, abandoned := written.Add(abandonedAfter), false
+			if !written.IsZero() && !now.Before(deadline) && !clock.Defers(deadline) { // this machine's clock may be ahead
+				if abandoned, err = writtenSince(ctx, place, list, deadline); err != nil {
+					return nil, err
+				}
+			}
+			if !abandoned {
 				fate.Keep = []string{"being written"}
 			}
 		case damaged:
@@ -110,7 +117,7 @@ func planPrune(ctx context.Context, place Place, rules Rules, now time.Time, clo
 		plan = append(plan, fate)
 	}
 	rules.apply(plan)
-	if err := keepForRunningSets(ctx, place, plan); err != nil {
+	if err := keepReusable(ctx, place, plan); err != nil {
 		return nil, err
 	}
 	keepNeeded(plan)
@@ -128,7 +135,7 @@ func (r Rules) apply(plan []Fate) {
 	for _, group := range groups {
 		slices.SortFunc(group, newestFirst)
 	}
-	dropFormerMembers(groups)
+	dropFormerMembers(plan, groups)
 	for _, group := range groups {
 		for _, b := range group {
 			if r.Within > 0 && group[0].Time.Sub(b.Time) <= r.Within {
@@ -155,46 +162,62 @@ func (r Rules) apply(plan []Fate) {
 // dropFormerMembers takes backups out of their groups if a packed set has written them, and the cluster's last complete set has no
 // folder of their namespace, usually because it was deleted. They then last only as long as their sets. The rules would keep the
 // newest of them forever. Each group must be sorted newest first.
-func dropFormerMembers(groups map[string][]*Fate) {
-	complete, current := make(map[string]time.Time), make(map[string]bool)
-	for _, sets := range groups {
-		last := slices.IndexFunc(sets, func(b *Fate) bool { return b.Tenant == "" && len(b.Failed()) == 0 })
-		if last < 0 {
+func dropFormerMembers(plan []Fate, groups map[string][]*Fate) {
+	complete, written := lastCompleteSets(plan, func(b *Fate) bool { return len(b.Keep) == 0 }), make(map[string]bool)
+	for _, set := range plan { // version 0.4.0 did not set ForPackedSet
+		if set.Err != nil || set.Packed == nil || len(set.Packed.Mark) == 0 { // without a mark, Again is incomplete
 			continue
 		}
-		complete[sets[last].Cluster()] = sets[last].Time
-		next := sets[last].Folder
-		for _, set := range sets[last:] {
-			if set.Folder != next {
-				continue
+		for _, member := range set.Members {
+			if !slices.Contains(set.Packed.Again, strings.Replace(nameOf(member), ".", "/", 1)) { // a fallback can be a manual backup
+				written[member] = true
 			}
-			for _, member := range set.Members {
-				current[nameOf(member)+"/"+set.Cluster()] = true
-			}
-			next = set.Base
 		}
 	}
 	for name, group := range groups {
-		if current[name] || !group[0].Time.Before(complete[group[0].Cluster()]) {
+		if set := complete[group[0].Cluster()]; set == nil || set.has[nameOf(group[0].Folder)] || !group[0].Time.Before(set.Time) {
 			continue
 		}
-		if groups[name] = slices.DeleteFunc(group, func(b *Fate) bool { return b.ForPackedSet }); len(groups[name]) == 0 {
+		if groups[name] = slices.DeleteFunc(group, func(b *Fate) bool { return b.ForPackedSet || written[b.Folder] }); len(groups[name]) == 0 {
 			delete(groups, name)
 		}
 	}
+}
+
+// lastCompleteSets returns each cluster's last complete set that matches. The plan must be sorted by folder.
+func lastCompleteSets(plan []Fate, matches func(*Fate) bool) map[string]*completeSet {
+	sets, at := make(map[string]*completeSet), byFolder(plan)
+	for i := range slices.Backward(plan) {
+		if b := &plan[i]; b.Err == nil && nameOf(b.Folder) == clusterName && sets[b.Cluster()] == nil && b.isCompleteSet() && matches(b) {
+			sets[b.Cluster()] = newCompleteSet(&b.Found, chainIn(at, b))
+		}
+	}
+	return sets
+}
+
+func byFolder(plan []Fate) map[string]*Fate {
+	at := make(map[string]*Fate, len(plan))
+	for i := range plan {
+		at[plan[i].Folder] = &plan[i]
+	}
+	return at
+}
+
+// chainIn returns a backup and those of its bases that are in a plan.
+func chainIn(plan map[string]*Fate, b *Fate) (chain []*Found) {
+	for ; b != nil && b.Manifest != nil && len(chain) < chainMax; b = plan[b.Base] {
+		chain = append(chain, &b.Found)
+	}
+	return chain
 }
 
 func newestFirst(a, b *Fate) int {
 	return cmp.Or(b.Time.Compare(a.Time), cmp.Compare(b.Folder, a.Folder)) // times can be equal
 }
 
-// keepNeeded keeps the bases and members of kept backups. A backup in progress has no manifest yet, so the
-// newest backup before it is kept as its possible base.
+// keepNeeded keeps the bases and members of kept backups.
 func keepNeeded(plan []Fate) {
-	at := make(map[string]*Fate, len(plan))
-	for i := range plan {
-		at[plan[i].Folder] = &plan[i]
-	}
+	at := byFolder(plan)
 	var keep func(folder, why string)
 	needed := func(b *Fate) {
 		if b.Manifest == nil {
@@ -214,19 +237,8 @@ func keepNeeded(plan []Fate) {
 		}
 	}
 	for i := range plan {
-		b := &plan[i]
-		if len(b.Keep) == 0 {
-			continue
-		}
-		needed(b)
-		if errors.Is(b.Err, ErrUnfinished) {
-			seen := make(map[string]bool)                       // its cluster is unknown
-			for _, earlier := range slices.Backward(plan[:i]) { // plan is sorted
-				if earlier.Err == nil && nameOf(earlier.Folder) == nameOf(b.Folder) && !seen[earlier.Cluster()] {
-					keep(earlier.Folder, "may be needed by "+b.Folder)
-					seen[earlier.Cluster()] = true
-				}
-			}
+		if b := &plan[i]; len(b.Keep) > 0 {
+			needed(b)
 		}
 	}
 }
@@ -242,6 +254,10 @@ func Prune(ctx context.Context, place Place, plan []Fate, progress func(done, al
 		return err
 	}
 	gone := slices.DeleteFunc(plan, func(b Fate) bool { return len(b.Keep) > 0 })
+	at, depth := byFolder(gone), make(map[string]int, len(gone)) // a wrong clock can date a backup before its base
+	for folder, b := range at {
+		depth[folder] = len(chainIn(at, b))
+	}
 	rank := func(b Fate) int { // cluster sets, tenant sets, namespaces, then unfinished folders
 		switch {
 		case b.Manifest == nil:
@@ -258,7 +274,7 @@ func Prune(ctx context.Context, place Place, plan []Fate, progress func(done, al
 		if order := cmp.Compare(rank(a), rank(b)); order != 0 || a.Manifest == nil {
 			return order
 		}
-		return newestFirst(&a, &b)
+		return cmp.Or(cmp.Compare(depth[b.Folder], depth[a.Folder]), newestFirst(&a, &b))
 	})
 	for i, b := range gone {
 		if err := place.Remove(ctx, b.Folder); err != nil {

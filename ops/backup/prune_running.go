@@ -11,44 +11,94 @@ import (
 	"time"
 )
 
-// A prune and a backup can run at the same time, on different machines. Object storage has no locks, so they follow these rules:
-//
-//   - A set writes its first file before its members. A prune keeps everything that such an unfinished set may use.
-//   - A plan can be old when the operator confirms it, so Prune first looks for backups that have started since.
-//   - A backup checks that its base and its members still exist before it writes its manifest, and fails otherwise. This covers
-//     prunes by older versions, and wrong clocks.
-
-// keepForRunningSets keeps the backups that unfinished sets may have written, or may use as a base or as a fallback. For each name,
-// these are the last backup that was complete when the set began, and all later backups. The plan must be sorted by folder.
-func keepForRunningSets(ctx context.Context, place Place, plan []Fate) error {
-	written := make(map[string]time.Time)
-	for _, set := range plan {
-		scope := nameOf(set.Folder)
-		if !errors.Is(set.Err, ErrUnfinished) || len(set.Keep) == 0 || strings.Contains(scope, ".") {
+// keepReusable keeps the backups that a running or a later backup may reuse (P2). The plan must be sorted by folder.
+func keepReusable(ctx context.Context, place Place, plan []Fate) error {
+	running, err := runningBackups(ctx, place, plan)
+	if err != nil {
+		return err
+	}
+	complete, later := lastCompleteSets(plan, func(*Fate) bool { return true }), make(map[string][]*Found)
+	for i := range slices.Backward(plan) {
+		b := &plan[i]
+		if b.Err != nil {
 			continue
 		}
-		began, err := time.Parse("."+folderTime, set.Folder[len(scope):])
+		successors := later[b.group()]
+		if later[b.group()] = append(successors, &b.Found); len(b.Keep) > 0 {
+			continue
+		}
+		if set := complete[b.Cluster()]; set.omits(&b.Found) {
+			successors = append([]*Found{set.Found}, successors...)
+		}
+		superseded, err := supersededAt(ctx, place, &b.Found, successors)
 		if err != nil {
-			continue
+			return err
 		}
-		reached := make(map[string]bool)
-		for i := range slices.Backward(plan) {
-			b := &plan[i]
-			if b.Err != nil || scope != clusterName && scope != b.Tenant || reached[b.group()] {
-				continue
-			}
-			if _, known := written[b.Folder]; !known {
-				if written[b.Folder], err = place.Written(ctx, b.Folder); err != nil && !errors.Is(err, fs.ErrNotExist) {
-					return err
-				}
-			}
-			reached[b.group()] = written[b.Folder].Before(began) && !inFuture(b.Time, began)
-			if len(b.Keep) == 0 {
-				b.Keep = []string{"may be needed by " + set.Folder}
+		if superseded.IsZero() {
+			b.Keep = []string{"may be needed by the next backup"}
+		}
+		for _, r := range slices.Concat(running[clusterName], running[b.Tenant], running[nameOf(b.Folder)]) {
+			if !superseded.Before(r.began) {
+				b.Keep = []string{"may be needed by " + r.folder}
 			}
 		}
 	}
 	return nil
+}
+
+// supersededAt returns when one of its successors superseded a backup, or zero if none has. It tries the last successor first.
+func supersededAt(ctx context.Context, place Place, b *Found, successors []*Found) (time.Time, error) {
+	written, err := b.writtenAt(ctx, place)
+	if err != nil {
+		return time.Time{}, err
+	}
+	for _, next := range slices.Backward(successors) {
+		if at, err := next.writtenAt(ctx, place); err != nil || !at.Before(written) {
+			return at, err
+		}
+	}
+	return time.Time{}, nil
+}
+
+type runningBackup struct {
+	folder string
+	began  time.Time
+}
+
+// runningBackups returns the unfinished backups that a plan keeps, by prefix.
+func runningBackups(ctx context.Context, place Place, plan []Fate) (map[string][]runningBackup, error) {
+	running := make(map[string][]runningBackup)
+	timed, hasTimes := place.(interface {
+		writeTimes(ctx context.Context, folder string) ([]time.Time, error)
+	})
+	for _, b := range plan {
+		if !errors.Is(b.Err, ErrUnfinished) || len(b.Keep) == 0 {
+			continue
+		}
+		began := timeOf(b.Folder)
+		if hasTimes {
+			times, err := timed.writeTimes(ctx, b.Folder)
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return nil, err
+			}
+			began = slices.MinFunc(append(times, began), time.Time.Compare)
+		}
+		running[nameOf(b.Folder)] = append(running[nameOf(b.Folder)], runningBackup{b.Folder, began})
+	}
+	return running, nil
+}
+
+// writtenSince reports whether a backup in the list confirms that the location's clock has reached a time.
+func writtenSince(ctx context.Context, place Place, list []Found, since time.Time) (bool, error) {
+	for i := range slices.Backward(list) {
+		if timeOf(list[i].Folder).Before(since) {
+			continue
+		}
+		if written, err := list[i].writtenAt(ctx, place); err != nil || !written.Before(since) {
+			return err == nil, err
+		}
+	}
+	return false, nil
 }
 
 // refreshPlan returns a copy of a plan that also keeps what backups have begun to use since the plan was made.
@@ -69,12 +119,13 @@ func refreshPlan(ctx context.Context, place Place, plan []Fate) ([]Fate, error) 
 		plan = append(plan, Fate{Found: b, Keep: []string{"new"}})
 	}
 	slices.SortFunc(plan, func(a, b Fate) int { return strings.Compare(a.Folder, b.Folder) })
-	err = keepForRunningSets(ctx, place, plan)
+	err = keepReusable(ctx, place, plan)
 	keepNeeded(plan)
 	return plan, err
 }
 
-// finishIfIntact is like Finish, but fails if the backup's base or one of its members has been deleted.
+// finishIfIntact is like Finish, but fails if the backup's base or one of its members has been deleted, for example by
+// the prune of an older version.
 func (w *Writer) finishIfIntact(ctx context.Context, end End) (*Manifest, error) {
 	needed := slices.Clone(w.manifest.contents())
 	if end.Base != "" {

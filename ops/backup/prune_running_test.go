@@ -2,10 +2,9 @@ package backup_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
-	"io/fs"
 	"maps"
-	"math/rand/v2"
 	"path"
 	"slices"
 	"strings"
@@ -19,60 +18,6 @@ import (
 	"github.com/flotillakv/flotilla/ops/backup"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
-
-// memoryPlace is a Place whose write times follow a fake clock. As in object storage, a folder exists only once it has a file.
-type memoryPlace struct {
-	mu      sync.Mutex
-	files   map[string][]byte
-	written map[string]time.Time
-}
-
-func newMemoryPlace() *memoryPlace {
-	return &memoryPlace{files: make(map[string][]byte), written: make(map[string]time.Time)}
-}
-
-func (p *memoryPlace) Claim(ctx context.Context, folder string) (bool, error) {
-	written, err := p.Written(ctx, folder)
-	return written.IsZero(), err
-}
-
-func (p *memoryPlace) Write(_ context.Context, name string, data []byte) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.files[name], p.written[path.Dir(name)] = slices.Clone(data), time.Now()
-	return nil
-}
-
-func (p *memoryPlace) Read(_ context.Context, name string) ([]byte, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.files[name] == nil {
-		return nil, fs.ErrNotExist
-	}
-	return p.files[name], nil
-}
-
-func (p *memoryPlace) Folders(context.Context) ([]string, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.Sorted(maps.Keys(p.written)), nil
-}
-
-func (p *memoryPlace) Written(_ context.Context, folder string) (time.Time, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.written[folder], nil
-}
-
-func (*memoryPlace) LockedUntil(context.Context, string) (time.Time, error) { return time.Time{}, nil }
-
-func (p *memoryPlace) Remove(_ context.Context, folder string) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	maps.DeleteFunc(p.files, func(name string, _ []byte) bool { return path.Dir(name) == folder })
-	delete(p.written, folder)
-	return nil
-}
 
 // pausedPlace hands each write to the test, which decides when it happens.
 type pausedPlace struct {
@@ -117,47 +62,6 @@ func pruneToLast(t *testing.T, place backup.Place) (confirm func()) {
 	return func() { require.NoError(t, backup.Prune(t.Context(), place, plan, func(uint64, uint64, string) {})) }
 }
 
-// Prunes, and the backups of this and another cluster, run between the writes of a cluster backup.
-func TestPruneDoesNotBreakARunningBackup(t *testing.T) {
-	t.Parallel()
-	inBothFormats(t, func(t *testing.T, newCluster func(string) (*fakeCluster, backup.Cluster)) {
-		t.Helper()
-		ctx, place, random := t.Context(), newMemoryPlace(), rand.New(rand.NewPCG(1, 2))
-		fake, cluster := newCluster("one")
-		_, other := newCluster("other")
-		fake.large = "acme/a"
-		confirm := func() {}
-		for range 12 {
-			require.NoError(t, saveInSteps(ctx, backup.Copier{Cluster: cluster, Place: place}, func(string) {
-				for range 2 {
-					<-time.After(time.Minute)
-					var err error
-					switch random.IntN(6) {
-					case 0:
-						_, err = (&backup.Copier{Cluster: cluster, Place: place}).SaveTenant(ctx, "acme", random.IntN(2) == 0)
-					case 1:
-						_, _, err = (&backup.Copier{Cluster: other, Place: place}).SaveCluster(ctx, true)
-					case 2, 3:
-						confirm = pruneToLast(t, place)
-					default:
-						confirm()
-					}
-					require.NoError(t, err)
-				}
-				<-time.After(time.Minute)
-			}))
-			confirm()
-			list, err := backup.List(ctx, place)
-			require.NoError(t, err)
-			for _, b := range backup.WithMembers(ctx, place, list) {
-				require.NoError(t, b.Err)
-				_, err := backup.Chain(ctx, place, &b)
-				require.NoError(t, err)
-			}
-		}
-	})
-}
-
 func TestBackupFailsIfAMemberIsDeletedMeanwhile(t *testing.T) {
 	t.Parallel()
 	inBothFormats(t, func(t *testing.T, newCluster func(string) (*fakeCluster, backup.Cluster)) {
@@ -172,6 +76,8 @@ func TestBackupFailsIfAMemberIsDeletedMeanwhile(t *testing.T) {
 		require.ErrorContains(t, saveInSteps(t.Context(), backup.Copier{Cluster: cluster, Place: place}, func(next string) {
 			if strings.HasPrefix(next, "acme.a.") {
 				<-time.After(25 * time.Hour)
+				_, err := backup.Create(t.Context(), place, backup.Keys{}, "other", "live", time.Now()) // confirms the time
+				require.NoError(t, err)
 				pruneToLast(t, place)()
 			}
 		}), "part-000001.zst is missing")
@@ -207,5 +113,31 @@ func TestDeletedLargeNamespaceIsPrunedWithItsSets(t *testing.T) {
 		require.Len(t, foldersAfter(true), 2)
 		require.Len(t, foldersAfter(false), 2, "the base of the second newest set contains it")
 		require.Equal(t, []string{separate.Folder}, foldersAfter(true))
+	})
+}
+
+// Version 0.4.0 did not mark the folders that a packed set wrote.
+func TestUnmarkedFolderOfADeletedNamespaceIsPruned(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p, c := newPackedCarrier(t)
+		c.Place = newMemoryPlace()
+		p.set(&adminv1.Packed{Name: "acme/large", Alone: true})
+		folder := p.save(t, c).Members[0]
+		m, err := backup.Open(t.Context(), c.Place, folder)
+		require.NoError(t, err)
+		m.ForPackedSet = false
+		text, err := json.Marshal(m)
+		require.NoError(t, err)
+		require.NoError(t, c.Place.Write(t.Context(), folder+"/manifest.json", backup.Seal(text)))
+
+		<-time.After(time.Hour)
+		p.set(&adminv1.Packed{Name: "acme/large", Gone: true})
+		last, _, err := c.SaveCluster(t.Context(), false)
+		require.NoError(t, err)
+		pruneToLast(t, c.Place)()
+		folders, err := c.Place.Folders(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, []string{last.Folder}, folders)
 	})
 }

@@ -19,7 +19,7 @@ import (
 var noon = time.Date(2026, 12, 20, 12, 0, 0, 0, time.UTC)
 
 // made writes a backup with dependencies, and returns its folder.
-func made(t *testing.T, place Place, name string, at time.Time, base string, members ...string) string {
+func made(t *testing.T, place Dir, name string, at time.Time, base string, members ...string) string {
 	t.Helper()
 	tenant, namespace, _ := strings.Cut(name, "/")
 	w, err := Create(t.Context(), place, Keys{}, tenant, namespace, at)
@@ -28,6 +28,9 @@ func made(t *testing.T, place Place, name string, at time.Time, base string, mem
 	w.manifest.Members = members
 	_, err = w.Finish(t.Context(), End{Time: at, Base: base})
 	require.NoError(t, err)
+	for _, file := range []string{"part-000001.zst", manifestName} {
+		require.NoError(t, os.Chtimes(filepath.Join(string(place), w.Folder(), file), at, at))
+	}
 	return w.Folder()
 }
 
@@ -143,13 +146,13 @@ func TestPruneThatFails(t *testing.T) {
 		base := ""
 		var sets []string
 		for i := range 3 {
-			base = made(t, place, "acme/live", noon.Add(time.Duration(i)*time.Hour), base)
-			sets = append(sets, made(t, place, "acme", noon.Add(time.Duration(i)*time.Hour), "", base))
+			base = made(t, place.Dir, "acme/live", noon.Add(time.Duration(i)*time.Hour), base)
+			sets = append(sets, made(t, place.Dir, "acme", noon.Add(time.Duration(i)*time.Hour), "", base))
 		}
-		made(t, place, "", noon, "", sets...)
-		made(t, place, "", noon.Add(time.Hour), "")
+		made(t, place.Dir, "", noon, "", sets...)
+		made(t, place.Dir, "", noon.Add(time.Hour), "")
 		for _, name := range []string{"acme", "acme/live"} {
-			made(t, place, name, noon.Add(9*time.Hour), "")
+			made(t, place.Dir, name, noon.Add(9*time.Hour), "")
 		}
 		plan, err := PlanPrune(t.Context(), place, Rules{Last: 1}, noon.Add(9*time.Hour))
 		require.NoError(t, err)

@@ -62,7 +62,7 @@ func (s *saving) saveRecords(ctx context.Context, began time.Time) (*savedRecord
 
 // recordsBase returns the base for the next backup of the records, or nil for a full backup.
 func (s *saving) recordsBase(ctx context.Context) (*Found, error) {
-	last, err := s.copier.newest(ctx, s.earlier[recordsName], s.cluster)
+	last, err := s.earlier.newest(ctx, recordsName)
 	if err != nil || last == nil || !s.copier.Keys.sameAs(last.Manifest) || last.Base == "" && rowsBytes(partsOf([]*Found{last})) < smallBytes {
 		return nil, err
 	}

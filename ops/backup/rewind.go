@@ -77,8 +77,12 @@ func (w *Rewind) repeats(last *adminv1.Rewind) bool {
 
 // repeatsBackup reports whether a rewind without a target has selected the same backup as the last rewind.
 func (w *Rewind) repeatsBackup(last *adminv1.Rewind, p Point) bool {
-	return !w.Again && w.At.IsZero() && last.GetRequest() == w.request() && last.GetKeysRevision() == p.Revision &&
-		last.GetKeysTime().AsTime().Equal(p.Time)
+	return w.repeatsNewest(last) && last.GetKeysRevision() == p.Revision && last.GetKeysTime().AsTime().Equal(p.Time)
+}
+
+// repeatsNewest reports whether neither this rewind nor the last one has a target.
+func (w *Rewind) repeatsNewest(last *adminv1.Rewind) bool {
+	return !w.Again && w.At.IsZero() && last.GetRequest() == w.request()
 }
 
 // errRepeated ends the staging of a rewind that has already happened.
@@ -155,6 +159,11 @@ func (c *Copier) stageRewind(ctx context.Context, w Rewind, last *adminv1.Rewind
 	}
 	if w.repeatsBackup(last, p) {
 		return nil, errRepeated
+	}
+	// A rerun after an automatic backup looks the same as a new request, so neither a rewind nor a report of success is safe.
+	if w.repeatsNewest(last) && !w.Named {
+		return nil, fmt.Errorf("%s/%s was already rewound to a backup at %s, and nothing was changed now: to rewind it to %s and discard the later writes, add --again",
+			w.Tenant, w.Namespace, last.GetTime().AsTime().Format(time.RFC3339), p.Before.Folder)
 	}
 	stage := func(p Point, earlier bool) (*restore, error) {
 		*done = Rewound{Was: p.Revision, Point: &p, Earlier: earlier, Skipped: strings.Join(skipped, "; ")}

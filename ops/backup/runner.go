@@ -101,8 +101,7 @@ func (r *Runner) Run(ctx context.Context) error {
 		case time.Now().Before(again):
 			continue
 		}
-		if err := r.backUpIfDue(ctx); ctx.Err() == nil && r.leads() && err != nil {
-			r.failures.Inc()
+		if err := r.attempt(ctx); err != nil {
 			again = time.Now().Add(min(pollInterval<<min(failed, 20), backoffMax))
 			failed++
 			r.log.Warn("cluster backup failed", "err", err, "again", again)
@@ -110,6 +109,15 @@ func (r *Runner) Run(ctx context.Context) error {
 		}
 		failed = 0
 	}
+}
+
+// attempt calls backUpIfDue, and counts a failure. It is not a failure if the node stops or no longer leads.
+func (r *Runner) attempt(ctx context.Context) error {
+	if err := r.backUpIfDue(ctx); ctx.Err() == nil && r.leads() && err != nil {
+		r.failures.Inc()
+		return err
+	}
+	return nil
 }
 
 // backUpIfDue takes a backup if the interval has passed, and then prunes.

@@ -16,16 +16,36 @@ const (
 	chainMax = 100
 	// momentsMax limits the Moments in a manifest.
 	momentsMax = 5000
+	// cleanupTime limits each step of the cleanup after a failed backup.
+	cleanupTime = 5 * time.Second
 )
 
-// Save backs up a live namespace. The backup is incremental if earlier is not nil, is intact, and the cluster
-// still has all history since then. Otherwise it is a full backup. A failed backup is removed.
+// Save backs up a live namespace. The backup is incremental if earlier is the namespace's last backup, is intact, and the
+// cluster still has all history since then. Otherwise it is a full backup. A failed backup is removed.
 func (c *Copier) Save(ctx context.Context, tenant, namespace string, earlier *Found) (made *Found, err error) {
 	if earlier != nil && !c.Keys.sameAs(earlier.Manifest) {
 		earlier = nil
 	}
 	if earlier, err = c.usable(ctx, earlier, fullBackupOf(tenant, namespace)); err != nil {
 		return nil, err
+	}
+	var w *Writer
+	defer func() {
+		if err != nil && w != nil {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
+			defer cancel()
+			if failed := w.Discard(ctx); failed != nil {
+				err = errors.Join(err, failed)
+			}
+		}
+	}()
+	if earlier != nil && !c.forSet { // this lists the location, which can take longer than the cluster keeps an idle backup
+		if w, err = Create(ctx, c.Place, c.Keys, tenant, namespace, c.now()); err != nil {
+			return nil, err
+		}
+		if earlier, err = c.confirmBase(ctx, w, earlier); err != nil {
+			return nil, err
+		}
 	}
 	begun, err := retry(ctx, c, c.Cluster.BeginBackup, &adminv1.BeginBackupRequest{Tenant: tenant, Namespace: namespace, RequestId: rand.Text()})
 	if err != nil {
@@ -35,7 +55,9 @@ func (c *Copier) Save(ctx context.Context, tenant, namespace string, earlier *Fo
 		_, err := retry(ctx, c, c.Cluster.EndBackup, &adminv1.EndBackupRequest{Backup: begun.GetBackup()})
 		return err
 	}
-	w, err := Create(ctx, c.Place, c.Keys, tenant, namespace, c.now())
+	if w == nil {
+		w, err = Create(ctx, c.Place, c.Keys, tenant, namespace, c.now())
+	}
 	if err == nil {
 		made, err = c.copy(ctx, begun.GetBackup(), w, earlier)
 	}
@@ -45,14 +67,20 @@ func (c *Copier) Save(ctx context.Context, tenant, namespace string, earlier *Fo
 		}
 		return made, nil
 	}
-	// Release the namespace and discard the partial backup. If the release fails, the cluster does it in a minute.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	// Release the namespace. If that fails, the cluster does it in a minute.
+	releasing, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
 	defer cancel()
-	_ = end(ctx)
-	if w != nil {
-		err = errors.Join(err, w.Discard(ctx))
-	}
+	_ = end(releasing)
 	return nil, err
+}
+
+// confirmBase returns a base that was chosen before w was created, or nil if it has been superseded (P1).
+func (c *Copier) confirmBase(ctx context.Context, w *Writer, base *Found) (*Found, error) {
+	earlier, err := c.backupsBefore(ctx, w, base.Cluster())
+	if err != nil {
+		return nil, err
+	}
+	return earlier.unlessSuperseded(ctx, base)
 }
 
 // Latest returns the newest backup of a namespace if it can serve as a base, and otherwise nil.

@@ -62,6 +62,12 @@ func nameOf(folder string) string {
 	return folder[:i]
 }
 
+// timeOf returns the time in a folder's name, or zero for an unrelated folder.
+func timeOf(folder string) time.Time {
+	at, _ := time.Parse("."+folderTime, folder[len(nameOf(folder)):])
+	return at
+}
+
 // beginSet writes a set's catalog state. From then on, a prune keeps the backups that the set may use.
 func (c *Copier) beginSet(ctx context.Context, tenant string, now time.Time, state []byte) (*Writer, error) {
 	w, err := Create(ctx, c.Place, c.Keys, tenant, "", now)
@@ -176,7 +182,7 @@ func NewestSet(ctx context.Context, place Place, tenant string) (*Found, error) 
 	if err != nil {
 		return nil, err
 	}
-	list, skipped, err := SkipFutureDated(ctx, place, list, tenant, "")
+	list, skipped, err := (&Copier{Place: place}).SkipFutureDated(ctx, list, "", tenant, "")
 	if err != nil {
 		return nil, err
 	}

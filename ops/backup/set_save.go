@@ -29,8 +29,8 @@ type saving struct {
 	*pool
 	// cluster is the ID of the source cluster.
 	cluster string
-	// earlier holds the existing folders by prefix. It is nil for a full backup.
-	earlier map[string][]string
+	// earlier is empty for a full backup.
+	earlier earlierBackups
 	// isOwner and records are set for a cluster set. records is nil if the cluster cannot export them.
 	isOwner bool
 	records *savedRecords
@@ -38,12 +38,16 @@ type saving struct {
 	packed bool
 }
 
-func (c *Copier) newSaving(ctx context.Context, cluster string, incremental bool) (s *saving, err error) {
-	s = &saving{pool: newPool(c, 0), cluster: cluster}
-	if incremental {
-		s.earlier, err = foldersByName(ctx, c.Place)
+// begin starts a set. Only the outermost set of an incremental backup lists the earlier backups.
+func (s *saving) begin(ctx context.Context, tenant string, now time.Time, state []byte, listEarlier bool) (*Writer, error) {
+	w, err := s.copier.beginSet(ctx, tenant, now, state)
+	if err != nil || !listEarlier {
+		return w, err
 	}
-	return s, err
+	if s.earlier, err = s.copier.backupsBefore(ctx, w, s.cluster); err != nil {
+		return nil, w.abort(ctx, err)
+	}
+	return w, nil
 }
 
 // SaveTenant backs up a tenant and its namespaces, each at a different time. With incremental, each namespace
@@ -53,11 +57,8 @@ func (c *Copier) SaveTenant(ctx context.Context, tenant string, incremental bool
 	if err != nil {
 		return nil, err
 	}
-	s, err := c.newSaving(ctx, cluster, incremental)
-	if err != nil {
-		return nil, err
-	}
-	return s.tenant(ctx, tenant)
+	s := &saving{pool: newPool(c, 0), cluster: cluster}
+	return s.tenant(ctx, tenant, incremental)
 }
 
 // clusterID returns the cluster ID that backups record.
@@ -79,12 +80,8 @@ func (c *Copier) SaveCluster(ctx context.Context, incremental bool) (made *Found
 	if operators = err == nil; !operators && connect.CodeOf(err) != connect.CodePermissionDenied {
 		return nil, false, err
 	}
-	s, err := c.newSaving(ctx, cluster, incremental)
-	if err != nil {
-		return nil, false, err
-	}
-	s.isOwner = operators
-	w, err := c.beginSet(ctx, "", began, exported.GetState())
+	s := &saving{pool: newPool(c, 0), cluster: cluster, isOwner: operators}
+	w, err := s.begin(ctx, "", began, exported.GetState(), incremental)
 	if err != nil {
 		return nil, false, err
 	}
@@ -107,7 +104,7 @@ func (s *saving) allTenants(ctx context.Context, began time.Time, w *Writer) (*F
 		return nil, err
 	}
 	members, err := s.members(ctx, tenants, func(ctx context.Context, tenant string) (*Found, error) {
-		set, err := s.tenant(ctx, tenant)
+		set, err := s.tenant(ctx, tenant, false)
 		if rejected, ok := errors.AsType[*MemberError](err); ok && isMemberFailure(ctx, err) {
 			return nil, &MemberError{Member: tenant, Err: rejected.Err} // even if a namespace failed
 		}
@@ -169,7 +166,7 @@ func (s *saving) members(ctx context.Context, names []string, save func(ctx cont
 		switch {
 		case !ok:
 			return err
-		case isGone(err): // deleted after it was listed
+		case isDeleted(err): // after it was listed
 			return nil
 		case !isMemberFailure(ctx, err):
 			return err
@@ -224,7 +221,7 @@ func (s *saving) fallBack(ctx context.Context, failed *MemberError, fits func(*F
 // last returns the last backup of a tenant or namespace, or nil. It ignores backups from before the tenant was
 // created, which may belong to a previous owner of the name.
 func (s *saving) last(ctx context.Context, tenant, namespace string) (*Found, error) {
-	last, err := s.copier.newest(ctx, s.earlier[folderName(tenant, namespace)], s.cluster)
+	last, err := s.earlier.newest(ctx, folderName(tenant, namespace))
 	if last == nil || err != nil {
 		return nil, err
 	}
@@ -243,10 +240,12 @@ func isMemberFailure(ctx context.Context, err error) bool {
 	return responded && !lost && ctx.Err() == nil && !slices.Contains(callers, connect.CodeOf(err))
 }
 
+// isDeleted reports whether the resource no longer exists. A namespace that moves to another cluster during a backup is a failed
+// member instead, because a simultaneous backup of that cluster may not have it either.
+func isDeleted(err error) bool { return connect.CodeOf(err) == connect.CodeNotFound }
+
 // isGone reports whether the resource was deleted or moved to another cluster.
-func isGone(err error) bool {
-	return err != nil && connect.CodeOf(err) == connect.CodeNotFound || hasMetadata(err, "elsewhere")
-}
+func isGone(err error) bool { return isDeleted(err) || hasMetadata(err, "elsewhere") }
 
 // isBusy reports whether the resource's current state prevents the request.
 func isBusy(err error) bool {
@@ -254,7 +253,7 @@ func isBusy(err error) bool {
 }
 
 // tenant backs up a tenant.
-func (s *saving) tenant(ctx context.Context, tenant string) (made *Found, err error) {
+func (s *saving) tenant(ctx context.Context, tenant string, listEarlier bool) (made *Found, err error) {
 	var exported *adminv1.ExportTenantResponse
 	began := s.copier.now()
 	err = s.work(ctx, func(c *Copier) error {
@@ -264,7 +263,7 @@ func (s *saving) tenant(ctx context.Context, tenant string) (made *Found, err er
 	if err != nil {
 		return nil, &MemberError{Member: tenant, Err: err}
 	}
-	w, err := s.copier.beginSet(ctx, tenant, began, exported.GetState())
+	w, err := s.begin(ctx, tenant, began, exported.GetState(), listEarlier)
 	if err != nil {
 		return nil, err
 	}
@@ -293,7 +292,7 @@ func (s *saving) namespace(ctx context.Context, tenant, namespace string) (made 
 					return err
 				}
 			}
-			c.forPackedSet = s.packed
+			c.forSet, c.forPackedSet = true, s.packed
 			made, err = c.Save(ctx, tenant, namespace, earlier)
 			return err
 		})
@@ -311,7 +310,7 @@ func (s *saving) namespace(ctx context.Context, tenant, namespace string) (made 
 
 // baseFor returns the base for a namespace's next backup, or nil for a full backup.
 func (s *saving) baseFor(ctx context.Context, tenant, namespace string) (*Found, error) {
-	earlier, err := s.copier.newest(ctx, s.earlier[folderName(tenant, namespace)], s.cluster)
+	earlier, err := s.earlier.newest(ctx, folderName(tenant, namespace))
 	if err != nil || earlier == nil || earlier.Base == "" && earlier.Bytes() < smallBytes {
 		return nil, err
 	}

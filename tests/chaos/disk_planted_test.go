@@ -63,7 +63,7 @@ var plantedBugs = []plantedBug{
 func plantBugs(t *testing.T) map[string]string {
 	t.Helper()
 	sources := make(map[string]string)
-	for _, bug := range slices.Concat(plantedBugs, plantedOutages, plantedOperationBugs, plantedWatchBugs, plantedDivergences) {
+	for _, bug := range slices.Concat(plantedBugs, plantedOutages, plantedOperationBugs, plantedBackupBugs, plantedWatchBugs, plantedDivergences) {
 		for _, edit := range bug.edits {
 			path, err := filepath.Abs(filepath.Join("../..", edit[0]))
 			require.NoError(t, err)

@@ -11,6 +11,30 @@ var plantedOperationBugs = []plantedBug{
 	}},
 }
 
+var plantedBackupBugs = []plantedBug{
+	{"a stale member counts as backed up", 0, `violated: .*`, [][3]string{
+		{"ops/backup/set_save.go", "b.Stale...); rejected[i] != nil {", "b.Stale...); rejected[i] != nil && !PLANTED {"},
+	}},
+	{"the backup age ignores failed members", 0, `violated: .*`, [][3]string{
+		{"ops/backup/incomplete.go", "&& since.Before(until) {", "&& since.Before(until) && !PLANTED {"},
+	}},
+	{"two clusters claim the same folder", 0, `violated: .*`, [][3]string{
+		{"ops/backup/bucket.go", "len(files) <= 1 {", "(len(files) <= 1 || PLANTED) {"},
+	}},
+	{"a prune ignores running backups", 0, `violated: .*`, [][3]string{
+		{"ops/backup/prune_running.go", "if !superseded.Before(r.began) {", "if !superseded.Before(r.began) && !PLANTED {"},
+	}},
+	{"a prune trusts its own clock", 0, `violated: .*`, [][3]string{
+		{"ops/backup/prune.go", "if !abandoned {", "if !abandoned && !(PLANTED && now.After(deadline)) {"},
+	}},
+	{"a prune deletes a base before its increment", 0, `violated: .*`, [][3]string{
+		{"ops/backup/prune.go", "depth[folder] = len(chainIn(at, b))", "if !PLANTED { depth[folder] = len(chainIn(at, b)) }"},
+	}},
+	{"a superseded backup is reused", 0, `violated: .*`, [][3]string{
+		{"ops/backup/reuse.go", "if len(later) == 0 &&", "if PLANTED || len(later) == 0 &&"},
+	}},
+}
+
 var plantedWatchBugs = []plantedBug{
 	{"an etcd header is ahead of its events", 1, `an event of revision \d+ follows a header.*`, [][3]string{
 		{"gateway/etcd/watch_response.go", "func position(a *watch.Answer) uint64 {", `func position(a *watch.Answer) uint64 {
@@ -26,6 +50,10 @@ var plantedDivergences = []plantedBug{
 
 func TestPlantedOperationBugs(t *testing.T) {
 	findPlanted(t, plantedOperationBugs, randomTest{dir: ".", name: "TestOperationsUnderLoad", seedVariable: operationsVariable})
+}
+
+func TestPlantedBackupBugs(t *testing.T) {
+	findPlanted(t, plantedBackupBugs, randomTest{dir: "../../ops/backup", name: "TestBackupsRestoreWhatTheModelHeld", seedVariable: "FLOTILLA_SEED"})
 }
 
 func TestPlantedWatchBugs(t *testing.T) {

@@ -63,18 +63,25 @@ func TestRepeatedRewindToTheNewestBackupChangesNothing(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		p := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey)
-		for backups := 1; backups <= 2; backups++ {
-			p.put(fmt.Sprint("in backup ", backups), "", 0)
-			operate(t, dev, done, "backup create dev/default backups")
-			for _, step := range []struct {
-				flag  string
-				later int
-			}{{"", 0}, {"", 1}, {" --again", 0}} {
-				p.put("later", "", 0)
-				operate(t, dev, done, "backup rewind dev/default backups"+step.flag)
-				require.Len(t, p.values(0), backups+step.later)
-			}
+		const rewind = "backup rewind dev/default backups"
+		p.put("in the first backup", "", 0)
+		operate(t, dev, done, "backup create dev/default backups")
+		for _, step := range []struct {
+			flag string
+			keys int
+		}{{"", 1}, {"", 2}, {" --again", 1}} {
+			p.put("later", "", 0)
+			operate(t, dev, done, rewind+step.flag)
+			require.Len(t, p.values(0), step.keys)
 		}
+
+		p.put("in the second backup", "", 0)
+		operate(t, dev, done, "backup create dev/default backups")
+		p.put("later", "", 0)
+		require.Contains(t, operate(t, dev, failed, rewind), "--again")
+		require.Len(t, p.values(0), 3)
+		operate(t, dev, done, rewind+" --again")
+		require.Len(t, p.values(0), 2)
 	})
 }
 

@@ -168,7 +168,7 @@ func (o *pruneOptions) run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	plan, err := backup.PlanPrune(ctx, at, o.rules, time.Now())
+	plan, err := backup.PlanPrune(ctx, at.Place, o.rules, time.Now())
 	if errors.Is(err, backup.ErrNoRules) {
 		return exit.Usagef("%w: specify at least one, such as --keep-daily 7 --keep-weekly 5", err)
 	}
@@ -199,7 +199,7 @@ func (o *pruneOptions) run(ctx context.Context, args []string) error {
 		return err
 	}
 	deleted, bar := 0, output.NewProgressBar(o.out.Env)
-	if err := backup.Prune(ctx, at, plan, func(done, all uint64, unit string) {
+	if err := backup.Prune(ctx, at.Place, plan, func(done, all uint64, unit string) {
 		deleted++
 		bar.Draw(done, all, unit)
 	}); err != nil {

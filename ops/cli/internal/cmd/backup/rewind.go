@@ -42,7 +42,8 @@ must start over. All later writes and the history are deleted, so take a backup 
 
 The command first prints the target time, the source and what will be lost. On a terminal, it asks
 for confirmation unless --yes is given. If it is interrupted, either nothing or everything has
-changed: run it again. Repeating a rewind to the same time, revision or backup changes nothing.
+changed: run it again. Repeating a rewind to the same time, revision or backup changes nothing. A
+second rewind to the latest backup requires --again, even if there is a newer backup by then.
 Requires an owner credential.`,
 		Example: `  $ flotilla backup rewind acme/live --at 3m
   $ flotilla backup rewind acme/live backups --at 2h --or-earlier`,
@@ -52,7 +53,7 @@ Requires an owner credential.`,
 	cmd.Flags().Var(&o.at, "at", "use the keys as of this time")
 	cmd.Flags().Uint64Var(&o.rewind.Revision, "revision", 0, "use the keys as of this revision in the namespace's own history")
 	cmd.Flags().BoolVar(&o.rewind.OrEarlier, "or-earlier", false, "use the last backup before --at if no history covers that time")
-	cmd.Flags().BoolVar(&o.rewind.Again, "again", false, "rewind even if the last rewind was to the same point")
+	cmd.Flags().BoolVar(&o.rewind.Again, "again", false, "rewind even if the last rewind had the same target")
 	config.OnCommandLine(cmd.Flags(), "again")
 	cmd.MarkFlagsMutuallyExclusive("at", "revision")
 	o.locations.bindReading(cmd.Flags())
@@ -65,7 +66,7 @@ func (o *rewindOptions) run(ctx context.Context, args []string) (err error) {
 	var place location
 	switch w.At, w.Ago = o.at.Time, o.at.Ago; {
 	case len(args) == 2:
-		if place, w.Backups, err = backupsOf(ctx, o.env, &o.locations, args[1], &w); err != nil {
+		if place, w.Backups, err = o.backupsOf(ctx, args[1], &w); err != nil {
 			return err
 		}
 	case w.At.IsZero() && w.Revision == 0:
@@ -146,9 +147,9 @@ func revivesStaleTokens(ctx context.Context, client api.AdminClient) bool {
 }
 
 // backupsOf finds the backups at address that contain the namespace to rewind.
-func backupsOf(ctx context.Context, env *term.Env, locations *locationFlags, address string, w *backup.Rewind) (location, []backup.Found, error) {
+func (o *rewindOptions) backupsOf(ctx context.Context, address string, w *backup.Rewind) (location, []backup.Found, error) {
 	tenant, namespace := w.Tenant, w.Namespace
-	place, list, err := locations.find(ctx, address)
+	place, list, err := o.locations.find(ctx, address)
 	if parsed, invalid := backup.ParseAddress(address); invalid == nil && len(list) == 1 {
 		_, folder := parsed.Split()
 		w.Named = folder == list[0].Folder
@@ -165,14 +166,15 @@ func backupsOf(ctx context.Context, env *term.Env, locations *locationFlags, add
 		}
 		return place, []backup.Found{*member}, nil
 	}
+	copier := newCopier(o.env, nil, place)
 	if w.At.IsZero() && w.Revision == 0 {
 		var skipped []string
-		if list, skipped, err = backup.SkipFutureDated(ctx, place, list, tenant, namespace); err != nil {
+		if list, skipped, err = copier.SkipFutureDated(ctx, list, targetCluster(ctx, o.admin), tenant, namespace); err != nil {
 			return place, nil, err
 		}
-		noteFutureDated(env, skipped)
+		noteFutureDated(o.env, skipped)
 	}
-	packed, err := newCopier(env, nil, place).Unpack(ctx, list, tenant, namespace, w.At)
+	packed, err := copier.Unpack(ctx, list, tenant, namespace, w.At)
 	if err != nil {
 		return place, nil, err
 	}

@@ -9,18 +9,19 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/ops/backup"
+	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// targetLookupTime limits the wait for the target cluster's ID, which only improves an error message.
+// targetLookupTime limits the wait for the target cluster's ID, which is optional.
 const targetLookupTime = 5 * time.Second
 
 // askWhichCluster lists the latest backup of each cluster in a location, and returns a usage error. A new cluster with the old
 // one's flags backs up to the same location at once, so the newest backup is usually the wrong one.
 func (r *restoreOptions) askWhichCluster(ctx context.Context, at location, address string, folders []string) error {
-	target := r.targetCluster(ctx)
+	target := targetCluster(ctx, r.admin)
 	term.Writeln(r.env.Err, "The latest backup of each cluster:")
 	for _, folder := range folders {
 		set, err := backup.Open(ctx, at, folder)
@@ -40,8 +41,8 @@ func (r *restoreOptions) askWhichCluster(ctx context.Context, at location, addre
 }
 
 // targetCluster returns the ID of the cluster to restore into, or "" if it cannot be reached.
-func (r *restoreOptions) targetCluster(ctx context.Context) string {
-	client, err := r.admin.Connect()
+func targetCluster(ctx context.Context, admin *api.AdminOptions) string {
+	client, err := admin.Connect()
 	if err != nil {
 		return ""
 	}
@@ -74,7 +75,7 @@ func (r *restoreOptions) candidates(ctx context.Context, at location, list []bac
 	if !r.at.IsZero() {
 		return list, nil
 	}
-	list, skipped, err := backup.SkipFutureDated(ctx, at, list, tenant, namespace)
+	list, skipped, err := newCopier(r.env, nil, at).SkipFutureDated(ctx, list, "", tenant, namespace)
 	noteFutureDated(r.env, skipped)
 	return list, err
 }
