@@ -23,6 +23,12 @@ import (
 // epochsSkipped covers the log entries that another surviving node applies only after it has reported its copies.
 const epochsSkipped = 1000
 
+// reasonRecovered is stored in the move records that a recovery writes.
+const reasonRecovered = "the cluster was recovered"
+
+// ByRecovery reports whether a recovery has recorded the move in order to repair a route.
+func (m *Move) ByRecovery() bool { return m.Record.GetReason() == reasonRecovered }
+
 // NamespaceCopies lists the state of each namespace on each recovered shard.
 type NamespaceCopies map[shards.ShardID]map[tenancy.NamespaceID]machine.NamespaceCopy
 
@@ -111,6 +117,40 @@ func (c *moveCatalog) RepairRoutes(ctx context.Context, held NamespaceCopies, pe
 	return missed, err
 }
 
+// SurplusCopies returns the copies of rerouted and deleted namespaces that nothing would clean up, because a move record or a purge
+// record names only two shards. It maps each copy to an epoch for DropMoved. Call it after RepairRoutes.
+func (c *moveCatalog) SurplusCopies(ctx context.Context, held NamespaceCopies) (map[shards.ShardID]map[tenancy.NamespaceID]uint64, error) {
+	surplus := make(map[shards.ShardID]map[tenancy.NamespaceID]uint64)
+	add := func(id tenancy.NamespaceID, epoch uint64, named ...uint64) {
+		for shard, copies := range held {
+			if has := copies[id]; has.Epoch == 0 || has.Epoch > epoch || slices.Contains(named, uint64(shard)) {
+				continue
+			}
+			if surplus[shard] == nil {
+				surplus[shard] = make(map[tenancy.NamespaceID]uint64)
+			}
+			surplus[shard][id] = epoch
+		}
+	}
+	moves, err := c.Moves(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range moves {
+		if m.ByRecovery() {
+			add(m.Namespace, m.Record.GetEpoch(), m.Record.GetFromShardId(), m.Record.GetToShardId())
+		}
+	}
+	_, err = listAs(ctx, c.store, span{prefix: purgesPrefix}, func(number string, purge record[*internalv1.PurgeRecord]) error {
+		id, err := strconv.ParseUint(number, 10, 64)
+		if p := purge.message; err == nil && p.GetRestoreUntilMs() == 0 {
+			add(tenancy.NamespaceID(id), p.GetEpoch(), p.GetShardId(), p.GetCopyShardId())
+		}
+		return err
+	})
+	return surplus, err
+}
+
 func (h NamespaceCopies) plan(order []shards.ShardID, name string, r record[*internalv1.NamespaceRecord]) routeRepair {
 	at := routeOf(r.message)
 	p := routeRepair{MissedMove: MissedMove{Namespace: name}, namespace: r}
@@ -173,7 +213,7 @@ func (c *moveCatalog) reroute(ctx context.Context, p *routeRepair) error {
 	r, before := p.namespace.message, routeOf(p.namespace.message)
 	move := &internalv1.NamespaceMoveRecord{
 		FromShardId: uint64(p.Shard), ToShardId: uint64(p.other), Epoch: p.epoch + epochsSkipped, State: moveAborted,
-		SinceMs: c.nowMS(), By: ActorOf(ctx), Reason: "the cluster was recovered",
+		SinceMs: c.nowMS(), By: ActorOf(ctx), Reason: reasonRecovered,
 	}
 	move.Tenant, move.Namespace, _ = strings.Cut(p.Namespace, "/")
 	r.ShardId, r.Epoch = uint64(p.Shard), move.GetEpoch()+abortEpochs

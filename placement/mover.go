@@ -498,6 +498,9 @@ func (w *moving) tidyMoved(ctx context.Context) error {
 	if err := w.drop(ctx, w.from(1)); err != nil {
 		return err
 	}
+	if w.ByRecovery() {
+		return w.end(ctx, fmt.Sprintf("routed %s to shard %d", w.Name(), w.Record.GetToShardId()))
+	}
 	if w.Record.GetFromShardId() == 0 {
 		return w.end(ctx, fmt.Sprintf("restored %s on shard %d", w.Name(), w.Record.GetToShardId()))
 	}
@@ -511,6 +514,9 @@ func (w *moving) tidyGivenUp(ctx context.Context) error {
 	}
 	if err := w.drop(ctx, w.to(2)); err != nil {
 		return err
+	}
+	if w.ByRecovery() {
+		return w.end(ctx, fmt.Sprintf("routed %s to shard %d", w.Name(), w.Record.GetFromShardId()))
 	}
 	if w.Record.GetToShardId() == 0 {
 		return w.end(ctx, fmt.Sprintf("ended a backup of %s", w.Name()))

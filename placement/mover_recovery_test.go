@@ -133,6 +133,26 @@ func TestRecoveryKeepsOrNamesAPartlyMovedNamespace(t *testing.T) {
 	}
 }
 
+// After several missed moves, more shards have a copy than a move record or a purge record can name.
+func TestRecoveryFindsAllSurplusCopies(t *testing.T) {
+	t.Parallel()
+	for _, lost := range []bool{false, true} {
+		ctx, b := t.Context(), newLeaseBench(t, machine.Level)
+		at := b.route()
+		held := catalog.NamespaceCopies{at.Shard: {at.Namespace: {Epoch: 9, Dropped: lost}}}
+		for _, shard := range []shards.ShardID{4, 5, 6} {
+			held[shard] = map[tenancy.NamespaceID]machine.NamespaceCopy{at.Namespace: {Epoch: 2, Stage: internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_COMING}}
+		}
+		_, err := b.RepairRoutes(ctx, held, nil, false)
+		require.NoError(t, err)
+		surplus, err := b.SurplusCopies(ctx, held)
+		require.NoError(t, err)
+		require.Len(t, surplus, 2, "the record names shard 6")
+		require.Contains(t, surplus[4], at.Namespace)
+		require.Contains(t, surplus[5], at.Namespace)
+	}
+}
+
 // The catalog has swapped in a rewound copy that its shard has missed. The original, which awaits its purge, is then the only copy.
 func TestRecoveryKeepsTheOriginalOfAMissedRewind(t *testing.T) {
 	t.Parallel()

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/fsync"
@@ -78,6 +77,7 @@ func Open(path string, opts Options) (*Dir, error) {
 	if err != nil {
 		return nil, err
 	}
+	os.RemoveAll(filepath.Join(path, scratchName))
 	d := &Dir{path: path, lock: lock}
 	if err := d.load(opts); err != nil {
 		return nil, errors.Join(err, d.Close())
@@ -149,7 +149,7 @@ func (d *Dir) Identity() Identity { return d.identity }
 // Only Close may be called afterwards. The identity goes last: after a crash the directory
 // still opens, and can be discarded again.
 func (d *Dir) Discard() error {
-	for _, name := range []string{replicasName, stateName, raftName, startsName, recoveryName, directoryName, birthsName, identityName} {
+	for _, name := range ownNames() {
 		for _, file := range []string{name + copySuffix, name} {
 			if err := errors.Join(os.RemoveAll(filepath.Join(d.path, file)), fsync.Dir(d.path)); err != nil {
 				return fmt.Errorf("empty the data directory: %w", err)
@@ -160,13 +160,11 @@ func (d *Dir) Discard() error {
 }
 
 // Close unlocks the directory. All writers must have stopped.
-func (d *Dir) Close() error {
-	// Closing the file is not enough, because a child process shares the lock between fork and exec.
-	err := syscall.Flock(int(d.lock.Fd()), syscall.LOCK_UN)
-	if err := errors.Join(err, d.lock.Close()); err != nil {
-		return fmt.Errorf("unlock the data directory: %w", err)
-	}
-	return nil
+func (d *Dir) Close() error { return unlock(d.lock) }
+
+// ownNames lists the files and directories that make up a node, in the order in which Discard deletes them.
+func ownNames() []string {
+	return []string{replicasName, stateName, raftName, startsName, recoveryName, directoryName, birthsName, identityName}
 }
 
 const (

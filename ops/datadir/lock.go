@@ -45,8 +45,20 @@ func HeldSince(dir string) time.Time {
 
 // acquireLock locks the directory until the file is closed or the process exits. The PID in the file is informational.
 func acquireLock(dir string) (*os.File, error) {
+	file, err := lockFile(dir, os.O_RDWR|os.O_CREATE)
+	if err != nil {
+		return nil, err
+	}
+	if err := writeHolder(file); err != nil {
+		return nil, fmt.Errorf("lock the data directory: %w", errors.Join(err, file.Close()))
+	}
+	return file, nil
+}
+
+// lockFile opens the lock file with the given flags, and locks it.
+func lockFile(dir string, flags int) (*os.File, error) {
 	path := filepath.Join(dir, lockName)
-	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	file, err := os.OpenFile(path, flags, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("lock the data directory: %w", err)
 	}
@@ -62,10 +74,16 @@ func acquireLock(dir string) (*os.File, error) {
 		}
 		return nil, fmt.Errorf("lock the data directory: %w", err)
 	}
-	if err := writeHolder(file); err != nil {
-		return nil, fmt.Errorf("lock the data directory: %w", errors.Join(err, file.Close()))
-	}
 	return file, nil
+}
+
+func unlock(file *os.File) error {
+	// Closing the file is not enough, because a child process shares the lock between fork and exec.
+	err := syscall.Flock(int(file.Fd()), syscall.LOCK_UN)
+	if err := errors.Join(err, file.Close()); err != nil {
+		return fmt.Errorf("unlock the data directory: %w", err)
+	}
+	return nil
 }
 
 func writeHolder(file *os.File) error {

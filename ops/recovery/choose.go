@@ -57,6 +57,20 @@ func (r *Report) choose(left []*Report, lost func(Other) bool, empty []uint) (ob
 	return obstacles
 }
 
+// resume continues a recovery whose choices are in the catalog, where only the surviving nodes are left. It requires the report of
+// each node from which a shard continues, because the moves cannot be checked without it.
+func (r *Report) resume(left []*Report, lost func(Other) bool) (obstacles []string) {
+	for i := range r.Others {
+		other := &r.Others[i]
+		other.Left = true
+		needed := slices.ContainsFunc(r.Shards, func(s Shard) bool { return s.Kept == other.NodeID })
+		if needed && !lost(*other) && !slices.ContainsFunc(left, func(l *Report) bool { return l.NodeID == other.NodeID }) {
+			obstacles = append(obstacles, fmt.Sprintf("the interrupted recovery depends on node %s: pass its report with --with again, or name it with --lost if both are gone", other.Name))
+		}
+	}
+	return obstacles
+}
+
 // objections returns the reasons not to recover: either the surviving nodes still have a quorum of every shard,
 // or some of them are still running.
 func (r *Report) objections(left []*Report, lost func(Other) bool) []string {

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,5 +73,40 @@ func (r *Recovery) checkMoves(ctx context.Context, host catalog.Host, dryRun boo
 	if r.report.MissedMoves, err = cat.RepairRoutes(ctx, held, pending, dryRun); err != nil {
 		return fmt.Errorf("check namespace moves: %w", err)
 	}
+	if dryRun {
+		return nil
+	}
+	surplus, err := cat.SurplusCopies(ctx, held)
+	if err != nil {
+		return fmt.Errorf("check namespace moves: %w", err)
+	}
+	for id, epochs := range surplus {
+		r.report.shard(uint64(id)).Surplus = epochs
+	}
 	return nil
+}
+
+// dropRows is how many rows one command deletes.
+const dropRows = 1000
+
+// dropSurplus deletes the surplus copies from the shards that are recovered on this node.
+func (r *Recovery) dropSurplus(ctx context.Context) error {
+	cat, err := r.catalog(r.host)
+	if err != nil {
+		return err
+	}
+	for _, s := range cmp.Or(r.cfg.After, &r.report).Shards {
+		if s.Kept != r.report.NodeID {
+			continue
+		}
+		for id, epoch := range s.Surplus {
+			for more := true; more; {
+				// The copy is never served, so it must not prevent the recovery.
+				if more, err = cat.DropMoved(ctx, catalog.Route{Namespace: id, Shard: shards.ShardID(s.Shard), Epoch: epoch}, dropRows); err != nil {
+					r.cfg.Log.Error("cannot delete an outdated copy of a namespace", "shard_id", s.Shard, "namespace_id", uint64(id), "err", err)
+				}
+			}
+		}
+	}
+	return ctx.Err()
 }

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -36,6 +37,8 @@ type Config struct {
 	Empty []uint
 	// Quarantine allows quarantining the namespaces whose log entries cannot be applied.
 	Quarantine bool
+	// DryRun inspects a temporary copy, so that no file in the data directory changes. Run must not be called.
+	DryRun bool
 	// With holds the reports of the other surviving nodes. After is the report of a recovery that has already completed on
 	// another node, and whose choices this recovery adopts. After is nil on the first node.
 	With  []*Report
@@ -59,10 +62,11 @@ const (
 	atOnce = 16
 )
 
-// A Recovery has exclusive use of a data directory. It changes no data until Run is called, except that it repairs a damaged Raft
-// log or moves it aside.
+// A Recovery has exclusive use of a data directory. It changes no data until Run is called.
 type Recovery struct {
-	cfg     Config
+	cfg Config
+	// scratch is set while dir is a temporary copy of the data directory.
+	scratch *datadir.Scratch
 	dir     *datadir.Dir
 	store   *store.Store
 	host    *host.Host
@@ -88,17 +92,59 @@ func Open(ctx context.Context, cfg Config) (_ *Recovery, err error) {
 		return nil, err
 	}
 	r := &Recovery{cfg: cfg}
-	if r.dir, err = datadir.Open(cfg.DataDir, datadir.Options{Recover: true, Now: time.Now()}); err != nil {
-		return nil, err
-	}
 	r.ctx, r.failed = context.WithCancelCause(ctx)
-	if err := r.open(); err != nil {
+	if !cfg.DryRun {
+		err = r.open(cfg.DataDir, false)
+	}
+	if cfg.DryRun || errors.Is(err, errDamagedLog) {
+		err = r.openScratch()
+	}
+	if err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
 	return r, nil
 }
 
-func (r *Recovery) open() (err error) {
+// errDamagedLog means that the directory cannot be inspected without changing a Raft log.
+var errDamagedLog = errors.New("the Raft log is damaged")
+
+// openScratch inspects a temporary copy of the data directory.
+func (r *Recovery) openScratch() (err error) {
+	if err := r.release(); err != nil {
+		return err
+	}
+	if r.scratch, err = datadir.NewScratch(r.cfg.DataDir); err != nil {
+		return err
+	}
+	if err := r.open(r.scratch.Path, true); err != nil {
+		return &scratchError{text: r.inOriginal(err.Error()), cause: err}
+	}
+	return nil
+}
+
+// A scratchError names the original files instead of their copies.
+type scratchError struct {
+	text  string
+	cause error
+}
+
+func (e *scratchError) Error() string { return e.text }
+
+func (e *scratchError) Unwrap() error { return e.cause }
+
+// inOriginal replaces the paths of the temporary copy in a text.
+func (r *Recovery) inOriginal(text string) string {
+	if r.scratch == nil {
+		return text
+	}
+	return strings.ReplaceAll(text, r.scratch.Path, r.scratch.Original)
+}
+
+// open inspects a directory. Unless it may repair the Raft logs, it returns errDamagedLog if they need it.
+func (r *Recovery) open(path string, mayRepair bool) (err error) {
+	if r.dir, err = datadir.Open(path, datadir.Options{Recover: true, Now: time.Now()}); err != nil {
+		return err
+	}
 	if len(r.dir.Replicas()) == 0 {
 		return &ObstacleError{[]string{fmt.Sprintf("the data directory %s has no replicas to recover: recover a node that has replicas, and start this node with an empty directory", r.dir.Path())}}
 	}
@@ -106,6 +152,9 @@ func (r *Recovery) open() (err error) {
 	var damaged []*host.DamagedLog
 	verify := func(state store.Stored) error {
 		return host.Verify(r.hostConfig(), r.replicas(), state, func(log *host.DamagedLog) error {
+			if !mayRepair {
+				return errDamagedLog
+			}
 			damaged = append(damaged, log)
 			return nil
 		})
@@ -120,7 +169,7 @@ func (r *Recovery) open() (err error) {
 		}
 	}
 	if damage, ok := errors.AsType[*store.DamagedError](r.scrub()); ok {
-		r.cfg.Log.Error("this node's store is damaged, and a recovery does not repair it: use an intact node if there is one", "file", damage.File, "reason", damage.Reason)
+		r.cfg.Log.Error("this node's store is damaged, and a recovery does not repair it: use an intact node if there is one", "file", r.inOriginal(damage.File), "reason", damage.Reason)
 	}
 
 	if err := r.startHost(); err != nil {
@@ -169,12 +218,16 @@ func (r *Recovery) startHost() (err error) {
 // engine cannot start on a damaged log.
 func (r *Recovery) repairOrQuarantine(log *host.DamagedLog) error {
 	if log.Repair != nil {
-		r.cfg.Log.Error("the Raft log is damaged, and is repaired without loss: check the disk", "file", log.File, "reason", log.Reason)
+		r.cfg.Log.Error("the Raft log is damaged, and a recovery repairs it without loss: check the disk", "file", r.inOriginal(log.File), "reason", log.Reason)
 		return log.Repair()
 	}
 	moved, err := log.Quarantine()
 	if err != nil {
 		return fmt.Errorf("move the damaged Raft log aside: %w", err)
+	}
+	if r.scratch != nil {
+		r.cfg.Log.Error("the Raft log is damaged, and a recovery moves it aside", "file", r.inOriginal(log.File), "reason", log.Reason)
+		return nil
 	}
 	r.cfg.Log.Error("the Raft log is damaged and was moved aside", "file", log.File, "reason", log.Reason, "moved_to", moved)
 	return nil
@@ -182,9 +235,21 @@ func (r *Recovery) repairOrQuarantine(log *host.DamagedLog) error {
 
 // Close stops the recovery and releases the data directory.
 func (r *Recovery) Close() error {
+	defer r.failed(nil)
+	return r.release()
+}
+
+// release closes the directory, and removes it if it is a temporary copy.
+func (r *Recovery) release() error {
 	err := r.stop()
-	r.failed(nil)
-	return errors.Join(err, r.dir.Close())
+	if r.dir != nil {
+		err = errors.Join(err, r.dir.Close())
+	}
+	if r.scratch != nil {
+		err = errors.Join(err, r.scratch.Close())
+	}
+	r.dir, r.scratch = nil, nil
+	return err
 }
 
 // stop closes the host and the store, so that nothing writes to the directory any more.
@@ -221,7 +286,7 @@ func (r *Recovery) look() error {
 	}
 
 	id := r.dir.Identity()
-	r.report = Report{DataDir: r.dir.Path(), NodeID: id.NodeID, ClusterID: id.ClusterID, Begun: r.dir.IsRecovering(), Shards: []Shard{}, Others: []Other{}}
+	r.report = Report{DataDir: r.inOriginal(r.dir.Path()), NodeID: id.NodeID, ClusterID: id.ClusterID, Begun: r.dir.IsRecovering(), Shards: []Shard{}, Others: []Other{}}
 	knowsCatalog := copies[shards.SystemShard].Votes || copies[shards.SystemShard].Revivable
 	directory, err := r.directory(ctx, knowsCatalog)
 	if err != nil {
@@ -270,12 +335,14 @@ func (r *Recovery) obstacles(directory *internalv1.Directory, knowsCatalog bool)
 				s.Kept, s.KeptReplica = kept.GetNodeId(), kept.GetReplicaId()
 			}
 		}
-		return nil
+		return r.report.resume(r.cfg.With, r.isLost)
 	default:
-		return r.report.choose(r.cfg.With, func(o Other) bool {
-			return slices.Contains(r.cfg.Lost, o.Name) || slices.Contains(r.cfg.Lost, o.NodeID)
-		}, r.cfg.Empty)
+		return r.report.choose(r.cfg.With, r.isLost, r.cfg.Empty)
 	}
+}
+
+func (r *Recovery) isLost(o Other) bool {
+	return slices.Contains(r.cfg.Lost, o.Name) || slices.Contains(r.cfg.Lost, o.NodeID)
 }
 
 // directory returns the cluster metadata. It reads the local replica of the catalog if there is one, and otherwise the copy

@@ -56,6 +56,8 @@ type Shard struct {
 	// Namespaces lists the shard's namespaces, if the shard is still to be recovered on another node. That node needs the list to
 	// advance their revisions, and cannot read it from the catalog.
 	Namespaces []tenancy.NamespaceID `json:"namespaces,omitempty"`
+	// Surplus maps the namespaces that the recovery deletes from this shard, because they belong elsewhere, to an epoch for that.
+	Surplus map[tenancy.NamespaceID]uint64 `json:"surplus,omitempty"`
 	// NamespaceCopies describes the namespaces in the node's replica, for the node that is recovered first. It is nil if they are unknown.
 	NamespaceCopies map[tenancy.NamespaceID]machine.NamespaceCopy `json:"namespace_copies,omitzero"`
 }

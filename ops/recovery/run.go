@@ -23,6 +23,17 @@ import (
 // Run prepares the node to start without the lost nodes. If the report has obstacles, it returns
 // *ObstacleError and changes nothing. After any other error, the next recovery resumes this one.
 func (r *Recovery) Run() error {
+	if r.cfg.DryRun {
+		return errors.New("a dry run cannot recover the node")
+	}
+	if r.scratch != nil && len(r.report.Obstacles) == 0 {
+		if err := r.release(); err != nil {
+			return err
+		}
+		if err := r.open(r.cfg.DataDir, true); err != nil {
+			return err
+		}
+	}
 	if len(r.report.Obstacles) > 0 {
 		return &ObstacleError{r.report.Obstacles}
 	}
@@ -62,6 +73,9 @@ func (r *Recovery) act(cluster string) error {
 		return err
 	}
 
+	if err := r.dropSurplus(ctx); err != nil {
+		return err
+	}
 	if err := r.skipLost(ctx); err != nil {
 		return err
 	}

@@ -109,7 +109,7 @@ func (r *Recovery) skipObstacles() (obstacles []string) {
 			continue
 		}
 		if _, err := r.store.Shard(s.Shard).Namespaces(); err != nil {
-			obstacles = append(obstacles, fmt.Sprintf("%s is damaged, and the revisions of shard %d cannot be read: use another node, or restore a backup", damage.File, s.Shard))
+			obstacles = append(obstacles, fmt.Sprintf("%s is damaged, and the revisions of shard %d cannot be read: use another node, or restore a backup", r.inOriginal(damage.File), s.Shard))
 		}
 	}
 	return obstacles

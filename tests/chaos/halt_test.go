@@ -37,7 +37,8 @@ func plantBug(t *testing.T, bug func() error, nodes ...*process.Process) (fix fu
 		affected.Store(node.DataDir, true)
 	}
 	fault.PlantBug(func(dir string, key []byte) error {
-		if _, ok := affected.Load(filepath.Dir(dir)); ok && strings.Contains(string(key), poisonKey) {
+		dataDir := strings.TrimSuffix(filepath.Dir(dir), "/recover.tmp") // a dry run has the same binary
+		if _, ok := affected.Load(dataDir); ok && strings.Contains(string(key), poisonKey) {
 			return bug()
 		}
 		return nil

@@ -3,6 +3,8 @@ package chaos
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"math/rand/v2"
 	"os"
@@ -24,20 +26,38 @@ type looked struct {
 	Node      string
 	Obstacles []string
 	Shards    []struct {
-		Shard       uint64
-		LastTerm    uint64   `json:"last_term"`
-		LastIndex   uint64   `json:"last_index"`
-		OtherVoters []string `json:"other_voters"`
+		Shard          uint64
+		LastTerm       uint64   `json:"last_term"`
+		LastIndex      uint64   `json:"last_index"`
+		CommittedIndex uint64   `json:"committed_index"`
+		OtherVoters    []string `json:"other_voters"`
 	}
 }
 
 // look tells what a node has that does not run.
 func look(t *testing.T, c *process.Cluster, node int) (found looked) {
 	t.Helper()
+	before := contentsOf(t, c.Nodes[node].DataDir)
 	result := c.Home.Run(t, "recover", "--data-dir", c.Nodes[node].DataDir, "--dry-run", "-o", "json")
 	require.Zero(t, result.Code, result.Stderr)
 	require.NoError(t, json.Unmarshal([]byte(result.Stdout), &found), result.Stdout)
+	require.Equal(t, before, contentsOf(t, c.Nodes[node].DataDir))
 	return found
+}
+
+// contentsOf returns the modification time and the checksum of each file in a directory, and an empty string for each directory.
+func contentsOf(t *testing.T, dir string) map[string]string {
+	t.Helper()
+	files := make(map[string]string)
+	require.NoError(t, filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
+		if files[path] = ""; err != nil || info.IsDir() {
+			return err
+		}
+		data, err := os.ReadFile(path)
+		files[path] = fmt.Sprint(info.ModTime(), crc32.ChecksumIEEE(data))
+		return err
+	}))
+	return files
 }
 
 // issued is a revision and a fencing token that a client has seen.
@@ -171,31 +191,54 @@ func TestRecoveryGoesOnAfterItWasKilled(t *testing.T) {
 	require.NoError(t, err)
 }
 
+// startFourNodes starts a cluster in which each node has three of the four shards. The first node has the catalog, but lacks
+// one data shard. The second node has all data shards.
+func startFourNodes(t *testing.T) (c *process.Cluster, first, second int, lost []int, lacks uint64) {
+	t.Helper()
+	c = process.NewCluster(t, 4, "--data-shards", "3")
+	hosted := make(map[string][]uint64) // shards by node
+	require.Eventually(t, func() bool {
+		status := c.Status(0)
+		if status == nil || !status.Replicated(3) {
+			return false
+		}
+		clear(hosted)
+		for _, placed := range status.Placements {
+			for _, r := range placed.Replicas {
+				hosted[r.NodeID] = append(hosted[r.NodeID], placed.Shard)
+			}
+		}
+		for _, list := range hosted {
+			if len(list) != 3 {
+				return false
+			}
+		}
+		return len(hosted) == 4
+	}, replicatedMax, 50*time.Millisecond)
+
+	first, second = -1, -1
+	ids := make([]string, len(c.Nodes))
+	for i := range c.Nodes {
+		ids[i] = c.Status(i).NodeID
+		switch shards := hosted[ids[i]]; {
+		case first < 0 && slices.Contains(shards, 1):
+			first = i
+		case second < 0 && !slices.Contains(shards, 1):
+			second = i
+		default:
+			lost = append(lost, i)
+		}
+	}
+	missing := slices.DeleteFunc([]uint64{2, 3, 4}, func(shard uint64) bool { return slices.Contains(hosted[ids[first]], shard) })
+	require.Len(t, missing, 1)
+	return c, first, second, lost, missing[0]
+}
+
 // TestClusterIsRecoveredFromTwoNodes loses two nodes of four, of which each has replicas of three
 // shards in four. What is left has all shards, but no node does.
 func TestClusterIsRecoveredFromTwoNodes(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
-		c := process.NewCluster(t, 4, "--data-shards", "3")
-		hosted := make(map[string][]uint64) // shards by node
-		require.Eventually(t, func() bool {
-			status := c.Status(0)
-			if status == nil || !status.Replicated(3) {
-				return false
-			}
-			clear(hosted)
-			for _, placed := range status.Placements {
-				for _, r := range placed.Replicas {
-					hosted[r.NodeID] = append(hosted[r.NodeID], placed.Shard)
-				}
-			}
-			for _, list := range hosted {
-				if len(list) != 3 {
-					return false
-				}
-			}
-			return len(hosted) == 4
-		}, replicatedMax, 50*time.Millisecond)
-
+		c, first, second, lost, missing := startFourNodes(t)
 		namespaces := []string{c.Info.Namespace, "second", "third"} // one on each shard
 		for _, name := range namespaces[1:] {
 			made := c.Home.Run(t, "namespace", "create", name, "--api-url", c.APIURLs(0)[0], "--api-key", c.Info.APIKey)
@@ -206,21 +249,6 @@ func TestClusterIsRecoveredFromTwoNodes(t *testing.T) {
 			require.NoError(t, err)
 		}
 
-		// The first one has the catalog, and the second one what the first one lacks.
-		first, second := -1, -1
-		var lost []int
-		ids := make([]string, len(c.Nodes))
-		for i := range c.Nodes {
-			ids[i] = c.Status(i).NodeID
-			switch shards := hosted[ids[i]]; {
-			case first < 0 && slices.Contains(shards, 1):
-				first = i
-			case second < 0 && !slices.Contains(shards, 1):
-				second = i
-			default:
-				lost = append(lost, i)
-			}
-		}
 		for _, node := range c.Nodes {
 			node.Kill(t)
 		}
@@ -237,9 +265,7 @@ func TestClusterIsRecoveredFromTwoNodes(t *testing.T) {
 		// Had the second one been lost, too, its shard would begin anew.
 		alone := filepath.Join(t.TempDir(), "alone")
 		require.NoError(t, os.CopyFS(alone, os.DirFS(c.Nodes[first].DataDir)))
-		missing := slices.DeleteFunc([]uint64{2, 3, 4}, func(shard uint64) bool { return slices.Contains(hosted[ids[first]], shard) })
-		require.Len(t, missing, 1)
-		emptied := c.Home.Run(t, "recover", "--data-dir", alone, "--empty", strconv.FormatUint(missing[0], 10), "--yes")
+		emptied := c.Home.Run(t, "recover", "--data-dir", alone, "--empty", strconv.FormatUint(missing, 10), "--yes")
 		require.Zero(t, emptied.Code, emptied.Stderr)
 		c.Nodes[first].Start(t, "--data-dir", alone)
 		gone := 0

@@ -92,7 +92,7 @@ node can keep running. Afterwards, delete the replica with --delete-set-aside.`,
 	f.StringSliceVar(&opts.lost, "lost", nil, "comma-separated names of nodes to treat as permanently lost, even if their addresses respond")
 	f.UintSliceVar(&opts.empty, "empty", nil, "comma-separated shard numbers to recreate empty if no replica survives")
 	f.BoolVar(&opts.quarantine, "quarantine", false, "quarantine each namespace with a log entry that this binary cannot apply, and skip its writes from that entry on")
-	f.BoolVar(&opts.dryRun, "dry-run", false, "show the node's data and what would be lost; the only change is to repair or move aside a damaged Raft log")
+	f.BoolVar(&opts.dryRun, "dry-run", false, "show the node's data and what would be lost, and change nothing")
 	f.BoolVar(&opts.yes, "yes", false, "skip the confirmation prompt")
 	f.StringVar(&opts.export, "export", "", "export the set-aside replicas as backups to this `location`, a directory or a bucket, instead of recovering")
 	f.StringVar(&opts.deleteAside, "delete-set-aside", "", "permanently delete the set-aside replica with this file `name`, instead of recovering")
@@ -108,7 +108,7 @@ node can keep running. Afterwards, delete the replica with --delete-set-aside.`,
 var errNotRecovered = errors.New("nothing was changed: use --yes to confirm")
 
 func runRecover(ctx context.Context, env *term.Env, opts *recoverOptions) (err error) {
-	cfg := recovery.Config{DataDir: opts.dataDir, Lost: opts.lost, Empty: opts.empty, Quarantine: opts.quarantine, Dial: env.Dial, Log: slog.New(slog.NewTextHandler(env.Err, &slog.HandlerOptions{Level: slog.LevelError}))}
+	cfg := recovery.Config{DataDir: opts.dataDir, DryRun: opts.dryRun, Lost: opts.lost, Empty: opts.empty, Quarantine: opts.quarantine, Dial: env.Dial, Log: slog.New(slog.NewTextHandler(env.Err, &slog.HandlerOptions{Level: slog.LevelError}))}
 	for _, file := range opts.with {
 		report, err := readReport(file)
 		if err != nil {
