@@ -172,6 +172,20 @@ func TestPruneThatFails(t *testing.T) {
 	}
 }
 
+func TestPruneDeletesAMisdatedIncrementBeforeItsBase(t *testing.T) {
+	t.Parallel()
+	place := &failing{Dir: Dir(t.TempDir()), left: 1}
+	base := made(t, place.Dir, "acme/live", noon.Add(-time.Hour), "")
+	made(t, place.Dir, "acme/live", noon.Add(-2*time.Hour), base)
+	last := made(t, place.Dir, "acme/live", noon, "")
+	plan, err := PlanPrune(t.Context(), place, Rules{Last: 1}, noon)
+	require.NoError(t, err)
+	require.ErrorIs(t, Prune(t.Context(), place, plan, func(uint64, uint64, string) {}), errFailing)
+	folders, err := place.Folders(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, []string{base, last}, folders)
+}
+
 func (f *failing) Remove(ctx context.Context, folder string) error {
 	if f.left--; f.left < 0 {
 		return errFailing

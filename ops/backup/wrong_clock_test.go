@@ -44,3 +44,23 @@ func TestFutureBackupNeitherPrunesNorPostponesOthers(t *testing.T) {
 		require.Len(t, backupsAfter(3*time.Hour), 6, "pruning continues")
 	})
 }
+
+// To a clock that is behind, the last backup is in the future. A prune may already be deleting the backup before it.
+func TestSlowClockNeitherReusesOldBackupsNorLosesNewOnes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p, c := newPackedCarrier(t)
+		c.Place = newMemoryPlace()
+		for range 2 {
+			_, _, err := c.SaveCluster(t.Context(), false)
+			require.NoError(t, err)
+			<-time.After(time.Hour)
+		}
+		c.SetClock(func() time.Time { return time.Now().Add(-90 * time.Minute) })
+		first := p.save(t, c)
+		require.Empty(t, first.Base)
+		<-time.After(time.Minute)
+		pruneToLast(t, c.Place)()
+		require.Equal(t, first.Folder, p.save(t, c).Base)
+	})
+}

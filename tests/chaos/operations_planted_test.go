@@ -27,10 +27,10 @@ var plantedBackupBugs = []plantedBug{
 	{"a prune trusts its own clock", 0, `violated: .*`, [][3]string{
 		{"ops/backup/prune.go", "if !abandoned {", "if !abandoned && !(PLANTED && now.After(deadline)) {"},
 	}},
-	{"a prune deletes a base before its increment", 0, `violated: .*`, [][3]string{
+	{"a prune deletes a base before its increment", 78, `violated: .*`, [][3]string{
 		{"ops/backup/prune.go", "depth[folder] = len(chainIn(at, b))", "if !PLANTED { depth[folder] = len(chainIn(at, b)) }"},
 	}},
-	{"a superseded backup is reused", 0, `violated: .*`, [][3]string{
+	{"a superseded backup is reused", 18, `violated: .*`, [][3]string{
 		{"ops/backup/reuse.go", "if len(later) == 0 &&", "if PLANTED || len(later) == 0 &&"},
 	}},
 }
