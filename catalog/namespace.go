@@ -55,12 +55,14 @@ type Namespace struct {
 	Elsewhere string
 	// DeletionProtection prevents deleting or replacing the namespace, and deleting its tenant.
 	DeletionProtection bool
+	// Lost is true if a recovery found no complete copy of the namespace.
+	Lost bool
 }
 
 func namespaceOf(name string, r *internalv1.NamespaceRecord) Namespace {
 	return Namespace{
 		Name: name, CreateTime: time.UnixMilli(int64(r.GetCreateTimeMs())),
-		Asleep: r.GetAsleep(), Elsewhere: r.GetElsewhere().GetAddress(), DeletionProtection: r.GetDeletionProtection(),
+		Asleep: r.GetAsleep(), Elsewhere: r.GetElsewhere().GetAddress(), DeletionProtection: r.GetDeletionProtection(), Lost: r.GetLost(),
 	}
 }
 

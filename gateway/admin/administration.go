@@ -112,6 +112,7 @@ func namespacesOf(list []catalog.Namespace) []*flotillav1.Namespace {
 	for i, ns := range list {
 		out[i] = &flotillav1.Namespace{
 			Name: ns.Name, CreateTime: timestamppb.New(ns.CreateTime), Asleep: ns.Asleep, Elsewhere: ns.Elsewhere, DeletionProtection: ns.DeletionProtection,
+			Lost: ns.Lost,
 		}
 	}
 	return out

@@ -81,6 +81,7 @@ func TestRecoveryFromTwoNodesRepairsMissedMoves(t *testing.T) {
 		c.Nodes[second].WaitReady(t)
 		_, err := c.Client(t, first).Namespace("arrived").KV.Get(t.Context(), "key", nil)
 		require.ErrorContains(t, err, "was lost")
+		require.Regexp(t, `arrived .* lost`, operate(t, c, first, "namespace", "list", "--tenant", c.Info.Tenant))
 		operate(t, c, first, "backup", "restore", backups, tenant+"arrived")
 		require.True(t, poll(replicatedMax, func() bool {
 			return strings.Contains(operate(t, c, first, "placement", "history"), "routed "+tenant+"rewound to shard")

@@ -552,8 +552,10 @@ type Namespace struct {
 	Elsewhere string `protobuf:"bytes,4,opt,name=elsewhere,proto3" json:"elsewhere,omitempty"`
 	// If true, the namespace cannot be deleted or replaced, and its tenant cannot be deleted.
 	DeletionProtection bool `protobuf:"varint,5,opt,name=deletion_protection,json=deletionProtection,proto3" json:"deletion_protection,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// True if its data was lost when the cluster was recovered. Requests fail until it is restored.
+	Lost          bool `protobuf:"varint,6,opt,name=lost,proto3" json:"lost,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Namespace) Reset() {
@@ -617,6 +619,13 @@ func (x *Namespace) GetElsewhere() string {
 func (x *Namespace) GetDeletionProtection() bool {
 	if x != nil {
 		return x.DeletionProtection
+	}
+	return false
+}
+
+func (x *Namespace) GetLost() bool {
+	if x != nil {
+		return x.Lost
 	}
 	return false
 }
@@ -2526,14 +2535,15 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"\tbytes_out\x18\x05 \x01(\x04R\bbytesOut\x12#\n" +
 	"\rwatch_seconds\x18\x06 \x01(\x04R\fwatchSeconds\x12\x1a\n" +
 	"\bmessages\x18\a \x01(\x04R\bmessages\x12.\n" +
-	"\x13stored_byte_seconds\x18\b \x01(\x04R\x11storedByteSeconds\"\xc3\x01\n" +
+	"\x13stored_byte_seconds\x18\b \x01(\x04R\x11storedByteSeconds\"\xd7\x01\n" +
 	"\tNamespace\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12;\n" +
 	"\vcreate_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"createTime\x12\x16\n" +
 	"\x06asleep\x18\x03 \x01(\bR\x06asleep\x12\x1c\n" +
 	"\telsewhere\x18\x04 \x01(\tR\telsewhere\x12/\n" +
-	"\x13deletion_protection\x18\x05 \x01(\bR\x12deletionProtection\"\xd1\x03\n" +
+	"\x13deletion_protection\x18\x05 \x01(\bR\x12deletionProtection\x12\x12\n" +
+	"\x04lost\x18\x06 \x01(\bR\x04lost\"\xd1\x03\n" +
 	"\x06APIKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x12;\n" +

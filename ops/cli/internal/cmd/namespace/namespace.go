@@ -108,6 +108,8 @@ func namespaceState(ns *flotillav1.Namespace) string {
 	switch {
 	case ns.GetElsewhere() != "":
 		state = "served by " + ns.GetElsewhere()
+	case ns.GetLost():
+		state = "lost"
 	case ns.GetAsleep():
 		state = "asleep"
 	}

@@ -47,12 +47,13 @@ export function NamespacesPage() {
 const columns: readonly Column<Namespace>[] = [
   {
     title: "Namespace",
-    cell: ({ name, asleep, elsewhere }) => (
+    cell: ({ name, asleep, elsewhere, lost }) => (
       <>
         <a href={href("", { ns: name })}>
           <Name of={name} />
         </a>{" "}
         {asleep && <Badge icon="paused">asleep</Badge>}
+        {lost && <div class="quiet small">lost in a recovery</div>}
         {elsewhere && (
           <div class="quiet small">
             moved to <Name of={elsewhere} />
