@@ -331,7 +331,13 @@ func (c *restoreCatalog) invalidate(ctx context.Context, at Route) error {
 	} else if err != nil {
 		return err
 	}
-	for {
+	for renewed := time.Now(); ; {
+		if time.Since(renewed) > alignTime {
+			if err := c.renewLeases(ctx, at); err != nil {
+				return err
+			}
+			renewed = time.Now()
+		}
 		step, err := c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_INVALIDATE})
 		if err != nil || !step.GetMore() {
 			return err

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// An administrator can force-release a claim while its lease is alive. The wait stream reports this.
+// An administrator can force-release a claim while its lease is alive, and a restore does so after one TTL. The wait stream reports
+// this, and is retried at least as often as the lease is renewed.
 
 const (
 	// lossAfter delays watching for a loss, so that briefly held claims cost nothing extra.
@@ -57,15 +58,16 @@ func (c *claim) askForLoss(ctx context.Context, n int) (pause time.Duration, err
 	}
 	_, err = c.client.waits.ask(ctx, c.leases.namespace, waitRequest)
 	after, again := retryable(err)
+	pauseMax := min(lossPauseMax, c.lease.TTL()/3)
 	switch {
 	case errors.Is(err, errNoStream): // poll at the lease renewal interval instead
 		_, err = (&KV{client: c.client, namespace: c.leases.namespace}).operatePacked(ctx, waitRequest)
 		return c.lease.TTL() / 3, err
 	case again, errors.Is(err, errStreamUnknown):
-		bound := min(lossAfter<<min(n, 10), lossPauseMax)
+		bound := min(lossAfter<<min(n, 10), pauseMax)
 		return max(after, bound/2+jitter(bound/2)), err
 	default:
-		return lossPauseMax, err
+		return pauseMax, err
 	}
 }
 

@@ -122,6 +122,9 @@ func (d *doc) setSchema(schema string) {
 func (d *doc) add(version *flotillav1.ConfigDocument, rollout *flotillav1.Rollout) uint64 {
 	if d.GetNewest() == 0 {
 		deleted := max(deletedUpTo(d.tx), procedure.LostUpTo(d.tx))
+		if procedure.LostUpTo(d.tx) != 0 {
+			d.skipTo(deleted) // the gap shows that this is the first version
+		}
 		d.Newest, d.Oldest = deleted, deleted+1
 	}
 	d.skipTo(procedure.LostUpTo(d.tx))
@@ -187,7 +190,7 @@ func (d *doc) forgetOld(former uint64) {
 		d.forget(d.GetOldest())
 		d.Oldest = d.gaps().After(d.GetOldest())
 	}
-	d.Gaps = d.gaps().From(d.GetOldest())
+	d.Gaps = d.gaps().From(d.GetOldest() - 1)
 	if former != 0 && former < d.GetOldest() {
 		d.forget(former)
 	}

@@ -102,6 +102,9 @@ func compare(rows procedure.Rows, req *flotillav1.DiffConfigRequest) (*flotillav
 	for req.GetFrom() == 0 && answer.GetFrom() > state.GetOldest() && answer.GetFrom() < state.GetNewest() && readInfo(rows, req.GetName(), answer.GetFrom()) == nil {
 		answer.From = procedure.Gaps(state.GetGaps()).Back(answer.GetFrom()-1, 0) // skip the versions that a rewind or restore discarded
 	}
+	if req.GetFrom() == 0 && procedure.Gaps(state.GetGaps()).Back(answer.GetFrom(), 0) == 0 {
+		answer.From = 0 // the document was created after a restore
+	}
 	var bodies [2][]byte
 	for i, version := range []uint64{answer.GetFrom(), answer.GetTo()} {
 		if version == 0 && i == 0 { // the first version is compared with an empty document

@@ -46,7 +46,7 @@ func (d *doc) republishAbove(newest uint64) {
 		// The version numbers that are skipped count toward versionsMax, as if they were stored versions. This keeps every loop over
 		// the range of versions bounded.
 		oldest := max(d.GetOldest(), newest+2-min(newest+2, versionsMax))
-		for version := d.GetOldest(); version < min(oldest, d.GetNewest()+1); version++ {
+		for version := d.GetOldest(); version < min(oldest, d.GetNewest()+1); version = d.gaps().After(version) {
 			d.forget(version)
 		}
 		d.Oldest, d.Newest = oldest, newest

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,8 +44,8 @@ func (l *leadership) transfer(ctx context.Context, s *shard, replica uint64) err
 		return err
 	}
 
-	if l.isRestoring(ctx, s, replica) {
-		return shards.ErrSuccessorNotReady
+	if l.isRestoring(ctx, s, replica) || ctx.Err() != nil {
+		return cmp.Or(ctx.Err(), shards.ErrSuccessorNotReady)
 	}
 	if err := l.engine.TransferLeader(s.id, replica); err != nil {
 		return err

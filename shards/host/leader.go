@@ -108,6 +108,9 @@ func (l *leadership) observe(s *shard, m engine.Message) {
 		s.followers.acknowledge(m.From, m.Term, m.Stored)
 	case engine.PreVote:
 		l.noticeResignation(s, m)
+		if s.apply.restoring.Load() { // this replica may have the longest log, so that no other can be elected
+			l.Store().FinishRestores()
+		}
 	default:
 	}
 }

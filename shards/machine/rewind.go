@@ -26,7 +26,9 @@ import (
 
 // The kinds of issued rows, in the order in which they are reconciled. The kind is the first byte of an issued row's key.
 const (
-	issuedLease = iota + 1
+	// issuedLost is the namespace's lostUpTo counter, if it has one.
+	issuedLost = iota
+	issuedLease
 	// issuedFirst is a row that a procedure needs to have reconciled before its other rows. See procedure.Rewind.First.
 	issuedFirst
 	issuedProcedure
@@ -60,6 +62,9 @@ func listIssued(from Stored, id tenancy.NamespaceID, state *internalv1.Namespace
 		return nil, &WrongEpochError{Epoch: state.GetEpoch()}
 	}
 	p := &issuedPage{from: from, id: id, start: req.GetFrom(), left: issuedPageCost}
+	if lost := state.GetLostUpTo(); lost != 0 && len(p.start) == 0 {
+		p.response.Issued = []*internalv1.IssuedRow{{Key: []byte{issuedLost, 0}, Numbers: []uint64{lost}}}
+	}
 	exists := func([]byte) ([]uint64, []byte) { return []uint64{1}, nil }
 	err := procedure.Try(func() {
 		p.scan(issuedLease, TableLeases, shardRows, namespaceKey(id), namespaceKey(id+1), exists)
@@ -148,9 +153,9 @@ func DifferingRows(rewound, live []*internalv1.IssuedRow, end []byte) (rows []*i
 			row, differs = live[0], !slices.Equal(rewound[0].GetNumbers(), live[0].GetNumbers())
 			rewound, live = rewound[1:], live[1:]
 		default:
-			// The row exists only in the live namespace. That matters only if it is a procedure's row.
+			// The row exists only in the live namespace. That matters only if it is a counter or a procedure's row.
 			row, live = live[0], live[1:]
-			differs = row.GetKey()[0] == issuedFirst || row.GetKey()[0] == issuedProcedure
+			differs = slices.Contains([]byte{issuedLost, issuedFirst, issuedProcedure}, row.GetKey()[0])
 		}
 		if end != nil && bytes.Compare(row.GetKey(), end) >= 0 {
 			break
@@ -194,6 +199,9 @@ func (s *scope) reconcile(key []byte, live []uint64) (cost int, err error) {
 		return 0, nil
 	}
 	switch kind, key := key[0], key[1:]; {
+	case kind == issuedLost && len(live) > 0:
+		s.ns.lostUpTo = max(s.ns.lostUpTo, live[0])
+		s.m.namespaces.touch(s.ns)
 	case kind == issuedFirst, kind == issuedProcedure:
 		return s.reconcileIn(key[0], func(of *procedure.Procedure, tx procedureTx) {
 			if of.Rewind != nil {

@@ -27,10 +27,10 @@ func (sh *Shard) Restore(r io.Reader, stop <-chan struct{}) error {
 	if err != nil {
 		return err
 	}
-	defer free()
 	dir := s.cfg.FS.PathJoin(s.cfg.Dir, incomingName, strconv.FormatUint(s.restores.Add(1), 10))
 	tables := newTableBuilder(s, dir)
 	rows, err := sh.restore(r, stop, tables)
+	free()
 	// Ingested tables are hard-linked into the database, so the directory can be removed.
 	err = errors.Join(err, s.cfg.FS.RemoveAll(dir))
 	if err == nil && tables.largeBytes > s.tableBytes {

@@ -15,10 +15,14 @@ const (
 	rewriteStallMax = 15 * time.Second
 )
 
+// FinishRestores makes the restores that only wait for the rewrite of large values return now.
+func (s *Store) FinishRestores() { s.rewriteInterrupts.Add(1) }
+
 // awaitRewrite waits until Pebble has moved a restored shard's large values to blob files (see markForRewrite). Until then, deleting
 // them takes seconds per gigabyte, which would stall the shard if this replica led it. A replica cannot lead while it restores.
 func (sh *Shard) awaitRewrite(stop <-chan struct{}) error {
 	s, span := sh.store, sh.span()
+	interrupts := s.rewriteInterrupts.Load()
 	s.pace.awaited.Add(1)
 	defer s.pace.awaited.Add(-1)
 
@@ -44,7 +48,7 @@ func (sh *Shard) awaitRewrite(stop <-chan struct{}) error {
 			return nil
 		case left != before:
 			before, progressed = left, time.Now()
-		case time.Since(progressed) > rewriteStallMax:
+		case time.Since(progressed) > rewriteStallMax, s.rewriteInterrupts.Load() != interrupts:
 			s.log.Info("large values of a restored shard will be rewritten in the background", slog.Uint64("shard_id", sh.id), slog.Int("tables", left))
 			return nil
 		}

@@ -48,9 +48,11 @@ type Store struct {
 	reclaimed atomic.Uint64 // bytes that Reclaim has freed
 	restores  atomic.Uint64 // counter for naming restore directories
 	urgent    atomic.Bool   // set while the disk is nearly full
-	fewBlobs  atomic.Bool   // set while the blob files total less than fewBlobBytes
-	woken     time.Time     // when wakeRewrites last prompted Pebble; only Reclaim uses it
-	fatalOnce sync.Once
+	// rewriteInterrupts counts the calls of FinishRestores.
+	rewriteInterrupts atomic.Uint64
+	fewBlobs          atomic.Bool // set while the blob files total less than fewBlobBytes
+	woken             time.Time   // when wakeRewrites last prompted Pebble; only Reclaim uses it
+	fatalOnce         sync.Once
 	// intact is canceled when the first damage is found, with that damage as its cause.
 	intact      context.Context //nolint:containedctx // the context represents the store's own state, not a request
 	markDamaged context.CancelCauseFunc

@@ -43,14 +43,15 @@ func restored(tx procedure.Tx, hung []byte, ttlMS uint64) {
 	if w == nil {
 		return
 	}
-	if w.GetNextToken() != 0 { // the successor's token is from the backup too
-		if !next {
+	if w.GetNextToken() != 0 { // the worker and its successor go together, so that neither inherits partitions
+		if next {
+			tx.Unhang(w.GetLease(), workerName(name, w.GetToken()))
+		} else {
 			tx.Unhang(w.GetNextLease(), workerName(name, w.GetNextToken()))
 		}
-		g.drop(w, true, false)
+		g.dismiss(w.GetNextToken())
+		w.NextToken, w.NextLease = 0, 0
 	}
-	if !next {
-		g.reserve(w, max(ttlMS, uint64(g.GetSettings().GetGrace().AsDuration().Milliseconds())))
-	}
+	g.reserve(w, max(ttlMS, uint64(g.GetSettings().GetGrace().AsDuration().Milliseconds())))
 	g.settle()
 }

@@ -21,7 +21,7 @@ import (
 
 	"github.com/flotillakv/flotilla/ops/backup"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
-	"github.com/flotillakv/flotilla/sdk/go"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tests/inprocess"
 	"github.com/flotillakv/flotilla/tests/process"
@@ -126,8 +126,8 @@ func TestBackupsOutliveKills(t *testing.T) {
 		require.NoError(t, err)
 		_, err = ns.KV.Put(t.Context(), "leased", nil, &flotilla.PutOptions{Lease: lease.ID})
 		require.NoError(t, err)
-		// Nothing renews the leases of a copy, so the lock must not have the default TTL of 15 seconds.
-		_, err = ns.Locks.Acquire(t.Context(), "lock", &flotilla.AcquireOptions{TTL: time.Hour})
+		// Nothing renews the leases of a copy, so the registration needs a long TTL. A lock would differ in the copy, which rejects its token.
+		_, err = ns.Registry.Register(t.Context(), flotilla.Instance{Service: "web", ID: "one", Address: "127.0.0.1", Port: 80}, &flotilla.RegisterOptions{TTL: time.Hour})
 		require.NoError(t, err)
 		_, err = ns.Queue("queue").Send(t.Context(), []byte("message"), nil)
 		require.NoError(t, err)

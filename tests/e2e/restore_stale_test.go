@@ -3,6 +3,7 @@ package e2e
 import (
 	"fmt"
 	"net/http"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -120,9 +121,18 @@ func TestRestoreReusesNoVersionOrRunNumber(t *testing.T) {
 			}
 			require.Equal(t, []uint64{issued[0], 1}, history)
 			require.Contains(t, succeeds(ns.Configs.Diff(ctx, "old", 0, 0))(t), `-"first"`)
+			require.Contains(t, succeeds(ns.Configs.Diff(ctx, "new", 0, 0))(t), "+1")
 			require.Len(t, succeeds(ns.Schedules.Runs(ctx, "s"))(t), 2)
 			require.True(t, succeeds(ns.Configs.Delete(ctx, "old"))(t))
 			require.True(t, succeeds(ns.Schedules.Delete(ctx, "s"))(t))
+		}
+
+		// A rewind to a backup from before the restore does not undo the jump.
+		folders := succeeds(filepath.Glob(filepath.Join(place, "dev.default.*")))(t)
+		operate(t, dev, done, "backup restore "+folders[0]+" dev/rewound")
+		operate(t, dev, done, "backup rewind dev/rewound "+folders[0])
+		for i, number := range issue("rewound", "new") {
+			require.Greater(t, number, lost[i])
 		}
 	})
 }

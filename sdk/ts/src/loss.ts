@@ -22,7 +22,7 @@ export async function waitForLoss(
   await pause(firstMs, signal, background);
   for (let failures = 0; !signal.aborted; ) {
     const requestedAt = performance.now();
-    let pauseMs = pauseMaxMs;
+    let pauseMs = Math.min(pauseMaxMs, ttlMs / 3); // after a restore, another client can get the lock within one TTL
     try {
       if (!(await connection.waitChannel?.wait(query, signal))) {
         pauseMs = ttlMs / 3; // as often as the lease is renewed

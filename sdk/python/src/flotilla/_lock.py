@@ -287,8 +287,8 @@ class AsyncLock(AsyncHeld):
                 for transaction in list(self._transactions):  # the holder's own release is not a loss
                     await first(transaction, *ends)
                 self._end(loss)
-            except (Interrupted, FlotillaError):  # the lease still detects all losses except a forced release
-                await first(*ends, timeout=60)
+            except (Interrupted, FlotillaError):  # after a restore, another client can get the lock within one TTL
+                await first(*ends, timeout=min(60, lease._ttl / 3))
         self._end()
         if self._claim.own and not self._released:
             lease._end(self._lost)  # let it expire, so that the holder keeps its notice period

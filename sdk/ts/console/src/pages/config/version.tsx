@@ -32,7 +32,8 @@ interface VersionProps {
 
 /** Version is one version of a document: how it differs from another, and all of it. */
 export function Version({ name, number, state, others, authors }: VersionProps) {
-  const from = versionIn("from") ?? number - 1n;
+  // Version numbers jump after a restore or a rewind. The other versions are listed newest first.
+  const from = versionIn("from") ?? others.find(({ version }) => version < number)?.version ?? number - 1n;
   const polled = usePoll(
     async (signal) => {
       const [shown, earlier, served] = await Promise.all(
