@@ -129,9 +129,10 @@ func TestRestoreReusesNoVersionOrRunNumber(t *testing.T) {
 
 		// A rewind to a backup from before the restore does not undo the jump.
 		folders := succeeds(filepath.Glob(filepath.Join(place, "dev.default.*")))(t)
-		operate(t, dev, done, "backup restore "+folders[0]+" dev/rewound")
-		operate(t, dev, done, "backup rewind dev/rewound "+folders[0])
-		for i, number := range issue("rewound", "new") {
+		require.NoError(t, client.Namespaces.Delete(ctx, "default"))
+		operate(t, dev, done, "backup restore "+folders[0]+" dev/default")
+		operate(t, dev, done, "backup rewind dev/default "+folders[0])
+		for i, number := range issue("default", "new") {
 			require.Greater(t, number, lost[i])
 		}
 	})
