@@ -135,7 +135,7 @@ func TestTenantsAreRestoredAndDeletedInBatches(t *testing.T) {
 func TestInterruptedBatchRestoreCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	b := newMoverBench(t)
-	const steps = 5
+	const steps = 6
 	list := b.smallTenants(steps)
 	for i := range list {
 		_, _, err := b.catalogOn(&dyingHost{b.host, i + 1}).RestoreTenants(t.Context(), list[i:i+1], false)

@@ -129,7 +129,7 @@ func TestRestoreReusesNoVersionOrRunNumber(t *testing.T) {
 
 		// A rewind to a backup from before the restore does not undo the jump.
 		folders := succeeds(filepath.Glob(filepath.Join(place, "dev.default.*")))(t)
-		require.NoError(t, client.Namespaces.Delete(ctx, "default"))
+		operate(t, dev, done, "namespace delete --tenant dev default --yes")
 		operate(t, dev, done, "backup restore "+folders[0]+" dev/default")
 		operate(t, dev, done, "backup rewind dev/default "+folders[0])
 		for i, number := range issue("default", "new") {
