@@ -43,8 +43,8 @@ func TestSuggestions(t *testing.T) {
 		require.Equal(t, exit.BadUsage, code, line)
 		require.Contains(t, stderr, "did you mean "+want+"?", line)
 	}
-	_, _, stderr := run(t, "cert", "get")
-	require.Contains(t, stderr, "run 'flotilla cert --help'")
+	_, _, stderr := run(t, "debug", "get")
+	require.Contains(t, stderr, "run 'flotilla debug --help'")
 }
 
 // withOneTypo returns word, and every word that one deletion, swap, substitution or insertion makes of it.

@@ -28,7 +28,7 @@ func TestNounsHaveTheStandardVerbs(t *testing.T) {
 	lacking := map[string]string{
 		"audit":        "get delete",      // the log is append-only, and entries are searched, not addressed
 		"backup":       "get delete",      // backups depend on each other, so only `prune` deletes them
-		"cert":         "get list delete", // certificates are local files
+		"cert":         "get delete",      // certificates are local files, which the cluster can only revoke
 		"debug":        "get list delete", // not a resource
 		"election":     "delete",          // it ends when its candidates exit
 		"etcd":         "get list delete", // not a resource
