@@ -32,7 +32,7 @@ type keyring struct {
 	nowMS   uint64
 	// keys starts with the current key of each kind, except that token keys are sorted from newest to oldest.
 	keys map[adminv1.MasterKeyKind][]*masterKey
-	// untrackedLost is as in PairKeyRecord.
+	// untrackedLost is true once an untracked AWS key was lost or retired.
 	untrackedLost bool
 	// revisions has the revision of each record that was read.
 	revisions map[string]uint64

@@ -145,7 +145,9 @@ func (c *credentialCatalog) RetireMasterKey(ctx context.Context, id string, forc
 			rejected.State = "needed by short-lived credentials until " + list[i].GetNeededUntil().AsTime().Format(time.RFC3339)
 		default:
 			kind := list[i].GetKind()
-			ring.keys[kind] = slices.DeleteFunc(ring.keys[kind], func(k *masterKey) bool { return k.id == id })
+			at := slices.IndexFunc(ring.keys[kind], func(k *masterKey) bool { return k.id == id })
+			ring.untrackedLost = ring.untrackedLost || kind == kindAWS && ring.keys[kind][at].isUntracked()
+			ring.keys[kind] = slices.Delete(ring.keys[kind], at, at+1)
 			return keyringKey, []string{fmt.Sprintf("%s retired: %s", describeKind(kind), id)}, nil
 		}
 		return "", nil, rejected

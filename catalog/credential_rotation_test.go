@@ -180,6 +180,12 @@ func TestKeysStayReadableByOlderVersionsUntilTheUpgrade(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, dependents, 1, "an older version's API key may have an AWS access key")
 	require.Len(t, dependents[0].GetKeyIds(), 1)
+
+	require.NoError(t, r.RetireMasterKey(ctx, dependents[0].GetKeyIds()[0], true))
+	dependents, _, err = r.AWSDependents(ctx, "")
+	require.NoError(t, err)
+	require.Len(t, dependents, 1, "it must be reissued")
+	require.Empty(t, dependents[0].GetKeyIds())
 }
 
 func TestKeyCreatedWhileTheRootKeyIsAppliedIsWrapped(t *testing.T) {
