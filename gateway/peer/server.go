@@ -80,6 +80,9 @@ type Server struct {
 	stopping chan struct{}
 }
 
+// handshakeTimeout is short because Stop waits for handshakes, even after DrainMax.
+const handshakeTimeout = 5 * time.Second
+
 // NewServer creates a server and registers its metrics with reg.
 func NewServer(cfg ServerConfig, reg prometheus.Registerer) *Server {
 	s := &Server{cfg: cfg.withDefaults(), metrics: newMetrics(reg), stopping: make(chan struct{})}
@@ -89,6 +92,7 @@ func NewServer(cfg ServerConfig, reg prometheus.Registerer) *Server {
 		grpc.InitialWindowSize(windowBytes), grpc.InitialConnWindowSize(windowBytes),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveMin, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime, Timeout: keepaliveTimeout}),
+		grpc.ConnectionTimeout(handshakeTimeout),
 	}
 	if cfg.TLS != nil {
 		options = append(options, grpc.Creds(credentials.NewTLS(cfg.TLS)))

@@ -35,7 +35,7 @@ type Splitter struct {
 	tls    *tls.Config
 	others *others
 	failed *func(client, reason string) // a pointer keeps Splitter comparable
-	// life is canceled at shutdown, which drops clients that have sent nothing yet.
+	// life is canceled at shutdown, which drops clients that have not finished their handshakes.
 	life context.Context //nolint:containedctx // that of the server
 }
 
@@ -88,12 +88,12 @@ func (s *Splitter) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo
 	if !ok {
 		return nil, nil, errors.New("a connection does not come from the splitter's listener")
 	}
+	// grpc's Stop waits for the HTTP/2 handshake, which continues after this method returns.
+	a.release = context.AfterFunc(s.life, func() { _ = a.Close() })
 	c := &begun{Conn: a.Conn}
 	if s.tls != nil {
 		return s.decrypt(a, c)
 	}
-	release := context.AfterFunc(s.life, func() { _ = c.SetDeadline(time.Unix(1, 0)) }) // fails only if closed
-	defer release()
 	n, err := io.ReadAtLeast(c.Conn, c.first[:], prefaceBytes)
 	if err != nil {
 		return nil, nil, io.EOF // grpc expects this for silent probes
@@ -138,6 +138,7 @@ func rejectPlaintext(err error) {
 // handOver passes a connection to the HTTP server. Its error informs grpc.
 func (s *Splitter) handOver(a *accepted, c net.Conn) error {
 	a.gone = true
+	a.release()
 	_ = c.SetDeadline(time.Time{}) // the server sets its own; a connection that is closed needs none
 	if !s.others.take(c) {
 		_ = c.Close()
@@ -180,10 +181,15 @@ func (l listener) Accept() (net.Conn, error) {
 type accepted struct {
 	net.Conn
 	gone bool
+	// release stops a shutdown from closing the connection. It is nil until the handshake starts.
+	release func() bool
 }
 
-// SetDeadline implements net.Conn.
+// SetDeadline implements net.Conn. grpc clears the deadline when the handshake has succeeded or failed.
 func (c *accepted) SetDeadline(t time.Time) error {
+	if t.IsZero() && c.release != nil {
+		c.release()
+	}
 	if c.gone {
 		return nil
 	}
