@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
@@ -99,6 +100,42 @@ func TestRemovedNodeCannotRejoinWithARevokedCertificate(t *testing.T) {
 		operate(t, c, 0, "cert", "unrevoke", cert.NodeFiles(certs, "n3").Cert)
 		c.Nodes[2].Start(t)
 		require.Equal(t, 3, strings.Count(operate(t, c, 0, "audit", "list"), "joined with"), "restarts are not audited")
+	})
+}
+
+func TestSilentClientsDoNotBlockAShutdown(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		c, certs := startClusterWithTLS(t)
+		conns := connectWith(t, c, loadPair(t, cert.NodeFiles(certs, "n2")))
+		require.Equal(t, len(conns), countOpen(conns))
+		c.Nodes[0].Stop(t) // requires the exit code 0
+	})
+}
+
+func TestRevocationByFile(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		c, certs := startCluster(t), process.Certificates(t, 2)
+		first, second := cert.NodeFiles(certs, "n1"), cert.NodeFiles(certs, "n2")
+		fingerprints := revocation.Of(loadPair(t, first).Leaf)
+		concatenate := func(paths ...string) string {
+			var all []byte
+			for _, path := range paths {
+				text, err := os.ReadFile(path)
+				require.NoError(t, err)
+				all = append(append(all, "\ufeff"...), text...)
+			}
+			path := filepath.Join(t.TempDir(), "bundle.pem")
+			require.NoError(t, os.WriteFile(path, all, 0o600))
+			return path
+		}
+		require.Contains(t, c.Operate(t, 0, "cert", "revoke", concatenate(first.Cert, second.Cert)).Stderr, "one at a time")
+		operate(t, c, 0, "cert", "revoke", concatenate(cert.AuthorityFile(certs), first.Cert, first.Key))
+		require.Contains(t, operate(t, c, 0, "cert", "list"), fingerprints.Key)
+
+		operate(t, c, 0, "cert", "revoke", fingerprints.Certificate)
+		operate(t, c, 0, "cert", "unrevoke", first.Cert)
+		require.NotRegexp(t, fingerprints.Key+"|"+fingerprints.Certificate, operate(t, c, 0, "cert", "list"))
+		require.Contains(t, c.Operate(t, 0, "cert", "unrevoke", first.Cert).Stderr, "not revoked")
 	})
 }
 

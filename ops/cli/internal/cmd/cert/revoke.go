@@ -1,11 +1,11 @@
 package cert
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/pem"
-	"os"
 	"strings"
 	"time"
 
@@ -16,6 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/textfile"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
@@ -58,14 +59,14 @@ The command requires an owner credential. It is rejected while a node uses the c
 remove the node or give it a new key first.`,
 		Example: "  $ flotilla cert revoke certs/node-n3.crt",
 	}, func(ctx context.Context, client api.CertificateClient, out *output.Printer, args []string) error {
-		fingerprint, err := fingerprintOf(args[0])
+		f, err := fingerprintsOf(args[0])
 		if err != nil {
 			return err
 		}
-		if _, err := client.RevokeCertificate(ctx, &adminv1.RevokeCertificateRequest{Fingerprint: fingerprint}); err != nil {
+		if _, err := client.RevokeCertificate(ctx, &adminv1.RevokeCertificateRequest{Fingerprint: f.Key}); err != nil {
 			return err
 		}
-		return out.PrintDone("revoked " + fingerprint)
+		return out.PrintDone("revoked " + f.Key)
 	})
 }
 
@@ -77,38 +78,60 @@ func newUnrevokeCommand(env *term.Env) *cobra.Command {
 file, or a fingerprint from 'cert list'. The command requires an owner credential.`,
 		Example: "  $ flotilla cert unrevoke certs/node-n3.crt",
 	}, func(ctx context.Context, client api.CertificateClient, out *output.Printer, args []string) error {
-		fingerprint, err := fingerprintOf(args[0])
+		f, err := fingerprintsOf(args[0])
 		if err != nil {
 			return err
 		}
-		if _, err := client.UnrevokeCertificate(ctx, &adminv1.UnrevokeCertificateRequest{Fingerprint: fingerprint}); err != nil {
+		list, err := client.ListCertificates(ctx, &adminv1.ListCertificatesRequest{})
+		if err != nil {
 			return err
 		}
-		return out.PrintDone(fingerprint + " is no longer revoked")
+		var revoked []string
+		for _, c := range list.GetCertificates() {
+			if listed := c.GetFingerprint(); c.GetRevokeTime() != nil && (listed == f.Key || listed == f.Certificate) {
+				revoked = append(revoked, listed)
+			}
+		}
+		if len(revoked) == 0 {
+			revoked = []string{f.Key} // the server also resolves the fingerprint of a node's whole certificate
+		}
+		for _, fingerprint := range revoked {
+			if _, err := client.UnrevokeCertificate(ctx, &adminv1.UnrevokeCertificateRequest{Fingerprint: fingerprint}); err != nil {
+				return err
+			}
+		}
+		return out.PrintDone(revoked[0] + " is no longer revoked")
 	})
 }
 
-// fingerprintOf accepts a fingerprint, or the path of a PEM file whose first certificate is the leaf.
-func fingerprintOf(arg string) (string, error) {
+// fingerprintsOf accepts the path of a PEM file with one leaf certificate, or a fingerprint, which it returns in both fields.
+func fingerprintsOf(arg string) (f revocation.Fingerprints, _ error) {
 	if fingerprint, ok := revocation.Parse(arg); ok {
-		return fingerprint, nil
+		return revocation.Fingerprints{Key: fingerprint, Certificate: fingerprint}, nil
 	}
-	text, err := os.ReadFile(arg)
+	text, err := textfile.Read(arg)
 	if err != nil {
-		return "", exit.Usagef("expected a SHA-256 fingerprint or a certificate file: %w", err)
+		return f, exit.Usagef("expected a SHA-256 fingerprint or a certificate file: %w", err)
 	}
+	text = bytes.ReplaceAll(text, []byte("\ufeff"), nil) // in concatenated files, a byte order mark would hide a certificate
+	noLeaf := exit.Usagef("%s contains no PEM certificate", arg)
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
 			continue
 		}
-		leaf, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return "", exit.Usagef("invalid certificate in %s: %w", arg, err)
+		switch parsed, err := x509.ParseCertificate(block.Bytes); {
+		case err != nil:
+			return f, exit.Usagef("invalid certificate in %s: %w", arg, err)
+		case parsed.IsCA:
+			noLeaf = exit.Usagef("%s is a CA, which cannot be revoked: remove it from the nodes' CA files instead", arg)
+		case f.Key != "" && f != revocation.Of(parsed):
+			return f, exit.Usagef("%s contains several node or client certificates: pass one at a time", arg)
+		default:
+			f = revocation.Of(parsed)
 		}
-		if leaf.IsCA {
-			return "", exit.Usagef("%s is a CA, which cannot be revoked: remove it from the nodes' CA files instead", arg)
-		}
-		return revocation.Of(leaf).Key, nil
 	}
-	return "", exit.Usagef("%s contains no PEM certificate", arg)
+	if f.Key == "" {
+		return f, noLeaf
+	}
+	return f, nil
 }
