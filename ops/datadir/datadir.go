@@ -77,7 +77,7 @@ func Open(path string, opts Options) (*Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	os.RemoveAll(filepath.Join(path, scratchName))
+	_ = os.RemoveAll(filepath.Join(path, scratchName)) // a leftover copy only uses space
 	d := &Dir{path: path, lock: lock}
 	if err := d.load(opts); err != nil {
 		return nil, errors.Join(err, d.Close())

@@ -33,12 +33,12 @@ func NewScratch(path string) (_ *Scratch, err error) {
 		return nil, err
 	}
 	s.Path = filepath.Join(s.Original, scratchName)
-	os.RemoveAll(s.Path)
+	_ = os.RemoveAll(s.Path) // Mkdir reports a leftover copy
 	if err = os.Mkdir(s.Path, 0o700); err == nil {
 		err = s.fill()
 	}
 	if errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, fs.ErrPermission) {
-		os.RemoveAll(s.Path)
+		_ = os.RemoveAll(s.Path) // otherwise, the next Open removes it
 		if s.Path, err = os.MkdirTemp("", "flotilla-"); err == nil {
 			err = s.fill()
 		}

@@ -28,7 +28,7 @@ func TestGapsMatchTheListOfUsedNumbers(t *testing.T) {
 			next, _ := slices.BinarySearch(used, n+1)
 			require.Equal(t, used[next], gaps.After(n))
 			require.Equal(t, used[next], gaps.From(n).After(n))
-			for steps := range len(used) {
+			for steps := range used {
 				require.Equal(t, used[max(next-1-steps, 0)], gaps.Back(n, uint64(steps)))
 			}
 		}

@@ -280,7 +280,7 @@ func runMove(ctx context.Context, out *output.Printer, move *backup.Move) error 
 		return err
 	}
 	backupcmd.WarnOfPausedTargets(out.Env, &move.Carrier)
-	out.Env.Notef("back up %s/%s in the new cluster now: later backups of the old cluster do not contain it", move.Tenant, move.Namespace)
+	out.Notef("back up %s/%s in the new cluster now: later backups of the old cluster do not contain it", move.Tenant, move.Namespace)
 	how := ""
 	if moved.Revision != 0 {
 		how = fmt.Sprintf(" at revision %d; its callers waited for %s", moved.Revision, moved.Pause.Round(time.Millisecond))
