@@ -12,6 +12,7 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -69,7 +70,7 @@ func (c *restoreCatalog) AlignRestore(
 func (c *restoreCatalog) renewLeases(ctx context.Context, at Route) error {
 	for after, more := int64(0), true; more; {
 		list, err := responseAs[*flotillav1.ListLeasesResponse](
-			c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.ListLeasesRequest{AfterId: after}))
+			c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.ListLeasesRequest{AfterId: after, Limit: machine.KeepAliveIDsMax}))
 		if err != nil {
 			return fmt.Errorf("list the leases of namespace %d: %w", at.Namespace, err)
 		}

@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
@@ -18,6 +20,12 @@ import (
 
 // keysOfChangeMax limits the API keys that one transaction restores. Each key uses two operations.
 const keysOfChangeMax = 400
+
+// One call renews the leases of renewalsAtOnce namespaces concurrently, for up to renewalTime.
+const (
+	renewalsAtOnce = 16
+	renewalTime    = 5 * time.Second
+)
 
 var errTenantRestoreOver = stateError("the tenant is not being restored from this backup: it has since been resumed, deleted or restored",
 	"check it with `flotilla tenant get`, and restore it again if necessary")
@@ -70,7 +78,8 @@ type TenantFound struct {
 }
 
 // BeginTenantRestore restores a tenant without its namespaces and API keys, or reports the progress of an earlier
-// attempt. With dryRun it changes nothing. It rejects a tenant with data that did not come from this backup.
+// attempt. It rejects a tenant with data that did not come from this backup. It renews the leases that were restored so far,
+// because their holders cannot authenticate yet. With dryRun it changes nothing else.
 func (c *restoreCatalog) BeginTenantRestore(ctx context.Context, t TenantRestore, dryRun bool) (found TenantFound, err error) {
 	if err := tenancy.ValidateTenant(t.ID); err != nil {
 		return found, err
@@ -102,7 +111,9 @@ func (c *restoreCatalog) BeginTenantRestore(ctx context.Context, t TenantRestore
 			return err
 		}
 		if ours {
-			found.Namespaces, err = c.restoredNamespaces(ctx, t.ID, present.message.GetRestore())
+			var routes []Route
+			found.Namespaces, routes, err = c.restoredNamespaces(ctx, t.ID, present.message.GetRestore())
+			c.renewRestoredLeases(ctx, routes)
 			return err
 		}
 		if found.Replaces = present.exists(); found.Replaces {
@@ -172,14 +183,28 @@ func (t *TenantRestore) source() string {
 }
 
 // restoredNamespaces lists the namespaces of a tenant that were restored since its own restore began.
-func (c *restoreCatalog) restoredNamespaces(ctx context.Context, id tenancy.TenantID, since *internalv1.TenantRestore) (names []string, err error) {
+func (c *restoreCatalog) restoredNamespaces(ctx context.Context, id tenancy.TenantID, since *internalv1.TenantRestore) (names []string, routes []Route, err error) {
 	_, err = listAs(ctx, c.store, span{prefix: namespacePrefix(id)}, func(name string, r record[*internalv1.NamespaceRecord]) error {
 		if r.message.GetRestored() && r.message.GetId() >= since.GetFirstNamespaceId() {
-			names = append(names, name)
+			names, routes = append(names, name), append(routes, routeOf(r.message))
 		}
 		return nil
 	})
-	return names, err
+	return names, routes, err
+}
+
+// renewRestoredLeases only logs errors, because a namespace that is moving or unavailable must not stop the restore of the others.
+func (c *restoreCatalog) renewRestoredLeases(ctx context.Context, routes []Route) {
+	ctx, cancel := context.WithTimeout(ctx, renewalTime)
+	defer cancel()
+	var renewing errgroup.Group
+	renewing.SetLimit(renewalsAtOnce)
+	for i := 0; i < len(routes) && ctx.Err() == nil; i++ {
+		renewing.Go(func() error { return c.renewLeases(ctx, routes[i]) })
+	}
+	if err := renewing.Wait(); err != nil && !errors.Is(ctx.Err(), context.Canceled) {
+		c.log.Warn("cannot renew the leases of a tenant that is being restored", "err", err)
+	}
 }
 
 // missingAPIKeys returns the keys that are not installed yet. It fails if a key's ID is in use by a different key.

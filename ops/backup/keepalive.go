@@ -10,14 +10,14 @@ import (
 // The cluster abandons a backup or restore after a minute without calls. One file in a slow store can take longer.
 
 // withKeepAlive runs work, and calls touch periodically until it returns.
-func withKeepAlive(ctx context.Context, touch func(context.Context), work func() error) error {
+func withKeepAlive(ctx context.Context, interval time.Duration, touch func(context.Context), work func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- work() }()
 	for {
 		select {
 		case err := <-done:
 			return err
-		case <-time.After(keepAliveInterval):
+		case <-time.After(interval):
 			touch(ctx)
 		}
 	}
@@ -29,6 +29,21 @@ func (c *Copier) keepBackup(id string, part *adminv1.ReadBackupResponse) func(co
 	return func(ctx context.Context) {
 		if len(part.GetState()) == 0 { // only the last part has a state
 			_, _ = callWithin(ctx, callTimeout, c.Cluster.ReadBackup, &adminv1.ReadBackupRequest{Backup: id, From: part.GetTo()})
+		}
+	}
+}
+
+// leaseRenewalInterval is the pause between the calls of keepLeases.
+const leaseRenewalInterval = time.Second
+
+// keepLeases returns a function that renews the leases in the namespaces of a tenant that are already restored. Their holders cannot
+// authenticate until the last namespace is restored. It uses a dry run, which can never restart a restore that has been replaced.
+func (c *Copier) keepLeases(plan *TenantPlan) func(context.Context) {
+	return func(ctx context.Context) {
+		if len(plan.Set.Members) > 1 {
+			_, _ = callWithin(ctx, callTimeout, c.Cluster.BeginTenantRestore, &adminv1.BeginTenantRestoreRequest{
+				Tenant: plan.Tenant, State: plan.state, NewApiKey: true, DryRun: true, // NewApiKey skips the check of each old key
+			})
 		}
 	}
 }
@@ -48,7 +63,7 @@ func (a keepAlivePlace) Read(ctx context.Context, name string) (data []byte, err
 			}
 		}
 	}
-	err = withKeepAlive(ctx, touch, func() (err error) {
+	err = withKeepAlive(ctx, keepAliveInterval, touch, func() (err error) {
 		data, err = a.Place.Read(ctx, name)
 		return err
 	})

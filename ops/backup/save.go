@@ -143,7 +143,7 @@ func (c *Copier) read(ctx context.Context, id string, earlier *Found, take func(
 		if err != nil {
 			return err
 		}
-		if err := withKeepAlive(ctx, c.keepBackup(id, part), func() error { return take(part) }); err != nil {
+		if err := withKeepAlive(ctx, keepAliveInterval, c.keepBackup(id, part), func() error { return take(part) }); err != nil {
 			return err
 		}
 		if err := c.pace(ctx, len(part.GetHistory())+len(part.GetRows())); err != nil {

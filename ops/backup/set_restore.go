@@ -261,6 +261,15 @@ func (c *pool) restoreTenant(ctx context.Context, plan *TenantPlan) (apiKey stri
 	if err != nil {
 		return "", &MemberError{Member: plan.Tenant, Err: err}
 	}
+	err = withKeepAlive(ctx, leaseRenewalInterval, c.copier.keepLeases(plan), func() (err error) {
+		apiKey, err = c.completeTenant(ctx, plan)
+		return err
+	})
+	return apiKey, err
+}
+
+// completeTenant restores a tenant's namespaces, and activates it.
+func (c *pool) completeTenant(ctx context.Context, plan *TenantPlan) (apiKey string, err error) {
 	err = each(ctx, plan.Set.Members, func(ctx context.Context, _ int, folder string) error {
 		return c.restoreNamespace(ctx, plan, folder)
 	})

@@ -84,6 +84,41 @@ func TestRestoreRejectsOldTokensAndReceipts(t *testing.T) {
 	})
 }
 
+func TestLeasedKeysSurviveASlowTenantRestore(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		if !fakeclock.Active() {
+			t.Skip("measuring a TTL requires the fake clock")
+		}
+		const ttl = 5 * time.Second
+		dev, target, ctx, place := process.Dev(t), process.Dev(t), t.Context(), t.TempDir()
+		operate(t, dev, done, "namespace create large --tenant dev")
+		client := dev.Client(t)
+		for i := range 15 {
+			succeeds(client.Namespace("large").KV.Put(ctx, fmt.Sprint("key-", i), make([]byte, 100_000), nil))(t)
+		}
+		succeeds(client.Namespace("default").KV.Put(ctx, "leased", nil, &flotilla.PutOptions{TTL: ttl}))(t)
+		operate(t, dev, done, "backup create dev "+place)
+
+		began := time.Now()
+		operate(t, target, done, "backup restore "+place+" copy --from dev --rate 100KB/s")
+		require.Greater(t, time.Since(began), 2*ttl)
+		restored := planeOf(t, target, target, "copy/default", dev.Info.APIKey)
+		require.Contains(t, restored.values(0), "leased")
+		<-time.After(2 * ttl)
+		require.Empty(t, restored.values(0))
+	})
+}
+
+func TestRestoreRejectsABackupOfAnotherSource(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		dev, place := process.Dev(t), t.TempDir()
+		operate(t, dev, done, "backup create dev "+place)
+		require.Contains(t, operate(t, dev, usage, "backup restore "+place+" dev/copy --from acme/live"), "no backup of acme/live, only of dev/default")
+		set := succeeds(filepath.Glob(filepath.Join(place, "dev.[0-9]*")))(t)[0]
+		require.Contains(t, operate(t, dev, usage, "backup restore "+set+" copy --from acme --api-keys new"), "no backup of acme, only of dev")
+	})
+}
+
 func TestRestoreReusesNoVersionOrRunNumber(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev, ctx, place := process.Dev(t), t.Context(), t.TempDir()

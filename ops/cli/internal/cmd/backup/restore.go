@@ -108,6 +108,9 @@ func (r *restoreOptions) namespace(ctx context.Context, address, name string) er
 	if err != nil {
 		return err
 	}
+	if err := r.checkSource(address, point.Before.Tenant+"/"+point.Before.Namespace); err != nil {
+		return err
+	}
 	skipped, err := backup.Skipped(all, point.Before.Tenant, point.Before.Namespace, point, r.at.Time)
 	if err != nil {
 		return err
@@ -245,6 +248,29 @@ var (
 	errRestoredBefore = errors.New("this backup was already restored, and the tenants have been in use since: to restore a tenant again, delete it first")
 )
 
+// chooseSet selects the backup of a tenant, or of the cluster if tenant is "", and describes it.
+func (r *restoreOptions) chooseSet(ctx context.Context, address, tenant string) (location, *backup.Found, error) {
+	place, set, err := r.locations.findSet(ctx, r.env, address, cmp.Or(r.from, tenant))
+	if several, ok := errors.AsType[*backup.ClustersError](err); ok {
+		return place, nil, r.askWhichCluster(ctx, place, address, several.Newest)
+	}
+	if err != nil {
+		return place, nil, err
+	}
+	if err := r.checkSource(address, set.Tenant); err != nil {
+		return place, nil, err
+	}
+	noteFutureDated(r.env, set.FutureDated)
+	noteSource(r.env, set)
+	if len(set.Stale) > 0 {
+		r.env.Notef("the backup is incomplete, and has only an older copy of: %s", strings.Join(set.Stale, ", "))
+	}
+	if len(set.Missing) > 0 {
+		r.env.Notef("the backup is incomplete, and does not contain: %s", strings.Join(set.Missing, ", "))
+	}
+	return place, set, nil
+}
+
 // tenants restores one tenant, or all tenants if tenant is "".
 func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) error {
 	switch {
@@ -256,20 +282,9 @@ func (r *restoreOptions) tenants(ctx context.Context, address, tenant string) er
 		return exit.Usagef("--at requires a single namespace: specify TENANT/NAMESPACE")
 	}
 	newKeys := r.apiKeys == "new"
-	place, set, err := r.locations.findSet(ctx, r.env, address, cmp.Or(r.from, tenant))
-	if several, ok := errors.AsType[*backup.ClustersError](err); ok {
-		return r.askWhichCluster(ctx, place, address, several.Newest)
-	}
+	place, set, err := r.chooseSet(ctx, address, tenant)
 	if err != nil {
 		return err
-	}
-	noteFutureDated(r.env, set.FutureDated)
-	noteSource(r.env, set)
-	if len(set.Stale) > 0 {
-		r.env.Notef("the backup is incomplete, and has only an older copy of: %s", strings.Join(set.Stale, ", "))
-	}
-	if len(set.Missing) > 0 {
-		r.env.Notef("the backup is incomplete, and does not contain: %s", strings.Join(set.Missing, ", "))
 	}
 	client, err := r.admin.Connect()
 	if err != nil {

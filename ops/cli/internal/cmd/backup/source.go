@@ -99,6 +99,14 @@ func requireOneCluster(list []backup.Found, address string) error {
 		len(newest), list[0].Tenant, list[0].Namespace, address, strings.Join(choices, ", "))
 }
 
+// checkSource rejects a location's only tenant or namespace if --from names a different source.
+func (r *restoreOptions) checkSource(address, found string) error {
+	if r.from != "" && r.from != found {
+		return exit.Usagef("%s has no backup of %s, only of %s: check the location and --from", address, r.from, found)
+	}
+	return nil
+}
+
 // noteSource shows which backup a restore has chosen.
 func noteSource(env *term.Env, b *backup.Found) {
 	term.Writef(env.Err, "using backup %s (cluster %s, taken at %s)\n", b.Folder, b.Cluster(), b.Time.Format(time.RFC3339))
