@@ -142,9 +142,11 @@ func (o *offboarding) pushTargets(ctx context.Context, namespace string, found *
 		}
 		kind, _, _ := strings.Cut(target.SetBy, ":")
 		_, name, _ := strings.Cut(target.SetBy, "/")
+		// Once a key and its successors are revoked, its targets stay paused, so a repeated command has nothing to do.
+		revoked := target.PauseReason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_CREDENTIAL_REVOKED
 		theirs := map[string]bool{
 			"user":   strings.EqualFold(name, o.person),
-			"key":    slices.Contains(found.GetApiKeyIds(), name) || strings.EqualFold(target.KeyPerson, o.person),
+			"key":    slices.Contains(found.GetApiKeyIds(), name) || !revoked && strings.EqualFold(target.KeyPerson, o.person),
 			"issuer": slices.Contains(found.GetIssuers(), name),
 		}
 		if _, exists := o.keys[name]; kind == "key" && !exists && target.KeyPerson == "" && target.PauseReason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_UNSPECIFIED {
