@@ -70,9 +70,11 @@ func (w *world) etcdctl(t *testing.T, input string, args ...string) string {
 var (
 	numbers  = regexp.MustCompile(`[0-9]+`)
 	leaseIDs = regexp.MustCompile(`\b[0-9a-f]{15,16}\b`)
-	urls     = regexp.MustCompile(`https?://[0-9.]+:[0-9]+`)
-	ids      = regexp.MustCompile(`"(ClusterID|MemberID|RaftTerm|Revision)" : [0-9]+`)
-	took     = regexp.MustCompile(`took( =)? [0-9.]+[µm]?s`)
+	// The key of a lock or an election ends with a random lease ID, without leading zeros.
+	leaseSuffixes = regexp.MustCompile(`/[0-9a-f]{6,14}\b`)
+	urls          = regexp.MustCompile(`https?://[0-9.]+:[0-9]+`)
+	ids           = regexp.MustCompile(`"(ClusterID|MemberID|RaftTerm|Revision)" : [0-9]+`)
+	took          = regexp.MustCompile(`took( =)? [0-9.]+[µm]?s`)
 )
 
 // watchLines runs an etcdctl that does not end by itself, and notes the first
@@ -109,6 +111,7 @@ func (w *world) plain(text string) string {
 	text = strings.ReplaceAll(text, w.prefix, "")
 	text = ids.ReplaceAllString(text, `"$1" : N`) // before the leases, as a short one looks like theirs
 	text = leaseIDs.ReplaceAllString(text, "ID")
+	text = leaseSuffixes.ReplaceAllString(text, "/ID")
 	text = urls.ReplaceAllString(text, "URL")
 	return took.ReplaceAllString(text, "took")
 }
