@@ -2631,6 +2631,9 @@ func sizeTxnResponse(m *v1.TxnResponse) int {
 		return 0
 	}
 	n := len(unknownOfTxnResponse.get(m))
+	for i := len(m.RateLimits) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(proto.Size(m.RateLimits[i]))
+	}
 	for i := len(m.Responses) - 1; i >= 0; i-- {
 		n += 1 + protowire.SizeBytes(sizeTxnOperationResponse(m.Responses[i]))
 	}
@@ -2648,6 +2651,11 @@ func encodeTxnResponse(e *encoder, m *v1.TxnResponse) {
 		return
 	}
 	e.raw(unknownOfTxnResponse.get(m))
+	for i := len(m.RateLimits) - 1; i >= 0; i-- {
+		end := e.start
+		e.other(m.RateLimits[i])
+		e.prefix(34, end)
+	}
 	for i := len(m.Responses) - 1; i >= 0; i-- {
 		end := e.start
 		encodeTxnOperationResponse(e, m.Responses[i])
@@ -2694,6 +2702,9 @@ func unknownTxnResponse(found []protoreflect.Message, m *v1.TxnResponse) []proto
 	}
 	if len(unknownOfTxnResponse.get(m)) > 0 {
 		found = append(found, m.ProtoReflect())
+	}
+	for i := len(m.RateLimits) - 1; i >= 0; i-- {
+		found = unknownOther(found, m.RateLimits[i].ProtoReflect())
 	}
 	for i := len(m.Responses) - 1; i >= 0; i-- {
 		found = unknownTxnOperationResponse(found, m.Responses[i])
@@ -3965,6 +3976,15 @@ func sizeExportNamespaceResponse(m *internalv1.ExportNamespaceResponse) int {
 		return 0
 	}
 	n := len(unknownOfExportNamespaceResponse.get(m))
+	if m.KeyLeases != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.KeyLeases))
+	}
+	if m.TtlClockMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.TtlClockMs))
+	}
+	for i := len(m.Expiries) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Expiries[i]))
+	}
 	for i := len(m.Issued) - 1; i >= 0; i-- {
 		n += 1 + protowire.SizeBytes(proto.Size(m.Issued[i]))
 	}
@@ -4003,6 +4023,17 @@ func encodeExportNamespaceResponse(e *encoder, m *internalv1.ExportNamespaceResp
 		return
 	}
 	e.raw(unknownOfExportNamespaceResponse.get(m))
+	if m.KeyLeases != 0 {
+		e.varintField(104, uint64(m.KeyLeases))
+	}
+	if m.TtlClockMs != 0 {
+		e.varintField(96, uint64(m.TtlClockMs))
+	}
+	for i := len(m.Expiries) - 1; i >= 0; i-- {
+		end := e.start
+		e.other(m.Expiries[i])
+		e.prefix(90, end)
+	}
 	for i := len(m.Issued) - 1; i >= 0; i-- {
 		end := e.start
 		e.other(m.Issued[i])
@@ -4074,6 +4105,10 @@ func decodeExportNamespaceResponse(b []byte, m *internalv1.ExportNamespaceRespon
 			m.GoesOn = number != 0
 		case 72:
 			m.Copied = number != 0
+		case 96:
+			m.TtlClockMs = number
+		case 104:
+			m.KeyLeases = number
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -4090,6 +4125,9 @@ func unknownExportNamespaceResponse(found []protoreflect.Message, m *internalv1.
 	}
 	if len(unknownOfExportNamespaceResponse.get(m)) > 0 {
 		found = append(found, m.ProtoReflect())
+	}
+	for i := len(m.Expiries) - 1; i >= 0; i-- {
+		found = unknownOther(found, m.Expiries[i].ProtoReflect())
 	}
 	for i := len(m.Issued) - 1; i >= 0; i-- {
 		found = unknownOther(found, m.Issued[i].ProtoReflect())
@@ -4182,6 +4220,9 @@ func sizeCommand(m *internalv1.Command) int {
 		if o != nil {
 			n += 2 + protowire.SizeBytes(proto.Size(o.ReleaseNamespace))
 		}
+	}
+	for i := len(m.Expiries) - 1; i >= 0; i-- {
+		n += 2 + protowire.SizeBytes(proto.Size(m.Expiries[i]))
 	}
 	if m.LeasesMax != 0 {
 		n += 2 + protowire.SizeVarint(uint64(m.LeasesMax))
@@ -4339,6 +4380,11 @@ func encodeCommand(e *encoder, m *internalv1.Command) {
 			e.other(o.ReleaseNamespace)
 			e.prefix(258, end)
 		}
+	}
+	for i := len(m.Expiries) - 1; i >= 0; i-- {
+		end := e.start
+		e.other(m.Expiries[i])
+		e.prefix(266, end)
 	}
 	if m.LeasesMax != 0 {
 		e.varintField(248, uint64(m.LeasesMax))
@@ -4552,6 +4598,9 @@ func unknownCommand(found []protoreflect.Message, m *internalv1.Command) []proto
 		if o != nil {
 			found = unknownOther(found, o.ReleaseNamespace.ProtoReflect())
 		}
+	}
+	for i := len(m.Expiries) - 1; i >= 0; i-- {
+		found = unknownOther(found, m.Expiries[i].ProtoReflect())
 	}
 	if m.Sendable != nil {
 		found = unknownOther(found, m.Sendable.ProtoReflect())

@@ -69,7 +69,12 @@ func CheckCall(call *internalv1.Call, reads bool) error {
 // ReadCall runs a read-only call. If it is given a callback, ReadCall calls that periodically, and stops if the callback
 // returns an error.
 func ReadCall(rows Rows, ns tenancy.NamespaceID, interrupted func() error, call *internalv1.Call) (*internalv1.CallAnswer, error) {
-	work := &readWork{interrupted: interrupted}
+	return ReadCallAt(rows, ns, 0, interrupted, call)
+}
+
+// ReadCallAt is like ReadCall, and takes the current shard clock for calls that report remaining times.
+func ReadCallAt(rows Rows, ns tenancy.NamespaceID, clockMS uint64, interrupted func() error, call *internalv1.Call) (*internalv1.CallAnswer, error) {
+	work := &readWork{interrupted: interrupted, clockMS: clockMS}
 	answer, err := procedures.Read(call, work.over(rows, ns, call))
 	if err != nil {
 		return nil, err
@@ -104,7 +109,7 @@ func runCall(s *scope, call *internalv1.Call) (*internalv1.CallAnswer, error) {
 	if err != nil {
 		return nil, orBadEntry(err)
 	}
-	s.kept, s.forgets = kept, kept == nil
+	s.kept, s.forgets = kept, s.forgets || kept == nil
 	return answer, tx.commit()
 }
 
@@ -165,6 +170,15 @@ func (r callRows) Visit(start, end []byte) iter.Seq2[[]byte, []byte] {
 	}
 }
 
+// ClockMS serves procedure.ClockMS.
+func (r callRows) ClockMS() uint64 {
+	clock, err := clockOf(r.rows, r.ns, r.work.clockMS)
+	if err != nil {
+		procedure.Fail(err)
+	}
+	return clock
+}
+
 var _ procedure.Spender = callRows{}
 
 // Spend implements procedure.Spender.
@@ -189,6 +203,7 @@ const (
 // readWork counts the work of one read, over all its scans and look-ups.
 type readWork struct {
 	interrupted func() error
+	clockMS     uint64 // the shard clock
 	rows        uint64 // the number of existing rows visited
 	steps       int    // the number of steps since the last call of interrupted
 }

@@ -380,3 +380,6 @@ func (t procedureTx) ClockMS() uint64 { return t.s.ns.clock(t.s.m) }
 
 // TimeMS implements procedure.Tx.
 func (t procedureTx) TimeMS() uint64 { return t.s.m.Now() }
+
+// Forget serves procedure.Forget.
+func (t procedureTx) Forget() { t.s.forgets = true }

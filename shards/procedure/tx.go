@@ -139,3 +139,18 @@ func Actor(tx Tx) string {
 	}
 	return ""
 }
+
+// Forget keeps the response of the running request from being stored, so that a retry with the same request ID runs again.
+func Forget(tx Tx) {
+	if forgetful, ok := tx.(interface{ Forget() }); ok {
+		forgetful.Forget()
+	}
+}
+
+// ClockMS returns the namespace's clock for a read or a transaction, or 0 if the rows have no clock.
+func ClockMS(rows Reader) uint64 {
+	if timed, ok := rows.(interface{ ClockMS() uint64 }); ok {
+		return timed.ClockMS()
+	}
+	return 0
+}

@@ -90,7 +90,9 @@ type Command struct {
 	// request, so that a retry matches the original whichever version of the gateway it reaches.
 	Actor string `protobuf:"bytes,30,opt,name=actor,proto3" json:"actor,omitempty"`
 	// The namespace's lease quota, for commands that write keys with a TTL.
-	LeasesMax     uint64 `protobuf:"varint,31,opt,name=leases_max,json=leasesMax,proto3" json:"leases_max,omitempty"`
+	LeasesMax uint64 `protobuf:"varint,31,opt,name=leases_max,json=leasesMax,proto3" json:"leases_max,omitempty"`
+	// In a rewind's transaction: the leases and deadlines for the keys that it puts with a TTL.
+	Expiries      []*KeyExpiry `protobuf:"bytes,33,rep,name=expiries,proto3" json:"expiries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -388,6 +390,13 @@ func (x *Command) GetLeasesMax() uint64 {
 		return x.LeasesMax
 	}
 	return 0
+}
+
+func (x *Command) GetExpiries() []*KeyExpiry {
+	if x != nil {
+		return x.Expiries
+	}
+	return nil
 }
 
 type isCommand_Operation interface {
@@ -1706,7 +1715,7 @@ var File_flotilla_internal_v1_command_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\"flotilla/internal/v1/command.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/move.proto\x1a\x1fflotilla/internal/v1/pack.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a flotilla/internal/v1/scrub.proto\x1a\x17flotilla/v1/fence.proto\x1a\x14flotilla/v1/kv.proto\x1a\x17flotilla/v1/lease.proto\"\x9d\r\n" +
+	"\"flotilla/internal/v1/command.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/move.proto\x1a\x1fflotilla/internal/v1/pack.proto\x1a%flotilla/internal/v1/quarantine.proto\x1a flotilla/internal/v1/scrub.proto\x1a\x17flotilla/v1/fence.proto\x1a\x14flotilla/v1/kv.proto\x1a\x17flotilla/v1/lease.proto\"\xda\r\n" +
 	"\aCommand\x12!\n" +
 	"\fnamespace_id\x18\x01 \x01(\x04R\vnamespaceId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12+\n" +
@@ -1745,7 +1754,8 @@ const file_flotilla_internal_v1_command_proto_rawDesc = "" +
 	"\bsendable\x18\x1b \x01(\v2!.flotilla.internal.v1.KeyPrefixesR\bsendable\x12\x14\n" +
 	"\x05actor\x18\x1e \x01(\tR\x05actor\x12\x1d\n" +
 	"\n" +
-	"leases_max\x18\x1f \x01(\x04R\tleasesMaxB\v\n" +
+	"leases_max\x18\x1f \x01(\x04R\tleasesMax\x12;\n" +
+	"\bexpiries\x18! \x03(\v2\x1f.flotilla.internal.v1.KeyExpiryR\bexpiriesB\v\n" +
 	"\toperation\"g\n" +
 	"\x0eProcedureNames\x12\x1c\n" +
 	"\tprocedure\x18\x01 \x01(\rR\tprocedure\x127\n" +
@@ -1874,8 +1884,9 @@ var file_flotilla_internal_v1_command_proto_goTypes = []any{
 	(*SetMark)(nil),                    // 27: flotilla.internal.v1.SetMark
 	(*RowSlice)(nil),                   // 28: flotilla.internal.v1.RowSlice
 	(*ReleaseNamespace)(nil),           // 29: flotilla.internal.v1.ReleaseNamespace
-	(*v1.Fence)(nil),                   // 30: flotilla.v1.Fence
-	(*v1.GrantLeaseRequest)(nil),       // 31: flotilla.v1.GrantLeaseRequest
+	(*KeyExpiry)(nil),                  // 30: flotilla.internal.v1.KeyExpiry
+	(*v1.Fence)(nil),                   // 31: flotilla.v1.Fence
+	(*v1.GrantLeaseRequest)(nil),       // 32: flotilla.v1.GrantLeaseRequest
 }
 var file_flotilla_internal_v1_command_proto_depIdxs = []int32{
 	20, // 0: flotilla.internal.v1.Command.put:type_name -> flotilla.v1.PutRequest
@@ -1898,20 +1909,21 @@ var file_flotilla_internal_v1_command_proto_depIdxs = []int32{
 	4,  // 17: flotilla.internal.v1.Command.writable:type_name -> flotilla.internal.v1.KeyPrefixes
 	1,  // 18: flotilla.internal.v1.Command.touchable:type_name -> flotilla.internal.v1.ProcedureNames
 	4,  // 19: flotilla.internal.v1.Command.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
-	4,  // 20: flotilla.internal.v1.ProcedureNames.names:type_name -> flotilla.internal.v1.KeyPrefixes
-	30, // 21: flotilla.internal.v1.Call.fence:type_name -> flotilla.v1.Fence
-	4,  // 22: flotilla.internal.v1.Call.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
-	31, // 23: flotilla.internal.v1.GrantLease.request:type_name -> flotilla.v1.GrantLeaseRequest
-	12, // 24: flotilla.internal.v1.ExpireLeases.terms:type_name -> flotilla.internal.v1.NamespaceTerms
-	11, // 25: flotilla.internal.v1.ExpireLeases.grace:type_name -> flotilla.internal.v1.LeaseGrace
-	15, // 26: flotilla.internal.v1.ExpireLeasesResponse.sent:type_name -> flotilla.internal.v1.NamespaceSent
-	14, // 27: flotilla.internal.v1.ExpireLeasesResponse.work:type_name -> flotilla.internal.v1.NamespaceWork
-	12, // 28: flotilla.internal.v1.ExpireLeasesResponse.unused_terms:type_name -> flotilla.internal.v1.NamespaceTerms
-	29, // [29:29] is the sub-list for method output_type
-	29, // [29:29] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	30, // 20: flotilla.internal.v1.Command.expiries:type_name -> flotilla.internal.v1.KeyExpiry
+	4,  // 21: flotilla.internal.v1.ProcedureNames.names:type_name -> flotilla.internal.v1.KeyPrefixes
+	31, // 22: flotilla.internal.v1.Call.fence:type_name -> flotilla.v1.Fence
+	4,  // 23: flotilla.internal.v1.Call.sendable:type_name -> flotilla.internal.v1.KeyPrefixes
+	32, // 24: flotilla.internal.v1.GrantLease.request:type_name -> flotilla.v1.GrantLeaseRequest
+	12, // 25: flotilla.internal.v1.ExpireLeases.terms:type_name -> flotilla.internal.v1.NamespaceTerms
+	11, // 26: flotilla.internal.v1.ExpireLeases.grace:type_name -> flotilla.internal.v1.LeaseGrace
+	15, // 27: flotilla.internal.v1.ExpireLeasesResponse.sent:type_name -> flotilla.internal.v1.NamespaceSent
+	14, // 28: flotilla.internal.v1.ExpireLeasesResponse.work:type_name -> flotilla.internal.v1.NamespaceWork
+	12, // 29: flotilla.internal.v1.ExpireLeasesResponse.unused_terms:type_name -> flotilla.internal.v1.NamespaceTerms
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_command_proto_init() }

@@ -132,7 +132,13 @@ type MoveNamespace struct {
 	// SLEEP and WAKE: the sleep's sequence number, so that delayed steps are ignored.
 	Sleep uint64 `protobuf:"varint,10,opt,name=sleep,proto3" json:"sleep,omitempty"`
 	// RECONCILE: the rows in which the replaced namespace differs, as that namespace has them.
-	Issued        []*IssuedRow `protobuf:"bytes,11,rep,name=issued,proto3" json:"issued,omitempty"`
+	Issued []*IssuedRow `protobuf:"bytes,11,rep,name=issued,proto3" json:"issued,omitempty"`
+	// RECONCILE: first advance the TTL clock to this value. Requires feature level 12.
+	TtlClockMs uint64 `protobuf:"varint,12,opt,name=ttl_clock_ms,json=ttlClockMs,proto3" json:"ttl_clock_ms,omitempty"`
+	// RECONCILE: delete the keys whose deadlines are not after `ttl_clock_ms`.
+	ExpireKeys bool `protobuf:"varint,13,opt,name=expire_keys,json=expireKeys,proto3" json:"expire_keys,omitempty"`
+	// INVALIDATE: set NamespaceState.keeps_leases, until WAKE or the next write.
+	KeepLeases    bool `protobuf:"varint,14,opt,name=keep_leases,json=keepLeases,proto3" json:"keep_leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -244,6 +250,116 @@ func (x *MoveNamespace) GetIssued() []*IssuedRow {
 	return nil
 }
 
+func (x *MoveNamespace) GetTtlClockMs() uint64 {
+	if x != nil {
+		return x.TtlClockMs
+	}
+	return 0
+}
+
+func (x *MoveNamespace) GetExpireKeys() bool {
+	if x != nil {
+		return x.ExpireKeys
+	}
+	return false
+}
+
+func (x *MoveNamespace) GetKeepLeases() bool {
+	if x != nil {
+		return x.KeepLeases
+	}
+	return false
+}
+
+// KeyExpiry describes the TTL of one version of a key. Times use the TTL clock.
+type KeyExpiry struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The key, and the revision that wrote the version.
+	Key         []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	ModRevision uint64 `protobuf:"varint,2,opt,name=mod_revision,json=modRevision,proto3" json:"mod_revision,omitempty"`
+	// The key's own lease.
+	Lease int64 `protobuf:"varint,3,opt,name=lease,proto3" json:"lease,omitempty"`
+	// The TTL, and the deadline including extensions.
+	TtlSeconds uint64 `protobuf:"varint,4,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
+	DeadlineMs uint64 `protobuf:"varint,5,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"`
+	// The latest deadline that any extension of the lease has set.
+	ExtendedMs    uint64 `protobuf:"varint,6,opt,name=extended_ms,json=extendedMs,proto3" json:"extended_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyExpiry) Reset() {
+	*x = KeyExpiry{}
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyExpiry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyExpiry) ProtoMessage() {}
+
+func (x *KeyExpiry) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyExpiry.ProtoReflect.Descriptor instead.
+func (*KeyExpiry) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *KeyExpiry) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *KeyExpiry) GetModRevision() uint64 {
+	if x != nil {
+		return x.ModRevision
+	}
+	return 0
+}
+
+func (x *KeyExpiry) GetLease() int64 {
+	if x != nil {
+		return x.Lease
+	}
+	return 0
+}
+
+func (x *KeyExpiry) GetTtlSeconds() uint64 {
+	if x != nil {
+		return x.TtlSeconds
+	}
+	return 0
+}
+
+func (x *KeyExpiry) GetDeadlineMs() uint64 {
+	if x != nil {
+		return x.DeadlineMs
+	}
+	return 0
+}
+
+func (x *KeyExpiry) GetExtendedMs() uint64 {
+	if x != nil {
+		return x.ExtendedMs
+	}
+	return 0
+}
+
 // IssuedRow lists the tokens, receipts or versions that one row of a namespace has issued to callers.
 type IssuedRow struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -257,7 +373,7 @@ type IssuedRow struct {
 
 func (x *IssuedRow) Reset() {
 	*x = IssuedRow{}
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[1]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -269,7 +385,7 @@ func (x *IssuedRow) String() string {
 func (*IssuedRow) ProtoMessage() {}
 
 func (x *IssuedRow) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[1]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -282,7 +398,7 @@ func (x *IssuedRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedRow.ProtoReflect.Descriptor instead.
 func (*IssuedRow) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{1}
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *IssuedRow) GetKey() []byte {
@@ -320,7 +436,7 @@ type MoveNamespaceResponse struct {
 
 func (x *MoveNamespaceResponse) Reset() {
 	*x = MoveNamespaceResponse{}
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -332,7 +448,7 @@ func (x *MoveNamespaceResponse) String() string {
 func (*MoveNamespaceResponse) ProtoMessage() {}
 
 func (x *MoveNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -345,7 +461,7 @@ func (x *MoveNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*MoveNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{2}
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *MoveNamespaceResponse) GetTo() []byte {
@@ -411,7 +527,7 @@ type MovedRow struct {
 
 func (x *MovedRow) Reset() {
 	*x = MovedRow{}
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -423,7 +539,7 @@ func (x *MovedRow) String() string {
 func (*MovedRow) ProtoMessage() {}
 
 func (x *MovedRow) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -436,7 +552,7 @@ func (x *MovedRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MovedRow.ProtoReflect.Descriptor instead.
 func (*MovedRow) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *MovedRow) GetTable() uint32 {
@@ -504,14 +620,19 @@ type ExportNamespace struct {
 	// Requires feature level 10.
 	Issued bool `protobuf:"varint,7,opt,name=issued,proto3" json:"issued,omitempty"`
 	// With `issued`: include the keys that are attached to leases.
-	LeasedKeys    bool `protobuf:"varint,8,opt,name=leased_keys,json=leasedKeys,proto3" json:"leased_keys,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LeasedKeys bool `protobuf:"varint,8,opt,name=leased_keys,json=leasedKeys,proto3" json:"leased_keys,omitempty"`
+	// With `issued`: include the leases of keys with a TTL. Requires feature level 12.
+	KeyLeases bool `protobuf:"varint,9,opt,name=key_leases,json=keyLeases,proto3" json:"key_leases,omitempty"`
+	// With `issued`: instead return the expiry of these keys at `expiry_revision`. Requires feature level 12.
+	ExpiryKeys     [][]byte `protobuf:"bytes,10,rep,name=expiry_keys,json=expiryKeys,proto3" json:"expiry_keys,omitempty"`
+	ExpiryRevision uint64   `protobuf:"varint,11,opt,name=expiry_revision,json=expiryRevision,proto3" json:"expiry_revision,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ExportNamespace) Reset() {
 	*x = ExportNamespace{}
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -523,7 +644,7 @@ func (x *ExportNamespace) String() string {
 func (*ExportNamespace) ProtoMessage() {}
 
 func (x *ExportNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -536,7 +657,7 @@ func (x *ExportNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportNamespace.ProtoReflect.Descriptor instead.
 func (*ExportNamespace) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ExportNamespace) GetFrom() []byte {
@@ -595,6 +716,27 @@ func (x *ExportNamespace) GetLeasedKeys() bool {
 	return false
 }
 
+func (x *ExportNamespace) GetKeyLeases() bool {
+	if x != nil {
+		return x.KeyLeases
+	}
+	return false
+}
+
+func (x *ExportNamespace) GetExpiryKeys() [][]byte {
+	if x != nil {
+		return x.ExpiryKeys
+	}
+	return nil
+}
+
+func (x *ExportNamespace) GetExpiryRevision() uint64 {
+	if x != nil {
+		return x.ExpiryRevision
+	}
+	return 0
+}
+
 // ExportNamespaceResponse is a part of a namespace.
 type ExportNamespaceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -616,14 +758,19 @@ type ExportNamespaceResponse struct {
 	// True once the first pass is complete. Later parts contain only changes.
 	Copied bool `protobuf:"varint,9,opt,name=copied,proto3" json:"copied,omitempty"`
 	// The issued rows, ordered by key. `to` is where the next page begins, and is empty after the last page.
-	Issued        []*IssuedRow `protobuf:"bytes,10,rep,name=issued,proto3" json:"issued,omitempty"`
+	Issued []*IssuedRow `protobuf:"bytes,10,rep,name=issued,proto3" json:"issued,omitempty"`
+	// One entry for each of `expiry_keys` that had a TTL.
+	Expiries []*KeyExpiry `protobuf:"bytes,11,rep,name=expiries,proto3" json:"expiries,omitempty"`
+	// With `issued`: the namespace's TTL clock, and its number of leases of keys with a TTL.
+	TtlClockMs    uint64 `protobuf:"varint,12,opt,name=ttl_clock_ms,json=ttlClockMs,proto3" json:"ttl_clock_ms,omitempty"`
+	KeyLeases     uint64 `protobuf:"varint,13,opt,name=key_leases,json=keyLeases,proto3" json:"key_leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExportNamespaceResponse) Reset() {
 	*x = ExportNamespaceResponse{}
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -635,7 +782,7 @@ func (x *ExportNamespaceResponse) String() string {
 func (*ExportNamespaceResponse) ProtoMessage() {}
 
 func (x *ExportNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -648,7 +795,7 @@ func (x *ExportNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*ExportNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ExportNamespaceResponse) GetRows() []*MovedRow {
@@ -721,6 +868,27 @@ func (x *ExportNamespaceResponse) GetIssued() []*IssuedRow {
 	return nil
 }
 
+func (x *ExportNamespaceResponse) GetExpiries() []*KeyExpiry {
+	if x != nil {
+		return x.Expiries
+	}
+	return nil
+}
+
+func (x *ExportNamespaceResponse) GetTtlClockMs() uint64 {
+	if x != nil {
+		return x.TtlClockMs
+	}
+	return 0
+}
+
+func (x *ExportNamespaceResponse) GetKeyLeases() uint64 {
+	if x != nil {
+		return x.KeyLeases
+	}
+	return 0
+}
+
 // ExportPlace is an export cursor.
 type ExportPlace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -742,7 +910,7 @@ type ExportPlace struct {
 
 func (x *ExportPlace) Reset() {
 	*x = ExportPlace{}
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -754,7 +922,7 @@ func (x *ExportPlace) String() string {
 func (*ExportPlace) ProtoMessage() {}
 
 func (x *ExportPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -767,7 +935,7 @@ func (x *ExportPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPlace.ProtoReflect.Descriptor instead.
 func (*ExportPlace) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ExportPlace) GetTable() uint32 {
@@ -835,7 +1003,7 @@ type BackupState struct {
 
 func (x *BackupState) Reset() {
 	*x = BackupState{}
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -847,7 +1015,7 @@ func (x *BackupState) String() string {
 func (*BackupState) ProtoMessage() {}
 
 func (x *BackupState) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_move_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_move_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -860,7 +1028,7 @@ func (x *BackupState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupState.ProtoReflect.Descriptor instead.
 func (*BackupState) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_internal_v1_move_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *BackupState) GetState() *NamespaceState {
@@ -916,7 +1084,7 @@ var File_flotilla_internal_v1_move_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"\n" +
-	"\x1fflotilla/internal/v1/move.proto\x12\x14flotilla.internal.v1\x1a!flotilla/internal/v1/record.proto\"\xbf\x03\n" +
+	"\x1fflotilla/internal/v1/move.proto\x12\x14flotilla.internal.v1\x1a!flotilla/internal/v1/record.proto\"\xa3\x04\n" +
 	"\rMoveNamespace\x122\n" +
 	"\x04step\x18\x01 \x01(\x0e2\x1e.flotilla.internal.v1.MoveStepR\x04step\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\fR\x04from\x122\n" +
@@ -929,7 +1097,23 @@ const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"\x0ewithout_leases\x18\t \x01(\bR\rwithoutLeases\x12\x14\n" +
 	"\x05sleep\x18\n" +
 	" \x01(\x04R\x05sleep\x127\n" +
-	"\x06issued\x18\v \x03(\v2\x1f.flotilla.internal.v1.IssuedRowR\x06issued\"7\n" +
+	"\x06issued\x18\v \x03(\v2\x1f.flotilla.internal.v1.IssuedRowR\x06issued\x12 \n" +
+	"\fttl_clock_ms\x18\f \x01(\x04R\n" +
+	"ttlClockMs\x12\x1f\n" +
+	"\vexpire_keys\x18\r \x01(\bR\n" +
+	"expireKeys\x12\x1f\n" +
+	"\vkeep_leases\x18\x0e \x01(\bR\n" +
+	"keepLeases\"\xb9\x01\n" +
+	"\tKeyExpiry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12!\n" +
+	"\fmod_revision\x18\x02 \x01(\x04R\vmodRevision\x12\x14\n" +
+	"\x05lease\x18\x03 \x01(\x03R\x05lease\x12\x1f\n" +
+	"\vttl_seconds\x18\x04 \x01(\x04R\n" +
+	"ttlSeconds\x12\x1f\n" +
+	"\vdeadline_ms\x18\x05 \x01(\x04R\n" +
+	"deadlineMs\x12\x1f\n" +
+	"\vextended_ms\x18\x06 \x01(\x04R\n" +
+	"extendedMs\"7\n" +
 	"\tIssuedRow\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
 	"\anumbers\x18\x02 \x03(\x04R\anumbers\"\xca\x01\n" +
@@ -948,7 +1132,7 @@ const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03sub\x18\x04 \x01(\rR\x03sub\x12\x14\n" +
 	"\x05value\x18\x05 \x01(\fR\x05value\x12\x18\n" +
-	"\aremoved\x18\x06 \x01(\bR\aremoved\"\xe0\x01\n" +
+	"\aremoved\x18\x06 \x01(\bR\aremoved\"\xc9\x02\n" +
 	"\x0fExportNamespace\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\fR\x04from\x12\x1b\n" +
 	"\tbytes_max\x18\x02 \x01(\rR\bbytesMax\x12\x14\n" +
@@ -958,7 +1142,13 @@ const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"\fsince_backup\x18\x06 \x01(\x04R\vsinceBackup\x12\x16\n" +
 	"\x06issued\x18\a \x01(\bR\x06issued\x12\x1f\n" +
 	"\vleased_keys\x18\b \x01(\bR\n" +
-	"leasedKeys\"\x87\x03\n" +
+	"leasedKeys\x12\x1d\n" +
+	"\n" +
+	"key_leases\x18\t \x01(\bR\tkeyLeases\x12\x1f\n" +
+	"\vexpiry_keys\x18\n" +
+	" \x03(\fR\n" +
+	"expiryKeys\x12'\n" +
+	"\x0fexpiry_revision\x18\v \x01(\x04R\x0eexpiryRevision\"\x85\x04\n" +
 	"\x17ExportNamespaceResponse\x122\n" +
 	"\x04rows\x18\x01 \x03(\v2\x1e.flotilla.internal.v1.MovedRowR\x04rows\x12=\n" +
 	"\aanswers\x18\x02 \x03(\v2#.flotilla.internal.v1.RequestAnswerR\aanswers\x12\x0e\n" +
@@ -970,7 +1160,12 @@ const file_flotilla_internal_v1_move_proto_rawDesc = "" +
 	"\agoes_on\x18\b \x01(\bR\x06goesOn\x12\x16\n" +
 	"\x06copied\x18\t \x01(\bR\x06copied\x127\n" +
 	"\x06issued\x18\n" +
-	" \x03(\v2\x1f.flotilla.internal.v1.IssuedRowR\x06issued\"\x99\x01\n" +
+	" \x03(\v2\x1f.flotilla.internal.v1.IssuedRowR\x06issued\x12;\n" +
+	"\bexpiries\x18\v \x03(\v2\x1f.flotilla.internal.v1.KeyExpiryR\bexpiries\x12 \n" +
+	"\fttl_clock_ms\x18\f \x01(\x04R\n" +
+	"ttlClockMs\x12\x1d\n" +
+	"\n" +
+	"key_leases\x18\r \x01(\x04R\tkeyLeases\"\x99\x01\n" +
 	"\vExportPlace\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\rR\x05table\x12\x10\n" +
 	"\x03row\x18\x02 \x01(\fR\x03row\x12\x1a\n" +
@@ -1015,37 +1210,39 @@ func file_flotilla_internal_v1_move_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_move_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_flotilla_internal_v1_move_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_flotilla_internal_v1_move_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_flotilla_internal_v1_move_proto_goTypes = []any{
 	(MoveStep)(0),                   // 0: flotilla.internal.v1.MoveStep
 	(*MoveNamespace)(nil),           // 1: flotilla.internal.v1.MoveNamespace
-	(*IssuedRow)(nil),               // 2: flotilla.internal.v1.IssuedRow
-	(*MoveNamespaceResponse)(nil),   // 3: flotilla.internal.v1.MoveNamespaceResponse
-	(*MovedRow)(nil),                // 4: flotilla.internal.v1.MovedRow
-	(*ExportNamespace)(nil),         // 5: flotilla.internal.v1.ExportNamespace
-	(*ExportNamespaceResponse)(nil), // 6: flotilla.internal.v1.ExportNamespaceResponse
-	(*ExportPlace)(nil),             // 7: flotilla.internal.v1.ExportPlace
-	(*BackupState)(nil),             // 8: flotilla.internal.v1.BackupState
-	(*RequestAnswer)(nil),           // 9: flotilla.internal.v1.RequestAnswer
-	(*NamespaceState)(nil),          // 10: flotilla.internal.v1.NamespaceState
+	(*KeyExpiry)(nil),               // 2: flotilla.internal.v1.KeyExpiry
+	(*IssuedRow)(nil),               // 3: flotilla.internal.v1.IssuedRow
+	(*MoveNamespaceResponse)(nil),   // 4: flotilla.internal.v1.MoveNamespaceResponse
+	(*MovedRow)(nil),                // 5: flotilla.internal.v1.MovedRow
+	(*ExportNamespace)(nil),         // 6: flotilla.internal.v1.ExportNamespace
+	(*ExportNamespaceResponse)(nil), // 7: flotilla.internal.v1.ExportNamespaceResponse
+	(*ExportPlace)(nil),             // 8: flotilla.internal.v1.ExportPlace
+	(*BackupState)(nil),             // 9: flotilla.internal.v1.BackupState
+	(*RequestAnswer)(nil),           // 10: flotilla.internal.v1.RequestAnswer
+	(*NamespaceState)(nil),          // 11: flotilla.internal.v1.NamespaceState
 }
 var file_flotilla_internal_v1_move_proto_depIdxs = []int32{
 	0,  // 0: flotilla.internal.v1.MoveNamespace.step:type_name -> flotilla.internal.v1.MoveStep
-	4,  // 1: flotilla.internal.v1.MoveNamespace.rows:type_name -> flotilla.internal.v1.MovedRow
-	9,  // 2: flotilla.internal.v1.MoveNamespace.answers:type_name -> flotilla.internal.v1.RequestAnswer
-	10, // 3: flotilla.internal.v1.MoveNamespace.state:type_name -> flotilla.internal.v1.NamespaceState
-	2,  // 4: flotilla.internal.v1.MoveNamespace.issued:type_name -> flotilla.internal.v1.IssuedRow
-	10, // 5: flotilla.internal.v1.MoveNamespaceResponse.state:type_name -> flotilla.internal.v1.NamespaceState
-	4,  // 6: flotilla.internal.v1.ExportNamespaceResponse.rows:type_name -> flotilla.internal.v1.MovedRow
-	9,  // 7: flotilla.internal.v1.ExportNamespaceResponse.answers:type_name -> flotilla.internal.v1.RequestAnswer
-	10, // 8: flotilla.internal.v1.ExportNamespaceResponse.state:type_name -> flotilla.internal.v1.NamespaceState
-	2,  // 9: flotilla.internal.v1.ExportNamespaceResponse.issued:type_name -> flotilla.internal.v1.IssuedRow
-	10, // 10: flotilla.internal.v1.BackupState.state:type_name -> flotilla.internal.v1.NamespaceState
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	5,  // 1: flotilla.internal.v1.MoveNamespace.rows:type_name -> flotilla.internal.v1.MovedRow
+	10, // 2: flotilla.internal.v1.MoveNamespace.answers:type_name -> flotilla.internal.v1.RequestAnswer
+	11, // 3: flotilla.internal.v1.MoveNamespace.state:type_name -> flotilla.internal.v1.NamespaceState
+	3,  // 4: flotilla.internal.v1.MoveNamespace.issued:type_name -> flotilla.internal.v1.IssuedRow
+	11, // 5: flotilla.internal.v1.MoveNamespaceResponse.state:type_name -> flotilla.internal.v1.NamespaceState
+	5,  // 6: flotilla.internal.v1.ExportNamespaceResponse.rows:type_name -> flotilla.internal.v1.MovedRow
+	10, // 7: flotilla.internal.v1.ExportNamespaceResponse.answers:type_name -> flotilla.internal.v1.RequestAnswer
+	11, // 8: flotilla.internal.v1.ExportNamespaceResponse.state:type_name -> flotilla.internal.v1.NamespaceState
+	3,  // 9: flotilla.internal.v1.ExportNamespaceResponse.issued:type_name -> flotilla.internal.v1.IssuedRow
+	2,  // 10: flotilla.internal.v1.ExportNamespaceResponse.expiries:type_name -> flotilla.internal.v1.KeyExpiry
+	11, // 11: flotilla.internal.v1.BackupState.state:type_name -> flotilla.internal.v1.NamespaceState
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_move_proto_init() }
@@ -1060,7 +1257,7 @@ func file_flotilla_internal_v1_move_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_move_proto_rawDesc), len(file_flotilla_internal_v1_move_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

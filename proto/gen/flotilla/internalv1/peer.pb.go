@@ -1168,9 +1168,13 @@ func (*NamespaceStateRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{9}
 }
 
-// LeaseTTLsRequest requests a snapshot of all leases in a namespace.
+// LeaseTTLsRequest requests a snapshot of the leases that count toward a namespace's leases_max.
 type LeaseTTLsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Instead return one page of the leases of keys with a TTL, starting after `after_id`. Requires
+	// feature level 12.
+	KeyLeases     bool  `protobuf:"varint,1,opt,name=key_leases,json=keyLeases,proto3" json:"key_leases,omitempty"`
+	AfterId       int64 `protobuf:"varint,2,opt,name=after_id,json=afterId,proto3" json:"after_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1205,10 +1209,24 @@ func (*LeaseTTLsRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_peer_proto_rawDescGZIP(), []int{10}
 }
 
-// LeaseTTLsResponse lists all leases in a namespace.
+func (x *LeaseTTLsRequest) GetKeyLeases() bool {
+	if x != nil {
+		return x.KeyLeases
+	}
+	return false
+}
+
+func (x *LeaseTTLsRequest) GetAfterId() int64 {
+	if x != nil {
+		return x.AfterId
+	}
+	return 0
+}
+
+// LeaseTTLsResponse lists leases of a namespace.
 type LeaseTTLsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace's revision. The list includes every lease that keys refer to at this revision.
+	// The namespace's revision.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The lease IDs, in ascending order.
 	Ids []int64 `protobuf:"varint,2,rep,packed,name=ids,proto3" json:"ids,omitempty"`
@@ -2860,8 +2878,11 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"\ahistory\x18\x03 \x01(\x04R\ahistory\x12\x1a\n" +
 	"\bproposer\x18\x04 \x01(\x06R\bproposer\x12\x1c\n" +
 	"\trestoring\x18\x05 \x01(\bR\trestoring\"\x17\n" +
-	"\x15NamespaceStateRequest\"\x12\n" +
-	"\x10LeaseTTLsRequest\"b\n" +
+	"\x15NamespaceStateRequest\"L\n" +
+	"\x10LeaseTTLsRequest\x12\x1d\n" +
+	"\n" +
+	"key_leases\x18\x01 \x01(\bR\tkeyLeases\x12\x19\n" +
+	"\bafter_id\x18\x02 \x01(\x03R\aafterId\"b\n" +
 	"\x11LeaseTTLsResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03ids\x18\x02 \x03(\x03R\x03ids\x12\x1f\n" +

@@ -701,7 +701,12 @@ type NamespaceState struct {
 	// The position of the next event to purge in that revision.
 	PurgeCursorSub uint32 `protobuf:"varint,35,opt,name=purge_cursor_sub,json=purgeCursorSub,proto3" json:"purge_cursor_sub,omitempty"`
 	// An upper bound for the configuration versions and schedule run numbers from before the last restore.
-	LostUpTo      uint64 `protobuf:"varint,36,opt,name=lost_up_to,json=lostUpTo,proto3" json:"lost_up_to,omitempty"`
+	LostUpTo uint64 `protobuf:"varint,36,opt,name=lost_up_to,json=lostUpTo,proto3" json:"lost_up_to,omitempty"`
+	// The counters of the leases of keys with a TTL. Unset if the namespace never had such a lease.
+	KeyLeases *KeyLeaseState `protobuf:"bytes,37,opt,name=key_leases,json=keyLeases,proto3" json:"key_leases,omitempty"`
+	// True while leases cannot expire, because the tenant is being restored and their holders cannot
+	// authenticate yet.
+	KeepsLeases   bool `protobuf:"varint,38,opt,name=keeps_leases,json=keepsLeases,proto3" json:"keeps_leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -974,6 +979,144 @@ func (x *NamespaceState) GetLostUpTo() uint64 {
 	return 0
 }
 
+func (x *NamespaceState) GetKeyLeases() *KeyLeaseState {
+	if x != nil {
+		return x.KeyLeases
+	}
+	return nil
+}
+
+func (x *NamespaceState) GetKeepsLeases() bool {
+	if x != nil {
+		return x.KeepsLeases
+	}
+	return false
+}
+
+// KeyLeaseState holds a namespace's counters for the leases of keys with a TTL.
+type KeyLeaseState struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of such leases, and how many of them have nothing attached.
+	Count uint64 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	Empty uint64 `protobuf:"varint,2,opt,name=empty,proto3" json:"empty,omitempty"`
+	// The number of empty leases to keep: leases_max in the last write with a TTL.
+	EmptyMax uint64 `protobuf:"varint,3,opt,name=empty_max,json=emptyMax,proto3" json:"empty_max,omitempty"`
+	// The position of the last lease that became empty, and of the last that was dropped.
+	LastEmptied uint64 `protobuf:"varint,4,opt,name=last_emptied,json=lastEmptied,proto3" json:"last_emptied,omitempty"`
+	LastDropped uint64 `protobuf:"varint,5,opt,name=last_dropped,json=lastDropped,proto3" json:"last_dropped,omitempty"`
+	// The IDs in (base_id, last_id] were issued since the namespace was created or restored.
+	BaseId int64 `protobuf:"varint,6,opt,name=base_id,json=baseId,proto3" json:"base_id,omitempty"`
+	LastId int64 `protobuf:"varint,7,opt,name=last_id,json=lastId,proto3" json:"last_id,omitempty"`
+	// A lower bound for the first deadline, on the TTL clock. 0 if there is none.
+	FirstDeadlineMs uint64 `protobuf:"varint,8,opt,name=first_deadline_ms,json=firstDeadlineMs,proto3" json:"first_deadline_ms,omitempty"`
+	// The time of the namespace's expiry timer, on the namespace's clock. 0 if it is not set.
+	TimerMs uint64 `protobuf:"varint,9,opt,name=timer_ms,json=timerMs,proto3" json:"timer_ms,omitempty"`
+	// How far rewinds have set the TTL clock ahead of the namespace's clock.
+	ClockAheadMs  uint64 `protobuf:"varint,10,opt,name=clock_ahead_ms,json=clockAheadMs,proto3" json:"clock_ahead_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyLeaseState) Reset() {
+	*x = KeyLeaseState{}
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyLeaseState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyLeaseState) ProtoMessage() {}
+
+func (x *KeyLeaseState) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyLeaseState.ProtoReflect.Descriptor instead.
+func (*KeyLeaseState) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *KeyLeaseState) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *KeyLeaseState) GetEmpty() uint64 {
+	if x != nil {
+		return x.Empty
+	}
+	return 0
+}
+
+func (x *KeyLeaseState) GetEmptyMax() uint64 {
+	if x != nil {
+		return x.EmptyMax
+	}
+	return 0
+}
+
+func (x *KeyLeaseState) GetLastEmptied() uint64 {
+	if x != nil {
+		return x.LastEmptied
+	}
+	return 0
+}
+
+func (x *KeyLeaseState) GetLastDropped() uint64 {
+	if x != nil {
+		return x.LastDropped
+	}
+	return 0
+}
+
+func (x *KeyLeaseState) GetBaseId() int64 {
+	if x != nil {
+		return x.BaseId
+	}
+	return 0
+}
+
+func (x *KeyLeaseState) GetLastId() int64 {
+	if x != nil {
+		return x.LastId
+	}
+	return 0
+}
+
+func (x *KeyLeaseState) GetFirstDeadlineMs() uint64 {
+	if x != nil {
+		return x.FirstDeadlineMs
+	}
+	return 0
+}
+
+func (x *KeyLeaseState) GetTimerMs() uint64 {
+	if x != nil {
+		return x.TimerMs
+	}
+	return 0
+}
+
+func (x *KeyLeaseState) GetClockAheadMs() uint64 {
+	if x != nil {
+		return x.ClockAheadMs
+	}
+	return 0
+}
+
 // NamespaceMove is the progress of a move to or from this shard.
 type NamespaceMove struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -993,7 +1136,7 @@ type NamespaceMove struct {
 
 func (x *NamespaceMove) Reset() {
 	*x = NamespaceMove{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1005,7 +1148,7 @@ func (x *NamespaceMove) String() string {
 func (*NamespaceMove) ProtoMessage() {}
 
 func (x *NamespaceMove) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1018,7 +1161,7 @@ func (x *NamespaceMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceMove.ProtoReflect.Descriptor instead.
 func (*NamespaceMove) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{2}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *NamespaceMove) GetStage() NamespaceMoveStage {
@@ -1068,7 +1211,7 @@ type DeletedKeys struct {
 
 func (x *DeletedKeys) Reset() {
 	*x = DeletedKeys{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1080,7 +1223,7 @@ func (x *DeletedKeys) String() string {
 func (*DeletedKeys) ProtoMessage() {}
 
 func (x *DeletedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1093,7 +1236,7 @@ func (x *DeletedKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletedKeys.ProtoReflect.Descriptor instead.
 func (*DeletedKeys) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *DeletedKeys) GetSpans() []*DeletedSpan {
@@ -1118,7 +1261,7 @@ type DeletedSpan struct {
 
 func (x *DeletedSpan) Reset() {
 	*x = DeletedSpan{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1130,7 +1273,7 @@ func (x *DeletedSpan) String() string {
 func (*DeletedSpan) ProtoMessage() {}
 
 func (x *DeletedSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1143,7 +1286,7 @@ func (x *DeletedSpan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletedSpan.ProtoReflect.Descriptor instead.
 func (*DeletedSpan) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DeletedSpan) GetFirst() []byte {
@@ -1190,7 +1333,7 @@ type NamespaceDrop struct {
 
 func (x *NamespaceDrop) Reset() {
 	*x = NamespaceDrop{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1202,7 +1345,7 @@ func (x *NamespaceDrop) String() string {
 func (*NamespaceDrop) ProtoMessage() {}
 
 func (x *NamespaceDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1215,7 +1358,7 @@ func (x *NamespaceDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceDrop.ProtoReflect.Descriptor instead.
 func (*NamespaceDrop) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *NamespaceDrop) GetLeaseId() int64 {
@@ -1274,7 +1417,7 @@ type StoredHour struct {
 
 func (x *StoredHour) Reset() {
 	*x = StoredHour{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1286,7 +1429,7 @@ func (x *StoredHour) String() string {
 func (*StoredHour) ProtoMessage() {}
 
 func (x *StoredHour) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1299,7 +1442,7 @@ func (x *StoredHour) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredHour.ProtoReflect.Descriptor instead.
 func (*StoredHour) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StoredHour) GetByteSeconds() uint64 {
@@ -1339,7 +1482,7 @@ type RequestAnswer struct {
 
 func (x *RequestAnswer) Reset() {
 	*x = RequestAnswer{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1351,7 +1494,7 @@ func (x *RequestAnswer) String() string {
 func (*RequestAnswer) ProtoMessage() {}
 
 func (x *RequestAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1364,7 +1507,7 @@ func (x *RequestAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestAnswer.ProtoReflect.Descriptor instead.
 func (*RequestAnswer) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RequestAnswer) GetDigest() []byte {
@@ -1430,7 +1573,7 @@ type NamespaceAnswers struct {
 
 func (x *NamespaceAnswers) Reset() {
 	*x = NamespaceAnswers{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1442,7 +1585,7 @@ func (x *NamespaceAnswers) String() string {
 func (*NamespaceAnswers) ProtoMessage() {}
 
 func (x *NamespaceAnswers) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1455,7 +1598,7 @@ func (x *NamespaceAnswers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceAnswers.ProtoReflect.Descriptor instead.
 func (*NamespaceAnswers) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *NamespaceAnswers) GetNamespaceId() uint64 {
@@ -1502,7 +1645,7 @@ type RequestAnswers struct {
 
 func (x *RequestAnswers) Reset() {
 	*x = RequestAnswers{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1514,7 +1657,7 @@ func (x *RequestAnswers) String() string {
 func (*RequestAnswers) ProtoMessage() {}
 
 func (x *RequestAnswers) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1527,7 +1670,7 @@ func (x *RequestAnswers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestAnswers.ProtoReflect.Descriptor instead.
 func (*RequestAnswers) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RequestAnswers) GetTimeMs() uint64 {
@@ -1609,7 +1752,7 @@ type TenantRecord struct {
 
 func (x *TenantRecord) Reset() {
 	*x = TenantRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1621,7 +1764,7 @@ func (x *TenantRecord) String() string {
 func (*TenantRecord) ProtoMessage() {}
 
 func (x *TenantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1634,7 +1777,7 @@ func (x *TenantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantRecord.ProtoReflect.Descriptor instead.
 func (*TenantRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{10}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TenantRecord) GetCreateTimeMs() uint64 {
@@ -1786,7 +1929,7 @@ type EtcdUser struct {
 
 func (x *EtcdUser) Reset() {
 	*x = EtcdUser{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1798,7 +1941,7 @@ func (x *EtcdUser) String() string {
 func (*EtcdUser) ProtoMessage() {}
 
 func (x *EtcdUser) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1811,7 +1954,7 @@ func (x *EtcdUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdUser.ProtoReflect.Descriptor instead.
 func (*EtcdUser) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{11}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *EtcdUser) GetName() string {
@@ -1897,7 +2040,7 @@ type EtcdRole struct {
 
 func (x *EtcdRole) Reset() {
 	*x = EtcdRole{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[12]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1909,7 +2052,7 @@ func (x *EtcdRole) String() string {
 func (*EtcdRole) ProtoMessage() {}
 
 func (x *EtcdRole) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[12]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1922,7 +2065,7 @@ func (x *EtcdRole) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdRole.ProtoReflect.Descriptor instead.
 func (*EtcdRole) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{12}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EtcdRole) GetName() string {
@@ -1954,7 +2097,7 @@ type EtcdPermission struct {
 
 func (x *EtcdPermission) Reset() {
 	*x = EtcdPermission{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[13]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1966,7 +2109,7 @@ func (x *EtcdPermission) String() string {
 func (*EtcdPermission) ProtoMessage() {}
 
 func (x *EtcdPermission) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[13]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1979,7 +2122,7 @@ func (x *EtcdPermission) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdPermission.ProtoReflect.Descriptor instead.
 func (*EtcdPermission) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{13}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EtcdPermission) GetPrefix() []byte {
@@ -2017,7 +2160,7 @@ type EtcdNameRecord struct {
 
 func (x *EtcdNameRecord) Reset() {
 	*x = EtcdNameRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2029,7 +2172,7 @@ func (x *EtcdNameRecord) String() string {
 func (*EtcdNameRecord) ProtoMessage() {}
 
 func (x *EtcdNameRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2042,7 +2185,7 @@ func (x *EtcdNameRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdNameRecord.ProtoReflect.Descriptor instead.
 func (*EtcdNameRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{14}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *EtcdNameRecord) GetTenant() string {
@@ -2079,7 +2222,7 @@ type TenantRestore struct {
 
 func (x *TenantRestore) Reset() {
 	*x = TenantRestore{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[15]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2091,7 +2234,7 @@ func (x *TenantRestore) String() string {
 func (*TenantRestore) ProtoMessage() {}
 
 func (x *TenantRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[15]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2104,7 +2247,7 @@ func (x *TenantRestore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantRestore.ProtoReflect.Descriptor instead.
 func (*TenantRestore) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TenantRestore) GetBackup() []byte {
@@ -2167,7 +2310,7 @@ type RemovedTenantRecord struct {
 
 func (x *RemovedTenantRecord) Reset() {
 	*x = RemovedTenantRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[16]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2179,7 +2322,7 @@ func (x *RemovedTenantRecord) String() string {
 func (*RemovedTenantRecord) ProtoMessage() {}
 
 func (x *RemovedTenantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[16]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2192,7 +2335,7 @@ func (x *RemovedTenantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedTenantRecord.ProtoReflect.Descriptor instead.
 func (*RemovedTenantRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RemovedTenantRecord) GetName() string {
@@ -2287,7 +2430,7 @@ type NamespaceRecord struct {
 
 func (x *NamespaceRecord) Reset() {
 	*x = NamespaceRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[17]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2299,7 +2442,7 @@ func (x *NamespaceRecord) String() string {
 func (*NamespaceRecord) ProtoMessage() {}
 
 func (x *NamespaceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[17]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2312,7 +2455,7 @@ func (x *NamespaceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceRecord.ProtoReflect.Descriptor instead.
 func (*NamespaceRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *NamespaceRecord) GetId() uint64 {
@@ -2437,7 +2580,7 @@ type NamespaceRewind struct {
 
 func (x *NamespaceRewind) Reset() {
 	*x = NamespaceRewind{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[18]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2449,7 +2592,7 @@ func (x *NamespaceRewind) String() string {
 func (*NamespaceRewind) ProtoMessage() {}
 
 func (x *NamespaceRewind) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[18]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2462,7 +2605,7 @@ func (x *NamespaceRewind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceRewind.ProtoReflect.Descriptor instead.
 func (*NamespaceRewind) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *NamespaceRewind) GetRequest() string {
@@ -2512,7 +2655,7 @@ type NamespaceElsewhere struct {
 
 func (x *NamespaceElsewhere) Reset() {
 	*x = NamespaceElsewhere{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[19]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2524,7 +2667,7 @@ func (x *NamespaceElsewhere) String() string {
 func (*NamespaceElsewhere) ProtoMessage() {}
 
 func (x *NamespaceElsewhere) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[19]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2537,7 +2680,7 @@ func (x *NamespaceElsewhere) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceElsewhere.ProtoReflect.Descriptor instead.
 func (*NamespaceElsewhere) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NamespaceElsewhere) GetClusterId() string {
@@ -2611,7 +2754,7 @@ type APIKeyRecord struct {
 
 func (x *APIKeyRecord) Reset() {
 	*x = APIKeyRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[20]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2623,7 +2766,7 @@ func (x *APIKeyRecord) String() string {
 func (*APIKeyRecord) ProtoMessage() {}
 
 func (x *APIKeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[20]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2636,7 +2779,7 @@ func (x *APIKeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use APIKeyRecord.ProtoReflect.Descriptor instead.
 func (*APIKeyRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *APIKeyRecord) GetTenant() string {
@@ -2743,7 +2886,7 @@ type KeyUseRecord struct {
 
 func (x *KeyUseRecord) Reset() {
 	*x = KeyUseRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[21]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2755,7 +2898,7 @@ func (x *KeyUseRecord) String() string {
 func (*KeyUseRecord) ProtoMessage() {}
 
 func (x *KeyUseRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[21]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2768,7 +2911,7 @@ func (x *KeyUseRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUseRecord.ProtoReflect.Descriptor instead.
 func (*KeyUseRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *KeyUseRecord) GetTimeMs() uint64 {
@@ -2798,7 +2941,7 @@ type OperatorRecord struct {
 
 func (x *OperatorRecord) Reset() {
 	*x = OperatorRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[22]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2810,7 +2953,7 @@ func (x *OperatorRecord) String() string {
 func (*OperatorRecord) ProtoMessage() {}
 
 func (x *OperatorRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[22]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2823,7 +2966,7 @@ func (x *OperatorRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperatorRecord.ProtoReflect.Descriptor instead.
 func (*OperatorRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *OperatorRecord) GetSecretHash() []byte {
@@ -2877,7 +3020,7 @@ type TokenKeyRecord struct {
 
 func (x *TokenKeyRecord) Reset() {
 	*x = TokenKeyRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[23]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2889,7 +3032,7 @@ func (x *TokenKeyRecord) String() string {
 func (*TokenKeyRecord) ProtoMessage() {}
 
 func (x *TokenKeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[23]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2902,7 +3045,7 @@ func (x *TokenKeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenKeyRecord.ProtoReflect.Descriptor instead.
 func (*TokenKeyRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TokenKeyRecord) GetSeed() []byte {
@@ -2935,7 +3078,7 @@ type PairKeyRecord struct {
 	Inherited []*InheritedKey `protobuf:"bytes,2,rep,name=inherited,proto3" json:"inherited,omitempty"`
 	// The key's history.
 	Info *MasterKeyInfo `protobuf:"bytes,3,opt,name=info,proto3" json:"info,omitempty"`
-	// True if a key from before feature level 12 was lost with the root key.
+	// True if a key from before feature level 12 was retired, or lost with the root key.
 	UntrackedLost bool `protobuf:"varint,4,opt,name=untracked_lost,json=untrackedLost,proto3" json:"untracked_lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2943,7 +3086,7 @@ type PairKeyRecord struct {
 
 func (x *PairKeyRecord) Reset() {
 	*x = PairKeyRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[24]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2955,7 +3098,7 @@ func (x *PairKeyRecord) String() string {
 func (*PairKeyRecord) ProtoMessage() {}
 
 func (x *PairKeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[24]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2968,7 +3111,7 @@ func (x *PairKeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PairKeyRecord.ProtoReflect.Descriptor instead.
 func (*PairKeyRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PairKeyRecord) GetKey() []byte {
@@ -3014,7 +3157,7 @@ type SecretsKeyRecord struct {
 
 func (x *SecretsKeyRecord) Reset() {
 	*x = SecretsKeyRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3026,7 +3169,7 @@ func (x *SecretsKeyRecord) String() string {
 func (*SecretsKeyRecord) ProtoMessage() {}
 
 func (x *SecretsKeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[25]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3039,7 +3182,7 @@ func (x *SecretsKeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecretsKeyRecord.ProtoReflect.Descriptor instead.
 func (*SecretsKeyRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SecretsKeyRecord) GetKey() []byte {
@@ -3082,7 +3225,7 @@ type MasterKeyInfo struct {
 
 func (x *MasterKeyInfo) Reset() {
 	*x = MasterKeyInfo{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3094,7 +3237,7 @@ func (x *MasterKeyInfo) String() string {
 func (*MasterKeyInfo) ProtoMessage() {}
 
 func (x *MasterKeyInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[26]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3107,7 +3250,7 @@ func (x *MasterKeyInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterKeyInfo.ProtoReflect.Descriptor instead.
 func (*MasterKeyInfo) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MasterKeyInfo) GetCreateTimeMs() uint64 {
@@ -3161,7 +3304,7 @@ type InheritedKey struct {
 
 func (x *InheritedKey) Reset() {
 	*x = InheritedKey{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3173,7 +3316,7 @@ func (x *InheritedKey) String() string {
 func (*InheritedKey) ProtoMessage() {}
 
 func (x *InheritedKey) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[27]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3186,7 +3329,7 @@ func (x *InheritedKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InheritedKey.ProtoReflect.Descriptor instead.
 func (*InheritedKey) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *InheritedKey) GetClusterId() string {
@@ -3228,7 +3371,7 @@ type IssuersRecord struct {
 
 func (x *IssuersRecord) Reset() {
 	*x = IssuersRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3240,7 +3383,7 @@ func (x *IssuersRecord) String() string {
 func (*IssuersRecord) ProtoMessage() {}
 
 func (x *IssuersRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[28]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3253,7 +3396,7 @@ func (x *IssuersRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuersRecord.ProtoReflect.Descriptor instead.
 func (*IssuersRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *IssuersRecord) GetIssuers() []*v1.Issuer {
@@ -3317,7 +3460,7 @@ type PurgeRecord struct {
 
 func (x *PurgeRecord) Reset() {
 	*x = PurgeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3329,7 +3472,7 @@ func (x *PurgeRecord) String() string {
 func (*PurgeRecord) ProtoMessage() {}
 
 func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[29]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3342,7 +3485,7 @@ func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRecord.ProtoReflect.Descriptor instead.
 func (*PurgeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PurgeRecord) GetShardId() uint64 {
@@ -3446,7 +3589,7 @@ type NamespaceMoveRecord struct {
 
 func (x *NamespaceMoveRecord) Reset() {
 	*x = NamespaceMoveRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3458,7 +3601,7 @@ func (x *NamespaceMoveRecord) String() string {
 func (*NamespaceMoveRecord) ProtoMessage() {}
 
 func (x *NamespaceMoveRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[30]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3471,7 +3614,7 @@ func (x *NamespaceMoveRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceMoveRecord.ProtoReflect.Descriptor instead.
 func (*NamespaceMoveRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *NamespaceMoveRecord) GetTenant() string {
@@ -3584,7 +3727,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3596,7 +3739,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[31]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3609,7 +3752,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AuditRecord) GetEntry() *v11.AuditEntry {
@@ -3638,7 +3781,7 @@ type UsageRecord struct {
 
 func (x *UsageRecord) Reset() {
 	*x = UsageRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3650,7 +3793,7 @@ func (x *UsageRecord) String() string {
 func (*UsageRecord) ProtoMessage() {}
 
 func (x *UsageRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[32]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3663,7 +3806,7 @@ func (x *UsageRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRecord.ProtoReflect.Descriptor instead.
 func (*UsageRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *UsageRecord) GetUsage() *v1.Usage {
@@ -3700,7 +3843,7 @@ type HourUsage struct {
 
 func (x *HourUsage) Reset() {
 	*x = HourUsage{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3712,7 +3855,7 @@ func (x *HourUsage) String() string {
 func (*HourUsage) ProtoMessage() {}
 
 func (x *HourUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[33]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3725,7 +3868,7 @@ func (x *HourUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HourUsage.ProtoReflect.Descriptor instead.
 func (*HourUsage) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *HourUsage) GetHour() uint32 {
@@ -3755,7 +3898,7 @@ type UsageBatchRecord struct {
 
 func (x *UsageBatchRecord) Reset() {
 	*x = UsageBatchRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3767,7 +3910,7 @@ func (x *UsageBatchRecord) String() string {
 func (*UsageBatchRecord) ProtoMessage() {}
 
 func (x *UsageBatchRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[34]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3780,7 +3923,7 @@ func (x *UsageBatchRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageBatchRecord.ProtoReflect.Descriptor instead.
 func (*UsageBatchRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *UsageBatchRecord) GetTenants() []*TenantUsage {
@@ -3803,7 +3946,7 @@ type TenantUsage struct {
 
 func (x *TenantUsage) Reset() {
 	*x = TenantUsage{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3815,7 +3958,7 @@ func (x *TenantUsage) String() string {
 func (*TenantUsage) ProtoMessage() {}
 
 func (x *TenantUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[35]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3828,7 +3971,7 @@ func (x *TenantUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantUsage.ProtoReflect.Descriptor instead.
 func (*TenantUsage) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TenantUsage) GetNumber() uint64 {
@@ -3860,7 +4003,7 @@ type StoredRun struct {
 
 func (x *StoredRun) Reset() {
 	*x = StoredRun{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3872,7 +4015,7 @@ func (x *StoredRun) String() string {
 func (*StoredRun) ProtoMessage() {}
 
 func (x *StoredRun) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[36]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3885,7 +4028,7 @@ func (x *StoredRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredRun.ProtoReflect.Descriptor instead.
 func (*StoredRun) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *StoredRun) GetStartHour() uint64 {
@@ -3928,7 +4071,7 @@ type ShardRecord struct {
 
 func (x *ShardRecord) Reset() {
 	*x = ShardRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3940,7 +4083,7 @@ func (x *ShardRecord) String() string {
 func (*ShardRecord) ProtoMessage() {}
 
 func (x *ShardRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[37]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3953,7 +4096,7 @@ func (x *ShardRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRecord.ProtoReflect.Descriptor instead.
 func (*ShardRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ShardRecord) GetNamespaces() uint64 {
@@ -3999,7 +4142,7 @@ type ShardRemoval struct {
 
 func (x *ShardRemoval) Reset() {
 	*x = ShardRemoval{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4011,7 +4154,7 @@ func (x *ShardRemoval) String() string {
 func (*ShardRemoval) ProtoMessage() {}
 
 func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[38]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4024,7 +4167,7 @@ func (x *ShardRemoval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRemoval.ProtoReflect.Descriptor instead.
 func (*ShardRemoval) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ShardRemoval) GetSinceMs() uint64 {
@@ -4090,7 +4233,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4102,7 +4245,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[39]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4115,7 +4258,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ClusterRecord) GetNextNamespaceId() uint64 {
@@ -4238,7 +4381,7 @@ type UpgradeHold struct {
 
 func (x *UpgradeHold) Reset() {
 	*x = UpgradeHold{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4250,7 +4393,7 @@ func (x *UpgradeHold) String() string {
 func (*UpgradeHold) ProtoMessage() {}
 
 func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[40]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4263,7 +4406,7 @@ func (x *UpgradeHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeHold.ProtoReflect.Descriptor instead.
 func (*UpgradeHold) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *UpgradeHold) GetSinceMs() uint64 {
@@ -4304,7 +4447,7 @@ type PlacementPause struct {
 
 func (x *PlacementPause) Reset() {
 	*x = PlacementPause{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4316,7 +4459,7 @@ func (x *PlacementPause) String() string {
 func (*PlacementPause) ProtoMessage() {}
 
 func (x *PlacementPause) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[41]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4329,7 +4472,7 @@ func (x *PlacementPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementPause.ProtoReflect.Descriptor instead.
 func (*PlacementPause) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{41}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PlacementPause) GetSinceMs() uint64 {
@@ -4415,7 +4558,7 @@ type NodeRecord struct {
 
 func (x *NodeRecord) Reset() {
 	*x = NodeRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4427,7 +4570,7 @@ func (x *NodeRecord) String() string {
 func (*NodeRecord) ProtoMessage() {}
 
 func (x *NodeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[42]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4440,7 +4583,7 @@ func (x *NodeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRecord.ProtoReflect.Descriptor instead.
 func (*NodeRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{42}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *NodeRecord) GetName() string {
@@ -4605,7 +4748,7 @@ type NodeDrain struct {
 
 func (x *NodeDrain) Reset() {
 	*x = NodeDrain{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4617,7 +4760,7 @@ func (x *NodeDrain) String() string {
 func (*NodeDrain) ProtoMessage() {}
 
 func (x *NodeDrain) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[43]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4630,7 +4773,7 @@ func (x *NodeDrain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDrain.ProtoReflect.Descriptor instead.
 func (*NodeDrain) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{43}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *NodeDrain) GetSinceMs() uint64 {
@@ -4678,7 +4821,7 @@ type PlacementRecord struct {
 
 func (x *PlacementRecord) Reset() {
 	*x = PlacementRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[44]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4690,7 +4833,7 @@ func (x *PlacementRecord) String() string {
 func (*PlacementRecord) ProtoMessage() {}
 
 func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[44]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4703,7 +4846,7 @@ func (x *PlacementRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementRecord.ProtoReflect.Descriptor instead.
 func (*PlacementRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{44}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PlacementRecord) GetReplicas() []*ReplicaRecord {
@@ -4774,7 +4917,7 @@ type ReplicaMove struct {
 
 func (x *ReplicaMove) Reset() {
 	*x = ReplicaMove{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[45]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4786,7 +4929,7 @@ func (x *ReplicaMove) String() string {
 func (*ReplicaMove) ProtoMessage() {}
 
 func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[45]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4799,7 +4942,7 @@ func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaMove.ProtoReflect.Descriptor instead.
 func (*ReplicaMove) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{45}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ReplicaMove) GetFromNodeId() string {
@@ -4856,7 +4999,7 @@ type PlacementStepRecord struct {
 
 func (x *PlacementStepRecord) Reset() {
 	*x = PlacementStepRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[46]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4868,7 +5011,7 @@ func (x *PlacementStepRecord) String() string {
 func (*PlacementStepRecord) ProtoMessage() {}
 
 func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[46]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4881,7 +5024,7 @@ func (x *PlacementStepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementStepRecord.ProtoReflect.Descriptor instead.
 func (*PlacementStepRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{46}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PlacementStepRecord) GetTimeMs() uint64 {
@@ -4934,7 +5077,7 @@ type ReplicaRecord struct {
 
 func (x *ReplicaRecord) Reset() {
 	*x = ReplicaRecord{}
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[47]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4946,7 +5089,7 @@ func (x *ReplicaRecord) String() string {
 func (*ReplicaRecord) ProtoMessage() {}
 
 func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_record_proto_msgTypes[47]
+	mi := &file_flotilla_internal_v1_record_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4959,7 +5102,7 @@ func (x *ReplicaRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRecord.ProtoReflect.Descriptor instead.
 func (*ReplicaRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{47}
+	return file_flotilla_internal_v1_record_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ReplicaRecord) GetReplicaId() uint64 {
@@ -5012,7 +5155,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"timer_turn\x18\x15 \x01(\fR\ttimerTurn\x12\x1d\n" +
 	"\n" +
-	"lease_turn\x18\x16 \x01(\x04R\tleaseTurn\"\xd3\t\n" +
+	"lease_turn\x18\x16 \x01(\x04R\tleaseTurn\"\xba\n" +
+	"\n" +
 	"\x0eNamespaceState\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12)\n" +
@@ -5052,8 +5196,23 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x15purge_cursor_revision\x18\" \x01(\x04R\x13purgeCursorRevision\x12(\n" +
 	"\x10purge_cursor_sub\x18# \x01(\rR\x0epurgeCursorSub\x12\x1c\n" +
 	"\n" +
-	"lost_up_to\x18$ \x01(\x04R\blostUpToB\t\n" +
-	"\a_leader\"\xc1\x01\n" +
+	"lost_up_to\x18$ \x01(\x04R\blostUpTo\x12B\n" +
+	"\n" +
+	"key_leases\x18% \x01(\v2#.flotilla.internal.v1.KeyLeaseStateR\tkeyLeases\x12!\n" +
+	"\fkeeps_leases\x18& \x01(\bR\vkeepsLeasesB\t\n" +
+	"\a_leader\"\xbd\x02\n" +
+	"\rKeyLeaseState\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +
+	"\x05empty\x18\x02 \x01(\x04R\x05empty\x12\x1b\n" +
+	"\tempty_max\x18\x03 \x01(\x04R\bemptyMax\x12!\n" +
+	"\flast_emptied\x18\x04 \x01(\x04R\vlastEmptied\x12!\n" +
+	"\flast_dropped\x18\x05 \x01(\x04R\vlastDropped\x12\x17\n" +
+	"\abase_id\x18\x06 \x01(\x03R\x06baseId\x12\x17\n" +
+	"\alast_id\x18\a \x01(\x03R\x06lastId\x12*\n" +
+	"\x11first_deadline_ms\x18\b \x01(\x04R\x0ffirstDeadlineMs\x12\x19\n" +
+	"\btimer_ms\x18\t \x01(\x04R\atimerMs\x12$\n" +
+	"\x0eclock_ahead_ms\x18\n" +
+	" \x01(\x04R\fclockAheadMs\"\xc1\x01\n" +
 	"\rNamespaceMove\x12>\n" +
 	"\x05stage\x18\x01 \x01(\x0e2(.flotilla.internal.v1.NamespaceMoveStageR\x05stage\x12\x18\n" +
 	"\achanges\x18\x02 \x01(\x04R\achanges\x12\x19\n" +
@@ -5452,7 +5611,7 @@ func file_flotilla_internal_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
+var file_flotilla_internal_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(NamespaceMoveStage)(0),     // 0: flotilla.internal.v1.NamespaceMoveStage
 	(TenantState)(0),            // 1: flotilla.internal.v1.TenantState
@@ -5462,120 +5621,122 @@ var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(ReplicaState)(0),           // 5: flotilla.internal.v1.ReplicaState
 	(*ShardState)(nil),          // 6: flotilla.internal.v1.ShardState
 	(*NamespaceState)(nil),      // 7: flotilla.internal.v1.NamespaceState
-	(*NamespaceMove)(nil),       // 8: flotilla.internal.v1.NamespaceMove
-	(*DeletedKeys)(nil),         // 9: flotilla.internal.v1.DeletedKeys
-	(*DeletedSpan)(nil),         // 10: flotilla.internal.v1.DeletedSpan
-	(*NamespaceDrop)(nil),       // 11: flotilla.internal.v1.NamespaceDrop
-	(*StoredHour)(nil),          // 12: flotilla.internal.v1.StoredHour
-	(*RequestAnswer)(nil),       // 13: flotilla.internal.v1.RequestAnswer
-	(*NamespaceAnswers)(nil),    // 14: flotilla.internal.v1.NamespaceAnswers
-	(*RequestAnswers)(nil),      // 15: flotilla.internal.v1.RequestAnswers
-	(*TenantRecord)(nil),        // 16: flotilla.internal.v1.TenantRecord
-	(*EtcdUser)(nil),            // 17: flotilla.internal.v1.EtcdUser
-	(*EtcdRole)(nil),            // 18: flotilla.internal.v1.EtcdRole
-	(*EtcdPermission)(nil),      // 19: flotilla.internal.v1.EtcdPermission
-	(*EtcdNameRecord)(nil),      // 20: flotilla.internal.v1.EtcdNameRecord
-	(*TenantRestore)(nil),       // 21: flotilla.internal.v1.TenantRestore
-	(*RemovedTenantRecord)(nil), // 22: flotilla.internal.v1.RemovedTenantRecord
-	(*NamespaceRecord)(nil),     // 23: flotilla.internal.v1.NamespaceRecord
-	(*NamespaceRewind)(nil),     // 24: flotilla.internal.v1.NamespaceRewind
-	(*NamespaceElsewhere)(nil),  // 25: flotilla.internal.v1.NamespaceElsewhere
-	(*APIKeyRecord)(nil),        // 26: flotilla.internal.v1.APIKeyRecord
-	(*KeyUseRecord)(nil),        // 27: flotilla.internal.v1.KeyUseRecord
-	(*OperatorRecord)(nil),      // 28: flotilla.internal.v1.OperatorRecord
-	(*TokenKeyRecord)(nil),      // 29: flotilla.internal.v1.TokenKeyRecord
-	(*PairKeyRecord)(nil),       // 30: flotilla.internal.v1.PairKeyRecord
-	(*SecretsKeyRecord)(nil),    // 31: flotilla.internal.v1.SecretsKeyRecord
-	(*MasterKeyInfo)(nil),       // 32: flotilla.internal.v1.MasterKeyInfo
-	(*InheritedKey)(nil),        // 33: flotilla.internal.v1.InheritedKey
-	(*IssuersRecord)(nil),       // 34: flotilla.internal.v1.IssuersRecord
-	(*PurgeRecord)(nil),         // 35: flotilla.internal.v1.PurgeRecord
-	(*NamespaceMoveRecord)(nil), // 36: flotilla.internal.v1.NamespaceMoveRecord
-	(*AuditRecord)(nil),         // 37: flotilla.internal.v1.AuditRecord
-	(*UsageRecord)(nil),         // 38: flotilla.internal.v1.UsageRecord
-	(*HourUsage)(nil),           // 39: flotilla.internal.v1.HourUsage
-	(*UsageBatchRecord)(nil),    // 40: flotilla.internal.v1.UsageBatchRecord
-	(*TenantUsage)(nil),         // 41: flotilla.internal.v1.TenantUsage
-	(*StoredRun)(nil),           // 42: flotilla.internal.v1.StoredRun
-	(*ShardRecord)(nil),         // 43: flotilla.internal.v1.ShardRecord
-	(*ShardRemoval)(nil),        // 44: flotilla.internal.v1.ShardRemoval
-	(*ClusterRecord)(nil),       // 45: flotilla.internal.v1.ClusterRecord
-	(*UpgradeHold)(nil),         // 46: flotilla.internal.v1.UpgradeHold
-	(*PlacementPause)(nil),      // 47: flotilla.internal.v1.PlacementPause
-	(*NodeRecord)(nil),          // 48: flotilla.internal.v1.NodeRecord
-	(*NodeDrain)(nil),           // 49: flotilla.internal.v1.NodeDrain
-	(*PlacementRecord)(nil),     // 50: flotilla.internal.v1.PlacementRecord
-	(*ReplicaMove)(nil),         // 51: flotilla.internal.v1.ReplicaMove
-	(*PlacementStepRecord)(nil), // 52: flotilla.internal.v1.PlacementStepRecord
-	(*ReplicaRecord)(nil),       // 53: flotilla.internal.v1.ReplicaRecord
-	nil,                         // 54: flotilla.internal.v1.IssuersRecord.PeopleEntry
-	(*Quarantine)(nil),          // 55: flotilla.internal.v1.Quarantine
-	(*v1.Limits)(nil),           // 56: flotilla.v1.Limits
-	(*CertificateSet)(nil),      // 57: flotilla.internal.v1.CertificateSet
-	(*v1.Permission)(nil),       // 58: flotilla.v1.Permission
-	(v11.OperatorRole)(0),       // 59: flotilla.admin.v1.OperatorRole
-	(*v1.Issuer)(nil),           // 60: flotilla.v1.Issuer
-	(*SSORecord)(nil),           // 61: flotilla.internal.v1.SSORecord
-	(*v11.AuditEntry)(nil),      // 62: flotilla.admin.v1.AuditEntry
-	(*v1.Usage)(nil),            // 63: flotilla.v1.Usage
-	(*NodeCertificate)(nil),     // 64: flotilla.internal.v1.NodeCertificate
-	(*QuarantineRecord)(nil),    // 65: flotilla.internal.v1.QuarantineRecord
+	(*KeyLeaseState)(nil),       // 8: flotilla.internal.v1.KeyLeaseState
+	(*NamespaceMove)(nil),       // 9: flotilla.internal.v1.NamespaceMove
+	(*DeletedKeys)(nil),         // 10: flotilla.internal.v1.DeletedKeys
+	(*DeletedSpan)(nil),         // 11: flotilla.internal.v1.DeletedSpan
+	(*NamespaceDrop)(nil),       // 12: flotilla.internal.v1.NamespaceDrop
+	(*StoredHour)(nil),          // 13: flotilla.internal.v1.StoredHour
+	(*RequestAnswer)(nil),       // 14: flotilla.internal.v1.RequestAnswer
+	(*NamespaceAnswers)(nil),    // 15: flotilla.internal.v1.NamespaceAnswers
+	(*RequestAnswers)(nil),      // 16: flotilla.internal.v1.RequestAnswers
+	(*TenantRecord)(nil),        // 17: flotilla.internal.v1.TenantRecord
+	(*EtcdUser)(nil),            // 18: flotilla.internal.v1.EtcdUser
+	(*EtcdRole)(nil),            // 19: flotilla.internal.v1.EtcdRole
+	(*EtcdPermission)(nil),      // 20: flotilla.internal.v1.EtcdPermission
+	(*EtcdNameRecord)(nil),      // 21: flotilla.internal.v1.EtcdNameRecord
+	(*TenantRestore)(nil),       // 22: flotilla.internal.v1.TenantRestore
+	(*RemovedTenantRecord)(nil), // 23: flotilla.internal.v1.RemovedTenantRecord
+	(*NamespaceRecord)(nil),     // 24: flotilla.internal.v1.NamespaceRecord
+	(*NamespaceRewind)(nil),     // 25: flotilla.internal.v1.NamespaceRewind
+	(*NamespaceElsewhere)(nil),  // 26: flotilla.internal.v1.NamespaceElsewhere
+	(*APIKeyRecord)(nil),        // 27: flotilla.internal.v1.APIKeyRecord
+	(*KeyUseRecord)(nil),        // 28: flotilla.internal.v1.KeyUseRecord
+	(*OperatorRecord)(nil),      // 29: flotilla.internal.v1.OperatorRecord
+	(*TokenKeyRecord)(nil),      // 30: flotilla.internal.v1.TokenKeyRecord
+	(*PairKeyRecord)(nil),       // 31: flotilla.internal.v1.PairKeyRecord
+	(*SecretsKeyRecord)(nil),    // 32: flotilla.internal.v1.SecretsKeyRecord
+	(*MasterKeyInfo)(nil),       // 33: flotilla.internal.v1.MasterKeyInfo
+	(*InheritedKey)(nil),        // 34: flotilla.internal.v1.InheritedKey
+	(*IssuersRecord)(nil),       // 35: flotilla.internal.v1.IssuersRecord
+	(*PurgeRecord)(nil),         // 36: flotilla.internal.v1.PurgeRecord
+	(*NamespaceMoveRecord)(nil), // 37: flotilla.internal.v1.NamespaceMoveRecord
+	(*AuditRecord)(nil),         // 38: flotilla.internal.v1.AuditRecord
+	(*UsageRecord)(nil),         // 39: flotilla.internal.v1.UsageRecord
+	(*HourUsage)(nil),           // 40: flotilla.internal.v1.HourUsage
+	(*UsageBatchRecord)(nil),    // 41: flotilla.internal.v1.UsageBatchRecord
+	(*TenantUsage)(nil),         // 42: flotilla.internal.v1.TenantUsage
+	(*StoredRun)(nil),           // 43: flotilla.internal.v1.StoredRun
+	(*ShardRecord)(nil),         // 44: flotilla.internal.v1.ShardRecord
+	(*ShardRemoval)(nil),        // 45: flotilla.internal.v1.ShardRemoval
+	(*ClusterRecord)(nil),       // 46: flotilla.internal.v1.ClusterRecord
+	(*UpgradeHold)(nil),         // 47: flotilla.internal.v1.UpgradeHold
+	(*PlacementPause)(nil),      // 48: flotilla.internal.v1.PlacementPause
+	(*NodeRecord)(nil),          // 49: flotilla.internal.v1.NodeRecord
+	(*NodeDrain)(nil),           // 50: flotilla.internal.v1.NodeDrain
+	(*PlacementRecord)(nil),     // 51: flotilla.internal.v1.PlacementRecord
+	(*ReplicaMove)(nil),         // 52: flotilla.internal.v1.ReplicaMove
+	(*PlacementStepRecord)(nil), // 53: flotilla.internal.v1.PlacementStepRecord
+	(*ReplicaRecord)(nil),       // 54: flotilla.internal.v1.ReplicaRecord
+	nil,                         // 55: flotilla.internal.v1.IssuersRecord.PeopleEntry
+	(*Quarantine)(nil),          // 56: flotilla.internal.v1.Quarantine
+	(*v1.Limits)(nil),           // 57: flotilla.v1.Limits
+	(*CertificateSet)(nil),      // 58: flotilla.internal.v1.CertificateSet
+	(*v1.Permission)(nil),       // 59: flotilla.v1.Permission
+	(v11.OperatorRole)(0),       // 60: flotilla.admin.v1.OperatorRole
+	(*v1.Issuer)(nil),           // 61: flotilla.v1.Issuer
+	(*SSORecord)(nil),           // 62: flotilla.internal.v1.SSORecord
+	(*v11.AuditEntry)(nil),      // 63: flotilla.admin.v1.AuditEntry
+	(*v1.Usage)(nil),            // 64: flotilla.v1.Usage
+	(*NodeCertificate)(nil),     // 65: flotilla.internal.v1.NodeCertificate
+	(*QuarantineRecord)(nil),    // 66: flotilla.internal.v1.QuarantineRecord
 }
 var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
-	55, // 0: flotilla.internal.v1.ShardState.quarantines:type_name -> flotilla.internal.v1.Quarantine
-	11, // 1: flotilla.internal.v1.NamespaceState.drop:type_name -> flotilla.internal.v1.NamespaceDrop
-	8,  // 2: flotilla.internal.v1.NamespaceState.move:type_name -> flotilla.internal.v1.NamespaceMove
-	0,  // 3: flotilla.internal.v1.NamespaceMove.stage:type_name -> flotilla.internal.v1.NamespaceMoveStage
-	10, // 4: flotilla.internal.v1.DeletedKeys.spans:type_name -> flotilla.internal.v1.DeletedSpan
-	13, // 5: flotilla.internal.v1.NamespaceAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
-	13, // 6: flotilla.internal.v1.RequestAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
-	14, // 7: flotilla.internal.v1.RequestAnswers.namespaces:type_name -> flotilla.internal.v1.NamespaceAnswers
-	56, // 8: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
-	1,  // 9: flotilla.internal.v1.TenantRecord.state:type_name -> flotilla.internal.v1.TenantState
-	21, // 10: flotilla.internal.v1.TenantRecord.restore:type_name -> flotilla.internal.v1.TenantRestore
-	17, // 11: flotilla.internal.v1.TenantRecord.etcd_user:type_name -> flotilla.internal.v1.EtcdUser
-	18, // 12: flotilla.internal.v1.EtcdUser.roles:type_name -> flotilla.internal.v1.EtcdRole
-	57, // 13: flotilla.internal.v1.EtcdUser.used_certificates:type_name -> flotilla.internal.v1.CertificateSet
-	57, // 14: flotilla.internal.v1.EtcdUser.revoked_certificates:type_name -> flotilla.internal.v1.CertificateSet
-	19, // 15: flotilla.internal.v1.EtcdRole.permissions:type_name -> flotilla.internal.v1.EtcdPermission
-	18, // 16: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
-	25, // 17: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
-	24, // 18: flotilla.internal.v1.NamespaceRecord.rewind:type_name -> flotilla.internal.v1.NamespaceRewind
-	58, // 19: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
-	59, // 20: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
-	32, // 21: flotilla.internal.v1.TokenKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	33, // 22: flotilla.internal.v1.PairKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
-	32, // 23: flotilla.internal.v1.PairKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	33, // 24: flotilla.internal.v1.SecretsKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
-	32, // 25: flotilla.internal.v1.SecretsKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	32, // 26: flotilla.internal.v1.InheritedKey.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	60, // 27: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
-	61, // 28: flotilla.internal.v1.IssuersRecord.sso:type_name -> flotilla.internal.v1.SSORecord
-	54, // 29: flotilla.internal.v1.IssuersRecord.people:type_name -> flotilla.internal.v1.IssuersRecord.PeopleEntry
-	3,  // 30: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
-	2,  // 31: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
-	62, // 32: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
-	63, // 33: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
-	42, // 34: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
-	39, // 35: flotilla.internal.v1.UsageRecord.hours:type_name -> flotilla.internal.v1.HourUsage
-	63, // 36: flotilla.internal.v1.HourUsage.usage:type_name -> flotilla.v1.Usage
-	41, // 37: flotilla.internal.v1.UsageBatchRecord.tenants:type_name -> flotilla.internal.v1.TenantUsage
-	63, // 38: flotilla.internal.v1.TenantUsage.usage:type_name -> flotilla.v1.Usage
-	44, // 39: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
-	47, // 40: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
-	46, // 41: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
-	4,  // 42: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
-	49, // 43: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
-	64, // 44: flotilla.internal.v1.NodeRecord.certificates:type_name -> flotilla.internal.v1.NodeCertificate
-	53, // 45: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
-	51, // 46: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
-	65, // 47: flotilla.internal.v1.PlacementRecord.quarantine:type_name -> flotilla.internal.v1.QuarantineRecord
-	5,  // 48: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
-	49, // [49:49] is the sub-list for method output_type
-	49, // [49:49] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	56, // 0: flotilla.internal.v1.ShardState.quarantines:type_name -> flotilla.internal.v1.Quarantine
+	12, // 1: flotilla.internal.v1.NamespaceState.drop:type_name -> flotilla.internal.v1.NamespaceDrop
+	9,  // 2: flotilla.internal.v1.NamespaceState.move:type_name -> flotilla.internal.v1.NamespaceMove
+	8,  // 3: flotilla.internal.v1.NamespaceState.key_leases:type_name -> flotilla.internal.v1.KeyLeaseState
+	0,  // 4: flotilla.internal.v1.NamespaceMove.stage:type_name -> flotilla.internal.v1.NamespaceMoveStage
+	11, // 5: flotilla.internal.v1.DeletedKeys.spans:type_name -> flotilla.internal.v1.DeletedSpan
+	14, // 6: flotilla.internal.v1.NamespaceAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
+	14, // 7: flotilla.internal.v1.RequestAnswers.answers:type_name -> flotilla.internal.v1.RequestAnswer
+	15, // 8: flotilla.internal.v1.RequestAnswers.namespaces:type_name -> flotilla.internal.v1.NamespaceAnswers
+	57, // 9: flotilla.internal.v1.TenantRecord.limits:type_name -> flotilla.v1.Limits
+	1,  // 10: flotilla.internal.v1.TenantRecord.state:type_name -> flotilla.internal.v1.TenantState
+	22, // 11: flotilla.internal.v1.TenantRecord.restore:type_name -> flotilla.internal.v1.TenantRestore
+	18, // 12: flotilla.internal.v1.TenantRecord.etcd_user:type_name -> flotilla.internal.v1.EtcdUser
+	19, // 13: flotilla.internal.v1.EtcdUser.roles:type_name -> flotilla.internal.v1.EtcdRole
+	58, // 14: flotilla.internal.v1.EtcdUser.used_certificates:type_name -> flotilla.internal.v1.CertificateSet
+	58, // 15: flotilla.internal.v1.EtcdUser.revoked_certificates:type_name -> flotilla.internal.v1.CertificateSet
+	20, // 16: flotilla.internal.v1.EtcdRole.permissions:type_name -> flotilla.internal.v1.EtcdPermission
+	19, // 17: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
+	26, // 18: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
+	25, // 19: flotilla.internal.v1.NamespaceRecord.rewind:type_name -> flotilla.internal.v1.NamespaceRewind
+	59, // 20: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
+	60, // 21: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
+	33, // 22: flotilla.internal.v1.TokenKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	34, // 23: flotilla.internal.v1.PairKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
+	33, // 24: flotilla.internal.v1.PairKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	34, // 25: flotilla.internal.v1.SecretsKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
+	33, // 26: flotilla.internal.v1.SecretsKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	33, // 27: flotilla.internal.v1.InheritedKey.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	61, // 28: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
+	62, // 29: flotilla.internal.v1.IssuersRecord.sso:type_name -> flotilla.internal.v1.SSORecord
+	55, // 30: flotilla.internal.v1.IssuersRecord.people:type_name -> flotilla.internal.v1.IssuersRecord.PeopleEntry
+	3,  // 31: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
+	2,  // 32: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
+	63, // 33: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
+	64, // 34: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
+	43, // 35: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
+	40, // 36: flotilla.internal.v1.UsageRecord.hours:type_name -> flotilla.internal.v1.HourUsage
+	64, // 37: flotilla.internal.v1.HourUsage.usage:type_name -> flotilla.v1.Usage
+	42, // 38: flotilla.internal.v1.UsageBatchRecord.tenants:type_name -> flotilla.internal.v1.TenantUsage
+	64, // 39: flotilla.internal.v1.TenantUsage.usage:type_name -> flotilla.v1.Usage
+	45, // 40: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
+	48, // 41: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
+	47, // 42: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
+	4,  // 43: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
+	50, // 44: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
+	65, // 45: flotilla.internal.v1.NodeRecord.certificates:type_name -> flotilla.internal.v1.NodeCertificate
+	54, // 46: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
+	52, // 47: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
+	66, // 48: flotilla.internal.v1.PlacementRecord.quarantine:type_name -> flotilla.internal.v1.QuarantineRecord
+	5,  // 49: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
+	50, // [50:50] is the sub-list for method output_type
+	50, // [50:50] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_record_proto_init() }
@@ -5587,15 +5748,15 @@ func file_flotilla_internal_v1_record_proto_init() {
 	file_flotilla_internal_v1_quarantine_proto_init()
 	file_flotilla_internal_v1_sso_proto_init()
 	file_flotilla_internal_v1_record_proto_msgTypes[1].OneofWrappers = []any{}
-	file_flotilla_internal_v1_record_proto_msgTypes[7].OneofWrappers = []any{}
-	file_flotilla_internal_v1_record_proto_msgTypes[20].OneofWrappers = []any{}
+	file_flotilla_internal_v1_record_proto_msgTypes[8].OneofWrappers = []any{}
+	file_flotilla_internal_v1_record_proto_msgTypes[21].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_record_proto_rawDesc), len(file_flotilla_internal_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   49,
+			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

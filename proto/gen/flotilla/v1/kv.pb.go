@@ -146,7 +146,7 @@ func (x Compare_Relation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Compare_Relation.Descriptor instead.
 func (Compare_Relation) EnumDescriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{15, 0}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{19, 0}
 }
 
 // KeyValue is one version of a key.
@@ -500,6 +500,274 @@ func (x *GetResponse) GetKv() *KeyValue {
 	return nil
 }
 
+// GetWithTTLRequest is the request for GetWithTTL.
+type GetWithTTLRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The namespace. Defaults to "default".
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// The key.
+	Key           []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetWithTTLRequest) Reset() {
+	*x = GetWithTTLRequest{}
+	mi := &file_flotilla_v1_kv_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetWithTTLRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetWithTTLRequest) ProtoMessage() {}
+
+func (x *GetWithTTLRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_kv_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetWithTTLRequest.ProtoReflect.Descriptor instead.
+func (*GetWithTTLRequest) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *GetWithTTLRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *GetWithTTLRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+// GetWithTTLResponse contains the key and its remaining time, if the key exists.
+type GetWithTTLResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The namespace's revision when it was read.
+	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	// The key and its value. Unset if the key does not exist.
+	Kv *KeyValue `protobuf:"bytes,2,opt,name=kv,proto3" json:"kv,omitempty"`
+	// The time until the key's TTL or lease expires. Zero if the key is about to be deleted, and
+	// unset if it does not expire.
+	RemainingTtl  *durationpb.Duration `protobuf:"bytes,3,opt,name=remaining_ttl,json=remainingTtl,proto3" json:"remaining_ttl,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetWithTTLResponse) Reset() {
+	*x = GetWithTTLResponse{}
+	mi := &file_flotilla_v1_kv_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetWithTTLResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetWithTTLResponse) ProtoMessage() {}
+
+func (x *GetWithTTLResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_kv_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetWithTTLResponse.ProtoReflect.Descriptor instead.
+func (*GetWithTTLResponse) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *GetWithTTLResponse) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *GetWithTTLResponse) GetKv() *KeyValue {
+	if x != nil {
+		return x.Kv
+	}
+	return nil
+}
+
+func (x *GetWithTTLResponse) GetRemainingTtl() *durationpb.Duration {
+	if x != nil {
+		return x.RemainingTtl
+	}
+	return nil
+}
+
+// ExtendTTLRequest is the request for ExtendTTL.
+type ExtendTTLRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The namespace. Defaults to "default".
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Allows the server to retry the request. Up to 64 bytes. The response is not stored, so a retry
+	// reads and extends the key again.
+	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The key.
+	Key []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	// The new TTL, counted from now and rounded up to whole seconds. Defaults to the key's current
+	// TTL.
+	Ttl *durationpb.Duration `protobuf:"bytes,4,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// If set, the request is rejected unless this lock is still held.
+	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExtendTTLRequest) Reset() {
+	*x = ExtendTTLRequest{}
+	mi := &file_flotilla_v1_kv_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExtendTTLRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExtendTTLRequest) ProtoMessage() {}
+
+func (x *ExtendTTLRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_kv_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExtendTTLRequest.ProtoReflect.Descriptor instead.
+func (*ExtendTTLRequest) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ExtendTTLRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ExtendTTLRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *ExtendTTLRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *ExtendTTLRequest) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
+func (x *ExtendTTLRequest) GetFence() *Fence {
+	if x != nil {
+		return x.Fence
+	}
+	return nil
+}
+
+// ExtendTTLResponse contains the key and its new remaining time, if the key exists.
+type ExtendTTLResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The namespace's revision.
+	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	// The key and its value. Unset if the key does not exist.
+	Kv *KeyValue `protobuf:"bytes,2,opt,name=kv,proto3" json:"kv,omitempty"`
+	// The time until the key's TTL or lease expires. Unset if the key does not expire.
+	RemainingTtl  *durationpb.Duration `protobuf:"bytes,3,opt,name=remaining_ttl,json=remainingTtl,proto3" json:"remaining_ttl,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExtendTTLResponse) Reset() {
+	*x = ExtendTTLResponse{}
+	mi := &file_flotilla_v1_kv_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExtendTTLResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExtendTTLResponse) ProtoMessage() {}
+
+func (x *ExtendTTLResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_kv_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExtendTTLResponse.ProtoReflect.Descriptor instead.
+func (*ExtendTTLResponse) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ExtendTTLResponse) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *ExtendTTLResponse) GetKv() *KeyValue {
+	if x != nil {
+		return x.Kv
+	}
+	return nil
+}
+
+func (x *ExtendTTLResponse) GetRemainingTtl() *durationpb.Duration {
+	if x != nil {
+		return x.RemainingTtl
+	}
+	return nil
+}
+
 // PutRequest writes one key.
 type PutRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -517,20 +785,19 @@ type PutRequest struct {
 	Lease int64 `protobuf:"varint,5,opt,name=lease,proto3" json:"lease,omitempty"`
 	// If true, returns the previous version of the key.
 	PrevKv bool `protobuf:"varint,6,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
-	// Keep the key's value and change only its lease. The key must exist and
+	// Keep the key's value and change only its TTL or lease. The key must exist and
 	// `value` must be empty.
 	IgnoreValue bool `protobuf:"varint,7,opt,name=ignore_value,json=ignoreValue,proto3" json:"ignore_value,omitempty"`
-	// Keep the key's lease. The key must exist and `lease` must be 0.
+	// Keep the key's lease, or its TTL and deadline. The key must exist and `lease` must be 0.
 	IgnoreLease bool `protobuf:"varint,8,opt,name=ignore_lease,json=ignoreLease,proto3" json:"ignore_lease,omitempty"`
 	// Conditions that must be met for the write to be applied.
 	Precondition *Precondition `protobuf:"bytes,9,opt,name=precondition,proto3" json:"precondition,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,10,opt,name=fence,proto3" json:"fence,omitempty"`
 	// If set, the key is deleted this long after the write. It is rounded up to whole seconds, and
-	// cannot be combined with `lease` or `ignore_lease`. The write grants or renews a dedicated lease
-	// in the same commit, so a rejected write neither starts nor renews the TTL. Requires the `lease`
-	// permission. Fails with UNIMPLEMENTED below feature level 11. In binary requests, send the key
-	// as `ttl_key`.
+	// cannot be combined with `lease` or `ignore_lease`. A rejected write neither starts nor renews
+	// the TTL. Fails with UNIMPLEMENTED below feature level 11, and also requires the `lease`
+	// permission at level 11. In binary requests, send the key as `ttl_key`.
 	Ttl *durationpb.Duration `protobuf:"bytes,11,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// The key of a write with a `ttl`, in place of `key`. Servers before 0.4.0 ignore unknown fields
 	// in binary requests. With this field, they reject the write for its empty `key` instead of
@@ -542,7 +809,7 @@ type PutRequest struct {
 
 func (x *PutRequest) Reset() {
 	*x = PutRequest{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[5]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -554,7 +821,7 @@ func (x *PutRequest) String() string {
 func (*PutRequest) ProtoMessage() {}
 
 func (x *PutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[5]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -567,7 +834,7 @@ func (x *PutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutRequest.ProtoReflect.Descriptor instead.
 func (*PutRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PutRequest) GetNamespace() string {
@@ -667,7 +934,7 @@ type PutResponse struct {
 
 func (x *PutResponse) Reset() {
 	*x = PutResponse{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[6]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -679,7 +946,7 @@ func (x *PutResponse) String() string {
 func (*PutResponse) ProtoMessage() {}
 
 func (x *PutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[6]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -692,7 +959,7 @@ func (x *PutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutResponse.ProtoReflect.Descriptor instead.
 func (*PutResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PutResponse) GetRevision() uint64 {
@@ -737,7 +1004,7 @@ type AddRequest struct {
 
 func (x *AddRequest) Reset() {
 	*x = AddRequest{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[7]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -749,7 +1016,7 @@ func (x *AddRequest) String() string {
 func (*AddRequest) ProtoMessage() {}
 
 func (x *AddRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[7]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -762,7 +1029,7 @@ func (x *AddRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRequest.ProtoReflect.Descriptor instead.
 func (*AddRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AddRequest) GetNamespace() string {
@@ -834,7 +1101,7 @@ type AddResponse struct {
 
 func (x *AddResponse) Reset() {
 	*x = AddResponse{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[8]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -846,7 +1113,7 @@ func (x *AddResponse) String() string {
 func (*AddResponse) ProtoMessage() {}
 
 func (x *AddResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[8]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -859,7 +1126,7 @@ func (x *AddResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddResponse.ProtoReflect.Descriptor instead.
 func (*AddResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AddResponse) GetRevision() uint64 {
@@ -903,7 +1170,7 @@ type DeleteRequest struct {
 
 func (x *DeleteRequest) Reset() {
 	*x = DeleteRequest{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[9]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -915,7 +1182,7 @@ func (x *DeleteRequest) String() string {
 func (*DeleteRequest) ProtoMessage() {}
 
 func (x *DeleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[9]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -928,7 +1195,7 @@ func (x *DeleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteRequest) GetNamespace() string {
@@ -1024,7 +1291,7 @@ type DeleteResponse struct {
 
 func (x *DeleteResponse) Reset() {
 	*x = DeleteResponse{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[10]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1036,7 +1303,7 @@ func (x *DeleteResponse) String() string {
 func (*DeleteResponse) ProtoMessage() {}
 
 func (x *DeleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[10]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1049,7 +1316,7 @@ func (x *DeleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteResponse.ProtoReflect.Descriptor instead.
 func (*DeleteResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{10}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteResponse) GetRevision() uint64 {
@@ -1111,7 +1378,7 @@ type RangeRequest struct {
 
 func (x *RangeRequest) Reset() {
 	*x = RangeRequest{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[11]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1123,7 +1390,7 @@ func (x *RangeRequest) String() string {
 func (*RangeRequest) ProtoMessage() {}
 
 func (x *RangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[11]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1136,7 +1403,7 @@ func (x *RangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeRequest.ProtoReflect.Descriptor instead.
 func (*RangeRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{11}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RangeRequest) GetNamespace() string {
@@ -1260,7 +1527,7 @@ type RangeResponse struct {
 
 func (x *RangeResponse) Reset() {
 	*x = RangeResponse{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[12]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1272,7 +1539,7 @@ func (x *RangeResponse) String() string {
 func (*RangeResponse) ProtoMessage() {}
 
 func (x *RangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[12]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1285,7 +1552,7 @@ func (x *RangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeResponse.ProtoReflect.Descriptor instead.
 func (*RangeResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{12}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RangeResponse) GetRevision() uint64 {
@@ -1341,7 +1608,7 @@ type RangeStreamRequest struct {
 
 func (x *RangeStreamRequest) Reset() {
 	*x = RangeStreamRequest{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[13]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1353,7 +1620,7 @@ func (x *RangeStreamRequest) String() string {
 func (*RangeStreamRequest) ProtoMessage() {}
 
 func (x *RangeStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[13]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1366,7 +1633,7 @@ func (x *RangeStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeStreamRequest.ProtoReflect.Descriptor instead.
 func (*RangeStreamRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{13}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RangeStreamRequest) GetRange() *RangeRequest {
@@ -1387,7 +1654,7 @@ type RangeStreamResponse struct {
 
 func (x *RangeStreamResponse) Reset() {
 	*x = RangeStreamResponse{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[14]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1399,7 +1666,7 @@ func (x *RangeStreamResponse) String() string {
 func (*RangeStreamResponse) ProtoMessage() {}
 
 func (x *RangeStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[14]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1412,7 +1679,7 @@ func (x *RangeStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeStreamResponse.ProtoReflect.Descriptor instead.
 func (*RangeStreamResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{14}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RangeStreamResponse) GetRange() *RangeResponse {
@@ -1426,16 +1693,17 @@ func (x *RangeStreamResponse) GetRange() *RangeResponse {
 // range is treated as a single missing key.
 type Compare struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The keys to compare. Required.
+	// The keys to compare, or a rate limit. Required.
 	//
 	// Types that are valid to be assigned to Subject:
 	//
 	//	*Compare_Key
 	//	*Compare_Range
+	//	*Compare_RateLimit
 	Subject isCompare_Subject `protobuf_oneof:"subject"`
 	// The comparison operator.
 	Relation Compare_Relation `protobuf:"varint,3,opt,name=relation,proto3,enum=flotilla.v1.Compare_Relation" json:"relation,omitempty"`
-	// The field to compare, and the value to compare it with. Required.
+	// The field to compare, and the value to compare it with. Required for keys.
 	//
 	// Types that are valid to be assigned to Target:
 	//
@@ -1444,6 +1712,7 @@ type Compare struct {
 	//	*Compare_CreateRevision
 	//	*Compare_ModRevision
 	//	*Compare_Lease
+	//	*Compare_Number
 	Target        isCompare_Target `protobuf_oneof:"target"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1451,7 +1720,7 @@ type Compare struct {
 
 func (x *Compare) Reset() {
 	*x = Compare{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[15]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1732,7 @@ func (x *Compare) String() string {
 func (*Compare) ProtoMessage() {}
 
 func (x *Compare) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[15]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1745,7 @@ func (x *Compare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compare.ProtoReflect.Descriptor instead.
 func (*Compare) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{15}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Compare) GetSubject() isCompare_Subject {
@@ -1499,6 +1768,15 @@ func (x *Compare) GetRange() *KeyRange {
 	if x != nil {
 		if x, ok := x.Subject.(*Compare_Range); ok {
 			return x.Range
+		}
+	}
+	return nil
+}
+
+func (x *Compare) GetRateLimit() *RateLimit {
+	if x != nil {
+		if x, ok := x.Subject.(*Compare_RateLimit); ok {
+			return x.RateLimit
 		}
 	}
 	return nil
@@ -1563,6 +1841,15 @@ func (x *Compare) GetLease() int64 {
 	return 0
 }
 
+func (x *Compare) GetNumber() int64 {
+	if x != nil {
+		if x, ok := x.Target.(*Compare_Number); ok {
+			return x.Number
+		}
+	}
+	return 0
+}
+
 type isCompare_Subject interface {
 	isCompare_Subject()
 }
@@ -1578,9 +1865,18 @@ type Compare_Range struct {
 	Range *KeyRange `protobuf:"bytes,2,opt,name=range,proto3,oneof"`
 }
 
+type Compare_RateLimit struct {
+	// A rate limit, which is true if its bucket has enough tokens. The tokens are taken only if all
+	// conditions in the list are true and the transaction commits. A list cannot name a bucket
+	// twice. `relation` and `target` must be unset. Requires feature level 12.
+	RateLimit *RateLimit `protobuf:"bytes,10,opt,name=rate_limit,json=rateLimit,proto3,oneof"`
+}
+
 func (*Compare_Key) isCompare_Subject() {}
 
 func (*Compare_Range) isCompare_Subject() {}
+
+func (*Compare_RateLimit) isCompare_Subject() {}
 
 type isCompare_Target interface {
 	isCompare_Target()
@@ -1611,6 +1907,12 @@ type Compare_Lease struct {
 	Lease int64 `protobuf:"varint,8,opt,name=lease,proto3,oneof"`
 }
 
+type Compare_Number struct {
+	// The value as a signed 64-bit decimal integer, as Add stores it. A missing key counts as 0. If
+	// the value is not such a number, the transaction fails as Add does. Requires feature level 12.
+	Number int64 `protobuf:"zigzag64,9,opt,name=number,proto3,oneof"`
+}
+
 func (*Compare_Value) isCompare_Target() {}
 
 func (*Compare_Version) isCompare_Target() {}
@@ -1620,6 +1922,8 @@ func (*Compare_CreateRevision) isCompare_Target() {}
 func (*Compare_ModRevision) isCompare_Target() {}
 
 func (*Compare_Lease) isCompare_Target() {}
+
+func (*Compare_Number) isCompare_Target() {}
 
 // TxnOperation is one operation of a transaction.
 type TxnOperation struct {
@@ -1650,7 +1954,7 @@ type TxnOperation struct {
 
 func (x *TxnOperation) Reset() {
 	*x = TxnOperation{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[16]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1662,7 +1966,7 @@ func (x *TxnOperation) String() string {
 func (*TxnOperation) ProtoMessage() {}
 
 func (x *TxnOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[16]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1675,7 +1979,7 @@ func (x *TxnOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnOperation.ProtoReflect.Descriptor instead.
 func (*TxnOperation) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{16}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TxnOperation) GetOperation() isTxnOperation_Operation {
@@ -1958,7 +2262,7 @@ type TxnOperationResponse struct {
 
 func (x *TxnOperationResponse) Reset() {
 	*x = TxnOperationResponse{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[17]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1970,7 +2274,7 @@ func (x *TxnOperationResponse) String() string {
 func (*TxnOperationResponse) ProtoMessage() {}
 
 func (x *TxnOperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[17]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1983,7 +2287,7 @@ func (x *TxnOperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnOperationResponse.ProtoReflect.Descriptor instead.
 func (*TxnOperationResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{17}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TxnOperationResponse) GetResponse() isTxnOperationResponse_Response {
@@ -2263,7 +2567,7 @@ type TxnRequest struct {
 
 func (x *TxnRequest) Reset() {
 	*x = TxnRequest{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[18]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2579,7 @@ func (x *TxnRequest) String() string {
 func (*TxnRequest) ProtoMessage() {}
 
 func (x *TxnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[18]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2288,7 +2592,7 @@ func (x *TxnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnRequest.ProtoReflect.Descriptor instead.
 func (*TxnRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{18}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TxnRequest) GetNamespace() string {
@@ -2341,14 +2645,16 @@ type TxnResponse struct {
 	// True if all conditions were met.
 	Succeeded bool `protobuf:"varint,2,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
 	// The responses to the operations that ran, in order.
-	Responses     []*TxnOperationResponse `protobuf:"bytes,3,rep,name=responses,proto3" json:"responses,omitempty"`
+	Responses []*TxnOperationResponse `protobuf:"bytes,3,rep,name=responses,proto3" json:"responses,omitempty"`
+	// One result for each rate limit in `compare`, in order, whether or not the conditions were met.
+	RateLimits    []*RateLimitResult `protobuf:"bytes,4,rep,name=rate_limits,json=rateLimits,proto3" json:"rate_limits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TxnResponse) Reset() {
 	*x = TxnResponse{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[19]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2360,7 +2666,7 @@ func (x *TxnResponse) String() string {
 func (*TxnResponse) ProtoMessage() {}
 
 func (x *TxnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[19]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2373,7 +2679,7 @@ func (x *TxnResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnResponse.ProtoReflect.Descriptor instead.
 func (*TxnResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{19}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TxnResponse) GetRevision() uint64 {
@@ -2397,6 +2703,13 @@ func (x *TxnResponse) GetResponses() []*TxnOperationResponse {
 	return nil
 }
 
+func (x *TxnResponse) GetRateLimits() []*RateLimitResult {
+	if x != nil {
+		return x.RateLimits
+	}
+	return nil
+}
+
 // CompactRequest drops old revisions.
 type CompactRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2414,7 +2727,7 @@ type CompactRequest struct {
 
 func (x *CompactRequest) Reset() {
 	*x = CompactRequest{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[20]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2426,7 +2739,7 @@ func (x *CompactRequest) String() string {
 func (*CompactRequest) ProtoMessage() {}
 
 func (x *CompactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[20]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2439,7 +2752,7 @@ func (x *CompactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactRequest.ProtoReflect.Descriptor instead.
 func (*CompactRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{20}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CompactRequest) GetNamespace() string {
@@ -2483,7 +2796,7 @@ type CompactResponse struct {
 
 func (x *CompactResponse) Reset() {
 	*x = CompactResponse{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[21]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2495,7 +2808,7 @@ func (x *CompactResponse) String() string {
 func (*CompactResponse) ProtoMessage() {}
 
 func (x *CompactResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[21]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2508,7 +2821,7 @@ func (x *CompactResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactResponse.ProtoReflect.Descriptor instead.
 func (*CompactResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{21}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CompactResponse) GetRevision() uint64 {
@@ -2550,7 +2863,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[22]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2562,7 +2875,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[22]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2575,7 +2888,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{22}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Operation) GetId() uint64 {
@@ -2723,7 +3036,7 @@ type OperationResult struct {
 
 func (x *OperationResult) Reset() {
 	*x = OperationResult{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[23]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2735,7 +3048,7 @@ func (x *OperationResult) String() string {
 func (*OperationResult) ProtoMessage() {}
 
 func (x *OperationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[23]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2748,7 +3061,7 @@ func (x *OperationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationResult.ProtoReflect.Descriptor instead.
 func (*OperationResult) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{23}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *OperationResult) GetId() uint64 {
@@ -2892,7 +3205,7 @@ type BatchRequest struct {
 
 func (x *BatchRequest) Reset() {
 	*x = BatchRequest{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[24]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2904,7 +3217,7 @@ func (x *BatchRequest) String() string {
 func (*BatchRequest) ProtoMessage() {}
 
 func (x *BatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[24]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2917,7 +3230,7 @@ func (x *BatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchRequest.ProtoReflect.Descriptor instead.
 func (*BatchRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{24}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BatchRequest) GetOperations() []*Operation {
@@ -2938,7 +3251,7 @@ type BatchResponse struct {
 
 func (x *BatchResponse) Reset() {
 	*x = BatchResponse{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[25]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2950,7 +3263,7 @@ func (x *BatchResponse) String() string {
 func (*BatchResponse) ProtoMessage() {}
 
 func (x *BatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[25]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2963,7 +3276,7 @@ func (x *BatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
 func (*BatchResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{25}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *BatchResponse) GetResults() []*OperationResult {
@@ -2984,7 +3297,7 @@ type PipelineRequest struct {
 
 func (x *PipelineRequest) Reset() {
 	*x = PipelineRequest{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[26]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2996,7 +3309,7 @@ func (x *PipelineRequest) String() string {
 func (*PipelineRequest) ProtoMessage() {}
 
 func (x *PipelineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[26]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3009,7 +3322,7 @@ func (x *PipelineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineRequest.ProtoReflect.Descriptor instead.
 func (*PipelineRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{26}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PipelineRequest) GetOperations() []*Operation {
@@ -3033,7 +3346,7 @@ type PipelineResponse struct {
 
 func (x *PipelineResponse) Reset() {
 	*x = PipelineResponse{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[27]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3045,7 +3358,7 @@ func (x *PipelineResponse) String() string {
 func (*PipelineResponse) ProtoMessage() {}
 
 func (x *PipelineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[27]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3058,7 +3371,7 @@ func (x *PipelineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineResponse.ProtoReflect.Descriptor instead.
 func (*PipelineResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{27}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PipelineResponse) GetResults() []*OperationResult {
@@ -3088,7 +3401,7 @@ type NamespaceLeader struct {
 
 func (x *NamespaceLeader) Reset() {
 	*x = NamespaceLeader{}
-	mi := &file_flotilla_v1_kv_proto_msgTypes[28]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3100,7 +3413,7 @@ func (x *NamespaceLeader) String() string {
 func (*NamespaceLeader) ProtoMessage() {}
 
 func (x *NamespaceLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_kv_proto_msgTypes[28]
+	mi := &file_flotilla_v1_kv_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3113,7 +3426,7 @@ func (x *NamespaceLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceLeader.ProtoReflect.Descriptor instead.
 func (*NamespaceLeader) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{28}
+	return file_flotilla_v1_kv_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *NamespaceLeader) GetNamespace() string {
@@ -3134,7 +3447,7 @@ var File_flotilla_v1_kv_proto protoreflect.FileDescriptor
 
 const file_flotilla_v1_kv_proto_rawDesc = "" +
 	"\n" +
-	"\x14flotilla/v1/kv.proto\x12\vflotilla.v1\x1a\x18flotilla/v1/config.proto\x1a\x17flotilla/v1/error.proto\x1a\x17flotilla/v1/fence.proto\x1a\x16flotilla/v1/lock.proto\x1a\x17flotilla/v1/queue.proto\x1a\x1aflotilla/v1/registry.proto\x1a\x1aflotilla/v1/schedule.proto\x1a\x1bflotilla/v1/workgroup.proto\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\"\xae\x01\n" +
+	"\x14flotilla/v1/kv.proto\x12\vflotilla.v1\x1a\x18flotilla/v1/config.proto\x1a\x17flotilla/v1/error.proto\x1a\x17flotilla/v1/fence.proto\x1a\x16flotilla/v1/lock.proto\x1a\x17flotilla/v1/queue.proto\x1a\x1bflotilla/v1/ratelimit.proto\x1a\x1aflotilla/v1/registry.proto\x1a\x1aflotilla/v1/schedule.proto\x1a\x1bflotilla/v1/workgroup.proto\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\"\xae\x01\n" +
 	"\bKeyValue\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12'\n" +
@@ -3160,7 +3473,25 @@ const file_flotilla_v1_kv_proto_rawDesc = "" +
 	"\fserializable\x18\x04 \x01(\bR\fserializable\"P\n" +
 	"\vGetResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12%\n" +
-	"\x02kv\x18\x02 \x01(\v2\x15.flotilla.v1.KeyValueR\x02kv\"\x95\x03\n" +
+	"\x02kv\x18\x02 \x01(\v2\x15.flotilla.v1.KeyValueR\x02kv\"C\n" +
+	"\x11GetWithTTLRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"\x97\x01\n" +
+	"\x12GetWithTTLResponse\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\x12%\n" +
+	"\x02kv\x18\x02 \x01(\v2\x15.flotilla.v1.KeyValueR\x02kv\x12>\n" +
+	"\rremaining_ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\fremainingTtl\"\xb8\x01\n" +
+	"\x10ExtendTTLRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\x12+\n" +
+	"\x03ttl\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12(\n" +
+	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"\x96\x01\n" +
+	"\x11ExtendTTLResponse\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\x12%\n" +
+	"\x02kv\x18\x02 \x01(\v2\x15.flotilla.v1.KeyValueR\x02kv\x12>\n" +
+	"\rremaining_ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\fremainingTtl\"\x95\x03\n" +
 	"\n" +
 	"PutRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
@@ -3239,16 +3570,20 @@ const file_flotilla_v1_kv_proto_rawDesc = "" +
 	"\x12RangeStreamRequest\x12/\n" +
 	"\x05range\x18\x01 \x01(\v2\x19.flotilla.v1.RangeRequestR\x05range\"G\n" +
 	"\x13RangeStreamResponse\x120\n" +
-	"\x05range\x18\x01 \x01(\v2\x1a.flotilla.v1.RangeResponseR\x05range\"\xb3\x03\n" +
+	"\x05range\x18\x01 \x01(\v2\x1a.flotilla.v1.RangeResponseR\x05range\"\x86\x04\n" +
 	"\aCompare\x12\x12\n" +
 	"\x03key\x18\x01 \x01(\fH\x00R\x03key\x12-\n" +
-	"\x05range\x18\x02 \x01(\v2\x15.flotilla.v1.KeyRangeH\x00R\x05range\x129\n" +
+	"\x05range\x18\x02 \x01(\v2\x15.flotilla.v1.KeyRangeH\x00R\x05range\x127\n" +
+	"\n" +
+	"rate_limit\x18\n" +
+	" \x01(\v2\x16.flotilla.v1.RateLimitH\x00R\trateLimit\x129\n" +
 	"\brelation\x18\x03 \x01(\x0e2\x1d.flotilla.v1.Compare.RelationR\brelation\x12\x16\n" +
 	"\x05value\x18\x04 \x01(\fH\x01R\x05value\x12\x1a\n" +
 	"\aversion\x18\x05 \x01(\x04H\x01R\aversion\x12)\n" +
 	"\x0fcreate_revision\x18\x06 \x01(\x04H\x01R\x0ecreateRevision\x12#\n" +
 	"\fmod_revision\x18\a \x01(\x04H\x01R\vmodRevision\x12\x16\n" +
-	"\x05lease\x18\b \x01(\x03H\x01R\x05lease\"y\n" +
+	"\x05lease\x18\b \x01(\x03H\x01R\x05lease\x12\x18\n" +
+	"\x06number\x18\t \x01(\x12H\x01R\x06number\"y\n" +
 	"\bRelation\x12\x18\n" +
 	"\x14RELATION_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eRELATION_EQUAL\x10\x01\x12\x16\n" +
@@ -3302,11 +3637,13 @@ const file_flotilla_v1_kv_proto_rawDesc = "" +
 	"\acompare\x18\x03 \x03(\v2\x14.flotilla.v1.CompareR\acompare\x123\n" +
 	"\asuccess\x18\x04 \x03(\v2\x19.flotilla.v1.TxnOperationR\asuccess\x123\n" +
 	"\afailure\x18\x05 \x03(\v2\x19.flotilla.v1.TxnOperationR\afailure\x12(\n" +
-	"\x05fence\x18\x06 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"\x88\x01\n" +
+	"\x05fence\x18\x06 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"\xc7\x01\n" +
 	"\vTxnResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1c\n" +
 	"\tsucceeded\x18\x02 \x01(\bR\tsucceeded\x12?\n" +
-	"\tresponses\x18\x03 \x03(\v2!.flotilla.v1.TxnOperationResponseR\tresponses\"\x93\x01\n" +
+	"\tresponses\x18\x03 \x03(\v2!.flotilla.v1.TxnOperationResponseR\tresponses\x12=\n" +
+	"\vrate_limits\x18\x04 \x03(\v2\x1c.flotilla.v1.RateLimitResultR\n" +
+	"rateLimits\"\x93\x01\n" +
 	"\x0eCompactRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -3359,9 +3696,12 @@ const file_flotilla_v1_kv_proto_rawDesc = "" +
 	"\x13SORT_TARGET_VERSION\x10\x02\x12\x1f\n" +
 	"\x1bSORT_TARGET_CREATE_REVISION\x10\x03\x12\x1c\n" +
 	"\x18SORT_TARGET_MOD_REVISION\x10\x04\x12\x15\n" +
-	"\x11SORT_TARGET_VALUE\x10\x052\xa7\x05\n" +
+	"\x11SORT_TARGET_VALUE\x10\x052\xc7\x06\n" +
 	"\tKVService\x12=\n" +
-	"\x03Get\x12\x17.flotilla.v1.GetRequest\x1a\x18.flotilla.v1.GetResponse\"\x03\x90\x02\x01\x128\n" +
+	"\x03Get\x12\x17.flotilla.v1.GetRequest\x1a\x18.flotilla.v1.GetResponse\"\x03\x90\x02\x01\x12R\n" +
+	"\n" +
+	"GetWithTTL\x12\x1e.flotilla.v1.GetWithTTLRequest\x1a\x1f.flotilla.v1.GetWithTTLResponse\"\x03\x90\x02\x01\x12J\n" +
+	"\tExtendTTL\x12\x1d.flotilla.v1.ExtendTTLRequest\x1a\x1e.flotilla.v1.ExtendTTLResponse\x128\n" +
 	"\x03Put\x12\x17.flotilla.v1.PutRequest\x1a\x18.flotilla.v1.PutResponse\x128\n" +
 	"\x03Add\x12\x17.flotilla.v1.AddRequest\x1a\x18.flotilla.v1.AddResponse\x12A\n" +
 	"\x06Delete\x12\x1a.flotilla.v1.DeleteRequest\x1a\x1b.flotilla.v1.DeleteResponse\x12C\n" +
@@ -3386,7 +3726,7 @@ func file_flotilla_v1_kv_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_flotilla_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_flotilla_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_flotilla_v1_kv_proto_goTypes = []any{
 	(SortTarget)(0),                    // 0: flotilla.v1.SortTarget
 	(Compare_Relation)(0),              // 1: flotilla.v1.Compare.Relation
@@ -3395,152 +3735,170 @@ var file_flotilla_v1_kv_proto_goTypes = []any{
 	(*Precondition)(nil),               // 4: flotilla.v1.Precondition
 	(*GetRequest)(nil),                 // 5: flotilla.v1.GetRequest
 	(*GetResponse)(nil),                // 6: flotilla.v1.GetResponse
-	(*PutRequest)(nil),                 // 7: flotilla.v1.PutRequest
-	(*PutResponse)(nil),                // 8: flotilla.v1.PutResponse
-	(*AddRequest)(nil),                 // 9: flotilla.v1.AddRequest
-	(*AddResponse)(nil),                // 10: flotilla.v1.AddResponse
-	(*DeleteRequest)(nil),              // 11: flotilla.v1.DeleteRequest
-	(*DeleteResponse)(nil),             // 12: flotilla.v1.DeleteResponse
-	(*RangeRequest)(nil),               // 13: flotilla.v1.RangeRequest
-	(*RangeResponse)(nil),              // 14: flotilla.v1.RangeResponse
-	(*RangeStreamRequest)(nil),         // 15: flotilla.v1.RangeStreamRequest
-	(*RangeStreamResponse)(nil),        // 16: flotilla.v1.RangeStreamResponse
-	(*Compare)(nil),                    // 17: flotilla.v1.Compare
-	(*TxnOperation)(nil),               // 18: flotilla.v1.TxnOperation
-	(*TxnOperationResponse)(nil),       // 19: flotilla.v1.TxnOperationResponse
-	(*TxnRequest)(nil),                 // 20: flotilla.v1.TxnRequest
-	(*TxnResponse)(nil),                // 21: flotilla.v1.TxnResponse
-	(*CompactRequest)(nil),             // 22: flotilla.v1.CompactRequest
-	(*CompactResponse)(nil),            // 23: flotilla.v1.CompactResponse
-	(*Operation)(nil),                  // 24: flotilla.v1.Operation
-	(*OperationResult)(nil),            // 25: flotilla.v1.OperationResult
-	(*BatchRequest)(nil),               // 26: flotilla.v1.BatchRequest
-	(*BatchResponse)(nil),              // 27: flotilla.v1.BatchResponse
-	(*PipelineRequest)(nil),            // 28: flotilla.v1.PipelineRequest
-	(*PipelineResponse)(nil),           // 29: flotilla.v1.PipelineResponse
-	(*NamespaceLeader)(nil),            // 30: flotilla.v1.NamespaceLeader
-	(*Fence)(nil),                      // 31: flotilla.v1.Fence
-	(*durationpb.Duration)(nil),        // 32: google.protobuf.Duration
-	(*SendMessagesRequest)(nil),        // 33: flotilla.v1.SendMessagesRequest
-	(*AckMessagesRequest)(nil),         // 34: flotilla.v1.AckMessagesRequest
-	(*ReleaseLockRequest)(nil),         // 35: flotilla.v1.ReleaseLockRequest
-	(*PutScheduleRequest)(nil),         // 36: flotilla.v1.PutScheduleRequest
-	(*DeleteScheduleRequest)(nil),      // 37: flotilla.v1.DeleteScheduleRequest
-	(*PublishConfigRequest)(nil),       // 38: flotilla.v1.PublishConfigRequest
-	(*RegisterInstanceRequest)(nil),    // 39: flotilla.v1.RegisterInstanceRequest
-	(*DeregisterInstanceRequest)(nil),  // 40: flotilla.v1.DeregisterInstanceRequest
-	(*ReleasePartitionsRequest)(nil),   // 41: flotilla.v1.ReleasePartitionsRequest
-	(*SendMessagesResponse)(nil),       // 42: flotilla.v1.SendMessagesResponse
-	(*AckMessagesResponse)(nil),        // 43: flotilla.v1.AckMessagesResponse
-	(*ReleaseLockResponse)(nil),        // 44: flotilla.v1.ReleaseLockResponse
-	(*PutScheduleResponse)(nil),        // 45: flotilla.v1.PutScheduleResponse
-	(*DeleteScheduleResponse)(nil),     // 46: flotilla.v1.DeleteScheduleResponse
-	(*PublishConfigResponse)(nil),      // 47: flotilla.v1.PublishConfigResponse
-	(*RegisterInstanceResponse)(nil),   // 48: flotilla.v1.RegisterInstanceResponse
-	(*DeregisterInstanceResponse)(nil), // 49: flotilla.v1.DeregisterInstanceResponse
-	(*ReleasePartitionsResponse)(nil),  // 50: flotilla.v1.ReleasePartitionsResponse
-	(*anypb.Any)(nil),                  // 51: google.protobuf.Any
-	(*Error)(nil),                      // 52: flotilla.v1.Error
+	(*GetWithTTLRequest)(nil),          // 7: flotilla.v1.GetWithTTLRequest
+	(*GetWithTTLResponse)(nil),         // 8: flotilla.v1.GetWithTTLResponse
+	(*ExtendTTLRequest)(nil),           // 9: flotilla.v1.ExtendTTLRequest
+	(*ExtendTTLResponse)(nil),          // 10: flotilla.v1.ExtendTTLResponse
+	(*PutRequest)(nil),                 // 11: flotilla.v1.PutRequest
+	(*PutResponse)(nil),                // 12: flotilla.v1.PutResponse
+	(*AddRequest)(nil),                 // 13: flotilla.v1.AddRequest
+	(*AddResponse)(nil),                // 14: flotilla.v1.AddResponse
+	(*DeleteRequest)(nil),              // 15: flotilla.v1.DeleteRequest
+	(*DeleteResponse)(nil),             // 16: flotilla.v1.DeleteResponse
+	(*RangeRequest)(nil),               // 17: flotilla.v1.RangeRequest
+	(*RangeResponse)(nil),              // 18: flotilla.v1.RangeResponse
+	(*RangeStreamRequest)(nil),         // 19: flotilla.v1.RangeStreamRequest
+	(*RangeStreamResponse)(nil),        // 20: flotilla.v1.RangeStreamResponse
+	(*Compare)(nil),                    // 21: flotilla.v1.Compare
+	(*TxnOperation)(nil),               // 22: flotilla.v1.TxnOperation
+	(*TxnOperationResponse)(nil),       // 23: flotilla.v1.TxnOperationResponse
+	(*TxnRequest)(nil),                 // 24: flotilla.v1.TxnRequest
+	(*TxnResponse)(nil),                // 25: flotilla.v1.TxnResponse
+	(*CompactRequest)(nil),             // 26: flotilla.v1.CompactRequest
+	(*CompactResponse)(nil),            // 27: flotilla.v1.CompactResponse
+	(*Operation)(nil),                  // 28: flotilla.v1.Operation
+	(*OperationResult)(nil),            // 29: flotilla.v1.OperationResult
+	(*BatchRequest)(nil),               // 30: flotilla.v1.BatchRequest
+	(*BatchResponse)(nil),              // 31: flotilla.v1.BatchResponse
+	(*PipelineRequest)(nil),            // 32: flotilla.v1.PipelineRequest
+	(*PipelineResponse)(nil),           // 33: flotilla.v1.PipelineResponse
+	(*NamespaceLeader)(nil),            // 34: flotilla.v1.NamespaceLeader
+	(*durationpb.Duration)(nil),        // 35: google.protobuf.Duration
+	(*Fence)(nil),                      // 36: flotilla.v1.Fence
+	(*RateLimit)(nil),                  // 37: flotilla.v1.RateLimit
+	(*SendMessagesRequest)(nil),        // 38: flotilla.v1.SendMessagesRequest
+	(*AckMessagesRequest)(nil),         // 39: flotilla.v1.AckMessagesRequest
+	(*ReleaseLockRequest)(nil),         // 40: flotilla.v1.ReleaseLockRequest
+	(*PutScheduleRequest)(nil),         // 41: flotilla.v1.PutScheduleRequest
+	(*DeleteScheduleRequest)(nil),      // 42: flotilla.v1.DeleteScheduleRequest
+	(*PublishConfigRequest)(nil),       // 43: flotilla.v1.PublishConfigRequest
+	(*RegisterInstanceRequest)(nil),    // 44: flotilla.v1.RegisterInstanceRequest
+	(*DeregisterInstanceRequest)(nil),  // 45: flotilla.v1.DeregisterInstanceRequest
+	(*ReleasePartitionsRequest)(nil),   // 46: flotilla.v1.ReleasePartitionsRequest
+	(*SendMessagesResponse)(nil),       // 47: flotilla.v1.SendMessagesResponse
+	(*AckMessagesResponse)(nil),        // 48: flotilla.v1.AckMessagesResponse
+	(*ReleaseLockResponse)(nil),        // 49: flotilla.v1.ReleaseLockResponse
+	(*PutScheduleResponse)(nil),        // 50: flotilla.v1.PutScheduleResponse
+	(*DeleteScheduleResponse)(nil),     // 51: flotilla.v1.DeleteScheduleResponse
+	(*PublishConfigResponse)(nil),      // 52: flotilla.v1.PublishConfigResponse
+	(*RegisterInstanceResponse)(nil),   // 53: flotilla.v1.RegisterInstanceResponse
+	(*DeregisterInstanceResponse)(nil), // 54: flotilla.v1.DeregisterInstanceResponse
+	(*ReleasePartitionsResponse)(nil),  // 55: flotilla.v1.ReleasePartitionsResponse
+	(*RateLimitResult)(nil),            // 56: flotilla.v1.RateLimitResult
+	(*anypb.Any)(nil),                  // 57: google.protobuf.Any
+	(*Error)(nil),                      // 58: flotilla.v1.Error
 }
 var file_flotilla_v1_kv_proto_depIdxs = []int32{
 	2,  // 0: flotilla.v1.GetResponse.kv:type_name -> flotilla.v1.KeyValue
-	4,  // 1: flotilla.v1.PutRequest.precondition:type_name -> flotilla.v1.Precondition
-	31, // 2: flotilla.v1.PutRequest.fence:type_name -> flotilla.v1.Fence
-	32, // 3: flotilla.v1.PutRequest.ttl:type_name -> google.protobuf.Duration
-	2,  // 4: flotilla.v1.PutResponse.prev_kv:type_name -> flotilla.v1.KeyValue
-	4,  // 5: flotilla.v1.AddRequest.precondition:type_name -> flotilla.v1.Precondition
-	31, // 6: flotilla.v1.AddRequest.fence:type_name -> flotilla.v1.Fence
-	32, // 7: flotilla.v1.AddRequest.ttl:type_name -> google.protobuf.Duration
-	3,  // 8: flotilla.v1.DeleteRequest.range:type_name -> flotilla.v1.KeyRange
-	4,  // 9: flotilla.v1.DeleteRequest.precondition:type_name -> flotilla.v1.Precondition
-	31, // 10: flotilla.v1.DeleteRequest.fence:type_name -> flotilla.v1.Fence
-	2,  // 11: flotilla.v1.DeleteResponse.prev_kvs:type_name -> flotilla.v1.KeyValue
-	3,  // 12: flotilla.v1.RangeRequest.keys:type_name -> flotilla.v1.KeyRange
-	0,  // 13: flotilla.v1.RangeRequest.sort_target:type_name -> flotilla.v1.SortTarget
-	2,  // 14: flotilla.v1.RangeResponse.kvs:type_name -> flotilla.v1.KeyValue
-	13, // 15: flotilla.v1.RangeStreamRequest.range:type_name -> flotilla.v1.RangeRequest
-	14, // 16: flotilla.v1.RangeStreamResponse.range:type_name -> flotilla.v1.RangeResponse
-	3,  // 17: flotilla.v1.Compare.range:type_name -> flotilla.v1.KeyRange
-	1,  // 18: flotilla.v1.Compare.relation:type_name -> flotilla.v1.Compare.Relation
-	5,  // 19: flotilla.v1.TxnOperation.get:type_name -> flotilla.v1.GetRequest
-	13, // 20: flotilla.v1.TxnOperation.range:type_name -> flotilla.v1.RangeRequest
-	7,  // 21: flotilla.v1.TxnOperation.put:type_name -> flotilla.v1.PutRequest
-	11, // 22: flotilla.v1.TxnOperation.delete:type_name -> flotilla.v1.DeleteRequest
-	20, // 23: flotilla.v1.TxnOperation.txn:type_name -> flotilla.v1.TxnRequest
-	33, // 24: flotilla.v1.TxnOperation.send_messages:type_name -> flotilla.v1.SendMessagesRequest
-	34, // 25: flotilla.v1.TxnOperation.ack_messages:type_name -> flotilla.v1.AckMessagesRequest
-	35, // 26: flotilla.v1.TxnOperation.release_lock:type_name -> flotilla.v1.ReleaseLockRequest
-	36, // 27: flotilla.v1.TxnOperation.put_schedule:type_name -> flotilla.v1.PutScheduleRequest
-	37, // 28: flotilla.v1.TxnOperation.delete_schedule:type_name -> flotilla.v1.DeleteScheduleRequest
-	38, // 29: flotilla.v1.TxnOperation.publish_config:type_name -> flotilla.v1.PublishConfigRequest
-	39, // 30: flotilla.v1.TxnOperation.register_instance:type_name -> flotilla.v1.RegisterInstanceRequest
-	40, // 31: flotilla.v1.TxnOperation.deregister_instance:type_name -> flotilla.v1.DeregisterInstanceRequest
-	41, // 32: flotilla.v1.TxnOperation.release_partitions:type_name -> flotilla.v1.ReleasePartitionsRequest
-	9,  // 33: flotilla.v1.TxnOperation.add:type_name -> flotilla.v1.AddRequest
-	6,  // 34: flotilla.v1.TxnOperationResponse.get:type_name -> flotilla.v1.GetResponse
-	14, // 35: flotilla.v1.TxnOperationResponse.range:type_name -> flotilla.v1.RangeResponse
-	8,  // 36: flotilla.v1.TxnOperationResponse.put:type_name -> flotilla.v1.PutResponse
-	12, // 37: flotilla.v1.TxnOperationResponse.delete:type_name -> flotilla.v1.DeleteResponse
-	21, // 38: flotilla.v1.TxnOperationResponse.txn:type_name -> flotilla.v1.TxnResponse
-	42, // 39: flotilla.v1.TxnOperationResponse.send_messages:type_name -> flotilla.v1.SendMessagesResponse
-	43, // 40: flotilla.v1.TxnOperationResponse.ack_messages:type_name -> flotilla.v1.AckMessagesResponse
-	44, // 41: flotilla.v1.TxnOperationResponse.release_lock:type_name -> flotilla.v1.ReleaseLockResponse
-	45, // 42: flotilla.v1.TxnOperationResponse.put_schedule:type_name -> flotilla.v1.PutScheduleResponse
-	46, // 43: flotilla.v1.TxnOperationResponse.delete_schedule:type_name -> flotilla.v1.DeleteScheduleResponse
-	47, // 44: flotilla.v1.TxnOperationResponse.publish_config:type_name -> flotilla.v1.PublishConfigResponse
-	48, // 45: flotilla.v1.TxnOperationResponse.register_instance:type_name -> flotilla.v1.RegisterInstanceResponse
-	49, // 46: flotilla.v1.TxnOperationResponse.deregister_instance:type_name -> flotilla.v1.DeregisterInstanceResponse
-	50, // 47: flotilla.v1.TxnOperationResponse.release_partitions:type_name -> flotilla.v1.ReleasePartitionsResponse
-	10, // 48: flotilla.v1.TxnOperationResponse.add:type_name -> flotilla.v1.AddResponse
-	17, // 49: flotilla.v1.TxnRequest.compare:type_name -> flotilla.v1.Compare
-	18, // 50: flotilla.v1.TxnRequest.success:type_name -> flotilla.v1.TxnOperation
-	18, // 51: flotilla.v1.TxnRequest.failure:type_name -> flotilla.v1.TxnOperation
-	31, // 52: flotilla.v1.TxnRequest.fence:type_name -> flotilla.v1.Fence
-	19, // 53: flotilla.v1.TxnResponse.responses:type_name -> flotilla.v1.TxnOperationResponse
-	31, // 54: flotilla.v1.CompactRequest.fence:type_name -> flotilla.v1.Fence
-	5,  // 55: flotilla.v1.Operation.get:type_name -> flotilla.v1.GetRequest
-	13, // 56: flotilla.v1.Operation.range:type_name -> flotilla.v1.RangeRequest
-	7,  // 57: flotilla.v1.Operation.put:type_name -> flotilla.v1.PutRequest
-	11, // 58: flotilla.v1.Operation.delete:type_name -> flotilla.v1.DeleteRequest
-	20, // 59: flotilla.v1.Operation.txn:type_name -> flotilla.v1.TxnRequest
-	51, // 60: flotilla.v1.Operation.call:type_name -> google.protobuf.Any
-	6,  // 61: flotilla.v1.OperationResult.get:type_name -> flotilla.v1.GetResponse
-	14, // 62: flotilla.v1.OperationResult.range:type_name -> flotilla.v1.RangeResponse
-	8,  // 63: flotilla.v1.OperationResult.put:type_name -> flotilla.v1.PutResponse
-	12, // 64: flotilla.v1.OperationResult.delete:type_name -> flotilla.v1.DeleteResponse
-	21, // 65: flotilla.v1.OperationResult.txn:type_name -> flotilla.v1.TxnResponse
-	52, // 66: flotilla.v1.OperationResult.error:type_name -> flotilla.v1.Error
-	51, // 67: flotilla.v1.OperationResult.call:type_name -> google.protobuf.Any
-	24, // 68: flotilla.v1.BatchRequest.operations:type_name -> flotilla.v1.Operation
-	25, // 69: flotilla.v1.BatchResponse.results:type_name -> flotilla.v1.OperationResult
-	24, // 70: flotilla.v1.PipelineRequest.operations:type_name -> flotilla.v1.Operation
-	25, // 71: flotilla.v1.PipelineResponse.results:type_name -> flotilla.v1.OperationResult
-	30, // 72: flotilla.v1.PipelineResponse.leaders:type_name -> flotilla.v1.NamespaceLeader
-	5,  // 73: flotilla.v1.KVService.Get:input_type -> flotilla.v1.GetRequest
-	7,  // 74: flotilla.v1.KVService.Put:input_type -> flotilla.v1.PutRequest
-	9,  // 75: flotilla.v1.KVService.Add:input_type -> flotilla.v1.AddRequest
-	11, // 76: flotilla.v1.KVService.Delete:input_type -> flotilla.v1.DeleteRequest
-	13, // 77: flotilla.v1.KVService.Range:input_type -> flotilla.v1.RangeRequest
-	15, // 78: flotilla.v1.KVService.RangeStream:input_type -> flotilla.v1.RangeStreamRequest
-	20, // 79: flotilla.v1.KVService.Txn:input_type -> flotilla.v1.TxnRequest
-	22, // 80: flotilla.v1.KVService.Compact:input_type -> flotilla.v1.CompactRequest
-	26, // 81: flotilla.v1.KVService.Batch:input_type -> flotilla.v1.BatchRequest
-	28, // 82: flotilla.v1.KVService.Pipeline:input_type -> flotilla.v1.PipelineRequest
-	6,  // 83: flotilla.v1.KVService.Get:output_type -> flotilla.v1.GetResponse
-	8,  // 84: flotilla.v1.KVService.Put:output_type -> flotilla.v1.PutResponse
-	10, // 85: flotilla.v1.KVService.Add:output_type -> flotilla.v1.AddResponse
-	12, // 86: flotilla.v1.KVService.Delete:output_type -> flotilla.v1.DeleteResponse
-	14, // 87: flotilla.v1.KVService.Range:output_type -> flotilla.v1.RangeResponse
-	16, // 88: flotilla.v1.KVService.RangeStream:output_type -> flotilla.v1.RangeStreamResponse
-	21, // 89: flotilla.v1.KVService.Txn:output_type -> flotilla.v1.TxnResponse
-	23, // 90: flotilla.v1.KVService.Compact:output_type -> flotilla.v1.CompactResponse
-	27, // 91: flotilla.v1.KVService.Batch:output_type -> flotilla.v1.BatchResponse
-	29, // 92: flotilla.v1.KVService.Pipeline:output_type -> flotilla.v1.PipelineResponse
-	83, // [83:93] is the sub-list for method output_type
-	73, // [73:83] is the sub-list for method input_type
-	73, // [73:73] is the sub-list for extension type_name
-	73, // [73:73] is the sub-list for extension extendee
-	0,  // [0:73] is the sub-list for field type_name
+	2,  // 1: flotilla.v1.GetWithTTLResponse.kv:type_name -> flotilla.v1.KeyValue
+	35, // 2: flotilla.v1.GetWithTTLResponse.remaining_ttl:type_name -> google.protobuf.Duration
+	35, // 3: flotilla.v1.ExtendTTLRequest.ttl:type_name -> google.protobuf.Duration
+	36, // 4: flotilla.v1.ExtendTTLRequest.fence:type_name -> flotilla.v1.Fence
+	2,  // 5: flotilla.v1.ExtendTTLResponse.kv:type_name -> flotilla.v1.KeyValue
+	35, // 6: flotilla.v1.ExtendTTLResponse.remaining_ttl:type_name -> google.protobuf.Duration
+	4,  // 7: flotilla.v1.PutRequest.precondition:type_name -> flotilla.v1.Precondition
+	36, // 8: flotilla.v1.PutRequest.fence:type_name -> flotilla.v1.Fence
+	35, // 9: flotilla.v1.PutRequest.ttl:type_name -> google.protobuf.Duration
+	2,  // 10: flotilla.v1.PutResponse.prev_kv:type_name -> flotilla.v1.KeyValue
+	4,  // 11: flotilla.v1.AddRequest.precondition:type_name -> flotilla.v1.Precondition
+	36, // 12: flotilla.v1.AddRequest.fence:type_name -> flotilla.v1.Fence
+	35, // 13: flotilla.v1.AddRequest.ttl:type_name -> google.protobuf.Duration
+	3,  // 14: flotilla.v1.DeleteRequest.range:type_name -> flotilla.v1.KeyRange
+	4,  // 15: flotilla.v1.DeleteRequest.precondition:type_name -> flotilla.v1.Precondition
+	36, // 16: flotilla.v1.DeleteRequest.fence:type_name -> flotilla.v1.Fence
+	2,  // 17: flotilla.v1.DeleteResponse.prev_kvs:type_name -> flotilla.v1.KeyValue
+	3,  // 18: flotilla.v1.RangeRequest.keys:type_name -> flotilla.v1.KeyRange
+	0,  // 19: flotilla.v1.RangeRequest.sort_target:type_name -> flotilla.v1.SortTarget
+	2,  // 20: flotilla.v1.RangeResponse.kvs:type_name -> flotilla.v1.KeyValue
+	17, // 21: flotilla.v1.RangeStreamRequest.range:type_name -> flotilla.v1.RangeRequest
+	18, // 22: flotilla.v1.RangeStreamResponse.range:type_name -> flotilla.v1.RangeResponse
+	3,  // 23: flotilla.v1.Compare.range:type_name -> flotilla.v1.KeyRange
+	37, // 24: flotilla.v1.Compare.rate_limit:type_name -> flotilla.v1.RateLimit
+	1,  // 25: flotilla.v1.Compare.relation:type_name -> flotilla.v1.Compare.Relation
+	5,  // 26: flotilla.v1.TxnOperation.get:type_name -> flotilla.v1.GetRequest
+	17, // 27: flotilla.v1.TxnOperation.range:type_name -> flotilla.v1.RangeRequest
+	11, // 28: flotilla.v1.TxnOperation.put:type_name -> flotilla.v1.PutRequest
+	15, // 29: flotilla.v1.TxnOperation.delete:type_name -> flotilla.v1.DeleteRequest
+	24, // 30: flotilla.v1.TxnOperation.txn:type_name -> flotilla.v1.TxnRequest
+	38, // 31: flotilla.v1.TxnOperation.send_messages:type_name -> flotilla.v1.SendMessagesRequest
+	39, // 32: flotilla.v1.TxnOperation.ack_messages:type_name -> flotilla.v1.AckMessagesRequest
+	40, // 33: flotilla.v1.TxnOperation.release_lock:type_name -> flotilla.v1.ReleaseLockRequest
+	41, // 34: flotilla.v1.TxnOperation.put_schedule:type_name -> flotilla.v1.PutScheduleRequest
+	42, // 35: flotilla.v1.TxnOperation.delete_schedule:type_name -> flotilla.v1.DeleteScheduleRequest
+	43, // 36: flotilla.v1.TxnOperation.publish_config:type_name -> flotilla.v1.PublishConfigRequest
+	44, // 37: flotilla.v1.TxnOperation.register_instance:type_name -> flotilla.v1.RegisterInstanceRequest
+	45, // 38: flotilla.v1.TxnOperation.deregister_instance:type_name -> flotilla.v1.DeregisterInstanceRequest
+	46, // 39: flotilla.v1.TxnOperation.release_partitions:type_name -> flotilla.v1.ReleasePartitionsRequest
+	13, // 40: flotilla.v1.TxnOperation.add:type_name -> flotilla.v1.AddRequest
+	6,  // 41: flotilla.v1.TxnOperationResponse.get:type_name -> flotilla.v1.GetResponse
+	18, // 42: flotilla.v1.TxnOperationResponse.range:type_name -> flotilla.v1.RangeResponse
+	12, // 43: flotilla.v1.TxnOperationResponse.put:type_name -> flotilla.v1.PutResponse
+	16, // 44: flotilla.v1.TxnOperationResponse.delete:type_name -> flotilla.v1.DeleteResponse
+	25, // 45: flotilla.v1.TxnOperationResponse.txn:type_name -> flotilla.v1.TxnResponse
+	47, // 46: flotilla.v1.TxnOperationResponse.send_messages:type_name -> flotilla.v1.SendMessagesResponse
+	48, // 47: flotilla.v1.TxnOperationResponse.ack_messages:type_name -> flotilla.v1.AckMessagesResponse
+	49, // 48: flotilla.v1.TxnOperationResponse.release_lock:type_name -> flotilla.v1.ReleaseLockResponse
+	50, // 49: flotilla.v1.TxnOperationResponse.put_schedule:type_name -> flotilla.v1.PutScheduleResponse
+	51, // 50: flotilla.v1.TxnOperationResponse.delete_schedule:type_name -> flotilla.v1.DeleteScheduleResponse
+	52, // 51: flotilla.v1.TxnOperationResponse.publish_config:type_name -> flotilla.v1.PublishConfigResponse
+	53, // 52: flotilla.v1.TxnOperationResponse.register_instance:type_name -> flotilla.v1.RegisterInstanceResponse
+	54, // 53: flotilla.v1.TxnOperationResponse.deregister_instance:type_name -> flotilla.v1.DeregisterInstanceResponse
+	55, // 54: flotilla.v1.TxnOperationResponse.release_partitions:type_name -> flotilla.v1.ReleasePartitionsResponse
+	14, // 55: flotilla.v1.TxnOperationResponse.add:type_name -> flotilla.v1.AddResponse
+	21, // 56: flotilla.v1.TxnRequest.compare:type_name -> flotilla.v1.Compare
+	22, // 57: flotilla.v1.TxnRequest.success:type_name -> flotilla.v1.TxnOperation
+	22, // 58: flotilla.v1.TxnRequest.failure:type_name -> flotilla.v1.TxnOperation
+	36, // 59: flotilla.v1.TxnRequest.fence:type_name -> flotilla.v1.Fence
+	23, // 60: flotilla.v1.TxnResponse.responses:type_name -> flotilla.v1.TxnOperationResponse
+	56, // 61: flotilla.v1.TxnResponse.rate_limits:type_name -> flotilla.v1.RateLimitResult
+	36, // 62: flotilla.v1.CompactRequest.fence:type_name -> flotilla.v1.Fence
+	5,  // 63: flotilla.v1.Operation.get:type_name -> flotilla.v1.GetRequest
+	17, // 64: flotilla.v1.Operation.range:type_name -> flotilla.v1.RangeRequest
+	11, // 65: flotilla.v1.Operation.put:type_name -> flotilla.v1.PutRequest
+	15, // 66: flotilla.v1.Operation.delete:type_name -> flotilla.v1.DeleteRequest
+	24, // 67: flotilla.v1.Operation.txn:type_name -> flotilla.v1.TxnRequest
+	57, // 68: flotilla.v1.Operation.call:type_name -> google.protobuf.Any
+	6,  // 69: flotilla.v1.OperationResult.get:type_name -> flotilla.v1.GetResponse
+	18, // 70: flotilla.v1.OperationResult.range:type_name -> flotilla.v1.RangeResponse
+	12, // 71: flotilla.v1.OperationResult.put:type_name -> flotilla.v1.PutResponse
+	16, // 72: flotilla.v1.OperationResult.delete:type_name -> flotilla.v1.DeleteResponse
+	25, // 73: flotilla.v1.OperationResult.txn:type_name -> flotilla.v1.TxnResponse
+	58, // 74: flotilla.v1.OperationResult.error:type_name -> flotilla.v1.Error
+	57, // 75: flotilla.v1.OperationResult.call:type_name -> google.protobuf.Any
+	28, // 76: flotilla.v1.BatchRequest.operations:type_name -> flotilla.v1.Operation
+	29, // 77: flotilla.v1.BatchResponse.results:type_name -> flotilla.v1.OperationResult
+	28, // 78: flotilla.v1.PipelineRequest.operations:type_name -> flotilla.v1.Operation
+	29, // 79: flotilla.v1.PipelineResponse.results:type_name -> flotilla.v1.OperationResult
+	34, // 80: flotilla.v1.PipelineResponse.leaders:type_name -> flotilla.v1.NamespaceLeader
+	5,  // 81: flotilla.v1.KVService.Get:input_type -> flotilla.v1.GetRequest
+	7,  // 82: flotilla.v1.KVService.GetWithTTL:input_type -> flotilla.v1.GetWithTTLRequest
+	9,  // 83: flotilla.v1.KVService.ExtendTTL:input_type -> flotilla.v1.ExtendTTLRequest
+	11, // 84: flotilla.v1.KVService.Put:input_type -> flotilla.v1.PutRequest
+	13, // 85: flotilla.v1.KVService.Add:input_type -> flotilla.v1.AddRequest
+	15, // 86: flotilla.v1.KVService.Delete:input_type -> flotilla.v1.DeleteRequest
+	17, // 87: flotilla.v1.KVService.Range:input_type -> flotilla.v1.RangeRequest
+	19, // 88: flotilla.v1.KVService.RangeStream:input_type -> flotilla.v1.RangeStreamRequest
+	24, // 89: flotilla.v1.KVService.Txn:input_type -> flotilla.v1.TxnRequest
+	26, // 90: flotilla.v1.KVService.Compact:input_type -> flotilla.v1.CompactRequest
+	30, // 91: flotilla.v1.KVService.Batch:input_type -> flotilla.v1.BatchRequest
+	32, // 92: flotilla.v1.KVService.Pipeline:input_type -> flotilla.v1.PipelineRequest
+	6,  // 93: flotilla.v1.KVService.Get:output_type -> flotilla.v1.GetResponse
+	8,  // 94: flotilla.v1.KVService.GetWithTTL:output_type -> flotilla.v1.GetWithTTLResponse
+	10, // 95: flotilla.v1.KVService.ExtendTTL:output_type -> flotilla.v1.ExtendTTLResponse
+	12, // 96: flotilla.v1.KVService.Put:output_type -> flotilla.v1.PutResponse
+	14, // 97: flotilla.v1.KVService.Add:output_type -> flotilla.v1.AddResponse
+	16, // 98: flotilla.v1.KVService.Delete:output_type -> flotilla.v1.DeleteResponse
+	18, // 99: flotilla.v1.KVService.Range:output_type -> flotilla.v1.RangeResponse
+	20, // 100: flotilla.v1.KVService.RangeStream:output_type -> flotilla.v1.RangeStreamResponse
+	25, // 101: flotilla.v1.KVService.Txn:output_type -> flotilla.v1.TxnResponse
+	27, // 102: flotilla.v1.KVService.Compact:output_type -> flotilla.v1.CompactResponse
+	31, // 103: flotilla.v1.KVService.Batch:output_type -> flotilla.v1.BatchResponse
+	33, // 104: flotilla.v1.KVService.Pipeline:output_type -> flotilla.v1.PipelineResponse
+	93, // [93:105] is the sub-list for method output_type
+	81, // [81:93] is the sub-list for method input_type
+	81, // [81:81] is the sub-list for extension type_name
+	81, // [81:81] is the sub-list for extension extendee
+	0,  // [0:81] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_kv_proto_init() }
@@ -3553,24 +3911,27 @@ func file_flotilla_v1_kv_proto_init() {
 	file_flotilla_v1_fence_proto_init()
 	file_flotilla_v1_lock_proto_init()
 	file_flotilla_v1_queue_proto_init()
+	file_flotilla_v1_ratelimit_proto_init()
 	file_flotilla_v1_registry_proto_init()
 	file_flotilla_v1_schedule_proto_init()
 	file_flotilla_v1_workgroup_proto_init()
 	file_flotilla_v1_kv_proto_msgTypes[2].OneofWrappers = []any{}
-	file_flotilla_v1_kv_proto_msgTypes[9].OneofWrappers = []any{
+	file_flotilla_v1_kv_proto_msgTypes[13].OneofWrappers = []any{
 		(*DeleteRequest_Key)(nil),
 		(*DeleteRequest_Range)(nil),
 	}
-	file_flotilla_v1_kv_proto_msgTypes[15].OneofWrappers = []any{
+	file_flotilla_v1_kv_proto_msgTypes[19].OneofWrappers = []any{
 		(*Compare_Key)(nil),
 		(*Compare_Range)(nil),
+		(*Compare_RateLimit)(nil),
 		(*Compare_Value)(nil),
 		(*Compare_Version)(nil),
 		(*Compare_CreateRevision)(nil),
 		(*Compare_ModRevision)(nil),
 		(*Compare_Lease)(nil),
+		(*Compare_Number)(nil),
 	}
-	file_flotilla_v1_kv_proto_msgTypes[16].OneofWrappers = []any{
+	file_flotilla_v1_kv_proto_msgTypes[20].OneofWrappers = []any{
 		(*TxnOperation_Get)(nil),
 		(*TxnOperation_Range)(nil),
 		(*TxnOperation_Put)(nil),
@@ -3587,7 +3948,7 @@ func file_flotilla_v1_kv_proto_init() {
 		(*TxnOperation_ReleasePartitions)(nil),
 		(*TxnOperation_Add)(nil),
 	}
-	file_flotilla_v1_kv_proto_msgTypes[17].OneofWrappers = []any{
+	file_flotilla_v1_kv_proto_msgTypes[21].OneofWrappers = []any{
 		(*TxnOperationResponse_Get)(nil),
 		(*TxnOperationResponse_Range)(nil),
 		(*TxnOperationResponse_Put)(nil),
@@ -3604,7 +3965,7 @@ func file_flotilla_v1_kv_proto_init() {
 		(*TxnOperationResponse_ReleasePartitions)(nil),
 		(*TxnOperationResponse_Add)(nil),
 	}
-	file_flotilla_v1_kv_proto_msgTypes[22].OneofWrappers = []any{
+	file_flotilla_v1_kv_proto_msgTypes[26].OneofWrappers = []any{
 		(*Operation_Get)(nil),
 		(*Operation_Range)(nil),
 		(*Operation_Put)(nil),
@@ -3612,7 +3973,7 @@ func file_flotilla_v1_kv_proto_init() {
 		(*Operation_Txn)(nil),
 		(*Operation_Call)(nil),
 	}
-	file_flotilla_v1_kv_proto_msgTypes[23].OneofWrappers = []any{
+	file_flotilla_v1_kv_proto_msgTypes[27].OneofWrappers = []any{
 		(*OperationResult_Get)(nil),
 		(*OperationResult_Range)(nil),
 		(*OperationResult_Put)(nil),
@@ -3627,7 +3988,7 @@ func file_flotilla_v1_kv_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_v1_kv_proto_rawDesc), len(file_flotilla_v1_kv_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   29,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

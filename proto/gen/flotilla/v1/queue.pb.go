@@ -324,7 +324,7 @@ type NewMessage struct {
 	DedupId string `protobuf:"bytes,7,opt,name=dedup_id,json=dedupId,proto3" json:"dedup_id,omitempty"`
 	// If set, the message is held until this lease ends, and becomes available in the same commit.
 	// Until then, you can withdraw it with SendResult.receipt. Also requires the `queue-receive`
-	// permission.
+	// permission. With the lease of a key that has a TTL, the message follows changes to that TTL.
 	AfterLease int64 `protobuf:"varint,8,opt,name=after_lease,json=afterLease,proto3" json:"after_lease,omitempty"`
 	// If set, the queue holds only one message with this key at a time, for the period set by
 	// unique_until. Up to 128 bytes.

@@ -84,7 +84,10 @@ type Event struct {
 	// The previous version, if it was requested and has not been compacted. Every deletion, and every
 	// write with a `version` above 1, has a previous version. Without `fragment`, a watch receives up
 	// to 16 MiB of previous values per revision, and the remaining events omit `prev_kv`.
-	PrevKv        *KeyValue `protobuf:"bytes,3,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
+	PrevKv *KeyValue `protobuf:"bytes,3,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
+	// True if the key was deleted because its TTL or lease expired. False if a client deleted the key
+	// or revoked its lease, and for all deletions below feature level 12.
+	Expired       bool `protobuf:"varint,4,opt,name=expired,proto3" json:"expired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -138,6 +141,13 @@ func (x *Event) GetPrevKv() *KeyValue {
 		return x.PrevKv
 	}
 	return nil
+}
+
+func (x *Event) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
 }
 
 // WatchCreate starts a watch.
@@ -813,11 +823,12 @@ var File_flotilla_v1_watch_proto protoreflect.FileDescriptor
 
 const file_flotilla_v1_watch_proto_rawDesc = "" +
 	"\n" +
-	"\x17flotilla/v1/watch.proto\x12\vflotilla.v1\x1a\x17flotilla/v1/error.proto\x1a\x14flotilla/v1/kv.proto\"\xc8\x01\n" +
+	"\x17flotilla/v1/watch.proto\x12\vflotilla.v1\x1a\x17flotilla/v1/error.proto\x1a\x14flotilla/v1/kv.proto\"\xe2\x01\n" +
 	"\x05Event\x12+\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x17.flotilla.v1.Event.TypeR\x04type\x12%\n" +
 	"\x02kv\x18\x02 \x01(\v2\x15.flotilla.v1.KeyValueR\x02kv\x12.\n" +
-	"\aprev_kv\x18\x03 \x01(\v2\x15.flotilla.v1.KeyValueR\x06prevKv\";\n" +
+	"\aprev_kv\x18\x03 \x01(\v2\x15.flotilla.v1.KeyValueR\x06prevKv\x12\x18\n" +
+	"\aexpired\x18\x04 \x01(\bR\aexpired\";\n" +
 	"\x04Type\x12\x14\n" +
 	"\x10TYPE_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bTYPE_PUT\x10\x01\x12\x0f\n" +

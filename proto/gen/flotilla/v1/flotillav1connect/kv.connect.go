@@ -36,6 +36,10 @@ const (
 const (
 	// KVServiceGetProcedure is the fully-qualified name of the KVService's Get RPC.
 	KVServiceGetProcedure = "/flotilla.v1.KVService/Get"
+	// KVServiceGetWithTTLProcedure is the fully-qualified name of the KVService's GetWithTTL RPC.
+	KVServiceGetWithTTLProcedure = "/flotilla.v1.KVService/GetWithTTL"
+	// KVServiceExtendTTLProcedure is the fully-qualified name of the KVService's ExtendTTL RPC.
+	KVServiceExtendTTLProcedure = "/flotilla.v1.KVService/ExtendTTL"
 	// KVServicePutProcedure is the fully-qualified name of the KVService's Put RPC.
 	KVServicePutProcedure = "/flotilla.v1.KVService/Put"
 	// KVServiceAddProcedure is the fully-qualified name of the KVService's Add RPC.
@@ -60,7 +64,15 @@ const (
 type KVServiceClient interface {
 	// Get reads one key. If the key does not exist, the call succeeds and `kv` is unset.
 	Get(context.Context, *v1.GetRequest) (*v1.GetResponse, error)
-	// Put writes one key.
+	// GetWithTTL reads one key and the time until it expires. Fails with UNIMPLEMENTED below feature
+	// level 12.
+	GetWithTTL(context.Context, *v1.GetWithTTLRequest) (*v1.GetWithTTLResponse, error)
+	// ExtendTTL reads one key and restarts its TTL, as a sliding session needs. It never shortens the
+	// remaining time. It does not rewrite the value, change the revision or notify watches. A key
+	// without a TTL of its own is only read. Requires the `read` and `write` permissions. Fails with
+	// UNIMPLEMENTED below feature level 12.
+	ExtendTTL(context.Context, *v1.ExtendTTLRequest) (*v1.ExtendTTLResponse, error)
+	// Put writes one key. With `ignore_value`, it sets, changes or removes the TTL of an existing key.
 	Put(context.Context, *v1.PutRequest) (*v1.PutResponse, error)
 	// Add atomically increments a key's numeric value and returns the result. Concurrent calls never
 	// conflict.
@@ -105,6 +117,19 @@ func NewKVServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...c
 			baseURL+KVServiceGetProcedure,
 			connect.WithSchema(kVServiceMethods.ByName("Get")),
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+			connect.WithClientOptions(opts...),
+		),
+		getWithTTL: unary.NewClient[v1.GetWithTTLRequest, v1.GetWithTTLResponse](
+			httpClient,
+			baseURL+KVServiceGetWithTTLProcedure,
+			connect.WithSchema(kVServiceMethods.ByName("GetWithTTL")),
+			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+			connect.WithClientOptions(opts...),
+		),
+		extendTTL: unary.NewClient[v1.ExtendTTLRequest, v1.ExtendTTLResponse](
+			httpClient,
+			baseURL+KVServiceExtendTTLProcedure,
+			connect.WithSchema(kVServiceMethods.ByName("ExtendTTL")),
 			connect.WithClientOptions(opts...),
 		),
 		put: unary.NewClient[v1.PutRequest, v1.PutResponse](
@@ -168,6 +193,8 @@ func NewKVServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...c
 // kVServiceClient implements KVServiceClient.
 type kVServiceClient struct {
 	get         *unary.Client[v1.GetRequest, v1.GetResponse]
+	getWithTTL  *unary.Client[v1.GetWithTTLRequest, v1.GetWithTTLResponse]
+	extendTTL   *unary.Client[v1.ExtendTTLRequest, v1.ExtendTTLResponse]
 	put         *unary.Client[v1.PutRequest, v1.PutResponse]
 	add         *unary.Client[v1.AddRequest, v1.AddResponse]
 	delete      *unary.Client[v1.DeleteRequest, v1.DeleteResponse]
@@ -182,6 +209,16 @@ type kVServiceClient struct {
 // Get calls flotilla.v1.KVService.Get.
 func (c *kVServiceClient) Get(ctx context.Context, req *v1.GetRequest) (*v1.GetResponse, error) {
 	return c.get.Call(ctx, req)
+}
+
+// GetWithTTL calls flotilla.v1.KVService.GetWithTTL.
+func (c *kVServiceClient) GetWithTTL(ctx context.Context, req *v1.GetWithTTLRequest) (*v1.GetWithTTLResponse, error) {
+	return c.getWithTTL.Call(ctx, req)
+}
+
+// ExtendTTL calls flotilla.v1.KVService.ExtendTTL.
+func (c *kVServiceClient) ExtendTTL(ctx context.Context, req *v1.ExtendTTLRequest) (*v1.ExtendTTLResponse, error) {
+	return c.extendTTL.Call(ctx, req)
 }
 
 // Put calls flotilla.v1.KVService.Put.
@@ -233,7 +270,15 @@ func (c *kVServiceClient) Pipeline(ctx context.Context) (*connect.BidiStreamForC
 type KVServiceHandler interface {
 	// Get reads one key. If the key does not exist, the call succeeds and `kv` is unset.
 	Get(context.Context, *v1.GetRequest) (*v1.GetResponse, error)
-	// Put writes one key.
+	// GetWithTTL reads one key and the time until it expires. Fails with UNIMPLEMENTED below feature
+	// level 12.
+	GetWithTTL(context.Context, *v1.GetWithTTLRequest) (*v1.GetWithTTLResponse, error)
+	// ExtendTTL reads one key and restarts its TTL, as a sliding session needs. It never shortens the
+	// remaining time. It does not rewrite the value, change the revision or notify watches. A key
+	// without a TTL of its own is only read. Requires the `read` and `write` permissions. Fails with
+	// UNIMPLEMENTED below feature level 12.
+	ExtendTTL(context.Context, *v1.ExtendTTLRequest) (*v1.ExtendTTLResponse, error)
+	// Put writes one key. With `ignore_value`, it sets, changes or removes the TTL of an existing key.
 	Put(context.Context, *v1.PutRequest) (*v1.PutResponse, error)
 	// Add atomically increments a key's numeric value and returns the result. Concurrent calls never
 	// conflict.
@@ -274,6 +319,19 @@ func NewKVServiceHandler(svc KVServiceHandler, opts ...connect.HandlerOption) (s
 		svc.Get,
 		connect.WithSchema(kVServiceMethods.ByName("Get")),
 		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+		connect.WithHandlerOptions(opts...),
+	)
+	kVServiceGetWithTTLHandler := connect.NewUnaryHandlerSimple(
+		KVServiceGetWithTTLProcedure,
+		svc.GetWithTTL,
+		connect.WithSchema(kVServiceMethods.ByName("GetWithTTL")),
+		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+		connect.WithHandlerOptions(opts...),
+	)
+	kVServiceExtendTTLHandler := connect.NewUnaryHandlerSimple(
+		KVServiceExtendTTLProcedure,
+		svc.ExtendTTL,
+		connect.WithSchema(kVServiceMethods.ByName("ExtendTTL")),
 		connect.WithHandlerOptions(opts...),
 	)
 	kVServicePutHandler := connect.NewUnaryHandlerSimple(
@@ -335,6 +393,10 @@ func NewKVServiceHandler(svc KVServiceHandler, opts ...connect.HandlerOption) (s
 		switch r.URL.Path {
 		case KVServiceGetProcedure:
 			kVServiceGetHandler.ServeHTTP(w, r)
+		case KVServiceGetWithTTLProcedure:
+			kVServiceGetWithTTLHandler.ServeHTTP(w, r)
+		case KVServiceExtendTTLProcedure:
+			kVServiceExtendTTLHandler.ServeHTTP(w, r)
 		case KVServicePutProcedure:
 			kVServicePutHandler.ServeHTTP(w, r)
 		case KVServiceAddProcedure:
@@ -364,6 +426,14 @@ type UnimplementedKVServiceHandler struct{}
 
 func (UnimplementedKVServiceHandler) Get(context.Context, *v1.GetRequest) (*v1.GetResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.v1.KVService.Get is not implemented"))
+}
+
+func (UnimplementedKVServiceHandler) GetWithTTL(context.Context, *v1.GetWithTTLRequest) (*v1.GetWithTTLResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.v1.KVService.GetWithTTL is not implemented"))
+}
+
+func (UnimplementedKVServiceHandler) ExtendTTL(context.Context, *v1.ExtendTTLRequest) (*v1.ExtendTTLResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("flotilla.v1.KVService.ExtendTTL is not implemented"))
 }
 
 func (UnimplementedKVServiceHandler) Put(context.Context, *v1.PutRequest) (*v1.PutResponse, error) {

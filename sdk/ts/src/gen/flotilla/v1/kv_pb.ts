@@ -14,6 +14,8 @@ import type { ReleaseLockRequest, ReleaseLockResponse } from "./lock_pb.js";
 import { file_flotilla_v1_lock } from "./lock_pb.js";
 import type { AckMessagesRequest, AckMessagesResponse, SendMessagesRequest, SendMessagesResponse } from "./queue_pb.js";
 import { file_flotilla_v1_queue } from "./queue_pb.js";
+import type { RateLimit, RateLimitResult } from "./ratelimit_pb.js";
+import { file_flotilla_v1_ratelimit } from "./ratelimit_pb.js";
 import type { DeregisterInstanceRequest, DeregisterInstanceResponse, RegisterInstanceRequest, RegisterInstanceResponse } from "./registry_pb.js";
 import { file_flotilla_v1_registry } from "./registry_pb.js";
 import type { DeleteScheduleRequest, DeleteScheduleResponse, PutScheduleRequest, PutScheduleResponse } from "./schedule_pb.js";
@@ -28,7 +30,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file flotilla/v1/kv.proto.
  */
 export const file_flotilla_v1_kv: GenFile = /*@__PURE__*/
-  fileDesc("ChRmbG90aWxsYS92MS9rdi5wcm90bxILZmxvdGlsbGEudjEidQoIS2V5VmFsdWUSCwoDa2V5GAEgASgMEg0KBXZhbHVlGAIgASgMEhcKD2NyZWF0ZV9yZXZpc2lvbhgDIAEoBBIUCgxtb2RfcmV2aXNpb24YBCABKAQSDwoHdmVyc2lvbhgFIAEoBBINCgVsZWFzZRgGIAEoAyI2CghLZXlSYW5nZRIOCgZwcmVmaXgYASABKAwSDQoFc3RhcnQYAiABKAwSCwoDZW5kGAMgASgMImYKDFByZWNvbmRpdGlvbhIZCgxtb2RfcmV2aXNpb24YASABKARIAIgBARISCgptdXN0X2V4aXN0GAIgASgIEhYKDm11c3Rfbm90X2V4aXN0GAMgASgIQg8KDV9tb2RfcmV2aXNpb24iVAoKR2V0UmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSCwoDa2V5GAIgASgMEhAKCHJldmlzaW9uGAMgASgEEhQKDHNlcmlhbGl6YWJsZRgEIAEoCCJCCgtHZXRSZXNwb25zZRIQCghyZXZpc2lvbhgBIAEoBBIhCgJrdhgCIAEoCzIVLmZsb3RpbGxhLnYxLktleVZhbHVlIqgCCgpQdXRSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEgsKA2tleRgDIAEoDBINCgV2YWx1ZRgEIAEoDBINCgVsZWFzZRgFIAEoAxIPCgdwcmV2X2t2GAYgASgIEhQKDGlnbm9yZV92YWx1ZRgHIAEoCBIUCgxpZ25vcmVfbGVhc2UYCCABKAgSLwoMcHJlY29uZGl0aW9uGAkgASgLMhkuZmxvdGlsbGEudjEuUHJlY29uZGl0aW9uEiEKBWZlbmNlGAogASgLMhIuZmxvdGlsbGEudjEuRmVuY2USJgoDdHRsGAsgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEg8KB3R0bF9rZXkYDCABKAwiRwoLUHV0UmVzcG9uc2USEAoIcmV2aXNpb24YASABKAQSJgoHcHJldl9rdhgCIAEoCzIVLmZsb3RpbGxhLnYxLktleVZhbHVlItwBCgpBZGRSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEgsKA2tleRgDIAEoDBINCgVkZWx0YRgEIAEoEhIvCgxwcmVjb25kaXRpb24YBSABKAsyGS5mbG90aWxsYS52MS5QcmVjb25kaXRpb24SIQoFZmVuY2UYBiABKAsyEi5mbG90aWxsYS52MS5GZW5jZRImCgN0dGwYByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SDwoHdHRsX2tleRgIIAEoDCIuCgtBZGRSZXNwb25zZRIQCghyZXZpc2lvbhgBIAEoBBINCgV2YWx1ZRgCIAEoEiLcAQoNRGVsZXRlUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgNrZXkYAyABKAxIABImCgVyYW5nZRgEIAEoCzIVLmZsb3RpbGxhLnYxLktleVJhbmdlSAASDwoHcHJldl9rdhgFIAEoCBIvCgxwcmVjb25kaXRpb24YBiABKAsyGS5mbG90aWxsYS52MS5QcmVjb25kaXRpb24SIQoFZmVuY2UYByABKAsyEi5mbG90aWxsYS52MS5GZW5jZUIICgZ0YXJnZXQiXAoORGVsZXRlUmVzcG9uc2USEAoIcmV2aXNpb24YASABKAQSDwoHZGVsZXRlZBgCIAEoBBInCghwcmV2X2t2cxgDIAMoCzIVLmZsb3RpbGxhLnYxLktleVZhbHVlIukCCgxSYW5nZVJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEiMKBGtleXMYAiABKAsyFS5mbG90aWxsYS52MS5LZXlSYW5nZRIQCghyZXZpc2lvbhgDIAEoBBIUCgxzZXJpYWxpemFibGUYBCABKAgSDQoFbGltaXQYBSABKAQSLAoLc29ydF90YXJnZXQYBiABKA4yFy5mbG90aWxsYS52MS5Tb3J0VGFyZ2V0EhIKCmRlc2NlbmRpbmcYByABKAgSEQoJa2V5c19vbmx5GAggASgIEhIKCmNvdW50X29ubHkYCSABKAgSEwoLY291bnRfdG90YWwYCiABKAgSGAoQbWluX21vZF9yZXZpc2lvbhgLIAEoBBIYChBtYXhfbW9kX3JldmlzaW9uGAwgASgEEhsKE21pbl9jcmVhdGVfcmV2aXNpb24YDSABKAQSGwoTbWF4X2NyZWF0ZV9yZXZpc2lvbhgOIAEoBCKLAQoNUmFuZ2VSZXNwb25zZRIQCghyZXZpc2lvbhgBIAEoBBIiCgNrdnMYAiADKAsyFS5mbG90aWxsYS52MS5LZXlWYWx1ZRIMCgRtb3JlGAMgASgIEhAKCG5leHRfa2V5GAQgASgMEg0KBWNvdW50GAUgASgEEhUKDXJlYWRfcmV2aXNpb24YBiABKAQiPgoSUmFuZ2VTdHJlYW1SZXF1ZXN0EigKBXJhbmdlGAEgASgLMhkuZmxvdGlsbGEudjEuUmFuZ2VSZXF1ZXN0IkAKE1JhbmdlU3RyZWFtUmVzcG9uc2USKQoFcmFuZ2UYASABKAsyGi5mbG90aWxsYS52MS5SYW5nZVJlc3BvbnNlIukCCgdDb21wYXJlEg0KA2tleRgBIAEoDEgAEiYKBXJhbmdlGAIgASgLMhUuZmxvdGlsbGEudjEuS2V5UmFuZ2VIABIvCghyZWxhdGlvbhgDIAEoDjIdLmZsb3RpbGxhLnYxLkNvbXBhcmUuUmVsYXRpb24SDwoFdmFsdWUYBCABKAxIARIRCgd2ZXJzaW9uGAUgASgESAESGQoPY3JlYXRlX3JldmlzaW9uGAYgASgESAESFgoMbW9kX3JldmlzaW9uGAcgASgESAESDwoFbGVhc2UYCCABKANIASJ5CghSZWxhdGlvbhIYChRSRUxBVElPTl9VTlNQRUNJRklFRBAAEhIKDlJFTEFUSU9OX0VRVUFMEAESFgoSUkVMQVRJT05fTk9UX0VRVUFMEAISEQoNUkVMQVRJT05fTEVTUxADEhQKEFJFTEFUSU9OX0dSRUFURVIQBEIJCgdzdWJqZWN0QggKBnRhcmdldCLGBgoMVHhuT3BlcmF0aW9uEiYKA2dldBgBIAEoCzIXLmZsb3RpbGxhLnYxLkdldFJlcXVlc3RIABIqCgVyYW5nZRgCIAEoCzIZLmZsb3RpbGxhLnYxLlJhbmdlUmVxdWVzdEgAEiYKA3B1dBgDIAEoCzIXLmZsb3RpbGxhLnYxLlB1dFJlcXVlc3RIABIsCgZkZWxldGUYBCABKAsyGi5mbG90aWxsYS52MS5EZWxldGVSZXF1ZXN0SAASJgoDdHhuGAUgASgLMhcuZmxvdGlsbGEudjEuVHhuUmVxdWVzdEgAEjkKDXNlbmRfbWVzc2FnZXMYBiABKAsyIC5mbG90aWxsYS52MS5TZW5kTWVzc2FnZXNSZXF1ZXN0SAASNwoMYWNrX21lc3NhZ2VzGAcgASgLMh8uZmxvdGlsbGEudjEuQWNrTWVzc2FnZXNSZXF1ZXN0SAASNwoMcmVsZWFzZV9sb2NrGAggASgLMh8uZmxvdGlsbGEudjEuUmVsZWFzZUxvY2tSZXF1ZXN0SAASNwoMcHV0X3NjaGVkdWxlGAkgASgLMh8uZmxvdGlsbGEudjEuUHV0U2NoZWR1bGVSZXF1ZXN0SAASPQoPZGVsZXRlX3NjaGVkdWxlGAogASgLMiIuZmxvdGlsbGEudjEuRGVsZXRlU2NoZWR1bGVSZXF1ZXN0SAASOwoOcHVibGlzaF9jb25maWcYCyABKAsyIS5mbG90aWxsYS52MS5QdWJsaXNoQ29uZmlnUmVxdWVzdEgAEkEKEXJlZ2lzdGVyX2luc3RhbmNlGAwgASgLMiQuZmxvdGlsbGEudjEuUmVnaXN0ZXJJbnN0YW5jZVJlcXVlc3RIABJFChNkZXJlZ2lzdGVyX2luc3RhbmNlGA0gASgLMiYuZmxvdGlsbGEudjEuRGVyZWdpc3Rlckluc3RhbmNlUmVxdWVzdEgAEkMKEnJlbGVhc2VfcGFydGl0aW9ucxgOIAEoCzIlLmZsb3RpbGxhLnYxLlJlbGVhc2VQYXJ0aXRpb25zUmVxdWVzdEgAEiYKA2FkZBgPIAEoCzIXLmZsb3RpbGxhLnYxLkFkZFJlcXVlc3RIAEILCglvcGVyYXRpb24i3AYKFFR4bk9wZXJhdGlvblJlc3BvbnNlEicKA2dldBgBIAEoCzIYLmZsb3RpbGxhLnYxLkdldFJlc3BvbnNlSAASKwoFcmFuZ2UYAiABKAsyGi5mbG90aWxsYS52MS5SYW5nZVJlc3BvbnNlSAASJwoDcHV0GAMgASgLMhguZmxvdGlsbGEudjEuUHV0UmVzcG9uc2VIABItCgZkZWxldGUYBCABKAsyGy5mbG90aWxsYS52MS5EZWxldGVSZXNwb25zZUgAEicKA3R4bhgFIAEoCzIYLmZsb3RpbGxhLnYxLlR4blJlc3BvbnNlSAASOgoNc2VuZF9tZXNzYWdlcxgGIAEoCzIhLmZsb3RpbGxhLnYxLlNlbmRNZXNzYWdlc1Jlc3BvbnNlSAASOAoMYWNrX21lc3NhZ2VzGAcgASgLMiAuZmxvdGlsbGEudjEuQWNrTWVzc2FnZXNSZXNwb25zZUgAEjgKDHJlbGVhc2VfbG9jaxgIIAEoCzIgLmZsb3RpbGxhLnYxLlJlbGVhc2VMb2NrUmVzcG9uc2VIABI4CgxwdXRfc2NoZWR1bGUYCSABKAsyIC5mbG90aWxsYS52MS5QdXRTY2hlZHVsZVJlc3BvbnNlSAASPgoPZGVsZXRlX3NjaGVkdWxlGAogASgLMiMuZmxvdGlsbGEudjEuRGVsZXRlU2NoZWR1bGVSZXNwb25zZUgAEjwKDnB1Ymxpc2hfY29uZmlnGAsgASgLMiIuZmxvdGlsbGEudjEuUHVibGlzaENvbmZpZ1Jlc3BvbnNlSAASQgoRcmVnaXN0ZXJfaW5zdGFuY2UYDCABKAsyJS5mbG90aWxsYS52MS5SZWdpc3Rlckluc3RhbmNlUmVzcG9uc2VIABJGChNkZXJlZ2lzdGVyX2luc3RhbmNlGA0gASgLMicuZmxvdGlsbGEudjEuRGVyZWdpc3Rlckluc3RhbmNlUmVzcG9uc2VIABJEChJyZWxlYXNlX3BhcnRpdGlvbnMYDiABKAsyJi5mbG90aWxsYS52MS5SZWxlYXNlUGFydGl0aW9uc1Jlc3BvbnNlSAASJwoDYWRkGA8gASgLMhguZmxvdGlsbGEudjEuQWRkUmVzcG9uc2VIAEIKCghyZXNwb25zZSLVAQoKVHhuUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIlCgdjb21wYXJlGAMgAygLMhQuZmxvdGlsbGEudjEuQ29tcGFyZRIqCgdzdWNjZXNzGAQgAygLMhkuZmxvdGlsbGEudjEuVHhuT3BlcmF0aW9uEioKB2ZhaWx1cmUYBSADKAsyGS5mbG90aWxsYS52MS5UeG5PcGVyYXRpb24SIQoFZmVuY2UYBiABKAsyEi5mbG90aWxsYS52MS5GZW5jZSJoCgtUeG5SZXNwb25zZRIQCghyZXZpc2lvbhgBIAEoBBIRCglzdWNjZWVkZWQYAiABKAgSNAoJcmVzcG9uc2VzGAMgAygLMiEuZmxvdGlsbGEudjEuVHhuT3BlcmF0aW9uUmVzcG9uc2UibAoOQ29tcGFjdFJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSEAoIcmV2aXNpb24YAyABKAQSIQoFZmVuY2UYBCABKAsyEi5mbG90aWxsYS52MS5GZW5jZSI9Cg9Db21wYWN0UmVzcG9uc2USEAoIcmV2aXNpb24YASABKAQSGAoQY29tcGFjdF9yZXZpc2lvbhgCIAEoBCKyAgoJT3BlcmF0aW9uEgoKAmlkGAEgASgEEiYKA2dldBgCIAEoCzIXLmZsb3RpbGxhLnYxLkdldFJlcXVlc3RIABIqCgVyYW5nZRgDIAEoCzIZLmZsb3RpbGxhLnYxLlJhbmdlUmVxdWVzdEgAEiYKA3B1dBgEIAEoCzIXLmZsb3RpbGxhLnYxLlB1dFJlcXVlc3RIABIsCgZkZWxldGUYBSABKAsyGi5mbG90aWxsYS52MS5EZWxldGVSZXF1ZXN0SAASJgoDdHhuGAYgASgLMhcuZmxvdGlsbGEudjEuVHhuUmVxdWVzdEgAEiQKBGNhbGwYByABKAsyFC5nb29nbGUucHJvdG9idWYuQW55SAASFAoMdHJhY2VfcGFyZW50GAggASgJQgsKCW9wZXJhdGlvbiLJAgoPT3BlcmF0aW9uUmVzdWx0EgoKAmlkGAEgASgEEicKA2dldBgCIAEoCzIYLmZsb3RpbGxhLnYxLkdldFJlc3BvbnNlSAASKwoFcmFuZ2UYAyABKAsyGi5mbG90aWxsYS52MS5SYW5nZVJlc3BvbnNlSAASJwoDcHV0GAQgASgLMhguZmxvdGlsbGEudjEuUHV0UmVzcG9uc2VIABItCgZkZWxldGUYBSABKAsyGy5mbG90aWxsYS52MS5EZWxldGVSZXNwb25zZUgAEicKA3R4bhgGIAEoCzIYLmZsb3RpbGxhLnYxLlR4blJlc3BvbnNlSAASIwoFZXJyb3IYByABKAsyEi5mbG90aWxsYS52MS5FcnJvckgAEiQKBGNhbGwYCCABKAsyFC5nb29nbGUucHJvdG9idWYuQW55SABCCAoGcmVzdWx0IjoKDEJhdGNoUmVxdWVzdBIqCgpvcGVyYXRpb25zGAEgAygLMhYuZmxvdGlsbGEudjEuT3BlcmF0aW9uIj4KDUJhdGNoUmVzcG9uc2USLQoHcmVzdWx0cxgBIAMoCzIcLmZsb3RpbGxhLnYxLk9wZXJhdGlvblJlc3VsdCI9Cg9QaXBlbGluZVJlcXVlc3QSKgoKb3BlcmF0aW9ucxgBIAMoCzIWLmZsb3RpbGxhLnYxLk9wZXJhdGlvbiJwChBQaXBlbGluZVJlc3BvbnNlEi0KB3Jlc3VsdHMYASADKAsyHC5mbG90aWxsYS52MS5PcGVyYXRpb25SZXN1bHQSLQoHbGVhZGVycxgCIAMoCzIcLmZsb3RpbGxhLnYxLk5hbWVzcGFjZUxlYWRlciI1Cg9OYW1lc3BhY2VMZWFkZXISEQoJbmFtZXNwYWNlGAEgASgJEg8KB2FwaV91cmwYAiABKAkqrQEKClNvcnRUYXJnZXQSGwoXU09SVF9UQVJHRVRfVU5TUEVDSUZJRUQQABITCg9TT1JUX1RBUkdFVF9LRVkQARIXChNTT1JUX1RBUkdFVF9WRVJTSU9OEAISHwobU09SVF9UQVJHRVRfQ1JFQVRFX1JFVklTSU9OEAMSHAoYU09SVF9UQVJHRVRfTU9EX1JFVklTSU9OEAQSFQoRU09SVF9UQVJHRVRfVkFMVUUQBTKnBQoJS1ZTZXJ2aWNlEj0KA0dldBIXLmZsb3RpbGxhLnYxLkdldFJlcXVlc3QaGC5mbG90aWxsYS52MS5HZXRSZXNwb25zZSIDkAIBEjgKA1B1dBIXLmZsb3RpbGxhLnYxLlB1dFJlcXVlc3QaGC5mbG90aWxsYS52MS5QdXRSZXNwb25zZRI4CgNBZGQSFy5mbG90aWxsYS52MS5BZGRSZXF1ZXN0GhguZmxvdGlsbGEudjEuQWRkUmVzcG9uc2USQQoGRGVsZXRlEhouZmxvdGlsbGEudjEuRGVsZXRlUmVxdWVzdBobLmZsb3RpbGxhLnYxLkRlbGV0ZVJlc3BvbnNlEkMKBVJhbmdlEhkuZmxvdGlsbGEudjEuUmFuZ2VSZXF1ZXN0GhouZmxvdGlsbGEudjEuUmFuZ2VSZXNwb25zZSIDkAIBElIKC1JhbmdlU3RyZWFtEh8uZmxvdGlsbGEudjEuUmFuZ2VTdHJlYW1SZXF1ZXN0GiAuZmxvdGlsbGEudjEuUmFuZ2VTdHJlYW1SZXNwb25zZTABEjgKA1R4bhIXLmZsb3RpbGxhLnYxLlR4blJlcXVlc3QaGC5mbG90aWxsYS52MS5UeG5SZXNwb25zZRJECgdDb21wYWN0EhsuZmxvdGlsbGEudjEuQ29tcGFjdFJlcXVlc3QaHC5mbG90aWxsYS52MS5Db21wYWN0UmVzcG9uc2USPgoFQmF0Y2gSGS5mbG90aWxsYS52MS5CYXRjaFJlcXVlc3QaGi5mbG90aWxsYS52MS5CYXRjaFJlc3BvbnNlEksKCFBpcGVsaW5lEhwuZmxvdGlsbGEudjEuUGlwZWxpbmVSZXF1ZXN0Gh0uZmxvdGlsbGEudjEuUGlwZWxpbmVSZXNwb25zZSgBMAFiBnByb3RvMw", [file_flotilla_v1_config, file_flotilla_v1_error, file_flotilla_v1_fence, file_flotilla_v1_lock, file_flotilla_v1_queue, file_flotilla_v1_registry, file_flotilla_v1_schedule, file_flotilla_v1_workgroup, file_google_protobuf_any, file_google_protobuf_duration]);
+  fileDesc("ChRmbG90aWxsYS92MS9rdi5wcm90bxILZmxvdGlsbGEudjEidQoIS2V5VmFsdWUSCwoDa2V5GAEgASgMEg0KBXZhbHVlGAIgASgMEhcKD2NyZWF0ZV9yZXZpc2lvbhgDIAEoBBIUCgxtb2RfcmV2aXNpb24YBCABKAQSDwoHdmVyc2lvbhgFIAEoBBINCgVsZWFzZRgGIAEoAyI2CghLZXlSYW5nZRIOCgZwcmVmaXgYASABKAwSDQoFc3RhcnQYAiABKAwSCwoDZW5kGAMgASgMImYKDFByZWNvbmRpdGlvbhIZCgxtb2RfcmV2aXNpb24YASABKARIAIgBARISCgptdXN0X2V4aXN0GAIgASgIEhYKDm11c3Rfbm90X2V4aXN0GAMgASgIQg8KDV9tb2RfcmV2aXNpb24iVAoKR2V0UmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSCwoDa2V5GAIgASgMEhAKCHJldmlzaW9uGAMgASgEEhQKDHNlcmlhbGl6YWJsZRgEIAEoCCJCCgtHZXRSZXNwb25zZRIQCghyZXZpc2lvbhgBIAEoBBIhCgJrdhgCIAEoCzIVLmZsb3RpbGxhLnYxLktleVZhbHVlIjMKEUdldFdpdGhUVExSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRILCgNrZXkYAiABKAwiewoSR2V0V2l0aFRUTFJlc3BvbnNlEhAKCHJldmlzaW9uGAEgASgEEiEKAmt2GAIgASgLMhUuZmxvdGlsbGEudjEuS2V5VmFsdWUSMAoNcmVtYWluaW5nX3R0bBgDIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbiKRAQoQRXh0ZW5kVFRMUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRILCgNrZXkYAyABKAwSJgoDdHRsGAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiEKBWZlbmNlGAUgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UiegoRRXh0ZW5kVFRMUmVzcG9uc2USEAoIcmV2aXNpb24YASABKAQSIQoCa3YYAiABKAsyFS5mbG90aWxsYS52MS5LZXlWYWx1ZRIwCg1yZW1haW5pbmdfdHRsGAMgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uIqgCCgpQdXRSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEgsKA2tleRgDIAEoDBINCgV2YWx1ZRgEIAEoDBINCgVsZWFzZRgFIAEoAxIPCgdwcmV2X2t2GAYgASgIEhQKDGlnbm9yZV92YWx1ZRgHIAEoCBIUCgxpZ25vcmVfbGVhc2UYCCABKAgSLwoMcHJlY29uZGl0aW9uGAkgASgLMhkuZmxvdGlsbGEudjEuUHJlY29uZGl0aW9uEiEKBWZlbmNlGAogASgLMhIuZmxvdGlsbGEudjEuRmVuY2USJgoDdHRsGAsgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEg8KB3R0bF9rZXkYDCABKAwiRwoLUHV0UmVzcG9uc2USEAoIcmV2aXNpb24YASABKAQSJgoHcHJldl9rdhgCIAEoCzIVLmZsb3RpbGxhLnYxLktleVZhbHVlItwBCgpBZGRSZXF1ZXN0EhEKCW5hbWVzcGFjZRgBIAEoCRISCgpyZXF1ZXN0X2lkGAIgASgJEgsKA2tleRgDIAEoDBINCgVkZWx0YRgEIAEoEhIvCgxwcmVjb25kaXRpb24YBSABKAsyGS5mbG90aWxsYS52MS5QcmVjb25kaXRpb24SIQoFZmVuY2UYBiABKAsyEi5mbG90aWxsYS52MS5GZW5jZRImCgN0dGwYByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SDwoHdHRsX2tleRgIIAEoDCIuCgtBZGRSZXNwb25zZRIQCghyZXZpc2lvbhgBIAEoBBINCgV2YWx1ZRgCIAEoEiLcAQoNRGVsZXRlUmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRINCgNrZXkYAyABKAxIABImCgVyYW5nZRgEIAEoCzIVLmZsb3RpbGxhLnYxLktleVJhbmdlSAASDwoHcHJldl9rdhgFIAEoCBIvCgxwcmVjb25kaXRpb24YBiABKAsyGS5mbG90aWxsYS52MS5QcmVjb25kaXRpb24SIQoFZmVuY2UYByABKAsyEi5mbG90aWxsYS52MS5GZW5jZUIICgZ0YXJnZXQiXAoORGVsZXRlUmVzcG9uc2USEAoIcmV2aXNpb24YASABKAQSDwoHZGVsZXRlZBgCIAEoBBInCghwcmV2X2t2cxgDIAMoCzIVLmZsb3RpbGxhLnYxLktleVZhbHVlIukCCgxSYW5nZVJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEiMKBGtleXMYAiABKAsyFS5mbG90aWxsYS52MS5LZXlSYW5nZRIQCghyZXZpc2lvbhgDIAEoBBIUCgxzZXJpYWxpemFibGUYBCABKAgSDQoFbGltaXQYBSABKAQSLAoLc29ydF90YXJnZXQYBiABKA4yFy5mbG90aWxsYS52MS5Tb3J0VGFyZ2V0EhIKCmRlc2NlbmRpbmcYByABKAgSEQoJa2V5c19vbmx5GAggASgIEhIKCmNvdW50X29ubHkYCSABKAgSEwoLY291bnRfdG90YWwYCiABKAgSGAoQbWluX21vZF9yZXZpc2lvbhgLIAEoBBIYChBtYXhfbW9kX3JldmlzaW9uGAwgASgEEhsKE21pbl9jcmVhdGVfcmV2aXNpb24YDSABKAQSGwoTbWF4X2NyZWF0ZV9yZXZpc2lvbhgOIAEoBCKLAQoNUmFuZ2VSZXNwb25zZRIQCghyZXZpc2lvbhgBIAEoBBIiCgNrdnMYAiADKAsyFS5mbG90aWxsYS52MS5LZXlWYWx1ZRIMCgRtb3JlGAMgASgIEhAKCG5leHRfa2V5GAQgASgMEg0KBWNvdW50GAUgASgEEhUKDXJlYWRfcmV2aXNpb24YBiABKAQiPgoSUmFuZ2VTdHJlYW1SZXF1ZXN0EigKBXJhbmdlGAEgASgLMhkuZmxvdGlsbGEudjEuUmFuZ2VSZXF1ZXN0IkAKE1JhbmdlU3RyZWFtUmVzcG9uc2USKQoFcmFuZ2UYASABKAsyGi5mbG90aWxsYS52MS5SYW5nZVJlc3BvbnNlIqkDCgdDb21wYXJlEg0KA2tleRgBIAEoDEgAEiYKBXJhbmdlGAIgASgLMhUuZmxvdGlsbGEudjEuS2V5UmFuZ2VIABIsCgpyYXRlX2xpbWl0GAogASgLMhYuZmxvdGlsbGEudjEuUmF0ZUxpbWl0SAASLwoIcmVsYXRpb24YAyABKA4yHS5mbG90aWxsYS52MS5Db21wYXJlLlJlbGF0aW9uEg8KBXZhbHVlGAQgASgMSAESEQoHdmVyc2lvbhgFIAEoBEgBEhkKD2NyZWF0ZV9yZXZpc2lvbhgGIAEoBEgBEhYKDG1vZF9yZXZpc2lvbhgHIAEoBEgBEg8KBWxlYXNlGAggASgDSAESEAoGbnVtYmVyGAkgASgSSAEieQoIUmVsYXRpb24SGAoUUkVMQVRJT05fVU5TUEVDSUZJRUQQABISCg5SRUxBVElPTl9FUVVBTBABEhYKElJFTEFUSU9OX05PVF9FUVVBTBACEhEKDVJFTEFUSU9OX0xFU1MQAxIUChBSRUxBVElPTl9HUkVBVEVSEARCCQoHc3ViamVjdEIICgZ0YXJnZXQixgYKDFR4bk9wZXJhdGlvbhImCgNnZXQYASABKAsyFy5mbG90aWxsYS52MS5HZXRSZXF1ZXN0SAASKgoFcmFuZ2UYAiABKAsyGS5mbG90aWxsYS52MS5SYW5nZVJlcXVlc3RIABImCgNwdXQYAyABKAsyFy5mbG90aWxsYS52MS5QdXRSZXF1ZXN0SAASLAoGZGVsZXRlGAQgASgLMhouZmxvdGlsbGEudjEuRGVsZXRlUmVxdWVzdEgAEiYKA3R4bhgFIAEoCzIXLmZsb3RpbGxhLnYxLlR4blJlcXVlc3RIABI5Cg1zZW5kX21lc3NhZ2VzGAYgASgLMiAuZmxvdGlsbGEudjEuU2VuZE1lc3NhZ2VzUmVxdWVzdEgAEjcKDGFja19tZXNzYWdlcxgHIAEoCzIfLmZsb3RpbGxhLnYxLkFja01lc3NhZ2VzUmVxdWVzdEgAEjcKDHJlbGVhc2VfbG9jaxgIIAEoCzIfLmZsb3RpbGxhLnYxLlJlbGVhc2VMb2NrUmVxdWVzdEgAEjcKDHB1dF9zY2hlZHVsZRgJIAEoCzIfLmZsb3RpbGxhLnYxLlB1dFNjaGVkdWxlUmVxdWVzdEgAEj0KD2RlbGV0ZV9zY2hlZHVsZRgKIAEoCzIiLmZsb3RpbGxhLnYxLkRlbGV0ZVNjaGVkdWxlUmVxdWVzdEgAEjsKDnB1Ymxpc2hfY29uZmlnGAsgASgLMiEuZmxvdGlsbGEudjEuUHVibGlzaENvbmZpZ1JlcXVlc3RIABJBChFyZWdpc3Rlcl9pbnN0YW5jZRgMIAEoCzIkLmZsb3RpbGxhLnYxLlJlZ2lzdGVySW5zdGFuY2VSZXF1ZXN0SAASRQoTZGVyZWdpc3Rlcl9pbnN0YW5jZRgNIAEoCzImLmZsb3RpbGxhLnYxLkRlcmVnaXN0ZXJJbnN0YW5jZVJlcXVlc3RIABJDChJyZWxlYXNlX3BhcnRpdGlvbnMYDiABKAsyJS5mbG90aWxsYS52MS5SZWxlYXNlUGFydGl0aW9uc1JlcXVlc3RIABImCgNhZGQYDyABKAsyFy5mbG90aWxsYS52MS5BZGRSZXF1ZXN0SABCCwoJb3BlcmF0aW9uItwGChRUeG5PcGVyYXRpb25SZXNwb25zZRInCgNnZXQYASABKAsyGC5mbG90aWxsYS52MS5HZXRSZXNwb25zZUgAEisKBXJhbmdlGAIgASgLMhouZmxvdGlsbGEudjEuUmFuZ2VSZXNwb25zZUgAEicKA3B1dBgDIAEoCzIYLmZsb3RpbGxhLnYxLlB1dFJlc3BvbnNlSAASLQoGZGVsZXRlGAQgASgLMhsuZmxvdGlsbGEudjEuRGVsZXRlUmVzcG9uc2VIABInCgN0eG4YBSABKAsyGC5mbG90aWxsYS52MS5UeG5SZXNwb25zZUgAEjoKDXNlbmRfbWVzc2FnZXMYBiABKAsyIS5mbG90aWxsYS52MS5TZW5kTWVzc2FnZXNSZXNwb25zZUgAEjgKDGFja19tZXNzYWdlcxgHIAEoCzIgLmZsb3RpbGxhLnYxLkFja01lc3NhZ2VzUmVzcG9uc2VIABI4CgxyZWxlYXNlX2xvY2sYCCABKAsyIC5mbG90aWxsYS52MS5SZWxlYXNlTG9ja1Jlc3BvbnNlSAASOAoMcHV0X3NjaGVkdWxlGAkgASgLMiAuZmxvdGlsbGEudjEuUHV0U2NoZWR1bGVSZXNwb25zZUgAEj4KD2RlbGV0ZV9zY2hlZHVsZRgKIAEoCzIjLmZsb3RpbGxhLnYxLkRlbGV0ZVNjaGVkdWxlUmVzcG9uc2VIABI8Cg5wdWJsaXNoX2NvbmZpZxgLIAEoCzIiLmZsb3RpbGxhLnYxLlB1Ymxpc2hDb25maWdSZXNwb25zZUgAEkIKEXJlZ2lzdGVyX2luc3RhbmNlGAwgASgLMiUuZmxvdGlsbGEudjEuUmVnaXN0ZXJJbnN0YW5jZVJlc3BvbnNlSAASRgoTZGVyZWdpc3Rlcl9pbnN0YW5jZRgNIAEoCzInLmZsb3RpbGxhLnYxLkRlcmVnaXN0ZXJJbnN0YW5jZVJlc3BvbnNlSAASRAoScmVsZWFzZV9wYXJ0aXRpb25zGA4gASgLMiYuZmxvdGlsbGEudjEuUmVsZWFzZVBhcnRpdGlvbnNSZXNwb25zZUgAEicKA2FkZBgPIAEoCzIYLmZsb3RpbGxhLnYxLkFkZFJlc3BvbnNlSABCCgoIcmVzcG9uc2Ui1QEKClR4blJlcXVlc3QSEQoJbmFtZXNwYWNlGAEgASgJEhIKCnJlcXVlc3RfaWQYAiABKAkSJQoHY29tcGFyZRgDIAMoCzIULmZsb3RpbGxhLnYxLkNvbXBhcmUSKgoHc3VjY2VzcxgEIAMoCzIZLmZsb3RpbGxhLnYxLlR4bk9wZXJhdGlvbhIqCgdmYWlsdXJlGAUgAygLMhkuZmxvdGlsbGEudjEuVHhuT3BlcmF0aW9uEiEKBWZlbmNlGAYgASgLMhIuZmxvdGlsbGEudjEuRmVuY2UimwEKC1R4blJlc3BvbnNlEhAKCHJldmlzaW9uGAEgASgEEhEKCXN1Y2NlZWRlZBgCIAEoCBI0CglyZXNwb25zZXMYAyADKAsyIS5mbG90aWxsYS52MS5UeG5PcGVyYXRpb25SZXNwb25zZRIxCgtyYXRlX2xpbWl0cxgEIAMoCzIcLmZsb3RpbGxhLnYxLlJhdGVMaW1pdFJlc3VsdCJsCg5Db21wYWN0UmVxdWVzdBIRCgluYW1lc3BhY2UYASABKAkSEgoKcmVxdWVzdF9pZBgCIAEoCRIQCghyZXZpc2lvbhgDIAEoBBIhCgVmZW5jZRgEIAEoCzISLmZsb3RpbGxhLnYxLkZlbmNlIj0KD0NvbXBhY3RSZXNwb25zZRIQCghyZXZpc2lvbhgBIAEoBBIYChBjb21wYWN0X3JldmlzaW9uGAIgASgEIrICCglPcGVyYXRpb24SCgoCaWQYASABKAQSJgoDZ2V0GAIgASgLMhcuZmxvdGlsbGEudjEuR2V0UmVxdWVzdEgAEioKBXJhbmdlGAMgASgLMhkuZmxvdGlsbGEudjEuUmFuZ2VSZXF1ZXN0SAASJgoDcHV0GAQgASgLMhcuZmxvdGlsbGEudjEuUHV0UmVxdWVzdEgAEiwKBmRlbGV0ZRgFIAEoCzIaLmZsb3RpbGxhLnYxLkRlbGV0ZVJlcXVlc3RIABImCgN0eG4YBiABKAsyFy5mbG90aWxsYS52MS5UeG5SZXF1ZXN0SAASJAoEY2FsbBgHIAEoCzIULmdvb2dsZS5wcm90b2J1Zi5BbnlIABIUCgx0cmFjZV9wYXJlbnQYCCABKAlCCwoJb3BlcmF0aW9uIskCCg9PcGVyYXRpb25SZXN1bHQSCgoCaWQYASABKAQSJwoDZ2V0GAIgASgLMhguZmxvdGlsbGEudjEuR2V0UmVzcG9uc2VIABIrCgVyYW5nZRgDIAEoCzIaLmZsb3RpbGxhLnYxLlJhbmdlUmVzcG9uc2VIABInCgNwdXQYBCABKAsyGC5mbG90aWxsYS52MS5QdXRSZXNwb25zZUgAEi0KBmRlbGV0ZRgFIAEoCzIbLmZsb3RpbGxhLnYxLkRlbGV0ZVJlc3BvbnNlSAASJwoDdHhuGAYgASgLMhguZmxvdGlsbGEudjEuVHhuUmVzcG9uc2VIABIjCgVlcnJvchgHIAEoCzISLmZsb3RpbGxhLnYxLkVycm9ySAASJAoEY2FsbBgIIAEoCzIULmdvb2dsZS5wcm90b2J1Zi5BbnlIAEIICgZyZXN1bHQiOgoMQmF0Y2hSZXF1ZXN0EioKCm9wZXJhdGlvbnMYASADKAsyFi5mbG90aWxsYS52MS5PcGVyYXRpb24iPgoNQmF0Y2hSZXNwb25zZRItCgdyZXN1bHRzGAEgAygLMhwuZmxvdGlsbGEudjEuT3BlcmF0aW9uUmVzdWx0Ij0KD1BpcGVsaW5lUmVxdWVzdBIqCgpvcGVyYXRpb25zGAEgAygLMhYuZmxvdGlsbGEudjEuT3BlcmF0aW9uInAKEFBpcGVsaW5lUmVzcG9uc2USLQoHcmVzdWx0cxgBIAMoCzIcLmZsb3RpbGxhLnYxLk9wZXJhdGlvblJlc3VsdBItCgdsZWFkZXJzGAIgAygLMhwuZmxvdGlsbGEudjEuTmFtZXNwYWNlTGVhZGVyIjUKD05hbWVzcGFjZUxlYWRlchIRCgluYW1lc3BhY2UYASABKAkSDwoHYXBpX3VybBgCIAEoCSqtAQoKU29ydFRhcmdldBIbChdTT1JUX1RBUkdFVF9VTlNQRUNJRklFRBAAEhMKD1NPUlRfVEFSR0VUX0tFWRABEhcKE1NPUlRfVEFSR0VUX1ZFUlNJT04QAhIfChtTT1JUX1RBUkdFVF9DUkVBVEVfUkVWSVNJT04QAxIcChhTT1JUX1RBUkdFVF9NT0RfUkVWSVNJT04QBBIVChFTT1JUX1RBUkdFVF9WQUxVRRAFMscGCglLVlNlcnZpY2USPQoDR2V0EhcuZmxvdGlsbGEudjEuR2V0UmVxdWVzdBoYLmZsb3RpbGxhLnYxLkdldFJlc3BvbnNlIgOQAgESUgoKR2V0V2l0aFRUTBIeLmZsb3RpbGxhLnYxLkdldFdpdGhUVExSZXF1ZXN0Gh8uZmxvdGlsbGEudjEuR2V0V2l0aFRUTFJlc3BvbnNlIgOQAgESSgoJRXh0ZW5kVFRMEh0uZmxvdGlsbGEudjEuRXh0ZW5kVFRMUmVxdWVzdBoeLmZsb3RpbGxhLnYxLkV4dGVuZFRUTFJlc3BvbnNlEjgKA1B1dBIXLmZsb3RpbGxhLnYxLlB1dFJlcXVlc3QaGC5mbG90aWxsYS52MS5QdXRSZXNwb25zZRI4CgNBZGQSFy5mbG90aWxsYS52MS5BZGRSZXF1ZXN0GhguZmxvdGlsbGEudjEuQWRkUmVzcG9uc2USQQoGRGVsZXRlEhouZmxvdGlsbGEudjEuRGVsZXRlUmVxdWVzdBobLmZsb3RpbGxhLnYxLkRlbGV0ZVJlc3BvbnNlEkMKBVJhbmdlEhkuZmxvdGlsbGEudjEuUmFuZ2VSZXF1ZXN0GhouZmxvdGlsbGEudjEuUmFuZ2VSZXNwb25zZSIDkAIBElIKC1JhbmdlU3RyZWFtEh8uZmxvdGlsbGEudjEuUmFuZ2VTdHJlYW1SZXF1ZXN0GiAuZmxvdGlsbGEudjEuUmFuZ2VTdHJlYW1SZXNwb25zZTABEjgKA1R4bhIXLmZsb3RpbGxhLnYxLlR4blJlcXVlc3QaGC5mbG90aWxsYS52MS5UeG5SZXNwb25zZRJECgdDb21wYWN0EhsuZmxvdGlsbGEudjEuQ29tcGFjdFJlcXVlc3QaHC5mbG90aWxsYS52MS5Db21wYWN0UmVzcG9uc2USPgoFQmF0Y2gSGS5mbG90aWxsYS52MS5CYXRjaFJlcXVlc3QaGi5mbG90aWxsYS52MS5CYXRjaFJlc3BvbnNlEksKCFBpcGVsaW5lEhwuZmxvdGlsbGEudjEuUGlwZWxpbmVSZXF1ZXN0Gh0uZmxvdGlsbGEudjEuUGlwZWxpbmVSZXNwb25zZSgBMAFiBnByb3RvMw", [file_flotilla_v1_config, file_flotilla_v1_error, file_flotilla_v1_fence, file_flotilla_v1_lock, file_flotilla_v1_queue, file_flotilla_v1_ratelimit, file_flotilla_v1_registry, file_flotilla_v1_schedule, file_flotilla_v1_workgroup, file_google_protobuf_any, file_google_protobuf_duration]);
 
 /**
  * KeyValue is one version of a key.
@@ -231,6 +233,156 @@ export const GetResponseSchema: GenMessage<GetResponse> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_kv, 4);
 
 /**
+ * GetWithTTLRequest is the request for GetWithTTL.
+ *
+ * @generated from message flotilla.v1.GetWithTTLRequest
+ */
+export type GetWithTTLRequest = Message<"flotilla.v1.GetWithTTLRequest"> & {
+  /**
+   * The namespace. Defaults to "default".
+   *
+   * @generated from field: string namespace = 1;
+   */
+  namespace: string;
+
+  /**
+   * The key.
+   *
+   * @generated from field: bytes key = 2;
+   */
+  key: Uint8Array;
+};
+
+/**
+ * Describes the message flotilla.v1.GetWithTTLRequest.
+ * Use `create(GetWithTTLRequestSchema)` to create a new message.
+ */
+export const GetWithTTLRequestSchema: GenMessage<GetWithTTLRequest> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_kv, 5);
+
+/**
+ * GetWithTTLResponse contains the key and its remaining time, if the key exists.
+ *
+ * @generated from message flotilla.v1.GetWithTTLResponse
+ */
+export type GetWithTTLResponse = Message<"flotilla.v1.GetWithTTLResponse"> & {
+  /**
+   * The namespace's revision when it was read.
+   *
+   * @generated from field: uint64 revision = 1;
+   */
+  revision: bigint;
+
+  /**
+   * The key and its value. Unset if the key does not exist.
+   *
+   * @generated from field: flotilla.v1.KeyValue kv = 2;
+   */
+  kv?: KeyValue | undefined;
+
+  /**
+   * The time until the key's TTL or lease expires. Zero if the key is about to be deleted, and
+   * unset if it does not expire.
+   *
+   * @generated from field: google.protobuf.Duration remaining_ttl = 3;
+   */
+  remainingTtl?: Duration | undefined;
+};
+
+/**
+ * Describes the message flotilla.v1.GetWithTTLResponse.
+ * Use `create(GetWithTTLResponseSchema)` to create a new message.
+ */
+export const GetWithTTLResponseSchema: GenMessage<GetWithTTLResponse> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_kv, 6);
+
+/**
+ * ExtendTTLRequest is the request for ExtendTTL.
+ *
+ * @generated from message flotilla.v1.ExtendTTLRequest
+ */
+export type ExtendTTLRequest = Message<"flotilla.v1.ExtendTTLRequest"> & {
+  /**
+   * The namespace. Defaults to "default".
+   *
+   * @generated from field: string namespace = 1;
+   */
+  namespace: string;
+
+  /**
+   * Allows the server to retry the request. Up to 64 bytes. The response is not stored, so a retry
+   * reads and extends the key again.
+   *
+   * @generated from field: string request_id = 2;
+   */
+  requestId: string;
+
+  /**
+   * The key.
+   *
+   * @generated from field: bytes key = 3;
+   */
+  key: Uint8Array;
+
+  /**
+   * The new TTL, counted from now and rounded up to whole seconds. Defaults to the key's current
+   * TTL.
+   *
+   * @generated from field: google.protobuf.Duration ttl = 4;
+   */
+  ttl?: Duration | undefined;
+
+  /**
+   * If set, the request is rejected unless this lock is still held.
+   *
+   * @generated from field: flotilla.v1.Fence fence = 5;
+   */
+  fence?: Fence | undefined;
+};
+
+/**
+ * Describes the message flotilla.v1.ExtendTTLRequest.
+ * Use `create(ExtendTTLRequestSchema)` to create a new message.
+ */
+export const ExtendTTLRequestSchema: GenMessage<ExtendTTLRequest> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_kv, 7);
+
+/**
+ * ExtendTTLResponse contains the key and its new remaining time, if the key exists.
+ *
+ * @generated from message flotilla.v1.ExtendTTLResponse
+ */
+export type ExtendTTLResponse = Message<"flotilla.v1.ExtendTTLResponse"> & {
+  /**
+   * The namespace's revision.
+   *
+   * @generated from field: uint64 revision = 1;
+   */
+  revision: bigint;
+
+  /**
+   * The key and its value. Unset if the key does not exist.
+   *
+   * @generated from field: flotilla.v1.KeyValue kv = 2;
+   */
+  kv?: KeyValue | undefined;
+
+  /**
+   * The time until the key's TTL or lease expires. Unset if the key does not expire.
+   *
+   * @generated from field: google.protobuf.Duration remaining_ttl = 3;
+   */
+  remainingTtl?: Duration | undefined;
+};
+
+/**
+ * Describes the message flotilla.v1.ExtendTTLResponse.
+ * Use `create(ExtendTTLResponseSchema)` to create a new message.
+ */
+export const ExtendTTLResponseSchema: GenMessage<ExtendTTLResponse> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_kv, 8);
+
+/**
  * PutRequest writes one key.
  *
  * @generated from message flotilla.v1.PutRequest
@@ -281,7 +433,7 @@ export type PutRequest = Message<"flotilla.v1.PutRequest"> & {
   prevKv: boolean;
 
   /**
-   * Keep the key's value and change only its lease. The key must exist and
+   * Keep the key's value and change only its TTL or lease. The key must exist and
    * `value` must be empty.
    *
    * @generated from field: bool ignore_value = 7;
@@ -289,7 +441,7 @@ export type PutRequest = Message<"flotilla.v1.PutRequest"> & {
   ignoreValue: boolean;
 
   /**
-   * Keep the key's lease. The key must exist and `lease` must be 0.
+   * Keep the key's lease, or its TTL and deadline. The key must exist and `lease` must be 0.
    *
    * @generated from field: bool ignore_lease = 8;
    */
@@ -311,10 +463,9 @@ export type PutRequest = Message<"flotilla.v1.PutRequest"> & {
 
   /**
    * If set, the key is deleted this long after the write. It is rounded up to whole seconds, and
-   * cannot be combined with `lease` or `ignore_lease`. The write grants or renews a dedicated lease
-   * in the same commit, so a rejected write neither starts nor renews the TTL. Requires the `lease`
-   * permission. Fails with UNIMPLEMENTED below feature level 11. In binary requests, send the key
-   * as `ttl_key`.
+   * cannot be combined with `lease` or `ignore_lease`. A rejected write neither starts nor renews
+   * the TTL. Fails with UNIMPLEMENTED below feature level 11, and also requires the `lease`
+   * permission at level 11. In binary requests, send the key as `ttl_key`.
    *
    * @generated from field: google.protobuf.Duration ttl = 11;
    */
@@ -335,7 +486,7 @@ export type PutRequest = Message<"flotilla.v1.PutRequest"> & {
  * Use `create(PutRequestSchema)` to create a new message.
  */
 export const PutRequestSchema: GenMessage<PutRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 5);
+  messageDesc(file_flotilla_v1_kv, 9);
 
 /**
  * PutResponse is the response from Put.
@@ -363,7 +514,7 @@ export type PutResponse = Message<"flotilla.v1.PutResponse"> & {
  * Use `create(PutResponseSchema)` to create a new message.
  */
 export const PutResponseSchema: GenMessage<PutResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 6);
+  messageDesc(file_flotilla_v1_kv, 10);
 
 /**
  * AddRequest adds to a number.
@@ -436,7 +587,7 @@ export type AddRequest = Message<"flotilla.v1.AddRequest"> & {
  * Use `create(AddRequestSchema)` to create a new message.
  */
 export const AddRequestSchema: GenMessage<AddRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 7);
+  messageDesc(file_flotilla_v1_kv, 11);
 
 /**
  * AddResponse is the response from Add.
@@ -464,7 +615,7 @@ export type AddResponse = Message<"flotilla.v1.AddResponse"> & {
  * Use `create(AddResponseSchema)` to create a new message.
  */
 export const AddResponseSchema: GenMessage<AddResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 8);
+  messageDesc(file_flotilla_v1_kv, 12);
 
 /**
  * DeleteRequest removes one key or the keys of a range.
@@ -537,7 +688,7 @@ export type DeleteRequest = Message<"flotilla.v1.DeleteRequest"> & {
  * Use `create(DeleteRequestSchema)` to create a new message.
  */
 export const DeleteRequestSchema: GenMessage<DeleteRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 9);
+  messageDesc(file_flotilla_v1_kv, 13);
 
 /**
  * DeleteResponse is the response from Delete.
@@ -572,7 +723,7 @@ export type DeleteResponse = Message<"flotilla.v1.DeleteResponse"> & {
  * Use `create(DeleteResponseSchema)` to create a new message.
  */
 export const DeleteResponseSchema: GenMessage<DeleteResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 10);
+  messageDesc(file_flotilla_v1_kv, 14);
 
 /**
  * RangeRequest is the request for Range.
@@ -685,7 +836,7 @@ export type RangeRequest = Message<"flotilla.v1.RangeRequest"> & {
  * Use `create(RangeRequestSchema)` to create a new message.
  */
 export const RangeRequestSchema: GenMessage<RangeRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 11);
+  messageDesc(file_flotilla_v1_kv, 15);
 
 /**
  * RangeResponse is a page of keys.
@@ -743,7 +894,7 @@ export type RangeResponse = Message<"flotilla.v1.RangeResponse"> & {
  * Use `create(RangeResponseSchema)` to create a new message.
  */
 export const RangeResponseSchema: GenMessage<RangeResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 12);
+  messageDesc(file_flotilla_v1_kv, 16);
 
 /**
  * RangeStreamRequest is the request for RangeStream.
@@ -764,7 +915,7 @@ export type RangeStreamRequest = Message<"flotilla.v1.RangeStreamRequest"> & {
  * Use `create(RangeStreamRequestSchema)` to create a new message.
  */
 export const RangeStreamRequestSchema: GenMessage<RangeStreamRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 13);
+  messageDesc(file_flotilla_v1_kv, 17);
 
 /**
  * RangeStreamResponse is the response from RangeStream.
@@ -785,7 +936,7 @@ export type RangeStreamResponse = Message<"flotilla.v1.RangeStreamResponse"> & {
  * Use `create(RangeStreamResponseSchema)` to create a new message.
  */
 export const RangeStreamResponseSchema: GenMessage<RangeStreamResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 14);
+  messageDesc(file_flotilla_v1_kv, 18);
 
 /**
  * Compare is a condition of a transaction. For a range, it must be true for every key. An empty
@@ -795,7 +946,7 @@ export const RangeStreamResponseSchema: GenMessage<RangeStreamResponse> = /*@__P
  */
 export type Compare = Message<"flotilla.v1.Compare"> & {
   /**
-   * The keys to compare. Required.
+   * The keys to compare, or a rate limit. Required.
    *
    * @generated from oneof flotilla.v1.Compare.subject
    */
@@ -816,6 +967,16 @@ export type Compare = Message<"flotilla.v1.Compare"> & {
      */
     value: KeyRange;
     case: "range";
+  } | {
+    /**
+     * A rate limit, which is true if its bucket has enough tokens. The tokens are taken only if all
+     * conditions in the list are true and the transaction commits. A list cannot name a bucket
+     * twice. `relation` and `target` must be unset. Requires feature level 12.
+     *
+     * @generated from field: flotilla.v1.RateLimit rate_limit = 10;
+     */
+    value: RateLimit;
+    case: "rateLimit";
   } | { case: undefined; value?: undefined };
 
   /**
@@ -826,7 +987,7 @@ export type Compare = Message<"flotilla.v1.Compare"> & {
   relation: Compare_Relation;
 
   /**
-   * The field to compare, and the value to compare it with. Required.
+   * The field to compare, and the value to compare it with. Required for keys.
    *
    * @generated from oneof flotilla.v1.Compare.target
    */
@@ -870,6 +1031,15 @@ export type Compare = Message<"flotilla.v1.Compare"> & {
      */
     value: bigint;
     case: "lease";
+  } | {
+    /**
+     * The value as a signed 64-bit decimal integer, as Add stores it. A missing key counts as 0. If
+     * the value is not such a number, the transaction fails as Add does. Requires feature level 12.
+     *
+     * @generated from field: sint64 number = 9;
+     */
+    value: bigint;
+    case: "number";
   } | { case: undefined; value?: undefined };
 };
 
@@ -878,7 +1048,7 @@ export type Compare = Message<"flotilla.v1.Compare"> & {
  * Use `create(CompareSchema)` to create a new message.
  */
 export const CompareSchema: GenMessage<Compare> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 15);
+  messageDesc(file_flotilla_v1_kv, 19);
 
 /**
  * Relation is a comparison operator.
@@ -926,7 +1096,7 @@ export enum Compare_Relation {
  * Describes the enum flotilla.v1.Compare.Relation.
  */
 export const Compare_RelationSchema: GenEnum<Compare_Relation> = /*@__PURE__*/
-  enumDesc(file_flotilla_v1_kv, 15, 0);
+  enumDesc(file_flotilla_v1_kv, 19, 0);
 
 /**
  * TxnOperation is one operation of a transaction.
@@ -1067,7 +1237,7 @@ export type TxnOperation = Message<"flotilla.v1.TxnOperation"> & {
  * Use `create(TxnOperationSchema)` to create a new message.
  */
 export const TxnOperationSchema: GenMessage<TxnOperation> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 16);
+  messageDesc(file_flotilla_v1_kv, 20);
 
 /**
  * TxnOperationResponse is the response to one operation in a transaction.
@@ -1208,7 +1378,7 @@ export type TxnOperationResponse = Message<"flotilla.v1.TxnOperationResponse"> &
  * Use `create(TxnOperationResponseSchema)` to create a new message.
  */
 export const TxnOperationResponseSchema: GenMessage<TxnOperationResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 17);
+  messageDesc(file_flotilla_v1_kv, 21);
 
 /**
  * TxnRequest is a transaction. It runs `success` if every condition in `compare` is true, and
@@ -1269,7 +1439,7 @@ export type TxnRequest = Message<"flotilla.v1.TxnRequest"> & {
  * Use `create(TxnRequestSchema)` to create a new message.
  */
 export const TxnRequestSchema: GenMessage<TxnRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 18);
+  messageDesc(file_flotilla_v1_kv, 22);
 
 /**
  * TxnResponse is the response from Txn.
@@ -1297,6 +1467,13 @@ export type TxnResponse = Message<"flotilla.v1.TxnResponse"> & {
    * @generated from field: repeated flotilla.v1.TxnOperationResponse responses = 3;
    */
   responses: TxnOperationResponse[];
+
+  /**
+   * One result for each rate limit in `compare`, in order, whether or not the conditions were met.
+   *
+   * @generated from field: repeated flotilla.v1.RateLimitResult rate_limits = 4;
+   */
+  rateLimits: RateLimitResult[];
 };
 
 /**
@@ -1304,7 +1481,7 @@ export type TxnResponse = Message<"flotilla.v1.TxnResponse"> & {
  * Use `create(TxnResponseSchema)` to create a new message.
  */
 export const TxnResponseSchema: GenMessage<TxnResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 19);
+  messageDesc(file_flotilla_v1_kv, 23);
 
 /**
  * CompactRequest drops old revisions.
@@ -1346,7 +1523,7 @@ export type CompactRequest = Message<"flotilla.v1.CompactRequest"> & {
  * Use `create(CompactRequestSchema)` to create a new message.
  */
 export const CompactRequestSchema: GenMessage<CompactRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 20);
+  messageDesc(file_flotilla_v1_kv, 24);
 
 /**
  * CompactResponse is the response from Compact.
@@ -1374,7 +1551,7 @@ export type CompactResponse = Message<"flotilla.v1.CompactResponse"> & {
  * Use `create(CompactResponseSchema)` to create a new message.
  */
 export const CompactResponseSchema: GenMessage<CompactResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 21);
+  messageDesc(file_flotilla_v1_kv, 25);
 
 /**
  * Operation is one independent operation of a batch or a pipeline.
@@ -1459,7 +1636,7 @@ export type Operation = Message<"flotilla.v1.Operation"> & {
  * Use `create(OperationSchema)` to create a new message.
  */
 export const OperationSchema: GenMessage<Operation> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 22);
+  messageDesc(file_flotilla_v1_kv, 26);
 
 /**
  * OperationResult is the outcome of one operation. Exactly one field of `result` is set.
@@ -1543,7 +1720,7 @@ export type OperationResult = Message<"flotilla.v1.OperationResult"> & {
  * Use `create(OperationResultSchema)` to create a new message.
  */
 export const OperationResultSchema: GenMessage<OperationResult> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 23);
+  messageDesc(file_flotilla_v1_kv, 27);
 
 /**
  * BatchRequest is a list of independent operations, up to 1,000.
@@ -1564,7 +1741,7 @@ export type BatchRequest = Message<"flotilla.v1.BatchRequest"> & {
  * Use `create(BatchRequestSchema)` to create a new message.
  */
 export const BatchRequestSchema: GenMessage<BatchRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 24);
+  messageDesc(file_flotilla_v1_kv, 28);
 
 /**
  * BatchResponse is the response from Batch.
@@ -1585,7 +1762,7 @@ export type BatchResponse = Message<"flotilla.v1.BatchResponse"> & {
  * Use `create(BatchResponseSchema)` to create a new message.
  */
 export const BatchResponseSchema: GenMessage<BatchResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 25);
+  messageDesc(file_flotilla_v1_kv, 29);
 
 /**
  * PipelineRequest is one message of a pipeline: operations to start.
@@ -1606,7 +1783,7 @@ export type PipelineRequest = Message<"flotilla.v1.PipelineRequest"> & {
  * Use `create(PipelineRequestSchema)` to create a new message.
  */
 export const PipelineRequestSchema: GenMessage<PipelineRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 26);
+  messageDesc(file_flotilla_v1_kv, 30);
 
 /**
  * PipelineResponse contains the results of completed operations.
@@ -1635,7 +1812,7 @@ export type PipelineResponse = Message<"flotilla.v1.PipelineResponse"> & {
  * Use `create(PipelineResponseSchema)` to create a new message.
  */
 export const PipelineResponseSchema: GenMessage<PipelineResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 27);
+  messageDesc(file_flotilla_v1_kv, 31);
 
 /**
  * NamespaceLeader identifies the node that currently leads a namespace's shard.
@@ -1663,7 +1840,7 @@ export type NamespaceLeader = Message<"flotilla.v1.NamespaceLeader"> & {
  * Use `create(NamespaceLeaderSchema)` to create a new message.
  */
 export const NamespaceLeaderSchema: GenMessage<NamespaceLeader> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_kv, 28);
+  messageDesc(file_flotilla_v1_kv, 32);
 
 /**
  * SortTarget is the field to sort a range by.
@@ -1747,7 +1924,31 @@ export const KVService: GenService<{
     output: typeof GetResponseSchema;
   },
   /**
-   * Put writes one key.
+   * GetWithTTL reads one key and the time until it expires. Fails with UNIMPLEMENTED below feature
+   * level 12.
+   *
+   * @generated from rpc flotilla.v1.KVService.GetWithTTL
+   */
+  getWithTTL: {
+    methodKind: "unary";
+    input: typeof GetWithTTLRequestSchema;
+    output: typeof GetWithTTLResponseSchema;
+  },
+  /**
+   * ExtendTTL reads one key and restarts its TTL, as a sliding session needs. It never shortens the
+   * remaining time. It does not rewrite the value, change the revision or notify watches. A key
+   * without a TTL of its own is only read. Requires the `read` and `write` permissions. Fails with
+   * UNIMPLEMENTED below feature level 12.
+   *
+   * @generated from rpc flotilla.v1.KVService.ExtendTTL
+   */
+  extendTTL: {
+    methodKind: "unary";
+    input: typeof ExtendTTLRequestSchema;
+    output: typeof ExtendTTLResponseSchema;
+  },
+  /**
+   * Put writes one key. With `ignore_value`, it sets, changes or removes the TTL of an existing key.
    *
    * @generated from rpc flotilla.v1.KVService.Put
    */

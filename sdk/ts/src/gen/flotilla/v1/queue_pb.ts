@@ -198,7 +198,7 @@ export type NewMessage = Message$1<"flotilla.v1.NewMessage"> & {
   /**
    * If set, the message is held until this lease ends, and becomes available in the same commit.
    * Until then, you can withdraw it with SendResult.receipt. Also requires the `queue-receive`
-   * permission.
+   * permission. With the lease of a key that has a TTL, the message follows changes to that TTL.
    *
    * @generated from field: int64 after_lease = 8;
    */
