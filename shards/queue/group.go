@@ -4,6 +4,7 @@ import (
 	"math"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/internal/tokenbucket"
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
@@ -132,7 +133,7 @@ func (q *queue) saveGroups() {
 func (q *queue) saveRate(g *group, p pace) {
 	timer := q.laneTimer(timerGroup, laneID{group: g.name})
 	now := q.tx.ClockMS()
-	g.FullNs = min(p.take(g.GetFullNs(), g.allowed.delivered, now), now*msNS+p.everyNS*p.atOnce)
+	g.FullNs = min(p.take(g.GetFullNs(), g.allowed.delivered, now), now*msNS+p.timeFor(p.Burst))
 	if g.GetFullNs() <= now*msNS {
 		if g.GetWakeMs() != 0 {
 			q.tx.LetSleep(g.GetWakeMs(), timer)
@@ -142,7 +143,7 @@ func (q *queue) saveRate(g *group, p pace) {
 		}
 		return
 	}
-	wake := roundUpMS(g.GetFullNs())
+	wake := tokenbucket.RoundUpMS(g.GetFullNs())
 	if p.left(g.GetFullNs(), now) == 0 {
 		wake = p.againMS(g.GetFullNs())
 	}

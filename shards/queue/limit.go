@@ -5,6 +5,7 @@ import (
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/internal/tokenbucket"
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
@@ -54,12 +55,12 @@ func (b bounds) left(inFlight uint64, r *internalv1.QueueRoom, clockMS uint64) u
 	return left
 }
 
-// A pace describes a token bucket that gains a token every everyNS nanoseconds, and holds at most atOnce tokens. The only
-// state that has to be stored for such a bucket is the time at which it will be full.
-type pace struct{ everyNS, atOnce uint64 }
+// A pace describes a token bucket that gains one token per period. The only state that has to be stored for such a bucket is the
+// time at which it will be full.
+type pace struct{ tokenbucket.Pace }
 
 const (
-	msNS     = 1e6
+	msNS     = tokenbucket.MillisecondNS
 	secondNS = 1e9
 	// wakesPerSecond limits how often a rate limit's timer fires. At high rates, each firing allows several deliveries.
 	wakesPerSecond = 20
@@ -67,13 +68,12 @@ const (
 
 func paceOf(perSecond float64) pace {
 	perSecond = min(max(perSecond, rateMin), rateMax) // rates stored before levelLimits were not validated
-	return pace{uint64(math.Ceil(secondNS / perSecond)), uint64(max(1, perSecond))}
+	return pace{tokenbucket.Pace{Rate: 1, PeriodNS: uint64(math.Ceil(secondNS / perSecond)), Burst: uint64(max(1, perSecond))}}
 }
 
 func (p pace) left(fullNS, clockMS uint64) uint64 {
 	now := clockMS * msNS
-	missing := max(fullNS, now) - now
-	return (p.everyNS*p.atOnce - min(missing, p.everyNS*p.atOnce)) / p.everyNS
+	return p.Left(p.Gained(max(fullNS, now) - now))
 }
 
 // take removes one token from the bucket for each delivery, and returns the new time at which the bucket will be full.
@@ -81,16 +81,17 @@ func (p pace) take(fullNS, deliveries, clockMS uint64) uint64 {
 	if deliveries == 0 {
 		return fullNS
 	}
-	return max(fullNS, clockMS*msNS) + deliveries*p.everyNS
+	return max(fullNS, clockMS*msNS) + p.timeFor(deliveries)
 }
 
 // againMS returns the shard clock time at which deliveries resume after the bucket has become empty.
 func (p pace) againMS(fullNS uint64) uint64 {
-	some := max(1, p.atOnce/wakesPerSecond)
-	return roundUpMS(fullNS - min(fullNS, (p.atOnce-some)*p.everyNS))
+	some := max(1, p.Burst/wakesPerSecond)
+	return tokenbucket.RoundUpMS(fullNS - min(fullNS, p.timeFor(p.Burst-some)))
 }
 
-func roundUpMS(ns uint64) uint64 { return (ns + msNS - 1) / msNS }
+// timeFor returns the nanoseconds in which the bucket gains the tokens.
+func (p pace) timeFor(tokens uint64) uint64 { return p.TimeFor(tokenbucket.Tokens{Whole: tokens}) }
 
 // capacity tracks the delivery limits of a queue or a group during one operation. It records how many deliveries the limits
 // allowed when the operation began (left), how many messages were waiting at that time (waited), and how many deliveries the
@@ -131,7 +132,7 @@ func (q *queue) saveCapacity() int {
 	q.Room = procedure.OrNew(q.GetRoom())
 	if b.perSecond > 0 {
 		p := paceOf(b.perSecond)
-		q.Room.FullNs = min(p.take(q.GetRoom().GetFullNs(), q.allowed.delivered, q.tx.ClockMS()), q.tx.ClockMS()*msNS+p.everyNS*p.atOnce)
+		q.Room.FullNs = min(p.take(q.GetRoom().GetFullNs(), q.allowed.delivered, q.tx.ClockMS()), q.tx.ClockMS()*msNS+p.timeFor(p.Burst))
 		if len(q.GetRings()) > 0 && p.left(q.GetRoom().GetFullNs(), q.tx.ClockMS()) == 0 {
 			q.wakeForCapacity(q.Room, p.againMS(q.GetRoom().GetFullNs()), q.timer(timerRate, 0))
 		}
