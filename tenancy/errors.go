@@ -130,6 +130,9 @@ func (*LeaseKeysError) Told() refusal.Error {
 // LimitFailedLogins names the limit on failed logins per credential and address.
 const LimitFailedLogins = "failed_logins_per_minute"
 
+// LimitRateLimitBuckets names the limit on a namespace's rate limit buckets that are not full. Its value is that of keys_max.
+const LimitRateLimitBuckets = "rate_limit_buckets_max"
+
 // QuotaError means that a limit, usually the tenant's, is reached.
 type QuotaError struct {
 	// Limit is the limit's name, such as "namespaces_max".
@@ -150,7 +153,10 @@ func (*QuotaError) Refusal() {}
 // Told returns the client-facing error.
 func (e *QuotaError) Told() refusal.Error {
 	advice := "use less, or ask the operator for a higher limit"
-	if e.Limit == LimitFailedLogins {
+	switch e.Limit {
+	case LimitRateLimitBuckets:
+		advice = "use fewer names or a shorter period, or ask the operator for a higher keys_max, which also sets this limit"
+	case LimitFailedLogins:
 		advice = "find the client that sends an expired or revoked credential, replace the credential, and wait"
 	}
 	return refusal.Error{

@@ -90,7 +90,8 @@ func CostOf(op *procedure.Op, request, response proto.Message, err error) Cost {
 	return cost
 }
 
-// costOfTxn returns the cost of the operations that a transaction executed, plus one read for its comparisons.
+// costOfTxn returns the cost of the operations that a transaction executed, plus one write for each rate limit and one read
+// for all other comparisons.
 func costOfTxn(request *flotillav1.TxnRequest, response *flotillav1.TxnResponse) (cost Cost) {
 	operations := request.GetFailure()
 	if response.GetSucceeded() {
@@ -102,7 +103,9 @@ func costOfTxn(request *flotillav1.TxnRequest, response *flotillav1.TxnResponse)
 			cost.Add(CostOf(machine.OpOf(part), part, mvcc.Chosen(answer), nil))
 		}
 	}
-	if len(request.GetCompare()) > 0 || cost == (Cost{}) {
+	limits := len(response.GetRateLimits())
+	cost.WriteUnits += uint64(limits)
+	if len(request.GetCompare()) > limits || cost == (Cost{}) {
 		cost.Add(read(0))
 	}
 	return cost

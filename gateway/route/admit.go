@@ -113,7 +113,7 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, met
 	a.address()
 	level := e.router.cfg.Level()
 	needs := max(a.op.Level, a.command.GetLevel())
-	if a.call != nil { // an older node would ignore the new fields of a read
+	if a.command == nil { // an older node would ignore the new fields of a read
 		needs = a.op.LevelFor(a.request)
 	}
 	if level < needs {
@@ -297,6 +297,7 @@ func clearNamespace(req Request) {
 
 // checkCalled validates and fills the procedure operations in a transaction, and sets its feature level.
 func (a *admitted) checkCalled(txn *flotillav1.TxnRequest) error {
+	a.command.Level = a.op.LevelFor(txn)
 	fills := false
 	for op := range machine.Parts(a.op, txn) {
 		if op == nil {

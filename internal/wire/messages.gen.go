@@ -24,6 +24,14 @@ func sizeMessage(m proto.Message) int {
 		return sizeReleaseLockRequest(m)
 	case *v1.ReleaseLockResponse:
 		return sizeReleaseLockResponse(m)
+	case *v1.RateLimit:
+		return sizeRateLimit(m)
+	case *v1.RateLimitResult:
+		return sizeRateLimitResult(m)
+	case *v1.CheckRateLimitRequest:
+		return sizeCheckRateLimitRequest(m)
+	case *v1.CheckRateLimitResponse:
+		return sizeCheckRateLimitResponse(m)
 	case *anypb.Any:
 		return sizeAny(m)
 	case *v1.KeyValue:
@@ -101,6 +109,14 @@ func encodeMessage(e *encoder, m proto.Message) {
 		encodeReleaseLockRequest(e, m)
 	case *v1.ReleaseLockResponse:
 		encodeReleaseLockResponse(e, m)
+	case *v1.RateLimit:
+		encodeRateLimit(e, m)
+	case *v1.RateLimitResult:
+		encodeRateLimitResult(e, m)
+	case *v1.CheckRateLimitRequest:
+		encodeCheckRateLimitRequest(e, m)
+	case *v1.CheckRateLimitResponse:
+		encodeCheckRateLimitResponse(e, m)
 	case *anypb.Any:
 		encodeAny(e, m)
 	case *v1.KeyValue:
@@ -183,6 +199,18 @@ func decodeMessage(b []byte, m proto.Message, borrow bool) bool {
 	case *v1.ReleaseLockResponse:
 		zero(m)
 		return decodeReleaseLockResponse(b, m, 0, borrow)
+	case *v1.RateLimit:
+		zero(m)
+		return decodeRateLimit(b, m, 0, borrow)
+	case *v1.RateLimitResult:
+		zero(m)
+		return decodeRateLimitResult(b, m, 0, borrow)
+	case *v1.CheckRateLimitRequest:
+		zero(m)
+		return decodeCheckRateLimitRequest(b, m, 0, borrow)
+	case *v1.CheckRateLimitResponse:
+		zero(m)
+		return decodeCheckRateLimitResponse(b, m, 0, borrow)
 	case *anypb.Any:
 		zero(m)
 		return decodeAny(b, m, 0, borrow)
@@ -290,6 +318,14 @@ func unknownMessage(found []protoreflect.Message, m proto.Message) []protoreflec
 		return unknownReleaseLockRequest(found, m)
 	case *v1.ReleaseLockResponse:
 		return unknownReleaseLockResponse(found, m)
+	case *v1.RateLimit:
+		return unknownRateLimit(found, m)
+	case *v1.RateLimitResult:
+		return unknownRateLimitResult(found, m)
+	case *v1.CheckRateLimitRequest:
+		return unknownCheckRateLimitRequest(found, m)
+	case *v1.CheckRateLimitResponse:
+		return unknownCheckRateLimitResponse(found, m)
 	case *anypb.Any:
 		return unknownAny(found, m)
 	case *v1.KeyValue:
@@ -382,6 +418,26 @@ func typeURL(m proto.Message) string {
 			return ""
 		}
 		return urlOfReleaseLockResponse
+	case *v1.RateLimit:
+		if m == nil {
+			return ""
+		}
+		return urlOfRateLimit
+	case *v1.RateLimitResult:
+		if m == nil {
+			return ""
+		}
+		return urlOfRateLimitResult
+	case *v1.CheckRateLimitRequest:
+		if m == nil {
+			return ""
+		}
+		return urlOfCheckRateLimitRequest
+	case *v1.CheckRateLimitResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfCheckRateLimitResponse
 	case *anypb.Any:
 		if m == nil {
 			return ""
@@ -549,6 +605,14 @@ func newMessage(url string) proto.Message {
 		return new(v1.ReleaseLockRequest)
 	case urlOfReleaseLockResponse:
 		return new(v1.ReleaseLockResponse)
+	case urlOfRateLimit:
+		return new(v1.RateLimit)
+	case urlOfRateLimitResult:
+		return new(v1.RateLimitResult)
+	case urlOfCheckRateLimitRequest:
+		return new(v1.CheckRateLimitRequest)
+	case urlOfCheckRateLimitResponse:
+		return new(v1.CheckRateLimitResponse)
 	case urlOfAny:
 		return new(anypb.Any)
 	case urlOfKeyValue:
@@ -620,6 +684,10 @@ const (
 	urlOfAcquireLockResponse     = "type.googleapis.com/flotilla.v1.AcquireLockResponse"
 	urlOfReleaseLockRequest      = "type.googleapis.com/flotilla.v1.ReleaseLockRequest"
 	urlOfReleaseLockResponse     = "type.googleapis.com/flotilla.v1.ReleaseLockResponse"
+	urlOfRateLimit               = "type.googleapis.com/flotilla.v1.RateLimit"
+	urlOfRateLimitResult         = "type.googleapis.com/flotilla.v1.RateLimitResult"
+	urlOfCheckRateLimitRequest   = "type.googleapis.com/flotilla.v1.CheckRateLimitRequest"
+	urlOfCheckRateLimitResponse  = "type.googleapis.com/flotilla.v1.CheckRateLimitResponse"
 	urlOfAny                     = "type.googleapis.com/google.protobuf.Any"
 	urlOfKeyValue                = "type.googleapis.com/flotilla.v1.KeyValue"
 	urlOfGetRequest              = "type.googleapis.com/flotilla.v1.GetRequest"
@@ -1079,6 +1147,335 @@ func unknownReleaseLockResponse(found []protoreflect.Message, m *v1.ReleaseLockR
 	}
 	if len(unknownOfReleaseLockResponse.get(m)) > 0 {
 		found = append(found, m.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfRateLimit = findUnknown[v1.RateLimit]()
+
+func sizeRateLimit(m *v1.RateLimit) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfRateLimit.get(m))
+	if m.Cost != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Cost))
+	}
+	if m.Burst != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Burst))
+	}
+	if m.Period != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Period))
+	}
+	if m.Rate != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Rate))
+	}
+	if len(m.Name) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Name))
+	}
+	return n
+}
+
+func encodeRateLimit(e *encoder, m *v1.RateLimit) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfRateLimit.get(m))
+	if m.Cost != 0 {
+		e.varintField(40, uint64(m.Cost))
+	}
+	if m.Burst != 0 {
+		e.varintField(32, uint64(m.Burst))
+	}
+	if m.Period != nil {
+		end := e.start
+		e.other(m.Period)
+		e.prefix(26, end)
+	}
+	if m.Rate != 0 {
+		e.varintField(16, uint64(m.Rate))
+	}
+	if len(m.Name) > 0 {
+		e.stringField(10, m.Name)
+	}
+}
+
+func decodeRateLimit(b []byte, m *v1.RateLimit, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 10:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Name = string(body)
+		case 16:
+			m.Rate = uint32(number)
+		case 32:
+			m.Burst = uint32(number)
+		case 40:
+			m.Cost = uint32(number)
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownRateLimit(found []protoreflect.Message, m *v1.RateLimit) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfRateLimit.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	if m.Period != nil {
+		found = unknownOther(found, m.Period.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfRateLimitResult = findUnknown[v1.RateLimitResult]()
+
+func sizeRateLimitResult(m *v1.RateLimitResult) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfRateLimitResult.get(m))
+	if m.ResetAfter != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.ResetAfter))
+	}
+	if m.RetryAfter != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.RetryAfter))
+	}
+	if m.Remaining != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Remaining))
+	}
+	if m.Allowed {
+		n += 1 + 1
+	}
+	return n
+}
+
+func encodeRateLimitResult(e *encoder, m *v1.RateLimitResult) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfRateLimitResult.get(m))
+	if m.ResetAfter != nil {
+		end := e.start
+		e.other(m.ResetAfter)
+		e.prefix(34, end)
+	}
+	if m.RetryAfter != nil {
+		end := e.start
+		e.other(m.RetryAfter)
+		e.prefix(26, end)
+	}
+	if m.Remaining != 0 {
+		e.varintField(16, uint64(m.Remaining))
+	}
+	if m.Allowed {
+		e.varintField(8, protowire.EncodeBool(m.Allowed))
+	}
+}
+
+func decodeRateLimitResult(b []byte, m *v1.RateLimitResult, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, _, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Allowed = number != 0
+		case 16:
+			m.Remaining = uint32(number)
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownRateLimitResult(found []protoreflect.Message, m *v1.RateLimitResult) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfRateLimitResult.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	if m.ResetAfter != nil {
+		found = unknownOther(found, m.ResetAfter.ProtoReflect())
+	}
+	if m.RetryAfter != nil {
+		found = unknownOther(found, m.RetryAfter.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfCheckRateLimitRequest = findUnknown[v1.CheckRateLimitRequest]()
+
+func sizeCheckRateLimitRequest(m *v1.CheckRateLimitRequest) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfCheckRateLimitRequest.get(m))
+	if m.Fence != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Fence))
+	}
+	if m.Limit != nil {
+		n += 1 + protowire.SizeBytes(sizeRateLimit(m.Limit))
+	}
+	if len(m.RequestId) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.RequestId))
+	}
+	if len(m.Namespace) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Namespace))
+	}
+	return n
+}
+
+func encodeCheckRateLimitRequest(e *encoder, m *v1.CheckRateLimitRequest) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfCheckRateLimitRequest.get(m))
+	if m.Fence != nil {
+		end := e.start
+		e.other(m.Fence)
+		e.prefix(34, end)
+	}
+	if m.Limit != nil {
+		end := e.start
+		encodeRateLimit(e, m.Limit)
+		e.prefix(26, end)
+	}
+	if len(m.RequestId) > 0 {
+		e.stringField(18, m.RequestId)
+	}
+	if len(m.Namespace) > 0 {
+		e.stringField(10, m.Namespace)
+	}
+}
+
+func decodeCheckRateLimitRequest(b []byte, m *v1.CheckRateLimitRequest, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, _, body, size := nextField(b)
+		switch tag {
+		case 10:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Namespace = string(body)
+		case 18:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.RequestId = string(body)
+		case 26:
+			if m.Limit == nil {
+				m.Limit = new(v1.RateLimit)
+			}
+			if !decodeRateLimit(body, m.Limit, depth+1, borrow) {
+				return false
+			}
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownCheckRateLimitRequest(found []protoreflect.Message, m *v1.CheckRateLimitRequest) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfCheckRateLimitRequest.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	if m.Fence != nil {
+		found = unknownOther(found, m.Fence.ProtoReflect())
+	}
+	if m.Limit != nil {
+		found = unknownRateLimit(found, m.Limit)
+	}
+	return found
+}
+
+var unknownOfCheckRateLimitResponse = findUnknown[v1.CheckRateLimitResponse]()
+
+func sizeCheckRateLimitResponse(m *v1.CheckRateLimitResponse) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfCheckRateLimitResponse.get(m))
+	if m.Result != nil {
+		n += 1 + protowire.SizeBytes(sizeRateLimitResult(m.Result))
+	}
+	return n
+}
+
+func encodeCheckRateLimitResponse(e *encoder, m *v1.CheckRateLimitResponse) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfCheckRateLimitResponse.get(m))
+	if m.Result != nil {
+		end := e.start
+		encodeRateLimitResult(e, m.Result)
+		e.prefix(10, end)
+	}
+}
+
+func decodeCheckRateLimitResponse(b []byte, m *v1.CheckRateLimitResponse, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, _, body, size := nextField(b)
+		switch tag {
+		case 10:
+			if m.Result == nil {
+				m.Result = new(v1.RateLimitResult)
+			}
+			if !decodeRateLimitResult(body, m.Result, depth+1, borrow) {
+				return false
+			}
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownCheckRateLimitResponse(found []protoreflect.Message, m *v1.CheckRateLimitResponse) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfCheckRateLimitResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	if m.Result != nil {
+		found = unknownRateLimitResult(found, m.Result)
 	}
 	return found
 }
@@ -2632,7 +3029,7 @@ func sizeTxnResponse(m *v1.TxnResponse) int {
 	}
 	n := len(unknownOfTxnResponse.get(m))
 	for i := len(m.RateLimits) - 1; i >= 0; i-- {
-		n += 1 + protowire.SizeBytes(proto.Size(m.RateLimits[i]))
+		n += 1 + protowire.SizeBytes(sizeRateLimitResult(m.RateLimits[i]))
 	}
 	for i := len(m.Responses) - 1; i >= 0; i-- {
 		n += 1 + protowire.SizeBytes(sizeTxnOperationResponse(m.Responses[i]))
@@ -2653,7 +3050,7 @@ func encodeTxnResponse(e *encoder, m *v1.TxnResponse) {
 	e.raw(unknownOfTxnResponse.get(m))
 	for i := len(m.RateLimits) - 1; i >= 0; i-- {
 		end := e.start
-		e.other(m.RateLimits[i])
+		encodeRateLimitResult(e, m.RateLimits[i])
 		e.prefix(34, end)
 	}
 	for i := len(m.Responses) - 1; i >= 0; i-- {
@@ -2686,6 +3083,12 @@ func decodeTxnResponse(b []byte, m *v1.TxnResponse, depth int, borrow bool) bool
 			if !decodeTxnOperationResponse(body, element, depth+1, borrow) {
 				return false
 			}
+		case 34:
+			element := new(v1.RateLimitResult)
+			m.RateLimits = append(m.RateLimits, element)
+			if !decodeRateLimitResult(body, element, depth+1, borrow) {
+				return false
+			}
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -2704,7 +3107,7 @@ func unknownTxnResponse(found []protoreflect.Message, m *v1.TxnResponse) []proto
 		found = append(found, m.ProtoReflect())
 	}
 	for i := len(m.RateLimits) - 1; i >= 0; i-- {
-		found = unknownOther(found, m.RateLimits[i].ProtoReflect())
+		found = unknownRateLimitResult(found, m.RateLimits[i])
 	}
 	for i := len(m.Responses) - 1; i >= 0; i-- {
 		found = unknownTxnOperationResponse(found, m.Responses[i])

@@ -188,6 +188,7 @@ func runTxn(s *scope, req *flotillav1.TxnRequest) (*flotillav1.TxnResponse, erro
 	if err != nil {
 		return nil, err
 	}
+	s.forgets = tx.onlyDenied()
 	return response, tx.commit()
 }
 

@@ -47,15 +47,18 @@ var (
 			use.Deleted = answer.GetDeleted()
 			return use
 		}),
-		// This declaration covers only a transaction's comparisons. The operations inside the transaction have their own
+		// This declaration covers only a transaction's key comparisons. Its rate limits and operations have their own
 		// declarations: see Parts.
 		procedure.Request[*flotillav1.TxnRequest, *flotillav1.TxnResponse](procedure.Declaration[*flotillav1.TxnRequest]{
 			Access: func(req *flotillav1.TxnRequest) (compared []procedure.Access) {
 				for _, c := range req.GetCompare() {
-					compared = append(compared, procedure.Access{Action: tenancy.ActionRead, Names: targetOf(c)})
+					if c.GetRateLimit() == nil {
+						compared = append(compared, procedure.Access{Action: tenancy.ActionRead, Names: targetOf(c)})
+					}
 				}
 				return compared
 			},
+			LevelOf:     conditionsLevel,
 			CheckWithin: mvcc.CheckTxn, Reads: true, StoresNothing: true, Limits: procedure.MaxStored | procedure.MaxMessages | procedure.History,
 			Bytes: func(req *flotillav1.TxnRequest) (bytes int) {
 				for _, c := range req.GetCompare() {
@@ -145,7 +148,7 @@ func Parts(op *procedure.Op, req proto.Message) iter.Seq2[*procedure.Op, proto.M
 }
 
 // ReadOnly reports whether a request can be served without the log. A transaction qualifies if all its operations are reads, and
-// it has neither a fence nor a request ID.
+// it has no rate limit, fence or request ID.
 func ReadOnly(op *procedure.Op, req proto.Message) bool {
 	for op, part := range Parts(op, req) {
 		if txn, ok := part.(*flotillav1.TxnRequest); op == nil || !op.Reads() || ok && (txn.GetRequestId() != "" || txn.GetFence() != nil) {

@@ -37,15 +37,13 @@ func (t *Transaction) Add(req *flotillav1.AddRequest) (*flotillav1.AddResponse, 
 		return nil, err
 	}
 
-	sum := req.GetDelta()
-	if before.exists {
-		number, err := strconv.ParseInt(string(before.Value), 10, 64)
-		if err != nil {
-			return nil, ErrNotANumber
-		}
-		if sum += number; (sum > number) != (req.GetDelta() > 0) && req.GetDelta() != 0 {
-			return nil, ErrNumberOverflow
-		}
+	number, err := before.number()
+	if err != nil {
+		return nil, err
+	}
+	sum := number + req.GetDelta()
+	if (sum > number) != (req.GetDelta() > 0) {
+		return nil, ErrNumberOverflow
 	}
 
 	put := &flotillav1.PutRequest{Key: req.GetKey(), Value: strconv.AppendInt(nil, sum, 10), IgnoreLease: before.exists}
@@ -57,4 +55,16 @@ func (t *Transaction) Add(req *flotillav1.AddRequest) (*flotillav1.AddResponse, 
 		return nil, err
 	}
 	return &flotillav1.AddResponse{Revision: done.GetRevision(), Value: sum}, nil
+}
+
+// number returns a key's value as a counter, or ErrNotANumber. A missing key counts as 0.
+func (c current) number() (int64, error) {
+	if !c.exists {
+		return 0, nil
+	}
+	number, err := strconv.ParseInt(string(c.Value), 10, 64)
+	if err != nil {
+		return 0, ErrNotANumber
+	}
+	return number, nil
 }

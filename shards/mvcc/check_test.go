@@ -85,9 +85,9 @@ func TestChecks(t *testing.T) {
 		"txn, nothing":        {req: &flotillav1.TxnRequest{Success: []*flotillav1.TxnOperation{nil}}, want: invalid("success[0].operation", "one must be set")},
 		"txn, namespace":      {req: &flotillav1.TxnRequest{Success: operations(&flotillav1.GetRequest{Key: b("k"), Namespace: "n"})}, want: invalid("success[0].get.namespace", "must be empty inside a transaction")},
 		"txn, request id":     {req: &flotillav1.TxnRequest{Success: operations(&flotillav1.TxnRequest{RequestId: "r"})}, want: invalid("success[0].txn.request_id", "must be empty inside a transaction")},
-		"compare, no subject": {req: &flotillav1.TxnRequest{Compare: []*flotillav1.Compare{{}}}, want: invalid("compare[0].subject", "one of key and range must be set")},
+		"compare, no subject": {req: &flotillav1.TxnRequest{Compare: []*flotillav1.Compare{{}}}, want: invalid("compare[0].subject", "one of key, range and rate_limit must be set")},
 		"compare, no key":     {req: &flotillav1.TxnRequest{Compare: []*flotillav1.Compare{exists("")}}, want: invalid("compare[0].key", "must not be empty")},
-		"compare, no target":  {req: &flotillav1.TxnRequest{Compare: []*flotillav1.Compare{{Subject: &flotillav1.Compare_Key{Key: b("k")}}}}, want: invalid("compare[0].target", "one of value, version, create_revision, mod_revision and lease must be set")},
+		"compare, no target":  {req: &flotillav1.TxnRequest{Compare: []*flotillav1.Compare{{Subject: &flotillav1.Compare_Key{Key: b("k")}}}}, want: invalid("compare[0].target", "one of value, number, version, create_revision, mod_revision and lease must be set")},
 		"compare, long value": {req: &flotillav1.TxnRequest{Compare: []*flotillav1.Compare{{Subject: &flotillav1.Compare_Key{Key: b("k")}, Target: &flotillav1.Compare_Value{Value: make([]byte, 4<<20+1)}}}}, want: tooLarge("value_bytes_max", 4<<20+1, 4<<20)},
 		// Keys and values that were written under higher limits must remain accessible.
 		"txn, over the sizes": {req: &flotillav1.TxnRequest{

@@ -48,6 +48,9 @@ func (c *txnChecker) txn(req *flotillav1.TxnRequest, left int) error {
 			return InField(fmt.Sprintf("compare[%d]", i), err)
 		}
 	}
+	if err := checkBucketsDiffer(req.GetCompare()); err != nil {
+		return err
+	}
 	if err := c.operations("success", req.GetSuccess(), left-longest); err != nil {
 		return err
 	}
@@ -64,12 +67,18 @@ func (c *txnChecker) compare(compare *flotillav1.Compare) error {
 		if err := checkKeyRange(subject.Range, HardLimits); err != nil {
 			return InField("range", err)
 		}
+	case *flotillav1.Compare_RateLimit: // the RateLimiter validates the limit itself
+		if compare.GetTarget() != nil || compare.GetRelation() != flotillav1.Compare_RELATION_UNSPECIFIED {
+			return &InvalidError{Field: "rate_limit", Message: "cannot be combined with a relation or a target"}
+		}
+		c.total++ // it writes, like an operation
+		return checkSize("txn_operations_total_max", c.total, TxnOperationsTotalMax)
 	default:
-		return &InvalidError{Field: "subject", Message: "one of key and range must be set"}
+		return &InvalidError{Field: "subject", Message: "one of key, range and rate_limit must be set"}
 	}
 	switch target := compare.GetTarget().(type) {
 	case nil:
-		return &InvalidError{Field: "target", Message: "one of value, version, create_revision, mod_revision and lease must be set"}
+		return &InvalidError{Field: "target", Message: "one of value, number, version, create_revision, mod_revision and lease must be set"}
 	case *flotillav1.Compare_Value:
 		if err := checkSize("value_bytes_max", len(target.Value), HardLimits.ValueBytesMax); err != nil {
 			return err

@@ -60,8 +60,14 @@ func RequestOf(op *flotillav1.TxnOperation) proto.Message {
 }
 
 // VisitInside calls visit for each request inside a transaction, in order, until visit returns false. A nested transaction
-// precedes its own operations.
+// precedes its own operations. A rate limit among the conditions is visited as a CheckRateLimitRequest, because it requires the
+// same validation and permission, and is also a write.
 func VisitInside(txn *flotillav1.TxnRequest, visit func(proto.Message) bool) bool {
+	for _, c := range txn.GetCompare() {
+		if limit := c.GetRateLimit(); limit != nil && !visit(&flotillav1.CheckRateLimitRequest{Limit: limit}) {
+			return false
+		}
+	}
 	for _, list := range [...][]*flotillav1.TxnOperation{txn.GetSuccess(), txn.GetFailure()} {
 		for _, op := range list {
 			req := RequestOf(op)

@@ -7,9 +7,12 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// holdAll reports whether all comparisons hold. It stops at the first that fails.
+// holdAll reports whether all key comparisons hold. It stops at the first that fails.
 func (t *Transaction) holdAll(compares []*flotillav1.Compare) (bool, error) {
 	for _, c := range compares {
+		if c.GetRateLimit() != nil {
+			continue
+		}
 		if ok, err := t.holds(c); err != nil || !ok {
 			return false, err
 		}
@@ -26,49 +29,60 @@ func (t *Transaction) holds(c *flotillav1.Compare) (bool, error) {
 		return false, err
 	}
 	t.meter.lookup(c.GetKey(), cur)
-	return matches(c, cur), t.meter.check()
+	if err := t.meter.check(); err != nil {
+		return false, err
+	}
+	return matches(c, cur)
 }
 
 // compared looks up the key of a comparison. It reads the value only if the comparison needs it.
 func (t *Transaction) compared(c *flotillav1.Compare) (current, error) {
-	if _, isValue := c.GetTarget().(*flotillav1.Compare_Value); isValue {
+	switch c.GetTarget().(type) {
+	case *flotillav1.Compare_Value, *flotillav1.Compare_Number:
 		return lookup(&t.set, c.GetKey(), t.view().revision)
+	default:
+		return lookupHead(&t.set, c.GetKey())
 	}
-	return lookupHead(&t.set, c.GetKey())
 }
 
 // holdsForRange reports whether a comparison holds for every key in a range. As in etcd, a range without keys is compared like a
 // single missing key.
 func (v view) holdsForRange(c *flotillav1.Compare) (bool, error) {
-	holds := matches(c, current{})
+	holds, err := matches(c, current{})
 	start, end, empty := Bounds(c.GetRange())
-	if empty {
-		return holds, nil
+	if err != nil || empty {
+		return holds, err
 	}
 	w := walker{view: v, at: v.revision, need: DetailHead}
 	switch c.GetTarget().(type) {
-	case *flotillav1.Compare_Value:
+	case *flotillav1.Compare_Value, *flotillav1.Compare_Number:
 		w.need = detailValue
 	case *flotillav1.Compare_ModRevision:
 		w.need = DetailRevision
 	}
-	err := w.walk(start, end, func(_ []byte, cur current) (bool, error) {
-		holds = matches(c, cur)
-		return holds, nil
+	err = w.walk(start, end, func(_ []byte, cur current) (_ bool, err error) {
+		holds, err = matches(c, cur)
+		return holds, err
 	})
 	return holds, err
 }
 
 // matches evaluates a comparison for one key. As in etcd, a missing key has no value rather than an empty one, so comparing its
-// value fails for every relation.
-func matches(c *flotillav1.Compare, cur current) bool {
+// value fails for every relation. The only error is ErrNotANumber.
+func matches(c *flotillav1.Compare, cur current) (bool, error) {
 	var order int
 	switch target := c.GetTarget().(type) {
 	case *flotillav1.Compare_Value:
 		if !cur.exists {
-			return false
+			return false, nil
 		}
 		order = bytes.Compare(cur.Value, target.Value)
+	case *flotillav1.Compare_Number:
+		number, err := cur.number()
+		if err != nil {
+			return false, err
+		}
+		order = cmp.Compare(number, target.Number)
 	case *flotillav1.Compare_Version:
 		order = cmp.Compare(cur.Version.Version, target.Version)
 	case *flotillav1.Compare_CreateRevision:
@@ -81,12 +95,12 @@ func matches(c *flotillav1.Compare, cur current) bool {
 
 	switch c.GetRelation() {
 	case flotillav1.Compare_RELATION_NOT_EQUAL:
-		return order != 0
+		return order != 0, nil
 	case flotillav1.Compare_RELATION_LESS:
-		return order < 0
+		return order < 0, nil
 	case flotillav1.Compare_RELATION_GREATER:
-		return order > 0
+		return order > 0, nil
 	case flotillav1.Compare_RELATION_UNSPECIFIED, flotillav1.Compare_RELATION_EQUAL:
 	}
-	return order == 0
+	return order == 0, nil
 }

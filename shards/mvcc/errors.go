@@ -36,7 +36,7 @@ var (
 		Reason: flotillav1.Reason_REASON_KEY_EXISTS, Code: codes.AlreadyExists, HTTPStatus: 412,
 		What: "the key exists", Advice: "read the key before you retry",
 	})
-	// ErrNotANumber means that Add found a value that is not a 64-bit decimal integer.
+	// ErrNotANumber means that Add or a numeric comparison found a value that is not a 64-bit decimal integer.
 	ErrNotANumber = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_NOT_A_NUMBER, Code: codes.FailedPrecondition,
 		What: "the key's value is not a 64-bit decimal integer", Advice: "check the key, or write a number to it first",

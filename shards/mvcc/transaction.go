@@ -12,11 +12,13 @@ type Transaction struct {
 
 	// decisions holds the results of comparisons, which are all evaluated before any operation runs. It has one result for each
 	// transaction or nested transaction that is still to run, in execution order.
-	decisions []bool
+	decisions []decision
 	set       writeSet
 	change    counters
 	budget    budget
 	meter     meter
+	// denied is set once a rate limit has had too few tokens.
+	denied bool
 	// interrupt cancels long reads. It is nil for a transaction from the log, which must always run to completion.
 	interrupt *interruptCheck
 	// tombstone is an encoded tombstone, shared by all deletions.

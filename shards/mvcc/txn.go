@@ -35,14 +35,25 @@ func branch(req *flotillav1.TxnRequest, succeeded bool) []*flotillav1.TxnOperati
 	return req.GetFailure()
 }
 
-// decide evaluates the comparisons of a transaction and of the nested transactions on the chosen path.
+// decision is the result of one list of conditions.
+type decision struct {
+	succeeded  bool
+	rateLimits []*flotillav1.RateLimitResult
+}
+
+// decide evaluates the comparisons of a transaction and of the nested transactions on the chosen path. A nested rate limit
+// sees the tokens that earlier lists have taken.
 func (t *Transaction) decide(req *flotillav1.TxnRequest) error {
-	succeeded, err := t.holdAll(req.GetCompare())
+	keysHold, err := t.holdAll(req.GetCompare())
 	if err != nil {
 		return err
 	}
-	t.decisions = append(t.decisions, succeeded)
-	for _, op := range branch(req, succeeded) {
+	d, err := t.checkRateLimits(req.GetCompare(), keysHold)
+	if err != nil {
+		return err
+	}
+	t.decisions = append(t.decisions, d)
+	for _, op := range branch(req, d.succeeded) {
 		if op.GetTxn() == nil {
 			continue
 		}
@@ -57,12 +68,13 @@ func (t *Transaction) run(req *flotillav1.TxnRequest) (*flotillav1.TxnResponse, 
 	if err := checkFence(t.hooks, req.GetFence()); err != nil {
 		return nil, err
 	}
-	succeeded := t.decisions[0]
+	d := t.decisions[0]
 	t.decisions = t.decisions[1:]
-	operations := branch(req, succeeded)
+	operations := branch(req, d.succeeded)
 	response := &flotillav1.TxnResponse{
-		Succeeded: succeeded,
-		Responses: make([]*flotillav1.TxnOperationResponse, len(operations)),
+		Succeeded:  d.succeeded,
+		RateLimits: d.rateLimits,
+		Responses:  make([]*flotillav1.TxnOperationResponse, len(operations)),
 	}
 	for i, op := range operations {
 		if i+1 < len(operations) && operations[i+1].GetPut() != nil {

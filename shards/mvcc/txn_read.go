@@ -7,7 +7,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// ReadTxn runs a read-only transaction that has no fence and no request ID. It returns the same results and errors as Txn. The
+// ReadTxn runs a read-only transaction that has no rate limit, fence or request ID. It returns the same results and errors as Txn. The
 // function interrupted works like ReadLimits.Interrupted. The keys between two of its calls are counted across all of the
 // transaction's ranges.
 func ReadTxn(r Reader, st *State, interrupted func() error, req *flotillav1.TxnRequest) (*flotillav1.TxnResponse, error) {

@@ -22,8 +22,8 @@ type Procedure struct {
 	ID byte
 	// Ops lists the procedure's operations.
 	Ops []*Op
-	// IsMark reports whether a row only records that something was deleted. Such a row does not count toward the namespace's
-	// usage or quota. IsMark is nil if the procedure has no such rows.
+	// IsMark reports whether a row is exempt from the namespace's usage and quota, such as a row that only records a deletion. The
+	// procedure must limit such rows itself. IsMark is nil if it has none.
 	IsMark func(key []byte) bool
 	// OnLease is the permission that protects the procedure's lease attachments. A caller that revokes a lease, or attaches
 	// something else to it, needs this permission for every attached name. An attached name must therefore start with the name

@@ -140,6 +140,14 @@ func Actor(tx Tx) string {
 	return ""
 }
 
+// KeysMax returns the namespace's limit on keys. It is 0 if there is none, or if the operation is exempt from quotas.
+func KeysMax(tx Tx) uint64 {
+	if limited, ok := tx.(interface{ KeysMax() uint64 }); ok {
+		return limited.KeysMax()
+	}
+	return 0
+}
+
 // Forget keeps the response of the running request from being stored, so that a retry with the same request ID runs again.
 func Forget(tx Tx) {
 	if forgetful, ok := tx.(interface{ Forget() }); ok {

@@ -30,7 +30,7 @@ type Change struct {
 // Of returns the changes that a request made. If response is nil, it returns all that the request can make.
 //
 // Reads have no changes. Neither has the traffic of a running process, such as holding leases and locks, receiving
-// messages or working on partitions.
+// messages, checking rate limits or working on partitions.
 func Of(req, response proto.Message) []Change {
 	txn, ok := req.(*flotillav1.TxnRequest)
 	if !ok {
@@ -138,6 +138,9 @@ func describe(req proto.Message) Change {
 		return change(r.GetName(), "work group settings set")
 	case *flotillav1.DeleteWorkGroupRequest:
 		return change(r.GetName(), "work group deleted")
+
+	case *flotillav1.ResetRateLimitRequest:
+		return change(r.GetName(), "rate limit reset")
 	}
 	return Change{}
 }

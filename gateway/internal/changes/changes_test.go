@@ -22,6 +22,7 @@ func TestEveryWriteIsDescribedOrExempt(t *testing.T) {
 		"ElectionService.Campaign", "ElectionService.Proclaim", "ElectionService.Resign",
 		"QueueService.ReceiveMessages", "QueueService.NackMessages", "QueueService.ExtendMessages",
 		"WorkGroupService.JoinWorkGroup", "WorkGroupService.ReleasePartitions", "WorkGroupService.ReportProgress", "WorkGroupService.LeaveWorkGroup",
+		"RateLimitService.CheckRateLimit", "RateLimitService.RefundRateLimit",
 	}
 	var undescribed []string
 	protoregistry.GlobalFiles.RangeFilesByPackage("flotilla.v1", func(file protoreflect.FileDescriptor) bool {
