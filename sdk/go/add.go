@@ -38,7 +38,7 @@ func (k *KV) Add(ctx context.Context, key string, delta int64, opts *AddOptions)
 	req.Namespace, req.RequestId = k.namespace, k.client.ids.or(opts.RequestID)
 	response := &flotillav1.AddResponse{}
 	if err := k.client.operate(ctx, k.namespace, req, response); err != nil {
-		return nil, explainTTL(req, err)
+		return nil, explainUnsupported(req, err)
 	}
 	return addResult(response), nil
 }

@@ -40,6 +40,7 @@ type Client struct {
 	waits        *waits
 	waiterCounts waiterCounts
 	pending      pendingClaims
+	denials      *denialCache
 	budget       retryBudget
 	ids          requestIDs
 	closing      sync.Once
@@ -82,6 +83,7 @@ func New(cfg Config) (*Client, error) {
 		waiting:   flotillav1connect.NewWaitServiceClient(all, base, options...),
 		quotas:    flotillav1connect.NewQuotaServiceClient(all, base, options...),
 		process:   cfg.ownProcess(),
+		denials:   newDenialCache(),
 		ids:       newRequestIDs(),
 		closed:    make(chan struct{}),
 	}

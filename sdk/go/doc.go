@@ -14,6 +14,7 @@
 //
 // [KV.Watch] streams changes and resumes after failures. [Leases.Hold] keeps a lease and its keys alive.
 // [Locks.Acquire] acquires a distributed lock, whose fence rejects writes after the lock is lost.
+// [JSON] stores typed values, and [Namespace.RateLimiter] limits request rates across processes.
 //
 // # Errors and retries
 //

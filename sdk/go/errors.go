@@ -76,7 +76,7 @@ const (
 	ErrKeyNotFound = reason(flotillav1.Reason_REASON_KEY_NOT_FOUND)
 	// ErrKeyExists means that the key was required to be absent, but exists.
 	ErrKeyExists = reason(flotillav1.Reason_REASON_KEY_EXISTS)
-	// ErrNotANumber means that KV.Add found a value that is not an integer.
+	// ErrNotANumber means that KV.Add or IfNumber found a value that is not an integer.
 	ErrNotANumber = reason(flotillav1.Reason_REASON_NOT_A_NUMBER)
 	// ErrNumberOverflow means that the result of KV.Add would overflow an int64.
 	ErrNumberOverflow = reason(flotillav1.Reason_REASON_NUMBER_OVERFLOW)

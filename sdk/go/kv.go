@@ -32,7 +32,8 @@ type KeyValue struct {
 	ModRevision uint64
 	// Version counts the writes since the key was created, from 1.
 	Version uint64
-	// Lease is the lease that the key is attached to; 0 for none.
+	// Lease is the lease that the key is attached to; 0 for none. A key with a TTL has its own lease, whose ID
+	// changes when the key is recreated.
 	Lease int64
 }
 
@@ -94,13 +95,13 @@ type PutOptions struct {
 	IfAbsent bool
 	// Lease attaches the key to a lease.
 	Lease int64
-	// TTL makes the key expire after this time, rounded up to whole seconds, using a dedicated lease. Each
-	// successful write resets the timer. It cannot be combined with Lease or KeepLease. Below feature level 11, a
+	// TTL makes the key expire after this time, rounded up to whole seconds. Each successful write
+	// resets the timer. It cannot be combined with Lease or KeepLease. Below feature level 11, a
 	// rejected put also resets the timer, and a transaction fails with ErrUnimplemented.
 	TTL time.Duration
-	// KeepValue changes only the lease; the value must be nil.
+	// KeepValue changes only the TTL or lease; the value must be nil.
 	KeepValue bool
-	// KeepLease keeps the key's current lease.
+	// KeepLease keeps the key's current lease, or its TTL and deadline.
 	KeepLease bool
 	// PrevKV requests the key's previous version.
 	PrevKV bool
@@ -128,7 +129,7 @@ func (k *KV) Put(ctx context.Context, key string, value []byte, opts *PutOptions
 	req := putRequest(key, value, opts)
 	req.Namespace, req.RequestId = k.namespace, k.client.ids.or(opts.RequestID)
 	result, err := k.do(ctx, &flotillav1.Operation{Operation: &flotillav1.Operation_Put{Put: req}}, len(key)+len(value))
-	if opts.TTL != 0 && errors.Is(explainTTL(req, err), ErrUnimplemented) {
+	if opts.TTL != 0 && errors.Is(explainUnsupported(req, err), ErrUnimplemented) {
 		put, legacyErr := k.putOnLegacyLease(ctx, key, value, *opts, req.GetRequestId())
 		if e, ok := errors.AsType[*Error](legacyErr); ok && OutcomeUnknown(err) {
 			e.unknown = true // an earlier attempt may have reached a node at a higher level
@@ -259,7 +260,12 @@ func clearUnknownIfRead(op *flotillav1.Operation, err error) error {
 }
 
 // reads reports whether op is read-only.
-func reads(op *flotillav1.Operation) bool { return op.GetGet() != nil || op.GetRange() != nil }
+func reads(op *flotillav1.Operation) bool {
+	if call := op.GetCall(); call != nil {
+		return call.MessageIs((*flotillav1.GetWithTTLRequest)(nil)) || call.MessageIs((*flotillav1.GetRateLimitRequest)(nil))
+	}
+	return op.GetGet() != nil || op.GetRange() != nil
+}
 
 // mayLag reports whether op is a serializable read, which even a partitioned node can serve.
 func mayLag(op *flotillav1.Operation) bool {

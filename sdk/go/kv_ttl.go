@@ -2,78 +2,92 @@ package flotilla
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
-	"errors"
-	"fmt"
-	"math"
-	"strings"
 	"time"
 
-	"connectrpc.com/connect"
-	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// A write with a TTL sends its key as ttl_key. A server that would ignore the TTL ignores that field too, and
-// rejects the write for its empty key. This protects each request, whichever node it reaches.
-
-// explainTTL converts an older server's rejection of a TTL in req to ErrUnimplemented. It returns other errors as is.
-func explainTTL(req proto.Message, err error) error {
-	e, ok := errors.AsType[*Error](err)
-	if !ok || !e.Is(ErrInvalid) || !sentAsTTLKey(req, e.Metadata["field"]) {
-		return err
-	}
-	return &Error{
-		Code: connect.CodeUnimplemented, Reason: flotillav1.Reason_REASON_UNIMPLEMENTED, unknown: e.unknown,
-		Message: "this server version does not support a TTL in an add or a transaction: upgrade the cluster",
-	}
+// TTLResult is a key with its remaining time.
+type TTLResult struct {
+	KeyValue
+	// Expires is true if the key has a TTL or a lease.
+	Expires bool
+	// RemainingTTL is the time until the key expires. It is 0 if the key is about to be deleted, or does not expire.
+	RemainingTTL time.Duration
 }
 
-// sentAsTTLKey reports whether a field path, such as "success[0].put.key", names a key that req sends as ttl_key.
-func sentAsTTLKey(req proto.Message, path string) bool {
-	if write, ok := req.(interface{ GetTtlKey() []byte }); ok {
-		return path == "key" && len(write.GetTtlKey()) > 0
-	}
-	txn, _ := req.(*flotillav1.TxnRequest)
-	for branch, ops := range map[string][]*flotillav1.TxnOperation{"success": txn.GetSuccess(), "failure": txn.GetFailure()} {
-		for i, op := range ops {
-			if rest, ok := strings.CutPrefix(path, fmt.Sprintf("%s[%d].", branch, i)); ok {
-				_, rest, _ = strings.Cut(rest, ".")
-				return sentAsTTLKey(op.GetPut(), rest) || sentAsTTLKey(op.GetAdd(), rest) || sentAsTTLKey(op.GetTxn(), rest)
-			}
-		}
-	}
-	return false
-}
-
-// putOnLegacyLease writes a key with a TTL to a cluster below feature level 11, in two or three calls.
-func (k *KV) putOnLegacyLease(ctx context.Context, key string, value []byte, opts PutOptions, requestID string) (*PutResult, error) {
-	lease, err := k.legacyLease(ctx, key, opts.TTL)
-	if err != nil {
+// GetWithTTL reads a key and its remaining time. It returns ErrKeyNotFound if the key does not exist, and
+// ErrUnimplemented below feature level 12.
+func (k *KV) GetWithTTL(ctx context.Context, key string) (*TTLResult, error) {
+	response := &flotillav1.GetWithTTLResponse{}
+	if err := k.operateIfSupported(ctx, &flotillav1.GetWithTTLRequest{Namespace: k.namespace, Key: []byte(key)}, response); err != nil {
 		return nil, err
 	}
-	opts.Lease, opts.TTL, opts.RequestID = lease, 0, requestID
-	return k.Put(ctx, key, value, &opts)
+	return ttlResult(key, response.GetKv(), response.GetRemainingTtl())
 }
 
-// leaseAttemptsMax limits retries when a lease expires between Grant and KeepAlive.
-const leaseAttemptsMax = 3
+// ExtendTTLOptions configures KV.ExtendTTL.
+type ExtendTTLOptions struct {
+	// TTL is the new TTL, counted from now and rounded up to whole seconds. It defaults to the key's current TTL.
+	TTL time.Duration
+	// Fence, if set, rejects the request unless the lock is still held.
+	Fence *Fence
+}
 
-// legacyLease grants or renews the lease for a key with a TTL. The ID is derived from the key and TTL, so repeated
-// writes share a lease and retries are identical requests.
-func (k *KV) legacyLease(ctx context.Context, key string, ttl time.Duration) (int64, error) {
-	leases := &Leases{client: k.client, namespace: k.namespace}
-	sum := sha256.Sum256(binary.BigEndian.AppendUint64([]byte("ttl\x00"+key), uint64(ttl)))
-	id := int64(binary.BigEndian.Uint64(sum[:8])&math.MaxInt64) | 1
-	for n := 1; ; n++ {
-		_, err := leases.Grant(ctx, ttl, &GrantOptions{ID: id})
-		if !errors.Is(err, ErrLeaseExists) {
-			return id, err
-		}
-		if ttls, err := leases.KeepAlive(ctx, id); err != nil || ttls[0] > 0 || n == leaseAttemptsMax {
-			return id, err // the write will report an expired lease
-		}
+// ExtendTTL reads a key and restarts its TTL. It never shortens the remaining time, and does not change the key's
+// revision or notify watches. A key without a TTL of its own is only read. It returns the same errors as GetWithTTL.
+func (k *KV) ExtendTTL(ctx context.Context, key string, opts *ExtendTTLOptions) (*TTLResult, error) {
+	opts = orZero(opts)
+	req := &flotillav1.ExtendTTLRequest{Namespace: k.namespace, RequestId: k.client.ids.next(), Key: []byte(key), Fence: opts.Fence.proto()}
+	if opts.TTL != 0 {
+		req.Ttl = durationpb.New(opts.TTL)
 	}
+	response := &flotillav1.ExtendTTLResponse{}
+	if err := k.operateIfSupported(ctx, req, response); err != nil {
+		return nil, err
+	}
+	return ttlResult(key, response.GetKv(), response.GetRemainingTtl())
+}
+
+// TTLOptions configures KV.SetTTL and KV.RemoveTTL. See PutOptions for the fields.
+type TTLOptions struct {
+	IfRevision uint64
+	Fence      *Fence
+	RequestID  string
+}
+
+// SetTTL makes a key expire after ttl, rounded up to whole seconds, in place of its current TTL or lease. It is a
+// write that keeps the value. It returns ErrKeyNotFound if the key does not exist, and ErrUnimplemented below
+// feature level 11.
+func (k *KV) SetTTL(ctx context.Context, key string, ttl time.Duration, opts *TTLOptions) (*PutResult, error) {
+	if ttl <= 0 {
+		return nil, invalid("ttl", "must be positive")
+	}
+	return k.replaceTTL(ctx, key, ttl, orZero(opts))
+}
+
+// RemoveTTL removes a key's TTL or detaches it from its lease, so that it no longer expires. It is a write that keeps
+// the value. It returns ErrKeyNotFound if the key does not exist.
+func (k *KV) RemoveTTL(ctx context.Context, key string, opts *TTLOptions) (*PutResult, error) {
+	return k.replaceTTL(ctx, key, 0, orZero(opts))
+}
+
+// replaceTTL avoids Put, whose fallback for older servers renews the TTL even if the write is rejected.
+func (k *KV) replaceTTL(ctx context.Context, key string, ttl time.Duration, opts *TTLOptions) (*PutResult, error) {
+	req := putRequest(key, nil, &PutOptions{KeepValue: true, TTL: ttl, IfRevision: opts.IfRevision, Fence: opts.Fence})
+	req.Namespace, req.RequestId = k.namespace, k.client.ids.or(opts.RequestID)
+	result, err := k.do(ctx, &flotillav1.Operation{Operation: &flotillav1.Operation_Put{Put: req}}, len(key))
+	if err != nil {
+		return nil, explainUnsupported(req, err)
+	}
+	return putResult(result.GetPut()), nil
+}
+
+func ttlResult(key string, kv *flotillav1.KeyValue, remaining *durationpb.Duration) (*TTLResult, error) {
+	if kv == nil {
+		return nil, notFound(key)
+	}
+	return &TTLResult{KeyValue: *keyValue(kv), Expires: remaining != nil, RemainingTTL: remaining.AsDuration()}, nil
 }

@@ -42,7 +42,8 @@ type SendOptions struct {
 	Delay time.Duration
 	At    time.Time
 	// AfterLease holds the message until this lease ends, and makes it available in the same commit. See
-	// SendResult.Receipt.
+	// SendResult.Receipt. With the lease of a key that has a TTL, the message follows changes to that TTL. If the TTL
+	// is removed, the message waits until the key is deleted.
 	AfterLease int64
 	// Priority ranges from 0 to 9. Higher priorities are delivered first.
 	Priority int

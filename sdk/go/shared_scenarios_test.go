@@ -122,11 +122,19 @@ func (t *typist) call(ctx context.Context, words []string, options map[string]st
 		if lease, ok := t.held[options["lease"]].(*flotilla.Lease); ok {
 			put.Lease = lease.ID()
 		}
-		result, err := ns.KV.Put(ctx, key, []byte(value), put)
-		if err != nil {
-			return nil, err
-		}
-		return one("revision %d", result.Revision), nil
+		return revisionLine(ns.KV.Put(ctx, key, []byte(value), put))
+	case "setttl":
+		return revisionLine(ns.KV.SetTTL(ctx, key, ttl, nil))
+	case "removettl":
+		return revisionLine(ns.KV.RemoveTTL(ctx, key, nil))
+	case "getttl", "extend":
+		return t.readTTL(ctx, words[0], key, ttl)
+	case "putjson", "getjson", "updatejson":
+		return t.typed(ctx, words, ttl)
+	case "number":
+		return t.compareNumber(ctx, words)
+	case "limiter", "take", "tokens", "refund", "refill", "guarded":
+		return t.rateLimit(ctx, words, options["as"])
 	case "add":
 		delta, _ := strconv.ParseInt(value, 10, 64)
 		result, err := ns.KV.Add(ctx, key, delta, &flotilla.AddOptions{IfExists: options["if"] == "exists", Fence: fence, TTL: ttl})
@@ -201,9 +209,12 @@ func (t *typist) call(ctx context.Context, words []string, options map[string]st
 			if err != nil {
 				return nil, err
 			}
-			if event.Deleted {
+			switch {
+			case event.Expired:
+				lines = append(lines, "expire "+event.KV.Key)
+			case event.Deleted:
 				lines = append(lines, "delete "+event.KV.Key)
-			} else {
+			default:
 				lines = append(lines, "put "+event.KV.Key+" "+string(event.KV.Value))
 			}
 			if uint64(len(lines)) == number("count") {

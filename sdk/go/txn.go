@@ -54,6 +54,14 @@ func IfValue(key string, relation Relation, value []byte) Condition {
 	return Condition{c}
 }
 
+// IfNumber compares a counter's value as a number, which is 0 for a missing key. The transaction fails with
+// ErrNotANumber if the value is not an integer. It requires feature level 12.
+func IfNumber(key string, relation Relation, number int64) Condition {
+	c := condition(key, relation)
+	c.Target = &flotillav1.Compare_Number{Number: number}
+	return Condition{c}
+}
+
 // IfVersion compares a key's Version, which is 0 for a missing key.
 func IfVersion(key string, relation Relation, version uint64) Condition {
 	c := condition(key, relation)
@@ -227,7 +235,7 @@ func (t Txn) request() (*flotillav1.TxnRequest, int) {
 	bytes := 0
 	for _, c := range t.If {
 		req.Compare = append(req.Compare, c.compare)
-		bytes += operationOverheadBytes + len(c.compare.GetKey()) + len(c.compare.GetValue())
+		bytes += operationOverheadBytes + len(c.compare.GetKey()) + len(c.compare.GetValue()) + len(c.compare.GetRateLimit().GetName())
 	}
 	for _, op := range t.Then {
 		req.Success = append(req.Success, op.operation)
@@ -248,6 +256,8 @@ type TxnResult struct {
 	Succeeded bool
 	// Results has one entry per operation that ran, in order.
 	Results []OpResult
+	// RateLimits has one entry per IfRateLimit condition, in order, whether or not the conditions were met.
+	RateLimits []*RateLimitResult
 }
 
 // OpResult is the result of one operation. Only the fields for its type are set.
@@ -288,7 +298,7 @@ func (k *KV) Txn(ctx context.Context, txn Txn) (*TxnResult, error) {
 	defer txn.leaving()()
 	result, err := k.do(ctx, &flotillav1.Operation{Operation: &flotillav1.Operation_Txn{Txn: req}}, bytes)
 	if err != nil {
-		return nil, explainTTL(req, err)
+		return nil, explainUnsupported(req, err)
 	}
 	txn.complete(ctx, result.GetTxn())
 	return txnResult(result.GetTxn()), nil
@@ -377,6 +387,9 @@ func (t Txn) complete(ctx context.Context, reply *flotillav1.TxnResponse) {
 // writes reports whether a transaction can write. Read-only transactions omit the request ID, which saves a log
 // entry.
 func writes(req *flotillav1.TxnRequest) bool {
+	if slices.ContainsFunc(req.GetCompare(), func(c *flotillav1.Compare) bool { return c.GetRateLimit() != nil }) {
+		return true
+	}
 	for _, operations := range [][]*flotillav1.TxnOperation{req.GetSuccess(), req.GetFailure()} {
 		for _, op := range operations {
 			if op.GetGet() == nil && op.GetRange() == nil && (op.GetTxn() == nil || writes(op.GetTxn())) {
@@ -389,6 +402,9 @@ func writes(req *flotillav1.TxnRequest) bool {
 
 func txnResult(r *flotillav1.TxnResponse) *TxnResult {
 	result := &TxnResult{Revision: r.GetRevision(), Succeeded: r.GetSucceeded()}
+	for _, limit := range r.GetRateLimits() {
+		result.RateLimits = append(result.RateLimits, rateLimitResult(limit))
+	}
 	for _, op := range r.GetResponses() {
 		var one OpResult
 		switch o := op.GetResponse().(type) {

@@ -16,6 +16,9 @@ func OneKey(key string) KeyRange { return KeyRange{Start: key, End: key + "\x00"
 type Event struct {
 	// Deleted is true if the key was deleted, by a client or because its lease ended.
 	Deleted bool
+	// Expired is true if the key was deleted because its TTL or lease expired. It is false if a client deleted the key
+	// or revoked its lease, and below feature level 12.
+	Expired bool
 	// KV is the new version. For a deletion, only Key and ModRevision are set.
 	KV *KeyValue
 	// PrevKV is the previous version, if it was requested, existed and has not been compacted.
@@ -23,7 +26,7 @@ type Event struct {
 }
 
 func event(e *flotillav1.Event) *Event {
-	return &Event{Deleted: e.GetType() == flotillav1.Event_TYPE_DELETE, KV: keyValue(e.GetKv()), PrevKV: keyValue(e.GetPrevKv())}
+	return &Event{Deleted: e.GetType() == flotillav1.Event_TYPE_DELETE, Expired: e.GetExpired(), KV: keyValue(e.GetKv()), PrevKV: keyValue(e.GetPrevKv())}
 }
 
 // WatchBatch contains all events of zero or more revisions.

@@ -85,3 +85,29 @@ func TestOlderServerRejectsATTLAsUnimplemented(t *testing.T) {
 	_, err = kv.Add(t.Context(), "", 1, withTTL)
 	require.ErrorIs(t, err, flotilla.ErrInvalid)
 }
+
+func TestOlderServerRejectsNewCallsAsUnimplemented(t *testing.T) {
+	t.Parallel()
+	rejecting := func(field string) *flotilla.KV {
+		_, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult { return emptyKeyAt(field) })
+		return kv
+	}
+	_, err := rejecting("call").GetWithTTL(t.Context(), "a")
+	require.ErrorIs(t, err, flotilla.ErrUnimplemented)
+	_, err = rejecting("key").SetTTL(t.Context(), "a", time.Minute, nil)
+	require.ErrorIs(t, err, flotilla.ErrUnimplemented)
+
+	txn := flotilla.Txn{
+		If:   []flotilla.Condition{flotilla.IfNumber("a", flotilla.Equal, 0), {}},
+		Then: []flotilla.Op{flotilla.OpTxn(flotilla.Txn{If: []flotilla.Condition{flotilla.IfRateLimit("b", flotilla.RateLimit{Rate: 1}, 1)}})},
+	}
+	for field, want := range map[string]error{
+		"compare[0].target":                 flotilla.ErrUnimplemented,
+		"success[0].txn.compare[0].subject": flotilla.ErrUnimplemented,
+		"compare[0].key":                    flotilla.ErrInvalid,
+		"compare[1].subject":                flotilla.ErrInvalid,
+	} {
+		_, err := rejecting(field).Txn(t.Context(), txn)
+		require.ErrorIs(t, err, want, field)
+	}
+}
