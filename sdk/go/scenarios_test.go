@@ -597,12 +597,15 @@ func TestWorkGroupsAsInTheManual(t *testing.T) {
 	require.NotZero(t, written)
 }
 
-// TestTheManualShowsWhatRuns: every Go snippet in the README and docs must appear in a function above, except
-// for whole programs, which tests/docs runs.
+// TestTheManualShowsWhatRuns: every Go snippet in the README and docs must appear in a function above or in the
+// recipes of tests/docs, except for whole programs, which tests/docs runs.
 func TestTheManualShowsWhatRuns(t *testing.T) {
 	t.Parallel()
 	source, err := os.ReadFile("scenarios_test.go")
 	require.NoError(t, err)
+	recipes, err := os.ReadFile("../../tests/docs/recipes_test.go")
+	require.NoError(t, err)
+	source = append(source, recipes...)
 	pages, err := filepath.Glob("../../docs/*/*.md")
 	require.NoError(t, err)
 	for _, path := range append(pages, "../../README.md") {
@@ -613,7 +616,7 @@ func TestTheManualShowsWhatRuns(t *testing.T) {
 				continue
 			}
 			indented := regexp.MustCompile("(?m)^(.)").ReplaceAllString(string(snippet[1]), "\t$1")
-			if !bytes.Contains(source, []byte("\n"+indented+"\n")) {
+			if !bytes.Contains(source, []byte("\n"+indented+"\n")) && !bytes.Contains(recipes, snippet[1]) {
 				t.Errorf("%s shows Go that no test runs, put it into a function of this file:\n%s", path, snippet[1])
 			}
 		}

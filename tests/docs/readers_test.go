@@ -182,7 +182,7 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		leaves: map[string]string{"flotilla dev --allow": "it runs already", "...": "it is a part of a command"},
 	},
 	"keys.md": {
-		has:   "flotilla kv put greeting hello\n", // as in the README
+		has:   plain + "flotilla kv put greeting hello\n", // as in the README
 		shows: map[string]string{"--revision 3": "^blue$", "range --prefix": `config/color +4 +2 +green`},
 	},
 	"languages.md": {},
@@ -224,6 +224,7 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		},
 		goOn: map[string]goesOn{"queue consume": {shows: "."}, "queue stats": {shows: "jobs|."}},
 	},
+	"rate-limits.md": {has: plain, shows: map[string]string{"-X POST": `"allowed":true,"remaining":9,`, "kv txn": "--then branch"}},
 	"regions.md": {
 		alone: true,
 		has: strings.NewReplacer("serve n2 --zone b", "serve n3 --region us-central --zone a", "serve n1", "serve n1 --region us-east").Replace(twoNodes) +
