@@ -253,6 +253,25 @@ func (c *restoreCatalog) extendRestore(ctx context.Context, id tenancy.Namespace
 	return c.commitOne(ctx, purgeKey(id), r.revision, r.message)
 }
 
+// keepRestore returns a function that a long step calls regularly, so that neither the restore nor its leases expire.
+func (c *restoreCatalog) keepRestore(at Route) func(context.Context) error {
+	last := time.Now()
+	return func(ctx context.Context) error {
+		if time.Since(last) < alignTime {
+			return nil
+		}
+		defer func() { last = time.Now() }()
+		r, err := c.readRestore(ctx, at.Namespace)
+		if err != nil {
+			return err
+		}
+		if err := c.extendRestore(ctx, at.Namespace, r); err != nil && !errors.Is(err, ErrConflict) {
+			return err
+		}
+		return c.renewLeases(ctx, at)
+	}
+}
+
 func restoredAt(id tenancy.NamespaceID, r *internalv1.PurgeRecord) Route {
 	return Route{Namespace: id, Shard: shards.ShardID(r.GetShardId()), Epoch: firstEpoch}
 }

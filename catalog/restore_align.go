@@ -6,9 +6,11 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -68,18 +70,14 @@ func (c *restoreCatalog) AlignRestore(
 
 // renewLeases keeps leases from expiring before their holders can reach the namespace.
 func (c *restoreCatalog) renewLeases(ctx context.Context, at Route) error {
-	for after, more := int64(0), true; more; {
-		list, err := responseAs[*flotillav1.ListLeasesResponse](
-			c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.ListLeasesRequest{AfterId: after, Limit: machine.KeepAliveIDsMax}))
-		if err != nil {
-			return fmt.Errorf("list the leases of namespace %d: %w", at.Namespace, err)
-		}
-		if len(list.GetIds()) == 0 {
-			return nil
-		}
-		more, after = list.GetMore(), list.GetIds()[len(list.GetIds())-1]
+	// The list omits the leases of keys with a TTL, which keep their deadlines.
+	list, err := responseAs[*internalv1.LeaseTTLsResponse](c.client.query(ctx, at.Shard, at.Namespace, &internalv1.LeaseTTLsRequest{}))
+	if err != nil {
+		return fmt.Errorf("list the leases of namespace %d: %w", at.Namespace, err)
+	}
+	for ids := range slices.Chunk(list.GetIds(), machine.KeepAliveIDsMax) {
 		if _, err := c.client.proposeAt(ctx, at, &internalv1.Command{
-			Operation: &internalv1.Command_KeepAlive{KeepAlive: &flotillav1.KeepAliveRequest{Ids: list.GetIds()}},
+			Operation: &internalv1.Command_KeepAlive{KeepAlive: &flotillav1.KeepAliveRequest{Ids: ids}},
 		}); err != nil {
 			return fmt.Errorf("renew the leases of namespace %d: %w", at.Namespace, err)
 		}
@@ -100,6 +98,10 @@ func (a *aligner) page(ctx context.Context, source Route, revision uint64, from 
 	to = earlier(is.GetNextKey(), was.GetNextKey())
 	before, wanted := until(is.GetKvs(), to), until(was.GetKvs(), to)
 	keys = uint64(len(wanted))
+	expiries, err := a.expiriesOf(ctx, source, revision, wanted)
+	if err != nil {
+		return nil, 0, err
+	}
 	for len(before)+len(wanted) > 0 {
 		var old, kv *flotillav1.KeyValue
 		var order int
@@ -117,7 +119,7 @@ func (a *aligner) page(ctx context.Context, source Route, revision uint64, from 
 		if order >= 0 {
 			kv, wanted = wanted[0], wanted[1:]
 		}
-		if err := a.align(ctx, old, kv); err != nil {
+		if err := a.align(ctx, old, kv, expiries[string(kv.GetKey())]); err != nil {
 			return nil, 0, err
 		}
 	}
@@ -160,12 +162,13 @@ type aligner struct {
 	rewrite        bool
 	leases         map[int64]bool // caches whether each lease exists
 	writes         []*flotillav1.TxnOperation
+	expiries       []*internalv1.KeyExpiry
 	bytes          int
 }
 
-// align queues the write that turns old into kv. nil means that the key is absent.
-func (a *aligner) align(ctx context.Context, old, kv *flotillav1.KeyValue) error {
-	if kv.GetLease() != 0 {
+// align queues the write that turns old into kv. nil means that the key is absent. expiry is set if kv has a TTL.
+func (a *aligner) align(ctx context.Context, old, kv *flotillav1.KeyValue, expiry *internalv1.KeyExpiry) error {
+	if kv.GetLease() != 0 && expiry == nil {
 		there, err := a.hasLease(ctx, kv.GetLease())
 		if err != nil {
 			return err
@@ -180,6 +183,9 @@ func (a *aligner) align(ctx context.Context, old, kv *flotillav1.KeyValue) error
 		return nil
 	case kv == nil:
 		op = deleteOp(old.GetKey())
+	case expiry != nil && (a.rewrite || old.GetModRevision() != kv.GetModRevision()):
+		op = putOp(&flotillav1.PutRequest{Key: kv.GetKey(), Value: kv.GetValue(), Ttl: &durationpb.Duration{Seconds: int64(expiry.GetTtlSeconds())}})
+		a.expiries = append(a.expiries, expiry)
 	case !a.rewrite && old != nil && bytes.Equal(old.GetValue(), kv.GetValue()) && old.GetLease() == kv.GetLease():
 		return nil
 	default:
@@ -210,13 +216,13 @@ func (a *aligner) commit(ctx context.Context) error {
 		return nil
 	}
 	_, err := a.client.proposeAt(ctx, a.at, &internalv1.Command{
-		HistorySeconds: a.historySeconds,
+		HistorySeconds: a.historySeconds, Expiries: a.expiries,
 		// The request ID lets the host retry after an unknown outcome.
 		Operation: &internalv1.Command_Txn{Txn: &flotillav1.TxnRequest{RequestId: rand.Text(), Success: a.writes}},
 	})
 	if err != nil {
 		return fmt.Errorf("rewind the keys of namespace %d: %w", a.at.Namespace, err)
 	}
-	a.writes, a.bytes = nil, 0
+	a.writes, a.expiries, a.bytes = nil, nil, 0
 	return nil
 }

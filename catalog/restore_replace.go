@@ -50,7 +50,17 @@ func (c *restoreCatalog) Rewind(
 	at := restoredAt(id, r.message)
 	live := routeOf(present.message)
 	live.Epoch = 0 // a backup may be changing it
+	ttlClockMS, err := c.presentTTLClock(ctx, live, backup)
+	if err != nil {
+		return 0, err
+	}
+	if err := c.advanceTTLClock(ctx, at, ttlClockMS, false); err != nil {
+		return 0, err
+	}
 	if err := c.reconcile(ctx, at, live, true); err != nil {
+		return 0, err
+	}
+	if err := c.advanceTTLClock(ctx, at, ttlClockMS, true); err != nil {
 		return 0, err
 	}
 	state, err := c.client.stateOf(ctx, at.Shard, id)
@@ -91,11 +101,16 @@ func (c *restoreCatalog) reconcile(ctx context.Context, rewound, live Route, lea
 	} else if err != nil {
 		return err
 	}
+	keyLeases, err := c.comparesKeyLeases(ctx, rewound, live, !leasedKeys)
+	if err != nil {
+		return err
+	}
+	keepAlive := c.keepRestore(rewound)
 	for from := []byte(nil); ; {
 		var pages [2]*internalv1.ExportNamespaceResponse
 		for i, at := range []Route{rewound, live} {
-			var err error
-			if pages[i], err = c.client.Export(ctx, at, &internalv1.ExportNamespace{Issued: true, LeasedKeys: leasedKeys, From: from, Epoch: at.Epoch}); err != nil {
+			list := &internalv1.ExportNamespace{Issued: true, LeasedKeys: leasedKeys, KeyLeases: keyLeases, From: from, Epoch: at.Epoch}
+			if pages[i], err = c.client.Export(ctx, at, list); err != nil {
 				return err
 			}
 		}
@@ -113,6 +128,11 @@ func (c *restoreCatalog) reconcile(ctx context.Context, rewound, live Route, lea
 		}
 		if from == nil {
 			return nil
+		}
+		if leasedKeys {
+			if err := keepAlive(ctx); err != nil {
+				return err
+			}
 		}
 	}
 }

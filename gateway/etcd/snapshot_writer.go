@@ -72,13 +72,15 @@ func (w *snapshotWriter) write(ctx context.Context) error {
 	return w.meta()
 }
 
-// keys writes the keys at the revision at which the leases were read, so that every referenced lease exists. Each
-// page uses its own database transaction.
+// keys writes the keys at the revision at which the leases were read, one page at a time.
 func (w *snapshotWriter) keys(ctx context.Context) error {
 	number := uint64(0)
 	return w.exec.Pages(ctx, &flotillav1.RangeRequest{
 		Namespace: w.caller.namespace, Revision: w.revision,
 	}, func(page *flotillav1.RangeResponse) error {
+		if err := w.endedLeases(page.GetKvs()); err != nil {
+			return err
+		}
 		return w.put(bucketKey, func(put func(key, value []byte) error) error {
 			for _, kv := range page.GetKvs() {
 				encoded, err := proto.Marshal(keyValue(kv))
@@ -118,8 +120,36 @@ func (w *snapshotWriter) leases(ctx context.Context) error {
 		return err
 	}
 	w.revision = leases.GetRevision()
-	ttls := leases.GetTtlSeconds()
-	for ids := range slices.Chunk(leases.GetIds(), leasesAtOnce) {
+	for after := int64(0); ; after = leases.GetIds()[len(leases.GetIds())-1] {
+		if err := w.putLeases(leases.GetIds(), leases.GetTtlSeconds()); err != nil {
+			return err
+		}
+		if leases, err = w.exec.KeyLeases(ctx, w.caller.namespace, after); err != nil || len(leases.GetIds()) == 0 {
+			return err
+		}
+	}
+}
+
+// endedLeases adds the leases that keys refer to, but that had ended by the time their page of leases was read. Without a lease,
+// such a key would never expire after a restore.
+func (w *snapshotWriter) endedLeases(kvs []*flotillav1.KeyValue) error {
+	var ids []int64
+	err := w.db.View(func(tx *bolt.Tx) error {
+		for _, kv := range kvs {
+			if id := kv.GetLease(); id != 0 && tx.Bucket(bucketLease).Get(uint64Bytes(uint64(id))) == nil {
+				ids = append(ids, id)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("write a snapshot: %w", err)
+	}
+	return w.putLeases(ids, slices.Repeat([]int64{1}, len(ids)))
+}
+
+func (w *snapshotWriter) putLeases(all, ttls []int64) error {
+	for ids := range slices.Chunk(all, leasesAtOnce) {
 		err := w.put(bucketLease, func(put func(key, value []byte) error) error {
 			for i, id := range ids {
 				if err := put(uint64Bytes(uint64(id)), encodeLease(id, ttls[i])); err != nil {

@@ -51,6 +51,8 @@ func ClassOf(op *procedure.Op, request proto.Message) Class {
 		return Release
 	case *flotillav1.ReceiveMessagesRequest, *internalv1.SyncPushRequest:
 		return Receive
+	case *flotillav1.ExtendTTLRequest:
+		return Unsized
 	}
 	if machine.ReadOnly(op, request) {
 		return Read

@@ -100,7 +100,7 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, met
 	if err := a.allow(); err != nil {
 		return admitted{}, err
 	}
-	if err := a.admitTTLs(); err != nil {
+	if err := a.admitTTLs(e.router.cfg.Level()); err != nil {
 		return admitted{}, err
 	}
 	if a.route, err = e.catalog.Route(ctx, principal.Tenant, namespace); err != nil {

@@ -44,16 +44,28 @@ func (e *Executor) KeepAliveEach(ctx context.Context, req *flotillav1.KeepAliveR
 	return as[*flotillav1.KeepAliveResponse](response, err)
 }
 
-// Leases returns the IDs and granted TTLs of a namespace's leases from one consistent view. It uses 16 bytes per
-// lease.
+// Leases returns the IDs and granted TTLs of the leases that count toward a namespace's leases_max, from one consistent
+// view. It uses 16 bytes per lease.
 func (e *Executor) Leases(ctx context.Context, namespace string) (*internalv1.LeaseTTLsResponse, error) {
+	return e.leaseTTLs(ctx, namespace, &internalv1.LeaseTTLsRequest{})
+}
+
+// KeyLeases returns the page of the leases of keys with a TTL that follows an ID. The page after the last is empty.
+func (e *Executor) KeyLeases(ctx context.Context, namespace string, after int64) (*internalv1.LeaseTTLsResponse, error) {
+	if e.router.cfg.Level() < machine.LevelKeyLeases {
+		return &internalv1.LeaseTTLsResponse{}, nil
+	}
+	return e.leaseTTLs(ctx, namespace, &internalv1.LeaseTTLsRequest{KeyLeases: true, AfterId: after})
+}
+
+func (e *Executor) leaseTTLs(ctx context.Context, namespace string, which *internalv1.LeaseTTLsRequest) (*internalv1.LeaseTTLsResponse, error) {
 	req := &flotillav1.ListLeasesRequest{Namespace: namespace}
 	a, err := e.admit(ctx, machine.OpOf(req), req, meter.Request{Count: 1})
 	if err != nil {
 		return nil, err
 	}
 	leases, err := as[*internalv1.LeaseTTLsResponse](e.follow(ctx, &a, func(ctx context.Context) (proto.Message, error) {
-		query := shards.Query{Namespace: a.route.Namespace, Epoch: a.route.Epoch, Request: &internalv1.LeaseTTLsRequest{}}
+		query := shards.Query{Namespace: a.route.Namespace, Epoch: a.route.Epoch, Request: which}
 		return shards.Ask(ctx, e.router, a.route.Shard, a.tenant, shards.Linearizable, query)
 	}))
 	a.answered(&flotillav1.ListLeasesResponse{Ids: leases.GetIds()}, err)

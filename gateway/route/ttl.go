@@ -29,12 +29,15 @@ func moveTTLKeys(op *procedure.Op, req Request) {
 }
 
 // admitTTLs validates and authorizes the TTLs in a write, and adds their feature level and quota to the command.
-func (a *admitted) admitTTLs() error {
+func (a *admitted) admitTTLs(level uint32) error {
 	if a.command == nil {
 		return nil
 	}
 	found := false
-	for _, part := range machine.Parts(a.op, a.request) {
+	for op, part := range machine.Parts(a.op, a.request) {
+		if level >= machine.LevelKeyLeases && op.TouchesLease(part) { // attaching to a key's lease makes it count
+			a.command.LeasesMax = uint64(a.limits.LeasesMax)
+		}
 		if write, ok := part.(interface{ GetTtlKey() []byte }); ok && len(write.GetTtlKey()) > 0 {
 			return &mvcc.InvalidError{Field: "ttl_key", Message: "cannot be combined with key"}
 		}
@@ -51,5 +54,9 @@ func (a *admitted) admitTTLs() error {
 	}
 	a.command.Level = max(a.command.GetLevel(), machine.LevelKeyTTLs)
 	a.command.LeasesMax = uint64(a.limits.LeasesMax)
+	if level >= machine.LevelKeyLeases {
+		a.command.Level = max(a.command.GetLevel(), machine.LevelKeyLeases)
+		return nil
+	}
 	return a.principal.Check(tenancy.ActionLease, a.namespace, tenancy.AllKeys())
 }

@@ -146,7 +146,7 @@ func (sv *serving) scan(v *View, q *shards.Query, interrupted func() error) (pro
 func (v *View) serve(q *shards.Query, interrupted func() error) (proto.Message, error) {
 	switch req := q.Request.(type) { // the queries in this switch also work while a namespace is moving to another shard
 	case *internalv1.ExportNamespace:
-		return machine.Export(&slicedRows{Stored: v.rows, pause: interrupted}, q.Namespace, req)
+		return machine.ExportAt(&slicedRows{Stored: v.rows, pause: interrupted}, q.Namespace, v.clockMS, req)
 	case *internalv1.StoredUsageRequest:
 		return machine.StoredUsage(v.rows, q.Namespace, req)
 	case *internalv1.StoredTotalsRequest:
@@ -185,6 +185,9 @@ func (v *View) serve(q *shards.Query, interrupted func() error) (proto.Message, 
 	case *internalv1.NamespaceStateRequest:
 		return machine.Counters(v.rows, q.Namespace, state)
 	case *internalv1.LeaseTTLsRequest:
+		if req.GetKeyLeases() {
+			return machine.KeyLeaseTTLs(v.rows, q.Namespace, req.GetAfterId(), interrupted)
+		}
 		return machine.LeaseTTLs(v.rows, q.Namespace, &state, interrupted)
 	default:
 		return nil, fmt.Errorf("%T is not a query", q.Request)

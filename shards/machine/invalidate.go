@@ -94,7 +94,7 @@ func (s *scope) invalidateHeld(row []byte) (skipTo []byte, err error) {
 			of.RestoredHeld(tx, name[1:], lease.TTLSeconds*1000+leaseGraceMS)
 		}
 	})
-	if err == nil && lease.attached() == 0 {
+	if lease = s.m.leases.find(leaseName{s.id, id}); err == nil && lease != nil && lease.attached() == 0 {
 		_, err = s.endStaleLease(id)
 	}
 	return nil, err

@@ -6,44 +6,39 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
-	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A key with a TTL has a dedicated lease, which each write of the key grants or renews. The lease stays until it expires, even if
-// the key is deleted. This is needed for rewinds (see rewind.go), which restore a key only if its lease still exists. If the key
-// is created again, it reuses the lease.
-//
-// A dedicated lease is recognized by its ID alone. Moves, backups and etcd snapshots can therefore treat it like any other lease.
-// The ID consists of these bits:
-//
-//	0 | 1 | hash of the key (56 bits) | slot (6 bits)
-//
-// leaseSlots is the number of dedicated lease IDs (slots) that a key can use. A key normally uses slot 0. If clients have
-// attached something else to the lease in that slot, the key uses the next free slot.
-const leaseSlots = 1 << 6
-
-// dedicatedLease returns the ID of one of a key's dedicated leases.
-func dedicatedLease(key []byte, slot uint64) int64 {
-	return int64(1<<62 | keyedHash(0, key)>>2&^(leaseSlots-1) | slot%leaseSlots)
-}
-
-func isDedicated(id int64, key []byte) bool { return id == dedicatedLease(key, uint64(id)) }
-
-// keyTTLs is a command's pending changes to dedicated leases. They are stored only if the command succeeds.
+// keyTTLs is a command's pending changes to key leases (see key_lease.go). They are stored only if the command succeeds.
 type keyTTLs struct {
-	started []startedTTL
-	// reserved holds the lease IDs that this command has picked and that are still unused, so that no ID is picked twice.
-	// granted is the number of leases that the command will create.
-	reserved map[int64]bool
-	granted  uint64
+	dedicatedLeases
+
+	plans []ttlPlan
+	// lastID is the last lease ID that the command has picked, or 0.
+	lastID int64
+	// sharing holds the key leases that the command will make count toward leases_max.
+	sharing map[int64]bool
+	// handovers lists the leases whose followers move to another lease, and followers is their total number.
+	handovers []handover
+	followers uint64
+	// restored holds the expiry that a rewind has chosen for each key.
+	restored map[string]*internalv1.KeyExpiry
 }
 
-type startedTTL struct {
-	lease   int64
-	seconds uint64
+// A ttlPlan sets the deadline of a key's lease.
+type ttlPlan struct {
+	mvcc.Expiry
+
+	key []byte
+	// created is set for a new lease ID, and attaches if the key is not on the lease yet.
+	created, attaches bool
+	// extends is set if no version of the key records the deadline.
+	extends bool
+	// restored is set in a rewind.
+	restored *internalv1.KeyExpiry
 }
 
 // TTLOf returns the TTL of a put or add, or nil for any other request.
@@ -66,80 +61,133 @@ func CheckTTL(req proto.Message) error {
 	return cmp.Or(err, procedure.Require(put.GetLease() == 0 && !put.GetIgnoreLease(), "ttl", "cannot be combined with lease or ignore_lease"))
 }
 
-var _ mvcc.TTLHooks = (*scope)(nil)
+var _ mvcc.ExpiryHooks = (*scope)(nil)
 
-// PlanTTL implements mvcc.TTLHooks.
-func (s *scope) PlanTTL(key []byte, current int64, ttl *durationpb.Duration) (int64, error) {
+// usesKeyLeases reports whether TTLs get key leases. A new shard can be briefly below the level of its commands and namespaces.
+func (s *scope) usesKeyLeases() bool {
+	return s.ns.keyLeases != nil || max(s.m.ShardLevel(), s.m.command.GetLevel()) >= LevelKeyLeases
+}
+
+// PlanExpiry implements mvcc.ExpiryHooks.
+func (s *scope) PlanExpiry(key []byte, current, wanted int64, ttl *durationpb.Duration) (_ mvcc.Expiry, err error) {
+	if restored := s.ttls.restored[string(key)]; restored != nil {
+		return s.planRestored(current, restored)
+	}
 	// Ignore the TTL in a command below LevelKeyTTLs. Such a command comes from an older gateway, which logs the TTL as an
 	// unknown field. Older replicas ignore that field, so this replica must do the same (R4).
 	if s.m.command.GetLevel() < LevelKeyTTLs {
-		return 0, nil
+		ttl = nil
 	}
-	seconds, err := ttlSeconds(ttl)
+	if !s.usesKeyLeases() {
+		if ttl != nil {
+			wanted, err = s.planDedicated(key, current, ttl)
+		}
+		return mvcc.Expiry{Lease: wanted}, err
+	}
+
+	own, err := s.ownLease(key, current)
+	switch {
+	case err != nil:
+		return mvcc.Expiry{}, err
+	case ttl != nil:
+		seconds, err := ttlSeconds(ttl)
+		if err != nil {
+			return mvcc.Expiry{}, err
+		}
+		return s.planTTL(key, own, seconds)
+	case wanted == current && own.stored:
+		return own.Expiry, nil
+	case wanted == current:
+		return mvcc.Expiry{Lease: wanted}, nil
+	default:
+		return s.planWithoutTTL(key, own, wanted)
+	}
+}
+
+// planTTL starts or restarts a key's TTL. The key keeps its lease, unless that would change the TTL of a lock or of another key.
+func (s *scope) planTTL(key []byte, own keyLease, seconds uint64) (mvcc.Expiry, error) {
+	followers, others, err := s.affectedBy(own, seconds)
 	if err != nil {
-		return 0, err
+		return mvcc.Expiry{}, err
 	}
-	id := current
-	// Keep the key's current lease only if it is a dedicated lease. If the TTL changes and clients have attached something else
-	// to that lease, use another lease, because the new TTL must apply only to this key.
-	if held := s.m.leases.find(leaseName{s.id, id}); held == nil || !isDedicated(id, key) || held.TTLSeconds != seconds && held.attached() > 1 {
-		if id, err = s.reserveLease(key); err != nil {
-			return 0, err
-		}
+	plan := ttlPlan{Expiry: s.expiryFromNow(own.Lease, seconds), key: key}
+	if own.Lease == 0 || others {
+		plan.Lease, plan.created, plan.attaches = s.pickLeaseID(), true, true
+		err = s.planHandover(own.Lease, plan.Lease, followers)
 	}
-	s.ttls.started = append(s.ttls.started, startedTTL{id, seconds})
-	return id, nil
+	s.ttls.plans = append(s.ttls.plans, plan)
+	return plan.Expiry, err
 }
 
-// reserveLease picks the ID for a key's dedicated lease. It uses the first of the key's slots whose lease does not exist yet
-// or has nothing attached.
-func (s *scope) reserveLease(key []byte) (int64, error) {
-	for slot := range uint64(leaseSlots) {
-		id := dedicatedLease(key, slot)
-		held := s.m.leases.find(leaseName{s.id, id})
-		if held != nil && held.attached() > 0 || s.ttls.reserved[id] {
-			continue
-		}
-		if held == nil {
-			if most := s.m.command.GetLeasesMax(); s.ns.leases+s.ttls.granted >= most {
-				return 0, &tenancy.QuotaError{Limit: "leases_max", Value: most}
-			}
-			s.ttls.granted++
-		}
-		if s.ttls.reserved == nil {
-			s.ttls.reserved = make(map[int64]bool)
-		}
-		s.ttls.reserved[id] = true
-		return id, nil
+// planWithoutTTL moves a key to the lease that its writer has chosen, which may be none.
+func (s *scope) planWithoutTTL(key []byte, own keyLease, wanted int64) (mvcc.Expiry, error) {
+	followers, _, err := s.affectedBy(own, 0)
+	switch {
+	case err != nil || wanted == 0 && followers == 0:
+		return mvcc.Expiry{}, err
+	case wanted == 0:
+		return s.planTTL(key, own, endlessSeconds)
+	default:
+		return mvcc.Expiry{Lease: wanted}, cmp.Or(s.reserveSharing(wanted, s.m.command.GetLeasesMax()), s.planHandover(own.Lease, wanted, followers))
 	}
-	return 0, mvcc.ErrLeaseExists
 }
 
-// commitTTLs updates the dedicated leases after a command has stored its keys.
+func (s *scope) expiryFromNow(lease int64, seconds uint64) mvcc.Expiry {
+	return mvcc.Expiry{Lease: lease, TTLSeconds: seconds, DeadlineMS: s.ttlClock() + seconds*1000 + leaseGraceMS}
+}
+
+// pickLeaseID returns an ID that the namespace has never used for a key (K1).
+func (s *scope) pickLeaseID() int64 {
+	id := max(s.ttls.lastID, s.ns.keyLeases.GetLastId(), keyLeaseFloor(s.m.Now())) + 1
+	for ; s.m.leases.find(leaseName{s.id, id}) != nil; id++ { // clients can choose any ID for an ordinary lease
+		s.m.meter.Rows++
+	}
+	s.ttls.lastID = id
+	return id
+}
+
+// commitTTLs updates the leases after a command has stored its keys.
 func (s *scope) commitTTLs() error {
 	for _, ttl := range s.ttls.started {
 		if err := s.startTTL(ttl); err != nil {
 			return err
 		}
 	}
+	for _, plan := range s.ttls.plans {
+		if err := s.commitTTL(plan); err != nil {
+			return err
+		}
+	}
+	for _, h := range s.ttls.handovers {
+		if err := s.handOver(h); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
-// startTTL grants or renews a dedicated lease.
-func (s *scope) startTTL(ttl startedTTL) error {
-	name := leaseName{s.id, ttl.lease}
-	l := Lease{TTLSeconds: ttl.seconds, DeadlineMS: s.m.deadline(ttl.seconds), Keys: 1}
-	switch held := s.m.leases.find(name); {
-	case held == nil:
-		s.ns.leases++
-	case held.TTLSeconds == ttl.seconds:
-		_, err := s.m.renew(s.batch, s.ns, ttl.lease)
-		return err
-	default: // the deadline may be earlier, so the lease needs a new position in the expiry queue
-		l.Keys, l.Held, l.Bytes = held.Keys, held.Held, held.Bytes
-		s.m.leases.remove(name)
+func (s *scope) commitTTL(plan ttlPlan) (err error) {
+	state := s.keyLeaseState()
+	state.LastId = max(state.GetLastId(), s.ttls.lastID)
+	state.EmptyMax = cmp.Or(s.m.command.GetLeasesMax(), state.GetEmptyMax())
+	if plan.created {
+		return s.saveKeyLease(&keyLease{Expiry: plan.Expiry, key: plan.key})
 	}
-	s.m.meter.Write(leaseKeyBytes)
-	s.m.leases.add(name, l)
-	return storeLease(s.batch, s.ns, ttl.lease, l)
+
+	if err := s.adoptLease(plan.Lease, plan.key, plan.attaches); err != nil {
+		return err
+	}
+	l, err := s.keyLease(plan.Lease)
+	if err != nil {
+		return err
+	}
+	l.Expiry, l.key = plan.Expiry, plan.key
+	if plan.extends {
+		l.noteExtension(s.ns.state.Revision)
+	}
+	if plan.restored != nil { // a shared lease restarts with its full TTL, like all leases with holders
+		s.noteRestored(&l, plan.restored)
+		return s.saveKeyLease(&l)
+	}
+	return s.saveDeadline(&l)
 }

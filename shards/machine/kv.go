@@ -27,6 +27,10 @@ type scope struct {
 	messagesMax uint64
 	// alone is set if the machine runs the work by itself, such as a lease expiry, and not on behalf of a client.
 	alone bool
+	// expires is set if keys are deleted because their time is up.
+	expires bool
+	// endsKeyLeases is set while keys are deleted whose key leases are already removed.
+	endsKeyLeases bool
 	// tx is the running transaction.
 	tx *tx
 	// ttls holds the pending changes to the leases of keys with a TTL. They are stored only after the command has succeeded.
@@ -44,6 +48,13 @@ type scope struct {
 // schedules send.
 func (m *Machine) alone(b Batch, ns *namespace) *scope {
 	return &scope{m: m, batch: b, id: ns.id, ns: ns, alone: true, messagesMax: ns.messagesMax}
+}
+
+// expiring is like alone, for work that deletes expired keys.
+func (m *Machine) expiring(b Batch, ns *namespace) *scope {
+	s := m.alone(b, ns)
+	s.expires = true
+	return s
 }
 
 // mutation is a request that may carry a request id.
@@ -183,6 +194,7 @@ func deleteKeys(s *scope, req *flotillav1.DeleteRequest) (*flotillav1.DeleteResp
 }
 
 func runTxn(s *scope, req *flotillav1.TxnRequest) (*flotillav1.TxnResponse, error) {
+	s.restoreExpiries(s.m.command.GetExpiries()...)
 	tx := s.begin()
 	response, err := tx.kv.Run(req)
 	if err != nil {

@@ -94,7 +94,9 @@ func grantLease(c *internalv1.GrantLease) func(*scope, *flotillav1.GrantLeaseReq
 		}
 
 		name := leaseName{s.id, id}
-		if s.m.leases.find(name) != nil {
+		if ofKey, err := s.keyLease(id); err != nil {
+			return nil, err
+		} else if ofKey.stored || s.m.leases.find(name) != nil {
 			return nil, mvcc.ErrLeaseExists
 		}
 		if s.ns.leases >= leasesMax {
@@ -182,7 +184,7 @@ func (m *Machine) renew(b Batch, ns *namespace, id int64) (ttlSeconds int64, err
 	m.meter.Write(leaseKeyBytes)
 	held := m.leases.find(leaseName{ns.id, id})
 	if held == nil {
-		return 0, nil
+		return m.alone(b, ns).renewKeyLease(id)
 	}
 	if deadline := m.deadline(held.TTLSeconds); deadline != held.DeadlineMS {
 		held.DeadlineMS = deadline
@@ -199,7 +201,7 @@ func revokeLease(s *scope, req *flotillav1.RevokeLeaseRequest) (*flotillav1.Revo
 	name := leaseName{s.id, req.GetId()}
 	held := s.m.leases.find(name)
 	if held == nil {
-		return nil, mvcc.ErrLeaseNotFound
+		return s.revokeKeyLease(req.GetId())
 	}
 	// Check permissions before reading the keys, so that a rejected request costs less than ending the lease.
 	if err := s.checkWritable(name, held); err != nil {

@@ -12,7 +12,8 @@ import (
 func (s *scope) checkAttach(name leaseName) error {
 	held := s.m.leases.find(name)
 	if held == nil {
-		return mvcc.ErrLeaseNotFound
+		_, err := s.writableKeyLease(name.id)
+		return err
 	}
 	if s.alone {
 		return nil
@@ -28,27 +29,47 @@ func (s *scope) checkAttach(name leaseName) error {
 
 // MoveLease implements mvcc.Hooks. It moves a key from one lease to another. An ID of 0 means no lease.
 func (s *scope) MoveLease(key []byte, from, to int64) error {
-	if from != 0 {
-		held := s.m.leases.find(leaseName{s.id, from})
-		if err := s.detach(TableLeaseKeys, appendAttachedKey(nil, from, key), held); err != nil {
-			return fmt.Errorf("detach a key from a lease: %w", err)
-		}
-		if err := s.countKey(held, -1); err != nil {
+	if from != 0 && !s.endsKeyLeases {
+		if err := s.detachKey(key, from); err != nil {
 			return err
 		}
 	}
-	if to != 0 {
-		// A write with a TTL reuses a lease without checkWritable, so the cached prefixes may be those of another caller.
-		if name := (leaseName{s.id, to}); !s.writable.has(key) || s.m.leases.within[name] != s.writable.digest {
-			s.m.leases.setWithin(name, keysDigest{})
-		}
-		held := s.m.leases.find(leaseName{s.id, to})
-		if err := s.attach(TableLeaseKeys, appendAttachedKey(nil, to, key), held, len(key)); err != nil {
-			return fmt.Errorf("attach a key to a lease: %w", err)
-		}
-		return s.countKey(held, 1)
+	if to == 0 || s.becomesOwnLease(key, to) {
+		return nil
 	}
-	return nil
+	return s.attachKey(key, to)
+}
+
+func (s *scope) detachKey(key []byte, id int64) error {
+	name := leaseName{s.id, id}
+	if held := s.m.leases.find(name); held == nil || held.OfKey {
+		if done, err := s.leaveKeyLease(key, id); err != nil || done {
+			return err
+		}
+	}
+	held := s.m.leases.find(name)
+	if err := s.detach(TableLeaseKeys, appendAttachedKey(nil, id, key), held); err != nil {
+		return fmt.Errorf("detach a key from a lease: %w", err)
+	}
+	if err := s.countKey(held, -1); err != nil {
+		return err
+	}
+	return s.unshareIfAlone(held)
+}
+
+func (s *scope) attachKey(key []byte, id int64) error {
+	held, err := s.leaseToAttach(id)
+	if err != nil {
+		return err
+	}
+	// A write with a TTL reuses a lease without checkWritable, so the cached prefixes may be those of another caller.
+	if name := (leaseName{s.id, id}); !s.writable.has(key) || s.m.leases.within[name] != s.writable.digest {
+		s.m.leases.setWithin(name, keysDigest{})
+	}
+	if err := s.attach(TableLeaseKeys, appendAttachedKey(nil, id, key), held, len(key)); err != nil {
+		return fmt.Errorf("attach a key to a lease: %w", err)
+	}
+	return s.countKey(held, 1)
 }
 
 // countKey updates a lease's key count. It does nothing for a lease that is not in the in-memory lease table. That is the case
@@ -95,19 +116,31 @@ func attachedTo(b Batch, name leaseName, l Lease) (a attachment, err error) {
 
 // endLease removes a lease. It deletes the attached keys and procedure objects in one transaction.
 func (s *scope) endLease(id int64, a attachment) (deleted int, err error) {
-	name := leaseName{s.id, id}
 	s.m.meter.Limited = false // a lease must always be able to end, and its own limits bound the work
-	s.m.meter.Write(leaseKeyBytes)
-	// Remove the lease from memory first. Otherwise, deleting each key would update the lease's key count and rewrite its row.
-	s.m.leases.remove(name)
-	s.ns.leases--
-	if err := s.batch.DeleteRow(TableLeases, shardRows, LeaseKey(s.id, id)); err != nil {
-		return 0, fmt.Errorf("end a lease: %w", err)
+	if held := s.m.leases.find(leaseName{s.id, id}); held != nil && held.OfKey {
+		if err := s.removeKeyLease(&keyLease{Expiry: mvcc.Expiry{Lease: id}}); err != nil {
+			return 0, err
+		}
 	}
+	// Remove the lease from memory first. Otherwise, deleting each key would update the lease's key count and rewrite its row.
+	s.ns.leases--
+	if err := s.m.dropLease(s.batch, leaseName{s.id, id}); err != nil {
+		return 0, err
+	}
+	return s.removeAttached(id, a)
+}
+
+// removeAttached deletes keys and procedure objects of a lease in one transaction.
+func (s *scope) removeAttached(id int64, a attachment) (deleted int, err error) {
 	if len(a.keys) == 0 && len(a.held) == 0 {
 		return 0, nil
 	}
-	tx := s.m.alone(s.batch, s.ns).begin()
+	inner := s.m.alone(s.batch, s.ns)
+	inner.endsKeyLeases = s.endsKeyLeases
+	tx := inner.begin()
+	if s.expires && s.usesKeyLeases() {
+		tx.kv.MarkExpired()
+	}
 	if deleted, err = tx.kv.DeleteKeys(a.keys); err != nil {
 		return 0, err
 	}

@@ -53,6 +53,7 @@ func (m *Machine) expireLeases(b Batch, req *internalv1.ExpireLeases) (proto.Mes
 		return nil, err
 	}
 	response.Sent = m.sent
+	response.Keys += m.expiredKeys
 	atMS, ok := m.leases.nextDeadline(m.Clock(), 0)
 	onlySpared := req.GetGrace() != nil && len(due) == 0
 	response.More = ok && atMS <= m.Clock() && !onlySpared || m.timersDue()
@@ -143,8 +144,13 @@ func (m *Machine) expire(b Batch, d dueLease) (deleted int, err error) {
 	if ns.drop != nil { // the namespace is being deleted, so the lease's keys are already gone
 		return 0, m.dropLease(b, d.name)
 	}
+	if ns.keepsLeases {
+		_, err := m.renew(b, ns, d.name.id)
+		m.leases.putBack(m.leases.find(d.name))
+		return 0, err
+	}
 	before := ns.state
-	if deleted, err = m.alone(b, ns).endLease(d.name.id, d.attached); err != nil {
+	if deleted, err = m.expiring(b, ns).endLease(d.name.id, d.attached); err != nil {
 		return 0, err
 	}
 	return deleted, m.changed(b, ns, before, ns.historySeconds)

@@ -3,6 +3,7 @@ package machine
 import (
 	"bytes"
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -18,37 +19,50 @@ const leaseKeysBytesMax = 16 << 20
 // GetLease returns the state of a lease when the shard clock is at clockMS. It fails with mvcc.ErrLeaseNotFound if there is no
 // such lease.
 func GetLease(rows Rows, ns tenancy.NamespaceID, clockMS uint64, state *mvcc.State, req *flotillav1.GetLeaseRequest) (*flotillav1.GetLeaseResponse, error) {
-	row, ok, err := rows.Row(TableLeases, shardRows, LeaseKey(ns, req.GetId()))
-	if err != nil {
-		return nil, fmt.Errorf("read a lease: %w", err)
+	var rec internalv1.NamespaceState
+	if err := readState(rows, ns, &rec); err != nil {
+		return nil, err
 	}
-	if !ok {
-		return nil, mvcc.ErrLeaseNotFound
-	}
-
-	lease, err := DecodeLease(row)
+	lease, ownKey, err := readLease(rows, ns, rec.GetKeyLeases(), req.GetId())
 	if err != nil {
 		return nil, err
 	}
-	clock, err := clockOf(rows, ns, clockMS)
-	if err != nil {
-		return nil, err
-	}
-
-	remaining := lease.RemainingMS(clock)
 	response := &flotillav1.GetLeaseResponse{
-		Revision:   uint64(state.Revision),
-		Id:         req.GetId(),
-		GrantedTtl: &durationpb.Duration{Seconds: int64(lease.TTLSeconds)},
-		RemainingTtl: &durationpb.Duration{
-			Seconds: int64(remaining / 1000), Nanos: int32(remaining%1000) * 1_000_000,
-		},
+		Revision:     uint64(state.Revision),
+		Id:           req.GetId(),
+		GrantedTtl:   &durationpb.Duration{Seconds: int64(min(lease.TTLSeconds, LeaseTTLSecondsMax))},
+		RemainingTtl: lease.remaining(clockIn(&rec, clockMS)),
 	}
-
-	if req.GetKeys() {
+	if req.GetKeys() && ownKey != nil {
+		response.Keys = [][]byte{ownKey}
+	} else if req.GetKeys() {
 		response.Keys, err = leaseKeys(rows, ns, req.GetId(), leaseKeysBytesMax)
 	}
 	return response, err
+}
+
+// readLease reads an ordinary lease or a key lease, with its deadline on the namespace's clock. For a key lease that is not shared,
+// it also returns the key. It fails with mvcc.ErrLeaseNotFound if there is no such lease.
+func readLease(rows Rows, ns tenancy.NamespaceID, keyLeases *internalv1.KeyLeaseState, id int64) (_ Lease, ownKey []byte, err error) {
+	if keyLeases.GetCount() > 0 {
+		if l, err := readKeyLease(rows, ns, id); err != nil || l.stored && !l.shared {
+			return Lease{TTLSeconds: l.TTLSeconds, DeadlineMS: l.DeadlineMS - min(l.DeadlineMS, keyLeases.GetClockAheadMs())}, l.key, err
+		}
+	}
+	row, ok, err := rows.Row(TableLeases, shardRows, LeaseKey(ns, id))
+	if err != nil {
+		return Lease{}, nil, fmt.Errorf("read a lease: %w", err)
+	}
+	if !ok {
+		return Lease{}, nil, mvcc.ErrLeaseNotFound
+	}
+	lease, err := DecodeLease(row)
+	return lease, nil, err
+}
+
+func (l Lease) remaining(clockMS uint64) *durationpb.Duration {
+	ms := l.RemainingMS(clockMS)
+	return &durationpb.Duration{Seconds: int64(ms / 1000), Nanos: int32(ms%1000) * 1_000_000}
 }
 
 // leaseKeys returns the keys that are attached to a lease, in byte order. It returns an *mvcc.TooLargeError if their total size
@@ -78,21 +92,23 @@ func ListLeases(rows Rows, ns tenancy.NamespaceID, state *mvcc.State, req *floti
 	if err != nil {
 		return nil, err
 	}
-	response := &flotillav1.ListLeasesResponse{Revision: uint64(state.Revision), More: len(keys) > limit}
-	for _, key := range keys[:min(len(keys), limit)] {
-		_, id, err := DecodeLeaseKey(key)
-		if err != nil {
-			return nil, err
-		}
-		response.Ids = append(response.Ids, id)
+	ofKeys, err := keysIn(rows, TableKeyLeases, ns, keyLeaseKey(req.GetAfterId()+1), []byte{keyLeaseRows + 1}, limit+1)
+	if err != nil {
+		return nil, err
 	}
-	return response, nil
+	var ids []int64
+	for _, key := range slices.Concat(keys, ofKeys) {
+		ids = append(ids, trailingID(key))
+	}
+	slices.Sort(ids)
+	ids = slices.Compact(ids) // a shared key lease is in both tables
+	return &flotillav1.ListLeasesResponse{Revision: uint64(state.Revision), Ids: ids[:min(len(ids), limit)], More: len(ids) > limit}, nil
 }
 
 // leasesPage is the number of leases that are read between checks for cancellation.
 const leasesPage = 256
 
-// LeaseTTLs returns the ID and TTL of every lease in a namespace. The response takes 16 bytes per lease. LeaseTTLs
+// LeaseTTLs returns the ID and TTL of each lease that counts toward leases_max. The response takes 16 bytes per lease. LeaseTTLs
 // periodically calls the given function, and stops if that returns an error.
 func LeaseTTLs(rows Rows, ns tenancy.NamespaceID, state *mvcc.State, interrupted func() error) (*internalv1.LeaseTTLsResponse, error) {
 	response := &internalv1.LeaseTTLsResponse{Revision: uint64(state.Revision)}
@@ -108,8 +124,30 @@ func LeaseTTLs(rows Rows, ns tenancy.NamespaceID, state *mvcc.State, interrupted
 		}
 		lease, err := DecodeLease(row)
 		response.Ids = append(response.Ids, id)
-		response.TtlSeconds = append(response.TtlSeconds, int64(lease.TTLSeconds))
+		response.TtlSeconds = append(response.TtlSeconds, int64(min(lease.TTLSeconds, LeaseTTLSecondsMax)))
 		return err
 	})
 	return response, err
+}
+
+// KeyLeaseTTLs is like LeaseTTLs, but returns the page of key leases that follows an ID. The page after the last is empty.
+func KeyLeaseTTLs(rows Rows, ns tenancy.NamespaceID, after int64, interrupted func() error) (*internalv1.LeaseTTLsResponse, error) {
+	response := &internalv1.LeaseTTLsResponse{}
+	it := rows.Rows(TableKeyLeases, ns, keyLeaseKey(after+1), []byte{keyLeaseRows + 1})
+	for len(response.GetIds()) < listLeasesMax && it.Next() {
+		row, err := it.Value()
+		var l keyLease
+		if err == nil {
+			l, err = decodeKeyLease(trailingID(it.Key()), row)
+		}
+		if err == nil && len(response.GetIds())%leasesPage == 0 {
+			err = interrupted()
+		}
+		if err != nil {
+			return nil, errJoinClose(it, err)
+		}
+		response.Ids = append(response.Ids, l.Lease)
+		response.TtlSeconds = append(response.TtlSeconds, int64(min(l.TTLSeconds, LeaseTTLSecondsMax)))
+	}
+	return response, closeExport(it)
 }

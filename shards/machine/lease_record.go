@@ -18,7 +18,11 @@ import (
 //	TableLeaseHeld  namespace  lease id (8 B) | procedure id (1 B) | name -> the same
 //
 // IDs are positive and big endian, so the rows are sorted by ID.
-const leaseFormat = 1
+const (
+	leaseFormat = 1
+	// sharedLeaseFormat has the same fields, and sets Lease.OfKey.
+	sharedLeaseFormat = 2
+)
 
 // Lease is the stored state of a lease.
 type Lease struct {
@@ -33,6 +37,8 @@ type Lease struct {
 	Held uint64
 	// Bytes is the total size of the large attachments.
 	Bytes uint64
+	// OfKey is set for a shared key lease, which also has a row in TableKeyLeases.
+	OfKey bool
 }
 
 func (l Lease) attached() uint64 { return l.Keys + l.Held }
@@ -67,7 +73,11 @@ func DecodeLeaseKey(key []byte) (tenancy.NamespaceID, int64, error) {
 }
 
 func appendLease(dst []byte, l Lease) []byte {
-	dst = append(dst, leaseFormat)
+	format := byte(leaseFormat)
+	if l.OfKey {
+		format = sharedLeaseFormat
+	}
+	dst = append(dst, format)
 	dst = binary.AppendUvarint(dst, l.TTLSeconds)
 	dst = binary.AppendUvarint(dst, l.DeadlineMS)
 	dst = binary.AppendUvarint(dst, l.Keys)
@@ -82,10 +92,10 @@ func appendLease(dst []byte, l Lease) []byte {
 
 // DecodeLease decodes the value of a row of TableLeases.
 func DecodeLease(row []byte) (Lease, error) {
-	if len(row) == 0 || row[0] != leaseFormat {
+	if len(row) == 0 || row[0] != leaseFormat && row[0] != sharedLeaseFormat {
 		return Lease{}, errBadLease
 	}
-	row = row[1:]
+	ofKey, row := row[0] == sharedLeaseFormat, row[1:]
 	var fields [5]uint64
 	count := 0
 	for ; len(row) > 0; count++ {
@@ -98,7 +108,7 @@ func DecodeLease(row []byte) (Lease, error) {
 	if count < 3 || count == 4 && fields[3] == 0 || count == 5 && fields[4] == 0 {
 		return Lease{}, errBadLease
 	}
-	return Lease{TTLSeconds: fields[0], DeadlineMS: fields[1], Keys: fields[2], Held: fields[3], Bytes: fields[4]}, nil
+	return Lease{TTLSeconds: fields[0], DeadlineMS: fields[1], Keys: fields[2], Held: fields[3], Bytes: fields[4], OfKey: ofKey}, nil
 }
 
 // LeaseKeysRange returns the key range of a lease's rows in TableLeaseKeys.

@@ -169,13 +169,16 @@ const LevelStages = 12
 // LevelMasterKeys is the feature level that introduced root keys and the rotation of master keys.
 const LevelMasterKeys = 12
 
+// LevelKeyLeases is the feature level from which keys with a TTL have key leases, and tombstones record whether a key expired.
+const LevelKeyLeases = 12
+
 // fieldsOfLevels lists the highest field number of internal.v1.Command that each level introduced. Level 3 added no field.
 //
 //nolint:gochecknoglobals // a constant table
 var fieldsOfLevels = [...]struct {
 	level uint32
 	last  protowire.Number
-}{{1, 12}, {2, 16}, {4, 21}, {5, 22}, {6, 24}, {7, 25}, {8, 26}, {9, 28}, {10, 30}, {11, 32}}
+}{{1, 12}, {2, 16}, {4, 21}, {5, 22}, {6, 24}, {7, 25}, {8, 26}, {9, 28}, {10, 30}, {11, 32}, {12, 33}}
 
 // levelField is the number of the field in which a command declares its required level.
 const levelField = 19

@@ -34,7 +34,8 @@ type Change struct {
 }
 
 // A Machine applies log entries. Everything that it keeps in memory is a cache, which Load rebuilds from the stored rows. The
-// cache holds the counters of recently used namespaces, the index of stored responses, the maintenance backlog, and all leases.
+// cache holds the counters of recently used namespaces, the index of stored responses, the maintenance backlog, and all leases
+// except those of keys with a TTL.
 // The index has a fixed maximum size, and the number of leases is bounded by the tenants' limits.
 //
 // A Machine is not safe for concurrent use, because entries are applied one after another.
@@ -52,15 +53,17 @@ type Machine struct {
 	// sent lists the messages that schedules have sent in the current command, and sentCount is their number.
 	sent      []*internalv1.NamespaceSent
 	sentCount int
-	command   internalv1.Command // the command that is being applied; Apply reuses this message
-	encoded   []byte             // the encoded command, while it is being applied
-	scope     scope              // the scope of that command, if it changes a namespace
-	memory    txMemory
-	meter     work.Meter // the work of that command
-	entryCost work.Cost  // the work of the entry's finished commands
-	budget    entryBudget
-	monitor   Monitor
-	inCommand bool // set while a command is being applied; see Interrupted
+	// expiredKeys counts the keys whose key leases have expired in the current command.
+	expiredKeys uint64
+	command     internalv1.Command // the command that is being applied; Apply reuses this message
+	encoded     []byte             // the encoded command, while it is being applied
+	scope       scope              // the scope of that command, if it changes a namespace
+	memory      txMemory
+	meter       work.Meter // the work of that command
+	entryCost   work.Cost  // the work of the entry's finished commands
+	budget      entryBudget
+	monitor     Monitor
+	inCommand   bool // set while a command is being applied; see Interrupted
 	// maintained is the namespace that a shard-wide command, such as a purge, is currently working on. Interrupted reports it if
 	// the command fails.
 	maintained tenancy.NamespaceID
@@ -246,7 +249,7 @@ func (m *Machine) applyCommand(b Batch, raw []byte) (Result, error) {
 	if m.limitsWork() && !m.budget.admits(&m.command) {
 		return Result{Err: ErrDeferred}, nil
 	}
-	m.encoded, m.sent, m.sentCount = raw, nil, 0
+	m.encoded, m.sent, m.sentCount, m.expiredKeys = raw, nil, 0, 0
 	response, err := m.dispatch(b, &m.command)
 	m.encoded, m.scope = nil, scope{}
 	m.memory.reset()

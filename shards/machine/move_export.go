@@ -30,7 +30,8 @@ type Stored interface {
 //
 //nolint:gochecknoglobals // a constant table
 var exportedTables = []Table{
-	TableVersions, TableEvents, TableLeaseKeys, TableLeaseHeld, TableStoredHours, TableProcedures, TableDeletions, TableLeases, TableTimers, TableAges,
+	TableVersions, TableEvents, TableLeaseKeys, TableLeaseHeld, TableStoredHours, TableProcedures, TableDeletions, TableKeyLeases,
+	TableLeases, TableTimers, TableAges,
 }
 
 // historyTables is the first exported table that is not part of the key history, which consists of the versions and the
@@ -45,12 +46,17 @@ const exportedRowsMax = 20_000
 // Export returns the next part of the data of a namespace that is being moved or backed up. It can be called from the FOLLOW step
 // until the move or backup ends.
 func Export(from Stored, id tenancy.NamespaceID, req *internalv1.ExportNamespace) (*internalv1.ExportNamespaceResponse, error) {
+	return ExportAt(from, id, 0, req)
+}
+
+// ExportAt is like Export, and takes the current shard clock, which a rewind needs.
+func ExportAt(from Stored, id tenancy.NamespaceID, clockMS uint64, req *internalv1.ExportNamespace) (*internalv1.ExportNamespaceResponse, error) {
 	var state internalv1.NamespaceState
 	if err := readState(from, id, &state); err != nil {
 		return nil, err
 	}
 	if req.GetIssued() {
-		return listIssued(from, id, &state, req)
+		return listIssued(from, id, &state, clockMS, req)
 	}
 
 	stage := state.GetMove().GetStage()
@@ -151,6 +157,11 @@ func (e *export) table(table Table) (done bool, err error) {
 			return true, nil
 		}
 		return e.scan(table, shardRows, LeaseKey(e.id, 0), LeaseKey(e.id+1, 0))
+	case TableKeyLeases:
+		if e.state.GetKeyLeases() == nil { // an older node could not continue an export that stops in this table
+			return true, nil
+		}
+		return e.scan(table, e.id, nil, nil)
 	case TableAges:
 		return e.ages()
 	case TableTimers:

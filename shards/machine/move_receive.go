@@ -31,6 +31,8 @@ func isMoved(row *internalv1.MovedRow) bool {
 	case TableLeases:
 		_, err := DecodeLease(row.GetValue())
 		return (err == nil || row.GetRemoved()) && len(key) == leaseIDBytes
+	case TableKeyLeases:
+		return isKeyLeaseRow(key, row.GetValue(), row.GetRemoved())
 	case TableAges:
 		return len(key) == bucketBytes
 	case TableTimers:

@@ -109,7 +109,11 @@ func RestoredState(id tenancy.NamespaceID, backup, base *internalv1.NamespaceSta
 	state.BackupRevision, state.RestoredRevision = backup.GetRevision(), max(backup.GetRevision()+raise, lowest)
 	state.Revision = state.GetRestoredRevision()
 	state.FencingToken = max(backup.GetFencingToken()+raise, lowest)
-	state.Backups, state.Asleep, state.Sleeps = nil, false, 0
+	if ids := state.GetKeyLeases(); ids != nil { // K1
+		ids.LastId = max(ids.GetLastId()+int64(raise), keyLeaseFloor(uint64(max(now.UnixMilli(), 0))))
+		ids.BaseId = ids.GetLastId()
+	}
+	state.Backups, state.Asleep, state.Sleeps, state.KeepsLeases = nil, false, 0, false
 	state.ByteMs, state.AccountedMs = 0, uint64(now.UnixMilli())
 	if state.GetAgeBucket() > 0 {
 		state.AgeBucket += rested
@@ -150,7 +154,7 @@ func ArrivedState(left *internalv1.NamespaceState, now time.Time) (*internalv1.N
 	if state.GetAsleep() {                                 // it arrives awake, so its leases get their full TTLs, as in a restore
 		state.Move.Stage = internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_UNSPECIFIED
 	}
-	state.Backups, state.Asleep, state.Sleeps = nil, false, 0
+	state.Backups, state.Asleep, state.Sleeps, state.KeepsLeases = nil, false, 0, false
 	state.ByteMs, state.AccountedMs = 0, uint64(now.UnixMilli())
 	return state, nil
 }

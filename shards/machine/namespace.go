@@ -55,8 +55,12 @@ type namespace struct {
 	// of recent backups, on which an incremental backup can build.
 	wroteMS, markedMS uint64
 	backups           []uint64
-	leases            uint64 // the number of leases
+	leases            uint64 // the number of leases in TableLeases
 	state             mvcc.State
+	// keyLeases is nil until the namespace gets its first key lease.
+	keyLeases *internalv1.KeyLeaseState
+	// keepsLeases is set while leases are renewed instead of expiring, because the tenant is still being restored.
+	keepsLeases bool
 	// byteMS is the storage usage in byte-milliseconds during the hour that contains accountedMS, up to that time. See
 	// account.go.
 	byteMS, accountedMS uint64
@@ -118,10 +122,15 @@ func clockOf(rows Rows, id tenancy.NamespaceID, clockMS uint64) (uint64, error) 
 	if err := readState(rows, id, &rec); err != nil {
 		return 0, err
 	}
+	return clockIn(&rec, clockMS), nil
+}
+
+// clockIn is like clockOf, for a namespace whose record was already read.
+func clockIn(rec *internalv1.NamespaceState, clockMS uint64) uint64 {
 	if rec.GetMove().GetStage() == stageArrived {
-		return rec.GetMove().GetClockMs(), nil
+		return rec.GetMove().GetClockMs()
 	}
-	return clockMS + uint64(rec.GetClockAheadMs()), nil
+	return clockMS + uint64(rec.GetClockAheadMs())
 }
 
 // StateOf extracts the mvcc counters from a namespace's record.
@@ -179,6 +188,7 @@ func (n *namespace) record() *internalv1.NamespaceState {
 	}
 	rec := StateProto(n.state)
 	rec.Epoch, rec.AgeBucket, rec.HistorySeconds, rec.Leases = n.epoch, n.ageBucket, n.historySeconds, n.leases
+	rec.KeyLeases, rec.KeepsLeases = n.keyLeases, n.keepsLeases
 	rec.ByteMs, rec.AccountedMs = n.byteMS, n.accountedMS
 	rec.FencingToken, rec.LostUpTo = n.token, n.lostUpTo
 	rec.KeysMax, rec.StoredBytesMax, rec.MessagesMax = n.limits.KeysMax, n.limits.StoredBytesMax, n.messagesMax
@@ -194,6 +204,7 @@ func (n *namespace) restore(rec *internalv1.NamespaceState) {
 	n.ageBucket, n.historySeconds = rec.GetAgeBucket(), rec.GetHistorySeconds()
 	n.wroteMS, n.markedMS, n.backups = rec.GetWroteMs(), rec.GetMarkedMs(), rec.GetBackups()
 	n.leases, n.state = rec.GetLeases(), StateOf(rec)
+	n.keyLeases, n.keepsLeases = proto.CloneOf(rec.GetKeyLeases()), rec.GetKeepsLeases()
 	n.byteMS, n.accountedMS = rec.GetByteMs(), rec.GetAccountedMs()
 	n.token, n.lostUpTo = rec.GetFencingToken(), rec.GetLostUpTo()
 	n.asleep, n.sleeps = rec.GetAsleep(), rec.GetSleeps()

@@ -103,14 +103,28 @@ var (
 	)
 )
 
+// keysID is the ID of keysProcedure.
+const keysID = 7
+
 // keysProcedure declares the key operations that are sent as generic procedure calls. To add such an operation, declare it here.
 // It needs no command or response field of its own. An operation's number is stored in the log, so it must never change.
 func keysProcedure() *procedure.Procedure {
-	return &procedure.Procedure{ID: 7, Ops: []*procedure.Op{
+	return &procedure.Procedure{ID: keysID, Timers: map[byte]string{keyTimer: "key expiry"}, Ops: []*procedure.Op{
 		procedure.Write(procedure.Declaration[*flotillav1.AddRequest]{
 			Number: 1, Level: LevelAdd, Key: (*flotillav1.AddRequest).GetKey, Action: tenancy.ActionRead | tenancy.ActionWrite, CheckWithin: mvcc.CheckAdd,
 			Bytes: func(req *flotillav1.AddRequest) int { return len(req.GetKey()) + leaseIDBytes },
 		}, onKeys((*mvcc.Transaction).Add)),
+		procedure.Read(procedure.Declaration[*flotillav1.GetWithTTLRequest]{
+			Number: 2, Level: LevelKeyLeases, Key: (*flotillav1.GetWithTTLRequest).GetKey, Action: tenancy.ActionRead,
+			Check: func(req *flotillav1.GetWithTTLRequest) error { return checkKey(req.GetKey()) },
+			Bytes: func(req *flotillav1.GetWithTTLRequest) int { return len(req.GetKey()) },
+		}, getWithTTL),
+		procedure.Write(procedure.Declaration[*flotillav1.ExtendTTLRequest]{
+			Number: 3, Level: LevelKeyLeases, Key: (*flotillav1.ExtendTTLRequest).GetKey, Action: tenancy.ActionRead | tenancy.ActionWrite,
+			ReturnsValue: true,
+			Check:        checkExtendTTL, FreesSpace: true, // like a lease renewal, so that a nearly full disk ends no session
+			Bytes: func(req *flotillav1.ExtendTTLRequest) int { return len(req.GetKey()) },
+		}, extendTTL),
 	}}
 }
 

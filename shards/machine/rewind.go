@@ -37,6 +37,8 @@ const (
 	// issuedLeasedKey is a key that is attached to a lease. The row holds the key's create revision, because etcd locks use that
 	// as their fencing token.
 	issuedLeasedKey
+	// issuedKeyLease is the lease of a key with a TTL. See key_lease_rewind.go.
+	issuedKeyLease
 )
 
 const (
@@ -57,11 +59,19 @@ type issuedPage struct {
 }
 
 // listIssued returns the page of a namespace's issued rows that begins at the key in the request.
-func listIssued(from Stored, id tenancy.NamespaceID, state *internalv1.NamespaceState, req *internalv1.ExportNamespace) (*internalv1.ExportNamespaceResponse, error) {
+func listIssued(
+	from Stored, id tenancy.NamespaceID, state *internalv1.NamespaceState, clockMS uint64, req *internalv1.ExportNamespace,
+) (*internalv1.ExportNamespaceResponse, error) {
 	if epoch := req.GetEpoch(); state.GetDrop() != nil || epoch == 0 && isElsewhere(state.GetMove()) || epoch != 0 && epoch != state.GetEpoch() {
 		return nil, &WrongEpochError{Epoch: state.GetEpoch()}
 	}
+	if len(req.GetExpiryKeys()) > 0 {
+		return listExpiries(from, id, req)
+	}
 	p := &issuedPage{from: from, id: id, start: req.GetFrom(), left: issuedPageCost}
+	if req.GetKeyLeases() {
+		p.response.TtlClockMs, p.response.KeyLeases = clockIn(state, clockMS)+state.GetKeyLeases().GetClockAheadMs(), state.GetKeyLeases().GetCount()
+	}
 	if lost := state.GetLostUpTo(); lost != 0 && len(p.start) == 0 {
 		p.response.Issued = []*internalv1.IssuedRow{{Key: []byte{issuedLost, 0}, Numbers: []uint64{lost}}}
 	}
@@ -84,6 +94,11 @@ func listIssued(from Stored, id tenancy.NamespaceID, state *internalv1.Namespace
 				}
 				p.left -= len(found.GetKv().GetValue()) / (16 * costBytes)
 				return []uint64{found.GetKv().GetCreateRevision()}, nil
+			})
+		}
+		if req.GetKeyLeases() {
+			p.scan(issuedKeyLease, TableKeyLeases, id, []byte{keyLeaseRows}, []byte{keyLeaseRows + 1}, func(lease []byte) ([]uint64, []byte) {
+				return p.ofKeyLease(state, int64(binary.BigEndian.Uint64(lease))), nil
 			})
 		}
 	})
@@ -178,6 +193,9 @@ func (s *moveStep) reconcile() error {
 		return notNow("the namespace is not a complete restore")
 	}
 	before, left := s.ns.state, reconcileCost
+	if err := s.advanceTTLClock(); err != nil {
+		return err
+	}
 	for _, row := range s.req.GetIssued() {
 		if left <= 0 || s.m.backgroundDone() {
 			break
@@ -211,7 +229,9 @@ func (s *scope) reconcile(key []byte, live []uint64) (cost int, err error) {
 	case len(key) < leaseIDBytes:
 		return 0, nil
 	case kind == issuedLease:
-		return s.endStaleLease(int64(binary.BigEndian.Uint64(key)))
+		return s.reconcileLease(int64(binary.BigEndian.Uint64(key)))
+	case kind == issuedKeyLease:
+		return 0, s.reconcileKeyLease(int64(binary.BigEndian.Uint64(key)), live)
 	case kind == issuedHeld:
 		return s.endStaleHeld(key)
 	case kind == issuedLeasedKey:
@@ -271,6 +291,9 @@ func (s *scope) recreateKey(key []byte) (cost int, err error) {
 	found, err := mvcc.Get(keys, &s.ns.state, &flotillav1.GetRequest{Key: key})
 	kv := found.GetKv()
 	if err != nil || kv == nil || kv.GetCreateRevision() > uint64(s.ns.state.RestoredRevision) {
+		return 0, err
+	}
+	if own, err := s.ownLease(key, kv.GetLease()); err != nil || own.stored { // left to reconcileKeyLease
 		return 0, err
 	}
 	if _, err := mvcc.Delete(keys, &s.ns.state, s, &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: key}}); err != nil {

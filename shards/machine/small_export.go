@@ -105,13 +105,13 @@ func (s *smallExport) one(id tenancy.NamespaceID, epoch uint64) (*internalv1.Sma
 
 // tables exports everything except the leases and the storage usage, and stops when the export is full.
 func (s *smallExport) tables(e *export) error {
-	for _, table := range []Table{TableVersions, TableEvents, TableLeaseKeys, TableLeaseHeld, TableDeletions, TableProcedures} {
+	for _, table := range []Table{TableVersions, TableEvents, TableLeaseKeys, TableLeaseHeld, TableDeletions, TableKeyLeases, TableProcedures} {
 		had := len(e.response.GetRows())
 		e.place.Row = nil
 		if _, err := e.table(table); err != nil || e.full() {
 			return err
 		}
-		if table == TableProcedures && len(e.response.GetRows()) > had { // only procedures set timers
+		if table == TableProcedures && (len(e.response.GetRows()) > had || e.state.GetKeyLeases().GetTimerMs() != 0) { // nothing else sets timers
 			if err := s.addTimers(e); err != nil {
 				return err
 			}

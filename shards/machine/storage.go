@@ -61,6 +61,8 @@ const (
 	TableOverdue Table = 18
 	// TableHeads holds the metadata of a namespace's large versions. See heads.go.
 	TableHeads Table = 19
+	// TableKeyLeases holds the leases of a namespace's keys with a TTL. See key_lease_record.go.
+	TableKeyLeases Table = 20
 )
 
 // shardRows is the reserved namespace ID under which the shard-wide tables are stored.

@@ -196,17 +196,27 @@ func (m *Machine) wake(b Batch, id tenancy.NamespaceID, whose byte, name []byte)
 		return err
 	}
 	m.maintained = id
-	if err := m.wakeUp(b, ns); err != nil {
-		return err
-	}
 	before := ns.state
-	tx := m.alone(b, ns).begin()
-	if err := procedure.Try(func() { procedures.Procedure(whose).Wake(tx.of(whose), name) }); err != nil {
-		return err
+	if whose == keysID { // keys also expire in a namespace that sleeps, and do not wake it
+		s := m.expiring(b, ns)
+		err = s.sweepKeyLeases(s.ttlClock())
+	} else {
+		err = m.wakeProcedure(b, ns, whose, name)
 	}
-	if err := tx.commit(); err != nil {
+	if err != nil {
 		return err
 	}
 	m.maintained = 0
 	return m.changed(b, ns, before, ns.historySeconds)
+}
+
+func (m *Machine) wakeProcedure(b Batch, ns *namespace, whose byte, name []byte) error {
+	if err := m.wakeUp(b, ns); err != nil {
+		return err
+	}
+	tx := m.alone(b, ns).begin()
+	if err := procedure.Try(func() { procedures.Procedure(whose).Wake(tx.of(whose), name) }); err != nil {
+		return err
+	}
+	return tx.commit()
 }

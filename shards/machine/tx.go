@@ -139,7 +139,7 @@ func (s *scope) hang(h hanging) (err error) {
 	held := s.m.leases.find(leaseName{s.id, h.lease})
 	if h.gone {
 		err = s.detach(TableLeaseHeld, key, held)
-	} else {
+	} else if held, err = s.leaseToAttach(h.lease); err == nil {
 		err = s.attach(TableLeaseHeld, key, held, h.size)
 	}
 	if err != nil {
@@ -153,7 +153,10 @@ func (s *scope) hang(h hanging) (err error) {
 	} else {
 		held.Held++
 	}
-	return storeLease(s.batch, s.ns, h.lease, held.Lease)
+	if err := storeLease(s.batch, s.ns, h.lease, held.Lease); err != nil {
+		return err
+	}
+	return s.unshareIfAlone(held)
 }
 
 // procedureTx implements procedure.Tx.
@@ -283,6 +286,9 @@ func (t procedureTx) Hang(lease int64, name []byte) error {
 		return err
 	} else if err != nil {
 		procedure.Fail(err)
+	}
+	if err := t.s.reserveSharing(lease, t.s.m.command.GetLeasesMax()); err != nil {
+		return err
 	}
 	t.countWrite(len(name))
 	t.hangs = append(t.hangs, hanging{lease: lease, held: heldName{t.id, name}})

@@ -1,6 +1,9 @@
 package mvcc
 
 import (
+	"bytes"
+	"cmp"
+
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -26,16 +29,43 @@ type TTLHooks interface {
 	PlanTTL(key []byte, current int64, ttl *durationpb.Duration) (int64, error)
 }
 
-// planTTL returns the lease for a put's TTL, or 0 if there is none.
-func planTTL(h Hooks, req *flotillav1.PutRequest, current int64) (int64, error) {
+// Expiry says when a key expires.
+type Expiry struct {
+	// Lease is the key's lease, or 0 if it has none.
+	Lease int64
+	// TTLSeconds and DeadlineMS are set if the lease belongs to the key's TTL. The hooks choose the deadline's clock.
+	TTLSeconds, DeadlineMS uint64
+}
+
+// ExpiryHooks is an optional interface for Hooks. It takes precedence over TTLHooks.
+type ExpiryHooks interface {
+	// PlanExpiry is called for each put that involves a lease or a TTL. It takes the key's current lease, the lease that the
+	// request asks for, and the request's TTL, which may be nil. It may read the storage, but must not store anything.
+	PlanExpiry(key []byte, current, wanted int64, ttl *durationpb.Duration) (Expiry, error)
+}
+
+// planExpiry returns the expiry of the version that a put writes in place of prev.
+func planExpiry(h Hooks, req *flotillav1.PutRequest, prev *current) (Expiry, error) {
+	wanted := req.GetLease()
+	if req.GetIgnoreLease() {
+		wanted = prev.Lease
+	}
+	if req.GetTtl() == nil && wanted == 0 && prev.Lease == 0 {
+		return Expiry{}, nil
+	}
+	if expiries, ok := h.(ExpiryHooks); ok {
+		prev.Value = bytes.Clone(prev.Value) // the next read of the storage invalidates it
+		return expiries.PlanExpiry(req.GetKey(), prev.Lease, wanted, req.GetTtl())
+	}
 	if req.GetTtl() == nil {
-		return 0, nil
+		return Expiry{Lease: wanted}, nil
 	}
 	ttls, ok := h.(TTLHooks)
 	if !ok {
-		return 0, &InvalidError{Field: "ttl", Message: "is not supported by this store"}
+		return Expiry{}, &InvalidError{Field: "ttl", Message: "is not supported by this store"}
 	}
-	return ttls.PlanTTL(req.GetKey(), current, req.GetTtl())
+	lease, err := ttls.PlanTTL(req.GetKey(), prev.Lease, req.GetTtl())
+	return Expiry{Lease: cmp.Or(lease, wanted)}, err
 }
 
 // checkFence rejects a stale fence. f may be nil.

@@ -1,8 +1,6 @@
 package mvcc
 
 import (
-	"cmp"
-
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
@@ -91,19 +89,18 @@ func planPut(h Hooks, req *flotillav1.PutRequest, prev current, revision Revisio
 	if (req.GetIgnoreValue() || req.GetIgnoreLease()) && !prev.exists {
 		return putPlan{}, ErrKeyNotFound
 	}
-	lease, err := planTTL(h, req, prev.Lease)
+	expiry, err := planExpiry(h, req, &prev)
 	if err != nil {
 		return putPlan{}, err
 	}
-	next := Version{CreateRevision: revision, Version: 1, Lease: cmp.Or(lease, req.GetLease()), Value: req.GetValue()}
+	next := Version{
+		CreateRevision: revision, Version: 1, Lease: expiry.Lease, TTLSeconds: expiry.TTLSeconds, DeadlineMS: expiry.DeadlineMS, Value: req.GetValue(),
+	}
 	if prev.exists {
 		next.CreateRevision, next.Version = prev.CreateRevision, prev.Version.Version+1
 	}
 	if req.GetIgnoreValue() {
 		next.Value = prev.Value
-	}
-	if req.GetIgnoreLease() {
-		next.Lease = prev.Lease
 	}
 
 	p := putPlan{

@@ -132,6 +132,11 @@ func (t *Transaction) DeleteKeys(keys [][]byte) (deleted int, err error) {
 	return len(d.writes), nil
 }
 
+// MarkExpired makes the transaction's further deletions record that the keys expired.
+func (t *Transaction) MarkExpired() {
+	t.tombstone = appendVersion(nil, Version{Tombstone: true, Expired: true})
+}
+
 // Hold counts data that is stored outside the key space, such as locks, toward the namespace's usage and quota. The arguments are
 // the change in the number of rows and in their size, and are negative for removed data. Each row counts as one key.
 func (t *Transaction) Hold(rows, bytes int) {

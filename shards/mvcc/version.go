@@ -13,14 +13,19 @@ import (
 //	a write      | 0x01 | create revision | version | lease          | value    |
 //	             | 1 B  | uvarint         | uvarint | zigzag uvarint | the rest |
 //
-//	a tombstone  | 0x02 |
-//	             | 1 B  |
+//	with a TTL   | 0x04 | create revision | version | lease          | TTL     | deadline | value    |
+//	             | 1 B  | uvarint         | uvarint | zigzag uvarint | uvarint | uvarint  | the rest |
+//
+//	a tombstone  | 0x02, or 0x03 if the key expired |
+//	             | 1 B                              |
 //
 // Uvarints must use their shortest encoding, so that equal versions have equal bytes (R4). The first byte also identifies the
 // format. A new layout needs a new number, and old layouts must stay readable.
 const (
-	kindPut       byte = 1
-	kindTombstone byte = 2
+	kindPut        byte = 1
+	kindTombstone  byte = 2
+	kindExpired    byte = 3
+	kindPutWithTTL byte = 4
 )
 
 // TombstoneBytes is the stored size of a tombstone. All other versions are larger.
@@ -28,7 +33,7 @@ const TombstoneBytes = 1
 
 // IsTombstone reports whether a stored version is a tombstone.
 func IsTombstone(stored []byte) bool {
-	return len(stored) == TombstoneBytes && stored[0] == kindTombstone
+	return len(stored) == TombstoneBytes && (stored[0] == kindTombstone || stored[0] == kindExpired)
 }
 
 // ErrCorruptVersion means that a stored version cannot be decoded. It is a storage failure, not a refusal.
@@ -36,8 +41,10 @@ var ErrCorruptVersion = errors.New("a stored version is corrupt")
 
 // Version is one stored version of a key.
 type Version struct {
-	// Tombstone is set if the key was deleted. All other fields are then zero.
+	// Tombstone is set if the key was deleted. All other fields except Expired are then zero.
 	Tombstone bool
+	// Expired is set if the key was deleted because its TTL or lease expired.
+	Expired bool
 	// CreateRevision is the revision at which the key was created, after its
 	// last deletion.
 	CreateRevision Revision
@@ -45,6 +52,8 @@ type Version struct {
 	Version uint64
 	// Lease is the lease that the key is attached to, 0 for none.
 	Lease int64
+	// TTLSeconds and DeadlineMS record the key's Expiry at the time of the write, so that a rewind can restore it.
+	TTLSeconds, DeadlineMS uint64
 	// Value is the value that the client wrote to the key.
 	Value []byte
 }
@@ -90,17 +99,26 @@ func (v Version) fill(kv *flotillav1.KeyValue, key, value []byte, mod Revision) 
 }
 
 // encodedBytesMax returns an upper bound for the size of the encoded version.
-func (v Version) encodedBytesMax() int { return 1 + 3*binary.MaxVarintLen64 + len(v.Value) }
+func (v Version) encodedBytesMax() int { return 1 + 5*binary.MaxVarintLen64 + len(v.Value) }
 
 // appendVersion appends the stored form of v.
 func appendVersion(b []byte, v Version) []byte {
-	if v.Tombstone {
+	switch {
+	case v.Expired:
+		return append(b, kindExpired)
+	case v.Tombstone:
 		return append(b, kindTombstone)
+	case v.TTLSeconds > 0:
+		b = append(b, kindPutWithTTL)
+	default:
+		b = append(b, kindPut)
 	}
-	b = append(b, kindPut)
 	b = binary.AppendUvarint(b, uint64(v.CreateRevision))
 	b = binary.AppendUvarint(b, v.Version)
 	b = binary.AppendVarint(b, v.Lease) // AppendVarint uses the zigzag encoding
+	if v.TTLSeconds > 0 {
+		b = binary.AppendUvarint(binary.AppendUvarint(b, v.TTLSeconds), v.DeadlineMS)
+	}
 	return append(b, v.Value...)
 }
 
@@ -111,13 +129,15 @@ func DecodeVersion(stored []byte) (Version, error) {
 	}
 	kind, rest := stored[0], stored[1:]
 	switch kind {
-	case kindTombstone:
+	case kindTombstone, kindExpired:
 		if len(rest) > 0 {
 			return Version{}, corrupt("bytes follow a tombstone")
 		}
-		return Version{Tombstone: true}, nil
+		return Version{Tombstone: true, Expired: kind == kindExpired}, nil
 	case kindPut:
 		return decodePut(rest)
+	case kindPutWithTTL:
+		return decodePutWithTTL(rest)
 	}
 	return Version{}, fmt.Errorf("%w: its format is %d, which this build does not know", ErrCorruptVersion, kind)
 }
@@ -137,6 +157,21 @@ func decodePut(rest []byte) (Version, error) {
 	}
 	lease := int64(zigzag>>1) ^ -int64(zigzag&1)
 	return Version{CreateRevision: Revision(create), Version: version, Lease: lease, Value: rest}, nil
+}
+
+func decodePutWithTTL(rest []byte) (Version, error) {
+	v, err := decodePut(rest)
+	if err != nil {
+		return Version{}, err
+	}
+	var ok bool
+	if v.TTLSeconds, rest, ok = cutUvarint(v.Value); !ok || v.TTLSeconds == 0 {
+		return Version{}, corrupt("bad TTL")
+	}
+	if v.DeadlineMS, v.Value, ok = cutUvarint(rest); !ok {
+		return Version{}, corrupt("bad deadline")
+	}
+	return v, nil
 }
 
 // cutUvarint decodes the uvarint at the start of b. It rejects an encoding that is longer than necessary.

@@ -66,6 +66,8 @@ type Declaration[R proto.Message] struct {
 	// subject if nothing changed. The response that it is given is nil if the request is a retry whose original response was
 	// too large to store.
 	Audit func(req R, answer proto.Message) (subject, detail string)
+	// ReturnsValue is true if the response to a write contains stored data, which is then billed like a read.
+	ReturnsValue bool
 	// Messages, if set, returns the number of queue messages sent or received, for billing.
 	Messages func(answer proto.Message) int
 	// Attributes calls visit with the attributes of each message that a request sends, whether immediately or later. See
@@ -376,7 +378,7 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 		if d.Messages != nil {
 			use.Messages = d.Messages(answer)
 		}
-		if op.Reads() || use.Messages > 0 {
+		if op.Reads() || d.ReturnsValue || use.Messages > 0 {
 			use.Returned = wire.Size(answer)
 		}
 		return use

@@ -35,6 +35,10 @@ type Procedure struct {
 	// LeaseEnded is called for each name that is attached to a lease, in the commit that ends the lease. That commit cannot be
 	// rejected, so once it has spent InlineUnits, each call may access only a few small rows.
 	LeaseEnded func(tx Tx, name []byte)
+	// Follows reports whether an attached name only waits for its lease to end. On the lease of a key with a TTL, such a name follows
+	// the key, and LeaseChanged is called when it has moved to another lease. Both are nil if the procedure has no such names.
+	Follows      func(rows Reader, name []byte) bool
+	LeaseChanged func(tx Tx, name []byte, lease int64)
 	// Wake is called for each timer once it is due, in a commit of its own.
 	Wake func(tx Tx, name []byte)
 	// Timers names each kind of timer that the procedure sets. Tests fail if it sets another kind, or if a kind has no case in

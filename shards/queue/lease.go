@@ -44,6 +44,23 @@ func leaseEnded(tx procedure.Tx, hung []byte) {
 	s.save()
 }
 
+// waitsForLease reports whether an attached delivery is that of an after_lease message.
+func waitsForLease(rows procedure.Reader, hung []byte) bool {
+	name, life, rest := procedure.SplitNumbered(hung)
+	q := &queue{rows: rows, name: name, QueueState: &internalv1.QueueState{Life: life}}
+	d := q.delivery(binary.BigEndian.Uint64(rest))
+	return d != nil && len(d.GetMessages()) > 0 && d.GetMessages()[0].GetPlace() >= leftPlaces
+}
+
+// leaseChanged records the lease that an after_lease message now waits for.
+func leaseChanged(tx procedure.Tx, hung []byte, lease int64) {
+	name, life, rest := procedure.SplitNumbered(hung)
+	q := generation(tx, name, life)
+	d := q.delivery(binary.BigEndian.Uint64(rest))
+	d.Lease = lease
+	procedure.WriteRow(tx, q.deliveryKey(d.number), d.QueueDelivery)
+}
+
 // generation returns a view of a queue that can only address the rows and timers of one generation.
 func generation(tx procedure.Tx, name string, life uint64) *queue {
 	return &queue{rows: tx, tx: tx, name: name, QueueState: &internalv1.QueueState{Life: life}}

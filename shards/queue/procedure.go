@@ -67,12 +67,14 @@ func Procedure() *procedure.Procedure {
 			procedure.Internal(procedure.Read(procedure.OfPage(20, levelPush, receives, checkListPush).Inspecting(), listPush)),
 			procedure.Internal(procedure.WriteOnceReady(billed(declarePush(21, receives, checkSyncPush)).FreeingSpace(), syncPushRetries(), syncPush)),
 		},
-		OnLease:     receives,
-		LeaseEnded:  leaseEnded,
-		Rewind:      &procedure.Rewind{Issued: issued, Reconcile: reconcile, CoversHeld: true},
-		RestoredRow: restored,
-		Wake:        wake,
-		Timers:      timerKinds(),
+		OnLease:      receives,
+		LeaseEnded:   leaseEnded,
+		Follows:      waitsForLease,
+		LeaseChanged: leaseChanged,
+		Rewind:       &procedure.Rewind{Issued: issued, Reconcile: reconcile, CoversHeld: true},
+		RestoredRow:  restored,
+		Wake:         wake,
+		Timers:       timerKinds(),
 	}
 }
 

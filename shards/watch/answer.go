@@ -112,7 +112,7 @@ var (
 func EventProto(e *Event, prevKV bool) *flotillav1.Event {
 	event := &flotillav1.Event{Type: flotillav1.Event_TYPE_PUT, Kv: e.KeyValue()}
 	if e.IsDelete() {
-		event.Type = flotillav1.Event_TYPE_DELETE
+		event.Type, event.Expired = flotillav1.Event_TYPE_DELETE, e.Version.Expired
 	}
 	if prevKV {
 		event.PrevKv = e.PrevKV()
@@ -125,7 +125,7 @@ func EventFrom(event *flotillav1.Event) *Event {
 	kv := event.GetKv()
 	e := &Event{Revision: mvcc.Revision(kv.GetModRevision()), Key: kv.GetKey()}
 	if event.GetType() == flotillav1.Event_TYPE_DELETE {
-		e.Version.Tombstone = true
+		e.Version.Tombstone, e.Version.Expired = true, event.GetExpired()
 	} else {
 		e.Version = mvcc.Version{
 			CreateRevision: mvcc.Revision(kv.GetCreateRevision()), Version: kv.GetVersion(), Lease: kv.GetLease(), Value: kv.GetValue(),

@@ -1,0 +1,118 @@
+package machine
+
+import (
+	"cmp"
+	"errors"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+func checkKey(key []byte) error {
+	return mvcc.CheckGet(&flotillav1.GetRequest{Key: key}, mvcc.HardLimits)
+}
+
+func checkExtendTTL(req *flotillav1.ExtendTTLRequest) (err error) {
+	if req.GetTtl() != nil {
+		_, err = ttlSeconds(req.GetTtl())
+	}
+	return cmp.Or(checkKey(req.GetKey()), err)
+}
+
+var errNoKeySpace = errors.New("the rows of a read have no key space")
+
+// getWithTTL reads a key and the remaining time of its lease.
+func getWithTTL(rows procedure.Rows, req *flotillav1.GetWithTTLRequest) (*flotillav1.GetWithTTLResponse, error) {
+	call, _ := rows.(callRows)
+	keys, ok := call.rows.(interface {
+		Namespace(ns tenancy.NamespaceID) mvcc.Reader
+	})
+	if !ok {
+		return nil, errNoKeySpace
+	}
+	var rec internalv1.NamespaceState
+	if err := readState(call.rows, call.ns, &rec); err != nil {
+		return nil, err
+	}
+	state := StateOf(&rec)
+	if state.Revision == 0 { // nothing was ever written to the namespace
+		state = NewState(call.ns)
+	}
+	found, err := mvcc.Get(keys.Namespace(call.ns), &state, &flotillav1.GetRequest{Key: req.GetKey()})
+	if err != nil {
+		return nil, err
+	}
+	response := &flotillav1.GetWithTTLResponse{Revision: found.GetRevision(), Kv: found.GetKv()}
+	if id := found.GetKv().GetLease(); id != 0 {
+		lease, _, err := readLease(call.rows, call.ns, rec.GetKeyLeases(), id)
+		if err != nil {
+			return nil, err
+		}
+		response.RemainingTtl = remainingOfKey(lease.TTLSeconds, lease.DeadlineMS, clockIn(&rec, call.work.clockMS))
+	}
+	return response, nil
+}
+
+// remainingOfKey returns nil for a key that does not expire.
+func remainingOfKey(ttlSeconds, deadlineMS, clockMS uint64) *durationpb.Duration {
+	if ttlSeconds == 0 || ttlSeconds == endlessSeconds {
+		return nil
+	}
+	return Lease{TTLSeconds: ttlSeconds, DeadlineMS: deadlineMS}.remaining(clockMS)
+}
+
+// extendTTL reads a key and restarts its TTL.
+func extendTTL(tx procedure.Tx, req *flotillav1.ExtendTTLRequest) (*flotillav1.ExtendTTLResponse, error) {
+	// The interface breaks the initialization cycle of the operation table, which extending a TTL needs in order to find followers.
+	extender, _ := tx.(interface {
+		extendKey(req *flotillav1.ExtendTTLRequest) (*flotillav1.ExtendTTLResponse, error)
+	})
+	procedure.Forget(tx) // running it again is harmless, and stored values would evict the responses of other requests
+	return extender.extendKey(req)
+}
+
+func (t *tx) extendKey(req *flotillav1.ExtendTTLRequest) (*flotillav1.ExtendTTLResponse, error) {
+	get := &flotillav1.GetRequest{Key: req.GetKey()}
+	found, err := t.kv.Get(get)
+	if err != nil {
+		return nil, err
+	}
+	expiry, rewrite, err := t.s.planExtension(req, found.GetKv().GetLease())
+	if err == nil && rewrite {
+		ttl := &durationpb.Duration{Seconds: int64(expiry.TTLSeconds)}
+		if _, err = t.kv.Put(&flotillav1.PutRequest{Key: req.GetKey(), IgnoreValue: true, Ttl: ttl}); err == nil {
+			found, err = t.kv.Get(get)
+		}
+	}
+	return &flotillav1.ExtendTTLResponse{
+		Revision: found.GetRevision(), Kv: found.GetKv(), RemainingTtl: remainingOfKey(expiry.TTLSeconds, expiry.DeadlineMS, t.s.ttlClock()),
+	}, err
+}
+
+// planExtension returns a key's expiry after an extension. If the key's lease cannot take the new TTL, it plans nothing, and
+// reports that the key must be rewritten to get another lease.
+func (s *scope) planExtension(req *flotillav1.ExtendTTLRequest, lease int64) (_ mvcc.Expiry, rewrite bool, err error) {
+	own, err := s.ownLease(req.GetKey(), lease)
+	if err != nil {
+		return mvcc.Expiry{}, false, err
+	}
+	current, legacy := own.Expiry, false
+	if held := s.m.leases.find(leaseName{s.id, lease}); own.Lease == 0 && held != nil {
+		current, legacy = s.expiryOf(held), lease == LegacyTTLLease(req.GetKey(), &durationpb.Duration{Seconds: int64(held.TTLSeconds)})
+	}
+	seconds, _ := ttlSeconds(req.GetTtl()) // 0 if the request has none
+	next := s.expiryFromNow(lease, cmp.Or(seconds, current.TTLSeconds))
+	if own.Lease == 0 && !legacy || current.TTLSeconds == endlessSeconds || next.DeadlineMS <= current.DeadlineMS {
+		return current, false, nil
+	}
+	if _, others, err := s.affectedBy(own, next.TTLSeconds); err != nil || others || legacy {
+		return next, true, err
+	}
+	s.ttls.plans = append(s.ttls.plans, ttlPlan{Expiry: next, key: req.GetKey(), extends: true})
+	return next, false, nil
+}
