@@ -253,25 +253,6 @@ func (c *restoreCatalog) extendRestore(ctx context.Context, id tenancy.Namespace
 	return c.commitOne(ctx, purgeKey(id), r.revision, r.message)
 }
 
-// keepRestore returns a function that a long step calls regularly, so that neither the restore nor its leases expire.
-func (c *restoreCatalog) keepRestore(at Route) func(context.Context) error {
-	last := time.Now()
-	return func(ctx context.Context) error {
-		if time.Since(last) < alignTime {
-			return nil
-		}
-		defer func() { last = time.Now() }()
-		r, err := c.readRestore(ctx, at.Namespace)
-		if err != nil {
-			return err
-		}
-		if err := c.extendRestore(ctx, at.Namespace, r); err != nil && !errors.Is(err, ErrConflict) {
-			return err
-		}
-		return c.renewLeases(ctx, at)
-	}
-}
-
 func restoredAt(id tenancy.NamespaceID, r *internalv1.PurgeRecord) Route {
 	return Route{Namespace: id, Shard: shards.ShardID(r.GetShardId()), Epoch: firstEpoch}
 }
@@ -336,28 +317,38 @@ func (c *restoreCatalog) EndRestore(
 		return 0, err
 	}
 	at := restoredAt(id, r.message)
-	if err := c.invalidate(ctx, at); err != nil {
+	owner, err := c.requireTenant(ctx, tenant)
+	if err != nil {
 		return 0, err
 	}
-	return revision, c.open(ctx, at, tenant, name, limits, restoredNaming(what.Backup, revision))
+	if err := c.invalidate(ctx, at, restoring(owner.message)); err != nil {
+		return 0, err
+	}
+	state, err := c.client.stateOf(ctx, at.Shard, id)
+	if err != nil {
+		return 0, err
+	}
+	how := restoredNaming(what.Backup, revision)
+	how.asleep = state.GetKeepsLeases()
+	return revision, c.open(ctx, at, tenant, name, limits, how)
 }
 
 // invalidate makes a complete restore reject the fencing tokens and receipts of its backup (shards/machine/invalidate.go). After an
-// error, the next call continues where this one stopped.
-func (c *restoreCatalog) invalidate(ctx context.Context, at Route) error {
+// error, the next call continues where this one stopped. With keepLeases, no lease expires until the namespace is woken.
+func (c *restoreCatalog) invalidate(ctx context.Context, at Route, keepLeases bool) error {
 	if err := c.RequireLevel(ctx, machine.LevelInvalidate); errors.As(err, new(*shards.LevelError)) {
 		return nil
 	} else if err != nil {
 		return err
 	}
 	for renewed := time.Now(); ; {
-		if time.Since(renewed) > alignTime {
+		if !keepLeases && time.Since(renewed) > alignTime {
 			if err := c.renewLeases(ctx, at); err != nil {
 				return err
 			}
 			renewed = time.Now()
 		}
-		step, err := c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_INVALIDATE})
+		step, err := c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_INVALIDATE, KeepLeases: keepLeases})
 		if err != nil || !step.GetMore() {
 			return err
 		}
@@ -374,6 +365,8 @@ type naming struct {
 	rewind *internalv1.NamespaceRewind
 	// ticket is set if the namespace arrives from another cluster.
 	ticket string
+	// asleep makes the first request wake the namespace, which restarts the leases that it keeps.
+	asleep bool
 	// protected turns deletion protection on.
 	protected bool
 	// original is stored with the namespace if its tenant is being restored too.
@@ -454,7 +447,7 @@ func (c *restoreCatalog) assignName(ctx context.Context, at Route, tenant tenanc
 		named := &internalv1.NamespaceRecord{
 			Id: uint64(at.Namespace), ShardId: uint64(at.Shard), Epoch: at.Epoch, CreateTimeMs: c.nowMS(),
 			Restored: true, RestoredRevision: how.highest, ArrivalTicket: cmp.Or(how.ticket, present.message.GetArrivalTicket()),
-			Rewind: how.rewind, DeletionProtection: how.protected,
+			Rewind: how.rewind, DeletionProtection: how.protected, Asleep: how.asleep,
 		}
 		if restoring(owner.message) {
 			named.Original = how.original
@@ -529,7 +522,7 @@ func (c *restoreCatalog) vacate(
 	case !how.replaces && (state.GetKeys() > 0 || state.GetLeases() > 0): // written since the first check
 		rejected = inUse(tenant, name)
 	case how.replaces:
-		rejected = c.reconcile(ctx, by, at, false)
+		_, rejected = c.reconcile(ctx, by, at, false, nil, time.Time{})
 	}
 	if rejected != nil {
 		if err := c.backups.EndBackup(ctx, Backup{namespace: id, epoch: m.message.GetEpoch(), since: m.message.GetSinceMs()}); err != nil {

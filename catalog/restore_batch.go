@@ -300,7 +300,7 @@ func (c *restoreCatalog) loadStaged(ctx context.Context, ns *stagedNamespace) er
 			return errRestoreOver
 		}
 	}
-	if err := c.invalidate(ctx, ns.at); err != nil {
+	if err := c.invalidate(ctx, ns.at, false); err != nil {
 		return err
 	}
 	settled, err := c.client.takeSteps(ctx, ns.at, cancelRowsMax, backupIdle, internalv1.MoveStep_MOVE_STEP_SETTLE)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -50,17 +51,7 @@ func (c *restoreCatalog) Rewind(
 	at := restoredAt(id, r.message)
 	live := routeOf(present.message)
 	live.Epoch = 0 // a backup may be changing it
-	ttlClockMS, err := c.presentTTLClock(ctx, live, backup)
-	if err != nil {
-		return 0, err
-	}
-	if err := c.advanceTTLClock(ctx, at, ttlClockMS, false); err != nil {
-		return 0, err
-	}
-	if err := c.reconcile(ctx, at, live, true); err != nil {
-		return 0, err
-	}
-	if err := c.advanceTTLClock(ctx, at, ttlClockMS, true); err != nil {
+	if err := c.catchUp(ctx, at, live, backup); err != nil {
 		return 0, err
 	}
 	state, err := c.client.stateOf(ctx, at.Shard, id)
@@ -95,23 +86,24 @@ const reconciledBytesMax = 64 << 10
 // reconcile invalidates everything in a rewound copy that is stale in the live namespace (shards/machine/rewind.go). It runs twice:
 // while the namespace is served, and again while its callers wait for the swap. The second run finds only recent changes, and skips
 // the leased keys, which take too long to read.
-func (c *restoreCatalog) reconcile(ctx context.Context, rewound, live Route, leasedKeys bool) error {
+//
+// It starts at a position, and returns the next position if it stops early because it has passed a time that is not zero.
+func (c *restoreCatalog) reconcile(ctx context.Context, rewound, live Route, leasedKeys bool, from []byte, until time.Time) (next []byte, err error) {
 	if err := c.RequireLevel(ctx, machine.LevelReconcile); errors.As(err, new(*shards.LevelError)) {
-		return nil
+		return nil, nil
 	} else if err != nil {
-		return err
+		return nil, err
 	}
 	keyLeases, err := c.comparesKeyLeases(ctx, rewound, live, !leasedKeys)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	keepAlive := c.keepRestore(rewound)
-	for from := []byte(nil); ; {
+	for {
 		var pages [2]*internalv1.ExportNamespaceResponse
 		for i, at := range []Route{rewound, live} {
 			list := &internalv1.ExportNamespace{Issued: true, LeasedKeys: leasedKeys, KeyLeases: keyLeases, From: from, Epoch: at.Epoch}
 			if pages[i], err = c.client.Export(ctx, at, list); err != nil {
-				return err
+				return nil, err
 			}
 		}
 		from = earlier(pages[0].GetTo(), pages[1].GetTo())
@@ -122,17 +114,12 @@ func (c *restoreCatalog) reconcile(ctx context.Context, rewound, live Route, lea
 			}
 			done, err := c.client.TakeMoveStep(ctx, rewound, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_RECONCILE, Issued: rows[:count]})
 			if err != nil {
-				return err
+				return nil, err
 			}
 			rows = rows[done.GetReconciled():]
 		}
-		if from == nil {
-			return nil
-		}
-		if leasedKeys {
-			if err := keepAlive(ctx); err != nil {
-				return err
-			}
+		if from == nil || !until.IsZero() && time.Now().After(until) {
+			return from, nil
 		}
 	}
 }

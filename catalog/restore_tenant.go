@@ -21,12 +21,6 @@ import (
 // keysOfChangeMax limits the API keys that one transaction restores. Each key uses two operations.
 const keysOfChangeMax = 400
 
-// One call renews the leases of renewalsAtOnce namespaces concurrently, for up to renewalTime.
-const (
-	renewalsAtOnce = 16
-	renewalTime    = 5 * time.Second
-)
-
 var errTenantRestoreOver = stateError("the tenant is not being restored from this backup: it has since been resumed, deleted or restored",
 	"check it with `flotilla tenant get`, and restore it again if necessary")
 
@@ -78,8 +72,7 @@ type TenantFound struct {
 }
 
 // BeginTenantRestore restores a tenant without its namespaces and API keys, or reports the progress of an earlier
-// attempt. It rejects a tenant with data that did not come from this backup. It renews the leases that were restored so far,
-// because their holders cannot authenticate yet. With dryRun it changes nothing else.
+// attempt. It rejects a tenant with data that did not come from this backup. With dryRun it changes nothing.
 func (c *restoreCatalog) BeginTenantRestore(ctx context.Context, t TenantRestore, dryRun bool) (found TenantFound, err error) {
 	if err := tenancy.ValidateTenant(t.ID); err != nil {
 		return found, err
@@ -111,9 +104,7 @@ func (c *restoreCatalog) BeginTenantRestore(ctx context.Context, t TenantRestore
 			return err
 		}
 		if ours {
-			var routes []Route
-			found.Namespaces, routes, err = c.restoredNamespaces(ctx, t.ID, present.message.GetRestore())
-			c.renewRestoredLeases(ctx, routes)
+			found.Namespaces, _, err = c.restoredNamespaces(ctx, t.ID, present.message.GetRestore())
 			return err
 		}
 		if found.Replaces = present.exists(); found.Replaces {
@@ -182,29 +173,36 @@ func (t *TenantRestore) source() string {
 	return fmt.Sprintf("a backup of %s of %s", t.Backup.GetTenant(), made)
 }
 
-// restoredNamespaces lists the namespaces of a tenant that were restored since its own restore began.
-func (c *restoreCatalog) restoredNamespaces(ctx context.Context, id tenancy.TenantID, since *internalv1.TenantRestore) (names []string, routes []Route, err error) {
+// restoredNamespaces lists the namespaces of a tenant that were restored since its own restore began, and those of them that sleep.
+func (c *restoreCatalog) restoredNamespaces(ctx context.Context, id tenancy.TenantID, since *internalv1.TenantRestore) (names, asleep []string, err error) {
 	_, err = listAs(ctx, c.store, span{prefix: namespacePrefix(id)}, func(name string, r record[*internalv1.NamespaceRecord]) error {
 		if r.message.GetRestored() && r.message.GetId() >= since.GetFirstNamespaceId() {
-			names, routes = append(names, name), append(routes, routeOf(r.message))
+			if names = append(names, name); r.message.GetAsleep() {
+				asleep = append(asleep, name)
+			}
 		}
 		return nil
 	})
-	return names, routes, err
+	return names, asleep, err
 }
 
-// renewRestoredLeases only logs errors, because a namespace that is moving or unavailable must not stop the restore of the others.
-func (c *restoreCatalog) renewRestoredLeases(ctx context.Context, routes []Route) {
-	ctx, cancel := context.WithTimeout(ctx, renewalTime)
-	defer cancel()
-	var renewing errgroup.Group
-	renewing.SetLimit(renewalsAtOnce)
-	for i := 0; i < len(routes) && ctx.Err() == nil; i++ {
-		renewing.Go(func() error { return c.renewLeases(ctx, routes[i]) })
+// wakeRestored restarts the leases that were kept while a tenant's clients could not authenticate, so that those without a holder
+// expire. If it fails, the first request to each namespace does the same.
+func (c *restoreCatalog) wakeRestored(ctx context.Context, id tenancy.TenantID) error {
+	owner, err := c.requireTenant(ctx, id)
+	if err != nil {
+		return err
 	}
-	if err := renewing.Wait(); err != nil && !errors.Is(ctx.Err(), context.Canceled) {
-		c.log.Warn("cannot renew the leases of a tenant that is being restored", "err", err)
+	_, asleep, err := c.restoredNamespaces(ctx, id, owner.message.GetRestore())
+	var waking errgroup.Group
+	waking.SetLimit(wakesOfTenant)
+	for i := 0; i < len(asleep) && ctx.Err() == nil; i++ {
+		waking.Go(func() error {
+			_, err := c.namespaces.wakeNow(ctx, id, asleep[i])
+			return err
+		})
 	}
+	return errors.Join(err, waking.Wait(), ctx.Err())
 }
 
 // missingAPIKeys returns the keys that are not installed yet. It fails if a key's ID is in use by a different key.
@@ -233,7 +231,10 @@ func (c *restoreCatalog) EndTenantRestore(ctx context.Context, t TenantRestore) 
 			return err
 		})
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return c.wakeRestored(ctx, t.ID)
 }
 
 // endTenantRestore installs a batch of API keys, and activates the tenant with the last batch.

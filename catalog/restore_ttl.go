@@ -1,20 +1,38 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
+	"time"
+
+	"google.golang.org/grpc/codes"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
 // This file has the catalog's part of rewinding keys with a TTL. shards/machine/key_lease_rewind.go lists the steps.
 
-// pausedKeyLeasesMax limits the leases of keys with a TTL that are compared again while callers wait for the swap.
-const pausedKeyLeasesMax = 100_000
+const (
+	// pausedKeyLeasesMax limits the leases of keys with a TTL that are compared again while callers wait for the swap.
+	pausedKeyLeasesMax = 100_000
+	// catchUpTime is the approximate time limit of catchUp.
+	catchUpTime = 2 * time.Second
+	// afterIssuedRows is a position after all issued rows.
+	afterIssuedRows = math.MaxUint8
+)
+
+// errRewindUnfinished asks the caller to repeat its call. Older clients do that for a limited time because of "occupied".
+var errRewindUnfinished = &refusal.Error{
+	Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition,
+	What: "the rewound copy is still being compared with the namespace", Advice: "nothing was changed, repeat the call to continue",
+	Facts: refusal.Facts{"occupied": "it is being rewound", "unfinished": "true"},
+}
 
 func (c *restoreCatalog) supportsKeyLeases(ctx context.Context) (bool, error) {
 	err := c.RequireLevel(ctx, machine.LevelKeyLeases)
@@ -47,7 +65,7 @@ func (c *restoreCatalog) expiriesOf(ctx context.Context, at Route, revision uint
 
 // keyLeaseCounters returns a namespace's TTL clock and its number of key leases, by asking for the page after the last.
 func (c *restoreCatalog) keyLeaseCounters(ctx context.Context, at Route) (*internalv1.ExportNamespaceResponse, error) {
-	return c.client.Export(ctx, at, &internalv1.ExportNamespace{Issued: true, KeyLeases: true, From: []byte{math.MaxUint8}, Epoch: at.Epoch})
+	return c.client.Export(ctx, at, &internalv1.ExportNamespace{Issued: true, KeyLeases: true, From: []byte{afterIssuedRows}, Epoch: at.Epoch})
 }
 
 // comparesKeyLeases reports whether a run of reconcile includes the leases of keys with a TTL.
@@ -73,7 +91,7 @@ func (c *restoreCatalog) presentTTLClock(ctx context.Context, live Route, backup
 	if err != nil {
 		return 0, err
 	}
-	then := backup.GetState().GetMove().GetClockMs() + backup.GetState().GetKeyLeases().GetClockAheadMs()
+	then := backup.GetState().GetMove().GetClockMs() + uint64(backup.GetState().GetKeyLeases().GetClockAheadMs())
 	byWallClock := then + max(c.nowMS(), backup.GetTimeMs()) - backup.GetTimeMs()
 	if counters.GetTtlClockMs() < then {
 		return byWallClock, nil
@@ -81,18 +99,40 @@ func (c *restoreCatalog) presentTTLClock(ctx context.Context, live Route, backup
 	return min(counters.GetTtlClockMs(), byWallClock), nil
 }
 
-// advanceTTLClock sets a rewound copy's TTL clock. With expire, it also deletes the keys that are due at that time.
-func (c *restoreCatalog) advanceTTLClock(ctx context.Context, at Route, clockMS uint64, expire bool) error {
-	keepAlive := c.keepRestore(at)
-	for more := clockMS != 0; more; {
-		step, err := c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_RECONCILE, TtlClockMs: clockMS, ExpireKeys: expire})
-		if err == nil {
-			err = keepAlive(ctx)
-		}
-		if err != nil {
+// catchUp brings a rewound copy up to date with the live namespace, while that is still served. With millions of keys with a TTL, this
+// takes longer than one call may. It then stores its position in the copy, and returns errRewindUnfinished.
+func (c *restoreCatalog) catchUp(ctx context.Context, at, live Route, backup *internalv1.BackupState) error {
+	if err := c.renewLeases(ctx, at); err != nil {
+		return err
+	}
+	clockMS, err := c.presentTTLClock(ctx, live, backup)
+	if err != nil {
+		return err
+	}
+	if clockMS == 0 {
+		_, err := c.reconcile(ctx, at, live, true, nil, time.Time{})
+		return err
+	}
+	state, err := c.client.stateOf(ctx, at.Shard, at.Namespace)
+	if err != nil {
+		return err
+	}
+	step := &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_RECONCILE, TtlClockMs: clockMS}
+	if _, err := c.client.TakeMoveStep(ctx, at, step); err != nil {
+		return err
+	}
+	until := time.Now().Add(catchUpTime)
+	if step.To, err = c.reconcile(ctx, at, live, true, state.GetMove().GetPlace(), until); err != nil {
+		return err
+	}
+	for step.ExpireKeys = step.GetTo() == nil; step.GetTo() == nil; {
+		if done, err := c.client.TakeMoveStep(ctx, at, step); err != nil || !done.GetMore() {
 			return err
 		}
-		more = step.GetMore()
+		if time.Now().After(until) {
+			step.To = []byte{afterIssuedRows}
+		}
 	}
-	return nil
+	_, err = c.client.TakeMoveStep(ctx, at, step)
+	return cmp.Or(err, error(errRewindUnfinished))
 }

@@ -20,6 +20,7 @@ func fencedCalls() map[string]string {
 	return map[string]string{
 		"KVService/Put":                  `{"key": "aw==", "fence": %s}`,
 		"KVService/Add":                  `{"key": "bg==", "delta": "1", "fence": %s}`,
+		"KVService/ExtendTTL":            `{"key": "aw==", "fence": %s}`,
 		"KVService/Delete":               `{"key": "aw==", "fence": %s}`,
 		"KVService/Txn":                  `{"success": [{"put": {"key": "aw=="}}], "fence": %s}`,
 		"KVService/Compact":              `{"revision": "1", "fence": %s}`,

@@ -116,6 +116,14 @@ func procedures() map[string]struct {
 			_, err := c.kv.Add(c.ctx, &flotillav1.AddRequest{Key: key, Delta: 1})
 			return err
 		}, &flotillav1.Usage{Requests: 1, WriteUnits: 1, BytesIn: 11}},
+		"KVService.GetWithTTL": {func(c *caller) error {
+			_, err := c.kv.GetWithTTL(c.ctx, &flotillav1.GetWithTTLRequest{Key: key})
+			return err
+		}, &flotillav1.Usage{Requests: 1, ReadUnits: 1, BytesIn: 3, BytesOut: 2}},
+		"KVService.ExtendTTL": {func(c *caller) error {
+			_, err := c.kv.ExtendTTL(c.ctx, &flotillav1.ExtendTTLRequest{Key: key})
+			return err
+		}, &flotillav1.Usage{Requests: 1, ReadUnits: 1, WriteUnits: 1, BytesIn: 3, BytesOut: 2}},
 		"KVService.Delete": {func(c *caller) error {
 			_, err := c.kv.Delete(c.ctx, &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: key}})
 			return err

@@ -11,7 +11,6 @@ import (
 	"github.com/flotillakv/flotilla/gateway/apierr"
 	"github.com/flotillakv/flotilla/gateway/route"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -41,6 +40,7 @@ func TestAdmissionOfTTLs(t *testing.T) {
 		"admitted":            {valid, 11, allowed, 0},
 		"older level":         {valid, 10, allowed, flotillav1.Reason_REASON_UNIMPLEMENTED},
 		"no lease permission": {valid, 11, allowed[:1], denied},
+		"write permission":    {valid, 12, allowed[:1], 0},
 		"another prefix":      {[]route.Request{&flotillav1.PutRequest{TtlKey: []byte("b"), Ttl: ttl}}, 11, allowed, denied},
 		"malformed": {[]route.Request{
 			&flotillav1.PutRequest{Ttl: ttl},
@@ -65,7 +65,7 @@ func TestAdmissionOfTTLs(t *testing.T) {
 						require.Nil(t, host.last.GetOperation())
 						continue
 					}
-					require.EqualValues(t, machine.LevelKeyTTLs, host.last.GetLevel(), "%v: %v", req, err)
+					require.Equal(t, c.level, host.last.GetLevel(), "%v: %v", req, err)
 					require.EqualValues(t, tenancy.Limits{}.WithDefaults().LeasesMax, host.last.GetLeasesMax())
 				}
 			}

@@ -33,21 +33,6 @@ func (c *Copier) keepBackup(id string, part *adminv1.ReadBackupResponse) func(co
 	}
 }
 
-// leaseRenewalInterval is the pause between the calls of keepLeases.
-const leaseRenewalInterval = time.Second
-
-// keepLeases returns a function that renews the leases in the namespaces of a tenant that are already restored. Their holders cannot
-// authenticate until the last namespace is restored. It uses a dry run, which can never restart a restore that has been replaced.
-func (c *Copier) keepLeases(plan *TenantPlan) func(context.Context) {
-	return func(ctx context.Context) {
-		if len(plan.Set.Members) > 1 {
-			_, _ = callWithin(ctx, callTimeout, c.Cluster.BeginTenantRestore, &adminv1.BeginTenantRestoreRequest{
-				Tenant: plan.Tenant, State: plan.state, NewApiKey: true, DryRun: true, // NewApiKey skips the check of each old key
-			})
-		}
-	}
-}
-
 // keepAlivePlace keeps restores alive while it reads a file.
 type keepAlivePlace struct {
 	Place

@@ -252,6 +252,10 @@ const occupiedMax = 75 * time.Second
 func whileOccupied(ctx context.Context, step func() error) error {
 	for began := time.Now(); ; {
 		err := step()
+		if hasMetadata(err, "unfinished") && ctx.Err() == nil { // the step has made progress
+			began = time.Now()
+			continue
+		}
 		if !hasMetadata(err, "occupied") || time.Since(began) > occupiedMax {
 			return err
 		}

@@ -261,11 +261,7 @@ func (c *pool) restoreTenant(ctx context.Context, plan *TenantPlan) (apiKey stri
 	if err != nil {
 		return "", &MemberError{Member: plan.Tenant, Err: err}
 	}
-	err = withKeepAlive(ctx, leaseRenewalInterval, c.copier.keepLeases(plan), func() (err error) {
-		apiKey, err = c.completeTenant(ctx, plan)
-		return err
-	})
-	return apiKey, err
+	return c.completeTenant(ctx, plan)
 }
 
 // completeTenant restores a tenant's namespaces, and activates it.

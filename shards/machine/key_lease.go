@@ -2,6 +2,7 @@ package machine
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -25,7 +26,28 @@ const endlessSeconds = LeaseTTLSecondsMax + 1
 func keyLeaseFloor(nowMS uint64) int64 { return 1<<61 + int64(min(nowMS, 1<<44)*restoreRaiseMS) }
 
 // ttlClock returns the clock that the deadlines of key leases use.
-func (s *scope) ttlClock() uint64 { return s.ns.clock(s.m) + s.ns.keyLeases.GetClockAheadMs() }
+func (s *scope) ttlClock() uint64 {
+	return cmp.Or(s.ns.keyLeases.GetPausedMs(), toTTLClock(s.ns.keyLeases, s.ns.clock(s.m)))
+}
+
+// toTTLClock converts a time on the namespace's clock, and fromTTLClock converts it back.
+func toTTLClock(state *internalv1.KeyLeaseState, ms uint64) uint64 {
+	return uint64(max(int64(ms)+state.GetClockAheadMs(), 0))
+}
+
+func fromTTLClock(state *internalv1.KeyLeaseState, ms uint64) uint64 {
+	return uint64(max(int64(ms)-state.GetClockAheadMs(), 0))
+}
+
+// resumeTTLs lets the TTL clock continue if it is paused.
+func (s *scope) resumeTTLs() error {
+	state := s.ns.keyLeases
+	if state.GetPausedMs() == 0 {
+		return nil
+	}
+	state.ClockAheadMs, state.PausedMs = int64(state.GetPausedMs()-s.ns.clock(s.m)), 0
+	return s.advanceKeyTimer()
+}
 
 // keyLeaseState returns the namespace's counters for a change.
 func (s *scope) keyLeaseState() *internalv1.KeyLeaseState {

@@ -31,10 +31,10 @@ func (s *scope) keyTimerDue() uint64 {
 	switch {
 	case s.surplusEmptyLeases() > 0:
 		return now
-	case first == 0:
+	case first == 0, s.ns.keyLeases.GetPausedMs() != 0:
 		return 0
 	default:
-		return max(now, first-min(first, s.ns.keyLeases.GetClockAheadMs()))
+		return max(now, fromTTLClock(s.ns.keyLeases, first))
 	}
 }
 

@@ -106,7 +106,7 @@ func (s *moveStep) advanceTTLClock() error {
 		return nil
 	}
 	state := keys.keyLeaseState()
-	state.ClockAheadMs += to - min(to, keys.ttlClock())
+	state.ClockAheadMs += int64(to - min(to, keys.ttlClock()))
 	for s.req.GetExpireKeys() && state.GetFirstDeadlineMs() != 0 && state.GetFirstDeadlineMs() <= to {
 		if s.response.More = s.m.backgroundDone(); s.response.GetMore() {
 			break
@@ -131,7 +131,7 @@ func (p *issuedPage) ofKeyLease(state *internalv1.NamespaceState, id int64) []ui
 	if err == nil && l.shared {
 		var ordinary Lease
 		ordinary, _, err = readLease(p.from, p.id, nil, id)
-		l.includeRenewals(mvcc.Expiry{TTLSeconds: ordinary.TTLSeconds, DeadlineMS: ordinary.DeadlineMS + state.GetKeyLeases().GetClockAheadMs()}, 0)
+		l.includeRenewals(mvcc.Expiry{TTLSeconds: ordinary.TTLSeconds, DeadlineMS: toTTLClock(state.GetKeyLeases(), ordinary.DeadlineMS)}, 0)
 	}
 	if err != nil {
 		procedure.Fail(err)

@@ -182,7 +182,7 @@ func (m *Machine) owned(b Batch, id tenancy.NamespaceID, epoch uint64) (*namespa
 		return nil, err
 	}
 	ns.epoch = epoch // a newer epoch is safe, because the catalog assigns a namespace to only one shard at a time
-	return ns, m.wakeUp(b, ns)
+	return ns, m.wakeForClients(b, ns)
 }
 
 func putKey(s *scope, req *flotillav1.PutRequest) (*flotillav1.PutResponse, error) {

@@ -46,7 +46,7 @@ func GetLease(rows Rows, ns tenancy.NamespaceID, clockMS uint64, state *mvcc.Sta
 func readLease(rows Rows, ns tenancy.NamespaceID, keyLeases *internalv1.KeyLeaseState, id int64) (_ Lease, ownKey []byte, err error) {
 	if keyLeases.GetCount() > 0 {
 		if l, err := readKeyLease(rows, ns, id); err != nil || l.stored && !l.shared {
-			return Lease{TTLSeconds: l.TTLSeconds, DeadlineMS: l.DeadlineMS - min(l.DeadlineMS, keyLeases.GetClockAheadMs())}, l.key, err
+			return Lease{TTLSeconds: l.TTLSeconds, DeadlineMS: fromTTLClock(keyLeases, l.DeadlineMS)}, l.key, err
 		}
 	}
 	row, ok, err := rows.Row(TableLeases, shardRows, LeaseKey(ns, id))

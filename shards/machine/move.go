@@ -258,6 +258,11 @@ func (s *moveStep) arrive() error {
 	if err := resume(s.b, s.ns); err != nil {
 		return err
 	}
+	if !s.ns.keepsLeases { // the backup may have been taken during a tenant restore
+		if err := s.m.alone(s.b, s.ns).resumeTTLs(); err != nil {
+			return err
+		}
+	}
 	if s.ns.state.PurgedRevision != s.ns.state.CompactRevision {
 		return s.m.listPurge(s.b, s.ns.id)
 	}

@@ -179,6 +179,7 @@ func Counters(rows Rows, id tenancy.NamespaceID, state mvcc.State) (*internalv1.
 	}
 	counters := StateProto(state)
 	counters.Leases, counters.Move = stored.GetLeases(), stored.GetMove()
+	counters.KeepsLeases = stored.GetKeepsLeases()
 	return counters, nil
 }
 

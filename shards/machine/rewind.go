@@ -70,7 +70,7 @@ func listIssued(
 	}
 	p := &issuedPage{from: from, id: id, start: req.GetFrom(), left: issuedPageCost}
 	if req.GetKeyLeases() {
-		p.response.TtlClockMs, p.response.KeyLeases = clockIn(state, clockMS)+state.GetKeyLeases().GetClockAheadMs(), state.GetKeyLeases().GetCount()
+		p.response.TtlClockMs, p.response.KeyLeases = toTTLClock(state.GetKeyLeases(), clockIn(state, clockMS)), state.GetKeyLeases().GetCount()
 	}
 	if lost := state.GetLostUpTo(); lost != 0 && len(p.start) == 0 {
 		p.response.Issued = []*internalv1.IssuedRow{{Key: []byte{issuedLost, 0}, Numbers: []uint64{lost}}}
@@ -193,6 +193,9 @@ func (s *moveStep) reconcile() error {
 		return notNow("the namespace is not a complete restore")
 	}
 	before, left := s.ns.state, reconcileCost
+	if len(s.req.GetTo()) > 0 {
+		s.ns.move.Place = s.req.GetTo()
+	}
 	if err := s.advanceTTLClock(); err != nil {
 		return err
 	}

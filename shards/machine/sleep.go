@@ -36,7 +36,7 @@ func (s *moveStep) sleepOrWake(sleep bool) error {
 	ns.sleeps = number
 	s.m.namespaces.touch(ns)
 	if !sleep {
-		return s.m.wakeUp(s.b, ns)
+		return s.m.wakeForClients(s.b, ns)
 	}
 	ns.asleep, ns.fellAsleep = true, true
 	s.m.shard.Moved = true // makes Load check which namespaces have paused leases
@@ -48,6 +48,22 @@ func (s *moveStep) sleepOrWake(sleep bool) error {
 		return nil
 	}
 	return err
+}
+
+// wakeForClients is like wakeUp, when clients can reach the namespace. It also restarts the leases that a tenant restore has kept.
+func (m *Machine) wakeForClients(b Batch, ns *namespace) error {
+	if !ns.keepsLeases {
+		return m.wakeUp(b, ns)
+	}
+	ns.keepsLeases, ns.asleep = false, false
+	m.namespaces.touch(ns)
+	if err := m.restLeases(b, ns.id); err != nil {
+		return err
+	}
+	if err := m.renewLeases(b, ns); err != nil {
+		return err
+	}
+	return m.alone(b, ns).resumeTTLs()
 }
 
 // wakeUp wakes a namespace if it is asleep. Its leases get their full TTL, so that their holders can reconnect.

@@ -117,7 +117,7 @@ func leftoversOf(t *testing.T, view *store.View, id tenancy.NamespaceID, owned b
 	if !owned {
 		expectNone("orphaned keys", view.AllVersions(id, nil, 0))
 		expectNone("orphaned leases", view.Rows(machine.TableLeases, 0, machine.LeaseKey(id, 0), machine.LeaseKey(id+1, 0)))
-		for _, table := range []machine.Table{machine.TableLeaseKeys, machine.TableLeaseHeld, machine.TableProcedures, machine.TableHeads} {
+		for _, table := range []machine.Table{machine.TableLeaseKeys, machine.TableLeaseHeld, machine.TableProcedures, machine.TableHeads, machine.TableKeyLeases} {
 			expectNone(fmt.Sprint("orphaned rows in table ", table), view.Rows(table, id, nil, nil))
 		}
 	}

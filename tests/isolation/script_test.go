@@ -85,6 +85,7 @@ func script(mark string) []step {
 		call("KVService.Put", &flotillav1.PutRequest{Key: key("leased"), Value: value, Lease: 7}),
 		call("KVService.Put", &flotillav1.PutRequest{Key: key("leased"), Value: value, Lease: 8}),
 		call("KVService.Get", &flotillav1.GetRequest{Key: key("a")}),
+		call("KVService.GetWithTTL", &flotillav1.GetWithTTLRequest{Key: key("a")}), call("KVService.ExtendTTL", &flotillav1.ExtendTTLRequest{Key: key("a")}),
 		call("KVService.Get", &flotillav1.GetRequest{Key: key("a"), Revision: 99}),
 		call("KVService.Get", &flotillav1.GetRequest{Key: key("a"), Namespace: "none"}),
 		call("KVService.Txn", &flotillav1.TxnRequest{

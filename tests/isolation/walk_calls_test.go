@@ -36,6 +36,8 @@ func callsApart() map[protoreflect.Name]walked {
 	}
 	return map[protoreflect.Name]walked{
 		"AddRequest":               of(read|write, &flotillav1.AddRequest{Key: walkKey()}),
+		"GetWithTTLRequest":        of(read, &flotillav1.GetWithTTLRequest{Key: walkKey()}),
+		"ExtendTTLRequest":         of(read|write, &flotillav1.ExtendTTLRequest{Key: walkKey()}),
 		"SendMessagesRequest":      of(sends, &flotillav1.SendMessagesRequest{Queue: queue, Messages: []*flotillav1.NewMessage{{}}}),
 		"ReceiveMessagesRequest":   of(receives, &flotillav1.ReceiveMessagesRequest{Queue: queue}),
 		"AwaitMessagesRequest":     of(receives, &flotillav1.AwaitMessagesRequest{Queue: awaited}),

@@ -25,6 +25,8 @@ type Leased struct {
 	ChooseLease func(key string) int64
 
 	leases map[int64]lease
+	// issued has every lease ID that a key with a TTL ever had.
+	issued map[int64]bool
 }
 
 type lease struct {
@@ -36,7 +38,7 @@ type lease struct {
 
 // NewLeased is an empty namespace.
 func NewLeased() *Leased {
-	m := &Leased{Model: New(), leases: map[int64]lease{}}
+	m := &Leased{Model: New(), leases: map[int64]lease{}, issued: map[int64]bool{}}
 	m.leased = m
 	return m
 }
@@ -98,15 +100,20 @@ func (m *Leased) RevokeLease(req *flotillav1.RevokeLeaseRequest) (*flotillav1.Re
 	return &flotillav1.RevokeLeaseResponse{Revision: m.Revision(), Deleted: uint64(deleted)}, nil
 }
 
-// ExpireLeases ends the leases whose end has come, the earliest first, and tells
-// how many leases and keys there were.
+// ExpireLeases ends the leases that are due. Those that count toward the quota end one by one, the earliest first, and their number
+// is returned. The others then end together. It also returns the number of deleted keys.
 func (m *Leased) ExpireLeases(nowMS uint64) (leases, keys int) {
 	due := slices.DeleteFunc(m.LeaseIDs(), func(id int64) bool { return m.leases[id].endMS > nowMS })
 	slices.SortStableFunc(due, func(a, b int64) int { return cmp.Compare(m.leases[a].endMS, m.leases[b].endMS) })
+	var together []int64
 	for _, id := range due {
-		keys += m.endLease(id)
+		if m.CountsTowardQuota(id) {
+			keys += m.endLease(id)
+		} else {
+			together = append(together, id)
+		}
 	}
-	return len(due), keys
+	return len(due) - len(together), keys + m.endLease(together...)
 }
 
 // LeaseIDs are the leases that there are, by id.
@@ -123,15 +130,17 @@ func (m *Leased) LeaseKeys(id int64) []string {
 	return keys
 }
 
-// endLease removes a lease, and its keys in one revision.
-func (m *Leased) endLease(id int64) (deleted int) {
+// endLease removes leases, and their keys in one revision.
+func (m *Leased) endLease(ids ...int64) (deleted int) {
 	d := m.begin()
-	for _, key := range m.LeaseKeys(id) {
-		delete(d.keys, key)
-		d.changes = append(d.changes, key)
+	for _, id := range ids {
+		for _, key := range m.LeaseKeys(id) {
+			delete(d.keys, key)
+			d.changes = append(d.changes, key)
+		}
+		delete(m.leases, id)
+		delete(m.Leases, id)
 	}
-	delete(m.leases, id)
-	delete(m.Leases, id)
 	_ = m.end(d, nil)
 	return len(d.changes)
 }

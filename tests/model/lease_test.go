@@ -2,10 +2,12 @@ package model_test
 
 import (
 	"encoding/binary"
+	"fmt"
 	"slices"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -34,7 +36,7 @@ func TestLeasesAgreeWithModel(t *testing.T) {
 		// to get keys, to be renewed and to end.
 		steps := []func(*rapid.T){
 			p.grant, p.grant, p.keepAlive, p.revoke, p.expire, p.expire, p.expire,
-			p.put, p.put, p.put, p.add, p.txn, p.delete, p.load, p.quota, p.caller, p.caller,
+			p.put, p.put, p.put, p.extend, p.extend, p.add, p.txn, p.delete, p.load, p.quota, p.caller, p.caller,
 		}
 		for _, step := range rapid.SliceOfN(rapid.IntRange(0, len(steps)-1), 40, 80).Draw(t, "steps") {
 			if rapid.Bool().Draw(t, "time passes") {
@@ -158,7 +160,7 @@ func (p *leasedPair) grant(t *rapid.T) {
 }
 
 func (p *leasedPair) keepAlive(t *rapid.T) {
-	req := &flotillav1.KeepAliveRequest{Ids: rapid.SliceOfN(rapid.Int64Range(0, 4), 0, 6).Draw(t, "leases")}
+	req := &flotillav1.KeepAliveRequest{Ids: rapid.SliceOfN(rapid.Custom(p.usedLease), 0, 6).Draw(t, "leases")}
 	c := &internalv1.Command{Operation: &internalv1.Command_KeepAlive{KeepAlive: req}}
 	compareCommand(t, p, req, c, func(req *flotillav1.KeepAliveRequest) (*flotillav1.KeepAliveResponse, error) {
 		return p.model.KeepAlive(p.nowMS, req)
@@ -186,21 +188,28 @@ func (p *leasedPair) put(t *rapid.T) {
 func (p *leasedPair) add(t *rapid.T) {
 	req := anyAdd(t, p.model.Revision())
 	req.Fence, req.Ttl = nil, anyTTL(t)
+	compareKeyCall(t, p, req, p.model.Add)
+}
+
+func (p *leasedPair) extend(t *rapid.T) {
+	compareKeyCall(t, p, &flotillav1.ExtendTTLRequest{Key: anyKey().Draw(t, "key"), Ttl: anyTTL(t)}, p.model.ExtendTTL)
+}
+
+// compareKeyCall is like compareCommand, for a key operation that is logged as a call.
+func compareKeyCall[Req, Res proto.Message](t *rapid.T, p *leasedPair, req Req, specified func(Req) (Res, error)) {
 	op := machine.OpOf(req)
 	call, err := op.Call(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	compare(t, req, func() (*flotillav1.AddResponse, error) {
+	require.NoError(t, err)
+	compare(t, req, func() (res Res, err error) {
 		answer, err := p.apply(t, p.bounded(&internalv1.Command{Operation: &internalv1.Command_Call{Call: call}}))
 		if err != nil {
-			return nil, err
+			return res, err
 		}
 		called, _ := answer.(*internalv1.CallAnswer)
-		told, err := op.Answer(called)
-		added, _ := told.(*flotillav1.AddResponse)
-		return added, err
-	}, p.model.Add)
+		response, err := op.Answer(called)
+		res, _ = response.(Res)
+		return res, err
+	}, specified)
 }
 
 func (p *leasedPair) delete(t *rapid.T) {
@@ -265,13 +274,14 @@ func (p *leasedPair) expire(t *rapid.T) {
 		LeasesMax: rapid.Uint32Range(1, 3).Draw(t, "leases max"), KeysMax: rapid.Uint32Range(0, 3).Draw(t, "keys max"),
 	}
 	var leases, keys uint64
+	uncounted := uint64(len(slices.DeleteFunc(p.model.LeaseIDs(), p.model.CountsTowardQuota))) // a timer expires their keys
 	for more := true; more; {
 		response, err := p.apply(t, &internalv1.Command{Operation: &internalv1.Command_ExpireLeases{ExpireLeases: bounds}})
 		expired, ok := response.(*internalv1.ExpireLeasesResponse)
 		if err != nil || !ok {
 			t.Fatalf("expire: %v, %v", response, err)
 		}
-		if n := expired.GetLeases(); n > uint64(bounds.GetLeasesMax()) || (n > 1 && expired.GetKeys() > uint64(bounds.GetKeysMax())) {
+		if n := expired.GetLeases(); n > uint64(bounds.GetLeasesMax()) || (n > 1 && expired.GetKeys() > uint64(bounds.GetKeysMax())+uncounted) {
 			t.Fatalf("%v is more than %v", expired, bounds)
 		}
 		leases, keys, more = leases+expired.GetLeases(), keys+expired.GetKeys(), expired.GetMore()
@@ -332,8 +342,11 @@ func (p *leasedPair) check(t *rapid.T) {
 	type attached map[int64][]string
 	want, got := attached{}, attached{}
 	for _, id := range p.model.LeaseIDs() {
-		want[id] = p.model.LeaseKeys(id)
+		if p.model.CountsTowardQuota(id) {
+			want[id] = p.model.LeaseKeys(id)
+		}
 	}
+	p.checkReads(t, view)
 	it := view.Rows(machine.TableLeases, 0, nil, nil)
 	for it.Next() {
 		_, id, err := machine.DecodeLeaseKey(it.Key())
@@ -363,5 +376,28 @@ func (p *leasedPair) check(t *rapid.T) {
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Fatalf("leases and their keys (-model +machine):\n%s", diff)
+	}
+}
+
+// checkReads compares what clients can read about leases and remaining times.
+func (p *leasedPair) checkReads(t *rapid.T, view *store.View) {
+	list, err := machine.ListLeases(view, leasedNamespace, &mvcc.State{}, &flotillav1.ListLeasesRequest{Limit: leasesMax})
+	require.NoError(t, err)
+	require.Equal(t, p.model.LeaseIDs(), list.GetIds())
+	for _, id := range list.GetIds() {
+		lease, err := machine.GetLease(view, leasedNamespace, p.nowMS, &mvcc.State{}, &flotillav1.GetLeaseRequest{Id: id, Keys: true})
+		require.NoError(t, err)
+		require.Equal(t, fmt.Sprintf("%q", p.model.LeaseKeys(id)), fmt.Sprintf("%q", lease.GetKeys()))
+	}
+	for _, kv := range p.model.Keys() {
+		req := &flotillav1.GetWithTTLRequest{Key: kv.GetKey()}
+		call, err := machine.OpOf(req).Call(req)
+		require.NoError(t, err)
+		answer, err := machine.ReadCallAt(view, leasedNamespace, p.nowMS, nil, call)
+		require.NoError(t, err)
+		got, err := machine.OpOf(req).Answer(answer)
+		require.NoError(t, err)
+		want := p.model.GetWithTTL(req)
+		require.True(t, proto.Equal(want, got), "got %v, want %v", got, want)
 	}
 }

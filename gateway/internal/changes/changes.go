@@ -75,6 +75,8 @@ func describe(req proto.Message) Change {
 		return change(r.GetKey(), "key written")
 	case *flotillav1.AddRequest:
 		return change(r.GetKey(), "counter changed")
+	case *flotillav1.ExtendTTLRequest:
+		return change(r.GetKey(), "TTL extended")
 	case *flotillav1.DeleteRequest:
 		return deletion(r)
 	case *flotillav1.CompactRequest:

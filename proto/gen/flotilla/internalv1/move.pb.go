@@ -119,7 +119,8 @@ type MoveNamespace struct {
 	Rows []*MovedRow `protobuf:"bytes,3,rep,name=rows,proto3" json:"rows,omitempty"`
 	// RECEIVE: the namespace's stored responses, each with its hash key.
 	Answers []*RequestAnswer `protobuf:"bytes,4,rep,name=answers,proto3" json:"answers,omitempty"`
-	// RECEIVE: the export cursor after these rows.
+	// RECEIVE: the export cursor after these rows. RECONCILE: if set, the position at which an
+	// unfinished comparison continues. It is stored as NamespaceMove.place.
 	To []byte `protobuf:"bytes,5,opt,name=to,proto3" json:"to,omitempty"`
 	// ARRIVE: its counters, as exported.
 	State *NamespaceState `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`

@@ -1011,8 +1011,10 @@ type KeyLeaseState struct {
 	FirstDeadlineMs uint64 `protobuf:"varint,8,opt,name=first_deadline_ms,json=firstDeadlineMs,proto3" json:"first_deadline_ms,omitempty"`
 	// The time of the namespace's expiry timer, on the namespace's clock. 0 if it is not set.
 	TimerMs uint64 `protobuf:"varint,9,opt,name=timer_ms,json=timerMs,proto3" json:"timer_ms,omitempty"`
-	// How far rewinds have set the TTL clock ahead of the namespace's clock.
-	ClockAheadMs  uint64 `protobuf:"varint,10,opt,name=clock_ahead_ms,json=clockAheadMs,proto3" json:"clock_ahead_ms,omitempty"`
+	// How far the TTL clock is ahead of the namespace's clock, as a result of rewinds and pauses.
+	ClockAheadMs int64 `protobuf:"zigzag64,10,opt,name=clock_ahead_ms,json=clockAheadMs,proto3" json:"clock_ahead_ms,omitempty"`
+	// The value at which the TTL clock is paused while NamespaceState.keeps_leases is set, or 0.
+	PausedMs      uint64 `protobuf:"varint,11,opt,name=paused_ms,json=pausedMs,proto3" json:"paused_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1110,9 +1112,16 @@ func (x *KeyLeaseState) GetTimerMs() uint64 {
 	return 0
 }
 
-func (x *KeyLeaseState) GetClockAheadMs() uint64 {
+func (x *KeyLeaseState) GetClockAheadMs() int64 {
 	if x != nil {
 		return x.ClockAheadMs
+	}
+	return 0
+}
+
+func (x *KeyLeaseState) GetPausedMs() uint64 {
+	if x != nil {
+		return x.PausedMs
 	}
 	return 0
 }
@@ -5200,7 +5209,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"key_leases\x18% \x01(\v2#.flotilla.internal.v1.KeyLeaseStateR\tkeyLeases\x12!\n" +
 	"\fkeeps_leases\x18& \x01(\bR\vkeepsLeasesB\t\n" +
-	"\a_leader\"\xbd\x02\n" +
+	"\a_leader\"\xda\x02\n" +
 	"\rKeyLeaseState\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +
 	"\x05empty\x18\x02 \x01(\x04R\x05empty\x12\x1b\n" +
@@ -5212,7 +5221,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x11first_deadline_ms\x18\b \x01(\x04R\x0ffirstDeadlineMs\x12\x19\n" +
 	"\btimer_ms\x18\t \x01(\x04R\atimerMs\x12$\n" +
 	"\x0eclock_ahead_ms\x18\n" +
-	" \x01(\x04R\fclockAheadMs\"\xc1\x01\n" +
+	" \x01(\x12R\fclockAheadMs\x12\x1b\n" +
+	"\tpaused_ms\x18\v \x01(\x04R\bpausedMs\"\xc1\x01\n" +
 	"\rNamespaceMove\x12>\n" +
 	"\x05stage\x18\x01 \x01(\x0e2(.flotilla.internal.v1.NamespaceMoveStageR\x05stage\x12\x18\n" +
 	"\achanges\x18\x02 \x01(\x04R\achanges\x12\x19\n" +
