@@ -44,6 +44,8 @@ export interface PushTargetInfo {
   readonly pauseReason: "requested" | "credential-revoked" | "restored" | "unspecified" | undefined;
   /** The credential that last set or resumed the target. Revoking it pauses the target. */
   readonly setBy: string;
+  /** If `setBy` is an API key that belonged to a person, that person. Otherwise it is empty. */
+  readonly keyPerson: string;
   /** The number of running requests. */
   readonly running: number;
   /** The number of successful attempts. */
@@ -110,13 +112,14 @@ export function pushSettingsMessage({ url, headers, concurrency = 0, timeoutMs, 
 
 /** @internal */
 export function pushTargetInfo(target = create(PushTargetSchema)): PushTargetInfo {
-  const { queue, secretHeaderNames, version, setBy, running, succeeded, failed } = target;
+  const { queue, secretHeaderNames, version, setBy, keyPerson, running, succeeded, failed } = target;
   const { url, headers, concurrency, timeout, retryPeriod, backoffMin, backoffMax } = target.settings ?? create(PushSettingsSchema);
   return {
     queue,
     secretHeaderNames,
     version,
     setBy,
+    keyPerson,
     running,
     succeeded,
     failed,

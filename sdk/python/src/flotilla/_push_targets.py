@@ -51,6 +51,8 @@ class PushTargetInfo:
     next_attempt_at: datetime | None
     attempts: list[PushAttempt]
     """The recent attempts, newest first. Only `get` returns them."""
+    key_person: str = ""
+    """If `set_by` is an API key that belonged to a person, that person."""
 
 
 class AsyncPushTargets:
@@ -164,6 +166,7 @@ def _target_info(target: Json, attempts: Sequence[Json]) -> PushTargetInfo:
         state=target.get("state", "").removeprefix("PUSH_STATE_").lower(),
         pause_reason=target.get("pauseReason", "").removeprefix("PUSH_PAUSE_REASON_").lower(),
         set_by=target.get("setBy", ""),
+        key_person=target.get("keyPerson", ""),
         running=int_of(target, "running"),
         succeeded=int_of(target, "succeeded"),
         failed=int_of(target, "failed"),
