@@ -37,7 +37,7 @@ Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
 def blocking(text: str) -> str:
-    return re.sub(r"\bAsync(?=[A-Z])", "", text.replace("Awaitable[T]", "T"))
+    return re.sub(r"\bAsync(?=[A-Z])", "", text.replace("T | Awaitable[T]", "T").replace("Awaitable[T]", "T"))
 
 
 def twin(node: ast.ClassDef, lines: list[str]) -> Iterator[str]:

@@ -8,6 +8,7 @@ from datetime import timedelta
 import flotilla
 from flotilla import QueueSettings, txn
 
+from .expiry_scenario import ExpiryCommands
 from .rig import NAMESPACE, PATIENCE, ROOT, node
 from .tenant_scenario import TenantCommands, done, listed
 
@@ -51,7 +52,7 @@ def describe(instances):
     return sorted(f"{instance.address}:{instance.port} {instance.health}" for instance in instances)
 
 
-class Typist(TenantCommands):
+class Typist(ExpiryCommands, TenantCommands):
     """Makes the calls that the lines say. The verb `put` is the method `do_put`, and None is the answer "done"."""
 
     def __init__(self, client):
@@ -143,7 +144,10 @@ class Typist(TenantCommands):
         stream = await done(self.client.kv.watch(prefix=prefix, from_revision=self.number("from")))
         changes = [await done(stream.poll(PATIENCE)) for _ in range(self.number("count"))]
         await done(stream.close())
-        return [f"put {one.key} {one.entry.text}" if one.entry else f"delete {one.key}" for one in changes]
+        return [
+            f"put {one.key} {one.entry.text}" if one.entry else f"{'expire' if one.expired else 'delete'} {one.key}"
+            for one in changes
+        ]
 
     async def do_compact(self, revision):
         await done(self.client.kv.compact(int(revision)))

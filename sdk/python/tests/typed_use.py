@@ -42,3 +42,12 @@ async def leading(blocking: flotilla.Client, client: flotilla.AsyncClient) -> tu
 
     blocking.queue("mails").update(lambda settings: None)  # type: ignore[arg-type, return-value]
     return blocking.elections.lead("boss", lambda leader: leader.token), await client.elections.lead("boss", work)
+
+
+async def typed_values(blocking: flotilla.Client, client: flotilla.AsyncClient) -> tuple[int, int]:
+    def raised(limits: Limits | None) -> Limits:
+        return Limits(limits.orders_max + 1 if limits else 1)
+
+    blocking.typed_kv(Limits).put("limits", {"orders_max": 1})  # type: ignore[arg-type]
+    updated = await client.typed_kv(Limits).update("limits", raised)
+    return blocking.typed_kv(Limits).update("limits", raised).value.orders_max, updated.value.orders_max

@@ -34,12 +34,14 @@ from ._blocking import (
     Partition,
     PushTargets,
     Queue,
+    RateLimiter,
     Registration,
     Registry,
     Running,
     Schedules,
     Stream,
     Tenant,
+    TypedKV,
     WorkGroups,
     Worker,
 )
@@ -48,7 +50,7 @@ from ._client import AsyncClient
 from ._config import AsyncConfigs, AsyncLiveConfig, ConfigInfo, Document, Rollout
 from ._consumer import AsyncConsumer
 from ._delay import DeferAck, RetryAfter
-from ._entry import Entry
+from ._entry import Entry, EntryWithTTL
 from ._errors import (
     AccessError,
     ClosedError,
@@ -74,10 +76,13 @@ from ._push_handler import PushHandler, PushResponse
 from ._push_targets import AsyncPushTargets, PushAttempt, PushTargetInfo
 from ._push_verify import PushedMessage, PushVerifier
 from ._queue import AsyncQueue, QueueInfo, QueueSettings
+from ._rate_limit import RateLimitResult
+from ._rate_limiter import AsyncRateLimiter
 from ._registry import AsyncRegistration, AsyncRegistry, Health, Instance, ServiceInfo
 from ._schedule import AsyncSchedules, Run, ScheduleInfo
 from ._tenant import AsyncTenant
 from ._tracing import Tracing
+from ._typed import AsyncTypedKV, TypedEntry, TypedEntryWithTTL
 from ._watch import Change
 from ._wire import Data, Duration, Fence
 from ._workgroup import AsyncPartition, AsyncWorkGroups, AsyncWorker, WorkGroupInfo
@@ -105,12 +110,14 @@ __all__ = [
     "AsyncPartition",
     "AsyncPushTargets",
     "AsyncQueue",
+    "AsyncRateLimiter",
     "AsyncRegistration",
     "AsyncRegistry",
     "AsyncRunning",
     "AsyncSchedules",
     "AsyncStream",
     "AsyncTenant",
+    "AsyncTypedKV",
     "AsyncWorkGroups",
     "AsyncWorker",
     "AuditEntry",
@@ -128,6 +135,7 @@ __all__ = [
     "Duration",
     "Elections",
     "Entry",
+    "EntryWithTTL",
     "Fence",
     "FlotillaError",
     "Health",
@@ -175,6 +183,8 @@ __all__ = [
     "QuotaError",
     "QuotaReport",
     "QuotaUsage",
+    "RateLimitResult",
+    "RateLimiter",
     "Registration",
     "Registry",
     "RetryAfter",
@@ -193,6 +203,9 @@ __all__ = [
     "Tenant",
     "Token",
     "Tracing",
+    "TypedEntry",
+    "TypedEntryWithTTL",
+    "TypedKV",
     "UnavailableError",
     "WorkGroupInfo",
     "WorkGroups",

@@ -22,7 +22,8 @@ _BATCH_BYTES_MAX = 512 << 10
 _FIELDS = {"Get": "get", "Put": "put", "Delete": "delete", "Txn": "txn"}
 _OTHERS = frozenset(
     "Add AcquireLock AwaitLock ReleaseLock Campaign AwaitLeadership Resign SendMessages AwaitMessages AckMessages "
-    "NackMessages SetHealth AwaitInstance".split()
+    "NackMessages SetHealth AwaitInstance GetWithTTL ExtendTTL CheckRateLimit GetRateLimit RefundRateLimit "
+    "ResetRateLimit".split()
 )
 
 

@@ -27,7 +27,7 @@ from ._calls import State
 from ._client import AsyncClient
 from ._config import AsyncConfigs, AsyncLiveConfig, ConfigInfo, Document, Rollout
 from ._consumer import AsyncConsumer
-from ._entry import Entry
+from ._entry import Entry, EntryWithTTL
 from ._errors import FlotillaError
 from ._handles import AsyncHeld, AsyncRunning, AsyncStream
 from ._jobs import Job
@@ -38,11 +38,14 @@ from ._lock import AsyncElections, AsyncLeadership, AsyncLock, AsyncLocks, Holde
 from ._message import AsyncMessage, MessageInfo, NewMessage, Sent
 from ._push_targets import AsyncPushTargets, PushAttempt, PushTargetInfo
 from ._queue import AsyncQueue, QueueInfo, QueueSettings
+from ._rate_limit import RateLimitResult
+from ._rate_limiter import AsyncRateLimiter
 from ._registry import AsyncRegistration, AsyncRegistry, Health, Instance, ServiceInfo
 from ._schedule import AsyncSchedules, Run, ScheduleInfo
 from ._tenant import AsyncTenant
 from ._tracing import Tracing
 from ._txn_types import Condition, Operation, Result
+from ._typed import AsyncTypedKV, TypedEntry, TypedEntryWithTTL
 from ._watch import Change
 from ._wire import Data, Duration, Fence
 from ._workgroup import AsyncPartition, AsyncWorkGroups, AsyncWorker, WorkGroupInfo
@@ -134,6 +137,23 @@ class Client(Facade, of=AsyncClient):
     @property
     def tenant(self) -> Tenant:
         return wrap(self._inner.tenant)
+
+    def typed_kv(self, kind: type[T]) -> TypedKV[T]:
+        """Return a view of the keys that stores a dataclass or a Pydantic model as JSON."""
+        return wrap(self._inner.typed_kv(kind))
+
+    def rate_limiter(
+        self, rate: int, period: Duration = 1, *, burst: int | None = None, fail_open: bool = False
+    ) -> RateLimiter:
+        """Return a rate limiter. There is nothing to create on the server.
+
+        :param rate: the number of tokens that a bucket gains per period, at an even pace.
+        :param period: from 1 millisecond to 366 days.
+        :param burst: the number of tokens in a full bucket. Defaults to `rate`.
+        :param fail_open: make `check` allow a request if the cluster is unavailable or throttles the tenant. The check
+            then waits for at most a second. Other errors are still raised. See `RateLimitResult.failed_open`.
+        """
+        return wrap(self._inner.rate_limiter(rate, period, burst=burst, fail_open=fail_open))
 
     def queue(self, name: str) -> Queue:
         return wrap(self._inner.queue(name))
@@ -426,6 +446,20 @@ class KV(Facade, of=AsyncKV):
         """Return a key's entry, or None. A `serializable` read is faster in a cluster, but may be stale."""
         return run(self._inner.get(key, revision=revision, serializable=serializable))
 
+    def get_with_ttl(self, key: Data) -> EntryWithTTL | None:
+        """Return a key's entry with its remaining time, or None. Requires feature level 12."""
+        return run(self._inner.get_with_ttl(key))
+
+    def extend_ttl(
+        self, key: Data, ttl: Duration | None = None, *, fence: Fence | None = None
+    ) -> EntryWithTTL | None:
+        """Restart a key's TTL and return its entry, or None. `ttl` defaults to the key's current TTL.
+
+        This never shortens the remaining time, changes the revision or notifies watches. A key without a TTL of its own
+        is only read. Requires the read and write permissions, and feature level 12.
+        """
+        return run(self._inner.extend_ttl(key, ttl, fence=fence))
+
     def put(
         self,
         key: Data,
@@ -433,6 +467,7 @@ class KV(Facade, of=AsyncKV):
         *,
         ttl: Duration | None = None,
         lease: Lease | int | None = None,
+        keep_lease: bool = False,
         if_revision: int | None = None,
         if_absent: bool = False,
         if_exists: bool = False,
@@ -442,6 +477,7 @@ class KV(Facade, of=AsyncKV):
         """Write a key and return the revision. Raise ConflictError if a precondition fails.
 
         With `ttl`, the key is deleted that long after its last write. With `lease`, it is deleted when the lease ends.
+        With `keep_lease`, the key must exist, and keeps its lease, or its TTL and deadline.
         A rejected write does not restart the TTL, unless the cluster is below feature level 11.
         """
         return run(self._inner.put(
@@ -449,12 +485,37 @@ class KV(Facade, of=AsyncKV):
             value,
             ttl=ttl,
             lease=unwrap(lease),
+            keep_lease=keep_lease,
             if_revision=if_revision,
             if_absent=if_absent,
             if_exists=if_exists,
             fence=fence,
             request_id=request_id,
         ))
+
+    def set_ttl(
+        self,
+        key: Data,
+        ttl: Duration,
+        *,
+        if_revision: int | None = None,
+        fence: Fence | None = None,
+        request_id: str | None = None,
+    ) -> int:
+        """Set or change a key's TTL, counted from now, and return the revision.
+
+        This is a write that keeps the value. It raises ConflictError if the key does not exist.
+        """
+        return run(self._inner.set_ttl(key, ttl, if_revision=if_revision, fence=fence, request_id=request_id))
+
+    def remove_ttl(
+        self, key: Data, *, if_revision: int | None = None, fence: Fence | None = None, request_id: str | None = None
+    ) -> int:
+        """Remove a key's TTL or lease, so that it no longer expires, and return the revision.
+
+        This is a write that keeps the value. It raises ConflictError if the key does not exist.
+        """
+        return run(self._inner.remove_ttl(key, if_revision=if_revision, fence=fence, request_id=request_id))
 
     def add(
         self,
@@ -987,6 +1048,46 @@ class Queue(Facade, of=AsyncQueue):
         run(self._inner.redrive_message(id, to=to))
 
 
+class RateLimiter(Facade, of=AsyncRateLimiter):
+    """A distributed token bucket rate limiter. Each name is a separate bucket, which starts full.
+
+    `get` requires the read permission on the name, and the other calls require write. All require feature level 12.
+    """
+
+    __slots__ = ()
+
+    def check(
+        self, name: str, cost: int = 1, *, fence: Fence | None = None, request_id: str | None = None
+    ) -> RateLimitResult:
+        """Take `cost` tokens if the bucket has them. A denial is a result, not an error, and takes nothing.
+
+        The client caches a denial for up to a second, for the same limit and an equal or higher cost. A cost above the
+        burst raises InvalidError. A check with a `fence` never fails open.
+        """
+        return run(self._inner.check(name, cost, fence=fence, request_id=request_id))
+
+    def get(self, name: str, cost: int = 1) -> RateLimitResult:
+        """Read a bucket without taking tokens. The result says whether `cost` would be allowed."""
+        return run(self._inner.get(name, cost))
+
+    def refund(
+        self, name: str, cost: int = 1, *, fence: Fence | None = None, request_id: str | None = None
+    ) -> RateLimitResult:
+        """Return `cost` tokens to a bucket, up to its burst."""
+        return run(self._inner.refund(name, cost, fence=fence, request_id=request_id))
+
+    def reset(self, name: str, *, fence: Fence | None = None, request_id: str | None = None) -> None:
+        """Fill a bucket."""
+        run(self._inner.reset(name, fence=fence, request_id=request_id))
+
+    def condition(self, name: str, cost: int = 1) -> Condition:
+        """Return a condition for a transaction's `when`. The bucket is in the transaction's namespace.
+
+        The tokens are taken only if all conditions are true and the transaction commits. It never fails open.
+        """
+        return wrap(self._inner.condition(name, cost))
+
+
 class Registry(Facade, of=AsyncRegistry):
     """The services of a namespace."""
 
@@ -1235,6 +1336,74 @@ class Tenant(Facade, of=AsyncTenant):
     def quota_usage(self) -> QuotaReport:
         """Report how close the tenant is to its limits."""
         return run(self._inner.quota_usage())
+
+
+class TypedKV(Facade, Generic[T], of=AsyncTypedKV):
+    """Reads and writes JSON values of one class. A stored value that does not match raises InvalidError.
+
+    The class is a Pydantic model, or a dataclass whose fields are plain JSON values. Only Pydantic checks field types.
+    """
+
+    __slots__ = ()
+
+    def get(self, key: Data, *, revision: int | None = None, serializable: bool = False) -> TypedEntry[T] | None:
+        """Return a key's value and revision, or None. See `KV.get`."""
+        return run(self._inner.get(key, revision=revision, serializable=serializable))
+
+    def get_with_ttl(self, key: Data) -> TypedEntryWithTTL[T] | None:
+        """Return a key's value with its remaining time, or None. See `KV.get_with_ttl`."""
+        return run(self._inner.get_with_ttl(key))
+
+    def extend_ttl(
+        self, key: Data, ttl: Duration | None = None, *, fence: Fence | None = None
+    ) -> TypedEntryWithTTL[T] | None:
+        """Restart a key's TTL and return its value, or None. See `KV.extend_ttl`."""
+        return run(self._inner.extend_ttl(key, ttl, fence=fence))
+
+    def put(
+        self,
+        key: Data,
+        value: T,
+        *,
+        ttl: Duration | None = None,
+        lease: Lease | int | None = None,
+        keep_lease: bool = False,
+        if_revision: int | None = None,
+        if_absent: bool = False,
+        if_exists: bool = False,
+        fence: Fence | None = None,
+        request_id: str | None = None,
+    ) -> int:
+        """Write a key and return the revision. See `KV.put`."""
+        return run(self._inner.put(
+            key,
+            value,
+            ttl=ttl,
+            lease=unwrap(lease),
+            keep_lease=keep_lease,
+            if_revision=if_revision,
+            if_absent=if_absent,
+            if_exists=if_exists,
+            fence=fence,
+            request_id=request_id,
+        ))
+
+    def update(
+        self,
+        key: Data,
+        change: Callable[[T | None], T],
+        *,
+        ttl: Duration | None = None,
+        fence: Fence | None = None,
+    ) -> TypedEntry[T]:
+        """Replace a value with the result of `change`, which gets None if the key does not exist.
+
+        If another write comes first, `change` is called again, so it should have no side effects. If conflicts continue
+        until the client's timeout, this raises ConflictError. Stored fields that the class lacks are dropped.
+
+        :param ttl: a new TTL. By default, the key keeps its lease, or its TTL and deadline.
+        """
+        return run(self._inner.update(key, threaded(change), ttl=ttl, fence=fence))
 
 
 class Partition(Facade, of=AsyncPartition):

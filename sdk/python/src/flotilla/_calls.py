@@ -13,6 +13,7 @@ from datetime import datetime, timedelta, timezone
 from typing import Any, TypeVar
 
 from ._batcher import Batcher
+from ._denials import Denials
 from ._endpoints import Endpoints, Routed
 from ._errors import FlotillaError, UnavailableError, closed
 from ._http import Http, Settings
@@ -63,6 +64,7 @@ class Link:
         self.endpoints = Endpoints(len(settings.urls), lambda: not self.retry_penalty())
         self.servers = [Http(settings, self.tasks, url) for url in settings.urls]
         self.batchers = [Batcher(http, self.tasks) for http in self.servers]
+        self.denials = Denials()
         self.polls = 0
         self.withdrawals: set[Callable[[], Awaitable[None]]] = set()  # one for each claim that is not held yet
         self.withdrawing = False

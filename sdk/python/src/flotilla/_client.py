@@ -19,12 +19,15 @@ from ._lease import AsyncLeases
 from ._lock import AsyncElections, AsyncLocks
 from ._push_targets import AsyncPushTargets
 from ._queue import AsyncQueue, QueueInfo, queue_info
+from ._rate_limit import Limit
+from ._rate_limiter import AsyncRateLimiter
 from ._registry import AsyncRegistry
 from ._schedule import AsyncSchedules
 from ._tenant import AsyncTenant
 from ._tracing import Tracing, checked_tracing
 from ._transaction import transact
 from ._txn_types import Condition, Operation, Result
+from ._typed import AsyncTypedKV
 from ._wire import Duration, Fence, to_seconds
 from ._workgroup import AsyncWorkGroups
 
@@ -112,6 +115,23 @@ class AsyncClient:
     @property
     def tenant(self) -> AsyncTenant:
         return AsyncTenant(self._caller)
+
+    def typed_kv(self, kind: type[T]) -> AsyncTypedKV[T]:
+        """Return a view of the keys that stores a dataclass or a Pydantic model as JSON."""
+        return AsyncTypedKV(self._caller, kind)
+
+    def rate_limiter(
+        self, rate: int, period: Duration = 1, *, burst: int | None = None, fail_open: bool = False
+    ) -> AsyncRateLimiter:
+        """Return a rate limiter. There is nothing to create on the server.
+
+        :param rate: the number of tokens that a bucket gains per period, at an even pace.
+        :param period: from 1 millisecond to 366 days.
+        :param burst: the number of tokens in a full bucket. Defaults to `rate`.
+        :param fail_open: make `check` allow a request if the cluster is unavailable or throttles the tenant. The check
+            then waits for at most a second. Other errors are still raised. See `RateLimitResult.failed_open`.
+        """
+        return AsyncRateLimiter(self._caller, Limit.of(rate, period, burst), fail_open)
 
     def queue(self, name: str) -> AsyncQueue:
         return AsyncQueue(self._caller, name)

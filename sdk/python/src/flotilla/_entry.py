@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
+from datetime import timedelta
 from typing import Any
 
-from ._wire import Json, bytes_of, int_of, key_of
+from ._wire import Json, bytes_of, int_of, key_of, timedelta_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +32,14 @@ class Entry:
         return json.loads(self.value)
 
 
+@dataclass(frozen=True, slots=True)
+class EntryWithTTL(Entry):
+    """A key and its remaining time."""
+
+    remaining: timedelta | None
+    """The time until the key's TTL or lease expires, or None if the key does not expire."""
+
+
 def entry_of(kv: Json) -> Entry:
     return Entry(
         key=key_of(kv["key"]),
@@ -44,3 +53,10 @@ def entry_of(kv: Json) -> Entry:
 
 def entry_in(message: Json, field: str) -> Entry | None:
     return entry_of(message[field]) if field in message else None
+
+
+def entry_with_ttl(response: Json) -> EntryWithTTL | None:
+    if (entry := entry_in(response, "kv")) is None:
+        return None
+    values = {field.name: getattr(entry, field.name) for field in fields(entry)}
+    return EntryWithTTL(**values, remaining=timedelta_of(response, "remainingTtl"))

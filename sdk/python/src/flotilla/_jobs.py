@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
-import json
 from collections.abc import Callable, Mapping
 from typing import Any, Generic, TypeVar
 
+from ._codec import Codec
 from ._errors import PermanentError
 from ._wire import Data, Json, to_bytes
 
@@ -30,33 +30,16 @@ class JobKind(Generic[Args]):
 
     def __init__(self, name: str, args: type[Args]) -> None:
         self.name = name
-        self._class: Any = args
-        self._is_model = hasattr(args, "model_validate_json")
-        if not self._is_model and not dataclasses.is_dataclass(args):
-            raise TypeError(f"args must be a dataclass or a Pydantic model, not {args!r}")
+        self._codec = Codec(args, f"job kind {name!r}")
 
     def __call__(self, args: Args) -> Job:
-        value: Any = args
-        if not isinstance(value, self._class):
-            raise TypeError(f"job kind {self.name!r} requires {self._class.__name__}, not {type(args).__name__}")
-        if self._is_model:
-            return Job(self.name, value.model_dump_json(by_alias=True))
-        # Unlike dataclasses.asdict, this rejects nested dataclasses, which would be decoded as dictionaries.
-        return Job(self.name, json.dumps({name: getattr(args, name) for name in self._fields()}, allow_nan=False))
+        return Job(self.name, self._codec.encode(args))
 
-    def _decode(self, body: bytes) -> Any:
+    def _decode(self, body: bytes) -> Args:
         try:
-            if self._is_model:
-                return self._class.model_validate_json(body)
-            if not isinstance(values := json.loads(body), dict):
-                raise TypeError("expected a JSON object")
-            # Unknown fields are ignored, because the sender may be newer.
-            return self._class(**{name: values[name] for name in self._fields() if name in values})
+            return self._codec.decode(body)
         except (TypeError, ValueError) as error:
             raise PermanentError(f"invalid arguments for job kind {self.name!r}: {error}") from error
-
-    def _fields(self) -> list[str]:
-        return [field.name for field in dataclasses.fields(self._class) if field.init]
 
 
 class Jobs:

@@ -6,14 +6,15 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 
 from ._calls import Caller
-from ._entry import Entry, entry_in, entry_of
+from ._entry import Entry, EntryWithTTL, entry_in, entry_of, entry_with_ttl
 from ._errors import invalid
 from ._handles import AsyncStream, open_stream, opens
 from ._lease import AsyncLease
 from ._live import AsyncLiveKeys
-from ._ttl import explaining_ttl, put_with_ttl, ttl_field
+from ._older import explaining_call, explaining_fields
+from ._ttl import put_with_ttl, ttl_field
 from ._watch import Change, Watch
-from ._wire import Data, Duration, Fence, Json, int_of, to_bytes
+from ._wire import Data, Duration, Fence, Json, int_of, to_bytes, to_seconds
 
 _PAGE_KEYS = 1000
 
@@ -49,6 +50,23 @@ class AsyncKV:
         request = {"key": to_bytes(key, "key"), "revision": revision, "serializable": serializable or None}
         return entry_in(await self._caller.read("KVService/Get", request), "kv")
 
+    async def get_with_ttl(self, key: Data) -> EntryWithTTL | None:
+        """Return a key's entry with its remaining time, or None. Requires feature level 12."""
+        with explaining_call("get_with_ttl"):
+            return entry_with_ttl(await self._caller.read("KVService/GetWithTTL", {"key": to_bytes(key, "key")}))
+
+    async def extend_ttl(
+        self, key: Data, ttl: Duration | None = None, *, fence: Fence | None = None
+    ) -> EntryWithTTL | None:
+        """Restart a key's TTL and return its entry, or None. `ttl` defaults to the key's current TTL.
+
+        This never shortens the remaining time, changes the revision or notifies watches. A key without a TTL of its own
+        is only read. Requires the read and write permissions, and feature level 12.
+        """
+        request = {"key": to_bytes(key, "key"), "fence": fence, **ttl_field(ttl)}
+        with explaining_call("extend_ttl"):
+            return entry_with_ttl(await self._caller.write("KVService/ExtendTTL", request))
+
     async def put(
         self,
         key: Data,
@@ -56,6 +74,7 @@ class AsyncKV:
         *,
         ttl: Duration | None = None,
         lease: AsyncLease | int | None = None,
+        keep_lease: bool = False,
         if_revision: int | None = None,
         if_absent: bool = False,
         if_exists: bool = False,
@@ -65,20 +84,48 @@ class AsyncKV:
         """Write a key and return the revision. Raise ConflictError if a precondition fails.
 
         With `ttl`, the key is deleted that long after its last write. With `lease`, it is deleted when the lease ends.
+        With `keep_lease`, the key must exist, and keeps its lease, or its TTL and deadline.
         A rejected write does not restart the TTL, unless the cluster is below feature level 11.
         """
         name, content = to_bytes(key, "key"), to_bytes(value, "value")
-        if ttl is not None and lease is not None:
-            raise invalid("ttl", "cannot be combined with lease")
+        if ttl is not None and (lease is not None or keep_lease):
+            raise invalid("ttl", "cannot be combined with lease or keep_lease")
         request = {
             "key": name,
             "value": content,
             "lease": lease.id if isinstance(lease, AsyncLease) else lease,
+            "ignoreLease": keep_lease or None,
             "precondition": _precondition(if_revision, if_exists, if_absent),
             "fence": fence,
         }
         if ttl is not None:
             return int_of(await put_with_ttl(self._caller, request, ttl, request_id), "revision")
+        return int_of(await self._caller.write("KVService/Put", request, request_id), "revision")
+
+    async def set_ttl(
+        self,
+        key: Data,
+        ttl: Duration,
+        *,
+        if_revision: int | None = None,
+        fence: Fence | None = None,
+        request_id: str | None = None,
+    ) -> int:
+        """Set or change a key's TTL, counted from now, and return the revision.
+
+        This is a write that keeps the value. It raises ConflictError if the key does not exist.
+        """
+        request = _keeping_value(key, if_revision, fence)
+        return int_of(await put_with_ttl(self._caller, request, to_seconds(ttl, "ttl"), request_id), "revision")
+
+    async def remove_ttl(
+        self, key: Data, *, if_revision: int | None = None, fence: Fence | None = None, request_id: str | None = None
+    ) -> int:
+        """Remove a key's TTL or lease, so that it no longer expires, and return the revision.
+
+        This is a write that keeps the value. It raises ConflictError if the key does not exist.
+        """
+        request = _keeping_value(key, if_revision, fence)
         return int_of(await self._caller.write("KVService/Put", request, request_id), "revision")
 
     async def add(
@@ -98,7 +145,7 @@ class AsyncKV:
         """
         precondition = _precondition(None, if_exists)
         request = {"key": to_bytes(key, "key"), "delta": delta, "precondition": precondition, "fence": fence}
-        with explaining_ttl():
+        with explaining_fields():
             response = await self._caller.write("KVService/Add", {**request, **ttl_field(ttl)}, request_id)
         return Sum(int_of(response, "value"), int_of(response, "revision"))
 
@@ -225,6 +272,10 @@ def named_range(prefix: Data | None, start: Data | None, end: Data | None) -> Js
     if not (keys := key_range(prefix, start, end)):
         raise invalid("prefix", 'is missing: pass "" for all keys')
     return keys
+
+
+def _keeping_value(key: Data, revision: int | None, fence: Fence | None) -> Json:
+    return {"key": to_bytes(key, "key"), "ignoreValue": True, "precondition": _precondition(revision), "fence": fence}
 
 
 def _precondition(revision: int | None, exists: bool = False, absent: bool = False) -> Json | None:

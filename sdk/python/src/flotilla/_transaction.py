@@ -10,8 +10,9 @@ from typing import TypeVar
 from ._calls import Caller
 from ._errors import invalid
 from ._lock import LEAVE_SECONDS, AsyncLock
+from ._older import explaining_fields
+from ._rate_limit import rate_limit_result
 from ._tracing import traced_messages
-from ._ttl import explaining_ttl
 from ._txn_types import Condition, Operation, Result
 from ._wire import Fence, Json, int_of
 
@@ -34,13 +35,14 @@ async def transact(
         "failure": [_encode(caller, operation) for operation in failure],
         "fence": fence,
     }
+    takes_tokens = any("rateLimit" in condition._compare for condition in conditions)
     with contextlib.ExitStack() as in_flight:
         for lock in _locks(caller, success + failure):
             in_flight.enter_context(lock._in_transaction())
-        if all(operation._kind in ("get", "range") for operation in success + failure):
-            response = await caller.read("KVService/Txn", request)
-        else:
-            with explaining_ttl():
+        with explaining_fields():
+            if not takes_tokens and all(operation._kind in ("get", "range") for operation in success + failure):
+                response = await caller.read("KVService/Txn", request)
+            else:
                 response = await caller.write("KVService/Txn", request, request_id)
         succeeded = "succeeded" in response
         ran = success if succeeded else failure
@@ -48,7 +50,8 @@ async def transact(
     results = [operation._result(raw[operation._kind]) for operation, raw in zip(ran, response.get("responses", ()))]
     if revoking:
         await asyncio.wait(revoking, timeout=LEAVE_SECONDS)
-    return Result(succeeded, int_of(response, "revision"), results)
+    rate_limits = [rate_limit_result(result) for result in response.get("rateLimits", ())]
+    return Result(succeeded, int_of(response, "revision"), results, rate_limits)
 
 
 def _encode(caller: Caller, operation: Operation) -> Json:

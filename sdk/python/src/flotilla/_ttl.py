@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
-from collections.abc import Iterator
 
 from ._calls import Caller
-from ._errors import FlotillaError, InvalidError, invalid
+from ._errors import FlotillaError, invalid
+from ._older import explaining_fields
 from ._wire import Duration, Json, seconds_of, to_duration, to_seconds
 
 
@@ -20,23 +19,11 @@ def ttl_field(ttl: Duration | None) -> Json:
     return {"ttl": to_duration(ttl, "ttl")}
 
 
-@contextlib.contextmanager
-def explaining_ttl() -> Iterator[None]:
-    """Convert an older server's rejection of a TTL to UNIMPLEMENTED. All versions reject unknown JSON fields."""
-    try:
-        yield
-    except InvalidError as error:
-        if 'unknown field "ttl"' not in str(error):
-            raise
-        message = "this server version does not support a TTL in an add or a transaction: upgrade the cluster"
-        raise FlotillaError(message, "UNIMPLEMENTED", outcome_unknown=error.outcome_unknown) from error
-
-
 async def put_with_ttl(caller: Caller, request: Json, ttl: Duration, request_id: str | None) -> Json:
     """Send a put with a TTL. If the cluster is too old for that, attach the key to a separately granted lease."""
     request_id = request_id or caller.link.request_id()
     try:
-        with explaining_ttl():
+        with explaining_fields():
             return await caller.write("KVService/Put", {**request, **ttl_field(ttl)}, request_id)
     except FlotillaError as error:
         if error.reason != "UNIMPLEMENTED":

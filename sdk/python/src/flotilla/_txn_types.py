@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from ._lock import AsyncLock
+from ._rate_limit import RateLimitResult
 from ._wire import Json
 
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """A condition that the server evaluates. Use `Key` to create conditions."""
+    """A condition that the server evaluates. Use `Key` or `RateLimiter.condition` to create conditions."""
 
     _compare: Json
 
@@ -38,6 +39,8 @@ class Result:
     revision: int
     results: list[Any]
     """The results of the executed operations, in order."""
+    rate_limits: list[RateLimitResult] = field(default_factory=list)
+    """The result of each rate limit in `when`, in order, whether or not the conditions were true."""
 
     def __bool__(self) -> bool:
         return self.succeeded

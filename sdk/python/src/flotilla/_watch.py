@@ -22,6 +22,8 @@ class Change:
     """The new entry, or None if the key was deleted."""
     previous: Entry | None
     """The previous entry, if it existed and the watch was started with `previous=True`."""
+    expired: bool = False
+    """Whether the key was deleted because its TTL or lease expired. Always false below feature level 12."""
 
 
 class Watch:
@@ -97,4 +99,4 @@ class Watch:
 def _change(event: Json) -> Change:
     entry = entry_of(event["kv"])
     deleted = event["type"] == "TYPE_DELETE"
-    return Change(entry.key, entry.revision, None if deleted else entry, entry_in(event, "prevKv"))
+    return Change(entry.key, entry.revision, None if deleted else entry, entry_in(event, "prevKv"), "expired" in event)

@@ -18,6 +18,8 @@ Data: TypeAlias = str | bytes
 Duration: TypeAlias = float | timedelta
 """A duration, as a timedelta or a number of seconds."""
 
+PATH_NOT_FOUND = "HTTP status 404"
+
 # The names of flotilla.v1.Reason, in the order of their numbers.
 REASONS = """
     UNSPECIFIED INTERNAL INVALID_FIELD TOO_LARGE DUPLICATE_KEY UNAUTHENTICATED PERMISSION_DENIED TENANT_NOT_FOUND
@@ -168,6 +170,8 @@ def error_of_call(status: int, body: object) -> FlotillaError:
         return _error(message, "TOO_LARGE")
     if status in (401, 403):
         return _error(f"a proxy or another intermediary rejected the call: {message}", "PERMISSION_DENIED")
+    if status == 404:  # also if the body has a code, as in the response of an older server to an unknown service
+        return wrong_server(PATH_NOT_FOUND)
     if status < 500 and status not in (408, 429, 499) and code is None or status == 501:
         return wrong_server(message)
     return UnavailableError(f"the server cannot be reached: {message}", "UNREACHABLE", outcome_unknown=True)

@@ -86,6 +86,8 @@ class Key:
     def __init__(self, key: Data) -> None:
         name = to_bytes(key, "key")
         self.value: Field[Data] = Field(name, "value")
+        self.number: Field[int] = Field(name, "number")
+        """The value as an integer, as `add` stores it. Other values fail the transaction. Requires feature level 12."""
         self.revision: Field[int] = Field(name, "modRevision")
         self.create_revision: Field[int] = Field(name, "createRevision")
         self.version: Field[int] = Field(name, "version")

@@ -1,0 +1,122 @@
+"""The denial cache, failing open and older servers. The shared scenarios cover the buckets."""
+
+import asyncio
+from collections.abc import Callable
+from datetime import timedelta
+from unittest import mock
+
+import flotilla
+from flotilla import AccessError, Fence, FlotillaError, InvalidError, QuotaError, UnavailableError, txn
+from flotilla._http import Http
+from flotilla._wire import Json, error_of_call
+
+from .rig import PATIENCE, Case
+
+HOUR = timedelta(hours=1)
+UNKNOWN_SERVICE = {"code": "unimplemented", "message": "path not found"}
+
+
+class Denials(Case):
+    def setUp(self) -> None:
+        super().setUp()
+        clock = mock.patch("flotilla._denials.monotonic", return_value=0)
+        self.now = clock.start()
+        self.addCleanup(clock.stop)
+        self.limiter = self.client.rate_limiter(1, HOUR, burst=3)
+
+    def cache_stale_denial(self, name: str) -> flotilla.RateLimitResult:
+        """Another client fills the bucket afterwards, so only the cache can deny a check."""
+        self.assertTrue(self.limiter.check(name, 3))
+        denial = self.limiter.check(name)
+        self.connect().rate_limiter(1).reset(name)
+        return denial
+
+    def test_count_down_for_a_second(self) -> None:
+        first, age = self.cache_stale_denial("a"), timedelta(seconds=0.75)
+        self.now.return_value = age.total_seconds()
+        cached = self.client.rate_limiter(1, HOUR, burst=3).check("a", 2)
+        self.assertEqual(cached.retry_after, first.retry_after + HOUR - age)
+        self.assertEqual(cached.reset_after, first.reset_after - age)
+        self.now.return_value = 1
+        self.assertTrue(self.limiter.check("a"))
+
+    def test_apply_only_to_the_same_call(self) -> None:
+        self.cache_stale_denial("a")
+        self.assertTrue(self.client.namespace("default").rate_limiter(1, HOUR, burst=3).check("a"))
+        self.assertTrue(self.limiter.check("a", request_id="retry"))
+        self.assertTrue(self.client.rate_limiter(2, HOUR, burst=3).check("a"))
+
+    def test_are_evicted(self) -> None:
+        with mock.patch("flotilla._denials._CAPACITY", 2):
+            for name in "abc":
+                self.cache_stale_denial(name)
+        self.assertEqual([self.limiter.check(name).allowed for name in "abc"], [True, False, False])
+
+    def test_are_not_stored_if_a_reset_overtakes_them(self) -> None:
+        send = Http.call
+        client = flotilla.AsyncClient(self.node.url, self.api_key, timeout=PATIENCE)
+        limiter = client.rate_limiter(1, HOUR)
+
+        async def overtake(http: Http, rpc: str, *rest: object) -> Json:
+            response = await send(http, rpc, *rest)
+            if rpc.endswith("CheckRateLimit"):
+                await limiter.reset("a")
+            return response
+
+        async def run() -> None:
+            async with client:
+                batched = await asyncio.gather(*(limiter.check("a", request_id=id) for id in "xyz"))
+                self.assertEqual(sum(map(bool, batched)), 1)
+                with mock.patch.object(Http, "call", overtake):
+                    self.assertFalse(await limiter.check("a"))
+                self.assertTrue(await limiter.check("a"))
+
+        asyncio.run(run())
+
+
+class Failures(Case):
+    def test_fails_open_before_the_timeout_of_the_client(self) -> None:
+        relay = self.relay()
+        relay.silent = True
+        client = self.connect(relay.url, timeout=HOUR)
+        limiter = client.rate_limiter(1, fail_open=True)
+        result = limiter.check("a")
+        self.assertTrue(result)
+        self.assertIsInstance(result.failed_open, UnavailableError)
+        for name, cost in ("", 1), ("a", 0), ("a", 2):
+            self.assertRaises(InvalidError, limiter.check, name, cost)
+        hasty = client.with_timeout(0.01)
+        self.assertRaises(UnavailableError, hasty.rate_limiter(1).check, "a")
+        self.assertRaises(UnavailableError, hasty.rate_limiter(1, fail_open=True).check, "a", fence=Fence("lock", 1))
+
+    @mock.patch("flotilla._rate_limiter._FAIL_OPEN_SECONDS", PATIENCE)
+    def test_fails_open_for_no_rejection_but_throttling(self) -> None:
+        def quota(limit: str) -> QuotaError:
+            return QuotaError(limit, "QUOTA_EXCEEDED", metadata={"limit": limit}, retry_after=3600)
+
+        limiter = self.client.rate_limiter(1, fail_open=True)
+        with mock.patch.object(Http, "call", side_effect=quota("requests_per_second")):
+            self.assertIsInstance(limiter.check("a").failed_open, QuotaError)
+        denied, older = AccessError("", "PERMISSION_DENIED"), error_of_call(404, UNKNOWN_SERVICE)
+        for error in quota("rate_limit_buckets_max"), quota("failed_logins_per_minute"), denied, older:
+            with mock.patch.object(Http, "call", side_effect=error):
+                self.assertRaises(FlotillaError, limiter.check, "a")
+
+    def test_older_server(self) -> None:
+        def check(error: FlotillaError, call: Callable[[], object]) -> None:
+            with mock.patch.object(Http, "call", side_effect=error), self.refused(FlotillaError, "UNIMPLEMENTED"):
+                call()
+
+        kv, limiter = self.client.kv, self.client.rate_limiter(1)
+        for call in kv.get_with_ttl, kv.extend_ttl, limiter.check, limiter.get, limiter.refund, limiter.reset:
+            for body in None, UNKNOWN_SERVICE:
+                check(error_of_call(404, body), lambda: call("a"))
+        for field, condition in ("number", txn.Key("a").number < 1), ("rateLimit", limiter.condition("a")):
+            error = error_of_call(400, {"code": "invalid_argument", "message": f'unknown field "{field}"'})
+            check(error, lambda: self.client.transaction(when=[condition]))
+
+    def test_retried_transaction_without_operations_takes_tokens_once(self) -> None:
+        relay, limiter = self.relay(), self.client.rate_limiter(1, HOUR, burst=3)
+        relay.lose_answer_to = b"rateLimit"
+        self.assertTrue(self.connect(relay.url).transaction(when=[limiter.condition("a")]))
+        self.assertEqual(limiter.get("a").remaining, 2)

@@ -1,0 +1,41 @@
+"""Typed values, beyond the shared scenarios."""
+
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
+
+from flotilla import ConflictError, InvalidError
+
+from .expiry_scenario import Count, hours
+from .rig import PATIENCE, Case
+
+
+def increment(current: Count | None) -> Count:
+    return Count(current.count + 1 if current else 1)
+
+
+class TypedValues(Case):
+    def test_concurrent_updates_keep_the_deadline(self) -> None:
+        counts = self.client.typed_kv(Count)
+        counts.put("a", Count(0), ttl=3600)
+        before = counts.extend_ttl("a", 7200)
+        with ThreadPoolExecutor(8) as pool:
+            list(pool.map(lambda _: counts.update("a", increment), range(8)))
+        after = counts.get_with_ttl("a")
+        self.assertEqual((after.value, hours(after.remaining)), (Count(8), "2h"))
+        self.assertLessEqual(after.remaining, before.remaining)
+
+    def test_mismatch_changes_nothing(self) -> None:
+        counts = self.client.typed_kv(Count)
+        for value in b"\xff", b"[]", b"{}":
+            self.client.kv.put("a", value)
+            self.assertRaises(InvalidError, counts.update, "a", increment)
+            self.assertRaises(TypeError, counts.put, "a", {"count": 1})
+            self.assertEqual(self.client.kv.get("a").value, value)
+
+    def test_conflicts_are_retried_until_the_timeout(self) -> None:
+        counts = self.client.typed_kv(Count)
+        conflict = mock.Mock(side_effect=lambda _: Count(counts.put("a", Count(0))))
+        with mock.patch("flotilla._typed.time") as time:
+            time.monotonic.side_effect = [0, 1, 2, PATIENCE]
+            self.assertRaises(ConflictError, counts.update, "a", lambda current: conflict(current))
+        self.assertEqual(conflict.call_count, 3)
