@@ -9,6 +9,7 @@ export type Change =
       readonly key: string;
       /** The new entry. */
       readonly entry: Entry;
+      readonly expired?: never;
       /** The previous entry, if the `previous` option was set. */
       readonly previous: Entry | undefined;
       /** The revision of the change. */
@@ -20,6 +21,8 @@ export type Change =
       /** The key as text. */
       readonly key: string;
       readonly entry?: never;
+      /** True if the key's TTL or lease expired. Unset if a client deleted the key or revoked its lease, and below feature level 12. */
+      readonly expired?: boolean;
       /** The previous entry, if the `previous` option was set. */
       readonly previous: Entry | undefined;
       /** The revision of the change. */

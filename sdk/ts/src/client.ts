@@ -10,6 +10,7 @@ import { Locks } from "./lock.js";
 import { PushTargets } from "./push-targets.js";
 import { Queue } from "./queue.js";
 import { listQueues, type QueueInfo } from "./queue-info.js";
+import { RateLimiter, type RateLimiterOptions } from "./rate-limiter.js";
 import { Registry } from "./registry.js";
 import { Schedules } from "./schedule.js";
 import type { Transaction } from "./step.js";
@@ -62,6 +63,11 @@ export class Namespace {
   /** Runs several steps atomically, at one revision. If a condition fails, it runs the `else` steps instead. */
   transaction(transaction: Transaction, options: CallOptions = {}): Promise<TransactionResult> {
     return transact(this.#ofNamespace, this.name, transaction, options);
+  }
+
+  /** Returns a rate limiter. There is nothing to create on the server. */
+  rateLimiter(options: RateLimiterOptions): RateLimiter {
+    return new RateLimiter(this.#ofNamespace, this.name, options);
   }
 
   /** Returns a handle to a queue. The queue is created when its first message is sent. */

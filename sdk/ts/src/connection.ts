@@ -7,8 +7,9 @@ import { anySignal } from "./abort.js";
 import { Batcher, cannotEncodeCall, type OpenStreams } from "./batcher.js";
 import type { Caller, CallOptions } from "./call.js";
 import type { ClientProcess } from "./client-process.js";
+import type { Denials } from "./denials.js";
 import { Endpoints, type Routed } from "./endpoints.js";
-import { closed, type FlotillaError, fromCall, invalid } from "./errors.js";
+import { closed, FlotillaError, fromCall, invalid, unsupported } from "./errors.js";
 import { BatchRequestSchema, KVService, type Operation, type OperationResult, OperationSchema } from "./gen/flotilla/v1/kv_pb.js";
 import { type ClientState, Health } from "./health.js";
 import type { LeaseRenewer } from "./lease-renewer.js";
@@ -63,6 +64,8 @@ export class Connection implements Caller {
   readonly #waitChannel: WaitChannel | undefined;
   /** Set by `renewerOf`, so that the keys-only bundle does not include the class. */
   renewer: LeaseRenewer | undefined;
+  /** Set by the first rate limiter, for the same reason. */
+  denials: Denials | undefined;
   #watches: WatchMux | undefined;
   readonly health: Health;
   readonly #retries: Retries;
@@ -203,6 +206,9 @@ export class Connection implements Caller {
     try {
       return unpack(await this.operate({ case: "call", value }, value.value.length, options, changes, input as Routing, empty));
     } catch (error) {
+      if (error instanceof FlotillaError && error.metadata["field"] === "call") {
+        throw unsupported(method.name, error.outcomeUnknown);
+      }
       if (!cannotEncodeCall(error)) {
         throw error;
       }

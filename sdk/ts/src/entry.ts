@@ -41,3 +41,9 @@ export class Entry {
     return parse(this.value);
   }
 }
+
+/** A key and its remaining time. */
+export interface EntryWithTtl extends Entry {
+  /** The time until the key's TTL or lease expires, or `undefined` if the key does not expire. */
+  readonly remainingMs: number | undefined;
+}

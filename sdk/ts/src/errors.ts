@@ -211,6 +211,11 @@ export function invalid(message: string, field?: string, cause?: unknown): Floti
   });
 }
 
+/** @internal Creates the error for a feature that the server is too old to support. */
+export function unsupported(feature: string, outcomeUnknown: boolean): FlotillaError {
+  return make(`this server version does not support ${feature}: upgrade the cluster`, { reason: "UNIMPLEMENTED", outcomeUnknown });
+}
+
 /** @internal */
 export function timeout(cause?: unknown, outcomeUnknown = true): FlotillaError {
   return make("the call timed out before the server responded", { reason: "TIMEOUT", outcomeUnknown, cause });

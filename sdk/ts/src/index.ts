@@ -29,7 +29,7 @@ export type { ConsumeOptions } from "./consume.js";
 export type { Credential, Token } from "./credential.js";
 export { deferAck, retryAfter } from "./delay.js";
 export { Elections, type Leader, Leadership } from "./election.js";
-export { Entry } from "./entry.js";
+export { Entry, type EntryWithTtl } from "./entry.js";
 export * from "./errors.js";
 export type { Reason } from "./gen/flotilla/v1/error_pb.js";
 export type { Limits, Usage } from "./gen/flotilla/v1/tenant_pb.js";
@@ -43,12 +43,14 @@ export type {
   ChangeOptions,
   Condition,
   DeleteOptions,
+  ExtendTtlOptions,
   Fence,
   PutOptions,
   RangeOptions,
   RangeQuery,
   ReadOptions,
 } from "./kv-options.js";
+export { type TypedEntry, type TypedEntryWithTtl, TypedKV, type UpdateOptions } from "./kv-typed.js";
 export { type GrantOptions, Lease, type LeaseInfo, Leases } from "./lease.js";
 export { Live, type LiveOptions } from "./live.js";
 export { type Lock, type LockClaim, type LockInfo, type LockOptions, Locks } from "./lock.js";
@@ -83,6 +85,8 @@ export {
 export type { QueueCounts, QueueInfo, QueueSettings } from "./queue-info.js";
 export type { UniqueOptions } from "./queue-unique.js";
 export type { QuotaReport, QuotaUsage } from "./quota.js";
+export type { RateLimit, RateLimitCondition, RateLimitResult } from "./rate-limit.js";
+export { type RateLimitCallOptions, RateLimiter, type RateLimiterOptions } from "./rate-limiter.js";
 export { type RegisterOptions, Registration } from "./registration.js";
 export { Registry, type ResolveOptions, type ServiceInfo, type ServiceSettings } from "./registry.js";
 export { Schedules } from "./schedule.js";

@@ -71,12 +71,20 @@ export type PutOptions = ChangeOptions &
         readonly keepLease?: never;
       }
     | {
-        /** Keeps the key's current lease. The key must exist. */
+        /** Keeps the key's lease, or its TTL and deadline. The key must exist. */
         readonly keepLease: true;
         readonly lease?: never;
         readonly ttlMs?: never;
       }
   );
+
+/** Options for `KV.extendTtl`. */
+export interface ExtendTtlOptions extends CallOptions {
+  /** The new TTL, counted from now and rounded up to whole seconds. Default: the key's current TTL. */
+  readonly ttlMs?: number;
+  /** Rejects the request unless this lock is still held. */
+  readonly fence?: Fence;
+}
 
 /** Options for `KV.add`. */
 export type AddOptions = Omit<ChangeOptions, "previous"> &

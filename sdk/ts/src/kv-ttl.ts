@@ -1,9 +1,10 @@
 import type { Duration } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { type Data, encode } from "./bytes.js";
-import { FlotillaError } from "./errors.js";
-import type { AddRequest, PutRequest, TxnRequest } from "./gen/flotilla/v1/kv_pb.js";
-import { durationOf } from "./time.js";
+import { Entry, type EntryWithTtl } from "./entry.js";
+import { FlotillaError, unsupported } from "./errors.js";
+import type { AddRequest, ExtendTTLResponse, GetWithTTLResponse, PutRequest, TxnRequest } from "./gen/flotilla/v1/kv_pb.js";
+import { durationOf, msOf } from "./time.js";
 
 type Write = PutRequest | AddRequest | TxnRequest;
 
@@ -13,6 +14,11 @@ type Write = PutRequest | AddRequest | TxnRequest;
  */
 export function keyFields(key: Data, ttlMs: number | undefined): { key: Uint8Array } | { ttlKey: Uint8Array; ttl: Duration } {
   return ttlMs === undefined ? { key: encode(key) } : { ttlKey: encode(key), ttl: durationOf(ttlMs) };
+}
+
+/** Decodes a key and its remaining time. */
+export function entryWithTtl({ kv, remainingTtl }: GetWithTTLResponse | ExtendTTLResponse): EntryWithTtl | undefined {
+  return kv && Object.assign(new Entry(kv), { remainingMs: remainingTtl && msOf(remainingTtl) });
 }
 
 /** Converts an older server's rejection of a TTL to `UNIMPLEMENTED`. Returns other errors as is. */
@@ -30,8 +36,7 @@ export function rejectsJsonTtl(error: unknown): boolean {
 
 /** Returns the error for a TTL that the server is too old to support. */
 export function ttlUnsupported(outcomeUnknown = false): FlotillaError {
-  const message = "this server version does not support a TTL in an add or a transaction: upgrade the cluster";
-  return FlotillaError.of(message, { reason: "UNIMPLEMENTED", outcomeUnknown });
+  return unsupported("a TTL in an add or a transaction", outcomeUnknown);
 }
 
 /** Reports whether a field path, such as `success[0].put.key`, names a key that the request sends as `ttlKey`. */

@@ -3,7 +3,7 @@ import { type Data, encode, type Keys, keyRange } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Change, ChangeBatch } from "./change.js";
 import type { Connection } from "./connection.js";
-import { Entry } from "./entry.js";
+import { Entry, type EntryWithTtl } from "./entry.js";
 import { FlotillaError, withOutcome } from "./errors.js";
 import {
   AddRequestSchema,
@@ -22,14 +22,16 @@ import {
   type Condition,
   conditions,
   type DeleteOptions,
+  type ExtendTtlOptions,
   type PutOptions,
   type RangeOptions,
   type ReadOptions,
   rangeRequest,
 } from "./kv-options.js";
-import { explainTtl, keyFields } from "./kv-ttl.js";
+import { entryWithTtl, explainTtl, keyFields } from "./kv-ttl.js";
 import { legacyLease } from "./legacy-lease.js";
 import { Live, type LiveOptions } from "./live.js";
+import { durationOf } from "./time.js";
 import { type WatchOptions, watch, watchBatches } from "./watch.js";
 
 /** The key-value store of a namespace. Keys are ordered byte strings with a version history. */
@@ -41,6 +43,11 @@ export class KV {
   constructor(connection: Connection, namespace: string) {
     this.#connection = connection;
     this.#namespace = namespace;
+  }
+
+  /** @internal The default timeout of a call. */
+  get timeoutMs(): number {
+    return this.#connection.timeoutMs;
   }
 
   /** Reads a key. Returns `undefined` if it does not exist. */
@@ -55,6 +62,28 @@ export class KV {
     return result.case === "get" && result.value.kv ? new Entry(result.value.kv) : undefined;
   }
 
+  /** Reads a key and its remaining time. Returns `undefined` if it does not exist. Requires feature level 12. */
+  async getWithTtl(key: Data, options: CallOptions = {}): Promise<EntryWithTtl | undefined> {
+    const request = { namespace: this.#namespace, key: encode(key) };
+    return entryWithTtl(await this.#connection.call(KVService.method.getWithTTL, request, options));
+  }
+
+  /**
+   * Reads a key and restarts its TTL, as a sliding session needs. Returns `undefined` if the key does not exist. It
+   * never shortens the remaining time, changes the revision or notifies watches. A key without a TTL of its own is
+   * only read. Requires the `read` and `write` permissions, and feature level 12.
+   */
+  async extendTtl(key: Data, options: ExtendTtlOptions = {}): Promise<EntryWithTtl | undefined> {
+    const request = {
+      namespace: this.#namespace,
+      requestId: this.#connection.requestId(),
+      key: encode(key),
+      ttl: options.ttlMs === undefined ? undefined : durationOf(options.ttlMs),
+      ...conditions(options),
+    };
+    return entryWithTtl(await this.#connection.call(KVService.method.extendTTL, request, options));
+  }
+
   /** Writes a key. */
   async put(
     key: Data,
@@ -66,12 +95,47 @@ export class KV {
     /** The previous entry, if the `previous` option was set. */
     previous: Entry | undefined;
   }> {
+    return this.#put(key, { value: encode(value) }, options);
+  }
+
+  /**
+   * Sets or changes a key's TTL, counted from now and rounded up to whole seconds. It is a write that keeps the value.
+   * Fails with `KEY_NOT_FOUND` if the key does not exist.
+   */
+  async setTtl(
+    key: Data,
+    ttlMs: number,
+    options: Omit<ChangeOptions, "previous"> & Condition = {},
+  ): Promise<{
+    /** The revision of the change. */
+    revision: bigint;
+  }> {
+    // From JavaScript, an undefined TTL must be rejected instead of making the key permanent.
+    const { revision } = await this.#put(key, { ignoreValue: true }, { ...options, ttlMs: Number(ttlMs) });
+    return { revision };
+  }
+
+  /**
+   * Removes a key's TTL or lease, so that it no longer expires. It is a write that keeps the value. Fails with
+   * `KEY_NOT_FOUND` if the key does not exist.
+   */
+  removeTtl(
+    key: Data,
+    options: Omit<ChangeOptions, "previous"> & Condition = {},
+  ): Promise<{
+    /** The revision of the change. */
+    revision: bigint;
+  }> {
+    return this.setLease(key, undefined, options);
+  }
+
+  async #put(key: Data, content: { value: Uint8Array } | { ignoreValue: true }, options: PutOptions) {
     const { ttlMs } = options;
     const request = create(PutRequestSchema, {
       namespace: this.#namespace,
       requestId: options.requestId ?? this.#connection.requestId(),
       ...keyFields(key, ttlMs),
-      value: encode(value),
+      ...content,
       lease: options.lease ?? 0n,
       prevKv: options.previous ?? false,
       ignoreLease: options.keepLease ?? false,

@@ -1,5 +1,6 @@
 import { Client } from "./client.js";
 import { Connection } from "./connection.js";
+import { Denials } from "./denials.js";
 import { PinningRenewer } from "./memory/pinning-renewer.js";
 import { Server } from "./memory/server.js";
 import type { WaitChannel } from "./waits.js";
@@ -36,6 +37,7 @@ class MemoryConnection extends Connection {
   constructor(server: Server) {
     super([server.transport()], 10_000);
     this.#server = server;
+    this.denials = new Denials(0); // a cached denial would ignore `advance`
     this.renewer = new PinningRenewer(this, (namespace) => server.namespace(namespace).leases);
   }
 
@@ -50,8 +52,8 @@ class MemoryConnection extends Connection {
 
 /**
  * Creates a client with an in-memory server, for unit tests. It returns the same results and errors as a real
- * server for keys, watches, transactions, leases, locks, elections, queues, schedules, services, configuration and
- * work groups. It starts with the `default` namespace, and `tenant.createNamespaces` adds more.
+ * server for keys, watches, transactions, rate limits, leases, locks, elections, queues, schedules, services,
+ * configuration and work groups. It starts with the `default` namespace, and `tenant.createNamespaces` adds more.
  *
  * ```ts
  * const client = createMemoryClient();

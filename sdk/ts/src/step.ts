@@ -10,6 +10,7 @@ import { keyFields } from "./kv-ttl.js";
 import { type Delivery, type MessageOptions, newMessage } from "./message.js";
 import type { Partition } from "./partition.js";
 import { type UniqueOptions, unique } from "./queue-unique.js";
+import type { RateLimitCondition } from "./rate-limit.js";
 import { type ScheduleOptions, scheduleMessage } from "./schedule-info.js";
 
 /** A condition on a key, or on every key in a range. */
@@ -38,6 +39,13 @@ export type If = {
         readonly value: Data;
       }
     | {
+        /**
+         * The value as an integer, as `add` stores it. A missing key counts as 0. Any other value fails the transaction
+         * with `NOT_A_NUMBER`. Requires feature level 12.
+         */
+        readonly number: number | bigint;
+      }
+    | {
         /** The revision of the last write, or 0 if the key does not exist. */
         readonly revision: bigint;
       }
@@ -57,7 +65,7 @@ export type If = {
 
 export interface Transaction {
   /** The conditions that choose between `do` and `else`. */
-  readonly if?: readonly If[];
+  readonly if?: readonly (If | RateLimitCondition)[];
   /** The steps to run if all conditions are true. */
   readonly do?: readonly Step[];
   /** The steps to run if any condition is false. */
@@ -93,7 +101,7 @@ export type Step =
       readonly value: Data;
       /** Attaches the key to this lease. */
       readonly lease?: bigint;
-      /** Keeps the key's current lease. */
+      /** Keeps the key's lease, or its TTL and deadline. */
       readonly keepLease?: boolean;
       /** Deletes the key after this time, rounded up to whole seconds. Fails with `UNIMPLEMENTED` below feature level 11. */
       readonly ttlMs?: number;

@@ -3,8 +3,9 @@ import { timestampDate } from "@bufbuild/protobuf/wkt";
 import { encode, keyRange } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Claim } from "./claim.js";
-import type { Connection } from "./connection.js";
+import { type Connection, encoded } from "./connection.js";
 import { Entry } from "./entry.js";
+import { FlotillaError, unsupported } from "./errors.js";
 import {
   Compare_Relation,
   type CompareSchema,
@@ -17,6 +18,7 @@ import {
 import { explainTtl } from "./kv-ttl.js";
 import { Message, testReceipt } from "./message.js";
 import { type SendResult, sendResult } from "./queue.js";
+import { limitMessage, type RateLimitCondition, type RateLimitResult, rateLimitResult } from "./rate-limit.js";
 import { type If, operationOf, type Step, type Transaction } from "./step.js";
 
 /** The result of one step. The fields that are set depend on the kind of step. */
@@ -52,6 +54,8 @@ export interface TransactionResult {
   readonly read: readonly (readonly Entry[])[];
   /** The result of each executed step. */
   readonly results: readonly StepResult[];
+  /** The result of each rate limit in `if`, in order, whether or not the conditions were true. */
+  readonly rateLimits: readonly RateLimitResult[];
 }
 
 /** @internal */
@@ -65,9 +69,9 @@ export async function transact(
   const value = create(TxnRequestSchema, { ...requestOf(transaction, namespace), namespace, requestId });
   const run = async () => {
     const result = await connection
-      .operate({ case: "txn", value }, toBinary(TxnRequestSchema, value).length, options)
+      .operate({ case: "txn", value }, encoded(() => toBinary(TxnRequestSchema, value)).length, options)
       .catch((error: unknown) => {
-        throw explainTtl(value, error);
+        throw explainCondition(explainTtl(value, error));
       });
     const txnResponse = result.value as TxnResponse;
     fillIn(transaction, txnResponse);
@@ -78,6 +82,13 @@ export async function transact(
     return resultOf(txnResponse);
   };
   return releasedBy(transaction).reduce((action, claim) => () => claim.whileReleasing(action), run)();
+}
+
+/** Converts an older server's rejection of a condition to `UNIMPLEMENTED`. Such a server sees no subject or no target in it. */
+function explainCondition(error: unknown): unknown {
+  return error instanceof FlotillaError && /compare\[\d+\]\.(subject|target)$/.test(error.metadata["field"] ?? "")
+    ? unsupported("numeric comparisons or rate limits", error.outcomeUnknown)
+    : error;
 }
 
 /** Returns the locks that a transaction may release. */
@@ -124,6 +135,9 @@ function fillIn(transaction: Omit<Transaction, "requestId">, txnResponse: TxnRes
 
 /** Reports whether a transaction may write. A read-only transaction costs no more than a read. */
 function writes(transaction: Omit<Transaction, "requestId">): boolean {
+  if (transaction.if?.some((condition) => "rateLimit" in condition)) {
+    return true;
+  }
   return [...(transaction.do ?? []), ...(transaction.else ?? [])].some(
     (step) => !("get" in step || "range" in step || ("transaction" in step && !writes(step.transaction))),
   );
@@ -153,7 +167,10 @@ const relations = {
   ">": Compare_Relation.GREATER,
 } as const;
 
-function compareOf(condition: If): MessageInitShape<typeof CompareSchema> {
+function compareOf(condition: If | RateLimitCondition): MessageInitShape<typeof CompareSchema> {
+  if ("rateLimit" in condition) {
+    return { subject: { case: "rateLimit", value: limitMessage(condition.rateLimit) } };
+  }
   const subject =
     condition.keys === undefined
       ? ({ case: "key", value: encode(condition.key) } as const)
@@ -165,6 +182,9 @@ function compareOf(condition: If): MessageInitShape<typeof CompareSchema> {
   }
   if ("value" in condition) {
     return { subject, relation, target: { case: "value", value: encode(condition.value) } };
+  }
+  if ("number" in condition) {
+    return { subject, relation, target: { case: "number", value: encoded(() => BigInt(condition.number)) } };
   }
   if ("revision" in condition) {
     return { subject, relation, target: { case: "modRevision", value: condition.revision } };
@@ -178,9 +198,9 @@ function compareOf(condition: If): MessageInitShape<typeof CompareSchema> {
   return { subject, relation, target: { case: "version", value: condition.version } };
 }
 
-function resultOf({ succeeded, revision, responses }: TxnResponse): TransactionResult {
+function resultOf({ succeeded, revision, responses, rateLimits }: TxnResponse): TransactionResult {
   const results = responses.map(stepResult);
-  return { succeeded, revision, read: results.map(({ entries = [] }) => entries), results };
+  return { succeeded, revision, read: results.map(({ entries = [] }) => entries), results, rateLimits: rateLimits.map(rateLimitResult) };
 }
 
 function stepResult({ response }: TxnOperationResponse): StepResult {

@@ -172,5 +172,7 @@ function changeOf(event: Event): Change {
   const entry = new Entry(event.kv);
   const previous = event.prevKv && new Entry(event.prevKv);
   const { key, revision } = entry;
-  return event.type === Event_Type.DELETE ? { type: "delete", key, previous, revision } : { type: "put", key, entry, previous, revision };
+  return event.type === Event_Type.DELETE
+    ? { type: "delete", key, previous, revision, ...(event.expired && { expired: true }) }
+    : { type: "put", key, entry, previous, revision };
 }

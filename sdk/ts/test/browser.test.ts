@@ -125,7 +125,7 @@ it("has 20 watches on such a page, and calls besides", async () => {
   });
 });
 
-it("loads soon: keys and watches alone take up to 61 KB", async () => {
+it("loads soon: keys and watches alone take up to 62 KB", async () => {
   const resolveDir = dirname(fileURLToPath(import.meta.url));
   const contents = 'import { createKeys } from "@flotilla/client/keys"; window.createKeys = createKeys;';
   const bundle = await build({
@@ -137,5 +137,5 @@ it("loads soon: keys and watches alone take up to 61 KB", async () => {
     write: false,
   });
   const bytes = gzipSync(bundle.outputFiles[0]?.contents ?? "", { level: 9 }).length;
-  assert.ok(bytes > 10_000 && bytes <= 61 * 1024, `${bytes} bytes`);
+  assert.ok(bytes > 10_000 && bytes <= 62 * 1024, `${bytes} bytes`);
 });

@@ -3,6 +3,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import {
+  type Change,
   FlotillaError,
   type Instance,
   type Leadership,
@@ -14,6 +15,7 @@ import {
   type Registration,
 } from "@flotilla/client";
 import { createMemoryClient } from "@flotilla/client/testing";
+import { ExpiryScenario } from "./expiry-scenario.js";
 import { client, newTenant } from "./node.js";
 import { all } from "./refused.js";
 import { TenantScenario } from "./tenant-scenario.js";
@@ -74,8 +76,10 @@ class Typist {
   readonly #numbers = new Map<string, bigint>();
   /** The locks that are waited for. */
   readonly #lines = new Map<string, Promise<Lock>>();
+  readonly #expiry: ExpiryScenario;
 
   constructor(ns: Namespace) {
+    this.#expiry = new ExpiryScenario(ns);
     this.#ns = ns;
   }
 
@@ -96,7 +100,7 @@ class Typist {
       }
     }
     try {
-      const told = await this.#call(words, options);
+      const told = (await this.#expiry.call(words, options)) ?? (await this.#call(words, options));
       return typeof told === "string" ? [told] : told;
     } catch (error) {
       if (error instanceof FlotillaError) {
@@ -180,8 +184,8 @@ class Typist {
         return `${(await ns.kv.delete({ prefix: name })).deleted} removed`;
       case "watch": {
         const changes = ns.kv.watch({ prefix: name }, { from: BigInt(options["from"] ?? 0) });
-        const tell = (change: { type: string; key: string; entry?: { text(): string } }) =>
-          [change.type, change.key, ...(change.entry ? [change.entry.text()] : [])].join(" ");
+        const tell = (change: Change) =>
+          [change.expired ? "expire" : change.type, change.key, ...(change.entry ? [change.entry.text()] : [])].join(" ");
         return all(changes, tell, Number(options["count"]));
       }
       case "compact":

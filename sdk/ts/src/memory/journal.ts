@@ -1,10 +1,17 @@
 /** A Journal knows how to take back what a commit has changed, should it be refused. */
 export class Journal {
   #undo: (() => void)[] = [];
+  #changes = 0;
+
+  /** The number of changes so far, including those that were rolled back. */
+  get changes(): number {
+    return this.#changes;
+  }
 
   /** note tells how to take a change back that was just made. */
   note(undo: () => void): void {
     this.#undo.push(undo);
+    this.#changes++;
   }
 
   /** commit makes changes together: all of them, or none. One within another can fail by itself. */

@@ -6,6 +6,7 @@ import {
   Compare_Relation,
   type DeleteRequest,
   type DeleteResponseSchema,
+  type ExtendTTLRequest,
   type GetRequest,
   type KeyRange,
   type KeyValue,
@@ -20,11 +21,14 @@ import {
   type TxnOperation,
   type TxnOperationResponseSchema,
   type TxnRequest,
+  type TxnResponse,
   type TxnResponseSchema,
 } from "../gen/flotilla/v1/kv_pb.js";
+import { durationOf } from "../time.js";
 import { Table } from "./journal.js";
 import { type Leases, ttlMsOf } from "./leases.js";
 import { ordered } from "./names.js";
+import type { RateLimits } from "./rate-limits.js";
 import { checkSize, invalid, Refused } from "./refused.js";
 import type { Space } from "./space.js";
 import { checkWrites, inRange, keyOf } from "./writes.js";
@@ -35,14 +39,19 @@ const valueBytesMax = 1.5 * 1024 * 1024;
 /** A Change is a version of a key, or its end. */
 export interface Change {
   readonly deleted: boolean;
+  readonly expired?: boolean;
   readonly kv: KeyValue;
   readonly before: KeyValue | undefined;
 }
+
+/** The outcome of the conditions of a transaction. */
+type Decision = Pick<TxnResponse, "succeeded" | "rateLimits">;
 
 /** Keys is the key space of a namespace, with its history. */
 export class Keys {
   readonly #space: Space;
   readonly #leases: Leases;
+  readonly #rateLimits: RateLimits;
   readonly #newest: Table<string, KeyValue>;
   readonly #changes: Change[] = [];
   #revision = 1n;
@@ -50,12 +59,15 @@ export class Keys {
   /** The commit that has written last: all that one writes has one revision. */
   #commit = 0;
 
-  constructor(space: Space, leases: Leases) {
+  constructor(space: Space, leases: Leases, rateLimits: RateLimits) {
     this.#space = space;
     this.#leases = leases;
+    this.#rateLimits = rateLimits;
     this.#newest = new Table(space.journal);
     const { method } = KVService;
     space.serve(method.get, (request) => this.#get(request));
+    space.serve(method.getWithTTL, ({ key }) => this.#getWithTtl(key));
+    space.serve(method.extendTTL, (request) => this.#extendTtl(request));
     space.serve(method.range, (request) => this.#range(request));
     space.serve(method.put, (request) => this.#put(request));
     space.serve(method.add, (request) => this.#add(request));
@@ -63,12 +75,12 @@ export class Keys {
     space.serve(method.txn, (request) => {
       checkWrites(request.success);
       checkWrites(request.failure);
-      return space.together(() => this.#txn(request, this.#decide(request)));
+      return space.together(() => this.#transact(request));
     });
     space.serve(method.compact, ({ revision }) => this.#compact(revision));
     leases.attach({
       keysOf: (lease) => this.#of(lease).map(({ key }) => key),
-      end: (lease) => this.#of(lease).map((kv) => this.#remove(kv)).length,
+      end: (lease, expired) => this.#of(lease).map((kv) => this.#remove(kv, expired)).length,
       revision: () => this.#revision,
     });
   }
@@ -94,6 +106,25 @@ export class Keys {
     checkKey(key);
     const kv = this.#at(revision).get(ordered(key));
     return { revision: this.#revision, ...(kv && { kv }) };
+  }
+
+  #getWithTtl(key: Uint8Array) {
+    checkKey(key);
+    const kv = this.#newest.get(ordered(key));
+    return { revision: this.#revision, kv, remainingTtl: kv?.lease ? durationOf(this.#leases.remainingMs(kv.lease)) : undefined };
+  }
+
+  #extendTtl({ key, ttl }: ExtendTTLRequest) {
+    this.#space.forgetResponse();
+    const [name, wantedMs] = [ordered(key), ttl && ttlMsOf(ttl)];
+    const lease = this.#newest.get(name)?.lease ?? 0n;
+    if (this.#leases.owns(name, lease)) {
+      const ttlMs = wantedMs ?? this.#leases.check(lease).ttlMs;
+      if (ttlMs > this.#leases.remainingMs(lease) && !this.#leases.restartTtl(name, lease, ttlMs)) {
+        this.#put(create(PutRequestSchema, { key, ignoreValue: true, ttl })); // moves the key off a lease that it shares
+      }
+    }
+    return this.#getWithTtl(key);
   }
 
   /** at is all keys as of a revision; 0 is the newest, with what the present commit has written. */
@@ -175,12 +206,7 @@ export class Keys {
     }
     const before = this.#newest.get(ordered(key));
     checkPrecondition(precondition, before);
-    const text = before && decode(before.value);
-    const number = /^[+-]?[0-9]+$/.test(text ?? "0") ? BigInt(text?.replace("+", "") ?? 0) : undefined;
-    if (number === undefined || BigInt.asIntN(64, number) !== number) {
-      throw new Refused("NOT_A_NUMBER", "the key's value is not a decimal number of 64 bits");
-    }
-    const value = number + delta;
+    const value = numberOf(before) + delta;
     if (BigInt.asIntN(64, value) !== value) {
       throw new Refused("NUMBER_OVERFLOW", "the sum does not fit into 64 bits");
     }
@@ -206,16 +232,30 @@ export class Keys {
     return { revision: this.#revision, deleted: BigInt(gone.length), prevKvs: prevKv ? gone : [] };
   }
 
-  #remove(before: KeyValue): void {
+  #remove(before: KeyValue, expired = false): void {
     const kv = create(KeyValueSchema, { key: before.key, modRevision: this.#nextRevision() });
     this.#newest.delete(ordered(before.key));
-    this.#note({ deleted: true, kv, before });
+    this.#note({ deleted: true, expired, kv, before });
+  }
+
+  #transact(request: TxnRequest): MessageInitShape<typeof TxnResponseSchema> {
+    const { changes } = this.#space.journal;
+    const ways = this.#decide(request);
+    const response = this.#txn(request, ways);
+    const denied = [...ways.values()].some(({ rateLimits }) => rateLimits.some(({ allowed }) => !allowed));
+    if (denied && changes === this.#space.journal.changes) {
+      this.#space.forgetResponse();
+    }
+    return response;
   }
 
   /** decide tells which way a transaction and those in it go, before any of them has written. */
-  #decide(request: TxnRequest, ways = new Map<TxnRequest, boolean>()): Map<TxnRequest, boolean> {
-    const succeeded = request.compare.every((compare) => this.#holds(compare));
-    ways.set(request, succeeded);
+  #decide(request: TxnRequest, ways = new Map<TxnRequest, Decision>()): Map<TxnRequest, Decision> {
+    const keysHold = request.compare.every((compare) => this.#holds(compare));
+    const limits = request.compare.flatMap(({ subject }) => (subject.case === "rateLimit" ? [subject.value] : []));
+    const rateLimits = this.#rateLimits.guard(limits, keysHold);
+    const succeeded = keysHold && rateLimits.every(({ allowed }) => allowed);
+    ways.set(request, { succeeded, rateLimits });
     for (const { operation } of succeeded ? request.success : request.failure) {
       if (operation.case === "txn") {
         this.#decide(operation.value, ways);
@@ -224,13 +264,13 @@ export class Keys {
     return ways;
   }
 
-  #txn(request: TxnRequest, ways: Map<TxnRequest, boolean>): MessageInitShape<typeof TxnResponseSchema> {
-    const succeeded = ways.get(request) ?? false;
+  #txn(request: TxnRequest, ways: Map<TxnRequest, Decision>): MessageInitShape<typeof TxnResponseSchema> {
+    const { succeeded = false, rateLimits = [] } = ways.get(request) ?? {};
     const responses = (succeeded ? request.success : request.failure).map(({ operation }) => this.#step(operation, ways));
-    return { revision: this.#revision, succeeded, responses };
+    return { revision: this.#revision, succeeded, responses, rateLimits };
   }
 
-  #step(operation: TxnOperation["operation"], ways: Map<TxnRequest, boolean>): MessageInitShape<typeof TxnOperationResponseSchema> {
+  #step(operation: TxnOperation["operation"], ways: Map<TxnRequest, Decision>): MessageInitShape<typeof TxnOperationResponseSchema> {
     if (operation.case === "txn") {
       return { response: { case: "txn", value: this.#txn(operation.value, ways) } };
     }
@@ -243,6 +283,9 @@ export class Keys {
   }
 
   #holds(compare: Compare): boolean {
+    if (compare.subject.case === "rateLimit") {
+      return true; // evaluated after the keys
+    }
     if (compare.subject.case === "range") {
       const found = within(this.#newest, compare.subject.value);
       return found.length === 0 ? matches(compare, undefined) : found.every((kv) => matches(compare, kv));
@@ -282,6 +325,10 @@ export class Keys {
   }
 
   #note(change: Change): void {
+    const { kv, before } = change;
+    if (before !== undefined && before.lease !== kv.lease) {
+      this.#leases.disown(ordered(kv.key), before.lease);
+    }
     this.#changes.push(change);
     this.#space.journal.note(() => this.#changes.pop());
   }
@@ -346,6 +393,16 @@ function checkPrecondition(precondition: Precondition | undefined, kv: KeyValue 
   }
 }
 
+/** Parses the value of a counter. A missing key counts as 0. */
+function numberOf(kv: KeyValue | undefined): bigint {
+  const text = kv ? decode(kv.value) : "0";
+  const number = /^[+-]?[0-9]+$/.test(text) ? BigInt(text) : undefined;
+  if (number === undefined || BigInt.asIntN(64, number) !== number) {
+    throw new Refused("NOT_A_NUMBER", "the key's value is not a decimal number of 64 bits");
+  }
+  return number;
+}
+
 function matches({ target, relation }: Compare, kv: KeyValue | undefined): boolean {
   if (target.case === "value" && kv === undefined) {
     return false;
@@ -353,7 +410,7 @@ function matches({ target, relation }: Compare, kv: KeyValue | undefined): boole
   const [is, wanted] =
     target.case === "value"
       ? [ordered(kv?.value ?? ""), ordered(target.value)]
-      : [kv?.[target.case ?? "version"] ?? 0n, target.value ?? 0n];
+      : [target.case === "number" ? numberOf(kv) : (kv?.[target.case ?? "version"] ?? 0n), target.value ?? 0n];
   switch (relation) {
     case Compare_Relation.NOT_EQUAL:
       return is !== wanted;

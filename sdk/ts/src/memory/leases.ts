@@ -31,7 +31,7 @@ interface Hung {
 /** The keys that go with leases: how to list those of one, and how to remove them. */
 interface Attached {
   keysOf(lease: bigint): Uint8Array[];
-  end(lease: bigint): number;
+  end(lease: bigint, expired: boolean): number;
   /** The namespace's revision. */
   revision(): bigint;
 }
@@ -60,12 +60,12 @@ export class Leases {
     space.serve(method.keepAlive, ({ ids }) => ({ leases: ids.map((id) => ({ id, ttl: durationOf(this.#renew(id)) })) }));
     space.serve(method.revokeLease, ({ id }) => {
       this.check(id);
-      const deleted = BigInt(this.#end(id));
+      const deleted = BigInt(this.#end(id, false));
       return { deleted, revision: this.#attached.revision() };
     });
     space.serve(method.getLease, ({ id, keys }) => {
-      const { ttlMs, endsAt } = this.check(id);
-      const remainingTtl = durationOf(this.#held.has(id) ? ttlMs : endsAt - space.clock.now);
+      const { ttlMs } = this.check(id);
+      const remainingTtl = durationOf(this.remainingMs(id));
       return { id, grantedTtl: durationOf(ttlMs), remainingTtl, keys: keys ? this.#attached.keysOf(id) : [] };
     });
     space.serve(method.listLeases, ({ afterId, limit }) => {
@@ -115,21 +115,41 @@ export class Leases {
     }
   }
 
-  /** Grants or renews the dedicated lease of a key with a TTL. A different TTL never applies to other attachments. */
-  startTtl(key: string, current: bigint, ttlMs: number): bigint {
-    if (this.#dedicated.get(current) === key && (this.check(current).ttlMs === ttlMs || this.#attachments(current) === 1)) {
+  /** Returns the time until a lease expires. */
+  remainingMs(id: bigint): number {
+    const { ttlMs, endsAt } = this.check(id);
+    return this.#held.has(id) ? ttlMs : endsAt - this.#space.clock.now;
+  }
+
+  /** Reports whether a lease is the dedicated lease of a key. */
+  owns(key: string, id: bigint): boolean {
+    return this.#dedicated.get(id) === key;
+  }
+
+  /** Renews the dedicated lease of a key. Returns false if it has none, or if that would change the TTL of other attachments. */
+  restartTtl(key: string, current: bigint, ttlMs: number): boolean {
+    const restarts = this.owns(key, current) && (this.check(current).ttlMs === ttlMs || this.#attachments(current) === 1);
+    if (restarts) {
       this.#begin(current, ttlMs);
-      return current;
     }
-    for (const [id, owner] of this.#dedicated) {
-      if (owner === key && this.#attachments(id) === 0) {
-        this.#begin(id, ttlMs);
-        return id;
-      }
+    return restarts;
+  }
+
+  /** Grants or renews the dedicated lease of a key with a TTL. */
+  startTtl(key: string, current: bigint, ttlMs: number): bigint {
+    if (this.restartTtl(key, current, ttlMs)) {
+      return current;
     }
     const { id } = this.#grant(0n, ttlMs);
     this.#dedicated.set(id, key);
     return id;
+  }
+
+  /** Records that a key has left a lease. The lease stays until it expires, but the key's next TTL gets a new ID. */
+  disown(key: string, id: bigint): void {
+    if (this.owns(key, id)) {
+      this.#dedicated.delete(id);
+    }
   }
 
   #attachments(id: bigint): number {
@@ -165,14 +185,14 @@ export class Leases {
   #look(id: bigint): void {
     const { endsAt = Number.POSITIVE_INFINITY } = this.#leases.get(id) ?? {};
     if (endsAt <= this.#space.clock.now && !this.#held.has(id)) {
-      this.#end(id);
+      this.#end(id, true);
     }
   }
 
-  #end(id: bigint): number {
+  #end(id: bigint, expired: boolean): number {
     this.#leases.delete(id);
     this.#dedicated.delete(id);
-    const deleted = this.#attached.end(id);
+    const deleted = this.#attached.end(id, expired);
     for (const [token, { lease, ended }] of [...this.#hung]) {
       if (lease === id) {
         this.#hung.delete(token);

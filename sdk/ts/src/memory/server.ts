@@ -7,6 +7,7 @@ import { KVService, type Operation, type OperationResult, OperationResultSchema 
 import { LeaseService } from "../gen/flotilla/v1/lease_pb.js";
 import { LockService } from "../gen/flotilla/v1/lock_pb.js";
 import { QueueService } from "../gen/flotilla/v1/queue_pb.js";
+import { RateLimitService } from "../gen/flotilla/v1/ratelimit_pb.js";
 import { RegistryService } from "../gen/flotilla/v1/registry_pb.js";
 import { ScheduleService } from "../gen/flotilla/v1/schedule_pb.js";
 import { TenantService } from "../gen/flotilla/v1/tenant_pb.js";
@@ -21,6 +22,7 @@ import { Leases } from "./leases.js";
 import { Locks } from "./locks.js";
 import { pageOf } from "./names.js";
 import { Queues } from "./queues.js";
+import { RateLimits } from "./rate-limits.js";
 import { invalid, missing, Refused } from "./refused.js";
 import { Registry } from "./registry.js";
 import { Schedules } from "./schedules.js";
@@ -39,6 +41,7 @@ const services: readonly DescService[] = [
   RegistryService,
   ConfigService,
   WorkGroupService,
+  RateLimitService,
 ];
 
 const methods = services.flatMap((service) => service.methods).filter((method) => method.methodKind === "unary") as DescMethodUnary[];
@@ -92,7 +95,7 @@ export class Server implements WaitChannel {
   #make(): Namespace {
     const space = new Space(this.clock);
     const leases = new Leases(space);
-    const keys = new Keys(space, leases);
+    const keys = new Keys(space, leases, new RateLimits(space));
     const queues = new Queues(space, leases);
     for (const Part of [Locks, Registry, WorkGroups]) {
       new Part(space, leases);

@@ -49,6 +49,8 @@ export class Space {
   #token = 0n;
   #commits = 0;
   #whole = false;
+  /** The last commit whose response is not stored. */
+  #forgotten = 0;
 
   constructor(clock: Clock) {
     this.clock = clock;
@@ -113,6 +115,11 @@ export class Space {
     return result;
   }
 
+  /** Prevents the current request's response from being stored, so that a retry runs the request again. */
+  forgetResponse(): void {
+    this.#forgotten = this.#commits;
+  }
+
   /** at has something happen when a moment has come, if it is still due then. */
   at(moment: number, look: () => void): void {
     this.clock.at(moment, () => this.commit(look));
@@ -142,6 +149,9 @@ export class Space {
       return kept.answer;
     }
     const answer = this.commit(() => this.run(request));
+    if (this.#forgotten === this.#commits) {
+      return answer;
+    }
     for (const [id, { until }] of this.#kept) {
       if (until > this.clock.now) {
         break; // they are in the order in which they came

@@ -34,9 +34,10 @@ export async function* watch(
     }
     const changes = keys.since(next).filter(watched);
     next = keys.revision >= next ? keys.revision + 1n : next;
-    const events = changes.map(({ deleted, kv, before }) => ({
+    const events = changes.map(({ deleted, kv, before, expired = false }) => ({
       type: deleted ? Event_Type.DELETE : Event_Type.PUT,
       kv,
+      expired,
       ...(prevKv && before && { prevKv: before }),
     }));
     yield { revision: next - 1n, events };
