@@ -16,9 +16,10 @@ import { TextField } from "../../ui/form.js";
 import { Notice } from "../../ui/page.js";
 import { Name } from "../../ui/values.js";
 import { type Draft, draftFrom, draftOf, keeper } from "./drafts.js";
+import { invalidTtl, TtlField, ttlSeconds } from "./ttl.js";
 
 /** writeOf saves a draft, and then shows the key. After a conflict, the draft stays open next to the other version. */
-function writeOf(key: Uint8Array, draft: Draft): Pick<Act, "command" | "run"> {
+function writeOf(key: Uint8Array, draft: Draft, newKeySeconds?: number): Pick<Act, "command" | "run"> {
   const { base } = draft;
   const [kv, keep] = [new KV(api, namespace.value), keeper(spell(key))];
   const address = here({ key: spell(key), from: undefined, to: undefined });
@@ -29,17 +30,23 @@ function writeOf(key: Uint8Array, draft: Draft): Pick<Act, "command" | "run"> {
       "if-revision": base && String(base.revision),
       "if-absent": !base,
       "keep-lease": keepLease,
+      ttl: newKeySeconds !== undefined && `${newKeySeconds}s`,
     }),
     run: async (requestId) => {
       let saved = true;
       try {
         await kv.put(key, value, {
           requestId,
-          ...(base ? { ifRevision: base.revision, ...(keepLease && { keepLease }) } : { ifAbsent: true }),
+          ...(base
+            ? { ifRevision: base.revision, ...(keepLease && { keepLease }) }
+            : { ifAbsent: true, ...(newKeySeconds !== undefined && { ttlMs: newKeySeconds * 1000 }) }),
         });
       } catch (error) {
         if (!(error instanceof ConflictError && may("read", key))) {
           throw error;
+        }
+        if (newKeySeconds !== undefined) {
+          throw new Error("This key already exists. Open it to change its value or TTL."); // a draft would lose the TTL
         }
         saved = false;
       }
@@ -51,7 +58,8 @@ function writeOf(key: Uint8Array, draft: Draft): Pick<Act, "command" | "run"> {
 }
 
 export function NewKey({ prefix }: { prefix: string }) {
-  const [name, text] = [useSignal(prefix), useSignal("")];
+  const [name, text, ttl] = [useSignal(prefix), useSignal(""), useSignal("")];
+  const seconds = ttlSeconds(ttl.value);
   const key = unspell(name.value.trim());
   const problem =
     key.length > 0 && !may("write", key)
@@ -61,14 +69,15 @@ export function NewKey({ prefix }: { prefix: string }) {
     <ActDialog
       title={`New key in namespace ${namespace.value}`}
       verb="Create key"
-      problem={problem}
+      problem={problem ?? (ttl.value.trim() !== "" && seconds === undefined ? invalidTtl : undefined)}
       body={
         <>
           <TextField label="Key" value={name} required hint="Use slashes for folders, such as flags/dark-mode." />
           <TextField label="Value" value={text} rows={6} />
+          <TtlField value={ttl} optional />
         </>
       }
-      {...writeOf(key, { ...draftFrom(undefined), text: text.value })}
+      {...writeOf(key, { ...draftFrom(undefined), text: text.value }, seconds)}
     />
   );
 }
@@ -83,7 +92,7 @@ export function saveKey(key: Uint8Array, draft: Draft): void {
         {indented(draft.original) !== undefined && indented(draft.text) === undefined && (
           <Notice tone="warn">The old value is a JSON object or array, but the new value is not.</Notice>
         )}
-        {draft.base?.lease !== undefined && <p class="quiet">The key stays attached to its lease.</p>}
+        {draft.base?.lease !== undefined && <p class="quiet">The key keeps its TTL or lease.</p>}
       </>
     ),
     ...writeOf(key, draft),

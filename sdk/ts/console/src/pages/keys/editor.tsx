@@ -56,7 +56,7 @@ export function KeyEditor({ name, draft, current }: { name: Uint8Array; draft: D
           onResolve={resolve}
         >
           {current === undefined
-            ? `The key was deleted while you were editing. Saving creates it again${draft.base?.lease === undefined ? "" : ", without a lease"}.`
+            ? `The key was deleted while you were editing. Saving creates it again${draft.base?.lease === undefined ? "" : ", without a TTL or lease"}.`
             : draft.base === undefined
               ? "This key already exists."
               : `Someone else changed this key at revision ${count(current.revision)}.`}

@@ -6,6 +6,7 @@ import { count } from "../../format.js";
 import { pauseFor, usePoll } from "../../poll.js";
 import { api } from "../../session.js";
 import { spell } from "../../text.js";
+import { openDialog } from "../../ui/act.js";
 import { Command, command } from "../../ui/command.js";
 import { Card, Empty, Facts, Loaded, Notice } from "../../ui/page.js";
 import { Value } from "../../ui/value.js";
@@ -15,6 +16,7 @@ import { draftFrom, draftOf, keeper } from "./drafts.js";
 import { KeyEditor } from "./editor.js";
 import { History } from "./history.js";
 import { LeaseOfKey } from "./lease.js";
+import { ChangeTtl, Remaining } from "./ttl.js";
 
 interface Seen {
   /** The newest version that was seen; absent if there never was one. */
@@ -50,6 +52,9 @@ export function KeyDetails({ name }: { name: Uint8Array }) {
       <button type="button" class="destructive" onClick={() => deleteKey(current)}>
         Delete…
       </button>
+      <button type="button" onClick={() => openDialog(<ChangeTtl entry={current} />)}>
+        {current.lease === undefined ? "Set TTL…" : "Change TTL…"}
+      </button>
       <button type="button" class="primary" onClick={() => keeper(spell(name))(draftFrom(current))}>
         Edit
       </button>
@@ -72,6 +77,7 @@ export function KeyDetails({ name }: { name: Uint8Array }) {
                     Version: count(entry.version),
                     Changed: `at revision ${count(entry.revision)}`,
                     Created: `at revision ${count(entry.createRevision)}`,
+                    ...(!deleted && { Expires: entry.lease === undefined ? "never" : <Remaining kv={kv} entry={entry} /> }),
                   }}
                 />
                 {entry.lease !== undefined && !deleted && <LeaseOfKey lease={entry.lease} />}
