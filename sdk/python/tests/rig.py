@@ -67,9 +67,9 @@ class Node:
         self._operator_token = Path(info["operator_file"]).read_text().strip()
         self.port = int(self.url.rpartition(":")[2])
 
-    def new_tenant(self):
+    def new_tenant(self, plan="unlimited", **limits):
         """Create a tenant with the namespaces "default" and NAMESPACE, and return its API key."""
-        request = {"tenants": [{"name": f"test-{next(_numbers)}", "plan": "unlimited"}]}
+        request = {"tenants": [{"name": f"test-{next(_numbers)}", "plan": plan, "limits": limits}]}
         headers = {"Authorization": f"Bearer {self._operator_token}", "Content-Type": "application/json"}
         with contextlib.closing(http.client.HTTPConnection(self._ops_address, timeout=PATIENCE)) as connection:
             connection.request("POST", "/flotilla.admin.v1.AdminService/CreateTenants", json.dumps(request), headers)

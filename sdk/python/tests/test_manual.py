@@ -3,6 +3,11 @@
 import contextlib
 import io
 import re
+from collections.abc import Callable
+from typing import Any
+from unittest import mock
+
+from flotilla._calls import Caller
 
 from .rig import ROOT, Case, eventually
 
@@ -28,8 +33,19 @@ class Manual(Case):
                 exec(compile(example, f"<example in {page.name}>", "exec"), self.globals)
             self.assertEqual(output.getvalue().splitlines(), re.findall(r"print\(.*  # (.*)", example), example)
 
+    def use_free_plan(self) -> None:
+        """With only one lease, a few records show that keys with a TTL do not use up leases_max."""
+        self.client = self.globals["client"] = self.connect(api_key=self.node.new_tenant("free", leases_max=1))
+
+    def in_one_call(self, function: Callable[..., Any], *args: object) -> Any:
+        with mock.patch.object(Caller, "call", autospec=True, side_effect=Caller.call) as calls:
+            result = function(*args)
+        self.assertEqual(calls.call_count, 1)
+        return result
+
     def test_every_page_with_examples_has_a_test(self):
-        untested = [p.name for p in PAGES.glob("*.md") if examples(p) and not hasattr(self, f"test_{p.stem}")]
+        names = [page.stem.replace("-", "_") for page in PAGES.glob("*.md") if examples(page)]
+        untested = [name for name in names if not hasattr(self, f"test_{name}")]
         self.assertEqual(untested, [])
 
     def test_config(self):
@@ -37,9 +53,33 @@ class Manual(Case):
         self.run_page("config")
 
     def test_keys(self):
+        self.use_free_plan()
         self.client.kv.put("stock/7", "12")
         self.run_page("keys")
         self.assertEqual(self.client.kv.get("stock/7").text, "11")
+        self.assertEqual(self.client.kv.get("carts/eve").json(), {"items": ["tea"]})
+        sign_in, current_user, accept = (self.globals[name] for name in ("sign_in", "current_user", "accept"))
+        for user in "eve", "bob", "ann":
+            self.assertEqual(self.in_one_call(current_user, self.in_one_call(sign_in, user)), user)
+            self.assertEqual([self.in_one_call(accept, user) for _ in range(2)], ["accepted", "already accepted"])
+        self.assertIsNone(current_user("unknown"))
+        self.client.locks.acquire("reports", wait=0).release()
+
+    def test_rate_limits(self) -> None:
+        self.use_free_plan()
+        self.run_page("rate-limits")
+        app, start_response = mock.Mock(return_value=[b"hello"]), mock.Mock()
+        limited = self.globals["rate_limit"](app, lambda environ: environ["REMOTE_USER"])
+        while self.in_one_call(limited, {"REMOTE_USER": "eve"}, start_response) == [b"hello"]:
+            self.assertLess(app.call_count, 20)
+        self.assertGreaterEqual(app.call_count, 10)
+        status, headers = start_response.call_args.args
+        self.assertEqual(status, "429 Too Many Requests")
+        self.assertIn(int(dict(headers)["Retry-After"]), range(1, 37))
+        self.assertEqual(limited({"REMOTE_USER": "bob"}, start_response), [b"hello"])
+        self.client.close()
+        with self.assertLogs():
+            self.assertEqual(limited({"REMOTE_USER": "bob"}, start_response), [b"try again later"])
 
     def test_locks(self):
         self.run_page("locks", make_report=lambda: "done", schedule_next=lambda fence: False)

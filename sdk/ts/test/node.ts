@@ -20,8 +20,8 @@ let own: Server | undefined;
 let keepAlive: NodeJS.Timeout | undefined;
 
 /** newTenant creates another tenant, for a test that needs an empty tenant or special limits. */
-export async function newTenant(limits?: Record<string, number>): Promise<Tenant> {
-  const account = await createTenant(dataDir, limits);
+export async function newTenant(limits?: Record<string, number>, plan?: string): Promise<Tenant> {
+  const account = await createTenant(dataDir, limits, plan);
   return { ...account, client: (url = account.url) => createClient({ ...account, url, timeoutMs: patienceMs }) };
 }
 

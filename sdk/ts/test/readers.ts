@@ -71,7 +71,11 @@ export const readers: Readonly<Record<string, Reader>> = {
     finds: `
       assert.deepEqual(used, [{ color: "blue", size: "7" }, { color: "green", size: "7" }, { color: "green" }].map((all) =>
         Object.fromEntries(Object.entries(all).map(([name, value]) => ["config/" + name, value]))));
+      assert.deepEqual((await client.kv.get("carts/eve"))?.json(), { items: ["tea"] });
       assert.equal(await client.kv.get("workers/7"), undefined, "it goes with its lease");`,
+  },
+  "docs/use/rate-limits.md": {
+    finds: 'assert.equal((await client.queue("exports").get()).ready, 1n);',
   },
   "docs/use/locks.md": {
     has: `

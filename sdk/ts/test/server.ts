@@ -38,8 +38,8 @@ export async function startServer(): Promise<Server> {
   return { dataDir, stop };
 }
 
-/** createTenant creates a tenant on the node that runs in a directory. Only the given limits apply to it. */
-export async function createTenant(dataDir: string, limits: Record<string, number> = {}): Promise<Account> {
+/** createTenant creates a tenant on the node that runs in a directory. By default, only the given limits apply to it. */
+export async function createTenant(dataDir: string, limits: Record<string, number> = {}, plan = "unlimited"): Promise<Account> {
   const info = JSON.parse(await readFile(join(dataDir, "dev.json"), "utf8"));
   const token = await readFile(info.operator_file, "utf8");
   const call = request(`${info.ops_url}/flotilla.admin.v1.AdminService/CreateTenants`, {
@@ -47,7 +47,7 @@ export async function createTenant(dataDir: string, limits: Record<string, numbe
     agent: false,
     headers: { authorization: `Bearer ${token.trim()}`, "content-type": "application/json" },
   });
-  call.end(JSON.stringify({ tenants: [{ name: `test-${randomUUID()}`, plan: "unlimited", limits }] }));
+  call.end(JSON.stringify({ tenants: [{ name: `test-${randomUUID()}`, plan, limits }] }));
   const [response] = await once(call, "response");
   const body = (await json(response)) as { results?: { secret?: string }[] };
   const apiKey = body.results?.[0]?.secret;
