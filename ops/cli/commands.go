@@ -31,6 +31,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/push"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/queue"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/quota"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/ratelimit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/recovery"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/schedule"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/serve"
@@ -55,7 +56,7 @@ func addCommands(root *cobra.Command, e *Env) {
 	cmdline.AddCommands(root, "Store data and configuration",
 		kv.NewCommand(env), config.NewCommand(env), template.NewCommand(env))
 	cmdline.AddCommands(root, "Coordinate processes",
-		lease.NewCommand(env), lock.NewCommand(env), election.NewCommand(env), service.NewCommand(env), workgroup.NewCommand(env))
+		lease.NewCommand(env), lock.NewCommand(env), election.NewCommand(env), service.NewCommand(env), workgroup.NewCommand(env), ratelimit.NewCommand(env))
 	cmdline.AddCommands(root, "Send messages and run jobs",
 		queue.NewCommand(env), push.NewCommand(env), schedule.NewCommand(env))
 	cmdline.AddCommands(root, "Manage a tenant",

@@ -56,10 +56,12 @@ func TestConditionsAreReadByWords(t *testing.T) {
 		`value(a "b") = {"x": 1}`: value(`a "b"`, `{"x": 1}`),
 		`exists('a b')`:           flotilla.IfExists("a b"),
 		`mod("a b") < 7`:          flotilla.IfModRevision("a b", flotilla.Less, 7),
+		`number(a) > -7`:          flotilla.IfNumber("a", flotilla.Greater, -7),
+		`ratelimit(a) --rate 5`:   flotilla.IfRateLimit("a", flotilla.RateLimit{Rate: 5}, 1),
 	} {
 		requireTxn(t, flotilla.Txn{If: []flotilla.Condition{want}, Then: []flotilla.Op{flotilla.OpGet("a")}}, "--if", text, "--then", "get a")
 	}
-	for _, text := range []string{`value("a) = 1`, `value("a"b) = 1`, `value(a) = "x" y`, `value(a) = "x`, `exists("a"`} {
+	for _, text := range []string{`value("a) = 1`, `value("a"b) = 1`, `value(a) = "x" y`, `value(a) = "x`, `exists("a"`, `number(a) = x`, `ratelimit(a)`, `ratelimit(a) --rate 1 2`} {
 		code, _, stderr := run(t, "kv", "txn", "--if", text)
 		require.Equal(t, exit.BadUsage, code, text)
 		require.Contains(t, stderr, "--if ", text)

@@ -91,7 +91,7 @@ Start a local node, and use it from another terminal:
 For a tour of the features, run 'flotilla demo'.
 
 Exit codes: 0 success, 1 failure, 2 invalid usage, 3 not found, 4 permission denied,
-5 temporary failure, 6 'flotilla verify' found a violated guarantee.`,
+5 temporary failure, 6 'flotilla verify' found a violated guarantee, 7 denied by a rate limit.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {

@@ -24,7 +24,7 @@ func getSynonyms() []string {
 func readVerbs() []string {
 	return append([]string{
 		"get", "list", "ls", "bill", "compare", "diff", "entry", "explain", "export", "find", "halts", "history", "logs", "next", "observe", "operations",
-		"peek", "plan", "range", "ready", "resolve", "runs", "search", "simulate", "stats", "status", "tail", "usage", "verify", "version", "watch",
+		"peek", "plan", "range", "ready", "resolve", "runs", "search", "simulate", "stats", "status", "tail", "ttl", "usage", "verify", "version", "watch",
 	}, getSynonyms()...)
 }
 

@@ -38,6 +38,7 @@ func TestNounsHaveTheStandardVerbs(t *testing.T) {
 		"origin":       "get",             // an origin has nothing but its name
 		"placement":    "list delete",     // there is one per cluster
 		"quota":        "delete",          // operators set limits
+		"ratelimit":    "list",            // the names of buckets are not stored
 		"sso":          "list",            // there is one provider
 		"upgrade":      "list delete",     // there is one per cluster
 	}

@@ -25,6 +25,7 @@ const (
 	NotAllowed
 	TryAgain
 	Violated
+	RateLimited
 )
 
 // Code returns the exit code for err.

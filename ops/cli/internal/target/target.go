@@ -191,7 +191,7 @@ const AnnotationChanges = "changes"
 func (c *Selector) readOnly() bool {
 	return c.cmd.Annotations[AnnotationChanges] == "" && slices.Contains([]string{
 		"audit", "bundle", "compare", "console", "diff", "dns", "explain", "export", "get", "history", "list", "next", "observe", "operations", "peek", "plan", "range",
-		"resolve", "runs", "show", "simulate", "snapshot", "stats", "status", "token", "usage", "verify", "watch",
+		"resolve", "runs", "show", "simulate", "snapshot", "stats", "status", "token", "ttl", "usage", "verify", "watch",
 	}, c.cmd.Name())
 }
 

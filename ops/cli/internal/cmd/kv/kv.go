@@ -19,9 +19,12 @@ import (
 
 // NewCommand returns `flotilla kv`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("kv", "Read and write keys",
-		newGetCommand(env), newPutCommand(env), newAddCommand(env), newDeleteCommand(env),
-		newRangeCommand(env), newTxnCommand(env), newWatchCommand(env), newCompactCommand(env), newExportCommand(env), newImportCommand(env))
+	cmd := cmdline.Group("kv", "Read and write keys")
+	cmdline.AddCommands(cmd, "Read and write",
+		newGetCommand(env), newPutCommand(env), newAddCommand(env), newDeleteCommand(env), newRangeCommand(env), newTxnCommand(env), newWatchCommand(env))
+	cmdline.AddCommands(cmd, "Manage TTLs", newTTLCommand(env), newExtendCommand(env), newSetTTLCommand(env), newRemoveTTLCommand(env))
+	cmdline.AddCommands(cmd, "Manage a namespace's data", newCompactCommand(env), newExportCommand(env), newImportCommand(env))
+	return cmd
 }
 
 // keyJSON returns the JSON output for a key, or nil if kv is nil.
@@ -150,7 +153,8 @@ func newWatchCommand(env *term.Env) *cobra.Command {
 		Use:   "watch [KEY]",
 		Short: "Watch keys for changes",
 		Long: `Prints one line for each change to a key or range: the revision, put or delete, the key and the
-value. It runs until interrupted, even across node restarts.`,
+value. A delete ends with "expired" if the key's TTL or lease expired. The command runs until
+interrupted, even across node restarts.`,
 		Example: `  $ flotilla kv watch greeting
   $ flotilla kv watch --prefix config/ --from 7 -o json
   $ flotilla kv watch --prefix jobs/ --count 1   # wait for the next change`,
@@ -194,11 +198,14 @@ func printEvent(out *output.Printer, event *flotilla.Event) error {
 		kind = "delete"
 	}
 	if out.JSON {
-		return out.PrintJSON(output.Object{{"type", kind}, {"kv", keyJSON(event.KV)}, {"prev_kv?", keyJSON(event.PrevKV)}})
+		return out.PrintJSON(output.Object{{"type", kind}, {"kv", keyJSON(event.KV)}, {"prev_kv?", keyJSON(event.PrevKV)}, {"expired?", event.Expired}})
 	}
 	line := fmt.Sprintf("%d %s %s", event.KV.ModRevision, kind, term.Quote(event.KV.Key))
 	if !event.Deleted {
 		line += " " + term.Quote(event.KV.Value)
+	}
+	if event.Expired {
+		line += " expired"
 	}
 	return out.Println(line)
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/limitflags"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
-	"github.com/flotillakv/flotilla/tenancy/timespan"
 )
 
 func newTxnCommand(env *term.Env) *cobra.Command {
@@ -27,8 +27,12 @@ func newTxnCommand(env *term.Env) *cobra.Command {
 		Short: "Run a transaction",
 		Long: `Atomically runs --then if every --if is true, and --else otherwise. Each flag can be repeated.
 
-A condition is exists(KEY), absent(KEY) or FIELD(KEY) RELATION VALUE. FIELD is value, version,
-create, mod or lease. RELATION is =, !=, < or >. A missing key has version 0.
+A condition is exists(KEY), absent(KEY) or FIELD(KEY) RELATION VALUE. FIELD is value, number,
+version, create, mod or lease. RELATION is =, !=, < or >. value compares bytes, and number compares
+integers. A missing key has number 0 and version 0.
+
+The condition ratelimit(BUCKET), followed by --rate and optionally --period, --burst and --cost, is
+true if the bucket has enough tokens. The tokens are taken only if --then runs.
 
 An operation is one of
   get KEY, put KEY VALUE, add KEY NUMBER, delete KEY, range PREFIX,
@@ -44,6 +48,8 @@ keep them, wrap the value in the other kind of quotes.`,
 		Example: `  $ flotilla kv txn --if 'absent(leader)' --then 'put leader me' --else 'get leader'
   $ flotilla kv txn --if 'absent(seen/7)' --then 'put --ttl 1d seen/7 yes' --then 'add orders 1'
   $ flotilla kv txn --if 'value(a) = 1' --if 'mod(b) < 20' --then 'put a 2' --then 'delete b'
+  $ flotilla kv txn --if 'number(stock) > 0' --then 'add stock -1'
+  $ flotilla kv txn --if 'ratelimit(users/eve) --rate 5 --period 1h' --then 'send exports eve'
   $ flotilla kv txn --if 'exists("my key")' --then 'put "my key" new value'
   $ flotilla kv txn --then 'put orders/7 paid' --then 'send mails order 7 is paid' --then 'ack payments 1f-0-k3v9x2'`,
 		PreRunE: func(*cobra.Command, []string) (err error) {
@@ -85,7 +91,7 @@ func parseTxn(txn *flotilla.Txn, ifs, then, other []string) error {
 	return errors.Join(errs...)
 }
 
-// parseCondition parses FIELD(KEY) RELATION VALUE, exists(KEY) or absent(KEY).
+// parseCondition parses FIELD(KEY) RELATION VALUE, exists(KEY), absent(KEY) or ratelimit(BUCKET) FLAGS.
 func parseCondition(text string) (flotilla.Condition, error) {
 	bad := func(why string) (flotilla.Condition, error) {
 		return flotilla.Condition{}, fmt.Errorf("--if %q: %s", text, why)
@@ -108,6 +114,12 @@ func parseCondition(text string) (flotilla.Condition, error) {
 		return flotilla.IfExists(key), nil
 	case field == "absent" && rest == "":
 		return flotilla.IfAbsent(key), nil
+	case field == "ratelimit":
+		flags, err := limitflags.Parse(strings.Fields(rest))
+		if err != nil {
+			return bad(err.Error())
+		}
+		return flotilla.IfRateLimit(key, flags.Limit, flags.Cost), nil
 	}
 	relation, value, ok := cutRelation(rest)
 	if !ok {
@@ -118,6 +130,13 @@ func parseCondition(text string) (flotilla.Condition, error) {
 	}
 	if field == "value" {
 		return flotilla.IfValue(key, relation, []byte(value)), nil
+	}
+	if field == "number" {
+		number, err := parseInteger(value)
+		if err != nil {
+			return bad(err.Error())
+		}
+		return flotilla.IfNumber(key, relation, number), nil
 	}
 	number, err := strconv.ParseUint(value, 10, 63)
 	if err != nil {
@@ -133,7 +152,7 @@ func parseCondition(text string) (flotilla.Condition, error) {
 	case "lease":
 		return flotilla.IfLease(key, relation, int64(number)), nil
 	default:
-		return bad(fmt.Sprintf("%q is not a field: use value, version, create, mod, lease, exists or absent", field))
+		return bad(fmt.Sprintf("%q is not a field: use value, number, version, create, mod, lease, exists, absent or ratelimit", field))
 	}
 }
 
@@ -192,17 +211,15 @@ func cutTTL(verb, args string) (ttl time.Duration, rest string, err error) {
 		return 0, "", errors.New("--ttl applies only to put and add")
 	}
 	text, rest, _ := strings.Cut(strings.TrimSpace(args[len("--ttl="):]), " ")
-	if ttl, err = timespan.Parse(text); err != nil || ttl <= 0 {
-		return 0, "", fmt.Errorf("invalid --ttl %q: expected a duration such as 30s, 5m or 7d", text)
-	}
-	return ttl, strings.TrimSpace(rest), nil
+	ttl, err = parseTTL(text)
+	return ttl, strings.TrimSpace(rest), err
 }
 
 // parseCall parses add, and the operations on resources other than keys. ok is false for other verbs.
 func parseCall(verb, name, rest string, ttl time.Duration) (op flotilla.Op, ok bool, err error) {
 	switch verb {
 	case "add":
-		delta, err := parseDelta(rest)
+		delta, err := parseInteger(rest)
 		return flotilla.OpAdd(name, delta, &flotilla.AddOptions{TTL: ttl}), true, err
 	case "send":
 		op = flotilla.OpSend(name, []byte(rest), nil)
@@ -253,13 +270,20 @@ func printTxn(out *output.Printer, result *flotilla.TxnResult) error {
 		rows = append(rows, more...)
 	}
 	if out.JSON {
-		return out.PrintJSON(output.Object{{"revision", result.Revision}, {"succeeded", result.Succeeded}, {"results", results}})
+		var limits []output.Object
+		for _, limit := range result.RateLimits {
+			limits = append(limits, limitflags.JSON(limit))
+		}
+		return out.PrintJSON(output.Object{{"revision", result.Revision}, {"succeeded", result.Succeeded}, {"results", results}, {"rate_limits?", limits}})
 	}
 	branch := "else"
 	if result.Succeeded {
 		branch = "then"
 	}
 	term.Writef(out.Out, "ran the --%s branch, revision %d\n", branch, result.Revision)
+	for i, limit := range result.RateLimits {
+		term.Writef(out.Out, "rate limit %d: %s\n", i+1, limitflags.Text(limit))
+	}
 	if len(rows) == 0 {
 		return nil
 	}

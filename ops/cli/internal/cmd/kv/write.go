@@ -36,7 +36,7 @@ func newPutCommand(env *term.Env) *cobra.Command {
 	f.Int64Var(&write.Lease, "lease", 0, "attach the key to this lease; 0 means no lease")
 	f.DurationVar(&write.TTL, "ttl", 0, "delete the key after this duration, in whole seconds")
 	config.OnCommandLine(f, "ttl")
-	f.BoolVar(&write.KeepLease, "keep-lease", false, "keep the key's current lease")
+	f.BoolVar(&write.KeepLease, "keep-lease", false, "keep the key's current lease, or its TTL and deadline")
 	f.BoolVar(&write.PrevKV, "prev-kv", false, "print the previous value (with -o json)")
 	cmdline.BindFence(f, &write.Fence)
 	cmd.MarkFlagsMutuallyExclusive("if-revision", "if-exists", "if-absent")
@@ -66,7 +66,7 @@ at 0. To pass a negative number, put -- before the key.`,
 		Example: `  $ flotilla kv add visits
   $ flotilla kv add requests/eve --ttl 1m
   $ flotilla kv add -- stock/7 -3`,
-		PreRunE: cmdline.Arg(1, &delta, parseDelta),
+		PreRunE: cmdline.Arg(1, &delta, parseInteger),
 	}
 	out, f := output.Bind(env, cmd), cmd.Flags()
 	f.BoolVar(&add.IfExists, "if-exists", false, "add only if the key exists")
@@ -82,7 +82,7 @@ at 0. To pass a negative number, put -- before the key.`,
 	})
 }
 
-func parseDelta(text string) (int64, error) {
+func parseInteger(text string) (int64, error) {
 	delta, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
 		return 0, fmt.Errorf("%q is not a 64-bit integer", text)
