@@ -20,7 +20,7 @@ var ErrNoSuchPath = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_UNIMPLEMENTED, Code: codes.Unimplemented, HTTPStatus: http.StatusNotFound,
 	What: "path not found",
 	Advice: "keys are at /v1/kv/{key} and /v1/ns/{namespace}/kv/{key}, queues at /v1/queues/{queue}/messages, locks at /v1/locks/{lock}, " +
-		"and RPCs at /flotilla.v1.{Service}/{Method}; write a slash in the name of a queue or a lock as %2F; /openapi.json lists all paths",
+		"and RPCs at /flotilla.v1.{Service}/{Method}; write a slash in the name of a queue, lock or bucket as %2F; /openapi.json lists all paths",
 }
 
 // MethodError means that the path does not support the method.

@@ -202,7 +202,7 @@ func (c condition) refused(err error) error {
 	case c.weak && errors.As(err, new(*mvcc.RevisionMismatchError)):
 		return conditionError{&mvcc.InvalidError{Field: "If-Match", Message: "is a weak ETag, probably from a proxy that compresses responses: " +
 			"remove the W/ prefix, or disable compression in the proxy"}}
-	case c.noneOf && errors.Is(err, mvcc.ErrKeyNotFound):
+	case c.noneOf && !c.holds(0) && errors.Is(err, mvcc.ErrKeyNotFound):
 		return conditionError{err}
 	}
 	return err

@@ -113,7 +113,7 @@ type target struct {
 	namespace string
 	// key is nil for the list of keys.
 	key []byte
-	// name is that of a queue, lock, configuration document or schedule.
+	// name is that of a queue, lock, configuration document, schedule or rate limit bucket.
 	name string
 	// id is a receipt, a message's number or a fencing token.
 	id string
@@ -195,7 +195,7 @@ func (e *Endpoint) parse(path string) (t target, ok bool) {
 		switch wanted {
 		case "{key}":
 			t.key = []byte(segment)
-		case "{queue}", "{lock}", "{document}", "{schedule}":
+		case "{queue}", "{lock}", "{document}", "{schedule}", "{bucket}":
 			t.name = segment
 		case "{receipt}", "{token}":
 			t.id = segment

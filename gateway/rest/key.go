@@ -22,8 +22,12 @@ func (h *Handler) get(w http.ResponseWriter, r *http.Request, t target) error {
 	if err != nil {
 		return err
 	}
-	setRevision(w, response.GetRevision())
-	kv := response.GetKv()
+	return writeValue(w, r, response.GetRevision(), response.GetKv())
+}
+
+// writeValue responds with a key that was read at a revision. kv is nil if the key does not exist.
+func writeValue(w http.ResponseWriter, r *http.Request, revision uint64, kv *flotillav1.KeyValue) error {
+	setRevision(w, revision)
 	if kv == nil {
 		return mvcc.ErrKeyNotFound
 	}
@@ -72,6 +76,11 @@ func (h *Handler) put(w http.ResponseWriter, r *http.Request, t target) error {
 	if err := h.setTTL(r.Context(), t.namespace, request, ttl, fence); err != nil {
 		return err
 	}
+	return h.putIf(w, r, t, condition, fence, request)
+}
+
+// putIf runs a put with its condition and fence, and responds with the revision.
+func (h *Handler) putIf(w http.ResponseWriter, r *http.Request, t target, condition condition, fence *flotillav1.Fence, request *flotillav1.PutRequest) (err error) {
 	var response *flotillav1.PutResponse
 	if precondition, ok := condition.precondition(); ok {
 		request.Namespace, request.RequestId, request.Precondition, request.Fence = t.namespace, r.Header.Get("Idempotency-Key"), precondition, fence

@@ -1,5 +1,5 @@
 // Package rest serves the plain HTTP API, which gives curl and browsers access to keys, queues, locks, configuration,
-// schedules, services and metrics without an SDK.
+// schedules, rate limits, services and metrics without an SDK.
 //
 // The table*.go files list every path with its methods, parameters and responses. They drive routing (endpoint.go),
 // the rejection of unknown parameters, and gateway/openapi. To add an operation, add a row and a handler, and run

@@ -11,7 +11,7 @@ import (
 // endpoints lists all plain HTTP paths. The first match wins. The texts are public documentation.
 //
 //nolint:gochecknoglobals // a table that nothing changes
-var endpoints = slices.Concat(keyEndpoints(), queueEndpoints(), lockEndpoints(), configEndpoints(), scheduleEndpoints(), prometheusEndpoints())
+var endpoints = slices.Concat(keyEndpoints(), queueEndpoints(), lockEndpoints(), configEndpoints(), scheduleEndpoints(), rateLimitEndpoints(), prometheusEndpoints())
 
 const bytesType = "application/octet-stream"
 
@@ -34,6 +34,7 @@ func pageParams(limitMax string) []Param {
 
 func keyEndpoints() []Endpoint {
 	var (
+		key          = []Param{{Name: "key", Doc: "The key. Its slashes may be sent as they are or as %2F."}}
 		prefix       = Param{Name: "prefix", Doc: "Selects keys with this prefix."}
 		start        = Param{Name: "start", Doc: "The start of the key range (inclusive), in byte order."}
 		end          = Param{Name: "end", Doc: "The end of the key range (exclusive), in byte order."}
@@ -53,7 +54,10 @@ func keyEndpoints() []Endpoint {
 			{Name: "Flotilla-Create-Revision", Kind: Count, Required: true, Doc: "The revision at which the key was created."},
 			{Name: "Flotilla-Version", Kind: Count, Required: true, Doc: "The number of writes since the key was created."},
 		}
-		deleted = []Answer{{Status: http.StatusOK, Doc: "The keys were deleted or did not exist.", Headers: []Param{latest}, JSON: deletion{}}}
+		ttlHeaders = append([]Param{{Name: ttlHeader, Kind: Count, Doc: "The seconds until the key expires, rounded down. Absent if it does not expire."}}, keyHeaders...)
+		withTTL    = Answer{Status: http.StatusOK, Doc: "The value as it is stored.", Headers: ttlHeaders, ContentType: bytesType}
+		stored     = []Answer{{Status: http.StatusOK, Doc: "The key is written.", Headers: []Param{keyTag, latest}, JSON: written{}}}
+		deleted    = []Answer{{Status: http.StatusOK, Doc: "The keys were deleted or did not exist.", Headers: []Param{latest}, JSON: deletion{}}}
 	)
 	watchOperation := func(name, doc string, bounds ...Param) Operation {
 		return Operation{
@@ -98,7 +102,7 @@ func keyEndpoints() []Endpoint {
 				Headers: []Param{idempotencyKey()}, Answers: deleted,
 			},
 		}},
-		{Path: "kv/{key}", greedy: true, metric: "kv", Params: []Param{{Name: "key", Doc: "The key. Its slashes may be sent as they are or as %2F."}}, Operations: []Operation{
+		{Path: "kv/{key}", greedy: true, metric: "kv", Params: key, Operations: []Operation{
 			watchOperation("watchKey", "Watches a key."),
 			{
 				Name: "getKey", Method: http.MethodGet, serve: (*Handler).get, Doc: "Reads a key. The response is 404 if it does not exist.",
@@ -110,16 +114,15 @@ func keyEndpoints() []Endpoint {
 			},
 			{
 				Name: "putKey", Method: http.MethodPut, serve: (*Handler).put, Doc: "Writes a key.",
-				Query:   []Param{fenceParam(), {Name: "ttl", Kind: Span, Doc: "Deletes the key after this duration. Requires the `lease` permission."}},
-				Headers: conditions, Body: "The whole value.",
-				Answers: []Answer{{Status: http.StatusOK, Doc: "The key is written.", Headers: []Param{keyTag, latest}, JSON: written{}}},
+				Query:   []Param{fenceParam(), {Name: "ttl", Kind: Span, Doc: "Deletes the key after this duration."}},
+				Headers: conditions, Body: "The whole value.", Answers: stored,
 			},
 			{
 				Name: "addToKey", Method: http.MethodPost, serve: (*Handler).add, when: asksToAdd, Doc: "Adds to the number that a key holds. A missing key counts as 0.",
 				Query: []Param{
 					{Name: "add", Kind: Integer, Required: true, Doc: "The number to add, which may be negative."},
 					fenceParam(),
-					{Name: "ttl", Kind: Span, Doc: "If this request creates the key, deletes it after this duration. Requires the `lease` permission."},
+					{Name: "ttl", Kind: Span, Doc: "If this request creates the key, deletes it after this duration."},
 				},
 				Headers: conditions,
 				Answers: []Answer{{Status: http.StatusOK, Doc: "The sum.", Headers: []Param{keyTag, latest}, JSON: sum{}}},
@@ -127,6 +130,27 @@ func keyEndpoints() []Endpoint {
 			{
 				Name: "deleteKey", Method: http.MethodDelete, serve: (*Handler).delete, Doc: "Deletes a key.",
 				Query: []Param{fenceParam()}, Headers: conditions, Answers: deleted,
+			},
+		}},
+		{Path: "ttl/{key}", greedy: true, Params: key, Operations: []Operation{
+			{
+				Name: "getKeyWithTTL", Method: http.MethodGet, serve: (*Handler).getWithTTL, Doc: "Reads a key and its remaining time.", Headers: readHeaders,
+				Answers: []Answer{withTTL, {Status: http.StatusNotModified, Doc: "The caller has the current value.", Headers: ttlHeaders}},
+			},
+			{
+				Name: "extendKey", Method: http.MethodPost, serve: (*Handler).extendTTL,
+				Doc:     "Reads a key and restarts its TTL, without changing its revision. The remaining time is never shortened.",
+				Query:   []Param{{Name: "ttl", Kind: Span, Doc: "The new TTL. The default is the key's current TTL."}, fenceParam()},
+				Answers: []Answer{withTTL},
+			},
+			{
+				Name: "setKeyTTL", Method: http.MethodPut, serve: (*Handler).replaceTTL, Doc: "Sets or changes the TTL of an existing key, and keeps its value.",
+				Query:   []Param{{Name: "ttl", Kind: Span, Required: true, Doc: "Deletes the key after this duration."}, fenceParam()},
+				Headers: conditions, Answers: stored,
+			},
+			{
+				Name: "removeKeyTTL", Method: http.MethodDelete, serve: (*Handler).replaceTTL, Doc: "Stops a key from expiring, and keeps its value.",
+				Query: []Param{fenceParam()}, Headers: conditions, Answers: stored,
 			},
 		}},
 	}

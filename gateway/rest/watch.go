@@ -203,6 +203,7 @@ type deleteEvent struct {
 	Key         string   `json:"key,omitempty" doc:"The key, if it is UTF-8."`
 	KeyBase64   []byte   `json:"key_base64,omitempty" doc:"The key, if it is not UTF-8."`
 	ModRevision string   `json:"mod_revision" doc:"The revision of the deletion."`
+	Expired     bool     `json:"expired,omitempty" doc:"True if the key was deleted because its TTL or lease expired."`
 	PrevKV      *listKey `json:"prev_kv,omitempty" doc:"The previous version, if there was one and prev_kv is set."`
 }
 
@@ -218,7 +219,7 @@ func writeWatchResponse(out *bytes.Buffer, a *watch.Answer, requestID string) er
 		}
 		var err error
 		if e.IsDelete() {
-			d := deleteEvent{ModRevision: strconv.FormatUint(uint64(e.Revision), 10), PrevKV: prev}
+			d := deleteEvent{ModRevision: strconv.FormatUint(uint64(e.Revision), 10), Expired: e.Version.Expired, PrevKV: prev}
 			d.Key, d.KeyBase64 = text(e.Key)
 			err = writeEvent(out, "delete", d)
 		} else {

@@ -244,6 +244,10 @@ func TestPlainAnswersFitTheDescription(t *testing.T) {
 		call("addToKey a/b ?add=-5", "")
 		call("putKey \xff ?ttl=1h", "\xff")
 		call("getKey a/b", "", "If-None-Match", call("getKey a/b", "").header.Get("ETag"))
+		call("setKeyTTL a/b ?ttl=1h", "")
+		call("extendKey a/b", "")
+		call("getKeyWithTTL a/b", "", "If-None-Match", call("getKeyWithTTL a/b", "").header.Get("ETag"))
+		call("removeKeyTTL a/b", "")
 		call("listKeys", "", "If-None-Match", "*")
 		call("listKeys", "")
 		call("listKeys ?limit=1", "")
@@ -284,6 +288,11 @@ func TestPlainAnswersFitTheDescription(t *testing.T) {
 		call("showLock a/b", "")
 		call("listTargets ?format=prometheus", "")
 
+		for _, id := range []string{"takeTokens", "showBucket", "refundTokens"} {
+			call(id+" a/b ?rate=1&period=1h", "")
+		}
+		call("resetBucket a/b", "")
+
 		version := strings.Trim(call("putConfig a/b", "{}").header.Get("ETag"), `"`)
 		call("revertConfig a/b ?version="+version, "")
 		call("showConfig a/b", "", "If-None-Match", call("showConfig a/b", "").header.Get("ETag"))
@@ -318,6 +327,12 @@ GrantLease {"id": "7", "ttl": "3600s"}
 Put {"key": "YQ==", "value": "MQ==", "lease": "7"}
 Add {"key": "YQ==", "delta": "-9007199254740993"}
 Get {"key": "YQ=="}
+GetWithTTL {"key": "YQ=="}
+ExtendTTL {"key": "YQ==", "ttl": "60s"}
+CheckRateLimit {"limit": {"name": "b", "rate": 1, "period": "3600s"}}
+GetRateLimit {"limit": {"name": "b", "rate": 1, "period": "3600s"}}
+RefundRateLimit {"limit": {"name": "b", "rate": 1, "period": "3600s"}}
+ResetRateLimit {"name": "b"}
 Range {"keys": {}, "sortTarget": "SORT_TARGET_KEY", "countTotal": true}
 Txn {"compare": [{"key": "YQ==", "relation": "RELATION_EQUAL", "version": "2"}], "success": [{"get": {"key": "YQ=="}}]}
 Batch {"operations": [{"get": {}}, {"put": {"key": "Yg==", "value": "/w=="}}, {"call": {"@type": "type.googleapis.com/flotilla.v1.GetLockRequest", "name": "l"}}]}

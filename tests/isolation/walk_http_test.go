@@ -51,6 +51,14 @@ func TestPlainWalk(t *testing.T) {
 		{http.MethodGet, "/v1/ns/default/kv?prefix=walk.&keys_only=true", read},
 		{http.MethodPut, "/v1/kv/walk.k", write},
 		{http.MethodDelete, "/v1/kv/walk.gone", write},
+		{http.MethodGet, "/v1/ttl/walk.k", read},
+		{http.MethodPut, "/v1/ttl/walk.k?ttl=1h", write},
+		{http.MethodPost, "/v1/ttl/walk.k", read | write},
+		{http.MethodDelete, "/v1/ttl/walk.k", write},
+		{http.MethodGet, "/v1/ratelimits/walk.b?rate=1", read},
+		{http.MethodPost, "/v1/ratelimits/walk.b?rate=1", write},
+		{http.MethodPost, "/v1/ratelimits/walk.b/refund?rate=1", write},
+		{http.MethodDelete, "/v1/ratelimits/walk.b", write},
 		{http.MethodGet, "/v1/kv/walk.k?watch=true", watch},
 		{http.MethodGet, "/v1/kv?watch=true&prefix=walk.", watch},
 		{http.MethodPost, "/v1/queues/walk.q/messages", tenancy.ActionQueueSend},
@@ -102,7 +110,7 @@ func TestPlainWalk(t *testing.T) {
 			}
 			of := walked{needs: row.needs}
 			for _, credential := range append([]string{w.tenant.key}, as2(w.credentials(t, of.enough()))...) {
-				require.Equal(t, http.StatusOK, plain(t, client, row.method, row.path, credential), "%s %s", row.method, row.path)
+				require.Contains(t, []int{http.StatusOK, http.StatusNoContent}, plain(t, client, row.method, row.path, credential), "%s %s", row.method, row.path)
 			}
 			for name, permissions := range of.short() {
 				for _, credential := range w.credentials(t, permissions) {
