@@ -23,7 +23,14 @@ func checkLinks(t *Tree) ([]Finding, error) {
 		if f.InTestdata() || !strings.HasSuffix(f.Path, ".md") {
 			continue
 		}
+		inBlock := false
 		for n, line := range f.lines() {
+			if strings.HasPrefix(line, "```") {
+				inBlock = !inBlock
+			}
+			if inBlock {
+				continue // a call of a generic function looks like a link
+			}
 			for _, found := range link.FindAllStringSubmatch(line, -1) {
 				if !t.leads(f, found[1], found[2]) {
 					findings = append(findings, Finding{
