@@ -15,7 +15,7 @@
 // timers by only one slice. A check of an existing bucket writes one row, and a denial writes nothing.
 //
 // Times use the namespace's clock, so buckets do not refill during an outage or the handover of a move. Backups contain the
-// buckets, and a restore or rewind returns them to their state in the backup.
+// buckets, but there is no history, so restoring an earlier revision does not undo checks.
 //
 // The package is pure.
 package ratelimit
