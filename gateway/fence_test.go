@@ -70,6 +70,9 @@ func fencedCalls() map[string]string {
 		"WorkGroupService/ReportProgress":    `{"name": "g", "token": "1", "fence": %s}`,
 		"WorkGroupService/LeaveWorkGroup":    `{"name": "g", "token": "1", "fence": %s}`,
 		"WorkGroupService/DeleteWorkGroup":   `{"name": "g", "fence": %s}`,
+		"RateLimitService/CheckRateLimit":    `{"limit": {"name": "r", "rate": 1}, "fence": %s}`,
+		"RateLimitService/RefundRateLimit":   `{"limit": {"name": "r", "rate": 1}, "fence": %s}`,
+		"RateLimitService/ResetRateLimit":    `{"name": "r", "fence": %s}`,
 	}
 }
 

@@ -62,6 +62,12 @@ func TestCostOf(t *testing.T) {
 		"grant":                   {request: &flotillav1.GrantLeaseRequest{}, response: &flotillav1.GrantLeaseResponse{}, want: meter.Cost{WriteUnits: 1}},
 		"renewals":                {request: &flotillav1.KeepAliveRequest{Ids: make([]int64, 200)}, response: &flotillav1.KeepAliveResponse{}, want: meter.Cost{WriteUnits: 2}},
 		"list of leases":          {request: &flotillav1.ListLeasesRequest{}, response: &flotillav1.ListLeasesResponse{Ids: make([]int64, 600)}, want: meter.Cost{ReadUnits: 2, Bytes: 4800}},
+		"rate limit check":        {request: &flotillav1.CheckRateLimitRequest{}, response: &flotillav1.CheckRateLimitResponse{}, want: meter.Cost{WriteUnits: 1}},
+		"transaction that a rate limit denies": {
+			request:  &txn{Compare: []*flotillav1.Compare{{Subject: &flotillav1.Compare_RateLimit{RateLimit: &flotillav1.RateLimit{}}}}},
+			response: &flotillav1.TxnResponse{RateLimits: []*flotillav1.RateLimitResult{{}}},
+			want:     meter.Cost{WriteUnits: 1},
+		},
 		"transaction that succeeds": {
 			request: writing,
 			response: &flotillav1.TxnResponse{Succeeded: true, Responses: []*done{

@@ -103,6 +103,7 @@ func kindOf(owner byte, name []byte) timerKind {
 var timerKinds = sync.OnceValue(func() map[timerKind]string {
 	kinds := map[timerKind]string{{0}: "clock sweep", {lock.ID, 1}: "lock.timerLapse", {registry.ID}: "instance removal"}
 	if machine.Level >= 12 {
+		kinds[timerKind{rateLimitID, 1}] = "ratelimit.timerSweep"
 		kinds[timerKind{backfillTimer}] = "backfill"
 	}
 	isKind := regexp.MustCompile(`^timer[A-Z]`)

@@ -27,6 +27,7 @@ var features = [][]request{
 	{register, register, register, setHealth, deregister, setService, grant, grant, revoke, txn},
 	{publish, publish, publish, publish, publish, rollback, rollback, setRollout, endRollout, deleteConfig, txn},
 	{setGroup, join, join, join, releasePartitions, releasePartitions, progress, leave, deleteGroup, grant, grant, revoke, txn, txn},
+	{rateLimit, rateLimit, rateLimit, guardedTxn, add, add, put, send},
 }
 
 func put(c client) proto.Message {

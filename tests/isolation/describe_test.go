@@ -17,7 +17,7 @@ import (
 // varying are the fields that differ from call to call by chance or by the clock.
 // Only whether they are there is compared.
 var varying = []protoreflect.Name{
-	"create_time", "expire_time", "start_time", "secret", "token", "replaced_by",
+	"create_time", "expire_time", "start_time", "secret", "token", "replaced_by", "reset_after",
 	"remaining_ttl", "cluster_id", "request_id", "since", "sent_at", "oldest_at", "due_at", "next_at", "next", "publish_time",
 }
 

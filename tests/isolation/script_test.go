@@ -134,6 +134,7 @@ func script(mark string) []step {
 	)
 	add(queueScript(value)...)
 	add(discoveryScript(value)...)
+	add(rateLimitScript()...)
 	add(
 		call("KVService.Compact", &flotillav1.CompactRequest{Revision: 3}),
 		call("KVService.Delete", &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: key("f")}, PrevKv: true}),
@@ -256,6 +257,18 @@ func discoveryScript(value []byte) []step {
 		call("WorkGroupService.ListWorkGroups", &flotillav1.ListWorkGroupsRequest{}),
 		call("WorkGroupService.LeaveWorkGroup", &flotillav1.LeaveWorkGroupRequest{Name: "group", Token: 1}),
 		call("WorkGroupService.DeleteWorkGroup", &flotillav1.DeleteWorkGroupRequest{Name: "other"}),
+	}
+}
+
+// rateLimitScript leaves a token used, which another tenant would notice if they shared the bucket.
+func rateLimitScript() []step {
+	limit := &flotillav1.RateLimit{Name: "limit", Rate: 1, Period: durationpb.New(24 * time.Hour), Burst: 100}
+	return []step{
+		call("RateLimitService.CheckRateLimit", &flotillav1.CheckRateLimitRequest{Limit: limit}),
+		call("RateLimitService.RefundRateLimit", &flotillav1.RefundRateLimitRequest{Limit: limit}),
+		call("RateLimitService.ResetRateLimit", &flotillav1.ResetRateLimitRequest{Name: "limit"}),
+		call("RateLimitService.CheckRateLimit", &flotillav1.CheckRateLimitRequest{Limit: limit}),
+		call("RateLimitService.GetRateLimit", &flotillav1.GetRateLimitRequest{Limit: limit}),
 	}
 }
 

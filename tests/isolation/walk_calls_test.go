@@ -92,11 +92,17 @@ func callsApart() map[protoreflect.Name]walked {
 		"GetWorkGroupRequest":       of(works, &flotillav1.GetWorkGroupRequest{Name: group}),
 		"ListWorkGroupsRequest":     of(works, &flotillav1.ListWorkGroupsRequest{Prefix: walkPrefix}),
 		"DeleteWorkGroupRequest":    of(works, &flotillav1.DeleteWorkGroupRequest{Name: walkPrefix + "none"}),
+		"CheckRateLimitRequest":     of(write, &flotillav1.CheckRateLimitRequest{Limit: walkLimit()}),
+		"GetRateLimitRequest":       of(read, &flotillav1.GetRateLimitRequest{Limit: walkLimit()}),
+		"RefundRateLimitRequest":    of(write, &flotillav1.RefundRateLimitRequest{Limit: walkLimit()}),
+		"ResetRateLimitRequest":     of(write, &flotillav1.ResetRateLimitRequest{Name: walkLimit().GetName()}),
 		"ForceReleaseLockRequest": {
 			request: always(&flotillav1.ForceReleaseLockRequest{Name: walkPrefix + "l"}), needs: tenancy.ActionAdmin, tenant: true,
 		},
 	}
 }
+
+func walkLimit() *flotillav1.RateLimit { return &flotillav1.RateLimit{Name: walkPrefix + "r", Rate: 1} }
 
 // walkedCall says who may do an operation of a procedure.
 func walkedCall(op *procedure.Op) walked {

@@ -14,6 +14,10 @@ import (
 // draft is the state while one request runs.
 type draft struct {
 	model *Model
+	// decided has the responses of the transactions that are still to run, with only the results of their conditions.
+	decided []*flotillav1.TxnResponse
+	// buckets has a copy of the rate limits, by name.
+	buckets map[string]bucket
 	// before is the keys as the request found them.
 	before  snapshot
 	keys    snapshot
@@ -113,11 +117,9 @@ func (d *draft) add(req *flotillav1.AddRequest) (*flotillav1.AddResponse, error)
 	if err := precondition(req.GetPrecondition(), prev); err != nil {
 		return nil, err
 	}
-	sum := new(big.Int)
-	if prev != nil {
-		if _, ok := sum.SetString(string(prev.GetValue()), 10); !ok || !sum.IsInt64() {
-			return nil, &RefusalError{Kind: NotANumber}
-		}
+	sum := numberOf(prev)
+	if sum == nil {
+		return nil, &RefusalError{Kind: NotANumber}
 	}
 	if sum.Add(sum, big.NewInt(req.GetDelta())); !sum.IsInt64() {
 		return nil, &RefusalError{Kind: NumberOverflow}

@@ -40,7 +40,14 @@ func formOfDelete(req *flotillav1.DeleteRequest) error {
 }
 
 func formOfTxn(req *flotillav1.TxnRequest) error {
+	named := map[string]bool{}
 	for _, c := range req.GetCompare() {
+		if limit := c.GetRateLimit(); limit != nil {
+			if named[limit.GetName()] {
+				return invalid(true)
+			}
+			named[limit.GetName()] = true
+		}
 		if err := formOfCompare(c); err != nil {
 			return err
 		}
@@ -59,6 +66,8 @@ func formOfCompare(c *flotillav1.Compare) error {
 	switch c.GetSubject().(type) {
 	case *flotillav1.Compare_Key:
 		return invalid(len(c.GetKey()) == 0 || c.GetTarget() == nil)
+	case *flotillav1.Compare_RateLimit:
+		return invalid(c.GetTarget() != nil || c.GetRelation() != 0)
 	case *flotillav1.Compare_Range:
 		return invalid(backwards(c.GetRange()) || c.GetTarget() == nil)
 	}

@@ -147,7 +147,7 @@ func anyCompare(t *rapid.T, newest uint64) *flotillav1.Compare {
 	} else {
 		c.Subject = &flotillav1.Compare_Range{Range: anyKeyRange(t)}
 	}
-	switch rapid.IntRange(0, 4).Draw(t, "target") {
+	switch rapid.IntRange(0, 5).Draw(t, "target") {
 	case 0:
 		c.Target = &flotillav1.Compare_Value{Value: anyValue().Draw(t, "value")}
 	case 1:
@@ -158,6 +158,8 @@ func anyCompare(t *rapid.T, newest uint64) *flotillav1.Compare {
 		c.Target = &flotillav1.Compare_ModRevision{ModRevision: rapid.Uint64Range(0, newest+1).Draw(t, "mod")}
 	case 4:
 		c.Target = &flotillav1.Compare_Lease{Lease: rapid.SampledFrom([]int64{0, 7, -8}).Draw(t, "lease")}
+	case 5:
+		c.Target = &flotillav1.Compare_Number{Number: rapid.SampledFrom([]int64{0, 7, 10, -1, math.MinInt64}).Draw(t, "number")}
 	}
 	return c
 }

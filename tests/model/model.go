@@ -29,6 +29,7 @@ type Model struct {
 	snapshots []snapshot
 	changes   [][]string
 	compact   uint64
+	buckets   map[string]bucket
 	// leased is nil if the namespace does not support TTLs.
 	leased *Leased
 }
@@ -38,6 +39,7 @@ func New() *Model {
 	return &Model{
 		Leases:    map[int64]bool{},
 		Tokens:    map[string]uint64{},
+		buckets:   map[string]bucket{},
 		snapshots: []snapshot{nil, {}},
 		changes:   [][]string{nil, nil},
 	}
@@ -112,6 +114,9 @@ func (m *Model) Txn(req *flotillav1.TxnRequest) (*flotillav1.TxnResponse, error)
 		return nil, &RefusalError{Kind: DuplicateKey}
 	}
 	d := m.begin()
+	if err := d.decide(req); err != nil {
+		return nil, err
+	}
 	response, err := d.txn(req)
 	return response, m.end(d, err)
 }
@@ -135,13 +140,16 @@ func (m *Model) newest() snapshot { return m.snapshots[m.Revision()] }
 
 // begin starts a request on a copy of the newest keys.
 func (m *Model) begin() *draft {
-	return &draft{model: m, before: m.newest(), keys: maps.Clone(m.newest()), started: map[int64]lease{}}
+	return &draft{model: m, buckets: maps.Clone(m.buckets), before: m.newest(), keys: maps.Clone(m.newest()), started: map[int64]lease{}}
 }
 
 // end makes a new revision of what a request changed, if it was not refused.
 func (m *Model) end(d *draft, err error) error {
 	if err == nil {
 		err = m.quota(d)
+	}
+	if err == nil {
+		m.buckets = d.buckets
 	}
 	if err == nil && len(d.changes) > 0 {
 		m.snapshots = append(m.snapshots, d.keys)

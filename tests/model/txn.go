@@ -4,23 +4,48 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"math/big"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
+
+// decide evaluates all conditions on a transaction's path, before any operation runs.
+func (d *draft) decide(req *flotillav1.TxnRequest) (err error) {
+	response := &flotillav1.TxnResponse{Succeeded: true}
+	var limits []*flotillav1.RateLimit
+	for _, c := range req.GetCompare() {
+		if c.GetRateLimit() != nil {
+			limits = append(limits, c.GetRateLimit())
+		} else if response.GetSucceeded() {
+			if response.Succeeded, err = holds(d.before, c); err != nil {
+				return err
+			}
+		}
+	}
+	d.checkRateLimits(limits, response)
+	d.decided = append(d.decided, response)
+	for _, op := range branch(req, response) {
+		if op.GetTxn() != nil && err == nil {
+			err = d.decide(op.GetTxn())
+		}
+	}
+	return err
+}
+
+func branch(req *flotillav1.TxnRequest, response *flotillav1.TxnResponse) []*flotillav1.TxnOperation {
+	if response.GetSucceeded() {
+		return req.GetSuccess()
+	}
+	return req.GetFailure()
+}
 
 func (d *draft) txn(req *flotillav1.TxnRequest) (*flotillav1.TxnResponse, error) {
 	if err := d.fence(req.GetFence()); err != nil {
 		return nil, err
 	}
-	response := &flotillav1.TxnResponse{Succeeded: true}
-	for _, c := range req.GetCompare() {
-		response.Succeeded = response.Succeeded && holds(d.before, c)
-	}
-	operations := req.GetSuccess()
-	if !response.Succeeded {
-		operations = req.GetFailure()
-	}
-	for _, op := range operations {
+	response := d.decided[0]
+	d.decided = d.decided[1:]
+	for _, op := range branch(req, response) {
 		answer, err := d.operation(op)
 		if err != nil {
 			return nil, err
@@ -57,17 +82,33 @@ func (d *draft) operation(op *flotillav1.TxnOperation) (*flotillav1.TxnOperation
 
 // holds says whether a comparison holds: over a range, for every key in it, and
 // over none as for a key that does not exist.
-func holds(keys snapshot, c *flotillav1.Compare) bool {
-	if _, one := c.GetSubject().(*flotillav1.Compare_Key); one {
-		return matches(c, keys[string(c.GetKey())])
-	}
-	compared := keys.inOrder(func(key string) bool { return inRange(c.GetRange(), key) })
+func holds(keys snapshot, c *flotillav1.Compare) (bool, error) {
+	compared := keys.inOrder(func(key string) bool {
+		if _, one := c.GetSubject().(*flotillav1.Compare_Key); one {
+			return key == string(c.GetKey())
+		}
+		return inRange(c.GetRange(), key)
+	})
 	for _, kv := range compared {
+		if _, numeric := c.GetTarget().(*flotillav1.Compare_Number); numeric && numberOf(kv) == nil {
+			return false, &RefusalError{Kind: NotANumber}
+		}
 		if !matches(c, kv) {
-			return false
+			return false, nil
 		}
 	}
-	return len(compared) > 0 || matches(c, nil)
+	return len(compared) > 0 || matches(c, nil), nil
+}
+
+// numberOf returns a key's value as a counter, 0 for a missing key, or nil if it is not a counter.
+func numberOf(kv *flotillav1.KeyValue) *big.Int {
+	if kv == nil {
+		return new(big.Int)
+	}
+	if number, ok := new(big.Int).SetString(string(kv.GetValue()), 10); ok && number.IsInt64() {
+		return number
+	}
+	return nil
 }
 
 // matches compares one key, which is nil when it does not exist.
@@ -79,6 +120,8 @@ func matches(c *flotillav1.Compare, kv *flotillav1.KeyValue) bool {
 			return false
 		}
 		order = bytes.Compare(kv.GetValue(), c.GetValue())
+	case *flotillav1.Compare_Number:
+		order = numberOf(kv).Cmp(big.NewInt(c.GetNumber()))
 	case *flotillav1.Compare_Version:
 		order = cmp.Compare(kv.GetVersion(), c.GetVersion())
 	case *flotillav1.Compare_CreateRevision:

@@ -138,6 +138,9 @@ func (s *shard) try(req proto.Message) (proto.Message, error) {
 		return response, err
 	}
 	if command := machine.CommandOf(req, &tenancy.Limits{LeasesMax: 1 << 20}); command.GetOperation() != nil {
+		if op != nil {
+			command.Level = op.LevelFor(req)
+		}
 		return s.apply(step, command)
 	}
 	encoded, err := op.Call(req)

@@ -88,7 +88,9 @@ func (s *shard) observeProcedures() (stop func()) {
 	}
 }
 
-var procedureNames = map[byte]string{lock.ID: "lock", queue.ID: "queue", schedule.ID: "schedule", registry.ID: "registry", workgroup.ID: "work group"}
+var procedureNames = map[byte]string{
+	lock.ID: "lock", queue.ID: "queue", schedule.ID: "schedule", registry.ID: "registry", workgroup.ID: "work group", rateLimitID: "rate limit",
+}
 
 func nameOf(p *procedure.Procedure) string {
 	return cmp.Or(procedureNames[p.ID], strconv.Itoa(int(p.ID)))

@@ -52,7 +52,7 @@ const (
 
 func cases() []worstCase {
 	return slices.Concat(keyCases(), leaseCases(), commandCases(), queueRequestCases(), queueTimerCases(), lockCases(), scheduleCases(),
-		registryCases(), configCases(), workGroupCases())
+		registryCases(), configCases(), workGroupCases(), rateLimitCases())
 }
 
 func TestEveryStepDeclaresItsWorstCase(t *testing.T) {
