@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"time"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
@@ -123,6 +124,8 @@ type flotillaTarget struct {
 	client *flotilla.Client
 	ns     *flotilla.Namespace
 	kv     *flotilla.KV
+	// fillTTL, if set, returns the TTL for the keys of a Fill.
+	fillTTL func() time.Duration
 }
 
 func newFlotillaTarget(client *flotilla.Client, namespace string) *flotillaTarget {
@@ -176,9 +179,13 @@ func (t *flotillaTarget) Swap(ctx context.Context, key string, value []byte, kno
 
 // Fill writes all keys in one transaction.
 func (t *flotillaTarget) Fill(ctx context.Context, pairs []pair) error {
+	var opts flotilla.PutOptions
+	if t.fillTTL != nil {
+		opts.TTL = t.fillTTL()
+	}
 	ops := make([]flotilla.Op, len(pairs))
 	for i, p := range pairs {
-		ops[i] = flotilla.OpPut(p.key, p.value, nil)
+		ops[i] = flotilla.OpPut(p.key, p.value, &opts)
 	}
 	_, err := t.kv.Txn(ctx, flotilla.Txn{Then: ops})
 	return err

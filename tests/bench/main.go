@@ -126,6 +126,9 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 			return err
 		}
 	}
+	if err := b.measureTTLs(ctx); err != nil {
+		return err
+	}
 	if b.opts.waiters > 0 {
 		if err := b.measureWaiters(ctx); err != nil {
 			return err

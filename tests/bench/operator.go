@@ -21,15 +21,18 @@ func newOperator(info devInfo, dataDir string) (adminv1connect.AdminServiceClien
 	if err != nil {
 		return nil, err
 	}
-	credential := "Bearer " + strings.TrimSpace(string(token))
-	interceptor := connect.UnaryInterceptorFunc(func(next connect.UnaryFunc) connect.UnaryFunc {
+	plain := connect.WithAcceptCompression("gzip", nil, nil) // as the program's own commands ask
+	return adminv1connect.NewAdminServiceClient(http.DefaultClient, info.OpsURL, withBearer(strings.TrimSpace(string(token))), plain), nil
+}
+
+// withBearer adds a credential to each unary call.
+func withBearer(token string) connect.Option {
+	return connect.WithInterceptors(connect.UnaryInterceptorFunc(func(next connect.UnaryFunc) connect.UnaryFunc {
 		return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
-			req.Header().Set("Authorization", credential)
+			req.Header().Set("Authorization", "Bearer "+token)
 			return next(ctx, req)
 		}
-	})
-	plain := connect.WithAcceptCompression("gzip", nil, nil) // as the program's own commands ask
-	return adminv1connect.NewAdminServiceClient(http.DefaultClient, info.OpsURL, connect.WithInterceptors(interceptor), plain), nil
+	}))
 }
 
 // createTenants creates tenants, and returns their API keys.

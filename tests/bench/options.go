@@ -64,6 +64,10 @@ type options struct {
 	steadyRate  float64
 	steadyAlone bool
 
+	besidePuts         bool
+	ttlKeys, ttlExpiry int
+	ttlExpiryAfter     time.Duration
+
 	neighbourLoads  []int
 	neighbourWrites uint64
 
@@ -139,6 +143,10 @@ func parseOptions(args []string, usage io.Writer) (options, error) {
 	f.StringVar(&o.plotFile, "plot", "", "file for the plot of -steady (.svg or .png) or -neighbours (.svg)")
 	f.IntVar(&o.leases, "leases", 0, "also measure a node that keeps so many leases of 10 s alive, and when leases end")
 	f.DurationVar(&o.leaseTime, "lease-time", 30*time.Second, "for how long the leases of -leases are kept alive while it is measured")
+	f.BoolVar(&o.besidePuts, "beside-puts", false, "also compare puts with a TTL and rate limit checks with plain puts and, if it is installed, a Redis script")
+	f.IntVar(&o.ttlKeys, "ttl-keys", 0, "also compare the memory and restart time of this many keys with and without a TTL")
+	f.IntVar(&o.ttlExpiry, "ttl-expiry", 0, "also let this many keys expire together, and time their deletion and the expiry of locks")
+	f.DurationVar(&o.ttlExpiryAfter, "ttl-expiry-after", time.Minute, "time from the first write of -ttl-expiry to the deadline of all keys")
 	f.IntVar(&o.waiters, "waiters", 0, "also measure a node on which so many wait for one lock, and how it passes from one to the next")
 	f.BoolVar(&o.queues, "queues", false, "also measure how many messages get through a queue, beside NATS JetStream and, if it is installed, Redis")
 	f.BoolVar(&o.sqs, "sqs", false, "also measure SQS's protocol with AWS's SDK for Go, beside the API")
@@ -177,6 +185,8 @@ func (o *options) validateClusters() error {
 	switch {
 	case o.scale < 0 || o.backup < 0 || o.regions < 0:
 		return errors.New("-scale, -backup and -regions cannot be negative")
+	case o.nodes > 1 && (o.besidePuts || o.ttlKeys > 0 || o.ttlExpiry > 0):
+		return errors.New("-beside-puts, -ttl-keys and -ttl-expiry require -nodes 1")
 	case !slices.Contains([]string{endpointAll, endpointLeader, endpointFollower}, o.endpoint):
 		return errors.New("-endpoint must be all, leader or follower")
 	case o.endpoint != endpointAll && (o.nodes == 1 || o.api != apiEtcd):
@@ -228,6 +238,9 @@ func (o *options) validate() error {
 		if fleetSteps()[name] == nil {
 			errs = append(errs, fmt.Errorf("-fleet-steps has %q, and takes some of %s", name, fleetStepNames))
 		}
+	}
+	if o.ttlKeys < 0 || o.ttlExpiry < 0 {
+		errs = append(errs, errors.New("-ttl-keys and -ttl-expiry cannot be negative"))
 	}
 	if o.fleet < 0 {
 		errs = append(errs, errors.New("-fleet must not be negative"))

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/pprof"
+	"strings"
 	"time"
 )
 
@@ -84,6 +85,19 @@ func fetchHeap(ctx context.Context, info devInfo, dir, name string) error {
 		return err
 	}
 	return download(ctx, info.OpsURL+"/debug/pprof/heap", filepath.Join(dir, name))
+}
+
+// liveHeap returns the size of a node's heap after a garbage collection.
+func liveHeap(ctx context.Context, opsURL string) (bytes int64, err error) {
+	err = fetch(ctx, opsURL+"/debug/pprof/heap?gc=1&debug=1", func(response *http.Response) error {
+		profile, err := io.ReadAll(response.Body)
+		if err == nil {
+			_, rest, _ := strings.Cut(string(profile), "# HeapAlloc = ")
+			_, err = fmt.Sscan(rest, &bytes)
+		}
+		return err
+	})
+	return bytes, err
 }
 
 func download(ctx context.Context, url, path string) (err error) {

@@ -3,11 +3,8 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"strconv"
-	"strings"
 
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
@@ -106,13 +103,6 @@ func (p *pushBench) footprint(ctx context.Context) (f pushFootprint, err error) 
 	if f.Goroutines, err = countGoroutines(ctx, p.info.OpsURL); err != nil {
 		return f, err
 	}
-	err = fetch(ctx, p.info.OpsURL+"/debug/pprof/heap?gc=1&debug=1", func(response *http.Response) error {
-		profile, err := io.ReadAll(response.Body)
-		if err == nil {
-			_, rest, _ := strings.Cut(string(profile), "# HeapAlloc = ")
-			_, err = fmt.Sscan(rest, &f.Heap)
-		}
-		return err
-	})
+	f.Heap, err = liveHeap(ctx, p.info.OpsURL)
 	return f, err
 }

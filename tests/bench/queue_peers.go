@@ -165,31 +165,16 @@ func (q *natsQueue) close() {
 
 // redisQueue is a stream of Redis with a group of consumers.
 type redisQueue struct {
-	server *exec.Cmd
+	side   *side
 	client *redis.Client
 }
 
 func newRedisQueue(ctx context.Context, b *bench) (queuePeer, error) {
-	path, err := exec.LookPath("redis-server")
-	if err != nil {
-		return nil, errNoServer
-	}
-	address, err := freeAddress()
+	s, client, err := b.startRedis(ctx, 2*queueCallers*queueUnderWay)
 	if err != nil {
 		return nil, err
 	}
-	dir := filepath.Join(b.dir, "redis")
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, err
-	}
-	_, port, _ := net.SplitHostPort(address)
-	q := &redisQueue{server: exec.Command(path, "--bind", "127.0.0.1", "--port", port, "--dir", dir, "--appendonly", "yes", "--appendfsync", "always", "--save", "")}
-	if err := q.server.Start(); err != nil {
-		return nil, err
-	}
-	q.client = redis.NewClient(&redis.Options{Addr: address, PoolSize: 2 * queueCallers * queueUnderWay})
-	err = until(ctx, func() error { return q.client.XGroupCreateMkStream(ctx, "bench", "bench", "0").Err() })
-	return q, err
+	return &redisQueue{side: s, client: client}, client.XGroupCreateMkStream(ctx, "bench", "bench", "0").Err()
 }
 
 func (q *redisQueue) send(ctx context.Context, body []byte) error {
@@ -225,9 +210,7 @@ func (q *redisQueue) consume(ctx context.Context, atATime int, handle func()) er
 
 func (q *redisQueue) close() {
 	_ = q.client.Close()
-	if err := q.server.Process.Kill(); err == nil {
-		_ = q.server.Wait()
-	}
+	q.side.discard()
 }
 
 // serveNATS is the program as natsCommand.

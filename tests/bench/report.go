@@ -44,6 +44,9 @@ type report struct {
 	Events     *eventsResult       `json:"events,omitempty"`
 	Compaction *compactionResult   `json:"compaction,omitempty"`
 	Leases     *leasesResult       `json:"leases,omitempty"`
+	BesidePuts []besidePutsResult  `json:"beside_puts,omitempty"`
+	TTLKeys    *ttlKeysResult      `json:"ttl_keys,omitempty"`
+	MassExpiry *massExpiryResult   `json:"mass_expiry,omitempty"`
 	Waiters    *waitersResult      `json:"waiters,omitempty"`
 	SQS        []sqsResult         `json:"sqs,omitempty"`
 	Queues     []*queuesResult     `json:"queues,omitempty"`

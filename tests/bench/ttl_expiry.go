@@ -1,0 +1,114 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+)
+
+// abandonedTTL is the TTL of the locks that expire beside the keys.
+const abandonedTTL = time.Second
+
+// massExpiryResult describes keys that all expire within a second.
+type massExpiryResult struct {
+	Keys int `json:"keys"`
+	// Gone is the time from the first deadline until no key is left.
+	Gone time.Duration `json:"gone_ns"`
+	// IdleLate is how long a lock outlasts its TTL on an empty node. LongestLate is the maximum of the Locks that expired with the keys.
+	IdleLate    time.Duration `json:"idle_late_ns"`
+	LongestLate time.Duration `json:"longest_late_ns"`
+	Locks       int           `json:"locks"`
+}
+
+func (b *bench) measureMassExpiry(ctx context.Context) error {
+	n, err := b.startStandardNode(ctx, "ttl-expiry")
+	if err != nil {
+		return err
+	}
+	defer n.discard()
+	r := &massExpiryResult{Keys: b.opts.ttlExpiry}
+	if r.IdleLate, err = n.abandonLock(ctx); err != nil {
+		return err
+	}
+	deadline := time.Now().Add(b.opts.ttlExpiryAfter)
+	if err := b.fillWithTTL(ctx, n, r.Keys, func() time.Duration { return max(time.Until(deadline), time.Second) }); err != nil {
+		return err
+	}
+	if time.Until(deadline) < time.Second {
+		return errors.New("the keys were not written before their deadline: raise -ttl-expiry-after")
+	}
+	b.progress.say("wait %.0f s for the deadline", time.Until(deadline).Seconds())
+	if err := wait(ctx, time.Until(deadline)-abandonedTTL/2); err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	gone := make(chan error, 1)
+	go func() {
+		err := n.awaitEmpty(ctx)
+		r.Gone = time.Since(deadline)
+		gone <- err
+	}()
+	for ; len(gone) == 0; r.Locks++ {
+		late, err := n.abandonLock(ctx)
+		if err != nil {
+			return err
+		}
+		r.LongestLate = max(r.LongestLate, late)
+	}
+	if err := <-gone; err != nil {
+		return err
+	}
+	b.report.MassExpiry = r
+	fmt.Fprintf(b.out, "\n%s keys that expire together are gone after %.1f s\n", thousands(float64(r.Keys)), r.Gone.Seconds())
+	fmt.Fprintf(b.out, "%d locks in their namespace outlast their TTL by at most %.2f s, and a lock on the empty node by %.2f s\n",
+		r.Locks, r.LongestLate.Seconds(), r.IdleLate.Seconds())
+	return nil
+}
+
+// abandonLock acquires a lock without renewing it, and returns how long it outlasts its TTL. The SDK would renew it.
+func (n *standardNode) abandonLock(ctx context.Context) (late time.Duration, err error) {
+	lease, err := n.ns.Leases.Grant(ctx, abandonedTTL, nil)
+	if err != nil {
+		return 0, err
+	}
+	due := time.Now().Add(abandonedTTL)
+	locks := flotillav1connect.NewLockServiceClient(http.DefaultClient, n.info.APIURL, withBearer(n.info.APIKey))
+	if _, err := locks.AcquireLock(ctx, &flotillav1.AcquireLockRequest{Name: oneLock, Lease: lease.ID}); err != nil {
+		return 0, fmt.Errorf("acquire a lock: %w", err)
+	}
+	for pause := time.Until(due); ; pause = expiryPoll {
+		if err := wait(ctx, pause); err != nil {
+			return 0, err
+		}
+		if lock, err := n.ns.Locks.Get(ctx, oneLock); err != nil || lock.HolderCount == 0 {
+			return time.Since(due), err
+		}
+	}
+}
+
+// awaitEmpty waits until no key is left. Each read starts at the key that the previous read found, so that it does not scan the
+// deleted keys again.
+func (n *standardNode) awaitEmpty(ctx context.Context) error {
+	for first := keyName(0); first != ""; {
+		if err := wait(ctx, 10*expiryPoll); err != nil {
+			return err
+		}
+		rest := flotilla.KeyRange{Start: first}
+		first = ""
+		for kv, err := range n.ns.KV.Range(ctx, rest, &flotilla.RangeOptions{Limit: 1, KeysOnly: true}) {
+			if err != nil {
+				return err
+			}
+			first = kv.Key
+		}
+	}
+	return nil
+}
