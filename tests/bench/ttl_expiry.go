@@ -88,7 +88,7 @@ func (n *standardNode) abandonLock(ctx context.Context) (late time.Duration, err
 		if err := wait(ctx, pause); err != nil {
 			return 0, err
 		}
-		if lock, err := n.ns.Locks.Get(ctx, oneLock); err != nil || lock.HolderCount == 0 {
+		if lock, err := n.ns.Locks.Get(ctx, oneLock); err != nil || lock == nil {
 			return time.Since(due), err
 		}
 	}
