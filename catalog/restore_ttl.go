@@ -91,7 +91,7 @@ func (c *restoreCatalog) presentTTLClock(ctx context.Context, live Route, backup
 	if err != nil {
 		return 0, err
 	}
-	then := backup.GetState().GetMove().GetClockMs() + uint64(backup.GetState().GetKeyLeases().GetClockAheadMs())
+	then := machine.TTLClock(backup.GetState().GetKeyLeases(), backup.GetState().GetMove().GetClockMs())
 	byWallClock := then + max(c.nowMS(), backup.GetTimeMs()) - backup.GetTimeMs()
 	if counters.GetTtlClockMs() < then {
 		return byWallClock, nil

@@ -35,8 +35,8 @@ func (s *moveStep) invalidate() error {
 		// Versions and runs are no more frequent than tokens, so B1 holds for them too.
 		cursor, s.ns.lostUpTo = []byte{invalidatingRows}, s.ns.token
 		s.ns.keepsLeases = s.req.GetKeepLeases() && s.ns.leases+s.ns.keyLeases.GetCount() > 0
-		if s.ns.keepsLeases && s.ns.keyLeases != nil {
-			s.ns.keyLeases.PausedMs = max(s.m.alone(s.b, s.ns).ttlClock(), 1)
+		if s.ns.keepsLeases {
+			s.m.alone(s.b, s.ns).pauseTTLs()
 		}
 	}
 	for cursor[0] != invalidated && !s.m.backgroundDone() {

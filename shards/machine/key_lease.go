@@ -26,8 +26,11 @@ const endlessSeconds = LeaseTTLSecondsMax + 1
 func keyLeaseFloor(nowMS uint64) int64 { return 1<<61 + int64(min(nowMS, 1<<44)*restoreRaiseMS) }
 
 // ttlClock returns the clock that the deadlines of key leases use.
-func (s *scope) ttlClock() uint64 {
-	return cmp.Or(s.ns.keyLeases.GetPausedMs(), toTTLClock(s.ns.keyLeases, s.ns.clock(s.m)))
+func (s *scope) ttlClock() uint64 { return TTLClock(s.ns.keyLeases, s.ns.clock(s.m)) }
+
+// TTLClock returns a namespace's TTL clock, given the current value of its own clock.
+func TTLClock(state *internalv1.KeyLeaseState, clockMS uint64) uint64 {
+	return cmp.Or(state.GetPausedMs(), toTTLClock(state, clockMS))
 }
 
 // toTTLClock converts a time on the namespace's clock, and fromTTLClock converts it back.
@@ -39,10 +42,17 @@ func fromTTLClock(state *internalv1.KeyLeaseState, ms uint64) uint64 {
 	return uint64(max(int64(ms)-state.GetClockAheadMs(), 0))
 }
 
-// resumeTTLs lets the TTL clock continue if it is paused.
+// pauseTTLs stops the TTL clock while clients cannot extend their keys.
+func (s *scope) pauseTTLs() {
+	if s.ns.keyLeases != nil && !s.ns.clockStopped() {
+		s.ns.keyLeases.PausedMs = max(s.ttlClock(), 1)
+	}
+}
+
+// resumeTTLs lets the TTL clock continue, unless it is running or must stay paused.
 func (s *scope) resumeTTLs() error {
 	state := s.ns.keyLeases
-	if state.GetPausedMs() == 0 {
+	if state.GetPausedMs() == 0 || s.ns.keepsLeases {
 		return nil
 	}
 	state.ClockAheadMs, state.PausedMs = int64(state.GetPausedMs()-s.ns.clock(s.m)), 0

@@ -15,7 +15,8 @@ import (
 //	deadline  time (8 B) | lease id      -> nothing
 //	empty     position (8 B) | lease id  -> nothing
 //
-// Times use the TTL clock. It is the namespace's clock, except that a rewind does not set it back, and a tenant restore pauses it.
+// Times use the TTL clock. It is the namespace's clock, except that a rewind does not set it back, and a tenant restore or a
+// quarantine pauses it.
 const (
 	keyLeaseRows byte = iota + 1
 	keyDeadlineRows

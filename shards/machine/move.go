@@ -258,10 +258,8 @@ func (s *moveStep) arrive() error {
 	if err := resume(s.b, s.ns); err != nil {
 		return err
 	}
-	if !s.ns.keepsLeases { // the backup may have been taken during a tenant restore
-		if err := s.m.alone(s.b, s.ns).resumeTTLs(); err != nil {
-			return err
-		}
+	if err := s.m.alone(s.b, s.ns).resumeTTLs(); err != nil { // they may have been paused when the backup was taken
+		return err
 	}
 	if s.ns.state.PurgedRevision != s.ns.state.CompactRevision {
 		return s.m.listPurge(s.b, s.ns.id)

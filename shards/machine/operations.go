@@ -109,7 +109,7 @@ const keysID = 7
 // keysProcedure declares the key operations that are sent as generic procedure calls. To add such an operation, declare it here.
 // It needs no command or response field of its own. An operation's number is stored in the log, so it must never change.
 func keysProcedure() *procedure.Procedure {
-	return &procedure.Procedure{ID: keysID, Timers: map[byte]string{keyTimer: "key expiry"}, Ops: []*procedure.Op{
+	return &procedure.Procedure{ID: keysID, Ops: []*procedure.Op{
 		procedure.Write(procedure.Declaration[*flotillav1.AddRequest]{
 			Number: 1, Level: LevelAdd, Key: (*flotillav1.AddRequest).GetKey, Action: tenancy.ActionRead | tenancy.ActionWrite, CheckWithin: mvcc.CheckAdd,
 			Bytes: func(req *flotillav1.AddRequest) int { return len(req.GetKey()) + leaseIDBytes },

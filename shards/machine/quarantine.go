@@ -47,6 +47,7 @@ func (m *Machine) Quarantine(b Batch, failed *internalv1.FailedEntry, entry []by
 	if ns.drop != nil {
 		ns.drop.LeasesRest = true
 	}
+	m.alone(b, ns).pauseTTLs()
 	m.namespaces.touch(ns)
 	return errors.Join(saveEntry(b, ns.id, entry), m.restLeases(b, ns.id), m.unlistPurge(b, ns.id))
 }
@@ -125,6 +126,9 @@ func (m *Machine) release(b Batch, id tenancy.NamespaceID) error {
 		if err := m.startSweep(b); err != nil {
 			return err
 		}
+	}
+	if err := m.alone(b, ns).resumeTTLs(); err != nil {
+		return err
 	}
 	if !ns.here() || ns.clockStopped() || ns.asleep {
 		return nil

@@ -70,7 +70,7 @@ func listIssued(
 	}
 	p := &issuedPage{from: from, id: id, start: req.GetFrom(), left: issuedPageCost}
 	if req.GetKeyLeases() {
-		p.response.TtlClockMs, p.response.KeyLeases = toTTLClock(state.GetKeyLeases(), clockIn(state, clockMS)), state.GetKeyLeases().GetCount()
+		p.response.TtlClockMs, p.response.KeyLeases = TTLClock(state.GetKeyLeases(), clockIn(state, clockMS)), state.GetKeyLeases().GetCount()
 	}
 	if lost := state.GetLostUpTo(); lost != 0 && len(p.start) == 0 {
 		p.response.Issued = []*internalv1.IssuedRow{{Key: []byte{issuedLost, 0}, Numbers: []uint64{lost}}}

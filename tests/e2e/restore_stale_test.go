@@ -97,13 +97,17 @@ func TestLeasedKeysSurviveASlowTenantRestore(t *testing.T) {
 			succeeds(client.Namespace("large").KV.Put(ctx, fmt.Sprint("key-", i), make([]byte, 100_000), nil))(t)
 		}
 		succeeds(client.Namespace("default").KV.Put(ctx, "leased", nil, &flotilla.PutOptions{TTL: ttl}))(t)
+		lease := succeeds(client.Namespace("default").Leases.Grant(ctx, ttl, nil))(t)
+		succeeds(client.Namespace("default").KV.Put(ctx, "attached", nil, &flotilla.PutOptions{Lease: lease.ID}))(t)
 		operate(t, dev, done, "backup create dev "+place)
 
 		began := time.Now()
 		operate(t, target, done, "backup restore "+place+" copy --from dev --rate 100KB/s")
 		require.Greater(t, time.Since(began), 2*ttl)
 		restored := planeOf(t, target, target, "copy/default", dev.Info.APIKey)
-		require.Contains(t, restored.values(0), "leased")
+		require.NotContains(t, operate(t, target, done, "namespace list --tenant copy"), "asleep")
+		<-time.After(ttl / 2)
+		require.Len(t, restored.values(0), 2)
 		<-time.After(2 * ttl)
 		require.Empty(t, restored.values(0))
 	})

@@ -44,7 +44,7 @@ when the restore is complete.
 
 LOCATION is a single backup, or a directory or bucket whose latest backup is used. Leases restart
 with their full TTL. Revisions and fencing tokens continue above any issued since the backup, and
-existing watches must start over.
+existing watches must start over. Earlier fencing tokens and message receipts are rejected.
 
 Restoring a tenant restores its namespaces, plan, limits, issuers and API keys, and requires an
 owner credential. The tenant must not exist or must have no data, and gets access once it is fully
