@@ -30,7 +30,7 @@ func TestQueueItemsOfRevokedLeasesAreBounded(t *testing.T) {
 
 func TestKeysOfALeaseAreBounded(t *testing.T) {
 	t.Parallel()
-	s := &scope{m: New()}
+	s := &scope{m: New(), ns: &namespace{}}
 	full, room := leaseName{ns: 1, id: 1}, leaseName{ns: 1, id: 2}
 	s.m.leases.add(full, Lease{Keys: LeaseKeysMax})
 	s.m.leases.add(room, Lease{Keys: LeaseKeysMax - 1})
@@ -49,7 +49,7 @@ func TestDamagedLeaseRowsAreDetected(t *testing.T) {
 	decoded, err = DecodeLease(holding)
 	require.NoError(t, err)
 	require.EqualValues(t, 2, decoded.Held)
-	for _, bad := range [][]byte{nil, {2, 1, 1, 1}, good[:len(good)-1], append(good, 0), append(holding, 1, 1)} {
+	for _, bad := range [][]byte{nil, {3, 1, 1, 1}, good[:len(good)-1], append(good, 0), append(holding, 1, 1)} {
 		_, err := DecodeLease(bad)
 		require.ErrorIs(t, err, errBadLease)
 	}

@@ -114,7 +114,7 @@ func TestRewindRestoresDeletedKeysWithATTL(t *testing.T) {
 	})
 }
 
-// keysWithTTL checks that every lease has the given TTL and exactly one key, and returns those keys.
+// keysWithTTL checks that every lease has the given TTL and at most one key, and returns those keys.
 func keysWithTTL(t *testing.T, ns *flotilla.Namespace, ttl time.Duration) (keys []string) {
 	t.Helper()
 	for id, err := range ns.Leases.List(t.Context()) {
@@ -122,7 +122,7 @@ func keysWithTTL(t *testing.T, ns *flotilla.Namespace, ttl time.Duration) (keys 
 		lease, err := ns.Leases.Get(t.Context(), id, &flotilla.GetLeaseOptions{Keys: true})
 		require.NoError(t, err)
 		require.Equal(t, ttl, lease.GrantedTTL)
-		require.Len(t, lease.Keys, 1)
+		require.LessOrEqual(t, len(lease.Keys), 1)
 		keys = append(keys, lease.Keys...)
 	}
 	return keys

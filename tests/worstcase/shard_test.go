@@ -156,7 +156,7 @@ func (s *shard) try(req proto.Message) (proto.Message, error) {
 
 func (s *shard) apply(step string, command *internalv1.Command) (proto.Message, error) {
 	command.NamespaceId, command.Epoch = uint64(s.namespace), s.epoch
-	command.Level, command.LeasesMax = machine.LevelKeyTTLs, s.leasesMax
+	command.Level, command.LeasesMax = s.machine.ShardLevel(), s.leasesMax
 	encoded, err := proto.Marshal(command)
 	require.NoError(s.tb, err)
 	entry := machine.AppendCommand(machine.AppendHeader(nil, machine.Header{Proposer: 1, TimeMS: s.timeMS, ClockMS: s.clockMS}), encoded)
