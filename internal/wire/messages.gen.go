@@ -9,11 +9,14 @@ import (
 	proto "google.golang.org/protobuf/proto"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	anypb "google.golang.org/protobuf/types/known/anypb"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	utf8 "unicode/utf8"
 )
 
 func sizeMessage(m proto.Message) int {
 	switch m := m.(type) {
+	case *durationpb.Duration:
+		return sizeDuration(m)
 	case *v1.ClientProcess:
 		return sizeClientProcess(m)
 	case *v1.AcquireLockRequest:
@@ -99,6 +102,8 @@ func sizeMessage(m proto.Message) int {
 
 func encodeMessage(e *encoder, m proto.Message) {
 	switch m := m.(type) {
+	case *durationpb.Duration:
+		encodeDuration(e, m)
 	case *v1.ClientProcess:
 		encodeClientProcess(e, m)
 	case *v1.AcquireLockRequest:
@@ -184,6 +189,9 @@ func encodeMessage(e *encoder, m proto.Message) {
 
 func decodeMessage(b []byte, m proto.Message, borrow bool) bool {
 	switch m := m.(type) {
+	case *durationpb.Duration:
+		zero(m)
+		return decodeDuration(b, m, 0, borrow)
 	case *v1.ClientProcess:
 		zero(m)
 		return decodeClientProcess(b, m, 0, borrow)
@@ -308,6 +316,8 @@ func decodeMessage(b []byte, m proto.Message, borrow bool) bool {
 
 func unknownMessage(found []protoreflect.Message, m proto.Message) []protoreflect.Message {
 	switch m := m.(type) {
+	case *durationpb.Duration:
+		return unknownDuration(found, m)
 	case *v1.ClientProcess:
 		return unknownClientProcess(found, m)
 	case *v1.AcquireLockRequest:
@@ -393,6 +403,11 @@ func unknownMessage(found []protoreflect.Message, m proto.Message) []protoreflec
 
 func typeURL(m proto.Message) string {
 	switch m := m.(type) {
+	case *durationpb.Duration:
+		if m == nil {
+			return ""
+		}
+		return urlOfDuration
 	case *v1.ClientProcess:
 		if m == nil {
 			return ""
@@ -595,6 +610,8 @@ func typeURL(m proto.Message) string {
 
 func newMessage(url string) proto.Message {
 	switch url {
+	case urlOfDuration:
+		return new(durationpb.Duration)
 	case urlOfClientProcess:
 		return new(v1.ClientProcess)
 	case urlOfAcquireLockRequest:
@@ -679,6 +696,7 @@ func newMessage(url string) proto.Message {
 }
 
 const (
+	urlOfDuration                = "type.googleapis.com/google.protobuf.Duration"
 	urlOfClientProcess           = "type.googleapis.com/flotilla.v1.ClientProcess"
 	urlOfAcquireLockRequest      = "type.googleapis.com/flotilla.v1.AcquireLockRequest"
 	urlOfAcquireLockResponse     = "type.googleapis.com/flotilla.v1.AcquireLockResponse"
@@ -719,6 +737,66 @@ const (
 	urlOfExchangeResponse        = "type.googleapis.com/flotilla.internal.v1.ExchangeResponse"
 	urlOfPeerAnswer              = "type.googleapis.com/flotilla.internal.v1.PeerAnswer"
 )
+
+var unknownOfDuration = findUnknown[durationpb.Duration]()
+
+func sizeDuration(m *durationpb.Duration) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfDuration.get(m))
+	if m.Nanos != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Nanos))
+	}
+	if m.Seconds != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Seconds))
+	}
+	return n
+}
+
+func encodeDuration(e *encoder, m *durationpb.Duration) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfDuration.get(m))
+	if m.Nanos != 0 {
+		e.varintField(16, uint64(m.Nanos))
+	}
+	if m.Seconds != 0 {
+		e.varintField(8, uint64(m.Seconds))
+	}
+}
+
+func decodeDuration(b []byte, m *durationpb.Duration, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, _, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Seconds = int64(number)
+		case 16:
+			m.Nanos = int32(number)
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownDuration(found []protoreflect.Message, m *durationpb.Duration) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfDuration.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	return found
+}
 
 var unknownOfClientProcess = findUnknown[v1.ClientProcess]()
 
@@ -811,7 +889,7 @@ func sizeAcquireLockRequest(m *v1.AcquireLockRequest) int {
 		n += 1 + 1
 	}
 	if m.Wait != nil {
-		n += 1 + protowire.SizeBytes(proto.Size(m.Wait))
+		n += 1 + protowire.SizeBytes(sizeDuration(m.Wait))
 	}
 	if m.Permits != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.Permits))
@@ -854,7 +932,7 @@ func encodeAcquireLockRequest(e *encoder, m *v1.AcquireLockRequest) {
 	}
 	if m.Wait != nil {
 		end := e.start
-		e.other(m.Wait)
+		encodeDuration(e, m.Wait)
 		e.prefix(58, end)
 	}
 	if m.Permits != 0 {
@@ -905,6 +983,13 @@ func decodeAcquireLockRequest(b []byte, m *v1.AcquireLockRequest, depth int, bor
 			m.Shared = number != 0
 		case 48:
 			m.Permits = uint32(number)
+		case 58:
+			if m.Wait == nil {
+				m.Wait = new(durationpb.Duration)
+			}
+			if !decodeDuration(body, m.Wait, depth+1, borrow) {
+				return false
+			}
 		case 64:
 			m.LineUp = number != 0
 		case 82:
@@ -938,7 +1023,7 @@ func unknownAcquireLockRequest(found []protoreflect.Message, m *v1.AcquireLockRe
 		found = unknownOther(found, m.Fence.ProtoReflect())
 	}
 	if m.Wait != nil {
-		found = unknownOther(found, m.Wait.ProtoReflect())
+		found = unknownDuration(found, m.Wait)
 	}
 	return found
 }
@@ -1165,7 +1250,7 @@ func sizeRateLimit(m *v1.RateLimit) int {
 		n += 1 + protowire.SizeVarint(uint64(m.Burst))
 	}
 	if m.Period != nil {
-		n += 1 + protowire.SizeBytes(proto.Size(m.Period))
+		n += 1 + protowire.SizeBytes(sizeDuration(m.Period))
 	}
 	if m.Rate != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.Rate))
@@ -1189,7 +1274,7 @@ func encodeRateLimit(e *encoder, m *v1.RateLimit) {
 	}
 	if m.Period != nil {
 		end := e.start
-		e.other(m.Period)
+		encodeDuration(e, m.Period)
 		e.prefix(26, end)
 	}
 	if m.Rate != 0 {
@@ -1214,6 +1299,13 @@ func decodeRateLimit(b []byte, m *v1.RateLimit, depth int, borrow bool) bool {
 			m.Name = string(body)
 		case 16:
 			m.Rate = uint32(number)
+		case 26:
+			if m.Period == nil {
+				m.Period = new(durationpb.Duration)
+			}
+			if !decodeDuration(body, m.Period, depth+1, borrow) {
+				return false
+			}
 		case 32:
 			m.Burst = uint32(number)
 		case 40:
@@ -1236,7 +1328,7 @@ func unknownRateLimit(found []protoreflect.Message, m *v1.RateLimit) []protorefl
 		found = append(found, m.ProtoReflect())
 	}
 	if m.Period != nil {
-		found = unknownOther(found, m.Period.ProtoReflect())
+		found = unknownDuration(found, m.Period)
 	}
 	return found
 }
@@ -1249,10 +1341,10 @@ func sizeRateLimitResult(m *v1.RateLimitResult) int {
 	}
 	n := len(unknownOfRateLimitResult.get(m))
 	if m.ResetAfter != nil {
-		n += 1 + protowire.SizeBytes(proto.Size(m.ResetAfter))
+		n += 1 + protowire.SizeBytes(sizeDuration(m.ResetAfter))
 	}
 	if m.RetryAfter != nil {
-		n += 1 + protowire.SizeBytes(proto.Size(m.RetryAfter))
+		n += 1 + protowire.SizeBytes(sizeDuration(m.RetryAfter))
 	}
 	if m.Remaining != 0 {
 		n += 1 + protowire.SizeVarint(uint64(m.Remaining))
@@ -1270,12 +1362,12 @@ func encodeRateLimitResult(e *encoder, m *v1.RateLimitResult) {
 	e.raw(unknownOfRateLimitResult.get(m))
 	if m.ResetAfter != nil {
 		end := e.start
-		e.other(m.ResetAfter)
+		encodeDuration(e, m.ResetAfter)
 		e.prefix(34, end)
 	}
 	if m.RetryAfter != nil {
 		end := e.start
-		e.other(m.RetryAfter)
+		encodeDuration(e, m.RetryAfter)
 		e.prefix(26, end)
 	}
 	if m.Remaining != 0 {
@@ -1291,12 +1383,26 @@ func decodeRateLimitResult(b []byte, m *v1.RateLimitResult, depth int, borrow bo
 		return merge(b, m, depth)
 	}
 	for len(b) > 0 {
-		tag, number, _, size := nextField(b)
+		tag, number, body, size := nextField(b)
 		switch tag {
 		case 8:
 			m.Allowed = number != 0
 		case 16:
 			m.Remaining = uint32(number)
+		case 26:
+			if m.RetryAfter == nil {
+				m.RetryAfter = new(durationpb.Duration)
+			}
+			if !decodeDuration(body, m.RetryAfter, depth+1, borrow) {
+				return false
+			}
+		case 34:
+			if m.ResetAfter == nil {
+				m.ResetAfter = new(durationpb.Duration)
+			}
+			if !decodeDuration(body, m.ResetAfter, depth+1, borrow) {
+				return false
+			}
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -1315,10 +1421,10 @@ func unknownRateLimitResult(found []protoreflect.Message, m *v1.RateLimitResult)
 		found = append(found, m.ProtoReflect())
 	}
 	if m.ResetAfter != nil {
-		found = unknownOther(found, m.ResetAfter.ProtoReflect())
+		found = unknownDuration(found, m.ResetAfter)
 	}
 	if m.RetryAfter != nil {
-		found = unknownOther(found, m.RetryAfter.ProtoReflect())
+		found = unknownDuration(found, m.RetryAfter)
 	}
 	return found
 }
@@ -1795,7 +1901,7 @@ func sizePutRequest(m *v1.PutRequest) int {
 		n += 1 + protowire.SizeBytes(len(m.TtlKey))
 	}
 	if m.Ttl != nil {
-		n += 1 + protowire.SizeBytes(proto.Size(m.Ttl))
+		n += 1 + protowire.SizeBytes(sizeDuration(m.Ttl))
 	}
 	if m.Fence != nil {
 		n += 1 + protowire.SizeBytes(proto.Size(m.Fence))
@@ -1840,7 +1946,7 @@ func encodePutRequest(e *encoder, m *v1.PutRequest) {
 	}
 	if m.Ttl != nil {
 		end := e.start
-		e.other(m.Ttl)
+		encodeDuration(e, m.Ttl)
 		e.prefix(90, end)
 	}
 	if m.Fence != nil {
@@ -1908,6 +2014,13 @@ func decodePutRequest(b []byte, m *v1.PutRequest, depth int, borrow bool) bool {
 			m.IgnoreValue = number != 0
 		case 64:
 			m.IgnoreLease = number != 0
+		case 90:
+			if m.Ttl == nil {
+				m.Ttl = new(durationpb.Duration)
+			}
+			if !decodeDuration(body, m.Ttl, depth+1, borrow) {
+				return false
+			}
 		case 98:
 			m.TtlKey = borrowOrClone(body, borrow)
 		default:
@@ -1928,7 +2041,7 @@ func unknownPutRequest(found []protoreflect.Message, m *v1.PutRequest) []protore
 		found = append(found, m.ProtoReflect())
 	}
 	if m.Ttl != nil {
-		found = unknownOther(found, m.Ttl.ProtoReflect())
+		found = unknownDuration(found, m.Ttl)
 	}
 	if m.Fence != nil {
 		found = unknownOther(found, m.Fence.ProtoReflect())

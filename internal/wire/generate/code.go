@@ -91,7 +91,7 @@ func supported(f *protogen.Field) bool {
 		return !f.Desc.IsList() && !inOneof(f)
 	case protoreflect.BoolKind:
 		return !f.Desc.IsList() && !f.Desc.HasOptionalKeyword()
-	case protoreflect.StringKind, protoreflect.Uint64Kind, protoreflect.Int64Kind, protoreflect.Uint32Kind, protoreflect.Fixed64Kind:
+	case protoreflect.StringKind, protoreflect.Uint64Kind, protoreflect.Int64Kind, protoreflect.Uint32Kind, protoreflect.Int32Kind, protoreflect.Fixed64Kind:
 		return !f.Desc.IsList() && !f.Desc.HasPresence()
 	default:
 		return false

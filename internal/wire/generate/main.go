@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/pluginpb"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -26,7 +27,7 @@ func hotMessages() []proto.Message {
 		&flotillav1.RangeResponse{}, &flotillav1.RangeStreamResponse{}, &flotillav1.DeleteResponse{}, &flotillav1.BatchResponse{}, &anypb.Any{},
 		&flotillav1.AcquireLockRequest{}, &flotillav1.AcquireLockResponse{}, &flotillav1.ReleaseLockRequest{}, &flotillav1.ReleaseLockResponse{},
 		&flotillav1.ClientProcess{}, &internalv1.LockLine{}, &internalv1.LockClaim{},
-		&flotillav1.CheckRateLimitRequest{}, &flotillav1.CheckRateLimitResponse{}, &flotillav1.RateLimit{}, &flotillav1.RateLimitResult{},
+		&flotillav1.CheckRateLimitRequest{}, &flotillav1.CheckRateLimitResponse{}, &flotillav1.RateLimit{}, &flotillav1.RateLimitResult{}, &durationpb.Duration{},
 		&internalv1.Command{}, &internalv1.Call{}, &internalv1.CallAnswer{},
 		&internalv1.RequestAnswers{}, &internalv1.NamespaceAnswers{}, &internalv1.RequestAnswer{}, &internalv1.MovedRow{},
 		&internalv1.ExchangeResponse{}, &internalv1.PeerAnswer{}, &internalv1.ExportNamespaceResponse{},
