@@ -62,6 +62,7 @@ func runOperationsSchedule(t *testing.T, seed uint64) bool {
 				keys := newKeyring(c.Info.APIKey)
 				stage := prepareModels(t, c.Cluster, keys, seed, modelNamespaces...)
 				parts := append(startModels(t.Context(), stage, nodes), otherModels(t.Context(), stage)...)
+				finishSessions := c.startSessions(seed)
 				stop := c.startOperators(seed, keys)
 				defer stop()
 				for _, fault := range chooseOperationFaults(seed, links) {
@@ -76,6 +77,7 @@ func runOperationsSchedule(t *testing.T, seed uint64) bool {
 				require.True(t, poll(healMax, func() bool { return c.Operate(t, 0, "tenant", "set-limits", c.Info.Tenant, "--clear").Code == 0 }))
 				<-time.After(3 * time.Second) // until all nodes have stopped throttling
 				requireModelsPass(t, parts)
+				finishSessions()
 				c.requireBulkValues()
 				c.requireIntact()
 				c.requireNoLeftovers()

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/http"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -107,4 +108,42 @@ func TestUpgradeNeverDropsATTLInAMixedCluster(t *testing.T) {
 		require.NoError(t, err)
 		require.NotZero(t, got.Lease)
 	}
+}
+
+// TestUpgradeKeepsTheDeadlinesOfKeys stores keys with the release's own server and CLI.
+func TestUpgradeKeepsTheDeadlinesOfKeys(t *testing.T) {
+	t.Parallel()
+	home, commands := process.NewHome(t), process.NewHome(t)
+	home.Program = releasedProgram(t)
+	if !strings.Contains(home.Run(t, "kv", "put", "--help").Stdout, "--ttl") {
+		t.Skip("the release's CLI cannot set a TTL")
+	}
+	node := home.Dev(t, filepath.Join(t.TempDir(), "data"), "--data-shards", "1")
+	ns, written := node.Client(t).Namespace(node.Info.Namespace), time.Now()
+	for _, key := range [][2]string{{"long", "1h"}, {"short", "10s"}} {
+		put := home.Run(t, "kv", "put", key[0], "v", "--ttl", key[1])
+		require.Zero(t, put.Code, put.Stderr)
+	}
+	before, err := ns.KV.Get(t.Context(), "long", nil)
+	require.NoError(t, err)
+
+	u := &heldUpgrade{operate: func(args ...string) process.Result {
+		return commands.Run(t, append(args, "--ops-url", node.Info.OpsURL, "--operator-token-file", filepath.Join(node.DataDir, "operator.token"))...)
+	}}
+	node.Stop(t)
+	u.start(t, node, "", "--hold-upgrade")
+	node.WaitReady(t)
+	u.awaitUpgraded(t)
+	u.must(t, "upgrade", "finalize")
+	require.Eventually(t, func() bool {
+		_, err := ns.KV.GetWithTTL(t.Context(), "short")
+		return errors.Is(err, flotilla.ErrKeyNotFound)
+	}, 2*time.Minute, 100*time.Millisecond)
+	require.Greater(t, time.Since(written), 10*time.Second)
+
+	after, err := ns.KV.GetWithTTL(t.Context(), "long")
+	require.NoError(t, err)
+	require.Equal(t, before.Lease, after.Lease)
+	require.GreaterOrEqual(t, after.RemainingTTL, time.Hour-time.Since(written))
+	require.Less(t, after.RemainingTTL, time.Hour-9*time.Second)
 }

@@ -172,14 +172,10 @@ func (c client) revision() uint64 {
 
 // lease returns one of the namespace's leases, which include those of keys with a TTL.
 func (c client) lease() int64 {
-	ns := tenancy.NamespaceID(c.ns.id)
-	key := pick(c, c.node.keys(machine.TableLeases, machine.LeaseKey(ns, 0), machine.LeaseKey(ns+1, 0))...)
-	if key == nil {
-		return 1
-	}
-	_, id, err := machine.DecodeLeaseKey(key)
-	require.NoError(c.t, err)
-	return id
+	view := c.node.shard.NewView()
+	list, err := machine.ListLeases(view, tenancy.NamespaceID(c.ns.id), &mvcc.State{}, &flotillav1.ListLeasesRequest{Limit: 10_000})
+	require.NoError(c.t, errors.Join(err, view.Close()))
+	return max(pick(c, list.GetIds()...), 1)
 }
 
 func (c client) claim(name string) uint64 {

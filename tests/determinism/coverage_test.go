@@ -84,6 +84,9 @@ type timerKind [2]byte
 // backfillTimer takes the place of the procedure ID in the timer that runs after the upgrade to feature level 12.
 const backfillTimer = 0x80
 
+// keysID is the procedure ID in the timer that expires keys.
+const keysID = 7
+
 func kindOf(owner byte, name []byte) timerKind {
 	switch owner {
 	case 0, backfillTimer, registry.ID:
@@ -104,6 +107,7 @@ var timerKinds = sync.OnceValue(func() map[timerKind]string {
 	kinds := map[timerKind]string{{0}: "clock sweep", {lock.ID, 1}: "lock.timerLapse", {registry.ID}: "instance removal"}
 	if machine.Level >= 12 {
 		kinds[timerKind{rateLimitID, 1}] = "ratelimit.timerSweep"
+		kinds[timerKind{keysID}] = "key expiry"
 		kinds[timerKind{backfillTimer}] = "backfill"
 	}
 	isKind := regexp.MustCompile(`^timer[A-Z]`)

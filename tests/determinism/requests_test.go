@@ -17,6 +17,7 @@ type request = func(client) proto.Message
 // features groups the requests that affect each other. A request that is listed twice is drawn twice as often.
 var features = [][]request{
 	{put, put, put, put, deleteKeys},
+	{put, put, put, extendTTL, extendTTL, deleteKeys, send, send, ack, acquire, release, keepAlive, revoke, txn},
 	{put, put, put, put, put, add, deleteKeys, deleteKeys, txn, revoke},
 	{put, put, put, add, deleteKeys, txn, txn, compact, grant, keepAlive, revoke},
 	{acquire, acquire, acquire, release, forceRelease, campaign, campaign, proclaim, resign, grant, grant, revoke, txn},
@@ -48,6 +49,13 @@ func put(c client) proto.Message {
 
 func add(c client) proto.Message {
 	return &flotillav1.AddRequest{Key: c.key(), Delta: c.Int64N(9) - 4, Ttl: rarely(c, 2, c.duration()), Precondition: c.precondition()}
+}
+
+func extendTTL(c client) proto.Message {
+	if c.node.replica.Level() < 12 {
+		return put(c)
+	}
+	return c.fromText("ExtendTTLRequest", "key: %q %s", c.key(), pick(c, "", "ttl {seconds: 2}", "ttl {seconds: 90}"))
 }
 
 func deleteKeys(c client) proto.Message {

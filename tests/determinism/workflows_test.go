@@ -2,8 +2,10 @@ package determinism
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -69,12 +71,14 @@ func (g *generator) rewind(ns *namespace) {
 	g.receive(restored, parts)
 	if g.node.replica.Level() >= 12 && pick(g, true, false) {
 		g.untilDone(func(uint32) bool {
-			return g.step(restored, restored.epoch, &internalv1.MoveNamespace{Step: stepInvalidate}).GetMore()
+			return g.step(restored, restored.epoch, withNewFields(g, &internalv1.MoveNamespace{Step: stepInvalidate}, pick(g, "", "keep_leases: true"))).GetMore()
 		})
 	} else {
 		for rows := machine.DifferingRows(g.issued(restored), g.issued(ns), nil); len(rows) > 0; {
 			rows = rows[g.step(restored, restored.epoch, &internalv1.MoveNamespace{Step: stepReconcile, Issued: rows}).GetReconciled():]
 		}
+		expire := withNewFields(g, &internalv1.MoveNamespace{Step: stepReconcile}, fmt.Sprint("expire_keys: true ttl_clock_ms: ", g.header.ClockMS))
+		g.untilDone(func(uint32) bool { return g.step(restored, restored.epoch, expire).GetMore() })
 	}
 	g.settle(restored)
 	g.drop(ns, ns.epoch+1, false)
@@ -114,7 +118,7 @@ func (g *generator) export(ns *namespace, parts []*internalv1.MoveNamespace, bac
 
 func (g *generator) issued(ns *namespace) (rows []*internalv1.IssuedRow) {
 	for from := []byte(nil); ; {
-		page := g.exportPage(ns, &internalv1.ExportNamespace{From: from, Issued: true, LeasedKeys: true})
+		page := g.exportPage(ns, withNewFields(g, &internalv1.ExportNamespace{From: from, Issued: true, LeasedKeys: true}, "key_leases: true"))
 		if rows, from = append(rows, page.GetIssued()...), page.GetTo(); from == nil {
 			return rows
 		}
@@ -179,4 +183,14 @@ func (g *generator) do(c command) proto.Message {
 		g.t.Fatalf("%v: %s", result.Err, describe(g.log[len(g.log)-1], 0))
 	}
 	return result.Response
+}
+
+// withNewFields sets fields that the last release lacks, once the shard supports them.
+func withNewFields[M proto.Message](g *generator, m M, text string) M {
+	if g.node.replica.Level() >= 12 {
+		fields := m.ProtoReflect().New().Interface()
+		require.NoError(g.t, prototext.Unmarshal([]byte(text), fields))
+		proto.Merge(m, fields)
+	}
+	return m
 }

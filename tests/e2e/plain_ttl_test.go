@@ -60,7 +60,7 @@ func TestTTLCommands(t *testing.T) {
 		{"remove-ttl s", "revision 3"},
 		{"ttl s", "^none\n$"},
 		{"set-ttl s 1s --if-revision 3", "revision 4"},
-		{"watch s --from 5 --count 1", "^5 delete s expired\n$"},
+		{"watch s --from 5 --count 1", "^5 delete s\n$"},
 		{"watch s --from 5 --count 1 -o json", `"type":"delete".*"expired":true`},
 	} {
 		result := node.Home.Run(t, strings.Fields("kv "+step[0])...)

@@ -153,7 +153,7 @@ func newWatchCommand(env *term.Env) *cobra.Command {
 		Use:   "watch [KEY]",
 		Short: "Watch keys for changes",
 		Long: `Prints one line for each change to a key or range: the revision, put or delete, the key and the
-value. A delete ends with "expired" if the key's TTL or lease expired. The command runs until
+value. JSON output includes "expired" if the key's TTL or lease expired. The command runs until
 interrupted, even across node restarts.`,
 		Example: `  $ flotilla kv watch greeting
   $ flotilla kv watch --prefix config/ --from 7 -o json
@@ -203,9 +203,6 @@ func printEvent(out *output.Printer, event *flotilla.Event) error {
 	line := fmt.Sprintf("%d %s %s", event.KV.ModRevision, kind, term.Quote(event.KV.Key))
 	if !event.Deleted {
 		line += " " + term.Quote(event.KV.Value)
-	}
-	if event.Expired {
-		line += " expired"
 	}
 	return out.Println(line)
 }
