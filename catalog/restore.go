@@ -522,7 +522,7 @@ func (c *restoreCatalog) vacate(
 	case !how.replaces && (state.GetKeys() > 0 || state.GetLeases() > 0): // written since the first check
 		rejected = inUse(tenant, name)
 	case how.replaces:
-		_, rejected = c.reconcile(ctx, by, at, false, nil, time.Time{})
+		rejected = c.reconcilePaused(ctx, by, at)
 	}
 	if rejected != nil {
 		if err := c.backups.EndBackup(ctx, Backup{namespace: id, epoch: m.message.GetEpoch(), since: m.message.GetSinceMs()}); err != nil {

@@ -83,25 +83,30 @@ func (c *restoreCatalog) Rewind(
 // reconciledBytesMax is the approximate size limit of one RECONCILE command.
 const reconciledBytesMax = 64 << 10
 
+// comparison has the options of reconcile.
+type comparison struct {
+	// leasedKeys includes the keys of ordinary leases, and keyLeases the leases of keys with a TTL.
+	leasedKeys, keyLeases bool
+	// from is the position at which to start. If until is not zero, no page is started after that time.
+	from  []byte
+	until time.Time
+}
+
 // reconcile invalidates everything in a rewound copy that is stale in the live namespace (shards/machine/rewind.go). It runs twice:
 // while the namespace is served, and again while its callers wait for the swap. The second run finds only recent changes, and skips
 // the leased keys, which take too long to read.
 //
-// It starts at a position, and returns the next position if it stops early because it has passed a time that is not zero.
-func (c *restoreCatalog) reconcile(ctx context.Context, rewound, live Route, leasedKeys bool, from []byte, until time.Time) (next []byte, err error) {
+// It returns the next position if it stops early.
+func (c *restoreCatalog) reconcile(ctx context.Context, rewound, live Route, what comparison) (next []byte, err error) {
 	if err := c.RequireLevel(ctx, machine.LevelReconcile); errors.As(err, new(*shards.LevelError)) {
 		return nil, nil
 	} else if err != nil {
 		return nil, err
 	}
-	keyLeases, err := c.comparesKeyLeases(ctx, rewound, live, !leasedKeys)
-	if err != nil {
-		return nil, err
-	}
-	for {
+	for from := what.from; ; {
 		var pages [2]*internalv1.ExportNamespaceResponse
 		for i, at := range []Route{rewound, live} {
-			list := &internalv1.ExportNamespace{Issued: true, LeasedKeys: leasedKeys, KeyLeases: keyLeases, From: from, Epoch: at.Epoch}
+			list := &internalv1.ExportNamespace{Issued: true, LeasedKeys: what.leasedKeys, KeyLeases: what.keyLeases, From: from, Epoch: at.Epoch}
 			if pages[i], err = c.client.Export(ctx, at, list); err != nil {
 				return nil, err
 			}
@@ -118,7 +123,7 @@ func (c *restoreCatalog) reconcile(ctx context.Context, rewound, live Route, lea
 			}
 			rows = rows[done.GetReconciled():]
 		}
-		if from == nil || !until.IsZero() && time.Now().After(until) {
+		if from == nil || !what.until.IsZero() && time.Now().After(what.until) {
 			return from, nil
 		}
 	}

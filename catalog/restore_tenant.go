@@ -21,6 +21,9 @@ import (
 // keysOfChangeMax limits the API keys that one transaction restores. Each key uses two operations.
 const keysOfChangeMax = 400
 
+// wakeRestoredTime limits how long the end of a restore waits for its namespaces to wake.
+const wakeRestoredTime = 5 * time.Second
+
 var errTenantRestoreOver = stateError("the tenant is not being restored from this backup: it has since been resumed, deleted or restored",
 	"check it with `flotilla tenant get`, and restore it again if necessary")
 
@@ -234,7 +237,12 @@ func (c *restoreCatalog) EndTenantRestore(ctx context.Context, t TenantRestore) 
 	if err != nil {
 		return err
 	}
-	return c.wakeRestored(ctx, t.ID)
+	ctx, cancel := context.WithTimeout(ctx, wakeRestoredTime)
+	defer cancel()
+	if err := c.wakeRestored(ctx, t.ID); err != nil {
+		c.log.Warn("some restored namespaces stay asleep until their first request", "tenant", t.ID, "err", err)
+	}
+	return nil
 }
 
 // endTenantRestore installs a batch of API keys, and activates the tenant with the last batch.

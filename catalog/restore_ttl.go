@@ -3,6 +3,7 @@ package catalog
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"math"
 	"time"
@@ -21,7 +22,7 @@ import (
 const (
 	// pausedKeyLeasesMax limits the leases of keys with a TTL that are compared again while callers wait for the swap.
 	pausedKeyLeasesMax = 100_000
-	// catchUpTime is the approximate time limit of catchUp.
+	// catchUpTime is the approximate time limit of catchUpTTLs.
 	catchUpTime = 2 * time.Second
 	// afterIssuedRows is a position after all issued rows.
 	afterIssuedRows = math.MaxUint8
@@ -68,17 +69,20 @@ func (c *restoreCatalog) keyLeaseCounters(ctx context.Context, at Route) (*inter
 	return c.client.Export(ctx, at, &internalv1.ExportNamespace{Issued: true, KeyLeases: true, From: []byte{afterIssuedRows}, Epoch: at.Epoch})
 }
 
-// comparesKeyLeases reports whether a run of reconcile includes the leases of keys with a TTL.
-func (c *restoreCatalog) comparesKeyLeases(ctx context.Context, rewound, live Route, paused bool) (bool, error) {
-	if ok, err := c.supportsKeyLeases(ctx); !ok || !paused {
-		return ok, err
-	}
+// reconcilePaused is the run of reconcile during which callers wait.
+func (c *restoreCatalog) reconcilePaused(ctx context.Context, rewound, live Route) error {
+	keyLeases, err := c.supportsKeyLeases(ctx)
 	for _, at := range []Route{rewound, live} {
-		if counters, err := c.keyLeaseCounters(ctx, at); err != nil || counters.GetKeyLeases() > pausedKeyLeasesMax {
-			return false, err
+		if keyLeases && err == nil {
+			var counters *internalv1.ExportNamespaceResponse
+			counters, err = c.keyLeaseCounters(ctx, at)
+			keyLeases = counters.GetKeyLeases() <= pausedKeyLeasesMax
 		}
 	}
-	return true, nil
+	if err == nil {
+		_, err = c.reconcile(ctx, rewound, live, comparison{keyLeases: keyLeases})
+	}
+	return err
 }
 
 // presentTTLClock returns the value that a backup's TTL clock has reached by now, or 0 below its feature level. That is normally
@@ -99,40 +103,51 @@ func (c *restoreCatalog) presentTTLClock(ctx context.Context, live Route, backup
 	return min(counters.GetTtlClockMs(), byWallClock), nil
 }
 
-// catchUp brings a rewound copy up to date with the live namespace, while that is still served. With millions of keys with a TTL, this
-// takes longer than one call may. It then stores its position in the copy, and returns errRewindUnfinished.
+// catchUp brings a rewound copy up to date with the live namespace, while that is still served.
 func (c *restoreCatalog) catchUp(ctx context.Context, at, live Route, backup *internalv1.BackupState) error {
 	if err := c.renewLeases(ctx, at); err != nil {
 		return err
 	}
 	clockMS, err := c.presentTTLClock(ctx, live, backup)
-	if err != nil {
-		return err
+	if err == nil && clockMS != 0 {
+		err = c.catchUpTTLs(ctx, at, live, clockMS)
 	}
-	if clockMS == 0 {
-		_, err := c.reconcile(ctx, at, live, true, nil, time.Time{})
-		return err
+	if err == nil { // etcd locks are compared last, because they are not compared again
+		_, err = c.reconcile(ctx, at, live, comparison{leasedKeys: true})
 	}
+	return err
+}
+
+// catchUpTTLs compares the leases of keys with a TTL, and deletes the keys that were due before that began. With millions of them,
+// it takes longer than one call may. It then returns errRewindUnfinished, after it has stored this cursor in the copy:
+//
+//	the TTL clock when the first call began (8 B) | position
+func (c *restoreCatalog) catchUpTTLs(ctx context.Context, at, live Route, clockMS uint64) error {
 	state, err := c.client.stateOf(ctx, at.Shard, at.Namespace)
 	if err != nil {
 		return err
+	}
+	what := comparison{keyLeases: true, until: time.Now().Add(catchUpTime)}
+	if cursor := state.GetMove().GetPlace(); len(cursor) > 8 {
+		clockMS, what.from = binary.BigEndian.Uint64(cursor), cursor[8:]
 	}
 	step := &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_RECONCILE, TtlClockMs: clockMS}
 	if _, err := c.client.TakeMoveStep(ctx, at, step); err != nil {
 		return err
 	}
-	until := time.Now().Add(catchUpTime)
-	if step.To, err = c.reconcile(ctx, at, live, true, state.GetMove().GetPlace(), until); err != nil {
+	next, err := c.reconcile(ctx, at, live, what)
+	if err != nil {
 		return err
 	}
-	for step.ExpireKeys = step.GetTo() == nil; step.GetTo() == nil; {
+	for step.ExpireKeys = next == nil; next == nil; {
 		if done, err := c.client.TakeMoveStep(ctx, at, step); err != nil || !done.GetMore() {
 			return err
 		}
-		if time.Now().After(until) {
-			step.To = []byte{afterIssuedRows}
+		if time.Now().After(what.until) {
+			next = []byte{afterIssuedRows}
 		}
 	}
+	step.To = append(binary.BigEndian.AppendUint64(nil, clockMS), next...)
 	_, err = c.client.TakeMoveStep(ctx, at, step)
 	return cmp.Or(err, error(errRewindUnfinished))
 }

@@ -114,6 +114,10 @@ func (s *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 		if !page.GetMore() {
 			return response, nil
 		}
+		// The leases of keys with a TTL do not count toward leases_max, and this call has no pages.
+		if p, ok := tenancy.FromContext(ctx); ok && len(response.GetLeases()) >= 2*p.Limits.LeasesMax {
+			return nil, &mvcc.TooLargeError{Limit: "list_leases_max", Value: uint64(len(response.GetLeases()) + 1), Max: uint64(2 * p.Limits.LeasesMax)}
+		}
 	}
 }
 

@@ -202,6 +202,27 @@ func (l *keyLease) noteExtension(at mvcc.Revision) {
 	}
 }
 
+// checkRenewedBytes rejects a renewal that would rewrite too many long keys, which are stored in the rows of their leases.
+func (m *Machine) checkRenewedBytes(b Batch, ns *namespace, ids []int64) error {
+	if len(ids)*mvcc.HardLimits.KeyBytesMax <= leaseBytesMax {
+		return nil
+	}
+	s, size := m.alone(b, ns), 0
+	for _, id := range ids {
+		if m.leases.find(leaseName{ns.id, id}) != nil {
+			continue
+		}
+		l, err := s.keyLease(id)
+		if err != nil {
+			return err
+		}
+		if size += len(l.key); size > leaseBytesMax {
+			return &mvcc.TooLargeError{Limit: "lease_bytes_max", Value: uint64(size), Max: leaseBytesMax}
+		}
+	}
+	return nil
+}
+
 // renewKeyLease is Machine.renew for a lease that is not in memory.
 func (s *scope) renewKeyLease(id int64) (ttlSeconds int64, err error) {
 	l, err := s.keyLease(id)

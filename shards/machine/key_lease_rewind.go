@@ -80,13 +80,32 @@ func (s *scope) restoreExpiries(expiries ...*internalv1.KeyExpiry) {
 
 func (s *scope) planRestored(current int64, e *internalv1.KeyExpiry) (mvcc.Expiry, error) {
 	l, err := s.keyLease(e.GetLease())
+	if err != nil {
+		return mvcc.Expiry{}, err
+	}
 	written := mvcc.Expiry{Lease: e.GetLease(), TTLSeconds: e.GetTtlSeconds(), DeadlineMS: e.GetDeadlineMs()}
 	plan := ttlPlan{Expiry: l.withExtensions(written, e.GetModRevision()), key: e.GetKey(), attaches: current != e.GetLease(), restored: e}
-	if plan.Lease == 0 {
+	_, others, err := s.affectedBy(l, plan.TTLSeconds)
+	if err != nil {
+		return mvcc.Expiry{}, err
+	}
+	if plan.Lease == 0 || others {
 		plan.Lease, plan.created = s.pickLeaseID(), true
+	}
+	own, err := s.ownLease(e.GetKey(), current)
+	if own.shared && current != plan.Lease {
+		s.ttls.handovers = append(s.ttls.handovers, handover{current, plan.Lease})
 	}
 	s.ttls.plans = append(s.ttls.plans, plan)
 	return plan.Expiry, err
+}
+
+// saveRestored is like saveKeyLease. A shared lease restarts with its full TTL, like all leases whose holders must reconnect.
+func (s *scope) saveRestored(l *keyLease) error {
+	if err := s.saveKeyLease(l); err != nil || !l.shared {
+		return err
+	}
+	return s.setSharedDeadline(s.expiryFromNow(l.Lease, l.TTLSeconds))
 }
 
 // noteRestored records what the source of a restored key knew, which may be a later backup than the copy's.
@@ -102,7 +121,7 @@ func (s *scope) noteRestored(l *keyLease, e *internalv1.KeyExpiry) {
 // advanceTTLClock applies the fields ttl_clock_ms and expire_keys of a RECONCILE step.
 func (s *moveStep) advanceTTLClock() error {
 	keys, to := s.m.expiring(s.b, s.ns), s.req.GetTtlClockMs()
-	if to == 0 || s.ns.keyLeases == nil {
+	if to == 0 {
 		return nil
 	}
 	state := keys.keyLeaseState()
@@ -193,7 +212,7 @@ func (s *scope) reconcileKeyLease(id int64, live []uint64) error {
 	if exists && live[issuedExtendedMS] > max(l.extended.DeadlineMS, l.DeadlineMS) {
 		l.TTLSeconds, l.DeadlineMS = live[issuedExtendedSeconds], live[issuedExtendedMS]
 		l.noteExtension(s.ns.state.Revision)
-		if err := s.saveKeyLease(&l); err != nil {
+		if err := s.saveRestored(&l); err != nil {
 			return err
 		}
 	}

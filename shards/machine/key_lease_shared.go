@@ -20,6 +20,19 @@ func (s *scope) expiryOf(held *heldLease) mvcc.Expiry {
 	return mvcc.Expiry{Lease: held.name.id, TTLSeconds: held.TTLSeconds, DeadlineMS: held.DeadlineMS + s.ttlClock() - s.m.Clock()}
 }
 
+// admitAttachment checks what checkAttach cannot, because it also applies to a key's own lease.
+func (s *scope) admitAttachment(id int64, mayFollow bool) error {
+	most := s.m.command.GetLeasesMax()
+	if held := s.m.leases.find(leaseName{s.id, id}); most == 0 || held != nil && !held.OfKey { // a rewind carries no limit
+		return nil
+	}
+	l, err := s.keyLease(id)
+	if err == nil && l.TTLSeconds == endlessSeconds && !mayFollow { // it ends without notice when its key changes
+		err = mvcc.ErrLeaseNotFound
+	}
+	return cmp.Or(err, s.reserveSharing(id, most))
+}
+
 // reserveSharing checks leases_max for an attachment to a lease that exists. 0 means no limit.
 func (s *scope) reserveSharing(id int64, most uint64) error {
 	if s.alone || s.ttls.sharing[id] || s.m.leases.find(leaseName{s.id, id}) != nil {
@@ -58,6 +71,10 @@ func (s *scope) saveDeadline(l *keyLease) error {
 	if err := s.saveKeyLease(l); err != nil || !l.shared {
 		return err
 	}
+	return s.setSharedDeadline(l.Expiry)
+}
+
+func (s *scope) setSharedDeadline(l mvcc.Expiry) error {
 	name, ordinary := leaseName{s.id, l.Lease}, Lease{OfKey: true}
 	if held := s.m.leases.find(name); held != nil { // the deadline may be earlier, so it needs a new position in the expiry queue
 		ordinary = held.Lease
@@ -132,7 +149,7 @@ func (s *scope) affectedBy(own keyLease, seconds uint64) (followers int, others 
 	}
 	following, rest, err := s.splitFollowers(own.Lease)
 	held := s.m.leases.find(leaseName{s.id, own.Lease})
-	return len(following), len(rest) > 0 || held != nil && held.Keys > 1, err
+	return len(following), len(rest) > 0 || held != nil && held.Keys > uint64(min(len(own.key), 1)), err
 }
 
 // followerUnits is the work of reading an attachment and, if it is a follower, moving it.

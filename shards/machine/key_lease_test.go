@@ -2,6 +2,8 @@ package machine_test
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -189,6 +191,10 @@ func TestAfterLeaseMessageWaitsForTheDeletionOfAKeyWithoutATTL(t *testing.T) {
 	t.Parallel()
 	s := keyWithFollower(t)
 	s.accept(0, put(1, 1, "a", "v", ""))
+	for _, c := range []*internalv1.Command{putOn(1, s.leaseOfKey("a"), "b"), lockOn(t, 1, s.leaseOfKey("a"), "lock", "")} {
+		c.LeasesMax = 2
+		require.ErrorIs(t, s.entry(0, c)[0].Err, mvcc.ErrLeaseNotFound)
+	}
 	require.False(t, s.hasMessageAt(100_000))
 	s.accept(100_000, remove(1, "a"))
 	require.True(t, s.hasMessageAt(100_000))
@@ -252,4 +258,13 @@ func TestKeyExpiresWithoutWakingItsNamespace(t *testing.T) {
 	s.accept(0, putWithTTL("a", 3), grant(1, 7, time.Second), sleep)
 	s.requireExpiry(endMS(0, 3))
 	require.Zero(t, s.machine.Leases())
+}
+
+func TestRenewalOfManyLongKeysIsRejected(t *testing.T) {
+	t.Parallel()
+	s, key := newKeyLeaseShard(t), strings.Repeat("k", mvcc.HardLimits.KeyBytesMax)
+	s.accept(0, putWithTTL(key, 3))
+	ids := slices.Repeat([]int64{s.leaseOfKey(key)}, machine.KeepAliveIDsMax)
+	require.ErrorAs(t, s.entry(2000, keepAlive(1, ids...))[0].Err, new(*mvcc.TooLargeError))
+	s.requireExpiry(endMS(0, 3))
 }

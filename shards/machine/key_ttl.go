@@ -128,7 +128,7 @@ func (s *scope) planWithoutTTL(key []byte, own keyLease, wanted int64) (mvcc.Exp
 	case wanted == 0:
 		return s.planTTL(key, own, endlessSeconds)
 	default:
-		return mvcc.Expiry{Lease: wanted}, cmp.Or(s.reserveSharing(wanted, s.m.command.GetLeasesMax()), s.planHandover(own.Lease, wanted, followers))
+		return mvcc.Expiry{Lease: wanted}, cmp.Or(s.admitAttachment(wanted, false), s.planHandover(own.Lease, wanted, followers))
 	}
 }
 
@@ -185,9 +185,9 @@ func (s *scope) commitTTL(plan ttlPlan) (err error) {
 	if plan.extends {
 		l.noteExtension(s.ns.state.Revision)
 	}
-	if plan.restored != nil { // a shared lease restarts with its full TTL, like all leases with holders
+	if plan.restored != nil {
 		s.noteRestored(&l, plan.restored)
-		return s.saveKeyLease(&l)
+		return s.saveRestored(&l)
 	}
 	return s.saveDeadline(&l)
 }

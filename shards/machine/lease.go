@@ -145,6 +145,10 @@ func (m *Machine) keepAlive(b Batch, c *internalv1.Command, req *flotillav1.Keep
 		return nil, err
 	}
 
+	if err := m.checkRenewedBytes(b, ns, req.GetIds()); err != nil {
+		return nil, err
+	}
+
 	// Allocate the results for all leases in two slices, instead of one by one. Consecutive leases with the same TTL also share
 	// one Duration message.
 	kept := make([]flotillav1.KeptLease, len(req.GetIds()))

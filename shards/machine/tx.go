@@ -287,8 +287,10 @@ func (t procedureTx) Hang(lease int64, name []byte) error {
 	} else if err != nil {
 		procedure.Fail(err)
 	}
-	if err := t.s.reserveSharing(lease, t.s.m.command.GetLeasesMax()); err != nil {
+	if err := t.s.admitAttachment(lease, procedures.Procedure(t.id).Follows != nil); mvcc.IsRefusal(err) {
 		return err
+	} else if err != nil {
+		procedure.Fail(err)
 	}
 	t.countWrite(len(name))
 	t.hangs = append(t.hangs, hanging{lease: lease, held: heldName{t.id, name}})

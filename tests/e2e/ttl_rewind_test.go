@@ -76,3 +76,27 @@ func rewindDeadlines(t *testing.T, fromBackup bool) {
 	<-time.After(time.Until(deadline) + 5*time.Second)
 	require.Len(t, planeOf(t, dev, dev, "dev/default", dev.Info.APIKey).values(0), 1)
 }
+
+func TestRewindRestoresTheTTLThatAMessageWaitsFor(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		dev, ctx := process.Dev(t), t.Context()
+		ns := dev.Client(t).Namespace("default")
+		changes := map[string]string{"removed": "remove-ttl removed", "shortened": "put shortened v --ttl 1m"}
+		for key := range changes {
+			operate(t, dev, done, "kv put --ttl 1h "+key+" v")
+			succeeds(ns.Queue("q").Send(ctx, nil, &flotilla.SendOptions{AfterLease: succeeds(ns.KV.Get(ctx, key, nil))(t).Lease}))(t)
+		}
+		good := planeOf(t, dev, dev, "dev/default", dev.Info.APIKey).put("marker", "", 0)
+		for _, change := range changes {
+			operate(t, dev, done, "kv "+change)
+		}
+		operate(t, dev, done, fmt.Sprint("backup rewind dev/default --revision ", good))
+		require.Empty(t, succeeds(ns.Queue("q").Peek(ctx, 10))(t))
+		for key := range changes {
+			got := succeeds(ns.KV.GetWithTTL(ctx, key))(t)
+			require.InDelta(t, 60, got.RemainingTTL.Minutes(), 5, key)
+			succeeds(ns.Leases.Revoke(ctx, got.Lease))(t)
+		}
+		require.Len(t, succeeds(ns.Queue("q").Peek(ctx, 10))(t), 2)
+	})
+}

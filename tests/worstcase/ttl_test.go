@@ -35,7 +35,7 @@ func ttlCases() []worstCase {
 		},
 		{
 			name: "deleting keys with a TTL", n: 1000, full: 100_000,
-			bounds: bounds{"KeepAlive": 4 * machine.KeepAliveIDsMax, "Delete": 2 * request, "ExpireLeases": background},
+			bounds: bounds{"KeepAlive": 5 * machine.KeepAliveIDsMax, "Delete": 2 * request, "ExpireLeases": background},
 			run: func(s *shard, n int) {
 				s.leasesMax = 10
 				s.fillWithTTL(n, key)
