@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/flotillakv/flotilla/internal/wire"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
@@ -17,7 +18,8 @@ import (
 // LevelKeyTTLs. Such a client grants or renews this lease, and then sends the put. The ID differs from that of the key's
 // dedicated lease, because otherwise the client would renew the dedicated lease even when its put is rejected.
 func LegacyTTLLease(key []byte, ttl *durationpb.Duration) int64 {
-	sum := sha256.Sum256(binary.BigEndian.AppendUint64(append([]byte("ttl\x00"), key...), uint64(ttl.AsDuration())))
+	prefix := append(make([]byte, 0, 128), "ttl\x00"...) // on the stack, unless the key is long
+	sum := sha256.Sum256(binary.BigEndian.AppendUint64(append(prefix, key...), uint64(ttl.AsDuration())))
 	return int64(binary.BigEndian.Uint64(sum[:8])&math.MaxInt64) | 1
 }
 
@@ -28,13 +30,23 @@ func encodeWithLegacyTTLs(c *internalv1.Command) ([]byte, error) {
 	if c.GetPut() != nil {
 		req = c.GetPut()
 	}
-	req = proto.Clone(req)
+	// Change the puts in place and change them back, because copying a request costs more than encoding it.
+	type original struct {
+		put   *flotillav1.PutRequest
+		lease int64
+		ttl   *durationpb.Duration
+	}
+	originals := make([]original, 0, 1)
 	for _, part := range Parts(nil, req) {
 		if put, ok := part.(*flotillav1.PutRequest); ok && put.GetTtl() != nil {
+			originals = append(originals, original{put, put.GetLease(), put.GetTtl()})
 			put.Lease, put.Ttl = LegacyTTLLease(put.GetKey(), put.GetTtl()), nil
 		}
 	}
-	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(req)
+	encoded, err := wire.Marshal(req)
+	for _, o := range originals {
+		o.put.Lease, o.put.Ttl = o.lease, o.ttl
+	}
 	if err != nil {
 		return nil, fmt.Errorf("encode a request: %w", err)
 	}
