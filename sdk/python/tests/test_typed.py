@@ -24,6 +24,13 @@ class TypedValues(Case):
         self.assertEqual((after.value, hours(after.remaining)), (Count(8), "2h"))
         self.assertLessEqual(after.remaining, before.remaining)
 
+    def test_update_recreates_a_deleted_key_without_its_ttl(self) -> None:
+        counts = self.client.typed_kv(Count)
+        counts.put("a", Count(5), ttl=3600)
+        self.client.kv.delete("a")
+        counts.update("a", increment)
+        self.assertIsNone(counts.get_with_ttl("a").remaining)
+
     def test_mismatch_changes_nothing(self) -> None:
         counts = self.client.typed_kv(Count)
         for value in b"\xff", b"[]", b"{}":
@@ -39,3 +46,10 @@ class TypedValues(Case):
             time.monotonic.side_effect = [0, 1, 2, PATIENCE]
             self.assertRaises(ConflictError, counts.update, "a", lambda current: conflict(current))
         self.assertEqual(conflict.call_count, 3)
+
+    def test_create_with_an_unknown_outcome_is_not_repeated(self) -> None:
+        counts = self.client.typed_kv(Count)
+        stale, exists = (ConflictError("", name, outcome_unknown=True) for name in ("REVISION_MISMATCH", "KEY_EXISTS"))
+        with mock.patch("flotilla._kv.AsyncKV.put", side_effect=[stale, exists, 1]):
+            with self.refused(ConflictError, "KEY_EXISTS"):
+                counts.update("a", increment)

@@ -119,7 +119,9 @@ class AsyncTypedKV(Generic[T]):
                         key, value, ttl=ttl, keep_lease=ttl is None, if_revision=current.revision, fence=fence
                     )
                 return TypedEntry(value, revision)
-            except ConflictError:
+            except ConflictError as error:
+                if error.reason == "KEY_EXISTS" and error.outcome_unknown:
+                    raise  # a delayed attempt could still succeed if the key is deleted
                 conflicts += 1
                 delay = backoff(conflicts, _BACKOFF_SECONDS_MAX)
                 if time.monotonic() + delay >= deadline:
