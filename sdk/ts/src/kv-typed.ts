@@ -87,7 +87,7 @@ export class TypedKV<T, Input = T> {
         return await this.put(key, value, { ...call, ...condition, ...lifetime });
       } catch (error) {
         const delayMs = backoff(attempts, 250);
-        if (!(error instanceof ConflictError) || performance.now() + delayMs >= deadline) {
+        if (!canStartOver(error) || performance.now() + delayMs >= deadline) {
           throw error;
         }
         await pause(delayMs, options.signal);
@@ -109,4 +109,9 @@ export class TypedKV<T, Input = T> {
   async #decodeWithTtl(entry: EntryWithTtl | undefined): Promise<TypedEntryWithTtl<T> | undefined> {
     return entry && { ...(await this.#decode(entry)), remainingMs: entry.remainingMs };
   }
+}
+
+/** Reports whether a write met a conflict and can never be applied. A delayed create could still succeed if the key is deleted. */
+function canStartOver(error: unknown): boolean {
+  return error instanceof ConflictError && !(error.reason === "KEY_EXISTS" && error.outcomeUnknown);
 }

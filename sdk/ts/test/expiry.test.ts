@@ -85,6 +85,15 @@ describe("a typed value", () => {
     }
   });
 
+  it("does not repeat a create whose outcome is unknown", async (t) => {
+    const { kv } = createMemoryClient();
+    const put = t.mock.method(kv, "put");
+    for (const [call, reason] of (["REVISION_MISMATCH", "KEY_EXISTS"] as const).entries()) {
+      put.mock.mockImplementationOnce(() => Promise.reject(new ConflictError("conflict", { reason, outcomeUnknown: true })), call);
+    }
+    await assert.rejects(new TypedKV(kv, Count).update("a", increment), { reason: "KEY_EXISTS", outcomeUnknown: true });
+  });
+
   it("stops retrying conflicts at the timeout", async (t) => {
     let now = performance.now();
     t.mock.method(performance, "now", () => now);
