@@ -74,6 +74,15 @@ class Denials(Case):
         asyncio.run(run())
 
 
+class Names(Case):
+    def test_limits_with_the_same_name_share_a_bucket(self) -> None:
+        hourly, daily = self.client.rate_limiter(1, HOUR), self.client.rate_limiter(1, 24 * HOUR)
+        self.assertTrue(hourly.check("a"))
+        denial = daily.check("a")
+        self.assertFalse(denial)
+        self.assertLessEqual(denial.reset_after, HOUR)
+
+
 class Failures(Case):
     def test_fails_open_before_the_timeout_of_the_client(self) -> None:
         relay = self.relay()
