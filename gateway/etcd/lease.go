@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
 // leaseServer serves etcdserverpb.Lease.
@@ -116,7 +118,11 @@ func (s *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 		}
 		// The leases of keys with a TTL do not count toward leases_max, and this call has no pages.
 		if p, ok := tenancy.FromContext(ctx); ok && len(response.GetLeases()) >= 2*p.Limits.LeasesMax {
-			return nil, &mvcc.TooLargeError{Limit: "list_leases_max", Value: uint64(len(response.GetLeases()) + 1), Max: uint64(2 * p.Limits.LeasesMax)}
+			return nil, &refusal.Error{
+				Reason: flotillav1.Reason_REASON_TOO_LARGE, Code: codes.InvalidArgument,
+				What:   "the namespace has more than twice leases_max leases, including those of keys with a TTL",
+				Advice: "list them with `flotilla lease list`",
+			}
 		}
 	}
 }

@@ -22,6 +22,7 @@ type bucketState struct {
 // checkRateLimit serves POST /v1/ratelimits/{bucket}. A denial has status 200, because 429 means that the tenant has
 // reached one of its own limits, and HTTP clients often retry that status.
 func (h *Handler) checkRateLimit(w http.ResponseWriter, r *http.Request, t target) error {
+	t.query.rejectBody(r, useQuery)
 	response, err := executeUnconditional[*flotillav1.CheckRateLimitResponse](h, r, t, &flotillav1.CheckRateLimitRequest{
 		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Limit: t.query.rateLimit(t.name), Fence: t.query.fence(),
 	})
@@ -42,6 +43,7 @@ func (h *Handler) getRateLimit(w http.ResponseWriter, r *http.Request, t target)
 
 // refundRateLimit serves POST /v1/ratelimits/{bucket}/refund.
 func (h *Handler) refundRateLimit(w http.ResponseWriter, r *http.Request, t target) error {
+	t.query.rejectBody(r, useQuery)
 	response, err := executeUnconditional[*flotillav1.RefundRateLimitResponse](h, r, t, &flotillav1.RefundRateLimitRequest{
 		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Limit: t.query.rateLimit(t.name), Fence: t.query.fence(),
 	})

@@ -2,6 +2,7 @@ package rest
 
 import (
 	"context"
+	"io"
 	"net/http"
 	"strconv"
 
@@ -30,6 +31,7 @@ func (h *Handler) getWithTTL(w http.ResponseWriter, r *http.Request, t target) e
 
 // extendTTL serves POST /v1/ttl/{key}.
 func (h *Handler) extendTTL(w http.ResponseWriter, r *http.Request, t target) error {
+	t.query.rejectBody(r, useQuery)
 	response, err := executeUnconditional[*flotillav1.ExtendTTLResponse](h, r, t, &flotillav1.ExtendTTLRequest{
 		Namespace: t.namespace, Key: t.key, Ttl: t.query.duration("ttl"), Fence: t.query.fence(),
 	})
@@ -46,9 +48,7 @@ func (h *Handler) replaceTTL(w http.ResponseWriter, r *http.Request, t target) e
 	if r.Method == http.MethodPut && ttl.AsDuration() <= 0 {
 		t.query.refuse(&mvcc.InvalidError{Field: "ttl", Message: "must be a positive duration: to remove a TTL, use DELETE"})
 	}
-	if r.ContentLength > 0 {
-		t.query.refuse(&mvcc.InvalidError{Field: "body", Message: "must be empty: to write a value, use PUT /v1/kv/{key}"})
-	}
+	t.query.rejectBody(r, "to write a value, use PUT /v1/kv/{key}")
 	if t.query.err != nil {
 		return t.query.err
 	}
@@ -57,6 +57,15 @@ func (h *Handler) replaceTTL(w http.ResponseWriter, r *http.Request, t target) e
 		return err
 	}
 	return h.putIf(w, r, t, condition, fence, &flotillav1.PutRequest{Key: t.key, IgnoreValue: true, Ttl: ttl})
+}
+
+const useQuery = "pass the options as query parameters"
+
+// rejectBody rejects a request that has a body, which would otherwise be ignored.
+func (p *params) rejectBody(r *http.Request, advice string) {
+	if n, _ := io.ReadFull(r.Body, make([]byte, 1)); n > 0 {
+		p.refuse(&mvcc.InvalidError{Field: "body", Message: "must be empty: " + advice})
+	}
 }
 
 func setRemainingTTL(w http.ResponseWriter, remaining *durationpb.Duration) {

@@ -30,6 +30,12 @@ func (l RateLimit) withDefaults() RateLimit {
 	return RateLimit{Rate: l.Rate, Period: cmp.Or(l.Period, time.Second), Burst: cmp.Or(l.Burst, l.Rate)}
 }
 
+// isValid repeats the server's checks for a limit that has its defaults, so that an outage does not let an invalid call pass.
+func (l RateLimit) isValid(name string, cost uint32) bool {
+	const nameBytesMax, periodMax = 512, 366 * 24 * time.Hour
+	return name != "" && len(name) <= nameBytesMax && l.Rate > 0 && cost <= l.Burst && l.Period >= time.Millisecond && l.Period <= periodMax
+}
+
 func (l RateLimit) proto(name string, cost uint32) *flotillav1.RateLimit {
 	l = l.withDefaults()
 	return &flotillav1.RateLimit{Name: name, Rate: l.Rate, Period: durationpb.New(l.Period), Burst: l.Burst, Cost: cost}
@@ -110,7 +116,7 @@ func (l *RateLimiter) Check(ctx context.Context, name string, opts *BucketOption
 	}
 	response := &flotillav1.CheckRateLimitResponse{}
 	if err := l.kv.operateIfSupported(ctx, req, response); err != nil {
-		if failOpen && canFailOpen(err) {
+		if failOpen && canFailOpen(err) && l.limit.isValid(name, opts.Cost) {
 			return &RateLimitResult{Allowed: true, FailedOpen: err}, nil
 		}
 		return nil, err

@@ -104,6 +104,8 @@ func TestRateLimiterFailsOpen(t *testing.T) {
 				ns, limit := client.Namespace("default"), flotilla.RateLimit{Rate: 1}
 				_, err := ns.RateLimiter(limit, nil).Check(t.Context(), "b", nil)
 				require.Error(t, err)
+				_, err = ns.RateLimiter(limit, &flotilla.RateLimiterOptions{FailOpen: true}).Check(t.Context(), "b", &flotilla.BucketOptions{Cost: 5})
+				require.Error(t, err, "a cost above the burst never fails open")
 
 				started := time.Now()
 				result, err := ns.RateLimiter(limit, &flotilla.RateLimiterOptions{FailOpen: true}).Check(t.Context(), "b", nil)

@@ -29,7 +29,10 @@ func TestPlainTTLs(t *testing.T) {
 	}
 
 	tag := c.put(t, "/v1/kv/sessions/7?ttl=1h", "eve").ok(t).header.Get("ETag")
-	for _, invalid := range []answer{c.put(t, path, ""), c.put(t, path+"?ttl=0s", ""), c.put(t, path+"?ttl=2h", "a value")} {
+	for _, invalid := range []answer{
+		c.put(t, path, ""), c.put(t, path+"?ttl=0s", ""), c.put(t, path+"?ttl=2h", "a value"),
+		c.do(t, http.MethodPost, path, "ttl=5h"), c.do(t, http.MethodPost, "/v1/ratelimits/b?rate=10", "cost=5"),
+	} {
 		invalid.refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)
 	}
 	require.Equal(t, 1, hoursLeft(c.get(t, path)))
