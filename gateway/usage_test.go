@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"io"
 	"net/http"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -308,7 +309,7 @@ func TestEveryProcedureIsCounted(t *testing.T) {
 	n := 0
 	for name, procedure := range list {
 		n++
-		c := s.caller(t, tenancy.TenantID("tenant-"+string(rune('a'+n))))
+		c := s.caller(t, tenancy.TenantID("tenant-"+strconv.Itoa(n)))
 		t.Run(name, func(t *testing.T) {
 			c.t = t
 			require.NoError(t, procedure.call(c))
