@@ -474,7 +474,9 @@ func (x *GatherResponse) GetFounders() []string {
 
 // LoadRequest is the request for Load.
 type LoadRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Requests only `node_id` and `health`. Older versions ignore it, and return their load.
+	Health        bool `protobuf:"varint,1,opt,name=health,proto3" json:"health,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -509,6 +511,13 @@ func (*LoadRequest) Descriptor() ([]byte, []int) {
 	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{5}
 }
 
+func (x *LoadRequest) GetHealth() bool {
+	if x != nil {
+		return x.Health
+	}
+	return false
+}
+
 // LoadResponse describes a node's load. Rates are per second, averaged over about a minute.
 type LoadResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -536,8 +545,10 @@ type LoadResponse struct {
 	Calls *CallCounts `protobuf:"bytes,12,opt,name=calls,proto3" json:"calls,omitempty"`
 	// The round-trip time to each node that this node reaches directly, in microseconds, by node ID.
 	RoundTripMicros map[string]uint64 `protobuf:"bytes,13,rep,name=round_trip_micros,json=roundTripMicros,proto3" json:"round_trip_micros,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Set if it was requested.
+	Health        *NodeHealth `protobuf:"bytes,14,opt,name=health,proto3" json:"health,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LoadResponse) Reset() {
@@ -661,6 +672,344 @@ func (x *LoadResponse) GetRoundTripMicros() map[string]uint64 {
 	return nil
 }
 
+func (x *LoadResponse) GetHealth() *NodeHealth {
+	if x != nil {
+		return x.Health
+	}
+	return nil
+}
+
+// NodeHealth is a node's part of the cluster status. It must not name a tenant.
+type NodeHealth struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node's running replicas.
+	Replicas []*ReplicaHealth `protobuf:"bytes,1,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	// What the node is doing, if it is starting or stopping.
+	Activity string `protobuf:"bytes,2,opt,name=activity,proto3" json:"activity,omitempty"`
+	// Damage to its store or Raft logs; empty if there is none.
+	Damage string `protobuf:"bytes,3,opt,name=damage,proto3" json:"damage,omitempty"`
+	// True if its replicas wait for other nodes, because its data may be outdated.
+	Waiting bool `protobuf:"varint,4,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// True if the disk is so full that the node rejects writes.
+	ReadOnly bool `protobuf:"varint,5,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	// True if recent writes to the Raft log were slow.
+	SlowDisk bool `protobuf:"varint,6,opt,name=slow_disk,json=slowDisk,proto3" json:"slow_disk,omitempty"`
+	// True if a disk operation has not returned for seconds.
+	HungDisk bool `protobuf:"varint,7,opt,name=hung_disk,json=hungDisk,proto3" json:"hung_disk,omitempty"`
+	// The free space above the reserve, and the size of the disk, which is 0 if unknown.
+	DiskUsableBytes uint64 `protobuf:"varint,8,opt,name=disk_usable_bytes,json=diskUsableBytes,proto3" json:"disk_usable_bytes,omitempty"`
+	DiskSizeBytes   uint64 `protobuf:"varint,9,opt,name=disk_size_bytes,json=diskSizeBytes,proto3" json:"disk_size_bytes,omitempty"`
+	// The number of replicas that it has set aside.
+	SetAside uint32 `protobuf:"varint,10,opt,name=set_aside,json=setAside,proto3" json:"set_aside,omitempty"`
+	// When its first certificate or CA expires, in Unix milliseconds; 0 without TLS.
+	CertificateEndMs int64 `protobuf:"varint,11,opt,name=certificate_end_ms,json=certificateEndMs,proto3" json:"certificate_end_ms,omitempty"`
+	// Its wall clock when the request arrived and when it responded, in Unix milliseconds.
+	ReceivedMs  int64 `protobuf:"varint,12,opt,name=received_ms,json=receivedMs,proto3" json:"received_ms,omitempty"`
+	RespondedMs int64 `protobuf:"varint,13,opt,name=responded_ms,json=respondedMs,proto3" json:"responded_ms,omitempty"`
+	// Set if automatic backups are configured.
+	Backup        *BackupHealth `protobuf:"bytes,14,opt,name=backup,proto3" json:"backup,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeHealth) Reset() {
+	*x = NodeHealth{}
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeHealth) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeHealth) ProtoMessage() {}
+
+func (x *NodeHealth) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeHealth.ProtoReflect.Descriptor instead.
+func (*NodeHealth) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *NodeHealth) GetReplicas() []*ReplicaHealth {
+	if x != nil {
+		return x.Replicas
+	}
+	return nil
+}
+
+func (x *NodeHealth) GetActivity() string {
+	if x != nil {
+		return x.Activity
+	}
+	return ""
+}
+
+func (x *NodeHealth) GetDamage() string {
+	if x != nil {
+		return x.Damage
+	}
+	return ""
+}
+
+func (x *NodeHealth) GetWaiting() bool {
+	if x != nil {
+		return x.Waiting
+	}
+	return false
+}
+
+func (x *NodeHealth) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *NodeHealth) GetSlowDisk() bool {
+	if x != nil {
+		return x.SlowDisk
+	}
+	return false
+}
+
+func (x *NodeHealth) GetHungDisk() bool {
+	if x != nil {
+		return x.HungDisk
+	}
+	return false
+}
+
+func (x *NodeHealth) GetDiskUsableBytes() uint64 {
+	if x != nil {
+		return x.DiskUsableBytes
+	}
+	return 0
+}
+
+func (x *NodeHealth) GetDiskSizeBytes() uint64 {
+	if x != nil {
+		return x.DiskSizeBytes
+	}
+	return 0
+}
+
+func (x *NodeHealth) GetSetAside() uint32 {
+	if x != nil {
+		return x.SetAside
+	}
+	return 0
+}
+
+func (x *NodeHealth) GetCertificateEndMs() int64 {
+	if x != nil {
+		return x.CertificateEndMs
+	}
+	return 0
+}
+
+func (x *NodeHealth) GetReceivedMs() int64 {
+	if x != nil {
+		return x.ReceivedMs
+	}
+	return 0
+}
+
+func (x *NodeHealth) GetRespondedMs() int64 {
+	if x != nil {
+		return x.RespondedMs
+	}
+	return 0
+}
+
+func (x *NodeHealth) GetBackup() *BackupHealth {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+// ReplicaHealth describes a replica.
+type ReplicaHealth struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Shard   uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	Replica uint64                 `protobuf:"varint,2,opt,name=replica,proto3" json:"replica,omitempty"`
+	// True if it has just confirmed with a quorum that it has applied all committed entries.
+	Current bool `protobuf:"varint,3,opt,name=current,proto3" json:"current,omitempty"`
+	// True if it believes that it is the leader.
+	Leads bool `protobuf:"varint,4,opt,name=leads,proto3" json:"leads,omitempty"`
+	// True if it cannot apply an entry.
+	Halted bool `protobuf:"varint,5,opt,name=halted,proto3" json:"halted,omitempty"`
+	// True if its history or rows differ from those of other replicas.
+	Differs bool `protobuf:"varint,6,opt,name=differs,proto3" json:"differs,omitempty"`
+	// The number of quarantined namespaces.
+	Quarantined   uint32 `protobuf:"varint,7,opt,name=quarantined,proto3" json:"quarantined,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicaHealth) Reset() {
+	*x = ReplicaHealth{}
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicaHealth) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicaHealth) ProtoMessage() {}
+
+func (x *ReplicaHealth) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicaHealth.ProtoReflect.Descriptor instead.
+func (*ReplicaHealth) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ReplicaHealth) GetShard() uint64 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *ReplicaHealth) GetReplica() uint64 {
+	if x != nil {
+		return x.Replica
+	}
+	return 0
+}
+
+func (x *ReplicaHealth) GetCurrent() bool {
+	if x != nil {
+		return x.Current
+	}
+	return false
+}
+
+func (x *ReplicaHealth) GetLeads() bool {
+	if x != nil {
+		return x.Leads
+	}
+	return false
+}
+
+func (x *ReplicaHealth) GetHalted() bool {
+	if x != nil {
+		return x.Halted
+	}
+	return false
+}
+
+func (x *ReplicaHealth) GetDiffers() bool {
+	if x != nil {
+		return x.Differs
+	}
+	return false
+}
+
+func (x *ReplicaHealth) GetQuarantined() uint32 {
+	if x != nil {
+		return x.Quarantined
+	}
+	return 0
+}
+
+// BackupHealth describes automatic backups.
+type BackupHealth struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// True if this node takes the backups now. The other fields are only meaningful then.
+	Responsible bool  `protobuf:"varint,1,opt,name=responsible,proto3" json:"responsible,omitempty"`
+	IntervalMs  int64 `protobuf:"varint,2,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`
+	// The time since all namespaces were last backed up, or -1 if it is unknown.
+	AgeMs int64 `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
+	// True if the last attempt failed or was incomplete.
+	Failing       bool `protobuf:"varint,4,opt,name=failing,proto3" json:"failing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupHealth) Reset() {
+	*x = BackupHealth{}
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupHealth) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupHealth) ProtoMessage() {}
+
+func (x *BackupHealth) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupHealth.ProtoReflect.Descriptor instead.
+func (*BackupHealth) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *BackupHealth) GetResponsible() bool {
+	if x != nil {
+		return x.Responsible
+	}
+	return false
+}
+
+func (x *BackupHealth) GetIntervalMs() int64 {
+	if x != nil {
+		return x.IntervalMs
+	}
+	return 0
+}
+
+func (x *BackupHealth) GetAgeMs() int64 {
+	if x != nil {
+		return x.AgeMs
+	}
+	return 0
+}
+
+func (x *BackupHealth) GetFailing() bool {
+	if x != nil {
+		return x.Failing
+	}
+	return false
+}
+
 // CallCounts counts the writes and linearizable reads that a node has routed since it started.
 type CallCounts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -672,7 +1021,7 @@ type CallCounts struct {
 
 func (x *CallCounts) Reset() {
 	*x = CallCounts{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -684,7 +1033,7 @@ func (x *CallCounts) String() string {
 func (*CallCounts) ProtoMessage() {}
 
 func (x *CallCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -697,7 +1046,7 @@ func (x *CallCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallCounts.ProtoReflect.Descriptor instead.
 func (*CallCounts) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CallCounts) GetByShard() map[uint64]uint64 {
@@ -737,7 +1086,7 @@ type ReplicaLoad struct {
 
 func (x *ReplicaLoad) Reset() {
 	*x = ReplicaLoad{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -749,7 +1098,7 @@ func (x *ReplicaLoad) String() string {
 func (*ReplicaLoad) ProtoMessage() {}
 
 func (x *ReplicaLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -762,7 +1111,7 @@ func (x *ReplicaLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaLoad.ProtoReflect.Descriptor instead.
 func (*ReplicaLoad) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReplicaLoad) GetShard() uint64 {
@@ -861,7 +1210,7 @@ type NamespaceLoad struct {
 
 func (x *NamespaceLoad) Reset() {
 	*x = NamespaceLoad{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -873,7 +1222,7 @@ func (x *NamespaceLoad) String() string {
 func (*NamespaceLoad) ProtoMessage() {}
 
 func (x *NamespaceLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -886,7 +1235,7 @@ func (x *NamespaceLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceLoad.ProtoReflect.Descriptor instead.
 func (*NamespaceLoad) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NamespaceLoad) GetNamespaceId() uint64 {
@@ -935,7 +1284,7 @@ type ShortenLogRequest struct {
 
 func (x *ShortenLogRequest) Reset() {
 	*x = ShortenLogRequest{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -947,7 +1296,7 @@ func (x *ShortenLogRequest) String() string {
 func (*ShortenLogRequest) ProtoMessage() {}
 
 func (x *ShortenLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -960,7 +1309,7 @@ func (x *ShortenLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenLogRequest.ProtoReflect.Descriptor instead.
 func (*ShortenLogRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{10}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ShortenLogRequest) GetShard() uint64 {
@@ -985,7 +1334,7 @@ type ShortenLogResponse struct {
 
 func (x *ShortenLogResponse) Reset() {
 	*x = ShortenLogResponse{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -997,7 +1346,7 @@ func (x *ShortenLogResponse) String() string {
 func (*ShortenLogResponse) ProtoMessage() {}
 
 func (x *ShortenLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1010,7 +1359,7 @@ func (x *ShortenLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenLogResponse.ProtoReflect.Descriptor instead.
 func (*ShortenLogResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{11}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ShortenLogResponse) GetReplica() uint64 {
@@ -1083,8 +1432,9 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\x0eGatherResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
 	"\aboot_id\x18\x02 \x01(\tR\x06bootId\x12\x1a\n" +
-	"\bfounders\x18\x03 \x03(\tR\bfounders\"\r\n" +
-	"\vLoadRequest\"\x89\x05\n" +
+	"\bfounders\x18\x03 \x03(\tR\bfounders\"%\n" +
+	"\vLoadRequest\x12\x16\n" +
+	"\x06health\x18\x01 \x01(\bR\x06health\"\xc3\x05\n" +
 	"\fLoadResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1c\n" +
 	"\tprocessor\x18\x02 \x01(\x01R\tprocessor\x12!\n" +
@@ -1101,10 +1451,43 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"scrubbedMs\x12#\n" +
 	"\rstore_damaged\x18\v \x01(\bR\fstoreDamaged\x126\n" +
 	"\x05calls\x18\f \x01(\v2 .flotilla.internal.v1.CallCountsR\x05calls\x12c\n" +
-	"\x11round_trip_micros\x18\r \x03(\v27.flotilla.internal.v1.LoadResponse.RoundTripMicrosEntryR\x0froundTripMicros\x1aB\n" +
+	"\x11round_trip_micros\x18\r \x03(\v27.flotilla.internal.v1.LoadResponse.RoundTripMicrosEntryR\x0froundTripMicros\x128\n" +
+	"\x06health\x18\x0e \x01(\v2 .flotilla.internal.v1.NodeHealthR\x06health\x1aB\n" +
 	"\x14RoundTripMicrosEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x92\x01\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x91\x04\n" +
+	"\n" +
+	"NodeHealth\x12?\n" +
+	"\breplicas\x18\x01 \x03(\v2#.flotilla.internal.v1.ReplicaHealthR\breplicas\x12\x1a\n" +
+	"\bactivity\x18\x02 \x01(\tR\bactivity\x12\x16\n" +
+	"\x06damage\x18\x03 \x01(\tR\x06damage\x12\x18\n" +
+	"\awaiting\x18\x04 \x01(\bR\awaiting\x12\x1b\n" +
+	"\tread_only\x18\x05 \x01(\bR\breadOnly\x12\x1b\n" +
+	"\tslow_disk\x18\x06 \x01(\bR\bslowDisk\x12\x1b\n" +
+	"\thung_disk\x18\a \x01(\bR\bhungDisk\x12*\n" +
+	"\x11disk_usable_bytes\x18\b \x01(\x04R\x0fdiskUsableBytes\x12&\n" +
+	"\x0fdisk_size_bytes\x18\t \x01(\x04R\rdiskSizeBytes\x12\x1b\n" +
+	"\tset_aside\x18\n" +
+	" \x01(\rR\bsetAside\x12,\n" +
+	"\x12certificate_end_ms\x18\v \x01(\x03R\x10certificateEndMs\x12\x1f\n" +
+	"\vreceived_ms\x18\f \x01(\x03R\n" +
+	"receivedMs\x12!\n" +
+	"\fresponded_ms\x18\r \x01(\x03R\vrespondedMs\x12:\n" +
+	"\x06backup\x18\x0e \x01(\v2\".flotilla.internal.v1.BackupHealthR\x06backup\"\xc3\x01\n" +
+	"\rReplicaHealth\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x18\n" +
+	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x18\n" +
+	"\acurrent\x18\x03 \x01(\bR\acurrent\x12\x14\n" +
+	"\x05leads\x18\x04 \x01(\bR\x05leads\x12\x16\n" +
+	"\x06halted\x18\x05 \x01(\bR\x06halted\x12\x18\n" +
+	"\adiffers\x18\x06 \x01(\bR\adiffers\x12 \n" +
+	"\vquarantined\x18\a \x01(\rR\vquarantined\"\x82\x01\n" +
+	"\fBackupHealth\x12 \n" +
+	"\vresponsible\x18\x01 \x01(\bR\vresponsible\x12\x1f\n" +
+	"\vinterval_ms\x18\x02 \x01(\x03R\n" +
+	"intervalMs\x12\x15\n" +
+	"\x06age_ms\x18\x03 \x01(\x03R\x05ageMs\x12\x18\n" +
+	"\afailing\x18\x04 \x01(\bR\afailing\"\x92\x01\n" +
 	"\n" +
 	"CallCounts\x12H\n" +
 	"\bby_shard\x18\x01 \x03(\v2-.flotilla.internal.v1.CallCounts.ByShardEntryR\abyShard\x1a:\n" +
@@ -1160,7 +1543,7 @@ func file_flotilla_internal_v1_membership_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_membership_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_flotilla_internal_v1_membership_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_flotilla_internal_v1_membership_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_flotilla_internal_v1_membership_proto_goTypes = []any{
 	(Memory)(0),                // 0: flotilla.internal.v1.Memory
 	(*HelloRequest)(nil),       // 1: flotilla.internal.v1.HelloRequest
@@ -1170,46 +1553,52 @@ var file_flotilla_internal_v1_membership_proto_goTypes = []any{
 	(*GatherResponse)(nil),     // 5: flotilla.internal.v1.GatherResponse
 	(*LoadRequest)(nil),        // 6: flotilla.internal.v1.LoadRequest
 	(*LoadResponse)(nil),       // 7: flotilla.internal.v1.LoadResponse
-	(*CallCounts)(nil),         // 8: flotilla.internal.v1.CallCounts
-	(*ReplicaLoad)(nil),        // 9: flotilla.internal.v1.ReplicaLoad
-	(*NamespaceLoad)(nil),      // 10: flotilla.internal.v1.NamespaceLoad
-	(*ShortenLogRequest)(nil),  // 11: flotilla.internal.v1.ShortenLogRequest
-	(*ShortenLogResponse)(nil), // 12: flotilla.internal.v1.ShortenLogResponse
-	nil,                        // 13: flotilla.internal.v1.HelloResponse.MemoryEntry
-	nil,                        // 14: flotilla.internal.v1.HelloResponse.SeenEntry
-	nil,                        // 15: flotilla.internal.v1.Directory.NodesEntry
-	nil,                        // 16: flotilla.internal.v1.Directory.PlacementsEntry
-	nil,                        // 17: flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
-	nil,                        // 18: flotilla.internal.v1.CallCounts.ByShardEntry
-	(*NodeRecord)(nil),         // 19: flotilla.internal.v1.NodeRecord
-	(*ClusterRecord)(nil),      // 20: flotilla.internal.v1.ClusterRecord
-	(*RevocationsRecord)(nil),  // 21: flotilla.internal.v1.RevocationsRecord
-	(*PlacementRecord)(nil),    // 22: flotilla.internal.v1.PlacementRecord
+	(*NodeHealth)(nil),         // 8: flotilla.internal.v1.NodeHealth
+	(*ReplicaHealth)(nil),      // 9: flotilla.internal.v1.ReplicaHealth
+	(*BackupHealth)(nil),       // 10: flotilla.internal.v1.BackupHealth
+	(*CallCounts)(nil),         // 11: flotilla.internal.v1.CallCounts
+	(*ReplicaLoad)(nil),        // 12: flotilla.internal.v1.ReplicaLoad
+	(*NamespaceLoad)(nil),      // 13: flotilla.internal.v1.NamespaceLoad
+	(*ShortenLogRequest)(nil),  // 14: flotilla.internal.v1.ShortenLogRequest
+	(*ShortenLogResponse)(nil), // 15: flotilla.internal.v1.ShortenLogResponse
+	nil,                        // 16: flotilla.internal.v1.HelloResponse.MemoryEntry
+	nil,                        // 17: flotilla.internal.v1.HelloResponse.SeenEntry
+	nil,                        // 18: flotilla.internal.v1.Directory.NodesEntry
+	nil,                        // 19: flotilla.internal.v1.Directory.PlacementsEntry
+	nil,                        // 20: flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
+	nil,                        // 21: flotilla.internal.v1.CallCounts.ByShardEntry
+	(*NodeRecord)(nil),         // 22: flotilla.internal.v1.NodeRecord
+	(*ClusterRecord)(nil),      // 23: flotilla.internal.v1.ClusterRecord
+	(*RevocationsRecord)(nil),  // 24: flotilla.internal.v1.RevocationsRecord
+	(*PlacementRecord)(nil),    // 25: flotilla.internal.v1.PlacementRecord
 }
 var file_flotilla_internal_v1_membership_proto_depIdxs = []int32{
-	19, // 0: flotilla.internal.v1.HelloRequest.node:type_name -> flotilla.internal.v1.NodeRecord
+	22, // 0: flotilla.internal.v1.HelloRequest.node:type_name -> flotilla.internal.v1.NodeRecord
 	3,  // 1: flotilla.internal.v1.HelloResponse.directory:type_name -> flotilla.internal.v1.Directory
-	19, // 2: flotilla.internal.v1.HelloResponse.node:type_name -> flotilla.internal.v1.NodeRecord
-	13, // 3: flotilla.internal.v1.HelloResponse.memory:type_name -> flotilla.internal.v1.HelloResponse.MemoryEntry
-	14, // 4: flotilla.internal.v1.HelloResponse.seen:type_name -> flotilla.internal.v1.HelloResponse.SeenEntry
-	15, // 5: flotilla.internal.v1.Directory.nodes:type_name -> flotilla.internal.v1.Directory.NodesEntry
-	16, // 6: flotilla.internal.v1.Directory.placements:type_name -> flotilla.internal.v1.Directory.PlacementsEntry
-	20, // 7: flotilla.internal.v1.Directory.cluster:type_name -> flotilla.internal.v1.ClusterRecord
-	21, // 8: flotilla.internal.v1.Directory.revocations:type_name -> flotilla.internal.v1.RevocationsRecord
-	9,  // 9: flotilla.internal.v1.LoadResponse.replicas:type_name -> flotilla.internal.v1.ReplicaLoad
-	8,  // 10: flotilla.internal.v1.LoadResponse.calls:type_name -> flotilla.internal.v1.CallCounts
-	17, // 11: flotilla.internal.v1.LoadResponse.round_trip_micros:type_name -> flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
-	18, // 12: flotilla.internal.v1.CallCounts.by_shard:type_name -> flotilla.internal.v1.CallCounts.ByShardEntry
-	10, // 13: flotilla.internal.v1.ReplicaLoad.busiest:type_name -> flotilla.internal.v1.NamespaceLoad
-	0,  // 14: flotilla.internal.v1.HelloResponse.MemoryEntry.value:type_name -> flotilla.internal.v1.Memory
-	19, // 15: flotilla.internal.v1.HelloResponse.SeenEntry.value:type_name -> flotilla.internal.v1.NodeRecord
-	19, // 16: flotilla.internal.v1.Directory.NodesEntry.value:type_name -> flotilla.internal.v1.NodeRecord
-	22, // 17: flotilla.internal.v1.Directory.PlacementsEntry.value:type_name -> flotilla.internal.v1.PlacementRecord
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	22, // 2: flotilla.internal.v1.HelloResponse.node:type_name -> flotilla.internal.v1.NodeRecord
+	16, // 3: flotilla.internal.v1.HelloResponse.memory:type_name -> flotilla.internal.v1.HelloResponse.MemoryEntry
+	17, // 4: flotilla.internal.v1.HelloResponse.seen:type_name -> flotilla.internal.v1.HelloResponse.SeenEntry
+	18, // 5: flotilla.internal.v1.Directory.nodes:type_name -> flotilla.internal.v1.Directory.NodesEntry
+	19, // 6: flotilla.internal.v1.Directory.placements:type_name -> flotilla.internal.v1.Directory.PlacementsEntry
+	23, // 7: flotilla.internal.v1.Directory.cluster:type_name -> flotilla.internal.v1.ClusterRecord
+	24, // 8: flotilla.internal.v1.Directory.revocations:type_name -> flotilla.internal.v1.RevocationsRecord
+	12, // 9: flotilla.internal.v1.LoadResponse.replicas:type_name -> flotilla.internal.v1.ReplicaLoad
+	11, // 10: flotilla.internal.v1.LoadResponse.calls:type_name -> flotilla.internal.v1.CallCounts
+	20, // 11: flotilla.internal.v1.LoadResponse.round_trip_micros:type_name -> flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
+	8,  // 12: flotilla.internal.v1.LoadResponse.health:type_name -> flotilla.internal.v1.NodeHealth
+	9,  // 13: flotilla.internal.v1.NodeHealth.replicas:type_name -> flotilla.internal.v1.ReplicaHealth
+	10, // 14: flotilla.internal.v1.NodeHealth.backup:type_name -> flotilla.internal.v1.BackupHealth
+	21, // 15: flotilla.internal.v1.CallCounts.by_shard:type_name -> flotilla.internal.v1.CallCounts.ByShardEntry
+	13, // 16: flotilla.internal.v1.ReplicaLoad.busiest:type_name -> flotilla.internal.v1.NamespaceLoad
+	0,  // 17: flotilla.internal.v1.HelloResponse.MemoryEntry.value:type_name -> flotilla.internal.v1.Memory
+	22, // 18: flotilla.internal.v1.HelloResponse.SeenEntry.value:type_name -> flotilla.internal.v1.NodeRecord
+	22, // 19: flotilla.internal.v1.Directory.NodesEntry.value:type_name -> flotilla.internal.v1.NodeRecord
+	25, // 20: flotilla.internal.v1.Directory.PlacementsEntry.value:type_name -> flotilla.internal.v1.PlacementRecord
+	21, // [21:21] is the sub-list for method output_type
+	21, // [21:21] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_membership_proto_init() }
@@ -1225,7 +1614,7 @@ func file_flotilla_internal_v1_membership_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_membership_proto_rawDesc), len(file_flotilla_internal_v1_membership_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   18,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
