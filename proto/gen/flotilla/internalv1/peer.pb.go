@@ -2404,8 +2404,10 @@ type WatchOpen struct {
 	StreamsMax uint64 `protobuf:"varint,3,opt,name=streams_max,json=streamsMax,proto3" json:"streams_max,omitempty"`
 	// The idle time before a progress notification, in milliseconds. 0 selects the default.
 	ProgressIntervalMs uint64 `protobuf:"varint,4,opt,name=progress_interval_ms,json=progressIntervalMs,proto3" json:"progress_interval_ms,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The ID of the caller's API key, whose byte rate applies to the events. It can be empty.
+	KeyId         string `protobuf:"bytes,5,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WatchOpen) Reset() {
@@ -2464,6 +2466,13 @@ func (x *WatchOpen) GetProgressIntervalMs() uint64 {
 		return x.ProgressIntervalMs
 	}
 	return 0
+}
+
+func (x *WatchOpen) GetKeyId() string {
+	if x != nil {
+		return x.KeyId
+	}
+	return ""
 }
 
 // WatchBegin starts a watch.
@@ -2965,14 +2974,15 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"\vprogress_id\x18\x04 \x01(\x03H\x00R\n" +
 	"progressId\x12#\n" +
 	"\fprogress_all\x18\x05 \x01(\bH\x00R\vprogressAllB\t\n" +
-	"\arequest\"\x97\x01\n" +
+	"\arequest\"\xae\x01\n" +
 	"\tWatchOpen\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1f\n" +
 	"\vwatches_max\x18\x02 \x01(\x04R\n" +
 	"watchesMax\x12\x1f\n" +
 	"\vstreams_max\x18\x03 \x01(\x04R\n" +
 	"streamsMax\x120\n" +
-	"\x14progress_interval_ms\x18\x04 \x01(\x04R\x12progressIntervalMs\"\xe0\x02\n" +
+	"\x14progress_interval_ms\x18\x04 \x01(\x04R\x12progressIntervalMs\x12\x15\n" +
+	"\x06key_id\x18\x05 \x01(\tR\x05keyId\"\xe0\x02\n" +
 	"\n" +
 	"WatchBegin\x12\x19\n" +
 	"\bshard_id\x18\x01 \x01(\x04R\ashardId\x12!\n" +

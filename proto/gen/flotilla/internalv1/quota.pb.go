@@ -88,7 +88,10 @@ type QuotaAsk struct {
 	// The byte rate. Unset if unlimited.
 	Bytes *RateAsk `protobuf:"bytes,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// The tenant's number, so that a later tenant with the same name does not inherit its debt.
-	TenantNumber  uint64 `protobuf:"varint,5,opt,name=tenant_number,json=tenantNumber,proto3" json:"tenant_number,omitempty"`
+	TenantNumber uint64 `protobuf:"varint,5,opt,name=tenant_number,json=tenantNumber,proto3" json:"tenant_number,omitempty"`
+	// If set, the request is for the buckets of the API keys with this origin, instead of the tenant's.
+	// Keys have limits only from feature level 12 on, so older nodes never receive it.
+	KeyOrigin     string `protobuf:"bytes,6,opt,name=key_origin,json=keyOrigin,proto3" json:"key_origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -156,6 +159,13 @@ func (x *QuotaAsk) GetTenantNumber() uint64 {
 		return x.TenantNumber
 	}
 	return 0
+}
+
+func (x *QuotaAsk) GetKeyOrigin() string {
+	if x != nil {
+		return x.KeyOrigin
+	}
+	return ""
 }
 
 // RateAsk is the request for one token bucket. Amounts are in thousandths of a token.
@@ -421,13 +431,15 @@ const file_flotilla_internal_v1_quota_proto_rawDesc = "" +
 	" flotilla/internal/v1/quota.proto\x12\x14flotilla.internal.v1\"Z\n" +
 	"\vTakeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x122\n" +
-	"\x04asks\x18\x02 \x03(\v2\x1e.flotilla.internal.v1.QuotaAskR\x04asks\"\xcd\x01\n" +
+	"\x04asks\x18\x02 \x03(\v2\x1e.flotilla.internal.v1.QuotaAskR\x04asks\"\xec\x01\n" +
 	"\bQuotaAsk\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x04R\x05lease\x129\n" +
 	"\brequests\x18\x03 \x01(\v2\x1d.flotilla.internal.v1.RateAskR\brequests\x123\n" +
 	"\x05bytes\x18\x04 \x01(\v2\x1d.flotilla.internal.v1.RateAskR\x05bytes\x12#\n" +
-	"\rtenant_number\x18\x05 \x01(\x04R\ftenantNumber\"\xbb\x01\n" +
+	"\rtenant_number\x18\x05 \x01(\x04R\ftenantNumber\x12\x1d\n" +
+	"\n" +
+	"key_origin\x18\x06 \x01(\tR\tkeyOrigin\"\xbb\x01\n" +
 	"\aRateAsk\x12\x1d\n" +
 	"\n" +
 	"per_second\x18\x01 \x01(\x04R\tperSecond\x12\x14\n" +

@@ -1932,8 +1932,10 @@ type EtcdUser struct {
 	UsedCertificates *CertificateSet `protobuf:"bytes,9,opt,name=used_certificates,json=usedCertificates,proto3" json:"used_certificates,omitempty"`
 	// The certificates that deleted users of the same name had used.
 	RevokedCertificates *CertificateSet `protobuf:"bytes,10,opt,name=revoked_certificates,json=revokedCertificates,proto3" json:"revoked_certificates,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// The limits of the user's API key, which must outlast that key's replacement.
+	Limits        *v1.APIKeyLimits `protobuf:"bytes,11,opt,name=limits,proto3" json:"limits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EtcdUser) Reset() {
@@ -2032,6 +2034,13 @@ func (x *EtcdUser) GetUsedCertificates() *CertificateSet {
 func (x *EtcdUser) GetRevokedCertificates() *CertificateSet {
 	if x != nil {
 		return x.RevokedCertificates
+	}
+	return nil
+}
+
+func (x *EtcdUser) GetLimits() *v1.APIKeyLimits {
+	if x != nil {
+		return x.Limits
 	}
 	return nil
 }
@@ -2757,8 +2766,10 @@ type APIKeyRecord struct {
 	Person string `protobuf:"bytes,12,opt,name=person,proto3" json:"person,omitempty"`
 	// The master key of its AWS access key, or empty if it has none. Older versions omit it.
 	AwsMasterKeyId *string `protobuf:"bytes,13,opt,name=aws_master_key_id,json=awsMasterKeyId,proto3,oneof" json:"aws_master_key_id,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The key's own limits, from feature level 12 on. All keys with one origin have the same limits.
+	Limits        *v1.APIKeyLimits `protobuf:"bytes,14,opt,name=limits,proto3" json:"limits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *APIKeyRecord) Reset() {
@@ -2880,6 +2891,13 @@ func (x *APIKeyRecord) GetAwsMasterKeyId() string {
 		return *x.AwsMasterKeyId
 	}
 	return ""
+}
+
+func (x *APIKeyRecord) GetLimits() *v1.APIKeyLimits {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
 }
 
 // KeyUseRecord is the last use of an API key, in the ledger: key-uses/<id>. It is removed some time
@@ -5291,7 +5309,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x13deletion_protection\x18\x0f \x01(\bR\x12deletionProtection\x121\n" +
 	"\x14protected_namespaces\x18\x10 \x01(\x04R\x13protectedNamespaces\x12\x1d\n" +
 	"\n" +
-	"allow_list\x18\x11 \x03(\tR\tallowList\"\xa4\x03\n" +
+	"allow_list\x18\x11 \x03(\tR\tallowList\"\xd7\x03\n" +
 	"\bEtcdUser\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x124\n" +
 	"\x05roles\x18\x02 \x03(\v2\x1e.flotilla.internal.v1.EtcdRoleR\x05roles\x12\x14\n" +
@@ -5305,7 +5323,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"allow_list\x18\b \x03(\tR\tallowList\x12Q\n" +
 	"\x11used_certificates\x18\t \x01(\v2$.flotilla.internal.v1.CertificateSetR\x10usedCertificates\x12W\n" +
 	"\x14revoked_certificates\x18\n" +
-	" \x01(\v2$.flotilla.internal.v1.CertificateSetR\x13revokedCertificates\"f\n" +
+	" \x01(\v2$.flotilla.internal.v1.CertificateSetR\x13revokedCertificates\x121\n" +
+	"\x06limits\x18\v \x01(\v2\x19.flotilla.v1.APIKeyLimitsR\x06limits\"f\n" +
 	"\bEtcdRole\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12F\n" +
 	"\vpermissions\x18\x02 \x03(\v2$.flotilla.internal.v1.EtcdPermissionR\vpermissions\"R\n" +
@@ -5360,7 +5379,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
 	"\x06ticket\x18\x03 \x01(\tR\x06ticket\x12#\n" +
 	"\rvoided_ticket\x18\x04 \x01(\tR\fvoidedTicket\x12)\n" +
-	"\x10departure_ticket\x18\x05 \x01(\tR\x0fdepartureTicket\"\xf0\x03\n" +
+	"\x10departure_ticket\x18\x05 \x01(\tR\x0fdepartureTicket\"\xa3\x04\n" +
 	"\fAPIKeyRecord\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -5379,7 +5398,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"created_by\x18\v \x01(\tR\tcreatedBy\x12\x16\n" +
 	"\x06person\x18\f \x01(\tR\x06person\x12.\n" +
-	"\x11aws_master_key_id\x18\r \x01(\tH\x00R\x0eawsMasterKeyId\x88\x01\x01B\x14\n" +
+	"\x11aws_master_key_id\x18\r \x01(\tH\x00R\x0eawsMasterKeyId\x88\x01\x01\x121\n" +
+	"\x06limits\x18\x0e \x01(\v2\x19.flotilla.v1.APIKeyLimitsR\x06limitsB\x14\n" +
 	"\x12_aws_master_key_id\"'\n" +
 	"\fKeyUseRecord\x12\x17\n" +
 	"\atime_ms\x18\x01 \x01(\x04R\x06timeMs\"\xd4\x01\n" +
@@ -5682,14 +5702,15 @@ var file_flotilla_internal_v1_record_proto_goTypes = []any{
 	(*Quarantine)(nil),          // 56: flotilla.internal.v1.Quarantine
 	(*v1.Limits)(nil),           // 57: flotilla.v1.Limits
 	(*CertificateSet)(nil),      // 58: flotilla.internal.v1.CertificateSet
-	(*v1.Permission)(nil),       // 59: flotilla.v1.Permission
-	(v11.OperatorRole)(0),       // 60: flotilla.admin.v1.OperatorRole
-	(*v1.Issuer)(nil),           // 61: flotilla.v1.Issuer
-	(*SSORecord)(nil),           // 62: flotilla.internal.v1.SSORecord
-	(*v11.AuditEntry)(nil),      // 63: flotilla.admin.v1.AuditEntry
-	(*v1.Usage)(nil),            // 64: flotilla.v1.Usage
-	(*NodeCertificate)(nil),     // 65: flotilla.internal.v1.NodeCertificate
-	(*QuarantineRecord)(nil),    // 66: flotilla.internal.v1.QuarantineRecord
+	(*v1.APIKeyLimits)(nil),     // 59: flotilla.v1.APIKeyLimits
+	(*v1.Permission)(nil),       // 60: flotilla.v1.Permission
+	(v11.OperatorRole)(0),       // 61: flotilla.admin.v1.OperatorRole
+	(*v1.Issuer)(nil),           // 62: flotilla.v1.Issuer
+	(*SSORecord)(nil),           // 63: flotilla.internal.v1.SSORecord
+	(*v11.AuditEntry)(nil),      // 64: flotilla.admin.v1.AuditEntry
+	(*v1.Usage)(nil),            // 65: flotilla.v1.Usage
+	(*NodeCertificate)(nil),     // 66: flotilla.internal.v1.NodeCertificate
+	(*QuarantineRecord)(nil),    // 67: flotilla.internal.v1.QuarantineRecord
 }
 var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	56, // 0: flotilla.internal.v1.ShardState.quarantines:type_name -> flotilla.internal.v1.Quarantine
@@ -5708,45 +5729,47 @@ var file_flotilla_internal_v1_record_proto_depIdxs = []int32{
 	19, // 13: flotilla.internal.v1.EtcdUser.roles:type_name -> flotilla.internal.v1.EtcdRole
 	58, // 14: flotilla.internal.v1.EtcdUser.used_certificates:type_name -> flotilla.internal.v1.CertificateSet
 	58, // 15: flotilla.internal.v1.EtcdUser.revoked_certificates:type_name -> flotilla.internal.v1.CertificateSet
-	20, // 16: flotilla.internal.v1.EtcdRole.permissions:type_name -> flotilla.internal.v1.EtcdPermission
-	19, // 17: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
-	26, // 18: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
-	25, // 19: flotilla.internal.v1.NamespaceRecord.rewind:type_name -> flotilla.internal.v1.NamespaceRewind
-	59, // 20: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
-	60, // 21: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
-	33, // 22: flotilla.internal.v1.TokenKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	34, // 23: flotilla.internal.v1.PairKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
-	33, // 24: flotilla.internal.v1.PairKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	34, // 25: flotilla.internal.v1.SecretsKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
-	33, // 26: flotilla.internal.v1.SecretsKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	33, // 27: flotilla.internal.v1.InheritedKey.info:type_name -> flotilla.internal.v1.MasterKeyInfo
-	61, // 28: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
-	62, // 29: flotilla.internal.v1.IssuersRecord.sso:type_name -> flotilla.internal.v1.SSORecord
-	55, // 30: flotilla.internal.v1.IssuersRecord.people:type_name -> flotilla.internal.v1.IssuersRecord.PeopleEntry
-	3,  // 31: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
-	2,  // 32: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
-	63, // 33: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
-	64, // 34: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
-	43, // 35: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
-	40, // 36: flotilla.internal.v1.UsageRecord.hours:type_name -> flotilla.internal.v1.HourUsage
-	64, // 37: flotilla.internal.v1.HourUsage.usage:type_name -> flotilla.v1.Usage
-	42, // 38: flotilla.internal.v1.UsageBatchRecord.tenants:type_name -> flotilla.internal.v1.TenantUsage
-	64, // 39: flotilla.internal.v1.TenantUsage.usage:type_name -> flotilla.v1.Usage
-	45, // 40: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
-	48, // 41: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
-	47, // 42: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
-	4,  // 43: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
-	50, // 44: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
-	65, // 45: flotilla.internal.v1.NodeRecord.certificates:type_name -> flotilla.internal.v1.NodeCertificate
-	54, // 46: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
-	52, // 47: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
-	66, // 48: flotilla.internal.v1.PlacementRecord.quarantine:type_name -> flotilla.internal.v1.QuarantineRecord
-	5,  // 49: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
-	50, // [50:50] is the sub-list for method output_type
-	50, // [50:50] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	59, // 16: flotilla.internal.v1.EtcdUser.limits:type_name -> flotilla.v1.APIKeyLimits
+	20, // 17: flotilla.internal.v1.EtcdRole.permissions:type_name -> flotilla.internal.v1.EtcdPermission
+	19, // 18: flotilla.internal.v1.EtcdNameRecord.role:type_name -> flotilla.internal.v1.EtcdRole
+	26, // 19: flotilla.internal.v1.NamespaceRecord.elsewhere:type_name -> flotilla.internal.v1.NamespaceElsewhere
+	25, // 20: flotilla.internal.v1.NamespaceRecord.rewind:type_name -> flotilla.internal.v1.NamespaceRewind
+	60, // 21: flotilla.internal.v1.APIKeyRecord.permissions:type_name -> flotilla.v1.Permission
+	59, // 22: flotilla.internal.v1.APIKeyRecord.limits:type_name -> flotilla.v1.APIKeyLimits
+	61, // 23: flotilla.internal.v1.OperatorRecord.role:type_name -> flotilla.admin.v1.OperatorRole
+	33, // 24: flotilla.internal.v1.TokenKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	34, // 25: flotilla.internal.v1.PairKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
+	33, // 26: flotilla.internal.v1.PairKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	34, // 27: flotilla.internal.v1.SecretsKeyRecord.inherited:type_name -> flotilla.internal.v1.InheritedKey
+	33, // 28: flotilla.internal.v1.SecretsKeyRecord.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	33, // 29: flotilla.internal.v1.InheritedKey.info:type_name -> flotilla.internal.v1.MasterKeyInfo
+	62, // 30: flotilla.internal.v1.IssuersRecord.issuers:type_name -> flotilla.v1.Issuer
+	63, // 31: flotilla.internal.v1.IssuersRecord.sso:type_name -> flotilla.internal.v1.SSORecord
+	55, // 32: flotilla.internal.v1.IssuersRecord.people:type_name -> flotilla.internal.v1.IssuersRecord.PeopleEntry
+	3,  // 33: flotilla.internal.v1.NamespaceMoveRecord.state:type_name -> flotilla.internal.v1.NamespaceMoveState
+	2,  // 34: flotilla.internal.v1.NamespaceMoveRecord.departure:type_name -> flotilla.internal.v1.DepartureStage
+	64, // 35: flotilla.internal.v1.AuditRecord.entry:type_name -> flotilla.admin.v1.AuditEntry
+	65, // 36: flotilla.internal.v1.UsageRecord.usage:type_name -> flotilla.v1.Usage
+	43, // 37: flotilla.internal.v1.UsageRecord.stored:type_name -> flotilla.internal.v1.StoredRun
+	40, // 38: flotilla.internal.v1.UsageRecord.hours:type_name -> flotilla.internal.v1.HourUsage
+	65, // 39: flotilla.internal.v1.HourUsage.usage:type_name -> flotilla.v1.Usage
+	42, // 40: flotilla.internal.v1.UsageBatchRecord.tenants:type_name -> flotilla.internal.v1.TenantUsage
+	65, // 41: flotilla.internal.v1.TenantUsage.usage:type_name -> flotilla.v1.Usage
+	45, // 42: flotilla.internal.v1.ShardRecord.removal:type_name -> flotilla.internal.v1.ShardRemoval
+	48, // 43: flotilla.internal.v1.ClusterRecord.pause:type_name -> flotilla.internal.v1.PlacementPause
+	47, // 44: flotilla.internal.v1.ClusterRecord.upgrade_hold:type_name -> flotilla.internal.v1.UpgradeHold
+	4,  // 45: flotilla.internal.v1.NodeRecord.state:type_name -> flotilla.internal.v1.NodeState
+	50, // 46: flotilla.internal.v1.NodeRecord.drain:type_name -> flotilla.internal.v1.NodeDrain
+	66, // 47: flotilla.internal.v1.NodeRecord.certificates:type_name -> flotilla.internal.v1.NodeCertificate
+	54, // 48: flotilla.internal.v1.PlacementRecord.replicas:type_name -> flotilla.internal.v1.ReplicaRecord
+	52, // 49: flotilla.internal.v1.PlacementRecord.move:type_name -> flotilla.internal.v1.ReplicaMove
+	67, // 50: flotilla.internal.v1.PlacementRecord.quarantine:type_name -> flotilla.internal.v1.QuarantineRecord
+	5,  // 51: flotilla.internal.v1.ReplicaRecord.state:type_name -> flotilla.internal.v1.ReplicaState
+	52, // [52:52] is the sub-list for method output_type
+	52, // [52:52] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_record_proto_init() }

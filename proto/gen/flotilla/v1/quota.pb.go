@@ -64,9 +64,11 @@ type GetQuotaUsageResponse struct {
 	// The usage, grouped by limit. A limit per namespace or queue has an entry for the fullest, and for
 	// others that have a warning, up to ten in total.
 	Quotas []*QuotaUsage `protobuf:"bytes,1,rep,name=quotas,proto3" json:"quotas,omitempty"`
-	// True if the caller may not see all namespaces and queues, a namespace did not respond, or the
-	// tenant has more than 1,000 namespaces or queues.
-	Incomplete    bool `protobuf:"varint,2,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	// True if the caller may not see all namespaces and queues, a namespace or node did not respond,
+	// or the tenant has more than 1,000 namespaces or queues.
+	Incomplete bool `protobuf:"varint,2,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	// The share of the last minute's requests that a limit rejected, from 0 to 1.
+	RejectedShare float64 `protobuf:"fixed64,3,opt,name=rejected_share,json=rejectedShare,proto3" json:"rejected_share,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -115,22 +117,33 @@ func (x *GetQuotaUsageResponse) GetIncomplete() bool {
 	return false
 }
 
+func (x *GetQuotaUsageResponse) GetRejectedShare() float64 {
+	if x != nil {
+		return x.RejectedShare
+	}
+	return 0
+}
+
 // QuotaUsage is the usage of one limit.
 type QuotaUsage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name of a field of Limits, such as "keys_max".
+	// The name of a field of Limits, such as "keys_max". Other limits, such as
+	// "api_key_requests_per_second", are listed without `used` and `max` while they reject requests.
 	Limit string `protobuf:"bytes,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	// The current usage. Limits per node are measured on the node that responds. `requests_per_second`
-	// and `bytes_per_second` are averages since the start of the hour.
+	// and `bytes_per_second` are averages over the last minute, across all nodes.
 	Used float64 `protobuf:"fixed64,2,opt,name=used,proto3" json:"used,omitempty"`
 	// The limit's value, or 0 for unlimited. A queue's own `messages_max` applies if it is lower.
 	Max uint64 `protobuf:"varint,3,opt,name=max,proto3" json:"max,omitempty"`
-	// True if `used` is at least 80% of `max`.
+	// True if `used` is at least 80% of `max`, or if `rejected` is not 0.
 	Warning bool `protobuf:"varint,4,opt,name=warning,proto3" json:"warning,omitempty"`
 	// The namespace, for a limit per namespace or queue.
 	Namespace string `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The queue, for a limit per queue.
-	Queue         string `protobuf:"bytes,6,opt,name=queue,proto3" json:"queue,omitempty"`
+	Queue string `protobuf:"bytes,6,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The requests that this limit rejected in the last minute, across all nodes. If a limit has several
+	// entries, the first has the total.
+	Rejected      uint64 `protobuf:"varint,7,opt,name=rejected,proto3" json:"rejected,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -207,17 +220,25 @@ func (x *QuotaUsage) GetQueue() string {
 	return ""
 }
 
+func (x *QuotaUsage) GetRejected() uint64 {
+	if x != nil {
+		return x.Rejected
+	}
+	return 0
+}
+
 var File_flotilla_v1_quota_proto protoreflect.FileDescriptor
 
 const file_flotilla_v1_quota_proto_rawDesc = "" +
 	"\n" +
 	"\x17flotilla/v1/quota.proto\x12\vflotilla.v1\"\x16\n" +
-	"\x14GetQuotaUsageRequest\"h\n" +
+	"\x14GetQuotaUsageRequest\"\x8f\x01\n" +
 	"\x15GetQuotaUsageResponse\x12/\n" +
 	"\x06quotas\x18\x01 \x03(\v2\x17.flotilla.v1.QuotaUsageR\x06quotas\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x02 \x01(\bR\n" +
-	"incomplete\"\x96\x01\n" +
+	"incomplete\x12%\n" +
+	"\x0erejected_share\x18\x03 \x01(\x01R\rrejectedShare\"\xb2\x01\n" +
 	"\n" +
 	"QuotaUsage\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\tR\x05limit\x12\x12\n" +
@@ -225,7 +246,8 @@ const file_flotilla_v1_quota_proto_rawDesc = "" +
 	"\x03max\x18\x03 \x01(\x04R\x03max\x12\x18\n" +
 	"\awarning\x18\x04 \x01(\bR\awarning\x12\x1c\n" +
 	"\tnamespace\x18\x05 \x01(\tR\tnamespace\x12\x14\n" +
-	"\x05queue\x18\x06 \x01(\tR\x05queue2k\n" +
+	"\x05queue\x18\x06 \x01(\tR\x05queue\x12\x1a\n" +
+	"\brejected\x18\a \x01(\x04R\brejected2k\n" +
 	"\fQuotaService\x12[\n" +
 	"\rGetQuotaUsage\x12!.flotilla.v1.GetQuotaUsageRequest\x1a\".flotilla.v1.GetQuotaUsageResponse\"\x03\x90\x02\x01B\xab\x01\n" +
 	"\x0fcom.flotilla.v1B\n" +

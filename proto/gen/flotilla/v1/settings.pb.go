@@ -322,7 +322,10 @@ type UpdateAPIKeyRequest struct {
 	// The key ID.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// A human-readable description, up to 256 bytes.
-	Description   *string `protobuf:"bytes,2,opt,name=description,proto3,oneof" json:"description,omitempty"`
+	Description *string `protobuf:"bytes,2,opt,name=description,proto3,oneof" json:"description,omitempty"`
+	// The limits to change. Unset limits are unchanged, and 0 removes a limit. The change also applies
+	// to the keys that this key replaced or was replaced by. It requires feature level 12.
+	Limits        *APIKeyLimits `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -369,6 +372,13 @@ func (x *UpdateAPIKeyRequest) GetDescription() string {
 		return *x.Description
 	}
 	return ""
+}
+
+func (x *UpdateAPIKeyRequest) GetLimits() *APIKeyLimits {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
 }
 
 // UpdateAPIKeyResponse is the response from UpdateAPIKey.
@@ -981,10 +991,11 @@ const file_flotilla_v1_settings_proto_rawDesc = "" +
 	"\x13deletion_protection\x18\x02 \x01(\bH\x00R\x12deletionProtection\x88\x01\x01B\x16\n" +
 	"\x14_deletion_protection\"O\n" +
 	"\x17UpdateNamespaceResponse\x124\n" +
-	"\tnamespace\x18\x01 \x01(\v2\x16.flotilla.v1.NamespaceR\tnamespace\"\\\n" +
+	"\tnamespace\x18\x01 \x01(\v2\x16.flotilla.v1.NamespaceR\tnamespace\"\x8f\x01\n" +
 	"\x13UpdateAPIKeyRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12%\n" +
-	"\vdescription\x18\x02 \x01(\tH\x00R\vdescription\x88\x01\x01B\x0e\n" +
+	"\vdescription\x18\x02 \x01(\tH\x00R\vdescription\x88\x01\x01\x121\n" +
+	"\x06limits\x18\x03 \x01(\v2\x19.flotilla.v1.APIKeyLimitsR\x06limitsB\x0e\n" +
 	"\f_description\"D\n" +
 	"\x14UpdateAPIKeyResponse\x12,\n" +
 	"\aapi_key\x18\x01 \x01(\v2\x13.flotilla.v1.APIKeyR\x06apiKey\"=\n" +
@@ -1073,38 +1084,40 @@ var file_flotilla_v1_settings_proto_goTypes = []any{
 	(*ListAuditResponse)(nil),       // 15: flotilla.v1.ListAuditResponse
 	(*Limits)(nil),                  // 16: flotilla.v1.Limits
 	(*Namespace)(nil),               // 17: flotilla.v1.Namespace
-	(*APIKey)(nil),                  // 18: flotilla.v1.APIKey
-	(*timestamppb.Timestamp)(nil),   // 19: google.protobuf.Timestamp
+	(*APIKeyLimits)(nil),            // 18: flotilla.v1.APIKeyLimits
+	(*APIKey)(nil),                  // 19: flotilla.v1.APIKey
+	(*timestamppb.Timestamp)(nil),   // 20: google.protobuf.Timestamp
 }
 var file_flotilla_v1_settings_proto_depIdxs = []int32{
 	16, // 0: flotilla.v1.GetTenantResponse.own_limits:type_name -> flotilla.v1.Limits
 	17, // 1: flotilla.v1.UpdateNamespaceResponse.namespace:type_name -> flotilla.v1.Namespace
-	18, // 2: flotilla.v1.UpdateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
-	8,  // 3: flotilla.v1.GetAllowListResponse.allow_list:type_name -> flotilla.v1.AllowList
-	8,  // 4: flotilla.v1.SetAllowListResponse.allow_list:type_name -> flotilla.v1.AllowList
-	19, // 5: flotilla.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
-	19, // 6: flotilla.v1.ListAuditRequest.start_time:type_name -> google.protobuf.Timestamp
-	19, // 7: flotilla.v1.ListAuditRequest.end_time:type_name -> google.protobuf.Timestamp
-	13, // 8: flotilla.v1.ListAuditResponse.entries:type_name -> flotilla.v1.AuditEntry
-	0,  // 9: flotilla.v1.SettingsService.GetTenant:input_type -> flotilla.v1.GetTenantRequest
-	2,  // 10: flotilla.v1.SettingsService.UpdateTenant:input_type -> flotilla.v1.UpdateTenantRequest
-	4,  // 11: flotilla.v1.SettingsService.UpdateNamespace:input_type -> flotilla.v1.UpdateNamespaceRequest
-	6,  // 12: flotilla.v1.SettingsService.UpdateAPIKey:input_type -> flotilla.v1.UpdateAPIKeyRequest
-	9,  // 13: flotilla.v1.SettingsService.GetAllowList:input_type -> flotilla.v1.GetAllowListRequest
-	11, // 14: flotilla.v1.SettingsService.SetAllowList:input_type -> flotilla.v1.SetAllowListRequest
-	14, // 15: flotilla.v1.SettingsService.ListAudit:input_type -> flotilla.v1.ListAuditRequest
-	1,  // 16: flotilla.v1.SettingsService.GetTenant:output_type -> flotilla.v1.GetTenantResponse
-	3,  // 17: flotilla.v1.SettingsService.UpdateTenant:output_type -> flotilla.v1.UpdateTenantResponse
-	5,  // 18: flotilla.v1.SettingsService.UpdateNamespace:output_type -> flotilla.v1.UpdateNamespaceResponse
-	7,  // 19: flotilla.v1.SettingsService.UpdateAPIKey:output_type -> flotilla.v1.UpdateAPIKeyResponse
-	10, // 20: flotilla.v1.SettingsService.GetAllowList:output_type -> flotilla.v1.GetAllowListResponse
-	12, // 21: flotilla.v1.SettingsService.SetAllowList:output_type -> flotilla.v1.SetAllowListResponse
-	15, // 22: flotilla.v1.SettingsService.ListAudit:output_type -> flotilla.v1.ListAuditResponse
-	16, // [16:23] is the sub-list for method output_type
-	9,  // [9:16] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	18, // 2: flotilla.v1.UpdateAPIKeyRequest.limits:type_name -> flotilla.v1.APIKeyLimits
+	19, // 3: flotilla.v1.UpdateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
+	8,  // 4: flotilla.v1.GetAllowListResponse.allow_list:type_name -> flotilla.v1.AllowList
+	8,  // 5: flotilla.v1.SetAllowListResponse.allow_list:type_name -> flotilla.v1.AllowList
+	20, // 6: flotilla.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
+	20, // 7: flotilla.v1.ListAuditRequest.start_time:type_name -> google.protobuf.Timestamp
+	20, // 8: flotilla.v1.ListAuditRequest.end_time:type_name -> google.protobuf.Timestamp
+	13, // 9: flotilla.v1.ListAuditResponse.entries:type_name -> flotilla.v1.AuditEntry
+	0,  // 10: flotilla.v1.SettingsService.GetTenant:input_type -> flotilla.v1.GetTenantRequest
+	2,  // 11: flotilla.v1.SettingsService.UpdateTenant:input_type -> flotilla.v1.UpdateTenantRequest
+	4,  // 12: flotilla.v1.SettingsService.UpdateNamespace:input_type -> flotilla.v1.UpdateNamespaceRequest
+	6,  // 13: flotilla.v1.SettingsService.UpdateAPIKey:input_type -> flotilla.v1.UpdateAPIKeyRequest
+	9,  // 14: flotilla.v1.SettingsService.GetAllowList:input_type -> flotilla.v1.GetAllowListRequest
+	11, // 15: flotilla.v1.SettingsService.SetAllowList:input_type -> flotilla.v1.SetAllowListRequest
+	14, // 16: flotilla.v1.SettingsService.ListAudit:input_type -> flotilla.v1.ListAuditRequest
+	1,  // 17: flotilla.v1.SettingsService.GetTenant:output_type -> flotilla.v1.GetTenantResponse
+	3,  // 18: flotilla.v1.SettingsService.UpdateTenant:output_type -> flotilla.v1.UpdateTenantResponse
+	5,  // 19: flotilla.v1.SettingsService.UpdateNamespace:output_type -> flotilla.v1.UpdateNamespaceResponse
+	7,  // 20: flotilla.v1.SettingsService.UpdateAPIKey:output_type -> flotilla.v1.UpdateAPIKeyResponse
+	10, // 21: flotilla.v1.SettingsService.GetAllowList:output_type -> flotilla.v1.GetAllowListResponse
+	12, // 22: flotilla.v1.SettingsService.SetAllowList:output_type -> flotilla.v1.SetAllowListResponse
+	15, // 23: flotilla.v1.SettingsService.ListAudit:output_type -> flotilla.v1.ListAuditResponse
+	17, // [17:24] is the sub-list for method output_type
+	10, // [10:17] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_settings_proto_init() }

@@ -658,7 +658,9 @@ type APIKey struct {
 	CreatedBy string `protobuf:"bytes,10,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
 	// The name of the signed-in person who created the key, directly or through other keys and issuers.
 	// Empty if no person is known.
-	Person        string `protobuf:"bytes,11,opt,name=person,proto3" json:"person,omitempty"`
+	Person string `protobuf:"bytes,11,opt,name=person,proto3" json:"person,omitempty"`
+	// The key's own limits. Unset if it has none.
+	Limits        *APIKeyLimits `protobuf:"bytes,12,opt,name=limits,proto3" json:"limits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -770,6 +772,80 @@ func (x *APIKey) GetPerson() string {
 	return ""
 }
 
+func (x *APIKey) GetLimits() *APIKeyLimits {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
+}
+
+// APIKeyLimits contains an API key's own limits, which apply in addition to the tenant's and cannot
+// be set higher. The key shares them with its tokens, its AWS access key and its replacements. A key
+// with limits cannot change limits, create keys, rotate other keys, or configure issuers and single
+// sign-on. 0 means that only the tenant's limit applies.
+type APIKeyLimits struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The request rate limit across all nodes. The burst size is one second's worth.
+	RequestsPerSecond *uint64 `protobuf:"varint,1,opt,name=requests_per_second,json=requestsPerSecond,proto3,oneof" json:"requests_per_second,omitempty"`
+	// The bandwidth limit across all nodes. The burst size is one second's worth.
+	BytesPerSecond *uint64 `protobuf:"varint,2,opt,name=bytes_per_second,json=bytesPerSecond,proto3,oneof" json:"bytes_per_second,omitempty"`
+	// The maximum number of connections per node.
+	ConnectionsMax *uint64 `protobuf:"varint,3,opt,name=connections_max,json=connectionsMax,proto3,oneof" json:"connections_max,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *APIKeyLimits) Reset() {
+	*x = APIKeyLimits{}
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *APIKeyLimits) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*APIKeyLimits) ProtoMessage() {}
+
+func (x *APIKeyLimits) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use APIKeyLimits.ProtoReflect.Descriptor instead.
+func (*APIKeyLimits) Descriptor() ([]byte, []int) {
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *APIKeyLimits) GetRequestsPerSecond() uint64 {
+	if x != nil && x.RequestsPerSecond != nil {
+		return *x.RequestsPerSecond
+	}
+	return 0
+}
+
+func (x *APIKeyLimits) GetBytesPerSecond() uint64 {
+	if x != nil && x.BytesPerSecond != nil {
+		return *x.BytesPerSecond
+	}
+	return 0
+}
+
+func (x *APIKeyLimits) GetConnectionsMax() uint64 {
+	if x != nil && x.ConnectionsMax != nil {
+		return *x.ConnectionsMax
+	}
+	return 0
+}
+
 // Issuer is an OpenID Connect issuer that a tenant trusts. A token is accepted if it matches
 // `issuer` and `audience`, is signed by one of the issuer's keys, is currently valid (allowing 60 s
 // of clock skew), and matches at least one rule. It gets the permissions of all matching rules.
@@ -793,7 +869,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[5]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -805,7 +881,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[5]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -818,7 +894,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Issuer) GetName() string {
@@ -870,7 +946,7 @@ type IssuerRule struct {
 
 func (x *IssuerRule) Reset() {
 	*x = IssuerRule{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[6]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -882,7 +958,7 @@ func (x *IssuerRule) String() string {
 func (*IssuerRule) ProtoMessage() {}
 
 func (x *IssuerRule) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[6]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -895,7 +971,7 @@ func (x *IssuerRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuerRule.ProtoReflect.Descriptor instead.
 func (*IssuerRule) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *IssuerRule) GetClaims() map[string]string {
@@ -921,7 +997,7 @@ type GetLimitsRequest struct {
 
 func (x *GetLimitsRequest) Reset() {
 	*x = GetLimitsRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[7]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -933,7 +1009,7 @@ func (x *GetLimitsRequest) String() string {
 func (*GetLimitsRequest) ProtoMessage() {}
 
 func (x *GetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[7]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -946,7 +1022,7 @@ func (x *GetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*GetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{8}
 }
 
 // GetLimitsResponse is the response from GetLimits.
@@ -955,14 +1031,16 @@ type GetLimitsResponse struct {
 	// The effective limits.
 	Limits *Limits `protobuf:"bytes,1,opt,name=limits,proto3" json:"limits,omitempty"`
 	// The plan that provides the tenant's default limits.
-	Plan          string `protobuf:"bytes,2,opt,name=plan,proto3" json:"plan,omitempty"`
+	Plan string `protobuf:"bytes,2,opt,name=plan,proto3" json:"plan,omitempty"`
+	// The limits of the caller's API key. Unset if it has none.
+	ApiKeyLimits  *APIKeyLimits `protobuf:"bytes,3,opt,name=api_key_limits,json=apiKeyLimits,proto3" json:"api_key_limits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetLimitsResponse) Reset() {
 	*x = GetLimitsResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[8]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -974,7 +1052,7 @@ func (x *GetLimitsResponse) String() string {
 func (*GetLimitsResponse) ProtoMessage() {}
 
 func (x *GetLimitsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[8]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -987,7 +1065,7 @@ func (x *GetLimitsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLimitsResponse.ProtoReflect.Descriptor instead.
 func (*GetLimitsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetLimitsResponse) GetLimits() *Limits {
@@ -1004,6 +1082,13 @@ func (x *GetLimitsResponse) GetPlan() string {
 	return ""
 }
 
+func (x *GetLimitsResponse) GetApiKeyLimits() *APIKeyLimits {
+	if x != nil {
+		return x.ApiKeyLimits
+	}
+	return nil
+}
+
 // GetUsageRequest is the request for GetUsage.
 type GetUsageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1017,7 +1102,7 @@ type GetUsageRequest struct {
 
 func (x *GetUsageRequest) Reset() {
 	*x = GetUsageRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[9]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1029,7 +1114,7 @@ func (x *GetUsageRequest) String() string {
 func (*GetUsageRequest) ProtoMessage() {}
 
 func (x *GetUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[9]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1042,7 +1127,7 @@ func (x *GetUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsageRequest.ProtoReflect.Descriptor instead.
 func (*GetUsageRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetUsageRequest) GetStartTime() *timestamppb.Timestamp {
@@ -1073,7 +1158,7 @@ type GetUsageResponse struct {
 
 func (x *GetUsageResponse) Reset() {
 	*x = GetUsageResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[10]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1085,7 +1170,7 @@ func (x *GetUsageResponse) String() string {
 func (*GetUsageResponse) ProtoMessage() {}
 
 func (x *GetUsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[10]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1098,7 +1183,7 @@ func (x *GetUsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsageResponse.ProtoReflect.Descriptor instead.
 func (*GetUsageResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{10}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetUsageResponse) GetHours() []*UsageHour {
@@ -1128,7 +1213,7 @@ type UsageHour struct {
 
 func (x *UsageHour) Reset() {
 	*x = UsageHour{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[11]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1140,7 +1225,7 @@ func (x *UsageHour) String() string {
 func (*UsageHour) ProtoMessage() {}
 
 func (x *UsageHour) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[11]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1153,7 +1238,7 @@ func (x *UsageHour) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageHour.ProtoReflect.Descriptor instead.
 func (*UsageHour) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{11}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UsageHour) GetStartTime() *timestamppb.Timestamp {
@@ -1183,7 +1268,7 @@ type CreateNamespacesRequest struct {
 
 func (x *CreateNamespacesRequest) Reset() {
 	*x = CreateNamespacesRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[12]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1195,7 +1280,7 @@ func (x *CreateNamespacesRequest) String() string {
 func (*CreateNamespacesRequest) ProtoMessage() {}
 
 func (x *CreateNamespacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[12]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1208,7 +1293,7 @@ func (x *CreateNamespacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespacesRequest.ProtoReflect.Descriptor instead.
 func (*CreateNamespacesRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{12}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CreateNamespacesRequest) GetNames() []string {
@@ -1236,7 +1321,7 @@ type CreateNamespacesResponse struct {
 
 func (x *CreateNamespacesResponse) Reset() {
 	*x = CreateNamespacesResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[13]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1248,7 +1333,7 @@ func (x *CreateNamespacesResponse) String() string {
 func (*CreateNamespacesResponse) ProtoMessage() {}
 
 func (x *CreateNamespacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[13]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1261,7 +1346,7 @@ func (x *CreateNamespacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespacesResponse.ProtoReflect.Descriptor instead.
 func (*CreateNamespacesResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{13}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CreateNamespacesResponse) GetNamespaces() []*Namespace {
@@ -1284,7 +1369,7 @@ type ListNamespacesRequest struct {
 
 func (x *ListNamespacesRequest) Reset() {
 	*x = ListNamespacesRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[14]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1296,7 +1381,7 @@ func (x *ListNamespacesRequest) String() string {
 func (*ListNamespacesRequest) ProtoMessage() {}
 
 func (x *ListNamespacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[14]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1309,7 +1394,7 @@ func (x *ListNamespacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNamespacesRequest.ProtoReflect.Descriptor instead.
 func (*ListNamespacesRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{14}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListNamespacesRequest) GetPageSize() uint32 {
@@ -1339,7 +1424,7 @@ type ListNamespacesResponse struct {
 
 func (x *ListNamespacesResponse) Reset() {
 	*x = ListNamespacesResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[15]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1351,7 +1436,7 @@ func (x *ListNamespacesResponse) String() string {
 func (*ListNamespacesResponse) ProtoMessage() {}
 
 func (x *ListNamespacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[15]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1364,7 +1449,7 @@ func (x *ListNamespacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNamespacesResponse.ProtoReflect.Descriptor instead.
 func (*ListNamespacesResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{15}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListNamespacesResponse) GetNamespaces() []*Namespace {
@@ -1392,7 +1477,7 @@ type DeleteNamespacesRequest struct {
 
 func (x *DeleteNamespacesRequest) Reset() {
 	*x = DeleteNamespacesRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[16]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1404,7 +1489,7 @@ func (x *DeleteNamespacesRequest) String() string {
 func (*DeleteNamespacesRequest) ProtoMessage() {}
 
 func (x *DeleteNamespacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[16]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1417,7 +1502,7 @@ func (x *DeleteNamespacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespacesRequest.ProtoReflect.Descriptor instead.
 func (*DeleteNamespacesRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{16}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeleteNamespacesRequest) GetNames() []string {
@@ -1436,7 +1521,7 @@ type DeleteNamespacesResponse struct {
 
 func (x *DeleteNamespacesResponse) Reset() {
 	*x = DeleteNamespacesResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[17]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1448,7 +1533,7 @@ func (x *DeleteNamespacesResponse) String() string {
 func (*DeleteNamespacesResponse) ProtoMessage() {}
 
 func (x *DeleteNamespacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[17]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1461,7 +1546,7 @@ func (x *DeleteNamespacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespacesResponse.ProtoReflect.Descriptor instead.
 func (*DeleteNamespacesResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{17}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{18}
 }
 
 // CreateAPIKeyRequest is the request for CreateAPIKey.
@@ -1477,14 +1562,16 @@ type CreateAPIKeyRequest struct {
 	Aws bool `protobuf:"varint,4,opt,name=aws,proto3" json:"aws,omitempty"`
 	// The key's allow-list: see SetAllowListRequest. If the caller's API key has an allow-list, this
 	// defaults to that list, and must be within it.
-	AllowList     []string `protobuf:"bytes,5,rep,name=allow_list,json=allowList,proto3" json:"allow_list,omitempty"`
+	AllowList []string `protobuf:"bytes,5,rep,name=allow_list,json=allowList,proto3" json:"allow_list,omitempty"`
+	// The key's own limits. They require feature level 12.
+	Limits        *APIKeyLimits `protobuf:"bytes,6,opt,name=limits,proto3" json:"limits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateAPIKeyRequest) Reset() {
 	*x = CreateAPIKeyRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[18]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1496,7 +1583,7 @@ func (x *CreateAPIKeyRequest) String() string {
 func (*CreateAPIKeyRequest) ProtoMessage() {}
 
 func (x *CreateAPIKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[18]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1509,7 +1596,7 @@ func (x *CreateAPIKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAPIKeyRequest.ProtoReflect.Descriptor instead.
 func (*CreateAPIKeyRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{18}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CreateAPIKeyRequest) GetDescription() string {
@@ -1547,6 +1634,13 @@ func (x *CreateAPIKeyRequest) GetAllowList() []string {
 	return nil
 }
 
+func (x *CreateAPIKeyRequest) GetLimits() *APIKeyLimits {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
+}
+
 // CreateAPIKeyResponse is the response from CreateAPIKey.
 type CreateAPIKeyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1562,7 +1656,7 @@ type CreateAPIKeyResponse struct {
 
 func (x *CreateAPIKeyResponse) Reset() {
 	*x = CreateAPIKeyResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[19]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1574,7 +1668,7 @@ func (x *CreateAPIKeyResponse) String() string {
 func (*CreateAPIKeyResponse) ProtoMessage() {}
 
 func (x *CreateAPIKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[19]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1587,7 +1681,7 @@ func (x *CreateAPIKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAPIKeyResponse.ProtoReflect.Descriptor instead.
 func (*CreateAPIKeyResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{19}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CreateAPIKeyResponse) GetApiKey() *APIKey {
@@ -1625,7 +1719,7 @@ type AWSPair struct {
 
 func (x *AWSPair) Reset() {
 	*x = AWSPair{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[20]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1637,7 +1731,7 @@ func (x *AWSPair) String() string {
 func (*AWSPair) ProtoMessage() {}
 
 func (x *AWSPair) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[20]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1650,7 +1744,7 @@ func (x *AWSPair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AWSPair.ProtoReflect.Descriptor instead.
 func (*AWSPair) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{20}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AWSPair) GetAccessKeyId() string {
@@ -1676,7 +1770,7 @@ type ListAPIKeysRequest struct {
 
 func (x *ListAPIKeysRequest) Reset() {
 	*x = ListAPIKeysRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[21]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1688,7 +1782,7 @@ func (x *ListAPIKeysRequest) String() string {
 func (*ListAPIKeysRequest) ProtoMessage() {}
 
 func (x *ListAPIKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[21]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1701,7 +1795,7 @@ func (x *ListAPIKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAPIKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListAPIKeysRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{21}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{22}
 }
 
 // ListAPIKeysResponse is the response from ListAPIKeys.
@@ -1715,7 +1809,7 @@ type ListAPIKeysResponse struct {
 
 func (x *ListAPIKeysResponse) Reset() {
 	*x = ListAPIKeysResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[22]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1727,7 +1821,7 @@ func (x *ListAPIKeysResponse) String() string {
 func (*ListAPIKeysResponse) ProtoMessage() {}
 
 func (x *ListAPIKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[22]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1740,7 +1834,7 @@ func (x *ListAPIKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAPIKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListAPIKeysResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{22}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListAPIKeysResponse) GetApiKeys() []*APIKey {
@@ -1768,7 +1862,7 @@ type RotateAPIKeyRequest struct {
 
 func (x *RotateAPIKeyRequest) Reset() {
 	*x = RotateAPIKeyRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[23]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1780,7 +1874,7 @@ func (x *RotateAPIKeyRequest) String() string {
 func (*RotateAPIKeyRequest) ProtoMessage() {}
 
 func (x *RotateAPIKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[23]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1793,7 +1887,7 @@ func (x *RotateAPIKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateAPIKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateAPIKeyRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{23}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RotateAPIKeyRequest) GetId() string {
@@ -1841,7 +1935,7 @@ type RotateAPIKeyResponse struct {
 
 func (x *RotateAPIKeyResponse) Reset() {
 	*x = RotateAPIKeyResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[24]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1853,7 +1947,7 @@ func (x *RotateAPIKeyResponse) String() string {
 func (*RotateAPIKeyResponse) ProtoMessage() {}
 
 func (x *RotateAPIKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[24]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1866,7 +1960,7 @@ func (x *RotateAPIKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateAPIKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateAPIKeyResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{24}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RotateAPIKeyResponse) GetApiKey() *APIKey {
@@ -1908,7 +2002,7 @@ type RevokeAPIKeyRequest struct {
 
 func (x *RevokeAPIKeyRequest) Reset() {
 	*x = RevokeAPIKeyRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[25]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1920,7 +2014,7 @@ func (x *RevokeAPIKeyRequest) String() string {
 func (*RevokeAPIKeyRequest) ProtoMessage() {}
 
 func (x *RevokeAPIKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[25]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1933,7 +2027,7 @@ func (x *RevokeAPIKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeAPIKeyRequest.ProtoReflect.Descriptor instead.
 func (*RevokeAPIKeyRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{25}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RevokeAPIKeyRequest) GetId() string {
@@ -1952,7 +2046,7 @@ type RevokeAPIKeyResponse struct {
 
 func (x *RevokeAPIKeyResponse) Reset() {
 	*x = RevokeAPIKeyResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[26]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1964,7 +2058,7 @@ func (x *RevokeAPIKeyResponse) String() string {
 func (*RevokeAPIKeyResponse) ProtoMessage() {}
 
 func (x *RevokeAPIKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[26]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1977,7 +2071,7 @@ func (x *RevokeAPIKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeAPIKeyResponse.ProtoReflect.Descriptor instead.
 func (*RevokeAPIKeyResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{26}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{27}
 }
 
 // SetIssuerRequest is the request for SetIssuer.
@@ -1995,7 +2089,7 @@ type SetIssuerRequest struct {
 
 func (x *SetIssuerRequest) Reset() {
 	*x = SetIssuerRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[27]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2007,7 +2101,7 @@ func (x *SetIssuerRequest) String() string {
 func (*SetIssuerRequest) ProtoMessage() {}
 
 func (x *SetIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[27]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2020,7 +2114,7 @@ func (x *SetIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIssuerRequest.ProtoReflect.Descriptor instead.
 func (*SetIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{27}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SetIssuerRequest) GetIssuer() *Issuer {
@@ -2050,7 +2144,7 @@ type SetIssuerResponse struct {
 
 func (x *SetIssuerResponse) Reset() {
 	*x = SetIssuerResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[28]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2062,7 +2156,7 @@ func (x *SetIssuerResponse) String() string {
 func (*SetIssuerResponse) ProtoMessage() {}
 
 func (x *SetIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[28]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2075,7 +2169,7 @@ func (x *SetIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIssuerResponse.ProtoReflect.Descriptor instead.
 func (*SetIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{28}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SetIssuerResponse) GetIssuer() *Issuer {
@@ -2101,7 +2195,7 @@ type ListIssuersRequest struct {
 
 func (x *ListIssuersRequest) Reset() {
 	*x = ListIssuersRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[29]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2113,7 +2207,7 @@ func (x *ListIssuersRequest) String() string {
 func (*ListIssuersRequest) ProtoMessage() {}
 
 func (x *ListIssuersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[29]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2126,7 +2220,7 @@ func (x *ListIssuersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListIssuersRequest.ProtoReflect.Descriptor instead.
 func (*ListIssuersRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{29}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{30}
 }
 
 // ListIssuersResponse is the response from ListIssuers.
@@ -2145,7 +2239,7 @@ type ListIssuersResponse struct {
 
 func (x *ListIssuersResponse) Reset() {
 	*x = ListIssuersResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[30]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2157,7 +2251,7 @@ func (x *ListIssuersResponse) String() string {
 func (*ListIssuersResponse) ProtoMessage() {}
 
 func (x *ListIssuersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[30]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2170,7 +2264,7 @@ func (x *ListIssuersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListIssuersResponse.ProtoReflect.Descriptor instead.
 func (*ListIssuersResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{30}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListIssuersResponse) GetIssuers() []*Issuer {
@@ -2207,7 +2301,7 @@ type DeleteIssuerRequest struct {
 
 func (x *DeleteIssuerRequest) Reset() {
 	*x = DeleteIssuerRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[31]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2219,7 +2313,7 @@ func (x *DeleteIssuerRequest) String() string {
 func (*DeleteIssuerRequest) ProtoMessage() {}
 
 func (x *DeleteIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[31]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2232,7 +2326,7 @@ func (x *DeleteIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuerRequest.ProtoReflect.Descriptor instead.
 func (*DeleteIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{31}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DeleteIssuerRequest) GetName() string {
@@ -2258,7 +2352,7 @@ type DeleteIssuerResponse struct {
 
 func (x *DeleteIssuerResponse) Reset() {
 	*x = DeleteIssuerResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[32]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2270,7 +2364,7 @@ func (x *DeleteIssuerResponse) String() string {
 func (*DeleteIssuerResponse) ProtoMessage() {}
 
 func (x *DeleteIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[32]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2283,7 +2377,7 @@ func (x *DeleteIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuerResponse.ProtoReflect.Descriptor instead.
 func (*DeleteIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{32}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{33}
 }
 
 // SetOriginsRequest is the request for SetOrigins.
@@ -2300,7 +2394,7 @@ type SetOriginsRequest struct {
 
 func (x *SetOriginsRequest) Reset() {
 	*x = SetOriginsRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[33]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2312,7 +2406,7 @@ func (x *SetOriginsRequest) String() string {
 func (*SetOriginsRequest) ProtoMessage() {}
 
 func (x *SetOriginsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[33]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2325,7 +2419,7 @@ func (x *SetOriginsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetOriginsRequest.ProtoReflect.Descriptor instead.
 func (*SetOriginsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{33}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SetOriginsRequest) GetOrigins() []string {
@@ -2355,7 +2449,7 @@ type SetOriginsResponse struct {
 
 func (x *SetOriginsResponse) Reset() {
 	*x = SetOriginsResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[34]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2367,7 +2461,7 @@ func (x *SetOriginsResponse) String() string {
 func (*SetOriginsResponse) ProtoMessage() {}
 
 func (x *SetOriginsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[34]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2380,7 +2474,7 @@ func (x *SetOriginsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetOriginsResponse.ProtoReflect.Descriptor instead.
 func (*SetOriginsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{34}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SetOriginsResponse) GetOrigins() []string {
@@ -2406,7 +2500,7 @@ type ListOriginsRequest struct {
 
 func (x *ListOriginsRequest) Reset() {
 	*x = ListOriginsRequest{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[35]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2418,7 +2512,7 @@ func (x *ListOriginsRequest) String() string {
 func (*ListOriginsRequest) ProtoMessage() {}
 
 func (x *ListOriginsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[35]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2431,7 +2525,7 @@ func (x *ListOriginsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOriginsRequest.ProtoReflect.Descriptor instead.
 func (*ListOriginsRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{35}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{36}
 }
 
 // ListOriginsResponse is the response from ListOrigins.
@@ -2447,7 +2541,7 @@ type ListOriginsResponse struct {
 
 func (x *ListOriginsResponse) Reset() {
 	*x = ListOriginsResponse{}
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[36]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2459,7 +2553,7 @@ func (x *ListOriginsResponse) String() string {
 func (*ListOriginsResponse) ProtoMessage() {}
 
 func (x *ListOriginsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_v1_tenant_proto_msgTypes[36]
+	mi := &file_flotilla_v1_tenant_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2472,7 +2566,7 @@ func (x *ListOriginsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOriginsResponse.ProtoReflect.Descriptor instead.
 func (*ListOriginsResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{36}
+	return file_flotilla_v1_tenant_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListOriginsResponse) GetOrigins() []string {
@@ -2543,7 +2637,7 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"\x06asleep\x18\x03 \x01(\bR\x06asleep\x12\x1c\n" +
 	"\telsewhere\x18\x04 \x01(\tR\telsewhere\x12/\n" +
 	"\x13deletion_protection\x18\x05 \x01(\bR\x12deletionProtection\x12\x12\n" +
-	"\x04lost\x18\x06 \x01(\bR\x04lost\"\xd1\x03\n" +
+	"\x04lost\x18\x06 \x01(\bR\x04lost\"\x84\x04\n" +
 	"\x06APIKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x12;\n" +
@@ -2561,7 +2655,15 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"\n" +
 	"created_by\x18\n" +
 	" \x01(\tR\tcreatedBy\x12\x16\n" +
-	"\x06person\x18\v \x01(\tR\x06person\"\x93\x01\n" +
+	"\x06person\x18\v \x01(\tR\x06person\x121\n" +
+	"\x06limits\x18\f \x01(\v2\x19.flotilla.v1.APIKeyLimitsR\x06limits\"\xe1\x01\n" +
+	"\fAPIKeyLimits\x123\n" +
+	"\x13requests_per_second\x18\x01 \x01(\x04H\x00R\x11requestsPerSecond\x88\x01\x01\x12-\n" +
+	"\x10bytes_per_second\x18\x02 \x01(\x04H\x01R\x0ebytesPerSecond\x88\x01\x01\x12,\n" +
+	"\x0fconnections_max\x18\x03 \x01(\x04H\x02R\x0econnectionsMax\x88\x01\x01B\x16\n" +
+	"\x14_requests_per_secondB\x13\n" +
+	"\x11_bytes_per_secondB\x12\n" +
+	"\x10_connections_max\"\x93\x01\n" +
 	"\x06Issuer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06issuer\x18\x02 \x01(\tR\x06issuer\x12\x1a\n" +
@@ -2575,10 +2677,11 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"\vClaimsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x12\n" +
-	"\x10GetLimitsRequest\"T\n" +
+	"\x10GetLimitsRequest\"\x95\x01\n" +
 	"\x11GetLimitsResponse\x12+\n" +
 	"\x06limits\x18\x01 \x01(\v2\x13.flotilla.v1.LimitsR\x06limits\x12\x12\n" +
-	"\x04plan\x18\x02 \x01(\tR\x04plan\"\x83\x01\n" +
+	"\x04plan\x18\x02 \x01(\tR\x04plan\x12?\n" +
+	"\x0eapi_key_limits\x18\x03 \x01(\v2\x19.flotilla.v1.APIKeyLimitsR\fapiKeyLimits\"\x83\x01\n" +
 	"\x0fGetUsageRequest\x129\n" +
 	"\n" +
 	"start_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x125\n" +
@@ -2608,7 +2711,7 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"/\n" +
 	"\x17DeleteNamespacesRequest\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\"\x1a\n" +
-	"\x18DeleteNamespacesResponse\"\xe0\x01\n" +
+	"\x18DeleteNamespacesResponse\"\x93\x02\n" +
 	"\x13CreateAPIKeyRequest\x12 \n" +
 	"\vdescription\x18\x01 \x01(\tR\vdescription\x12;\n" +
 	"\vexpire_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
@@ -2616,7 +2719,8 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"\vpermissions\x18\x03 \x03(\v2\x17.flotilla.v1.PermissionR\vpermissions\x12\x10\n" +
 	"\x03aws\x18\x04 \x01(\bR\x03aws\x12\x1d\n" +
 	"\n" +
-	"allow_list\x18\x05 \x03(\tR\tallowList\"\x84\x01\n" +
+	"allow_list\x18\x05 \x03(\tR\tallowList\x121\n" +
+	"\x06limits\x18\x06 \x01(\v2\x19.flotilla.v1.APIKeyLimitsR\x06limits\"\x84\x01\n" +
 	"\x14CreateAPIKeyResponse\x12,\n" +
 	"\aapi_key\x18\x01 \x01(\v2\x13.flotilla.v1.APIKeyR\x06apiKey\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\tR\x06secret\x12&\n" +
@@ -2724,7 +2828,7 @@ func file_flotilla_v1_tenant_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_v1_tenant_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_flotilla_v1_tenant_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_flotilla_v1_tenant_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_flotilla_v1_tenant_proto_goTypes = []any{
 	(Action)(0),                      // 0: flotilla.v1.Action
 	(*Permission)(nil),               // 1: flotilla.v1.Permission
@@ -2732,109 +2836,113 @@ var file_flotilla_v1_tenant_proto_goTypes = []any{
 	(*Usage)(nil),                    // 3: flotilla.v1.Usage
 	(*Namespace)(nil),                // 4: flotilla.v1.Namespace
 	(*APIKey)(nil),                   // 5: flotilla.v1.APIKey
-	(*Issuer)(nil),                   // 6: flotilla.v1.Issuer
-	(*IssuerRule)(nil),               // 7: flotilla.v1.IssuerRule
-	(*GetLimitsRequest)(nil),         // 8: flotilla.v1.GetLimitsRequest
-	(*GetLimitsResponse)(nil),        // 9: flotilla.v1.GetLimitsResponse
-	(*GetUsageRequest)(nil),          // 10: flotilla.v1.GetUsageRequest
-	(*GetUsageResponse)(nil),         // 11: flotilla.v1.GetUsageResponse
-	(*UsageHour)(nil),                // 12: flotilla.v1.UsageHour
-	(*CreateNamespacesRequest)(nil),  // 13: flotilla.v1.CreateNamespacesRequest
-	(*CreateNamespacesResponse)(nil), // 14: flotilla.v1.CreateNamespacesResponse
-	(*ListNamespacesRequest)(nil),    // 15: flotilla.v1.ListNamespacesRequest
-	(*ListNamespacesResponse)(nil),   // 16: flotilla.v1.ListNamespacesResponse
-	(*DeleteNamespacesRequest)(nil),  // 17: flotilla.v1.DeleteNamespacesRequest
-	(*DeleteNamespacesResponse)(nil), // 18: flotilla.v1.DeleteNamespacesResponse
-	(*CreateAPIKeyRequest)(nil),      // 19: flotilla.v1.CreateAPIKeyRequest
-	(*CreateAPIKeyResponse)(nil),     // 20: flotilla.v1.CreateAPIKeyResponse
-	(*AWSPair)(nil),                  // 21: flotilla.v1.AWSPair
-	(*ListAPIKeysRequest)(nil),       // 22: flotilla.v1.ListAPIKeysRequest
-	(*ListAPIKeysResponse)(nil),      // 23: flotilla.v1.ListAPIKeysResponse
-	(*RotateAPIKeyRequest)(nil),      // 24: flotilla.v1.RotateAPIKeyRequest
-	(*RotateAPIKeyResponse)(nil),     // 25: flotilla.v1.RotateAPIKeyResponse
-	(*RevokeAPIKeyRequest)(nil),      // 26: flotilla.v1.RevokeAPIKeyRequest
-	(*RevokeAPIKeyResponse)(nil),     // 27: flotilla.v1.RevokeAPIKeyResponse
-	(*SetIssuerRequest)(nil),         // 28: flotilla.v1.SetIssuerRequest
-	(*SetIssuerResponse)(nil),        // 29: flotilla.v1.SetIssuerResponse
-	(*ListIssuersRequest)(nil),       // 30: flotilla.v1.ListIssuersRequest
-	(*ListIssuersResponse)(nil),      // 31: flotilla.v1.ListIssuersResponse
-	(*DeleteIssuerRequest)(nil),      // 32: flotilla.v1.DeleteIssuerRequest
-	(*DeleteIssuerResponse)(nil),     // 33: flotilla.v1.DeleteIssuerResponse
-	(*SetOriginsRequest)(nil),        // 34: flotilla.v1.SetOriginsRequest
-	(*SetOriginsResponse)(nil),       // 35: flotilla.v1.SetOriginsResponse
-	(*ListOriginsRequest)(nil),       // 36: flotilla.v1.ListOriginsRequest
-	(*ListOriginsResponse)(nil),      // 37: flotilla.v1.ListOriginsResponse
-	nil,                              // 38: flotilla.v1.IssuerRule.ClaimsEntry
-	nil,                              // 39: flotilla.v1.ListIssuersResponse.VersionsEntry
-	(*timestamppb.Timestamp)(nil),    // 40: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 41: google.protobuf.Duration
+	(*APIKeyLimits)(nil),             // 6: flotilla.v1.APIKeyLimits
+	(*Issuer)(nil),                   // 7: flotilla.v1.Issuer
+	(*IssuerRule)(nil),               // 8: flotilla.v1.IssuerRule
+	(*GetLimitsRequest)(nil),         // 9: flotilla.v1.GetLimitsRequest
+	(*GetLimitsResponse)(nil),        // 10: flotilla.v1.GetLimitsResponse
+	(*GetUsageRequest)(nil),          // 11: flotilla.v1.GetUsageRequest
+	(*GetUsageResponse)(nil),         // 12: flotilla.v1.GetUsageResponse
+	(*UsageHour)(nil),                // 13: flotilla.v1.UsageHour
+	(*CreateNamespacesRequest)(nil),  // 14: flotilla.v1.CreateNamespacesRequest
+	(*CreateNamespacesResponse)(nil), // 15: flotilla.v1.CreateNamespacesResponse
+	(*ListNamespacesRequest)(nil),    // 16: flotilla.v1.ListNamespacesRequest
+	(*ListNamespacesResponse)(nil),   // 17: flotilla.v1.ListNamespacesResponse
+	(*DeleteNamespacesRequest)(nil),  // 18: flotilla.v1.DeleteNamespacesRequest
+	(*DeleteNamespacesResponse)(nil), // 19: flotilla.v1.DeleteNamespacesResponse
+	(*CreateAPIKeyRequest)(nil),      // 20: flotilla.v1.CreateAPIKeyRequest
+	(*CreateAPIKeyResponse)(nil),     // 21: flotilla.v1.CreateAPIKeyResponse
+	(*AWSPair)(nil),                  // 22: flotilla.v1.AWSPair
+	(*ListAPIKeysRequest)(nil),       // 23: flotilla.v1.ListAPIKeysRequest
+	(*ListAPIKeysResponse)(nil),      // 24: flotilla.v1.ListAPIKeysResponse
+	(*RotateAPIKeyRequest)(nil),      // 25: flotilla.v1.RotateAPIKeyRequest
+	(*RotateAPIKeyResponse)(nil),     // 26: flotilla.v1.RotateAPIKeyResponse
+	(*RevokeAPIKeyRequest)(nil),      // 27: flotilla.v1.RevokeAPIKeyRequest
+	(*RevokeAPIKeyResponse)(nil),     // 28: flotilla.v1.RevokeAPIKeyResponse
+	(*SetIssuerRequest)(nil),         // 29: flotilla.v1.SetIssuerRequest
+	(*SetIssuerResponse)(nil),        // 30: flotilla.v1.SetIssuerResponse
+	(*ListIssuersRequest)(nil),       // 31: flotilla.v1.ListIssuersRequest
+	(*ListIssuersResponse)(nil),      // 32: flotilla.v1.ListIssuersResponse
+	(*DeleteIssuerRequest)(nil),      // 33: flotilla.v1.DeleteIssuerRequest
+	(*DeleteIssuerResponse)(nil),     // 34: flotilla.v1.DeleteIssuerResponse
+	(*SetOriginsRequest)(nil),        // 35: flotilla.v1.SetOriginsRequest
+	(*SetOriginsResponse)(nil),       // 36: flotilla.v1.SetOriginsResponse
+	(*ListOriginsRequest)(nil),       // 37: flotilla.v1.ListOriginsRequest
+	(*ListOriginsResponse)(nil),      // 38: flotilla.v1.ListOriginsResponse
+	nil,                              // 39: flotilla.v1.IssuerRule.ClaimsEntry
+	nil,                              // 40: flotilla.v1.ListIssuersResponse.VersionsEntry
+	(*timestamppb.Timestamp)(nil),    // 41: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 42: google.protobuf.Duration
 }
 var file_flotilla_v1_tenant_proto_depIdxs = []int32{
 	0,  // 0: flotilla.v1.Permission.actions:type_name -> flotilla.v1.Action
-	40, // 1: flotilla.v1.Namespace.create_time:type_name -> google.protobuf.Timestamp
-	40, // 2: flotilla.v1.APIKey.create_time:type_name -> google.protobuf.Timestamp
-	40, // 3: flotilla.v1.APIKey.expire_time:type_name -> google.protobuf.Timestamp
+	41, // 1: flotilla.v1.Namespace.create_time:type_name -> google.protobuf.Timestamp
+	41, // 2: flotilla.v1.APIKey.create_time:type_name -> google.protobuf.Timestamp
+	41, // 3: flotilla.v1.APIKey.expire_time:type_name -> google.protobuf.Timestamp
 	1,  // 4: flotilla.v1.APIKey.permissions:type_name -> flotilla.v1.Permission
-	40, // 5: flotilla.v1.APIKey.last_use_time:type_name -> google.protobuf.Timestamp
-	7,  // 6: flotilla.v1.Issuer.rules:type_name -> flotilla.v1.IssuerRule
-	38, // 7: flotilla.v1.IssuerRule.claims:type_name -> flotilla.v1.IssuerRule.ClaimsEntry
-	1,  // 8: flotilla.v1.IssuerRule.permissions:type_name -> flotilla.v1.Permission
-	2,  // 9: flotilla.v1.GetLimitsResponse.limits:type_name -> flotilla.v1.Limits
-	40, // 10: flotilla.v1.GetUsageRequest.start_time:type_name -> google.protobuf.Timestamp
-	40, // 11: flotilla.v1.GetUsageRequest.end_time:type_name -> google.protobuf.Timestamp
-	12, // 12: flotilla.v1.GetUsageResponse.hours:type_name -> flotilla.v1.UsageHour
-	3,  // 13: flotilla.v1.GetUsageResponse.total:type_name -> flotilla.v1.Usage
-	40, // 14: flotilla.v1.UsageHour.start_time:type_name -> google.protobuf.Timestamp
-	3,  // 15: flotilla.v1.UsageHour.usage:type_name -> flotilla.v1.Usage
-	4,  // 16: flotilla.v1.CreateNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
-	4,  // 17: flotilla.v1.ListNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
-	40, // 18: flotilla.v1.CreateAPIKeyRequest.expire_time:type_name -> google.protobuf.Timestamp
-	1,  // 19: flotilla.v1.CreateAPIKeyRequest.permissions:type_name -> flotilla.v1.Permission
-	5,  // 20: flotilla.v1.CreateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
-	21, // 21: flotilla.v1.CreateAPIKeyResponse.aws:type_name -> flotilla.v1.AWSPair
-	5,  // 22: flotilla.v1.ListAPIKeysResponse.api_keys:type_name -> flotilla.v1.APIKey
-	41, // 23: flotilla.v1.RotateAPIKeyRequest.overlap:type_name -> google.protobuf.Duration
-	40, // 24: flotilla.v1.RotateAPIKeyRequest.expire_time:type_name -> google.protobuf.Timestamp
-	5,  // 25: flotilla.v1.RotateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
-	5,  // 26: flotilla.v1.RotateAPIKeyResponse.replaced:type_name -> flotilla.v1.APIKey
-	21, // 27: flotilla.v1.RotateAPIKeyResponse.aws:type_name -> flotilla.v1.AWSPair
-	6,  // 28: flotilla.v1.SetIssuerRequest.issuer:type_name -> flotilla.v1.Issuer
-	6,  // 29: flotilla.v1.SetIssuerResponse.issuer:type_name -> flotilla.v1.Issuer
-	6,  // 30: flotilla.v1.ListIssuersResponse.issuers:type_name -> flotilla.v1.Issuer
-	39, // 31: flotilla.v1.ListIssuersResponse.versions:type_name -> flotilla.v1.ListIssuersResponse.VersionsEntry
-	8,  // 32: flotilla.v1.TenantService.GetLimits:input_type -> flotilla.v1.GetLimitsRequest
-	10, // 33: flotilla.v1.TenantService.GetUsage:input_type -> flotilla.v1.GetUsageRequest
-	13, // 34: flotilla.v1.TenantService.CreateNamespaces:input_type -> flotilla.v1.CreateNamespacesRequest
-	15, // 35: flotilla.v1.TenantService.ListNamespaces:input_type -> flotilla.v1.ListNamespacesRequest
-	17, // 36: flotilla.v1.TenantService.DeleteNamespaces:input_type -> flotilla.v1.DeleteNamespacesRequest
-	19, // 37: flotilla.v1.TenantService.CreateAPIKey:input_type -> flotilla.v1.CreateAPIKeyRequest
-	22, // 38: flotilla.v1.TenantService.ListAPIKeys:input_type -> flotilla.v1.ListAPIKeysRequest
-	24, // 39: flotilla.v1.TenantService.RotateAPIKey:input_type -> flotilla.v1.RotateAPIKeyRequest
-	26, // 40: flotilla.v1.TenantService.RevokeAPIKey:input_type -> flotilla.v1.RevokeAPIKeyRequest
-	28, // 41: flotilla.v1.TenantService.SetIssuer:input_type -> flotilla.v1.SetIssuerRequest
-	30, // 42: flotilla.v1.TenantService.ListIssuers:input_type -> flotilla.v1.ListIssuersRequest
-	32, // 43: flotilla.v1.TenantService.DeleteIssuer:input_type -> flotilla.v1.DeleteIssuerRequest
-	34, // 44: flotilla.v1.TenantService.SetOrigins:input_type -> flotilla.v1.SetOriginsRequest
-	36, // 45: flotilla.v1.TenantService.ListOrigins:input_type -> flotilla.v1.ListOriginsRequest
-	9,  // 46: flotilla.v1.TenantService.GetLimits:output_type -> flotilla.v1.GetLimitsResponse
-	11, // 47: flotilla.v1.TenantService.GetUsage:output_type -> flotilla.v1.GetUsageResponse
-	14, // 48: flotilla.v1.TenantService.CreateNamespaces:output_type -> flotilla.v1.CreateNamespacesResponse
-	16, // 49: flotilla.v1.TenantService.ListNamespaces:output_type -> flotilla.v1.ListNamespacesResponse
-	18, // 50: flotilla.v1.TenantService.DeleteNamespaces:output_type -> flotilla.v1.DeleteNamespacesResponse
-	20, // 51: flotilla.v1.TenantService.CreateAPIKey:output_type -> flotilla.v1.CreateAPIKeyResponse
-	23, // 52: flotilla.v1.TenantService.ListAPIKeys:output_type -> flotilla.v1.ListAPIKeysResponse
-	25, // 53: flotilla.v1.TenantService.RotateAPIKey:output_type -> flotilla.v1.RotateAPIKeyResponse
-	27, // 54: flotilla.v1.TenantService.RevokeAPIKey:output_type -> flotilla.v1.RevokeAPIKeyResponse
-	29, // 55: flotilla.v1.TenantService.SetIssuer:output_type -> flotilla.v1.SetIssuerResponse
-	31, // 56: flotilla.v1.TenantService.ListIssuers:output_type -> flotilla.v1.ListIssuersResponse
-	33, // 57: flotilla.v1.TenantService.DeleteIssuer:output_type -> flotilla.v1.DeleteIssuerResponse
-	35, // 58: flotilla.v1.TenantService.SetOrigins:output_type -> flotilla.v1.SetOriginsResponse
-	37, // 59: flotilla.v1.TenantService.ListOrigins:output_type -> flotilla.v1.ListOriginsResponse
-	46, // [46:60] is the sub-list for method output_type
-	32, // [32:46] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	41, // 5: flotilla.v1.APIKey.last_use_time:type_name -> google.protobuf.Timestamp
+	6,  // 6: flotilla.v1.APIKey.limits:type_name -> flotilla.v1.APIKeyLimits
+	8,  // 7: flotilla.v1.Issuer.rules:type_name -> flotilla.v1.IssuerRule
+	39, // 8: flotilla.v1.IssuerRule.claims:type_name -> flotilla.v1.IssuerRule.ClaimsEntry
+	1,  // 9: flotilla.v1.IssuerRule.permissions:type_name -> flotilla.v1.Permission
+	2,  // 10: flotilla.v1.GetLimitsResponse.limits:type_name -> flotilla.v1.Limits
+	6,  // 11: flotilla.v1.GetLimitsResponse.api_key_limits:type_name -> flotilla.v1.APIKeyLimits
+	41, // 12: flotilla.v1.GetUsageRequest.start_time:type_name -> google.protobuf.Timestamp
+	41, // 13: flotilla.v1.GetUsageRequest.end_time:type_name -> google.protobuf.Timestamp
+	13, // 14: flotilla.v1.GetUsageResponse.hours:type_name -> flotilla.v1.UsageHour
+	3,  // 15: flotilla.v1.GetUsageResponse.total:type_name -> flotilla.v1.Usage
+	41, // 16: flotilla.v1.UsageHour.start_time:type_name -> google.protobuf.Timestamp
+	3,  // 17: flotilla.v1.UsageHour.usage:type_name -> flotilla.v1.Usage
+	4,  // 18: flotilla.v1.CreateNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
+	4,  // 19: flotilla.v1.ListNamespacesResponse.namespaces:type_name -> flotilla.v1.Namespace
+	41, // 20: flotilla.v1.CreateAPIKeyRequest.expire_time:type_name -> google.protobuf.Timestamp
+	1,  // 21: flotilla.v1.CreateAPIKeyRequest.permissions:type_name -> flotilla.v1.Permission
+	6,  // 22: flotilla.v1.CreateAPIKeyRequest.limits:type_name -> flotilla.v1.APIKeyLimits
+	5,  // 23: flotilla.v1.CreateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
+	22, // 24: flotilla.v1.CreateAPIKeyResponse.aws:type_name -> flotilla.v1.AWSPair
+	5,  // 25: flotilla.v1.ListAPIKeysResponse.api_keys:type_name -> flotilla.v1.APIKey
+	42, // 26: flotilla.v1.RotateAPIKeyRequest.overlap:type_name -> google.protobuf.Duration
+	41, // 27: flotilla.v1.RotateAPIKeyRequest.expire_time:type_name -> google.protobuf.Timestamp
+	5,  // 28: flotilla.v1.RotateAPIKeyResponse.api_key:type_name -> flotilla.v1.APIKey
+	5,  // 29: flotilla.v1.RotateAPIKeyResponse.replaced:type_name -> flotilla.v1.APIKey
+	22, // 30: flotilla.v1.RotateAPIKeyResponse.aws:type_name -> flotilla.v1.AWSPair
+	7,  // 31: flotilla.v1.SetIssuerRequest.issuer:type_name -> flotilla.v1.Issuer
+	7,  // 32: flotilla.v1.SetIssuerResponse.issuer:type_name -> flotilla.v1.Issuer
+	7,  // 33: flotilla.v1.ListIssuersResponse.issuers:type_name -> flotilla.v1.Issuer
+	40, // 34: flotilla.v1.ListIssuersResponse.versions:type_name -> flotilla.v1.ListIssuersResponse.VersionsEntry
+	9,  // 35: flotilla.v1.TenantService.GetLimits:input_type -> flotilla.v1.GetLimitsRequest
+	11, // 36: flotilla.v1.TenantService.GetUsage:input_type -> flotilla.v1.GetUsageRequest
+	14, // 37: flotilla.v1.TenantService.CreateNamespaces:input_type -> flotilla.v1.CreateNamespacesRequest
+	16, // 38: flotilla.v1.TenantService.ListNamespaces:input_type -> flotilla.v1.ListNamespacesRequest
+	18, // 39: flotilla.v1.TenantService.DeleteNamespaces:input_type -> flotilla.v1.DeleteNamespacesRequest
+	20, // 40: flotilla.v1.TenantService.CreateAPIKey:input_type -> flotilla.v1.CreateAPIKeyRequest
+	23, // 41: flotilla.v1.TenantService.ListAPIKeys:input_type -> flotilla.v1.ListAPIKeysRequest
+	25, // 42: flotilla.v1.TenantService.RotateAPIKey:input_type -> flotilla.v1.RotateAPIKeyRequest
+	27, // 43: flotilla.v1.TenantService.RevokeAPIKey:input_type -> flotilla.v1.RevokeAPIKeyRequest
+	29, // 44: flotilla.v1.TenantService.SetIssuer:input_type -> flotilla.v1.SetIssuerRequest
+	31, // 45: flotilla.v1.TenantService.ListIssuers:input_type -> flotilla.v1.ListIssuersRequest
+	33, // 46: flotilla.v1.TenantService.DeleteIssuer:input_type -> flotilla.v1.DeleteIssuerRequest
+	35, // 47: flotilla.v1.TenantService.SetOrigins:input_type -> flotilla.v1.SetOriginsRequest
+	37, // 48: flotilla.v1.TenantService.ListOrigins:input_type -> flotilla.v1.ListOriginsRequest
+	10, // 49: flotilla.v1.TenantService.GetLimits:output_type -> flotilla.v1.GetLimitsResponse
+	12, // 50: flotilla.v1.TenantService.GetUsage:output_type -> flotilla.v1.GetUsageResponse
+	15, // 51: flotilla.v1.TenantService.CreateNamespaces:output_type -> flotilla.v1.CreateNamespacesResponse
+	17, // 52: flotilla.v1.TenantService.ListNamespaces:output_type -> flotilla.v1.ListNamespacesResponse
+	19, // 53: flotilla.v1.TenantService.DeleteNamespaces:output_type -> flotilla.v1.DeleteNamespacesResponse
+	21, // 54: flotilla.v1.TenantService.CreateAPIKey:output_type -> flotilla.v1.CreateAPIKeyResponse
+	24, // 55: flotilla.v1.TenantService.ListAPIKeys:output_type -> flotilla.v1.ListAPIKeysResponse
+	26, // 56: flotilla.v1.TenantService.RotateAPIKey:output_type -> flotilla.v1.RotateAPIKeyResponse
+	28, // 57: flotilla.v1.TenantService.RevokeAPIKey:output_type -> flotilla.v1.RevokeAPIKeyResponse
+	30, // 58: flotilla.v1.TenantService.SetIssuer:output_type -> flotilla.v1.SetIssuerResponse
+	32, // 59: flotilla.v1.TenantService.ListIssuers:output_type -> flotilla.v1.ListIssuersResponse
+	34, // 60: flotilla.v1.TenantService.DeleteIssuer:output_type -> flotilla.v1.DeleteIssuerResponse
+	36, // 61: flotilla.v1.TenantService.SetOrigins:output_type -> flotilla.v1.SetOriginsResponse
+	38, // 62: flotilla.v1.TenantService.ListOrigins:output_type -> flotilla.v1.ListOriginsResponse
+	49, // [49:63] is the sub-list for method output_type
+	35, // [35:49] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_tenant_proto_init() }
@@ -2842,16 +2950,17 @@ func file_flotilla_v1_tenant_proto_init() {
 	if File_flotilla_v1_tenant_proto != nil {
 		return
 	}
-	file_flotilla_v1_tenant_proto_msgTypes[27].OneofWrappers = []any{}
-	file_flotilla_v1_tenant_proto_msgTypes[31].OneofWrappers = []any{}
-	file_flotilla_v1_tenant_proto_msgTypes[33].OneofWrappers = []any{}
+	file_flotilla_v1_tenant_proto_msgTypes[5].OneofWrappers = []any{}
+	file_flotilla_v1_tenant_proto_msgTypes[28].OneofWrappers = []any{}
+	file_flotilla_v1_tenant_proto_msgTypes[32].OneofWrappers = []any{}
+	file_flotilla_v1_tenant_proto_msgTypes[34].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_v1_tenant_proto_rawDesc), len(file_flotilla_v1_tenant_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -65,7 +65,7 @@ type SettingsServiceClient interface {
 	UpdateTenant(context.Context, *v1.UpdateTenantRequest) (*v1.UpdateTenantResponse, error)
 	// UpdateNamespace turns a namespace's deletion protection on or off.
 	UpdateNamespace(context.Context, *v1.UpdateNamespaceRequest) (*v1.UpdateNamespaceResponse, error)
-	// UpdateAPIKey changes an API key's description.
+	// UpdateAPIKey changes an API key's description and limits.
 	UpdateAPIKey(context.Context, *v1.UpdateAPIKeyRequest) (*v1.UpdateAPIKeyResponse, error)
 	// GetAllowList returns the allow-list of the tenant or of one API key.
 	GetAllowList(context.Context, *v1.GetAllowListRequest) (*v1.GetAllowListResponse, error)
@@ -189,7 +189,7 @@ type SettingsServiceHandler interface {
 	UpdateTenant(context.Context, *v1.UpdateTenantRequest) (*v1.UpdateTenantResponse, error)
 	// UpdateNamespace turns a namespace's deletion protection on or off.
 	UpdateNamespace(context.Context, *v1.UpdateNamespaceRequest) (*v1.UpdateNamespaceResponse, error)
-	// UpdateAPIKey changes an API key's description.
+	// UpdateAPIKey changes an API key's description and limits.
 	UpdateAPIKey(context.Context, *v1.UpdateAPIKeyRequest) (*v1.UpdateAPIKeyResponse, error)
 	// GetAllowList returns the allow-list of the tenant or of one API key.
 	GetAllowList(context.Context, *v1.GetAllowListRequest) (*v1.GetAllowListResponse, error)

@@ -59,7 +59,7 @@ type SettingsAdminServiceClient interface {
 	// UpdateNamespace changes a namespace's deletion protection. Role: operator, or owner to turn
 	// protection off.
 	UpdateNamespace(context.Context, *v1.UpdateNamespaceRequest) (*v1.UpdateNamespaceResponse, error)
-	// UpdateAPIKey changes an API key's description. Role: operator.
+	// UpdateAPIKey changes an API key's description and limits. Role: operator.
 	UpdateAPIKey(context.Context, *v1.UpdateAPIKeyRequest) (*v1.UpdateAPIKeyResponse, error)
 	// GetAllowList returns the allow-list of a tenant or of one API key. Role: viewer.
 	GetAllowList(context.Context, *v1.GetAllowListRequest) (*v1.GetAllowListResponse, error)
@@ -155,7 +155,7 @@ type SettingsAdminServiceHandler interface {
 	// UpdateNamespace changes a namespace's deletion protection. Role: operator, or owner to turn
 	// protection off.
 	UpdateNamespace(context.Context, *v1.UpdateNamespaceRequest) (*v1.UpdateNamespaceResponse, error)
-	// UpdateAPIKey changes an API key's description. Role: operator.
+	// UpdateAPIKey changes an API key's description and limits. Role: operator.
 	UpdateAPIKey(context.Context, *v1.UpdateAPIKeyRequest) (*v1.UpdateAPIKeyResponse, error)
 	// GetAllowList returns the allow-list of a tenant or of one API key. Role: viewer.
 	GetAllowList(context.Context, *v1.GetAllowListRequest) (*v1.GetAllowListResponse, error)

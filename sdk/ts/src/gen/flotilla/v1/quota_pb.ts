@@ -10,7 +10,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file flotilla/v1/quota.proto.
  */
 export const file_flotilla_v1_quota: GenFile = /*@__PURE__*/
-  fileDesc("ChdmbG90aWxsYS92MS9xdW90YS5wcm90bxILZmxvdGlsbGEudjEiFgoUR2V0UXVvdGFVc2FnZVJlcXVlc3QiVAoVR2V0UXVvdGFVc2FnZVJlc3BvbnNlEicKBnF1b3RhcxgBIAMoCzIXLmZsb3RpbGxhLnYxLlF1b3RhVXNhZ2USEgoKaW5jb21wbGV0ZRgCIAEoCCJpCgpRdW90YVVzYWdlEg0KBWxpbWl0GAEgASgJEgwKBHVzZWQYAiABKAESCwoDbWF4GAMgASgEEg8KB3dhcm5pbmcYBCABKAgSEQoJbmFtZXNwYWNlGAUgASgJEg0KBXF1ZXVlGAYgASgJMmsKDFF1b3RhU2VydmljZRJbCg1HZXRRdW90YVVzYWdlEiEuZmxvdGlsbGEudjEuR2V0UXVvdGFVc2FnZVJlcXVlc3QaIi5mbG90aWxsYS52MS5HZXRRdW90YVVzYWdlUmVzcG9uc2UiA5ACAWIGcHJvdG8z");
+  fileDesc("ChdmbG90aWxsYS92MS9xdW90YS5wcm90bxILZmxvdGlsbGEudjEiFgoUR2V0UXVvdGFVc2FnZVJlcXVlc3QibAoVR2V0UXVvdGFVc2FnZVJlc3BvbnNlEicKBnF1b3RhcxgBIAMoCzIXLmZsb3RpbGxhLnYxLlF1b3RhVXNhZ2USEgoKaW5jb21wbGV0ZRgCIAEoCBIWCg5yZWplY3RlZF9zaGFyZRgDIAEoASJ7CgpRdW90YVVzYWdlEg0KBWxpbWl0GAEgASgJEgwKBHVzZWQYAiABKAESCwoDbWF4GAMgASgEEg8KB3dhcm5pbmcYBCABKAgSEQoJbmFtZXNwYWNlGAUgASgJEg0KBXF1ZXVlGAYgASgJEhAKCHJlamVjdGVkGAcgASgEMmsKDFF1b3RhU2VydmljZRJbCg1HZXRRdW90YVVzYWdlEiEuZmxvdGlsbGEudjEuR2V0UXVvdGFVc2FnZVJlcXVlc3QaIi5mbG90aWxsYS52MS5HZXRRdW90YVVzYWdlUmVzcG9uc2UiA5ACAWIGcHJvdG8z");
 
 /**
  * GetQuotaUsageRequest is empty.
@@ -42,12 +42,19 @@ export type GetQuotaUsageResponse = Message<"flotilla.v1.GetQuotaUsageResponse">
   quotas: QuotaUsage[];
 
   /**
-   * True if the caller may not see all namespaces and queues, a namespace did not respond, or the
-   * tenant has more than 1,000 namespaces or queues.
+   * True if the caller may not see all namespaces and queues, a namespace or node did not respond,
+   * or the tenant has more than 1,000 namespaces or queues.
    *
    * @generated from field: bool incomplete = 2;
    */
   incomplete: boolean;
+
+  /**
+   * The share of the last minute's requests that a limit rejected, from 0 to 1.
+   *
+   * @generated from field: double rejected_share = 3;
+   */
+  rejectedShare: number;
 };
 
 /**
@@ -64,7 +71,8 @@ export const GetQuotaUsageResponseSchema: GenMessage<GetQuotaUsageResponse> = /*
  */
 export type QuotaUsage = Message<"flotilla.v1.QuotaUsage"> & {
   /**
-   * The name of a field of Limits, such as "keys_max".
+   * The name of a field of Limits, such as "keys_max". Other limits, such as
+   * "api_key_requests_per_second", are listed without `used` and `max` while they reject requests.
    *
    * @generated from field: string limit = 1;
    */
@@ -72,7 +80,7 @@ export type QuotaUsage = Message<"flotilla.v1.QuotaUsage"> & {
 
   /**
    * The current usage. Limits per node are measured on the node that responds. `requests_per_second`
-   * and `bytes_per_second` are averages since the start of the hour.
+   * and `bytes_per_second` are averages over the last minute, across all nodes.
    *
    * @generated from field: double used = 2;
    */
@@ -86,7 +94,7 @@ export type QuotaUsage = Message<"flotilla.v1.QuotaUsage"> & {
   max: bigint;
 
   /**
-   * True if `used` is at least 80% of `max`.
+   * True if `used` is at least 80% of `max`, or if `rejected` is not 0.
    *
    * @generated from field: bool warning = 4;
    */
@@ -105,6 +113,14 @@ export type QuotaUsage = Message<"flotilla.v1.QuotaUsage"> & {
    * @generated from field: string queue = 6;
    */
   queue: string;
+
+  /**
+   * The requests that this limit rejected in the last minute, across all nodes. If a limit has several
+   * entries, the first has the total.
+   *
+   * @generated from field: uint64 rejected = 7;
+   */
+  rejected: bigint;
 };
 
 /**

@@ -12,7 +12,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file flotilla/v1/tenant.proto.
  */
 export const file_flotilla_v1_tenant: GenFile = /*@__PURE__*/
-  fileDesc("ChhmbG90aWxsYS92MS90ZW5hbnQucHJvdG8SC2Zsb3RpbGxhLnYxIlUKClBlcm1pc3Npb24SJAoHYWN0aW9ucxgBIAMoDjITLmZsb3RpbGxhLnYxLkFjdGlvbhIRCgluYW1lc3BhY2UYAiABKAkSDgoGcHJlZml4GAMgASgMIpIECgZMaW1pdHMSFQoNa2V5X2J5dGVzX21heBgBIAEoBBIXCg92YWx1ZV9ieXRlc19tYXgYAiABKAQSGQoRcmVxdWVzdF9ieXRlc19tYXgYAyABKAQSGgoSdHhuX29wZXJhdGlvbnNfbWF4GAQgASgEEhwKFGJhdGNoX29wZXJhdGlvbnNfbWF4GAUgASgEEhYKDm5hbWVzcGFjZXNfbWF4GAYgASgEEhYKDnJhbmdlX2tleXNfbWF4GAcgASgEEhIKCmxlYXNlc19tYXgYCCABKAQSEwoLd2F0Y2hlc19tYXgYCSABKAQSGQoRd2F0Y2hfc3RyZWFtc19tYXgYCiABKAQSGwoTcmVxdWVzdHNfcGVyX3NlY29uZBgLIAEoBBIWCg5yZXF1ZXN0c19idXJzdBgMIAEoBBIYChBieXRlc19wZXJfc2Vjb25kGA0gASgEEhMKC2J5dGVzX2J1cnN0GA4gASgEEhgKEHN0b3JlZF9ieXRlc19tYXgYDyABKAQSEAoIa2V5c19tYXgYECABKAQSFwoPY29ubmVjdGlvbnNfbWF4GBEgASgEEhQKDG1lc3NhZ2VzX21heBgSIAEoBBIXCg9oaXN0b3J5X3NlY29uZHMYEyABKAQSHAoUcHVzaF9jb25jdXJyZW5jeV9tYXgYFCABKAQSGQoRcHVzaGVzX3Blcl9zZWNvbmQYFSABKAQirQEKBVVzYWdlEhAKCHJlcXVlc3RzGAEgASgEEhIKCnJlYWRfdW5pdHMYAiABKAQSEwoLd3JpdGVfdW5pdHMYAyABKAQSEAoIYnl0ZXNfaW4YBCABKAQSEQoJYnl0ZXNfb3V0GAUgASgEEhUKDXdhdGNoX3NlY29uZHMYBiABKAQSEAoIbWVzc2FnZXMYByABKAQSGwoTc3RvcmVkX2J5dGVfc2Vjb25kcxgIIAEoBCKYAQoJTmFtZXNwYWNlEgwKBG5hbWUYASABKAkSLwoLY3JlYXRlX3RpbWUYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg4KBmFzbGVlcBgDIAEoCBIRCgllbHNld2hlcmUYBCABKAkSGwoTZGVsZXRpb25fcHJvdGVjdGlvbhgFIAEoCBIMCgRsb3N0GAYgASgIItMCCgZBUElLZXkSCgoCaWQYASABKAkSEwoLZGVzY3JpcHRpb24YAiABKAkSLwoLY3JlYXRlX3RpbWUYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi8KC2V4cGlyZV90aW1lGAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIsCgtwZXJtaXNzaW9ucxgFIAMoCzIXLmZsb3RpbGxhLnYxLlBlcm1pc3Npb24SMQoNbGFzdF91c2VfdGltZRgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASEwoLcmVwbGFjZWRfYnkYByABKAkSGAoQa2VlcHNfbmFtZXNwYWNlcxgIIAEoCBISCgphbGxvd19saXN0GAkgAygJEhIKCmNyZWF0ZWRfYnkYCiABKAkSDgoGcGVyc29uGAsgASgJIm4KBklzc3VlchIMCgRuYW1lGAEgASgJEg4KBmlzc3VlchgCIAEoCRIQCghhdWRpZW5jZRgDIAEoCRIMCgRqd2tzGAQgASgJEiYKBXJ1bGVzGAUgAygLMhcuZmxvdGlsbGEudjEuSXNzdWVyUnVsZSKeAQoKSXNzdWVyUnVsZRIzCgZjbGFpbXMYASADKAsyIy5mbG90aWxsYS52MS5Jc3N1ZXJSdWxlLkNsYWltc0VudHJ5EiwKC3Blcm1pc3Npb25zGAIgAygLMhcuZmxvdGlsbGEudjEuUGVybWlzc2lvbhotCgtDbGFpbXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIhIKEEdldExpbWl0c1JlcXVlc3QiRgoRR2V0TGltaXRzUmVzcG9uc2USIwoGbGltaXRzGAEgASgLMhMuZmxvdGlsbGEudjEuTGltaXRzEgwKBHBsYW4YAiABKAkibwoPR2V0VXNhZ2VSZXF1ZXN0Ei4KCnN0YXJ0X3RpbWUYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiwKCGVuZF90aW1lGAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCJcChBHZXRVc2FnZVJlc3BvbnNlEiUKBWhvdXJzGAEgAygLMhYuZmxvdGlsbGEudjEuVXNhZ2VIb3VyEiEKBXRvdGFsGAIgASgLMhIuZmxvdGlsbGEudjEuVXNhZ2UiXgoJVXNhZ2VIb3VyEi4KCnN0YXJ0X3RpbWUYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiEKBXVzYWdlGAIgASgLMhIuZmxvdGlsbGEudjEuVXNhZ2UiRQoXQ3JlYXRlTmFtZXNwYWNlc1JlcXVlc3QSDQoFbmFtZXMYASADKAkSGwoTZGVsZXRpb25fcHJvdGVjdGlvbhgCIAEoCCJGChhDcmVhdGVOYW1lc3BhY2VzUmVzcG9uc2USKgoKbmFtZXNwYWNlcxgBIAMoCzIWLmZsb3RpbGxhLnYxLk5hbWVzcGFjZSI+ChVMaXN0TmFtZXNwYWNlc1JlcXVlc3QSEQoJcGFnZV9zaXplGAEgASgNEhIKCnBhZ2VfdG9rZW4YAiABKAkiXQoWTGlzdE5hbWVzcGFjZXNSZXNwb25zZRIqCgpuYW1lc3BhY2VzGAEgAygLMhYuZmxvdGlsbGEudjEuTmFtZXNwYWNlEhcKD25leHRfcGFnZV90b2tlbhgCIAEoCSIoChdEZWxldGVOYW1lc3BhY2VzUmVxdWVzdBINCgVuYW1lcxgBIAMoCSIaChhEZWxldGVOYW1lc3BhY2VzUmVzcG9uc2UiqgEKE0NyZWF0ZUFQSUtleVJlcXVlc3QSEwoLZGVzY3JpcHRpb24YASABKAkSLwoLZXhwaXJlX3RpbWUYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiwKC3Blcm1pc3Npb25zGAMgAygLMhcuZmxvdGlsbGEudjEuUGVybWlzc2lvbhILCgNhd3MYBCABKAgSEgoKYWxsb3dfbGlzdBgFIAMoCSJvChRDcmVhdGVBUElLZXlSZXNwb25zZRIkCgdhcGlfa2V5GAEgASgLMhMuZmxvdGlsbGEudjEuQVBJS2V5Eg4KBnNlY3JldBgCIAEoCRIhCgNhd3MYAyABKAsyFC5mbG90aWxsYS52MS5BV1NQYWlyIjsKB0FXU1BhaXISFQoNYWNjZXNzX2tleV9pZBgBIAEoCRIZChFzZWNyZXRfYWNjZXNzX2tleRgCIAEoCSIUChJMaXN0QVBJS2V5c1JlcXVlc3QiPAoTTGlzdEFQSUtleXNSZXNwb25zZRIlCghhcGlfa2V5cxgBIAMoCzITLmZsb3RpbGxhLnYxLkFQSUtleSKLAQoTUm90YXRlQVBJS2V5UmVxdWVzdBIKCgJpZBgBIAEoCRIqCgdvdmVybGFwGAIgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEi8KC2V4cGlyZV90aW1lGAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBILCgNhd3MYBCABKAgilgEKFFJvdGF0ZUFQSUtleVJlc3BvbnNlEiQKB2FwaV9rZXkYASABKAsyEy5mbG90aWxsYS52MS5BUElLZXkSDgoGc2VjcmV0GAIgASgJEiUKCHJlcGxhY2VkGAMgASgLMhMuZmxvdGlsbGEudjEuQVBJS2V5EiEKA2F3cxgEIAEoCzIULmZsb3RpbGxhLnYxLkFXU1BhaXIiIQoTUmV2b2tlQVBJS2V5UmVxdWVzdBIKCgJpZBgBIAEoCSIWChRSZXZva2VBUElLZXlSZXNwb25zZSJfChBTZXRJc3N1ZXJSZXF1ZXN0EiMKBmlzc3VlchgBIAEoCzITLmZsb3RpbGxhLnYxLklzc3VlchIXCgppZl92ZXJzaW9uGAIgASgESACIAQFCDQoLX2lmX3ZlcnNpb24iSQoRU2V0SXNzdWVyUmVzcG9uc2USIwoGaXNzdWVyGAEgASgLMhMuZmxvdGlsbGEudjEuSXNzdWVyEg8KB3ZlcnNpb24YAiABKAQiFAoSTGlzdElzc3VlcnNSZXF1ZXN0IsMBChNMaXN0SXNzdWVyc1Jlc3BvbnNlEiQKB2lzc3VlcnMYASADKAsyEy5mbG90aWxsYS52MS5Jc3N1ZXISEwoLdW5yZWFjaGFibGUYAiADKAkSQAoIdmVyc2lvbnMYAyADKAsyLi5mbG90aWxsYS52MS5MaXN0SXNzdWVyc1Jlc3BvbnNlLlZlcnNpb25zRW50cnkaLwoNVmVyc2lvbnNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAQ6AjgBIksKE0RlbGV0ZUlzc3VlclJlcXVlc3QSDAoEbmFtZRgBIAEoCRIXCgppZl92ZXJzaW9uGAIgASgESACIAQFCDQoLX2lmX3ZlcnNpb24iFgoURGVsZXRlSXNzdWVyUmVzcG9uc2UiTAoRU2V0T3JpZ2luc1JlcXVlc3QSDwoHb3JpZ2lucxgBIAMoCRIXCgppZl92ZXJzaW9uGAIgASgESACIAQFCDQoLX2lmX3ZlcnNpb24iNgoSU2V0T3JpZ2luc1Jlc3BvbnNlEg8KB29yaWdpbnMYASADKAkSDwoHdmVyc2lvbhgCIAEoBCIUChJMaXN0T3JpZ2luc1JlcXVlc3QiNwoTTGlzdE9yaWdpbnNSZXNwb25zZRIPCgdvcmlnaW5zGAEgAygJEg8KB3ZlcnNpb24YAiABKAQq6QIKBkFjdGlvbhIWChJBQ1RJT05fVU5TUEVDSUZJRUQQABIPCgtBQ1RJT05fUkVBRBABEhAKDEFDVElPTl9XUklURRACEhAKDEFDVElPTl9XQVRDSBADEhAKDEFDVElPTl9MRUFTRRAEEg8KC0FDVElPTl9MT0NLEAUSFQoRQUNUSU9OX1FVRVVFX1NFTkQQBhIYChRBQ1RJT05fUVVFVUVfUkVDRUlWRRAHEhAKDEFDVElPTl9BRE1JThAIEhsKF0FDVElPTl9TRVJWSUNFX1JFR0lTVEVSEAkSGgoWQUNUSU9OX1NFUlZJQ0VfUkVTT0xWRRAKEhkKFUFDVElPTl9DT05GSUdfUFVCTElTSBALEhYKEkFDVElPTl9DT05GSUdfUkVBRBAMEhUKEUFDVElPTl9XT1JLX0dST1VQEA0SEgoOQUNUSU9OX0lOU1BFQ1QQDhIVChFBQ1RJT05fUVVFVUVfUFVTSBAPMsQJCg1UZW5hbnRTZXJ2aWNlEk8KCUdldExpbWl0cxIdLmZsb3RpbGxhLnYxLkdldExpbWl0c1JlcXVlc3QaHi5mbG90aWxsYS52MS5HZXRMaW1pdHNSZXNwb25zZSIDkAIBEkwKCEdldFVzYWdlEhwuZmxvdGlsbGEudjEuR2V0VXNhZ2VSZXF1ZXN0Gh0uZmxvdGlsbGEudjEuR2V0VXNhZ2VSZXNwb25zZSIDkAIBEl8KEENyZWF0ZU5hbWVzcGFjZXMSJC5mbG90aWxsYS52MS5DcmVhdGVOYW1lc3BhY2VzUmVxdWVzdBolLmZsb3RpbGxhLnYxLkNyZWF0ZU5hbWVzcGFjZXNSZXNwb25zZRJeCg5MaXN0TmFtZXNwYWNlcxIiLmZsb3RpbGxhLnYxLkxpc3ROYW1lc3BhY2VzUmVxdWVzdBojLmZsb3RpbGxhLnYxLkxpc3ROYW1lc3BhY2VzUmVzcG9uc2UiA5ACARJfChBEZWxldGVOYW1lc3BhY2VzEiQuZmxvdGlsbGEudjEuRGVsZXRlTmFtZXNwYWNlc1JlcXVlc3QaJS5mbG90aWxsYS52MS5EZWxldGVOYW1lc3BhY2VzUmVzcG9uc2USUwoMQ3JlYXRlQVBJS2V5EiAuZmxvdGlsbGEudjEuQ3JlYXRlQVBJS2V5UmVxdWVzdBohLmZsb3RpbGxhLnYxLkNyZWF0ZUFQSUtleVJlc3BvbnNlElUKC0xpc3RBUElLZXlzEh8uZmxvdGlsbGEudjEuTGlzdEFQSUtleXNSZXF1ZXN0GiAuZmxvdGlsbGEudjEuTGlzdEFQSUtleXNSZXNwb25zZSIDkAIBElMKDFJvdGF0ZUFQSUtleRIgLmZsb3RpbGxhLnYxLlJvdGF0ZUFQSUtleVJlcXVlc3QaIS5mbG90aWxsYS52MS5Sb3RhdGVBUElLZXlSZXNwb25zZRJTCgxSZXZva2VBUElLZXkSIC5mbG90aWxsYS52MS5SZXZva2VBUElLZXlSZXF1ZXN0GiEuZmxvdGlsbGEudjEuUmV2b2tlQVBJS2V5UmVzcG9uc2USSgoJU2V0SXNzdWVyEh0uZmxvdGlsbGEudjEuU2V0SXNzdWVyUmVxdWVzdBoeLmZsb3RpbGxhLnYxLlNldElzc3VlclJlc3BvbnNlElUKC0xpc3RJc3N1ZXJzEh8uZmxvdGlsbGEudjEuTGlzdElzc3VlcnNSZXF1ZXN0GiAuZmxvdGlsbGEudjEuTGlzdElzc3VlcnNSZXNwb25zZSIDkAIBElMKDERlbGV0ZUlzc3VlchIgLmZsb3RpbGxhLnYxLkRlbGV0ZUlzc3VlclJlcXVlc3QaIS5mbG90aWxsYS52MS5EZWxldGVJc3N1ZXJSZXNwb25zZRJNCgpTZXRPcmlnaW5zEh4uZmxvdGlsbGEudjEuU2V0T3JpZ2luc1JlcXVlc3QaHy5mbG90aWxsYS52MS5TZXRPcmlnaW5zUmVzcG9uc2USVQoLTGlzdE9yaWdpbnMSHy5mbG90aWxsYS52MS5MaXN0T3JpZ2luc1JlcXVlc3QaIC5mbG90aWxsYS52MS5MaXN0T3JpZ2luc1Jlc3BvbnNlIgOQAgFiBnByb3RvMw", [file_google_protobuf_duration, file_google_protobuf_timestamp]);
+  fileDesc("ChhmbG90aWxsYS92MS90ZW5hbnQucHJvdG8SC2Zsb3RpbGxhLnYxIlUKClBlcm1pc3Npb24SJAoHYWN0aW9ucxgBIAMoDjITLmZsb3RpbGxhLnYxLkFjdGlvbhIRCgluYW1lc3BhY2UYAiABKAkSDgoGcHJlZml4GAMgASgMIpIECgZMaW1pdHMSFQoNa2V5X2J5dGVzX21heBgBIAEoBBIXCg92YWx1ZV9ieXRlc19tYXgYAiABKAQSGQoRcmVxdWVzdF9ieXRlc19tYXgYAyABKAQSGgoSdHhuX29wZXJhdGlvbnNfbWF4GAQgASgEEhwKFGJhdGNoX29wZXJhdGlvbnNfbWF4GAUgASgEEhYKDm5hbWVzcGFjZXNfbWF4GAYgASgEEhYKDnJhbmdlX2tleXNfbWF4GAcgASgEEhIKCmxlYXNlc19tYXgYCCABKAQSEwoLd2F0Y2hlc19tYXgYCSABKAQSGQoRd2F0Y2hfc3RyZWFtc19tYXgYCiABKAQSGwoTcmVxdWVzdHNfcGVyX3NlY29uZBgLIAEoBBIWCg5yZXF1ZXN0c19idXJzdBgMIAEoBBIYChBieXRlc19wZXJfc2Vjb25kGA0gASgEEhMKC2J5dGVzX2J1cnN0GA4gASgEEhgKEHN0b3JlZF9ieXRlc19tYXgYDyABKAQSEAoIa2V5c19tYXgYECABKAQSFwoPY29ubmVjdGlvbnNfbWF4GBEgASgEEhQKDG1lc3NhZ2VzX21heBgSIAEoBBIXCg9oaXN0b3J5X3NlY29uZHMYEyABKAQSHAoUcHVzaF9jb25jdXJyZW5jeV9tYXgYFCABKAQSGQoRcHVzaGVzX3Blcl9zZWNvbmQYFSABKAQirQEKBVVzYWdlEhAKCHJlcXVlc3RzGAEgASgEEhIKCnJlYWRfdW5pdHMYAiABKAQSEwoLd3JpdGVfdW5pdHMYAyABKAQSEAoIYnl0ZXNfaW4YBCABKAQSEQoJYnl0ZXNfb3V0GAUgASgEEhUKDXdhdGNoX3NlY29uZHMYBiABKAQSEAoIbWVzc2FnZXMYByABKAQSGwoTc3RvcmVkX2J5dGVfc2Vjb25kcxgIIAEoBCKYAQoJTmFtZXNwYWNlEgwKBG5hbWUYASABKAkSLwoLY3JlYXRlX3RpbWUYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg4KBmFzbGVlcBgDIAEoCBIRCgllbHNld2hlcmUYBCABKAkSGwoTZGVsZXRpb25fcHJvdGVjdGlvbhgFIAEoCBIMCgRsb3N0GAYgASgIIv4CCgZBUElLZXkSCgoCaWQYASABKAkSEwoLZGVzY3JpcHRpb24YAiABKAkSLwoLY3JlYXRlX3RpbWUYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi8KC2V4cGlyZV90aW1lGAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIsCgtwZXJtaXNzaW9ucxgFIAMoCzIXLmZsb3RpbGxhLnYxLlBlcm1pc3Npb24SMQoNbGFzdF91c2VfdGltZRgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASEwoLcmVwbGFjZWRfYnkYByABKAkSGAoQa2VlcHNfbmFtZXNwYWNlcxgIIAEoCBISCgphbGxvd19saXN0GAkgAygJEhIKCmNyZWF0ZWRfYnkYCiABKAkSDgoGcGVyc29uGAsgASgJEikKBmxpbWl0cxgMIAEoCzIZLmZsb3RpbGxhLnYxLkFQSUtleUxpbWl0cyKuAQoMQVBJS2V5TGltaXRzEiAKE3JlcXVlc3RzX3Blcl9zZWNvbmQYASABKARIAIgBARIdChBieXRlc19wZXJfc2Vjb25kGAIgASgESAGIAQESHAoPY29ubmVjdGlvbnNfbWF4GAMgASgESAKIAQFCFgoUX3JlcXVlc3RzX3Blcl9zZWNvbmRCEwoRX2J5dGVzX3Blcl9zZWNvbmRCEgoQX2Nvbm5lY3Rpb25zX21heCJuCgZJc3N1ZXISDAoEbmFtZRgBIAEoCRIOCgZpc3N1ZXIYAiABKAkSEAoIYXVkaWVuY2UYAyABKAkSDAoEandrcxgEIAEoCRImCgVydWxlcxgFIAMoCzIXLmZsb3RpbGxhLnYxLklzc3VlclJ1bGUingEKCklzc3VlclJ1bGUSMwoGY2xhaW1zGAEgAygLMiMuZmxvdGlsbGEudjEuSXNzdWVyUnVsZS5DbGFpbXNFbnRyeRIsCgtwZXJtaXNzaW9ucxgCIAMoCzIXLmZsb3RpbGxhLnYxLlBlcm1pc3Npb24aLQoLQ2xhaW1zRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASISChBHZXRMaW1pdHNSZXF1ZXN0InkKEUdldExpbWl0c1Jlc3BvbnNlEiMKBmxpbWl0cxgBIAEoCzITLmZsb3RpbGxhLnYxLkxpbWl0cxIMCgRwbGFuGAIgASgJEjEKDmFwaV9rZXlfbGltaXRzGAMgASgLMhkuZmxvdGlsbGEudjEuQVBJS2V5TGltaXRzIm8KD0dldFVzYWdlUmVxdWVzdBIuCgpzdGFydF90aW1lGAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIsCghlbmRfdGltZRgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAiXAoQR2V0VXNhZ2VSZXNwb25zZRIlCgVob3VycxgBIAMoCzIWLmZsb3RpbGxhLnYxLlVzYWdlSG91chIhCgV0b3RhbBgCIAEoCzISLmZsb3RpbGxhLnYxLlVzYWdlIl4KCVVzYWdlSG91chIuCgpzdGFydF90aW1lGAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIhCgV1c2FnZRgCIAEoCzISLmZsb3RpbGxhLnYxLlVzYWdlIkUKF0NyZWF0ZU5hbWVzcGFjZXNSZXF1ZXN0Eg0KBW5hbWVzGAEgAygJEhsKE2RlbGV0aW9uX3Byb3RlY3Rpb24YAiABKAgiRgoYQ3JlYXRlTmFtZXNwYWNlc1Jlc3BvbnNlEioKCm5hbWVzcGFjZXMYASADKAsyFi5mbG90aWxsYS52MS5OYW1lc3BhY2UiPgoVTGlzdE5hbWVzcGFjZXNSZXF1ZXN0EhEKCXBhZ2Vfc2l6ZRgBIAEoDRISCgpwYWdlX3Rva2VuGAIgASgJIl0KFkxpc3ROYW1lc3BhY2VzUmVzcG9uc2USKgoKbmFtZXNwYWNlcxgBIAMoCzIWLmZsb3RpbGxhLnYxLk5hbWVzcGFjZRIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAkiKAoXRGVsZXRlTmFtZXNwYWNlc1JlcXVlc3QSDQoFbmFtZXMYASADKAkiGgoYRGVsZXRlTmFtZXNwYWNlc1Jlc3BvbnNlItUBChNDcmVhdGVBUElLZXlSZXF1ZXN0EhMKC2Rlc2NyaXB0aW9uGAEgASgJEi8KC2V4cGlyZV90aW1lGAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIsCgtwZXJtaXNzaW9ucxgDIAMoCzIXLmZsb3RpbGxhLnYxLlBlcm1pc3Npb24SCwoDYXdzGAQgASgIEhIKCmFsbG93X2xpc3QYBSADKAkSKQoGbGltaXRzGAYgASgLMhkuZmxvdGlsbGEudjEuQVBJS2V5TGltaXRzIm8KFENyZWF0ZUFQSUtleVJlc3BvbnNlEiQKB2FwaV9rZXkYASABKAsyEy5mbG90aWxsYS52MS5BUElLZXkSDgoGc2VjcmV0GAIgASgJEiEKA2F3cxgDIAEoCzIULmZsb3RpbGxhLnYxLkFXU1BhaXIiOwoHQVdTUGFpchIVCg1hY2Nlc3Nfa2V5X2lkGAEgASgJEhkKEXNlY3JldF9hY2Nlc3Nfa2V5GAIgASgJIhQKEkxpc3RBUElLZXlzUmVxdWVzdCI8ChNMaXN0QVBJS2V5c1Jlc3BvbnNlEiUKCGFwaV9rZXlzGAEgAygLMhMuZmxvdGlsbGEudjEuQVBJS2V5IosBChNSb3RhdGVBUElLZXlSZXF1ZXN0EgoKAmlkGAEgASgJEioKB292ZXJsYXAYAiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SLwoLZXhwaXJlX3RpbWUYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEgsKA2F3cxgEIAEoCCKWAQoUUm90YXRlQVBJS2V5UmVzcG9uc2USJAoHYXBpX2tleRgBIAEoCzITLmZsb3RpbGxhLnYxLkFQSUtleRIOCgZzZWNyZXQYAiABKAkSJQoIcmVwbGFjZWQYAyABKAsyEy5mbG90aWxsYS52MS5BUElLZXkSIQoDYXdzGAQgASgLMhQuZmxvdGlsbGEudjEuQVdTUGFpciIhChNSZXZva2VBUElLZXlSZXF1ZXN0EgoKAmlkGAEgASgJIhYKFFJldm9rZUFQSUtleVJlc3BvbnNlIl8KEFNldElzc3VlclJlcXVlc3QSIwoGaXNzdWVyGAEgASgLMhMuZmxvdGlsbGEudjEuSXNzdWVyEhcKCmlmX3ZlcnNpb24YAiABKARIAIgBAUINCgtfaWZfdmVyc2lvbiJJChFTZXRJc3N1ZXJSZXNwb25zZRIjCgZpc3N1ZXIYASABKAsyEy5mbG90aWxsYS52MS5Jc3N1ZXISDwoHdmVyc2lvbhgCIAEoBCIUChJMaXN0SXNzdWVyc1JlcXVlc3QiwwEKE0xpc3RJc3N1ZXJzUmVzcG9uc2USJAoHaXNzdWVycxgBIAMoCzITLmZsb3RpbGxhLnYxLklzc3VlchITCgt1bnJlYWNoYWJsZRgCIAMoCRJACgh2ZXJzaW9ucxgDIAMoCzIuLmZsb3RpbGxhLnYxLkxpc3RJc3N1ZXJzUmVzcG9uc2UuVmVyc2lvbnNFbnRyeRovCg1WZXJzaW9uc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoBDoCOAEiSwoTRGVsZXRlSXNzdWVyUmVxdWVzdBIMCgRuYW1lGAEgASgJEhcKCmlmX3ZlcnNpb24YAiABKARIAIgBAUINCgtfaWZfdmVyc2lvbiIWChREZWxldGVJc3N1ZXJSZXNwb25zZSJMChFTZXRPcmlnaW5zUmVxdWVzdBIPCgdvcmlnaW5zGAEgAygJEhcKCmlmX3ZlcnNpb24YAiABKARIAIgBAUINCgtfaWZfdmVyc2lvbiI2ChJTZXRPcmlnaW5zUmVzcG9uc2USDwoHb3JpZ2lucxgBIAMoCRIPCgd2ZXJzaW9uGAIgASgEIhQKEkxpc3RPcmlnaW5zUmVxdWVzdCI3ChNMaXN0T3JpZ2luc1Jlc3BvbnNlEg8KB29yaWdpbnMYASADKAkSDwoHdmVyc2lvbhgCIAEoBCrpAgoGQWN0aW9uEhYKEkFDVElPTl9VTlNQRUNJRklFRBAAEg8KC0FDVElPTl9SRUFEEAESEAoMQUNUSU9OX1dSSVRFEAISEAoMQUNUSU9OX1dBVENIEAMSEAoMQUNUSU9OX0xFQVNFEAQSDwoLQUNUSU9OX0xPQ0sQBRIVChFBQ1RJT05fUVVFVUVfU0VORBAGEhgKFEFDVElPTl9RVUVVRV9SRUNFSVZFEAcSEAoMQUNUSU9OX0FETUlOEAgSGwoXQUNUSU9OX1NFUlZJQ0VfUkVHSVNURVIQCRIaChZBQ1RJT05fU0VSVklDRV9SRVNPTFZFEAoSGQoVQUNUSU9OX0NPTkZJR19QVUJMSVNIEAsSFgoSQUNUSU9OX0NPTkZJR19SRUFEEAwSFQoRQUNUSU9OX1dPUktfR1JPVVAQDRISCg5BQ1RJT05fSU5TUEVDVBAOEhUKEUFDVElPTl9RVUVVRV9QVVNIEA8yxAkKDVRlbmFudFNlcnZpY2USTwoJR2V0TGltaXRzEh0uZmxvdGlsbGEudjEuR2V0TGltaXRzUmVxdWVzdBoeLmZsb3RpbGxhLnYxLkdldExpbWl0c1Jlc3BvbnNlIgOQAgESTAoIR2V0VXNhZ2USHC5mbG90aWxsYS52MS5HZXRVc2FnZVJlcXVlc3QaHS5mbG90aWxsYS52MS5HZXRVc2FnZVJlc3BvbnNlIgOQAgESXwoQQ3JlYXRlTmFtZXNwYWNlcxIkLmZsb3RpbGxhLnYxLkNyZWF0ZU5hbWVzcGFjZXNSZXF1ZXN0GiUuZmxvdGlsbGEudjEuQ3JlYXRlTmFtZXNwYWNlc1Jlc3BvbnNlEl4KDkxpc3ROYW1lc3BhY2VzEiIuZmxvdGlsbGEudjEuTGlzdE5hbWVzcGFjZXNSZXF1ZXN0GiMuZmxvdGlsbGEudjEuTGlzdE5hbWVzcGFjZXNSZXNwb25zZSIDkAIBEl8KEERlbGV0ZU5hbWVzcGFjZXMSJC5mbG90aWxsYS52MS5EZWxldGVOYW1lc3BhY2VzUmVxdWVzdBolLmZsb3RpbGxhLnYxLkRlbGV0ZU5hbWVzcGFjZXNSZXNwb25zZRJTCgxDcmVhdGVBUElLZXkSIC5mbG90aWxsYS52MS5DcmVhdGVBUElLZXlSZXF1ZXN0GiEuZmxvdGlsbGEudjEuQ3JlYXRlQVBJS2V5UmVzcG9uc2USVQoLTGlzdEFQSUtleXMSHy5mbG90aWxsYS52MS5MaXN0QVBJS2V5c1JlcXVlc3QaIC5mbG90aWxsYS52MS5MaXN0QVBJS2V5c1Jlc3BvbnNlIgOQAgESUwoMUm90YXRlQVBJS2V5EiAuZmxvdGlsbGEudjEuUm90YXRlQVBJS2V5UmVxdWVzdBohLmZsb3RpbGxhLnYxLlJvdGF0ZUFQSUtleVJlc3BvbnNlElMKDFJldm9rZUFQSUtleRIgLmZsb3RpbGxhLnYxLlJldm9rZUFQSUtleVJlcXVlc3QaIS5mbG90aWxsYS52MS5SZXZva2VBUElLZXlSZXNwb25zZRJKCglTZXRJc3N1ZXISHS5mbG90aWxsYS52MS5TZXRJc3N1ZXJSZXF1ZXN0Gh4uZmxvdGlsbGEudjEuU2V0SXNzdWVyUmVzcG9uc2USVQoLTGlzdElzc3VlcnMSHy5mbG90aWxsYS52MS5MaXN0SXNzdWVyc1JlcXVlc3QaIC5mbG90aWxsYS52MS5MaXN0SXNzdWVyc1Jlc3BvbnNlIgOQAgESUwoMRGVsZXRlSXNzdWVyEiAuZmxvdGlsbGEudjEuRGVsZXRlSXNzdWVyUmVxdWVzdBohLmZsb3RpbGxhLnYxLkRlbGV0ZUlzc3VlclJlc3BvbnNlEk0KClNldE9yaWdpbnMSHi5mbG90aWxsYS52MS5TZXRPcmlnaW5zUmVxdWVzdBofLmZsb3RpbGxhLnYxLlNldE9yaWdpbnNSZXNwb25zZRJVCgtMaXN0T3JpZ2lucxIfLmZsb3RpbGxhLnYxLkxpc3RPcmlnaW5zUmVxdWVzdBogLmZsb3RpbGxhLnYxLkxpc3RPcmlnaW5zUmVzcG9uc2UiA5ACAWIGcHJvdG8z", [file_google_protobuf_duration, file_google_protobuf_timestamp]);
 
 /**
  * Permission allows actions on the keys and names with a given prefix in a namespace. A request is
@@ -431,6 +431,13 @@ export type APIKey = Message<"flotilla.v1.APIKey"> & {
    * @generated from field: string person = 11;
    */
   person: string;
+
+  /**
+   * The key's own limits. Unset if it has none.
+   *
+   * @generated from field: flotilla.v1.APIKeyLimits limits = 12;
+   */
+  limits?: APIKeyLimits | undefined;
 };
 
 /**
@@ -439,6 +446,44 @@ export type APIKey = Message<"flotilla.v1.APIKey"> & {
  */
 export const APIKeySchema: GenMessage<APIKey> = /*@__PURE__*/
   messageDesc(file_flotilla_v1_tenant, 4);
+
+/**
+ * APIKeyLimits contains an API key's own limits, which apply in addition to the tenant's and cannot
+ * be set higher. The key shares them with its tokens, its AWS access key and its replacements. A key
+ * with limits cannot change limits, create keys, rotate other keys, or configure issuers and single
+ * sign-on. 0 means that only the tenant's limit applies.
+ *
+ * @generated from message flotilla.v1.APIKeyLimits
+ */
+export type APIKeyLimits = Message<"flotilla.v1.APIKeyLimits"> & {
+  /**
+   * The request rate limit across all nodes. The burst size is one second's worth.
+   *
+   * @generated from field: optional uint64 requests_per_second = 1;
+   */
+  requestsPerSecond?: bigint | undefined;
+
+  /**
+   * The bandwidth limit across all nodes. The burst size is one second's worth.
+   *
+   * @generated from field: optional uint64 bytes_per_second = 2;
+   */
+  bytesPerSecond?: bigint | undefined;
+
+  /**
+   * The maximum number of connections per node.
+   *
+   * @generated from field: optional uint64 connections_max = 3;
+   */
+  connectionsMax?: bigint | undefined;
+};
+
+/**
+ * Describes the message flotilla.v1.APIKeyLimits.
+ * Use `create(APIKeyLimitsSchema)` to create a new message.
+ */
+export const APIKeyLimitsSchema: GenMessage<APIKeyLimits> = /*@__PURE__*/
+  messageDesc(file_flotilla_v1_tenant, 5);
 
 /**
  * Issuer is an OpenID Connect issuer that a tenant trusts. A token is accepted if it matches
@@ -491,7 +536,7 @@ export type Issuer = Message<"flotilla.v1.Issuer"> & {
  * Use `create(IssuerSchema)` to create a new message.
  */
 export const IssuerSchema: GenMessage<Issuer> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 5);
+  messageDesc(file_flotilla_v1_tenant, 6);
 
 /**
  * IssuerRule maps token claims to permissions.
@@ -520,7 +565,7 @@ export type IssuerRule = Message<"flotilla.v1.IssuerRule"> & {
  * Use `create(IssuerRuleSchema)` to create a new message.
  */
 export const IssuerRuleSchema: GenMessage<IssuerRule> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 6);
+  messageDesc(file_flotilla_v1_tenant, 7);
 
 /**
  * GetLimitsRequest is the request for GetLimits.
@@ -535,7 +580,7 @@ export type GetLimitsRequest = Message<"flotilla.v1.GetLimitsRequest"> & {
  * Use `create(GetLimitsRequestSchema)` to create a new message.
  */
 export const GetLimitsRequestSchema: GenMessage<GetLimitsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 7);
+  messageDesc(file_flotilla_v1_tenant, 8);
 
 /**
  * GetLimitsResponse is the response from GetLimits.
@@ -556,6 +601,13 @@ export type GetLimitsResponse = Message<"flotilla.v1.GetLimitsResponse"> & {
    * @generated from field: string plan = 2;
    */
   plan: string;
+
+  /**
+   * The limits of the caller's API key. Unset if it has none.
+   *
+   * @generated from field: flotilla.v1.APIKeyLimits api_key_limits = 3;
+   */
+  apiKeyLimits?: APIKeyLimits | undefined;
 };
 
 /**
@@ -563,7 +615,7 @@ export type GetLimitsResponse = Message<"flotilla.v1.GetLimitsResponse"> & {
  * Use `create(GetLimitsResponseSchema)` to create a new message.
  */
 export const GetLimitsResponseSchema: GenMessage<GetLimitsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 8);
+  messageDesc(file_flotilla_v1_tenant, 9);
 
 /**
  * GetUsageRequest is the request for GetUsage.
@@ -591,7 +643,7 @@ export type GetUsageRequest = Message<"flotilla.v1.GetUsageRequest"> & {
  * Use `create(GetUsageRequestSchema)` to create a new message.
  */
 export const GetUsageRequestSchema: GenMessage<GetUsageRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 9);
+  messageDesc(file_flotilla_v1_tenant, 10);
 
 /**
  * GetUsageResponse is the response from GetUsage.
@@ -620,7 +672,7 @@ export type GetUsageResponse = Message<"flotilla.v1.GetUsageResponse"> & {
  * Use `create(GetUsageResponseSchema)` to create a new message.
  */
 export const GetUsageResponseSchema: GenMessage<GetUsageResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 10);
+  messageDesc(file_flotilla_v1_tenant, 11);
 
 /**
  * UsageHour is the usage of one hour.
@@ -648,7 +700,7 @@ export type UsageHour = Message<"flotilla.v1.UsageHour"> & {
  * Use `create(UsageHourSchema)` to create a new message.
  */
 export const UsageHourSchema: GenMessage<UsageHour> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 11);
+  messageDesc(file_flotilla_v1_tenant, 12);
 
 /**
  * CreateNamespacesRequest names the namespaces to create.
@@ -676,7 +728,7 @@ export type CreateNamespacesRequest = Message<"flotilla.v1.CreateNamespacesReque
  * Use `create(CreateNamespacesRequestSchema)` to create a new message.
  */
 export const CreateNamespacesRequestSchema: GenMessage<CreateNamespacesRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 12);
+  messageDesc(file_flotilla_v1_tenant, 13);
 
 /**
  * CreateNamespacesResponse is the response from CreateNamespaces.
@@ -697,7 +749,7 @@ export type CreateNamespacesResponse = Message<"flotilla.v1.CreateNamespacesResp
  * Use `create(CreateNamespacesResponseSchema)` to create a new message.
  */
 export const CreateNamespacesResponseSchema: GenMessage<CreateNamespacesResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 13);
+  messageDesc(file_flotilla_v1_tenant, 14);
 
 /**
  * ListNamespacesRequest pages through the namespaces.
@@ -725,7 +777,7 @@ export type ListNamespacesRequest = Message<"flotilla.v1.ListNamespacesRequest">
  * Use `create(ListNamespacesRequestSchema)` to create a new message.
  */
 export const ListNamespacesRequestSchema: GenMessage<ListNamespacesRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 14);
+  messageDesc(file_flotilla_v1_tenant, 15);
 
 /**
  * ListNamespacesResponse is the response from ListNamespaces.
@@ -753,7 +805,7 @@ export type ListNamespacesResponse = Message<"flotilla.v1.ListNamespacesResponse
  * Use `create(ListNamespacesResponseSchema)` to create a new message.
  */
 export const ListNamespacesResponseSchema: GenMessage<ListNamespacesResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 15);
+  messageDesc(file_flotilla_v1_tenant, 16);
 
 /**
  * DeleteNamespacesRequest names the namespaces to delete.
@@ -774,7 +826,7 @@ export type DeleteNamespacesRequest = Message<"flotilla.v1.DeleteNamespacesReque
  * Use `create(DeleteNamespacesRequestSchema)` to create a new message.
  */
 export const DeleteNamespacesRequestSchema: GenMessage<DeleteNamespacesRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 16);
+  messageDesc(file_flotilla_v1_tenant, 17);
 
 /**
  * DeleteNamespacesResponse is empty.
@@ -789,7 +841,7 @@ export type DeleteNamespacesResponse = Message<"flotilla.v1.DeleteNamespacesResp
  * Use `create(DeleteNamespacesResponseSchema)` to create a new message.
  */
 export const DeleteNamespacesResponseSchema: GenMessage<DeleteNamespacesResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 17);
+  messageDesc(file_flotilla_v1_tenant, 18);
 
 /**
  * CreateAPIKeyRequest is the request for CreateAPIKey.
@@ -832,6 +884,13 @@ export type CreateAPIKeyRequest = Message<"flotilla.v1.CreateAPIKeyRequest"> & {
    * @generated from field: repeated string allow_list = 5;
    */
   allowList: string[];
+
+  /**
+   * The key's own limits. They require feature level 12.
+   *
+   * @generated from field: flotilla.v1.APIKeyLimits limits = 6;
+   */
+  limits?: APIKeyLimits | undefined;
 };
 
 /**
@@ -839,7 +898,7 @@ export type CreateAPIKeyRequest = Message<"flotilla.v1.CreateAPIKeyRequest"> & {
  * Use `create(CreateAPIKeyRequestSchema)` to create a new message.
  */
 export const CreateAPIKeyRequestSchema: GenMessage<CreateAPIKeyRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 18);
+  messageDesc(file_flotilla_v1_tenant, 19);
 
 /**
  * CreateAPIKeyResponse is the response from CreateAPIKey.
@@ -874,7 +933,7 @@ export type CreateAPIKeyResponse = Message<"flotilla.v1.CreateAPIKeyResponse"> &
  * Use `create(CreateAPIKeyResponseSchema)` to create a new message.
  */
 export const CreateAPIKeyResponseSchema: GenMessage<CreateAPIKeyResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 19);
+  messageDesc(file_flotilla_v1_tenant, 20);
 
 /**
  * AWSPair is an API key in the form of an AWS access key, for the SQS protocol. It is returned only
@@ -903,7 +962,7 @@ export type AWSPair = Message<"flotilla.v1.AWSPair"> & {
  * Use `create(AWSPairSchema)` to create a new message.
  */
 export const AWSPairSchema: GenMessage<AWSPair> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 20);
+  messageDesc(file_flotilla_v1_tenant, 21);
 
 /**
  * ListAPIKeysRequest is the request for ListAPIKeys.
@@ -918,7 +977,7 @@ export type ListAPIKeysRequest = Message<"flotilla.v1.ListAPIKeysRequest"> & {
  * Use `create(ListAPIKeysRequestSchema)` to create a new message.
  */
 export const ListAPIKeysRequestSchema: GenMessage<ListAPIKeysRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 21);
+  messageDesc(file_flotilla_v1_tenant, 22);
 
 /**
  * ListAPIKeysResponse is the response from ListAPIKeys.
@@ -939,7 +998,7 @@ export type ListAPIKeysResponse = Message<"flotilla.v1.ListAPIKeysResponse"> & {
  * Use `create(ListAPIKeysResponseSchema)` to create a new message.
  */
 export const ListAPIKeysResponseSchema: GenMessage<ListAPIKeysResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 22);
+  messageDesc(file_flotilla_v1_tenant, 23);
 
 /**
  * RotateAPIKeyRequest names the key to replace.
@@ -982,7 +1041,7 @@ export type RotateAPIKeyRequest = Message<"flotilla.v1.RotateAPIKeyRequest"> & {
  * Use `create(RotateAPIKeyRequestSchema)` to create a new message.
  */
 export const RotateAPIKeyRequestSchema: GenMessage<RotateAPIKeyRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 23);
+  messageDesc(file_flotilla_v1_tenant, 24);
 
 /**
  * RotateAPIKeyResponse is the response from RotateAPIKey.
@@ -1024,7 +1083,7 @@ export type RotateAPIKeyResponse = Message<"flotilla.v1.RotateAPIKeyResponse"> &
  * Use `create(RotateAPIKeyResponseSchema)` to create a new message.
  */
 export const RotateAPIKeyResponseSchema: GenMessage<RotateAPIKeyResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 24);
+  messageDesc(file_flotilla_v1_tenant, 25);
 
 /**
  * RevokeAPIKeyRequest is the request for RevokeAPIKey.
@@ -1045,7 +1104,7 @@ export type RevokeAPIKeyRequest = Message<"flotilla.v1.RevokeAPIKeyRequest"> & {
  * Use `create(RevokeAPIKeyRequestSchema)` to create a new message.
  */
 export const RevokeAPIKeyRequestSchema: GenMessage<RevokeAPIKeyRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 25);
+  messageDesc(file_flotilla_v1_tenant, 26);
 
 /**
  * RevokeAPIKeyResponse is empty.
@@ -1060,7 +1119,7 @@ export type RevokeAPIKeyResponse = Message<"flotilla.v1.RevokeAPIKeyResponse"> &
  * Use `create(RevokeAPIKeyResponseSchema)` to create a new message.
  */
 export const RevokeAPIKeyResponseSchema: GenMessage<RevokeAPIKeyResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 26);
+  messageDesc(file_flotilla_v1_tenant, 27);
 
 /**
  * SetIssuerRequest is the request for SetIssuer.
@@ -1090,7 +1149,7 @@ export type SetIssuerRequest = Message<"flotilla.v1.SetIssuerRequest"> & {
  * Use `create(SetIssuerRequestSchema)` to create a new message.
  */
 export const SetIssuerRequestSchema: GenMessage<SetIssuerRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 27);
+  messageDesc(file_flotilla_v1_tenant, 28);
 
 /**
  * SetIssuerResponse is the response from SetIssuer.
@@ -1118,7 +1177,7 @@ export type SetIssuerResponse = Message<"flotilla.v1.SetIssuerResponse"> & {
  * Use `create(SetIssuerResponseSchema)` to create a new message.
  */
 export const SetIssuerResponseSchema: GenMessage<SetIssuerResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 28);
+  messageDesc(file_flotilla_v1_tenant, 29);
 
 /**
  * ListIssuersRequest is the request for ListIssuers.
@@ -1133,7 +1192,7 @@ export type ListIssuersRequest = Message<"flotilla.v1.ListIssuersRequest"> & {
  * Use `create(ListIssuersRequestSchema)` to create a new message.
  */
 export const ListIssuersRequestSchema: GenMessage<ListIssuersRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 29);
+  messageDesc(file_flotilla_v1_tenant, 30);
 
 /**
  * ListIssuersResponse is the response from ListIssuers.
@@ -1169,7 +1228,7 @@ export type ListIssuersResponse = Message<"flotilla.v1.ListIssuersResponse"> & {
  * Use `create(ListIssuersResponseSchema)` to create a new message.
  */
 export const ListIssuersResponseSchema: GenMessage<ListIssuersResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 30);
+  messageDesc(file_flotilla_v1_tenant, 31);
 
 /**
  * DeleteIssuerRequest names the issuer to delete.
@@ -1197,7 +1256,7 @@ export type DeleteIssuerRequest = Message<"flotilla.v1.DeleteIssuerRequest"> & {
  * Use `create(DeleteIssuerRequestSchema)` to create a new message.
  */
 export const DeleteIssuerRequestSchema: GenMessage<DeleteIssuerRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 31);
+  messageDesc(file_flotilla_v1_tenant, 32);
 
 /**
  * DeleteIssuerResponse is empty.
@@ -1212,7 +1271,7 @@ export type DeleteIssuerResponse = Message<"flotilla.v1.DeleteIssuerResponse"> &
  * Use `create(DeleteIssuerResponseSchema)` to create a new message.
  */
 export const DeleteIssuerResponseSchema: GenMessage<DeleteIssuerResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 32);
+  messageDesc(file_flotilla_v1_tenant, 33);
 
 /**
  * SetOriginsRequest is the request for SetOrigins.
@@ -1241,7 +1300,7 @@ export type SetOriginsRequest = Message<"flotilla.v1.SetOriginsRequest"> & {
  * Use `create(SetOriginsRequestSchema)` to create a new message.
  */
 export const SetOriginsRequestSchema: GenMessage<SetOriginsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 33);
+  messageDesc(file_flotilla_v1_tenant, 34);
 
 /**
  * SetOriginsResponse is the response from SetOrigins.
@@ -1269,7 +1328,7 @@ export type SetOriginsResponse = Message<"flotilla.v1.SetOriginsResponse"> & {
  * Use `create(SetOriginsResponseSchema)` to create a new message.
  */
 export const SetOriginsResponseSchema: GenMessage<SetOriginsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 34);
+  messageDesc(file_flotilla_v1_tenant, 35);
 
 /**
  * ListOriginsRequest is the request for ListOrigins.
@@ -1284,7 +1343,7 @@ export type ListOriginsRequest = Message<"flotilla.v1.ListOriginsRequest"> & {
  * Use `create(ListOriginsRequestSchema)` to create a new message.
  */
 export const ListOriginsRequestSchema: GenMessage<ListOriginsRequest> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 35);
+  messageDesc(file_flotilla_v1_tenant, 36);
 
 /**
  * ListOriginsResponse is the response from ListOrigins.
@@ -1312,7 +1371,7 @@ export type ListOriginsResponse = Message<"flotilla.v1.ListOriginsResponse"> & {
  * Use `create(ListOriginsResponseSchema)` to create a new message.
  */
 export const ListOriginsResponseSchema: GenMessage<ListOriginsResponse> = /*@__PURE__*/
-  messageDesc(file_flotilla_v1_tenant, 36);
+  messageDesc(file_flotilla_v1_tenant, 37);
 
 /**
  * Action is a type of operation that a permission allows.

@@ -300,7 +300,7 @@ export const SettingsAdminService: GenService<{
     output: typeof UpdateNamespaceResponseSchema;
   },
   /**
-   * UpdateAPIKey changes an API key's description. Role: operator.
+   * UpdateAPIKey changes an API key's description and limits. Role: operator.
    *
    * @generated from rpc flotilla.admin.v1.SettingsAdminService.UpdateAPIKey
    */
