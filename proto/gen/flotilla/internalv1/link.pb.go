@@ -125,12 +125,17 @@ type LinkMessage struct {
 	TunnelNodeId string `protobuf:"bytes,3,opt,name=tunnel_node_id,json=tunnelNodeId,proto3" json:"tunnel_node_id,omitempty"`
 	// The port of that node: "peer" or "raft".
 	TunnelPort string `protobuf:"bytes,4,opt,name=tunnel_port,json=tunnelPort,proto3" json:"tunnel_port,omitempty"`
-	// Whether the sender's Raft log is slow, or was recently.
+	// Whether the sender should not be given leaders, because its Raft log is or was recently slow, or
+	// because it has been unreliable in another way.
 	SlowDisk bool `protobuf:"varint,5,opt,name=slow_disk,json=slowDisk,proto3" json:"slow_disk,omitempty"`
 	// The shards whose replica on the sender has halted, or has had no leader for some seconds.
 	UnavailableShards []uint64 `protobuf:"varint,6,rep,packed,name=unavailable_shards,json=unavailableShards,proto3" json:"unavailable_shards,omitempty"`
 	// Filler that makes a probe larger than any packet. The response then has it too.
-	Padding       []byte `protobuf:"bytes,7,opt,name=padding,proto3" json:"padding,omitempty"`
+	Padding []byte `protobuf:"bytes,7,opt,name=padding,proto3" json:"padding,omitempty"`
+	// A random number that identifies the sender's process. Older versions send 0.
+	ProcessId uint64 `protobuf:"fixed64,8,opt,name=process_id,json=processId,proto3" json:"process_id,omitempty"`
+	// The typical duration of the sender's recent Raft log syncs, in microseconds, or 0 if unknown.
+	SyncMicros    uint64 `protobuf:"varint,9,opt,name=sync_micros,json=syncMicros,proto3" json:"sync_micros,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -214,6 +219,20 @@ func (x *LinkMessage) GetPadding() []byte {
 	return nil
 }
 
+func (x *LinkMessage) GetProcessId() uint64 {
+	if x != nil {
+		return x.ProcessId
+	}
+	return 0
+}
+
+func (x *LinkMessage) GetSyncMicros() uint64 {
+	if x != nil {
+		return x.SyncMicros
+	}
+	return 0
+}
+
 // BrokenLink is a port of a running node that the sender cannot reach directly.
 type BrokenLink struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -286,7 +305,7 @@ const file_flotilla_internal_v1_link_proto_rawDesc = "" +
 	"\x0fOpenLinkRequest\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\"&\n" +
 	"\x10OpenLinkResponse\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\x8d\x02\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\xcd\x02\n" +
 	"\vLinkMessage\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x128\n" +
 	"\x06broken\x18\x02 \x03(\v2 .flotilla.internal.v1.BrokenLinkR\x06broken\x12$\n" +
@@ -295,7 +314,11 @@ const file_flotilla_internal_v1_link_proto_rawDesc = "" +
 	"tunnelPort\x12\x1b\n" +
 	"\tslow_disk\x18\x05 \x01(\bR\bslowDisk\x12-\n" +
 	"\x12unavailable_shards\x18\x06 \x03(\x04R\x11unavailableShards\x12\x18\n" +
-	"\apadding\x18\a \x01(\fR\apadding\"Y\n" +
+	"\apadding\x18\a \x01(\fR\apadding\x12\x1d\n" +
+	"\n" +
+	"process_id\x18\b \x01(\x06R\tprocessId\x12\x1f\n" +
+	"\vsync_micros\x18\t \x01(\x04R\n" +
+	"syncMicros\"Y\n" +
 	"\n" +
 	"BrokenLink\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +

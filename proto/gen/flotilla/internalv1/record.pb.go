@@ -1013,7 +1013,8 @@ type KeyLeaseState struct {
 	TimerMs uint64 `protobuf:"varint,9,opt,name=timer_ms,json=timerMs,proto3" json:"timer_ms,omitempty"`
 	// How far the TTL clock is ahead of the namespace's clock, as a result of rewinds and pauses.
 	ClockAheadMs int64 `protobuf:"zigzag64,10,opt,name=clock_ahead_ms,json=clockAheadMs,proto3" json:"clock_ahead_ms,omitempty"`
-	// The value at which the TTL clock is paused while NamespaceState.keeps_leases is set, or 0.
+	// The value at which the TTL clock is paused, or 0. It pauses during a quarantine, and while
+	// NamespaceState.keeps_leases is set.
 	PausedMs      uint64 `protobuf:"varint,11,opt,name=paused_ms,json=pausedMs,proto3" json:"paused_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -68,8 +68,9 @@ type KVServiceClient interface {
 	// level 12.
 	GetWithTTL(context.Context, *v1.GetWithTTLRequest) (*v1.GetWithTTLResponse, error)
 	// ExtendTTL reads one key and restarts its TTL, as a sliding session needs. It never shortens the
-	// remaining time. It does not rewrite the value, change the revision or notify watches. A key
-	// without a TTL of its own is only read. Requires the `read` and `write` permissions. Fails with
+	// remaining time. It does not rewrite the value, change the revision or notify watches, unless the
+	// key gets a different TTL while it shares its lease with a lock or another key. A key without a
+	// TTL of its own is only read. Requires the `read` and `write` permissions. Fails with
 	// UNIMPLEMENTED below feature level 12.
 	ExtendTTL(context.Context, *v1.ExtendTTLRequest) (*v1.ExtendTTLResponse, error)
 	// Put writes one key. With `ignore_value`, it sets, changes or removes the TTL of an existing key.
@@ -274,8 +275,9 @@ type KVServiceHandler interface {
 	// level 12.
 	GetWithTTL(context.Context, *v1.GetWithTTLRequest) (*v1.GetWithTTLResponse, error)
 	// ExtendTTL reads one key and restarts its TTL, as a sliding session needs. It never shortens the
-	// remaining time. It does not rewrite the value, change the revision or notify watches. A key
-	// without a TTL of its own is only read. Requires the `read` and `write` permissions. Fails with
+	// remaining time. It does not rewrite the value, change the revision or notify watches, unless the
+	// key gets a different TTL while it shares its lease with a lock or another key. A key without a
+	// TTL of its own is only read. Requires the `read` and `write` permissions. Fails with
 	// UNIMPLEMENTED below feature level 12.
 	ExtendTTL(context.Context, *v1.ExtendTTLRequest) (*v1.ExtendTTLResponse, error)
 	// Put writes one key. With `ignore_value`, it sets, changes or removes the TTL of an existing key.

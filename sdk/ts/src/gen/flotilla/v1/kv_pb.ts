@@ -1936,8 +1936,9 @@ export const KVService: GenService<{
   },
   /**
    * ExtendTTL reads one key and restarts its TTL, as a sliding session needs. It never shortens the
-   * remaining time. It does not rewrite the value, change the revision or notify watches. A key
-   * without a TTL of its own is only read. Requires the `read` and `write` permissions. Fails with
+   * remaining time. It does not rewrite the value, change the revision or notify watches, unless the
+   * key gets a different TTL while it shares its lease with a lock or another key. A key without a
+   * TTL of its own is only read. Requires the `read` and `write` permissions. Fails with
    * UNIMPLEMENTED below feature level 12.
    *
    * @generated from rpc flotilla.v1.KVService.ExtendTTL
