@@ -38,6 +38,7 @@ type Call struct {
 	RewriteRate uint64
 
 	state atomic.Uint32
+	units atomic.Int32
 	// submitted is when the call was queued. entry holds the timings of its log entry, once it has one.
 	submitted Moment
 	entry     atomic.Pointer[EntryTimes]
@@ -66,11 +67,15 @@ func (c *Call) Complete(r machine.Result) {
 	if r.RewrittenBytes > 0 {
 		c.rewritten.Store(int64(r.RewrittenBytes))
 	}
+	c.units.Store(int32(r.Units))
 	c.Done(r)
 }
 
 // RewrittenBytes returns the size of the stored values that the command wrote again. It is 0 until the call is complete.
 func (c *Call) RewrittenBytes() int { return int(c.rewritten.Load()) }
+
+// Units returns the command's work. It is 0 until the call is complete, or if an older node ran the command.
+func (c *Call) Units() int { return int(c.units.Load()) }
 
 // Fail completes a call with an error.
 func (c *Call) Fail(err error) { c.Done(machine.Result{Err: err}) }

@@ -131,7 +131,7 @@ func (x *exchange) submit(op *internalv1.PeerOperation, deadline time.Time) {
 	answer := func(r machine.Result) {
 		traces.Logged(span, call, submitted)
 		traces.End(span, r.Err)
-		a := &internalv1.PeerAnswer{Id: id, RewrittenBytes: uint64(r.RewrittenBytes)}
+		a := &internalv1.PeerAnswer{Id: id, RewrittenBytes: uint64(r.RewrittenBytes), WorkUnits: uint64(r.Units)}
 		encodeAnswer(a, r.Response, r.Err)
 		x.answers.add(a, 1, bytes)
 	}

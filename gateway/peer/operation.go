@@ -101,7 +101,7 @@ func (op *operation) answer(node string, a *internalv1.PeerAnswer) (complete boo
 		return true
 	}
 	response, err := decodeAnswer(node, a)
-	op.call.Complete(machine.Result{Response: response, Err: err, RewrittenBytes: int(a.GetRewrittenBytes())})
+	op.call.Complete(machine.Result{Response: response, Err: err, RewrittenBytes: int(a.GetRewrittenBytes()), Units: int(a.GetWorkUnits())})
 	return true
 }
 

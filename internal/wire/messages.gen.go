@@ -5489,6 +5489,9 @@ func sizePeerAnswer(m *internalv1.PeerAnswer) int {
 			n += 2 + protowire.SizeBytes(proto.Size(o.ReleaseNamespace))
 		}
 	}
+	if m.WorkUnits != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.WorkUnits))
+	}
 	if m.RewrittenBytes != 0 {
 		n += 2 + protowire.SizeVarint(uint64(m.RewrittenBytes))
 	}
@@ -5686,6 +5689,9 @@ func encodePeerAnswer(e *encoder, m *internalv1.PeerAnswer) {
 			e.prefix(298, end)
 		}
 	}
+	if m.WorkUnits != 0 {
+		e.varintField(312, uint64(m.WorkUnits))
+	}
 	if m.RewrittenBytes != 0 {
 		e.varintField(304, uint64(m.RewrittenBytes))
 	}
@@ -5803,6 +5809,8 @@ func decodePeerAnswer(b []byte, m *internalv1.PeerAnswer, depth int, borrow bool
 			}
 		case 304:
 			m.RewrittenBytes = number
+		case 312:
+			m.WorkUnits = number
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false

@@ -451,6 +451,14 @@ func (o *Op) Allow(p *tenancy.Principal, namespace string, req proto.Message) er
 	return p.Check(action, namespace, o.span(req))
 }
 
+// Touches returns the keys or names that a request touches.
+func (o *Op) Touches(req proto.Message) []Access {
+	if o.access != nil {
+		return o.access(req)
+	}
+	return []Access{{Action: o.action, Names: o.span(req)}}
+}
+
 // SenderAttribute is the message attribute that SQS clients see as SenderId.
 const SenderAttribute = "aws.sender"
 

@@ -1572,8 +1572,10 @@ type PeerAnswer struct {
 	Answer isPeerAnswer_Answer `protobuf_oneof:"answer"`
 	// The size of the stored values that the command wrote again.
 	RewrittenBytes uint64 `protobuf:"varint,38,opt,name=rewritten_bytes,json=rewrittenBytes,proto3" json:"rewritten_bytes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The command's units of work. Older versions do not set it.
+	WorkUnits     uint64 `protobuf:"varint,39,opt,name=work_units,json=workUnits,proto3" json:"work_units,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PeerAnswer) Reset() {
@@ -1900,6 +1902,13 @@ func (x *PeerAnswer) GetReleaseNamespace() *ReleaseNamespace {
 func (x *PeerAnswer) GetRewrittenBytes() uint64 {
 	if x != nil {
 		return x.RewrittenBytes
+	}
+	return 0
+}
+
+func (x *PeerAnswer) GetWorkUnits() uint64 {
+	if x != nil {
+		return x.WorkUnits
 	}
 	return 0
 }
@@ -2911,7 +2920,7 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"\fbyte_seconds\x18\x02 \x01(\x04R\vbyteSeconds\"h\n" +
 	"\x10ExchangeResponse\x12:\n" +
 	"\aanswers\x18\x01 \x03(\v2 .flotilla.internal.v1.PeerAnswerR\aanswers\x12\x18\n" +
-	"\aclosing\x18\x02 \x01(\bR\aclosing\"\x91\x10\n" +
+	"\aclosing\x18\x02 \x01(\bR\aclosing\"\xb0\x10\n" +
 	"\n" +
 	"PeerAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
@@ -2951,7 +2960,9 @@ const file_flotilla_internal_v1_peer_proto_rawDesc = "" +
 	"\brow_hash\x18# \x01(\v2\x1d.flotilla.internal.v1.RowHashH\x00R\arowHash\x128\n" +
 	"\x04halt\x18$ \x01(\v2\".flotilla.internal.v1.HaltResponseH\x00R\x04halt\x12U\n" +
 	"\x11release_namespace\x18% \x01(\v2&.flotilla.internal.v1.ReleaseNamespaceH\x00R\x10releaseNamespace\x12'\n" +
-	"\x0frewritten_bytes\x18& \x01(\x04R\x0erewrittenBytesB\b\n" +
+	"\x0frewritten_bytes\x18& \x01(\x04R\x0erewrittenBytes\x12\x1d\n" +
+	"\n" +
+	"work_units\x18' \x01(\x04R\tworkUnitsB\b\n" +
 	"\x06answer\"\xd8\x02\n" +
 	"\tPeerError\x127\n" +
 	"\x04kind\x18\x01 \x01(\x0e2#.flotilla.internal.v1.PeerErrorKindR\x04kind\x12\x12\n" +

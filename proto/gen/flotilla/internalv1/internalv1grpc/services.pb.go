@@ -28,7 +28,7 @@ var File_flotilla_internal_v1_services_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_services_proto_rawDesc = "" +
 	"\n" +
-	"#flotilla/internal/v1/services.proto\x12\x14flotilla.internal.v1\x1a\"flotilla/internal/v1/inspect.proto\x1a\x1fflotilla/internal/v1/link.proto\x1a%flotilla/internal/v1/membership.proto\x1a\x1fflotilla/internal/v1/peer.proto\x1a\x1fflotilla/internal/v1/push.proto\x1a flotilla/internal/v1/quota.proto\x1a flotilla/internal/v1/scrub.proto2\xd0\x05\n" +
+	"#flotilla/internal/v1/services.proto\x12\x14flotilla.internal.v1\x1a\"flotilla/internal/v1/inspect.proto\x1a\x1fflotilla/internal/v1/link.proto\x1a%flotilla/internal/v1/membership.proto\x1a\x1fflotilla/internal/v1/peer.proto\x1a\x1fflotilla/internal/v1/push.proto\x1a flotilla/internal/v1/quota.proto\x1a flotilla/internal/v1/scrub.proto\x1a\x1eflotilla/internal/v1/top.proto2\xd0\x05\n" +
 	"\x11MembershipService\x12P\n" +
 	"\x05Hello\x12\".flotilla.internal.v1.HelloRequest\x1a#.flotilla.internal.v1.HelloResponse\x12S\n" +
 	"\x06Gather\x12#.flotilla.internal.v1.GatherRequest\x1a$.flotilla.internal.v1.GatherResponse\x12M\n" +
@@ -47,7 +47,10 @@ const file_flotilla_internal_v1_services_proto_rawDesc = "" +
 	"\vLinkService\x12]\n" +
 	"\bOpenLink\x12%.flotilla.internal.v1.OpenLinkRequest\x1a&.flotilla.internal.v1.OpenLinkResponse(\x010\x012]\n" +
 	"\fQuotaService\x12M\n" +
-	"\x04Take\x12!.flotilla.internal.v1.TakeRequest\x1a\".flotilla.internal.v1.TakeResponseB\xe8\x01\n" +
+	"\x04Take\x12!.flotilla.internal.v1.TakeRequest\x1a\".flotilla.internal.v1.TakeResponse2j\n" +
+	"\n" +
+	"TopService\x12\\\n" +
+	"\tSummarize\x12&.flotilla.internal.v1.SummarizeRequest\x1a'.flotilla.internal.v1.SummarizeResponseB\xe8\x01\n" +
 	"\x18com.flotilla.internal.v1B\rServicesProtoP\x01ZKgithub.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 
 var file_flotilla_internal_v1_services_proto_goTypes = []any{
@@ -64,19 +67,21 @@ var file_flotilla_internal_v1_services_proto_goTypes = []any{
 	(*internalv1.AwaitRequest)(nil),       // 10: flotilla.internal.v1.AwaitRequest
 	(*internalv1.OpenLinkRequest)(nil),    // 11: flotilla.internal.v1.OpenLinkRequest
 	(*internalv1.TakeRequest)(nil),        // 12: flotilla.internal.v1.TakeRequest
-	(*internalv1.HelloResponse)(nil),      // 13: flotilla.internal.v1.HelloResponse
-	(*internalv1.GatherResponse)(nil),     // 14: flotilla.internal.v1.GatherResponse
-	(*internalv1.LoadResponse)(nil),       // 15: flotilla.internal.v1.LoadResponse
-	(*internalv1.ShortenLogResponse)(nil), // 16: flotilla.internal.v1.ShortenLogResponse
-	(*internalv1.InspectResponse)(nil),    // 17: flotilla.internal.v1.InspectResponse
-	(*internalv1.ScrubResponse)(nil),      // 18: flotilla.internal.v1.ScrubResponse
-	(*internalv1.NotifyPushResponse)(nil), // 19: flotilla.internal.v1.NotifyPushResponse
-	(*internalv1.TestPushResponse)(nil),   // 20: flotilla.internal.v1.TestPushResponse
-	(*internalv1.ExchangeResponse)(nil),   // 21: flotilla.internal.v1.ExchangeResponse
-	(*internalv1.WatchResponse)(nil),      // 22: flotilla.internal.v1.WatchResponse
-	(*internalv1.AwaitResponse)(nil),      // 23: flotilla.internal.v1.AwaitResponse
-	(*internalv1.OpenLinkResponse)(nil),   // 24: flotilla.internal.v1.OpenLinkResponse
-	(*internalv1.TakeResponse)(nil),       // 25: flotilla.internal.v1.TakeResponse
+	(*internalv1.SummarizeRequest)(nil),   // 13: flotilla.internal.v1.SummarizeRequest
+	(*internalv1.HelloResponse)(nil),      // 14: flotilla.internal.v1.HelloResponse
+	(*internalv1.GatherResponse)(nil),     // 15: flotilla.internal.v1.GatherResponse
+	(*internalv1.LoadResponse)(nil),       // 16: flotilla.internal.v1.LoadResponse
+	(*internalv1.ShortenLogResponse)(nil), // 17: flotilla.internal.v1.ShortenLogResponse
+	(*internalv1.InspectResponse)(nil),    // 18: flotilla.internal.v1.InspectResponse
+	(*internalv1.ScrubResponse)(nil),      // 19: flotilla.internal.v1.ScrubResponse
+	(*internalv1.NotifyPushResponse)(nil), // 20: flotilla.internal.v1.NotifyPushResponse
+	(*internalv1.TestPushResponse)(nil),   // 21: flotilla.internal.v1.TestPushResponse
+	(*internalv1.ExchangeResponse)(nil),   // 22: flotilla.internal.v1.ExchangeResponse
+	(*internalv1.WatchResponse)(nil),      // 23: flotilla.internal.v1.WatchResponse
+	(*internalv1.AwaitResponse)(nil),      // 24: flotilla.internal.v1.AwaitResponse
+	(*internalv1.OpenLinkResponse)(nil),   // 25: flotilla.internal.v1.OpenLinkResponse
+	(*internalv1.TakeResponse)(nil),       // 26: flotilla.internal.v1.TakeResponse
+	(*internalv1.SummarizeResponse)(nil),  // 27: flotilla.internal.v1.SummarizeResponse
 }
 var file_flotilla_internal_v1_services_proto_depIdxs = []int32{
 	0,  // 0: flotilla.internal.v1.MembershipService.Hello:input_type -> flotilla.internal.v1.HelloRequest
@@ -92,21 +97,23 @@ var file_flotilla_internal_v1_services_proto_depIdxs = []int32{
 	10, // 10: flotilla.internal.v1.PeerService.Await:input_type -> flotilla.internal.v1.AwaitRequest
 	11, // 11: flotilla.internal.v1.LinkService.OpenLink:input_type -> flotilla.internal.v1.OpenLinkRequest
 	12, // 12: flotilla.internal.v1.QuotaService.Take:input_type -> flotilla.internal.v1.TakeRequest
-	13, // 13: flotilla.internal.v1.MembershipService.Hello:output_type -> flotilla.internal.v1.HelloResponse
-	14, // 14: flotilla.internal.v1.MembershipService.Gather:output_type -> flotilla.internal.v1.GatherResponse
-	15, // 15: flotilla.internal.v1.MembershipService.Load:output_type -> flotilla.internal.v1.LoadResponse
-	16, // 16: flotilla.internal.v1.MembershipService.ShortenLog:output_type -> flotilla.internal.v1.ShortenLogResponse
-	17, // 17: flotilla.internal.v1.MembershipService.Inspect:output_type -> flotilla.internal.v1.InspectResponse
-	18, // 18: flotilla.internal.v1.MembershipService.Scrub:output_type -> flotilla.internal.v1.ScrubResponse
-	19, // 19: flotilla.internal.v1.MembershipService.NotifyPush:output_type -> flotilla.internal.v1.NotifyPushResponse
-	20, // 20: flotilla.internal.v1.MembershipService.TestPush:output_type -> flotilla.internal.v1.TestPushResponse
-	21, // 21: flotilla.internal.v1.PeerService.Exchange:output_type -> flotilla.internal.v1.ExchangeResponse
-	22, // 22: flotilla.internal.v1.PeerService.Watch:output_type -> flotilla.internal.v1.WatchResponse
-	23, // 23: flotilla.internal.v1.PeerService.Await:output_type -> flotilla.internal.v1.AwaitResponse
-	24, // 24: flotilla.internal.v1.LinkService.OpenLink:output_type -> flotilla.internal.v1.OpenLinkResponse
-	25, // 25: flotilla.internal.v1.QuotaService.Take:output_type -> flotilla.internal.v1.TakeResponse
-	13, // [13:26] is the sub-list for method output_type
-	0,  // [0:13] is the sub-list for method input_type
+	13, // 13: flotilla.internal.v1.TopService.Summarize:input_type -> flotilla.internal.v1.SummarizeRequest
+	14, // 14: flotilla.internal.v1.MembershipService.Hello:output_type -> flotilla.internal.v1.HelloResponse
+	15, // 15: flotilla.internal.v1.MembershipService.Gather:output_type -> flotilla.internal.v1.GatherResponse
+	16, // 16: flotilla.internal.v1.MembershipService.Load:output_type -> flotilla.internal.v1.LoadResponse
+	17, // 17: flotilla.internal.v1.MembershipService.ShortenLog:output_type -> flotilla.internal.v1.ShortenLogResponse
+	18, // 18: flotilla.internal.v1.MembershipService.Inspect:output_type -> flotilla.internal.v1.InspectResponse
+	19, // 19: flotilla.internal.v1.MembershipService.Scrub:output_type -> flotilla.internal.v1.ScrubResponse
+	20, // 20: flotilla.internal.v1.MembershipService.NotifyPush:output_type -> flotilla.internal.v1.NotifyPushResponse
+	21, // 21: flotilla.internal.v1.MembershipService.TestPush:output_type -> flotilla.internal.v1.TestPushResponse
+	22, // 22: flotilla.internal.v1.PeerService.Exchange:output_type -> flotilla.internal.v1.ExchangeResponse
+	23, // 23: flotilla.internal.v1.PeerService.Watch:output_type -> flotilla.internal.v1.WatchResponse
+	24, // 24: flotilla.internal.v1.PeerService.Await:output_type -> flotilla.internal.v1.AwaitResponse
+	25, // 25: flotilla.internal.v1.LinkService.OpenLink:output_type -> flotilla.internal.v1.OpenLinkResponse
+	26, // 26: flotilla.internal.v1.QuotaService.Take:output_type -> flotilla.internal.v1.TakeResponse
+	27, // 27: flotilla.internal.v1.TopService.Summarize:output_type -> flotilla.internal.v1.SummarizeResponse
+	14, // [14:28] is the sub-list for method output_type
+	0,  // [0:14] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name
@@ -125,7 +132,7 @@ func file_flotilla_internal_v1_services_proto_init() {
 			NumEnums:      0,
 			NumMessages:   0,
 			NumExtensions: 0,
-			NumServices:   4,
+			NumServices:   5,
 		},
 		GoTypes:           file_flotilla_internal_v1_services_proto_goTypes,
 		DependencyIndexes: file_flotilla_internal_v1_services_proto_depIdxs,

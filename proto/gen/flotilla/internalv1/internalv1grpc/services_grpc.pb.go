@@ -807,3 +807,111 @@ var QuotaService_ServiceDesc = grpc.ServiceDesc{
 	Streams:  []grpc.StreamDesc{},
 	Metadata: "flotilla/internal/v1/services.proto",
 }
+
+const (
+	TopService_Summarize_FullMethodName = "/flotilla.internal.v1.TopService/Summarize"
+)
+
+// TopServiceClient is the client API for TopService service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// TopService reports a node's recent traffic, on the peer port. Older versions do not implement it.
+type TopServiceClient interface {
+	// Summarize returns the traffic of the last minute from memory.
+	Summarize(ctx context.Context, in *internalv1.SummarizeRequest, opts ...grpc.CallOption) (*internalv1.SummarizeResponse, error)
+}
+
+type topServiceClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewTopServiceClient(cc grpc.ClientConnInterface) TopServiceClient {
+	return &topServiceClient{cc}
+}
+
+func (c *topServiceClient) Summarize(ctx context.Context, in *internalv1.SummarizeRequest, opts ...grpc.CallOption) (*internalv1.SummarizeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(internalv1.SummarizeResponse)
+	err := c.cc.Invoke(ctx, TopService_Summarize_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// TopServiceServer is the server API for TopService service.
+// All implementations must embed UnimplementedTopServiceServer
+// for forward compatibility.
+//
+// TopService reports a node's recent traffic, on the peer port. Older versions do not implement it.
+type TopServiceServer interface {
+	// Summarize returns the traffic of the last minute from memory.
+	Summarize(context.Context, *internalv1.SummarizeRequest) (*internalv1.SummarizeResponse, error)
+	mustEmbedUnimplementedTopServiceServer()
+}
+
+// UnimplementedTopServiceServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedTopServiceServer struct{}
+
+func (UnimplementedTopServiceServer) Summarize(context.Context, *internalv1.SummarizeRequest) (*internalv1.SummarizeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Summarize not implemented")
+}
+func (UnimplementedTopServiceServer) mustEmbedUnimplementedTopServiceServer() {}
+func (UnimplementedTopServiceServer) testEmbeddedByValue()                    {}
+
+// UnsafeTopServiceServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to TopServiceServer will
+// result in compilation errors.
+type UnsafeTopServiceServer interface {
+	mustEmbedUnimplementedTopServiceServer()
+}
+
+func RegisterTopServiceServer(s grpc.ServiceRegistrar, srv TopServiceServer) {
+	// If the following call panics, it indicates UnimplementedTopServiceServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&TopService_ServiceDesc, srv)
+}
+
+func _TopService_Summarize_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(internalv1.SummarizeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TopServiceServer).Summarize(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TopService_Summarize_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TopServiceServer).Summarize(ctx, req.(*internalv1.SummarizeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// TopService_ServiceDesc is the grpc.ServiceDesc for TopService service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var TopService_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "flotilla.internal.v1.TopService",
+	HandlerType: (*TopServiceServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Summarize",
+			Handler:    _TopService_Summarize_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "flotilla/internal/v1/services.proto",
+}
