@@ -96,7 +96,7 @@ func New(
 		cfg.Pusher = NewPusher(PushConfig{ClusterID: cfg.ClusterID, Exec: kv, Catalog: cat, Log: log})
 	}
 	s := &Server{middleware: intercept.NewMiddleware(intercept.Config{
-		Authenticator: authenticator, Meter: kv.Meter(), Metrics: metrics, Log: log, Tracing: cfg.Tracing,
+		Authenticator: authenticator, Meter: kv.Meter(), Top: kv.Top(), Metrics: metrics, Log: log, Tracing: cfg.Tracing,
 	})}
 	mux := http.NewServeMux()
 	console.Mount(mux, console.Tenants)

@@ -13,6 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/internal/push"
+	"github.com/flotillakv/flotilla/gateway/internal/top"
 	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/placement"
 	"github.com/flotillakv/flotilla/placement/plan"
@@ -81,6 +82,9 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 	mux := http.NewServeMux()
 	mux.Handle(adminv1connect.NewAdminServiceHandler(operators, options))
 	mux.Handle(adminv1connect.NewSettingsAdminServiceHandler(operators, options))
+	if cfg.KV != nil {
+		mux.Handle(adminv1connect.NewTopAdminServiceHandler(top.AdminService{Tracker: cfg.KV.Top(), Catalog: cfg.Catalog}, options))
+	}
 	pusher := push.NewSender(push.Config{Off: true, ClusterID: cfg.ClusterID, Exec: cfg.KV, Catalog: cfg.Catalog, Log: cfg.Log})
 	mux.Handle(adminv1connect.NewClusterBackupServiceHandler(&clusterBackupHandler{cfg.Catalog, pusher}, options))
 	mux.Handle(adminv1connect.NewMasterKeyServiceHandler(&masterKeyHandler{cfg.Catalog, pusher, cfg.Now}, options))
@@ -158,6 +162,8 @@ var roles = map[string]catalog.Role{
 	adminv1connect.SettingsAdminServiceUpdateAPIKeyProcedure:    catalog.RoleOperator,
 	adminv1connect.SettingsAdminServiceGetAllowListProcedure:    catalog.RoleViewer,
 	adminv1connect.SettingsAdminServiceSetAllowListProcedure:    catalog.RoleOperator,
+	// It names no keys or queues.
+	adminv1connect.TopAdminServiceGetTopProcedure: catalog.RoleViewer,
 	// Retiring a master key can invalidate credentials of every tenant.
 	adminv1connect.MasterKeyServiceListMasterKeysProcedure:   catalog.RoleViewer,
 	adminv1connect.MasterKeyServiceScanDependentsProcedure:   catalog.RoleOperator,

@@ -153,7 +153,7 @@ func New(cfg Config, kv *route.Executor, node Node, authenticator *intercept.Aut
 	cfg = cfg.withDefaults()
 	metrics := intercept.NewNamedMetrics(reg, "flotilla_etcd_request_duration_seconds", "flotilla_etcd_open_streams",
 		func(code connect.Code) string { return codes.Code(code).String() })
-	middleware := intercept.NewMiddleware(intercept.Config{Authenticator: authenticator, Meter: kv.Meter(), Metrics: metrics, Log: log, Tracing: cfg.Tracing})
+	middleware := intercept.NewMiddleware(intercept.Config{Authenticator: authenticator, Meter: kv.Meter(), Top: kv.Top(), Metrics: metrics, Log: log, Tracing: cfg.Tracing})
 	life := middleware.Running()
 	s := &Server{
 		cfg: cfg, exec: kv, node: node, log: log, identity: newIdentity(cfg.ClusterID, cfg.NodeID),

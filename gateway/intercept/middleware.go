@@ -14,6 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/gateway/access"
 	"github.com/flotillakv/flotilla/gateway/apierr"
+	"github.com/flotillakv/flotilla/gateway/internal/top"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/retry"
 	"github.com/flotillakv/flotilla/gateway/traces"
@@ -40,6 +41,8 @@ type Config struct {
 	Log     *slog.Logger
 	// Tracing creates a span for each sampled call. It may be nil.
 	Tracing *traces.Tracer
+	// Top summarizes recent traffic. It may be nil.
+	Top *top.Tracker
 }
 
 // Middleware runs the calls of one server. It is safe for concurrent use.
@@ -110,6 +113,9 @@ type Call struct {
 	// address is Peer, parsed on first use.
 	address     netip.Addr
 	addressOnce sync.Once
+	// tracked is the authenticated caller, if it is a tenant.
+	tracked *tenancy.Principal
+	top     top.Call
 }
 
 type callKey struct{}
@@ -158,7 +164,8 @@ func (m *Middleware) Run(ctx context.Context, c *Call, p Protocol) {
 		defer open.Dec()
 	}
 
-	if err := m.handle(ctx, c, p); err != nil {
+	err := m.handle(ctx, c, p)
+	if err != nil {
 		var internal bool
 		if code, internal = p.Fail(ctx, err); internal {
 			c.LogInternal(err)
@@ -166,6 +173,7 @@ func (m *Middleware) Run(ctx context.Context, c *Call, p Protocol) {
 	}
 
 	duration := time.Since(start)
+	m.track(ctx, c, duration, err)
 	m.Metrics.observe(c.Procedure, code, duration)
 	if logged != nil {
 		logged.Is(c.Procedure, c.ID()) // some protocols name the procedure in the body
@@ -194,6 +202,7 @@ func (m *Middleware) handle(ctx context.Context, c *Call, p Protocol) (err error
 	if principal == nil {
 		return p.Handle(ctx)
 	}
+	c.tracked = principal
 	if c.Stream && c.certificate != nil {
 		c.certificate.streams.Add(1)
 		defer c.certificate.streams.Add(-1)

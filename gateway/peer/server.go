@@ -48,6 +48,8 @@ type ServerConfig struct {
 	Membership internalv1grpc.MembershipServiceServer
 	// Quota, if set, is also served on the peer port.
 	Quota internalv1grpc.QuotaServiceServer
+	// Top, if set, is also served on the peer port.
+	Top internalv1grpc.TopServiceServer
 	// Links serves the connections from OpenLink. It may be nil.
 	Links LinkHandler
 	// Throttles limits the rate of forwarded watches. It may be nil.
@@ -104,6 +106,9 @@ func NewServer(cfg ServerConfig, reg prometheus.Registerer) *Server {
 	}
 	if cfg.Links != nil {
 		internalv1grpc.RegisterLinkServiceServer(s.grpc, linkServer{server: s})
+	}
+	if cfg.Top != nil {
+		internalv1grpc.RegisterTopServiceServer(s.grpc, cfg.Top)
 	}
 	if cfg.Quota != nil {
 		internalv1grpc.RegisterQuotaServiceServer(s.grpc, cfg.Quota)

@@ -56,7 +56,7 @@ func New(
 	kv *route.Executor, scraper *scrape.Scraper, auth *intercept.Authenticator, metrics *intercept.Metrics, log *slog.Logger,
 	open *watching.Open, stallMax, silenceMax time.Duration,
 ) *Handler {
-	m := intercept.NewMiddleware(intercept.Config{Authenticator: auth, Meter: kv.Meter(), Metrics: metrics, Log: log})
+	m := intercept.NewMiddleware(intercept.Config{Authenticator: auth, Meter: kv.Meter(), Top: kv.Top(), Metrics: metrics, Log: log})
 	return NewHandler(m, kv, scraper, open, stallMax, silenceMax)
 }
 

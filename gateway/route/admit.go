@@ -53,23 +53,26 @@ type admitted struct {
 	timing timing
 	// counted meters the operation.
 	counted meter.Operation
+	tally   tally
 	// rowsVisited is the number of procedure rows that were read outside the log.
 	rowsVisited uint64
 }
 
-// answered records the request's cost.
-func (a *admitted) answered(response proto.Message, err error) {
+// answered records and returns the request's cost.
+func (a *admitted) answered(response proto.Message, err error) (cost meter.Cost) {
 	if a.counted.Tenant() != nil {
-		a.counted.Answered(meter.CostOf(a.op, a.request, response, err).Visiting(a.rowsVisited))
+		cost = meter.CostOf(a.op, a.request, response, err).Visiting(a.rowsVisited)
+		a.counted.Answered(cost)
 		if call := a.timing.call; call != nil {
 			a.counted.Rewrote(call.RewrittenBytes())
 		}
 	}
+	return cost
 }
 
 // admit rate-limits, validates, authorizes and routes a request. The caller sets only how metered is counted.
 // After an error, nothing was applied.
-func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, metered meter.Request) (admitted, error) {
+func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, metered meter.Request) (_ admitted, err error) {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
 		return admitted{}, tenancy.ErrUnauthenticated
@@ -81,16 +84,21 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, met
 	bytes := meter.RequestBytes(op, req)
 	metered.Class, metered.Bytes = meter.ClassOf(op, req), bytes
 	metered.Message, metered.Connection = req, intercept.ConnectionOf(ctx)
+	namespace, tally := cmp.Or(req.GetNamespace(), tenancy.DefaultNamespace), tallyOf(ctx, &metered)
+	defer func() {
+		if err != nil {
+			e.trackUnexecuted(ctx, op, req, namespace, tally, err)
+		}
+	}()
 	counted, err := e.meter.AdmitRequest(ctx, principal, metered)
 	if err != nil {
 		return admitted{}, err
 	}
-	namespace := cmp.Or(req.GetNamespace(), tenancy.DefaultNamespace)
 	if err := tenancy.ValidateName("namespace", namespace); err != nil {
 		return admitted{}, err
 	}
 	e.logAsked(ctx, namespace)
-	a := admitted{principal: principal, tenant: principal.Tenant, weight: max(principal.Weight, 1), allowed: principal.Permissions, namespace: namespace, limits: &principal.Limits, op: op, request: req, counted: counted}
+	a := admitted{principal: principal, tenant: principal.Tenant, weight: max(principal.Weight, 1), allowed: principal.Permissions, namespace: namespace, limits: &principal.Limits, op: op, request: req, counted: counted, tally: tally}
 	if err := a.limits.CheckRequest(bytes, func() int { return wire.Size(req) }); err != nil {
 		return admitted{}, err
 	}

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/gateway/internal/top"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/retry"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -32,6 +33,7 @@ type Executor struct {
 	router   *Router
 	catalog  Catalog
 	meter    *meter.Meter
+	top      *top.Tracker
 	renewals renewals
 	// preflightSlots runs slow checks, such as schema validation, one at a time and round-robin by tenant.
 	preflightSlots *turns.Turns
@@ -39,7 +41,11 @@ type Executor struct {
 
 // NewExecutor returns an Executor. If m is nil, operations are neither rate-limited nor metered.
 func NewExecutor(router *Router, catalog Catalog, m *meter.Meter) *Executor {
-	return &Executor{router: router, catalog: catalog, meter: m, preflightSlots: turns.New(1)}
+	tracker := router.cfg.Top
+	if tracker == nil {
+		tracker = top.New(top.Config{})
+	}
+	return &Executor{router: router, catalog: catalog, meter: m, top: tracker, preflightSlots: turns.New(1)}
 }
 
 // Meter returns the meter, which may be nil.
@@ -110,7 +116,9 @@ func (e *Executor) doOnce(ctx context.Context, req Request, requests int) (*admi
 // complete runs, bills and audits a request, unless its admission failed with err.
 func (e *Executor) complete(ctx context.Context, req Request, a *admitted, err error) (*admitted, proto.Message, error) {
 	if err == nil && a.op.Audit != nil {
-		err = e.meter.AdmitAdmin(a.principal.Ref())
+		if err = e.meter.AdmitAdmin(a.principal.Ref()); err != nil {
+			e.trackUnexecuted(ctx, a.op, req, a.namespace, a.tally, err)
+		}
 	}
 	if err != nil {
 		e.logIfSlow(ctx, req, a, nil, err, shards.Now())
@@ -139,7 +147,7 @@ func (e *Executor) finish(ctx context.Context, a *admitted, response proto.Messa
 	}
 	response, err = a.opened(response, retry.Conclude(err, a.timing.unknown))
 	e.logIfSlow(ctx, a.request, a, response, err, now)
-	a.answered(response, err)
+	e.track(ctx, a, response, a.answered(response, err), err, now)
 	if err == nil {
 		a.recordWrite(ctx, response)
 		err = a.allowResponse(response)

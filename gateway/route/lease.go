@@ -68,6 +68,7 @@ func (e *Executor) leaseTTLs(ctx context.Context, namespace string, which *inter
 		query := shards.Query{Namespace: a.route.Namespace, Epoch: a.route.Epoch, Request: which}
 		return shards.Ask(ctx, e.router, a.route.Shard, a.tenant, shards.Linearizable, query)
 	}))
-	a.answered(&flotillav1.ListLeasesResponse{Ids: leases.GetIds()}, err)
+	response := &flotillav1.ListLeasesResponse{Ids: leases.GetIds()}
+	e.track(ctx, &a, response, a.answered(response, err), err, shards.Now())
 	return leases, err
 }

@@ -107,6 +107,8 @@ func (op *operation) isWrite() bool { return op.command != nil }
 
 // Start starts operations without waiting for their results. It must not be called after Wait.
 func (p *Pipeline) Start(ctx context.Context, sources []*flotillav1.Operation) {
+	call, _ := intercept.TopCall(ctx)
+	call.First() // the operations count instead of their batch
 	ready := make([]*operation, 0, len(sources))
 	now := shards.Now()
 	for i, source := range sources {

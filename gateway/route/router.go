@@ -11,6 +11,7 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway/internal/catchup"
 	"github.com/flotillakv/flotilla/gateway/internal/reach"
+	"github.com/flotillakv/flotilla/gateway/internal/top"
 	"github.com/flotillakv/flotilla/gateway/retry"
 	"github.com/flotillakv/flotilla/gateway/traces"
 	"github.com/flotillakv/flotilla/gateway/watching"
@@ -66,6 +67,8 @@ type RouterConfig struct {
 	Metrics *Metrics
 	// Logged is true if the access log is enabled.
 	Logged bool
+	// Top summarizes recent traffic. By default, each Executor has its own summaries, which cover only this node.
+	Top *top.Tracker
 }
 
 // Router sends commands, queries and watches to a shard's replicas. Commands go to the leader, which the router

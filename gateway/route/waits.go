@@ -51,6 +51,9 @@ func (e *Executor) NewWaits(buffer *unread.Part, emit func(id uint64, response *
 // Begin starts a wait, whose result goes to emit with the ID. parent is the client's trace parent, or "".
 func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, parent string) {
 	if err := w.take(id, waitBytes+proto.Size(request)); err != nil {
+		if req, ok := request.(Request); ok && machine.OpOf(req) != nil {
+			w.exec.trackUnexecuted(ctx, machine.OpOf(req), req, req.GetNamespace(), tally{requests: 1, operations: 1}, err)
+		}
 		w.emit(id, nil, err)
 		return
 	}
@@ -70,7 +73,8 @@ func (w *Waits) Begin(ctx context.Context, id uint64, request proto.Message, par
 			if a.unaffordable(response, err) > 0 {
 				response = &internalv1.CallAnswer{Withheld: true} // the client then fetches it with a call that can wait
 			}
-			a.answered(response, err) // the wrapper has the size of its content
+			cost := a.answered(response, err) // the wrapper has the size of its content
+			w.exec.track(ctx, &a, response, cost, err, shards.Now())
 			if !w.end(id) {
 				return
 			}

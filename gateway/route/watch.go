@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"iter"
+	"sync/atomic"
 
+	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/retry"
 	"github.com/flotillakv/flotilla/gateway/watching"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -23,6 +25,8 @@ type Watches struct {
 	// AllowStale keeps the watches open while this node cannot reach their shard's leader. Set it before creating any.
 	AllowStale bool
 	exec       *Executor
+	// namespace is the namespace of all watches so far, or empty if they differ. Events are attributed to it.
+	namespace atomic.Pointer[string]
 }
 
 // NewWatches returns a watch stream, which must be closed. Its background work also stops when ctx is done.
@@ -31,7 +35,13 @@ func (e *Executor) NewWatches(ctx context.Context, cfg watch.StreamConfig) *Watc
 		principal, _ := tenancy.FromContext(ctx)
 		return principal
 	})
-	return &Watches{Watches: e.router.watching.NewWatches(ctx, cfg), exec: e}
+	w := &Watches{Watches: e.router.watching.NewWatches(ctx, cfg), exec: e}
+	w.OnDelivery(func(cost meter.Cost) {
+		if namespace := w.namespace.Load(); namespace != nil {
+			e.trackEvents(ctx, *namespace, cost)
+		}
+	})
+	return w
 }
 
 // Create starts a watch for the principal of ctx. The first response has Created set, and also Canceled and an
@@ -44,6 +54,12 @@ func (w *Watches) Create(ctx context.Context, req *flotillav1.WatchCreate) {
 
 // CreateOne is like Create, but returns a rejection instead of sending it as a response.
 func (w *Watches) CreateOne(ctx context.Context, req *flotillav1.WatchCreate) error {
+	err := w.create(ctx, req)
+	w.exec.trackUnexecuted(ctx, machine.OpOf(req), req, req.GetNamespace(), tallyOf(ctx, &meter.Request{Count: 1}), err)
+	return err
+}
+
+func (w *Watches) create(ctx context.Context, req *flotillav1.WatchCreate) error {
 	principal, ok := tenancy.FromContext(ctx)
 	if !ok {
 		return tenancy.ErrUnauthenticated
@@ -68,6 +84,9 @@ func (w *Watches) CreateOne(ctx context.Context, req *flotillav1.WatchCreate) er
 	route, err := w.exec.catalog.Route(ctx, principal.Tenant, namespace)
 	if err != nil {
 		return err
+	}
+	if !w.namespace.CompareAndSwap(nil, &namespace) && *w.namespace.Load() != namespace {
+		w.namespace.Store(new(string))
 	}
 	owner := watch.Owner{
 		Tenant: principal.Tenant, WatchesMax: principal.Limits.WatchesMax, StreamsMax: principal.Limits.WatchStreamsMax,

@@ -68,7 +68,7 @@ func New(cfg Config, kv *route.Executor, keys intercept.PairKeys, auth *intercep
 	s := &Server{
 		cfg: cfg, exec: kv, keys: keys, known: newKnownQueues(), unverified: unread.New(unverifiedBytesMax),
 		lookups:    newLookupAllowances(),
-		middleware: intercept.NewMiddleware(intercept.Config{Authenticator: auth, Meter: kv.Meter(), Metrics: metrics, Log: log, Tracing: cfg.Tracing}),
+		middleware: intercept.NewMiddleware(intercept.Config{Authenticator: auth, Meter: kv.Meter(), Top: kv.Top(), Metrics: metrics, Log: log, Tracing: cfg.Tracing}),
 	}
 	s.http = intercept.NewHTTPServer(intercept.HTTPConfig{
 		TLS: cfg.TLS, Proxies: cfg.Proxies, Access: cfg.Access, Unread: cfg.Unread, ErrorLog: cfg.ErrorLog, Log: log,

@@ -11,6 +11,7 @@ import (
 // counted meters a stream's watches, which share one tenant.
 type counted struct {
 	operation atomic.Pointer[meter.Operation]
+	delivered func(meter.Cost) // may be nil
 
 	mu   sync.Mutex
 	open int // watches, as they are counted
@@ -37,6 +38,9 @@ func (c *counted) record(answers []watch.Answer) {
 	}
 	if cost != (meter.Cost{}) {
 		operation.Delivered(cost)
+		if c.delivered != nil {
+			c.delivered(cost)
+		}
 	}
 }
 

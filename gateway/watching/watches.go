@@ -103,6 +103,9 @@ func (n *Nodes) NewWatches(ctx context.Context, cfg watch.StreamConfig) *Watches
 // CountFor bills the watches to an admitted request's tenant. They share a tenant, so one call suffices.
 func (w *Watches) CountFor(operation meter.Operation) { w.counted.begin(operation) }
 
+// OnDelivery registers a callback for the cost of each batch of billed events. Call it before Begin.
+func (w *Watches) OnDelivery(notify func(meter.Cost)) { w.counted.delivered = notify }
+
 // Begin starts a watch on a suitable node, retrying until the deadline. Success sends a Created response,
 // but an error is only returned.
 func (w *Watches) Begin(ctx context.Context, from Place, spec watch.Spec) error {

@@ -29,6 +29,7 @@ type routing struct {
 
 func (r *routing) start(ctx context.Context) (func() error, error) {
 	stop := noStop
+	top := gateway.TopConfig{NodeID: r.id()}
 	metering := meter.Config{NodeID: r.id(), Now: r.cfg.System.Now, Log: r.log}
 	cfg := route.RouterConfig{NodeID: r.id(), Level: r.directory.Level, Tracing: r.telemetry.tracing, Slow: r.telemetry.slow, Metrics: route.NewMetrics(r.metrics), Logged: r.telemetry.access != nil}
 	if r.storage.host != nil {
@@ -39,12 +40,14 @@ func (r *routing) start(ctx context.Context) (func() error, error) {
 		r.peers.pool = pool
 		cfg.Remote, cfg.Directory = pool, r.directory
 		metering.Remote, metering.Directory = pool, r.directory
+		top.Nodes, top.Summarize = r.directory.Nodes, pool.Summarize
 		stop = func() error {
 			r.router.Close()
 			pool.Close()
 			return nil
 		}
 	}
+	cfg.Top = gateway.NewTop(top)
 	r.router = route.NewRouter(cfg)
 	var err error
 	if r.catalog, err = catalog.New(r.router, r.directory, catalog.Config{Time: r.clusterTime, Shards: r.peers.links, RootKeys: r.rootKeys}, r.cfg.System.Now, r.log); err != nil {
@@ -65,7 +68,8 @@ func (r *routing) start(ctx context.Context) (func() error, error) {
 // startMeter starts sharing tenant rates with other nodes, and recording usage.
 func (r *routing) startMeter(ctx context.Context) (func() error, error) {
 	stopRun, stopCount := r.life.background(ctx, r.meter.Run), r.life.background(ctx, r.meter.Count)
-	return func() error { return errors.Join(stopCount(), stopRun()) }, nil
+	stopTop := r.life.background(ctx, r.exec.Top().Run)
+	return func() error { return errors.Join(stopTop(), stopCount(), stopRun()) }, nil
 }
 
 // middleware holds the state that all protocols share, so that limits apply across them.

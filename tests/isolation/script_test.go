@@ -156,6 +156,7 @@ func script(mark string) []step {
 		call("SettingsService.SetAllowList", &flotillav1.SetAllowListRequest{Ranges: []string{"127.0.0.0/8"}}),
 		step{"SettingsService.ListAudit", []proto.Message{&flotillav1.ListAuditRequest{}}, "it has times and random IDs"},
 		step{"TenantService.GetUsage", []proto.Message{&flotillav1.GetUsageRequest{}}, "it is counted in the background"},
+		step{"TopService.GetTop", []proto.Message{&flotillav1.GetTopRequest{}}, "it has rates"},
 		step{"QuotaService.GetQuotaUsage", []proto.Message{&flotillav1.GetQuotaUsageRequest{}}, "it has rates"},
 	)
 	return steps

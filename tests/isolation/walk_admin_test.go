@@ -31,6 +31,8 @@ func walkAdmin() map[string]catalog.Role {
 		"CertificateService.RevokeCertificate":   owner,
 		"CertificateService.UnrevokeCertificate": owner,
 
+		"TopAdminService.GetTop": viewer,
+
 		"ClusterBackupService.ReadRecords":         operator,
 		"ClusterBackupService.ExportCluster":       operator,
 		"ClusterBackupService.BeginClusterRestore": owner,

@@ -151,6 +151,7 @@ func walkAPI() map[string]walked {
 		"SSOService.GetSSOSession":     {request: always(&flotillav1.GetSSOSessionRequest{}), needs: read, anybody: "it describes only the caller"},
 
 		"QuotaService.GetQuotaUsage": administers(&flotillav1.GetQuotaUsageRequest{}),
+		"TopService.GetTop":          administers(&flotillav1.GetTopRequest{}),
 
 		"SettingsService.GetTenant":       administers(&flotillav1.GetTenantRequest{}),
 		"SettingsService.UpdateTenant":    administers(&flotillav1.UpdateTenantRequest{}),

@@ -16,6 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/admin"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/internal/sso"
+	"github.com/flotillakv/flotilla/gateway/internal/top"
 	"github.com/flotillakv/flotilla/gateway/route"
 	"github.com/flotillakv/flotilla/gateway/unread"
 	"github.com/flotillakv/flotilla/gateway/watching"
@@ -71,6 +72,7 @@ func (a *API) Handler(mux *http.ServeMux) http.Handler {
 	mux.Handle(flotillav1connect.NewAuthServiceHandler(&authHandler{API: a}, options))
 	mux.Handle(flotillav1connect.NewPushServiceHandler(a.Push, options))
 	mux.Handle(flotillav1connect.NewQuotaServiceHandler(a.Quota, options))
+	mux.Handle(flotillav1connect.NewTopServiceHandler(top.Service{Tracker: a.Exec.Top(), Catalog: a.Catalog}, options))
 	if a.SSO != nil {
 		a.SSO.MountTenants(mux, a.Middleware, options)
 	}

@@ -1,0 +1,155 @@
+package top
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// nodeTimeout is how long a result waits for another node.
+const nodeTimeout = time.Second
+
+// Rates is a tenant's traffic in the last minute, across all nodes.
+type Rates struct {
+	// Requests and Bytes are per second, and exclude rejected requests.
+	Requests, Bytes float64
+	// Rejected is the number of rejections by limit.
+	Rejected map[string]uint64
+	// Partial is true if a node's traffic is missing.
+	Partial bool
+}
+
+// Rates returns a tenant's rates without collecting its details. It calls every node, and takes up to a second.
+func (t *Tracker) Rates(ctx context.Context, tenant tenancy.TenantRef) Rates {
+	if t == nil {
+		return Rates{}
+	}
+	m := t.gather(ctx, &internalv1.SummarizeRequest{Tenant: string(tenant.ID), TenantNumber: uint64(tenant.Number)})
+	total := m.total()
+	rates := Rates{Requests: total.GetRequestsPerSecond(), Bytes: total.GetBytesPerSecond(), Rejected: map[string]uint64{}, Partial: len(m.missing) > 0}
+	for limit, rate := range total.GetRejectedPerSecond() {
+		rates.Requests = max(rates.Requests-rate, 0)
+		if count := uint64(math.Round(rate * windowSeconds)); count > 0 {
+			rates.Rejected[limit] = count
+		}
+	}
+	return rates
+}
+
+// merged is the sum of the nodes' summaries.
+type merged struct {
+	entries map[identity]*internalv1.TopEntry
+	// missing has a reason by node name.
+	missing                         map[string]string
+	nodes, reporting, detailSeconds uint32
+	detailsUnavailable              bool
+}
+
+type identity struct {
+	list                    internalv1.TopList
+	tenant, namespace, name string
+	tenantNumber            uint64
+	prefix                  bool
+}
+
+// gather merges the summaries of the nodes that respond in time.
+func (t *Tracker) gather(ctx context.Context, req *internalv1.SummarizeRequest) *merged {
+	m := &merged{entries: map[identity]*internalv1.TopEntry{}, missing: map[string]string{}, nodes: 1, detailSeconds: windowSeconds}
+	m.add(t.summarize(req))
+	if t.cfg.Nodes == nil {
+		return m
+	}
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	for id, node := range t.cfg.Nodes() {
+		if id == t.cfg.NodeID || node.GetState() == internalv1.NodeState_NODE_STATE_REMOVED {
+			continue
+		}
+		m.nodes++
+		calls.Go(func() {
+			response, err := t.cfg.Summarize(ctx, id, req)
+			mu.Lock()
+			defer mu.Unlock()
+			switch name := cmp.Or(node.GetName(), id); {
+			case err == nil:
+				m.add(response)
+			case status.Code(err) == codes.Unimplemented:
+				m.missing[name] = "runs an older version"
+			default:
+				m.missing[name] = "did not respond"
+			}
+		})
+	}
+	calls.Wait()
+	return m
+}
+
+func (m *merged) add(response *internalv1.SummarizeResponse) {
+	m.reporting++
+	m.detailSeconds = min(m.detailSeconds, response.GetDetailSeconds())
+	m.detailsUnavailable = m.detailsUnavailable || response.GetDetailsUnavailable()
+	for _, entry := range response.GetEntries() {
+		row := entry.GetRow()
+		id := identity{entry.GetList(), row.GetTenant(), row.GetNamespace(), row.GetName() + string(row.GetKey()), entry.GetTenantNumber(), row.GetPrefix()}
+		sum := m.entries[id]
+		if sum == nil {
+			m.entries[id] = entry
+			continue
+		}
+		f := figuresOf(entry)
+		f.addTo(sum)
+		for limit, rate := range row.GetRejectedPerSecond() {
+			addRejected(sum.GetRow(), limit, rate)
+		}
+	}
+}
+
+// figuresOf returns an entry's figures without its rejections.
+func figuresOf(entry *internalv1.TopEntry) figures {
+	row, timed := entry.GetRow(), entry.GetTimed()/windowSeconds
+	return figures{
+		current: row.GetCurrentRequestsPerSecond(), requests: row.GetRequestsPerSecond(), bytes: row.GetBytesPerSecond(), work: row.GetWorkPerSecond(),
+		timed: timed, latencySum: timed * row.GetLatencyMeanSeconds(), latencyMax: row.GetLatencyMaxSeconds(),
+	}
+}
+
+func (m *merged) total() *flotillav1.TopRow { return m.entries[identity{list: listTotal}].GetRow() }
+
+// rows returns the highest rows of a list for which visible returns true.
+func (m *merged) rows(list internalv1.TopList, q query, visible func(*internalv1.TopEntry) bool) (rows []*flotillav1.TopRow) {
+	type scored struct {
+		identity
+		score float64
+	}
+	var all []scored
+	for id, entry := range m.entries {
+		if id.list == list {
+			f := figuresOf(entry)
+			for _, rate := range entry.GetRow().GetRejectedPerSecond() {
+				f.rejected[limitsMax] += rate
+			}
+			all = append(all, scored{id, f.score(q.GetOrder())})
+		}
+	}
+	slices.SortFunc(all, func(a, b scored) int {
+		return cmp.Or(cmp.Compare(b.score, a.score), cmp.Compare(a.tenant, b.tenant), cmp.Compare(a.namespace, b.namespace), cmp.Compare(a.name, b.name))
+	})
+	for _, s := range all {
+		if entry := m.entries[s.identity]; len(rows) < int(cmp.Or(q.GetLimit(), rowsDefault)) && visible(entry) {
+			rows = append(rows, entry.GetRow())
+		}
+	}
+	return rows
+}
