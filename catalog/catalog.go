@@ -145,3 +145,6 @@ func New(host Host, directory *Directory, cfg Config, now func() time.Time, log 
 	c.follower = &follower{store: st, cluster: c.clusterCatalog, stop: func(error) {}}
 	return c, nil
 }
+
+// Unreachable reports whether the last probe of the system shard failed. The directory and cached records may then be stale.
+func (c *Catalog) Unreachable() bool { return c.store.freshness.unreachable.Load() }

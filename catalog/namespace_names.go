@@ -9,6 +9,7 @@ import (
 	"time"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -30,6 +31,33 @@ func (c *namespaceCatalog) NamesOnShard(ctx context.Context, shard shards.ShardI
 		return nil
 	})
 	return names, err
+}
+
+// samplePagesMax limits the pages of namespaces that SampleNames reads.
+const samplePagesMax = 10
+
+// SampleNames returns up to perShard namespaces of each shard, as TENANT/NAMESPACE. It needs no quorum, so the result may be stale.
+// complete is false if it did not read all namespaces, because there are too many or a read failed.
+func (c *namespaceCatalog) SampleNames(ctx context.Context, perShard int) (byShard map[uint64][]string, complete bool) {
+	byShard = make(map[uint64][]string)
+	request := &flotillav1.RangeRequest{Keys: span{prefix: namespacesPrefix}.keys(), Limit: pageMax}
+	for range samplePagesMax {
+		page, err := queryAs[*flotillav1.RangeResponse](ctx, c.store, shards.Serializable, tenancy.SystemNamespace, request)
+		if err != nil {
+			return byShard, false
+		}
+		for _, kv := range page.GetKvs() {
+			r, err := decode(kindOf(namespacesPrefix), kv.GetValue(), &internalv1.NamespaceRecord{})
+			if shard := r.GetShardId(); err == nil && len(byShard[shard]) < perShard {
+				byShard[shard] = append(byShard[shard], string(kv.GetKey()[len(namespacesPrefix):]))
+			}
+		}
+		if !page.GetMore() {
+			return byShard, true
+		}
+		request.Keys.Start = page.GetNextKey()
+	}
+	return byShard, false
 }
 
 // StoredNamesOnShard is NamesOnShard for a catalog that is not running. system reads its system namespace.

@@ -85,6 +85,7 @@ func OpsHandler(health Health, metrics prometheus.Gatherer, admin http.Handler, 
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(health.Status())
 	})
+	mux.Handle("GET /status/cluster", intercept.NotStored(admin))
 	mux.Handle("GET /metrics", checkTextQuery(promhttp.HandlerFor(metrics, promhttp.HandlerOpts{})))
 	if node, ok := health.(Inspected); ok {
 		mux.Handle("GET /debug/inspect", fromHere(func(w http.ResponseWriter, r *http.Request) {

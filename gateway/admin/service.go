@@ -44,6 +44,8 @@ type Config struct {
 	Leader func(shards.ShardID) string
 	// Warnings returns more warnings for the placement report, such as broken links. It may be nil.
 	Warnings func() []string
+	// Status asks all nodes for their health, and returns a response that the caller may modify. StatusService needs it.
+	Status func(context.Context) (*adminv1.GetStatusResponse, error)
 	// Loads holds the load reports of nodes.
 	Loads *placement.Loads
 	// ShortenLog makes a node's replica persist its state and compact its log.
@@ -89,6 +91,11 @@ func Handler(cfg Config) (path string, handler http.Handler) {
 	mux.Handle(adminv1connect.NewClusterBackupServiceHandler(&clusterBackupHandler{cfg.Catalog, pusher}, options))
 	mux.Handle(adminv1connect.NewMasterKeyServiceHandler(&masterKeyHandler{cfg.Catalog, pusher, cfg.Now}, options))
 	mux.Handle(adminv1connect.NewCertificateServiceHandler(certificateHandler{cfg.Catalog}, options))
+	if cfg.Status != nil {
+		status := statusHandler{cfg.Catalog, cfg.Status}
+		mux.Handle(adminv1connect.NewStatusServiceHandler(status, options))
+		mux.Handle("GET /status/cluster", status)
+	}
 	if cfg.AskReplica != nil {
 		mux.Handle(adminv1connect.NewQuarantineServiceHandler(&quarantineHandler{cfg.Catalog, cfg.Directory, cfg.AskReplica}, options))
 	}
@@ -123,6 +130,7 @@ var roles = map[string]catalog.Role{
 	adminv1connect.AdminServiceDeleteOperatorProcedure:      catalog.RoleOwner,
 	adminv1connect.AdminServiceExchangeTokenProcedure:       catalog.RoleViewer,
 	adminv1connect.AdminServiceRemoveNodeProcedure:          catalog.RoleOwner,
+	adminv1connect.StatusServiceGetStatusProcedure:          catalog.RoleViewer,
 	adminv1connect.AdminServiceGetUpgradeProcedure:          catalog.RoleViewer,
 	adminv1connect.AdminServiceHoldUpgradeProcedure:         catalog.RoleOperator,
 	adminv1connect.AdminServiceFinalizeUpgradeProcedure:     catalog.RoleOperator,

@@ -48,6 +48,8 @@ type Runner struct {
 	// protected is the time before which all changes are backed up, in the same form. It is valid while last is not 0.
 	protected atomic.Int64
 	failures  prometheus.Counter
+	// failing is set from a failed or incomplete backup until the next complete one.
+	failing atomic.Bool
 	// omitted lists the omissions of the previous backup, so that they are not logged after every backup.
 	omitted []Omission
 }
@@ -72,14 +74,35 @@ func (*Runner) Describe(descs chan<- *prometheus.Desc) { descs <- ageDesc }
 
 // Collect implements prometheus.Collector.
 func (r *Runner) Collect(metrics chan<- prometheus.Metric) {
-	if !r.leads() {
+	state := r.State()
+	if !state.Responsible {
 		return
 	}
 	age := math.Inf(1)
-	if last := min(r.last.Load(), r.protected.Load()); last > 0 && !inFuture(time.UnixMilli(last), r.now()) {
-		age = max(r.now().Sub(time.UnixMilli(last)).Seconds(), 0)
+	if state.HasBackup {
+		age = state.Age.Seconds()
 	}
 	metrics <- prometheus.MustNewConstMetric(ageDesc, prometheus.GaugeValue, age)
+}
+
+// RunnerState describes a Runner's progress.
+type RunnerState struct {
+	// Responsible is set while this node takes the backups. The other fields are only meaningful then.
+	Responsible bool
+	// Failing is set if the last attempt failed or was incomplete.
+	Failing bool
+	// Age is the time since all namespaces were last backed up, if HasBackup is set.
+	Age       time.Duration
+	HasBackup bool
+}
+
+// State returns the Runner's progress. It does not access the backup location.
+func (r *Runner) State() RunnerState {
+	state := RunnerState{Responsible: r.leads(), Failing: r.failing.Load()}
+	if last := min(r.last.Load(), r.protected.Load()); last > 0 && !inFuture(time.UnixMilli(last), r.now()) {
+		state.Age, state.HasBackup = max(r.now().Sub(time.UnixMilli(last)), 0), true
+	}
+	return state
 }
 
 // Run takes backups when they are due, until ctx is done.
@@ -96,6 +119,7 @@ func (r *Runner) Run(ctx context.Context) error {
 		switch {
 		case !r.leads():
 			r.last.Store(0)
+			r.failing.Store(false)
 			failed, again = 0, time.Time{}
 			continue
 		case time.Now().Before(again):
@@ -114,6 +138,7 @@ func (r *Runner) Run(ctx context.Context) error {
 // attempt calls backUpIfDue, and counts a failure. It is not a failure if the node stops or no longer leads.
 func (r *Runner) attempt(ctx context.Context) error {
 	if err := r.backUpIfDue(ctx); ctx.Err() == nil && r.leads() && err != nil {
+		r.failing.Store(true)
 		r.failures.Inc()
 		return err
 	}
@@ -173,6 +198,7 @@ func (r *Runner) backUpIfDue(ctx context.Context) error {
 func (r *Runner) setLast(set *Found) {
 	r.protected.Store(set.protectedUntil().UnixMilli())
 	r.last.Store(set.Time.UnixMilli())
+	r.failing.Store(len(set.Failed()) > 0)
 }
 
 // prune removes the backups of a cluster that the policy does not keep.

@@ -32,7 +32,7 @@ type Backups struct {
 
 // newBackupTask returns a task that takes backups while this node leads the system shard, so that only one node
 // does at a time. An unavailable backup location does not prevent the node from starting.
-func newBackupTask(n *localNode, replicas *host.Host, api admin.Config) (run func(context.Context) error, err error) {
+func newBackupTask(n *localNode, replicas *host.Host, api admin.Config, check *selfCheck) (run func(context.Context) error, err error) {
 	cfg := n.cfg.Backups
 	address, err := backup.ParseAddress(cfg.To)
 	if err != nil {
@@ -59,6 +59,7 @@ func newBackupTask(n *localNode, replicas *host.Host, api admin.Config) (run fun
 		Name: "flotilla_backup_interval_seconds", Help: "Interval between cluster backups, set by --backup-every.",
 	}, cfg.Every.Seconds))
 	scheduler := backup.NewRunner(copier, policy, leads, n.clusterTime.Now, n.metrics, n.log)
+	check.backups.Store(scheduler)
 	return func(ctx context.Context) error {
 		ctx = buckets.WithProgress(ctx, func(line string) { n.log.Info("backups are waiting for a build", "progress", line) })
 		if address.InBucket() { // report a missing binary now, before this node becomes the leader

@@ -25,6 +25,7 @@ type health struct {
 	clocks   *clockMonitor
 	storage  *storage
 	rollback *rollbackCheck
+	routing  *routing
 
 	// serving is set while all components and listeners are running. Probes must not use the host before that.
 	serving atomic.Bool
@@ -218,6 +219,16 @@ type Status struct {
 	Placements    []PlacementStatus      `json:"placements,omitempty"`
 	Shards        []shards.ReplicaStatus `json:"shards,omitempty"`
 	Store         *store.Metrics         `json:"store,omitempty"`
+	// Stale is set while the node cannot reach a quorum of the system shard. Nodes and Placements are then the last known state.
+	Stale bool `json:"stale,omitempty"`
+}
+
+// Warning explains why the status may be outdated, or returns "" if it is current.
+func (s *Status) Warning() string {
+	if !s.Stale {
+		return ""
+	}
+	return "this information may be stale, because " + s.Name + " has no contact with a quorum of the system shard: run 'flotilla status'"
 }
 
 // Member is a node of the cluster.
@@ -231,6 +242,8 @@ type Member struct {
 	Version     string `json:"version"`
 	PeerAddress string `json:"peer_address,omitempty"`
 	APIURL      string `json:"api_url"`
+	// Unreachable is set if the reporting node's probes do not reach it. Unlike State, that does not depend on a quorum.
+	Unreachable bool `json:"unreachable,omitempty"`
 	// DeadSince is when the node's heartbeats stopped.
 	DeadSince *time.Time `json:"dead_since,omitempty"`
 	// ClockSkewSeconds is how far its clock is ahead of the reporting node's, or nil if that is not measured yet.
@@ -259,6 +272,7 @@ func (h *health) status() Status {
 		UptimeSeconds: time.Since(h.started).Seconds(), Nodes: h.nodes(), Placements: h.placements(), BrokenLinks: h.peers.brokenLinks(),
 		FeatureLevel: h.directory.Level(), UpgradeHeld: h.directory.Records().GetCluster().GetUpgradeHold() != nil,
 	}
+	s.Stale = !h.serving.Load() || h.routing.catalog.Unreachable()
 	if h.serving.Load() && h.storage.host != nil {
 		metrics := h.storage.host.Store().Metrics()
 		s.ReadOnly, s.Shards, s.Store = h.storage.host.ReadOnly(), h.storage.host.Replicas(), &metrics
@@ -276,7 +290,7 @@ func (h *health) nodes() []Member {
 		s := Member{
 			NodeID: id, Name: record.GetName(), Region: record.GetRegion(), Zone: record.GetZone(), Hosts: record.GetHosts(),
 			State:   strings.ToLower(strings.TrimPrefix(record.GetState().String(), "NODE_STATE_")),
-			Version: record.GetVersion(), PeerAddress: record.GetPeerAddress(), APIURL: record.GetApiUrl(),
+			Version: record.GetVersion(), PeerAddress: record.GetPeerAddress(), APIURL: record.GetApiUrl(), Unreachable: !h.peers.links.Reachable(id),
 		}
 		if ms := record.GetDeadSinceMs(); ms != 0 {
 			since := time.UnixMilli(int64(ms))

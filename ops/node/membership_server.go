@@ -20,6 +20,7 @@ type membershipServer struct {
 	rollback  *rollbackCheck
 	scrubs    *scrubService
 	load      *loadMonitor
+	check     *selfCheck
 	inspector *inspector
 	routing   *routing
 }
@@ -47,7 +48,10 @@ func (m *membershipServer) Inspect(ctx context.Context, req *internalv1.InspectR
 }
 
 // Load implements internalv1grpc.MembershipServiceServer.
-func (m *membershipServer) Load(context.Context, *internalv1.LoadRequest) (*internalv1.LoadResponse, error) {
+func (m *membershipServer) Load(ctx context.Context, req *internalv1.LoadRequest) (*internalv1.LoadResponse, error) {
+	if req.GetHealth() {
+		return &internalv1.LoadResponse{NodeId: m.id(), Health: m.check.report(ctx)}, nil
+	}
 	return m.load.current(), nil
 }
 

@@ -41,6 +41,8 @@ type Node struct {
 	health       *health
 	halts        *haltMonitor
 	inspector    *inspector
+	check        *selfCheck
+	surveyor     *surveyor
 }
 
 // newNode connects the components without starting them. Each depends only on those above it.
@@ -70,7 +72,9 @@ func newNode(cfg Config) *Node {
 	n.load = &loadMonitor{localNode: local, peers: n.peers, storage: n.storage, scrubs: n.scrubs, routing: n.routing}
 	n.registration = &registration{localNode: local, peers: n.peers, storage: n.storage, rollback: n.rollback, routing: n.routing}
 	n.admin = &adminService{localNode: local, routing: n.routing, middleware: n.middleware, config: n.adminConfig}
-	n.health = &health{localNode: local, peers: n.peers, clocks: n.clocks, storage: n.storage, rollback: n.rollback}
+	n.health = &health{localNode: local, peers: n.peers, clocks: n.clocks, storage: n.storage, rollback: n.rollback, routing: n.routing}
+	n.check = &selfCheck{localNode: local, certs: n.certs, storage: n.storage, health: n.health}
+	n.surveyor = &surveyor{localNode: local, peers: n.peers, routing: n.routing, check: n.check, wanted: make(chan struct{}, 1)}
 	n.halts = &haltMonitor{localNode: local, storage: n.storage, peers: n.peers, routing: n.routing, health: n.health}
 	n.inspector = &inspector{localNode: local, telemetry: n.telemetry, certs: n.certs, peers: n.peers, health: n.health}
 	return n
@@ -208,7 +212,7 @@ func (n *Node) adminConfig() admin.Config {
 	cfg := admin.Config{
 		Loads: n.load.cluster, ShortenLog: n.storage.shortenLogOf, Inspect: n.inspector.inspectionOf, Scrub: n.scrubs.checkOf, Policy: n.local.cfg.policy(),
 		Catalog: n.routing.catalog, ClusterID: n.local.clusterID(), KV: n.routing.exec, Guard: n.middleware.loginLimiter, Metrics: n.middleware.requests, Now: n.local.cfg.System.Now, Log: n.local.log,
-		Sessions: n.middleware.sso, Warnings: n.peers.linkWarnings,
+		Sessions: n.middleware.sso, Warnings: n.peers.linkWarnings, Status: n.surveyor.status,
 		AskReplica: n.halts.ask, Directory: n.local.directory,
 	}
 	if n.storage.host != nil {
@@ -227,7 +231,7 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 	n.load.cluster = placement.NewLoads(local.directory, n.load.of)
 	tasks := []func(context.Context) error{cat.Run, local.saveDirectory, n.middleware.keyUses.Run, n.load.run, n.certs.watchExpiry}
 	tasks = append(tasks, (&rootKeyWatcher{local, cat, n.adminConfig}).run)
-	tasks = append(tasks, n.certs.closeRevoked, n.registration.recordCertificates)
+	tasks = append(tasks, n.certs.closeRevoked, n.registration.recordCertificates, n.surveyor.run)
 	if host != nil {
 		agent := placement.NewAgent(id, setAsideHost{rollbackHost{host, n.rollback}, n.storage, ctx}, cat, local.directory, log).WithLinks(n.peers.links)
 		for _, r := range append(local.dir.Replicas(), local.dir.Outdated()...) {
@@ -242,7 +246,7 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 			placement.NewMover(id, host, cat, n.load.cluster, local.clusterTime.Now, log).WithPolicy(cfg.policy()).Run)
 	}
 	if host != nil && cfg.Backups.To != "" {
-		backUp, err := newBackupTask(local, host, n.adminConfig())
+		backUp, err := newBackupTask(local, host, n.adminConfig(), n.check)
 		if err != nil {
 			return nil, err
 		}

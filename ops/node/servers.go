@@ -95,7 +95,7 @@ func newPeerServer(n *Node, p *port) (server, error) {
 		Top:        n.routing.exec.Top().Server(),
 		Links:      n.peers.links,
 		Throttles:  watchThrottles{n.routing},
-		Membership: &membershipServer{n.registration.newMembership(), n.local, n.peers, n.storage, n.rollback, n.scrubs, n.load, n.inspector, n.routing},
+		Membership: &membershipServer{n.registration.newMembership(), n.local, n.peers, n.storage, n.rollback, n.scrubs, n.load, n.check, n.inspector, n.routing},
 	}
 	if n.storage.host != nil {
 		cfg.Local = n.storage.host
@@ -105,7 +105,7 @@ func newPeerServer(n *Node, p *port) (server, error) {
 }
 
 func newOpsServer(n *Node, p *port) (server, error) {
-	n.local.metrics.MustRegister(newClusterCollector(n.health.status, n.health.ready))
+	n.local.metrics.MustRegister(newClusterCollector(n.health.status, n.health.ready), newRegionCollector(n.peers))
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)

@@ -31,12 +31,18 @@ type slowWrites struct {
 	// says little about a disk.
 	verySlowAt [3]time.Time
 	avoidUntil time.Time
+	// slowAt is like verySlowAt for slow writes. A write that hangs counts repeatedly.
+	slowAt [3]time.Time
 }
 
 // observe records that a write to the log is still pending after the given number of checks by watchForStalls.
 func (w *slowWrites) observe(checks int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if checks == 1 || checks >= stallChecks {
+		copy(w.slowAt[:], w.slowAt[1:])
+		w.slowAt[len(w.slowAt)-1] = time.Now()
+	}
 	if w.last = time.Now(); checks != verySlowChecks {
 		return
 	}
@@ -69,6 +75,17 @@ func (w *slowWrites) avoided() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.recent(w.last) || time.Now().Before(w.avoidUntil)
+}
+
+func (w *slowWrites) repeated() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.recent(w.slowAt[0])
+}
+
+// HasRepeatedSlowWrites reports whether several recent writes to a Raft log were slow. Unlike HasSlowDisk, it ignores a single outlier.
+func (l *leadership) HasRepeatedSlowWrites() bool {
+	return slices.ContainsFunc(l.running(), func(s *shard) bool { return s.disk.slowWrites.repeated() })
 }
 
 // HasSlowDisk reports whether other nodes should not hand leadership to this node, because its Raft log is or was recently slow.

@@ -272,7 +272,7 @@ func TestMetricsNameNobody(t *testing.T) {
 	require.NoError(t, err)
 	_, err = as(a.key).kv.Put(t.Context(), &flotillav1.PutRequest{Namespace: "zebra-crossing", Key: []byte("okapi"), Value: []byte("quagga")})
 	require.NoError(t, err)
-	for _, path := range []string{"/metrics", "/status", "/readyz"} {
+	for _, path := range []string{"/metrics", "/status", "/status/cluster", "/readyz"} {
 		text := opsText(t, path)
 		for _, secret := range []string{"zebra-crossing", "okapi", "quagga", a.id(), strings.Split(a.key, "_")[2]} {
 			require.NotContains(t, text, secret, path)

@@ -18,6 +18,7 @@ func walkAdmin() map[string]catalog.Role {
 	const viewer, operator, owner = catalog.RoleViewer, catalog.RoleOperator, catalog.RoleOwner
 	return map[string]catalog.Role{
 		"QuarantineService.ListHalts":           viewer,
+		"StatusService.GetStatus":               viewer,
 		"QuarantineService.QuarantineNamespace": owner,
 		"QuarantineService.GetQuarantinedEntry": operator,
 		"QuarantineService.ReleaseNamespace":    operator,
@@ -165,7 +166,7 @@ func TestPortsServeTheirOwn(t *testing.T) {
 	a := newTenant(t)
 	for _, credential := range []string{"", a.key, shared.owner} {
 		for base, methods := range map[string][]string{
-			shared.node.APIURL(): {"/flotilla.admin.v1.AdminService/ListTenants", "/metrics", "/status", "/debug/pprof/", "/etcdserverpb.KV/Range", "/flotilla.v1.KVService/None"},
+			shared.node.APIURL(): {"/flotilla.admin.v1.AdminService/ListTenants", "/metrics", "/status", "/status/cluster", "/debug/pprof/", "/etcdserverpb.KV/Range", "/flotilla.v1.KVService/None"},
 			shared.node.OpsURL(): {"/flotilla.v1.KVService/Get", "/flotilla.v1.TenantService/ListAPIKeys", "/v1/kv/k", "/.well-known/jwks.json", "/flotilla.admin.v1.AdminService/None"},
 		} {
 			for _, path := range methods {

@@ -67,7 +67,7 @@ func TestIntegrationQueries(t *testing.T) {
 	integration.Test(t)
 	integration.Installed(t, "prometheus")
 	certs := process.Certificates(t, 3)
-	c := &watched{Cluster: process.NewCluster(t, 3, "--cert-dir", certs, "--data-shards", "2", "--backup-to", t.TempDir())}
+	c := &watched{Cluster: process.NewCluster(t, 3, "--cert-dir", certs, "--data-shards", "2", "--region", "east", "--backup-to", t.TempDir())}
 	c.http = &http.Client{Transport: &http.Transport{TLSClientConfig: c.TLS.Clone()}}
 	p := startPrometheus(t, c.Cluster, certs)
 	result := c.Operate(t, 0, "tenant", "set-limits", c.Info.Tenant, "--plan", "standard", "--ca-file", filepath.Join(certs, "ca.crt"))
