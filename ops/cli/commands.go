@@ -38,6 +38,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/service"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/shard"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/sso"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/status"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/template"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/tenant"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/upgrade"
@@ -67,6 +68,6 @@ func addCommands(root *cobra.Command, e *Env) {
 		serve.NewCommand(env, e.Embedded), cert.NewCommand(env), tenant.NewCommand(env), operator.NewCommand(env), masterkey.NewCommand(env),
 		node.NewCommand(env), shard.NewCommand(env), placement.NewCommand(env), upgrade.NewCommand(env), backup.NewCommand(env), recovery.NewCommand(env))
 	cmdline.AddCommands(root, "Test and troubleshoot",
-		verify.NewCommand(env), bench.NewCommand(env), debug.NewCommand(env), newVersionCommand(e))
+		status.NewCommand(env), verify.NewCommand(env), bench.NewCommand(env), debug.NewCommand(env), newVersionCommand(e))
 	root.AddCommand(child.NewSupervisorCommand())
 }

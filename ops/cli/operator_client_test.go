@@ -27,7 +27,9 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 	t.Chdir(home)
 	asked := make(chan string, 1000)
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		asked <- r.Header.Get("Authorization")
+		if !strings.HasSuffix(r.URL.Path, "/GetStatus") { // `status` does not wait for this call, so it can arrive late
+			asked <- r.Header.Get("Authorization")
+		}
 		w.WriteHeader(http.StatusForbidden)
 	}))
 	defer node.Close()
@@ -41,7 +43,7 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(target.DataDirDefault, target.DevFile), info, 0o600))
 
 	lines := map[string]string{
-		"allowlist": "list --tenant acme", "cert": "list", "master-key": "list",
+		"allowlist": "list --tenant acme", "cert": "list", "master-key": "list", "status": "--details",
 		"audit": "list", "backup": "create acme backups", "debug": "bundle", "key": "list --tenant acme", "namespace": "list --tenant acme", "node": "list",
 		"operator": "list", "placement": "status", "push": "resume-restored", "shard": "list", "tenant": "list", "upgrade": "status",
 	}
@@ -62,7 +64,7 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 			if credential != "" {
 				want = "Bearer " + credential
 			}
-			if got := <-asked; noun != "node" && noun != "shard" && noun != "debug" { // their first request needs none
+			if got := <-asked; noun != "node" && noun != "shard" && noun != "debug" && noun != "status" { // their first request needs none
 				require.Equal(t, want, got, noun)
 			}
 			for len(asked) > 0 {

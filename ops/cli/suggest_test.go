@@ -37,7 +37,6 @@ func TestSuggestions(t *testing.T) {
 		"help queues":       "'flotilla queue'",
 		"help kv ptu":       "'flotilla kv put'",
 		"completion bsah":   "'flotilla completion bash'",
-		"status":            "'flotilla placement status', 'flotilla upgrade status'",
 	} {
 		code, _, stderr := run(t, strings.Fields(line)...)
 		require.Equal(t, exit.BadUsage, code, line)

@@ -82,6 +82,10 @@ func TestUpgrade(t *testing.T) {
 			replace(i, before)
 			replace(i, "")
 		}
+		if i == 0 && os.Getenv("FLOTILLA_LAST_RELEASE") != "" { // the result depends on n3, which still runs that release
+			checked := c.Nodes[0].Home.Run(t, "node", "ok-to-stop", "n2", "--wait", "1m", "--ops-url", c.OpsURL(0))
+			require.Zero(t, checked.Code, checked.Stdout+checked.Stderr)
+		}
 		if stored != nil {
 			require.NoError(t, acquire())
 			if i < len(c.Nodes)-1 && !hasUniqueKeys { // replicas of the old version would add it beside the other one

@@ -86,13 +86,16 @@ func AdminAction(env *term.Env, cmd *cobra.Command, run func(ctx context.Context
 }
 
 // StatusCommand completes cmd as a command that prints part of a node's /status page, which it decodes into an S.
-// It needs no credential.
+// It needs no credential. If S has a Warning method, its result follows on stderr.
 func StatusCommand[S any](env *term.Env, cmd *cobra.Command, show func(*output.Printer, *S) error) *cobra.Command {
 	opts := BindOps(env, cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		status := new(S)
 		if err := opts.status(cmd.Context(), status); err != nil {
 			return err
+		}
+		if page, ok := any(status).(interface{ Warning() string }); ok && page.Warning() != "" {
+			defer env.Note(page.Warning())
 		}
 		return show(opts.Out, status)
 	}

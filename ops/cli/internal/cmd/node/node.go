@@ -29,7 +29,7 @@ import (
 // NewCommand returns `flotilla node`.
 func NewCommand(env *term.Env) *cobra.Command {
 	return cmdline.Group("node", "Inspect, scale and remove nodes",
-		newGetCommand(env), newListCommand(env), newReadyCommand(env), newRemoveCommand(env), newScaleCommand(env))
+		newGetCommand(env), newListCommand(env), newReadyCommand(env), newOKToStopCommand(env), newRemoveCommand(env), newScaleCommand(env))
 }
 
 func newGetCommand(env *term.Env) *cobra.Command {
@@ -62,7 +62,7 @@ func newListCommand(env *term.Env) *cobra.Command {
 		Short: "List the cluster's nodes",
 		Long: `Lists the cluster's nodes as seen by the queried node. It shows each node's state, when a dead node
 failed, and its clock offset from the queried node. Broken links between nodes are listed below the
-table.`,
+table. Without a quorum, the command warns that the list may be stale, and marks unreachable nodes.`,
 		Example: "  $ flotilla node list\n  $ flotilla node list --ops-url http://127.0.0.1:7713 -o json",
 	}, printNodes)
 }
@@ -89,6 +89,8 @@ func printNodes(out *output.Printer, status *node.Status) error {
 		state, roles, skew := n.State, "host,gateway", "-"
 		if n.DeadSince != nil {
 			state = "dead since " + n.DeadSince.UTC().Format(time.RFC3339)
+		} else if status.Stale && n.Unreachable {
+			state = "unreachable" // without a quorum, it cannot be marked as dead
 		}
 		if !n.Hosts {
 			roles = "gateway"
@@ -115,11 +117,12 @@ func printNodes(out *output.Printer, status *node.Status) error {
 type listedNode struct {
 	node.Member
 	BrokenLinks []node.BrokenLink `json:"broken_links,omitempty"`
+	Stale       bool              `json:"stale,omitempty"`
 }
 
 func withBrokenLinks(status *node.Status) (list []listedNode) {
 	for _, member := range status.Nodes {
-		listed := listedNode{Member: member}
+		listed := listedNode{Member: member, Stale: status.Stale}
 		for _, link := range status.BrokenLinks {
 			if link.From == member.Name {
 				listed.BrokenLinks = append(listed.BrokenLinks, link)
@@ -156,7 +159,8 @@ func newReadyCommand(env *term.Env) *cobra.Command {
 		Use:   "ready",
 		Short: "Check whether a node is ready",
 		Long: `Checks that a node knows its cluster and that each of its shards has a leader, like /readyz. If not,
-it prints the reason and exits with 5. Use it for container health checks and rolling restarts.`,
+it prints the reason and exits with 5. Use it for container health checks, and after a restart.
+Before you stop a node, use 'flotilla node ok-to-stop'.`,
 		Example: "  $ flotilla node ready\n  $ flotilla node ready --wait 2m --ops-url https://localhost:7703 --ca-file certs/ca.crt",
 	}
 	o.ops = api.BindOps(env, cmd)

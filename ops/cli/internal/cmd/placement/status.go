@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
+	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
@@ -42,6 +43,9 @@ func showPlacement(ctx context.Context, out *output.Printer, client api.AdminCli
 	ctx, cancel := context.WithTimeout(ctx, api.OpsTimeout)
 	defer cancel()
 	placement, err := client.GetPlacement(ctx, &adminv1.GetPlacementRequest{})
+	if exit.Code(err) == exit.TryAgain {
+		return exit.WithHint(err, "Run 'flotilla status', which works without a quorum.")
+	}
 	if err != nil {
 		return err
 	}
