@@ -4,6 +4,7 @@ import { TenantService } from "#sdk/gen/flotilla/v1/tenant_pb.js";
 import { may, namedNamespaces, namespace, readOnly } from "./access.js";
 import { clock } from "./format.js";
 import { Navigation } from "./navigation.js";
+import { StatusPage } from "./pages/status/page.js";
 import { isAllowed, type PageEntry, pages } from "./pages.js";
 import { outage, usePoll } from "./poll.js";
 import { go, href, pageName } from "./route.js";
@@ -18,6 +19,15 @@ import { Badge, Name } from "./ui/values.js";
 export function App() {
   const main = useRef<HTMLElement>(null);
   const who = identity.value;
+  if (who === undefined && audience === "operators" && pageName.value === "status") {
+    // Signing in requires a quorum, so this page works without it.
+    return (
+      <main class="signed-out stack">
+        <StatusPage />
+        <a href={href("")}>Sign in</a>
+      </main>
+    );
+  }
   if (who === undefined || pageName.value === "device") {
     return <SignIn />;
   }

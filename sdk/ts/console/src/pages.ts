@@ -13,6 +13,7 @@ import { QueuesPage } from "./pages/queues/page.js";
 import { SchedulesPage } from "./pages/schedules/page.js";
 import { ServicesPage } from "./pages/services/page.js";
 import { SSOPage } from "./pages/sso/page.js";
+import { StatusPage } from "./pages/status/page.js";
 import { TenantsPage } from "./pages/tenants/page.js";
 import { UsagePage } from "./pages/usage/page.js";
 import { audience } from "./session.js";
@@ -46,6 +47,7 @@ const ofTenants: readonly PageEntry[] = [
 
 const ofOperators: readonly PageEntry[] = [
   { name: "map", title: "Map", View: MapPage },
+  { name: "status", title: "Status", View: StatusPage },
   { name: "tenants", title: "Tenants", View: TenantsPage },
   { name: "sso", title: "Single sign-on", View: SSOPage },
 ];

@@ -17,6 +17,8 @@ export interface PollOptions<T> {
   readonly everyMs?: number | ((value: T) => number);
   /** Shows the last answer until there is one for the new inputs, so that a list does not flicker while one types. */
   readonly keep?: boolean;
+  /** How long a response may take before it counts as an outage. */
+  readonly lateMs?: number;
 }
 
 /** pauseFor is a pause that grows with what is fetched each time: a megabyte comes once in five seconds. */
@@ -25,7 +27,7 @@ export function pauseFor(bytes: number, leastMs = 1000): number {
 }
 
 /** After how long without an answer people are told. */
-const lateMs = 2500;
+const defaultLateMs = 2500;
 /** The pause after a refusal. */
 const refusedMs = 3000;
 
@@ -69,7 +71,13 @@ function pause(ms: number, end: AbortSignal): Promise<void> {
 
 type Load<T> = (signal: AbortSignal, last: T | undefined) => Promise<T>;
 
-async function poll<T>(load: Load<T>, everyMs: (value: T) => number, tell: (polled: Polled<T>) => void, end: AbortSignal): Promise<void> {
+async function poll<T>(
+  load: Load<T>,
+  everyMs: (value: T) => number,
+  tell: (polled: Polled<T>) => void,
+  end: AbortSignal,
+  lateMs: number,
+): Promise<void> {
   let last: Polled<T> = {};
   while (!end.aborted) {
     if (document.hidden || ended.peek()) {
@@ -111,7 +119,11 @@ async function poll<T>(load: Load<T>, everyMs: (value: T) => number, tell: (poll
  * usePoll asks now and again, anew when one of the inputs changes. `load` is given its last answer for these inputs: it can ask only
  * for what has changed, add to a history, or return that answer to say that nothing is new.
  */
-export function usePoll<T>(load: Load<T>, inputs: readonly unknown[], { everyMs = 1000, keep = false }: PollOptions<T> = {}): Polled<T> {
+export function usePoll<T>(
+  load: Load<T>,
+  inputs: readonly unknown[],
+  { everyMs = 1000, keep = false, lateMs = defaultLateMs }: PollOptions<T> = {},
+): Polled<T> {
   const [answer, setAnswer] = useState<{ polled: Polled<T>; inputs: readonly unknown[] }>();
   const newest = useRef(load);
   newest.current = load;
@@ -123,6 +135,7 @@ export function usePoll<T>(load: Load<T>, inputs: readonly unknown[], { everyMs 
       every,
       (polled) => setAnswer({ polled, inputs }),
       end.signal,
+      lateMs,
     );
     return () => end.abort();
   }, inputs);

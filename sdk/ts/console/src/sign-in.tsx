@@ -1,5 +1,5 @@
 import { useSignal } from "@preact/signals";
-import { pageName, param } from "./route.js";
+import { href, pageName, param } from "./route.js";
 import { audience, ended, identity, lastTenant, resuming, sessionProblem, signIn, signOut } from "./session.js";
 import { signedInElsewhere, startSSO } from "./sso.js";
 import { Dialog } from "./ui/dialog.js";
@@ -15,6 +15,7 @@ export function SignIn() {
         <h1>{device ? "Sign in a device" : audience === "tenants" ? "Sign in to Flotilla" : "Flotilla for operators"}</h1>
         {signedInElsewhere.value !== undefined ? <Notice tone="good">{signedInElsewhere.value}</Notice> : <Methods device={device} />}
       </div>
+      {audience === "operators" && !device && <a href={href("status")}>View the cluster status</a>}
       <a class="quiet small" href="licenses.txt">
         Licenses
       </a>

@@ -97,7 +97,7 @@ export function Verdict({ cluster, at }: { cluster: Cluster; at: number }) {
       : {
           tone: "bad",
           headline: "Cluster state is unknown",
-          detail: `The node that serves this page is down, or has no quorum. The map is from ${clock(at)}; try another node's console.`,
+          detail: `The node that serves this page is down, or has no quorum. The map is from ${clock(at)}; see the Status page, or try another node's console.`,
         };
   const troubled = cluster.nodes.filter(({ condition }) => condition && condition.tone !== "busy");
   const { warnings } = cluster.told;
