@@ -176,6 +176,30 @@ groups:
           description: There are {{ $value }} versions. The cluster keeps the feature level of the oldest.
           runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaversionsdiffer
 
+      # The nodes vote, because a region that is cut off reports all other regions as down.
+      - alert: FlotillaRegionDown
+        expr: avg by (cluster, region_name) (flotilla_cluster_region_up) <= 0.5
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: A region is down or cut off.
+          description: No node in region {{ $labels.region_name }} is reachable. Another failure could cause an outage.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaregiondown
+
+      # A cluster in a single region does not expect to survive its loss.
+      - alert: FlotillaRegionLossNotSurvivable
+        expr: |
+          max by (cluster, region_name) (flotilla_cluster_region_loss_survivable) == 0
+          and on (cluster) count by (cluster) (group by (cluster, region_name) (flotilla_cluster_region_up)) > 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The cluster would not survive the loss of a region.
+          description: Some shards would be unavailable without region {{ $labels.region_name }}.
+          runbook_url: https://github.com/flotillakv/flotilla/blob/main/docs/operate/runbooks.md#flotillaregionlossnotsurvivable
+
       - alert: FlotillaLinkBroken
         expr: max by (cluster, from, to, port) (flotilla_node_link_broken) == 1
         for: 2m
