@@ -128,7 +128,7 @@ func (c *restoreCatalog) catchUpTTLs(ctx context.Context, at, live Route, clockM
 		return err
 	}
 	what := comparison{keyLeases: true, until: time.Now().Add(catchUpTime)}
-	if cursor := state.GetMove().GetPlace(); len(cursor) > 8 {
+	if cursor := state.GetMove().GetPlace(); len(cursor) > 8 && cursor[0] == 0 { // any other is from the INVALIDATE step
 		clockMS, what.from = binary.BigEndian.Uint64(cursor), cursor[8:]
 	}
 	step := &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_RECONCILE, TtlClockMs: clockMS}

@@ -16,7 +16,8 @@ import (
 
 // The first byte of the cursor. The rest is the next key.
 const (
-	invalidatingRows = iota
+	rewinding = iota // the cursor of an unfinished rewind, which starts with a time
+	invalidatingRows
 	invalidatingHeld
 	invalidated
 )
@@ -31,7 +32,7 @@ func (s *moveStep) invalidate() error {
 		return notNow("the namespace is not a complete restore")
 	}
 	before, cursor := s.ns.state, s.ns.move.GetPlace()
-	if len(cursor) == 0 {
+	if len(cursor) == 0 || cursor[0] == rewinding {
 		// Versions and runs are no more frequent than tokens, so B1 holds for them too.
 		cursor, s.ns.lostUpTo = []byte{invalidatingRows}, s.ns.token
 		s.ns.keepsLeases = s.req.GetKeepLeases() && s.ns.leases+s.ns.keyLeases.GetCount() > 0

@@ -3,7 +3,9 @@ package machine
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -144,12 +146,30 @@ func (s *scope) adoptLease(id int64, key []byte, attach bool) error {
 
 // affectedBy reports what else would be affected if a key's own lease got the given TTL.
 func (s *scope) affectedBy(own keyLease, seconds uint64) (followers int, others bool, err error) {
-	if !own.shared || own.TTLSeconds == seconds {
+	if own.Lease == 0 || own.TTLSeconds == seconds {
 		return 0, false, nil
+	}
+	if s.ttls.sent == nil {
+		s.ttls.sent = make(map[int64]int)
+		countFollowers(s.m.command.GetTxn(), s.ttls.sent)
+	}
+	if followers = s.ttls.sent[own.Lease]; !own.shared {
+		return followers, false, nil
 	}
 	following, rest, err := s.splitFollowers(own.Lease)
 	held := s.m.leases.find(leaseName{s.id, own.Lease})
-	return len(following), len(rest) > 0 || held != nil && held.Keys > uint64(min(len(own.key), 1)), err
+	return followers + len(following), len(rest) > 0 || held != nil && held.Keys > uint64(min(len(own.key), 1)), err
+}
+
+// countFollowers counts the after_lease messages that a transaction may send, by lease. A put has to plan for them, although they
+// are attached only at the commit, and may come later in the transaction.
+func countFollowers(txn *flotillav1.TxnRequest, counts map[int64]int) {
+	for _, op := range slices.Concat(txn.GetSuccess(), txn.GetFailure()) {
+		countFollowers(op.GetTxn(), counts)
+		for _, message := range op.GetSendMessages().GetMessages() {
+			counts[message.GetAfterLease()]++
+		}
+	}
 }
 
 // followerUnits is the work of reading an attachment and, if it is a follower, moving it.

@@ -201,6 +201,24 @@ func TestAfterLeaseMessageWaitsForTheDeletionOfAKeyWithoutATTL(t *testing.T) {
 	s.requireNoLeaseRows()
 }
 
+func TestAfterLeaseMessageFollowsAChangeInItsOwnTransaction(t *testing.T) {
+	t.Parallel()
+	for position := range 2 {
+		s := newKeyLeaseShard(t)
+		s.accept(0, putWithTTL("a", 10))
+		send := &flotillav1.SendMessagesRequest{Queue: "q", Messages: []*flotillav1.NewMessage{{AfterLease: s.leaseOfKey("a")}}}
+		c := txnOf(put(1, 1, "a", "v", ""))
+		c.Level = machine.LevelKeyLeases
+		c.GetTxn().Success = slices.Insert(c.GetTxn().GetSuccess(), position,
+			&flotillav1.TxnOperation{Operation: &flotillav1.TxnOperation_SendMessages{SendMessages: send}})
+		s.accept(0, c)
+		require.False(t, s.hasMessageAt(100_000))
+		s.accept(100_000, remove(1, "a"))
+		require.True(t, s.hasMessageAt(100_000))
+		s.requireNoLeaseRows()
+	}
+}
+
 // keyWithFollower returns a shard on which a message waits for the key "a", which has a TTL of 10 seconds.
 func keyWithFollower(t *testing.T) *shard {
 	t.Helper()

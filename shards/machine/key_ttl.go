@@ -24,6 +24,8 @@ type keyTTLs struct {
 	// handovers lists the leases whose followers move to another lease, and followers is their total number.
 	handovers []handover
 	followers uint64
+	// sent caches the result of countFollowers.
+	sent map[int64]int
 	// restored holds the expiry that a rewind has chosen for each key.
 	restored map[string]*internalv1.KeyExpiry
 }
