@@ -84,6 +84,13 @@ func (g *group) calm() bool {
 	return true
 }
 
+// lacksOnlyNodes reports whether a shard is healthy and stable, but has too few replicas because the cluster has too few nodes.
+func (b *board) lacksOnlyNodes(g *group) bool {
+	return len(g.members) < g.wanted && !g.changing() && g.record.GetMove() == nil &&
+		!slices.ContainsFunc(g.members, func(m member) bool { return !m.node.sound }) &&
+		!slices.ContainsFunc(b.sorted, func(n *node) bool { return !n.lost && !g.isOn(n) })
+}
+
 // where returns the members that satisfy all conditions.
 func (g *group) where(conditions ...func(member) bool) []member {
 	return slices.DeleteFunc(slices.Clone(g.members), func(m member) bool {

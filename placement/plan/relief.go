@@ -427,7 +427,7 @@ func (s *survey) unfit(from, to *heat, bytes uint64) string {
 		spare = spare || !s.busy(n)
 	}
 	switch {
-	case !to.group.calm():
+	case !to.group.calm() && !s.lacksOnlyNodes(to.group):
 		return "its replicas are changing"
 	case to.Degraded:
 		return "it has no leader, or one of its replicas has halted or lags"

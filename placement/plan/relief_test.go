@@ -127,6 +127,23 @@ func TestReliefAndAdvice(t *testing.T) {
 	}
 }
 
+func TestReliefDoesNotWaitForReplicasThatHaveNoNode(t *testing.T) {
+	t.Parallel()
+	for _, nodes := range []int{1, 2} {
+		w := newWorld(t, 3, 2)
+		for _, gone := range w.view.Nodes[nodes:] {
+			for _, s := range w.view.Shards {
+				s.Record.Replicas = slices.DeleteFunc(s.Record.GetReplicas(), func(r *internalv1.ReplicaRecord) bool { return r.GetNodeId() == gone.ID })
+			}
+		}
+		w.view.Nodes = w.view.Nodes[:nodes]
+		w.add(2, reads(0.8))
+		w.addQuiet(2, 10)
+		w.run(20 * time.Minute)
+		require.Len(t, w.moves, 1)
+	}
+}
+
 // In each case, shard 2 has a dominant namespace that is too large to move and two idle neighbors, and shard 3 is the only other
 // data shard.
 func TestNeighborsOfALargeNamespace(t *testing.T) {
