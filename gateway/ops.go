@@ -53,6 +53,10 @@ func (e *QuorumError) Unwrap() error { return e.Cause }
 // ErrReadOnly means that the node serves everything except writes.
 var ErrReadOnly error = DiskError("read-only: the disk is nearly full")
 
+// partitionAware is a Health that knows whether its node is cut off from all shards. That fails /readyz?exclude=quorum, because the
+// node then has no other shards to serve.
+type partitionAware interface{ CutOff() error }
+
 // Inspected is a Health that also serves diagnostics to local callers, at /debug/inspect.
 type Inspected interface {
 	// Inspect profiles the node for profileSeconds, and returns its diagnostic files by name.
@@ -74,6 +78,9 @@ func OpsHandler(health Health, metrics prometheus.Gatherer, admin http.Handler, 
 		}
 		if errors.As(err, new(DiskError)) && slices.Contains(excluded, "disk") {
 			err = nil
+		}
+		if node, ok := health.(partitionAware); ok && err == nil && slices.Contains(excluded, "quorum") {
+			err = node.CutOff()
 		}
 		if err != nil {
 			writeText(w, http.StatusServiceUnavailable, err.Error())

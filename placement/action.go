@@ -69,7 +69,7 @@ func (o agentView) next(shard shards.ShardID, placed *internalv1.PlacementRecord
 		act = o.avoidBrokenLinks(shard, placed, here)
 	}
 	if act.verb == "" && here.leads {
-		act = o.leaveSlowDisk(shard, placed, here)
+		act = o.leaveUnreliableNode(shard, placed, here)
 	}
 	if act.verb == "" && here.leads {
 		act = o.yieldToPreferred(shard, placed, here)

@@ -15,8 +15,14 @@ type Links interface {
 	Reachable(node string) bool
 	// CutFrom returns the number of nodes that the given node has a broken link with, in either direction.
 	CutFrom(node string) int
-	// SlowDisk reports whether another node's Raft log is slow.
+	// SlowDisk reports whether another node's Raft log is slow, or the node is unreliable in another way.
 	SlowDisk(node string) bool
+}
+
+// selfAssessing is an optional interface of Links.
+type selfAssessing interface {
+	// GivesUpLeaders reports whether this node has recently been cut off, lossy or much slower than its peers.
+	GivesUpLeaders() bool
 }
 
 // WithLinks makes the agent keep leadership away from nodes with broken links or slow disks. Call it before Run.
@@ -41,10 +47,11 @@ func (o agentView) avoidBrokenLinks(shard shards.ShardID, placed *internalv1.Pla
 	return o.substitute(shard, placed, here, func(s standing) bool { return s.cuts < own })
 }
 
-// leaveSlowDisk transfers leadership to a voter whose disk is not slow, if this node's disk is very slow. Like avoidBrokenLinks,
-// it does not change the placement record.
-func (o agentView) leaveSlowDisk(shard shards.ShardID, placed *internalv1.PlacementRecord, here local) action {
-	if o.links == nil || !here.verySlowDisk {
+// leaveUnreliableNode transfers leadership to a reliable voter, if this node is unreliable or its disk is very slow. Like
+// avoidBrokenLinks, it does not change the placement record.
+func (o agentView) leaveUnreliableNode(shard shards.ShardID, placed *internalv1.PlacementRecord, here local) action {
+	self, ok := o.links.(selfAssessing)
+	if unreliable := here.verySlowDisk || ok && self.GivesUpLeaders(); o.links == nil || !unreliable {
 		return action{}
 	}
 	return o.substitute(shard, placed, here, func(standing) bool { return true })

@@ -26,7 +26,7 @@ func Successors(self string, directory *catalog.Directory, links Links) []string
 // A standing says how suitable a node is to take over leadership. Every transfer that does not go to the assigned leader chooses
 // its target by standing. Availability comes first and the region second, as in the planner (see plan.LeaderRank).
 type standing struct {
-	// unfit is 1 if the node is unreachable, drained, stopping or low on disk space. slow is 1 if its disk is slow.
+	// unfit is 1 if the node is unreachable, drained, stopping or low on disk space. slow is 1 if it is slow or unreliable.
 	unfit, slow int
 	// cuts is the number of nodes that the node has a broken link with.
 	cuts int

@@ -23,6 +23,9 @@ import (
 // healthInterval is short, so that a node has reported a slow disk before its neighbors find their own very slow.
 const healthInterval = 500 * time.Millisecond
 
+// cutOffAfter outlasts an election and the search for a detour.
+const cutOffAfter = 15 * time.Second
+
 // A BrokenLink is a port of a running node that another node cannot reach directly. Nodes are given by name.
 type BrokenLink struct {
 	From string `json:"from"`
@@ -52,6 +55,14 @@ func (c *peerClient) startLinks(ctx context.Context) (func() error, error) {
 	}
 	c.metrics.MustRegister(linkCollector{c, prometheus.NewDesc("flotilla_node_link_broken",
 		"1 if this node cannot reach a port of another running node directly, otherwise 0.", []string{"from", "to", "port"}, nil)})
+	c.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "flotilla_node_unreliable", Help: "1 while this node gets no leaders, because it was cut off, lossy or much slower than its peers.",
+	}, func() float64 {
+		if fault, _ := c.links.Unreliable(); fault != "" {
+			return 1
+		}
+		return 0
+	}))
 	return c.life.background(ctx, func(ctx context.Context) error {
 		c.links.Run(ctx, c.usedPorts()...)
 		return nil
@@ -61,7 +72,12 @@ func (c *peerClient) startLinks(ctx context.Context) (func() error, error) {
 // reportHealth passes the state of the local replicas to the link probes, which must never wait for the shards.
 func (c *peerClient) reportHealth(ctx context.Context, replicas *host.Host) error {
 	for range clock.Every(ctx, healthInterval) {
-		health := links.Health{SlowDisk: replicas.HasSlowDisk()}
+		health := links.Health{SlowDisk: replicas.HasSlowDisk(), SyncTime: replicas.SyncTime()}
+		for _, placed := range c.directory.Records().GetPlacements() {
+			if voters := votingNodes(placed); len(voters) > 2 && slices.Contains(voters, c.id()) {
+				health.Voters = append(health.Voters, voters)
+			}
+		}
 		for _, s := range replicas.Replicas() {
 			if s.HaltedAt != nil || s.ShardHalted || s.Leaderless > shards.LeaderlessMax {
 				health.UnavailableShards = append(health.UnavailableShards, uint64(s.Shard))
@@ -70,6 +86,26 @@ func (c *peerClient) reportHealth(ctx context.Context, replicas *host.Host) erro
 		c.links.SetHealth(health)
 	}
 	return nil
+}
+
+func votingNodes(placed *internalv1.PlacementRecord) (ids []string) {
+	for _, r := range placed.GetReplicas() {
+		if r.GetState() == internalv1.ReplicaState_REPLICA_STATE_VOTER && !placed.GetRemoved() {
+			ids = append(ids, r.GetNodeId())
+		}
+	}
+	return ids
+}
+
+// cutOff returns an error if this node cannot reach the quorum of any shard. It is based on link probes rather than on Raft, so it
+// also works without local replicas, and a halted shard makes no difference.
+func (c *peerClient) cutOff() error {
+	for _, placed := range c.directory.Records().GetPlacements() {
+		if c.links.ReachedQuorum(votingNodes(placed), cutOffAfter) {
+			return nil
+		}
+	}
+	return fmt.Errorf("the node has had no contact with the quorum of any shard for %s", cutOffAfter)
 }
 
 // successors returns the other nodes that can take over leadership, best first.

@@ -3,7 +3,10 @@ package node
 import (
 	"context"
 	"crypto/rand"
+	"errors"
+	"runtime/pprof"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -94,12 +97,18 @@ func Run(ctx context.Context, cfg Config, ready func(context.Context, *Node) err
 	if n.middleware.proxies, err = intercept.ParseProxies(cfg.TrustedProxies); err != nil {
 		return err
 	}
-	return n.local.life.run(ctx, n.parts(), func(ctx context.Context) error {
+	err = n.local.life.run(ctx, n.parts(), func(ctx context.Context) error {
 		if !n.health.settle(ctx) {
 			return nil
 		}
 		return ready(ctx, n)
 	})
+	if errors.As(err, new(*HungError)) { // the ops port is closed, so there is no other way to find the cause
+		var stacks strings.Builder
+		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1) // writing to memory cannot fail
+		n.local.log.Error("the shutdown hangs", "goroutines", stacks.String())
+	}
+	return err
 }
 
 // parts returns the startup steps in order. They are undone in reverse.
@@ -198,6 +207,9 @@ func (n *Node) OperatorFile() string { return n.admin.operatorFile() }
 // Ready implements gateway.Health. It returns why the node is not ready, such as a shard without a leader, a full
 // disk, or a catalog that has not been read yet.
 func (n *Node) Ready() error { return n.health.ready() }
+
+// CutOff returns an error if the node has lost contact with the quorums of all shards.
+func (n *Node) CutOff() error { return n.peers.cutOff() }
 
 // Status implements gateway.Health.
 func (n *Node) Status() any { return n.health.status() }

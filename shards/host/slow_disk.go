@@ -93,6 +93,9 @@ func (l *leadership) HasSlowDisk() bool {
 	return slices.ContainsFunc(l.running(), func(s *shard) bool { return s.disk.slowWrites.avoided() })
 }
 
+// SyncTime returns the typical duration of the recent syncs of the Raft log, or 0 if there were too few.
+func (l *leadership) SyncTime() time.Duration { return l.engine.SyncTime() }
+
 // silenceMax returns how long a leader can go without a response from a working follower. The limit is higher if the leader's own
 // disk is slow, because the leader sends heartbeats only between syncs.
 func (s *shard) silenceMax() time.Duration {

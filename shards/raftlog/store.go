@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
@@ -39,7 +40,8 @@ type store struct {
 	writing waitlock.Mutex
 	batch   batch
 	// writes is incremented before and after each write, so it is odd during one.
-	writes atomic.Uint64
+	writes    atomic.Uint64
+	syncTimes syncTimes
 	// active is the segment that batches are written to, and tail is the offset for the next batch. next is the segment that
 	// has been prepared to follow it, if any. full is the size at which the store switches to that segment.
 	active, next *segment
@@ -149,7 +151,7 @@ func (s *store) write(durable bool) error {
 		}
 	}
 
-	at := s.tail
+	at, began := s.tail, time.Now()
 	next, err := s.active.write(&s.batch, at, s.sizes.grow)
 	if err != nil {
 		return fmt.Errorf("write the Raft log: %w", err)
@@ -159,6 +161,7 @@ func (s *store) write(durable bool) error {
 		if err := s.synced(s.active.sync()); err != nil {
 			return err
 		}
+		s.syncTimes.record(began)
 		s.tail = next
 		clear(s.unsynced)
 		if s.failed = s.length.set(s.end()); s.failed != nil {

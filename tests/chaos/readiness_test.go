@@ -7,10 +7,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/fakeclock"
 	"github.com/flotillakv/flotilla/tests/inprocess"
 )
 
-func TestLoadBalancerCheckIgnoresOutagesOfOtherNodes(t *testing.T) {
+func TestLoadBalancerCheckFailsWithoutAnyQuorum(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const check = "/readyz?exclude=disk&exclude=quorum"
 		c := startCluster(t)
@@ -18,11 +19,19 @@ func TestLoadBalancerCheckIgnoresOutagesOfOtherNodes(t *testing.T) {
 		require.Eventually(t, passes, time.Minute, pollEvery)
 
 		c.Nodes[1].Kill(t)
+		require.Never(t, func() bool { return !passes() }, 20*time.Second, time.Second)
+		lost := time.Now()
 		c.Nodes[2].Kill(t)
 		awaitPage(t, c, 0, "/readyz", "leader")
 		require.Contains(t, opsPage(c, 0, "/readyz?exclude=disk"), "leader")
-		require.True(t, passes())
+		awaitPage(t, c, 0, check, "no contact with the quorum of any shard")
+		if fakeclock.Active() {
+			require.InDelta(t, 15, time.Since(lost).Seconds(), 1.5)
+		}
+		c.Nodes[2].Start(t)
+		require.Eventually(t, passes, time.Minute, pollEvery)
 
+		c.Nodes[2].Kill(t)
 		c.Nodes[0].Kill(t)
 		c.Nodes[0].Launch(t)
 		require.Never(t, passes, 20*time.Second, time.Second)

@@ -60,6 +60,9 @@ func (l *link) pass(sent time.Time, size int, ended <-chan struct{}) bool {
 		if c.Jitter > 0 {
 			wait += rand.N(2*c.Jitter) - c.Jitter
 		}
+		for timeout := 200 * time.Millisecond; timeout < time.Second && rand.Float64() < c.Loss; timeout *= 2 {
+			wait += timeout
+		}
 		if c.BytesPerSecond > 0 {
 			// Counted from when their turn came: one chunk after the other.
 			wait = max(wait, 0) + time.Duration(size)*time.Second/time.Duration(c.BytesPerSecond)

@@ -43,6 +43,8 @@ type Condition struct {
 	Delay time.Duration
 	// Jitter lengthens or shortens the delay of each write by a random time up to this one. Bytes still arrive in order.
 	Jitter time.Duration
+	// Loss is the share of the writes that are lost. They arrive after up to three retransmissions, with TCP's exponential backoff.
+	Loss float64
 	// BytesPerSecond bounds what each connection carries; 0 is no bound.
 	BytesPerSecond int
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
@@ -37,6 +38,10 @@ type Health struct {
 	SlowDisk bool
 	// UnavailableShards lists the shards that have halted on the node, or have no leader there.
 	UnavailableShards []uint64
+	// SyncTime is the typical duration of a sync of the Raft log, or 0 if it is unknown.
+	SyncTime time.Duration
+	// Voters has the IDs of the voting nodes of each shard whose leadership can move to or from this node. It is not sent.
+	Voters [][]string
 }
 
 // Network connects a Monitor to its node.
@@ -58,6 +63,7 @@ type Monitor struct {
 	network Network
 	log     *slog.Logger
 	stopped chan struct{}
+	process uint64
 
 	mu        sync.Mutex
 	health    Health // of this node
@@ -65,6 +71,8 @@ type Monitor struct {
 	listeners map[string]*listener // by port
 	states    map[Endpoint]state   // of the endpoints that are being probed
 	reports   map[string]report    // by node ID
+	contacts  map[string]*contact  // by node ID
+	own       reliability
 	dialed    map[*dialedConn]struct{}
 	// roundTrips has the durations of the latest direct probes of each endpoint, oldest first.
 	roundTrips map[Endpoint][]time.Duration
@@ -95,7 +103,8 @@ func New(network Network, log *slog.Logger) *Monitor {
 	return &Monitor{
 		network: network, log: log, stopped: make(chan struct{}), listeners: make(map[string]*listener),
 		states: make(map[Endpoint]state), reports: make(map[string]report), dialed: make(map[*dialedConn]struct{}),
-		roundTrips: make(map[Endpoint][]time.Duration),
+		roundTrips: make(map[Endpoint][]time.Duration), contacts: make(map[string]*contact),
+		process: rand.Uint64() | 1, //nolint:gosec // it only tells restarts apart
 	}
 }
 
@@ -107,14 +116,17 @@ func (m *Monitor) Run(ctx context.Context, ports ...string) {
 	for range clock.Every(ctx, probeInterval) {
 		endpoints := m.network.Endpoints()
 		m.mu.Lock()
+		contacts := make(map[string]*contact)
 		for _, to := range endpoints {
+			contacts[to.Node] = cmp.Or(m.contacts[to.Node], &contact{reached: time.Now()})
 			if _, probed := m.states[to]; !probed && slices.Contains(ports, to.Port) {
 				m.states[to] = state{}
 				probers.Go(func() { (&prober{Monitor: m, to: to}).run(ctx) })
 			}
 		}
-		m.endpoints = endpoints
+		m.endpoints, m.contacts = endpoints, contacts
 		maps.DeleteFunc(m.reports, func(_ string, r report) bool { return time.Since(r.at) > reportTTL })
+		m.compareDisks()
 		m.mu.Unlock()
 		m.settle(m.Broken())
 	}
@@ -170,7 +182,7 @@ func (m *Monitor) ShardUnavailable(shard uint64) bool {
 	return slices.Contains(m.health.UnavailableShards, shard)
 }
 
-// SlowDisk reports whether another node has last reported a slow disk.
+// SlowDisk reports whether another node has last reported a slow disk, or that it is unreliable in another way.
 func (m *Monitor) SlowDisk(node string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -214,10 +226,12 @@ func (m *Monitor) settle(broken []Broken) {
 
 // message returns this node's probe, which is also its response to a probe.
 func (m *Monitor) message() *internalv1.LinkMessage {
-	message := &internalv1.LinkMessage{NodeId: m.network.Self()}
+	message := &internalv1.LinkMessage{NodeId: m.network.Self(), ProcessId: m.process}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	message.SlowDisk, message.UnavailableShards = m.health.SlowDisk, m.health.UnavailableShards
+	// One flag covers all faults, so that older versions do not return leaders to an unreliable node either.
+	message.SlowDisk = m.health.SlowDisk || m.own.remaining() > 0
+	message.UnavailableShards, message.SyncMicros = m.health.UnavailableShards, uint64(m.health.SyncTime.Microseconds())
 	for to, s := range m.states {
 		if s.broken {
 			message.Broken = append(message.Broken, &internalv1.BrokenLink{NodeId: to.Node, Port: to.Port, ViaNodeId: s.via.Node})
@@ -227,11 +241,18 @@ func (m *Monitor) message() *internalv1.LinkMessage {
 }
 
 // record stores the report of another node.
-func (m *Monitor) record(message *internalv1.LinkMessage) {
+func (m *Monitor) record(message *internalv1.LinkMessage, isResponse bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if slices.ContainsFunc(m.endpoints, func(e Endpoint) bool { return e.Node == message.GetNodeId() }) {
-		health := Health{SlowDisk: message.GetSlowDisk(), UnavailableShards: message.GetUnavailableShards()}
+	if from := m.contacts[message.GetNodeId()]; from != nil {
+		m.noteMessage(from, message)
+		if isResponse {
+			from.reached = time.Now()
+		}
+		health := Health{
+			SlowDisk: message.GetSlowDisk(), UnavailableShards: message.GetUnavailableShards(),
+			SyncTime: time.Duration(message.GetSyncMicros()) * time.Microsecond,
+		}
 		m.reports[message.GetNodeId()] = report{at: time.Now(), broken: message.GetBroken(), health: health}
 	}
 }

@@ -56,6 +56,8 @@ type probe struct {
 	// timeout adapts to the route's latency.
 	timeout time.Duration
 	sent    int
+	// durations has the durations of the latest probes.
+	durations []time.Duration
 }
 
 func (c *probe) close() {
@@ -92,7 +94,7 @@ func (p *prober) round(ctx context.Context) {
 	}
 
 	// The probe stays open after its timeout, because a late response shows that the node was only slow.
-	timeout := time.NewTimer(old.timeout)
+	began, timeout := time.Now(), time.NewTimer(old.timeout)
 	defer timeout.Stop()
 	responded := make(chan bool, 1)
 	go func() { responded <- p.exchange(ctx, old, old.timeout+overdueTimeout) }()
@@ -106,6 +108,7 @@ func (p *prober) round(ctx context.Context) {
 		}
 		return
 	case <-timeout.C:
+		p.recordLate(p.to.Node, began)
 	}
 
 	defer func() {
@@ -296,10 +299,14 @@ func (p *prober) exchange(ctx context.Context, c *probe, timeout time.Duration) 
 	if err != nil {
 		return false
 	}
-	c.timeout = probeInterval + roundTripsToOpen*time.Since(began)
+	took := time.Since(began)
+	c.timeout, c.durations = probeInterval+roundTripsToOpen*took, appendSample(c.durations, took)
 	if c.via.Node == "" {
-		p.recordRoundTrip(p.to, time.Since(began))
+		p.recordRoundTrip(p.to, took)
 	}
-	p.record(response)
+	if took >= slices.Min(c.durations)+lateBy {
+		p.recordLate(p.to.Node, began)
+	}
+	p.record(response, true)
 	return true
 }

@@ -29,6 +29,10 @@ func (m *Monitor) RoundTrips() map[string]time.Duration {
 func (m *Monitor) recordRoundTrip(to Endpoint, took time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	samples := append(m.roundTrips[to], took)
-	m.roundTrips[to] = samples[max(0, len(samples)-roundTripSamples):]
+	m.roundTrips[to] = appendSample(m.roundTrips[to], took)
+}
+
+func appendSample(samples []time.Duration, took time.Duration) []time.Duration {
+	samples = append(samples, took)
+	return samples[max(0, len(samples)-roundTripSamples):]
 }

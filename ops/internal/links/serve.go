@@ -39,7 +39,7 @@ func (m *Monitor) Serve(ctx context.Context, conn net.Conn) {
 			return
 		}
 		idle.Reset(idleTimeout)
-		m.record(request)
+		m.record(request, false)
 		response := m.message()
 		if response.Padding = request.GetPadding(); write(conn, response) != nil {
 			return

@@ -28,6 +28,9 @@ func (e *Engine) PendingWrite(shard shards.ShardID) uint64 {
 	return raftlog.PendingWrite(e.log.ILogDB, uint64(shard))
 }
 
+// SyncTime returns the typical duration of a sync of the logs. See raftlog.SyncTime.
+func (e *Engine) SyncTime() time.Duration { return raftlog.SyncTime(e.log.ILogDB) }
+
 // TornTails returns the number of incomplete writes that were dropped from the logs at startup.
 func (e *Engine) TornTails() int { return raftlog.TornTails(e.log.ILogDB) }
 

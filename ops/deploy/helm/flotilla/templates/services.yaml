@@ -32,6 +32,8 @@ kind: Service
 metadata:
   {{- include "flotilla.metadata" (list . "-ops") | nindent 2 }}
 spec:
+  # Operators need `flotilla status` most when no node is ready.
+  publishNotReadyAddresses: true
   selector:
     {{- include "flotilla.selector" . | nindent 4 }}
   ports:
