@@ -41,6 +41,9 @@ func describeKey(key *APIKey) string {
 	if key.Person != "" {
 		text += ", belongs to " + key.Person
 	}
+	if key.Limits != nil {
+		text += ", limited to " + key.Limits.String()
+	}
 	return text + describeAllowList(key.AllowList)
 }
 

@@ -47,6 +47,8 @@ type APIKey struct {
 	Origin string
 	// AllowList restricts the addresses from which the key can be used. It can be nil.
 	AllowList *allowlist.List
+	// Limits are the key's own limits, or nil.
+	Limits *tenancy.KeyLimits
 	// CreatedBy is the actor that created the key. It is empty for keys from older versions.
 	CreatedBy string
 	// Person names the signed-in person who created the key, directly or through other credentials. It is empty if none is
@@ -58,8 +60,11 @@ type APIKey struct {
 
 // isPermanentAdmin reports whether the key can create other keys and never expires.
 func (k *APIKey) isPermanentAdmin() bool {
-	return k.Expire.IsZero() && k.Permissions.Allow(tenancy.ActionAdmin, "", tenancy.AllKeys())
+	return k.Expire.IsZero() && k.Limits == nil && k.Permissions.Allow(tenancy.ActionAdmin, "", tenancy.AllKeys())
 }
+
+// origin returns the ID of the first key in the key's chain of rotations.
+func (k *APIKey) origin() string { return cmp.Or(k.Origin, k.ID) }
 
 func apiKeyOf(id string, r *internalv1.APIKeyRecord) (*APIKey, error) {
 	permissions, err := tenancy.ParsePermissions(r.GetPermissions())
@@ -75,6 +80,7 @@ func apiKeyOf(id string, r *internalv1.APIKeyRecord) (*APIKey, error) {
 		Description: r.GetDescription(), CreateTime: timeOf(r.GetCreateTimeMs()), Expire: timeOf(r.GetExpireTimeMs()),
 		Permissions: permissions, KeepsNamespaces: r.GetKeepsNamespaces(), ReplacedBy: r.GetReplacedBy(), Origin: r.GetOrigin(),
 		AllowList: allowed, CreatedBy: r.GetCreatedBy(), Person: cmp.Or(r.GetPerson(), nameIn(r.GetCreatedBy(), actorUser)),
+		Limits: tenancy.ParseKeyLimits(cmp.Or(r.GetOrigin(), id), r.GetLimits()),
 	}, nil
 }
 
@@ -93,7 +99,7 @@ func putAPIKey(ctx context.Context, t *change, key *APIKey) {
 		Tenant: string(key.Tenant), SecretHash: key.SecretHash,
 		Description: key.Description, CreateTimeMs: uint64(key.CreateTime.UnixMilli()),
 		KeepsNamespaces: key.KeepsNamespaces, Origin: key.Origin, AllowList: key.AllowList.Ranges(), CreatedBy: key.CreatedBy, Person: key.Person,
-		AwsMasterKeyId: &key.AWSMasterKey,
+		AwsMasterKeyId: &key.AWSMasterKey, Limits: key.Limits.Proto(),
 	}
 	if !key.Expire.IsZero() {
 		record.ExpireTimeMs = uint64(key.Expire.UnixMilli())
@@ -106,9 +112,12 @@ func putAPIKey(ctx context.Context, t *change, key *APIKey) {
 }
 
 // CreateAPIKey stores a new key. It returns tenancy.ErrTenantNotFound,
-// *tenancy.AlreadyExistsError or *tenancy.QuotaError.
+// ErrLimitedKey, *tenancy.AlreadyExistsError or *tenancy.QuotaError.
 func (c *credentialCatalog) CreateAPIKey(ctx context.Context, key APIKey) (APIKey, error) {
 	if err := c.checkEnforced(ctx, key.AllowList); err != nil {
+		return key, err
+	}
+	if err := c.checkKeyLimits(ctx, key.Tenant, nil, key.Limits); err != nil {
 		return key, err
 	}
 	key.CreateTime = c.now()
@@ -127,6 +136,9 @@ func (c *credentialCatalog) CreateAPIKey(ctx context.Context, key APIKey) (APIKe
 func (c *credentialCatalog) addAPIKey(ctx context.Context, t *change, key *APIKey) (of tenancy.TenantRef, err error) {
 	owner, err := c.requireTenant(ctx, key.Tenant)
 	if err != nil {
+		return of, err
+	}
+	if err := c.checkCallerUnlimited(ctx, key.Origin); err != nil {
 		return of, err
 	}
 	existing, err := c.readAPIKey(ctx, key.ID)
@@ -192,7 +204,7 @@ func (c *credentialCatalog) apiKeyIDs(ctx context.Context, tenant tenancy.Tenant
 // ErrLastAPIKey protects a tenant's last admin key that never expires.
 var ErrLastAPIKey = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_LAST_API_KEY, Code: codes.FailedPrecondition,
-	What:   "this is the tenant's last API key that has admin permission and does not expire",
+	What:   "this is the tenant's last API key that has admin permission and no limits, and does not expire",
 	Advice: "create another key first",
 }
 
@@ -234,6 +246,8 @@ type ownedKey struct {
 	key      *APIKey
 	message  *internalv1.APIKeyRecord
 	revision uint64 // of the key
+	// also holds further writes that alterAPIKey commits together with the key.
+	also change
 }
 
 func (c *credentialCatalog) ownedKey(ctx context.Context, tenant tenancy.TenantID, id string) (*ownedKey, error) {
@@ -254,11 +268,21 @@ func (c *credentialCatalog) ownedKey(ctx context.Context, tenant tenancy.TenantI
 
 // SetAPIKeyDescription changes a key's description, unless that is nil. It returns the key or ErrAPIKeyNotFound.
 func (c *credentialCatalog) SetAPIKeyDescription(ctx context.Context, tenant tenancy.TenantID, id string, description *string) (*APIKey, error) {
-	return c.alterAPIKey(ctx, tenant, id, func(owned *ownedKey) ([]string, error) {
-		if description != nil {
-			owned.message.Description = *description
+	return c.UpdateAPIKey(ctx, tenant, &flotillav1.UpdateAPIKeyRequest{Id: id, Description: description})
+}
+
+// UpdateAPIKey changes a key's description and limits. It returns the key, ErrAPIKeyNotFound, ErrLimitedKey or ErrLastAPIKey.
+func (c *credentialCatalog) UpdateAPIKey(ctx context.Context, tenant tenancy.TenantID, req *flotillav1.UpdateAPIKeyRequest) (*APIKey, error) {
+	return c.alterAPIKey(ctx, tenant, req.GetId(), func(owned *ownedKey) (details []string, err error) {
+		if req.Description != nil && req.GetDescription() != owned.key.Description {
+			owned.message.Description = req.GetDescription()
+			details = append(details, fmt.Sprintf("API key description set to %q", req.GetDescription()))
 		}
-		return []string{fmt.Sprintf("API key description set to %q", owned.message.GetDescription())}, nil
+		limits := owned.key.Limits.With(owned.key.origin(), req.GetLimits())
+		if proto.Equal(limits.Proto(), owned.key.Limits.Proto()) {
+			return details, nil
+		}
+		return append(details, fmt.Sprintf("API key limits changed from %s to %s", owned.key.Limits, limits)), c.setKeyLimits(ctx, owned, limits)
 	})
 }
 
@@ -278,10 +302,10 @@ func (c *credentialCatalog) alterAPIKey(ctx context.Context, tenant tenancy.Tena
 		if after, err = apiKeyOf(id, owned.message); err != nil || proto.Equal(before, owned.message) {
 			return err
 		}
-		var t change
+		t := &owned.also
 		t.replace(tenantKey(tenant), owned.owner.revision, owned.owner.message)
 		t.replace(apiKeyKey(id), owned.revision, owned.message)
-		return c.commitAudited(ctx, &t, refOf(tenant, owned.owner.message), id, details...)
+		return c.commitAudited(ctx, t, refOf(tenant, owned.owner.message), id, details...)
 	})
 	return after, err
 }
@@ -293,7 +317,7 @@ func (c *credentialCatalog) hasOtherAdminKey(ctx context.Context, key *APIKey) (
 	return slices.ContainsFunc(list, func(other *APIKey) bool { return other.ID != key.ID && other.isPermanentAdmin() }), err
 }
 
-// RotateAPIKey creates a key with the same permissions as an existing key, which expires after overlap. It returns
+// RotateAPIKey creates a key with the same permissions and limits as an existing key, which expires after overlap. It returns
 // both keys. next supplies the ID, hash, expiry and KeepsNamespaces, which is also inherited. Without an expiry,
 // the new key gets the old key's lifetime, starting now. It inherits the allow-list, which must be within that of next.
 //
@@ -317,7 +341,7 @@ func (c *credentialCatalog) RotateAPIKey(ctx context.Context, id string, next AP
 		if next.AllowList = owned.key.AllowList; !next.AllowList.Within(bound) {
 			return ErrWiderAccess
 		}
-		next.Origin = cmp.Or(owned.key.Origin, id)
+		next.Origin, next.Limits = owned.key.origin(), owned.key.Limits
 		next.KeepsNamespaces = keeps || owned.key.KeepsNamespaces
 		if next.Expire = expire; expire.IsZero() && !owned.key.Expire.IsZero() {
 			next.Expire = now.Add(owned.key.Expire.Sub(owned.key.CreateTime))

@@ -32,7 +32,7 @@ func (e *etcdChange) keptFor(ctx context.Context, o *etcdOwner) (*internalv1.Etc
 	if len(roles) > etcdFormerRolesMax {
 		return nil, etcdStateError("delete some of them first", "more than %d roles cover the keys of this user", etcdFormerRolesMax)
 	}
-	kept := &internalv1.EtcdUser{AllowList: o.user.GetAllowList()}
+	kept := &internalv1.EtcdUser{AllowList: o.user.GetAllowList(), Limits: o.user.GetLimits()}
 	var granted []string
 	for _, role := range roles {
 		kept.FormerRoles = append(kept.FormerRoles, role.GetName())

@@ -378,6 +378,7 @@ func (e *etcdChange) storeKey(ctx context.Context, o *etcdOwner) error {
 	if key.AllowList, err = allowlist.Parse(o.user.GetAllowList()); err != nil {
 		return err
 	}
+	key.Limits = tenancy.ParseKeyLimits(key.ID, o.user.GetLimits())
 	putAPIKey(ctx, &e.change, &key)
 	o.user.KeyId = key.ID
 	o.message.ApiKeys++

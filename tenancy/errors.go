@@ -156,6 +156,10 @@ func (e *QuotaError) Told() refusal.Error {
 	switch e.Limit {
 	case LimitRateLimitBuckets:
 		advice = "use fewer names or a shorter period, or ask the operator for a higher keys_max, which also sets this limit"
+	case LimitKeyRequests, LimitKeyBytes, LimitKeyConnections:
+		advice = "use less, or ask an administrator of the tenant to raise the API key's limit (`flotilla key update`)"
+	case LimitBrowserConnections:
+		advice = "close some pages, or have connections_max raised: its last 10% are reserved for clients other than browsers"
 	case LimitFailedLogins:
 		advice = "find the client that sends an expired or revoked credential, replace the credential, and wait"
 	}

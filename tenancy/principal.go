@@ -32,6 +32,10 @@ type Principal struct {
 	KeepsNamespaces bool
 	// Limits are the tenant's limits when the credential was read.
 	Limits Limits
+	// KeyLimits are the limits of the API key, or nil.
+	KeyLimits *KeyLimits
+	// Visitor is true for a token without the admin permission that a browser has sent. See Usable.
+	Visitor bool
 	// Weight is the tenant's relative share of a busy shard. 0 counts as 1.
 	Weight int
 	// Expire is when the credential expires, or zero if it never does. Streams that are still open end at that time.
@@ -40,6 +44,15 @@ type Principal struct {
 
 // Ref identifies the principal's tenant, even if its name is later reused.
 func (p *Principal) Ref() TenantRef { return TenantRef{ID: p.Tenant, Number: p.Number} }
+
+// Usable returns how far the principal may fill a limit on connections, streams or watches. Visitors cannot use the last tenth,
+// which is reserved for the tenant's backend. A limit of 0 means no limit.
+func (p *Principal) Usable(limit int) int {
+	if !p.Visitor || limit <= 1 {
+		return limit
+	}
+	return limit - max(limit/10, 1)
+}
 
 // Actor returns the principal's name in the audit log.
 func (p *Principal) Actor() string {

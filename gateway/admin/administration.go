@@ -147,6 +147,7 @@ func (a *administration) createAPIKey(ctx context.Context, tenant tenancy.Tenant
 		return nil, err
 	}
 	key.Description, key.Expire, key.Permissions = req.GetDescription(), expire, permissions
+	key.Limits = tenancy.ParseKeyLimits(key.ID, req.GetLimits())
 	if key.AllowList, err = a.newKeyAllowList(ctx, req.GetAllowList()); err != nil {
 		return nil, err
 	}
@@ -230,6 +231,7 @@ func apiKeyOf(key *catalog.APIKey, used time.Time) *flotillav1.APIKey {
 		Id: key.ID, Description: key.Description, CreateTime: timestamppb.New(key.CreateTime), ExpireTime: timestampOf(key.Expire),
 		Permissions: key.Permissions.Proto(), LastUseTime: timestampOf(used), ReplacedBy: key.ReplacedBy,
 		KeepsNamespaces: key.KeepsNamespaces, AllowList: key.AllowList.Ranges(), CreatedBy: key.CreatedBy, Person: key.Person,
+		Limits: key.Limits.Proto(),
 	}
 }
 

@@ -45,7 +45,7 @@ func administrators(m *meter.Meter) connect.UnaryInterceptorFunc {
 			if err := principal.Check(tenancy.ActionAdmin, "", tenancy.AllKeys()); err != nil {
 				return nil, err
 			}
-			if err := m.AdmitAdmin(principal.Ref()); err != nil {
+			if err := m.AdmitAdminBy(principal); err != nil {
 				return nil, err
 			}
 			return next(ctx, req)
@@ -65,7 +65,7 @@ func (h *tenantHandler) GetLimits(ctx context.Context, _ *flotillav1.GetLimitsRe
 	if err != nil {
 		return nil, err
 	}
-	return &flotillav1.GetLimitsResponse{Limits: tenant.Limits.Proto(), Plan: tenant.Plan}, nil
+	return &flotillav1.GetLimitsResponse{Limits: tenant.Limits.Proto(), Plan: tenant.Plan, ApiKeyLimits: caller(ctx).KeyLimits.Proto()}, nil
 }
 
 // CreateNamespaces implements TenantService.

@@ -104,7 +104,7 @@ func (a *administration) updateAPIKey(ctx context.Context, tenant tenancy.Tenant
 	if err := cmp.Or(checkKeyID(req.GetId()), checkDescription(req.GetDescription())); err != nil {
 		return nil, err
 	}
-	key, err := a.catalog.SetAPIKeyDescription(ctx, tenant, req.GetId(), req.Description)
+	key, err := a.catalog.UpdateAPIKey(ctx, tenant, req)
 	if err != nil {
 		return nil, err
 	}

@@ -47,9 +47,12 @@ func OwnAllowList(ctx context.Context, records Records) (*allowlist.List, error)
 	return key.AllowList, nil
 }
 
-// RequireUnrestricted returns catalog.ErrWiderAccess if the caller's API key has an allow-list. It guards the creation of
-// credentials that cannot inherit that list.
+// RequireUnrestricted returns catalog.ErrWiderAccess if the caller's API key has an allow-list, and catalog.ErrLimitedKey if
+// it has limits. It guards the creation of credentials that cannot inherit them.
 func (a *Authenticator) RequireUnrestricted(ctx context.Context) error {
+	if principal, ok := tenancy.FromContext(ctx); ok && principal.KeyLimits != nil {
+		return catalog.ErrLimitedKey
+	}
 	own, err := OwnAllowList(ctx, a.records)
 	if own != nil {
 		return catalog.ErrWiderAccess

@@ -180,6 +180,7 @@ func (a *Authenticator) principalOf(ctx context.Context, key *catalog.APIKey) (*
 	}
 	return &tenancy.Principal{
 		Tenant: key.Tenant, Number: tenant.Number, KeyID: key.ID, Permissions: key.Permissions, KeepsNamespaces: key.KeepsNamespaces, Limits: tenant.Limits, Weight: tenant.Weight, Expire: expire,
+		KeyLimits: key.Limits,
 	}, nil
 }
 
@@ -245,7 +246,7 @@ func (a *Authenticator) IssuerFailed(issuer *flotillav1.Issuer) bool {
 }
 
 // StillValid fails like Authenticate once a stream's credential is revoked or expired, its address is no longer
-// allowed, or its tenant is no longer active. It also applies the tenant's current limits to the rest of the stream.
+// allowed, or its tenant is no longer active. It also applies the current limits to the rest of the stream.
 // Its lookups are served from memory.
 func (a *Authenticator) StillValid(ctx context.Context) error {
 	err := a.revalidate(ctx)
@@ -264,6 +265,7 @@ func (a *Authenticator) revalidate(ctx context.Context) error {
 	if !principal.Expire.IsZero() && !now.Before(principal.Expire) {
 		return tenancy.ErrUnauthenticated
 	}
+	var keyLimits *tenancy.KeyLimits
 	if principal.KeyID != "" {
 		key, err := a.records.APIKey(ctx, principal.KeyID)
 		if err != nil {
@@ -275,6 +277,7 @@ func (a *Authenticator) revalidate(ctx context.Context) error {
 		if err := checkAllowed(ctx, key.AllowList, key.Tenant, key.ID); err != nil {
 			return err
 		}
+		keyLimits = key.Limits
 	}
 	if principal.Session != "" {
 		if _, err := a.personWith(ctx, principal.Tenant, principal.Session, principal.Permissions); err != nil {
@@ -297,8 +300,9 @@ func (a *Authenticator) revalidate(ctx context.Context) error {
 	if principal.Number != 0 && principal.Number != tenant.Number {
 		return tenancy.ErrUnauthenticated // another tenant has the name now
 	}
-	if principal.Limits != tenant.Limits || principal.Weight != tenant.Weight || principal.Number != tenant.Number {
+	if principal.Limits != tenant.Limits || principal.Weight != tenant.Weight || principal.Number != tenant.Number || principal.KeyLimits != keyLimits {
 		renewed := *principal
+		renewed.KeyLimits = keyLimits
 		renewed.Limits, renewed.Weight, renewed.Number = tenant.Limits, tenant.Weight, tenant.Number
 		tenancy.Renew(ctx, &renewed)
 	}

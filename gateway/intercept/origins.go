@@ -153,6 +153,7 @@ func (o Origins) Handler(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
+		r = r.WithContext(context.WithValue(r.Context(), fromBrowserKey{}, true))
 		allowed := allows(o.allowed, origin)
 		asksBefore := r.Method == http.MethodOptions && r.Header.Get("Access-Control-Request-Method") != ""
 		if !allowed && !o.tenants {
@@ -183,6 +184,9 @@ func (o Origins) Handler(next http.Handler) http.Handler {
 		w.WriteHeader(http.StatusNoContent)
 	})
 }
+
+// fromBrowserKey marks the context of a request that has an Origin header.
+type fromBrowserKey struct{}
 
 // keepFromOthers hides a response from origins that the tenant does not allow.
 func (a *Authenticator) keepFromOthers(ctx context.Context, id tenancy.TenantID) error {

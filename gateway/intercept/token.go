@@ -84,6 +84,7 @@ func (a *Authenticator) token(ctx context.Context, text string, hash tokenHash, 
 		}
 		principal := *v.ofIssuer
 		principal.Limits, principal.Weight, principal.Number = tenant.Limits, tenant.Weight, tenant.Number
+		principal.Visitor = isVisitor(ctx, &principal, events)
 		return &principal, nil
 	}
 	principal, err := a.parentOf(ctx, &v.claims)
@@ -97,7 +98,14 @@ func (a *Authenticator) token(ctx context.Context, text string, hash tokenHash, 
 	if principal.Expire.IsZero() || v.expire.Before(principal.Expire) {
 		principal.Expire = v.expire
 	}
+	principal.Visitor = isVisitor(ctx, principal, events)
 	return principal, nil
+}
+
+// isVisitor reports whether a token is used by a visitor of a tenant's web page. Administrators and signed-in people are not
+// visitors, so that the console stays available.
+func isVisitor(ctx context.Context, p *tenancy.Principal, events bool) bool {
+	return (events || ctx.Value(fromBrowserKey{}) != nil) && p.Session == "" && !p.Permissions.Allow(tenancy.ActionAdmin, "", tenancy.AllKeys())
 }
 
 // parentOf returns the principal of the API key or session that a token was issued for.

@@ -26,17 +26,31 @@ var adminRate = quota.Rate{PerSecond: 5, Burst: 1_000}
 //nolint:gochecknoglobals // the value is never modified
 var auditedRate = quota.Rate{PerSecond: 10, Burst: 5_000}
 
+// monitoringRate limits the requests for usage and metrics that a node serves to a tenant while it is throttled.
+//
+//nolint:gochecknoglobals // the value is never modified
+var monitoringRate = quota.Rate{PerSecond: 2, Burst: 10}
+
+// An adminGroup is a set of credentials that share a bucket. A tenant's API keys with limits form their own group, so that they
+// cannot keep an administrator from finding and revoking them.
+type adminGroup struct {
+	tenant      tenancy.TenantRef
+	limitedKeys bool
+}
+
+func groupOf(p *tenancy.Principal) adminGroup { return adminGroup{p.Ref(), p.KeyLimits != nil} }
+
 // adminLimiter rate-limits audited actions separately from requests_per_second, so that a throttled
 // tenant can still revoke a key.
 type adminLimiter struct {
 	limit  string
 	rate   quota.Rate
 	mu     sync.Mutex
-	tenant *simplelru.LRU[tenancy.TenantRef, *quota.Bucket]
+	tenant *simplelru.LRU[adminGroup, *quota.Bucket]
 }
 
 func newAdminLimiter(limit string, rate quota.Rate) *adminLimiter {
-	kept, _ := simplelru.NewLRU[tenancy.TenantRef, *quota.Bucket](adminTenantsMax, nil) // NewLRU fails only for a size of 0
+	kept, _ := simplelru.NewLRU[adminGroup, *quota.Bucket](adminTenantsMax, nil) // NewLRU fails only for a size of 0
 	return &adminLimiter{limit: limit, rate: rate, tenant: kept}
 }
 
@@ -45,7 +59,21 @@ func (m *Meter) AdmitAdmin(tenant tenancy.TenantRef) error {
 	if m == nil {
 		return nil
 	}
-	return m.adminLimiter.admit(tenant, 1, m.cfg.Now())
+	return m.adminLimiter.admit(adminGroup{tenant: tenant}, 1, m.cfg.Now())
+}
+
+// AdmitAdminBy is like AdmitAdmin, but counts the actions of API keys with limits separately.
+func (m *Meter) AdmitAdminBy(p *tenancy.Principal) error {
+	if m == nil {
+		return nil
+	}
+	return m.adminLimiter.admit(groupOf(p), 1, m.cfg.Now())
+}
+
+// AllowMonitoring reports whether requests for usage or metrics may run although a rate limit has rejected them. This small
+// allowance lets a tenant see that it is throttled.
+func (m *Meter) AllowMonitoring(p *tenancy.Principal, requests int) bool {
+	return m == nil || m.monitoringLimiter.admit(groupOf(p), requests, m.cfg.Now()) == nil
 }
 
 // AdmitAudited admits a signed-in user's request that can add up to the given number of entries to the audit log. It returns a
@@ -54,10 +82,10 @@ func (m *Meter) AdmitAudited(tenant tenancy.TenantRef, entries int) error {
 	if m == nil {
 		return nil
 	}
-	return m.auditedLimiter.admit(tenant, entries, m.cfg.Now())
+	return m.auditedLimiter.admit(adminGroup{tenant: tenant}, entries, m.cfg.Now())
 }
 
-func (a *adminLimiter) admit(tenant tenancy.TenantRef, count int, now time.Time) error {
+func (a *adminLimiter) admit(tenant adminGroup, count int, now time.Time) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	bucket, ok := a.tenant.Get(tenant)

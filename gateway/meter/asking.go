@@ -222,7 +222,7 @@ func (t *Tenant) askOwn(now time.Time) (home string) {
 		requests.Want, bytes.Want, t.requests.want, t.bytes.want = 0, 0, 0, 0
 	}
 
-	if ofRequests, ofBytes, err := t.meter.askHome(t.ref, requests, bytes, now); err == nil {
+	if ofRequests, ofBytes, err := t.meter.askHome(t.account(), requests, bytes, now); err == nil {
 		t.grantedLocked(ofRequests, ofBytes, now)
 	}
 	return t.home
@@ -239,6 +239,7 @@ func (t *Tenant) ask(node string, n ask) *internalv1.QuotaAsk {
 	requests, bytes := t.asks(t.rates.Load(), n.ahead)
 	return &internalv1.QuotaAsk{
 		Tenant: string(t.ref.ID), TenantNumber: uint64(t.ref.Number), Lease: t.lease, Requests: askProto(requests), Bytes: askProto(bytes),
+		KeyOrigin: t.origin,
 	}
 }
 

@@ -90,7 +90,14 @@ func (t *Tenant) expectsLargeResponse(r *rates, req Request) bool {
 // settle charges the bytes of a response that has to be delivered whether or not the tenant has tokens. If the response belongs
 // to a write and the tenant cannot afford it, similar writes are throttled afterward.
 func (o Operation) settle(bytes int) {
-	t, r := o.tenant, o.tenant.rates.Load()
+	if o.key != nil {
+		o.settleWith(o.key, bytes, o.checked && !o.over.key)
+	}
+	o.settleWith(o.tenant, bytes, o.checked && !o.over.tenant)
+}
+
+func (o Operation) settleWith(t *Tenant, bytes int, withinRate bool) {
+	r := t.rates.Load()
 	switch {
 	case bytes <= 0 || r.bytes.Unlimited() || o.class != Unsized && o.class != Receive:
 	case t.take(r, 0, bytes) == nil:
@@ -99,7 +106,7 @@ func (o Operation) settle(bytes int) {
 		// Blame the key for 25% longer than oversizeReserve needs to regain these bytes. That reserve then recovers even if one
 		// key keeps causing large responses.
 		t.blame(o.message, oversizeReserve.rate(r, t.meter.nodes.now().part()).Until(1.25*float64(bytes)))
-		if !o.withinRate {
+		if !withinRate {
 			t.charge(r, oversizeReserve, bytes)
 		}
 	}

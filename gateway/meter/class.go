@@ -100,6 +100,9 @@ func returnsData(op *procedure.Op, part proto.Message) bool {
 	}
 }
 
+// hasAllowance reports whether requests of this class have an allowance in addition to the request rate.
+func (c Class) hasAllowance() bool { return c == Renewal || c == Extension || c == Release }
+
 // reserve returns the extra token bucket that can admit requests of this class while their tenant is throttled. The result is
 // meaningless for Bulk, which has none.
 func (c Class) reserve() reserve {

@@ -29,9 +29,9 @@ type Connection struct {
 	// state holds the per-connection values that StateOf returns, keyed by their type.
 	state sync.Map
 
-	mu      sync.Mutex
-	tenants []*Tenant
-	closed  bool
+	mu            sync.Mutex
+	tenants, keys []*Tenant
+	closed        bool
 }
 
 // Begin marks the connection as busy until End is called. Begin and End do nothing on a nil Connection.
@@ -60,8 +60,8 @@ func Calls(next http.Handler) http.Handler {
 	})
 }
 
-// Enter counts the connection toward the connection limit of a principal's tenant, unless it is counted already. If the tenant is
-// at its limit, Enter closes the tenant's connection that has been idle the longest. If none is idle, it returns a
+// Enter counts the connection toward the connection limits of a principal's tenant and API key, unless it is counted already.
+// At a limit, Enter closes the connection that has been idle the longest. If none is idle, it returns a
 // *tenancy.QuotaError. A nil Connection is not counted.
 func (m *Meter) Enter(c *Connection, p *tenancy.Principal) error {
 	if m == nil || c == nil {
@@ -69,22 +69,58 @@ func (m *Meter) Enter(c *Connection, p *tenancy.Principal) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if slices.ContainsFunc(c.tenants, func(a *Tenant) bool { return a.ref == p.Ref() }) {
+	if c.closed {
 		return nil
 	}
-	if c.closed || len(c.tenants) == tenantsOfConnectionMax {
-		return nil
+	if p.KeyLimits == nil || p.KeyLimits.ConnectionsMax == 0 || !countable(c.keys, account{p.Ref(), p.KeyLimits.Origin}) {
+		return m.enterTenant(c, p)
 	}
-	a, err := m.Tenant(p)
+	key, err := m.key(p)
 	if err != nil {
 		return err
 	}
-	if most := p.Limits.ConnectionsMax; !a.connections.add(c, most) {
-		m.metrics.connections.Inc()
-		return &tenancy.QuotaError{Limit: limitConnections, Value: uint64(most)}
+	if err := key.connect(c, p, tenancy.LimitKeyConnections, p.KeyLimits.ConnectionsMax); err != nil {
+		return err
 	}
-	c.tenants = append(c.tenants, a)
+	if err := m.enterTenant(c, p); err != nil {
+		key.connections.remove(c)
+		return err
+	}
+	c.keys = append(c.keys, key)
 	return nil
+}
+
+// enterTenant is Enter for the tenant's limit. The caller must hold c.mu.
+func (m *Meter) enterTenant(c *Connection, p *tenancy.Principal) error {
+	if !countable(c.tenants, account{tenant: p.Ref()}) {
+		return nil
+	}
+	t, err := m.Tenant(p)
+	if err != nil {
+		return err
+	}
+	if err := t.connect(c, p, limitConnections, p.Limits.ConnectionsMax); err != nil {
+		return err
+	}
+	c.tenants = append(c.tenants, t)
+	return nil
+}
+
+// countable reports whether an account has to be added to those that count a connection.
+func countable(counting []*Tenant, id account) bool {
+	return len(counting) < tenantsOfConnectionMax && !slices.ContainsFunc(counting, func(t *Tenant) bool { return t.account() == id })
+}
+
+// connect adds a connection, or returns a *tenancy.QuotaError for the named limit.
+func (t *Tenant) connect(c *Connection, p *tenancy.Principal, limit string, most int) error {
+	usable := p.Usable(most)
+	if t.connections.add(c, usable, p.Visitor) {
+		return nil
+	}
+	if usable < most {
+		limit = tenancy.LimitBrowserConnections
+	}
+	return t.meter.metrics.count(&tenancy.QuotaError{Limit: limit, Value: uint64(usable)})
 }
 
 // Connections returns the number of connections on this node that count toward the connection limit of a principal's tenant.
@@ -99,10 +135,10 @@ func (m *Meter) Connections(p *tenancy.Principal) int {
 func (c *Connection) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, a := range c.tenants {
+	for _, a := range slices.Concat(c.tenants, c.keys) {
 		a.connections.remove(c)
 	}
-	c.tenants, c.closed = nil, true
+	c.tenants, c.keys, c.closed = nil, nil, true
 }
 
 // Listener wraps a listener so that its connections can be counted toward the tenants' limits.

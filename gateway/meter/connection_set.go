@@ -21,19 +21,21 @@ func uptime() time.Duration { return time.Since(processStart) }
 
 // A connectionSet holds the connections of one tenant. The zero value is empty.
 type connectionSet struct {
-	mu   sync.Mutex
-	open map[*Connection]struct{}
-	// nextSearch is the earliest process uptime at which longestIdle scans the set again.
-	nextSearch time.Duration
+	mu sync.Mutex
+	// open maps each connection to whether a visitor opened it.
+	open map[*Connection]bool
+	// nextSearch is the earliest process uptime at which longestIdle scans the set again. Visitors have their own, because
+	// their scans skip some connections.
+	nextSearch, nextVisitorSearch time.Duration
 }
 
 // add adds a connection to the set. If the set is at the limit, it first closes idle connections, and returns false if too few
-// are idle. A limit of 0 means no limit.
-func (s *connectionSet) add(c *Connection, limit int) bool {
+// are idle. A limit of 0 means no limit. A visitor can displace only other visitors.
+func (s *connectionSet) add(c *Connection, limit int, visitor bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for limit > 0 && len(s.open) >= limit {
-		idle := s.longestIdle()
+		idle := s.longestIdle(visitor)
 		if idle == nil {
 			return false
 		}
@@ -41,21 +43,24 @@ func (s *connectionSet) add(c *Connection, limit int) bool {
 		_ = idle.socket.Close() // the server's next read fails, and the server then cleans up
 	}
 	if s.open == nil {
-		s.open = make(map[*Connection]struct{})
+		s.open = make(map[*Connection]bool)
 	}
-	s.open[c] = struct{}{}
+	s.open[c] = visitor
 	return true
 }
 
 // longestIdle returns the connection that has been idle the longest, or nil if no connection is idle. The caller must hold mu.
-func (s *connectionSet) longestIdle() (longest *Connection) {
-	now := uptime()
-	if now < s.nextSearch {
+func (s *connectionSet) longestIdle(visitorsOnly bool) (longest *Connection) {
+	now, next := uptime(), &s.nextSearch
+	if visitorsOnly {
+		next = &s.nextVisitorSearch
+	}
+	if now < *next {
 		return nil
 	}
 	since := now - idleAfter
-	for c := range s.open {
-		if c.socket == nil || c.calls.Load() > 0 {
+	for c, visitor := range s.open {
+		if c.socket == nil || c.calls.Load() > 0 || visitorsOnly && !visitor {
 			continue
 		}
 		if last := time.Duration(c.lastCall.Load()); last <= since {
@@ -63,7 +68,7 @@ func (s *connectionSet) longestIdle() (longest *Connection) {
 		}
 	}
 	if longest == nil {
-		s.nextSearch = now + searchEvery
+		*next = now + searchEvery
 	}
 	return longest
 }

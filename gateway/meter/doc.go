@@ -20,6 +20,8 @@
 //	    admitted through reserves, which are small additional token buckets on each gateway (reserve.go). That traffic
 //	    adds to the debt. However, all reserves together refill more slowly than the debt is paid, so the rate still
 //	    holds. The request rate has reserves too: for renewals, for releases, and for connections that rarely exceed it.
+//	M5: an API key with limits has its own buckets and reserves, on its tenant's home (key.go). They are checked first, so a
+//	    request that they reject costs the tenant nothing.
 //
 // The comment on [Meter] explains why the rate holds, by how much it can be exceeded, and what happens when nodes fail.
 //

@@ -6,8 +6,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// An EventThrottle keeps a stream's watch events within its tenant's byte rate. It implements watch.Throttle. It does not bill
-// the events, because they may be read on one node and delivered by another. The delivering node bills them with
+// An EventThrottle keeps a stream's watch events within the byte rates of its tenant and API key. It implements watch.Throttle.
+// It does not bill the events, because they may be read on one node and delivered by another. The delivering node bills them with
 // Operation.Delivered.
 type EventThrottle struct {
 	meter     *Meter
@@ -22,26 +22,26 @@ func (m *Meter) EventThrottle(principal func() *tenancy.Principal) *EventThrottl
 
 // Try charges the given number of bytes if the tenant's rate allows sending them now, and reports whether it does.
 func (e *EventThrottle) Try(bytes int) bool {
-	t := e.tenant()
-	if t == nil {
+	by := e.payer()
+	if by.tenant == nil {
 		return true
 	}
-	_, rejection := t.spend(Request{Class: events, Bytes: bytes})
+	_, rejection := by.spend(Request{Class: events, Bytes: bytes})
 	return rejection == nil
 }
 
 // Wait blocks until the tenant's rate allows sending the given number of bytes, and then charges them. It fails only if ctx is
 // done.
 func (e *EventThrottle) Wait(ctx context.Context, bytes int) error {
-	return e.tenant().wait(ctx, events, bytes)
+	return e.payer().wait(ctx, events, bytes)
 }
 
-// tenant returns the tenant that the events are charged to, or nil if no byte rate applies.
-func (e *EventThrottle) tenant() *Tenant {
+// payer returns who is charged for the events. It returns the zero value if no byte rate applies.
+func (e *EventThrottle) payer() payer {
 	p := e.principal()
-	if p == nil || p.Limits.BytesPerSecond <= 0 {
-		return nil
+	if p == nil || p.Limits.BytesPerSecond <= 0 && p.KeyLimits == nil {
+		return payer{}
 	}
-	t, _ := e.meter.Tenant(p) // if the node tracks too many tenants, t is nil and the watch continues unthrottled
-	return t
+	by, _ := e.meter.payerOf(p) // if the node tracks too many tenants, the watch continues unthrottled
+	return by
 }

@@ -2,6 +2,7 @@ package meter
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/flotillakv/flotilla/tenancy"
@@ -11,6 +12,7 @@ import (
 // A home holds one tenant's token buckets, from which the gateways on all nodes get their tokens. It exists on the tenant's home
 // node.
 type home struct {
+	id homeID
 	mu sync.Mutex
 	// requests and bytes are the buckets for the two rates. Each is nil until the tenant has a limit for that rate.
 	requests, bytes *quota.Shared
@@ -21,31 +23,46 @@ type home struct {
 	gone bool
 }
 
+// A homeID is an account without the tenant's number. See home.number.
+type homeID struct {
+	tenant tenancy.TenantID
+	origin string
+}
+
+// homesLike returns the counter of the homes of tenants, or of API keys.
+func (m *Meter) homesLike(id homeID) *atomic.Int64 {
+	if id.origin != "" {
+		return &m.keyHomesN
+	}
+	return &m.homesN
+}
+
 // home returns the token buckets that this node holds for a tenant, and creates them if necessary. It returns nil if the node
 // already holds the buckets of too many tenants.
-func (m *Meter) home(tenant tenancy.TenantRef) *home {
+func (m *Meter) home(of account) *home {
+	id := homeID{of.tenant.ID, of.origin}
 	for {
-		if m.homesN.Load() >= tenantsMax {
-			known, _ := m.homes.Load(tenant.ID)
+		if m.homesLike(id).Load() >= tenantsMax {
+			known, _ := m.homes.Load(id)
 			h, _ := known.(*home)
 			return h
 		}
-		loaded, there := m.homes.LoadOrStore(tenant.ID, &home{})
+		loaded, there := m.homes.LoadOrStore(id, &home{id: id})
 		if !there {
-			m.homesN.Add(1)
+			m.homesLike(id).Add(1)
 		}
 		h := loaded.(*home) //nolint:forcetypeassert,errcheck // the map holds only this type
-		if h.become(tenant.Number) {
+		if h.become(of.tenant.Number) {
 			return h
 		}
-		m.dropHome(tenant.ID, h)
+		m.dropHome(h)
 	}
 }
 
 // dropHome removes a tenant's token buckets from the homes map, after they have been marked as gone.
-func (m *Meter) dropHome(tenant any, h *home) {
-	if m.homes.CompareAndDelete(tenant, h) {
-		m.homesN.Add(-1)
+func (m *Meter) dropHome(h *home) {
+	if m.homes.CompareAndDelete(h.id, h) {
+		m.homesLike(h.id).Add(-1)
 	}
 }
 

@@ -67,6 +67,10 @@ func (l *lane) take(n int) bool {
 	}
 }
 
+// refund takes back up to n spent tokens. Reported spending stays, because running totals must not decrease. The caller must hold
+// the tenant's mu.
+func (l *lane) refund(n int) { l.spent.Add(-min(tokens(n), l.spent.Load()-l.asked)) }
+
 // has reports whether at least one token is available.
 func (l *lane) has() bool { return l.spent.Load()+quota.Milli <= l.limit.Load() }
 

@@ -127,18 +127,20 @@ const (
 // N counts only the nodes that can be homes (isLive). A gateway that is stopping, low on disk space or marked as dead is not
 // counted, but can still grant itself R/N. A share is also never less than one token per second.
 type Meter struct {
-	cfg                          Config
-	metrics                      *metrics
-	nodes                        nodes
-	ledger                       *ledger
-	adminLimiter, auditedLimiter *adminLimiter
+	cfg                                             Config
+	metrics                                         *metrics
+	nodes                                           nodes
+	ledger                                          *ledger
+	adminLimiter, auditedLimiter, monitoringLimiter *adminLimiter
 
-	tenants  sync.Map // maps each tenancy.TenantRef to its *Tenant
+	tenants  sync.Map // maps each tenancy.TenantRef, and the account of each API key, to its *Tenant
 	tenantsN atomic.Int64
-	homes    sync.Map // maps each tenancy.TenantID to its *home
+	homes    sync.Map // maps each homeID to its *home
 	homesN   atomic.Int64
-	sweeps   atomic.Uint32
-	leases   atomic.Uint64
+	// keysN and keyHomesN count the entries of API keys, which tenantsN and homesN leave out.
+	keysN, keyHomesN atomic.Int64
+	sweeps           atomic.Uint32
+	leases           atomic.Uint64
 
 	mu sync.Mutex
 	// active holds the tenants whose tokens are refilled at each tick. urgent holds the tenants that need a refill immediately.
@@ -159,6 +161,7 @@ func New(cfg Config, reg prometheus.Registerer) *Meter {
 	m.nodes.init(m.cfg)
 	m.ledger = newLedger(m.cfg)
 	m.adminLimiter, m.auditedLimiter = newAdminLimiter("acts_per_second", adminRate), newAdminLimiter("audited_changes_per_second", auditedRate)
+	m.monitoringLimiter = newAdminLimiter(limitRequests, monitoringRate)
 	// A lease number identifies a series of running totals to the home nodes. The totals restart at 0 in a new process, so its
 	// lease numbers must differ from those of the previous process.
 	m.leases.Store(uint64(m.cfg.Now().UnixNano()))
@@ -260,13 +263,17 @@ func (m *Meter) sweep() {
 	m.tenants.Range(func(tenant, value any) bool {
 		if a, ok := value.(*Tenant); ok && a.droppable(sweeps) {
 			m.tenants.Delete(tenant)
-			m.tenantsN.Add(-1)
+			if a.origin == "" {
+				m.tenantsN.Add(-1)
+			} else {
+				m.keysN.Add(-1)
+			}
 		}
 		return true
 	})
-	m.homes.Range(func(tenant, value any) bool {
+	m.homes.Range(func(_, value any) bool {
 		if h, ok := value.(*home); ok && h.end(now) {
-			m.dropHome(tenant, h)
+			m.dropHome(h)
 		}
 		return true
 	})
@@ -328,10 +335,10 @@ const retryMin = 10 * time.Millisecond
 
 // refuseRequests returns the error for a tenant that has exceeded its request rate.
 func refuseRequests(r *rates, wait time.Duration) *tenancy.QuotaError {
-	return &tenancy.QuotaError{Limit: limitRequests, Value: r.requests.PerSecond, RetryAfter: max(wait, retryMin)}
+	return &tenancy.QuotaError{Limit: r.requestsName, Value: r.requests.PerSecond, RetryAfter: max(wait, retryMin)}
 }
 
 // refuseBytes returns the error for a tenant that has exceeded its byte rate.
 func refuseBytes(r *rates, wait time.Duration) *tenancy.QuotaError {
-	return &tenancy.QuotaError{Limit: limitBytes, Value: r.bytes.PerSecond, RetryAfter: max(wait, retryMin)}
+	return &tenancy.QuotaError{Limit: r.bytesName, Value: r.bytes.PerSecond, RetryAfter: max(wait, retryMin)}
 }

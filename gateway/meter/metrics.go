@@ -1,6 +1,10 @@
 package meter
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/flotillakv/flotilla/tenancy"
+)
 
 // These are the names of the limits that a meter enforces, as they appear in errors and metrics.
 const (
@@ -10,7 +14,7 @@ const (
 )
 
 type metrics struct {
-	requests, bytes, connections prometheus.Counter
+	rejected *prometheus.CounterVec
 }
 
 func newMetrics(reg prometheus.Registerer, tenants func() float64) *metrics {
@@ -20,8 +24,14 @@ func newMetrics(reg prometheus.Registerer, tenants func() float64) *metrics {
 	reg.MustRegister(refused, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "flotilla_gateway_active_tenants", Help: "Tenants that this gateway served in about the last minute.",
 	}, tenants))
-	return &metrics{
-		requests: refused.WithLabelValues(limitRequests), bytes: refused.WithLabelValues(limitBytes),
-		connections: refused.WithLabelValues(limitConnections),
+	for _, limit := range []string{limitRequests, limitBytes, limitConnections} {
+		refused.WithLabelValues(limit) // export the series before the first rejection
 	}
+	return &metrics{rejected: refused}
+}
+
+// count counts a rejection, and returns it.
+func (m *metrics) count(rejection *tenancy.QuotaError) error {
+	m.rejected.WithLabelValues(rejection.Limit).Inc()
+	return rejection
 }

@@ -23,12 +23,13 @@ type Request struct {
 
 // An Operation is a request that was admitted and whose response has not been charged yet. The zero value is not metered.
 type Operation struct {
-	tenant  *Tenant
+	payer
 	call    *Call
 	class   Class
 	message proto.Message
-	// withinRate is set if this operation was admitted with the tenant's regular tokens, rather than through a reserve.
-	withinRate  bool
+	// checked is set if this operation was itself checked against the rates. over then says whose reserve admitted it.
+	checked     bool
+	over        overRate
 	provisional bool
 	// prepaid is the number of response bytes that were already charged.
 	prepaid int
@@ -37,26 +38,26 @@ type Operation struct {
 // AdmitRequest admits a principal's operation, or rejects it with a *tenancy.QuotaError or a *shards.BusyError. Within a
 // Call, only the first operation counts as a request.
 func (m *Meter) AdmitRequest(ctx context.Context, p *tenancy.Principal, r Request) (Operation, error) {
-	t, err := m.Tenant(p)
-	if t == nil {
+	by, err := m.payerOf(p)
+	if by.tenant == nil {
 		return Operation{}, err
 	}
-	o, state := Operation{tenant: t, call: callFrom(ctx), class: r.Class, message: r.Message}, callNew
+	o, state := Operation{payer: by, call: callFrom(ctx), class: r.Class, message: r.Message}, callNew
 	if o.call != nil && !r.Separate {
 		state = o.call.state.Load()
 	}
 
 	switch state {
 	case callAdmitted:
-		t.owe(r.Bytes)
-		t.countRequest(0, r.Bytes)
+		by.owe(r.Bytes)
+		by.tenant.countRequest(0, r.Bytes)
 		o.prepaid = int(o.call.deposit.Swap(0))
 		return o, nil
 	case callWriting:
-		if err := t.spendOrWait(ctx, Write, r.Bytes); err != nil {
+		if err := by.spendOrWait(ctx, Write, r.Bytes); err != nil {
 			return Operation{}, err
 		}
-		t.countRequest(0, r.Bytes)
+		by.tenant.countRequest(0, r.Bytes)
 		if o.class == Read {
 			o.class = Unsized
 		}
@@ -65,16 +66,16 @@ func (m *Meter) AdmitRequest(ctx context.Context, p *tenancy.Principal, r Reques
 		r.Count = 0
 	}
 
-	fromReserve, err := t.admit(r)
+	over, err := by.admit(r)
 	if err != nil {
 		return Operation{}, err
 	}
 	if !r.Separate {
-		o.call.admit(r.Class, fromReserve)
+		o.call.admit(r.Class, over.either())
 	}
 
-	o.withinRate = !fromReserve
-	o.provisional = fromReserve && r.Class == Read
+	o.checked, o.over = true, over
+	o.provisional = over.either() && r.Class == Read
 	return o, nil
 }
 
@@ -97,7 +98,7 @@ func (o Operation) Provisional() bool { return o.provisional }
 
 // Afford charges the response of a provisional read, if the tenant can afford it now. It returns the updated operation.
 func (o Operation) Afford(bytes int) (_ Operation, ok bool) {
-	if _, rejection := o.tenant.spend(Request{Class: Read, Bytes: bytes}); rejection != nil {
+	if _, rejection := o.spend(Request{Class: Read, Bytes: bytes}); rejection != nil {
 		return o, false
 	}
 	o.provisional, o.prepaid = false, bytes
@@ -107,16 +108,22 @@ func (o Operation) Afford(bytes int) (_ Operation, ok bool) {
 // Discard records that the response of a provisional read was dropped because the tenant could not afford it. If the tenant's
 // discarded responses exceed their budget (discardReserve), further reads of the same keys are rejected without being run.
 func (o Operation) Discard(bytes int) {
-	o.tenant.charge(o.tenant.rates.Load(), discardReserve, bytes)
-	o.tenant.blame(o.message, discardBlame)
+	record := func(t *Tenant) {
+		t.charge(t.rates.Load(), discardReserve, bytes)
+		t.blame(o.message, discardBlame)
+	}
+	if o.over.key {
+		record(o.key)
+	} else {
+		record(o.tenant)
+	}
 }
 
 // Await is like Afford, but waits. If ctx is done first, it returns a *tenancy.QuotaError.
 func (o Operation) Await(ctx context.Context, bytes int) (Operation, error) {
-	if o.tenant.wait(ctx, Read, bytes) != nil {
-		if _, rejection := o.tenant.spend(Request{Class: Read, Bytes: bytes}); rejection != nil {
-			o.tenant.meter.metrics.bytes.Inc()
-			return o, rejection
+	if o.wait(ctx, Read, bytes) != nil {
+		if _, rejection := o.spend(Request{Class: Read, Bytes: bytes}); rejection != nil {
+			return o, o.tenant.meter.metrics.count(rejection)
 		}
 	}
 	o.provisional, o.prepaid = false, bytes

@@ -64,12 +64,12 @@ func (t *Tenant) wait(ctx context.Context, class Class, bytes int) error {
 
 // spendOrWait charges the given number of bytes, and waits for tokens if necessary. If ctx is done first, the returned error
 // wraps both a *tenancy.QuotaError and the context's cause.
-func (t *Tenant) spendOrWait(ctx context.Context, class Class, bytes int) error {
-	_, rejection := t.spend(Request{Class: class, Bytes: bytes})
+func (p payer) spendOrWait(ctx context.Context, class Class, bytes int) error {
+	_, rejection := p.spend(Request{Class: class, Bytes: bytes})
 	if rejection == nil {
 		return nil
 	}
-	if err := t.wait(ctx, class, bytes); err != nil {
+	if err := p.wait(ctx, class, bytes); err != nil {
 		return fmt.Errorf("wait for the byte rate: %w: %w", rejection, err)
 	}
 	return nil
@@ -77,17 +77,17 @@ func (t *Tenant) spendOrWait(ctx context.Context, class Class, bytes int) error 
 
 // Pace waits until a principal's tenant is no longer over its byte rate. Call it before reading the next part of a response.
 func (m *Meter) Pace(ctx context.Context, p *tenancy.Principal) error {
-	t, err := m.Tenant(p)
-	if t == nil {
+	by, err := m.payerOf(p)
+	if by.tenant == nil {
 		return err
 	}
 	call := callFrom(ctx)
 	if call == nil {
-		return t.spendOrWait(ctx, Bulk, 0)
+		return by.spendOrWait(ctx, Bulk, 0)
 	}
 	// Charge a deposit in advance. A part of a response is charged only after it has been read, so without a deposit all waiting
 	// calls would continue at once.
-	if err := t.spendOrWait(ctx, Bulk, SmallBytesMax-int(call.deposit.Load())); err != nil {
+	if err := by.spendOrWait(ctx, Bulk, SmallBytesMax-int(call.deposit.Load())); err != nil {
 		return err
 	}
 	call.deposit.Store(SmallBytesMax)
@@ -99,12 +99,12 @@ func (m *Meter) Pace(ctx context.Context, p *tenancy.Principal) error {
 // returns the last rejection. If ctx is done first, it returns the context's cause. The retries are not counted as further
 // rejections. The caller must limit how many requests wait in Readmit.
 func (m *Meter) Readmit(ctx context.Context, p *tenancy.Principal, refused *tenancy.QuotaError, wait time.Duration) error {
-	t, err := m.Tenant(p)
+	by, err := m.payerOf(p)
 	if err != nil {
 		return err
 	}
-	fromReserve := false
-	for began := time.Now(); refused != nil; fromReserve, refused = t.try(Request{Class: Read, Count: 1}) {
+	var over overRate
+	for began := time.Now(); refused != nil; over, refused = by.try(Request{Class: Read, Count: 1}) {
 		waited := time.Since(began)
 		if waited >= wait {
 			return refused
@@ -117,6 +117,6 @@ func (m *Meter) Readmit(ctx context.Context, p *tenancy.Principal, refused *tena
 			return fmt.Errorf("wait for the rate limit: %w", context.Cause(ctx))
 		}
 	}
-	callFrom(ctx).admit(Read, fromReserve)
+	callFrom(ctx).admit(Read, over.either())
 	return nil
 }

@@ -12,13 +12,19 @@ type rates struct {
 	// These are the rates that are enforced.
 	requests, bytes quota.Rate
 	limited         bool
+	// These name the limits in errors.
+	requestsName, bytesName string
 }
 
-func ratesOf(l *tenancy.Limits) *rates {
+func ratesOf(l *tenancy.Limits, ofKey bool) *rates {
 	r := &rates{
 		requestsPerSecond: l.RequestsPerSecond, requestsBurst: l.RequestsBurst,
 		bytesPerSecond: l.BytesPerSecond, bytesBurst: l.BytesBurst,
 		requests: rateOf(l.RequestsPerSecond, l.RequestsBurst), bytes: rateOf(l.BytesPerSecond, l.BytesBurst),
+		requestsName: limitRequests, bytesName: limitBytes,
+	}
+	if ofKey {
+		r.requestsName, r.bytesName = tenancy.LimitKeyRequests, tenancy.LimitKeyBytes
 	}
 	r.limited = !r.requests.Unlimited() || !r.bytes.Unlimited()
 	return r
@@ -44,6 +50,6 @@ func (r *rates) are(l *tenancy.Limits) bool {
 // long-lived stream, its limits may be up to a second out of date.
 func (t *Tenant) hold(l *tenancy.Limits) {
 	if !t.rates.Load().are(l) {
-		t.rates.Store(ratesOf(l))
+		t.rates.Store(ratesOf(l, t.origin != ""))
 	}
 }

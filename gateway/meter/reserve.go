@@ -143,12 +143,12 @@ func (t *Tenant) spend(req Request) (fromReserve bool, _ *tenancy.QuotaError) {
 	switch {
 	case rejection == nil || req.Class == Bulk:
 		return false, rejection
-	case req.Class == Renewal || req.Class == Extension || req.Class == Release:
+	case req.Class.hasAllowance():
 		if !r.requests.Unlimited() && !t.draw(r, req.Class.reserve(), req.Count+req.Bytes/renewalBytes, 1) {
 			return false, refuseRequests(r, tick)
 		}
 
-	case rejection.Limit == limitRequests:
+	case rejection.Limit == r.requestsName:
 		if !t.lendToQuiet(r, req) {
 			return false, rejection
 		}

@@ -36,7 +36,7 @@ func (s *Server) Take(_ context.Context, request *internalv1.TakeRequest) (*inte
 		of := tenancy.TenantRef{ID: tenancy.TenantID(ask.GetTenant()), Number: tenancy.TenantNumber(ask.GetTenantNumber())}
 		requests := askOf(request.GetNodeId(), ask.GetLease(), ask.GetRequests())
 		bytes := askOf(request.GetNodeId(), ask.GetLease(), ask.GetBytes())
-		ofRequests, ofBytes, err := s.meter.askHome(of, requests, bytes, now)
+		ofRequests, ofBytes, err := s.meter.askHome(account{of, ask.GetKeyOrigin()}, requests, bytes, now)
 		if err != nil {
 			return nil, err
 		}
@@ -50,9 +50,9 @@ var errFull = status.Error(codes.ResourceExhausted, "this node is the home of to
 
 // askHome requests tokens from the buckets that this node holds for a tenant. If the buckets are dropped concurrently, it tries
 // again with new buckets.
-func (m *Meter) askHome(tenant tenancy.TenantRef, requests, bytes rateAsk, now time.Time) (ofRequests, ofBytes rateGrant, err error) {
+func (m *Meter) askHome(of account, requests, bytes rateAsk, now time.Time) (ofRequests, ofBytes rateGrant, err error) {
 	for {
-		h := m.home(tenant)
+		h := m.home(of)
 		if h == nil {
 			return rateGrant{}, rateGrant{}, errFull
 		}
@@ -69,6 +69,9 @@ const totalMax = 1 << 60
 func checkAsk(ask *internalv1.QuotaAsk) error {
 	if err := tenancy.ValidateName("tenant", ask.GetTenant()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
+	}
+	if len(ask.GetKeyOrigin()) > tenancy.NameBytesMax {
+		return status.Error(codes.InvalidArgument, "an API key ID is too long")
 	}
 	for _, a := range []*internalv1.RateAsk{ask.GetRequests(), ask.GetBytes()} {
 		if a.GetPerSecond() > tokensMax || a.GetBurst() > tokensMax {

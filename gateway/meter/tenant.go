@@ -10,10 +10,14 @@ import (
 
 // A Tenant holds a tenant's rate limiting state and usage counters at this gateway. A nil Tenant admits everything. A Tenant
 // is safe for concurrent use.
+//
+// An API key with limits has a Tenant of its own, which counts no usage (key.go).
 type Tenant struct {
 	meter *Meter
 	ref   tenancy.TenantRef
-	rates atomic.Pointer[rates]
+	// origin is set if this is the state of an API key. See account.
+	origin string
+	rates  atomic.Pointer[rates]
 	// swept is the value that Meter.sweeps had when the tenant was last used.
 	swept atomic.Uint32
 	// direct is set while the tenant's shared buckets are on this node and no other gateway uses them. Tokens are then spent
@@ -55,6 +59,8 @@ func newTenant(m *Meter, ref tenancy.TenantRef) *Tenant {
 	return t
 }
 
+func (t *Tenant) account() account { return account{t.ref, t.origin} }
+
 // touch marks the tenant as in use, so that Meter.sweep does not drop its state.
 func (t *Tenant) touch() {
 	if now := t.meter.sweeps.Load(); t.swept.Load() != now {
@@ -65,38 +71,14 @@ func (t *Tenant) touch() {
 // Admit admits a number of Bulk requests with the given total size. If it rejects them, it returns a *tenancy.QuotaError and
 // charges nothing. If the number of requests is 0, only the byte rate is checked.
 func (t *Tenant) Admit(requests, bytes int) error {
-	_, err := t.admit(Request{Count: requests, Bytes: bytes})
+	_, err := payer{tenant: t}.admit(Request{Count: requests, Bytes: bytes})
 	return err
 }
 
 // AdmitScheduled admits one run of a schedule, like Admit. The size of the message is charged later, by calling Sent.
 func (t *Tenant) AdmitScheduled() error {
-	_, err := t.admit(Request{Class: Unsized, Count: 1})
+	_, err := payer{tenant: t}.admit(Request{Class: Unsized, Count: 1})
 	return err
-}
-
-func (t *Tenant) admit(r Request) (fromReserve bool, err error) {
-	if t == nil {
-		return false, nil
-	}
-	fromReserve, rejection := t.try(r)
-	switch {
-	case rejection == nil:
-		return fromReserve, nil
-	case rejection.Limit == limitBytes:
-		t.meter.metrics.bytes.Inc()
-	default:
-		t.meter.metrics.requests.Inc()
-	}
-	return false, rejection
-}
-
-// try is like admit, but does not count a rejection in the metrics.
-func (t *Tenant) try(r Request) (fromReserve bool, rejection *tenancy.QuotaError) {
-	if fromReserve, rejection = t.spend(r); rejection == nil {
-		t.countRequest(r.Count, r.Bytes)
-	}
-	return fromReserve, rejection
 }
 
 // Sent charges and bills a message that a schedule has sent, as if a client had sent it. It cannot fail: bytes beyond the
@@ -105,7 +87,7 @@ func (t *Tenant) Sent(bytes int) {
 	if t == nil {
 		return
 	}
-	Operation{tenant: t, class: Unsized}.settle(bytes)
+	Operation{payer: payer{tenant: t}, class: Unsized}.settle(bytes)
 	t.countRequest(0, bytes)
 	cost := write(bytes)
 	cost.Messages = 1
@@ -113,7 +95,7 @@ func (t *Tenant) Sent(bytes int) {
 }
 
 // Answered charges the tenant for the response to a completed request. Any bytes beyond the tenant's balance become debt.
-func (t *Tenant) Answered(cost Cost) { Operation{tenant: t}.Answered(cost) }
+func (t *Tenant) Answered(cost Cost) { Operation{payer: payer{tenant: t}}.Answered(cost) }
 
 // owe charges bytes unconditionally, and goes into debt if necessary.
 func (t *Tenant) owe(bytes int) {
@@ -229,7 +211,7 @@ func (t *Tenant) ownHome() *home {
 	if t.home != t.view.self {
 		return nil
 	}
-	return t.meter.home(t.ref)
+	return t.meter.home(t.account())
 }
 
 // look returns the current set of live nodes. If the set has changed, look also recomputes the tenant's home node. The caller

@@ -27,6 +27,12 @@ type Throttles interface {
 	Of(ctx context.Context, tenant tenancy.TenantID) watch.Throttle
 }
 
+// KeyThrottles is an optional interface of Throttles.
+type KeyThrottles interface {
+	// OfKey is like Of, but also applies the byte rate of an API key, unless keyID is empty.
+	OfKey(ctx context.Context, tenant tenancy.TenantID, keyID string) watch.Throttle
+}
+
 // watches is the server side of a stream of forwarded watches. The forwarding node assigns the watch IDs. It starts at 0 or 1,
 // depending on the protocol of its client, so 0 is a valid ID.
 type watches struct {
@@ -61,7 +67,9 @@ func (s *Server) Watch(stream watchStream) error {
 	cfg := watch.StreamConfig{
 		ProgressInterval: time.Duration(min(open.GetProgressIntervalMs(), uint64(time.Hour.Milliseconds()))) * time.Millisecond,
 	}
-	if s.cfg.Throttles != nil {
+	if throttles, ok := s.cfg.Throttles.(KeyThrottles); ok {
+		cfg.Throttle = throttles.OfKey(ctx, tenancy.TenantID(open.GetTenant()), open.GetKeyId())
+	} else if s.cfg.Throttles != nil {
 		cfg.Throttle = s.cfg.Throttles.Of(ctx, tenancy.TenantID(open.GetTenant()))
 	}
 	w := &watches{Server: s, stream: watch.NewStream(cfg), owner: watch.Owner{

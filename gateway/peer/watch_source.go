@@ -61,6 +61,7 @@ func (p *Pool) OpenWatches(ctx context.Context, node string, owner watch.Owner, 
 	stream, _, cancel, err := openStream(ctx, l, open, &internalv1.WatchRequest{
 		Request: &internalv1.WatchRequest_Open{Open: &internalv1.WatchOpen{
 			Tenant: string(owner.Tenant), WatchesMax: uint64(max(0, owner.WatchesMax)), StreamsMax: uint64(max(0, owner.StreamsMax)),
+			KeyId:              owner.KeyID,
 			ProgressIntervalMs: uint64(max(0, progress.Milliseconds())),
 		}},
 	})

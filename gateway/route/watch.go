@@ -89,7 +89,8 @@ func (w *Watches) create(ctx context.Context, req *flotillav1.WatchCreate) error
 		w.namespace.Store(new(string))
 	}
 	owner := watch.Owner{
-		Tenant: principal.Tenant, WatchesMax: principal.Limits.WatchesMax, StreamsMax: principal.Limits.WatchStreamsMax,
+		Tenant: principal.Tenant, KeyID: principal.KeyID,
+		WatchesMax: principal.Usable(principal.Limits.WatchesMax), StreamsMax: principal.Usable(principal.Limits.WatchStreamsMax),
 		Namespace: route.Namespace, RequiresLeader: !w.AllowStale,
 	}
 	spec := specOf(req)

@@ -108,6 +108,8 @@ func widerKeys(here, there access) (wider []string) {
 			wider = append(wider, fmt.Sprintf("the API key %s expires here at %s", key.GetId(), at))
 		case allowsMore(key.GetRecord().GetAllowList(), ours.GetAllowList()):
 			wider = append(wider, fmt.Sprintf("the allow-list of the API key %s is narrower here", key.GetId()))
+		case !tenancy.ParseKeyLimits("", key.GetRecord().GetLimits()).Within(tenancy.ParseKeyLimits("", ours.GetLimits())):
+			wider = append(wider, fmt.Sprintf("the limits of the API key %s are lower here", key.GetId()))
 		}
 	}
 	return wider

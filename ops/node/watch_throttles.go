@@ -15,11 +15,16 @@ import (
 // limitsLookupMax is how long a forwarded watch waits for its tenant's limits. It must start even if the system shard is down.
 const limitsLookupMax = 200 * time.Millisecond
 
-// watchThrottles implements peer.Throttles.
+// watchThrottles implements peer.Throttles and peer.KeyThrottles.
 type watchThrottles struct{ routing *routing }
 
 // Of returns a throttle that follows changes of the tenant's limits. It looks them up only while there are events.
 func (w watchThrottles) Of(ctx context.Context, id tenancy.TenantID) watch.Throttle {
+	return w.OfKey(ctx, id, "")
+}
+
+// OfKey is like Of, and also follows the limits of an API key.
+func (w watchThrottles) OfKey(ctx context.Context, id tenancy.TenantID, keyID string) watch.Throttle {
 	if id == tenancy.SystemTenant {
 		return nil
 	}
@@ -27,9 +32,19 @@ func (w watchThrottles) Of(ctx context.Context, id tenancy.TenantID) watch.Throt
 	lookUp := func(timeout time.Duration) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		if tenant, err := w.routing.catalog.Tenant(ctx, id); err == nil {
-			principal.Store(&tenancy.Principal{Tenant: id, Number: tenant.Number, Limits: tenant.Limits})
+		tenant, err := w.routing.catalog.Tenant(ctx, id)
+		if err != nil {
+			return
 		}
+		next := &tenancy.Principal{Tenant: id, Number: tenant.Number, Limits: tenant.Limits}
+		if keyID != "" {
+			if key, err := w.routing.catalog.APIKey(ctx, keyID); err == nil {
+				next.KeyLimits = key.Limits
+			} else if last := principal.Load(); last != nil {
+				next.KeyLimits = last.KeyLimits
+			}
+		}
+		principal.Store(next)
 	}
 	lookUp(limitsLookupMax)
 

@@ -169,6 +169,9 @@ const LevelStages = 12
 // LevelMasterKeys is the feature level that introduced root keys and the rotation of master keys.
 const LevelMasterKeys = 12
 
+// LevelKeyLimits is the feature level from which all nodes enforce the limits of API keys.
+const LevelKeyLimits = 12
+
 // LevelKeyLeases is the feature level from which keys with a TTL have key leases, and tombstones record whether a key expired.
 const LevelKeyLeases = 12
 

@@ -113,6 +113,8 @@ func NewStream(cfg StreamConfig) *Stream {
 type Owner struct {
 	// Tenant is the owning tenant.
 	Tenant tenancy.TenantID
+	// KeyID is the ID of the caller's API key, if any. A node that serves forwarded watches applies that key's byte rate.
+	KeyID string
 	// WatchesMax limits the tenant's watches on this node. 0 means no limit.
 	WatchesMax int
 	// StreamsMax limits the tenant's watch streams on this node. 0 means no limit.

@@ -122,6 +122,20 @@ func (s *Sender) isRevoked(ctx context.Context, ns namespace, name string, owner
 	return expired || key.Tenant != ns.tenant || !key.Permissions.Allow(manages, ns.name, tenancy.OneKey([]byte(name))), nil
 }
 
+// keyLimitsOf returns the limits of the API key that set a target, or nil. Call it after isRevoked, which has cached that key.
+func (s *Sender) keyLimitsOf(ctx context.Context, owner *internalv1.PushOwner) *tenancy.KeyLimits {
+	origin := owner.GetKeyOrigin()
+	if origin == "" {
+		return nil
+	}
+	latest, _ := s.latestKeys.Get(origin)
+	key, err := s.cfg.Catalog.APIKey(ctx, cmp.Or(latest, origin))
+	if err != nil {
+		return nil
+	}
+	return key.Limits
+}
+
 func isPerson(owner *internalv1.PushOwner) bool { return strings.HasPrefix(owner.GetActor(), "user:") }
 
 // rolesManage reports whether a person with every role could manage a target. A target outlives the session that set it,

@@ -70,6 +70,8 @@ type worker struct {
 	// Until then, results are held until settleAt.
 	responded bool
 	settleAt  time.Time
+	// keyLimits are the limits of the API key that set the target, as of the last batch. Deliveries count toward its byte rate.
+	keyLimits *tenancy.KeyLimits
 }
 
 type request struct {
@@ -133,6 +135,7 @@ func (w *worker) step(life *lifetime) (wait time.Duration, err error) {
 		return 0, err
 	}
 	principal := principalOf(tenant)
+	principal.KeyLimits = w.keyLimits
 	granted := w.reserve(ctx, principal, tenant.State == catalog.TenantActive)
 	extends := len(w.requests) > 0 && !time.Now().Before(w.extendAt)
 	if granted.requests == 0 && len(w.unsettled) == 0 && !extends {
@@ -145,6 +148,7 @@ func (w *worker) step(life *lifetime) (wait time.Duration, err error) {
 		return 0, err
 	}
 	if w.revoked, err = w.isRevoked(ctx, w.ns, w.id.name, w.target.record.GetOwner()); err == nil {
+		w.keyLimits = w.keyLimitsOf(ctx, w.target.record.GetOwner())
 		err = w.prepare(ctx, w.ns.tenant, w.target)
 	}
 	for _, m := range messages {
@@ -201,7 +205,7 @@ func (w *worker) reserve(ctx context.Context, p *tenancy.Principal, active bool)
 		w.more = false
 	case w.more || len(w.unsettled) > 0:
 		receive := meter.Request{Class: meter.Receive, Message: &internalv1.SyncPushRequest{Queue: w.id.name}}
-		if _, err := w.cfg.Exec.Meter().AdmitRequest(ctx, p, receive); err != nil { // the tenant has exceeded its bandwidth
+		if _, err := w.cfg.Exec.Meter().AdmitRequest(ctx, p, receive); err != nil { // the tenant or the key has exceeded its bandwidth
 			w.metrics.postponed(byTenant)
 			w.limiter.reserve(w.account, nil, demand{})
 			return grant{retry: failureBackoff}

@@ -37,7 +37,7 @@ func (a *api) administrator(ctx context.Context) (tenancy.TenantID, error) {
 	if err := principal.Check(tenancy.ActionAdmin, "", tenancy.AllKeys()); err != nil {
 		return "", err
 	}
-	return principal.Tenant, a.cfg.Meter.AdmitAdmin(principal.Ref())
+	return principal.Tenant, a.cfg.Meter.AdmitAdminBy(principal)
 }
 
 // GetSSOProvider implements SSOService.
