@@ -282,6 +282,13 @@ func (t *Tenant) grantedLocked(requests, bytes rateGrant, now time.Time) {
 	if bytes.limited && !r.bytes.Unlimited() {
 		t.bytes.grant(r.bytes, bytes.granted, bytes.level, now)
 	}
+	// A lane can become idle while a refill is pending. It must then be polled again, or it would never return these tokens,
+	// and each urgent refill would double them until the other gateways get none.
+	for _, l := range []*lane{&t.requests, &t.bytes} {
+		if l.want > 0 && l.idle.CompareAndSwap(true, false) {
+			t.meter.setActive(t, true)
+		}
+	}
 	t.rest()
 }
 
