@@ -2,10 +2,12 @@ package gateway_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/flotillakv/flotilla/gateway"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -65,4 +67,31 @@ func TestQuotaUsageListsTheFullestVisibleQueues(t *testing.T) {
 	require.Empty(t, s.quotaUsage(adminOnly)["messages_max"])
 	keysOnly := s.newKey(&flotillav1.Permission{Actions: []flotillav1.Action{flotillav1.Action_ACTION_ADMIN, flotillav1.Action_ACTION_READ}})
 	require.Empty(t, s.quotaUsage(keysOnly)["messages_max"])
+}
+
+func TestEveryQuotaHasAGauge(t *testing.T) {
+	t.Parallel()
+	s := serve(t, gateway.Config{})
+	limits := &flotillav1.Limits{}
+	fields := limits.ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		limits.ProtoReflect().Set(fields.Get(i), protoreflect.ValueOfUint64(uint64(100_000+i)))
+	}
+	s.limit(limits)
+	s.makeQueues("default", 1)
+	withoutUsage := []string{
+		"key_bytes_max", "value_bytes_max", "request_bytes_max", "txn_operations_max", "batch_operations_max", "range_keys_max",
+		"requests_burst", "bytes_burst", "history_seconds",
+	}
+	got := s.scrape("")
+	for i := range fields.Len() {
+		name := fields.Get(i).TextName()
+		label := `limit="` + name + `"`
+		require.InDelta(t, 100_000+i, got.value(t, "tenant_quota_max", label), 0, name)
+		if !slices.Contains(withoutUsage, name) {
+			got.value(t, "tenant_quota_used", label)
+			require.Zero(t, got.value(t, "tenant_quota_rejections", label), name)
+		}
+	}
+	require.InDelta(t, 1, got.value(t, "tenant_quota_used", `limit="messages_max"`), 0)
 }

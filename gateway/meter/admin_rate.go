@@ -1,6 +1,7 @@
 package meter
 
 import (
+	"context"
 	"sync"
 	"time"
 
@@ -70,10 +71,19 @@ func (m *Meter) AdmitAdminBy(p *tenancy.Principal) error {
 	return m.adminLimiter.admit(groupOf(p), 1, m.cfg.Now())
 }
 
-// AllowMonitoring reports whether requests for usage or metrics may run although a rate limit has rejected them. This small
-// allowance lets a tenant see that it is throttled.
-func (m *Meter) AllowMonitoring(p *tenancy.Principal, requests int) bool {
-	return m == nil || m.monitoringLimiter.admit(groupOf(p), requests, m.cfg.Now()) == nil
+// AdmitMonitoring is AdmitRequest for a Call that reads usage or metrics. Within monitoringRate, it admits the whole call even if
+// the tenant is throttled, so that the tenant can see why. The call's bytes are still charged.
+func (m *Meter) AdmitMonitoring(ctx context.Context, p *tenancy.Principal, r Request) (Operation, error) {
+	by, err := m.payerOf(p)
+	if by.tenant == nil {
+		return Operation{}, err
+	}
+	_, rejection := by.spend(Request{Class: Bulk, Count: r.Count, Bytes: r.Bytes}) // monitoringRate replaces the reserves
+	if rejection != nil && m.monitoringLimiter.admit(groupOf(p), r.Count, m.cfg.Now()) != nil {
+		return Operation{}, m.metrics.count(rejection)
+	}
+	by.tenant.countRequest(r.Count, r.Bytes)
+	return Operation{payer: by, call: callFrom(Within(ctx)), class: r.Class}, nil
 }
 
 // AdmitAudited admits a signed-in user's request that can add up to the given number of entries to the audit log. It returns a

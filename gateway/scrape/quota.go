@@ -3,10 +3,12 @@ package scrape
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/flotillakv/flotilla/gateway/internal/push"
+	"github.com/flotillakv/flotilla/gateway/internal/top"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
@@ -20,14 +22,13 @@ const (
 	entriesMax = 10
 )
 
-type quotaService struct {
-	*Scraper
-	sender *push.Sender
-}
+type quotaService struct{ *Scraper }
 
-// QuotaService returns the handler of flotilla.v1.QuotaService, which summarizes a scrape of the whole tenant.
+// QuotaService returns the handler of flotilla.v1.QuotaService, which summarizes a scrape of the whole tenant. Call it before
+// the first scrape, because scrapes also report the usage of sender.
 func (s *Scraper) QuotaService(sender *push.Sender) flotillav1connect.QuotaServiceHandler {
-	return quotaService{s, sender}
+	s.sender = sender
+	return quotaService{s}
 }
 
 // GetQuotaUsage implements flotillav1connect.QuotaServiceHandler.
@@ -40,7 +41,7 @@ func (s quotaService) GetQuotaUsage(ctx context.Context, _ *flotillav1.GetQuotaU
 		return nil, err
 	}
 	ctx, _ = meter.WithCall(ctx)
-	if _, err := s.kv.Meter().Admit(ctx, p, 1, 0); err != nil {
+	if _, err := s.admit(ctx, p, meter.Request{Class: meter.Read, Count: 1}); err != nil {
 		return nil, err
 	}
 	r := &report{tenant: p.Tenant, limits: &p.Limits, permissions: p.Permissions, now: s.now()}
@@ -48,10 +49,43 @@ func (s quotaService) GetQuotaUsage(ctx context.Context, _ *flotillav1.GetQuotaU
 		return nil, err
 	}
 	r.cutQueues()
+	s.readQuotas(ctx, p, r)
 	return &flotillav1.GetQuotaUsageResponse{
-		Quotas:     slices.Concat(r.rateQuotas(), r.storageQuotas(), s.nodeQuotas(p)),
-		Incomplete: r.tooManyNamespaces || r.tooManyQueues || r.unavailable || r.restricted(),
+		Quotas: r.quotas, RejectedShare: rejectedShare(r.rates),
+		Incomplete: r.tooManyNamespaces || r.tooManyQueues || r.unavailable || r.rates.Partial || r.restricted(),
 	}, nil
+}
+
+// readQuotas adds the usage and the rejections of each limit to an administrator's report of the whole tenant.
+func (s *Scraper) readQuotas(ctx context.Context, p *tenancy.Principal, r *report) {
+	r.rates = s.kv.Top().Rates(ctx, p.Ref())
+	r.quotas = slices.Concat(r.rateQuotas(), r.storageQuotas(), s.nodeQuotas(p))
+	for _, limit := range slices.Sorted(maps.Keys(r.rates.Rejected)) {
+		entry := r.quota(limit)
+		if entry == nil {
+			entry = &flotillav1.QuotaUsage{Limit: limit}
+			r.quotas = append(r.quotas, entry)
+		}
+		entry.Rejected, entry.Warning = r.rates.Rejected[limit], true
+	}
+}
+
+// quota returns the fullest entry of a limit, or nil.
+func (r *report) quota(limit string) *flotillav1.QuotaUsage {
+	for _, entry := range r.quotas {
+		if entry.GetLimit() == limit {
+			return entry
+		}
+	}
+	return nil
+}
+
+func rejectedShare(rates top.Rates) float64 {
+	var rejected float64
+	for _, count := range rates.Rejected {
+		rejected += float64(count)
+	}
+	return rejected / max(rejected+rates.Requests*time.Minute.Seconds(), 1)
 }
 
 // restricted reports whether the caller's permissions could hide a namespace or queue.
@@ -60,11 +94,9 @@ func (r *report) restricted() bool {
 }
 
 func (r *report) rateQuotas() []*flotillav1.QuotaUsage {
-	// Usage is recorded up to ten seconds late, so the first seconds of an hour would exaggerate it.
-	seconds := max(r.now.Sub(r.now.Truncate(time.Hour)), time.Minute).Seconds()
 	return []*flotillav1.QuotaUsage{
-		usageOf("requests_per_second", float64(r.thisHour.GetRequests())/seconds, r.limits.RequestsPerSecond),
-		usageOf("bytes_per_second", float64(r.thisHour.GetBytesIn()+r.thisHour.GetBytesOut())/seconds, r.limits.BytesPerSecond),
+		usageOf("requests_per_second", r.rates.Requests, r.limits.RequestsPerSecond),
+		usageOf("bytes_per_second", r.rates.Bytes, r.limits.BytesPerSecond),
 	}
 }
 
@@ -89,7 +121,7 @@ func (r *report) storageQuotas() []*flotillav1.QuotaUsage {
 	return slices.Concat(namespaces, fullest(bytes), fullest(keys), fullest(leases), fullest(messages))
 }
 
-func (s quotaService) nodeQuotas(p *tenancy.Principal) []*flotillav1.QuotaUsage {
+func (s *Scraper) nodeQuotas(p *tenancy.Principal) []*flotillav1.QuotaUsage {
 	watches, streams := s.kv.WatchUsage(p.Tenant)
 	pushing, pushRate := s.sender.Usage(p.Tenant)
 	return []*flotillav1.QuotaUsage{

@@ -1,8 +1,8 @@
 // Package scrape serves a tenant's metrics: its queues, and its usage against its limits.
 //
 // Nothing is cached. Each request reads the shards with the caller's credential and the usual admission. An idle
-// tenant therefore costs nothing, all nodes return the same values, and callers see only what QueueService would
-// show them. scrape.go collects the values, text.go writes the Prometheus text format, and quota.go compares them
+// tenant therefore costs nothing, all nodes return the same stored values, and callers see only what QueueService
+// would show them. scrape.go collects the values, text.go writes the Prometheus text format, and quota.go compares them
 // with the limits.
 package scrape
 
@@ -19,6 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/apierr"
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/gateway/internal/push"
+	"github.com/flotillakv/flotilla/gateway/internal/top"
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/route"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -60,6 +61,7 @@ type Scraper struct {
 	kv      *route.Executor
 	catalog *catalog.Catalog
 	now     func() time.Time
+	sender  *push.Sender
 }
 
 // New returns a Scraper.
@@ -76,10 +78,13 @@ type report struct {
 	permissions tenancy.Permissions
 	// whole is set if the request was for the whole tenant.
 	whole bool
-	// namespaceCount and the usage of the day and the hour are nil unless the caller may see them.
-	namespaceCount  *uint64
-	usage, thisHour *flotillav1.Usage
-	namespaces      []*namespace
+	// namespaceCount and the usage of the day are nil unless the caller may see them.
+	namespaceCount *uint64
+	usage          *flotillav1.Usage
+	namespaces     []*namespace
+	// rates and quotas are set only in an administrator's report of the whole tenant.
+	rates  top.Rates
+	quotas []*flotillav1.QuotaUsage
 	// The reasons why the report is incomplete.
 	tooManyNamespaces, tooManyQueues, unavailable bool
 }
@@ -111,7 +116,7 @@ func (s *Scraper) Scrape(ctx context.Context, selected Selection) ([]byte, error
 		return nil, tenancy.ErrUnauthenticated
 	}
 	ctx, _ = meter.WithCall(ctx)
-	counted, err := s.kv.Meter().AdmitRequest(ctx, p, meter.Request{Class: meter.Unsized, Count: 1})
+	counted, err := s.admit(ctx, p, meter.Request{Class: meter.Unsized, Count: 1})
 	if err != nil {
 		return nil, err
 	}
@@ -126,12 +131,27 @@ func (s *Scraper) Scrape(ctx context.Context, selected Selection) ([]byte, error
 	}
 	r.now = s.now()
 	r.cutQueues()
+	if r.whole && isAdmin(p) {
+		s.readQuotas(ctx, p, r)
+	}
 	text := r.text()
 	if err := intercept.ReserveResponse(ctx, len(text)); err != nil {
 		return nil, err
 	}
 	counted.Answered(meter.Cost{Bytes: len(text)})
 	return text, nil
+}
+
+// admit admits a request within the Call of ctx. A throttled administrator gets a small extra allowance, to see the throttling.
+func (s *Scraper) admit(ctx context.Context, p *tenancy.Principal, request meter.Request) (meter.Operation, error) {
+	if isAdmin(p) {
+		return s.kv.Meter().AdmitMonitoring(ctx, p, request)
+	}
+	return s.kv.Meter().AdmitRequest(ctx, p, request)
+}
+
+func isAdmin(p *tenancy.Principal) bool {
+	return p.Permissions.Allow(tenancy.ActionAdmin, "", tenancy.AllKeys())
 }
 
 // readSelected reads one namespace, or some of its queues.
@@ -207,7 +227,7 @@ func (s *Scraper) readCatalog(ctx context.Context, p *tenancy.Principal, r *repo
 		r.namespaces = append(r.namespaces, allowedIn(p, name))
 	}
 
-	admin := p.Permissions.Allow(tenancy.ActionAdmin, "", tenancy.AllKeys())
+	admin := isAdmin(p)
 	if !admin && !everywhere {
 		return nil
 	}
@@ -223,7 +243,7 @@ func (s *Scraper) readCatalog(ctx context.Context, p *tenancy.Principal, r *repo
 	// result differ between nodes.
 	hour := uint64(s.now().Unix()) / 3600
 	byHour, err := s.catalog.Usage(ctx, tenant.Usage, hour-hour%24, hour)
-	r.usage, r.thisHour = &flotillav1.Usage{}, byHour[hour]
+	r.usage = &flotillav1.Usage{}
 	for _, usage := range byHour {
 		catalog.AddUsage(r.usage, usage)
 	}
@@ -250,7 +270,7 @@ func (s *Scraper) admitReads(ctx context.Context, p *tenancy.Principal, namespac
 	if reads <= readsPerRequest {
 		return nil
 	}
-	_, err := s.kv.Meter().AdmitEach(ctx, p, (reads-1)/readsPerRequest, 0)
+	_, err := s.admit(ctx, p, meter.Request{Class: meter.Read, Count: (reads - 1) / readsPerRequest, Separate: true})
 	return err
 }
 

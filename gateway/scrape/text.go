@@ -2,6 +2,7 @@ package scrape
 
 import (
 	"bytes"
+	"cmp"
 	"strconv"
 	"strings"
 
@@ -21,6 +22,7 @@ func (r *report) text() []byte {
 	w.add(flag(r.unavailable), "reason", "unanswered")
 	if r.whole {
 		r.writeTenant(w)
+		r.writeQuotas(w)
 	}
 	r.writeNamespaces(w)
 	r.writeQueues(w)
@@ -52,6 +54,30 @@ func (r *report) writeTenant(w *writer) {
 		one("answer_bytes_total", "Bytes of responses and events since midnight UTC.", u.GetBytesOut())
 		one("watch_seconds_total", "Total seconds that watches were open since midnight UTC.", u.GetWatchSeconds())
 		one("messages_total", "Messages that were sent or received since midnight UTC.", u.GetMessages())
+	}
+}
+
+func (r *report) writeQuotas(w *writer) {
+	limits := r.limits.Proto().ProtoReflect()
+	fields := limits.Descriptor().Fields()
+	w.begin("flotilla_tenant_quota_max", "The value of each limit that is not unlimited. For messages_max, that of the fullest queue.")
+	for i := range fields.Len() {
+		name := fields.Get(i).TextName()
+		if most := cmp.Or(r.quota(name).GetMax(), limits.Get(fields.Get(i)).Uint()); most > 0 {
+			w.add(float64(most), "limit", name)
+		}
+	}
+	w.begin("flotilla_tenant_quota_used", "Usage of each limit: over the last minute, in the fullest namespace or queue, or on the node that responds.")
+	for i := range fields.Len() {
+		if entry := r.quota(fields.Get(i).TextName()); entry != nil {
+			w.add(entry.GetUsed(), "limit", entry.GetLimit())
+		}
+	}
+	w.begin("flotilla_tenant_quota_rejections", "Requests that each limit rejected in the last minute, on all nodes that respond.")
+	for _, entry := range r.quotas {
+		if entry == r.quota(entry.GetLimit()) {
+			w.add(float64(entry.GetRejected()), "limit", entry.GetLimit())
+		}
 	}
 }
 

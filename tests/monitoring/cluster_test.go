@@ -214,9 +214,9 @@ func (c *watched) call(ctx context.Context, method, address, key, body string) (
 	return response.StatusCode, string(data)
 }
 
-// nodesAgree checks that all nodes give a tenant the same metrics, apart from ages, which grow meanwhile.
+// nodesAgree checks that all nodes give a tenant the same metrics, apart from ages and live usage.
 func (c *watched) nodesAgree(ctx context.Context, key string) check {
-	ages := regexp.MustCompile(`(?m)^flotilla_queue_oldest_ready_age_seconds.*$`)
+	ages := regexp.MustCompile(`(?m)^flotilla_(queue_oldest_ready_age_seconds|tenant_quota_(used|rejections)).*$`)
 	return func() error {
 		var texts []string
 		for _, base := range c.APIURLs(0) {
