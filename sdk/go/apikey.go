@@ -2,6 +2,7 @@ package flotilla
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -44,6 +45,26 @@ type APIKeySpec struct {
 	Permissions []*Permission
 	// AllowList restricts the key to up to 100 IP addresses or CIDR ranges. It defaults to the list of the client's key.
 	AllowList []string
+	// Limits are the key's own limits.
+	Limits APIKeyLimits
+}
+
+// APIKeyLimits are an API key's own limits, which it shares with its tokens and replacements. They cannot be higher than the
+// tenant's. 0 means that only the tenant's limit applies. A key with limits cannot create keys or change limits.
+type APIKeyLimits struct {
+	// RequestsPerSecond and BytesPerSecond apply across all nodes.
+	RequestsPerSecond, BytesPerSecond uint64
+	// ConnectionsMax applies per node.
+	ConnectionsMax uint64
+}
+
+func (l APIKeyLimits) proto() *flotillav1.APIKeyLimits {
+	return &flotillav1.APIKeyLimits{RequestsPerSecond: &l.RequestsPerSecond, BytesPerSecond: &l.BytesPerSecond, ConnectionsMax: &l.ConnectionsMax}
+}
+
+func apiKeyLimits(key *flotillav1.APIKey) APIKeyLimits {
+	l := key.GetLimits()
+	return APIKeyLimits{RequestsPerSecond: l.GetRequestsPerSecond(), BytesPerSecond: l.GetBytesPerSecond(), ConnectionsMax: l.GetConnectionsMax()}
 }
 
 // APIKeyInfo contains an API key's metadata, without its secret.
@@ -68,6 +89,8 @@ type APIKeyInfo struct {
 	CreatedBy string
 	// Person is the signed-in person who created the key, directly or through other credentials. It is empty if none is known.
 	Person string
+	// Limits are the key's own limits.
+	Limits APIKeyLimits
 }
 
 // CreateAPIKey creates an API key for the tenant. The secret is the full key, and cannot be retrieved again.
@@ -76,6 +99,7 @@ func (c *Client) CreateAPIKey(ctx context.Context, spec APIKeySpec) (info APIKey
 	defer cancel()
 	response, err := c.tenants.CreateAPIKey(ctx, &flotillav1.CreateAPIKeyRequest{
 		Description: spec.Description, ExpireTime: timestampOf(spec.Expire), Permissions: spec.Permissions, AllowList: spec.AllowList,
+		Limits: spec.Limits.proto(),
 	})
 	if err != nil {
 		return APIKeyInfo{}, "", fromConnect(err)
@@ -83,7 +107,24 @@ func (c *Client) CreateAPIKey(ctx context.Context, spec APIKeySpec) (info APIKey
 	if key := response.GetApiKey(); len(key.GetAllowList()) < len(spec.AllowList) {
 		return APIKeyInfo{}, "", fmt.Errorf("flotilla: the server's version ignored the allow-list: revoke the key %s", key.GetId())
 	}
+	if key := response.GetApiKey(); apiKeyLimits(key) != spec.Limits {
+		return APIKeyInfo{}, "", fmt.Errorf("flotilla: the server's version ignored the limits: revoke the key %s", key.GetId())
+	}
 	return apiKeyInfo(response.GetApiKey()), response.GetSecret(), nil
+}
+
+// SetAPIKeyLimits replaces all of an API key's limits. They take effect within two seconds, including on open streams.
+func (c *Client) SetAPIKeyLimits(ctx context.Context, id string, limits APIKeyLimits) error {
+	ctx, cancel := c.withTimeout(ctx)
+	defer cancel()
+	response, err := c.settings.UpdateAPIKey(ctx, &flotillav1.UpdateAPIKeyRequest{Id: id, Limits: limits.proto()})
+	if err != nil {
+		return fromConnect(err)
+	}
+	if apiKeyLimits(response.GetApiKey()) != limits {
+		return errors.New("flotilla: the server's version ignored the limits: upgrade the cluster")
+	}
+	return nil
 }
 
 // timestampOf converts t, mapping the zero time to nil.
@@ -120,10 +161,11 @@ func apiKeyInfo(key *flotillav1.APIKey) APIKeyInfo {
 		ID: key.GetId(), Description: key.GetDescription(), CreateTime: key.GetCreateTime().AsTime(), Expire: timeOf(key.GetExpireTime()),
 		Permissions: key.GetPermissions(), LastUse: timeOf(key.GetLastUseTime()), ReplacedBy: key.GetReplacedBy(),
 		KeepsNamespaces: key.GetKeepsNamespaces(), AllowList: key.GetAllowList(), CreatedBy: key.GetCreatedBy(), Person: key.GetPerson(),
+		Limits: apiKeyLimits(key),
 	}
 }
 
-// RotateAPIKey creates a replacement key with the same permissions and lifetime, starting now. The old key
+// RotateAPIKey creates a replacement key with the same permissions, limits and lifetime, starting now. The old key
 // stays valid for overlap, up to 30 days. The secret is the full new key, and cannot be retrieved again.
 func (c *Client) RotateAPIKey(ctx context.Context, id string, overlap time.Duration) (made, replaced APIKeyInfo, secret string, err error) {
 	ctx, cancel := c.withTimeout(ctx)

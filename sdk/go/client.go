@@ -18,6 +18,7 @@ type Client struct {
 	cfg          Config
 	endpoints    *endpoints
 	health       *health
+	quotaLog     *quotaLog
 	kv           flotillav1connect.KVServiceClient
 	leases       flotillav1connect.LeaseServiceClient
 	locks        flotillav1connect.LockServiceClient
@@ -88,6 +89,7 @@ func New(cfg Config) (*Client, error) {
 		closed:    make(chan struct{}),
 	}
 	c.health = newHealth(cfg.OnStateChange, c.probe, c.closed)
+	c.quotaLog = &quotaLog{logger: cfg.Logger}
 	c.health.passive = cfg.Serverless
 	all.health, all.responds = c.health, c.streamsTo
 	c.budget.init()
@@ -99,7 +101,7 @@ func New(cfg Config) (*Client, error) {
 		c.pipelines = append(c.pipelines, newPipeline(kv, &all.support[index], all.learn))
 	}
 	c.renewer = newLeaseRenewer(c.openRenewals, c.renewSeparately)
-	c.waits = &waits{open: c.openWaits, check: c.checkWait, endpoints: all, tracing: c.cfg.Tracing, sessions: make(map[int]*waitSession)}
+	c.waits = &waits{open: c.openWaits, check: c.checkWait, endpoints: all, quotaLog: c.quotaLog, tracing: c.cfg.Tracing, sessions: make(map[int]*waitSession)}
 	return c, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/url"
 	"strings"
@@ -43,6 +44,8 @@ type Config struct {
 	HTTPClient connect.HTTPClient
 	// OnStateChange, if set, is called when the client disconnects or reconnects. Calls are sequential. See State.
 	OnStateChange func(State)
+	// Logger gets a warning when the client waits on a quota, at most once per minute. Default: slog.Default().
+	Logger *slog.Logger
 	// Tracing, if set, propagates trace context in calls and queue messages.
 	Tracing *Tracing
 	// Serverless is for processes that are frozen between invocations. Calls use plain HTTP/1.1 requests, and leave no

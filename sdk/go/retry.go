@@ -109,6 +109,7 @@ func (c *Client) retry(ctx context.Context, deadline time.Time, reads bool, atte
 		if pause > left { // fit in another attempt before the deadline
 			pause = max(after, left/2+jitter(left/2))
 		}
+		c.quotaLog.waiting(err)
 		if !c.backOff(ctx, pause) {
 			return givenUp(ctx, err, unknown)
 		}

@@ -33,7 +33,8 @@ type retryLoop struct {
 	// worked is true after the first success. Several loops can share it.
 	worked *atomic.Bool
 	// health is notified of errors that block the operation.
-	health *health
+	health   *health
+	quotaLog *quotaLog
 
 	failures int
 	// until is when the last backoff ended.
@@ -44,7 +45,7 @@ type retryLoop struct {
 
 // newRetryLoop creates a retry loop. Set worked if the operation has succeeded before.
 func (c *Client) newRetryLoop(worked bool) *retryLoop {
-	l := &retryLoop{worked: new(atomic.Bool), health: c.health}
+	l := &retryLoop{worked: new(atomic.Bool), health: c.health, quotaLog: c.quotaLog}
 	l.worked.Store(worked)
 	return l
 }
@@ -71,6 +72,7 @@ func (l *retryLoop) shouldRetry(err error) (pause time.Duration, ok bool) {
 	}
 	defer func() { l.until = now.Add(pause) }()
 	l.failures++
+	l.quotaLog.waiting(err) // quota errors are always retried
 	after, passes := retryable(err)
 	if passes || apiErr.Code == connect.CodeDeadlineExceeded { // the server may have been slow
 		l.unknownSince = time.Time{}

@@ -41,6 +41,7 @@ type waits struct {
 	check     func(ctx context.Context, namespace string, request *anypb.Any)
 	endpoints *endpoints
 	tracing   *Tracing
+	quotaLog  *quotaLog
 
 	mu       sync.Mutex
 	sessions map[int]*waitSession // by endpoint
@@ -89,6 +90,7 @@ func (w *waits) await(ctx context.Context, namespace string, request *anypb.Any)
 		if !again {
 			return reply, err
 		}
+		w.quotaLog.waiting(err)
 		if time.Since(asked) > awaitFor {
 			n = 1 // a new failure, so reset the backoff
 		}

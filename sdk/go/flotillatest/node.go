@@ -26,6 +26,8 @@ type Config struct {
 	Program string
 	// Flags are additional flags for `flotilla dev`. The node ignores the FLOTILLA_ variables of the environment.
 	Flags []string
+	// Plan gives the tenant the limits of a plan: "free", "standard" or "unlimited", which is the default.
+	Plan string
 }
 
 // A Node is a `flotilla dev` process with one tenant.
@@ -112,6 +114,9 @@ func (n *Node) start(ctx context.Context, cfg Config) error {
 func (n *Node) command(cfg Config) *exec.Cmd {
 	const freePort = "127.0.0.1:0"
 	args := []string{"dev", "--data-dir", filepath.Join(n.dir, "data"), "--listen-api", freePort, "--listen-ops", freePort, "--listen-etcd", freePort}
+	if cfg.Plan != "" {
+		args = append(args, "--plan", cfg.Plan)
+	}
 	program := cmp.Or(cfg.Program, os.Getenv("FLOTILLA_PROGRAM"), "flotilla")
 	cmd := exec.Command(program, append(args, cfg.Flags...)...) //nolint:gosec,noctx // the test chooses the program, which runs until Close
 

@@ -12,6 +12,21 @@ export interface ApiKeyOptions extends CallOptions {
   readonly permissions?: readonly Permission[];
   /** Restricts the key to up to 100 IP addresses or CIDR ranges. Default: the allow-list of the client's key. */
   readonly allowList?: readonly string[];
+  /** The key's own limits. Default: only the tenant's limits apply. */
+  readonly limits?: ApiKeyLimits;
+}
+
+/**
+ * An API key's own limits, which it shares with its tokens and replacements. They cannot be higher than the tenant's.
+ * If a limit is 0 or absent, only the tenant's applies. A key with limits cannot create keys or change limits.
+ */
+export interface ApiKeyLimits {
+  /** The request rate limit across all nodes. */
+  readonly requestsPerSecond?: number;
+  /** The bandwidth limit across all nodes. */
+  readonly bytesPerSecond?: number;
+  /** The maximum number of connections per node. */
+  readonly connectionsMax?: number;
 }
 
 export interface RotateOptions extends CallOptions {
@@ -45,6 +60,8 @@ export interface ApiKeyInfo {
   readonly createdBy?: string;
   /** The signed-in person who created the key, directly or through other credentials. Absent if none is known. */
   readonly person?: string;
+  /** The key's own limits. Absent if it has none. */
+  readonly limits?: ApiKeyLimits;
 }
 
 export function apiKeyInfo(key: APIKey): ApiKeyInfo {
@@ -61,5 +78,24 @@ export function apiKeyInfo(key: APIKey): ApiKeyInfo {
     ...(key.allowList.length > 0 && { allowList: key.allowList }),
     ...(key.createdBy && { createdBy: key.createdBy }),
     ...(key.person && { person: key.person }),
+    ...(key.limits && {
+      limits: {
+        requestsPerSecond: Number(key.limits.requestsPerSecond ?? 0),
+        bytesPerSecond: Number(key.limits.bytesPerSecond ?? 0),
+        connectionsMax: Number(key.limits.connectionsMax ?? 0),
+      },
+    }),
   };
+}
+
+export function limitsMessage(limits: ApiKeyLimits): Record<keyof ApiKeyLimits, bigint> {
+  const { requestsPerSecond = 0, bytesPerSecond = 0, connectionsMax = 0 } = limits;
+  return { requestsPerSecond: BigInt(requestsPerSecond), bytesPerSecond: BigInt(bytesPerSecond), connectionsMax: BigInt(connectionsMax) };
+}
+
+/** Throws if an older server has stored the key without the requested limits. */
+export function checkLimitsStored(limits: ApiKeyLimits | undefined, key: APIKey | undefined): void {
+  if (key?.limits === undefined && Object.values(limits ?? {}).some(Boolean)) {
+    throw new Error(`the server's version ignored the limits: upgrade the cluster, or revoke the key ${key?.id}`);
+  }
 }

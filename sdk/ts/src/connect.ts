@@ -2,6 +2,7 @@ import type { Transport } from "@connectrpc/connect";
 import { newServerlessTransport, newTransport, openStreams, openWaits } from "#transport";
 import { Connection } from "./connection.js";
 import { authorized, type Credential } from "./credential.js";
+import type { FlotillaError } from "./errors.js";
 import type { ClientState } from "./health.js";
 
 export type ClientOptions = (
@@ -33,6 +34,8 @@ export type ClientOptions = (
   readonly traceparent?: () => string | undefined;
   /** Called when the client disconnects or reconnects. See `Client.state`. */
   readonly onStateChange?: (state: ClientState) => void;
+  /** Called when the client waits on a quota, at most once per minute. Default: it logs with `console.warn`. */
+  readonly onQuotaWait?: (error: FlotillaError) => void;
   /**
    * For processes that are frozen between invocations. Calls use plain HTTP requests, and leave no stream, timer or
    * probe behind. Locks, leases, watches and consumers still run in the background until you end them.
@@ -44,9 +47,9 @@ export type ClientOptions = (
 
 /** @internal Creates the connection that all handles of a client share. Nothing is sent before the first call. */
 export function connect(options: ClientOptions): Connection {
-  const { timeoutMs = 10_000, traceparent, onStateChange, serverless, hideProcess } = options;
+  const { timeoutMs = 10_000, traceparent, onStateChange, onQuotaWait, serverless, hideProcess } = options;
   if (options.transport !== undefined) {
-    return new Connection([options.transport], timeoutMs, { traceparent, onStateChange, serverless, hideProcess });
+    return new Connection([options.transport], timeoutMs, { traceparent, onStateChange, onQuotaWait, serverless, hideProcess });
   }
   const authorize = authorized(options);
   const urls = (typeof options.url === "object" ? options.url : [options.url]).map(baseUrl);
@@ -55,12 +58,13 @@ export function connect(options: ClientOptions): Connection {
   }
   if (serverless) {
     const transports = urls.map((url) => newServerlessTransport(url, [authorize]));
-    return new Connection(transports, timeoutMs, { traceparent, onStateChange, serverless, hideProcess });
+    return new Connection(transports, timeoutMs, { traceparent, onStateChange, onQuotaWait, serverless, hideProcess });
   }
   const transports = (detached: boolean) => urls.map((url) => newTransport(url, [authorize], detached, urls.length > 1));
   return new Connection(transports(false), timeoutMs, {
     traceparent,
     onStateChange,
+    onQuotaWait,
     hideProcess,
     openStreams,
     openWaits: (closed, endpoints) => openWaits?.(endpoints.combine(transports(true)), closed),

@@ -30,6 +30,7 @@ export interface Extras {
   readonly traceparent?: (() => string | undefined) | undefined;
   /** Called when the client disconnects or reconnects. See `Client.state`. */
   readonly onStateChange?: ((state: ClientState) => void) | undefined;
+  readonly onQuotaWait?: ((error: FlotillaError) => void) | undefined;
 }
 
 /** The fields of a request that determine how it is sent. */
@@ -80,7 +81,7 @@ export class Connection implements Caller {
     this.transport = this.#endpoints.combine(transports);
     this.serverless = extras.serverless ?? false;
     this.#hideProcess = extras.hideProcess ?? false;
-    this.health = new Health(this.#closing.signal, this.serverless ? undefined : () => this.#probe(), onStateChange);
+    this.health = new Health(this.#closing.signal, this.serverless ? undefined : () => this.#probe(), onStateChange, extras.onQuotaWait);
     this.#retries = new Retries(this.health);
     shared(this.#closing.signal);
     this.timeoutMs = timeoutMs;

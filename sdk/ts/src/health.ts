@@ -62,10 +62,13 @@ export class Health {
   readonly #closed: AbortSignal;
   readonly #problems = new Map<unknown, Problem>();
   #state: ClientState = { connected: true, since: new Date(), error: undefined };
+  readonly #onQuotaWait: (error: FlotillaError) => void;
+  #nextQuotaReport = 0;
   #watched = false;
   #wake = () => {};
 
-  constructor(closed: AbortSignal, probe: Probe | undefined, onChange?: (state: ClientState) => void) {
+  constructor(closed: AbortSignal, probe: Probe | undefined, onChange?: (state: ClientState) => void, onQuotaWait = logQuotaWait) {
+    this.#onQuotaWait = onQuotaWait;
     this.#closed = closed;
     this.#probe = probe;
     this.#onChange = onChange;
@@ -79,6 +82,14 @@ export class Health {
   get state(): ClientState {
     this.#evaluateIfPassive();
     return this.#state;
+  }
+
+  /** Reports a wait on a quota, which would otherwise look like a slow server. Call it before each retry. */
+  waiting(error: FlotillaError): void {
+    if (error.reason === "QUOTA_EXCEEDED" && performance.now() >= this.#nextQuotaReport) {
+      this.#nextQuotaReport = performance.now() + quotaReportEveryMs;
+      queueMicrotask(() => this.#onQuotaWait(error)); // an exception must not fail the call
+    }
   }
 
   /** Records the result of an attempt. */
@@ -179,4 +190,10 @@ export class Health {
       .then(this.#onChange)
       .catch(() => {}); // a failing listener does not affect the state
   }
+}
+
+const quotaReportEveryMs = 60_000;
+
+function logQuotaWait(error: FlotillaError): void {
+  console.warn("flotilla: waiting on a quota:", error.message);
 }

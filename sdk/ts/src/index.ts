@@ -5,7 +5,7 @@
  */
 
 export type { AllowList, AllowListOptions, AuditEntry, AuditOptions, SetAllowListOptions, SettingOptions } from "./account.js";
-export type { ApiKeyInfo, ApiKeyOptions, RotateOptions } from "./apikey.js";
+export type { ApiKeyInfo, ApiKeyLimits, ApiKeyOptions, RotateOptions } from "./apikey.js";
 export { type Data, json, type Keys } from "./bytes.js";
 export type { CallOptions } from "./call.js";
 export type { Change, ChangeBatch } from "./change.js";

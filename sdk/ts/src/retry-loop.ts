@@ -110,6 +110,7 @@ export class RetryLoop {
       throw error;
     }
     onRetry?.(error);
+    this.#health.waiting(error);
     if (kind !== "outage") {
       this.#rejected = true;
       this.#health.failed(this, error); // each attempt already reports outages

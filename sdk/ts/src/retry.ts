@@ -103,6 +103,7 @@ export class Retries {
         if (wait === undefined || left <= wait) {
           throw withOutcome(error, unknown);
         }
+        this.#health.waiting(error);
         const pauseMs = wait + backoff(attempts) + (this.spend(failure) ? 0 : spreadMs * (0.5 + Math.random() / 2));
         // Shorten the delay to fit the deadline, in case the server recovers late.
         await pause(pauseMs <= left ? pauseMs : Math.max(wait, left * (0.5 + Math.random() / 2)), signal);

@@ -8,7 +8,15 @@ import {
   type SetAllowListOptions,
   type SettingOptions,
 } from "./account.js";
-import { type ApiKeyInfo, type ApiKeyOptions, apiKeyInfo, type RotateOptions } from "./apikey.js";
+import {
+  type ApiKeyInfo,
+  type ApiKeyLimits,
+  type ApiKeyOptions,
+  apiKeyInfo,
+  checkLimitsStored,
+  limitsMessage,
+  type RotateOptions,
+} from "./apikey.js";
 import type { CallOptions } from "./call.js";
 import type { Connection } from "./connection.js";
 import { AuthService } from "./gen/flotilla/v1/auth_pb.js";
@@ -94,10 +102,11 @@ export class Tenant {
     /** The secret to pass to `createClient` as `apiKey`. */
     secret: string;
   }> {
-    const { description = "", expires, permissions = [], allowList = [] } = options;
+    const { description = "", expires, permissions = [], allowList = [], limits } = options;
     const request = {
       description,
       allowList: [...allowList],
+      ...(limits && { limits: limitsMessage(limits) }),
       permissions: permissions.map(permissionMessage),
       ...(expires && { expireTime: timestampFromDate(expires) }),
     };
@@ -105,7 +114,14 @@ export class Tenant {
     if (allowList.length > 0 && response.apiKey?.allowList.length === 0) {
       throw new Error(`the server's version ignored the allow-list: revoke the key ${response.apiKey.id}`);
     }
+    checkLimitsStored(limits, response.apiKey);
     return { id: response.apiKey?.id ?? "", secret: response.secret };
+  }
+
+  /** Replaces all of an API key's limits. They take effect within two seconds, including on open streams. */
+  async setApiKeyLimits(id: string, limits: ApiKeyLimits, options: CallOptions = {}): Promise<void> {
+    const { apiKey } = await this.#connection.unary(SettingsService.method.updateAPIKey, { id, limits: limitsMessage(limits) }, options);
+    checkLimitsStored(limits, apiKey);
   }
 
   /** Lists the API keys, sorted by ID. */

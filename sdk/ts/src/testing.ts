@@ -19,6 +19,8 @@ export interface DevNodeOptions {
   readonly flags?: readonly string[];
   /** A data directory, which is kept when the node stops. Default: a temporary directory. */
   readonly dataDir?: string;
+  /** Gives the tenant the limits of a plan. Default: `"unlimited"`, or the plan in an existing `dataDir`. */
+  readonly plan?: "free" | "standard" | "unlimited";
 }
 
 /** The startup timeout of a node. */
@@ -58,7 +60,8 @@ export class DevNode {
     const free = ["--listen-api", "127.0.0.1:0", "--listen-ops", "127.0.0.1:0", "--listen-etcd", "127.0.0.1:0"];
     // The node's standard input closes even if this process is killed. An older binary would reject the flag.
     const env = { ...process.env, FLOTILLA_STOP_ON_EOF: "true" };
-    const child = spawn(program, ["dev", "--data-dir", dir, ...free, ...(options.flags ?? [])], { env });
+    const plan = options.plan ? ["--plan", options.plan] : [];
+    const child = spawn(program, ["dev", "--data-dir", dir, ...free, ...plan, ...(options.flags ?? [])], { env });
     process.off("exit", killAll).once("exit", killAll);
     running.add(child);
     child.once("exit", () => running.delete(child));

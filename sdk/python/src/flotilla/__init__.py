@@ -7,6 +7,7 @@ from . import txn
 from ._account import (
     AllowList,
     ApiKeyInfo,
+    ApiKeyLimits,
     AuditEntry,
     Identity,
     NamespaceInfo,
@@ -93,6 +94,7 @@ __all__ = [
     "AccessError",
     "AllowList",
     "ApiKeyInfo",
+    "ApiKeyLimits",
     "AsyncClient",
     "AsyncConfigs",
     "AsyncConsumer",

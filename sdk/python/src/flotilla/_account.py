@@ -35,6 +35,22 @@ class Permission:
 
 
 @dataclass(frozen=True, slots=True)
+class ApiKeyLimits:
+    """An API key's own limits, which it shares with its tokens and replacements.
+
+    They cannot be higher than the tenant's. 0 means that only the tenant's limit applies. A key with limits cannot
+    create keys or change limits.
+    """
+
+    requests_per_second: int = 0
+    """Across all nodes."""
+    bytes_per_second: int = 0
+    """Across all nodes."""
+    connections_max: int = 0
+    """Per node."""
+
+
+@dataclass(frozen=True, slots=True)
 class ApiKeyInfo:
     """An API key, without its secret."""
 
@@ -56,6 +72,7 @@ class ApiKeyInfo:
     """If true, neither this key nor credentials created with it can delete namespaces."""
     person: str = ""
     """The signed-in person who created the key, directly or through other credentials. Empty if none is known."""
+    limits: ApiKeyLimits = field(default_factory=ApiKeyLimits)
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,15 +140,19 @@ class QuotaUsage:
     limit: str
     """The limit's name, such as "keys_max"."""
     used: float
-    """Limits per node are measured on the node that responds. Rates are averages since the start of the hour."""
+    """Limits per node are measured on the node that responds. Rates are averages over the last minute."""
     max: int
     """The limit's value, or 0 for unlimited."""
     warning: bool
-    """True if `used` is at least 80% of `max`."""
+    """True if `used` is at least 80% of `max`, or if `rejected` is not 0."""
     namespace: str
     """Empty unless the limit is per namespace or queue."""
     queue: str
     """Empty unless the limit is per queue."""
+    rejected: int = 0
+    """The requests that the limit rejected in the last minute, across all nodes. For limits that are not the tenant's,
+    such as "api_key_requests_per_second", `used` and `max` are 0.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +165,8 @@ class QuotaReport:
     """True if the credential may not see all namespaces and queues, a namespace did not respond, or there are more
     than 1,000 namespaces or queues.
     """
+    rejected_share: float = 0
+    """The share of the last minute's requests that a limit rejected, from 0 to 1."""
 
 
 def to_strings(values: Iterable[str], name: str) -> list[str]:
@@ -164,6 +187,16 @@ def to_permission(permission: Permission) -> Json:
     }
 
 
+def to_key_limits(limits: ApiKeyLimits) -> Json:
+    if not isinstance(limits, ApiKeyLimits):
+        raise TypeError(f"expected a flotilla.ApiKeyLimits, not {type(limits).__name__}")
+    return {
+        "requestsPerSecond": limits.requests_per_second,
+        "bytesPerSecond": limits.bytes_per_second,
+        "connectionsMax": limits.connections_max,
+    }
+
+
 def namespace_info(namespace: Json) -> NamespaceInfo:
     return NamespaceInfo(namespace["name"], moment_of(namespace, "createTime"), "deletionProtection" in namespace)
 
@@ -181,6 +214,7 @@ def api_key_info(key: Json) -> ApiKeyInfo:
         replaced_by=key.get("replacedBy", ""),
         keeps_namespaces="keepsNamespaces" in key,
         person=key.get("person", ""),
+        limits=_key_limits(key.get("limits", {})),
     )
 
 
@@ -203,7 +237,12 @@ def audit_entry(entry: Json) -> AuditEntry:
 
 
 def quota_report(response: Json) -> QuotaReport:
-    return QuotaReport([_quota_usage(quota) for quota in response.get("quotas", ())], "incomplete" in response)
+    quotas = [_quota_usage(quota) for quota in response.get("quotas", ())]
+    return QuotaReport(quotas, "incomplete" in response, float(response.get("rejectedShare", 0)))
+
+
+def _key_limits(limits: Json) -> ApiKeyLimits:
+    return ApiKeyLimits(*(int_of(limits, name) for name in ("requestsPerSecond", "bytesPerSecond", "connectionsMax")))
 
 
 def _permission(permission: Json) -> Permission:
@@ -219,4 +258,5 @@ def _quota_usage(quota: Json) -> QuotaUsage:
         warning="warning" in quota,
         namespace=quota.get("namespace", ""),
         queue=quota.get("queue", ""),
+        rejected=int_of(quota, "rejected"),
     )

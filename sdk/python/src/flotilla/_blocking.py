@@ -14,6 +14,7 @@ from typing import Any, Generic, Literal, TypeVar
 from ._account import (
     AllowList,
     ApiKeyInfo,
+    ApiKeyLimits,
     AuditEntry,
     Identity,
     NamespaceInfo,
@@ -1252,19 +1253,26 @@ class Tenant(Facade, of=AsyncTenant):
         permissions: Iterable[Permission] = (),
         expires_at: datetime | None = None,
         allow_list: Iterable[str] = (),
+        limits: ApiKeyLimits | None = None,
     ) -> NewApiKey:
         """Create an API key. Its secret cannot be retrieved later.
 
         :param permissions: up to 64 permissions. By default, the key has full access to the tenant.
         :param expires_at: by default, the key never expires.
         :param allow_list: up to 100 IP addresses or CIDR ranges. Defaults to the allow-list of the client's key.
+        :param limits: the key's own limits. By default, only the tenant's limits apply.
         """
         return run(self._inner.create_api_key(
             description,
             permissions=listed(permissions),
             expires_at=expires_at,
             allow_list=listed(allow_list),
+            limits=limits,
         ))
+
+    def set_api_key_limits(self, key_id: str, limits: ApiKeyLimits) -> None:
+        """Replace all of an API key's limits. They take effect within two seconds, including on open streams."""
+        run(self._inner.set_api_key_limits(key_id, limits))
 
     def api_keys(self) -> list[ApiKeyInfo]:
         """Return the API keys, sorted by ID."""

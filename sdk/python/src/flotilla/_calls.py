@@ -29,6 +29,7 @@ _POLL_SECONDS = 15
 _POLLS_MAX = 32
 _KNOWN_OUTAGE_SECONDS = 1
 _FIX_SECONDS = 5 * 60
+_QUOTA_LOG_SECONDS = 60
 _QUIET_SECONDS = 1  # shorter outages, such as restarts and leader changes, are not reported
 # The budget allows one retry per ten calls, plus ten per second. Further retries are delayed.
 _BUDGET_MAX, _BUDGET_PER_SECOND, _RETRY_COST, _SPREAD_SECONDS = 20_000, 100, 10, 4
@@ -75,10 +76,17 @@ class Link:
         self._budget: float = _BUDGET_MAX
         self._budget_at = time.monotonic()
         self._probing = False
+        self._next_quota_log = time.monotonic()
         self._serverless = settings.serverless
 
     def request_id(self) -> str:
         return f"{self._request_prefix}.{next(self._requests):x}"
+
+    def waiting(self, error: FlotillaError) -> None:
+        """Log a wait on a quota, which would otherwise look like a slow server. Call it before each retry."""
+        if error.reason == "QUOTA_EXCEEDED" and time.monotonic() >= self._next_quota_log:
+            self._next_quota_log = time.monotonic() + _QUOTA_LOG_SECONDS
+            log.warning("waiting on a quota: %s", error)
 
     def record_problem(self, what: object, error: FlotillaError) -> None:
         self.problems[what] = (self.problems.get(what, (time.monotonic(),))[0], error)
@@ -227,6 +235,7 @@ class RetryLoop:
             self.rejected = True
             self._link.record_problem(self, error)
         self._failures += 1
+        self._link.waiting(error)
         log.debug("retrying after error: %s", error)
         await self._link.tasks.sleep((error.retry_after or 0) + backoff(self._failures, 1 if outage else 10))
 
@@ -357,6 +366,7 @@ class Caller:
                 left = deadline - time.monotonic() - _ATTEMPT_SECONDS_MIN
                 if not retryable or left <= least or (unknown and "requestId" not in request):
                     raise
+                link.waiting(error)
             pause = least + backoff(attempt) + link.retry_penalty()
             try:
                 # Shorten the delay to fit the deadline, in case the server recovers late.

@@ -8,6 +8,7 @@ from datetime import datetime
 from ._account import (
     AllowList,
     ApiKeyInfo,
+    ApiKeyLimits,
     AuditEntry,
     Identity,
     NamespaceInfo,
@@ -20,6 +21,7 @@ from ._account import (
     identity,
     namespace_info,
     quota_report,
+    to_key_limits,
     to_permission,
     to_strings,
 )
@@ -68,12 +70,14 @@ class AsyncTenant:
         permissions: Iterable[Permission] = (),
         expires_at: datetime | None = None,
         allow_list: Iterable[str] = (),
+        limits: ApiKeyLimits | None = None,
     ) -> NewApiKey:
         """Create an API key. Its secret cannot be retrieved later.
 
         :param permissions: up to 64 permissions. By default, the key has full access to the tenant.
         :param expires_at: by default, the key never expires.
         :param allow_list: up to 100 IP addresses or CIDR ranges. Defaults to the allow-list of the client's key.
+        :param limits: the key's own limits. By default, only the tenant's limits apply.
         """
         ranges = to_strings(allow_list, "allow_list")
         request = {
@@ -81,6 +85,7 @@ class AsyncTenant:
             "permissions": [to_permission(permission) for permission in permissions],
             "expireTime": to_timestamp(expires_at, "expires_at"),
             "allowList": ranges or None,  # an older server does not know the field
+            "limits": None if limits is None else to_key_limits(limits),  # an older server rejects the field
         }
         response = await self._change("TenantService/CreateAPIKey", request)
         key = response["apiKey"]
@@ -88,6 +93,10 @@ class AsyncTenant:
             message = f"the server's version ignored the allow-list: revoke the key {key['id']}"
             raise FlotillaError(message, "UNIMPLEMENTED")
         return NewApiKey(key["id"], response["secret"])
+
+    async def set_api_key_limits(self, key_id: str, limits: ApiKeyLimits) -> None:
+        """Replace all of an API key's limits. They take effect within two seconds, including on open streams."""
+        await self._change("SettingsService/UpdateAPIKey", {"id": key_id, "limits": to_key_limits(limits)})
 
     async def api_keys(self) -> list[ApiKeyInfo]:
         """Return the API keys, sorted by ID."""

@@ -46,12 +46,14 @@ class DevNode:
         program: str | os.PathLike[str] | None = None,
         flags: Sequence[str] = (),
         data_dir: str | os.PathLike[str] | None = None,
+        plan: str | None = None,
     ) -> None:
         """Start a node and wait until it is ready. Raise RuntimeError, with the node's output, if it does not start.
 
         :param program: the path of the `flotilla` binary. Defaults to $FLOTILLA_PROGRAM, or `flotilla` on the PATH.
         :param flags: additional flags for `flotilla dev`. The node ignores FLOTILLA_ variables in the environment.
         :param data_dir: a data directory, which is kept when the node stops. Defaults to a temporary directory.
+        :param plan: gives the tenant the limits of a plan: "free", "standard" or "unlimited", which is the default.
         """
         if isinstance(flags, str):
             raise TypeError("flags must be a list of strings, not str")
@@ -63,7 +65,7 @@ class DevNode:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("FLOTILLA_")}
         environment |= dict.fromkeys(("HOME", "XDG_CONFIG_HOME", "APPDATA"), str(home))
         environment["FLOTILLA_STOP_ON_EOF"] = "true"  # an older binary would reject the flag
-        command = [program, "dev", "--data-dir", str(data), *ports, *flags]
+        command = [program, "dev", "--data-dir", str(data), *ports, *(["--plan", plan] if plan else []), *flags]
         try:
             with (home / "output").open("wb") as output:
                 self._process = subprocess.Popen(
