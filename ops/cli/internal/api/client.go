@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"log/slog"
 	"slices"
 	"strings"
 
@@ -90,6 +91,7 @@ func (o *ClientOptions) Config() (cfg flotilla.Config, err error) {
 		}
 	}
 	cfg = flotilla.Config{URLs: o.apiURLs, APIKey: strings.TrimSpace(o.apiKey), OnStateChange: o.onStateChange, DialContext: o.env.Dial}
+	cfg.Logger = slog.New(slog.NewTextHandler(o.env.Err, nil))
 	if o.tokenFile != "" {
 		text, err := textfile.Read(o.tokenFile)
 		if err != nil {

@@ -64,6 +64,11 @@ func (o operatorSettingsClient) UpdateNamespace(ctx context.Context, req *flotil
 	return &flotillav1.UpdateNamespaceResponse{Namespace: response.GetNamespace()}, err
 }
 
+func (o operatorSettingsClient) UpdateAPIKey(ctx context.Context, req *flotillav1.UpdateAPIKeyRequest) (*flotillav1.UpdateAPIKeyResponse, error) {
+	response, err := o.admin.UpdateAPIKey(ctx, &adminv1.UpdateAPIKeyRequest{Tenant: o.name, Key: req})
+	return &flotillav1.UpdateAPIKeyResponse{ApiKey: response.GetApiKey()}, err
+}
+
 func (o operatorSettingsClient) GetAllowList(ctx context.Context, req *flotillav1.GetAllowListRequest) (*flotillav1.GetAllowListResponse, error) {
 	response, err := o.admin.GetAllowList(ctx, &adminv1.GetAllowListRequest{Tenant: o.name, List: req})
 	return &flotillav1.GetAllowListResponse{AllowList: response.GetAllowList()}, err

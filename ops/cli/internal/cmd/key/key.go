@@ -28,22 +28,28 @@ import (
 
 // NewCommand returns `flotilla key`.
 func NewCommand(env *term.Env) *cobra.Command {
-	return cmdline.Group("key", "Create, list, rotate and revoke a tenant's API keys",
-		newCreateCommand(env), newGetCommand(env), newListCommand(env), newRotateCommand(env), newRevokeCommand(env), newTokenCommand(env))
+	return cmdline.Group("key", "Create, list, limit, rotate and revoke a tenant's API keys",
+		newCreateCommand(env), newGetCommand(env), newListCommand(env), newUpdateCommand(env),
+		newRotateCommand(env), newRevokeCommand(env), newTokenCommand(env))
 }
 
 func newCreateCommand(env *term.Env) *cobra.Command {
 	req := &flotillav1.CreateAPIKeyRequest{}
 	var expires time.Duration
 	var allow allowflag.Flag
+	var limits limitFlags
 	cmd := &cobra.Command{
 		Use:   "create",
 		Short: "Create an API key, and print it once",
 		Example: `  $ flotilla key create --description 'billing service'
   $ flotilla key create --allow read,watch:default:config/ --expires 720h
+  $ flotilla key create --description reports --limit requests_per_second=20
   $ export $(flotilla key create --aws --allow queue-send,queue-receive)
   $ flotilla key create --tenant acme        # as an operator`,
 		PreRunE: func(*cobra.Command, []string) (err error) {
+			if req.Limits, err = limits.parse(); err != nil {
+				return err
+			}
 			if req.ExpireTime, err = cmdline.Expiry(expires); err == nil {
 				req.Permissions, err = allow.Permissions()
 			}
@@ -52,6 +58,7 @@ func newCreateCommand(env *term.Env) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&req.Description, "description", "", "description of the key")
 	cmd.Flags().DurationVar(&expires, "expires", 0, "time until it expires; 0 means never")
+	limits.bind(cmd)
 	cmdline.BindAllowFrom(cmd, &req.AllowList)
 	allow.Bind(cmd.Flags(), "default: everything")
 	cmd.Flags().BoolVar(&req.Aws, "aws", false, awsUsage)
@@ -62,6 +69,9 @@ func newCreateCommand(env *term.Env) *cobra.Command {
 		}
 		if len(made.GetApiKey().GetAllowList()) < len(req.GetAllowList()) {
 			return fmt.Errorf("this node's version does not support allow-lists: upgrade it, and revoke the key %s that it just created", made.GetApiKey().GetId())
+		}
+		if ignoredLimits(req.GetLimits(), made.GetApiKey()) {
+			return fmt.Errorf("%w, and revoke the key %s that it just created", errLimitsIgnored, made.GetApiKey().GetId())
 		}
 		warnUnknownNamespaces(ctx, out.Env, tenant, req.GetPermissions())
 		return printKey(out, made, req.GetAws())
@@ -173,6 +183,9 @@ func allowsText(key *flotillav1.APIKey) string {
 	case len(ranges) > 0:
 		text += " from " + strings.Join(ranges, ",")
 	}
+	if limits := tenancy.ParseKeyLimits("", key.GetLimits()); limits != nil {
+		text += " up to " + limits.String()
+	}
 	return text
 }
 
@@ -183,7 +196,7 @@ func newRotateCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rotate ID",
 		Short: "Rotate an API key, and print the new key once",
-		Long: `Creates a key with the same permissions as an existing key. Both are valid during --overlap, so that
+		Long: `Creates a key with the permissions and limits of an existing key. Both are valid during --overlap, so that
 applications can switch. The old key then expires. The new key has the same lifetime, starting now,
 unless --expires is given. To replace an expiring key with a permanent one, use 'key create'.`,
 		Example: "  $ flotilla key rotate kvu2hbl4ykk5xtsq --overlap 48h",

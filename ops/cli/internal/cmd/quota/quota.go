@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -28,7 +30,8 @@ func newListCommand(env *term.Env) *cobra.Command {
 		Short:   "List the tenant's usage against each limit",
 		Long: `Lists the current usage of each limit, with a warning from 80%. A limit per namespace or queue shows
 the fullest, and others with a warning. A limit per node shows the node that responds. Request and
-byte rates are averages since the start of the hour. Requires the admin permission.`,
+byte rates are averages over the last minute. REJECTED counts the last minute's rejected requests
+on all nodes. Requires the admin permission.`,
 	}
 	out := output.Bind(env, cmd)
 	return api.ClientCommand(env, cmd, func(ctx context.Context, client *flotilla.Client, _ flotilla.Config, _ []string) error {
@@ -37,9 +40,12 @@ byte rates are averages since the start of the hour. Requires the admin permissi
 			return err
 		}
 		if report.Incomplete {
-			env.Notef("the list is incomplete: you lack the inspect permission, a namespace did not respond, or there are more than 1,000 namespaces or queues")
+			env.Notef("the list is incomplete: you lack the inspect permission, a namespace or node did not respond, or there are more than 1,000 namespaces or queues")
 		}
-		return output.List(out, output.Each(report.Quotas), []string{"LIMIT", "USED", "MAX", "SHARE", "NAMESPACE", "QUEUE"}, row)
+		if report.RejectedShare > 0 {
+			env.Notef("limits rejected %.0f%% of the requests in the last minute: 'flotilla top' shows who sent them", math.Ceil(100*report.RejectedShare))
+		}
+		return output.List(out, output.Each(report.Quotas), []string{"LIMIT", "USED", "MAX", "SHARE", "NAMESPACE", "QUEUE", "REJECTED"}, row)
 	})
 }
 
@@ -48,9 +54,11 @@ func row(q flotilla.QuotaUsage) (object any, cells []string) {
 	if strings.Contains(q.Limit, "bytes") {
 		format = output.Bytes
 	}
-	most, share, queue := "unlimited", "-", "-"
+	used, most, share, queue := format(q.Used), "unlimited", "-", "-"
 	if q.Max > 0 {
 		most, share = format(float64(q.Max)), fmt.Sprintf("%d%%", int(100*q.Used/float64(q.Max)))
+	} else if q.Rejected > 0 && q.Used == 0 { // not one of the tenant's limits
+		used, most = "-", "-"
 	}
 	if q.Warning {
 		share += " (warning)"
@@ -58,6 +66,6 @@ func row(q flotilla.QuotaUsage) (object any, cells []string) {
 	if q.Queue != "" {
 		queue = term.Quote(q.Queue)
 	}
-	return output.Object{{"limit", q.Limit}, {"used", q.Used}, {"max", q.Max}, {"warning", q.Warning}, {"namespace?", q.Namespace}, {"queue?", q.Queue}},
-		[]string{q.Limit, format(q.Used), most, share, cmp.Or(q.Namespace, "-"), queue}
+	return output.Object{{"limit", q.Limit}, {"used", q.Used}, {"max", q.Max}, {"warning", q.Warning}, {"namespace?", q.Namespace}, {"queue?", q.Queue}, {"rejected", q.Rejected}},
+		[]string{q.Limit, used, most, share, cmp.Or(q.Namespace, "-"), queue, strconv.FormatUint(q.Rejected, 10)}
 }

@@ -45,6 +45,7 @@ type devOptions struct {
 	config    node.Config
 	nodes     int
 	stopOnEOF bool
+	plan      string
 }
 
 // NewDevCommand returns `flotilla dev`. See NewCommand for embedded.
@@ -61,13 +62,15 @@ accepts a comma-separated address per node. Nodes without an address use free po
 Every flag can also be set in the environment (FLOTILLA_LISTEN_API for --listen-api) or in the YAML
 file given by --config (listen_api).`,
 		Example: `  $ flotilla dev
+  $ flotilla dev --plan free
   $ flotilla dev --data-dir /tmp/flotilla --listen-api 127.0.0.1:0
   $ flotilla dev --data-dir /tmp/three --nodes 3
   $ flotilla dev --data-dir /tmp/two --nodes 2 --listen-api 127.0.0.1:7700,127.0.0.1:7710`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			opts.apply(&opts.config)
 			opts.config.Name = "dev"
-			if err := errors.Join(opts.checkNodes(), opts.checkConfigs()); err != nil {
+			_, unknownPlan := tenancy.PlanLimits(opts.plan)
+			if err := errors.Join(unknownPlan, opts.checkNodes(), opts.checkConfigs()); err != nil {
 				return exit.Usage(err)
 			}
 			return withLogging(env, &opts.nodeOptions, &opts.config, func(env *term.Env) error { return runDev(cmd.Context(), env, opts) })
@@ -77,6 +80,7 @@ file given by --config (listen_api).`,
 	f.StringVar(&opts.config.DataDir, "data-dir", target.DataDirDefault, "data directory")
 	f.IntVar(&opts.nodes, "nodes", 1, "number of nodes; cannot be changed after the first start")
 	f.IntVar(&opts.config.DataShards, dataShardsFlag, 0, "number of data shards; can be raised but not lowered (default: 4 in a new directory, otherwise unchanged)")
+	f.StringVar(&opts.plan, "plan", "", "plan of the dev tenant: free, standard or unlimited (default: unlimited in a new directory, otherwise unchanged)")
 	f.BoolVar(&opts.stopOnEOF, "stop-on-eof", false, "stop when standard input is closed, so that the node does not outlive a killed test")
 	f.StringSliceVar(&opts.config.Push.Allow, "push-allow", []string{"127.0.0.0/8", "::1"}, pushAllowUsage)
 	bindListeners(f, opts.config.ListenerFlags(true))
@@ -141,9 +145,9 @@ func runDev(ctx context.Context, env *term.Env, opts *devOptions) error {
 		return err
 	}
 	if opts.nodes > 1 {
-		err = runDevCluster(ctx, env, cfg.DataDir, configs)
+		err = runDevCluster(ctx, env, opts, configs)
 	} else {
-		err = node.Run(ctx, configs[0], func(ctx context.Context, n *node.Node) error { return devReady(ctx, env, cfg.DataDir, n) })
+		err = node.Run(ctx, configs[0], func(ctx context.Context, n *node.Node) error { return devReady(ctx, env, opts, n) })
 	}
 	if err == nil {
 		term.Writeln(env.Err, "flotilla stopped; the data is kept")
@@ -152,11 +156,16 @@ func runDev(ctx context.Context, env *term.Env, opts *devOptions) error {
 }
 
 // devReady creates the dev tenant, and prints how to connect.
-func devReady(ctx context.Context, env *term.Env, dataDir string, nodes ...*node.Node) error {
+func devReady(ctx context.Context, env *term.Env, opts *devOptions, nodes ...*node.Node) error {
+	dataDir := opts.config.DataDir
 	file := filepath.Join(dataDir, target.DevFile)
 	info, err := prepareTenant(ctx, nodes[0], devTenant, file)
 	if err != nil {
 		return fmt.Errorf("prepare the dev tenant: %w", err)
+	}
+	plan, err := applyPlan(ctx, nodes[0], devTenant, opts.plan)
+	if err != nil {
+		return fmt.Errorf("set the plan of the dev tenant: %w", err)
 	}
 	if info.OperatorFile, err = filepath.Abs(nodes[0].OperatorFile()); err != nil {
 		return err
@@ -184,7 +193,11 @@ func devReady(ctx context.Context, env *term.Env, dataDir string, nodes ...*node
 	if err := target.SaveDevNode(file); err != nil {
 		env.Notef("other commands will not find this node automatically: %s", err)
 	}
-	return printDev(env, info, banner(true, nodes...), dataDir, header)
+	lines := banner(true, nodes...)
+	if plan != tenancy.PlanUnlimited {
+		lines = fmt.Appendf(lines, "  plan       %s\n", plan)
+	}
+	return printDev(env, info, lines, dataDir, header)
 }
 
 func printDev(env *term.Env, info target.TenantFile, ports []byte, dataDir, header string) error {
@@ -213,7 +226,7 @@ Press Ctrl-C to stop.
 }
 
 // runDevCluster runs several independent nodes in this process.
-func runDevCluster(ctx context.Context, env *term.Env, dataDir string, configs []node.Config) error {
+func runDevCluster(ctx context.Context, env *term.Env, opts *devOptions, configs []node.Config) error {
 	count := len(configs)
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -249,7 +262,7 @@ func runDevCluster(ctx context.Context, env *term.Env, dataDir string, configs [
 	starting.Wait()
 	var ready error
 	if ctx.Err() == nil {
-		ready = devReady(ctx, env, dataDir, nodes...)
+		ready = devReady(ctx, env, opts, nodes...)
 	}
 	if ready != nil {
 		stop()

@@ -11,7 +11,7 @@ import (
 func groupFlags(f *pflag.FlagSet) {
 	cmdline.NodeFlags.Add(f, config.FileFlag, "data-dir", "node-name", "region", "roles", "stop-on-eof", "zone")
 	cmdline.ClusterFlags.Add(f, "bootstrap", "bootstrap-expect", dataShardsFlag, "election-timeout", "first-operator-file", "hold-upgrade",
-		"hot-shard-percent", "join", "join-timeout", "nodes", "replace-after", "replicas", "snapshot-bytes-per-second", "tenant")
+		"hot-shard-percent", "join", "join-timeout", "nodes", "plan", "replace-after", "replicas", "snapshot-bytes-per-second", "tenant")
 	cmdline.AddressFlags.Add(f, "advertise-api", "advertise-etcd", "advertise-peer", "advertise-raft",
 		"listen-api", "listen-etcd", "listen-ops", "listen-peer", "listen-raft", "listen-sqs")
 	cmdline.TLSFlags.Add(f, "api-cert-file", "api-client-ca-file", "api-key-file", "cert-dir", "cluster-ca-file", "cluster-cert-file",

@@ -41,6 +41,22 @@ func prepareTenant(ctx context.Context, n *node.Node, tenant tenancy.TenantID, p
 	return info, target.WriteTenantFile(path, info)
 }
 
+// applyPlan puts a tenant on a plan, unless plan is empty. It returns the tenant's plan.
+func applyPlan(ctx context.Context, n *node.Node, id tenancy.TenantID, plan string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, tenantTimeout)
+	defer cancel()
+	tenant, err := n.Catalog().Tenant(ctx, id)
+	if err != nil {
+		return "", err
+	}
+	if plan == "" || plan == tenant.Plan {
+		return tenant.Plan, nil
+	}
+	ctx = catalog.WithAct(ctx, catalog.Act{Actor: "node:" + n.Name(), Procedure: "start"})
+	_, err = n.Catalog().SetTenantLimits(ctx, id, catalog.TenantLimits{Plan: &plan})
+	return plan, err
+}
+
 // describeTenant names a tenant's current plan for the banner, because 'tenant create' has a different default.
 func describeTenant(t *catalog.Tenant) string {
 	if t.Plan != "" && t.Plan != tenancy.PlanUnlimited {
