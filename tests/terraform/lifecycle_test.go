@@ -113,3 +113,19 @@ func TestManual(t *testing.T) {
 	w.apply()
 	w.run("destroy", "-auto-approve")
 }
+
+func TestAPIKeyLimits(t *testing.T) {
+	w := newWorkspace(t)
+	w.write("main.tf", `resource "flotilla_api_key" "reports" {
+  requests_per_second = 20
+  connections_max     = 5
+}`)
+	w.apply()
+	id := w.attribute("flotilla_api_key.reports", "id")
+	require.Contains(t, w.cli("key get "+id), "up to 20 requests/s, 5 connections")
+	w.cli("key update " + id + " --limit requests_per_second=0,bytes_per_second=7")
+	require.Equal(t, map[string]string{"flotilla_api_key.reports": "bytes_per_second requests_per_second"}, w.plan())
+	w.edit("= 5", "= 6")
+	w.apply()
+	require.Contains(t, w.cli("key get "+id), "up to 20 requests/s, 6 connections")
+}

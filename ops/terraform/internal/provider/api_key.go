@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/terraform-plugin-framework/resource/schema/listplanmodifier"
 	"github.com/hashicorp/terraform-plugin-framework/resource/schema/planmodifier"
 	"github.com/hashicorp/terraform-plugin-framework/types"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/flotillakv/flotilla/internal/allowlist"
 	"github.com/flotillakv/flotilla/ops/terraform/internal/api"
@@ -32,6 +33,9 @@ type apiKey struct {
 	Permissions        []permission `tfsdk:"permissions"`
 	ExpiresAt          types.String `tfsdk:"expires_at"`
 	AllowList          []string     `tfsdk:"allow_list"`
+	RequestsPerSecond  types.Int64  `tfsdk:"requests_per_second"`
+	BytesPerSecond     types.Int64  `tfsdk:"bytes_per_second"`
+	ConnectionsMax     types.Int64  `tfsdk:"connections_max"`
 	AWS                bool         `tfsdk:"aws"`
 	ID                 string       `tfsdk:"id"`
 	Secret             string       `tfsdk:"secret"`
@@ -55,6 +59,9 @@ func (*apiKey) schema() schema.Schema {
 			"permissions":           permissions,
 			"expires_at":            replacing(formatted(timeFormat, nullableArgument("When the key expires. By default, never."))),
 			"allow_list":            addresses,
+			"requests_per_second":   keyLimitArgument("The key's request rate limit across all nodes."),
+			"bytes_per_second":      keyLimitArgument("The key's bandwidth limit across all nodes."),
+			"connections_max":       keyLimitArgument("The key's connection limit per node."),
 			"aws":                   aws,
 			"id":                    generatedAttribute("The key's ID."),
 			"secret":                secretAttribute("The API key."),
@@ -137,6 +144,7 @@ func (k *apiKey) read(ctx context.Context, c *api.Client) error {
 		return err
 	}
 	k.Description, k.AllowList = got.GetDescription(), stringSet(got.GetAllowList())
+	k.readLimits(got.GetLimits())
 	readTime(&k.ExpiresAt, got.GetExpireTime())
 	if stored := readPermissions(got.GetPermissions()); !samePermissions(k.Permissions, stored) { // the server spells out full access
 		k.Permissions = stored
@@ -147,6 +155,7 @@ func (k *apiKey) read(ctx context.Context, c *api.Client) error {
 func (k *apiKey) create(ctx context.Context, c *api.Client) (err error) {
 	req := &flotillav1.CreateAPIKeyRequest{
 		Description: k.Description, ExpireTime: timeOf(k.ExpiresAt), Permissions: permissionsOf(k.Permissions), Aws: k.AWS, AllowList: k.AllowList,
+		Limits: k.limits(),
 	}
 	var created interface {
 		GetApiKey() *flotillav1.APIKey
@@ -163,6 +172,9 @@ func (k *apiKey) create(ctx context.Context, c *api.Client) (err error) {
 	}
 	k.ID, k.Secret = created.GetApiKey().GetId(), created.GetSecret()
 	k.AWSAccessKeyID, k.AWSSecretAccessKey = created.GetAws().GetAccessKeyId(), created.GetAws().GetSecretAccessKey()
+	if err := k.checkLimitsStored(created.GetApiKey()); err != nil {
+		return errors.Join(err, k.revoke(ctx, c))
+	}
 	switch stored := created.GetApiKey().GetAllowList(); {
 	case k.AllowList == nil: // unknown in the plan
 		k.AllowList = stringSet(stored)
@@ -175,13 +187,15 @@ func (k *apiKey) create(ctx context.Context, c *api.Client) (err error) {
 }
 
 func (k *apiKey) update(ctx context.Context, c *api.Client, prior *apiKey) (err error) {
-	if k.Description != prior.Description {
-		req := &flotillav1.UpdateAPIKeyRequest{Id: k.ID, Description: &k.Description}
+	if k.Description != prior.Description || !proto.Equal(k.limits(), prior.limits()) {
+		req := &flotillav1.UpdateAPIKeyRequest{Id: k.ID, Description: &k.Description, Limits: k.limits()}
+		var updated interface{ GetApiKey() *flotillav1.APIKey }
 		if !k.Tenant.IsNull() {
-			_, err = c.SettingsAdmin.UpdateAPIKey(ctx, &adminv1.UpdateAPIKeyRequest{Tenant: k.Tenant.ValueString(), Key: req})
+			updated, err = c.SettingsAdmin.UpdateAPIKey(ctx, &adminv1.UpdateAPIKeyRequest{Tenant: k.Tenant.ValueString(), Key: req})
 		} else {
-			_, err = c.Settings.UpdateAPIKey(ctx, req)
+			updated, err = c.Settings.UpdateAPIKey(ctx, req)
 		}
+		err = cmp.Or(err, k.checkLimitsStored(updated.GetApiKey()))
 	}
 	if err != nil || slices.Equal(stringSet(k.AllowList), stringSet(prior.AllowList)) {
 		return err
