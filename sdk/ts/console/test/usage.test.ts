@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import { ratesOf, type Sample, withSample } from "../src/pages/usage/rates.js";
 import { cluster, inspect, open, overOutage, press, setUp } from "./rig.js";
 
 setUp({ flags: ["--data-shards", "1"] });
@@ -59,12 +58,40 @@ it("says when the credential cannot check every queue", async (t) => {
   }
 });
 
-it("measures rates over the last minute", () => {
-  let samples: Sample[] = [];
-  const rates = [0, 1500, 3000, 4500, 4500, 4500, 4500, 4500].map((requests, i) => {
-    samples = withSample(samples, { at: i * 15_000, since: 0, requests, bytes: 0 });
-    return ratesOf(samples)?.["requests_per_second"];
-  });
-  assert.deepEqual(rates, [undefined, undefined, undefined, 100, 75, 50, 25, 0]);
-  assert.equal(ratesOf(withSample(samples, { at: 120_000, since: 1, requests: 9000, bytes: 0 })), undefined);
+it("sets the limits of an API key, and shows what they reject", async (t) => {
+  const page = await open(t, "#/api-keys");
+  const dialog = page.getByRole("dialog");
+  await press(page, page.getByRole("button", { name: "New API key" }));
+  await dialog.getByLabel("Description").fill("reports");
+  await dialog.getByLabel("Requests per second").fill("50");
+  await dialog.getByLabel("Connections per node").fill("5");
+  await inspect(page, "api-key-new-limits");
+  await press(page, dialog.getByRole("button", { name: "Create API key" }));
+  const secret = await dialog.getByText(/^flk_/).innerText();
+  await press(page, dialog.getByRole("button", { name: "I have saved it" }));
+  await page.getByText("up to 50 requests/s, 5 connections").waitFor();
+
+  await press(page, page.getByRole("button", { name: "Limits reports" }));
+  await dialog.getByLabel("Requests per second").fill("1.5");
+  await press(page, dialog.getByRole("button", { name: "Save limits" }));
+  await dialog.getByText("Requests per second must be a whole number.").waitFor();
+  await dialog.getByLabel("Requests per second").fill("1");
+  await dialog.getByLabel("Connections per node").fill("");
+  await inspect(page, "api-key-limits");
+  const command = await dialog.locator(".command code").innerText();
+  await press(page, dialog.getByRole("button", { name: "Save limits" }));
+  await page.getByText("up to 1 request/s", { exact: true }).waitFor();
+  await inspect(page, "api-keys-limited");
+  await cluster.shell(command);
+
+  for (let status = 0; status !== 429; ) {
+    const response = await fetch(new URL("/v1/kv/k", page.url()), { headers: { Authorization: `Bearer ${secret}` } });
+    await response.text();
+    status = response.status;
+  }
+  await press(page, page.getByRole("link", { name: "Usage" }));
+  await page.getByText(/Limits rejected \d+ % of your requests/).waitFor();
+  await page.getByText("Request rate of an API key: 1.").waitFor();
+  await inspect(page, "usage-throttled");
+  assert.match(await cluster.shell("flotilla quota list"), /api_key_requests_per_second .*\(warning\).* 1$/m);
 });

@@ -1,5 +1,7 @@
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { useSignal } from "@preact/signals";
+import { checkLimitsStored } from "#sdk/apikey.js";
+import { SettingsService } from "#sdk/gen/flotilla/v1/settings_pb.js";
 import { type APIKey, TenantService } from "#sdk/gen/flotilla/v1/tenant_pb.js";
 import { permissionMessage } from "#sdk/permission.js";
 import { api } from "../../session.js";
@@ -9,6 +11,7 @@ import { CheckField, Fields, SelectField, TextField } from "../../ui/form.js";
 import { Notice } from "../../ui/page.js";
 import { allowFlags, defaultPermissions, PermissionPicker, permissionsProblem } from "../../ui/permissions.js";
 import { Name, When } from "../../ui/values.js";
+import { LimitFields, useLimits } from "./limits.js";
 import { Secret } from "./secret.js";
 
 /** Both are in hours. */
@@ -32,14 +35,17 @@ export function NewApiKey() {
   const permissions = useSignal(defaultPermissions);
   const [description, hours] = [typed.value.trim(), lifetimes[lifetime.value] ?? 0];
   const allowList = addresses.value.split(/[\s,]+/).filter(Boolean);
+  const limits = useLimits();
   const create = async () => {
     const created = await api.unary(TenantService.method.createAPIKey, {
       description,
       allowList,
+      ...limits.request,
       aws: aws.value,
       permissions: permissions.value.map(permissionMessage),
       ...(hours > 0 && { expireTime: timestampFromMs(Date.now() + hours * 3_600_000) }),
     });
+    checkLimitsStored(limits.changed, created.apiKey);
     openDialog(<Secret of={created} />);
     return undefined;
   };
@@ -55,19 +61,46 @@ export function NewApiKey() {
           </Fields>
           <PermissionPicker value={permissions.value} onChange={(value) => (permissions.value = value)} />
           <TextField label="Allowed IP addresses" value={addresses} hint="Optional. Separate addresses or CIDR ranges with commas." />
+          <LimitFields of={limits} />
           <CheckField label={awsLabel} value={aws} />
         </>
       }
-      problem={permissionsProblem(permissions.value)}
+      problem={permissionsProblem(permissions.value) ?? limits.problem}
       command={accountCommand("key create", [], {
         description: description || undefined,
         allow: allowFlags(permissions.value),
         "allow-from": allowList,
+        limit: limits.flags,
         expires: hours > 0 && `${hours}h`,
         aws: aws.value,
       })}
       ifUnknown={ifUnknown}
       run={create}
+    />
+  );
+}
+
+export function LimitApiKey({ of: key, own }: { of: APIKey; own: boolean }) {
+  const limits = useLimits(key.limits);
+  return (
+    <ActDialog
+      title={["Limits of API key “", <Name key="name" of={nameOf(key)} />, "”"]}
+      verb="Save limits"
+      body={
+        <>
+          <p>The key shares these limits with its tokens and replacements. A key with limits cannot create keys or change limits.</p>
+          {own && <Notice tone="warn">You are signed in with this key, so you will need another credential to undo this.</Notice>}
+          <LimitFields of={limits} />
+        </>
+      }
+      problem={limits.problem}
+      command={accountCommand("key update", [key.id], { limit: limits.flags })}
+      ifUnknown="Close this dialog and check the list."
+      run={async () => {
+        const { apiKey } = await api.unary(SettingsService.method.updateAPIKey, { id: key.id, ...limits.request });
+        checkLimitsStored(limits.changed, apiKey);
+        return "The limits were saved.";
+      }}
     />
   );
 }
@@ -88,7 +121,7 @@ export function RotateApiKey({ of: key, own }: { of: APIKey; own: boolean }) {
       confirm={nameOf(key)}
       body={
         <>
-          <p>This creates a key with the same access. Switch your applications to it before the old key expires.</p>
+          <p>This creates a key with the same access and limits. Switch your applications to it before the old key expires.</p>
           {own && <Notice tone="warn">You are signed in with this key.</Notice>}
           <SelectField
             label="Keep the old key valid for"

@@ -14,7 +14,8 @@ import { Card, Empty, Loaded, Page } from "../../ui/page.js";
 import { Permissions } from "../../ui/permissions.js";
 import { Badge, Name, When } from "../../ui/values.js";
 import { editAllowList } from "../network/allow-list.js";
-import { NewApiKey, nameOf, RotateApiKey, revokeApiKey } from "./actions.js";
+import { LimitApiKey, NewApiKey, nameOf, RotateApiKey, revokeApiKey } from "./actions.js";
+import { describeLimits } from "./limits.js";
 
 export function ApiKeysPage() {
   const search = useSignal("");
@@ -99,10 +100,11 @@ function columnsOf(authors: Authors, isOwn: (key: APIKey) => boolean): Column<AP
     {
       title: "Access",
       wide: true,
-      cell: ({ permissions, allowList, keepsNamespaces }) => (
+      cell: ({ permissions, allowList, keepsNamespaces, limits }) => (
         <>
           <Permissions of={permissions.map(permissionOf)} />
           {keepsNamespaces && <div class="quiet small">cannot delete namespaces</div>}
+          {limits && <div class="quiet small">up to {describeLimits(limits)}</div>}
           {allowList.length > 0 && (
             <div class="quiet small">
               only from <Name of={allowList.join(", ")} />
@@ -147,6 +149,7 @@ function Actions({ of: key, own }: { of: APIKey; own: boolean }) {
   return (
     <div class="row-actions">
       {!isExpired(key) && button("Allow-list", () => editAllowList(key.id))}
+      {!isExpired(key) && button("Limits", () => openDialog(<LimitApiKey of={key} own={own} />))}
       {!isExpired(key) && !key.replacedBy && button("Rotate", () => openDialog(<RotateApiKey of={key} own={own} />))}
       {button("Revoke", () => revokeApiKey(key, own), "compact destructive")}
     </div>

@@ -6,7 +6,6 @@ import { PeriodChoice, UsageCharts } from "./charts.js";
 import { LimitsCard } from "./limits.js";
 import { shownPeriod, useUsage } from "./periods.js";
 import { Quotas, useQuotas } from "./quotas.js";
-import { ratesOf } from "./rates.js";
 
 export function UsagePage() {
   const used = useUsage((request, signal) => api.unary(TenantService.method.getUsage, request, { signal }));
@@ -15,7 +14,7 @@ export function UsagePage() {
   const quotas = useQuotas();
   return (
     <Page title="Usage" lead={`Usage by ${identity.value?.name} across all of its namespaces.`}>
-      <Loaded of={quotas}>{(value) => <Quotas of={value} rates={ratesOf(used.value?.samples ?? [])} />}</Loaded>
+      <Loaded of={quotas}>{(value) => <Quotas of={value} />}</Loaded>
       <div class="page-head">
         <h2>Usage in the last {shownPeriod()}</h2>
         <PeriodChoice />

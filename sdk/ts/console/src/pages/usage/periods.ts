@@ -3,7 +3,6 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { GetUsageResponse } from "#sdk/gen/flotilla/v1/tenant_pb.js";
 import { type Polled, usePoll } from "../../poll.js";
 import { param } from "../../route.js";
-import { type Sample, withSample } from "./rates.js";
 
 export const hourMs = 3_600_000;
 
@@ -20,8 +19,6 @@ export interface Used {
   readonly hours: readonly number[];
   /** When it was asked for. */
   readonly at: number;
-  /** The totals of the last minute's polls. */
-  readonly samples: readonly Sample[];
 }
 
 /** For each answer a node asks the shards of all the tenant's namespaces. Other nodes write their counts every ten seconds. */
@@ -33,13 +30,11 @@ type Ask = (request: { startTime: ReturnType<typeof timestampFromMs> }, signal: 
 export function useUsage(ask: Ask, namespaces = 0): Polled<Used> {
   const length = periods[shownPeriod()];
   return usePoll<Used>(
-    async (signal, last) => {
+    async (signal) => {
       const at = Date.now();
       const first = (Math.floor(at / hourMs) - length + 1) * hourMs;
       const usage = await ask({ startTime: timestampFromMs(first) }, signal);
-      const { requests = 0n, bytesIn = 0n, bytesOut = 0n } = usage?.total ?? {};
-      const samples = withSample(last?.samples ?? [], { at, since: first, requests: Number(requests), bytes: Number(bytesIn + bytesOut) });
-      return { usage, at, samples, hours: Array.from({ length }, (_, i) => first + i * hourMs) };
+      return { usage, at, hours: Array.from({ length }, (_, i) => first + i * hourMs) };
     },
     [length],
     { everyMs: everyMs + 10 * namespaces, keep: true },

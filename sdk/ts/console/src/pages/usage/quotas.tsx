@@ -8,36 +8,47 @@ import { accountCommand, Command } from "../../ui/command.js";
 import { Card, Notice } from "../../ui/page.js";
 import { Badge, Bar, Name } from "../../ui/values.js";
 import { type Limit, limitWords } from "./limits.js";
-import type { Rates } from "./rates.js";
 
-/** The same threshold as the server's, for the rates that the page measures itself. */
-const warningShare = 0.8;
+/** Titles of limits that are not the tenant's. They are listed only while they reject requests. */
+const otherTitles: Readonly<Record<string, string>> = {
+  api_key_requests_per_second: "Request rate of an API key",
+  api_key_bytes_per_second: "Bandwidth of an API key",
+  api_key_connections_max: "Connections of an API key",
+  browser_connections_max: "Connections from browsers",
+};
 
 /** useQuotas polls less often for more namespaces, because the server reads each of them. */
 export function useQuotas(): Polled<GetQuotaUsageResponse> {
   return usePoll((signal) => api.unary(QuotaService.method.getQuotaUsage, {}, { signal }), [], {
-    everyMs: ({ quotas }) => 10_000 + 100 * Math.min(1000, quotas.find(({ limit }) => limit === "namespaces_max")?.used ?? 0),
+    everyMs: ({ quotas }) => 3000 + 100 * Math.min(1000, quotas.find(({ limit }) => limit === "namespaces_max")?.used ?? 0),
   });
 }
 
 function describe({ limit }: QuotaUsage) {
   const field = LimitsSchema.fields.find(({ name }) => name === limit);
-  const [group, title, format = count] = field ? limitWords[field.localName as Limit] : [undefined, limit];
+  const [group, title, format = count] = field ? limitWords[field.localName as Limit] : [undefined, otherTitles[limit] ?? limit];
   return { group, title, format };
 }
 
-/** Quotas shows usage against each limit. `rates` replace the hourly averages once they are known. */
-export function Quotas({ of: { quotas, incomplete }, rates }: { of: GetQuotaUsageResponse; rates: Rates | undefined }) {
-  const current = quotas.map((quota) => {
-    const used = rates?.[quota.limit];
-    return used === undefined ? quota : { ...quota, used, warning: quota.max > 0n && used >= warningShare * Number(quota.max) };
-  });
+/** Quotas shows the usage and the rejections of each limit. */
+export function Quotas({ of: { quotas, incomplete, rejectedShare } }: { of: GetQuotaUsageResponse }) {
+  const rejecting = quotas.filter(({ rejected }) => rejected > 0n);
+  const measured = quotas.filter((quota) => describe(quota).group !== undefined);
   const seesAllQueues = identity.value?.permissions.some(
     ({ actions, namespace, prefix }) => !namespace && !prefix?.length && (actions.includes("inspect") || actions.includes("queue-receive")),
   );
-  const near = [...new Set(current.filter(({ warning }) => warning).map((quota) => describe(quota).title.toLowerCase()))];
+  const near = [
+    ...new Set(measured.filter(({ warning, rejected }) => warning && rejected === 0n).map((quota) => describe(quota).title.toLowerCase())),
+  ];
   return (
     <>
+      {rejecting.length > 0 && (
+        <Notice tone="bad">
+          <strong>Limits rejected {Math.ceil(100 * rejectedShare)} % of your requests in the last minute.</strong>{" "}
+          {rejecting.map((quota) => `${describe(quota).title}: ${count(quota.rejected)}. `)}
+          <a href={href("top")}>See who sent them</a>
+        </Notice>
+      )}
       {near.length > 0 && (
         <Notice tone="warn">
           <strong>At 80 % of the limit or more: {near.join(", ")}.</strong> Requests beyond a limit are rejected. Reduce your usage, or ask
@@ -46,16 +57,12 @@ export function Quotas({ of: { quotas, incomplete }, rates }: { of: GetQuotaUsag
       )}
       <Card title="Current usage against limits">
         <ul class="usage-quotas">
-          {current.map((quota) => (
-            <Quota
-              key={`${quota.limit} ${quota.namespace} ${quota.queue}`}
-              of={quota}
-              period={rates ? "last minute" : "average this hour"}
-            />
+          {measured.map((quota) => (
+            <Quota key={`${quota.limit} ${quota.namespace} ${quota.queue}`} of={quota} />
           ))}
         </ul>
         {incomplete && seesAllQueues && (
-          <p class="quiet">This list is incomplete: a namespace did not respond, or there are over 1,000 namespaces or queues.</p>
+          <p class="quiet">This list is incomplete: a namespace or node did not respond, or there are over 1,000 namespaces or queues.</p>
         )}
         {!seesAllQueues && (
           <p class="quiet">Only namespaces and queues that you can view are checked. To check all, add the inspect permission.</p>
@@ -66,17 +73,19 @@ export function Quotas({ of: { quotas, incomplete }, rates }: { of: GetQuotaUsag
   );
 }
 
-function Quota({ of: quota, period }: { of: QuotaUsage; period: string }) {
-  const { used, max, warning, namespace, queue } = quota;
+function Quota({ of: quota }: { of: QuotaUsage }) {
+  const { used, max, warning, namespace, queue, rejected } = quota;
   const { group, title, format } = describe(quota);
   const share = max > 0n ? used / Number(max) : 0;
-  const tone = share >= 1 ? "bad" : warning ? "warn" : undefined;
-  const scope = group === "Per node" ? "on this node" : group === "Cluster-wide rates" ? period : "";
+  const tone = share >= 1 || rejected > 0n ? "bad" : warning ? "warn" : undefined;
+  const scope = group === "Per node" ? "on this node" : group === "Cluster-wide rates" ? "last minute" : "";
   return (
     <li>
       <div>
         <strong>{title}</strong>
-        <Badge tone={tone}>{max > 0n ? `${Math.floor((100 * used) / Number(max))} %` : "no limit"}</Badge>
+        <Badge tone={tone}>
+          {rejected > 0n ? `${count(rejected)} rejected` : max > 0n ? `${Math.floor((100 * used) / Number(max))} %` : "no limit"}
+        </Badge>
       </div>
       <Bar share={share} tone={tone} />
       <div class="small">
