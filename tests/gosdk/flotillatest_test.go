@@ -148,3 +148,15 @@ func TestNodeBehindAWrapperScriptIsStopped(t *testing.T) {
 	node.Close()
 	require.Eventually(t, func() bool { return !isListening(node.URL) }, time.Minute, 10*time.Millisecond)
 }
+
+func TestPlan(t *testing.T) {
+	t.Parallel()
+	_, err := flotillatest.Run(t.Context(), flotillatest.Config{Program: process.Program(t), Plan: "gold"})
+	require.ErrorContains(t, err, `unknown plan "gold"`)
+	node, err := flotillatest.Run(t.Context(), flotillatest.Config{Program: process.Program(t), Plan: "free", Flags: []string{"--data-shards", "1"}})
+	require.NoError(t, err)
+	defer node.Close()
+	report, err := node.Client.QuotaUsage(t.Context())
+	require.NoError(t, err)
+	require.Contains(t, report.Quotas, flotilla.QuotaUsage{Limit: "namespaces_max", Used: 1, Max: 10})
+}

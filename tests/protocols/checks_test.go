@@ -142,6 +142,23 @@ var checks = []struct {
 	// Messages have no keys, and each queue has its own limit for bodies. etcd has no error for a long key.
 	{"value_bytes_max", exceed(&flotillav1.Limits{ValueBytesMax: 17_000}, 1), tooLarge.except("SQS", ok)},
 	{"key_bytes_max", exceed(&flotillav1.Limits{KeyBytesMax: 2}, 1), tooLarge.except("SQS", ok).except("etcd", ".*key_bytes_max.*")},
+	{"an API key's byte rate", func(f *fixture, connect func() client) string {
+		c := connect()
+		f.limitKey(&flotillav1.APIKeyLimits{BytesPerSecond: new(uint64(30_000))})
+		return f.writeUntilRejected(c, 3)
+	}, throttled},
+	{"an API key's connections", func(f *fixture, connect func() client) string {
+		f.limitKey(&flotillav1.APIKeyLimits{ConnectionsMax: new(uint64(1))})
+		require.Equal(f.t, ok, connect().write("first", "v"))
+		return f.writeUntilRejected(connect(), 1)
+	}, throttled.except("SQS", "OverLimit")},
+	{"renewals and a release at an API key's request limit", func(f *fixture, connect func() client) string {
+		c := connect()
+		h := c.hold()
+		f.limitKey(&flotillav1.APIKeyLimits{RequestsPerSecond: new(uint64(1))})
+		require.NotEqual(f.t, ok, f.writeUntilRejected(c, 3))
+		return promptly(h.renew, h.renew, h.release)
+	}, everywhere(ok)},
 	{"connections_max", func(f *fixture, connect func() client) string {
 		f.limit(&flotillav1.Limits{ConnectionsMax: 1})
 		require.Equal(f.t, ok, connect().write("first", "v"))

@@ -37,6 +37,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/host"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
+	"github.com/flotillakv/flotilla/tests/process"
 )
 
 const clientAddress, proxyAddress, balancerAddress = "127.0.0.1", "127.0.0.2", "127.0.0.3"
@@ -62,6 +63,8 @@ type fixture struct {
 	viaProxy     bool
 	// balancedFor makes connections come from a TCP load balancer, which reports this client address.
 	balancedFor string
+	// inCluster is set if the addresses belong to nodes from package process.
+	inCluster bool
 	// frozen makes the clients' connections stop reading.
 	frozen atomic.Bool
 	closed chan struct{}
@@ -127,6 +130,11 @@ func (f *fixture) limit(limits *flotillav1.Limits) {
 	require.NoError(f.t, err)
 }
 
+func (f *fixture) limitKey(limits *flotillav1.APIKeyLimits) {
+	_, err := f.catalog.UpdateAPIKey(f.t.Context(), f.tenant, &flotillav1.UpdateAPIKeyRequest{Id: f.keyID, Limits: limits})
+	require.NoError(f.t, err)
+}
+
 // allow sets the allow-list of an API key, or of the tenant if keyID is empty.
 func (f *fixture) allow(keyID string, ranges ...string) {
 	list, err := allowlist.Parse(ranges)
@@ -166,6 +174,9 @@ func (f *fixture) fillBuffer() {
 }
 
 func (f *fixture) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if f.inCluster {
+		return process.Dial(ctx, network, address)
+	}
 	var dialer net.Dialer
 	if f.viaProxy {
 		dialer.LocalAddr = &net.TCPAddr{IP: net.ParseIP(proxyAddress)}

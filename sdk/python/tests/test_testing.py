@@ -7,6 +7,7 @@ import tempfile
 from pathlib import Path
 from unittest import TestCase, mock
 
+from flotilla import ApiKeyLimits, Client
 from flotilla.testing import DevNode
 
 from .rig import PATIENCE, PROGRAM, eventually
@@ -21,6 +22,20 @@ class Nodes(TestCase):
         for patch in (mock.patch("tempfile.tempdir", self.directory), mock.patch.dict(os.environ, variables)):
             patch.start()
             self.addCleanup(patch.stop)
+
+    def test_a_plan_and_key_limits_apply_and_waits_are_logged_once(self):
+        with DevNode(plan="free", flags=["--data-shards", "1"]) as node, node.client() as admin:
+            tenant = admin.with_timeout(PATIENCE).tenant
+            key = tenant.create_api_key(limits=ApiKeyLimits(connections_max=5))
+            self.assertIn(ApiKeyLimits(connections_max=5), [one.limits for one in tenant.api_keys()])
+            tenant.set_api_key_limits(key.id, ApiKeyLimits(requests_per_second=3))
+            self.assertIn(ApiKeyLimits(requests_per_second=3), [one.limits for one in tenant.api_keys()])
+            with Client(node.url, api_key=key.secret) as client, self.assertLogs("flotilla", "WARNING") as logs:
+                while sum(quota.rejected for quota in tenant.quota_usage().quotas) < 2:
+                    client.with_timeout(PATIENCE).tenant.who_am_i()
+            self.assertEqual(len(logs.output), 1)
+            self.assertIn("api_key_requests_per_second", logs.output[0])
+            self.assertIn(("connections_max", 100), [(one.limit, one.max) for one in tenant.quota_usage().quotas])
 
     def test_each_test_gets_an_empty_namespace_and_nothing_is_left_behind(self):
         with DevNode(flags=["--data-shards", "1"]) as node:
