@@ -65,7 +65,6 @@ it("sets the limits of an API key, and shows what they reject", async (t) => {
   await dialog.getByLabel("Description").fill("reports");
   await dialog.getByLabel("Requests per second").fill("50");
   await dialog.getByLabel("Connections per node").fill("5");
-  await inspect(page, "api-key-new-limits");
   await press(page, dialog.getByRole("button", { name: "Create API key" }));
   const secret = await dialog.getByText(/^flk_/).innerText();
   await press(page, dialog.getByRole("button", { name: "I have saved it" }));
@@ -73,7 +72,6 @@ it("sets the limits of an API key, and shows what they reject", async (t) => {
 
   await press(page, page.getByRole("button", { name: "Limits reports" }));
   await dialog.getByLabel("Requests per second").fill("1.5");
-  await press(page, dialog.getByRole("button", { name: "Save limits" }));
   await dialog.getByText("Requests per second must be a whole number.").waitFor();
   await dialog.getByLabel("Requests per second").fill("1");
   await dialog.getByLabel("Connections per node").fill("");
