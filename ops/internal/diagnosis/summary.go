@@ -34,17 +34,17 @@ func (c *cluster) summaries(status *adminv1.GetStatusResponse) []*adminv1.Status
 	return []*adminv1.StatusSummary{
 		{Topic: "Nodes", Text: nodes},
 		{Topic: "Shards", Text: fmt.Sprintf("%d of %d available", len(c.shardIDs((*shard).isAvailable)), len(c.shards))},
-		{Topic: "Can survive", Text: toleranceText(status)},
+		{Topic: "Can survive", Text: c.toleranceText(status)},
 		{Topic: "Backups", Text: c.backupText()},
 		{Topic: "Certificates", Text: certificates},
 		{Topic: "Version", Text: version},
 	}
 }
 
-func toleranceText(status *adminv1.GetStatusResponse) string {
+func (c *cluster) toleranceText(status *adminv1.GetStatusResponse) string {
 	var losses, spare []string
 	for _, n := range status.GetNodes() {
-		if n.GetReachable() && n.GetOkToStop() {
+		if n.GetReachable() && n.GetOkToStop() && c.node(n.GetId()).record.GetHosts() {
 			spare = append(spare, n.GetName())
 		}
 	}
@@ -109,6 +109,8 @@ func count(n int, noun string) string {
 
 func duration(d time.Duration) string {
 	switch {
+	case d < time.Minute:
+		return "less than a minute"
 	case d >= 2*day:
 		return count(int(d/day), "day")
 	case d >= 2*time.Hour:
