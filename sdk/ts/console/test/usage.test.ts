@@ -89,7 +89,7 @@ it("sets the limits of an API key, and shows what they reject", async (t) => {
   }
   await press(page, page.getByRole("link", { name: "Usage" }));
   await page.getByText(/Limits rejected \d+ % of your requests/).waitFor();
-  await page.getByText("Request rate of an API key: 1.").waitFor();
-  await inspect(page, "usage-throttled");
+  await page.getByText("Request rate of an API key: 1 rejected.").waitFor();
   assert.match(await cluster.shell("flotilla quota list"), /api_key_requests_per_second .*\(warning\).* 1$/m);
+  await inspect(page, "usage-throttled");
 });

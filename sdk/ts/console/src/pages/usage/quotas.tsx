@@ -45,7 +45,7 @@ export function Quotas({ of: { quotas, incomplete, rejectedShare } }: { of: GetQ
       {rejecting.length > 0 && (
         <Notice tone="bad">
           <strong>Limits rejected {Math.ceil(100 * rejectedShare)} % of your requests in the last minute.</strong>{" "}
-          {rejecting.map((quota) => `${describe(quota).title}: ${count(quota.rejected)}. `)}
+          {rejecting.map((quota) => `${describe(quota).title}: ${count(quota.rejected)} rejected. `)}
           <a href={href("top")}>See who sent them</a>
         </Notice>
       )}
