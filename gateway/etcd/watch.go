@@ -159,6 +159,7 @@ func (w *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) {
 	}
 	ctx, _ = meter.WithCall(ctx)
 	if err := w.admitWatch(ctx); err != nil {
+		intercept.CountRejection(ctx, err)
 		w.watches.Refuse(noWatch, err)
 		return
 	}

@@ -2,6 +2,7 @@ package intercept
 
 import (
 	"context"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -15,6 +16,21 @@ func TopCall(ctx context.Context) (call *top.Call, stream bool) {
 		return &c.top, c.Stream
 	}
 	return nil, false
+}
+
+// TenantAddress is like ClientAddress, but returns the zero Addr for an operator who works on a tenant's data.
+func TenantAddress(ctx context.Context) netip.Addr {
+	if c := callFrom(ctx); c == nil || c.tracked == nil {
+		return netip.Addr{}
+	}
+	return ClientAddress(ctx)
+}
+
+// CountRejection records a quota error of one operation in a batch or stream, if it arose outside package route.
+func CountRejection(ctx context.Context, err error) {
+	if c := callFrom(ctx); c != nil && c.middleware != nil {
+		c.middleware.track(ctx, c, 0, err)
+	}
 }
 
 // track records what package route has not seen: unary calls without operations, and rejections outside an operation.

@@ -52,7 +52,7 @@ func (e *Executor) track(ctx context.Context, a *admitted, response proto.Messag
 	if weight := e.top.Sample(a.principal.Tenant, now, units, limit != ""); weight > 0 {
 		var targets [targetsMax]top.Target
 		e.top.Record(now, weight, &top.Event{
-			Principal: a.principal, Address: intercept.ClientAddress(ctx), Namespace: a.namespace, Operation: shards.OperationName(a.request),
+			Principal: a.principal, Address: intercept.TenantAddress(ctx), Namespace: a.namespace, Operation: shards.OperationName(a.request),
 			Requests: int(a.tally.requests), Operations: int(a.tally.operations), Bytes: size, Work: units, Limit: limit,
 			Latency: now.Since(a.timing.came), Timed: a.timing.came != 0 && a.waitTime() == 0,
 		}, appendTargets(targets[:0], a.op, a.request)...)
@@ -76,7 +76,7 @@ func (e *Executor) trackEvents(ctx context.Context, namespace string, cost meter
 	now, units := shards.Now(), int(cost.ReadUnits)+cost.Bytes/work.UnitBytes
 	if weight := e.top.Sample(principal.Tenant, now, units, false); weight > 0 {
 		e.top.Record(now, weight, &top.Event{
-			Principal: principal, Address: intercept.ClientAddress(ctx), Namespace: namespace, Operation: "WatchEvents", Bytes: cost.Bytes, Work: units,
+			Principal: principal, Address: intercept.TenantAddress(ctx), Namespace: namespace, Operation: "WatchEvents", Bytes: cost.Bytes, Work: units,
 		})
 	}
 }

@@ -71,6 +71,7 @@ func (h *kvHandler) Batch(ctx context.Context, req *flotillav1.BatchRequest) (*f
 		result := h.resultOf(ctx, op, response, err)
 		if err == nil {
 			if err = budget.take(op, resultBytes(result)); err != nil {
+				intercept.CountRejection(ctx, err)
 				result = h.resultOf(ctx, op, nil, err)
 			}
 		}
