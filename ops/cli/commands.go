@@ -41,6 +41,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/status"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/template"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/tenant"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/top"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/upgrade"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/verify"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/workgroup"
@@ -68,6 +69,6 @@ func addCommands(root *cobra.Command, e *Env) {
 		serve.NewCommand(env, e.Embedded), cert.NewCommand(env), tenant.NewCommand(env), operator.NewCommand(env), masterkey.NewCommand(env),
 		node.NewCommand(env), shard.NewCommand(env), placement.NewCommand(env), upgrade.NewCommand(env), backup.NewCommand(env), recovery.NewCommand(env))
 	cmdline.AddCommands(root, "Test and troubleshoot",
-		status.NewCommand(env), verify.NewCommand(env), bench.NewCommand(env), debug.NewCommand(env), newVersionCommand(e))
+		status.NewCommand(env), top.NewCommand(env), verify.NewCommand(env), bench.NewCommand(env), debug.NewCommand(env), newVersionCommand(e))
 	root.AddCommand(child.NewSupervisorCommand())
 }

@@ -43,7 +43,7 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(target.DataDirDefault, target.DevFile), info, 0o600))
 
 	lines := map[string]string{
-		"allowlist": "list --tenant acme", "cert": "list", "master-key": "list", "status": "--details",
+		"allowlist": "list --tenant acme", "cert": "list", "master-key": "list", "status": "--details", "top": "--once",
 		"audit": "list", "backup": "create acme backups", "debug": "bundle", "key": "list --tenant acme", "namespace": "list --tenant acme", "node": "list",
 		"operator": "list", "placement": "status", "push": "resume-restored", "shard": "list", "tenant": "list", "upgrade": "status",
 	}

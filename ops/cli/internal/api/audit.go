@@ -12,6 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/config"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
+	"github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1/adminv1connect"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
@@ -25,32 +26,47 @@ type AuditClient struct {
 // AuditCommand completes cmd as a command that reads the audit log, without a timeout. It prefers an operator
 // credential, unless the command line selects a tenant's. The flags in operatorOnly require an operator.
 func AuditCommand(out *output.Printer, cmd *cobra.Command, run RunFunc[AuditClient], operatorOnly ...string) *cobra.Command {
+	choose := bindOperatorOrTenant(out, cmd, "read your tenant's log", operatorOnly...)
+	return withClient(cmd, out, func() (AuditClient, error) {
+		switch at, operator, err := choose(); {
+		case err != nil:
+			return AuditClient{}, err
+		case operator:
+			return AuditClient{admin: clientAt(at, adminv1connect.NewAdminServiceClient)}, nil
+		default:
+			return AuditClient{settings: clientAt(at, flotillav1connect.NewSettingsServiceClient)}, nil
+		}
+	}, run)
+}
+
+// bindOperatorOrTenant adds the flags for both kinds of credentials, and returns a function that chooses between them.
+func bindOperatorOrTenant(out *output.Printer, cmd *cobra.Command, ownHelp string, operatorOnly ...string) func() (at endpoint, operator bool, err error) {
 	client, admin := bindBoth(out.Env, cmd, out, "for operators")
-	own := cmd.Flags().Bool("own", false, "read your tenant's log, even if an operator credential is available")
+	own := cmd.Flags().Bool("own", false, ownHelp+", even if an operator credential is available")
 	typed := func(names ...string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return config.Typed(cmd.Flags(), name) })
 	}
-	return withClient(cmd, out, func() (c AuditClient, err error) {
+	return func() (at endpoint, operator bool, err error) {
 		asTenant := *own || typed("api-url", "api-key", "api-token-file")
 		asOperator := typed(operatorOnly...) || typed("ops-url", "operator-token-file")
 		if asTenant && asOperator {
-			return c, exit.Usagef("--own and the --api flags cannot be combined with the flags for operators")
+			return at, false, exit.Usagef("--own and the --api flags cannot be combined with the flags for operators")
 		}
 		if !asTenant {
 			admin.caFile = client.caFile
 			token, _ := out.LookupEnv(OperatorTokenVariable)
-			// An operator whose credential is missing must not mistake one tenant's log for the cluster's.
+			// An operator whose credential is missing must not mistake one tenant's data for the cluster's.
 			configured := !admin.Explicit() && token+admin.tokenFile+admin.URL != ""
-			if c.admin, err = admin.Connect(); err == nil || asOperator || configured || errors.Is(err, errOperatorFile) {
-				return c, err
+			if at, err = admin.endpoint(); err == nil || asOperator || configured || errors.Is(err, errOperatorFile) {
+				return at, true, err
 			}
 		}
 		at, noTenant := client.endpoint()
 		if noTenant != nil {
-			return c, errors.Join(noTenant, err)
+			return at, false, errors.Join(noTenant, err)
 		}
-		return AuditClient{settings: clientAt(at, flotillav1connect.NewSettingsServiceClient)}, nil
-	}, run)
+		return at, false, nil
+	}
 }
 
 // Own reports whether the client reads only the caller's tenant. Its entries do not name the tenant.
