@@ -55,6 +55,8 @@ type fixture struct {
 	serving sync.WaitGroup
 
 	api, etcd, sqs string // addresses
+	// inCluster is set if the addresses belong to a process.Cluster.
+	inCluster bool
 
 	tenant                tenancy.TenantID
 	keyID, key, awsSecret string
@@ -183,7 +185,13 @@ func (f *fixture) dial(ctx context.Context, network, address string) (net.Conn, 
 	} else if f.balancedFor != "" {
 		dialer.LocalAddr = &net.TCPAddr{IP: net.ParseIP(balancerAddress)}
 	}
-	conn, err := fakeclock.DialWith(ctx, &dialer, network, address)
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		return fakeclock.DialWith(ctx, &dialer, network, address)
+	}
+	if f.inCluster {
+		dial = process.Dial
+	}
+	conn, err := dial(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
