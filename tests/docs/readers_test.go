@@ -195,7 +195,11 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		},
 	},
 	"kubernetes.md": {has: "export FLOTILLA_OPS_URL=$OPS\n"},
-	"monitoring.md": {alone: true, has: twoNodes, names: []string{"localhost:7703", "localhost:$OPS"}},
+	"monitoring.md": {
+		alone: true, names: []string{"localhost:7703", "localhost:$OPS"},
+		has:    twoNodes + "export FLOTILLA_OPS_URL=https://localhost:$OPS FLOTILLA_CA_FILE=certs/ca.crt FLOTILLA_OPERATOR_TOKEN_FILE=n1/operator.token\n",
+		leaves: map[string]string{"top --own": "the reader is an operator, so the console's tests run it"},
+	},
 	"operations.md": {
 		alone: true, has: twoNodes,
 		names: []string{
