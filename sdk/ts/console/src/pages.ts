@@ -15,6 +15,7 @@ import { ServicesPage } from "./pages/services/page.js";
 import { SSOPage } from "./pages/sso/page.js";
 import { StatusPage } from "./pages/status/page.js";
 import { TenantsPage } from "./pages/tenants/page.js";
+import { TopPage } from "./pages/top/page.js";
 import { UsagePage } from "./pages/usage/page.js";
 import { audience } from "./session.js";
 import type { IconName } from "./ui/icon.js";
@@ -40,6 +41,7 @@ const ofTenants: readonly PageEntry[] = [
   { name: "namespaces", title: "Namespaces", View: NamespacesPage, needs: ["admin"], account: true },
   { name: "api-keys", title: "API keys", View: ApiKeysPage, needs: ["admin"], account: true },
   { name: "usage", title: "Usage", View: UsagePage, needs: ["admin"], account: true },
+  { name: "top", title: "Live traffic", View: TopPage, needs: ["admin"], account: true },
   { name: "network", title: "Network", View: NetworkPage, needs: ["admin"], account: true },
   { name: "audit", title: "Audit log", View: AuditPage, needs: ["admin"], account: true },
   { name: "sso", title: "Single sign-on", View: SSOPage, needs: ["admin"], account: true },
@@ -49,6 +51,7 @@ const ofOperators: readonly PageEntry[] = [
   { name: "map", title: "Map", View: MapPage },
   { name: "status", title: "Status", View: StatusPage },
   { name: "tenants", title: "Tenants", View: TenantsPage },
+  { name: "top", title: "Live traffic", View: TopPage },
   { name: "sso", title: "Single sign-on", View: SSOPage },
 ];
 

@@ -7,6 +7,7 @@ const paths = {
   config: "M3 6h7M14 6h3M3 14h3M10 14h7M10 6a2 2 0 1 0 4 0a2 2 0 0 0-4 0M6 14a2 2 0 1 0 4 0a2 2 0 0 0-4 0",
   schedules: "M3 4.5h14V17H3zM3 8.5h14M7 2.5v3M13 2.5v3",
   usage: "M3 3v14h14M7 13.5V10M11 13.5V6M15 13.5v-5",
+  top: "M3 4.5h14M3 10h9M3 15.5h4",
   namespaces: "M10 2.5l7.5 4l-7.5 4l-7.5-4zM2.5 10l7.5 4l7.5-4M2.5 13.5l7.5 4l7.5-4",
   "api-keys": "M2.5 4.5h15v11h-15zM5 10a2 2 0 1 0 4 0a2 2 0 0 0-4 0M9 10h6M13.5 10v2",
   audit: "M4.5 2.5h11v15h-11zM7.5 6.5h5M7.5 10h5M7.5 13.5h3",
