@@ -45,6 +45,8 @@ func (c *selfCheck) report(ctx context.Context) *internalv1.NodeHealth {
 	if !c.health.serving.Load() {
 		report.Activity = "starting or stopping"
 	}
+	fault, backoff := c.health.peers.links.Unreliable()
+	report.Fault, report.BackoffMs = string(fault), backoff.Milliseconds()
 	if runner := c.backups.Load(); runner != nil {
 		state := runner.State()
 		report.Backup = &internalv1.BackupHealth{Responsible: state.Responsible, Failing: state.Failing, IntervalMs: c.cfg.Backups.Every.Milliseconds(), AgeMs: -1}

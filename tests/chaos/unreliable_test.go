@@ -64,6 +64,7 @@ func TestUnreliableNodeGivesUpItsLeaders(t *testing.T) {
 				require.Equal(t, term, c.Progress(good, tenantShard).Term)
 				require.Contains(t, opsPage(c.Cluster, bad, "/metrics"), "\nflotilla_node_unreliable 1")
 				require.Contains(t, opsPage(c.Cluster, good, "/metrics"), "\nflotilla_node_unreliable 0")
+				require.Contains(t, c.Operate(t, good, "status", "-o", "json").Stdout, "node_unreliable")
 
 				c.network.Heal()
 				c.delaySyncs(0)

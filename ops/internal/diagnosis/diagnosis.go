@@ -63,6 +63,7 @@ func Diagnose(survey Survey) *adminv1.GetStatusResponse {
 	c.checkDisks()
 	c.checkLinks()
 	c.checkClocks()
+	c.checkReliability()
 	c.checkShards()
 	c.checkReplicas()
 	c.checkRegions(status.GetRegions())

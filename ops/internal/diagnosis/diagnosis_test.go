@@ -83,6 +83,7 @@ func TestDiagnose(t *testing.T) {
 		{"damaged", 3, "files_damaged[b]", "b", 0, func(s *survey) { s.health("b").Damage = "100%" }},
 		{"two full disks", 3, "disk_full[b c]", "bc", 0, func(s *survey) { s.health("b").ReadOnly, s.health("c").ReadOnly = true, true }},
 		{"low disk", 3, "disk_low[b]", "abc", 1, func(s *survey) { s.health("b").DiskUsableBytes, s.health("b").DiskSizeBytes = 9, 100 }},
+		{"lossy", 3, "node_unreliable[b]", "abc", 1, func(s *survey) { s.health("b").Fault = string(links.FaultPacketLoss) }},
 		{"set aside", 3, "replica_set_aside[b]", "abc", 1, func(s *survey) { s.health("b").SetAside = 1 }},
 		{"quarantine", 3, "namespace_quarantined[]", "abc", 1, func(s *survey) { s.replica("b").Quarantined = 1 }},
 		{"relay", 3, "link_broken[a b]", "ab", 0, func(s *survey) { s.Links = []links.Broken{{From: "a", To: "b", Via: "c"}, {From: "b", To: "a", Via: "c"}} }},

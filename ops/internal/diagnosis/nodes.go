@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/flotillakv/flotilla/ops/internal/links"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
@@ -128,6 +129,27 @@ func (c *cluster) checkLinks() {
 	slices.Sort(p.GetNodes())
 	if p.Nodes = slices.Compact(p.GetNodes()); len(c.Links) > 0 {
 		c.add(p)
+	}
+}
+
+func (c *cluster) checkReliability() {
+	for _, cause := range []struct {
+		fault         links.Fault
+		summary, next string
+	}{
+		{links.FaultCutOff, "recently cut off or frozen: %s", "if this repeats, check the network and the node's log"},
+		{links.FaultPacketLoss, "packets to and from %s were recently lost or delayed", "check the node's network and CPU; run `flotilla top` to see its load"},
+		{links.FaultSlowDisk, "the disk on %s was recently much slower than the others", "fix the storage, or run `flotilla placement drain NAME`"},
+	} {
+		match := func(n *node) bool { return n.Health.GetFault() == string(cause.fault) }
+		var backoff time.Duration
+		for _, n := range where(c.nodes, match) {
+			backoff = max(backoff, time.Duration(n.Health.GetBackoffMs())*time.Millisecond)
+		}
+		c.addForNodes(&problem{
+			Kind: "node_unreliable", Severity: Warning, Summary: cause.summary, NextStep: cause.next,
+			Impact: "calls may be slower; leaders stay away for another " + backoff.Round(time.Second).String(),
+		}, match)
 	}
 }
 

@@ -707,7 +707,11 @@ type NodeHealth struct {
 	ReceivedMs  int64 `protobuf:"varint,12,opt,name=received_ms,json=receivedMs,proto3" json:"received_ms,omitempty"`
 	RespondedMs int64 `protobuf:"varint,13,opt,name=responded_ms,json=respondedMs,proto3" json:"responded_ms,omitempty"`
 	// Set if automatic backups are configured.
-	Backup        *BackupHealth `protobuf:"bytes,14,opt,name=backup,proto3" json:"backup,omitempty"`
+	Backup *BackupHealth `protobuf:"bytes,14,opt,name=backup,proto3" json:"backup,omitempty"`
+	// Why the node gets no leaders: "cut_off", "packet_loss" or "slow_disk". Empty if it is reliable.
+	Fault string `protobuf:"bytes,15,opt,name=fault,proto3" json:"fault,omitempty"`
+	// How long that lasts without another fault, in milliseconds.
+	BackoffMs     int64 `protobuf:"varint,16,opt,name=backoff_ms,json=backoffMs,proto3" json:"backoff_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -838,6 +842,20 @@ func (x *NodeHealth) GetBackup() *BackupHealth {
 		return x.Backup
 	}
 	return nil
+}
+
+func (x *NodeHealth) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
+}
+
+func (x *NodeHealth) GetBackoffMs() int64 {
+	if x != nil {
+		return x.BackoffMs
+	}
+	return 0
 }
 
 // ReplicaHealth describes a replica.
@@ -1455,7 +1473,7 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\x06health\x18\x0e \x01(\v2 .flotilla.internal.v1.NodeHealthR\x06health\x1aB\n" +
 	"\x14RoundTripMicrosEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x91\x04\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xc6\x04\n" +
 	"\n" +
 	"NodeHealth\x12?\n" +
 	"\breplicas\x18\x01 \x03(\v2#.flotilla.internal.v1.ReplicaHealthR\breplicas\x12\x1a\n" +
@@ -1473,7 +1491,10 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\vreceived_ms\x18\f \x01(\x03R\n" +
 	"receivedMs\x12!\n" +
 	"\fresponded_ms\x18\r \x01(\x03R\vrespondedMs\x12:\n" +
-	"\x06backup\x18\x0e \x01(\v2\".flotilla.internal.v1.BackupHealthR\x06backup\"\xc3\x01\n" +
+	"\x06backup\x18\x0e \x01(\v2\".flotilla.internal.v1.BackupHealthR\x06backup\x12\x14\n" +
+	"\x05fault\x18\x0f \x01(\tR\x05fault\x12\x1d\n" +
+	"\n" +
+	"backoff_ms\x18\x10 \x01(\x03R\tbackoffMs\"\xc3\x01\n" +
 	"\rReplicaHealth\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x18\n" +

@@ -1,0 +1,51 @@
+package chaos
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	flotilla "github.com/flotillakv/flotilla/sdk/go"
+	"github.com/flotillakv/flotilla/tests/faultnet"
+	"github.com/flotillakv/flotilla/tests/inprocess"
+)
+
+// Over a slow network, a few thousand keys with a TTL take as long to compare as millions do otherwise.
+func TestRewindOfExpiringKeysContinuesAcrossCalls(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		const keys = 5200
+		c, ctx, location := startTimedCluster(t, 3), t.Context(), t.TempDir()
+		kv, name := c.Client(t, 0).Namespace(c.Info.Namespace).KV, c.Info.Tenant+"/"+c.Info.Namespace
+		leases := func() map[int64]bool {
+			ids := make(map[int64]bool)
+			for found, err := range kv.Range(ctx, flotilla.Prefix("s/"), nil) {
+				require.NoError(t, err)
+				ids[found.Lease] = true
+			}
+			return ids
+		}
+		for i := range keys {
+			_, err := kv.Put(ctx, fmt.Sprint("s/", i), nil, &flotilla.PutOptions{TTL: time.Hour})
+			require.NoError(t, err)
+		}
+		before := leases()
+		operate(t, c.Cluster, 0, "backup", "create", name, location)
+		_, err := kv.DeleteRange(ctx, flotilla.Prefix("s/"), nil)
+		require.NoError(t, err)
+
+		for node := range 3 {
+			c.network.SetBetween(node, (node+1)%3, faultnet.Condition{Delay: 50 * time.Millisecond})
+		}
+		operate(t, c.Cluster, 0, "backup", "rewind", name, location)
+		c.network.Heal()
+		require.Regexp(t, `failed_precondition.*AlignRestore`, opsPage(c.Cluster, 0, "/metrics"), "the rewind must take several calls")
+
+		after := leases()
+		require.Len(t, after, keys)
+		for id := range after {
+			require.False(t, id == 0 || before[id], "lease %d", id)
+		}
+	})
+}
