@@ -55,8 +55,6 @@ type fixture struct {
 	serving sync.WaitGroup
 
 	api, etcd, sqs string // addresses
-	// inCluster is set if the addresses belong to a process.Cluster.
-	inCluster bool
 
 	tenant                tenancy.TenantID
 	keyID, key, awsSecret string
@@ -185,13 +183,7 @@ func (f *fixture) dial(ctx context.Context, network, address string) (net.Conn, 
 	} else if f.balancedFor != "" {
 		dialer.LocalAddr = &net.TCPAddr{IP: net.ParseIP(balancerAddress)}
 	}
-	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		return fakeclock.DialWith(ctx, &dialer, network, address)
-	}
-	if f.inCluster {
-		dial = process.Dial
-	}
-	conn, err := dial(ctx, network, address)
+	conn, err := fakeclock.DialWith(ctx, &dialer, network, address)
 	if err != nil {
 		return nil, err
 	}

@@ -28,10 +28,9 @@ import (
 // topCluster runs the protocols' clients against whole nodes.
 type topCluster struct {
 	*process.Cluster
-	t      *testing.T
-	admin  adminv1connect.AdminServiceClient
-	sqs    []string
-	closed chan struct{}
+	t     *testing.T
+	admin adminv1connect.AdminServiceClient
+	sqs   []string
 }
 
 func startTopCluster(t *testing.T, nodes int) *topCluster {
@@ -39,7 +38,7 @@ func startTopCluster(t *testing.T, nodes int) *topCluster {
 	if !fakeclock.Active() {
 		t.Skip("exact rates require the fake clock: make test runs it")
 	}
-	c := &topCluster{t: t, closed: make(chan struct{})}
+	c := &topCluster{t: t}
 	for i := range nodes {
 		free := process.Listen(t)
 		c.sqs = append(c.sqs, free.Addr().String())
@@ -50,7 +49,6 @@ func startTopCluster(t *testing.T, nodes int) *topCluster {
 			c.Add(t, "--listen-sqs", c.sqs[i])
 		}
 	}
-	t.Cleanup(func() { close(c.closed) })
 	c.WaitReplicated(t, 0, nodes, time.Minute)
 	token, err := os.ReadFile(filepath.Join(c.Nodes[0].DataDir, "operator.token"))
 	require.NoError(t, err)
@@ -78,7 +76,7 @@ func (c *topCluster) newKey(adminKey, description string) (fixtures []*fixture) 
 	require.NoError(c.t, err)
 	for i := range c.Nodes {
 		fixtures = append(fixtures, &fixture{
-			t: c.t, inCluster: true, closed: c.closed, key: key.GetSecret(), keyID: key.GetApiKey().GetId(), awsSecret: key.GetAws().GetSecretAccessKey(),
+			t: c.t, inCluster: true, key: key.GetSecret(), keyID: key.GetApiKey().GetId(), awsSecret: key.GetAws().GetSecretAccessKey(),
 			api: strings.TrimPrefix(c.APIURLs(i)[0], "http://"), etcd: strings.TrimPrefix(c.EtcdEndpoints()[i], "http://"), sqs: c.sqs[i],
 		})
 	}
