@@ -182,13 +182,6 @@ func (m *Monitor) ShardUnavailable(shard uint64) bool {
 	return slices.Contains(m.health.UnavailableShards, shard)
 }
 
-// SlowDisk reports whether another node has last reported a slow disk, or that it is unreliable in another way.
-func (m *Monitor) SlowDisk(node string) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.reports[node].health.SlowDisk
-}
-
 // CutFrom returns how many nodes have a broken link to or from a node. It lags by a few seconds, so that callers do
 // not act on a fault that only some nodes have reported yet. This node's own count drops without that lag. Otherwise it
 // could pass on a shard that another node has just returned to it.

@@ -80,11 +80,22 @@ func (m *Monitor) Unreliable() (_ Fault, remaining time.Duration) {
 }
 
 // GivesUpLeaders reports whether this node should transfer its leaders to reliable nodes. It first waits for the other nodes to
-// report whether they have the same fault.
+// report whether they have the same fault. Late or missing probes can also mean a lack of CPU, so they count only while the other
+// voters still have a reliable quorum. Otherwise, an overload would move all leaders to the last node.
 func (m *Monitor) GivesUpLeaders() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.own.remaining() > keepWithin && time.Since(m.own.since) >= settleTime
+	return m.own.remaining() > keepWithin && time.Since(m.own.since) >= settleTime &&
+		(m.own.fault == FaultSlowDisk || m.hasReliablePeers(func(voters int) int { return voters/2 + 1 }))
+}
+
+// SlowDisk reports whether another node has last reported a slow disk, or that it is unreliable in another way. If all peers have,
+// as after an outage of the whole network, it is false for those whose disks are much faster than this node's.
+func (m *Monitor) SlowDisk(node string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	lastResort := m.own.fault == FaultSlowDisk && m.own.remaining() > 0 && m.isMuchFaster(node, nil) && !m.hasReliablePeers(func(int) int { return 1 })
+	return m.reports[node].health.SlowDisk && !lastResort
 }
 
 // ReachedQuorum reports whether a majority of the given voters have responded within a period, by any route. Nodes that are not
@@ -125,13 +136,26 @@ func (m *Monitor) noteMessage(from *contact, message *internalv1.LinkMessage) {
 	from.heard, from.process = time.Now(), message.GetProcessId()
 }
 
-func (m *Monitor) compareDisks() {
-	muchFaster := func(node string, _ *contact) bool {
-		theirs := m.reports[node].health.SyncTime
-		return theirs != 0 && theirs*slowSyncFactor <= m.health.SyncTime
+// hasReliablePeers reports whether most of this node's shards have the needed number of other voters that report no fault.
+func (m *Monitor) hasReliablePeers(needed func(voters int) int) bool {
+	shards := 0
+	for _, voters := range m.health.Voters {
+		reliable := slices.DeleteFunc(slices.Clone(voters), func(node string) bool { return m.contacts[node] == nil || m.reports[node].health.SlowDisk })
+		if len(reliable) >= needed(len(voters)) {
+			shards++
+		}
 	}
+	return shards > len(m.health.Voters)/2
+}
+
+func (m *Monitor) isMuchFaster(node string, _ *contact) bool {
+	theirs := m.reports[node].health.SyncTime
+	return theirs != 0 && m.health.SyncTime >= max(slowSyncMin, theirs*slowSyncFactor)
+}
+
+func (m *Monitor) compareDisks() {
 	switch {
-	case m.health.SyncTime < slowSyncMin || !m.isAtFault(muchFaster):
+	case !m.isAtFault(m.isMuchFaster):
 		m.own.slowSince = time.Time{}
 	case m.own.slowSince.IsZero():
 		m.own.slowSince = time.Now()

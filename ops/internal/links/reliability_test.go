@@ -86,3 +86,21 @@ func TestDiskIsSlowOnlyComparedWithAQuorum(t *testing.T) {
 		require.True(t, c.monitors["a"].GivesUpLeaders())
 	})
 }
+
+func TestOutageOfTheWholeNetworkMovesLeadersOnlyOffASlowDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t)
+		a := c.monitors["a"]
+		c.setSyncTimes(1, 1, 1)
+		c.isolate("a")
+		c.isolate("b")
+		<-time.After(7 * time.Second)
+		c.cut.Clear()
+		<-time.After(15 * time.Second)
+		require.Len(t, c.faults(), 3)
+		require.Equal(t, []bool{false, true}, []bool{a.GivesUpLeaders(), a.SlowDisk("b")})
+		c.setSyncTimes(900, 1, 1)
+		<-time.After(10 * time.Second)
+		require.Equal(t, []bool{true, false}, []bool{a.GivesUpLeaders(), a.SlowDisk("b")})
+	})
+}
