@@ -24,8 +24,8 @@ type Call struct {
 // bypassing the byte rate by following a small operation that was admitted through a reserve (see Class).
 const (
 	callNew uint32 = iota
-	// callReading means that a reserve admitted the call and that it has changed nothing yet. A later operation of the call can
-	// therefore still be rejected.
+	// callReading means that a reserve admitted the call, or that its API key has a byte limit, and that it has changed nothing
+	// yet. A later operation of the call can therefore still be rejected.
 	callReading
 	// callWriting means that a reserve admitted the call and that it may have changed data. A later operation of the call
 	// therefore waits for tokens instead of being rejected.

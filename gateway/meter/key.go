@@ -8,6 +8,12 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
+// An API key with a byte limit may have rewritesMin rewrites in flight on a node, and one more for every rewriteBytes of its rate.
+const (
+	rewritesMin  = 2
+	rewriteBytes = 1 << 20
+)
+
 // An account identifies the owner of a pair of token buckets: a tenant, or its API keys with one origin.
 type account struct {
 	tenant tenancy.TenantRef
@@ -57,6 +63,24 @@ func (m *Meter) payerOf(p *tenancy.Principal) (payer, error) {
 	}
 	return payer{t, key}, nil
 }
+
+func (p payer) limitsKeyBytes() bool { return p.key != nil && !p.key.rates.Load().bytes.Unlimited() }
+
+// BeginRewrite limits the concurrent rewrites (see Rewrites) of an API key with a byte limit, because they are charged only after
+// they have run. It returns a *tenancy.QuotaError at the limit. If counted is true, call EndRewrite once, after Rewrote.
+func (o Operation) BeginRewrite() (counted bool, _ error) {
+	if !o.limitsKeyBytes() {
+		return false, nil
+	}
+	if r := o.key.rates.Load(); int(o.key.rewrites.Add(1)) > rewritesMin+r.bytesPerSecond/rewriteBytes {
+		o.EndRewrite()
+		return false, o.key.meter.metrics.count(refuseBytes(r, tick))
+	}
+	return true, nil
+}
+
+// EndRewrite ends a rewrite that BeginRewrite has counted.
+func (o Operation) EndRewrite() { o.key.rewrites.Add(-1) }
 
 // admit spends tokens for a request, and counts the request or its rejection.
 func (p payer) admit(r Request) (overRate, error) {

@@ -28,9 +28,10 @@ type Operation struct {
 	class   Class
 	message proto.Message
 	// checked is set if this operation was itself checked against the rates. over then says whose reserve admitted it.
-	checked     bool
-	over        overRate
-	provisional bool
+	checked bool
+	over    overRate
+	// See Provisional and MustAfford.
+	provisional, mustAfford bool
 	// prepaid is the number of response bytes that were already charged.
 	prepaid int
 }
@@ -70,8 +71,9 @@ func (m *Meter) AdmitRequest(ctx context.Context, p *tenancy.Principal, r Reques
 	if err != nil {
 		return Operation{}, err
 	}
+	o.mustAfford = r.Class == Read && (over.either() || by.limitsKeyBytes())
 	if !r.Separate {
-		o.call.admit(r.Class, over.either())
+		o.call.admit(r.Class, over.either() || o.mustAfford)
 	}
 
 	o.checked, o.over = true, over
@@ -96,12 +98,16 @@ func (o Operation) Tenant() *Tenant { return o.tenant }
 // may be sent only after Afford or Await has succeeded.
 func (o Operation) Provisional() bool { return o.provisional }
 
-// Afford charges the response of a provisional read, if the tenant can afford it now. It returns the updated operation.
+// MustAfford reports whether the response may be sent only after Afford or Await has succeeded. That applies to provisional reads,
+// and to the reads of an API key with a byte limit, whose concurrent responses would otherwise put its tenant in debt.
+func (o Operation) MustAfford() bool { return o.mustAfford }
+
+// Afford charges the response of a read, if the tenant and the API key can afford it now. It returns the updated operation.
 func (o Operation) Afford(bytes int) (_ Operation, ok bool) {
 	if _, rejection := o.spend(Request{Class: Read, Bytes: bytes}); rejection != nil {
 		return o, false
 	}
-	o.provisional, o.prepaid = false, bytes
+	o.provisional, o.mustAfford, o.prepaid = false, false, bytes
 	return o, true
 }
 
@@ -112,7 +118,7 @@ func (o Operation) Discard(bytes int) {
 		t.charge(t.rates.Load(), discardReserve, bytes)
 		t.blame(o.message, discardBlame)
 	}
-	if o.over.key {
+	if o.over.key || o.key != nil && !o.over.tenant {
 		record(o.key)
 	} else {
 		record(o.tenant)
@@ -126,7 +132,7 @@ func (o Operation) Await(ctx context.Context, bytes int) (Operation, error) {
 			return o, o.tenant.meter.metrics.count(rejection)
 		}
 	}
-	o.provisional, o.prepaid = false, bytes
+	o.provisional, o.mustAfford, o.prepaid = false, false, bytes
 	return o, nil
 }
 

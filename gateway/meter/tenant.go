@@ -20,6 +20,8 @@ type Tenant struct {
 	rates  atomic.Pointer[rates]
 	// swept is the value that Meter.sweeps had when the tenant was last used.
 	swept atomic.Uint32
+	// rewrites counts an API key's rewrites in flight. See Operation.BeginRewrite.
+	rewrites atomic.Int32
 	// direct is set while the tenant's shared buckets are on this node and no other gateway uses them. Tokens are then spent
 	// directly from those buckets. Otherwise, the gateway prefetches tokens into the tenant's two lanes, and sets leased once it
 	// has started to do so.

@@ -46,6 +46,8 @@ type admitted struct {
 	requestHash []byte
 	// byPerson is set for a change that is audited only because a signed-in person makes it.
 	byPerson bool
+	// rewriting is set while the request counts toward its API key's concurrent rewrites.
+	rewriting bool
 	// refused is the preflight error. The request is still sent, to fetch an earlier attempt's stored response.
 	refused error
 	// since is when execution started.
@@ -66,6 +68,7 @@ func (a *admitted) answered(response proto.Message, err error) (cost meter.Cost)
 		if call := a.timing.call; call != nil {
 			a.counted.Rewrote(call.RewrittenBytes())
 		}
+		a.endRewrite()
 	}
 	return cost
 }
@@ -130,7 +133,8 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, met
 	if err := e.preflight(ctx, &a); err != nil {
 		return admitted{}, err
 	}
-	if metered.Class == meter.Unsized && meter.Rewrites(op, req) {
+	rewrites := metered.Class == meter.Unsized && meter.Rewrites(op, req)
+	if rewrites {
 		a.timing.rewriteRate = uint64(a.limits.BytesPerSecond)
 	}
 	a.attachLimits(level)
@@ -153,7 +157,10 @@ func (e *Executor) admit(ctx context.Context, op *procedure.Op, req Request, met
 	if err := e.admitPerson(&a); err != nil {
 		return admitted{}, err
 	}
-	return a, nil
+	if rewrites { // comes last, so that no rejection has to undo it
+		a.rewriting, err = counted.BeginRewrite()
+	}
+	return a, err
 }
 
 // logAsked records the namespace in the access log.

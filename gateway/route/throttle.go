@@ -25,6 +25,14 @@ func (e *Executor) AdmitAs(ctx context.Context, class meter.Class) error {
 	return err
 }
 
+// endRewrite frees the request's place among its API key's concurrent rewrites, if it still has one.
+func (a *admitted) endRewrite() {
+	if a.rewriting {
+		a.rewriting = false
+		a.counted.EndRewrite()
+	}
+}
+
 // probesRange reports whether a range must stop as soon as it is known to be large. A sorted range cannot stop early.
 func (a *admitted) probesRange() bool {
 	req, ok := a.request.(*flotillav1.RangeRequest)
@@ -34,7 +42,7 @@ func (a *admitted) probesRange() bool {
 // unaffordable returns 0 if a result may be sent. Otherwise, the caller must discard it, and may repeat the read after
 // awaitBytes with the returned size.
 func (a *admitted) unaffordable(response proto.Message, err error) (bytes int) {
-	if err != nil || !a.counted.Provisional() {
+	if err != nil || !a.counted.MustAfford() {
 		return 0
 	}
 	bytes = meter.CostOf(a.op, a.request, response, nil).Bytes

@@ -90,7 +90,7 @@ func (w *Watches) create(ctx context.Context, req *flotillav1.WatchCreate) error
 	}
 	owner := watch.Owner{
 		Tenant: principal.Tenant, KeyID: principal.KeyID,
-		WatchesMax: principal.Usable(principal.Limits.WatchesMax), StreamsMax: principal.Usable(principal.Limits.WatchStreamsMax),
+		WatchesMax: UsableWatches(principal, principal.Limits.WatchesMax), StreamsMax: UsableWatches(principal, principal.Limits.WatchStreamsMax),
 		Namespace: route.Namespace, RequiresLeader: !w.AllowStale,
 	}
 	spec := specOf(req)
@@ -100,6 +100,16 @@ func (w *Watches) create(ctx context.Context, req *flotillav1.WatchCreate) error
 		place.Monitor = w.exec.router.monitor
 	}
 	return w.Begin(ctx, place, spec)
+}
+
+// UsableWatches returns how far a principal may fill a limit on watches or streams. An API key with limits leaves the same share
+// free as a visitor does. Its own visitors leave it a share of the rest.
+func UsableWatches(p *tenancy.Principal, limit int) int {
+	if p.KeyLimits != nil {
+		visitor := tenancy.Principal{Visitor: true}
+		limit = visitor.Usable(limit)
+	}
+	return p.Usable(limit)
 }
 
 // WatchUsage returns the numbers of a tenant's watches and streams on this node. The limits apply separately to

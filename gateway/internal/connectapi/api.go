@@ -93,9 +93,10 @@ func principalOf(ctx context.Context) *tenancy.Principal {
 // watch streams, which cost about the same.
 func (a *API) openWaitStream(ctx context.Context) (end func(), err error) {
 	p := principalOf(ctx)
-	end, ok := a.waitStreams.Open(p.Tenant, p.Usable(p.Limits.WatchStreamsMax))
+	usable := route.UsableWatches(p, p.Limits.WatchStreamsMax)
+	end, ok := a.waitStreams.Open(p.Tenant, usable)
 	if !ok {
-		return nil, &tenancy.QuotaError{Limit: "watch_streams_max", Value: uint64(p.Usable(p.Limits.WatchStreamsMax))}
+		return nil, &tenancy.QuotaError{Limit: "watch_streams_max", Value: uint64(usable)}
 	}
 	return end, nil
 }

@@ -59,7 +59,7 @@ func (s Service) GetTop(ctx context.Context, req *flotillav1.GetTopRequest) (*fl
 	if err := check(req); err != nil {
 		return nil, err
 	}
-	if err := s.Tracker.admitView(p.Ref()); err != nil {
+	if err := s.Tracker.admitView(p); err != nil {
 		return nil, err
 	}
 	seesQueues := func(namespace string, names tenancy.Span) bool {
@@ -147,14 +147,19 @@ func check(q query) error {
 	return nil
 }
 
-func (t *Tracker) admitView(ref tenancy.TenantRef) error {
+// admitView counts the calls of API keys with limits separately, so that they cannot keep an administrator from finding them.
+func (t *Tracker) admitView(p *tenancy.Principal) error {
 	at := t.at(shards.Now())
-	s := t.lock(ref.ID)
+	s := t.lock(p.Tenant)
 	defer s.mu.Unlock()
-	tn := t.open(s, ref, at)
-	if tn.views == viewsPerSecond {
+	tn := t.open(s, p.Ref(), at)
+	views := &tn.views
+	if p.KeyLimits != nil {
+		views = &tn.limitedViews
+	}
+	if *views == viewsPerSecond {
 		return &tenancy.QuotaError{Limit: "top requests per second", Value: viewsPerSecond, RetryAfter: time.Second}
 	}
-	tn.views++
+	*views++
 	return nil
 }

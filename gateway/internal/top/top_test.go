@@ -342,3 +342,18 @@ func BenchmarkRecord(b *testing.B) {
 		})
 	}
 }
+
+func TestLimitedKeysHaveTheirOwnViews(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		tracker, limited := New(Config{}), getBy("acme").Principal
+		limited.KeyLimits = &tenancy.KeyLimits{RequestsPerSecond: 1}
+		for range viewsPerSecond {
+			require.NoError(t, tracker.admitView(limited))
+		}
+		require.Error(t, tracker.admitView(limited))
+		require.NoError(t, tracker.admitView(getBy("acme").Principal))
+		pass(time.Second)
+		require.NoError(t, tracker.admitView(limited))
+	})
+}

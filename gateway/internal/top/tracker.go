@@ -74,8 +74,9 @@ type tenant struct {
 	details     *details
 	viewedUntil time.Duration
 	busy        bool
-	// samples, rejectedSamples and views are counted within second.
-	second, samples, rejectedSamples, views int32
+	// samples, rejectedSamples, views and limitedViews are counted within second.
+	second, samples, rejectedSamples int32
+	views, limitedViews              int16
 }
 
 // New returns a Tracker.
@@ -182,7 +183,7 @@ func (t *Tracker) open(s *stripe, ref tenancy.TenantRef, at time.Duration) *tena
 		}
 	}
 	if second := secondOf(at); second > tn.second {
-		tn.second, tn.samples, tn.rejectedSamples, tn.views = second, 0, 0, 0
+		tn.second, tn.samples, tn.rejectedSamples, tn.views, tn.limitedViews = second, 0, 0, 0, 0
 	}
 	return tn
 }
