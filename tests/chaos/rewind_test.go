@@ -40,7 +40,7 @@ func TestRewindOfExpiringKeysContinuesAcrossCalls(t *testing.T) {
 		}
 		operate(t, c.Cluster, 0, "backup", "rewind", name, location)
 		c.network.Heal()
-		require.Regexp(t, `failed_precondition.*AlignRestore`, opsPage(c.Cluster, 0, "/metrics"), "the rewind must take several calls")
+		require.Regexp(t, `failed_precondition.*ReplaceNamespace`, opsPage(c.Cluster, 0, "/metrics"), "the rewind must take several calls")
 
 		after := leases()
 		require.Len(t, after, keys)
