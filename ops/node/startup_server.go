@@ -100,6 +100,7 @@ func (l *startupServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = w.Write([]byte("ok\n")) // it fails only if the probe has disconnected
 		return
 	}
+	w.Header().Set("Connection", "close") // behind a Service that includes unready nodes, a retry can then reach another node
 	http.Error(w, "the node is starting: "+*l.reason.Load(), http.StatusServiceUnavailable)
 }
 

@@ -26,8 +26,12 @@ func TestRewindOfExpiringKeysContinuesAcrossCalls(t *testing.T) {
 			}
 			return ids
 		}
-		for i := range keys {
-			_, err := kv.Put(ctx, fmt.Sprint("s/", i), nil, &flotilla.PutOptions{TTL: time.Hour})
+		for batch := range keys / 100 {
+			var puts flotilla.Txn
+			for i := range 100 {
+				puts.Then = append(puts.Then, flotilla.OpPut(fmt.Sprint("s/", batch, "/", i), nil, &flotilla.PutOptions{TTL: time.Hour}))
+			}
+			_, err := kv.Txn(ctx, puts)
 			require.NoError(t, err)
 		}
 		before := leases()
