@@ -88,6 +88,10 @@ func (l *KeyLimits) String() string {
 	}
 	add(l.RequestsPerSecond, "requests/s")
 	add(l.BytesPerSecond, "bytes/s")
-	add(l.ConnectionsMax, "connections")
+	if l.ConnectionsMax == 1 {
+		add(1, "connection")
+	} else {
+		add(l.ConnectionsMax, "connections")
+	}
 	return strings.Join(parts, ", ")
 }

@@ -49,6 +49,12 @@ func TestStatusChoosesAWorkingEndpoint(t *testing.T) {
 	require.NotContains(t, screen, "\x1b")
 	require.LessOrEqual(t, strings.Count(screen, "\n"), 24)
 
+	untrusted := httptest.NewTLSServer(http.NotFoundHandler())
+	defer untrusted.Close()
+	_, printed = run(untrusted.URL, "status")
+	require.Contains(t, printed, "--ca-file")
+	require.NotContains(t, printed, "CRITICAL")
+
 	for urls, want := range map[string]int{all: exit.OK, cutOff: exit.TryAgain, other: exit.Failed} {
 		code, printed = run(urls, "node", "ok-to-stop", "n1")
 		require.Equal(t, want, code, printed)

@@ -47,7 +47,7 @@ func (c *cluster) checkReachability(regions []*adminv1.StatusRegion) {
 	for _, failure := range failures {
 		c.addForNodes(&problem{
 			Kind: "node_unreachable", Severity: Degraded, Summary: "no response from %s: " + literal(failure),
-			NextStep: "read the node's log and restart it; if it is lost for good, run `flotilla node remove NAME`",
+			NextStep: "read the node's log and restart it; if it is lost for good and a quorum remains, run `flotilla node remove NAME`",
 		}, func(n *node) bool { return n.Failure == failure && !slices.Contains(lost, n.record.GetRegion()) })
 	}
 	c.addForNodes(&problem{

@@ -51,15 +51,19 @@ func (c *cluster) toleranceText(status *adminv1.GetStatusResponse) string {
 	switch tolerated := int(status.GetToleratedNodeFailures()); {
 	case tolerated > 0:
 		losses = append(losses, "any "+count(tolerated, "node"))
+	case len(spare) == 1:
+		losses = append(losses, spare[0])
 	case len(spare) > 0:
-		losses = append(losses, "1 node, but only among "+list(spare))
+		losses = append(losses, "one of the nodes "+list(spare))
 	}
 	switch regions := regionNames(status.GetRegions(), func(r *adminv1.StatusRegion) bool { return r.GetReachable() && r.GetSurvivesLoss() }); len(regions) {
 	case 0:
 	case len(status.GetRegions()):
 		losses = append(losses, "any 1 region")
+	case 1:
+		losses = append(losses, "region "+regions[0])
 	default:
-		losses = append(losses, "1 region, but only among "+list(regions))
+		losses = append(losses, "one of the regions "+list(regions))
 	}
 	if len(losses) == 0 {
 		return "no further failure"

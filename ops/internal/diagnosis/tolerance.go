@@ -35,6 +35,9 @@ func (c *cluster) relays(n *node) bool {
 
 // riskOfStopping returns "" only if the survey proves that the cluster keeps serving without a node.
 func (c *cluster) riskOfStopping(n *node) string {
+	if ids := c.shardIDs(func(s *shard) bool { return s.isOn(n) && s.outage() == noQuorum }); len(ids) > 0 {
+		return "there is already no quorum for " + shardList(ids)
+	}
 	if ids := c.dependents(n); len(ids) > 0 {
 		others, _ := c.locate(func(s *shard, r replica) bool {
 			return r.node != n && r.votes() && (!r.isUpToDate() || r.node.Health.GetReadOnly()) && slices.Contains(ids, s.id)

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -150,6 +151,9 @@ func getAnonymousStatus(ctx context.Context, at endpoint) (*adminv1.GetStatusRes
 		return nil, exit.Usagef("--ops-url: %w", err)
 	}
 	response, err := at.http.Do(request)
+	if errors.As(err, new(*tls.CertificateVerificationError)) || errors.Is(err, http.ErrSchemeMismatch) { // the node is running
+		return nil, exit.Usagef("%w: check --ca-file and --ops-url", err)
+	}
 	if _, final := errors.AsType[*connect.Error](err); final {
 		return nil, err
 	}

@@ -99,7 +99,7 @@ func show(out *output.Printer, status *adminv1.GetStatusResponse, details bool) 
 		}
 		term.Writef(&text, "%-9s %s\n", p.GetSeverity(), p.GetSummary())
 		if details || i < detailedMax {
-			term.Writef(&text, "          Affected: %s\n          Next: %s\n", impactOf(p), p.GetNextStep())
+			term.Writef(&text, "          Impact: %s\n          Next: %s\n", impactOf(p), p.GetNextStep())
 		} else if i == len(status.GetProblems())-1 {
 			text.WriteString("          Add --details to see the next step for every problem.\n")
 		}

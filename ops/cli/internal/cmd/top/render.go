@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/text/width"
+
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
@@ -17,14 +19,18 @@ import (
 const (
 	unlimited = math.MaxInt
 	// figuresWidth is the typical width of the columns after the name, with one limit.
-	figuresWidth = 72
+	figuresWidth = 84
 	nameWidthMin = 22
 )
 
 // screenOf renders a report with as many rows per list as fit on a screen.
 func screenOf(title string, report *adminv1.GetTopResponse, columns, rows int) string {
 	var lines []string
-	for _, line := range append([]string{title}, notesOf(report)...) {
+	header := append([]string{title}, notesOf(report)...)
+	if rejected := rejectionsOf(report.GetTraffic().GetTotal()); rejected != "" && columns < nameWidthMin+figuresWidth { // its column is cut off
+		header = append(header, "rejected per second: "+rejected)
+	}
+	for _, line := range header {
 		lines = append(lines, term.EscapeLine(line))
 	}
 	var table string
@@ -36,11 +42,26 @@ func screenOf(title string, report *adminv1.GetTopResponse, columns, rows int) s
 	lines = append(lines, strings.Split(table, "\n")...)
 	lines = lines[:min(len(lines), rows)]
 	for i, line := range lines {
-		if letters := []rune(line); len(letters) > columns {
-			lines[i] = string(letters[:columns-1]) + "…"
-		}
+		lines[i] = truncate(line, columns)
 	}
 	return strings.Join(lines, "\n")
+}
+
+// truncate fits a line into a terminal, in which East Asian characters and emoji take two columns.
+func truncate(line string, columns int) string {
+	used, end := 0, 0
+	for i, r := range line {
+		if used < columns {
+			end = i
+		}
+		if kind := width.LookupRune(r).Kind(); kind == width.EastAsianWide || kind == width.EastAsianFullwidth {
+			used++
+		}
+		if used++; used > columns {
+			return line[:end] + "…"
+		}
+	}
+	return line
 }
 
 // notesOf explains what a report lacks.
@@ -92,7 +113,7 @@ func tableOf(report *adminv1.GetTopResponse, nameWidth, rowsEach int) string {
 	return table.String()
 }
 
-func nameOf(row *flotillav1.TopRow, width int) string {
+func nameOf(row *flotillav1.TopRow, length int) string {
 	name := term.Quote(row.GetName() + string(row.GetKey()))
 	if row.GetPrefix() {
 		name += "*"
@@ -105,16 +126,16 @@ func nameOf(row *flotillav1.TopRow, width int) string {
 	}
 	letters := []rune(name)
 	switch {
-	case len(letters) <= width:
+	case len(letters) <= length:
 		return name
 	case row.GetDescription() != "": // keep the whole ID
-		return string(letters[:width-1]) + "…"
+		return string(letters[:length-1]) + "…"
 	default: // keys often differ only at the end
-		return string(letters[:width/3]) + "…" + string(letters[len(letters)-(width-width/3-1):])
+		return string(letters[:length/3]) + "…" + string(letters[len(letters)-(length-length/3-1):])
 	}
 }
 
-func cellsOf(name string, row *flotillav1.TopRow) []string {
+func rejectionsOf(row *flotillav1.TopRow) string {
 	rejected := row.GetRejectedPerSecond()
 	limits := slices.SortedFunc(maps.Keys(rejected), func(a, b string) int {
 		return cmp.Or(cmp.Compare(rejected[b], rejected[a]), cmp.Compare(a, b))
@@ -122,9 +143,13 @@ func cellsOf(name string, row *flotillav1.TopRow) []string {
 	for i, limit := range limits {
 		limits[i] = rate(rejected[limit]) + " " + limit
 	}
+	return strings.Join(limits, ", ")
+}
+
+func cellsOf(name string, row *flotillav1.TopRow) []string {
 	return []string{
 		name, rate(row.GetCurrentRequestsPerSecond()), rate(row.GetRequestsPerSecond()), output.ShortBytes(uint64(row.GetBytesPerSecond())),
-		rate(row.GetWorkPerSecond()), latency(row.GetLatencyMeanSeconds()), latency(row.GetLatencyMaxSeconds()), cmp.Or(strings.Join(limits, ", "), "-"),
+		rate(row.GetWorkPerSecond()), latency(row.GetLatencyMeanSeconds()), latency(row.GetLatencyMaxSeconds()), cmp.Or(rejectionsOf(row), "-"),
 	}
 }
 

@@ -59,13 +59,25 @@ In a terminal, the display refreshes until you press Ctrl-C. Otherwise, it is pr
 		fetch := func(timeout time.Duration) (*adminv1.GetTopResponse, error) {
 			ctx, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
-			return client.GetTop(ctx, req)
+			return getWithFailover(ctx, client, req)
 		}
 		if env.Terminal && !out.JSON && !*once {
 			return follow(ctx, env, fetch)
 		}
 		return printOnce(ctx, out, fetch)
 	})
+}
+
+// getWithFailover retries with growing timeouts until ctx is done. After each timeout, the client uses the next node.
+func getWithFailover(ctx context.Context, client api.TopClient, req *adminv1.GetTopRequest) (*adminv1.GetTopResponse, error) {
+	for timeout := 3 * time.Second; ; timeout *= 2 {
+		attempt, cancel := context.WithTimeout(ctx, timeout)
+		report, err := client.GetTop(attempt, req)
+		timedOut := err != nil && attempt.Err() != nil
+		if cancel(); !timedOut || ctx.Err() != nil {
+			return report, err
+		}
+	}
 }
 
 type fetchFunc func(timeout time.Duration) (*adminv1.GetTopResponse, error)

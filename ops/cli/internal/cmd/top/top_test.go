@@ -1,6 +1,7 @@
 package top
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -61,5 +62,33 @@ func TestLiveViewOutlastsAnOutageButNotARevocation(t *testing.T) {
 			require.Contains(t, screen, "jobs")
 			require.Equal(t, i == 1, strings.HasPrefix(screen, "STALE"))
 		}
+	})
+}
+
+func TestNarrowScreenNamesTheLimitAndCountsWideCharacters(t *testing.T) {
+	t.Parallel()
+	report := reportWith(strings.Repeat("x", 100))
+	report.Traffic.Total = &flotillav1.TopRow{RejectedPerSecond: map[string]float64{"api_key_requests_per_second": 1}}
+	require.Contains(t, screenOf("title", report, 80, 24), "api_key_requests_per_second")
+	require.Equal(t, []string{"日本語", "日本…", "日…"}, []string{truncate("日本語", 6), truncate("日本語", 5), truncate("日本語", 4)})
+}
+
+// frozenFirstNode is a client whose first call hangs.
+type frozenFirstNode struct{ calls int }
+
+func (c *frozenFirstNode) GetTop(ctx context.Context, _ *adminv1.GetTopRequest) (*adminv1.GetTopResponse, error) {
+	if c.calls++; c.calls == 1 {
+		<-ctx.Done()
+	}
+	return reportWith("jobs"), ctx.Err()
+}
+
+func TestFrozenNodeIsSkipped(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		_, err := getWithFailover(ctx, &frozenFirstNode{}, nil)
+		require.NoError(t, err)
 	})
 }

@@ -45,7 +45,7 @@ function Problem({ of }: { of: StatusProblem }): JSX.Element {
     <Card title={spell(of.summary)} tools={<Severity of={of.severity} />}>
       <Facts
         of={{
-          Affected: spell(of.impact),
+          Impact: spell(of.impact),
           Namespaces: names && of.moreNamespaces ? `including ${names}` : names,
           "Next step": withCode(of.nextStep),
         }}
