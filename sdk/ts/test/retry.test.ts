@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
 import { FlotillaError } from "../dist/errors.js";
-import type { Health } from "../dist/health.js";
+import { Health } from "../dist/health.js";
 import { Retries } from "../dist/retry.js";
 
 it("retries an attempt that exceeded the server's deadline while the caller has time left", async () => {
-  const retries = new Retries({ attempted: () => {} } as unknown as Health);
+  const retries = new Retries(new Health(new AbortController().signal, undefined));
   let attempts = 0;
   const make = async () => {
     if (++attempts === 1) {
