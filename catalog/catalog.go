@@ -147,4 +147,4 @@ func New(host Host, directory *Directory, cfg Config, now func() time.Time, log 
 }
 
 // Unreachable reports whether the last probe of the system shard failed. The directory and cached records may then be stale.
-func (c *Catalog) Unreachable() bool { return c.store.freshness.unreachable.Load() }
+func (c *Catalog) Unreachable() bool { return c.freshness.unreachable.Load() }

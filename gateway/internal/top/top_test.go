@@ -196,7 +196,7 @@ func TestRatesCoverTheLastMinute(t *testing.T) {
 		for range 95 {
 			for _, node := range nodes {
 				node.send(10, e)
-				for _, rejected.Limit = range strings.Fields("a b c d e f") {
+				for rejected.Limit = range strings.FieldsSeq("a b c d e f") {
 					node.send(1, rejected)
 				}
 			}

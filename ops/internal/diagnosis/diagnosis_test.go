@@ -86,7 +86,9 @@ func TestDiagnose(t *testing.T) {
 		{"lossy", 3, "node_unreliable[b]", "abc", 1, func(s *survey) { s.health("b").Fault = string(links.FaultPacketLoss) }},
 		{"set aside", 3, "replica_set_aside[b]", "abc", 1, func(s *survey) { s.health("b").SetAside = 1 }},
 		{"quarantine", 3, "namespace_quarantined[]", "abc", 1, func(s *survey) { s.replica("b").Quarantined = 1 }},
-		{"relay", 3, "link_broken[a b]", "ab", 0, func(s *survey) { s.Links = []links.Broken{{From: "a", To: "b", Via: "c"}, {From: "b", To: "a", Via: "c"}} }},
+		{"relay", 3, "link_broken[a b]", "ab", 0, func(s *survey) {
+			s.Links = []links.Broken{{From: "a", To: "b", Via: "c"}, {From: "b", To: "a", Via: "c"}}
+		}},
 		{"unconfirmed layout", 3, "", "", 1, func(s *survey) { s.Confirmed = false }},
 		{"promotion", 4, "", "", 1, func(s *survey) { s.setState(3, internalv1.ReplicaState_REPLICA_STATE_PROMOTING) }},
 		{"removal of a dead voter", 4, "node_unreachable[d]", "", 0, func(s *survey) { s.setState(3, internalv1.ReplicaState_REPLICA_STATE_REMOVING); s.kill("d") }},
@@ -103,7 +105,9 @@ func TestDiagnose(t *testing.T) {
 		{"failed backup", 3, "backup_failing[a] backup_not_configured[b c]", "abc", 1, func(s *survey) {
 			s.health("a").Backup = &internalv1.BackupHealth{Responsible: true, Failing: true}
 		}},
-		{"old backup", 1, "backup_overdue[a]", "", 0, func(s *survey) { s.health("a").Backup = &internalv1.BackupHealth{Responsible: true, IntervalMs: 1e6, AgeMs: 1e7} }},
+		{"old backup", 1, "backup_overdue[a]", "", 0, func(s *survey) {
+			s.health("a").Backup = &internalv1.BackupHealth{Responsible: true, IntervalMs: 1e6, AgeMs: 1e7}
+		}},
 		{"replica move", 3, "move_stuck[]", "", 1, func(s *survey) { s.Directory.Placements[2].Move = &internalv1.ReplicaMove{SinceMs: 1} }},
 		{"drain", 3, "drain_stuck[c]", "abc", 1, func(s *survey) { s.Directory.Nodes["c"].Drain = &internalv1.NodeDrain{SinceMs: 1} }},
 		{"namespace move", 3, "move_stuck[]", "abc", 1, func(s *survey) {
