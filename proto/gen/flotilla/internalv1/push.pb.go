@@ -1158,7 +1158,9 @@ type SyncPushRequest struct {
 	// The version of the target that the sender has cached.
 	KnownVersion uint64 `protobuf:"varint,10,opt,name=known_version,json=knownVersion,proto3" json:"known_version,omitempty"`
 	// If true, the credential of known_version is revoked.
-	Revoked       bool `protobuf:"varint,11,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	Revoked bool `protobuf:"varint,11,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	// The IDs of the tracked messages in `extend`.
+	Jobs          []uint64 `protobuf:"varint,12,rep,packed,name=jobs,proto3" json:"jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1270,6 +1272,13 @@ func (x *SyncPushRequest) GetRevoked() bool {
 	return false
 }
 
+func (x *SyncPushRequest) GetJobs() []uint64 {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
 // PushResult is a finished request.
 type PushResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1281,9 +1290,13 @@ type PushResult struct {
 	// timeout, in milliseconds.
 	DelayMs uint64 `protobuf:"varint,3,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
 	// The version of the target that the request used.
-	Version       uint64 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Version uint64 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
+	// The job's result, if the response had one.
+	JobResult []byte `protobuf:"bytes,5,opt,name=job_result,json=jobResult,proto3" json:"job_result,omitempty"`
+	// Why the job's result could not be read.
+	JobResultError string `protobuf:"bytes,6,opt,name=job_result_error,json=jobResultError,proto3" json:"job_result_error,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PushResult) Reset() {
@@ -1344,6 +1357,20 @@ func (x *PushResult) GetVersion() uint64 {
 	return 0
 }
 
+func (x *PushResult) GetJobResult() []byte {
+	if x != nil {
+		return x.JobResult
+	}
+	return nil
+}
+
+func (x *PushResult) GetJobResultError() string {
+	if x != nil {
+		return x.JobResultError
+	}
+	return ""
+}
+
 // SyncPushResponse is the result of SyncPushRequest.
 type SyncPushResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1356,7 +1383,9 @@ type SyncPushResponse struct {
 	// True if more messages can be received.
 	More bool `protobuf:"varint,4,opt,name=more,proto3" json:"more,omitempty"`
 	// The weight of the next message, if it exceeded weight_max.
-	NextWeight    uint32 `protobuf:"varint,5,opt,name=next_weight,json=nextWeight,proto3" json:"next_weight,omitempty"`
+	NextWeight uint32 `protobuf:"varint,5,opt,name=next_weight,json=nextWeight,proto3" json:"next_weight,omitempty"`
+	// Those of the request's jobs that have been canceled.
+	Canceled      []uint64 `protobuf:"varint,6,rep,packed,name=canceled,proto3" json:"canceled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1424,6 +1453,13 @@ func (x *SyncPushResponse) GetNextWeight() uint32 {
 		return x.NextWeight
 	}
 	return 0
+}
+
+func (x *SyncPushResponse) GetCanceled() []uint64 {
+	if x != nil {
+		return x.Canceled
+	}
+	return nil
 }
 
 // NotifyPushRequest reports queues with deliverable messages to a node that sends.
@@ -1786,7 +1822,7 @@ const file_flotilla_internal_v1_push_proto_rawDesc = "" +
 	"\x05limit\x18\x04 \x01(\rR\x05limit\"\\\n" +
 	"\x10ListPushResponse\x124\n" +
 	"\x05views\x18\x01 \x03(\v2\x1e.flotilla.internal.v1.PushViewR\x05views\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xe2\x02\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xf6\x02\n" +
 	"\x0fSyncPushRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1d\n" +
@@ -1801,20 +1837,25 @@ const file_flotilla_internal_v1_push_proto_rawDesc = "" +
 	"\arunning\x18\t \x01(\rR\arunning\x12#\n" +
 	"\rknown_version\x18\n" +
 	" \x01(\x04R\fknownVersion\x12\x18\n" +
-	"\arevoked\x18\v \x01(\bR\arevoked\"\x8f\x01\n" +
+	"\arevoked\x18\v \x01(\bR\arevoked\x12\x12\n" +
+	"\x04jobs\x18\f \x03(\x04R\x04jobs\"\xd8\x01\n" +
 	"\n" +
 	"PushResult\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x122\n" +
 	"\aattempt\x18\x02 \x01(\v2\x18.flotilla.v1.PushAttemptR\aattempt\x12\x19\n" +
 	"\bdelay_ms\x18\x03 \x01(\x04R\adelayMs\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\x04R\aversion\"\xde\x01\n" +
+	"\aversion\x18\x04 \x01(\x04R\aversion\x12\x1d\n" +
+	"\n" +
+	"job_result\x18\x05 \x01(\fR\tjobResult\x12(\n" +
+	"\x10job_result_error\x18\x06 \x01(\tR\x0ejobResultError\"\xfa\x01\n" +
 	"\x10SyncPushResponse\x120\n" +
 	"\bmessages\x18\x01 \x03(\v2\x14.flotilla.v1.MessageR\bmessages\x12>\n" +
 	"\x06record\x18\x02 \x01(\v2&.flotilla.internal.v1.PushTargetRecordR\x06record\x12#\n" +
 	"\rvisibility_ms\x18\x03 \x01(\x04R\fvisibilityMs\x12\x12\n" +
 	"\x04more\x18\x04 \x01(\bR\x04more\x12\x1f\n" +
 	"\vnext_weight\x18\x05 \x01(\rR\n" +
-	"nextWeight\"k\n" +
+	"nextWeight\x12\x1a\n" +
+	"\bcanceled\x18\x06 \x03(\x04R\bcanceled\"k\n" +
 	"\x11NotifyPushRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x127\n" +

@@ -73,7 +73,13 @@ type QueueState struct {
 	// No message that is due at delayed_wake_ms has a lower ID. An unfinished release continues here.
 	DelayedFromId uint64 `protobuf:"varint,23,opt,name=delayed_from_id,json=delayedFromId,proto3" json:"delayed_from_id,omitempty"`
 	// Like delayed_from_id, for moment_wake_ms.
-	MomentFromId  uint64 `protobuf:"varint,24,opt,name=moment_from_id,json=momentFromId,proto3" json:"moment_from_id,omitempty"`
+	MomentFromId uint64 `protobuf:"varint,24,opt,name=moment_from_id,json=momentFromId,proto3" json:"moment_from_id,omitempty"`
+	// The random key from which the handles of new jobs are derived. Set while the queue tracks messages.
+	HandleKey []byte `protobuf:"bytes,25,opt,name=handle_key,json=handleKey,proto3" json:"handle_key,omitempty"`
+	// True if this generation has held a tracked message.
+	HasJobs bool `protobuf:"varint,26,opt,name=has_jobs,json=hasJobs,proto3" json:"has_jobs,omitempty"`
+	// The number of the JobBatch to which the queue last added a job.
+	JobBatch      uint64 `protobuf:"varint,27,opt,name=job_batch,json=jobBatch,proto3" json:"job_batch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -272,6 +278,27 @@ func (x *QueueState) GetDelayedFromId() uint64 {
 func (x *QueueState) GetMomentFromId() uint64 {
 	if x != nil {
 		return x.MomentFromId
+	}
+	return 0
+}
+
+func (x *QueueState) GetHandleKey() []byte {
+	if x != nil {
+		return x.HandleKey
+	}
+	return nil
+}
+
+func (x *QueueState) GetHasJobs() bool {
+	if x != nil {
+		return x.HasJobs
+	}
+	return false
+}
+
+func (x *QueueState) GetJobBatch() uint64 {
+	if x != nil {
+		return x.JobBatch
 	}
 	return 0
 }
@@ -659,7 +686,9 @@ type QueueMessage struct {
 	// Used only at feature level 10.
 	ThrottledAt uint64 `protobuf:"varint,12,opt,name=throttled_at,json=throttledAt,proto3" json:"throttled_at,omitempty"`
 	// Set once the message has failed at a push target.
-	Retries       *PushRetries `protobuf:"bytes,13,opt,name=retries,proto3" json:"retries,omitempty"`
+	Retries *PushRetries `protobuf:"bytes,13,opt,name=retries,proto3" json:"retries,omitempty"`
+	// When the first of the messages that this one replaced was sent, in Unix milliseconds, or 0.
+	FirstSentMs   uint64 `protobuf:"varint,14,opt,name=first_sent_ms,json=firstSentMs,proto3" json:"first_sent_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -785,6 +814,13 @@ func (x *QueueMessage) GetRetries() *PushRetries {
 	return nil
 }
 
+func (x *QueueMessage) GetFirstSentMs() uint64 {
+	if x != nil {
+		return x.FirstSentMs
+	}
+	return 0
+}
+
 // QueueDelivery is the row for messages that were received together.
 type QueueDelivery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -881,7 +917,9 @@ type QueueDelivered struct {
 	// True if the sender canceled its request, so that the delivery does not count when it expires.
 	Abandoned bool `protobuf:"varint,14,opt,name=abandoned,proto3" json:"abandoned,omitempty"`
 	// True if the message was acknowledged, and the delivery's timer has yet to delete it.
-	Acked         bool `protobuf:"varint,15,opt,name=acked,proto3" json:"acked,omitempty"`
+	Acked bool `protobuf:"varint,15,opt,name=acked,proto3" json:"acked,omitempty"`
+	// The message's ID, if it is tracked.
+	Job           uint64 `protobuf:"varint,16,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1021,7 +1059,14 @@ func (x *QueueDelivered) GetAcked() bool {
 	return false
 }
 
-// QueueDedup is the row of a deduplication ID or a unique key. A unique key uses only message_id.
+func (x *QueueDelivered) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+// QueueDedup is the row of a deduplication ID or a unique key. A unique key uses only message_id and location.
 type QueueDedup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The original message.
@@ -1031,7 +1076,9 @@ type QueueDedup struct {
 	// The next ID in the list.
 	Behind string `protobuf:"bytes,3,opt,name=behind,proto3" json:"behind,omitempty"`
 	// True if the ID was used again since it was appended to the list, so that later IDs may expire first.
-	Reused        bool `protobuf:"varint,4,opt,name=reused,proto3" json:"reused,omitempty"`
+	Reused bool `protobuf:"varint,4,opt,name=reused,proto3" json:"reused,omitempty"`
+	// For a unique key, the message's location. Empty if the message was stored below feature level 12.
+	Location      []byte `protobuf:"bytes,5,opt,name=location,proto3" json:"location,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1094,11 +1141,372 @@ func (x *QueueDedup) GetReused() bool {
 	return false
 }
 
+func (x *QueueDedup) GetLocation() []byte {
+	if x != nil {
+		return x.Location
+	}
+	return nil
+}
+
+// JobRecord is the row of a tracked message. Times are in Unix milliseconds. See flotilla.v1.Job.
+type JobRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The queue to which the job was sent. A finished job has it in its key instead.
+	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The state.
+	State v1.JobState `protobuf:"varint,2,opt,name=state,proto3,enum=flotilla.v1.JobState" json:"state,omitempty"`
+	// The unguessable part of the handle.
+	Secret []byte `protobuf:"bytes,3,opt,name=secret,proto3" json:"secret,omitempty"`
+	// The queue that holds the message, if it differs from `queue`.
+	MovedTo string `protobuf:"bytes,4,opt,name=moved_to,json=movedTo,proto3" json:"moved_to,omitempty"`
+	// The generation of the queue that holds the message, or 0 once the message is deleted.
+	Life uint64 `protobuf:"varint,5,opt,name=life,proto3" json:"life,omitempty"`
+	// The key of the message's row within that generation.
+	Location []byte `protobuf:"bytes,6,opt,name=location,proto3" json:"location,omitempty"`
+	// The delivery that holds the message, or 0.
+	Delivery uint64 `protobuf:"varint,7,opt,name=delivery,proto3" json:"delivery,omitempty"`
+	// How long to keep the record after the message is deleted.
+	RetentionMs uint64 `protobuf:"varint,8,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
+	// When the job was sent.
+	SentMs uint64 `protobuf:"varint,9,opt,name=sent_ms,json=sentMs,proto3" json:"sent_ms,omitempty"`
+	// When the latest attempt started.
+	StartedMs uint64 `protobuf:"varint,10,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
+	// When the job finished.
+	FinishedMs uint64 `protobuf:"varint,11,opt,name=finished_ms,json=finishedMs,proto3" json:"finished_ms,omitempty"`
+	// The number of attempts.
+	Attempts uint32 `protobuf:"varint,12,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	// The latest failed attempts.
+	Failures []*v1.JobFailure `protobuf:"bytes,13,rep,name=failures,proto3" json:"failures,omitempty"`
+	// The progress.
+	Progress []byte `protobuf:"bytes,14,opt,name=progress,proto3" json:"progress,omitempty"`
+	// The result.
+	Result []byte `protobuf:"bytes,15,opt,name=result,proto3" json:"result,omitempty"`
+	// Why the job was canceled or has no result.
+	Reason string `protobuf:"bytes,16,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The message that replaced the job.
+	ReplacedBy uint64 `protobuf:"varint,17,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
+	// A hash of the message's content, if later messages can be duplicates of it.
+	ContentHash   []byte `protobuf:"bytes,18,opt,name=content_hash,json=contentHash,proto3" json:"content_hash,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobRecord) Reset() {
+	*x = JobRecord{}
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobRecord) ProtoMessage() {}
+
+func (x *JobRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobRecord.ProtoReflect.Descriptor instead.
+func (*JobRecord) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *JobRecord) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *JobRecord) GetState() v1.JobState {
+	if x != nil {
+		return x.State
+	}
+	return v1.JobState(0)
+}
+
+func (x *JobRecord) GetSecret() []byte {
+	if x != nil {
+		return x.Secret
+	}
+	return nil
+}
+
+func (x *JobRecord) GetMovedTo() string {
+	if x != nil {
+		return x.MovedTo
+	}
+	return ""
+}
+
+func (x *JobRecord) GetLife() uint64 {
+	if x != nil {
+		return x.Life
+	}
+	return 0
+}
+
+func (x *JobRecord) GetLocation() []byte {
+	if x != nil {
+		return x.Location
+	}
+	return nil
+}
+
+func (x *JobRecord) GetDelivery() uint64 {
+	if x != nil {
+		return x.Delivery
+	}
+	return 0
+}
+
+func (x *JobRecord) GetRetentionMs() uint64 {
+	if x != nil {
+		return x.RetentionMs
+	}
+	return 0
+}
+
+func (x *JobRecord) GetSentMs() uint64 {
+	if x != nil {
+		return x.SentMs
+	}
+	return 0
+}
+
+func (x *JobRecord) GetStartedMs() uint64 {
+	if x != nil {
+		return x.StartedMs
+	}
+	return 0
+}
+
+func (x *JobRecord) GetFinishedMs() uint64 {
+	if x != nil {
+		return x.FinishedMs
+	}
+	return 0
+}
+
+func (x *JobRecord) GetAttempts() uint32 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
+func (x *JobRecord) GetFailures() []*v1.JobFailure {
+	if x != nil {
+		return x.Failures
+	}
+	return nil
+}
+
+func (x *JobRecord) GetProgress() []byte {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
+}
+
+func (x *JobRecord) GetResult() []byte {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+func (x *JobRecord) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *JobRecord) GetReplacedBy() uint64 {
+	if x != nil {
+		return x.ReplacedBy
+	}
+	return 0
+}
+
+func (x *JobRecord) GetContentHash() []byte {
+	if x != nil {
+		return x.ContentHash
+	}
+	return nil
+}
+
+// JobBatch is the row that lists jobs which finished at about the same time, and are deleted together.
+type JobBatch struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The queue to which the jobs were sent.
+	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// When the jobs' retention ends, on the shard clock.
+	ExpiresMs uint64 `protobuf:"varint,2,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	// The jobs' IDs.
+	Ids []uint64 `protobuf:"varint,3,rep,packed,name=ids,proto3" json:"ids,omitempty"`
+	// The flotilla.v1.JobState of each job, in one byte.
+	States []byte `protobuf:"bytes,4,opt,name=states,proto3" json:"states,omitempty"`
+	// The total size of the jobs' rows.
+	Bytes         uint64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobBatch) Reset() {
+	*x = JobBatch{}
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobBatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobBatch) ProtoMessage() {}
+
+func (x *JobBatch) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobBatch.ProtoReflect.Descriptor instead.
+func (*JobBatch) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *JobBatch) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *JobBatch) GetExpiresMs() uint64 {
+	if x != nil {
+		return x.ExpiresMs
+	}
+	return 0
+}
+
+func (x *JobBatch) GetIds() []uint64 {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+func (x *JobBatch) GetStates() []byte {
+	if x != nil {
+		return x.States
+	}
+	return nil
+}
+
+func (x *JobBatch) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+// JobTotals is the row that counts a namespace's finished jobs.
+type JobTotals struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of jobs.
+	Jobs uint64 `protobuf:"varint,1,opt,name=jobs,proto3" json:"jobs,omitempty"`
+	// The total size of their rows.
+	Bytes uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// No JobBatch has a lower number.
+	FirstBatch uint64 `protobuf:"varint,3,opt,name=first_batch,json=firstBatch,proto3" json:"first_batch,omitempty"`
+	// The number of the newest JobBatch.
+	LastBatch     uint64 `protobuf:"varint,4,opt,name=last_batch,json=lastBatch,proto3" json:"last_batch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobTotals) Reset() {
+	*x = JobTotals{}
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobTotals) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobTotals) ProtoMessage() {}
+
+func (x *JobTotals) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobTotals.ProtoReflect.Descriptor instead.
+func (*JobTotals) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *JobTotals) GetJobs() uint64 {
+	if x != nil {
+		return x.Jobs
+	}
+	return 0
+}
+
+func (x *JobTotals) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *JobTotals) GetFirstBatch() uint64 {
+	if x != nil {
+		return x.FirstBatch
+	}
+	return 0
+}
+
+func (x *JobTotals) GetLastBatch() uint64 {
+	if x != nil {
+		return x.LastBatch
+	}
+	return 0
+}
+
 var File_flotilla_internal_v1_queue_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	" flotilla/internal/v1/queue.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/push.proto\x1a\x17flotilla/v1/queue.proto\"\xd8\x06\n" +
+	" flotilla/internal/v1/queue.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/push.proto\x1a\x15flotilla/v1/job.proto\x1a\x17flotilla/v1/queue.proto\"\xaf\a\n" +
 	"\n" +
 	"QueueState\x126\n" +
 	"\bsettings\x18\x01 \x01(\v2\x1a.flotilla.v1.QueueSettingsR\bsettings\x12\x12\n" +
@@ -1130,7 +1538,11 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\x04push\x18\x15 \x01(\v2 .flotilla.internal.v1.PushStatusR\x04push\x12\x18\n" +
 	"\apushing\x18\x16 \x01(\rR\apushing\x12&\n" +
 	"\x0fdelayed_from_id\x18\x17 \x01(\x04R\rdelayedFromId\x12$\n" +
-	"\x0emoment_from_id\x18\x18 \x01(\x04R\fmomentFromId\"Q\n" +
+	"\x0emoment_from_id\x18\x18 \x01(\x04R\fmomentFromId\x12\x1d\n" +
+	"\n" +
+	"handle_key\x18\x19 \x01(\fR\thandleKey\x12\x19\n" +
+	"\bhas_jobs\x18\x1a \x01(\bR\ahasJobs\x12\x1b\n" +
+	"\tjob_batch\x18\x1b \x01(\x04R\bjobBatch\"Q\n" +
 	"\tQueueRoom\x12\x12\n" +
 	"\x04left\x18\x01 \x01(\x04R\x04left\x12\x17\n" +
 	"\afull_ns\x18\x02 \x01(\x04R\x06fullNs\x12\x17\n" +
@@ -1165,7 +1577,7 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\x05turns\x18\x12 \x03(\x04R\x05turns\x12%\n" +
 	"\fhead_sent_ms\x18\x13 \x01(\x04H\x00R\n" +
 	"headSentMs\x88\x01\x01B\x0f\n" +
-	"\r_head_sent_ms\"\xd2\x03\n" +
+	"\r_head_sent_ms\"\xf6\x03\n" +
 	"\fQueueMessage\x12.\n" +
 	"\amessage\x18\x01 \x01(\v2\x14.flotilla.v1.MessageR\amessage\x12\"\n" +
 	"\rkept_until_ms\x18\x02 \x01(\x04R\vkeptUntilMs\x12\x14\n" +
@@ -1181,11 +1593,12 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	" \x01(\bR\x05spent\x12\x18\n" +
 	"\aexcused\x18\v \x01(\rR\aexcused\x12!\n" +
 	"\fthrottled_at\x18\f \x01(\x04R\vthrottledAt\x12;\n" +
-	"\aretries\x18\r \x01(\v2!.flotilla.internal.v1.PushRetriesR\aretries\"\x80\x01\n" +
+	"\aretries\x18\r \x01(\v2!.flotilla.internal.v1.PushRetriesR\aretries\x12\"\n" +
+	"\rfirst_sent_ms\x18\x0e \x01(\x04R\vfirstSentMs\"\x80\x01\n" +
 	"\rQueueDelivery\x12@\n" +
 	"\bmessages\x18\x01 \x03(\v2$.flotilla.internal.v1.QueueDeliveredR\bmessages\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x03R\x05lease\x12\x17\n" +
-	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\"\xfc\x02\n" +
+	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\"\x8e\x03\n" +
 	"\x0eQueueDelivered\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12\x14\n" +
@@ -1202,14 +1615,53 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\x06pushed\x18\f \x01(\bR\x06pushed\x12\x18\n" +
 	"\apushing\x18\r \x01(\bR\apushing\x12\x1c\n" +
 	"\tabandoned\x18\x0e \x01(\bR\tabandoned\x12\x14\n" +
-	"\x05acked\x18\x0f \x01(\bR\x05acked\"v\n" +
+	"\x05acked\x18\x0f \x01(\bR\x05acked\x12\x10\n" +
+	"\x03job\x18\x10 \x01(\x04R\x03job\"\x92\x01\n" +
 	"\n" +
 	"QueueDedup\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\x04R\tmessageId\x12\x19\n" +
 	"\buntil_ms\x18\x02 \x01(\x04R\auntilMs\x12\x16\n" +
 	"\x06behind\x18\x03 \x01(\tR\x06behind\x12\x16\n" +
-	"\x06reused\x18\x04 \x01(\bR\x06reusedB\xd6\x01\n" +
+	"\x06reused\x18\x04 \x01(\bR\x06reused\x12\x1a\n" +
+	"\blocation\x18\x05 \x01(\fR\blocation\"\xaa\x04\n" +
+	"\tJobRecord\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12+\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x15.flotilla.v1.JobStateR\x05state\x12\x16\n" +
+	"\x06secret\x18\x03 \x01(\fR\x06secret\x12\x19\n" +
+	"\bmoved_to\x18\x04 \x01(\tR\amovedTo\x12\x12\n" +
+	"\x04life\x18\x05 \x01(\x04R\x04life\x12\x1a\n" +
+	"\blocation\x18\x06 \x01(\fR\blocation\x12\x1a\n" +
+	"\bdelivery\x18\a \x01(\x04R\bdelivery\x12!\n" +
+	"\fretention_ms\x18\b \x01(\x04R\vretentionMs\x12\x17\n" +
+	"\asent_ms\x18\t \x01(\x04R\x06sentMs\x12\x1d\n" +
+	"\n" +
+	"started_ms\x18\n" +
+	" \x01(\x04R\tstartedMs\x12\x1f\n" +
+	"\vfinished_ms\x18\v \x01(\x04R\n" +
+	"finishedMs\x12\x1a\n" +
+	"\battempts\x18\f \x01(\rR\battempts\x123\n" +
+	"\bfailures\x18\r \x03(\v2\x17.flotilla.v1.JobFailureR\bfailures\x12\x1a\n" +
+	"\bprogress\x18\x0e \x01(\fR\bprogress\x12\x16\n" +
+	"\x06result\x18\x0f \x01(\fR\x06result\x12\x16\n" +
+	"\x06reason\x18\x10 \x01(\tR\x06reason\x12\x1f\n" +
+	"\vreplaced_by\x18\x11 \x01(\x04R\n" +
+	"replacedBy\x12!\n" +
+	"\fcontent_hash\x18\x12 \x01(\fR\vcontentHash\"\x7f\n" +
+	"\bJobBatch\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1d\n" +
+	"\n" +
+	"expires_ms\x18\x02 \x01(\x04R\texpiresMs\x12\x10\n" +
+	"\x03ids\x18\x03 \x03(\x04R\x03ids\x12\x16\n" +
+	"\x06states\x18\x04 \x01(\fR\x06states\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\"u\n" +
+	"\tJobTotals\x12\x12\n" +
+	"\x04jobs\x18\x01 \x01(\x04R\x04jobs\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x1f\n" +
+	"\vfirst_batch\x18\x03 \x01(\x04R\n" +
+	"firstBatch\x12\x1d\n" +
+	"\n" +
+	"last_batch\x18\x04 \x01(\x04R\tlastBatchB\xd6\x01\n" +
 	"\x18com.flotilla.internal.v1B\n" +
 	"QueueProtoP\x01Z<github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1\xa2\x02\x03FIX\xaa\x02\x14Flotilla.Internal.V1\xca\x02\x14Flotilla\\Internal\\V1\xe2\x02 Flotilla\\Internal\\V1\\GPBMetadata\xea\x02\x16Flotilla::Internal::V1b\x06proto3"
 
@@ -1225,7 +1677,7 @@ func file_flotilla_internal_v1_queue_proto_rawDescGZIP() []byte {
 	return file_flotilla_internal_v1_queue_proto_rawDescData
 }
 
-var file_flotilla_internal_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_flotilla_internal_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_flotilla_internal_v1_queue_proto_goTypes = []any{
 	(*QueueState)(nil),       // 0: flotilla.internal.v1.QueueState
 	(*QueueRoom)(nil),        // 1: flotilla.internal.v1.QueueRoom
@@ -1235,28 +1687,35 @@ var file_flotilla_internal_v1_queue_proto_goTypes = []any{
 	(*QueueDelivery)(nil),    // 5: flotilla.internal.v1.QueueDelivery
 	(*QueueDelivered)(nil),   // 6: flotilla.internal.v1.QueueDelivered
 	(*QueueDedup)(nil),       // 7: flotilla.internal.v1.QueueDedup
-	(*v1.QueueSettings)(nil), // 8: flotilla.v1.QueueSettings
-	(*v1.QueueCounts)(nil),   // 9: flotilla.v1.QueueCounts
-	(*PushStatus)(nil),       // 10: flotilla.internal.v1.PushStatus
-	(*v1.Message)(nil),       // 11: flotilla.v1.Message
-	(v1.UniqueUntil)(0),      // 12: flotilla.v1.UniqueUntil
-	(*PushRetries)(nil),      // 13: flotilla.internal.v1.PushRetries
+	(*JobRecord)(nil),        // 8: flotilla.internal.v1.JobRecord
+	(*JobBatch)(nil),         // 9: flotilla.internal.v1.JobBatch
+	(*JobTotals)(nil),        // 10: flotilla.internal.v1.JobTotals
+	(*v1.QueueSettings)(nil), // 11: flotilla.v1.QueueSettings
+	(*v1.QueueCounts)(nil),   // 12: flotilla.v1.QueueCounts
+	(*PushStatus)(nil),       // 13: flotilla.internal.v1.PushStatus
+	(*v1.Message)(nil),       // 14: flotilla.v1.Message
+	(v1.UniqueUntil)(0),      // 15: flotilla.v1.UniqueUntil
+	(*PushRetries)(nil),      // 16: flotilla.internal.v1.PushRetries
+	(v1.JobState)(0),         // 17: flotilla.v1.JobState
+	(*v1.JobFailure)(nil),    // 18: flotilla.v1.JobFailure
 }
 var file_flotilla_internal_v1_queue_proto_depIdxs = []int32{
-	8,  // 0: flotilla.internal.v1.QueueState.settings:type_name -> flotilla.v1.QueueSettings
+	11, // 0: flotilla.internal.v1.QueueState.settings:type_name -> flotilla.v1.QueueSettings
 	2,  // 1: flotilla.internal.v1.QueueState.rings:type_name -> flotilla.internal.v1.QueueRing
-	9,  // 2: flotilla.internal.v1.QueueState.counts:type_name -> flotilla.v1.QueueCounts
+	12, // 2: flotilla.internal.v1.QueueState.counts:type_name -> flotilla.v1.QueueCounts
 	1,  // 3: flotilla.internal.v1.QueueState.room:type_name -> flotilla.internal.v1.QueueRoom
-	10, // 4: flotilla.internal.v1.QueueState.push:type_name -> flotilla.internal.v1.PushStatus
-	11, // 5: flotilla.internal.v1.QueueMessage.message:type_name -> flotilla.v1.Message
-	12, // 6: flotilla.internal.v1.QueueMessage.unique_until:type_name -> flotilla.v1.UniqueUntil
-	13, // 7: flotilla.internal.v1.QueueMessage.retries:type_name -> flotilla.internal.v1.PushRetries
+	13, // 4: flotilla.internal.v1.QueueState.push:type_name -> flotilla.internal.v1.PushStatus
+	14, // 5: flotilla.internal.v1.QueueMessage.message:type_name -> flotilla.v1.Message
+	15, // 6: flotilla.internal.v1.QueueMessage.unique_until:type_name -> flotilla.v1.UniqueUntil
+	16, // 7: flotilla.internal.v1.QueueMessage.retries:type_name -> flotilla.internal.v1.PushRetries
 	6,  // 8: flotilla.internal.v1.QueueDelivery.messages:type_name -> flotilla.internal.v1.QueueDelivered
-	9,  // [9:9] is the sub-list for method output_type
-	9,  // [9:9] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	17, // 9: flotilla.internal.v1.JobRecord.state:type_name -> flotilla.v1.JobState
+	18, // 10: flotilla.internal.v1.JobRecord.failures:type_name -> flotilla.v1.JobFailure
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_queue_proto_init() }
@@ -1272,7 +1731,7 @@ func file_flotilla_internal_v1_queue_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_queue_proto_rawDesc), len(file_flotilla_internal_v1_queue_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -157,6 +157,8 @@ const (
 	// A change to an allow-list or to single sign-on roles would lock out the caller. Nothing was
 	// changed. An allow-list can be set with `force`. Metadata: address, for an allow-list.
 	Reason_REASON_LOCKOUT Reason = 61
+	// The queue has no job with this ID or handle. The message was not tracked, or its record was deleted.
+	Reason_REASON_JOB_NOT_FOUND Reason = 62
 )
 
 // Enum value maps for Reason.
@@ -223,6 +225,7 @@ var (
 		59: "REASON_DELETION_PROTECTED",
 		60: "REASON_ADDRESS_NOT_ALLOWED",
 		61: "REASON_LOCKOUT",
+		62: "REASON_JOB_NOT_FOUND",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":           0,
@@ -286,6 +289,7 @@ var (
 		"REASON_DELETION_PROTECTED":    59,
 		"REASON_ADDRESS_NOT_ALLOWED":   60,
 		"REASON_LOCKOUT":               61,
+		"REASON_JOB_NOT_FOUND":         62,
 	}
 )
 
@@ -472,7 +476,7 @@ const file_flotilla_v1_error_proto_rawDesc = "" +
 	"\x05Error\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12*\n" +
-	"\x04info\x18\x03 \x01(\v2\x16.flotilla.v1.ErrorInfoR\x04info*\xab\r\n" +
+	"\x04info\x18\x03 \x01(\v2\x16.flotilla.v1.ErrorInfoR\x04info*\xc5\r\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fREASON_INTERNAL\x10\x01\x12\x18\n" +
@@ -535,7 +539,8 @@ const file_flotilla_v1_error_proto_rawDesc = "" +
 	"\x1cREASON_PUSH_TARGET_NOT_FOUND\x10:\x12\x1d\n" +
 	"\x19REASON_DELETION_PROTECTED\x10;\x12\x1e\n" +
 	"\x1aREASON_ADDRESS_NOT_ALLOWED\x10<\x12\x12\n" +
-	"\x0eREASON_LOCKOUT\x10=\"\x04\b(\x10(*\x19REASON_ISSUER_UNREACHABLEB\xab\x01\n" +
+	"\x0eREASON_LOCKOUT\x10=\x12\x18\n" +
+	"\x14REASON_JOB_NOT_FOUND\x10>\"\x04\b(\x10(*\x19REASON_ISSUER_UNREACHABLEB\xab\x01\n" +
 	"\x0fcom.flotilla.v1B\n" +
 	"ErrorProtoP\x01Z?github.com/flotillakv/flotilla/proto/gen/flotilla/v1;flotillav1\xa2\x02\x03FXX\xaa\x02\vFlotilla.V1\xca\x02\vFlotilla\\V1\xe2\x02\x17Flotilla\\V1\\GPBMetadata\xea\x02\fFlotilla::V1b\x06proto3"
 

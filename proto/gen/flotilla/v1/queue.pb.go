@@ -176,8 +176,11 @@ type QueueSettings struct {
 	GroupInFlightMax uint32 `protobuf:"varint,12,opt,name=group_in_flight_max,json=groupInFlightMax,proto3" json:"group_in_flight_max,omitempty"`
 	// Like deliveries_per_second, but per group.
 	GroupDeliveriesPerSecond float64 `protobuf:"fixed64,13,opt,name=group_deliveries_per_second,json=groupDeliveriesPerSecond,proto3" json:"group_deliveries_per_second,omitempty"`
-	unknownFields            protoimpl.UnknownFields
-	sizeCache                protoimpl.SizeCache
+	// If set, new messages are tracked as jobs (see JobService), and a finished job is kept for this
+	// long, from 1 min to 30 d. The timer pauses during outages. Requires feature level 12.
+	JobRetention  *durationpb.Duration `protobuf:"bytes,14,opt,name=job_retention,json=jobRetention,proto3" json:"job_retention,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueSettings) Reset() {
@@ -301,6 +304,13 @@ func (x *QueueSettings) GetGroupDeliveriesPerSecond() float64 {
 	return 0
 }
 
+func (x *QueueSettings) GetJobRetention() *durationpb.Duration {
+	if x != nil {
+		return x.JobRetention
+	}
+	return nil
+}
+
 // NewMessage is a message to send.
 type NewMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -334,6 +344,13 @@ type NewMessage struct {
 	// For senders that change how they derive `dedup_id`: the message is also a duplicate if an earlier
 	// message had this value as its `dedup_id`. It is not stored. Up to 128 bytes. Ignored below feature level 10.
 	FormerDedupId string `protobuf:"bytes,11,opt,name=former_dedup_id,json=formerDedupId,proto3" json:"former_dedup_id,omitempty"`
+	// If true, the message replaces the delayed or available message with the same `unique_key`, which
+	// is canceled. An in-flight message is not replaced, and does not block this one. `unique_until`
+	// must be UNIQUE_UNTIL_BEGUN. Also requires the `queue-receive` permission, and feature level 12.
+	Replace bool `protobuf:"varint,12,opt,name=replace,proto3" json:"replace,omitempty"`
+	// With `replace`, shortens the delay so that it ends at most this long after the first of the
+	// replaced messages was sent. Up to 365 d. Not available for FIFO queues.
+	MaxWait       *durationpb.Duration `protobuf:"bytes,13,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -443,6 +460,20 @@ func (x *NewMessage) GetFormerDedupId() string {
 		return x.FormerDedupId
 	}
 	return ""
+}
+
+func (x *NewMessage) GetReplace() bool {
+	if x != nil {
+		return x.Replace
+	}
+	return false
+}
+
+func (x *NewMessage) GetMaxWait() *durationpb.Duration {
+	if x != nil {
+		return x.MaxWait
+	}
+	return nil
 }
 
 // SendMessagesRequest adds messages to a queue.
@@ -604,7 +635,11 @@ type SendResult struct {
 	Error *Error `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	// Set for a message with `after_lease`. Pass it to AckMessages to withdraw the message, or to
 	// NackMessages to make it available immediately.
-	Receipt       string `protobuf:"bytes,4,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	Receipt string `protobuf:"bytes,4,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	// For a tracked message, an unguessable string with which the sender can call GetJob. A duplicate
+	// gets the original's handle only if it has the same body, group and attributes, apart from the
+	// trace context.
+	Handle        string `protobuf:"bytes,5,opt,name=handle,proto3" json:"handle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -667,6 +702,13 @@ func (x *SendResult) GetReceipt() string {
 	return ""
 }
 
+func (x *SendResult) GetHandle() string {
+	if x != nil {
+		return x.Handle
+	}
+	return ""
+}
+
 // Message is a message in a queue.
 type Message struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -701,8 +743,10 @@ type Message struct {
 	DueAt *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=due_at,json=dueAt,proto3" json:"due_at,omitempty"`
 	// True if the `flotilla-schedule` attribute was set by the message's sender, not by a schedule.
 	ScheduleUnverified bool `protobuf:"varint,14,opt,name=schedule_unverified,json=scheduleUnverified,proto3" json:"schedule_unverified,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// True if the message is tracked as a job, so that it can have progress and a result.
+	Tracked       bool `protobuf:"varint,15,opt,name=tracked,proto3" json:"tracked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Message) Reset() {
@@ -829,6 +873,13 @@ func (x *Message) GetDueAt() *timestamppb.Timestamp {
 func (x *Message) GetScheduleUnverified() bool {
 	if x != nil {
 		return x.ScheduleUnverified
+	}
+	return false
+}
+
+func (x *Message) GetTracked() bool {
+	if x != nil {
+		return x.Tracked
 	}
 	return false
 }
@@ -1164,7 +1215,10 @@ type AckMessagesRequest struct {
 	// 1 to 1,000 receipts.
 	Receipts []string `protobuf:"bytes,4,rep,name=receipts,proto3" json:"receipts,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
+	// The jobs' results, up to 16 KiB each: either none, or one per receipt. Ignored for messages that
+	// are not tracked. Requires feature level 12.
+	Results       [][]byte `protobuf:"bytes,6,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1230,6 +1284,13 @@ func (x *AckMessagesRequest) GetReceipts() []string {
 func (x *AckMessagesRequest) GetFence() *Fence {
 	if x != nil {
 		return x.Fence
+	}
+	return nil
+}
+
+func (x *AckMessagesRequest) GetResults() [][]byte {
+	if x != nil {
+		return x.Results
 	}
 	return nil
 }
@@ -1507,7 +1568,11 @@ type ExtendMessagesRequest struct {
 	// The new visibility timeout, measured from now, up to 12 h. Defaults to the queue's setting.
 	Visibility *durationpb.Duration `protobuf:"bytes,5,opt,name=visibility,proto3" json:"visibility,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
+	// The jobs' progress, up to 1 KiB each: either none, or one per receipt. An empty value keeps the
+	// earlier progress. Ignored for messages that are not tracked, and if it would exceed
+	// stored_bytes_max. Requires feature level 12.
+	Progress      [][]byte `protobuf:"bytes,7,rep,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1584,6 +1649,13 @@ func (x *ExtendMessagesRequest) GetFence() *Fence {
 	return nil
 }
 
+func (x *ExtendMessagesRequest) GetProgress() [][]byte {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
+}
+
 // ExtendMessagesResponse is the response from ExtendMessages.
 type ExtendMessagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1648,7 +1720,9 @@ type SetQueueRequest struct {
 	// require that the queue does not exist.
 	IfVersion *uint64 `protobuf:"varint,6,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
 	// If set, replaces all of the queue's notes.
-	Notes         *QueueNotes `protobuf:"bytes,7,opt,name=notes,proto3" json:"notes,omitempty"`
+	Notes *QueueNotes `protobuf:"bytes,7,opt,name=notes,proto3" json:"notes,omitempty"`
+	// Set by the server.
+	HandleKey     []byte `protobuf:"bytes,8,opt,name=handle_key,json=handleKey,proto3" json:"handle_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1728,6 +1802,13 @@ func (x *SetQueueRequest) GetIfVersion() uint64 {
 func (x *SetQueueRequest) GetNotes() *QueueNotes {
 	if x != nil {
 		return x.Notes
+	}
+	return nil
+}
+
+func (x *SetQueueRequest) GetHandleKey() []byte {
+	if x != nil {
+		return x.HandleKey
 	}
 	return nil
 }
@@ -1970,7 +2051,7 @@ type QueueCounts struct {
 	Dead uint64 `protobuf:"varint,5,opt,name=dead,proto3" json:"dead,omitempty"`
 	// Messages deleted at the end of their retention period.
 	Expired uint64 `protobuf:"varint,6,opt,name=expired,proto3" json:"expired,omitempty"`
-	// Messages deleted by CancelMessage.
+	// Messages deleted by CancelMessage, or replaced.
 	Canceled      uint64 `protobuf:"varint,7,opt,name=canceled,proto3" json:"canceled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3103,7 +3184,10 @@ type CancelMessageRequest struct {
 	// Set by the server.
 	FoundAt []byte `protobuf:"bytes,6,opt,name=found_at,json=foundAt,proto3" json:"found_at,omitempty"`
 	// If set, narrows the search. By default, the whole queue is scanned.
-	CameBack      *CameBack `protobuf:"bytes,7,opt,name=came_back,json=cameBack,proto3" json:"came_back,omitempty"`
+	CameBack *CameBack `protobuf:"bytes,7,opt,name=came_back,json=cameBack,proto3" json:"came_back,omitempty"`
+	// If true, a tracked message is canceled even if it is in flight. Its receipt becomes stale, and it
+	// is not retried. Requires feature level 12.
+	Running       bool `protobuf:"varint,8,opt,name=running,proto3" json:"running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3185,6 +3269,13 @@ func (x *CancelMessageRequest) GetCameBack() *CameBack {
 		return x.CameBack
 	}
 	return nil
+}
+
+func (x *CancelMessageRequest) GetRunning() bool {
+	if x != nil {
+		return x.Running
+	}
+	return false
 }
 
 // CancelMessageResponse is the response from CancelMessage.
@@ -3522,7 +3613,7 @@ var File_flotilla_v1_queue_proto protoreflect.FileDescriptor
 
 const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	"\x17flotilla/v1/queue.proto\x12\vflotilla.v1\x1a\x17flotilla/v1/error.proto\x1a\x17flotilla/v1/fence.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd8\x04\n" +
+	"\x17flotilla/v1/queue.proto\x12\vflotilla.v1\x1a\x17flotilla/v1/error.proto\x1a\x17flotilla/v1/fence.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x98\x05\n" +
 	"\rQueueSettings\x129\n" +
 	"\n" +
 	"visibility\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -3539,7 +3630,8 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	" \x01(\rR\vinFlightMax\x122\n" +
 	"\x15deliveries_per_second\x18\v \x01(\x01R\x13deliveriesPerSecond\x12-\n" +
 	"\x13group_in_flight_max\x18\f \x01(\rR\x10groupInFlightMax\x12=\n" +
-	"\x1bgroup_deliveries_per_second\x18\r \x01(\x01R\x18groupDeliveriesPerSecond\"\xf7\x03\n" +
+	"\x1bgroup_deliveries_per_second\x18\r \x01(\x01R\x18groupDeliveriesPerSecond\x12>\n" +
+	"\rjob_retention\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\fjobRetention\"\xc7\x04\n" +
 	"\n" +
 	"NewMessage\x12\x12\n" +
 	"\x04body\x18\x01 \x01(\fR\x04body\x12G\n" +
@@ -3557,7 +3649,9 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"unique_key\x18\t \x01(\tR\tuniqueKey\x12;\n" +
 	"\funique_until\x18\n" +
 	" \x01(\x0e2\x18.flotilla.v1.UniqueUntilR\vuniqueUntil\x12&\n" +
-	"\x0fformer_dedup_id\x18\v \x01(\tR\rformerDedupId\x1a=\n" +
+	"\x0fformer_dedup_id\x18\v \x01(\tR\rformerDedupId\x12\x18\n" +
+	"\areplace\x18\f \x01(\bR\areplace\x124\n" +
+	"\bmax_wait\x18\r \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfc\x01\n" +
@@ -3572,13 +3666,14 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"if_version\x18\x06 \x01(\x04R\tifVersion\x12\x14\n" +
 	"\x05large\x18\a \x01(\bR\x05large\"I\n" +
 	"\x14SendMessagesResponse\x121\n" +
-	"\aresults\x18\x01 \x03(\v2\x17.flotilla.v1.SendResultR\aresults\"~\n" +
+	"\aresults\x18\x01 \x03(\v2\x17.flotilla.v1.SendResultR\aresults\"\x96\x01\n" +
 	"\n" +
 	"SendResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x12(\n" +
 	"\x05error\x18\x03 \x01(\v2\x12.flotilla.v1.ErrorR\x05error\x12\x18\n" +
-	"\areceipt\x18\x04 \x01(\tR\areceipt\"\xdf\x04\n" +
+	"\areceipt\x18\x04 \x01(\tR\areceipt\x12\x16\n" +
+	"\x06handle\x18\x05 \x01(\tR\x06handle\"\xf9\x04\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04body\x18\x02 \x01(\fR\x04body\x12D\n" +
@@ -3598,7 +3693,8 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x0fdead_deliveries\x18\v \x01(\rR\x0edeadDeliveries\x12H\n" +
 	"\x12first_delivered_at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x10firstDeliveredAt\x121\n" +
 	"\x06due_at\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\x05dueAt\x12/\n" +
-	"\x13schedule_unverified\x18\x0e \x01(\bR\x12scheduleUnverified\x1a=\n" +
+	"\x13schedule_unverified\x18\x0e \x01(\bR\x12scheduleUnverified\x12\x18\n" +
+	"\atracked\x18\x0f \x01(\bR\atracked\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x91\x03\n" +
@@ -3628,14 +3724,15 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12-\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"-\n" +
 	"\x15AwaitMessagesResponse\x12\x14\n" +
-	"\x05ready\x18\x01 \x01(\bR\x05ready\"\xad\x01\n" +
+	"\x05ready\x18\x01 \x01(\bR\x05ready\"\xc7\x01\n" +
 	"\x12AckMessagesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x14\n" +
 	"\x05queue\x18\x03 \x01(\tR\x05queue\x12\x1a\n" +
 	"\breceipts\x18\x04 \x03(\tR\breceipts\x12(\n" +
-	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"K\n" +
+	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x18\n" +
+	"\aresults\x18\x06 \x03(\fR\aresults\"K\n" +
 	"\x13AckMessagesResponse\x124\n" +
 	"\aresults\x18\x01 \x03(\v2\x1a.flotilla.v1.ReceiptResultR\aresults\"9\n" +
 	"\rReceiptResult\x12(\n" +
@@ -3653,7 +3750,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\vdead_letter\x18\t \x01(\bR\n" +
 	"deadLetter\"L\n" +
 	"\x14NackMessagesResponse\x124\n" +
-	"\aresults\x18\x01 \x03(\v2\x1a.flotilla.v1.ReceiptResultR\aresults\"\xeb\x01\n" +
+	"\aresults\x18\x01 \x03(\v2\x1a.flotilla.v1.ReceiptResultR\aresults\"\x87\x02\n" +
 	"\x15ExtendMessagesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -3663,9 +3760,10 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\n" +
 	"visibility\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"visibility\x12(\n" +
-	"\x05fence\x18\x06 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"N\n" +
+	"\x05fence\x18\x06 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x1a\n" +
+	"\bprogress\x18\a \x03(\fR\bprogress\"N\n" +
 	"\x16ExtendMessagesResponse\x124\n" +
-	"\aresults\x18\x01 \x03(\v2\x1a.flotilla.v1.ReceiptResultR\aresults\"\xa8\x02\n" +
+	"\aresults\x18\x01 \x03(\v2\x1a.flotilla.v1.ReceiptResultR\aresults\"\xc7\x02\n" +
 	"\x0fSetQueueRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -3675,7 +3773,9 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\"\n" +
 	"\n" +
 	"if_version\x18\x06 \x01(\x04H\x00R\tifVersion\x88\x01\x01\x12-\n" +
-	"\x05notes\x18\a \x01(\v2\x17.flotilla.v1.QueueNotesR\x05notesB\r\n" +
+	"\x05notes\x18\a \x01(\v2\x17.flotilla.v1.QueueNotesR\x05notes\x12\x1d\n" +
+	"\n" +
+	"handle_key\x18\b \x01(\fR\thandleKeyB\r\n" +
 	"\v_if_version\"\x80\x01\n" +
 	"\n" +
 	"QueueNotes\x128\n" +
@@ -3776,7 +3876,7 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\amessage\x18\x01 \x01(\v2\x14.flotilla.v1.MessageR\amessage\x12/\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x19.flotilla.v1.MessageStateR\x05state\x121\n" +
 	"\x06due_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05dueAt\x12\x19\n" +
-	"\bfound_at\x18\x04 \x01(\fR\afoundAt\"\xf2\x01\n" +
+	"\bfound_at\x18\x04 \x01(\fR\afoundAt\"\x8c\x02\n" +
 	"\x14CancelMessageRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -3785,7 +3885,8 @@ const file_flotilla_v1_queue_proto_rawDesc = "" +
 	"\x02id\x18\x04 \x01(\x04R\x02id\x12(\n" +
 	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x19\n" +
 	"\bfound_at\x18\x06 \x01(\fR\afoundAt\x122\n" +
-	"\tcame_back\x18\a \x01(\v2\x15.flotilla.v1.CameBackR\bcameBack\"\x17\n" +
+	"\tcame_back\x18\a \x01(\v2\x15.flotilla.v1.CameBackR\bcameBack\x12\x18\n" +
+	"\arunning\x18\b \x01(\bR\arunning\"\x17\n" +
 	"\x15CancelMessageResponse\"\xd3\x02\n" +
 	"\x18RescheduleMessageRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
@@ -3915,96 +4016,98 @@ var file_flotilla_v1_queue_proto_depIdxs = []int32{
 	48, // 1: flotilla.v1.QueueSettings.retention:type_name -> google.protobuf.Duration
 	48, // 2: flotilla.v1.QueueSettings.delay:type_name -> google.protobuf.Duration
 	48, // 3: flotilla.v1.QueueSettings.dedup_window:type_name -> google.protobuf.Duration
-	45, // 4: flotilla.v1.NewMessage.attributes:type_name -> flotilla.v1.NewMessage.AttributesEntry
-	48, // 5: flotilla.v1.NewMessage.delay:type_name -> google.protobuf.Duration
-	49, // 6: flotilla.v1.NewMessage.at:type_name -> google.protobuf.Timestamp
-	0,  // 7: flotilla.v1.NewMessage.unique_until:type_name -> flotilla.v1.UniqueUntil
-	3,  // 8: flotilla.v1.SendMessagesRequest.messages:type_name -> flotilla.v1.NewMessage
-	50, // 9: flotilla.v1.SendMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	6,  // 10: flotilla.v1.SendMessagesResponse.results:type_name -> flotilla.v1.SendResult
-	51, // 11: flotilla.v1.SendResult.error:type_name -> flotilla.v1.Error
-	46, // 12: flotilla.v1.Message.attributes:type_name -> flotilla.v1.Message.AttributesEntry
-	49, // 13: flotilla.v1.Message.sent_at:type_name -> google.protobuf.Timestamp
-	49, // 14: flotilla.v1.Message.first_delivered_at:type_name -> google.protobuf.Timestamp
-	49, // 15: flotilla.v1.Message.due_at:type_name -> google.protobuf.Timestamp
-	48, // 16: flotilla.v1.ReceiveMessagesRequest.wait:type_name -> google.protobuf.Duration
-	48, // 17: flotilla.v1.ReceiveMessagesRequest.visibility:type_name -> google.protobuf.Duration
-	50, // 18: flotilla.v1.ReceiveMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	7,  // 19: flotilla.v1.ReceiveMessagesResponse.messages:type_name -> flotilla.v1.Message
-	48, // 20: flotilla.v1.AwaitMessagesRequest.wait:type_name -> google.protobuf.Duration
-	50, // 21: flotilla.v1.AckMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	14, // 22: flotilla.v1.AckMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
-	51, // 23: flotilla.v1.ReceiptResult.error:type_name -> flotilla.v1.Error
-	48, // 24: flotilla.v1.NackMessagesRequest.delay:type_name -> google.protobuf.Duration
-	50, // 25: flotilla.v1.NackMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	14, // 26: flotilla.v1.NackMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
-	48, // 27: flotilla.v1.ExtendMessagesRequest.visibility:type_name -> google.protobuf.Duration
-	50, // 28: flotilla.v1.ExtendMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	14, // 29: flotilla.v1.ExtendMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
-	2,  // 30: flotilla.v1.SetQueueRequest.settings:type_name -> flotilla.v1.QueueSettings
-	50, // 31: flotilla.v1.SetQueueRequest.fence:type_name -> flotilla.v1.Fence
-	20, // 32: flotilla.v1.SetQueueRequest.notes:type_name -> flotilla.v1.QueueNotes
-	47, // 33: flotilla.v1.QueueNotes.notes:type_name -> flotilla.v1.QueueNotes.NotesEntry
-	2,  // 34: flotilla.v1.Queue.settings:type_name -> flotilla.v1.QueueSettings
-	49, // 35: flotilla.v1.Queue.oldest_at:type_name -> google.protobuf.Timestamp
-	23, // 36: flotilla.v1.Queue.counts:type_name -> flotilla.v1.QueueCounts
-	22, // 37: flotilla.v1.GetQueueResponse.queue:type_name -> flotilla.v1.Queue
-	20, // 38: flotilla.v1.GetQueueResponse.notes:type_name -> flotilla.v1.QueueNotes
-	22, // 39: flotilla.v1.ListQueuesResponse.queues:type_name -> flotilla.v1.Queue
-	7,  // 40: flotilla.v1.PeekMessagesResponse.messages:type_name -> flotilla.v1.Message
-	50, // 41: flotilla.v1.PurgeQueueRequest.fence:type_name -> flotilla.v1.Fence
-	50, // 42: flotilla.v1.RedriveMessagesRequest.fence:type_name -> flotilla.v1.Fence
-	50, // 43: flotilla.v1.ResumeGroupRequest.fence:type_name -> flotilla.v1.Fence
-	37, // 44: flotilla.v1.GetMessageRequest.came_back:type_name -> flotilla.v1.CameBack
-	7,  // 45: flotilla.v1.GetMessageResponse.message:type_name -> flotilla.v1.Message
-	1,  // 46: flotilla.v1.GetMessageResponse.state:type_name -> flotilla.v1.MessageState
-	49, // 47: flotilla.v1.GetMessageResponse.due_at:type_name -> google.protobuf.Timestamp
-	50, // 48: flotilla.v1.CancelMessageRequest.fence:type_name -> flotilla.v1.Fence
-	37, // 49: flotilla.v1.CancelMessageRequest.came_back:type_name -> flotilla.v1.CameBack
-	48, // 50: flotilla.v1.RescheduleMessageRequest.delay:type_name -> google.protobuf.Duration
-	49, // 51: flotilla.v1.RescheduleMessageRequest.at:type_name -> google.protobuf.Timestamp
-	50, // 52: flotilla.v1.RescheduleMessageRequest.fence:type_name -> flotilla.v1.Fence
-	37, // 53: flotilla.v1.RescheduleMessageRequest.came_back:type_name -> flotilla.v1.CameBack
-	50, // 54: flotilla.v1.RedriveMessageRequest.fence:type_name -> flotilla.v1.Fence
-	4,  // 55: flotilla.v1.QueueService.SendMessages:input_type -> flotilla.v1.SendMessagesRequest
-	8,  // 56: flotilla.v1.QueueService.ReceiveMessages:input_type -> flotilla.v1.ReceiveMessagesRequest
-	10, // 57: flotilla.v1.QueueService.AwaitMessages:input_type -> flotilla.v1.AwaitMessagesRequest
-	12, // 58: flotilla.v1.QueueService.AckMessages:input_type -> flotilla.v1.AckMessagesRequest
-	15, // 59: flotilla.v1.QueueService.NackMessages:input_type -> flotilla.v1.NackMessagesRequest
-	17, // 60: flotilla.v1.QueueService.ExtendMessages:input_type -> flotilla.v1.ExtendMessagesRequest
-	19, // 61: flotilla.v1.QueueService.SetQueue:input_type -> flotilla.v1.SetQueueRequest
-	24, // 62: flotilla.v1.QueueService.GetQueue:input_type -> flotilla.v1.GetQueueRequest
-	26, // 63: flotilla.v1.QueueService.ListQueues:input_type -> flotilla.v1.ListQueuesRequest
-	28, // 64: flotilla.v1.QueueService.PeekMessages:input_type -> flotilla.v1.PeekMessagesRequest
-	30, // 65: flotilla.v1.QueueService.PurgeQueue:input_type -> flotilla.v1.PurgeQueueRequest
-	32, // 66: flotilla.v1.QueueService.RedriveMessages:input_type -> flotilla.v1.RedriveMessagesRequest
-	34, // 67: flotilla.v1.QueueService.ResumeGroup:input_type -> flotilla.v1.ResumeGroupRequest
-	36, // 68: flotilla.v1.QueueService.GetMessage:input_type -> flotilla.v1.GetMessageRequest
-	39, // 69: flotilla.v1.QueueService.CancelMessage:input_type -> flotilla.v1.CancelMessageRequest
-	41, // 70: flotilla.v1.QueueService.RescheduleMessage:input_type -> flotilla.v1.RescheduleMessageRequest
-	43, // 71: flotilla.v1.QueueService.RedriveMessage:input_type -> flotilla.v1.RedriveMessageRequest
-	5,  // 72: flotilla.v1.QueueService.SendMessages:output_type -> flotilla.v1.SendMessagesResponse
-	9,  // 73: flotilla.v1.QueueService.ReceiveMessages:output_type -> flotilla.v1.ReceiveMessagesResponse
-	11, // 74: flotilla.v1.QueueService.AwaitMessages:output_type -> flotilla.v1.AwaitMessagesResponse
-	13, // 75: flotilla.v1.QueueService.AckMessages:output_type -> flotilla.v1.AckMessagesResponse
-	16, // 76: flotilla.v1.QueueService.NackMessages:output_type -> flotilla.v1.NackMessagesResponse
-	18, // 77: flotilla.v1.QueueService.ExtendMessages:output_type -> flotilla.v1.ExtendMessagesResponse
-	21, // 78: flotilla.v1.QueueService.SetQueue:output_type -> flotilla.v1.SetQueueResponse
-	25, // 79: flotilla.v1.QueueService.GetQueue:output_type -> flotilla.v1.GetQueueResponse
-	27, // 80: flotilla.v1.QueueService.ListQueues:output_type -> flotilla.v1.ListQueuesResponse
-	29, // 81: flotilla.v1.QueueService.PeekMessages:output_type -> flotilla.v1.PeekMessagesResponse
-	31, // 82: flotilla.v1.QueueService.PurgeQueue:output_type -> flotilla.v1.PurgeQueueResponse
-	33, // 83: flotilla.v1.QueueService.RedriveMessages:output_type -> flotilla.v1.RedriveMessagesResponse
-	35, // 84: flotilla.v1.QueueService.ResumeGroup:output_type -> flotilla.v1.ResumeGroupResponse
-	38, // 85: flotilla.v1.QueueService.GetMessage:output_type -> flotilla.v1.GetMessageResponse
-	40, // 86: flotilla.v1.QueueService.CancelMessage:output_type -> flotilla.v1.CancelMessageResponse
-	42, // 87: flotilla.v1.QueueService.RescheduleMessage:output_type -> flotilla.v1.RescheduleMessageResponse
-	44, // 88: flotilla.v1.QueueService.RedriveMessage:output_type -> flotilla.v1.RedriveMessageResponse
-	72, // [72:89] is the sub-list for method output_type
-	55, // [55:72] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	48, // 4: flotilla.v1.QueueSettings.job_retention:type_name -> google.protobuf.Duration
+	45, // 5: flotilla.v1.NewMessage.attributes:type_name -> flotilla.v1.NewMessage.AttributesEntry
+	48, // 6: flotilla.v1.NewMessage.delay:type_name -> google.protobuf.Duration
+	49, // 7: flotilla.v1.NewMessage.at:type_name -> google.protobuf.Timestamp
+	0,  // 8: flotilla.v1.NewMessage.unique_until:type_name -> flotilla.v1.UniqueUntil
+	48, // 9: flotilla.v1.NewMessage.max_wait:type_name -> google.protobuf.Duration
+	3,  // 10: flotilla.v1.SendMessagesRequest.messages:type_name -> flotilla.v1.NewMessage
+	50, // 11: flotilla.v1.SendMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	6,  // 12: flotilla.v1.SendMessagesResponse.results:type_name -> flotilla.v1.SendResult
+	51, // 13: flotilla.v1.SendResult.error:type_name -> flotilla.v1.Error
+	46, // 14: flotilla.v1.Message.attributes:type_name -> flotilla.v1.Message.AttributesEntry
+	49, // 15: flotilla.v1.Message.sent_at:type_name -> google.protobuf.Timestamp
+	49, // 16: flotilla.v1.Message.first_delivered_at:type_name -> google.protobuf.Timestamp
+	49, // 17: flotilla.v1.Message.due_at:type_name -> google.protobuf.Timestamp
+	48, // 18: flotilla.v1.ReceiveMessagesRequest.wait:type_name -> google.protobuf.Duration
+	48, // 19: flotilla.v1.ReceiveMessagesRequest.visibility:type_name -> google.protobuf.Duration
+	50, // 20: flotilla.v1.ReceiveMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	7,  // 21: flotilla.v1.ReceiveMessagesResponse.messages:type_name -> flotilla.v1.Message
+	48, // 22: flotilla.v1.AwaitMessagesRequest.wait:type_name -> google.protobuf.Duration
+	50, // 23: flotilla.v1.AckMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	14, // 24: flotilla.v1.AckMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
+	51, // 25: flotilla.v1.ReceiptResult.error:type_name -> flotilla.v1.Error
+	48, // 26: flotilla.v1.NackMessagesRequest.delay:type_name -> google.protobuf.Duration
+	50, // 27: flotilla.v1.NackMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	14, // 28: flotilla.v1.NackMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
+	48, // 29: flotilla.v1.ExtendMessagesRequest.visibility:type_name -> google.protobuf.Duration
+	50, // 30: flotilla.v1.ExtendMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	14, // 31: flotilla.v1.ExtendMessagesResponse.results:type_name -> flotilla.v1.ReceiptResult
+	2,  // 32: flotilla.v1.SetQueueRequest.settings:type_name -> flotilla.v1.QueueSettings
+	50, // 33: flotilla.v1.SetQueueRequest.fence:type_name -> flotilla.v1.Fence
+	20, // 34: flotilla.v1.SetQueueRequest.notes:type_name -> flotilla.v1.QueueNotes
+	47, // 35: flotilla.v1.QueueNotes.notes:type_name -> flotilla.v1.QueueNotes.NotesEntry
+	2,  // 36: flotilla.v1.Queue.settings:type_name -> flotilla.v1.QueueSettings
+	49, // 37: flotilla.v1.Queue.oldest_at:type_name -> google.protobuf.Timestamp
+	23, // 38: flotilla.v1.Queue.counts:type_name -> flotilla.v1.QueueCounts
+	22, // 39: flotilla.v1.GetQueueResponse.queue:type_name -> flotilla.v1.Queue
+	20, // 40: flotilla.v1.GetQueueResponse.notes:type_name -> flotilla.v1.QueueNotes
+	22, // 41: flotilla.v1.ListQueuesResponse.queues:type_name -> flotilla.v1.Queue
+	7,  // 42: flotilla.v1.PeekMessagesResponse.messages:type_name -> flotilla.v1.Message
+	50, // 43: flotilla.v1.PurgeQueueRequest.fence:type_name -> flotilla.v1.Fence
+	50, // 44: flotilla.v1.RedriveMessagesRequest.fence:type_name -> flotilla.v1.Fence
+	50, // 45: flotilla.v1.ResumeGroupRequest.fence:type_name -> flotilla.v1.Fence
+	37, // 46: flotilla.v1.GetMessageRequest.came_back:type_name -> flotilla.v1.CameBack
+	7,  // 47: flotilla.v1.GetMessageResponse.message:type_name -> flotilla.v1.Message
+	1,  // 48: flotilla.v1.GetMessageResponse.state:type_name -> flotilla.v1.MessageState
+	49, // 49: flotilla.v1.GetMessageResponse.due_at:type_name -> google.protobuf.Timestamp
+	50, // 50: flotilla.v1.CancelMessageRequest.fence:type_name -> flotilla.v1.Fence
+	37, // 51: flotilla.v1.CancelMessageRequest.came_back:type_name -> flotilla.v1.CameBack
+	48, // 52: flotilla.v1.RescheduleMessageRequest.delay:type_name -> google.protobuf.Duration
+	49, // 53: flotilla.v1.RescheduleMessageRequest.at:type_name -> google.protobuf.Timestamp
+	50, // 54: flotilla.v1.RescheduleMessageRequest.fence:type_name -> flotilla.v1.Fence
+	37, // 55: flotilla.v1.RescheduleMessageRequest.came_back:type_name -> flotilla.v1.CameBack
+	50, // 56: flotilla.v1.RedriveMessageRequest.fence:type_name -> flotilla.v1.Fence
+	4,  // 57: flotilla.v1.QueueService.SendMessages:input_type -> flotilla.v1.SendMessagesRequest
+	8,  // 58: flotilla.v1.QueueService.ReceiveMessages:input_type -> flotilla.v1.ReceiveMessagesRequest
+	10, // 59: flotilla.v1.QueueService.AwaitMessages:input_type -> flotilla.v1.AwaitMessagesRequest
+	12, // 60: flotilla.v1.QueueService.AckMessages:input_type -> flotilla.v1.AckMessagesRequest
+	15, // 61: flotilla.v1.QueueService.NackMessages:input_type -> flotilla.v1.NackMessagesRequest
+	17, // 62: flotilla.v1.QueueService.ExtendMessages:input_type -> flotilla.v1.ExtendMessagesRequest
+	19, // 63: flotilla.v1.QueueService.SetQueue:input_type -> flotilla.v1.SetQueueRequest
+	24, // 64: flotilla.v1.QueueService.GetQueue:input_type -> flotilla.v1.GetQueueRequest
+	26, // 65: flotilla.v1.QueueService.ListQueues:input_type -> flotilla.v1.ListQueuesRequest
+	28, // 66: flotilla.v1.QueueService.PeekMessages:input_type -> flotilla.v1.PeekMessagesRequest
+	30, // 67: flotilla.v1.QueueService.PurgeQueue:input_type -> flotilla.v1.PurgeQueueRequest
+	32, // 68: flotilla.v1.QueueService.RedriveMessages:input_type -> flotilla.v1.RedriveMessagesRequest
+	34, // 69: flotilla.v1.QueueService.ResumeGroup:input_type -> flotilla.v1.ResumeGroupRequest
+	36, // 70: flotilla.v1.QueueService.GetMessage:input_type -> flotilla.v1.GetMessageRequest
+	39, // 71: flotilla.v1.QueueService.CancelMessage:input_type -> flotilla.v1.CancelMessageRequest
+	41, // 72: flotilla.v1.QueueService.RescheduleMessage:input_type -> flotilla.v1.RescheduleMessageRequest
+	43, // 73: flotilla.v1.QueueService.RedriveMessage:input_type -> flotilla.v1.RedriveMessageRequest
+	5,  // 74: flotilla.v1.QueueService.SendMessages:output_type -> flotilla.v1.SendMessagesResponse
+	9,  // 75: flotilla.v1.QueueService.ReceiveMessages:output_type -> flotilla.v1.ReceiveMessagesResponse
+	11, // 76: flotilla.v1.QueueService.AwaitMessages:output_type -> flotilla.v1.AwaitMessagesResponse
+	13, // 77: flotilla.v1.QueueService.AckMessages:output_type -> flotilla.v1.AckMessagesResponse
+	16, // 78: flotilla.v1.QueueService.NackMessages:output_type -> flotilla.v1.NackMessagesResponse
+	18, // 79: flotilla.v1.QueueService.ExtendMessages:output_type -> flotilla.v1.ExtendMessagesResponse
+	21, // 80: flotilla.v1.QueueService.SetQueue:output_type -> flotilla.v1.SetQueueResponse
+	25, // 81: flotilla.v1.QueueService.GetQueue:output_type -> flotilla.v1.GetQueueResponse
+	27, // 82: flotilla.v1.QueueService.ListQueues:output_type -> flotilla.v1.ListQueuesResponse
+	29, // 83: flotilla.v1.QueueService.PeekMessages:output_type -> flotilla.v1.PeekMessagesResponse
+	31, // 84: flotilla.v1.QueueService.PurgeQueue:output_type -> flotilla.v1.PurgeQueueResponse
+	33, // 85: flotilla.v1.QueueService.RedriveMessages:output_type -> flotilla.v1.RedriveMessagesResponse
+	35, // 86: flotilla.v1.QueueService.ResumeGroup:output_type -> flotilla.v1.ResumeGroupResponse
+	38, // 87: flotilla.v1.QueueService.GetMessage:output_type -> flotilla.v1.GetMessageResponse
+	40, // 88: flotilla.v1.QueueService.CancelMessage:output_type -> flotilla.v1.CancelMessageResponse
+	42, // 89: flotilla.v1.QueueService.RescheduleMessage:output_type -> flotilla.v1.RescheduleMessageResponse
+	44, // 90: flotilla.v1.QueueService.RedriveMessage:output_type -> flotilla.v1.RedriveMessageResponse
+	74, // [74:91] is the sub-list for method output_type
+	57, // [57:74] is the sub-list for method input_type
+	57, // [57:57] is the sub-list for extension type_name
+	57, // [57:57] is the sub-list for extension extendee
+	0,  // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_queue_proto_init() }

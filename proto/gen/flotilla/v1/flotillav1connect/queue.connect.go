@@ -113,10 +113,10 @@ type QueueServiceClient interface {
 	// ResumeGroup resumes a stopped message group. See QueueSettings.stops.
 	ResumeGroup(context.Context, *v1.ResumeGroupRequest) (*v1.ResumeGroupResponse, error)
 	// GetMessage returns a message by ID. Like CancelMessage, RescheduleMessage and RedriveMessage,
-	// it scans the queue, so it is slower on long queues.
+	// it scans the queue unless the message is tracked, so it is slower on long queues.
 	GetMessage(context.Context, *v1.GetMessageRequest) (*v1.GetMessageResponse, error)
 	// CancelMessage deletes a message by ID. It fails with MESSAGE_IN_FLIGHT if the message is in
-	// flight.
+	// flight, unless the request sets `running`.
 	CancelMessage(context.Context, *v1.CancelMessageRequest) (*v1.CancelMessageResponse, error)
 	// RescheduleMessage changes a message's delivery time. It fails with MESSAGE_IN_FLIGHT if the
 	// message is in flight.
@@ -384,10 +384,10 @@ type QueueServiceHandler interface {
 	// ResumeGroup resumes a stopped message group. See QueueSettings.stops.
 	ResumeGroup(context.Context, *v1.ResumeGroupRequest) (*v1.ResumeGroupResponse, error)
 	// GetMessage returns a message by ID. Like CancelMessage, RescheduleMessage and RedriveMessage,
-	// it scans the queue, so it is slower on long queues.
+	// it scans the queue unless the message is tracked, so it is slower on long queues.
 	GetMessage(context.Context, *v1.GetMessageRequest) (*v1.GetMessageResponse, error)
 	// CancelMessage deletes a message by ID. It fails with MESSAGE_IN_FLIGHT if the message is in
-	// flight.
+	// flight, unless the request sets `running`.
 	CancelMessage(context.Context, *v1.CancelMessageRequest) (*v1.CancelMessageResponse, error)
 	// RescheduleMessage changes a message's delivery time. It fails with MESSAGE_IN_FLIGHT if the
 	// message is in flight.
