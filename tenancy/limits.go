@@ -56,7 +56,12 @@ type Limits struct {
 	PushConcurrencyMax int
 	// PushesPerSecond limits the rate of those requests on each node.
 	PushesPerSecond int
+	// TriggersMax limits the triggers in one namespace. The default and maximum is TriggersMax.
+	TriggersMax int
 }
+
+// TriggersMax is the highest value of Limits.TriggersMax. Each write is compared with all triggers of its namespace.
+const TriggersMax = 50
 
 // These are the bounds of Limits.HistorySeconds, which are one hour and 30 days.
 const (
@@ -83,6 +88,7 @@ func (l Limits) WithDefaults() Limits {
 	set(&l.WatchStreamsMax, 10_000)
 	set(&l.ConnectionsMax, 10_000)
 	set(&l.HistorySeconds, HistorySecondsMin)
+	set(&l.TriggersMax, TriggersMax)
 	set(&l.RequestsBurst, l.RequestsPerSecond)
 	if l.BytesPerSecond > 0 {
 		set(&l.BytesBurst, max(l.BytesPerSecond, l.RequestBytesMax))
@@ -114,6 +120,7 @@ func (l *Limits) fields(p *flotillav1.Limits) []limitField {
 		{&l.HistorySeconds, &p.HistorySeconds},
 		{&l.PushConcurrencyMax, &p.PushConcurrencyMax},
 		{&l.PushesPerSecond, &p.PushesPerSecond},
+		{&l.TriggersMax, &p.TriggersMax},
 	}
 }
 

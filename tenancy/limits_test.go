@@ -40,7 +40,7 @@ func TestLimitsProto(t *testing.T) {
 		KeyBytesMax: 1, ValueBytesMax: 2, RequestBytesMax: 3, TxnOperationsMax: 4,
 		BatchOperationsMax: 5, NamespacesMax: 6, RangeKeysMax: 7, LeasesMax: 8, WatchesMax: 9, WatchStreamsMax: 10,
 		RequestsPerSecond: 11, RequestsBurst: 12, BytesPerSecond: 13, BytesBurst: 14, StoredBytesMax: 15, KeysMax: 16,
-		ConnectionsMax: 17, MessagesMax: 18, HistorySeconds: 19, PushConcurrencyMax: 20, PushesPerSecond: 21,
+		ConnectionsMax: 17, MessagesMax: 18, HistorySeconds: 19, PushConcurrencyMax: 20, PushesPerSecond: 21, TriggersMax: 22,
 	}
 	message := limits.Proto().ProtoReflect()
 	fields := message.Descriptor().Fields()

@@ -706,9 +706,13 @@ type NamespaceState struct {
 	KeyLeases *KeyLeaseState `protobuf:"bytes,37,opt,name=key_leases,json=keyLeases,proto3" json:"key_leases,omitempty"`
 	// True while leases cannot expire, because the tenant is being restored and their holders cannot
 	// authenticate yet.
-	KeepsLeases   bool `protobuf:"varint,38,opt,name=keeps_leases,json=keepsLeases,proto3" json:"keeps_leases,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	KeepsLeases bool `protobuf:"varint,38,opt,name=keeps_leases,json=keepsLeases,proto3" json:"keeps_leases,omitempty"`
+	// The number of triggers. Writes look for a matching trigger only if it is not 0.
+	Triggers uint32 `protobuf:"varint,39,opt,name=triggers,proto3" json:"triggers,omitempty"`
+	// True if a trigger that is not paused has unsent changes. Set only in responses, and never stored.
+	TriggersBehind bool `protobuf:"varint,40,opt,name=triggers_behind,json=triggersBehind,proto3" json:"triggers_behind,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NamespaceState) Reset() {
@@ -989,6 +993,20 @@ func (x *NamespaceState) GetKeyLeases() *KeyLeaseState {
 func (x *NamespaceState) GetKeepsLeases() bool {
 	if x != nil {
 		return x.KeepsLeases
+	}
+	return false
+}
+
+func (x *NamespaceState) GetTriggers() uint32 {
+	if x != nil {
+		return x.Triggers
+	}
+	return 0
+}
+
+func (x *NamespaceState) GetTriggersBehind() bool {
+	if x != nil {
+		return x.TriggersBehind
 	}
 	return false
 }
@@ -5183,7 +5201,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"timer_turn\x18\x15 \x01(\fR\ttimerTurn\x12\x1d\n" +
 	"\n" +
-	"lease_turn\x18\x16 \x01(\x04R\tleaseTurn\"\xba\n" +
+	"lease_turn\x18\x16 \x01(\x04R\tleaseTurn\"\xff\n" +
 	"\n" +
 	"\x0eNamespaceState\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1a\n" +
@@ -5227,7 +5245,9 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"lost_up_to\x18$ \x01(\x04R\blostUpTo\x12B\n" +
 	"\n" +
 	"key_leases\x18% \x01(\v2#.flotilla.internal.v1.KeyLeaseStateR\tkeyLeases\x12!\n" +
-	"\fkeeps_leases\x18& \x01(\bR\vkeepsLeasesB\t\n" +
+	"\fkeeps_leases\x18& \x01(\bR\vkeepsLeases\x12\x1a\n" +
+	"\btriggers\x18' \x01(\rR\btriggers\x12'\n" +
+	"\x0ftriggers_behind\x18( \x01(\bR\x0etriggersBehindB\t\n" +
 	"\a_leader\"\xda\x02\n" +
 	"\rKeyLeaseState\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +

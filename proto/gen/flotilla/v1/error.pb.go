@@ -159,6 +159,8 @@ const (
 	Reason_REASON_LOCKOUT Reason = 61
 	// The queue has no job with this ID or handle. The message was not tracked, or its record was deleted.
 	Reason_REASON_JOB_NOT_FOUND Reason = 62
+	// The trigger does not exist.
+	Reason_REASON_TRIGGER_NOT_FOUND Reason = 63
 )
 
 // Enum value maps for Reason.
@@ -226,6 +228,7 @@ var (
 		60: "REASON_ADDRESS_NOT_ALLOWED",
 		61: "REASON_LOCKOUT",
 		62: "REASON_JOB_NOT_FOUND",
+		63: "REASON_TRIGGER_NOT_FOUND",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":           0,
@@ -290,6 +293,7 @@ var (
 		"REASON_ADDRESS_NOT_ALLOWED":   60,
 		"REASON_LOCKOUT":               61,
 		"REASON_JOB_NOT_FOUND":         62,
+		"REASON_TRIGGER_NOT_FOUND":     63,
 	}
 )
 
@@ -476,7 +480,7 @@ const file_flotilla_v1_error_proto_rawDesc = "" +
 	"\x05Error\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12*\n" +
-	"\x04info\x18\x03 \x01(\v2\x16.flotilla.v1.ErrorInfoR\x04info*\xc5\r\n" +
+	"\x04info\x18\x03 \x01(\v2\x16.flotilla.v1.ErrorInfoR\x04info*\xe3\r\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fREASON_INTERNAL\x10\x01\x12\x18\n" +
@@ -540,7 +544,8 @@ const file_flotilla_v1_error_proto_rawDesc = "" +
 	"\x19REASON_DELETION_PROTECTED\x10;\x12\x1e\n" +
 	"\x1aREASON_ADDRESS_NOT_ALLOWED\x10<\x12\x12\n" +
 	"\x0eREASON_LOCKOUT\x10=\x12\x18\n" +
-	"\x14REASON_JOB_NOT_FOUND\x10>\"\x04\b(\x10(*\x19REASON_ISSUER_UNREACHABLEB\xab\x01\n" +
+	"\x14REASON_JOB_NOT_FOUND\x10>\x12\x1c\n" +
+	"\x18REASON_TRIGGER_NOT_FOUND\x10?\"\x04\b(\x10(*\x19REASON_ISSUER_UNREACHABLEB\xab\x01\n" +
 	"\x0fcom.flotilla.v1B\n" +
 	"ErrorProtoP\x01Z?github.com/flotillakv/flotilla/proto/gen/flotilla/v1;flotillav1\xa2\x02\x03FXX\xaa\x02\vFlotilla.V1\xca\x02\vFlotilla\\V1\xe2\x02\x17Flotilla\\V1\\GPBMetadata\xea\x02\fFlotilla::V1b\x06proto3"
 

@@ -248,8 +248,10 @@ type Limits struct {
 	PushConcurrencyMax uint64 `protobuf:"varint,20,opt,name=push_concurrency_max,json=pushConcurrencyMax,proto3" json:"push_concurrency_max,omitempty"`
 	// The rate limit for requests to push targets, per node.
 	PushesPerSecond uint64 `protobuf:"varint,21,opt,name=pushes_per_second,json=pushesPerSecond,proto3" json:"pushes_per_second,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The maximum number of triggers per namespace, up to 50.
+	TriggersMax   uint64 `protobuf:"varint,22,opt,name=triggers_max,json=triggersMax,proto3" json:"triggers_max,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Limits) Reset() {
@@ -425,6 +427,13 @@ func (x *Limits) GetPushConcurrencyMax() uint64 {
 func (x *Limits) GetPushesPerSecond() uint64 {
 	if x != nil {
 		return x.PushesPerSecond
+	}
+	return 0
+}
+
+func (x *Limits) GetTriggersMax() uint64 {
+	if x != nil {
+		return x.TriggersMax
 	}
 	return 0
 }
@@ -2592,7 +2601,7 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"Permission\x12-\n" +
 	"\aactions\x18\x01 \x03(\x0e2\x13.flotilla.v1.ActionR\aactions\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x16\n" +
-	"\x06prefix\x18\x03 \x01(\fR\x06prefix\"\xd3\x06\n" +
+	"\x06prefix\x18\x03 \x01(\fR\x06prefix\"\xf6\x06\n" +
 	"\x06Limits\x12\"\n" +
 	"\rkey_bytes_max\x18\x01 \x01(\x04R\vkeyBytesMax\x12&\n" +
 	"\x0fvalue_bytes_max\x18\x02 \x01(\x04R\rvalueBytesMax\x12*\n" +
@@ -2618,7 +2627,8 @@ const file_flotilla_v1_tenant_proto_rawDesc = "" +
 	"\fmessages_max\x18\x12 \x01(\x04R\vmessagesMax\x12'\n" +
 	"\x0fhistory_seconds\x18\x13 \x01(\x04R\x0ehistorySeconds\x120\n" +
 	"\x14push_concurrency_max\x18\x14 \x01(\x04R\x12pushConcurrencyMax\x12*\n" +
-	"\x11pushes_per_second\x18\x15 \x01(\x04R\x0fpushesPerSecond\"\x8c\x02\n" +
+	"\x11pushes_per_second\x18\x15 \x01(\x04R\x0fpushesPerSecond\x12!\n" +
+	"\ftriggers_max\x18\x16 \x01(\x04R\vtriggersMax\"\x8c\x02\n" +
 	"\x05Usage\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x1d\n" +
 	"\n" +

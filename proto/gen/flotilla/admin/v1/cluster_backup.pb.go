@@ -710,7 +710,9 @@ type RestoredPushTarget struct {
 	// The queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
 	// Why the target cannot be resumed. Empty if it was resumed.
-	Problem       string `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
+	Problem string `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
+	// If set, this entry is the trigger with this name, which sends to the queue.
+	Trigger       string `protobuf:"bytes,5,opt,name=trigger,proto3" json:"trigger,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -773,6 +775,13 @@ func (x *RestoredPushTarget) GetProblem() string {
 	return ""
 }
 
+func (x *RestoredPushTarget) GetTrigger() string {
+	if x != nil {
+		return x.Trigger
+	}
+	return ""
+}
+
 var File_flotilla_admin_v1_cluster_backup_proto protoreflect.FileDescriptor
 
 const file_flotilla_admin_v1_cluster_backup_proto_rawDesc = "" +
@@ -829,12 +838,13 @@ const file_flotilla_admin_v1_cluster_backup_proto_rawDesc = "" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x84\x01\n" +
 	"\x19ResumePushTargetsResponse\x12?\n" +
 	"\atargets\x18\x01 \x03(\v2%.flotilla.admin.v1.RestoredPushTargetR\atargets\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"z\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x94\x01\n" +
 	"\x12RestoredPushTarget\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x03 \x01(\tR\x05queue\x12\x18\n" +
-	"\aproblem\x18\x04 \x01(\tR\aproblem2\x9f\x04\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\x12\x18\n" +
+	"\atrigger\x18\x05 \x01(\tR\atrigger2\x9f\x04\n" +
 	"\x14ClusterBackupService\x12\\\n" +
 	"\vReadRecords\x12%.flotilla.admin.v1.ReadRecordsRequest\x1a&.flotilla.admin.v1.ReadRecordsResponse\x12b\n" +
 	"\rExportCluster\x12'.flotilla.admin.v1.ExportClusterRequest\x1a(.flotilla.admin.v1.ExportClusterResponse\x12t\n" +

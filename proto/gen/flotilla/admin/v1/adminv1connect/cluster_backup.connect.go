@@ -67,6 +67,7 @@ type ClusterBackupServiceClient interface {
 	WriteRecords(context.Context, *v1.WriteRecordsRequest) (*v1.WriteRecordsResponse, error)
 	// ResumePushTargets resumes a page of the push targets that a tenant or cluster restore has
 	// paused. It is safe to repeat. Role: operator.
+	// It resumes triggers in the same way.
 	ResumePushTargets(context.Context, *v1.ResumePushTargetsRequest) (*v1.ResumePushTargetsResponse, error)
 }
 
@@ -165,6 +166,7 @@ type ClusterBackupServiceHandler interface {
 	WriteRecords(context.Context, *v1.WriteRecordsRequest) (*v1.WriteRecordsResponse, error)
 	// ResumePushTargets resumes a page of the push targets that a tenant or cluster restore has
 	// paused. It is safe to repeat. Role: operator.
+	// It resumes triggers in the same way.
 	ResumePushTargets(context.Context, *v1.ResumePushTargetsRequest) (*v1.ResumePushTargetsResponse, error)
 }
 
