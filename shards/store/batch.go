@@ -117,7 +117,9 @@ func (b *Batch) Commit() error {
 	b.cacheVersions()
 	size := b.memTableBytes()
 	bytes, err := s.recents.commit(b.overlay.entries, b.dropped, size, func() error {
-		return b.shard.spans.commit(b, func() error { return b.writes.Commit(pebble.NoSync) })
+		return b.shard.spans.commit(b, func() error {
+			return s.flushRace.commit(b.shard.committing, func() error { return b.writes.Commit(pebble.NoSync) })
+		})
 	})
 	if err != nil {
 		return fmt.Errorf("commit: %w", err)

@@ -24,7 +24,7 @@ func (sh *Shard) Hash() (Hash, error) {
 	defer sh.store.release()
 	d := newDigest()
 	var row []byte
-	it, err := sh.store.db.NewIter(&pebble.IterOptions{LowerBound: sh.lower, UpperBound: sh.upper})
+	it, err := sh.newIter(&pebble.IterOptions{LowerBound: sh.lower, UpperBound: sh.upper})
 	if err != nil {
 		return Hash{}, fmt.Errorf("hash shard %d: %w", sh.id, err)
 	}

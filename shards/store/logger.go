@@ -47,7 +47,11 @@ func (s *Store) fail(err error) {
 // eventListener returns the callbacks for Pebble's flush, failure and stall events. Pebble calls them with its locks held.
 func (s *Store) eventListener(compactions *scheduler) *pebble.EventListener {
 	return &pebble.EventListener{
-		FlushEnd: func(info pebble.FlushInfo) { s.flusher.ended(info.Err) },
+		FlushBegin: func(pebble.FlushInfo) { s.flushRace.begun.Add(1) },
+		FlushEnd: func(info pebble.FlushInfo) {
+			s.flushRace.flushEnded(info.Err == nil)
+			s.flusher.ended(info.Err)
+		},
 		// Without this listener, Pebble would treat a corrupt block as a fatal error. With it, only the affected read fails.
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
 			s.markDamaged(&DamagedError{File: info.Path, Reason: reasonCorruptBlock})

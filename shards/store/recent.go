@@ -136,7 +136,7 @@ type lookups struct {
 // newLookups opens lookups on the shard's current state.
 func (sh *Shard) newLookups() (lookups, error) {
 	options := sh.iterOptions()
-	return sh.store.recents.lookups(func() (*pebble.Iterator, error) { return sh.store.db.NewIter(&options) })
+	return sh.store.recents.lookups(func() (*pebble.Iterator, error) { return sh.newIter(&options) })
 }
 
 // lookups opens an iterator over the current state, and captures the generations that describe that state.

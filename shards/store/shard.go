@@ -15,6 +15,8 @@ type Shard struct {
 	id     uint64
 	number uint32
 	spans  *shardSpans
+	// committing is shared by all handles of the shard, like spans.
+	committing *runningCommit
 
 	// lower and upper bound the shard's keys.
 	lower, upper []byte

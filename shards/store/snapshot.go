@@ -32,7 +32,12 @@ func (sh *Shard) Snapshot() *Snapshot {
 		return sn
 	}
 	defer s.release()
-	sn.pinned = s.db.NewEventuallyFileOnlySnapshot([]pebble.KeyRange{sh.span()})
+	sn.pinned, sn.err = openCurrent(sh, func() (*pebble.EventuallyFileOnlySnapshot, error) {
+		return s.db.NewEventuallyFileOnlySnapshot([]pebble.KeyRange{sh.span()}), nil
+	})
+	if sn.err != nil {
+		return sn
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.snapshots[sn] = struct{}{}

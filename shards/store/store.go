@@ -29,6 +29,7 @@ type Store struct {
 	lock      io.Closer
 	flusher   *flusher
 	recents   *recents
+	flushRace flushRace
 	heads     rowcache.Heads
 	newest    *rowcache.Versions
 	fresh     rowcache.Rows
@@ -305,7 +306,7 @@ func (s *Store) Shard(id uint64) *Shard {
 	if id >= 1 && id <= MaxShardID {
 		number = uint32(id)
 	}
-	sh := &Shard{store: s, id: id, number: number, spans: s.spansOf(number), lower: shardBound(number)}
+	sh := &Shard{store: s, id: id, number: number, spans: s.spansOf(number), committing: s.flushRace.ofShard(number), lower: shardBound(number)}
 	if number == invalidShard {
 		sh.upper = sh.lower
 	} else {
