@@ -115,7 +115,7 @@ type target struct {
 	key []byte
 	// name is that of a queue, lock, configuration document, schedule or rate limit bucket.
 	name string
-	// id is a receipt, a message's number or a fencing token.
+	// id is a receipt, a message's ID, a job's handle or a fencing token.
 	id string
 
 	query  *params
@@ -197,7 +197,7 @@ func (e *Endpoint) parse(path string) (t target, ok bool) {
 			t.key = []byte(segment)
 		case "{queue}", "{lock}", "{document}", "{schedule}", "{bucket}":
 			t.name = segment
-		case "{receipt}", "{token}":
+		case "{receipt}", "{token}", "{job}":
 			t.id = segment
 		default:
 			if segment != wanted {

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"net/http"
 	"strconv"
 
@@ -19,6 +20,7 @@ import (
 type sentMessage struct {
 	Duplicate bool   `json:"duplicate" doc:"The message is a duplicate, so it was not enqueued."`
 	ID        uint64 `json:"id,string" doc:"The message ID."`
+	Handle    string `json:"handle,omitempty" doc:"If the queue tracks jobs, the handle with which the sender can get the job."`
 }
 
 func (h *Handler) send(w http.ResponseWriter, r *http.Request, t target) error {
@@ -27,6 +29,10 @@ func (h *Handler) send(w http.ResponseWriter, r *http.Request, t target) error {
 		Group: query.text("group"), DedupId: query.text("dedup_id"), Delay: query.duration("delay"),
 		Priority:  query.uint32("priority"),
 		UniqueKey: query.text("unique_key"), UniqueUntil: query.uniqueUntil(),
+		Replace: query.bool("replace"), MaxWait: query.duration("max_wait"),
+	}
+	if message.GetReplace() {
+		message.UniqueUntil = cmp.Or(message.GetUniqueUntil(), flotillav1.UniqueUntil_UNIQUE_UNTIL_BEGUN)
 	}
 	fence := query.fence()
 	if query.err != nil {
@@ -52,7 +58,7 @@ func (h *Handler) send(w http.ResponseWriter, r *http.Request, t target) error {
 	if refused := sent.GetError(); refused != nil {
 		return apierr.FromProto(refused)
 	}
-	return writeJSON(w, sentMessage{Duplicate: sent.GetDuplicate(), ID: sent.GetId()})
+	return writeJSON(w, sentMessage{Duplicate: sent.GetDuplicate(), ID: sent.GetId(), Handle: sent.GetHandle()})
 }
 
 // receive responds with one message's raw body, and its metadata in headers.
@@ -130,12 +136,12 @@ func (h *Handler) deleteMessage(w http.ResponseWriter, r *http.Request, t target
 		return h.ack(w, r, t)
 	}
 	query := t.query
-	fence := query.fence()
+	fence, running := query.fence(), query.bool("running")
 	if query.err != nil {
 		return query.err
 	}
 	_, err = route.Do[*flotillav1.CancelMessageResponse](r.Context(), h.exec, &flotillav1.CancelMessageRequest{
-		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Queue: t.name, Id: id, Fence: fence,
+		Namespace: t.namespace, RequestId: r.Header.Get("Idempotency-Key"), Queue: t.name, Id: id, Fence: fence, Running: running,
 	})
 	if err == nil {
 		w.WriteHeader(http.StatusNoContent)

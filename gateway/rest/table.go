@@ -11,7 +11,7 @@ import (
 // endpoints lists all plain HTTP paths. The first match wins. The texts are public documentation.
 //
 //nolint:gochecknoglobals // a table that nothing changes
-var endpoints = slices.Concat(keyEndpoints(), queueEndpoints(), lockEndpoints(), configEndpoints(), scheduleEndpoints(), rateLimitEndpoints(), prometheusEndpoints())
+var endpoints = slices.Concat(keyEndpoints(), jobEndpoints(), queueEndpoints(), lockEndpoints(), configEndpoints(), scheduleEndpoints(), rateLimitEndpoints(), prometheusEndpoints())
 
 const bytesType = "application/octet-stream"
 
@@ -182,6 +182,8 @@ func queueEndpoints() []Endpoint {
 				{Name: "dedup_id", Doc: "Messages with the same ID are deduplicated within the queue's deduplication window."},
 				{Name: "unique_key", Doc: "The queue holds only one message with this key at a time. Requires unique_until."},
 				{Name: "unique_until", Values: []string{"begun", "done"}, Doc: "When the message releases its unique_key."},
+				{Name: "replace", Kind: Bool, Doc: "Replaces the waiting message with the same unique_key, which restarts the delay. It implies unique_until=begun."},
+				{Name: "max_wait", Kind: Span, Doc: "With replace, the longest delay since the first of the replaced messages was sent."},
 				fenceParam(),
 			},
 			Headers: []Param{idempotencyKey(), {Name: attributesHeader, Doc: "The message's attributes, as a JSON object of strings."}},
@@ -226,7 +228,8 @@ func queueEndpoints() []Endpoint {
 				},
 				{
 					Name: "deleteMessage", Method: http.MethodDelete, serve: (*Handler).deleteMessage, Doc: "Acknowledges a message by receipt, or cancels it by ID.",
-					Query: []Param{fenceParam()}, Headers: once, Answers: done,
+					Query:   []Param{fenceParam(), {Name: "running", Kind: Bool, Doc: "With an ID, also cancels a job that is running."}},
+					Headers: once, Answers: done,
 				},
 			},
 		},

@@ -314,11 +314,11 @@ func clearNamespace(req Request) {
 func (a *admitted) checkCalled(txn *flotillav1.TxnRequest) error {
 	a.command.Level = a.op.LevelFor(txn)
 	fills := false
-	for op := range machine.Parts(a.op, txn) {
+	for op, part := range machine.Parts(a.op, txn) {
 		if op == nil {
 			return &mvcc.InvalidError{Field: "operation", Message: "is not supported by this server version"}
 		}
-		fills = fills || op.Fill != nil
+		fills = fills || op.Fills(part)
 	}
 	if fills && a.requestID() != "" {
 		if err := a.remember(txn); err != nil {
@@ -329,7 +329,7 @@ func (a *admitted) checkCalled(txn *flotillav1.TxnRequest) error {
 		if !op.IsCall {
 			continue
 		}
-		if op.Fill != nil {
+		if op.Fills(part) {
 			if err := op.Fill(part, a.filling()); err != nil {
 				return err
 			}

@@ -2,6 +2,7 @@ package route
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -25,7 +26,7 @@ func (a *admitted) checkCall() error {
 	if err := machine.CheckRequestID(a.request); err != nil {
 		return err
 	}
-	if a.op.Fill != nil {
+	if a.op.Fills(a.request) {
 		if a.requestID() != "" {
 			if err := a.rememberCall(); err != nil {
 				return err
@@ -63,7 +64,13 @@ func senderOf(p *tenancy.Principal) func() string {
 
 // filling returns the values that Op.Fill needs.
 func (a *admitted) filling() procedure.Filling {
-	return procedure.Filling{Now: time.Now(), Caller: a.principal.Actor}
+	return procedure.Filling{Now: time.Now(), Caller: a.principal.Actor, Random: randomBytes}
+}
+
+func randomBytes(size int) []byte {
+	b := make([]byte, size)
+	_, _ = rand.Read(b) // it never fails
+	return b
 }
 
 // rememberCall is remember for procedure operations.

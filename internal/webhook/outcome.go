@@ -2,6 +2,7 @@ package webhook
 
 import (
 	"errors"
+	"io"
 	"net/http"
 	"strconv"
 	"strings"
@@ -13,6 +14,11 @@ const (
 	NoRetryHeader = "Flotilla-No-Retry"
 	// DeferHeader on a 2xx response is the number of seconds that the receiver needs to acknowledge through the API.
 	DeferHeader = "Flotilla-Defer-Ack"
+	// ResultHeader makes the body of a 2xx response the job's result if it is "body". Without the header, a tenant could read
+	// the responses of any server that a target can reach.
+	ResultHeader = "Flotilla-Result"
+	// resultBytesMax equals queue.ResultBytesMax, which this layer cannot import.
+	resultBytesMax = 16 << 10
 	// DelayMax caps DeferHeader and Retry-After.
 	DelayMax = 12 * time.Hour
 )
@@ -56,6 +62,10 @@ type Result struct {
 	Duration time.Duration
 	// Reason explains a failure in one line of UTF-8 under 1 KiB. It is empty for Acked and Deferred.
 	Reason string
+	// JobResult is the body of an Acked response with ResultHeader. JobResultError says why such a response has none. The work
+	// is done in that case too, so it is not a failure.
+	JobResult      []byte
+	JobResultError string
 }
 
 func classify(status int, header http.Header, now time.Time) Result {
@@ -88,6 +98,22 @@ func classifySuccess(status int, header http.Header) Result {
 	}
 	// The work is not finished, so an acknowledgement could lose the message.
 	return Result{Outcome: Failed, Status: status, Reason: "HTTP " + strconv.Itoa(status) + " (" + DeferHeader + " must be a positive number of seconds)"}
+}
+
+// readJobResult reads the body of an Acked response if it is a job's result.
+func (r *Result) readJobResult(response *http.Response) (err error) {
+	switch value, coding := response.Header.Get(ResultHeader), response.Header.Get("Content-Encoding"); {
+	case r.Outcome != Acked || value == "":
+	case !strings.EqualFold(value, "body"):
+		r.JobResultError = "the result was not stored, because " + ResultHeader + ` must be "body"`
+	case coding != "" && !strings.EqualFold(coding, "identity"):
+		r.JobResultError = "the result was not stored, because the response has a Content-Encoding"
+	default:
+		if r.JobResult, err = io.ReadAll(io.LimitReader(response.Body, resultBytesMax+1)); len(r.JobResult) > resultBytesMax {
+			r.JobResult, r.JobResultError = nil, "the result was not stored, because it is larger than 16 KiB"
+		}
+	}
+	return err
 }
 
 func retryAfter(value string, now time.Time) time.Duration {

@@ -137,6 +137,9 @@ func (t *Target) send(ctx context.Context, request *http.Request) Result {
 	if response.ContentLength == 0 || response.StatusCode == http.StatusSwitchingProtocols {
 		return result
 	}
+	if err := result.readJobResult(response); err != nil {
+		return t.interrupted(ctx, limited, "incomplete response: "+describe(err, "invalid HTTP"))
+	}
 	if result.Outcome == Acked || result.Outcome == Deferred {
 		// A receiver that streams sends its status before it does the work, and stops if the connection is closed.
 		switch n, err := io.Copy(io.Discard, io.LimitReader(response.Body, streamBytesMax+1)); {

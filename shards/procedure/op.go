@@ -40,6 +40,9 @@ type Declaration[R proto.Message] struct {
 	// Fill, if set, runs at the gateway before validation. It adds data to the request that replicas might otherwise compute
 	// differently, such as time zone rules.
 	Fill func(R, Filling) error
+	// Fills, if set, selects the requests that need Fill. Filling changes how retries are recognized, so an operation that
+	// gains a Fill function must exclude the requests that older gateways accept.
+	Fills func(R) bool
 	// Preflight runs at the gateway after authorization. It performs checks that are slow, or on which replicas could disagree.
 	// It either rejects the request, or records in the request which stored data the check relied on, because that data may
 	// change before the request is applied. Ask returns the read request whose response Preflight needs, or nil if it needs none.
@@ -142,6 +145,8 @@ type Filling struct {
 	Now time.Time
 	// Caller returns the name of the caller's credential, in the form that the audit log uses.
 	Caller func() string
+	// Random returns cryptographically random bytes. It may be nil if the request is only validated.
+	Random func(size int) []byte
 }
 
 // FreeingSpace returns a copy of the declaration with FreesSpace set.
@@ -204,6 +209,7 @@ type Op struct {
 	reads, endsLease, internal bool
 
 	attributes      func(proto.Message, func(map[string]string))
+	fills           func(proto.Message) bool
 	levelOf         func(proto.Message) uint32
 	access          func(proto.Message) []Access
 	action          tenancy.Action
@@ -386,6 +392,7 @@ func declared[R, A proto.Message](d Declaration[R]) *Op {
 
 	if d.Fill != nil {
 		op.Fill = func(req proto.Message, with Filling) error { return d.Fill(typed[R](req), with) }
+		op.fills = func(req proto.Message) bool { return d.Fills == nil || d.Fills(typed[R](req)) }
 	}
 	if d.Preflight == nil {
 		d.Preflight = d.Judge
@@ -478,6 +485,9 @@ func (o *Op) SetSender(req proto.Message, sender func() string) {
 		}
 	})
 }
+
+// Fills reports whether the gateway must call Fill for a request.
+func (o *Op) Fills(req proto.Message) bool { return o.fills != nil && o.fills(req) }
 
 // LevelFor returns the feature level that a request requires.
 func (o *Op) LevelFor(req proto.Message) uint32 {

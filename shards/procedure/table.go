@@ -213,7 +213,9 @@ func (t *Table) Apply(call *internalv1.Call, begin func(procedure byte) Tx) (ans
 	if answer, err = encode(given, err); err != nil || op.poll == nil {
 		return answer, answer, err
 	}
-	if brief := op.poll.keep(given); !isNil(brief) {
+	if brief := op.poll.keep(given); brief == given {
+		kept = answer
+	} else if !isNil(brief) {
 		kept, err = encode(brief, nil)
 	}
 	return answer, kept, err

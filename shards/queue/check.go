@@ -157,6 +157,21 @@ func checkReceipts[R receipted](req R) error {
 	return cmp.Or(checkNamed(req), checkCount("receipts", len(req.GetReceipts())))
 }
 
+// checkPerReceipt validates the results or the progress in a request, which were added in levelJobs.
+func checkPerReceipt(tx procedure.Tx, req receipted, field string, values [][]byte, limit string, bytesMax int) error {
+	if len(values) == 0 || tx.Level() < levelJobs {
+		return nil
+	}
+	largest := 0
+	for _, value := range values {
+		largest = max(largest, len(value))
+	}
+	return cmp.Or(
+		procedure.Require(len(values) == len(req.GetReceipts()), field, "must have one value per receipt"),
+		procedure.CheckSize(limit, largest, bytesMax, "store the data in a key, and pass the key's name"),
+	)
+}
+
 func checkNack(req *flotillav1.NackMessagesRequest) error {
 	return cmp.Or(checkReceipts(req), procedure.CheckDuration("delay", req.GetDelay(), 0, visibilityMax))
 }

@@ -187,8 +187,7 @@ func (q *queue) releaseOne(key []byte, dueMS uint64, m *internalv1.QueueMessage)
 		q.keepFrom(m, dueMS)
 	}
 	if expired(m, q.tx.ClockMS()) {
-		q.Counts.Expired++
-		q.leave(m)
+		q.expire(m)
 		return
 	}
 	q.push(m, m.GetMessage().GetDeliveries() > 0)

@@ -9,8 +9,8 @@
 //
 //	Q1: a message is in its lane, delayed, or in one delivery. It therefore has at most one receipt.
 //	Q2: an operation's cost does not depend on the number of messages. A lane's row points to its next message, and
-//	    one seek finds the due messages. Only a lookup by ID searches the queue, with a read outside the log
-//	    (number.go).
+//	    one seek finds the due messages. Only the lookup of an untracked message searches the queue, with a read
+//	    outside the log (number.go).
 //	Q3: every available message is in the rings, and waiting receivers are signaled when more arrive.
 //	Q4: a queue's rows include its generation (Life). A purge starts a new generation, which makes all earlier rows
 //	    unreachable at once. They are deleted incrementally.
@@ -25,6 +25,14 @@
 // Timers work in slices (work.go). Each slice handles at least one item, stores where it stopped, and sets a timer for the rest.
 // The end of a lease (lease.go) and a batch of acknowledgments (settle.go) invalidate all their receipts at once, but may leave
 // the messages to a timer.
+//
+// # Jobs
+//
+// A tracked message has a record (job.go), which is found by its ID or its handle (job_read.go, job_handle.go).
+//
+//	Q7: while the message exists, its record has its location. writeMessage maintains this, and also the location in the
+//	    row of a unique key, through which a send finds the message to replace (replace.go).
+//	Q8: the record of a deleted message is exempt from quotas, and is in exactly one batch (job_retention.go).
 //
 // # Push targets
 //

@@ -315,6 +315,7 @@ func (q *queue) expire(m *internalv1.QueueMessage) {
 	if !m.GetTakenOut() {
 		q.Counts.Expired++
 		q.leave(m)
+		q.endJob(jobID(m), jobEnd{state: jobExpired})
 	}
 }
 

@@ -33,7 +33,10 @@ type modelMessage struct {
 	receipt  string // empty unless the message is in flight
 	until    uint64 // the end of its visibility timeout or delay
 	held     string // the receipt of the message's most recent delivery
+	key      string // the unique key, if any
 	moved    bool   // the message was rescheduled
+	attempts uint32
+	ended    flotillav1.JobState // why the message left the queue
 }
 
 func (m *model) has(one *modelMessage) bool { return slices.Contains(m.messages, one) }
@@ -83,15 +86,15 @@ func (m *model) full(group string) bool {
 func (m *model) fail(one *modelMessage, untried bool, until uint64) {
 	one.receipt, one.until = "", until
 	if untried {
-		return
-	}
-	if one.failed++; m.deliveriesMax > 0 && one.failed >= m.deliveriesMax {
-		m.remove(one)
+		one.attempts--
+	} else if one.failed++; m.deliveriesMax > 0 && one.failed >= m.deliveriesMax {
+		m.remove(one, jobDead)
 		m.dead++
 	}
 }
 
-func (m *model) remove(one *modelMessage) {
+func (m *model) remove(one *modelMessage, why flotillav1.JobState) {
+	one.ended = why
 	m.messages = slices.DeleteFunc(m.messages, func(other *modelMessage) bool { return other == one })
 }
 
@@ -119,6 +122,28 @@ func (m *model) is() string {
 	return fmt.Sprintf("%d ready, %d in flight, %d delayed, %d dead, 0 stopped", ready, inFlight, delayed, m.dead)
 }
 
+// requireJobs compares the state and the attempts of every job, and the list of each state.
+func (m *model) requireJobs(n *namespace, known []*modelMessage) {
+	byState := make(map[flotillav1.JobState][]uint64)
+	for _, one := range known {
+		state := jobReady
+		switch {
+		case one.ended != 0:
+			state = one.ended
+		case one.receipt != "":
+			state = jobRunning
+		case one.until > m.clock && !m.fifo:
+			state = jobDelayed
+		}
+		byState[state] = append(byState[state], one.id)
+		require.Equal(n.t, state, n.job(one.id).GetState())
+		require.Equal(n.t, one.attempts, n.job(one.id).GetAttempts())
+	}
+	for state := jobDelayed; state <= jobExpired; state++ {
+		require.ElementsMatch(n.t, byState[state], n.jobs(state), state)
+	}
+}
+
 // TestQueueMatchesTheModel runs random operations, and compares the queue with the model.
 func TestQueueMatchesTheModel(t *testing.T) {
 	t.Parallel()
@@ -137,6 +162,11 @@ func TestQueueMatchesTheModel(t *testing.T) {
 		}
 		limit(r)
 		n := newNamespace(r, settings)
+		configure, tracked := n.set, rapid.Bool().Draw(r, "tracked")
+		if tracked {
+			configure = n.track
+		}
+		configure(settings)
 		var known []*modelMessage
 		seconds := func(name string, most int) uint64 { return uint64(rapid.IntRange(0, most).Draw(r, name)) * 1000 }
 		r.Repeat(map[string]func(*rapid.T){
@@ -149,7 +179,17 @@ func TestQueueMatchesTheModel(t *testing.T) {
 					one.until = m.clock + delay
 					message.Priority, message.Delay = one.priority, durationpb.New(time.Duration(delay)*time.Millisecond)
 				}
+				one.key = fmt.Sprint(len(known))
+				if old := rapid.IntRange(-9, len(m.messages)-1).Draw(r, "replaces"); old >= 0 && m.messages[old].receipt == "" && m.messages[old].key != "" {
+					one.key, one.moved, message.Replace = m.messages[old].key, true, true
+					m.remove(m.messages[old], jobCanceled)
+				}
+				if message.GetReplace() || len(known)%2 == 0 {
+					message.UniqueKey, message.UniqueUntil = one.key, flotillav1.UniqueUntil_UNIQUE_UNTIL_BEGUN
+				}
+				one.key = message.GetUniqueKey()
 				one.id = n.send(message)[0].GetId()
+				n.Pass(r, 0)
 				m.messages, known = append(m.messages, one), append(known, one)
 			},
 			"receive": func(r *rapid.T) {
@@ -171,6 +211,15 @@ func TestQueueMatchesTheModel(t *testing.T) {
 							other.id < one.id && other.until == one.until, "an earlier message was skipped")
 					}
 					one.receipt, one.held, one.until = received.GetReceipt(), received.GetReceipt(), m.clock+10_000
+					one.attempts++
+				}
+			},
+			"cancel a running job": func(r *rapid.T) {
+				if tracked && len(m.messages) > 0 {
+					one := rapid.SampledFrom(m.messages).Draw(r, "message")
+					do[*flotillav1.CancelMessageResponse](n, &flotillav1.CancelMessageRequest{Queue: "q", Id: one.id, Running: true})
+					m.remove(one, jobCanceled)
+					n.Pass(r, 0)
 				}
 			},
 			"settle": func(r *rapid.T) {
@@ -185,7 +234,7 @@ func TestQueueMatchesTheModel(t *testing.T) {
 				case "ack":
 					results = do[*flotillav1.AckMessagesResponse](n, &flotillav1.AckMessagesRequest{Queue: "q", Receipts: []string{one.held}}).GetResults()
 					if valid {
-						m.remove(one)
+						m.remove(one, jobDone)
 					}
 				case "nack":
 					delay, untried := seconds("delay", 3), rapid.Bool().Draw(r, "untried")
@@ -223,7 +272,7 @@ func TestQueueMatchesTheModel(t *testing.T) {
 					require.ErrorIs(r, err, queue.ErrMessageInFlight)
 				case cancels:
 					require.NoError(r, err)
-					m.remove(one)
+					m.remove(one, jobCanceled)
 				default:
 					require.NoError(r, err)
 					one.until, one.moved = m.clock+delay, true
@@ -232,7 +281,7 @@ func TestQueueMatchesTheModel(t *testing.T) {
 			},
 			"limit": func(r *rapid.T) {
 				limit(r)
-				n.set(settings)
+				configure(settings)
 				n.Pass(r, 0)
 			},
 			"pass": func(r *rapid.T) {
@@ -243,6 +292,9 @@ func TestQueueMatchesTheModel(t *testing.T) {
 			"": func(r *rapid.T) {
 				require.Equal(r, m.is(), n.is("q"))
 				require.Equal(r, m.left(m.available()) > 0, n.awaits())
+				if tracked {
+					m.requireJobs(n, known)
+				}
 			},
 		})
 		for len(m.messages) > 0 { // the queue must drain completely
@@ -256,5 +308,6 @@ func TestQueueMatchesTheModel(t *testing.T) {
 			}
 		}
 		require.Equal(r, m.is(), n.is("q"))
+		n.requireNothingLeft()
 	})
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
-// Messages are not indexed by ID, because lookups are rare and an index would add cost to every message. Instead, before the
+// Untracked messages are not indexed by ID, because an index would add cost to every message. Instead, before the
 // gateway proposes a request that changes one message, it runs a read that searches the queue for that message. The gateway
 // stores the message's location in the request's found_at field. If the message has moved by the time the request is applied, the
 // request fails with a retryable error.
@@ -33,6 +33,14 @@ type numbered interface {
 
 // find searches for a message by ID. It returns the message and its location in the format that spotOf parses, or nil.
 func find(rows procedure.Rows, q *queue, id uint64, back *flotillav1.CameBack) ([]byte, *internalv1.QueueMessage) {
+	if q.GetHasJobs() {
+		if j := q.findJob(id); j != nil {
+			if s := q.spotOf(j.GetLocation(), id); s != nil {
+				return j.GetLocation(), s.QueueMessage
+			}
+			return nil, nil
+		}
+	}
 	kinds := []byte{momentRows, delayedRows, messageRows}
 	if back != nil {
 		kinds = []byte{messageRows, momentRows, delayedRows}
@@ -168,10 +176,14 @@ func searching[R numbered](d procedure.Declaration[R], setLocation func(req R, f
 
 // pick returns the message that a request wants to change. It fails if the message is missing, has moved or is in flight.
 func (q *queue) pick(req numbered) (*spot, error) {
-	if len(req.GetFoundAt()) == 0 {
+	location := req.GetFoundAt()
+	if j := q.heldJob(req.GetId()); j != nil {
+		location = j.GetLocation()
+	}
+	if len(location) == 0 {
 		return nil, ErrMessageNotFound
 	}
-	s := q.spotOf(req.GetFoundAt(), req.GetId())
+	s := q.spotOf(location, req.GetId())
 	switch {
 	case s == nil:
 		return nil, errMessageMoved
@@ -222,12 +234,20 @@ func (q *queue) takeOut(s *spot) {
 func cancel(tx procedure.Tx, req *flotillav1.CancelMessageRequest) (*flotillav1.CancelMessageResponse, error) {
 	s := &session{tx: tx}
 	q := s.open(req.GetQueue())
-	found, err := q.pick(req)
-	if err != nil {
-		return nil, err
+	j := q.heldJob(req.GetId())
+	if j != nil && j.GetDelivery() != 0 && req.GetRunning() {
+		q.cancelRunning(j)
+	} else {
+		found, err := q.pick(req)
+		if err != nil {
+			return nil, err
+		}
+		q.takeOut(found)
+		q.leave(found.QueueMessage)
 	}
-	q.takeOut(found)
-	q.leave(found.QueueMessage)
+	if j != nil {
+		q.endJob(j.id, jobEnd{state: jobCanceled})
+	}
 	q.Counts.Canceled++
 	s.save()
 	return &flotillav1.CancelMessageResponse{}, nil

@@ -1,6 +1,8 @@
 package queue
 
 import (
+	"slices"
+
 	"google.golang.org/protobuf/proto"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -24,7 +26,7 @@ const (
 
 // Procedure returns the queue procedure for the state machine.
 func Procedure() *procedure.Procedure {
-	sending := newer(billed(accessed(declare(1, sends, checkSend), leaving)), sendHasNewFields)
+	sending := withJobs(newer(billed(accessed(declare(1, sends, checkSend), leaving)), sendHasNewFields), replacing)
 	sending.Attributes = func(req *flotillav1.SendMessagesRequest, visit func(map[string]string)) {
 		for _, m := range req.GetMessages() {
 			visit(m.GetAttributes())
@@ -32,7 +34,10 @@ func Procedure() *procedure.Procedure {
 	}
 
 	setting := accessed(declare(6, manages, checkSet), setAccess)
-	setting.LevelOf = setLevel
+	setting.LevelOf, setting.Fills, setting.Fill = setLevel, setsTracking, fillHandleKey
+	acking := withJobs(declare(3, receives, checkReceipts[*flotillav1.AckMessagesRequest]), hasResults)
+	extending := withJobs(declare(5, receives, checkExtend), hasProgress)
+	canceling := withJobs(declare(15, receives, checkNumbered[*flotillav1.CancelMessageRequest]), (*flotillav1.CancelMessageRequest).GetRunning)
 	purging := declare(7, manages, checkNamed[*flotillav1.PurgeQueueRequest])
 	purging.LevelOf = purgeLevel
 	peeking := declare(12, receives, checkPeek)
@@ -40,13 +45,13 @@ func Procedure() *procedure.Procedure {
 	return &procedure.Procedure{
 		ID: ID,
 		Ops: []*procedure.Op{
-			procedure.Write(reworded(sending), send),
+			procedure.WriteOnceReady(reworded(sending), sendRetries(), send),
 			procedure.WriteOnceReady(newer(billed(declare(2, receives, checkReceive)), receiveHasNewFields).FreeingSpace(), procedure.Poll[*flotillav1.ReceiveMessagesRequest, *flotillav1.ReceiveMessagesResponse]{
 				Await: awaitAfter, Keep: kept, Recall: recall,
 			}, receive),
-			procedure.Write(reworded(declare(3, receives, checkReceipts[*flotillav1.AckMessagesRequest])).FreeingSpace(), ack),
+			procedure.Write(reworded(acking).FreeingSpace(), ack),
 			procedure.Write(newer(reworded(declare(4, receives, checkNack)), explaining).FreeingSpace(), nack),
-			procedure.Write(reworded(declare(5, receives, checkExtend)).FreeingSpace(), extend),
+			procedure.Write(reworded(extending).FreeingSpace(), extend),
 			procedure.Write(setting, set),
 			procedure.Write(purging.FreeingSpace(), purge),
 			procedure.Write(newer(accessed(declare(8, receives, checkRedrive), redriving), (*flotillav1.RedriveMessagesRequest).GetExisting), redrive),
@@ -56,7 +61,7 @@ func Procedure() *procedure.Procedure {
 			procedure.Read(peeking.Inspecting(), peek),
 			procedure.Read(redacted(procedure.OfPage(13, level, receives, checkList)).Inspecting(), list),
 			procedure.Read(later(declare(14, receives, checkNumbered[*flotillav1.GetMessageRequest])).Inspecting(), getMessage),
-			procedure.Write(searching(declare(15, receives, checkNumbered[*flotillav1.CancelMessageRequest]).FreeingSpace(),
+			procedure.Write(searching(canceling.FreeingSpace(),
 				func(req *flotillav1.CancelMessageRequest, found []byte) { req.FoundAt = found }), cancel),
 			procedure.Write(searching(declare(16, receives, checkReschedule),
 				func(req *flotillav1.RescheduleMessageRequest, found []byte) { req.FoundAt = found }), reschedule),
@@ -66,7 +71,10 @@ func Procedure() *procedure.Procedure {
 			procedure.Internal(procedure.Read(declarePush(19, receives, checkNamed[*internalv1.ReadPushRequest]).Inspecting(), readPush)),
 			procedure.Internal(procedure.Read(procedure.OfPage(20, levelPush, receives, checkListPush).Inspecting(), listPush)),
 			procedure.Internal(procedure.WriteOnceReady(billed(declarePush(21, receives, checkSyncPush)).FreeingSpace(), syncPushRetries(), syncPush)),
+			procedure.Wait(declareGetJob(22), func(req *flotillav1.GetJobRequest) []byte { return jobKey(requestedJob(req)) }, getJob),
+			procedure.Read(procedure.OfOne(23, levelJobs, receives, (*flotillav1.ListJobsRequest).GetQueue, checkListJobs).Inspecting(), listJobs),
 		},
+		IsMark:       isExempt,
 		OnLease:      receives,
 		LeaseEnded:   leaseEnded,
 		Follows:      waitsForLease,
@@ -120,6 +128,29 @@ func newer[R proto.Message](d procedure.Declaration[R], is func(R) bool) procedu
 	return d
 }
 
+// withJobs is like newer, for levelJobs.
+func withJobs[R proto.Message](d procedure.Declaration[R], is func(R) bool) procedure.Declaration[R] {
+	earlier := d.LevelOf
+	d.LevelOf = func(req R) uint32 {
+		switch {
+		case is(req):
+			return levelJobs
+		case earlier != nil:
+			return earlier(req)
+		}
+		return 0
+	}
+	return d
+}
+
+func replacing(req *flotillav1.SendMessagesRequest) bool {
+	return slices.ContainsFunc(req.GetMessages(), asksToReplace)
+}
+
+func hasResults(req *flotillav1.AckMessagesRequest) bool { return len(req.GetResults()) > 0 }
+
+func hasProgress(req *flotillav1.ExtendMessagesRequest) bool { return len(req.GetProgress()) > 0 }
+
 func sendHasNewFields(req *flotillav1.SendMessagesRequest) bool {
 	return req.GetIfVersion() != 0 || req.GetLarge() || keepingOut(req)
 }
@@ -146,11 +177,11 @@ func accessed[R proto.Message](d procedure.Declaration[R], more func(R) []proced
 	return d
 }
 
-// leaving returns the extra permission that a send needs if one of its messages sets after_lease. Attaching a message to a lease
-// requires the receive permission on the queue.
+// leaving returns the extra permission that a send needs if one of its messages sets after_lease or replace. Attaching a message
+// to a lease, like canceling one, requires the receive permission on the queue.
 func leaving(req *flotillav1.SendMessagesRequest) []procedure.Access {
 	for _, m := range req.GetMessages() {
-		if m.GetAfterLease() != 0 {
+		if m.GetAfterLease() != 0 || m.GetReplace() {
 			return []procedure.Access{procedure.On(receives, req.GetQueue())}
 		}
 	}

@@ -54,7 +54,7 @@ func purge(tx procedure.Tx, req *flotillav1.PurgeQueueRequest) (*flotillav1.Purg
 		return response, nil
 	}
 
-	q.QueueState = &internalv1.QueueState{Settings: q.GetSettings(), Counts: q.GetCounts(), Noted: q.GetNoted(), Push: q.GetPush()}
+	q.QueueState = &internalv1.QueueState{Settings: q.GetSettings(), Counts: q.GetCounts(), Noted: q.GetNoted(), Push: q.GetPush(), HandleKey: q.GetHandleKey()}
 	if rate != 0 {
 		q.Room = &internalv1.QueueRoom{FullNs: rate}
 	}
@@ -64,8 +64,10 @@ func purge(tx procedure.Tx, req *flotillav1.PurgeQueueRequest) (*flotillav1.Purg
 }
 
 // remove deletes a slice of the rows of a purged generation, and sets a timer for the rest.
-func remove(tx procedure.Tx, name string, life uint64) {
+func remove(s *session, name string, life uint64) {
+	tx := s.tx
 	q := generation(tx, name, life)
+	q.others = s
 	progress := procedure.NumberedKey(removalRows, name, life, 0)
 	from, ok := tx.Row(progress)
 	if !ok {
@@ -99,6 +101,7 @@ func (q *queue) removed(kind byte, name, value []byte) {
 			q.tx.LetSleep(m.GetLatestMs(), q.latestTimer(binary.BigEndian.Uint64(name), m))
 		}
 		q.notifyOwner(m)
+		q.endJob(jobID(m), jobEnd{state: jobCanceled, reason: reasonPurged})
 	case deliveryRows:
 		d := q.decodeDelivery(binary.BigEndian.Uint64(name), value)
 		q.tx.LetSleep(d.GetWakeMs(), q.timer(timerVisibility, d.number))

@@ -48,6 +48,7 @@ func syncPush(tx procedure.Tx, req *internalv1.SyncPushRequest) (*internalv1.Syn
 		return nil, err
 	}
 	s.save()
+	response.Canceled = q.canceledJobs(req.GetJobs())
 	response.More = len(q.GetRings()) > 0 && !q.atLimit() && q.freeRequests(req.GetRunning()+uint32(len(response.GetMessages()))) > 0
 	return q.withTarget(req, response), nil
 }
@@ -81,6 +82,7 @@ func (q *queue) settlePushed(req *internalv1.SyncPushRequest) {
 		}
 		d.Messages = slices.Delete(d.Messages, at, at+1)
 		if outcome == pushAcked {
+			q.completeJob(given, result.GetJobResult(), result.GetJobResultError())
 			q.ack(given)
 			continue
 		}

@@ -37,6 +37,8 @@ type queue struct {
 	sending bool
 	// trusted is true if the messages are sent by another procedure, such as a schedule, instead of by a client.
 	trusted bool
+	// unsavedJob is the record of the tracked message that is being sent, until the message has a location.
+	unsavedJob *job
 	// arrived is the number of messages that became available during this operation.
 	arrived int
 	// buried is the total size in bytes of the messages that this receive has moved to the dead-letter queue because they had
@@ -58,6 +60,8 @@ func queueOf(rows procedure.Reader, name string, state *internalv1.QueueState) *
 type session struct {
 	tx     procedure.Tx
 	queues []*queue
+	// finished is nil unless the operation has finished a job.
+	finished *finishedJobs
 }
 
 func (s *session) open(name string) *queue {
@@ -79,6 +83,10 @@ func (s *session) save() {
 		if q.changed {
 			q.save()
 		}
+	}
+	if s.finished != nil {
+		s.finished.save()
+		s.finished = nil
 	}
 }
 

@@ -141,8 +141,9 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 	given := &internalv1.QueueDelivered{
 		Number: uint32(len(d.GetMessages())), Priority: l.id.priority, Group: l.id.group, Place: place, DueMs: d.GetWakeMs(),
 		Owned: len(m.GetOwner()) > 0 || m.GetUniqueUntil() == flotillav1.UniqueUntil_UNIQUE_UNTIL_DONE, Check: checkOf(m.GetMessage()),
-		InRun: how.runs, SqsRules: how.sqs,
+		InRun: how.runs, SqsRules: how.sqs, Job: jobID(m),
 	}
+	q.jobDelivered(given.GetJob(), d.number)
 
 	if how.runs && how.sqs || len(l.GetTurns()) > 0 {
 		l.addTurn(given, m)

@@ -31,6 +31,11 @@ var (
 		Reason: flotillav1.Reason_REASON_MESSAGE_NOT_FOUND, Code: codes.NotFound,
 		What: "the queue has no message with this ID", Advice: "it was acknowledged, deleted or moved to another queue, or never existed",
 	})
+	// ErrJobNotFound means that no job has this ID or handle.
+	ErrJobNotFound = refusal.ByState(refusal.Error{
+		Reason: flotillav1.Reason_REASON_JOB_NOT_FOUND, Code: codes.NotFound,
+		What: "the queue has no such job", Advice: "jobs are tracked only if the queue has job_retention when they are sent, and old finished jobs are deleted",
+	})
 	// ErrMessageInFlight rejects changes to a message in flight.
 	ErrMessageInFlight = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_MESSAGE_IN_FLIGHT, Code: codes.FailedPrecondition, HTTPStatus: 409,

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
 )
 
@@ -16,6 +17,10 @@ import (
 //	5 | name                       -> internal.v1.PushTargetRecord
 //	6 | name                       -> internal.v1.PushAttempts that succeeded
 //	7 | name                       -> internal.v1.PushAttempts that failed
+//	8 | id (8 B)                   -> internal.v1.JobRecord, while its message exists
+//	9 | name | 0xff | state | ^id  -> internal.v1.JobRecord afterwards; empty while a dead job has a message
+//	10 | number (8 B)              -> internal.v1.JobBatch
+//	11                             -> internal.v1.JobTotals
 //	3 | name | 0xff | life (8 B) | ... is the prefix of a generation's contents:
 //	    1 | priority (1 B) | group                       -> internal.v1.QueueLane
 //	    2 | priority (1 B) | group | 0xff | place (8 B)  -> internal.v1.QueueMessage
@@ -32,13 +37,17 @@ import (
 //
 // The names of timers and lease attachments also include the generation (life). Groups are UTF-8, like queue names.
 const (
-	stateRows   = 1
-	removalRows = 2
-	contentRows = 3
-	notesRows   = 4
-	targetRows  = 5
-	successRows = 6
-	failureRows = 7
+	stateRows    = 1
+	removalRows  = 2
+	contentRows  = 3
+	notesRows    = 4
+	targetRows   = 5
+	successRows  = 6
+	failureRows  = 7
+	jobRows      = 8
+	finishedRows = 9
+	batchRows    = 10
+	totalsRow    = 11
 
 	laneRows     = 1
 	messageRows  = 2
@@ -55,6 +64,24 @@ const (
 func stateKey(name string) []byte { return append([]byte{stateRows}, name...) }
 
 func notesKey(name string) []byte { return append([]byte{notesRows}, name...) }
+
+func jobKey(id uint64) []byte {
+	return binary.BigEndian.AppendUint64(append(make([]byte, 0, 9), jobRows), id)
+}
+
+func finishedPrefix(name string, state flotillav1.JobState) []byte {
+	return append(append(append(make([]byte, 0, len(name)+11), finishedRows), name...), procedure.NameEnd, byte(state))
+}
+
+// finishedKey inverts the ID, so that the newest jobs are listed first.
+func finishedKey(name string, state flotillav1.JobState, id uint64) []byte {
+	return binary.BigEndian.AppendUint64(finishedPrefix(name, state), ^id)
+}
+
+func batchKey(number uint64) []byte { return binary.BigEndian.AppendUint64([]byte{batchRows}, number) }
+
+// locationOf returns the part of a message's key that follows the generation. spotOf parses it.
+func (q *queue) locationOf(key []byte) []byte { return key[1+len(q.name)+1+8:] }
 
 func (q *queue) pushKey(kind byte) []byte { return append([]byte{kind}, q.name...) }
 

@@ -63,32 +63,25 @@ func (q *queue) send(m *flotillav1.NewMessage, owner []byte) (*flotillav1.SendRe
 	if err != nil {
 		return nil, err
 	}
-	if id := m.GetDedupId(); id != "" {
-		if first := q.before(id); first != 0 {
-			return &flotillav1.SendResult{Id: first, Duplicate: true}, nil
-		}
-	}
-
-	if id := m.GetFormerDedupId(); id != "" && q.tx.Level() >= levelSQSRules {
-		if err := checkDedupID(id); err != nil {
+	replaces := q.tx.Level() >= levelJobs && asksToReplace(m)
+	if replaces {
+		if err := q.checkReplace(m); err != nil {
 			return nil, err
 		}
-		if first := q.before(id); first != 0 {
-			return &flotillav1.SendResult{Id: first, Duplicate: true}, nil
-		}
+	}
+	original, err := q.originalOf(m, replaces)
+	if err != nil {
+		return nil, err
+	}
+	if original != 0 {
+		return q.duplicateOf(original, m), nil
 	}
 
-	unique := q.tx.Level() >= levelUnique && (m.GetUniqueKey() != "" || m.GetUniqueUntil() != 0)
-	if unique {
-		if err := checkUnique(m); err != nil {
-			return nil, err
-		}
-		if first := q.holder(m.GetUniqueKey()); first != 0 {
-			return &flotillav1.SendResult{Id: first, Duplicate: true}, nil
-		}
+	var replaced *spot
+	if replaces {
+		replaced = q.replaceable(m.GetUniqueKey())
 	}
-
-	if err := q.checkNotFull(); err != nil {
+	if err := q.checkNotFull(); err != nil && replaced == nil {
 		return nil, err
 	}
 	q.change()
@@ -99,11 +92,12 @@ func (q *queue) send(m *flotillav1.NewMessage, owner []byte) (*flotillav1.SendRe
 
 	told.ScheduleUnverified = !q.trusted && m.GetAttributes()["flotilla-schedule"] != "" && q.tx.Level() >= levelPushRules
 	message := &internalv1.QueueMessage{Message: told, Owner: owner}
-	if unique {
+	if q.tx.Level() >= levelUnique {
 		message.UniqueKey, message.UniqueUntil = m.GetUniqueKey(), m.GetUniqueUntil()
 	}
 
-	result := &flotillav1.SendResult{Id: told.GetId()}
+	q.unsavedJob = q.newJob(m, told)
+	result := &flotillav1.SendResult{Id: told.GetId(), Handle: q.unsavedJob.handle()}
 	if lease := m.GetAfterLease(); lease != 0 {
 		if result.Receipt, err = q.leaveBehind(message, lease); err != nil {
 			return nil, err
@@ -113,11 +107,39 @@ func (q *queue) send(m *flotillav1.NewMessage, owner []byte) (*flotillav1.SendRe
 	if m.GetDedupId() != "" {
 		q.keepOut(m.GetDedupId(), told.GetId())
 	}
+	if replaces {
+		q.replace(replaced, message, m, when)
+		return result, nil
+	}
 	q.claim(message)
 	if m.GetAfterLease() == 0 {
 		q.add(message, when)
 	}
 	return result, nil
+}
+
+// originalOf returns the ID of the message of which a new message is a duplicate, or 0.
+func (q *queue) originalOf(m *flotillav1.NewMessage, replaces bool) (uint64, error) {
+	if id := m.GetDedupId(); id != "" {
+		if first := q.before(id); first != 0 {
+			return first, nil
+		}
+	}
+	if id := m.GetFormerDedupId(); id != "" && q.tx.Level() >= levelSQSRules {
+		if err := checkDedupID(id); err != nil {
+			return 0, err
+		}
+		if first := q.before(id); first != 0 {
+			return first, nil
+		}
+	}
+	if q.tx.Level() < levelUnique || m.GetUniqueKey() == "" && m.GetUniqueUntil() == 0 {
+		return 0, nil
+	}
+	if err := checkUnique(m); err != nil || replaces {
+		return 0, err
+	}
+	return q.holder(m.GetUniqueKey()), nil
 }
 
 // leftPlaces is the first position in the range that a lane reserves for after_lease messages, which wait for a lease to end.
@@ -134,12 +156,15 @@ func (q *queue) leaveBehind(m *internalv1.QueueMessage, lease int64) (receipt st
 	d := &delivery{q.tx.NextToken(), &internalv1.QueueDelivery{Lease: lease, WakeMs: q.tx.ClockMS() + leaveBehindMS}}
 	d.Messages = []*internalv1.QueueDelivered{{
 		Check: checkOf(m.GetMessage()), Priority: id.priority, Group: id.group, Place: leftPlaces | m.GetMessage().GetId(), DueMs: d.GetWakeMs(),
-		Owned: len(m.GetOwner()) > 0 || m.GetUniqueKey() != "",
+		Owned: len(m.GetOwner()) > 0 || m.GetUniqueKey() != "", Job: jobID(m),
 	}}
 	if err := q.begin(d); err != nil {
 		return "", err
 	}
 	q.Delayed++
+	if q.unsavedJob != nil {
+		q.unsavedJob.Delivery = d.number
+	}
 	q.writeMessage(q.messageKey(id, d.GetMessages()[0].GetPlace()), m, true)
 	return receiptOf(d.number, d.GetMessages()[0]), nil
 }

@@ -17,6 +17,7 @@ const (
 	dedupWindowMax     = 24 * time.Hour
 	retentionMin       = time.Minute
 	retentionMax       = 365 * 24 * time.Hour
+	jobRetentionMax    = 30 * 24 * time.Hour
 	deliveriesMax      = 1000
 	inFlightMax        = 1_000_000
 	rateMin            = 1. / (24 * 3600)
@@ -26,6 +27,8 @@ const (
 // setLevel returns the feature level that the request's fields require, or 0 if it uses only the original fields.
 func setLevel(req *flotillav1.SetQueueRequest) uint32 {
 	switch s := req.GetSettings(); { // the cases are ordered from the highest feature level to the lowest
+	case setsTracking(req):
+		return levelJobs
 	case req.IfVersion != nil, req.GetNotes() != nil:
 		return levelVersions
 	case s.GetInFlightMax() > 0, s.GetGroupInFlightMax() > 0, s.GetDeliveriesPerSecond() > 0, s.GetGroupDeliveriesPerSecond() > 0:
@@ -103,6 +106,13 @@ func set(tx procedure.Tx, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueue
 		if err := checkLimits(wanted); err != nil {
 			return nil, err
 		}
+	}
+
+	if q.HandleKey = nil; setsTracking(req) && tx.Level() >= levelJobs {
+		if err := procedure.CheckDuration("settings.job_retention", wanted.GetJobRetention(), retentionMin, jobRetentionMax); err != nil {
+			return nil, err
+		}
+		q.HandleKey = req.GetHandleKey()
 	}
 
 	if versioned {

@@ -11,8 +11,22 @@ import (
 )
 
 func ack(tx procedure.Tx, req *flotillav1.AckMessagesRequest) (*flotillav1.AckMessagesResponse, error) {
-	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), true, (*queue).ackOrDefer)
+	if err := checkPerReceipt(tx, req, "results", req.GetResults(), "job_result_bytes_max", ResultBytesMax); err != nil {
+		return nil, err
+	}
+	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), true, func(q *queue, i int, given *internalv1.QueueDelivered) {
+		q.completeJob(given, valueAt(req.GetResults(), i), "")
+		q.ackOrDefer(given)
+	})
 	return &flotillav1.AckMessagesResponse{Results: results}, err
+}
+
+// valueAt returns the result or progress that a request has for a receipt, or nil.
+func valueAt(values [][]byte, i int) []byte {
+	if i >= len(values) {
+		return nil
+	}
+	return values[i]
 }
 
 // ackOrDefer acknowledges a message. Deleting a message loads it, and SDKs batch acknowledgments regardless of size, so the rest
@@ -28,6 +42,11 @@ func (q *queue) ackOrDefer(given *internalv1.QueueDelivered) {
 
 func (q *queue) ack(given *internalv1.QueueDelivered) {
 	q.Counts.Acked++
+	q.deleteDelivered(given)
+}
+
+// deleteDelivered deletes an in-flight message. The caller removes it from its delivery.
+func (q *queue) deleteDelivered(given *internalv1.QueueDelivered) {
 	key := q.takeBack(given)
 	if given.GetOwned() {
 		q.leave(q.readMessage(key))
@@ -50,12 +69,20 @@ func nack(tx procedure.Tx, req *flotillav1.NackMessagesRequest) (*flotillav1.Nac
 			return nil, errNoLetters
 		}
 	}
-	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), true, func(q *queue, given *internalv1.QueueDelivered) { q.giveBack(given, why) })
+	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), true, func(q *queue, _ int, given *internalv1.QueueDelivered) { q.giveBack(given, why) })
 	return &flotillav1.NackMessagesResponse{Results: results}, err
 }
 
 func extend(tx procedure.Tx, req *flotillav1.ExtendMessagesRequest) (*flotillav1.ExtendMessagesResponse, error) {
-	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), false, func(q *queue, given *internalv1.QueueDelivered) {
+	if err := checkPerReceipt(tx, req, "progress", req.GetProgress(), "job_progress_bytes_max", progressBytesMax); err != nil {
+		return nil, err
+	}
+	progressBytes := 0
+	results, err := settleEach(tx, req.GetQueue(), req.GetReceipts(), false, func(q *queue, i int, given *internalv1.QueueDelivered) {
+		progress := valueAt(req.GetProgress(), i)
+		if progressBytes += len(progress); len(progress) > 0 && procedure.FitsRemark(tx, progressBytes) {
+			q.jobProgressed(given.GetJob(), progress)
+		}
 		if given.GetPlace() < leftPlaces { // an after_lease message has no visibility timeout
 			given.DueMs = q.tx.ClockMS() + q.visibilityMS(req.GetVisibility())
 		}
@@ -66,7 +93,7 @@ func extend(tx procedure.Tx, req *flotillav1.ExtendMessagesRequest) (*flotillav1
 // settleEach calls the given function for the message of each receipt. If the parameter over is true, as for an ack or a nack,
 // settleEach also removes each message from its delivery. An invalid receipt gets an error in its own result.
 func settleEach(
-	tx procedure.Tx, name string, receipts []string, over bool, do func(*queue, *internalv1.QueueDelivered),
+	tx procedure.Tx, name string, receipts []string, over bool, do func(q *queue, index int, given *internalv1.QueueDelivered),
 ) ([]*flotillav1.ReceiptResult, error) {
 	s := &session{tx: tx}
 	q := s.open(name)
@@ -83,7 +110,7 @@ func settleEach(
 		}
 		q.change()
 		given := d.GetMessages()[at]
-		do(q, given)
+		do(q, i, given)
 		if over && !given.GetAcked() {
 			d.Messages = slices.Delete(d.Messages, at, at+1)
 		}
@@ -227,6 +254,7 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 		m.Spent = false // a message that had used up its deliveries can be delivered again if deliveries_max was changed
 	}
 
+	q.jobReturned(given.GetJob(), why)
 	date(m.GetMessage(), given)
 	if given.GetInRun() && given.GetPlace() < backPlaces {
 		m.Turn = given.GetPlace() + 1
@@ -253,8 +281,7 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 	}
 
 	if expired(m, q.tx.ClockMS()) {
-		q.Counts.Expired++
-		q.leave(m)
+		q.expire(m)
 		return
 	}
 

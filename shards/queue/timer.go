@@ -25,6 +25,7 @@ const (
 	timerRecount
 	timerPush
 	timerOrphans // returns the messages of ended leases
+	timerJobs    // deletes finished jobs; its name has a batch number in place of a generation
 )
 
 func timerKinds() map[byte]string {
@@ -32,7 +33,7 @@ func timerKinds() map[byte]string {
 		timerVisibility: "visibility", timerDelayed: "shard clock delay", timerDedup: "deduplication", timerIdle: "idle",
 		timerRemoval: "purge", timerExpiry: "retention", timerHeld: "retry delay", timerMoments: "delay",
 		timerLatest: "delay fallback", timerRate: "rate", timerGroup: "group rate", timerLanes: "group limits",
-		timerRecount: "recount", timerPush: "push reminder", timerOrphans: "orphans",
+		timerRecount: "recount", timerPush: "push reminder", timerOrphans: "orphans", timerJobs: "finished jobs",
 	}
 }
 
@@ -48,12 +49,17 @@ func (q *queue) laneTimer(kind byte, id laneID) []byte {
 
 func wake(tx procedure.Tx, name []byte) {
 	queue, life, rest := procedure.SplitNumbered(name[1:])
-	if name[0] == timerRemoval {
-		remove(tx, queue, life)
+	s := &session{tx: tx}
+	switch name[0] {
+	case timerRemoval:
+		remove(s, queue, life)
+		s.save()
+		return
+	case timerJobs:
+		wakeFinished(tx, life)
 		return
 	}
 
-	s := &session{tx: tx}
 	q := s.open(queue)
 	if q.GetLife() != life {
 		return

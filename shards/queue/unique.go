@@ -41,3 +41,10 @@ func (q *queue) letOthersIn(m *internalv1.QueueMessage) {
 		q.tx.DeleteRow(q.uniqueKey(m.GetUniqueKey()))
 	}
 }
+
+// holderStored records the location of a message that holds a unique key, so that a later send can replace it.
+func (q *queue) holderStored(key []byte, m *internalv1.QueueMessage) {
+	if id := m.GetMessage().GetId(); m.GetUniqueKey() != "" && q.tx.Level() >= levelJobs && q.holder(m.GetUniqueKey()) == id {
+		procedure.WriteRow(q.tx, q.uniqueKey(m.GetUniqueKey()), &internalv1.QueueDedup{MessageId: id, Location: q.locationOf(key)})
+	}
+}

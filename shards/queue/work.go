@@ -87,6 +87,8 @@ func (q *queue) writeMessage(key []byte, m *internalv1.QueueMessage, vacant bool
 	} else {
 		procedure.WriteRow(q.tx, key, m)
 	}
+	q.jobStored(key, m)
+	q.holderStored(key, m)
 }
 
 func (q *queue) decodeDelivery(number uint64, row []byte) *delivery {

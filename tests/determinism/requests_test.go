@@ -145,7 +145,7 @@ func setQueue(c client) proto.Message {
 	if c.oneIn(2) {
 		s.DeliveriesMax, s.DeadLetterQueue, s.Stops = 1+c.Uint32N(2), pick(c, "a0", "b0"), s.GetFifo() && c.oneIn(2)
 	}
-	return &flotillav1.SetQueueRequest{Queue: c.name(), Settings: s, IfVersion: rarely(c, 10, new(uint64)), Notes: rarely(c, 8, &flotillav1.QueueNotes{Notes: c.attributes()})}
+	return c.withJobFields(&flotillav1.SetQueueRequest{Queue: c.name(), Settings: s, IfVersion: rarely(c, 10, new(uint64)), Notes: rarely(c, 8, &flotillav1.QueueNotes{Notes: c.attributes()})})
 }
 
 func send(c client) proto.Message {
@@ -161,7 +161,7 @@ func receive(c client) proto.Message {
 
 func ack(c client) proto.Message {
 	name := c.name()
-	return &flotillav1.AckMessagesRequest{Queue: name, Receipts: c.receipts(name)}
+	return c.withJobFields(&flotillav1.AckMessagesRequest{Queue: name, Receipts: c.receipts(name)})
 }
 
 func nack(c client) proto.Message {
@@ -173,7 +173,7 @@ func nack(c client) proto.Message {
 
 func extend(c client) proto.Message {
 	name := c.name()
-	return &flotillav1.ExtendMessagesRequest{Queue: name, Receipts: c.receipts(name), Visibility: c.duration()}
+	return c.withJobFields(&flotillav1.ExtendMessagesRequest{Queue: name, Receipts: c.receipts(name), Visibility: c.duration()})
 }
 
 func purge(c client) proto.Message {
@@ -195,7 +195,7 @@ func resumeGroup(c client) proto.Message {
 
 func cancel(c client) proto.Message {
 	name := c.name()
-	return &flotillav1.CancelMessageRequest{Queue: name, Id: c.messageID(name)}
+	return c.withJobFields(&flotillav1.CancelMessageRequest{Queue: name, Id: c.messageID(name)})
 }
 
 func reschedule(c client) proto.Message {
@@ -377,6 +377,7 @@ func (c client) message() *flotillav1.NewMessage {
 	case 4:
 		m.UniqueKey, m.UniqueUntil = c.label(), flotillav1.UniqueUntil(1+c.IntN(2))
 	}
+	c.withJobFields(m)
 	return m
 }
 

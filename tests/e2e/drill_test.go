@@ -43,6 +43,7 @@ type drill struct {
 	provider *drillProvider
 	receiver *pushReceiver
 
+	job                      plainJob
 	acme                     backedUpTenant
 	key, revoked, operator   string
 	aws                      *flotillav1.AWSPair
@@ -136,6 +137,7 @@ func (d *drill) useEveryFeature(t *testing.T, node *process.Process) {
 		result := node.Home.RunWithInput(t, "42", append(strings.Fields(line), "--api-url", node.Info.APIURL, "--api-key", d.key)...)
 		require.Equal(t, done, result.Code, "%s: %s", line, result.Stderr)
 	}
+	d.job = finishJob(t, curl{base: node.Info.APIURL, key: d.key})
 	d.coordinate(t, node)
 	addEtcdUsers(t, node)
 }
@@ -221,6 +223,7 @@ func (d *drill) requireRecords(t *testing.T, node *process.Process) {
 		require.Contains(t, node.Home.Run(t, append(strings.Fields(line), "--api-url", node.Info.APIURL, "--api-key", d.key)...).Stdout, want)
 	}
 	succeeds(bearerClient(adminv1connect.NewAdminServiceClient, node.Info.OpsURL, d.operator).ListTenants(t.Context(), &adminv1.ListTenantsRequest{}))(t)
+	require.Equal(t, "42", curl{base: node.Info.APIURL, key: d.key}.awaitJob(t, d.job).Result)
 	d.requireCoordination(t, node)
 	requireEtcdUsers(t, node)
 }

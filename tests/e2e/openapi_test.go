@@ -280,6 +280,13 @@ func TestPlainAnswersFitTheDescription(t *testing.T) {
 		call("extendMessage q "+receipt+" ?visibility=2h", "")
 		call("nackMessage q "+receipt, "")
 		call("deleteMessage q "+receive(), "")
+		d.curl.post(t, "flotilla.v1.QueueService/SetQueue", `{"queue": "q", "settings": {"jobRetention": "60s"}}`).ok(t)
+		call("sendMessage q", "tracked").decode(t, &sent)
+		call("nackMessage q "+receive(), "")
+		receipt = receive()
+		call("setJobProgress q "+receipt, "half")
+		call("completeJob q "+receipt, "\xff")
+		call("showJob q "+sent.ID+" ?wait=1s", "")
 
 		token := call("takeLock a/b ?ttl=1h", "").header.Get("Flotilla-Token")
 		call("showLock a/b", "")
@@ -353,7 +360,7 @@ AwaitLeadership {"name": "e", "token": "$token"}
 Proclaim {"name": "e", "token": "$token", "value": "Yg=="}
 Leader {"name": "e"}
 Resign {"name": "e", "token": "$token"}
-SetQueue {"queue": "q", "settings": {"visibility": "3600.5s", "deliveriesPerSecond": 1000.5}}
+SetQueue {"queue": "q", "settings": {"visibility": "3600.5s", "deliveriesPerSecond": 1000.5, "jobRetention": "60s"}}
 SendMessages {"queue": "q", "messages": [{"body": "YQ==", "attributes": {"a": "b"}}]}
 AwaitMessages {"queue": "q"}
 PeekMessages {"queue": "q"}
@@ -364,6 +371,8 @@ AckMessages {"queue": "q", "receipts": ["$receipt"]}
 GetMessage {"queue": "q", "id": "$id"}
 RescheduleMessage {"queue": "q", "id": "$id", "delay": "3600s"}
 CancelMessage {"queue": "q", "id": "$id"}
+GetJob {"queue": "q", "id": "$id"}
+ListJobs {"queue": "q", "state": "JOB_STATE_CANCELED"}
 SendMessages {"queue": "other", "messages": [{"body": "YQ=="}]}
 RedriveMessage {"queue": "other", "id": "$id", "to": "q"}
 RedriveMessages {"queue": "q", "to": "other"}

@@ -192,6 +192,8 @@ func queueScript(value []byte) []step {
 		call("QueueService.GetQueue", &flotillav1.GetQueueRequest{Queue: "queue"}),
 		call("QueueService.ListQueues", &flotillav1.ListQueuesRequest{}),
 		call("QueueService.GetMessage", &flotillav1.GetMessageRequest{Queue: "queue", Id: 7}),
+		call("JobService.GetJob", &flotillav1.GetJobRequest{Queue: "queue", Id: 7}),
+		call("JobService.ListJobs", &flotillav1.ListJobsRequest{Queue: "queue", State: flotillav1.JobState_JOB_STATE_READY}),
 		call("QueueService.RescheduleMessage", &flotillav1.RescheduleMessageRequest{Queue: "queue", Id: 7, Delay: durationpb.New(time.Hour)}),
 		call("QueueService.CancelMessage", &flotillav1.CancelMessageRequest{Queue: "queue", Id: 7}),
 		call("QueueService.RedriveMessage", &flotillav1.RedriveMessageRequest{Queue: "dead", Id: 6}),

@@ -52,6 +52,8 @@ func callsApart() map[protoreflect.Name]walked {
 		"ResumeGroupRequest":       of(sends|receives, &flotillav1.ResumeGroupRequest{Queue: queue}),
 		"RedriveMessagesRequest":   of(sends|receives, &flotillav1.RedriveMessagesRequest{Queue: queue, To: walkPrefix + "to"}),
 		"GetMessageRequest":        of(receives, &flotillav1.GetMessageRequest{Queue: queue, Id: 1}),
+		"GetJobRequest":            of(receives, &flotillav1.GetJobRequest{Queue: queue, Id: 1}),
+		"ListJobsRequest":          of(receives, &flotillav1.ListJobsRequest{Queue: queue, State: flotillav1.JobState_JOB_STATE_DONE}),
 		"CancelMessageRequest":     of(receives, &flotillav1.CancelMessageRequest{Queue: queue, Id: 1}),
 		"RescheduleMessageRequest": of(receives, &flotillav1.RescheduleMessageRequest{Queue: queue, Id: 1}),
 		"RedriveMessageRequest":    of(sends|receives, &flotillav1.RedriveMessageRequest{Queue: queue, Id: 1, To: walkPrefix + "to"}),
@@ -123,7 +125,7 @@ func walkedCall(op *procedure.Op) walked {
 // inspecting are all operations that the action `inspect` allows.
 func inspecting() []string {
 	return []string{
-		"GetLock", "ListLocks", "Leader", "GetQueue", "ListQueues", "PeekMessages", "GetMessage",
+		"GetLock", "ListLocks", "Leader", "GetQueue", "ListQueues", "PeekMessages", "GetMessage", "GetJob", "ListJobs",
 		"GetSchedule", "ListSchedules", "ListRuns", "GetWorkGroup", "ListWorkGroups",
 	}
 }

@@ -51,7 +51,7 @@ const (
 )
 
 func cases() []worstCase {
-	return slices.Concat(keyCases(), leaseCases(), ttlCases(), commandCases(), queueRequestCases(), queueTimerCases(), lockCases(), scheduleCases(),
+	return slices.Concat(keyCases(), leaseCases(), ttlCases(), commandCases(), queueRequestCases(), queueTimerCases(), jobCases(), lockCases(), scheduleCases(),
 		registryCases(), configCases(), workGroupCases(), rateLimitCases())
 }
 

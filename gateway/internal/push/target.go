@@ -3,7 +3,6 @@ package push
 import (
 	"context"
 	"encoding/json"
-	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -84,9 +83,8 @@ func secretHeaders(key *secrets.Key, scope string, record *internalv1.PushTarget
 	return headers, err
 }
 
-// deliver makes a request. It returns the attempt, and the delay that the response asked for. If ctx canceled the
-// request, it returns nil and how long the target may still be processing it.
-func (s *Sender) deliver(ctx context.Context, to endpoint, id string, envelope *webhook.Envelope) (*flotillav1.PushAttempt, time.Duration) {
+// deliver makes a request, and describes the attempt. The attempt is nil if ctx canceled the request.
+func (s *Sender) deliver(ctx context.Context, to endpoint, id string, envelope *webhook.Envelope) (*flotillav1.PushAttempt, webhook.Result) {
 	attempt := &flotillav1.PushAttempt{MessageId: envelope.MessageID, Attempt: envelope.Attempt, StartedAt: timestamppb.Now()}
 	s.metrics.running.Inc()
 	result := to(ctx, id, envelope)
@@ -96,7 +94,7 @@ func (s *Sender) deliver(ctx context.Context, to endpoint, id string, envelope *
 	attempt.Duration, attempt.Status, attempt.Error = durationpb.New(result.Duration), uint32(result.Status), result.Reason
 	switch result.Outcome {
 	case webhook.Canceled:
-		return nil, result.Remaining
+		return nil, result
 	case webhook.Acked:
 		attempt.Outcome = flotillav1.PushOutcome_PUSH_OUTCOME_ACKNOWLEDGED
 	case webhook.Deferred:
@@ -114,5 +112,5 @@ func (s *Sender) deliver(ctx context.Context, to endpoint, id string, envelope *
 	case webhook.Unreachable:
 		attempt.Outcome = flotillav1.PushOutcome_PUSH_OUTCOME_UNREACHABLE
 	}
-	return attempt, max(result.RetryAfter, result.Defer)
+	return attempt, result
 }

@@ -39,6 +39,8 @@ const (
 	// receiveMax limits the messages that one operation receives, and settleWeightMax those that it settles.
 	receiveMax      = 100
 	settleWeightMax = 256
+	// resultWeightBytes keeps the job results in one operation at about 1 MiB.
+	resultWeightBytes = 4 << 10
 )
 
 var errTooManyWorkers = errors.New("the tenant has too many active push targets")
@@ -77,6 +79,8 @@ type worker struct {
 type request struct {
 	weight int
 	result *internalv1.PushResult
+	// job is the message's ID if it is tracked.
+	job uint64
 	// expiry cancels the request before its message can be redelivered, which keeps concurrency and ordering intact
 	// if this node is cut off.
 	expiry *time.Timer
@@ -229,9 +233,15 @@ func (w *worker) sync(ctx context.Context, granted grant, extends bool) ([]*flot
 	}
 	for i, weight := 0, 0; i < len(w.unsettled) && weight < settleWeightMax; i++ {
 		req.Results, weight = append(req.Results, w.unsettled[i].result), weight+w.unsettled[i].weight
+		weight += len(w.unsettled[i].result.GetJobResult()) / resultWeightBytes
 	}
 	if extends {
 		req.Extend = slices.Collect(maps.Keys(w.requests))
+		for _, r := range w.requests {
+			if r.job != 0 {
+				req.Jobs = append(req.Jobs, r.job)
+			}
+		}
 	}
 	began := time.Now()
 	response, err := route.DoInternal[*internalv1.SyncPushResponse](ctx, w.cfg.Exec, w.ns.id, req, nil)
@@ -246,7 +256,11 @@ func (w *worker) sync(ctx context.Context, granted grant, extends bool) ([]*flot
 	visibility := time.Duration(response.GetVisibilityMs()) * time.Millisecond
 	deadline := began.Add(visibility * 9 / 10) // the rest allows for clock drift
 	for _, receipt := range req.GetExtend() {
-		w.requests[receipt].expiry.Reset(time.Until(deadline))
+		if r := w.requests[receipt]; slices.Contains(response.GetCanceled(), r.job) {
+			r.expiry.Reset(0)
+		} else {
+			r.expiry.Reset(time.Until(deadline))
+		}
 	}
 	if next := began.Add(visibility/4 + randomUpTo(visibility/6)); extends || len(w.requests) == 0 || next.Before(w.extendAt) {
 		w.extendAt = next
@@ -258,12 +272,18 @@ func (w *worker) start(ctx context.Context, r *request, m *flotillav1.Message, d
 	ctx, cancel := context.WithCancel(ctx)
 	r.expiry = time.AfterFunc(time.Until(deadline), cancel)
 	w.requests[m.GetReceipt()] = r
+	if m.GetTracked() {
+		r.job = m.GetId()
+	}
 	to := w.target.endpoint
 	w.running.Go(func() {
 		defer cancel()
 		id := webhook.ID(w.location(w.ns)+"/"+w.id.name, m.GetId())
-		attempt, delay := w.deliver(ctx, to, id, webhook.NewEnvelope(w.ns.name, w.id.name, m))
-		r.result.Attempt, r.result.DelayMs = attempt, uint64(delay.Milliseconds())
+		attempt, result := w.deliver(ctx, to, id, webhook.NewEnvelope(w.ns.name, w.id.name, m))
+		r.result.Attempt, r.result.DelayMs = attempt, uint64(max(result.RetryAfter, result.Defer, result.Remaining).Milliseconds())
+		if m.GetTracked() {
+			r.result.JobResult, r.result.JobResultError = result.JobResult, result.JobResultError
+		}
 		w.finishedMu.Lock()
 		w.finished = append(w.finished, r)
 		w.finishedMu.Unlock()

@@ -1,0 +1,77 @@
+package queue
+
+import (
+	"cmp"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/procedure"
+)
+
+func asksToReplace(m *flotillav1.NewMessage) bool { return m.GetReplace() || m.GetMaxWait() != nil }
+
+// checkReplace validates a message that asks to replace another. Its errors are stored (see elementError).
+func (q *queue) checkReplace(m *flotillav1.NewMessage) error {
+	return cmp.Or(
+		procedure.Require(m.GetReplace(), "max_wait", "requires replace"),
+		procedure.Require(m.GetUniqueKey() != "", "replace", "requires a unique_key"),
+		procedure.Require(m.GetUniqueUntil() == flotillav1.UniqueUntil_UNIQUE_UNTIL_BEGUN, "unique_until",
+			"must be begun with replace, so that a message sent while the job runs is not dropped"),
+		procedure.Require(m.GetAfterLease() == 0, "replace", "cannot be combined with after_lease"),
+		procedure.Require(m.GetMaxWait() == nil || !q.GetSettings().GetFifo(), "max_wait", "is not available for FIFO queues"),
+		procedure.CheckDuration("max_wait", m.GetMaxWait(), 0, delayMax),
+	)
+}
+
+// replaceable returns the waiting message that holds a unique key, or nil.
+func (q *queue) replaceable(key string) *spot {
+	holder := procedure.ReadRow[internalv1.QueueDedup](q.rows, q.uniqueKey(key))
+	if s := q.spotOf(holder.GetLocation(), holder.GetMessageId()); s != nil && !q.underWay(s) {
+		return s
+	}
+	return nil
+}
+
+// replace adds a message that takes over its unique key, and cancels the old message unless that is nil.
+func (q *queue) replace(old *spot, m *internalv1.QueueMessage, sent *flotillav1.NewMessage, when moment) {
+	procedure.WriteRow(q.tx, q.uniqueKey(m.GetUniqueKey()), &internalv1.QueueDedup{MessageId: m.GetMessage().GetId()})
+	var waitedMS uint64
+	if old != nil {
+		m.FirstSentMs = cmp.Or(old.GetFirstSentMs(), uint64(old.GetMessage().GetSentAt().AsTime().UnixMilli()))
+		waitedMS = q.tx.TimeMS() - min(q.tx.TimeMS(), m.GetFirstSentMs())
+		q.Counts.Canceled++
+		q.notifyOwner(old.QueueMessage)
+		q.endJob(jobID(old.QueueMessage), jobEnd{state: jobCanceled, reason: reasonReplaced, replacedBy: m.GetMessage().GetId()})
+	}
+	if leftMS := max(ms(sent.GetMaxWait()), waitedMS) - waitedMS; sent.GetMaxWait() != nil && leftMS < q.until(when) {
+		when = q.after(leftMS)
+	}
+
+	switch {
+	case old == nil:
+		q.add(m, when)
+	case when == moment{} && !old.delayed && old.lane == laneID{sent.GetPriority(), sent.GetGroup()} && !q.GetSettings().GetFifo():
+		q.overwrite(old, m)
+	default:
+		q.takeOut(old)
+		q.add(m, when)
+	}
+}
+
+// overwrite gives a message the position of the available message that it replaces. At the end of a backlog, a message that is
+// replaced often would never be delivered.
+func (q *queue) overwrite(old *spot, m *internalv1.QueueMessage) {
+	q.Counts.Sent++
+	l := q.laneToChange(old.lane)
+	if kept := ms(q.GetSettings().GetRetention()); kept > 0 {
+		m.KeptUntilMs = q.tx.ClockMS() + kept
+		if l.GetExpiresMs() == 0 || l.GetExpiresMs() > m.GetKeptUntilMs() {
+			q.expireAt(l, m.GetKeptUntilMs())
+		}
+	}
+	l.Mixed = l.GetMixed() || m.GetKeptUntilMs() != old.GetKeptUntilMs()
+	if old.place == l.next() {
+		l.HeadSentMs = nil
+	}
+	q.writeMessage(old.key, m, false)
+}
