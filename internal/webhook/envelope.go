@@ -40,6 +40,8 @@ type Envelope struct {
 	// DeadFrom is a dead letter's source queue, and Reason is why the last attempt failed.
 	DeadFrom string `json:"dead_from,omitempty"`
 	Reason   string `json:"reason,omitempty"`
+	// Tracked is true if the message is tracked as a job, so that it can have a result.
+	Tracked bool `json:"tracked,omitempty"`
 }
 
 // Message is implemented by the API's queue message, which this layer cannot import.
@@ -55,6 +57,7 @@ type Message interface {
 	GetDeadFrom() string
 	GetReason() string
 	GetScheduleUnverified() bool
+	GetTracked() bool
 }
 
 // NewEnvelope returns the envelope for a received message.
@@ -66,7 +69,7 @@ func NewEnvelope(namespace, queue string, m Message) *Envelope {
 	e := &Envelope{
 		Type: "message", Namespace: namespace, Queue: queue, MessageID: m.GetId(), Attributes: attributes, Kind: attributes["kind"],
 		Attempt: m.GetDeliveries(), Receipt: m.GetReceipt(), SentAt: m.GetSentAt().AsTime(), Group: m.GetGroup(),
-		Priority: m.GetPriority(), DeadFrom: m.GetDeadFrom(), Reason: m.GetReason(),
+		Priority: m.GetPriority(), DeadFrom: m.GetDeadFrom(), Reason: m.GetReason(), Tracked: m.GetTracked(),
 	}
 	if name := attributes["flotilla-schedule"]; name != "" && !m.GetScheduleUnverified() {
 		e.Schedule = name
