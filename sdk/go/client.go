@@ -23,6 +23,7 @@ type Client struct {
 	leases       flotillav1connect.LeaseServiceClient
 	locks        flotillav1connect.LockServiceClient
 	elections    flotillav1connect.ElectionServiceClient
+	jobs         flotillav1connect.JobServiceClient
 	queues       flotillav1connect.QueueServiceClient
 	schedules    flotillav1connect.ScheduleServiceClient
 	push         flotillav1connect.PushServiceClient
@@ -71,6 +72,7 @@ func New(cfg Config) (*Client, error) {
 		leases:    flotillav1connect.NewLeaseServiceClient(all, base, options...),
 		locks:     flotillav1connect.NewLockServiceClient(all, base, options...),
 		elections: flotillav1connect.NewElectionServiceClient(all, base, options...),
+		jobs:      flotillav1connect.NewJobServiceClient(all, base, options...),
 		queues:    flotillav1connect.NewQueueServiceClient(all, base, options...),
 		schedules: flotillav1connect.NewScheduleServiceClient(all, base, options...),
 		push:      flotillav1connect.NewPushServiceClient(all, base, options...),

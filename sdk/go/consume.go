@@ -94,7 +94,7 @@ func (e *PanicError) Error() string { return fmt.Sprintf("the handler panicked: 
 //
 // The handler's context is canceled when the message is lost. While disconnected, a handler can run for the
 // queue's visibility timeout, although the message may be redelivered after 30 s. If it is not, the work
-// counts.
+// counts. The context of a tracked job is also canceled within 10 s of Queue.CancelJob.
 //
 // When ctx is done, Consume stops receiving and immediately returns unstarted messages to the queue. It retries
 // outages and temporary errors. It fails only on a configuration error at startup, such as ErrPermissionDenied,
@@ -119,6 +119,7 @@ func (q *Queue) Consume(ctx context.Context, handler func(context.Context, *Mess
 
 var (
 	errGraceOver   = errors.New("flotilla: the consumer's shutdown grace period expired")
+	errJobLost     = fmt.Errorf("flotilla: the job was canceled, or its visibility timeout expired (%w)", ErrReceiptStale)
 	errMessageLost = errors.New("flotilla: the message's visibility timeout could not be extended, so it may be redelivered")
 )
 
@@ -266,11 +267,11 @@ func (c *consumer) begin(ctx context.Context, m *Message) {
 		c.mu.Unlock()
 		if err != nil && c.opts.OnError != nil {
 			c.opts.OnError(m, err)
-		} else if err != nil && working.Err() == nil {
+		} else if err != nil && working.Err() == nil && !m.isStale() {
 			logHandlerFailure(working, m, err)
 		}
 		free()
-		if m.settled.Load() {
+		if m.settled.Load() || err != nil && m.isStale() {
 			return
 		}
 		if err == nil {
@@ -379,9 +380,12 @@ func (c *consumer) learnVisibility() {
 	})
 }
 
+// jobHeartbeatMax is the longest interval between extensions of a tracked message, which detect its cancellation.
+const jobHeartbeatMax = 10 * time.Second
+
 // renew periodically extends all held messages, and cancels the handlers of lost messages.
 func (c *consumer) renew() {
-	every := max(c.visibility()/3, time.Millisecond)
+	every := min(max(c.visibility()/3, time.Millisecond), jobHeartbeatMax)
 	timer := time.NewTimer(every)
 	defer timer.Stop()
 	for {
@@ -402,7 +406,7 @@ func (c *consumer) renew() {
 	}
 }
 
-// heldMessages returns the held messages and their earliest deadline. It cancels the handlers of lost messages.
+// heldMessages returns the messages to extend, and the earliest deadline. It cancels the handlers of lost messages.
 func (c *consumer) heldMessages() (held []*Message, lostAt time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -418,7 +422,9 @@ func (c *consumer) heldMessages() (held []*Message, lostAt time.Time) {
 			delete(c.held, m)
 			continue
 		}
-		held = append(held, m)
+		if m.Tracked || now.Sub(h.renewed)+jobHeartbeatMax >= c.visibility()/3 {
+			held = append(held, m)
+		}
 		if until.Before(lostAt) {
 			lostAt = until
 		}
@@ -450,6 +456,10 @@ func (c *consumer) extend(held []*Message, until time.Time) bool {
 		case h == nil, m.settled.Load(): // already handled
 		case errs[i] == nil:
 			h.renewed = asked
+		case m.Tracked:
+			m.noteStale(errs[i])
+			h.lose(errJobLost)
+			delete(c.held, m)
 		default:
 			h.lose(errMessageLost)
 			delete(c.held, m)

@@ -101,6 +101,22 @@ func HandleJob[A JobArgs](jobs *Jobs, do func(context.Context, *Job[A]) error) {
 	}
 }
 
+// HandleJobResult is like HandleJob for a handler that returns a result, which is stored as JSON. See JobResult and
+// Message.SetResult. The job is dead-lettered if the result is too large or cannot be encoded.
+func HandleJobResult[A JobArgs, R any](jobs *Jobs, do func(context.Context, *Job[A]) (R, error)) {
+	HandleJob(jobs, func(ctx context.Context, job *Job[A]) error {
+		result, err := do(ctx, job)
+		if err != nil {
+			return err
+		}
+		encoded, err := json.Marshal(result)
+		if err != nil {
+			return Permanent(fmt.Errorf("flotilla: cannot encode the result of job kind %q as JSON: %w", kindOf[A](), err))
+		}
+		return job.SetResult(encoded)
+	})
+}
+
 // kindOf returns the job kind of A, which may be a pointer type.
 func kindOf[A JobArgs]() string {
 	var args A

@@ -29,7 +29,7 @@ type PushHandlerOptions struct {
 
 // NewPushHandler returns the HTTP handler for a push target. It verifies each request and passes its message to handle.
 // Returning nil acknowledges the message. An error or a panic causes a retry, and its text becomes Message.Reason.
-// See also Permanent, RetryAfter and DeferAck.
+// See also Permanent, RetryAfter, DeferAck and Message.SetResult.
 //
 //	handler, err := flotilla.NewPushHandler(jobs.Handle, flotilla.PushHandlerOptions{Secrets: []string{secret}})
 func NewPushHandler(handle func(context.Context, *Message) error, opts PushHandlerOptions) (http.Handler, error) {
@@ -78,6 +78,12 @@ func (h *pushHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m, status, err := h.read(w, r)
 	if err == nil && !m.Push.Test {
 		status, err = pushResponse(w.Header(), h.run(r.Context(), m))
+	}
+	if err == nil && status == http.StatusNoContent && len(m.result()) > 0 {
+		w.Header().Set("Flotilla-Result", "body")
+		w.Header().Set("Content-Type", "application/octet-stream")
+		_, _ = w.Write(m.result()) // if the response is lost, the message is redelivered
+		return
 	}
 	if err == nil {
 		w.WriteHeader(status)

@@ -100,6 +100,7 @@ type pushEnvelope struct {
 	DueAt      time.Time         `json:"due_at"`
 	DeadFrom   string            `json:"dead_from"`
 	Reason     string            `json:"reason"`
+	Tracked    bool              `json:"tracked"`
 }
 
 func decodePush(id string, body []byte) (*Message, error) {
@@ -114,9 +115,9 @@ func decodePush(id string, body []byte) (*Message, error) {
 	}
 	return &Message{
 		ID: e.MessageID, Body: payload, Attributes: e.Attributes, Priority: e.Priority, Group: e.Group, Deliveries: e.Attempt,
-		SentAt: e.SentAt, DeadFrom: e.DeadFrom, Reason: e.Reason, Receipt: e.Receipt,
+		SentAt: e.SentAt, DeadFrom: e.DeadFrom, Reason: e.Reason, Receipt: e.Receipt, Tracked: e.Tracked,
 		Push:  &PushInfo{ID: id, Namespace: e.Namespace, Queue: e.Queue, Schedule: e.Schedule, DueAt: e.DueAt, Test: e.Type == "test"},
-		queue: &Queue{namespace: e.Namespace, name: e.Queue}, settled: new(atomic.Bool),
+		queue: &Queue{namespace: e.Namespace, name: e.Queue}, settled: new(atomic.Bool), attempt: newJobAttempt(e.Tracked, visibilityUnknown),
 	}, nil
 }
 

@@ -56,6 +56,11 @@ type SendOptions struct {
 	// neither. Sending a duplicate returns the original's ID, with SendResult.Duplicate set.
 	UniqueKey   string
 	UniqueUntil UniqueUntil
+	// Replace debounces: it cancels the waiting message with the same UniqueKey, so that Delay starts again. A message
+	// in flight is not replaced. UniqueUntil defaults to UntilBegun. It also requires the queue-receive permission.
+	Replace bool
+	// MaxWait, with Replace, ends the delay at most this long after the first of the replaced messages was sent.
+	MaxWait time.Duration
 	// Fence, if set, rejects the request unless the lock is still held.
 	Fence *Fence
 	// RequestID is an idempotency key, as in PutOptions. To deduplicate across senders, use DedupID.
@@ -79,6 +84,12 @@ func (o *SendOptions) message(body []byte) *flotillav1.NewMessage {
 	}
 	m.Attributes, m.Priority, m.Group, m.DedupId, m.AfterLease = o.Attributes, uint32(o.Priority), o.Group, o.DedupID, o.AfterLease
 	m.UniqueKey, m.UniqueUntil = o.UniqueKey, flotillav1.UniqueUntil(o.UniqueUntil)
+	if m.Replace = o.Replace; o.Replace && o.UniqueUntil == 0 {
+		m.UniqueUntil = flotillav1.UniqueUntil_UNIQUE_UNTIL_BEGUN
+	}
+	if o.MaxWait != 0 {
+		m.MaxWait = durationpb.New(o.MaxWait)
+	}
 	if o.Delay != 0 {
 		m.Delay = durationpb.New(o.Delay)
 	}
@@ -109,6 +120,8 @@ type SendResult struct {
 	Duplicate bool
 	// Receipt is set with AfterLease. To withdraw the message, ack it through Queue.Received or a transaction.
 	Receipt string
+	// Handle is set if the queue tracks jobs. A duplicate has it only if its content equals the original's.
+	Handle JobHandle
 }
 
 // Send sends a message. It is durable once Send returns.
@@ -119,12 +132,15 @@ type SendResult struct {
 func (q *Queue) Send(ctx context.Context, body []byte, opts *SendOptions) (*SendResult, error) {
 	message := opts.message(body)
 	q.client.trace(ctx, message)
-	if opts != nil && (opts.Fence != nil || opts.RequestID != "" || opts.AfterLease != 0) { // cannot be batched
+	if opts != nil && (opts.Fence != nil || opts.RequestID != "" || opts.AfterLease != 0 || opts.Replace || opts.MaxWait != 0) { // cannot be batched
 		results, err := q.send(ctx, &flotillav1.SendMessagesRequest{
 			RequestId: opts.RequestID, Messages: []*flotillav1.NewMessage{message}, Fence: opts.Fence.proto(),
 		})
 		if err != nil {
 			return nil, err
+		}
+		if opts.Replace && opts.DedupID == "" && results[0].GetDuplicate() { // the server ignored the field
+			return nil, unsupported(&Error{}, "replacing messages")
 		}
 		return sendResult(results[0])
 	}
@@ -186,7 +202,7 @@ func sendResult(r *flotillav1.SendResult) (*SendResult, error) {
 	if r.GetError() != nil {
 		return nil, fromProto(r.GetError())
 	}
-	return &SendResult{ID: r.GetId(), Duplicate: r.GetDuplicate(), Receipt: r.GetReceipt()}, nil
+	return &SendResult{ID: r.GetId(), Duplicate: r.GetDuplicate(), Receipt: r.GetReceipt(), Handle: JobHandle(r.GetHandle())}, nil
 }
 
 func (q *Queue) sendAll(ctx context.Context, all []*sending) {
@@ -265,6 +281,7 @@ func (q *Queue) TryReceive(ctx context.Context, opts *ReceiveOptions) ([]*Messag
 	messages := make([]*Message, len(response.GetMessages()))
 	for i, m := range response.GetMessages() {
 		messages[i] = q.message(m, asked)
+		messages[i].attempt = newJobAttempt(m.GetTracked(), orZero(opts).Visibility)
 	}
 	return messages, nil
 }

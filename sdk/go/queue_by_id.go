@@ -52,7 +52,7 @@ type MessageInfo struct {
 }
 
 // Message looks up a message by the ID from Send, or returns ErrMessageNotFound. Like Cancel, Reschedule and
-// RedriveMessage, it scans the queue, so it is slower on long queues.
+// RedriveMessage, it scans the queue unless the message is tracked, so it is slower on long queues.
 func (q *Queue) Message(ctx context.Context, id uint64) (*MessageInfo, error) {
 	response, err := readWithRetry(ctx, q.client, &flotillav1.GetMessageRequest{Namespace: q.namespace, Queue: q.name, Id: id}, q.client.queues.GetMessage)
 	if err != nil {
@@ -72,7 +72,7 @@ func (q *Queue) Message(ctx context.Context, id uint64) (*MessageInfo, error) {
 }
 
 // Cancel deletes a message. Like Reschedule and RedriveMessage, it returns ErrMessageInFlight if the message is
-// in flight.
+// in flight. To cancel a running job, use CancelJob.
 func (q *Queue) Cancel(ctx context.Context, id uint64) error {
 	req := &flotillav1.CancelMessageRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Id: id}
 	_, err := callWithRetry(ctx, q.client, req, q.client.queues.CancelMessage)

@@ -38,6 +38,9 @@ type QueueSettings struct {
 	// DeliveriesPerSecond is a rate limit across all workers, and GroupDeliveriesPerSecond is a limit per group.
 	// Rates can be fractional. 0 means unlimited.
 	DeliveriesPerSecond, GroupDeliveriesPerSecond float64
+	// JobRetention, if set, tracks new messages as jobs, and keeps a finished job for this long, from 1 min to 30 days.
+	// See Queue.Job.
+	JobRetention time.Duration
 }
 
 // limitOf maps an out-of-range limit to a value that the server rejects, instead of to unlimited.
@@ -69,7 +72,7 @@ func (s *QueueSettings) proto() *flotillav1.QueueSettings {
 	return &flotillav1.QueueSettings{
 		Visibility: optionalDuration(s.Visibility), DeliveriesMax: limitOf(s.DeliveriesMax), DeadLetterQueue: s.DeadLetterQueue,
 		Retention: optionalDuration(s.Retention), Delay: optionalDuration(s.Delay), MessagesMax: uint64(s.MessagesMax),
-		DedupWindow: optionalDuration(s.DedupWindow), Fifo: s.FIFO, Stops: s.Stops,
+		DedupWindow: optionalDuration(s.DedupWindow), Fifo: s.FIFO, Stops: s.Stops, JobRetention: optionalDuration(s.JobRetention),
 		InFlightMax: limitOf(s.InFlightMax), GroupInFlightMax: limitOf(s.GroupInFlightMax),
 		DeliveriesPerSecond: s.DeliveriesPerSecond, GroupDeliveriesPerSecond: s.GroupDeliveriesPerSecond,
 	}
@@ -102,7 +105,7 @@ func queueInfo(q *flotillav1.Queue) *QueueInfo {
 		Settings: QueueSettings{
 			Visibility: s.GetVisibility().AsDuration(), DeliveriesMax: int(s.GetDeliveriesMax()), DeadLetterQueue: s.GetDeadLetterQueue(),
 			Retention: s.GetRetention().AsDuration(), Delay: s.GetDelay().AsDuration(), MessagesMax: int(s.GetMessagesMax()),
-			DedupWindow: s.GetDedupWindow().AsDuration(), FIFO: s.GetFifo(), Stops: s.GetStops(),
+			DedupWindow: s.GetDedupWindow().AsDuration(), FIFO: s.GetFifo(), Stops: s.GetStops(), JobRetention: s.GetJobRetention().AsDuration(),
 			InFlightMax: int(s.GetInFlightMax()), GroupInFlightMax: int(s.GetGroupInFlightMax()),
 			DeliveriesPerSecond: s.GetDeliveriesPerSecond(), GroupDeliveriesPerSecond: s.GetGroupDeliveriesPerSecond(),
 		},

@@ -33,6 +33,8 @@ type Message struct {
 	// ScheduleUnverified is true if the flotilla-schedule attribute of a received or peeked message was set by its
 	// sender, not by a schedule. For a pushed message, use Push.Schedule.
 	ScheduleUnverified bool
+	// Tracked is true if the message is tracked as a job, so that it can have progress and a result.
+	Tracked bool
 	// Receipt identifies this delivery. It is empty for a peeked message.
 	Receipt string
 	// Push is set if the message was delivered to a push target. Ack, Nack and Extend then fail, but OpAck works.
@@ -43,6 +45,8 @@ type Message struct {
 	settled *atomic.Bool
 	// asked is when the receive was sent, which is before the visibility timeout started.
 	asked time.Time
+	// attempt is nil for a message that is known to be untracked.
+	attempt *jobAttempt
 }
 
 func (q *Queue) message(m *flotillav1.Message, asked time.Time) *Message {
@@ -50,13 +54,13 @@ func (q *Queue) message(m *flotillav1.Message, asked time.Time) *Message {
 		ID: m.GetId(), Body: m.GetBody(), Attributes: m.GetAttributes(), Priority: int(m.GetPriority()), Group: m.GetGroup(),
 		Deliveries: int(m.GetDeliveries()), SentAt: m.GetSentAt().AsTime(), DeadFrom: m.GetDeadFrom(), Receipt: m.GetReceipt(),
 		Reason: m.GetReason(), DeadDeliveries: int(m.GetDeadDeliveries()), ScheduleUnverified: m.GetScheduleUnverified(),
-		queue: q, asked: asked, settled: new(atomic.Bool),
+		Tracked: m.GetTracked(), queue: q, asked: asked, settled: new(atomic.Bool),
 	}
 }
 
 // Received returns a Message for a receipt from another process, so that you can ack, nack or extend it.
 func (q *Queue) Received(receipt string) *Message {
-	return &Message{Receipt: receipt, queue: q, settled: new(atomic.Bool)}
+	return &Message{Receipt: receipt, queue: q, settled: new(atomic.Bool), attempt: newJobAttempt(true, visibilityUnknown)}
 }
 
 // Ack acknowledges the message, which deletes it. It retries through outages until ctx is done. It returns
@@ -69,8 +73,8 @@ func (m *Message) Ack(ctx context.Context) error {
 	if m.Push != nil {
 		return pushedMessageError()
 	}
-	one := &acking{receipt: m.Receipt, done: make(chan struct{})}
-	if err := m.queue.acking.do(ctx, m.queue.client.deadline(ctx), one, len(m.Receipt)+operationOverheadBytes, one.done); err != nil {
+	one := &acking{receipt: m.Receipt, result: m.result(), done: make(chan struct{})}
+	if err := m.queue.acking.do(ctx, m.queue.client.deadline(ctx), one, len(m.Receipt)+len(one.result)+operationOverheadBytes, one.done); err != nil {
 		return err
 	}
 	m.settle(one.err)
@@ -87,6 +91,7 @@ func (m *Message) settle(err error) {
 // acking is a pending acknowledgement.
 type acking struct {
 	receipt string
+	result  []byte
 	err     error
 	done    chan struct{} // closed once err is set
 }
@@ -95,6 +100,12 @@ func (q *Queue) ackAll(ctx context.Context, all []*acking) {
 	req := &flotillav1.AckMessagesRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Receipts: make([]string, len(all))}
 	for i, one := range all {
 		req.Receipts[i] = one.receipt
+		if len(one.result) > 0 {
+			if req.Results == nil {
+				req.Results = make([][]byte, len(all))
+			}
+			req.Results[i] = one.result
+		}
 	}
 	response := &flotillav1.AckMessagesResponse{}
 	err := q.client.operate(ctx, q.namespace, req, response)
@@ -188,11 +199,14 @@ func (m *Message) Extend(ctx context.Context, visibility time.Duration) error {
 	if err != nil {
 		return err
 	}
+	if m.attempt != nil {
+		m.attempt.visibility.Store(int64(visibility))
+	}
 	return errs[0]
 }
 
-func (q *Queue) extend(ctx context.Context, receipts []string, visibility time.Duration) ([]error, error) {
-	req := &flotillav1.ExtendMessagesRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Receipts: receipts}
+func (q *Queue) extend(ctx context.Context, receipts []string, visibility time.Duration, progress ...[]byte) ([]error, error) {
+	req := &flotillav1.ExtendMessagesRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Receipts: receipts, Progress: progress}
 	if visibility != 0 {
 		req.Visibility = durationpb.New(visibility)
 	}

@@ -149,7 +149,7 @@ func OpSend(queue string, body []byte, opts *SendOptions) Op {
 }
 
 // OpAck acknowledges a message. The transaction fails with ErrReceiptStale if the receipt is no longer valid.
-// For a message from Jobs.Do, it is a no-op.
+// It includes the result of an earlier Message.SetResult. For a message from Jobs.Do, it is a no-op.
 func OpAck(m *Message) Op {
 	if m.settled == nil {
 		return Op{wrong: invalid("ack", "the message was not received from a queue: use OpAckReceipts or Queue.Received for a receipt")}
@@ -158,6 +158,10 @@ func OpAck(m *Message) Op {
 		return OpTxn(Txn{}) // a no-op that keeps the results aligned
 	}
 	op := OpAckReceipts(m.queue.name, m.Receipt)
+	if result := m.result(); len(result) > 0 {
+		op.operation.GetAckMessages().Results = [][]byte{result}
+		op.bytes += len(result)
+	}
 	op.namespace = m.queue.namespace
 	op.done = func(context.Context) { m.settle(nil) }
 	return op
@@ -425,7 +429,7 @@ func txnResult(r *flotillav1.TxnResponse) *TxnResult {
 			one.Txn = txnResult(o.Txn)
 		case *flotillav1.TxnOperationResponse_SendMessages:
 			if sent := o.SendMessages.GetResults(); len(sent) > 0 {
-				one.Sent = &SendResult{ID: sent[0].GetId(), Duplicate: sent[0].GetDuplicate(), Receipt: sent[0].GetReceipt()}
+				one.Sent = &SendResult{ID: sent[0].GetId(), Duplicate: sent[0].GetDuplicate(), Receipt: sent[0].GetReceipt(), Handle: JobHandle(sent[0].GetHandle())}
 			}
 		case *flotillav1.TxnOperationResponse_PublishConfig:
 			one.Published, one.Warnings = o.PublishConfig.GetVersion(), o.PublishConfig.GetWarnings()

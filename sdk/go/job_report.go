@@ -1,0 +1,94 @@
+package flotilla
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"connectrpc.com/connect"
+
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+)
+
+// JobResultBytesMax is the size limit of a job's result.
+const JobResultBytesMax = 16 << 10
+
+// visibilityUnknown is the visibility timeout of a message that another process received.
+const visibilityUnknown = -1
+
+// jobAttempt is the local state of a delivery of a tracked message.
+type jobAttempt struct {
+	result atomic.Pointer[[]byte]
+	// visibility is the timeout that the last receive or Extend requested. 0 means the queue's setting.
+	visibility atomic.Int64
+	// stale is true once the server has rejected the receipt, for example because the job was canceled.
+	stale atomic.Bool
+}
+
+// newJobAttempt returns nil for an untracked message.
+func newJobAttempt(tracked bool, visibility time.Duration) *jobAttempt {
+	if !tracked {
+		return nil
+	}
+	attempt := &jobAttempt{}
+	attempt.visibility.Store(int64(visibility))
+	return attempt
+}
+
+// SetResult sets the job's result, which is stored in the same commit as the acknowledgement. Call it before Ack or
+// OpAck, or before the handler returns. It does nothing if the message is not tracked.
+//
+// It returns ErrTooLarge above JobResultBytesMax. That error is Permanent, because a retry would repeat the work.
+func (m *Message) SetResult(result []byte) error {
+	if m.attempt == nil {
+		return nil
+	}
+	if len(result) > JobResultBytesMax {
+		return Permanent(&Error{
+			Code: connect.CodeInvalidArgument, Reason: flotillav1.Reason_REASON_TOO_LARGE,
+			Message: "the job's result is larger than 16 KiB: store it elsewhere, and return its location",
+		})
+	}
+	m.attempt.result.Store(new(bytes.Clone(result)))
+	return nil
+}
+
+// ReportProgress stores up to 1 KiB as JobInfo.Progress, and restarts the visibility timeout. It returns
+// ErrReceiptStale if the job was canceled, and does nothing if the message is not tracked. For a message from
+// Queue.Received, call Extend first to set the timeout.
+func (m *Message) ReportProgress(ctx context.Context, progress []byte) error {
+	if m.attempt == nil {
+		return nil
+	}
+	if m.Push != nil {
+		return invalid("message", "a pushed message has no client: report progress through Queue.Received")
+	}
+	visibility := time.Duration(m.attempt.visibility.Load())
+	if visibility == visibilityUnknown {
+		return invalid("message", "the visibility timeout of this receipt is unknown: call Extend before ReportProgress")
+	}
+	errs, err := m.queue.extend(ctx, []string{m.Receipt}, visibility, progress)
+	if err != nil {
+		return err
+	}
+	m.noteStale(errs[0])
+	return errs[0]
+}
+
+// result returns the value from SetResult, or nil.
+func (m *Message) result() []byte {
+	if m.attempt == nil {
+		return nil
+	}
+	return *orZero(m.attempt.result.Load())
+}
+
+func (m *Message) noteStale(err error) {
+	if m.attempt != nil && errors.Is(err, ErrReceiptStale) {
+		m.attempt.stale.Store(true)
+	}
+}
+
+func (m *Message) isStale() bool { return m.attempt != nil && m.attempt.stale.Load() }
