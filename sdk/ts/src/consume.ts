@@ -38,6 +38,8 @@ const waitMs = 15_000;
 const receivedMax = 100;
 
 const visibilityMsDefault = 30_000;
+/** The longest interval between extensions of a tracked message, which detect its cancellation. */
+const jobHeartbeatMs = 10_000;
 /** How often to refresh the queue's default visibility timeout. */
 const settingsMs = 60_000;
 /** After the grace period, how long an ack or nack is retried once its handler has returned. */
@@ -106,7 +108,7 @@ class Consumer {
       throw invalid("must be a number", "concurrency");
     }
     this.#visibilityMs = options.visibilityMs === 0 ? visibilityMsDefault : (options.visibilityMs ?? visibilityMsDefault);
-    this.#renewing = setInterval(() => void this.#renew(), this.#visibilityMs / 3);
+    this.#renewing = setInterval(() => void this.#renew(), Math.min(this.#visibilityMs / 3, jobHeartbeatMs));
   }
 
   /** Receives messages until the signal aborts. Throws on a permanent error. */
@@ -221,13 +223,13 @@ class Consumer {
       }
     } catch (error) {
       failed = { error };
-      report(this.#options.onError ?? (lose.signal.aborted ? undefined : logHandlerFailure), error, message);
+      report(this.#options.onError ?? (lose.signal.aborted || message.stale ? undefined : logHandlerFailure), error, message);
     } finally {
       this.#handling--;
       this.#wake();
     }
     try {
-      if (!message.settled) {
+      if (!message.settled && !(failed && message.stale)) {
         await this.#settle(failed ? this.#nackAfter(held, failed.error) : settle);
       }
     } catch (error) {
@@ -300,7 +302,8 @@ class Consumer {
 
   /** Extends the visibility timeout of held messages, and aborts the handlers of lost messages. */
   async #renew(): Promise<void> {
-    const held = [...this.#held].filter(({ message }) => !message.settled);
+    const due = performance.now() + jobHeartbeatMs - this.#visibilityMs / 3;
+    const held = [...this.#held].filter(({ message, renewedAt }) => !message.settled && (message.tracked || renewedAt <= due));
     for (let i = 0; i < held.length; i += receivedMax) {
       const part = held.slice(i, i + receivedMax);
       const requestedAt = performance.now();
@@ -308,7 +311,7 @@ class Consumer {
         .extendAll(
           part.map(({ message }) => message.receipt),
           this.#visibilityMs,
-          { timeoutMs: this.#visibilityMs / 3 },
+          { timeoutMs: Math.min(this.#visibilityMs / 3, jobHeartbeatMs) },
         )
         .catch((error: unknown) => fromCall(error));
       // Visibility timers pause during a server outage, so keep working for up to the queue's own visibility timeout.
@@ -320,6 +323,7 @@ class Consumer {
         } else if (one.message.settled) {
           // The message was settled in the meantime.
         } else if (error.reason === "RECEIPT_STALE" || performance.now() > one.renewedAt + keptMs) {
+          one.message.stale ||= one.message.tracked && error.reason === "RECEIPT_STALE";
           one.lose.abort(error); // the message may be redelivered soon
         }
       });

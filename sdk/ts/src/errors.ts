@@ -8,8 +8,18 @@ import { type ErrorInfo, ErrorInfoSchema, type Error as ErrorMessage, Reason } f
  * - `UNREACHABLE`: no response arrived.
  * - `TIMEOUT`: the call timed out.
  * - `CLOSED`: the client was closed.
+ * - `JOB_DEAD`, `JOB_CANCELED`, `JOB_EXPIRED`: an awaited job finished without success. See `JobError`.
+ * - `JOB_NOT_TRACKED`: the message was sent to a queue that does not track jobs.
  */
-export type FailureReason = Exclude<keyof typeof Reason, "UNSPECIFIED"> | "UNREACHABLE" | "TIMEOUT" | "CLOSED";
+export type FailureReason =
+  | Exclude<keyof typeof Reason, "UNSPECIFIED">
+  | "UNREACHABLE"
+  | "TIMEOUT"
+  | "CLOSED"
+  | "JOB_DEAD"
+  | "JOB_CANCELED"
+  | "JOB_EXPIRED"
+  | "JOB_NOT_TRACKED";
 
 const tag = Symbol.for("@flotilla/client/error");
 

@@ -36,7 +36,9 @@ export type { Limits, Usage } from "./gen/flotilla/v1/tenant_pb.js";
 export type { ClientState } from "./health.js";
 export { type HealthState, type Instance, type InstanceOptions, pick } from "./instance.js";
 export type { IssuerInfo, IssuerOptions, IssuerRule } from "./issuer.js";
-export { type Job, type JobKind, Jobs, jobKind, newJob, PushJobs } from "./jobs.js";
+export { JobError, type JobFailure, type JobInfo, type JobState } from "./job-info.js";
+export type { JobRef, WaitJobOptions } from "./job-lookup.js";
+export { type Job, type JobKind, type JobKindWithResult, Jobs, jobKind, newJob, PushJobs } from "./jobs.js";
 export { KV } from "./kv.js";
 export type {
   AddOptions,
@@ -54,7 +56,16 @@ export { type TypedEntry, type TypedEntryWithTtl, TypedKV, type UpdateOptions } 
 export { type GrantOptions, Lease, type LeaseInfo, Leases } from "./lease.js";
 export { Live, type LiveOptions } from "./live.js";
 export { type Lock, type LockClaim, type LockInfo, type LockOptions, Locks } from "./lock.js";
-export { type Delivery, Message, type MessageOptions, type NackOptions, type NewMessage, type PushInfo, StoredMessage } from "./message.js";
+export {
+  type Delivery,
+  type JobDelivery,
+  Message,
+  type MessageOptions,
+  type NackOptions,
+  type NewMessage,
+  type PushInfo,
+  StoredMessage,
+} from "./message.js";
 export type { Partition, Work, WorkOptions } from "./partition.js";
 export { permanent } from "./permanent.js";
 export type { ActionName, Permission } from "./permission.js";

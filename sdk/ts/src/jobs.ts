@@ -25,9 +25,22 @@ export interface JobKind<Input, Args> {
   readonly schema: Schema<Args, Input>;
 }
 
+/** A kind of job whose handler returns a result. See `Queue.jobResult`. */
+export interface JobKindWithResult<Input, Args, Returned, Result> extends JobKind<Input, Args> {
+  /** Validates and types the result, both when the handler returns it and when it is read. */
+  readonly resultSchema: Schema<Result, Returned>;
+}
+
 /** Defines a kind of job. Its arguments are validated by Zod, Valibot or another Standard Schema library. */
-export function jobKind<Args, Input = Args>(kind: string, schema: Schema<Args, Input>): JobKind<Input, Args> {
-  return { kind, schema };
+export function jobKind<Args, Input = Args>(kind: string, schema: Schema<Args, Input>): JobKind<Input, Args>;
+/** Defines a kind of job with a result. The value that its handler returns is stored as JSON. */
+export function jobKind<Args, Result, Input = Args, Returned = Result>(
+  kind: string,
+  schema: Schema<Args, Input>,
+  resultSchema: Schema<Result, Returned>,
+): JobKindWithResult<Input, Args, Returned, Result>;
+export function jobKind(kind: string, schema: Schema<unknown>, resultSchema?: Schema<unknown>): JobKind<unknown, unknown> {
+  return { kind, schema, ...(resultSchema && { resultSchema }) };
 }
 
 /**
@@ -63,14 +76,26 @@ export interface Job<Args, M extends Message = Message> {
 export class Jobs<M extends Message = Message> {
   readonly #handlers = new Map<string, (message: M, signal: AbortSignal) => Promise<unknown>>();
 
-  /** Registers the handler for a kind of job, replacing any previous handler. */
-  handleJob<Input, Args>({ kind, schema }: JobKind<Input, Args>, handler: (job: Job<Args, M>, signal: AbortSignal) => unknown): this {
+  /**
+   * Registers the handler for a kind of job, replacing any previous handler. Its return value is stored only if the
+   * kind has a result schema. An invalid or oversized result sends the job to the dead-letter queue.
+   */
+  handleJob<Input, Args, Returned = unknown>(
+    definition: JobKind<Input, Args> | JobKindWithResult<Input, Args, Returned, unknown>,
+    handler: (job: Job<Args, M>, signal: AbortSignal) => NoInfer<Returned> | Promise<NoInfer<Returned>>,
+  ): this {
+    const { kind, schema } = definition;
     this.#handlers.set(kind, async (message, signal) => {
       const context = `invalid arguments for a job of kind ${JSON.stringify(kind)}`;
       const args = await read(schema, message, context).catch((error: unknown) => {
         throw permanent(error);
       });
-      return handler({ args, message }, signal);
+      const returned = await handler({ args, message }, signal);
+      if (!("resultSchema" in definition)) {
+        return returned;
+      }
+      message.setResult(await encodeResult(kind, definition.resultSchema, returned));
+      return undefined;
     });
     return this;
   }
@@ -115,6 +140,16 @@ export class PushJobs extends Jobs<PushedMessage> {
   /** @internal */
   protected override asDelivered(message: Message): PushedMessage {
     return Object.assign(message, { push: { id: `msg_${randomHex(16)}`, schedule: undefined, dueAt: undefined, test: false } });
+  }
+}
+
+async function encodeResult(kind: string, schema: Schema<unknown>, result: unknown): Promise<string> {
+  try {
+    const text = json(result);
+    await validated(schema, JSON.parse(text), `invalid result of a job of kind ${JSON.stringify(kind)}`);
+    return text;
+  } catch (error) {
+    throw permanent(error);
   }
 }
 

@@ -3,8 +3,9 @@ import { timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { type Data, decode, encode, parse } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import { delaysOf } from "./delay.js";
-import type { FlotillaError } from "./errors.js";
+import { FlotillaError, invalid } from "./errors.js";
 import type { Message as MessageMessage, NewMessageSchema } from "./gen/flotilla/v1/queue_pb.js";
+import { permanent } from "./permanent.js";
 import { durationOf } from "./time.js";
 
 /** Options for one message. */
@@ -78,6 +79,8 @@ export class StoredMessage {
   readonly reason: string;
   /** For a dead letter, the number of deliveries in the source queue. */
   readonly deadDeliveries: number;
+  /** Whether the message is tracked as a job, so that it can have progress and a result. */
+  readonly tracked: boolean;
 
   /** @internal */
   constructor(message: MessageMessage) {
@@ -91,6 +94,7 @@ export class StoredMessage {
     this.deadFrom = message.deadFrom || undefined;
     this.reason = message.reason;
     this.deadDeliveries = message.deadDeliveries;
+    this.tracked = message.tracked;
   }
 
   /** Returns the body as text. */
@@ -132,35 +136,90 @@ export interface Delivery {
   nack(options?: NackOptions): Promise<void>;
   /** Resets the visibility timeout to `visibilityMs` from now. Default: the queue's visibility timeout. */
   extend(visibilityMs?: number, options?: CallOptions): Promise<void>;
+  /** @internal The value from `setResult`. */
+  result?: Bytes | undefined;
+}
+
+/** A delivery that can report a job's progress and result. Both are ignored if the message is not tracked. */
+export interface JobDelivery extends Delivery {
+  /**
+   * Sets the result, which is stored in the same commit as the acknowledgement. Above 16 KiB, it throws `TOO_LARGE`.
+   * That error is `permanent`, because a retry would repeat the work.
+   */
+  setResult(result: Data): void;
+  /**
+   * Stores up to 1 KiB as the job's progress, and restarts the visibility timeout. It fails with `RECEIPT_STALE` if
+   * the job was canceled. For a delivery from `Queue.received`, call `extend` first to set the timeout.
+   */
+  reportProgress(progress: Data, options?: CallOptions): Promise<void>;
+}
+
+type Bytes = Uint8Array<ArrayBuffer>;
+
+interface Visibility {
+  readonly visibilityMs?: number | undefined;
 }
 
 /** The part of a `Queue` that settles and extends its deliveries. */
 export interface SourceQueue {
   readonly name: string;
   readonly namespace: string;
-  ack(receipt: string, options: CallOptions): Promise<void>;
+  ack(receipt: string, options: CallOptions, result?: Bytes): Promise<void>;
   nack(receipt: string, options: NackOptions): Promise<void>;
-  extendAll(receipts: string[], visibilityMs: number | undefined, options: CallOptions): Promise<(FlotillaError | undefined)[]>;
+  extendAll(
+    receipts: string[],
+    visibilityMs: number | undefined,
+    options: CallOptions,
+    progress?: Bytes[],
+  ): Promise<(FlotillaError | undefined)[]>;
 }
 
 /** The receipt of messages created by `Jobs.do`. They are not in any queue, so transactions skip their acknowledgements. */
 export const testReceipt = "(test)";
 
-/** Returns the delivery for a receipt. */
-export function deliveryOf(queue: SourceQueue, receipt: string): Delivery {
-  return {
+const resultBytesMax = 16 << 10;
+
+/**
+ * Returns the delivery for a receipt. `received` has the visibility timeout of the receive, if this process made it.
+ * Progress repeats the last timeout, because the queue's default could be shorter.
+ */
+export function deliveryOf(queue: SourceQueue, receipt: string, tracked = true, received?: Visibility): JobDelivery {
+  let visibility = received;
+  const extend = async (visibilityMs: number | undefined, options: CallOptions, progress?: Bytes[]) => {
+    const [error] = await queue.extendAll([receipt], visibilityMs, options, progress);
+    if (error) {
+      throw error;
+    }
+  };
+  const delivery: JobDelivery = {
     receipt,
     queue: queue.name,
     namespace: queue.namespace,
-    ack: (options = {}) => queue.ack(receipt, options),
+    ack: (options = {}) => queue.ack(receipt, options, delivery.result),
     nack: (options = {}) => queue.nack(receipt, options),
-    extend: async (visibilityMs, options = {}) => {
-      const [error] = await queue.extendAll([receipt], visibilityMs, options);
-      if (error) {
-        throw error;
+    extend: (visibilityMs, options = {}) => {
+      visibility = { visibilityMs };
+      return extend(visibilityMs, options);
+    },
+    setResult: (result) => {
+      const bytes = tracked ? new Uint8Array(encode(result)) : undefined;
+      if (bytes && bytes.length > resultBytesMax) {
+        const text = "the job's result is larger than 16 KiB: store it elsewhere, and return its location";
+        throw permanent(FlotillaError.of(text, { reason: "TOO_LARGE" }));
       }
+      delivery.result = bytes;
+    },
+    reportProgress: async (progress, options = {}) => {
+      if (!tracked) {
+        return;
+      }
+      if (visibility === undefined) {
+        throw invalid("the visibility timeout of this receipt is unknown: use Queue.received, and call extend before reportProgress");
+      }
+      await extend(visibility.visibilityMs, options, [encode(progress)]);
     },
   };
+  return delivery;
 }
 
 /** The request that delivered a message to a push target. */
@@ -176,7 +235,7 @@ export interface PushInfo {
 }
 
 /** A received message. It is hidden from other consumers until its visibility timeout expires. */
-export class Message extends StoredMessage implements Delivery {
+export class Message extends StoredMessage implements JobDelivery {
   /** Identifies this delivery, so that another process can acknowledge it. See `Queue.received`. */
   readonly receipt: string;
   /** The name of the queue. */
@@ -187,15 +246,17 @@ export class Message extends StoredMessage implements Delivery {
   declare readonly push?: PushInfo;
   /** @internal Whether this process has acknowledged or nacked the message, directly or in a transaction. */
   settled = false;
-  readonly #delivery: Delivery;
+  /** @internal Whether the server has rejected the receipt of a tracked message, for example after a cancellation. */
+  stale = false;
+  readonly #delivery: JobDelivery;
 
   /** @internal */
-  constructor(queue: SourceQueue, message: MessageMessage) {
+  constructor(queue: SourceQueue, message: MessageMessage, received?: Visibility) {
     super(message);
     this.receipt = message.receipt;
     this.queue = queue.name;
     this.namespace = queue.namespace;
-    this.#delivery = deliveryOf(queue, message.receipt);
+    this.#delivery = deliveryOf(queue, message.receipt, message.tracked, received);
   }
 
   /** Acknowledges the message, which deletes it from the queue. */
@@ -213,6 +274,26 @@ export class Message extends StoredMessage implements Delivery {
   /** Resets the visibility timeout to `visibilityMs` from now. Default: the queue's visibility timeout. */
   extend(visibilityMs?: number, options: CallOptions = {}): Promise<void> {
     return this.#delivery.extend(visibilityMs, options);
+  }
+
+  /** Sets the job's result. Call it before the message is acknowledged. See `JobDelivery.setResult`. */
+  setResult(result: Data): void {
+    this.#delivery.setResult(result);
+  }
+
+  /** Stores the job's progress, and restarts the visibility timeout. See `JobDelivery.reportProgress`. */
+  async reportProgress(progress: Data, options: CallOptions = {}): Promise<void> {
+    try {
+      await this.#delivery.reportProgress(progress, options);
+    } catch (error) {
+      this.stale ||= error instanceof FlotillaError && error.reason === "RECEIPT_STALE";
+      throw error;
+    }
+  }
+
+  /** @internal */
+  get result(): Bytes | undefined {
+    return this.#delivery.result;
   }
 }
 

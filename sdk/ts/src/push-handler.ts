@@ -1,5 +1,5 @@
-import { base64Decode } from "@bufbuild/protobuf/wire";
-import { type Data, encode } from "./bytes.js";
+import { base64Decode, base64Encode } from "@bufbuild/protobuf/wire";
+import { type Data, dataOf, encode } from "./bytes.js";
 import { delaysOf } from "./delay.js";
 import { logHandlerFailure } from "./message.js";
 import { isPermanent } from "./permanent.js";
@@ -50,7 +50,7 @@ export interface NodeResponse {
   /** Sends the status and headers. */
   writeHead(status: number, headers: Record<string, string>): unknown;
   /** Sends the body. */
-  end(body: string): unknown;
+  end(body: Data): unknown;
   /** Adds a listener for the end of the response or its connection. */
   once(event: "close", listener: () => void): unknown;
 }
@@ -58,7 +58,7 @@ export interface NodeResponse {
 /**
  * Creates the handler of a push target for runtimes that use `Request` and `Response`, such as Next.js and Workers.
  * It verifies each request and calls `handle`. Returning acknowledges the message. Throwing causes a retry, and the
- * error's text becomes `Message.reason`. See also `permanent`, `retryAfter` and `deferAck`.
+ * error's text becomes `Message.reason`. See also `permanent`, `retryAfter`, `deferAck` and `Message.setResult`.
  *
  * ```ts
  * export const POST = pushHandler(jobs.handle, { secret: process.env.FLOTILLA_PUSH_SECRET });
@@ -68,8 +68,8 @@ export function pushHandler(handle: PushCallback, options: PushHandlerOptions): 
   const respond = responder(handle, options, lazyVerifier(options));
   return async (request) => {
     const chunks = request.bodyUsed || request.body?.locked ? undefined : chunksOf(request.body);
-    const { text, ...init } = await respond(request, chunks, request.signal);
-    return new Response(text || null, init);
+    const { body, ...init } = await respond(request, chunks, request.signal);
+    return new Response(body.length > 0 ? encode(body) : null, init);
   };
 }
 
@@ -82,10 +82,10 @@ export function nodePushHandler(
   return async (request, response) => {
     const disconnected = new AbortController();
     response.once("close", () => response.writableEnded || disconnected.abort());
-    const { status, headers, text } = await respond(request, nodeChunks(request), disconnected.signal);
+    const { status, headers, body } = await respond(request, nodeChunks(request), disconnected.signal);
     if (!response.writableEnded) {
       response.writeHead(status, headers);
-      response.end(text);
+      response.end(body);
     }
   };
 }
@@ -108,6 +108,8 @@ export interface LambdaResult {
   headers: Record<string, string>;
   /** The response body. */
   body: string;
+  /** Set if the body is a binary result, encoded as base64. */
+  isBase64Encoded?: boolean;
 }
 
 /**
@@ -121,8 +123,9 @@ export function lambdaPushHandler(handle: PushCallback, options: PushHandlerOpti
     const body = event.body ?? "";
     // Middleware may have replaced the body with parsed JSON.
     const chunks = typeof body === "string" ? [event.isBase64Encoded ? base64Decode(body) : body] : undefined;
-    const { status, headers, text } = await respond({ method: "POST", headers: event.headers ?? {} }, chunks, new AbortController().signal);
-    return { statusCode: status, headers, body: text };
+    const reply = await respond({ method: "POST", headers: event.headers ?? {} }, chunks, new AbortController().signal);
+    const content = typeof reply.body === "string" ? { body: reply.body } : { body: base64Encode(reply.body), isBase64Encoded: true };
+    return { statusCode: reply.status, headers: reply.headers, ...content };
   };
 }
 
@@ -132,7 +135,7 @@ type Chunks = AsyncIterable<Data> | Data[] | undefined;
 interface Reply {
   status: number;
   headers: Record<string, string>;
-  text: string;
+  body: Data;
 }
 
 /** A problem with a request other than its signature. */
@@ -176,7 +179,11 @@ function responder(handle: PushCallback, { onError = logFailure }: PushHandlerOp
       if (!message.push.test) {
         await checkResponse(await handle(message, signal), signal);
       }
-      return { status: 204, headers: {}, text: "" };
+      if (message.result?.length) {
+        const headers = { "Flotilla-Result": "body", "Content-Type": "application/octet-stream" };
+        return { status: 200, headers, body: dataOf(message.result) };
+      }
+      return { status: 204, headers: {}, body: "" };
     } catch (error) {
       const reply = message ? replyTo(error) : failure(error instanceof RequestError ? error.status : 401, error);
       if (reply.status >= 400) {
@@ -191,7 +198,7 @@ function replyTo(error: unknown): Reply {
   const seconds = (ms: number) => String(Math.max(1, Math.ceil(ms / 1000)));
   const { retryMs, deferMs } = delaysOf(error);
   if (deferMs !== undefined) {
-    return { status: 202, headers: { "Flotilla-Defer-Ack": seconds(deferMs) }, text: "" };
+    return { status: 202, headers: { "Flotilla-Defer-Ack": seconds(deferMs) }, body: "" };
   }
   if (isPermanent(error)) {
     return failure(422, error, { "Flotilla-No-Retry": "true" });
@@ -205,7 +212,7 @@ function failure(status: number, error: unknown, headers: Record<string, string>
   return {
     status,
     headers: { "Content-Type": "text/plain; charset=utf-8", ...headers },
-    text: typeof text === "string" ? text : "the handler failed",
+    body: typeof text === "string" ? text : "the handler failed",
   };
 }
 

@@ -35,6 +35,7 @@ interface Envelope {
   due_at?: string;
   dead_from?: string;
   reason?: string;
+  tracked?: boolean;
 }
 
 /** Verifies requests to a push target. Most applications use `pushHandler` or `nodePushHandler` instead. */
@@ -115,6 +116,7 @@ function messageOf(id: string, envelope: Envelope | null): PushedMessage {
     deliveries: envelope.attempt,
     sentAt: timestampFromDate(new Date(envelope.sent_at)),
     deadFrom: envelope.dead_from ?? "",
+    tracked: envelope.tracked ?? false,
     attributes,
     receipt,
     group,

@@ -41,6 +41,8 @@ export interface QueueSettings {
   readonly groupInFlightMax?: number;
   /** The maximum delivery rate per group. Default: no limit. */
   readonly groupDeliveriesPerSecond?: number;
+  /** Tracks new messages as jobs, and keeps a finished job for this long, from 1 minute to 30 days. See `Queue.job`. */
+  readonly jobRetentionMs?: number;
 }
 
 /** The cumulative message counts of a queue. */
@@ -90,13 +92,14 @@ export interface QueueInfo {
 /** Converts settings to their protobuf form. */
 export function queueSettings(settings: QueueSettings): MessageInitShape<typeof QueueSettingsSchema> {
   checkLimits(settings);
-  const { visibilityMs, retentionMs, delayMs, dedupWindowMs, ...rest } = settings;
+  const { visibilityMs, retentionMs, delayMs, dedupWindowMs, jobRetentionMs, ...rest } = settings;
   return {
     ...rest,
     ...(visibilityMs !== undefined && { visibility: durationOf(visibilityMs) }),
     ...(retentionMs !== undefined && { retention: durationOf(retentionMs) }),
     ...(delayMs !== undefined && { delay: durationOf(delayMs) }),
     ...(dedupWindowMs !== undefined && { dedupWindow: durationOf(dedupWindowMs) }),
+    ...(jobRetentionMs !== undefined && { jobRetention: durationOf(jobRetentionMs) }),
   };
 }
 
@@ -133,6 +136,7 @@ function settingsOf(found: QueueSettingsMessage | undefined): QueueSettings {
     ...(delay && { delayMs: msOf(delay) }),
     ...(messagesMax && { messagesMax }),
     ...(dedupWindow && { dedupWindowMs: msOf(dedupWindow) }),
+    ...(found.jobRetention && { jobRetentionMs: msOf(found.jobRetention) }),
     ...(fifo && { fifo }),
     ...(stops && { stops }),
     ...(inFlightMax && { inFlightMax }),

@@ -1,5 +1,7 @@
+import type { Duration } from "@bufbuild/protobuf/wkt";
 import { invalid } from "./errors.js";
 import { UniqueUntil } from "./gen/flotilla/v1/queue_pb.js";
+import { durationOf } from "./time.js";
 
 /** Prevents duplicates with the same key until this message is started or finished. */
 export type UniqueOptions =
@@ -12,14 +14,34 @@ export type UniqueOptions =
        * deleted.
        */
       readonly uniqueUntil: "begun" | "done";
+      readonly replace?: false;
+      readonly maxWaitMs?: never;
     }
-  | { readonly uniqueKey?: never; readonly uniqueUntil?: never };
+  | {
+      /** Identifies the message to replace. */
+      readonly uniqueKey: string;
+      /** A message can be replaced until it is received. */
+      readonly uniqueUntil?: "begun";
+      /**
+       * Debounces: cancels the waiting message with the same key, so that the delay starts again. A message in flight
+       * is not replaced. It also requires the `queue-receive` permission.
+       */
+      readonly replace: true;
+      /** Ends the delay at most this long after the first of the replaced messages was sent. */
+      readonly maxWaitMs?: number;
+    }
+  | { readonly uniqueKey?: never; readonly uniqueUntil?: never; readonly replace?: never; readonly maxWaitMs?: never };
 
 /**
  * Converts the uniqueness options to their protobuf form. It validates them, because JavaScript callers have no
  * type checks.
  */
-export function unique({ uniqueKey, uniqueUntil }: UniqueOptions): { uniqueKey?: string; uniqueUntil?: UniqueUntil } {
+export function unique(options: UniqueOptions): { uniqueKey?: string; uniqueUntil?: UniqueUntil; replace?: boolean; maxWait?: Duration } {
+  const { uniqueKey, replace = false, maxWaitMs } = options;
+  const uniqueUntil = options.uniqueUntil ?? (replace ? "begun" : undefined);
+  if (maxWaitMs !== undefined && !replace) {
+    throw invalid("requires replace", "maxWaitMs");
+  }
   if (uniqueKey === undefined && uniqueUntil === undefined) {
     return {};
   }
@@ -32,5 +54,10 @@ export function unique({ uniqueKey, uniqueUntil }: UniqueOptions): { uniqueKey?:
       "uniqueUntil",
     );
   }
-  return { uniqueKey, uniqueUntil: uniqueUntil === "begun" ? UniqueUntil.BEGUN : UniqueUntil.DONE };
+  return {
+    uniqueKey,
+    uniqueUntil: uniqueUntil === "begun" ? UniqueUntil.BEGUN : UniqueUntil.DONE,
+    replace,
+    ...(maxWaitMs !== undefined && { maxWait: durationOf(maxWaitMs) }),
+  };
 }

@@ -1,16 +1,18 @@
 import { timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
-import { type Data, decode, encode } from "./bytes.js";
+import { type Data, decode, encode, parse } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Connection } from "./connection.js";
 import { type ConsumeOptions, consume } from "./consume.js";
-import { FlotillaError, fromMessage } from "./errors.js";
+import { FlotillaError, fromMessage, unsupported } from "./errors.js";
 import type { Error as ErrorMessage } from "./gen/flotilla/v1/error_pb.js";
 import { QueueService, type SendResult as SendResultMessage, MessageState as State } from "./gen/flotilla/v1/queue_pb.js";
-import { type JobKind, newJob } from "./jobs.js";
+import type { JobInfo, JobState } from "./job-info.js";
+import { JobLookup, type JobRef, type WaitJobOptions } from "./job-lookup.js";
+import { type JobKind, type JobKindWithResult, newJob } from "./jobs.js";
 import type { Fence } from "./kv-options.js";
 import {
-  type Delivery,
   deliveryOf,
+  type JobDelivery,
   Message,
   type MessageOptions,
   type NackOptions,
@@ -21,6 +23,7 @@ import {
 import { type QueueInfo, type QueueSettings, queueInfo, queueSettings } from "./queue-info.js";
 import { type UniqueOptions, unique } from "./queue-unique.js";
 import type { RetryLoop } from "./retry-loop.js";
+import { validated } from "./schema.js";
 import { durationOf } from "./time.js";
 
 /** Options that apply to a whole send request. */
@@ -57,6 +60,11 @@ export interface SendResult {
   readonly duplicate: boolean;
   /** For a message sent with `afterLease`, a receipt that withdraws it until the lease ends. See `Queue.received`. */
   readonly receipt: string | undefined;
+  /**
+   * An unguessable reference to the job, if the queue tracks jobs. A duplicate has it only if its content equals the
+   * original's.
+   */
+  readonly handle?: string;
 }
 
 /** The result for one message in a batch. */
@@ -68,6 +76,7 @@ export type SendOutcome =
       readonly id?: never;
       readonly duplicate?: never;
       readonly receipt?: never;
+      readonly handle?: never;
     };
 
 export interface ReceiveOptions extends CallOptions {
@@ -95,12 +104,14 @@ export class Queue {
   /** The name of the namespace. */
   readonly namespace: string;
   readonly #connection: Connection;
+  readonly #jobs: JobLookup;
 
   /** @internal */
   constructor(connection: Connection, namespace: string, name: string) {
     this.name = name;
     this.namespace = namespace;
     this.#connection = connection;
+    this.#jobs = new JobLookup(connection, namespace, name);
   }
 
   /** Sends a message. It is durable once this returns. */
@@ -108,6 +119,9 @@ export class Queue {
     const [outcome] = await this.#send([{ ...newMessage(body, options), ...unique(options) }], options);
     if (outcome === undefined || outcome.error !== undefined) {
       throw outcome?.error ?? new Error("the server returned no result for the message");
+    }
+    if (options.replace && !options.dedupId && outcome.duplicate) {
+      throw unsupported("replacing messages", false); // the server ignored the field
     }
     return outcome;
   }
@@ -188,14 +202,14 @@ export class Queue {
       options,
       ({ messages }) => messages.length === 0,
     );
-    return response.messages.map((message) => new Message(this, message));
+    return response.messages.map((message) => new Message(this, message, options));
   }
 
   /**
    * Returns the delivery for a receipt, to ack or nack a message that was received by another process or before a
    * restart.
    */
-  received(receipt: string): Delivery {
+  received(receipt: string): JobDelivery {
     return deliveryOf(this, receipt);
   }
 
@@ -231,7 +245,7 @@ export class Queue {
 
   /**
    * Looks up a message by the ID that `send` returned. Returns `undefined` if it is not in the queue. Like
-   * `cancel`, `reschedule` and `redriveMessage`, it scans the queue, so it is slower on long queues.
+   * `cancel`, `reschedule` and `redriveMessage`, it scans the queue unless the message is tracked.
    */
   async message(id: bigint, options: CallOptions = {}): Promise<MessageInfo | undefined> {
     const response = await this.#connection.unary(
@@ -245,7 +259,7 @@ export class Queue {
     );
   }
 
-  /** Deletes a message that is not in flight. */
+  /** Deletes a message that is not in flight. To cancel a running job, use `cancelJob`. */
   async cancel(id: bigint, options: CallOptions = {}): Promise<void> {
     await this.#connection.unary(QueueService.method.cancelMessage, { ...this.#change(undefined), id }, options);
   }
@@ -282,6 +296,80 @@ export class Queue {
     } = {},
   ): Promise<void> {
     await this.#connection.unary(QueueService.method.redriveMessage, { ...this.#change(undefined), id, to: options.to ?? "" }, options);
+  }
+
+  /**
+   * Returns a job's status in constant time, or `undefined` if the job is unknown or its record has been deleted. See
+   * `QueueSettings.jobRetentionMs`.
+   */
+  async job(job: JobRef, options: CallOptions = {}): Promise<JobInfo | undefined> {
+    try {
+      return await this.#jobs.get(job, options);
+    } catch (error) {
+      if (error instanceof FlotillaError && error.reason === "JOB_NOT_FOUND") {
+        return undefined;
+      }
+      throw error;
+    }
+  }
+
+  /**
+   * Waits until a job is done, and returns it. The wait continues through outages. It throws a `JobError` if the job
+   * finishes in another state, and fails with `JOB_NOT_FOUND` if the job is unknown.
+   */
+  waitJob(job: JobRef, options: WaitJobOptions = {}): Promise<JobInfo> {
+    return this.#jobs.wait(job, options);
+  }
+
+  /**
+   * Like `waitJob`, but returns the result, as parsed by the kind's result schema.
+   *
+   * ```ts
+   * const sent = await queue.sendJob(resize, { image: "cat.png" });
+   * const { url } = await queue.jobResult(resize, sent, { timeoutMs: 20_000 });
+   * ```
+   */
+  async jobResult<Result>(
+    kind: JobKindWithResult<unknown, unknown, unknown, Result>,
+    job: JobRef,
+    options: WaitJobOptions = {},
+  ): Promise<Result> {
+    const { id, result, reason } = await this.waitJob(job, options);
+    if (result.length === 0) {
+      throw FlotillaError.of(`job ${id} is done, but has no result: ${reason || "it was acknowledged without one"}`, {
+        reason: "WRONG_STATE",
+      });
+    }
+    return validated(kind.resultSchema, parse(result), `invalid result of job ${id}`);
+  }
+
+  /** Lists the jobs in one state, without their results. Finished jobs are listed by descending ID. */
+  jobs(state: JobState, options: CallOptions = {}): AsyncGenerator<JobInfo, void, undefined> {
+    return this.#jobs.list(state, options);
+  }
+
+  /**
+   * Cancels a job, even if it is running, and deletes its message. The handler's signal aborts at its next heartbeat,
+   * and the job is not retried. It fails with `MESSAGE_NOT_FOUND` if the message has already been deleted.
+   */
+  async cancelJob(job: JobRef, options: CallOptions = {}): Promise<void> {
+    const { id, currentQueue } = await this.#jobs.withMessage(job, options);
+    const request = { ...this.#change(undefined), queue: currentQueue, id, running: true };
+    await this.#connection.unary(QueueService.method.cancelMessage, request, options);
+  }
+
+  /**
+   * Makes a dead or delayed job ready now. It fails with `MESSAGE_IN_FLIGHT` if the job is running, and with
+   * `MESSAGE_NOT_FOUND` if its message has been deleted.
+   */
+  async retryJob(job: JobRef, options: CallOptions = {}): Promise<void> {
+    const { id, state, queue, currentQueue } = await this.#jobs.withMessage(job, options);
+    const holder = new Queue(this.#connection, this.namespace, currentQueue);
+    if (state === "dead") {
+      await holder.redriveMessage(id, { ...options, to: queue });
+    } else if (state !== "ready") {
+      await holder.reschedule(id, options);
+    }
   }
 
   /** @internal Waits up to `waitMs`, and returns whether a message may be available. It does not write to the log. */
@@ -398,8 +486,8 @@ export class Queue {
   }
 
   /** @internal */
-  async ack(receipt: string, { requestId, ...options }: Settling): Promise<void> {
-    const request = { ...this.#change(requestId), receipts: [receipt] };
+  async ack(receipt: string, { requestId, ...options }: Settling, result?: Uint8Array<ArrayBuffer>): Promise<void> {
+    const request = { ...this.#change(requestId), receipts: [receipt], results: result?.length ? [result] : [] };
     throwIfError((await this.#connection.call(QueueService.method.ackMessages, request, options)).results[0]?.error);
   }
 
@@ -417,9 +505,14 @@ export class Queue {
   }
 
   /** @internal Extends visibility timeouts, and returns the error for each receipt, if any. */
-  async extendAll(receipts: string[], visibilityMs: number | undefined, options: CallOptions): Promise<(FlotillaError | undefined)[]> {
+  async extendAll(
+    receipts: string[],
+    visibilityMs: number | undefined,
+    options: CallOptions,
+    progress: Uint8Array<ArrayBuffer>[] = [],
+  ): Promise<(FlotillaError | undefined)[]> {
     const visibility = visibilityMs === undefined ? {} : { visibility: durationOf(visibilityMs) };
-    const request = { ...this.#change(undefined), receipts, ...visibility };
+    const request = { ...this.#change(undefined), receipts, progress, ...visibility };
     const response = await this.#connection.call(QueueService.method.extendMessages, request, options);
     return response.results.map((result) => result.error && fromMessage(result.error));
   }
@@ -438,8 +531,8 @@ function throwIfError(error: ErrorMessage | undefined): void {
   }
 }
 
-export function sendResult({ id, duplicate, receipt }: SendResultMessage): SendResult {
-  return { id, duplicate, receipt: receipt || undefined };
+export function sendResult({ id, duplicate, receipt, handle }: SendResultMessage): SendResult {
+  return { id, duplicate, receipt: receipt || undefined, ...(handle && { handle }) };
 }
 
 function sendOutcome(result: SendResultMessage): SendOutcome {

@@ -137,7 +137,7 @@ export type Step =
     } & MessageOptions &
       UniqueOptions)
   | {
-      /** Acknowledges a message. The transaction is rejected if the receipt is stale. */
+      /** Acknowledges a message, with the result from `setResult`. The transaction is rejected if the receipt is stale. */
       readonly ack: Delivery;
       /** The name of the queue. Default: the message's queue. */
       readonly queue?: string;
@@ -213,7 +213,8 @@ export function operationOf(step: Step, namespace: string, inner: (transaction: 
   }
   if ("ack" in step) {
     ofNamespace(step.ack.namespace, namespace);
-    return { case: "ackMessages", value: { queue: step.queue ?? step.ack.queue, receipts: [step.ack.receipt] } };
+    const { queue, receipt, result } = step.ack;
+    return { case: "ackMessages", value: { queue: step.queue ?? queue, receipts: [receipt], results: result?.length ? [result] : [] } };
   }
   if ("release" in step) {
     const { release } = step;

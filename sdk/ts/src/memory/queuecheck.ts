@@ -47,6 +47,9 @@ export function checkMessage(message: NewMessage, settings: QueueSettings | unde
   if (settings?.fifo && (priority > 0 || delay || at)) {
     throw invalid(priority > 0 ? "priority" : "delay", "is not for single messages of a queue that is first in, first out");
   }
+  if (message.replace) {
+    throw missing("messages with replace");
+  }
   if (afterLease !== 0n) {
     throw missing("messages with afterLease");
   }
