@@ -67,7 +67,8 @@ from ._errors import (
     UnavailableError,
 )
 from ._handles import AsyncHeld, AsyncRunning, AsyncStream, Opening
-from ._jobs import Job, JobKind, Jobs
+from ._job_info import JobError, JobFailure, JobInfo, JobState
+from ._jobs import Job, JobKind, JobKindWithResult, Jobs
 from ._kv import AsyncKV, Snapshot, Sum
 from ._lease import AsyncLease, AsyncLeases, LeaseInfo
 from ._live import AsyncLiveKeys
@@ -147,7 +148,12 @@ __all__ = [
     "Instance",
     "InvalidError",
     "Job",
+    "JobError",
+    "JobFailure",
+    "JobInfo",
     "JobKind",
+    "JobKindWithResult",
+    "JobState",
     "Jobs",
     "KV",
     "Leader",

@@ -31,7 +31,8 @@ from ._consumer import AsyncConsumer
 from ._entry import Entry, EntryWithTTL
 from ._errors import FlotillaError
 from ._handles import AsyncHeld, AsyncRunning, AsyncStream
-from ._jobs import Job
+from ._job_info import JobInfo, JobState
+from ._jobs import Job, JobKindWithResult
 from ._kv import AsyncKV, Snapshot, Sum
 from ._lease import AsyncLease, AsyncLeases, LeaseInfo
 from ._live import AsyncLiveKeys
@@ -789,6 +790,11 @@ class Message(Facade, of=AsyncMessage):
         return self._inner.receipt
 
     @property
+    def tracked(self) -> bool:
+        """Whether the message is tracked as a job, so that it can have progress and a result."""
+        return self._inner.tracked
+
+    @property
     def text(self) -> str:
         return wrap(self._inner.text)
 
@@ -797,7 +803,7 @@ class Message(Facade, of=AsyncMessage):
 
     @property
     def cancelled(self) -> bool:
-        """Whether the handler should stop, because the message may be redelivered or the grace period has ended."""
+        """Whether the handler should stop, because the message was lost or canceled, or the grace period ended."""
         return wrap(self._inner.cancelled)
 
     def ack(self) -> None:
@@ -811,6 +817,22 @@ class Message(Facade, of=AsyncMessage):
     def extend(self, visibility: Duration | None = None) -> None:
         """Reset the visibility timeout, starting now. Defaults to the queue's setting."""
         run(self._inner.extend(visibility))
+
+    def set_result(self, result: Data) -> None:
+        """Set the job's result, which is stored in the same commit as the acknowledgement.
+
+        Call it before `ack` or `txn.ack`, or before the handler returns. It does nothing if the message is not tracked.
+        Above 16 KiB, it raises an InvalidError that is also a PermanentError.
+        """
+        wrap(self._inner.set_result(result))
+
+    def report_progress(self, progress: Data) -> None:
+        """Store up to 1 KiB as the job's progress, and restart the visibility timeout.
+
+        It raises LostError if the job was canceled, and does nothing if the message is not tracked. For a message from
+        `Queue.received`, call `extend` first to set the timeout.
+        """
+        run(self._inner.report_progress(progress))
 
 
 class PushTargets(Facade, of=AsyncPushTargets):
@@ -911,7 +933,9 @@ class Queue(Facade, of=AsyncQueue):
         group: str | None = None,
         dedup_id: str | None = None,
         unique_key: str | None = None,
-        unique_until: Literal["begun", "done"] = "done",
+        unique_until: Literal["begun", "done"] | None = None,
+        replace: bool = False,
+        max_wait: Duration | None = None,
         fence: Fence | None = None,
         request_id: str | None = None,
     ) -> Sent:
@@ -924,6 +948,10 @@ class Queue(Facade, of=AsyncQueue):
         :param dedup_id: messages with the same ID are enqueued only once within the queue's `dedup_window`.
         :param unique_key: the queue holds at most one message with this key.
         :param unique_until: reserve `unique_key` until the message is received ("begun") or finished ("done").
+            Defaults to "done", or to "begun" with `replace`.
+        :param replace: debounce: cancel the waiting message with the same `unique_key`, so that the delay starts again.
+            A message in flight is not replaced. It also requires the `queue-receive` permission.
+        :param max_wait: with `replace`, end the delay at most this long after the first replaced message was sent.
         """
         return run(self._inner.send(
             body,
@@ -935,6 +963,8 @@ class Queue(Facade, of=AsyncQueue):
             dedup_id=dedup_id,
             unique_key=unique_key,
             unique_until=unique_until,
+            replace=replace,
+            max_wait=max_wait,
             fence=fence,
             request_id=request_id,
         ))
@@ -1037,7 +1067,7 @@ class Queue(Facade, of=AsyncQueue):
         return run(self._inner.message(id))
 
     def cancel(self, id: int) -> None:
-        """Delete a message that is not in flight."""
+        """Delete a message that is not in flight. To cancel a running job, use `cancel_job`."""
         run(self._inner.cancel(id))
 
     def reschedule(self, id: int, *, delay: Duration | None = None, at: datetime | None = None) -> None:
@@ -1047,6 +1077,44 @@ class Queue(Facade, of=AsyncQueue):
     def redrive_message(self, id: int, *, to: str | None = None) -> None:
         """Move one dead letter to its source queue, or to the queue `to`."""
         run(self._inner.redrive_message(id, to=to))
+
+    def job(self, job: Sent | int | str) -> JobInfo | None:
+        """Return a job's status, or None if the job is unknown or its record has been deleted.
+
+        `job` is the result of a send, an ID or a handle. A handle requires the `queue-send` permission, and an ID
+        requires `queue-receive`. `inspect` allows both.
+        """
+        return run(self._inner.job(job))
+
+    def wait_job(self, job: Sent | int | str, *, timeout: Duration = 300) -> JobInfo:
+        """Wait until a job is done, and return it. The wait continues through outages.
+
+        Raise JobError if the job finishes in another state, and NotFoundError if it is unknown. After `timeout`, raise
+        UnavailableError with the reason "TIMEOUT". That does not cancel the job.
+        """
+        return run(self._inner.wait_job(job, timeout=timeout))
+
+    def job_result(self, kind: JobKindWithResult[Any, T], job: Sent | int | str, *, timeout: Duration = 300) -> T:
+        """Like `wait_job`, but return the result as an instance of the kind's result class."""
+        return run(self._inner.job_result(kind, job, timeout=timeout))
+
+    def jobs(self, state: JobState) -> Iterator[JobInfo]:
+        """Yield the jobs in one state, without their results. Finished jobs are listed by descending ID."""
+        return iterate(self._inner.jobs(state))
+
+    def cancel_job(self, job: Sent | int | str) -> None:
+        """Cancel a job, even if it is running, and delete its message. Raise NotFoundError if that is already gone.
+
+        The handler is cancelled at its next heartbeat, and the job is not retried.
+        """
+        run(self._inner.cancel_job(job))
+
+    def retry_job(self, job: Sent | int | str) -> None:
+        """Make a dead or delayed job ready now.
+
+        Raise ConflictError if the job is running, and NotFoundError if its message has been deleted.
+        """
+        run(self._inner.retry_job(job))
 
 
 class RateLimiter(Facade, of=AsyncRateLimiter):

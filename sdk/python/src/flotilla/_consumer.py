@@ -32,6 +32,7 @@ from ._wire import Duration, Json, error_of_result, to_duration, to_seconds
 
 RECEIVED_MAX = 100
 _SETTLE_SECONDS = 10  # how long a stopping consumer retries acks and nacks
+_JOB_HEARTBEAT_SECONDS = 10  # extensions of a tracked message detect its cancellation
 _DELAY_SECONDS_MAX = 12 * 3600
 
 
@@ -124,7 +125,7 @@ class AsyncConsumer(AsyncRunning):
                 request_id = ""
                 retries.succeeded()
                 for message in response.get("messages", ()):
-                    self._begin(AsyncMessage(self._caller, self._queue, message), asked)
+                    self._begin(AsyncMessage(self._caller, self._queue, message, request), asked)
                 if "messages" not in response and not response.get("over"):
                     await until(wait_for_messages(self._caller, self._queue, retries), self._stopping)
         except Interrupted:
@@ -150,7 +151,7 @@ class AsyncConsumer(AsyncRunning):
             finally:
                 self._handling -= 1
                 fire(self._capacity_freed)
-            if not job.message._settled:
+            if not job.message._settled and not (job.message._stale and method == "NackMessages"):
                 await self._settle(job.message, method, request)
         except ClosedError:
             pass
@@ -174,7 +175,7 @@ class AsyncConsumer(AsyncRunning):
         error = InterruptedError("the handler was cancelled") if handling.cancelled() else handling.exception()
         if error is None:
             return "AckMessages", {}
-        if message._cancelled and handling.cancelled():
+        if (message._cancelled and handling.cancelled()) or (message._stale and isinstance(error, LostError)):
             return untried
         if isinstance(error, Exception):
             await self._report(error, message)
@@ -215,13 +216,17 @@ class AsyncConsumer(AsyncRunning):
 
     async def _renew(self) -> None:
         """Extend the visibility timeout of held messages, and cancel the handlers of lost messages."""
-        interval = self._options.visibility / 3
-        asked = time.monotonic()
+        interval = min(self._options.visibility / 3, _JOB_HEARTBEAT_SECONDS)
+        asked = renewed_all = time.monotonic()
         while True:
             await first(self._renew_now, timeout=asked + interval - time.monotonic())
-            self._renew_now = signal()
+            urgent, self._renew_now = self._renew_now.done(), signal()
             asked = time.monotonic()
             jobs = [job for job in self._jobs if not job.stale and not job.message._settled]
+            if urgent or asked + interval - renewed_all >= self._options.visibility / 3:
+                renewed_all = asked
+            else:
+                jobs = [job for job in jobs if job.message.tracked]
             for at in range(0, len(jobs), RECEIVED_MAX):
                 with contextlib.suppress(Exception):  # each job has its own expiry timer
                     await self._extend(jobs[at:at + RECEIVED_MAX], interval)
@@ -239,6 +244,7 @@ class AsyncConsumer(AsyncRunning):
             elif isinstance(error_of_result(result["error"]), LostError):
                 # The handler may have acknowledged the message itself, and may still be waiting for the response.
                 job.stale = True
+                job.message._stale = job.message.tracked
                 job.keep(min(timeout, 1))
 
     async def _finish(self) -> None:

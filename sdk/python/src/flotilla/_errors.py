@@ -39,7 +39,7 @@ class InvalidError(FlotillaError, ValueError):
 
 
 class NotFoundError(FlotillaError, LookupError):
-    """The namespace, document, schedule, instance, work group, message or API key does not exist."""
+    """The namespace, document, schedule, instance, work group, message, job or API key does not exist."""
 
 
 class ConflictError(FlotillaError):
@@ -86,7 +86,7 @@ class PermanentError(Exception):
 _REASONS: dict[type[FlotillaError], str] = {
     InvalidError: "INVALID_FIELD TOO_LARGE DUPLICATE_KEY REQUEST_ID_REUSED",
     NotFoundError: "TENANT_NOT_FOUND NAMESPACE_NOT_FOUND CONFIG_NOT_FOUND SCHEDULE_NOT_FOUND INSTANCE_NOT_FOUND "
-    "WORK_GROUP_NOT_FOUND MESSAGE_NOT_FOUND PUSH_TARGET_NOT_FOUND API_KEY_NOT_FOUND",
+    "WORK_GROUP_NOT_FOUND MESSAGE_NOT_FOUND JOB_NOT_FOUND PUSH_TARGET_NOT_FOUND API_KEY_NOT_FOUND",
     ConflictError: "REVISION_MISMATCH KEY_EXISTS KEY_NOT_FOUND VERSION_MISMATCH ROLLOUT_DIFFERS ALREADY_EXISTS "
     "LEASE_EXISTS LOCK_DIFFERS WORK_GROUP_DIFFERS MESSAGE_IN_FLIGHT",
     CompactedError: "REVISION_COMPACTED",

@@ -9,8 +9,8 @@ from datetime import datetime
 from typing import Any, Literal
 
 from ._calls import Caller
-from ._errors import FlotillaError
-from ._jobs import Job, message_content
+from ._errors import FlotillaError, LostError, invalid
+from ._jobs import Job, checked_result, message_content
 from ._wire import (
     Data,
     Duration,
@@ -19,6 +19,7 @@ from ._wire import (
     datetime_of,
     error_of_result,
     int_of,
+    to_bytes,
     to_duration,
     to_enum,
     to_timestamp,
@@ -40,7 +41,9 @@ class NewMessage:
     group: str | None = None
     dedup_id: str | None = None
     unique_key: str | None = None
-    unique_until: Literal["begun", "done"] = "done"
+    unique_until: Literal["begun", "done"] | None = None
+    replace: bool = False
+    max_wait: Duration | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +58,8 @@ class Sent:
     """
     error: FlotillaError | None = None
     """Why the message was rejected, if it was part of a batch."""
+    handle: str | None = None
+    """An unguessable reference to a tracked job. A duplicate has it only if its content equals the original's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,8 +99,10 @@ class AsyncMessage:
     """The number of deliveries, including this one."""
     sent_at: datetime
     receipt: str
+    tracked: bool
+    """Whether the message is tracked as a job, so that it can have progress and a result."""
 
-    def __init__(self, caller: Caller, queue: str, message: Json) -> None:
+    def __init__(self, caller: Caller, queue: str, message: Json, received: Json | None = None) -> None:
         self.id = int_of(message, "id")
         self.queue = queue
         self.body = bytes_of(message, "body")
@@ -104,7 +111,13 @@ class AsyncMessage:
         self.deliveries = int_of(message, "deliveries")
         self.sent_at = datetime_of(message["sentAt"])
         self.receipt = message["receipt"]
+        self.tracked = "tracked" in message
         self._caller = caller
+        # `received` is the receive request. Without it, the message may be tracked, and its timeout is unknown.
+        self._reports = self.tracked or received is None
+        self._extension = None if received is None else {"visibility": received["visibility"]}
+        self._results: list[bytes] = []
+        self._stale = False  # the server has rejected the receipt of a tracked message
         self._settled = False
         self._cancelled = False
 
@@ -117,7 +130,7 @@ class AsyncMessage:
 
     @property
     def cancelled(self) -> bool:
-        """Whether the handler should stop, because the message may be redelivered or the grace period has ended."""
+        """Whether the handler should stop, because the message was lost or canceled, or the grace period ended."""
         return self._cancelled
 
     async def ack(self) -> None:
@@ -130,12 +143,41 @@ class AsyncMessage:
 
     async def extend(self, visibility: Duration | None = None) -> None:
         """Reset the visibility timeout, starting now. Defaults to the queue's setting."""
-        await self._call("ExtendMessages", {"visibility": to_duration(visibility, "visibility")}, None)
+        extension = {"visibility": to_duration(visibility, "visibility")}
+        await self._call("ExtendMessages", extension, None)
+        self._extension = extension
+
+    def set_result(self, result: Data) -> None:
+        """Set the job's result, which is stored in the same commit as the acknowledgement.
+
+        Call it before `ack` or `txn.ack`, or before the handler returns. It does nothing if the message is not tracked.
+        Above 16 KiB, it raises an InvalidError that is also a PermanentError.
+        """
+        if self._reports:
+            self._results = [checked_result(result)]
+
+    async def report_progress(self, progress: Data) -> None:
+        """Store up to 1 KiB as the job's progress, and restart the visibility timeout.
+
+        It raises LostError if the job was canceled, and does nothing if the message is not tracked. For a message from
+        `Queue.received`, call `extend` first to set the timeout.
+        """
+        if not self._reports:
+            return
+        if self._extension is None:
+            raise invalid("message", "its visibility timeout is unknown: call extend before report_progress")
+        try:
+            await self._call("ExtendMessages", {**self._extension, "progress": [to_bytes(progress, "progress")]}, None)
+        except LostError:
+            self._stale = True
+            raise
 
     def __repr__(self) -> str:
         return f"<Message {self.id} of {self.queue!r}, delivery {self.deliveries}>"
 
     async def _settle(self, method: str, request: Json, request_id: str | None = None) -> None:
+        if method == "AckMessages" and self._results:
+            request = {**request, "results": self._results}
         await self._call(method, request, request_id)
         self._settled = True
 
@@ -154,7 +196,8 @@ def nack_request(delay: Duration | None, reason: str, dead_letter: bool) -> Json
 def new_message(message: NewMessage | Data | Job) -> Json:
     if not isinstance(message, NewMessage):
         return message_content(message, None)
-    until = to_enum(message.unique_until, "unique_until", "UNIQUE_UNTIL_", "begun", "done")
+    default = "begun" if message.replace else "done"
+    until = to_enum(message.unique_until or default, "unique_until", "UNIQUE_UNTIL_", "begun", "done")
     return {
         **message_content(message.body, message.attributes),
         "delay": to_duration(message.delay, "delay"),
@@ -164,12 +207,14 @@ def new_message(message: NewMessage | Data | Job) -> Json:
         "dedupId": message.dedup_id,
         "uniqueKey": message.unique_key,
         "uniqueUntil": until if message.unique_key else None,
+        "replace": message.replace or None,  # older servers reject the field
+        "maxWait": to_duration(message.max_wait, "max_wait"),
     }
 
 
 def sent_of(result: Json) -> Sent:
     error = error_of_result(result["error"]) if "error" in result else None
-    return Sent(int_of(result, "id"), "duplicate" in result, error)
+    return Sent(int_of(result, "id"), "duplicate" in result, error, result.get("handle"))
 
 
 def message_info(message: Json, state: str) -> MessageInfo:

@@ -9,6 +9,7 @@ from ._errors import FlotillaError, InvalidError
 from ._wire import PATH_NOT_FOUND
 
 _FEATURES = {"ttl": "a TTL in an add or a transaction", "number": "numeric comparisons", "rateLimit": "rate limits"}
+_FEATURES |= {"jobRetention": "tracked jobs", "replace": "replacing messages"}
 
 
 @contextlib.contextmanager

@@ -44,8 +44,8 @@ class PushHandler:
     """Verifies requests to a push target, and passes each message to `handler`, such as `Jobs.handle`.
 
     Returning acknowledges the message. An exception is logged and causes a retry, and its text becomes the message's
-    `reason`. Returning a response whose status is not 2xx also causes a retry. See also PermanentError, RetryAfter and
-    DeferAck.
+    `reason`. Returning a response whose status is not 2xx also causes a retry. See also PermanentError, RetryAfter,
+    DeferAck and `PushedMessage.set_result`.
 
     The object is an ASGI application, and its `wsgi` method is a WSGI application. With `tracing`, the handler
     continues the sender's trace.
@@ -125,7 +125,7 @@ class PushHandler:
                 _check_result(wait(result) if inspect.isawaitable(result) else result)
         except Exception as error:
             return _response_to(error, message)
-        return PushResponse("", 204, {})
+        return _success(message)
 
     async def _respond_async(self, headers: Mapping[str, str], body: bytes | str) -> PushResponse:
         if isinstance(message := self._accept(headers, body), PushResponse):
@@ -138,7 +138,7 @@ class PushHandler:
                 _check_result(await result if inspect.isawaitable(result) else result)
         except Exception as error:
             return _response_to(error, message)
-        return PushResponse("", 204, {})
+        return _success(message)
 
     def _accept(self, headers: Mapping[str, str], body: bytes | str) -> PushedMessage | PushResponse:
         """Return the message to process, or the response if there is none."""
@@ -222,6 +222,13 @@ def _is_streamed(response: object) -> bool:
     """Report whether a response of Starlette, Django or Flask produces its body only while it is sent."""
     flags = (getattr(response, name, None) is True for name in ("streaming", "is_streamed"))
     return hasattr(response, "body_iterator") or any(flags)
+
+
+def _success(message: PushedMessage) -> PushResponse:
+    if not message._results:
+        return PushResponse("", 204, {})
+    headers = {"Content-Type": "text/plain; charset=utf-8", "Flotilla-Result": "body"}
+    return PushResponse(message._results[0].decode(), 200, headers)
 
 
 def _response_to(error: Exception, message: PushedMessage) -> PushResponse:

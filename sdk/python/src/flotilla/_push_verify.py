@@ -14,7 +14,8 @@ from datetime import datetime
 from typing import Any
 
 from ._errors import AccessError, invalid
-from ._wire import datetime_of, moment_of
+from ._jobs import InvalidResultError, checked_result
+from ._wire import Data, datetime_of, moment_of
 
 _TOLERANCE_SECONDS = 300  # between a request's timestamp and the local clock, which limits replays
 _KEY_BYTES_MIN = 24
@@ -44,6 +45,9 @@ class PushedMessage:
     reason: str
     test: bool
     """Whether the request only checks the target, and has no message to process."""
+    tracked: bool = False
+    """Whether the message is tracked as a job, so that it can have a result."""
+    _results: list[bytes] = field(default_factory=list, init=False, repr=False, compare=False)
 
     @property
     def text(self) -> str:
@@ -51,6 +55,17 @@ class PushedMessage:
 
     def json(self) -> Any:
         return json.loads(self.body)
+
+    def set_result(self, result: Data) -> None:
+        """Set the job's result, which the HTTP response carries. It must be UTF-8. See `Message.set_result`."""
+        if not self.tracked:
+            return
+        encoded = checked_result(result)
+        try:
+            encoded.decode()
+        except UnicodeDecodeError as error:
+            raise InvalidResultError("the result of a push handler must be UTF-8", "INVALID_FIELD") from error
+        self._results[:] = [encoded]
 
 
 class PushVerifier:
@@ -111,6 +126,7 @@ def _message(webhook_id: str, raw: bytes) -> PushedMessage:
             dead_from=envelope.get("dead_from", ""),
             reason=envelope.get("reason", ""),
             test={"message": False, "test": True}[envelope["type"]],
+            tracked=envelope.get("tracked", False),
         )
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise invalid("body", "must be a Flotilla push envelope") from error

@@ -4,24 +4,40 @@ from __future__ import annotations
 
 import itertools
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from dataclasses import dataclass, fields
 from datetime import datetime
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar, get_args
 
 from ._calls import Caller, RetryLoop
 from ._consumer import AsyncConsumer, ConsumerOptions, wait_for_messages
-from ._errors import FlotillaError, invalid
+from ._errors import FlotillaError, InvalidError, NotFoundError, UnavailableError, invalid
 from ._handles import opens
-from ._jobs import Job
+from ._job_info import JobInfo, JobState, job_error, job_info
+from ._jobs import Job, JobKindWithResult
 from ._message import AsyncMessage, MessageInfo, NewMessage, Sent, message_info, new_message, sent_of
+from ._older import explaining_call, explaining_fields
 from ._tasks import Interrupted, invoke, until
 from ._tracing import traced_messages
-from ._wire import Data, Duration, Fence, Json, int_of, moment_of, timedelta_of, to_duration, to_seconds, to_timestamp
+from ._wire import (
+    Data,
+    Duration,
+    Fence,
+    Json,
+    int_of,
+    moment_of,
+    timedelta_of,
+    to_duration,
+    to_enum,
+    to_seconds,
+    to_timestamp,
+)
+
+T = TypeVar("T")
 
 _VISIBILITY_SECONDS_MAX = 12 * 3600
 _UPDATE_ATTEMPTS_MAX = 100
-_DURATIONS = ("visibility", "retention", "delay", "dedup_window")
+_DURATIONS = ("visibility", "retention", "delay", "dedup_window", "job_retention")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,6 +61,8 @@ class QueueSettings:
     deliveries_per_second: float = 0
     group_in_flight_max: int = 0
     group_deliveries_per_second: float = 0
+    job_retention: Duration | None = None
+    """Track new messages as jobs, and keep a finished job for this long, from 1 min to 30 days. See `Queue.job`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +99,9 @@ class AsyncQueue:
         group: str | None = None,
         dedup_id: str | None = None,
         unique_key: str | None = None,
-        unique_until: Literal["begun", "done"] = "done",
+        unique_until: Literal["begun", "done"] | None = None,
+        replace: bool = False,
+        max_wait: Duration | None = None,
         fence: Fence | None = None,
         request_id: str | None = None,
     ) -> Sent:
@@ -94,6 +114,10 @@ class AsyncQueue:
         :param dedup_id: messages with the same ID are enqueued only once within the queue's `dedup_window`.
         :param unique_key: the queue holds at most one message with this key.
         :param unique_until: reserve `unique_key` until the message is received ("begun") or finished ("done").
+            Defaults to "done", or to "begun" with `replace`.
+        :param replace: debounce: cancel the waiting message with the same `unique_key`, so that the delay starts again.
+            A message in flight is not replaced. It also requires the `queue-receive` permission.
+        :param max_wait: with `replace`, end the delay at most this long after the first replaced message was sent.
         """
         message = NewMessage(
             body,
@@ -105,6 +129,8 @@ class AsyncQueue:
             dedup_id=dedup_id,
             unique_key=unique_key,
             unique_until=unique_until,
+            replace=replace,
+            max_wait=max_wait,
         )
         [sent] = await self.send_all([message], fence=fence, request_id=request_id)
         if sent.error is not None:
@@ -143,7 +169,7 @@ class AsyncQueue:
             except Interrupted:
                 if not (await self._caller.after_waiting().read("QueueService/AwaitMessages", query)).get("ready"):
                     break
-        return [AsyncMessage(self._caller, self.name, message) for message in messages]
+        return [AsyncMessage(self._caller, self.name, message, request) for message in messages]
 
     def received(self, receipt: str) -> AsyncMessage:
         """Return a message without content for a receipt from another process, to ack, nack or extend it."""
@@ -256,7 +282,7 @@ class AsyncQueue:
         return message_info({**response["message"], "dueAt": response.get("dueAt")}, state)
 
     async def cancel(self, id: int) -> None:
-        """Delete a message that is not in flight."""
+        """Delete a message that is not in flight. To cancel a running job, use `cancel_job`."""
         await self._write("CancelMessage", {"id": id})
 
     async def reschedule(self, id: int, *, delay: Duration | None = None, at: datetime | None = None) -> None:
@@ -268,14 +294,97 @@ class AsyncQueue:
         """Move one dead letter to its source queue, or to the queue `to`."""
         await self._write("RedriveMessage", {"id": id, "to": to})
 
+    async def job(self, job: Sent | int | str) -> JobInfo | None:
+        """Return a job's status, or None if the job is unknown or its record has been deleted.
+
+        `job` is the result of a send, an ID or a handle. A handle requires the `queue-send` permission, and an ID
+        requires `queue-receive`. `inspect` allows both.
+        """
+        try:
+            return await self._job(job)
+        except NotFoundError as error:
+            if error.reason == "JOB_NOT_FOUND":
+                return None
+            raise
+
+    async def wait_job(self, job: Sent | int | str, *, timeout: Duration = 300) -> JobInfo:
+        """Wait until a job is done, and return it. The wait continues through outages.
+
+        Raise JobError if the job finishes in another state, and NotFoundError if it is unknown. After `timeout`, raise
+        UnavailableError with the reason "TIMEOUT". That does not cancel the job.
+        """
+        seconds, request = to_seconds(timeout, "timeout"), {"queue": self.name, **_identify(job)}
+        waiting = self._caller.wait_for(
+            "JobService/GetJob", request, lambda got: job_info(got["job"]).finished, RetryLoop(self._caller.link)
+        )
+        try:
+            with explaining_call("tracked jobs"):
+                info = job_info((await until(waiting, timeout=seconds))["job"])
+        except Interrupted:
+            text = f"timed out after {seconds:g} s while waiting for the job, which was not canceled"
+            raise UnavailableError(text, "TIMEOUT") from None
+        if info.state != "done":
+            raise job_error(info)
+        return info
+
+    async def job_result(self, kind: JobKindWithResult[Any, T], job: Sent | int | str, *, timeout: Duration = 300) -> T:
+        """Like `wait_job`, but return the result as an instance of the kind's result class."""
+        if not isinstance(kind, JobKindWithResult):
+            raise TypeError("the job kind has no result class: define it with JobKind(...).returning(...)")
+        info = await self.wait_job(job, timeout=timeout)
+        if not info.result:
+            cause = info.reason or "it was acknowledged without one"
+            raise FlotillaError(f"job {info.id} is done, but has no result: {cause}", "WRONG_STATE")
+        try:
+            return kind._result_codec.decode(info.result)
+        except (TypeError, ValueError) as error:
+            raise InvalidError(f"invalid result of job {info.id}: {error}", "INVALID_FIELD") from error
+
+    async def jobs(self, state: JobState) -> AsyncIterator[JobInfo]:
+        """Yield the jobs in one state, without their results. Finished jobs are listed by descending ID."""
+        request = {"state": to_enum(state, "state", "JOB_STATE_", *get_args(JobState))}
+        while True:
+            page = await self._read_jobs("ListJobs", request)
+            for job in page.get("jobs", ()):
+                yield job_info(job)
+            if "nextPageToken" not in page:
+                return
+            request["pageToken"] = page["nextPageToken"]
+
+    async def cancel_job(self, job: Sent | int | str) -> None:
+        """Cancel a job, even if it is running, and delete its message. Raise NotFoundError if that is already gone.
+
+        The handler is cancelled at its next heartbeat, and the job is not retried.
+        """
+        await self._write("CancelMessage", {**_message_of(await self._job(job)), "running": True})
+
+    async def retry_job(self, job: Sent | int | str) -> None:
+        """Make a dead or delayed job ready now.
+
+        Raise ConflictError if the job is running, and NotFoundError if its message has been deleted.
+        """
+        info = await self._job(job)
+        if info.state == "dead":
+            await self._write("RedriveMessage", {**_message_of(info), "to": info.queue})
+        elif info.state != "ready":
+            await self._write("RescheduleMessage", _message_of(info))
+
     def __repr__(self) -> str:
         return f"<Queue {self.name!r}>"
+
+    async def _job(self, job: Sent | int | str) -> JobInfo:
+        return job_info((await self._read_jobs("GetJob", _identify(job)))["job"])
+
+    async def _read_jobs(self, method: str, request: Json) -> Json:
+        with explaining_call("tracked jobs"):
+            return await self._caller.read(f"JobService/{method}", {"queue": self.name, **request})
 
     async def _read(self, method: str, request: Json) -> Json:
         return await self._caller.read(f"QueueService/{method}", {"queue": self.name, **request})
 
     async def _write(self, method: str, request: Json, request_id: str | None = None) -> Json:
-        return await self._caller.write(f"QueueService/{method}", {"queue": self.name, **request}, request_id)
+        with explaining_fields():
+            return await self._caller.write(f"QueueService/{method}", {"queue": self.name, **request}, request_id)
 
 
 def queue_info(queue: Json) -> QueueInfo:
@@ -295,6 +404,23 @@ def queue_info(queue: Json) -> QueueInfo:
         oldest_at=moment_of(queue, "oldestAt"),
         has_push_target="hasPushTarget" in queue,
     )
+
+
+def _identify(job: Sent | int | str) -> Json:
+    if not isinstance(job, Sent):
+        return {"handle" if isinstance(job, str) else "id": job}
+    if job.error is not None:
+        raise job.error
+    if not job.handle and not job.duplicate:
+        text = "the message was sent, but its queue does not track jobs: set job_retention"
+        raise FlotillaError(text, "JOB_NOT_TRACKED")
+    return _identify(job.handle or job.id)
+
+
+def _message_of(job: JobInfo) -> Json:
+    if job.current_queue is None:
+        raise NotFoundError(f"job {job.id} is {job.state}, and its message has been deleted", "MESSAGE_NOT_FOUND")
+    return {"queue": job.current_queue, "id": job.id}
 
 
 def _encode(settings: QueueSettings) -> Json:

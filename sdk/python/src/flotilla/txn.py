@@ -144,14 +144,18 @@ def send(queue: str, message: NewMessage | Data | Job) -> Operation:
 
 
 def ack(message: Message | AsyncMessage | PushedMessage) -> Operation:
-    """Acknowledge a message. If its receipt is stale, the transaction raises LostError. The result is None."""
+    """Acknowledge a message. If its receipt is stale, the transaction raises LostError. The result is None.
+
+    It also stores the job's result, if `set_result` was called first.
+    """
+    received: Any = getattr(message, "_inner", message)
 
     def settled(_: Json) -> None:
-        received: Any = getattr(message, "_inner", message)
         if not isinstance(message, PushedMessage):
             received._settled = True  # so that a consumer does not acknowledge it again
 
-    return Operation("ackMessages", {"queue": message.queue, "receipts": [message.receipt]}, settled)
+    request = {"queue": message.queue, "receipts": [message.receipt], "results": list(received._results) or None}
+    return Operation("ackMessages", request, settled)
 
 
 def publish(
