@@ -14,19 +14,19 @@ export type UniqueOptions =
        * deleted.
        */
       readonly uniqueUntil: "begun" | "done";
-      readonly replace?: false;
+      readonly replace?: never;
       readonly maxWaitMs?: never;
     }
   | {
       /** Identifies the message to replace. */
       readonly uniqueKey: string;
-      /** A message can be replaced until it is received. */
+      /** Defaults to `"begun"` with `replace`, and is required otherwise. */
       readonly uniqueUntil?: "begun";
       /**
        * Debounces: cancels the waiting message with the same key, so that the delay starts again. A message in flight
        * is not replaced. It also requires the `queue-receive` permission.
        */
-      readonly replace: true;
+      readonly replace?: boolean; // if it were required, TypeScript would reject options that are spread conditionally
       /** Ends the delay at most this long after the first of the replaced messages was sent. */
       readonly maxWaitMs?: number;
     }

@@ -5,7 +5,7 @@ import { ErrorInfoSchema, Reason } from "../dist/gen/flotilla/v1/error_pb.js";
 import type { Account } from "./server.js";
 import { patienceMs } from "./timing.js";
 
-type Refusal = Exclude<FailureReason, "UNREACHABLE" | "TIMEOUT" | "CLOSED">;
+type Refusal = Extract<FailureReason, keyof typeof Reason>;
 
 /** A Gate stands before a node, and refuses what it is told to refuse, as the server would. */
 export class Gate {
