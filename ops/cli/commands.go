@@ -16,6 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/election"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/etcd"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/issuer"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/job"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/key"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/kv"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/lease"
@@ -60,7 +61,7 @@ func addCommands(root *cobra.Command, e *Env) {
 	cmdline.AddCommands(root, "Coordinate processes",
 		lease.NewCommand(env), lock.NewCommand(env), election.NewCommand(env), service.NewCommand(env), workgroup.NewCommand(env), ratelimit.NewCommand(env))
 	cmdline.AddCommands(root, "Send messages and run jobs",
-		queue.NewCommand(env), push.NewCommand(env), schedule.NewCommand(env))
+		queue.NewCommand(env), job.NewCommand(env), push.NewCommand(env), schedule.NewCommand(env))
 	cmdline.AddCommands(root, "Manage a tenant",
 		namespace.NewCommand(env), quota.NewCommand(env), audit.NewCommand(env), etcd.NewCommand(env))
 	cmdline.AddCommands(root, "Control access",

@@ -32,6 +32,7 @@ func TestNounsHaveTheStandardVerbs(t *testing.T) {
 		"debug":        "get list delete", // not a resource
 		"election":     "delete",          // it ends when its candidates exit
 		"etcd":         "get list delete", // not a resource
+		"job":          "delete",          // `cancel` deletes the message, and the record expires
 		"lock":         "delete",          // `lock delete -- COMMAND` acquires the lock named "delete"
 		"master-key":   "get delete",      // a key is never shown, and only `retire` deletes it
 		"operator sso": "list",            // there is one provider

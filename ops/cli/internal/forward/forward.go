@@ -126,7 +126,7 @@ func (f *forwarder) deliver(ctx context.Context, m *flotilla.Message) webhook.Re
 	id := webhook.ID(fmt.Sprintf("forward %q %q %d", f.Namespace, f.QueueName, m.SentAt.UnixNano()), m.ID)
 	envelope := webhook.NewEnvelope(f.Namespace, f.QueueName, &flotillav1.Message{
 		Id: m.ID, Body: m.Body, Attributes: m.Attributes, Deliveries: uint32(m.Deliveries), Receipt: m.Receipt, SentAt: timestamppb.New(m.SentAt),
-		Group: m.Group, Priority: uint32(m.Priority), DeadFrom: m.DeadFrom, Reason: m.Reason, ScheduleUnverified: m.ScheduleUnverified,
+		Group: m.Group, Priority: uint32(m.Priority), DeadFrom: m.DeadFrom, Reason: m.Reason, ScheduleUnverified: m.ScheduleUnverified, Tracked: m.Tracked,
 	})
 	done := make(chan webhook.Result, 1)
 	go func() { done <- f.Target.Deliver(ctx, id, envelope) }()
@@ -135,15 +135,26 @@ func (f *forwarder) deliver(ctx context.Context, m *flotilla.Message) webhook.Re
 		case result := <-done:
 			return result
 		case <-time.After(visibility / 3):
-			_ = m.Extend(ctx, visibility) // settle reports a lost message
+			if err := m.Extend(ctx, visibility); m.Tracked && errors.Is(err, flotilla.ErrReceiptStale) && f.isCanceled(ctx, m) {
+				cancel() // settle reports the lost message
+			}
 		}
 	}
+}
+
+// isCanceled distinguishes a canceled job from a job that the receiver has acknowledged before responding.
+func (f *forwarder) isCanceled(ctx context.Context, m *flotilla.Message) bool {
+	job, err := f.Queue.Job(ctx, flotilla.JobID(m.ID))
+	return err == nil && job.State == flotilla.JobCanceled
 }
 
 func (f *forwarder) settle(ctx context.Context, m *flotilla.Message, result webhook.Result) (action string, _ error) {
 	nack := f.observe(m, result)
 	if result.Outcome == webhook.Acked {
-		return "acknowledged", m.Ack(ctx)
+		if m.Tracked && result.JobResultError != "" {
+			return "acknowledged (" + result.JobResultError + ")", m.Ack(ctx)
+		}
+		return "acknowledged", errors.Join(m.SetResult(result.JobResult), m.Ack(ctx))
 	}
 	if result.Outcome == webhook.Deferred {
 		return "deferred for " + result.Defer.String(), m.Extend(ctx, result.Defer)

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -29,7 +30,7 @@ const deadStatusMax = 125
 func newConsumeCommand(env *term.Env) *cobra.Command {
 	consume := flotilla.ConsumeOptions{}
 	var deadStatus int
-	var hideStderr bool
+	var hideStderr, storeResult bool
 	cmd := &cobra.Command{
 		Use:   "consume QUEUE [flags] -- COMMAND [ARG]...",
 		Short: "Run a command for each message",
@@ -46,7 +47,10 @@ delivery.
 
 If the command exits with --dead-letter-status, the message is dead-lettered without further
 retries. A failed message keeps the exit status and the end of the command's stderr, up to 1 KiB, as
-its reason. Anyone who can view the queue can read it, unless you pass --hide-stderr.`,
+its reason. Anyone who can view the queue can read it, unless you pass --hide-stderr.
+
+If the queue tracks jobs, --store-result stores the command's stdout as the job's result. More than
+16 KiB dead-letters the job. The command is terminated if its job is canceled.`,
 		Example: `  $ flotilla queue consume mails -- ./send-mail
   $ flotilla queue consume mails --dead-letter-status 65 -- ./send-mail
   $ flotilla queue consume images --concurrency 4 -- convert - -resize 50% out.png`,
@@ -69,6 +73,7 @@ its reason. Anyone who can view the queue can read it, unless you pass --hide-st
 	f.DurationVar(&consume.Visibility, "visibility", 0, "visibility timeout, extended while the command runs; messages are redelivered after it if this machine fails (default 30s)")
 	f.IntVar(&deadStatus, "dead-letter-status", 0, "exit status, from 1 to 125, that dead-letters the message immediately (default none)")
 	f.BoolVar(&hideStderr, "hide-stderr", false, "do not store the end of the command's stderr with a failed message")
+	f.BoolVar(&storeResult, "store-result", false, "store the command's stdout as the result of a tracked job, instead of printing it")
 	consume.OnError = func(m *flotilla.Message, err error) {
 		if failed, ok := errors.AsType[*commandError](err); ok {
 			err = failed.cause // its stderr was already printed
@@ -78,6 +83,7 @@ its reason. Anyone who can view the queue can read it, unless you pass --hide-st
 	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, _ *api.OutageLog) error {
 		command := &messageCommand{
 			env: env, args: args[1:], ending: ctx, grace: child.GraceDefault, deadStatus: exit.StatusError(deadStatus), hideStderr: hideStderr,
+			storeResult: storeResult,
 		}
 		if consume.Visibility > 0 { // the command must exit before the message is redelivered
 			command.grace = min(command.grace, consume.Visibility/3)
@@ -98,13 +104,17 @@ type messageCommand struct {
 	ending context.Context //nolint:containedctx // shared by all messages
 	grace  time.Duration
 	// deadStatus is the exit status that dead-letters the message, or 0 for none.
-	deadStatus exit.StatusError
-	hideStderr bool
+	deadStatus              exit.StatusError
+	hideStderr, storeResult bool
 }
 
 // run runs the command for a message, and terminates it if ctx is canceled.
 func (c *messageCommand) run(ctx context.Context, m *flotilla.Message) error {
 	env := &term.Env{In: bytes.NewReader(m.Body), Out: c.env.Out, Err: c.env.Err}
+	var result resultBuffer
+	if c.storeResult && m.Tracked {
+		env.Out = &result
+	}
 	variables := messageVariables(m)
 	if !c.hideStderr {
 		variables = append(variables, child.KeepStderr)
@@ -114,28 +124,45 @@ func (c *messageCommand) run(ctx context.Context, m *flotilla.Message) error {
 	if err != nil {
 		return err
 	}
-	defer command.Close()
+	closeCommand := sync.OnceFunc(command.Close)
+	defer closeCommand()
 	for done := ctx.Done(); ; {
 		select {
 		case <-done:
 			done = nil
 			command.Stop()
 		case report, ok := <-command.Reports:
-			if ended, err := command.Handle(report, ok); ended {
+			ended, err := command.Handle(report, ok)
+			if ended && err == nil {
+				closeCommand() // waits until stdout has been copied
+				return m.SetResult(result)
+			}
+			if ended {
 				return c.settle(ctx, m, err, report.Stderr)
 			}
 		}
 	}
 }
 
+// A resultBuffer keeps one byte more than fits in a result. It discards the rest, so that the command can finish.
+type resultBuffer []byte
+
+func (b *resultBuffer) Write(p []byte) (int, error) {
+	*b = append(*b, p[:min(len(p), flotilla.JobResultBytesMax+1-len(*b))]...)
+	return len(p), nil
+}
+
 // interruptedWithin is how long to wait for a signal that killed the command to also reach this process.
 const interruptedWithin = time.Second
 
-// settle decides the outcome of a message. If a shutdown interrupted the command, it returns the message without
+// settle handles a failed command. If a shutdown interrupted the command, it returns the message without
 // counting the delivery. systemd signals all processes of a service, so the command may exit just before the shutdown
 // begins.
 func (c *messageCommand) settle(ctx context.Context, m *flotilla.Message, failed error, stderr []byte) error {
-	if failed == nil || ctx.Err() != nil {
+	if errors.Is(context.Cause(ctx), flotilla.ErrReceiptStale) {
+		return errors.New("the command was terminated, because the job was canceled or its visibility timeout expired")
+	}
+	if ctx.Err() != nil {
 		return failed
 	}
 	if status, ok := errors.AsType[exit.StatusError](failed); errors.Is(failed, exit.ErrInterrupted) || ok && slices.ContainsFunc(child.Signals(), func(s os.Signal) bool {

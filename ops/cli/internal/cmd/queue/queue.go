@@ -16,6 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/jobview"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	"github.com/flotillakv/flotilla/ops/config"
@@ -112,6 +113,7 @@ func messageJSON(m *flotilla.Message) output.Object {
 		{"dead_from?", m.DeadFrom},
 		{"dead_deliveries?", m.DeadDeliveries},
 		{"reason?", m.Reason},
+		{"tracked?", m.Tracked},
 		{"receipt?", m.Receipt},
 	}
 }
@@ -207,8 +209,9 @@ func newGetCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "get QUEUE [NUMBER]",
 		Short: "Show a queue's counts and settings, or a message by ID",
-		Long: `Shows a queue's message counts, and the settings that have been set. With NUMBER, it scans the queue
-for that message instead, and shows its state. NUMBER is the ID that 'queue send' printed.`,
+		Long: `Shows a queue's message counts, and the settings that have been set. With NUMBER, it shows that
+message and its state instead. NUMBER is the ID that 'queue send' printed. If a tracked message has
+left the queue, the error says why. An untracked message is found by scanning the queue.`,
 		Example: "  $ flotilla queue get mails\n  $ flotilla queue get mails 17",
 		PreRunE: cmdline.Arg(1, &id, messageNumber),
 	}
@@ -218,11 +221,29 @@ for that message instead, and shows its state. NUMBER is the ID that 'queue send
 			return printQueue(ctx, out, ns.Queue(args[0]))
 		}
 		m, err := ns.Queue(args[0]).Message(ctx, id)
+		if errors.Is(err, flotilla.ErrMessageNotFound) {
+			return explainMissing(ctx, ns.Queue(args[0]), id, err)
+		}
 		if err != nil {
 			return err
 		}
 		return printStates(out, m)
 	})
+}
+
+// explainMissing says what became of a tracked message. For any other message, it returns notFound.
+func explainMissing(ctx context.Context, q *flotilla.Queue, id uint64, notFound error) error {
+	job, err := q.Job(ctx, flotilla.JobID(id))
+	if err != nil {
+		return notFound
+	}
+	state := job.State.String()
+	if job.CurrentQueue != "" {
+		state += fmt.Sprintf(", and is in the queue %q", job.CurrentQueue)
+	} else if reason := jobview.Reason(job); reason != "" {
+		state += " (" + reason + ")"
+	}
+	return exit.NotFoundf("message %d has left the queue: its job is %s; see 'flotilla job get'", id, state)
 }
 
 // printStates prints messages with their state and due time.

@@ -6,14 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
 	"github.com/flotillakv/flotilla/ops/cli/internal/exit"
+	"github.com/flotillakv/flotilla/ops/cli/internal/jobview"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
+	"github.com/flotillakv/flotilla/ops/config"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
@@ -22,6 +25,8 @@ type sendOptions struct {
 	send      flotilla.SendOptions
 	at, until string
 	lines     bool
+	wait      bool
+	timeout   time.Duration
 }
 
 func newSendCommand(env *term.Env) *cobra.Command {
@@ -30,10 +35,15 @@ func newSendCommand(env *term.Env) *cobra.Command {
 		Use:   "send QUEUE [BODY]",
 		Short: "Send a message",
 		Long: `Sends a message, and prints its ID. If BODY is omitted or "-", it is read from stdin. With --lines,
-each line of stdin is a separate message.`,
+each line of stdin is a separate message.
+
+With --wait, it waits for the job and prints its result instead, like 'flotilla job wait'. The queue
+must track jobs.`,
 		Example: `  $ flotilla queue send mails '{"to":"ada@example.com"}'
   $ flotilla queue send reports monthly --delay 1h
   $ flotilla queue send reindex shop-7 --unique-key shop-7 --unique-until begun
+  $ flotilla queue send reindex shop-7 --unique-key shop-7 --replace --delay 10s --max-wait 1m
+  $ flotilla queue send reports monthly --wait
   $ cut -f 1 jobs.tsv | flotilla queue send jobs --lines`,
 	}
 	o.out = output.Bind(env, cmd)
@@ -49,11 +59,25 @@ each line of stdin is a separate message.`,
 	f.StringToStringVar(&o.send.Attributes, "attribute", nil, "message attribute, as name=value")
 	cmdline.BindFence(f, &o.send.Fence)
 	f.BoolVar(&o.lines, "lines", false, "send each line of stdin as a message")
+	f.BoolVar(&o.send.Replace, "replace", false, "debounce: replace the waiting message with the same --unique-key, and restart the delay")
+	f.DurationVar(&o.send.MaxWait, "max-wait", 0, "with --replace, deliver at most this long after the first replaced message was sent")
+	f.BoolVar(&o.wait, "wait", false, "wait for the job, and print its result")
+	jobview.BindTimeout(f, &o.timeout)
+	config.OnCommandLine(f, "replace", "max-wait", "wait")
+	cmd.MarkFlagsMutuallyExclusive("lines", "wait")
 	cmd.MarkFlagsMutuallyExclusive("delay", "at", "after-lease")
 	cmd.MarkFlagsMutuallyExclusive("lines", "dedup-id")
 	cmd.MarkFlagsMutuallyExclusive("lines", "unique-key")
 	cmd.MarkFlagsMutuallyExclusive("lines", "fence")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
+		switch {
+		case o.send.Replace && o.send.UniqueKey == "":
+			return exit.Usagef("--replace requires --unique-key")
+		case o.send.MaxWait != 0 && !o.send.Replace:
+			return exit.Usagef("--max-wait requires --replace; to limit --wait, use --timeout")
+		case f.Changed("timeout") && !o.wait:
+			return exit.Usagef("--timeout requires --wait")
+		}
 		switch o.until {
 		case "":
 		case "begun":
@@ -81,13 +105,22 @@ func (o *sendOptions) run(ctx context.Context, ns *flotilla.Namespace, args []st
 	if err != nil {
 		return err
 	}
-	return printSent(o.out, sent)
+	if !o.wait {
+		return printSent(o.out, sent)
+	}
+	if sent.Handle != "" || sent.Duplicate {
+		o.out.Notef("waiting for job %d", sent.ID)
+	}
+	return jobview.Wait(ctx, o.out, q, sent, o.timeout)
 }
 
 func printSent(out *output.Printer, sent *flotilla.SendResult) error {
 	shown, text := map[string]any{"id": output.Int(sent.ID), "duplicate": sent.Duplicate}, output.Int(sent.ID)
 	if sent.Receipt != "" {
 		shown["receipt"], text = sent.Receipt, text+" "+sent.Receipt
+	}
+	if sent.Handle != "" {
+		shown["handle"] = sent.Handle
 	}
 	return out.PrintResult(shown, "%s\n", text)
 }
