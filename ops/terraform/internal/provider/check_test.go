@@ -41,3 +41,10 @@ func TestOnlyAnExistingScheduleMayBeNeverDue(t *testing.T) {
 		})
 	}
 }
+
+func TestJobRetentionIsCheckedInThePlan(t *testing.T) {
+	planned := queue{Name: "reports", JobRetention: types.StringValue("30d")}
+	require.NoError(t, planned.check(t.Context(), nil, nil))
+	planned.JobRetention = types.StringValue("31d")
+	require.ErrorContains(t, planned.check(t.Context(), nil, nil), "job_retention")
+}

@@ -19,6 +19,7 @@ type queue struct {
 	Name                     string        `tfsdk:"name"`
 	Visibility               types.String  `tfsdk:"visibility"`
 	Retention                types.String  `tfsdk:"retention"`
+	JobRetention             types.String  `tfsdk:"job_retention"`
 	Delay                    types.String  `tfsdk:"delay"`
 	DedupWindow              types.String  `tfsdk:"dedup_window"`
 	DeliveriesMax            types.Int64   `tfsdk:"deliveries_max"`
@@ -48,6 +49,7 @@ func (*queue) schema() schema.Schema {
 			"name":                        nameArgument("The queue's name."),
 			"visibility":                  durationArgument("The visibility timeout.", visibilityDefault),
 			"retention":                   formatted(durationFormat, nullableArgument("How long to keep a message. By default, forever.")),
+			"job_retention":               formatted(durationFormat, nullableArgument("Tracks new messages as jobs, and keeps a finished job for this long. By default, jobs are not tracked.")),
 			"delay":                       durationArgument("The delay between sending and delivery.", "0s"),
 			"dedup_window":                durationArgument("How long deduplication IDs are remembered.", dedupWindowDefault),
 			"deliveries_max":              countArgument("The delivery attempts before a message is dead-lettered. 0 is unlimited.", 0, 0),
@@ -96,6 +98,7 @@ func (q *queue) read(ctx context.Context, c *api.Client) error {
 	s := got.GetQueue().GetSettings()
 	readDuration(&q.Visibility, s.GetVisibility(), visibilityDefault)
 	readDuration(&q.Retention, s.GetRetention(), "")
+	readDuration(&q.JobRetention, s.GetJobRetention(), "")
 	readDuration(&q.Delay, s.GetDelay(), "0s")
 	readDuration(&q.DedupWindow, s.GetDedupWindow(), dedupWindowDefault)
 	readRate(&q.DeliveriesPerSecond, s.GetDeliveriesPerSecond())
@@ -145,7 +148,7 @@ func (q *queue) settings() *flotillav1.QueueSettings {
 	return &flotillav1.QueueSettings{
 		Visibility: durationOf(q.Visibility), Retention: durationOf(q.Retention), Delay: durationOf(q.Delay), DedupWindow: durationOf(q.DedupWindow),
 		DeliveriesMax: uint32(q.DeliveriesMax.ValueInt64()), DeadLetterQueue: q.DeadLetterQueue.ValueString(), MessagesMax: q.MessagesMax,
-		Fifo: q.FIFO.ValueBool(), Stops: q.Stops, InFlightMax: q.InFlightMax, GroupInFlightMax: q.GroupInFlightMax,
+		Fifo: q.FIFO.ValueBool(), Stops: q.Stops, InFlightMax: q.InFlightMax, GroupInFlightMax: q.GroupInFlightMax, JobRetention: durationOf(q.JobRetention),
 		DeliveriesPerSecond: q.DeliveriesPerSecond.ValueFloat64(), GroupDeliveriesPerSecond: q.GroupDeliveriesPerSecond.ValueFloat64(),
 	}
 }
