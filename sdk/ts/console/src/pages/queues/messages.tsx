@@ -173,7 +173,7 @@ function Messages(props: MessagesProps) {
   );
 }
 
-function Reason({ of }: { of: string }) {
+export function Reason({ of }: { of: string }) {
   // A reason from `queue consume` starts with the exit status, and usually ends with the error.
   const lines = of.trim().split("\n");
   const summary = lines[0]?.startsWith("the command ended with") ? (lines.at(-1) ?? of) : of;

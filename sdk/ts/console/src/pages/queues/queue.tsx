@@ -9,6 +9,7 @@ import { Name, When } from "../../ui/values.js";
 import { QueueActions } from "./actions.js";
 import { Charts } from "./charts.js";
 import { type Recent, recentOf } from "./history.js";
+import { Jobs } from "./jobs.js";
 import { DeadLetters, DelayedMessages, WaitingMessages } from "./messages.js";
 import { usePeek } from "./peek.js";
 import { PushTargetCards, pushVerdict, usePushTarget } from "./push.js";
@@ -41,7 +42,10 @@ export function QueueDetails({ name }: { name: string }) {
   return (
     <Page
       title={name}
-      under={{ title: "Queues", href: here({ name: undefined, from: undefined, letters: undefined, delayed: undefined }) }}
+      under={{
+        title: "Queues",
+        href: here({ name: undefined, from: undefined, letters: undefined, delayed: undefined, state: undefined, jobs: undefined }),
+      }}
       tools={queue && <QueueActions queue={queue} />}
       state={queue && <State verdict={verdict} recent={recent} dead={queue.dead} />}
     >
@@ -52,6 +56,7 @@ export function QueueDetails({ name }: { name: string }) {
               <Notice tone={verdict?.tone ?? "busy"}>{verdict?.sentence ?? "Measuring this queue's throughput…"}</Notice>
               <Figures {...one} recent={recent} />
               {one.queue.hasPushTarget && <PushTargetCards of={push} />}
+              {one.queue.settings?.jobRetention && <Jobs queue={name} />}
               <Charts history={history} />
               {one.queue.dead > 0n &&
                 (maySee("queue-receive", lettersOf(one.queue)) ? (

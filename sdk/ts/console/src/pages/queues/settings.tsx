@@ -31,6 +31,7 @@ export function Settings({ queue }: { queue: Queue }) {
               </a>
             ),
             Retention: time(settings?.retention) ?? "forever",
+            "Job retention": time(settings?.jobRetention),
             "Dedup window": time(settings?.dedupWindow) ?? "5 min",
             Delay: time(settings?.delay),
             "Max messages": limit(settings?.messagesMax),
