@@ -507,6 +507,32 @@ type Resize struct{ Image string }
 
 func (Resize) Kind() string { return "resize" }
 
+// Thumbnail is the result of Resize.
+type Thumbnail struct{ URL string }
+
+func thumbnail(ctx context.Context, images *flotilla.Queue) (Thumbnail, error) {
+	var jobs flotilla.Jobs
+	flotilla.HandleJobResult(&jobs, func(_ context.Context, job *flotilla.Job[Resize]) (Thumbnail, error) {
+		return Thumbnail{URL: "/small/" + job.Args.Image}, nil
+	})
+	go images.Consume(ctx, jobs.Handle, nil) // usually in another process
+
+	sent, err := images.SendJob(ctx, Resize{Image: "cat.png"}, nil)
+	if err != nil {
+		return Thumbnail{}, err
+	}
+	return flotilla.JobResult[Thumbnail](ctx, images, sent)
+}
+
+func TestAJobReturnsATypedResult(t *testing.T) {
+	t.Parallel()
+	images := wholeNamespace("thumbnails").Queue("images")
+	require.NoError(t, images.Set(t.Context(), flotilla.QueueSettings{JobRetention: time.Hour}))
+	result, err := thumbnail(t.Context(), images)
+	require.NoError(t, err)
+	require.Equal(t, "/small/cat.png", result.URL)
+}
+
 func resizing(ctx context.Context, ns *flotilla.Namespace, shrink func(context.Context, string) ([]byte, error)) error {
 	var jobs flotilla.Jobs // Resize is a struct whose Kind method returns "resize"
 	flotilla.HandleJob(&jobs, func(ctx context.Context, job *flotilla.Job[Resize]) error {
@@ -514,7 +540,7 @@ func resizing(ctx context.Context, ns *flotilla.Namespace, shrink func(context.C
 		if err != nil {
 			return err // the job is retried
 		}
-		_, err = ns.KV.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{ // stores the result exactly once
+		_, err = ns.KV.Txn(ctx, flotilla.Txn{Then: []flotilla.Op{ // writes the key exactly once
 			flotilla.OpPut("small/"+job.Args.Image, small, nil), flotilla.OpAck(job.Message),
 		}})
 		return err

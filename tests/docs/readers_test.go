@@ -181,6 +181,11 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		goOn:   map[string]goesOn{"watch=true": {then: "flotilla kv put config/a 1", shows: `"key":"config/a"`}},
 		leaves: map[string]string{"flotilla dev --allow": "it runs already", "...": "it is a part of a command"},
 	},
+	"jobs.md": {
+		has:   plain,
+		goOn:  map[string]goesOn{"queue consume": {through: "monthly --wait"}},
+		shows: map[string]string{"monthly --wait": `(?m)^ *7\s*$`, "job list": "done", "job get": "delayed"},
+	},
 	"keys.md": {
 		has:   plain + "flotilla kv put greeting hello\n", // as in the README
 		shows: map[string]string{"--revision 3": "^blue$", "range --prefix": `config/color +4 +2 +green`},

@@ -96,6 +96,7 @@ export const readers: Readonly<Record<string, Reader>> = {
       assert.deepEqual((await client.locks.get("reports")).holders, [], "the lock is given back");
       assert.equal((await client.kv.get("scheduled"))?.text(), "yes");`,
   },
+  "docs/use/jobs.md": {},
   "docs/use/queues.md": {
     has: `
       const done: string[] = [];
