@@ -9,6 +9,7 @@ import flotilla
 from flotilla import QueueSettings, txn
 
 from .expiry_scenario import ExpiryCommands
+from .job_scenario import JobCommands
 from .rig import NAMESPACE, PATIENCE, ROOT, node
 from .tenant_scenario import TenantCommands, done, listed
 
@@ -52,7 +53,7 @@ def describe(instances):
     return sorted(f"{instance.address}:{instance.port} {instance.health}" for instance in instances)
 
 
-class Typist(ExpiryCommands, TenantCommands):
+class Typist(ExpiryCommands, JobCommands, TenantCommands):
     """Makes the calls that the lines say. The verb `put` is the method `do_put`, and None is the answer "done"."""
 
     def __init__(self, client):

@@ -51,3 +51,9 @@ async def typed_values(blocking: flotilla.Client, client: flotilla.AsyncClient) 
     blocking.typed_kv(Limits).put("limits", {"orders_max": 1})  # type: ignore[arg-type]
     updated = await client.typed_kv(Limits).update("limits", raised)
     return blocking.typed_kv(Limits).update("limits", raised).value.orders_max, updated.value.orders_max
+
+
+def job_results(queue: flotilla.Queue) -> int:
+    kind = flotilla.JobKind("limits", Limits).returning(Limits)
+    queue.job_result(kind, 1).missing  # type: ignore[attr-defined]
+    return queue.job_result(kind, queue.send(kind(Limits(1)))).orders_max

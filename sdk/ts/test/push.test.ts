@@ -47,6 +47,17 @@ function signed(at = new Date(), fields = {}) {
 describe("a push handler", () => {
   const request = (init: RequestInit = signed()) => new Request("http://receiver.test", init);
 
+  it("returns the result of a tracked job", async () => {
+    const handle = (message: Message) => message.setResult(Uint8Array.of(255, 0));
+    const tracked = signed(new Date(), { tracked: true });
+    const response = await pushHandler(handle, { secret })(request(tracked));
+    assert.equal(response.headers.get("Flotilla-Result"), "body");
+    assert.deepEqual(new Uint8Array(await response.arrayBuffer()), Uint8Array.of(255, 0));
+    const { statusCode, body, isBase64Encoded } = await lambdaPushHandler(handle, { secret })(tracked);
+    assert.deepEqual([statusCode, body, isBase64Encoded], [200, "/wA=", true]);
+    assert.equal((await pushHandler(handle, { secret })(request())).status, 204);
+  });
+
   it("converts errors to responses", async () => {
     for (const [error, status, name, value] of [
       [Object.create(null), 500, "Flotilla-No-Retry", null],

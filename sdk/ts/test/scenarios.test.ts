@@ -16,6 +16,7 @@ import {
 } from "@flotilla/client";
 import { createMemoryClient } from "@flotilla/client/testing";
 import { ExpiryScenario } from "./expiry-scenario.js";
+import { JobScenario } from "./job-scenario.js";
 import { client, newTenant } from "./node.js";
 import { all } from "./refused.js";
 import { TenantScenario } from "./tenant-scenario.js";
@@ -33,6 +34,7 @@ describe("the scenarios of all SDKs", () => {
     });
     it(`${file} in memory`, () => follow(file, new Typist(createMemoryClient())));
   }
+  it("jobs/jobs.txt", () => follow("jobs/jobs.txt", new JobScenario(client)));
   for (const file of readdirSync(join(dir, "tenant"))) {
     it(`tenant/${file}`, async (t) => {
       const own = (await newTenant()).client();
@@ -43,7 +45,7 @@ describe("the scenarios of all SDKs", () => {
 });
 
 /** Runs a scenario file, and compares the result of each line. */
-async function follow(file: string, typist: Typist | TenantScenario): Promise<void> {
+async function follow(file: string, typist: Typist | TenantScenario | JobScenario): Promise<void> {
   const lines = readFileSync(join(dir, file), "utf8").split("\n");
   for (let i = 0; i < lines.length; i++) {
     const line = lines[i] ?? "";

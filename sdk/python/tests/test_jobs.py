@@ -1,0 +1,99 @@
+"""Tracked jobs. The shared scenarios cover the individual calls."""
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from unittest import mock
+from wsgiref.simple_server import WSGIRequestHandler, make_server
+
+import flotilla
+
+from .rig import PATIENCE, Case, eventually
+
+
+@dataclass
+class Repeat:
+    count: int
+
+
+@dataclass
+class Text:
+    text: str
+
+
+repeat = flotilla.JobKind("repeat", Repeat).returning(Text)
+
+
+class TrackedJobs(Case):
+    def setUp(self) -> None:
+        super().setUp()
+        self.queue = self.client.queue("jobs")
+        self.queue.configure(flotilla.QueueSettings(job_retention=3600))
+        self.jobs = flotilla.Jobs()
+        self.jobs.handler(repeat)(lambda args, _: Text("é" * args.count) if args.count else "not a Text")
+
+    def test_only_valid_results_of_kinds_with_a_result_class_are_stored(self) -> None:
+        plain = flotilla.JobKind("plain", Repeat)
+        self.jobs.handler(plain)(lambda *_: object())
+        good, large, wrong, other = self.queue.send_all([*(repeat(Repeat(n)) for n in (2, 9000, 0)), plain(Repeat(1))])
+        with self.queue.consume(self.jobs.handle, on_error=lambda *_: None):
+            self.assertEqual(self.queue.job_result(repeat, good.handle), Text("éé"))
+            for sent, cause in (large, "16 KiB"), (wrong, "requires Text"):
+                with self.assertRaisesRegex(flotilla.JobError, cause) as caught:
+                    self.queue.wait_job(sent)
+                self.assertEqual((caught.exception.reason, caught.exception.job.attempts), ("JOB_DEAD", 1))
+            self.assertEqual(self.queue.wait_job(other).result, b"")
+        with self.refused(flotilla.NotFoundError, "JOB_NOT_FOUND"):
+            self.queue.wait_job(999_999)
+
+    def test_a_cancellation_stops_an_async_handler_without_a_nack(self) -> None:
+        relay, errors = self.relay(), []
+        relay.recorded = bytearray()
+
+        async def run() -> None:
+            started = asyncio.Event()
+
+            @self.jobs.handler(repeat)
+            async def handle(args: Repeat, message: flotilla.AsyncMessage) -> Text:
+                if not args.count:
+                    await message.report_progress("started")
+                    started.set()
+                    await asyncio.Future()
+                return Text("next")
+
+            async with flotilla.AsyncClient(relay.url, self.api_key, namespace=self.namespace) as client:
+                queue = client.queue("jobs")
+                endless, following = await queue.send_all([repeat(Repeat(0)), repeat(Repeat(1))])
+                options = {"concurrency": 1, "visibility": 3600, "on_error": lambda error, _: errors.append(error)}
+                async with queue.consume(self.jobs.handle, **options):
+                    await started.wait()
+                    await queue.cancel_job(endless)
+                    self.assertEqual(await queue.job_result(repeat, following), Text("next"))
+
+        with mock.patch("flotilla._consumer._JOB_HEARTBEAT_SECONDS", 0.1):
+            asyncio.run(asyncio.wait_for(run(), PATIENCE))
+        self.assertEqual(errors, [])
+        self.assertNotIn(b"NackMessages", relay.recorded)
+        self.assertRegex(relay.recorded.decode(), r'"visibility":"3600[.0]*s","progress"')
+
+    def test_a_wait_survives_a_lost_connection(self) -> None:
+        relay, sent = self.relay(), self.queue.send(repeat(Repeat(1)))
+        relay.lose_answer_to = b"GetJob"
+        with ThreadPoolExecutor() as threads:
+            result = threads.submit(self.connect(relay.url).queue("jobs").job_result, repeat, sent, timeout=PATIENCE)
+            eventually(lambda: relay.lose_answer_to is None)
+            with self.queue.consume(self.jobs.handle):
+                self.assertEqual(result.result(), Text("é"))
+
+    def test_a_list_has_all_pages(self) -> None:
+        sent = self.queue.send_all(["x"] * 101)
+        self.assertEqual([job.id for job in self.queue.jobs("ready")], [one.id for one in sent])
+
+    def test_a_push_handler_returns_a_result(self) -> None:
+        with make_server("127.0.0.1", 0, None) as server, mock.patch.object(WSGIRequestHandler, "log_message"):
+            secret = self.client.push_targets.set("jobs", f"http://127.0.0.1:{server.server_port}")
+            server.set_app(flotilla.PushHandler(self.jobs.handle, secret=secret).wsgi)
+            threading.Thread(target=server.handle_request, daemon=True).start()
+            sent = self.queue.send(repeat(Repeat(3)))
+            self.assertEqual(self.queue.job_result(repeat, sent, timeout=PATIENCE), Text("ééé"))
