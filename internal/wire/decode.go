@@ -10,8 +10,8 @@ import (
 // depthMax is the nesting depth from which package proto decodes a message, so that it enforces its recursion limit.
 const depthMax = 16
 
-// nextField parses the field at the start of b, which must not be empty. The field's value is returned as number or as body,
-// depending on its wire type. size is the length of the whole field, and is negative if the field is malformed.
+// nextField parses the field at the start of b. The field's value is returned as number or as body,
+// depending on its wire type. size is the length of the whole field, and is negative if the field is missing or malformed.
 func nextField(b []byte) (tag, number uint64, body []byte, size int) {
 	// Most fields have a one-byte tag, followed by a one-byte value or length.
 	if len(b) >= 2 && b[0]|b[1] < 0x80 {

@@ -10,13 +10,16 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	anypb "google.golang.org/protobuf/types/known/anypb"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	utf8 "unicode/utf8"
 )
 
-func sizeMessage(m proto.Message) int {
+func sizeByType(m proto.Message) int {
 	switch m := m.(type) {
 	case *durationpb.Duration:
 		return sizeDuration(m)
+	case *timestamppb.Timestamp:
+		return sizeTimestamp(m)
 	case *v1.ClientProcess:
 		return sizeClientProcess(m)
 	case *v1.AcquireLockRequest:
@@ -27,6 +30,28 @@ func sizeMessage(m proto.Message) int {
 		return sizeReleaseLockRequest(m)
 	case *v1.ReleaseLockResponse:
 		return sizeReleaseLockResponse(m)
+	case *v1.NewMessage:
+		return sizeNewMessage(m)
+	case *v1.SendMessagesRequest:
+		return sizeSendMessagesRequest(m)
+	case *v1.SendMessagesResponse:
+		return sizeSendMessagesResponse(m)
+	case *v1.SendResult:
+		return sizeSendResult(m)
+	case *v1.Message:
+		return sizeMessage(m)
+	case *v1.ReceiveMessagesRequest:
+		return sizeReceiveMessagesRequest(m)
+	case *v1.ReceiveMessagesResponse:
+		return sizeReceiveMessagesResponse(m)
+	case *v1.AckMessagesRequest:
+		return sizeAckMessagesRequest(m)
+	case *v1.AckMessagesResponse:
+		return sizeAckMessagesResponse(m)
+	case *v1.ReceiptResult:
+		return sizeReceiptResult(m)
+	case *v1.QueueCounts:
+		return sizeQueueCounts(m)
 	case *v1.RateLimit:
 		return sizeRateLimit(m)
 	case *v1.RateLimitResult:
@@ -75,6 +100,22 @@ func sizeMessage(m proto.Message) int {
 		return sizeLockLine(m)
 	case *internalv1.LockClaim:
 		return sizeLockClaim(m)
+	case *internalv1.QueueState:
+		return sizeQueueState(m)
+	case *internalv1.QueueRing:
+		return sizeQueueRing(m)
+	case *internalv1.QueueLane:
+		return sizeQueueLane(m)
+	case *internalv1.QueueMessage:
+		return sizeQueueMessage(m)
+	case *internalv1.QueueDelivery:
+		return sizeQueueDelivery(m)
+	case *internalv1.QueueDelivered:
+		return sizeQueueDelivered(m)
+	case *internalv1.JobRecord:
+		return sizeJobRecord(m)
+	case *internalv1.JobTotals:
+		return sizeJobTotals(m)
 	case *internalv1.RequestAnswer:
 		return sizeRequestAnswer(m)
 	case *internalv1.NamespaceAnswers:
@@ -100,10 +141,12 @@ func sizeMessage(m proto.Message) int {
 	}
 }
 
-func encodeMessage(e *encoder, m proto.Message) {
+func encodeByType(e *encoder, m proto.Message) {
 	switch m := m.(type) {
 	case *durationpb.Duration:
 		encodeDuration(e, m)
+	case *timestamppb.Timestamp:
+		encodeTimestamp(e, m)
 	case *v1.ClientProcess:
 		encodeClientProcess(e, m)
 	case *v1.AcquireLockRequest:
@@ -114,6 +157,28 @@ func encodeMessage(e *encoder, m proto.Message) {
 		encodeReleaseLockRequest(e, m)
 	case *v1.ReleaseLockResponse:
 		encodeReleaseLockResponse(e, m)
+	case *v1.NewMessage:
+		encodeNewMessage(e, m)
+	case *v1.SendMessagesRequest:
+		encodeSendMessagesRequest(e, m)
+	case *v1.SendMessagesResponse:
+		encodeSendMessagesResponse(e, m)
+	case *v1.SendResult:
+		encodeSendResult(e, m)
+	case *v1.Message:
+		encodeMessage(e, m)
+	case *v1.ReceiveMessagesRequest:
+		encodeReceiveMessagesRequest(e, m)
+	case *v1.ReceiveMessagesResponse:
+		encodeReceiveMessagesResponse(e, m)
+	case *v1.AckMessagesRequest:
+		encodeAckMessagesRequest(e, m)
+	case *v1.AckMessagesResponse:
+		encodeAckMessagesResponse(e, m)
+	case *v1.ReceiptResult:
+		encodeReceiptResult(e, m)
+	case *v1.QueueCounts:
+		encodeQueueCounts(e, m)
 	case *v1.RateLimit:
 		encodeRateLimit(e, m)
 	case *v1.RateLimitResult:
@@ -162,6 +227,22 @@ func encodeMessage(e *encoder, m proto.Message) {
 		encodeLockLine(e, m)
 	case *internalv1.LockClaim:
 		encodeLockClaim(e, m)
+	case *internalv1.QueueState:
+		encodeQueueState(e, m)
+	case *internalv1.QueueRing:
+		encodeQueueRing(e, m)
+	case *internalv1.QueueLane:
+		encodeQueueLane(e, m)
+	case *internalv1.QueueMessage:
+		encodeQueueMessage(e, m)
+	case *internalv1.QueueDelivery:
+		encodeQueueDelivery(e, m)
+	case *internalv1.QueueDelivered:
+		encodeQueueDelivered(e, m)
+	case *internalv1.JobRecord:
+		encodeJobRecord(e, m)
+	case *internalv1.JobTotals:
+		encodeJobTotals(e, m)
 	case *internalv1.RequestAnswer:
 		encodeRequestAnswer(e, m)
 	case *internalv1.NamespaceAnswers:
@@ -187,11 +268,14 @@ func encodeMessage(e *encoder, m proto.Message) {
 	}
 }
 
-func decodeMessage(b []byte, m proto.Message, borrow bool) bool {
+func decodeByType(b []byte, m proto.Message, borrow bool) bool {
 	switch m := m.(type) {
 	case *durationpb.Duration:
 		zero(m)
 		return decodeDuration(b, m, 0, borrow)
+	case *timestamppb.Timestamp:
+		zero(m)
+		return decodeTimestamp(b, m, 0, borrow)
 	case *v1.ClientProcess:
 		zero(m)
 		return decodeClientProcess(b, m, 0, borrow)
@@ -207,6 +291,39 @@ func decodeMessage(b []byte, m proto.Message, borrow bool) bool {
 	case *v1.ReleaseLockResponse:
 		zero(m)
 		return decodeReleaseLockResponse(b, m, 0, borrow)
+	case *v1.NewMessage:
+		zero(m)
+		return decodeNewMessage(b, m, 0, borrow)
+	case *v1.SendMessagesRequest:
+		zero(m)
+		return decodeSendMessagesRequest(b, m, 0, borrow)
+	case *v1.SendMessagesResponse:
+		zero(m)
+		return decodeSendMessagesResponse(b, m, 0, borrow)
+	case *v1.SendResult:
+		zero(m)
+		return decodeSendResult(b, m, 0, borrow)
+	case *v1.Message:
+		zero(m)
+		return decodeMessage(b, m, 0, borrow)
+	case *v1.ReceiveMessagesRequest:
+		zero(m)
+		return decodeReceiveMessagesRequest(b, m, 0, borrow)
+	case *v1.ReceiveMessagesResponse:
+		zero(m)
+		return decodeReceiveMessagesResponse(b, m, 0, borrow)
+	case *v1.AckMessagesRequest:
+		zero(m)
+		return decodeAckMessagesRequest(b, m, 0, borrow)
+	case *v1.AckMessagesResponse:
+		zero(m)
+		return decodeAckMessagesResponse(b, m, 0, borrow)
+	case *v1.ReceiptResult:
+		zero(m)
+		return decodeReceiptResult(b, m, 0, borrow)
+	case *v1.QueueCounts:
+		zero(m)
+		return decodeQueueCounts(b, m, 0, borrow)
 	case *v1.RateLimit:
 		zero(m)
 		return decodeRateLimit(b, m, 0, borrow)
@@ -279,6 +396,30 @@ func decodeMessage(b []byte, m proto.Message, borrow bool) bool {
 	case *internalv1.LockClaim:
 		zero(m)
 		return decodeLockClaim(b, m, 0, borrow)
+	case *internalv1.QueueState:
+		zero(m)
+		return decodeQueueState(b, m, 0, borrow)
+	case *internalv1.QueueRing:
+		zero(m)
+		return decodeQueueRing(b, m, 0, borrow)
+	case *internalv1.QueueLane:
+		zero(m)
+		return decodeQueueLane(b, m, 0, borrow)
+	case *internalv1.QueueMessage:
+		zero(m)
+		return decodeQueueMessage(b, m, 0, borrow)
+	case *internalv1.QueueDelivery:
+		zero(m)
+		return decodeQueueDelivery(b, m, 0, borrow)
+	case *internalv1.QueueDelivered:
+		zero(m)
+		return decodeQueueDelivered(b, m, 0, borrow)
+	case *internalv1.JobRecord:
+		zero(m)
+		return decodeJobRecord(b, m, 0, borrow)
+	case *internalv1.JobTotals:
+		zero(m)
+		return decodeJobTotals(b, m, 0, borrow)
 	case *internalv1.RequestAnswer:
 		zero(m)
 		return decodeRequestAnswer(b, m, 0, borrow)
@@ -314,10 +455,12 @@ func decodeMessage(b []byte, m proto.Message, borrow bool) bool {
 	}
 }
 
-func unknownMessage(found []protoreflect.Message, m proto.Message) []protoreflect.Message {
+func unknownByType(found []protoreflect.Message, m proto.Message) []protoreflect.Message {
 	switch m := m.(type) {
 	case *durationpb.Duration:
 		return unknownDuration(found, m)
+	case *timestamppb.Timestamp:
+		return unknownTimestamp(found, m)
 	case *v1.ClientProcess:
 		return unknownClientProcess(found, m)
 	case *v1.AcquireLockRequest:
@@ -328,6 +471,28 @@ func unknownMessage(found []protoreflect.Message, m proto.Message) []protoreflec
 		return unknownReleaseLockRequest(found, m)
 	case *v1.ReleaseLockResponse:
 		return unknownReleaseLockResponse(found, m)
+	case *v1.NewMessage:
+		return unknownNewMessage(found, m)
+	case *v1.SendMessagesRequest:
+		return unknownSendMessagesRequest(found, m)
+	case *v1.SendMessagesResponse:
+		return unknownSendMessagesResponse(found, m)
+	case *v1.SendResult:
+		return unknownSendResult(found, m)
+	case *v1.Message:
+		return unknownMessage(found, m)
+	case *v1.ReceiveMessagesRequest:
+		return unknownReceiveMessagesRequest(found, m)
+	case *v1.ReceiveMessagesResponse:
+		return unknownReceiveMessagesResponse(found, m)
+	case *v1.AckMessagesRequest:
+		return unknownAckMessagesRequest(found, m)
+	case *v1.AckMessagesResponse:
+		return unknownAckMessagesResponse(found, m)
+	case *v1.ReceiptResult:
+		return unknownReceiptResult(found, m)
+	case *v1.QueueCounts:
+		return unknownQueueCounts(found, m)
 	case *v1.RateLimit:
 		return unknownRateLimit(found, m)
 	case *v1.RateLimitResult:
@@ -376,6 +541,22 @@ func unknownMessage(found []protoreflect.Message, m proto.Message) []protoreflec
 		return unknownLockLine(found, m)
 	case *internalv1.LockClaim:
 		return unknownLockClaim(found, m)
+	case *internalv1.QueueState:
+		return unknownQueueState(found, m)
+	case *internalv1.QueueRing:
+		return unknownQueueRing(found, m)
+	case *internalv1.QueueLane:
+		return unknownQueueLane(found, m)
+	case *internalv1.QueueMessage:
+		return unknownQueueMessage(found, m)
+	case *internalv1.QueueDelivery:
+		return unknownQueueDelivery(found, m)
+	case *internalv1.QueueDelivered:
+		return unknownQueueDelivered(found, m)
+	case *internalv1.JobRecord:
+		return unknownJobRecord(found, m)
+	case *internalv1.JobTotals:
+		return unknownJobTotals(found, m)
 	case *internalv1.RequestAnswer:
 		return unknownRequestAnswer(found, m)
 	case *internalv1.NamespaceAnswers:
@@ -408,6 +589,11 @@ func typeURL(m proto.Message) string {
 			return ""
 		}
 		return urlOfDuration
+	case *timestamppb.Timestamp:
+		if m == nil {
+			return ""
+		}
+		return urlOfTimestamp
 	case *v1.ClientProcess:
 		if m == nil {
 			return ""
@@ -433,6 +619,61 @@ func typeURL(m proto.Message) string {
 			return ""
 		}
 		return urlOfReleaseLockResponse
+	case *v1.NewMessage:
+		if m == nil {
+			return ""
+		}
+		return urlOfNewMessage
+	case *v1.SendMessagesRequest:
+		if m == nil {
+			return ""
+		}
+		return urlOfSendMessagesRequest
+	case *v1.SendMessagesResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfSendMessagesResponse
+	case *v1.SendResult:
+		if m == nil {
+			return ""
+		}
+		return urlOfSendResult
+	case *v1.Message:
+		if m == nil {
+			return ""
+		}
+		return urlOfMessage
+	case *v1.ReceiveMessagesRequest:
+		if m == nil {
+			return ""
+		}
+		return urlOfReceiveMessagesRequest
+	case *v1.ReceiveMessagesResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfReceiveMessagesResponse
+	case *v1.AckMessagesRequest:
+		if m == nil {
+			return ""
+		}
+		return urlOfAckMessagesRequest
+	case *v1.AckMessagesResponse:
+		if m == nil {
+			return ""
+		}
+		return urlOfAckMessagesResponse
+	case *v1.ReceiptResult:
+		if m == nil {
+			return ""
+		}
+		return urlOfReceiptResult
+	case *v1.QueueCounts:
+		if m == nil {
+			return ""
+		}
+		return urlOfQueueCounts
 	case *v1.RateLimit:
 		if m == nil {
 			return ""
@@ -553,6 +794,46 @@ func typeURL(m proto.Message) string {
 			return ""
 		}
 		return urlOfLockClaim
+	case *internalv1.QueueState:
+		if m == nil {
+			return ""
+		}
+		return urlOfQueueState
+	case *internalv1.QueueRing:
+		if m == nil {
+			return ""
+		}
+		return urlOfQueueRing
+	case *internalv1.QueueLane:
+		if m == nil {
+			return ""
+		}
+		return urlOfQueueLane
+	case *internalv1.QueueMessage:
+		if m == nil {
+			return ""
+		}
+		return urlOfQueueMessage
+	case *internalv1.QueueDelivery:
+		if m == nil {
+			return ""
+		}
+		return urlOfQueueDelivery
+	case *internalv1.QueueDelivered:
+		if m == nil {
+			return ""
+		}
+		return urlOfQueueDelivered
+	case *internalv1.JobRecord:
+		if m == nil {
+			return ""
+		}
+		return urlOfJobRecord
+	case *internalv1.JobTotals:
+		if m == nil {
+			return ""
+		}
+		return urlOfJobTotals
 	case *internalv1.RequestAnswer:
 		if m == nil {
 			return ""
@@ -612,6 +893,8 @@ func newMessage(url string) proto.Message {
 	switch url {
 	case urlOfDuration:
 		return new(durationpb.Duration)
+	case urlOfTimestamp:
+		return new(timestamppb.Timestamp)
 	case urlOfClientProcess:
 		return new(v1.ClientProcess)
 	case urlOfAcquireLockRequest:
@@ -622,6 +905,28 @@ func newMessage(url string) proto.Message {
 		return new(v1.ReleaseLockRequest)
 	case urlOfReleaseLockResponse:
 		return new(v1.ReleaseLockResponse)
+	case urlOfNewMessage:
+		return new(v1.NewMessage)
+	case urlOfSendMessagesRequest:
+		return new(v1.SendMessagesRequest)
+	case urlOfSendMessagesResponse:
+		return new(v1.SendMessagesResponse)
+	case urlOfSendResult:
+		return new(v1.SendResult)
+	case urlOfMessage:
+		return new(v1.Message)
+	case urlOfReceiveMessagesRequest:
+		return new(v1.ReceiveMessagesRequest)
+	case urlOfReceiveMessagesResponse:
+		return new(v1.ReceiveMessagesResponse)
+	case urlOfAckMessagesRequest:
+		return new(v1.AckMessagesRequest)
+	case urlOfAckMessagesResponse:
+		return new(v1.AckMessagesResponse)
+	case urlOfReceiptResult:
+		return new(v1.ReceiptResult)
+	case urlOfQueueCounts:
+		return new(v1.QueueCounts)
 	case urlOfRateLimit:
 		return new(v1.RateLimit)
 	case urlOfRateLimitResult:
@@ -670,6 +975,22 @@ func newMessage(url string) proto.Message {
 		return new(internalv1.LockLine)
 	case urlOfLockClaim:
 		return new(internalv1.LockClaim)
+	case urlOfQueueState:
+		return new(internalv1.QueueState)
+	case urlOfQueueRing:
+		return new(internalv1.QueueRing)
+	case urlOfQueueLane:
+		return new(internalv1.QueueLane)
+	case urlOfQueueMessage:
+		return new(internalv1.QueueMessage)
+	case urlOfQueueDelivery:
+		return new(internalv1.QueueDelivery)
+	case urlOfQueueDelivered:
+		return new(internalv1.QueueDelivered)
+	case urlOfJobRecord:
+		return new(internalv1.JobRecord)
+	case urlOfJobTotals:
+		return new(internalv1.JobTotals)
 	case urlOfRequestAnswer:
 		return new(internalv1.RequestAnswer)
 	case urlOfNamespaceAnswers:
@@ -697,11 +1018,23 @@ func newMessage(url string) proto.Message {
 
 const (
 	urlOfDuration                = "type.googleapis.com/google.protobuf.Duration"
+	urlOfTimestamp               = "type.googleapis.com/google.protobuf.Timestamp"
 	urlOfClientProcess           = "type.googleapis.com/flotilla.v1.ClientProcess"
 	urlOfAcquireLockRequest      = "type.googleapis.com/flotilla.v1.AcquireLockRequest"
 	urlOfAcquireLockResponse     = "type.googleapis.com/flotilla.v1.AcquireLockResponse"
 	urlOfReleaseLockRequest      = "type.googleapis.com/flotilla.v1.ReleaseLockRequest"
 	urlOfReleaseLockResponse     = "type.googleapis.com/flotilla.v1.ReleaseLockResponse"
+	urlOfNewMessage              = "type.googleapis.com/flotilla.v1.NewMessage"
+	urlOfSendMessagesRequest     = "type.googleapis.com/flotilla.v1.SendMessagesRequest"
+	urlOfSendMessagesResponse    = "type.googleapis.com/flotilla.v1.SendMessagesResponse"
+	urlOfSendResult              = "type.googleapis.com/flotilla.v1.SendResult"
+	urlOfMessage                 = "type.googleapis.com/flotilla.v1.Message"
+	urlOfReceiveMessagesRequest  = "type.googleapis.com/flotilla.v1.ReceiveMessagesRequest"
+	urlOfReceiveMessagesResponse = "type.googleapis.com/flotilla.v1.ReceiveMessagesResponse"
+	urlOfAckMessagesRequest      = "type.googleapis.com/flotilla.v1.AckMessagesRequest"
+	urlOfAckMessagesResponse     = "type.googleapis.com/flotilla.v1.AckMessagesResponse"
+	urlOfReceiptResult           = "type.googleapis.com/flotilla.v1.ReceiptResult"
+	urlOfQueueCounts             = "type.googleapis.com/flotilla.v1.QueueCounts"
 	urlOfRateLimit               = "type.googleapis.com/flotilla.v1.RateLimit"
 	urlOfRateLimitResult         = "type.googleapis.com/flotilla.v1.RateLimitResult"
 	urlOfCheckRateLimitRequest   = "type.googleapis.com/flotilla.v1.CheckRateLimitRequest"
@@ -726,6 +1059,14 @@ const (
 	urlOfPipelineResponse        = "type.googleapis.com/flotilla.v1.PipelineResponse"
 	urlOfLockLine                = "type.googleapis.com/flotilla.internal.v1.LockLine"
 	urlOfLockClaim               = "type.googleapis.com/flotilla.internal.v1.LockClaim"
+	urlOfQueueState              = "type.googleapis.com/flotilla.internal.v1.QueueState"
+	urlOfQueueRing               = "type.googleapis.com/flotilla.internal.v1.QueueRing"
+	urlOfQueueLane               = "type.googleapis.com/flotilla.internal.v1.QueueLane"
+	urlOfQueueMessage            = "type.googleapis.com/flotilla.internal.v1.QueueMessage"
+	urlOfQueueDelivery           = "type.googleapis.com/flotilla.internal.v1.QueueDelivery"
+	urlOfQueueDelivered          = "type.googleapis.com/flotilla.internal.v1.QueueDelivered"
+	urlOfJobRecord               = "type.googleapis.com/flotilla.internal.v1.JobRecord"
+	urlOfJobTotals               = "type.googleapis.com/flotilla.internal.v1.JobTotals"
 	urlOfRequestAnswer           = "type.googleapis.com/flotilla.internal.v1.RequestAnswer"
 	urlOfNamespaceAnswers        = "type.googleapis.com/flotilla.internal.v1.NamespaceAnswers"
 	urlOfRequestAnswers          = "type.googleapis.com/flotilla.internal.v1.RequestAnswers"
@@ -793,6 +1134,66 @@ func unknownDuration(found []protoreflect.Message, m *durationpb.Duration) []pro
 		return found
 	}
 	if len(unknownOfDuration.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfTimestamp = findUnknown[timestamppb.Timestamp]()
+
+func sizeTimestamp(m *timestamppb.Timestamp) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfTimestamp.get(m))
+	if m.Nanos != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Nanos))
+	}
+	if m.Seconds != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Seconds))
+	}
+	return n
+}
+
+func encodeTimestamp(e *encoder, m *timestamppb.Timestamp) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfTimestamp.get(m))
+	if m.Nanos != 0 {
+		e.varintField(16, uint64(m.Nanos))
+	}
+	if m.Seconds != 0 {
+		e.varintField(8, uint64(m.Seconds))
+	}
+}
+
+func decodeTimestamp(b []byte, m *timestamppb.Timestamp, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, _, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Seconds = int64(number)
+		case 16:
+			m.Nanos = int32(number)
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownTimestamp(found []protoreflect.Message, m *timestamppb.Timestamp) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfTimestamp.get(m)) > 0 {
 		found = append(found, m.ProtoReflect())
 	}
 	return found
@@ -1231,6 +1632,1245 @@ func unknownReleaseLockResponse(found []protoreflect.Message, m *v1.ReleaseLockR
 		return found
 	}
 	if len(unknownOfReleaseLockResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfNewMessage = findUnknown[v1.NewMessage]()
+
+func sizeNewMessage(m *v1.NewMessage) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfNewMessage.get(m))
+	if m.MaxWait != nil {
+		n += 1 + protowire.SizeBytes(sizeDuration(m.MaxWait))
+	}
+	if m.Replace {
+		n += 1 + 1
+	}
+	if len(m.FormerDedupId) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.FormerDedupId))
+	}
+	if m.UniqueUntil != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.UniqueUntil))
+	}
+	if len(m.UniqueKey) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.UniqueKey))
+	}
+	if m.AfterLease != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.AfterLease))
+	}
+	if len(m.DedupId) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.DedupId))
+	}
+	if len(m.Group) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Group))
+	}
+	if m.Priority != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Priority))
+	}
+	if m.At != nil {
+		n += 1 + protowire.SizeBytes(sizeTimestamp(m.At))
+	}
+	if m.Delay != nil {
+		n += 1 + protowire.SizeBytes(sizeDuration(m.Delay))
+	}
+	if len(m.Attributes) > 0 {
+		n += mapSize(1, m.Attributes)
+	}
+	if len(m.Body) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Body))
+	}
+	return n
+}
+
+func encodeNewMessage(e *encoder, m *v1.NewMessage) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfNewMessage.get(m))
+	if m.MaxWait != nil {
+		end := e.start
+		encodeDuration(e, m.MaxWait)
+		e.prefix(106, end)
+	}
+	if m.Replace {
+		e.varintField(96, protowire.EncodeBool(m.Replace))
+	}
+	if len(m.FormerDedupId) > 0 {
+		e.stringField(90, m.FormerDedupId)
+	}
+	if m.UniqueUntil != 0 {
+		e.varintField(80, uint64(m.UniqueUntil))
+	}
+	if len(m.UniqueKey) > 0 {
+		e.stringField(74, m.UniqueKey)
+	}
+	if m.AfterLease != 0 {
+		e.varintField(64, uint64(m.AfterLease))
+	}
+	if len(m.DedupId) > 0 {
+		e.stringField(58, m.DedupId)
+	}
+	if len(m.Group) > 0 {
+		e.stringField(50, m.Group)
+	}
+	if m.Priority != 0 {
+		e.varintField(40, uint64(m.Priority))
+	}
+	if m.At != nil {
+		end := e.start
+		encodeTimestamp(e, m.At)
+		e.prefix(34, end)
+	}
+	if m.Delay != nil {
+		end := e.start
+		encodeDuration(e, m.Delay)
+		e.prefix(26, end)
+	}
+	if len(m.Attributes) > 0 {
+		e.mapField(18, m.Attributes)
+	}
+	if len(m.Body) > 0 {
+		e.bytesField(10, m.Body)
+	}
+}
+
+func decodeNewMessage(b []byte, m *v1.NewMessage, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 10:
+			m.Body = clone(body)
+		case 18:
+			if !addEntry(&m.Attributes, body) && !merge(b[:size], m, depth) {
+				return false
+			}
+		case 26:
+			if m.Delay == nil {
+				m.Delay = new(durationpb.Duration)
+			}
+			if !decodeDuration(body, m.Delay, depth+1, borrow) {
+				return false
+			}
+		case 34:
+			if m.At == nil {
+				m.At = new(timestamppb.Timestamp)
+			}
+			if !decodeTimestamp(body, m.At, depth+1, borrow) {
+				return false
+			}
+		case 40:
+			m.Priority = uint32(number)
+		case 50:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Group = string(body)
+		case 58:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.DedupId = string(body)
+		case 64:
+			m.AfterLease = int64(number)
+		case 74:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.UniqueKey = string(body)
+		case 80:
+			m.UniqueUntil = v1.UniqueUntil(number)
+		case 90:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.FormerDedupId = string(body)
+		case 96:
+			m.Replace = number != 0
+		case 106:
+			if m.MaxWait == nil {
+				m.MaxWait = new(durationpb.Duration)
+			}
+			if !decodeDuration(body, m.MaxWait, depth+1, borrow) {
+				return false
+			}
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownNewMessage(found []protoreflect.Message, m *v1.NewMessage) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfNewMessage.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	if m.MaxWait != nil {
+		found = unknownDuration(found, m.MaxWait)
+	}
+	if m.At != nil {
+		found = unknownTimestamp(found, m.At)
+	}
+	if m.Delay != nil {
+		found = unknownDuration(found, m.Delay)
+	}
+	return found
+}
+
+var unknownOfSendMessagesRequest = findUnknown[v1.SendMessagesRequest]()
+
+func sizeSendMessagesRequest(m *v1.SendMessagesRequest) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfSendMessagesRequest.get(m))
+	if m.Large {
+		n += 1 + 1
+	}
+	if m.IfVersion != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.IfVersion))
+	}
+	if m.Fence != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Fence))
+	}
+	for i := len(m.Messages) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(sizeNewMessage(m.Messages[i]))
+	}
+	if len(m.Queue) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Queue))
+	}
+	if len(m.RequestId) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.RequestId))
+	}
+	if len(m.Namespace) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Namespace))
+	}
+	return n
+}
+
+func encodeSendMessagesRequest(e *encoder, m *v1.SendMessagesRequest) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfSendMessagesRequest.get(m))
+	if m.Large {
+		e.varintField(56, protowire.EncodeBool(m.Large))
+	}
+	if m.IfVersion != 0 {
+		e.varintField(48, uint64(m.IfVersion))
+	}
+	if m.Fence != nil {
+		end := e.start
+		e.other(m.Fence)
+		e.prefix(42, end)
+	}
+	for i := len(m.Messages) - 1; i >= 0; i-- {
+		end := e.start
+		encodeNewMessage(e, m.Messages[i])
+		e.prefix(34, end)
+	}
+	if len(m.Queue) > 0 {
+		e.stringField(26, m.Queue)
+	}
+	if len(m.RequestId) > 0 {
+		e.stringField(18, m.RequestId)
+	}
+	if len(m.Namespace) > 0 {
+		e.stringField(10, m.Namespace)
+	}
+}
+
+func decodeSendMessagesRequest(b []byte, m *v1.SendMessagesRequest, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 10:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Namespace = string(body)
+		case 18:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.RequestId = string(body)
+		case 26:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Queue = string(body)
+		case 34:
+			element := new(v1.NewMessage)
+			m.Messages = append(m.Messages, element)
+			if !decodeNewMessage(body, element, depth+1, borrow) {
+				return false
+			}
+		case 48:
+			m.IfVersion = number
+		case 56:
+			m.Large = number != 0
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownSendMessagesRequest(found []protoreflect.Message, m *v1.SendMessagesRequest) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfSendMessagesRequest.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	if m.Fence != nil {
+		found = unknownOther(found, m.Fence.ProtoReflect())
+	}
+	for i := len(m.Messages) - 1; i >= 0; i-- {
+		found = unknownNewMessage(found, m.Messages[i])
+	}
+	return found
+}
+
+var unknownOfSendMessagesResponse = findUnknown[v1.SendMessagesResponse]()
+
+func sizeSendMessagesResponse(m *v1.SendMessagesResponse) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfSendMessagesResponse.get(m))
+	for i := len(m.Results) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(sizeSendResult(m.Results[i]))
+	}
+	return n
+}
+
+func encodeSendMessagesResponse(e *encoder, m *v1.SendMessagesResponse) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfSendMessagesResponse.get(m))
+	for i := len(m.Results) - 1; i >= 0; i-- {
+		end := e.start
+		encodeSendResult(e, m.Results[i])
+		e.prefix(10, end)
+	}
+}
+
+func decodeSendMessagesResponse(b []byte, m *v1.SendMessagesResponse, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, _, body, size := nextField(b)
+		switch tag {
+		case 10:
+			element := new(v1.SendResult)
+			m.Results = append(m.Results, element)
+			if !decodeSendResult(body, element, depth+1, borrow) {
+				return false
+			}
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownSendMessagesResponse(found []protoreflect.Message, m *v1.SendMessagesResponse) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfSendMessagesResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	for i := len(m.Results) - 1; i >= 0; i-- {
+		found = unknownSendResult(found, m.Results[i])
+	}
+	return found
+}
+
+var unknownOfSendResult = findUnknown[v1.SendResult]()
+
+func sizeSendResult(m *v1.SendResult) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfSendResult.get(m))
+	if len(m.Handle) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Handle))
+	}
+	if len(m.Receipt) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Receipt))
+	}
+	if m.Error != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Error))
+	}
+	if m.Duplicate {
+		n += 1 + 1
+	}
+	if m.Id != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Id))
+	}
+	return n
+}
+
+func encodeSendResult(e *encoder, m *v1.SendResult) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfSendResult.get(m))
+	if len(m.Handle) > 0 {
+		e.stringField(42, m.Handle)
+	}
+	if len(m.Receipt) > 0 {
+		e.stringField(34, m.Receipt)
+	}
+	if m.Error != nil {
+		end := e.start
+		e.other(m.Error)
+		e.prefix(26, end)
+	}
+	if m.Duplicate {
+		e.varintField(16, protowire.EncodeBool(m.Duplicate))
+	}
+	if m.Id != 0 {
+		e.varintField(8, uint64(m.Id))
+	}
+}
+
+func decodeSendResult(b []byte, m *v1.SendResult, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Id = number
+		case 16:
+			m.Duplicate = number != 0
+		case 34:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Receipt = string(body)
+		case 42:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Handle = string(body)
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownSendResult(found []protoreflect.Message, m *v1.SendResult) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfSendResult.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	if m.Error != nil {
+		found = unknownOther(found, m.Error.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfMessage = findUnknown[v1.Message]()
+
+func sizeMessage(m *v1.Message) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfMessage.get(m))
+	if m.Tracked {
+		n += 1 + 1
+	}
+	if m.ScheduleUnverified {
+		n += 1 + 1
+	}
+	if m.DueAt != nil {
+		n += 1 + protowire.SizeBytes(sizeTimestamp(m.DueAt))
+	}
+	if m.FirstDeliveredAt != nil {
+		n += 1 + protowire.SizeBytes(sizeTimestamp(m.FirstDeliveredAt))
+	}
+	if m.DeadDeliveries != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.DeadDeliveries))
+	}
+	if len(m.Reason) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Reason))
+	}
+	if len(m.DeadFrom) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.DeadFrom))
+	}
+	if m.SentAt != nil {
+		n += 1 + protowire.SizeBytes(sizeTimestamp(m.SentAt))
+	}
+	if m.Deliveries != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Deliveries))
+	}
+	if len(m.Receipt) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Receipt))
+	}
+	if len(m.Group) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Group))
+	}
+	if m.Priority != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Priority))
+	}
+	if len(m.Attributes) > 0 {
+		n += mapSize(1, m.Attributes)
+	}
+	if len(m.Body) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Body))
+	}
+	if m.Id != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Id))
+	}
+	return n
+}
+
+func encodeMessage(e *encoder, m *v1.Message) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfMessage.get(m))
+	if m.Tracked {
+		e.varintField(120, protowire.EncodeBool(m.Tracked))
+	}
+	if m.ScheduleUnverified {
+		e.varintField(112, protowire.EncodeBool(m.ScheduleUnverified))
+	}
+	if m.DueAt != nil {
+		end := e.start
+		encodeTimestamp(e, m.DueAt)
+		e.prefix(106, end)
+	}
+	if m.FirstDeliveredAt != nil {
+		end := e.start
+		encodeTimestamp(e, m.FirstDeliveredAt)
+		e.prefix(98, end)
+	}
+	if m.DeadDeliveries != 0 {
+		e.varintField(88, uint64(m.DeadDeliveries))
+	}
+	if len(m.Reason) > 0 {
+		e.stringField(82, m.Reason)
+	}
+	if len(m.DeadFrom) > 0 {
+		e.stringField(74, m.DeadFrom)
+	}
+	if m.SentAt != nil {
+		end := e.start
+		encodeTimestamp(e, m.SentAt)
+		e.prefix(66, end)
+	}
+	if m.Deliveries != 0 {
+		e.varintField(56, uint64(m.Deliveries))
+	}
+	if len(m.Receipt) > 0 {
+		e.stringField(50, m.Receipt)
+	}
+	if len(m.Group) > 0 {
+		e.stringField(42, m.Group)
+	}
+	if m.Priority != 0 {
+		e.varintField(32, uint64(m.Priority))
+	}
+	if len(m.Attributes) > 0 {
+		e.mapField(26, m.Attributes)
+	}
+	if len(m.Body) > 0 {
+		e.bytesField(18, m.Body)
+	}
+	if m.Id != 0 {
+		e.varintField(8, uint64(m.Id))
+	}
+}
+
+func decodeMessage(b []byte, m *v1.Message, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Id = number
+		case 18:
+			m.Body = clone(body)
+		case 26:
+			if !addEntry(&m.Attributes, body) && !merge(b[:size], m, depth) {
+				return false
+			}
+		case 32:
+			m.Priority = uint32(number)
+		case 42:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Group = string(body)
+		case 50:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Receipt = string(body)
+		case 56:
+			m.Deliveries = uint32(number)
+		case 66:
+			if m.SentAt == nil {
+				m.SentAt = new(timestamppb.Timestamp)
+			}
+			if !decodeTimestamp(body, m.SentAt, depth+1, borrow) {
+				return false
+			}
+		case 74:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.DeadFrom = string(body)
+		case 82:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Reason = string(body)
+		case 88:
+			m.DeadDeliveries = uint32(number)
+		case 98:
+			if m.FirstDeliveredAt == nil {
+				m.FirstDeliveredAt = new(timestamppb.Timestamp)
+			}
+			if !decodeTimestamp(body, m.FirstDeliveredAt, depth+1, borrow) {
+				return false
+			}
+		case 106:
+			if m.DueAt == nil {
+				m.DueAt = new(timestamppb.Timestamp)
+			}
+			if !decodeTimestamp(body, m.DueAt, depth+1, borrow) {
+				return false
+			}
+		case 112:
+			m.ScheduleUnverified = number != 0
+		case 120:
+			m.Tracked = number != 0
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownMessage(found []protoreflect.Message, m *v1.Message) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfMessage.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	if m.DueAt != nil {
+		found = unknownTimestamp(found, m.DueAt)
+	}
+	if m.FirstDeliveredAt != nil {
+		found = unknownTimestamp(found, m.FirstDeliveredAt)
+	}
+	if m.SentAt != nil {
+		found = unknownTimestamp(found, m.SentAt)
+	}
+	return found
+}
+
+var unknownOfReceiveMessagesRequest = findUnknown[v1.ReceiveMessagesRequest]()
+
+func sizeReceiveMessagesRequest(m *v1.ReceiveMessagesRequest) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfReceiveMessagesRequest.get(m))
+	if m.SqsRules {
+		n += 1 + 1
+	}
+	if m.Dated {
+		n += 1 + 1
+	}
+	if m.Runs {
+		n += 1 + 1
+	}
+	if m.IfVersion != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.IfVersion))
+	}
+	if m.Fence != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Fence))
+	}
+	if m.Lease != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Lease))
+	}
+	if m.Visibility != nil {
+		n += 1 + protowire.SizeBytes(sizeDuration(m.Visibility))
+	}
+	if m.Wait != nil {
+		n += 1 + protowire.SizeBytes(sizeDuration(m.Wait))
+	}
+	if m.Limit != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Limit))
+	}
+	if len(m.Queue) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Queue))
+	}
+	if len(m.RequestId) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.RequestId))
+	}
+	if len(m.Namespace) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Namespace))
+	}
+	return n
+}
+
+func encodeReceiveMessagesRequest(e *encoder, m *v1.ReceiveMessagesRequest) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfReceiveMessagesRequest.get(m))
+	if m.SqsRules {
+		e.varintField(96, protowire.EncodeBool(m.SqsRules))
+	}
+	if m.Dated {
+		e.varintField(88, protowire.EncodeBool(m.Dated))
+	}
+	if m.Runs {
+		e.varintField(80, protowire.EncodeBool(m.Runs))
+	}
+	if m.IfVersion != 0 {
+		e.varintField(72, uint64(m.IfVersion))
+	}
+	if m.Fence != nil {
+		end := e.start
+		e.other(m.Fence)
+		e.prefix(66, end)
+	}
+	if m.Lease != 0 {
+		e.varintField(56, uint64(m.Lease))
+	}
+	if m.Visibility != nil {
+		end := e.start
+		encodeDuration(e, m.Visibility)
+		e.prefix(50, end)
+	}
+	if m.Wait != nil {
+		end := e.start
+		encodeDuration(e, m.Wait)
+		e.prefix(42, end)
+	}
+	if m.Limit != 0 {
+		e.varintField(32, uint64(m.Limit))
+	}
+	if len(m.Queue) > 0 {
+		e.stringField(26, m.Queue)
+	}
+	if len(m.RequestId) > 0 {
+		e.stringField(18, m.RequestId)
+	}
+	if len(m.Namespace) > 0 {
+		e.stringField(10, m.Namespace)
+	}
+}
+
+func decodeReceiveMessagesRequest(b []byte, m *v1.ReceiveMessagesRequest, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 10:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Namespace = string(body)
+		case 18:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.RequestId = string(body)
+		case 26:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Queue = string(body)
+		case 32:
+			m.Limit = uint32(number)
+		case 42:
+			if m.Wait == nil {
+				m.Wait = new(durationpb.Duration)
+			}
+			if !decodeDuration(body, m.Wait, depth+1, borrow) {
+				return false
+			}
+		case 50:
+			if m.Visibility == nil {
+				m.Visibility = new(durationpb.Duration)
+			}
+			if !decodeDuration(body, m.Visibility, depth+1, borrow) {
+				return false
+			}
+		case 56:
+			m.Lease = int64(number)
+		case 72:
+			m.IfVersion = number
+		case 80:
+			m.Runs = number != 0
+		case 88:
+			m.Dated = number != 0
+		case 96:
+			m.SqsRules = number != 0
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownReceiveMessagesRequest(found []protoreflect.Message, m *v1.ReceiveMessagesRequest) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfReceiveMessagesRequest.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	if m.Fence != nil {
+		found = unknownOther(found, m.Fence.ProtoReflect())
+	}
+	if m.Visibility != nil {
+		found = unknownDuration(found, m.Visibility)
+	}
+	if m.Wait != nil {
+		found = unknownDuration(found, m.Wait)
+	}
+	return found
+}
+
+var unknownOfReceiveMessagesResponse = findUnknown[v1.ReceiveMessagesResponse]()
+
+func sizeReceiveMessagesResponse(m *v1.ReceiveMessagesResponse) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfReceiveMessagesResponse.get(m))
+	if m.Over {
+		n += 1 + 1
+	}
+	for i := len(m.Messages) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(sizeMessage(m.Messages[i]))
+	}
+	return n
+}
+
+func encodeReceiveMessagesResponse(e *encoder, m *v1.ReceiveMessagesResponse) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfReceiveMessagesResponse.get(m))
+	if m.Over {
+		e.varintField(16, protowire.EncodeBool(m.Over))
+	}
+	for i := len(m.Messages) - 1; i >= 0; i-- {
+		end := e.start
+		encodeMessage(e, m.Messages[i])
+		e.prefix(10, end)
+	}
+}
+
+func decodeReceiveMessagesResponse(b []byte, m *v1.ReceiveMessagesResponse, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 10:
+			element := new(v1.Message)
+			m.Messages = append(m.Messages, element)
+			if !decodeMessage(body, element, depth+1, borrow) {
+				return false
+			}
+		case 16:
+			m.Over = number != 0
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownReceiveMessagesResponse(found []protoreflect.Message, m *v1.ReceiveMessagesResponse) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfReceiveMessagesResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	for i := len(m.Messages) - 1; i >= 0; i-- {
+		found = unknownMessage(found, m.Messages[i])
+	}
+	return found
+}
+
+var unknownOfAckMessagesRequest = findUnknown[v1.AckMessagesRequest]()
+
+func sizeAckMessagesRequest(m *v1.AckMessagesRequest) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfAckMessagesRequest.get(m))
+	for i := len(m.Results) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(len(m.Results[i]))
+	}
+	if m.Fence != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Fence))
+	}
+	for i := len(m.Receipts) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(len(m.Receipts[i]))
+	}
+	if len(m.Queue) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Queue))
+	}
+	if len(m.RequestId) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.RequestId))
+	}
+	if len(m.Namespace) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Namespace))
+	}
+	return n
+}
+
+func encodeAckMessagesRequest(e *encoder, m *v1.AckMessagesRequest) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfAckMessagesRequest.get(m))
+	for i := len(m.Results) - 1; i >= 0; i-- {
+		e.bytesField(50, m.Results[i])
+	}
+	if m.Fence != nil {
+		end := e.start
+		e.other(m.Fence)
+		e.prefix(42, end)
+	}
+	for i := len(m.Receipts) - 1; i >= 0; i-- {
+		e.stringField(34, m.Receipts[i])
+	}
+	if len(m.Queue) > 0 {
+		e.stringField(26, m.Queue)
+	}
+	if len(m.RequestId) > 0 {
+		e.stringField(18, m.RequestId)
+	}
+	if len(m.Namespace) > 0 {
+		e.stringField(10, m.Namespace)
+	}
+}
+
+func decodeAckMessagesRequest(b []byte, m *v1.AckMessagesRequest, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, _, body, size := nextField(b)
+		switch tag {
+		case 10:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Namespace = string(body)
+		case 18:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.RequestId = string(body)
+		case 26:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Queue = string(body)
+		case 34:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Receipts = append(m.Receipts, string(body))
+		case 50:
+			m.Results = append(m.Results, append([]byte{}, body...))
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownAckMessagesRequest(found []protoreflect.Message, m *v1.AckMessagesRequest) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfAckMessagesRequest.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	if m.Fence != nil {
+		found = unknownOther(found, m.Fence.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfAckMessagesResponse = findUnknown[v1.AckMessagesResponse]()
+
+func sizeAckMessagesResponse(m *v1.AckMessagesResponse) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfAckMessagesResponse.get(m))
+	for i := len(m.Results) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(sizeReceiptResult(m.Results[i]))
+	}
+	return n
+}
+
+func encodeAckMessagesResponse(e *encoder, m *v1.AckMessagesResponse) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfAckMessagesResponse.get(m))
+	for i := len(m.Results) - 1; i >= 0; i-- {
+		end := e.start
+		encodeReceiptResult(e, m.Results[i])
+		e.prefix(10, end)
+	}
+}
+
+func decodeAckMessagesResponse(b []byte, m *v1.AckMessagesResponse, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, _, body, size := nextField(b)
+		switch tag {
+		case 10:
+			element := new(v1.ReceiptResult)
+			m.Results = append(m.Results, element)
+			if !decodeReceiptResult(body, element, depth+1, borrow) {
+				return false
+			}
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownAckMessagesResponse(found []protoreflect.Message, m *v1.AckMessagesResponse) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfAckMessagesResponse.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	for i := len(m.Results) - 1; i >= 0; i-- {
+		found = unknownReceiptResult(found, m.Results[i])
+	}
+	return found
+}
+
+var unknownOfReceiptResult = findUnknown[v1.ReceiptResult]()
+
+func sizeReceiptResult(m *v1.ReceiptResult) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfReceiptResult.get(m))
+	if m.Error != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Error))
+	}
+	return n
+}
+
+func encodeReceiptResult(e *encoder, m *v1.ReceiptResult) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfReceiptResult.get(m))
+	if m.Error != nil {
+		end := e.start
+		e.other(m.Error)
+		e.prefix(10, end)
+	}
+}
+
+func decodeReceiptResult(b []byte, m *v1.ReceiptResult, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, _, _, size := nextField(b)
+		switch tag {
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownReceiptResult(found []protoreflect.Message, m *v1.ReceiptResult) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfReceiptResult.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	if m.Error != nil {
+		found = unknownOther(found, m.Error.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfQueueCounts = findUnknown[v1.QueueCounts]()
+
+func sizeQueueCounts(m *v1.QueueCounts) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfQueueCounts.get(m))
+	if m.Canceled != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Canceled))
+	}
+	if m.Expired != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Expired))
+	}
+	if m.Dead != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Dead))
+	}
+	if m.Returned != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Returned))
+	}
+	if m.Acked != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Acked))
+	}
+	if m.Delivered != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Delivered))
+	}
+	if m.Sent != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Sent))
+	}
+	return n
+}
+
+func encodeQueueCounts(e *encoder, m *v1.QueueCounts) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfQueueCounts.get(m))
+	if m.Canceled != 0 {
+		e.varintField(56, uint64(m.Canceled))
+	}
+	if m.Expired != 0 {
+		e.varintField(48, uint64(m.Expired))
+	}
+	if m.Dead != 0 {
+		e.varintField(40, uint64(m.Dead))
+	}
+	if m.Returned != 0 {
+		e.varintField(32, uint64(m.Returned))
+	}
+	if m.Acked != 0 {
+		e.varintField(24, uint64(m.Acked))
+	}
+	if m.Delivered != 0 {
+		e.varintField(16, uint64(m.Delivered))
+	}
+	if m.Sent != 0 {
+		e.varintField(8, uint64(m.Sent))
+	}
+}
+
+func decodeQueueCounts(b []byte, m *v1.QueueCounts, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, _, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Sent = number
+		case 16:
+			m.Delivered = number
+		case 24:
+			m.Acked = number
+		case 32:
+			m.Returned = number
+		case 40:
+			m.Dead = number
+		case 48:
+			m.Expired = number
+		case 56:
+			m.Canceled = number
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownQueueCounts(found []protoreflect.Message, m *v1.QueueCounts) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfQueueCounts.get(m)) > 0 {
 		found = append(found, m.ProtoReflect())
 	}
 	return found
@@ -2392,11 +4032,11 @@ func sizeTxnOperation(m *v1.TxnOperation) int {
 		}
 	case *v1.TxnOperation_SendMessages:
 		if o != nil {
-			n += 1 + protowire.SizeBytes(proto.Size(o.SendMessages))
+			n += 1 + protowire.SizeBytes(sizeSendMessagesRequest(o.SendMessages))
 		}
 	case *v1.TxnOperation_AckMessages:
 		if o != nil {
-			n += 1 + protowire.SizeBytes(proto.Size(o.AckMessages))
+			n += 1 + protowire.SizeBytes(sizeAckMessagesRequest(o.AckMessages))
 		}
 	case *v1.TxnOperation_ReleaseLock:
 		if o != nil {
@@ -2473,13 +4113,13 @@ func encodeTxnOperation(e *encoder, m *v1.TxnOperation) {
 	case *v1.TxnOperation_SendMessages:
 		if o != nil {
 			end := e.start
-			e.other(o.SendMessages)
+			encodeSendMessagesRequest(e, o.SendMessages)
 			e.prefix(50, end)
 		}
 	case *v1.TxnOperation_AckMessages:
 		if o != nil {
 			end := e.start
-			e.other(o.AckMessages)
+			encodeAckMessagesRequest(e, o.AckMessages)
 			e.prefix(58, end)
 		}
 	case *v1.TxnOperation_ReleaseLock:
@@ -2579,6 +4219,32 @@ func decodeTxnOperation(b []byte, m *v1.TxnOperation, depth int, borrow bool) bo
 			if !decodeTxnRequest(body, o.Txn, depth+1, borrow) {
 				return false
 			}
+		case 50:
+			o, ok := m.Operation.(*v1.TxnOperation_SendMessages)
+			if !ok {
+				both := new(struct {
+					wrapper v1.TxnOperation_SendMessages
+					value   v1.SendMessagesRequest
+				})
+				o, both.wrapper.SendMessages = &both.wrapper, &both.value
+				m.Operation = o
+			}
+			if !decodeSendMessagesRequest(body, o.SendMessages, depth+1, borrow) {
+				return false
+			}
+		case 58:
+			o, ok := m.Operation.(*v1.TxnOperation_AckMessages)
+			if !ok {
+				both := new(struct {
+					wrapper v1.TxnOperation_AckMessages
+					value   v1.AckMessagesRequest
+				})
+				o, both.wrapper.AckMessages = &both.wrapper, &both.value
+				m.Operation = o
+			}
+			if !decodeAckMessagesRequest(body, o.AckMessages, depth+1, borrow) {
+				return false
+			}
 		case 66:
 			o, ok := m.Operation.(*v1.TxnOperation_ReleaseLock)
 			if !ok {
@@ -2632,11 +4298,11 @@ func unknownTxnOperation(found []protoreflect.Message, m *v1.TxnOperation) []pro
 		}
 	case *v1.TxnOperation_SendMessages:
 		if o != nil {
-			found = unknownOther(found, o.SendMessages.ProtoReflect())
+			found = unknownSendMessagesRequest(found, o.SendMessages)
 		}
 	case *v1.TxnOperation_AckMessages:
 		if o != nil {
-			found = unknownOther(found, o.AckMessages.ProtoReflect())
+			found = unknownAckMessagesRequest(found, o.AckMessages)
 		}
 	case *v1.TxnOperation_ReleaseLock:
 		if o != nil {
@@ -2704,11 +4370,11 @@ func sizeTxnOperationResponse(m *v1.TxnOperationResponse) int {
 		}
 	case *v1.TxnOperationResponse_SendMessages:
 		if o != nil {
-			n += 1 + protowire.SizeBytes(proto.Size(o.SendMessages))
+			n += 1 + protowire.SizeBytes(sizeSendMessagesResponse(o.SendMessages))
 		}
 	case *v1.TxnOperationResponse_AckMessages:
 		if o != nil {
-			n += 1 + protowire.SizeBytes(proto.Size(o.AckMessages))
+			n += 1 + protowire.SizeBytes(sizeAckMessagesResponse(o.AckMessages))
 		}
 	case *v1.TxnOperationResponse_ReleaseLock:
 		if o != nil {
@@ -2785,13 +4451,13 @@ func encodeTxnOperationResponse(e *encoder, m *v1.TxnOperationResponse) {
 	case *v1.TxnOperationResponse_SendMessages:
 		if o != nil {
 			end := e.start
-			e.other(o.SendMessages)
+			encodeSendMessagesResponse(e, o.SendMessages)
 			e.prefix(50, end)
 		}
 	case *v1.TxnOperationResponse_AckMessages:
 		if o != nil {
 			end := e.start
-			e.other(o.AckMessages)
+			encodeAckMessagesResponse(e, o.AckMessages)
 			e.prefix(58, end)
 		}
 	case *v1.TxnOperationResponse_ReleaseLock:
@@ -2917,6 +4583,32 @@ func decodeTxnOperationResponse(b []byte, m *v1.TxnOperationResponse, depth int,
 			if !decodeTxnResponse(body, o.Txn, depth+1, borrow) {
 				return false
 			}
+		case 50:
+			o, ok := m.Response.(*v1.TxnOperationResponse_SendMessages)
+			if !ok {
+				both := new(struct {
+					wrapper v1.TxnOperationResponse_SendMessages
+					value   v1.SendMessagesResponse
+				})
+				o, both.wrapper.SendMessages = &both.wrapper, &both.value
+				m.Response = o
+			}
+			if !decodeSendMessagesResponse(body, o.SendMessages, depth+1, borrow) {
+				return false
+			}
+		case 58:
+			o, ok := m.Response.(*v1.TxnOperationResponse_AckMessages)
+			if !ok {
+				both := new(struct {
+					wrapper v1.TxnOperationResponse_AckMessages
+					value   v1.AckMessagesResponse
+				})
+				o, both.wrapper.AckMessages = &both.wrapper, &both.value
+				m.Response = o
+			}
+			if !decodeAckMessagesResponse(body, o.AckMessages, depth+1, borrow) {
+				return false
+			}
 		case 66:
 			o, ok := m.Response.(*v1.TxnOperationResponse_ReleaseLock)
 			if !ok {
@@ -2970,11 +4662,11 @@ func unknownTxnOperationResponse(found []protoreflect.Message, m *v1.TxnOperatio
 		}
 	case *v1.TxnOperationResponse_SendMessages:
 		if o != nil {
-			found = unknownOther(found, o.SendMessages.ProtoReflect())
+			found = unknownSendMessagesResponse(found, o.SendMessages)
 		}
 	case *v1.TxnOperationResponse_AckMessages:
 		if o != nil {
-			found = unknownOther(found, o.AckMessages.ProtoReflect())
+			found = unknownAckMessagesResponse(found, o.AckMessages)
 		}
 	case *v1.TxnOperationResponse_ReleaseLock:
 		if o != nil {
@@ -4110,6 +5802,1282 @@ func unknownLockClaim(found []protoreflect.Message, m *internalv1.LockClaim) []p
 	}
 	if m.Process != nil {
 		found = unknownClientProcess(found, m.Process)
+	}
+	return found
+}
+
+var unknownOfQueueState = findUnknown[internalv1.QueueState]()
+
+func sizeQueueState(m *internalv1.QueueState) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfQueueState.get(m))
+	if m.JobBatch != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.JobBatch))
+	}
+	if m.HasJobs {
+		n += 2 + 1
+	}
+	if len(m.HandleKey) > 0 {
+		n += 2 + protowire.SizeBytes(len(m.HandleKey))
+	}
+	if m.MomentFromId != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.MomentFromId))
+	}
+	if m.DelayedFromId != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.DelayedFromId))
+	}
+	if m.Pushing != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.Pushing))
+	}
+	if m.Push != nil {
+		n += 2 + protowire.SizeBytes(proto.Size(m.Push))
+	}
+	if m.Noted {
+		n += 2 + 1
+	}
+	if m.Version != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.Version))
+	}
+	if m.Recounted {
+		n += 2 + 1
+	}
+	if m.Priorities != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.Priorities))
+	}
+	if m.Room != nil {
+		n += 2 + protowire.SizeBytes(proto.Size(m.Room))
+	}
+	if m.LastMomentMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.LastMomentMs))
+	}
+	if m.MomentWakeMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.MomentWakeMs))
+	}
+	if m.Counts != nil {
+		n += 1 + protowire.SizeBytes(sizeQueueCounts(m.Counts))
+	}
+	if m.Stopped != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Stopped))
+	}
+	if m.UsedMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.UsedMs))
+	}
+	if m.IdleWakeMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.IdleWakeMs))
+	}
+	if len(m.DedupLast) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.DedupLast))
+	}
+	if len(m.DedupFirst) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.DedupFirst))
+	}
+	if m.DelayedWakeMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.DelayedWakeMs))
+	}
+	for i := len(m.Rings) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(sizeQueueRing(m.Rings[i]))
+	}
+	if m.Delayed != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Delayed))
+	}
+	if m.InFlight != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.InFlight))
+	}
+	if m.Ready != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Ready))
+	}
+	if m.Life != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Life))
+	}
+	if m.Settings != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Settings))
+	}
+	return n
+}
+
+func encodeQueueState(e *encoder, m *internalv1.QueueState) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfQueueState.get(m))
+	if m.JobBatch != 0 {
+		e.varintField(216, uint64(m.JobBatch))
+	}
+	if m.HasJobs {
+		e.varintField(208, protowire.EncodeBool(m.HasJobs))
+	}
+	if len(m.HandleKey) > 0 {
+		e.bytesField(202, m.HandleKey)
+	}
+	if m.MomentFromId != 0 {
+		e.varintField(192, uint64(m.MomentFromId))
+	}
+	if m.DelayedFromId != 0 {
+		e.varintField(184, uint64(m.DelayedFromId))
+	}
+	if m.Pushing != 0 {
+		e.varintField(176, uint64(m.Pushing))
+	}
+	if m.Push != nil {
+		end := e.start
+		e.other(m.Push)
+		e.prefix(170, end)
+	}
+	if m.Noted {
+		e.varintField(160, protowire.EncodeBool(m.Noted))
+	}
+	if m.Version != 0 {
+		e.varintField(152, uint64(m.Version))
+	}
+	if m.Recounted {
+		e.varintField(144, protowire.EncodeBool(m.Recounted))
+	}
+	if m.Priorities != 0 {
+		e.varintField(136, uint64(m.Priorities))
+	}
+	if m.Room != nil {
+		end := e.start
+		e.other(m.Room)
+		e.prefix(130, end)
+	}
+	if m.LastMomentMs != 0 {
+		e.varintField(120, uint64(m.LastMomentMs))
+	}
+	if m.MomentWakeMs != 0 {
+		e.varintField(112, uint64(m.MomentWakeMs))
+	}
+	if m.Counts != nil {
+		end := e.start
+		encodeQueueCounts(e, m.Counts)
+		e.prefix(106, end)
+	}
+	if m.Stopped != 0 {
+		e.varintField(96, uint64(m.Stopped))
+	}
+	if m.UsedMs != 0 {
+		e.varintField(88, uint64(m.UsedMs))
+	}
+	if m.IdleWakeMs != 0 {
+		e.varintField(80, uint64(m.IdleWakeMs))
+	}
+	if len(m.DedupLast) > 0 {
+		e.stringField(74, m.DedupLast)
+	}
+	if len(m.DedupFirst) > 0 {
+		e.stringField(66, m.DedupFirst)
+	}
+	if m.DelayedWakeMs != 0 {
+		e.varintField(56, uint64(m.DelayedWakeMs))
+	}
+	for i := len(m.Rings) - 1; i >= 0; i-- {
+		end := e.start
+		encodeQueueRing(e, m.Rings[i])
+		e.prefix(50, end)
+	}
+	if m.Delayed != 0 {
+		e.varintField(40, uint64(m.Delayed))
+	}
+	if m.InFlight != 0 {
+		e.varintField(32, uint64(m.InFlight))
+	}
+	if m.Ready != 0 {
+		e.varintField(24, uint64(m.Ready))
+	}
+	if m.Life != 0 {
+		e.varintField(16, uint64(m.Life))
+	}
+	if m.Settings != nil {
+		end := e.start
+		e.other(m.Settings)
+		e.prefix(10, end)
+	}
+}
+
+func decodeQueueState(b []byte, m *internalv1.QueueState, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 16:
+			m.Life = number
+		case 24:
+			m.Ready = number
+		case 32:
+			m.InFlight = number
+		case 40:
+			m.Delayed = number
+		case 50:
+			element := new(internalv1.QueueRing)
+			m.Rings = append(m.Rings, element)
+			if !decodeQueueRing(body, element, depth+1, borrow) {
+				return false
+			}
+		case 56:
+			m.DelayedWakeMs = number
+		case 66:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.DedupFirst = string(body)
+		case 74:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.DedupLast = string(body)
+		case 80:
+			m.IdleWakeMs = number
+		case 88:
+			m.UsedMs = number
+		case 96:
+			m.Stopped = number
+		case 106:
+			if m.Counts == nil {
+				m.Counts = new(v1.QueueCounts)
+			}
+			if !decodeQueueCounts(body, m.Counts, depth+1, borrow) {
+				return false
+			}
+		case 112:
+			m.MomentWakeMs = number
+		case 120:
+			m.LastMomentMs = number
+		case 136:
+			m.Priorities = uint32(number)
+		case 144:
+			m.Recounted = number != 0
+		case 152:
+			m.Version = number
+		case 160:
+			m.Noted = number != 0
+		case 176:
+			m.Pushing = uint32(number)
+		case 184:
+			m.DelayedFromId = number
+		case 192:
+			m.MomentFromId = number
+		case 202:
+			m.HandleKey = clone(body)
+		case 208:
+			m.HasJobs = number != 0
+		case 216:
+			m.JobBatch = number
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownQueueState(found []protoreflect.Message, m *internalv1.QueueState) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfQueueState.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	if m.Push != nil {
+		found = unknownOther(found, m.Push.ProtoReflect())
+	}
+	if m.Room != nil {
+		found = unknownOther(found, m.Room.ProtoReflect())
+	}
+	if m.Counts != nil {
+		found = unknownQueueCounts(found, m.Counts)
+	}
+	for i := len(m.Rings) - 1; i >= 0; i-- {
+		found = unknownQueueRing(found, m.Rings[i])
+	}
+	if m.Settings != nil {
+		found = unknownOther(found, m.Settings.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfQueueRing = findUnknown[internalv1.QueueRing]()
+
+func sizeQueueRing(m *internalv1.QueueRing) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfQueueRing.get(m))
+	if len(m.Last) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Last))
+	}
+	if len(m.First) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.First))
+	}
+	if m.Load != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Load))
+	}
+	if m.Priority != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Priority))
+	}
+	return n
+}
+
+func encodeQueueRing(e *encoder, m *internalv1.QueueRing) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfQueueRing.get(m))
+	if len(m.Last) > 0 {
+		e.stringField(34, m.Last)
+	}
+	if len(m.First) > 0 {
+		e.stringField(26, m.First)
+	}
+	if m.Load != 0 {
+		e.varintField(16, uint64(m.Load))
+	}
+	if m.Priority != 0 {
+		e.varintField(8, uint64(m.Priority))
+	}
+}
+
+func decodeQueueRing(b []byte, m *internalv1.QueueRing, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Priority = uint32(number)
+		case 16:
+			m.Load = uint32(number)
+		case 26:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.First = string(body)
+		case 34:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Last = string(body)
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownQueueRing(found []protoreflect.Message, m *internalv1.QueueRing) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfQueueRing.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfQueueLane = findUnknown[internalv1.QueueLane]()
+
+func sizeQueueLane(m *internalv1.QueueLane) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfQueueLane.get(m))
+	if m.HeadSentMs != nil {
+		n += 2 + protowire.SizeVarint(uint64(*m.HeadSentMs))
+	}
+	if len(m.Turns) > 0 {
+		n += 2 + packedSize(m.Turns)
+	}
+	if m.TakenOut != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.TakenOut))
+	}
+	if m.HeldLatestMs != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.HeldLatestMs))
+	}
+	if m.HeldByCalendar {
+		n += 1 + 1
+	}
+	if m.Mixed {
+		n += 1 + 1
+	}
+	if m.LastKeptMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.LastKeptMs))
+	}
+	if m.ExpiresMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.ExpiresMs))
+	}
+	if m.HeldUntilMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.HeldUntilMs))
+	}
+	if m.Stopped {
+		n += 1 + 1
+	}
+	if len(m.Behind) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Behind))
+	}
+	if len(m.Before) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Before))
+	}
+	if m.Load != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Load))
+	}
+	if m.Listed {
+		n += 1 + 1
+	}
+	if m.InFlight != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.InFlight))
+	}
+	if m.BackEnd != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.BackEnd))
+	}
+	if m.BackFirst != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.BackFirst))
+	}
+	if m.End != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.End))
+	}
+	if m.First != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.First))
+	}
+	return n
+}
+
+func encodeQueueLane(e *encoder, m *internalv1.QueueLane) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfQueueLane.get(m))
+	if m.HeadSentMs != nil {
+		e.varintField(152, uint64(*m.HeadSentMs))
+	}
+	if len(m.Turns) > 0 {
+		e.packedField(146, m.Turns)
+	}
+	if m.TakenOut != 0 {
+		e.varintField(136, uint64(m.TakenOut))
+	}
+	if m.HeldLatestMs != 0 {
+		e.varintField(128, uint64(m.HeldLatestMs))
+	}
+	if m.HeldByCalendar {
+		e.varintField(120, protowire.EncodeBool(m.HeldByCalendar))
+	}
+	if m.Mixed {
+		e.varintField(112, protowire.EncodeBool(m.Mixed))
+	}
+	if m.LastKeptMs != 0 {
+		e.varintField(104, uint64(m.LastKeptMs))
+	}
+	if m.ExpiresMs != 0 {
+		e.varintField(96, uint64(m.ExpiresMs))
+	}
+	if m.HeldUntilMs != 0 {
+		e.varintField(88, uint64(m.HeldUntilMs))
+	}
+	if m.Stopped {
+		e.varintField(80, protowire.EncodeBool(m.Stopped))
+	}
+	if len(m.Behind) > 0 {
+		e.stringField(74, m.Behind)
+	}
+	if len(m.Before) > 0 {
+		e.stringField(66, m.Before)
+	}
+	if m.Load != 0 {
+		e.varintField(56, uint64(m.Load))
+	}
+	if m.Listed {
+		e.varintField(48, protowire.EncodeBool(m.Listed))
+	}
+	if m.InFlight != 0 {
+		e.varintField(40, uint64(m.InFlight))
+	}
+	if m.BackEnd != 0 {
+		e.varintField(32, uint64(m.BackEnd))
+	}
+	if m.BackFirst != 0 {
+		e.varintField(24, uint64(m.BackFirst))
+	}
+	if m.End != 0 {
+		e.varintField(16, uint64(m.End))
+	}
+	if m.First != 0 {
+		e.varintField(8, uint64(m.First))
+	}
+}
+
+func decodeQueueLane(b []byte, m *internalv1.QueueLane, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 8:
+			m.First = number
+		case 16:
+			m.End = number
+		case 24:
+			m.BackFirst = number
+		case 32:
+			m.BackEnd = number
+		case 40:
+			m.InFlight = number
+		case 48:
+			m.Listed = number != 0
+		case 56:
+			m.Load = uint32(number)
+		case 66:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Before = string(body)
+		case 74:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Behind = string(body)
+		case 80:
+			m.Stopped = number != 0
+		case 88:
+			m.HeldUntilMs = number
+		case 96:
+			m.ExpiresMs = number
+		case 104:
+			m.LastKeptMs = number
+		case 112:
+			m.Mixed = number != 0
+		case 120:
+			m.HeldByCalendar = number != 0
+		case 128:
+			m.HeldLatestMs = number
+		case 136:
+			m.TakenOut = number
+		case 152:
+			m.HeadSentMs = proto.Uint64(number)
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownQueueLane(found []protoreflect.Message, m *internalv1.QueueLane) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfQueueLane.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfQueueMessage = findUnknown[internalv1.QueueMessage]()
+
+func sizeQueueMessage(m *internalv1.QueueMessage) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfQueueMessage.get(m))
+	if m.FirstSentMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.FirstSentMs))
+	}
+	if m.Retries != nil {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Retries))
+	}
+	if m.ThrottledAt != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.ThrottledAt))
+	}
+	if m.Excused != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Excused))
+	}
+	if m.Spent {
+		n += 1 + 1
+	}
+	if m.Turn != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Turn))
+	}
+	if m.TakenOut {
+		n += 1 + 1
+	}
+	if m.UniqueUntil != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.UniqueUntil))
+	}
+	if len(m.UniqueKey) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.UniqueKey))
+	}
+	if m.LatestMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.LatestMs))
+	}
+	if m.KeptForMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.KeptForMs))
+	}
+	if len(m.Owner) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Owner))
+	}
+	if m.KeptUntilMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.KeptUntilMs))
+	}
+	if m.Message != nil {
+		n += 1 + protowire.SizeBytes(sizeMessage(m.Message))
+	}
+	return n
+}
+
+func encodeQueueMessage(e *encoder, m *internalv1.QueueMessage) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfQueueMessage.get(m))
+	if m.FirstSentMs != 0 {
+		e.varintField(112, uint64(m.FirstSentMs))
+	}
+	if m.Retries != nil {
+		end := e.start
+		e.other(m.Retries)
+		e.prefix(106, end)
+	}
+	if m.ThrottledAt != 0 {
+		e.varintField(96, uint64(m.ThrottledAt))
+	}
+	if m.Excused != 0 {
+		e.varintField(88, uint64(m.Excused))
+	}
+	if m.Spent {
+		e.varintField(80, protowire.EncodeBool(m.Spent))
+	}
+	if m.Turn != 0 {
+		e.varintField(72, uint64(m.Turn))
+	}
+	if m.TakenOut {
+		e.varintField(64, protowire.EncodeBool(m.TakenOut))
+	}
+	if m.UniqueUntil != 0 {
+		e.varintField(56, uint64(m.UniqueUntil))
+	}
+	if len(m.UniqueKey) > 0 {
+		e.stringField(50, m.UniqueKey)
+	}
+	if m.LatestMs != 0 {
+		e.varintField(40, uint64(m.LatestMs))
+	}
+	if m.KeptForMs != 0 {
+		e.varintField(32, uint64(m.KeptForMs))
+	}
+	if len(m.Owner) > 0 {
+		e.bytesField(26, m.Owner)
+	}
+	if m.KeptUntilMs != 0 {
+		e.varintField(16, uint64(m.KeptUntilMs))
+	}
+	if m.Message != nil {
+		end := e.start
+		encodeMessage(e, m.Message)
+		e.prefix(10, end)
+	}
+}
+
+func decodeQueueMessage(b []byte, m *internalv1.QueueMessage, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 10:
+			if m.Message == nil {
+				m.Message = new(v1.Message)
+			}
+			if !decodeMessage(body, m.Message, depth+1, borrow) {
+				return false
+			}
+		case 16:
+			m.KeptUntilMs = number
+		case 26:
+			m.Owner = clone(body)
+		case 32:
+			m.KeptForMs = number
+		case 40:
+			m.LatestMs = number
+		case 50:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.UniqueKey = string(body)
+		case 56:
+			m.UniqueUntil = v1.UniqueUntil(number)
+		case 64:
+			m.TakenOut = number != 0
+		case 72:
+			m.Turn = number
+		case 80:
+			m.Spent = number != 0
+		case 88:
+			m.Excused = uint32(number)
+		case 96:
+			m.ThrottledAt = number
+		case 112:
+			m.FirstSentMs = number
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownQueueMessage(found []protoreflect.Message, m *internalv1.QueueMessage) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfQueueMessage.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	if m.Retries != nil {
+		found = unknownOther(found, m.Retries.ProtoReflect())
+	}
+	if m.Message != nil {
+		found = unknownMessage(found, m.Message)
+	}
+	return found
+}
+
+var unknownOfQueueDelivery = findUnknown[internalv1.QueueDelivery]()
+
+func sizeQueueDelivery(m *internalv1.QueueDelivery) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfQueueDelivery.get(m))
+	if m.WakeMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.WakeMs))
+	}
+	if m.Lease != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Lease))
+	}
+	for i := len(m.Messages) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(sizeQueueDelivered(m.Messages[i]))
+	}
+	return n
+}
+
+func encodeQueueDelivery(e *encoder, m *internalv1.QueueDelivery) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfQueueDelivery.get(m))
+	if m.WakeMs != 0 {
+		e.varintField(24, uint64(m.WakeMs))
+	}
+	if m.Lease != 0 {
+		e.varintField(16, uint64(m.Lease))
+	}
+	for i := len(m.Messages) - 1; i >= 0; i-- {
+		end := e.start
+		encodeQueueDelivered(e, m.Messages[i])
+		e.prefix(10, end)
+	}
+}
+
+func decodeQueueDelivery(b []byte, m *internalv1.QueueDelivery, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 10:
+			element := new(internalv1.QueueDelivered)
+			m.Messages = append(m.Messages, element)
+			if !decodeQueueDelivered(body, element, depth+1, borrow) {
+				return false
+			}
+		case 16:
+			m.Lease = int64(number)
+		case 24:
+			m.WakeMs = number
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownQueueDelivery(found []protoreflect.Message, m *internalv1.QueueDelivery) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfQueueDelivery.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	for i := len(m.Messages) - 1; i >= 0; i-- {
+		found = unknownQueueDelivered(found, m.Messages[i])
+	}
+	return found
+}
+
+var unknownOfQueueDelivered = findUnknown[internalv1.QueueDelivered]()
+
+func sizeQueueDelivered(m *internalv1.QueueDelivered) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfQueueDelivered.get(m))
+	if m.Job != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.Job))
+	}
+	if m.Acked {
+		n += 1 + 1
+	}
+	if m.Abandoned {
+		n += 1 + 1
+	}
+	if m.Pushing {
+		n += 1 + 1
+	}
+	if m.Pushed {
+		n += 1 + 1
+	}
+	if m.Turn != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Turn))
+	}
+	if m.SqsRules {
+		n += 1 + 1
+	}
+	if m.DatedMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.DatedMs))
+	}
+	if m.InRun {
+		n += 1 + 1
+	}
+	if m.Check != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Check))
+	}
+	if m.Owned {
+		n += 1 + 1
+	}
+	if m.DueMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.DueMs))
+	}
+	if m.Place != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Place))
+	}
+	if len(m.Group) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Group))
+	}
+	if m.Priority != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Priority))
+	}
+	if m.Number != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Number))
+	}
+	return n
+}
+
+func encodeQueueDelivered(e *encoder, m *internalv1.QueueDelivered) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfQueueDelivered.get(m))
+	if m.Job != 0 {
+		e.varintField(128, uint64(m.Job))
+	}
+	if m.Acked {
+		e.varintField(120, protowire.EncodeBool(m.Acked))
+	}
+	if m.Abandoned {
+		e.varintField(112, protowire.EncodeBool(m.Abandoned))
+	}
+	if m.Pushing {
+		e.varintField(104, protowire.EncodeBool(m.Pushing))
+	}
+	if m.Pushed {
+		e.varintField(96, protowire.EncodeBool(m.Pushed))
+	}
+	if m.Turn != 0 {
+		e.varintField(88, uint64(m.Turn))
+	}
+	if m.SqsRules {
+		e.varintField(80, protowire.EncodeBool(m.SqsRules))
+	}
+	if m.DatedMs != 0 {
+		e.varintField(72, uint64(m.DatedMs))
+	}
+	if m.InRun {
+		e.varintField(64, protowire.EncodeBool(m.InRun))
+	}
+	if m.Check != 0 {
+		e.varintField(56, uint64(m.Check))
+	}
+	if m.Owned {
+		e.varintField(48, protowire.EncodeBool(m.Owned))
+	}
+	if m.DueMs != 0 {
+		e.varintField(40, uint64(m.DueMs))
+	}
+	if m.Place != 0 {
+		e.varintField(32, uint64(m.Place))
+	}
+	if len(m.Group) > 0 {
+		e.stringField(26, m.Group)
+	}
+	if m.Priority != 0 {
+		e.varintField(16, uint64(m.Priority))
+	}
+	if m.Number != 0 {
+		e.varintField(8, uint64(m.Number))
+	}
+}
+
+func decodeQueueDelivered(b []byte, m *internalv1.QueueDelivered, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Number = uint32(number)
+		case 16:
+			m.Priority = uint32(number)
+		case 26:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Group = string(body)
+		case 32:
+			m.Place = number
+		case 40:
+			m.DueMs = number
+		case 48:
+			m.Owned = number != 0
+		case 56:
+			m.Check = uint32(number)
+		case 64:
+			m.InRun = number != 0
+		case 72:
+			m.DatedMs = number
+		case 80:
+			m.SqsRules = number != 0
+		case 88:
+			m.Turn = number
+		case 96:
+			m.Pushed = number != 0
+		case 104:
+			m.Pushing = number != 0
+		case 112:
+			m.Abandoned = number != 0
+		case 120:
+			m.Acked = number != 0
+		case 128:
+			m.Job = number
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownQueueDelivered(found []protoreflect.Message, m *internalv1.QueueDelivered) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfQueueDelivered.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfJobRecord = findUnknown[internalv1.JobRecord]()
+
+func sizeJobRecord(m *internalv1.JobRecord) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfJobRecord.get(m))
+	if len(m.ContentHash) > 0 {
+		n += 2 + protowire.SizeBytes(len(m.ContentHash))
+	}
+	if m.ReplacedBy != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.ReplacedBy))
+	}
+	if len(m.Reason) > 0 {
+		n += 2 + protowire.SizeBytes(len(m.Reason))
+	}
+	if len(m.Result) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Result))
+	}
+	if len(m.Progress) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Progress))
+	}
+	for i := len(m.Failures) - 1; i >= 0; i-- {
+		n += 1 + protowire.SizeBytes(proto.Size(m.Failures[i]))
+	}
+	if m.Attempts != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Attempts))
+	}
+	if m.FinishedMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.FinishedMs))
+	}
+	if m.StartedMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.StartedMs))
+	}
+	if m.SentMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.SentMs))
+	}
+	if m.RetentionMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.RetentionMs))
+	}
+	if m.Delivery != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Delivery))
+	}
+	if len(m.Location) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Location))
+	}
+	if m.Life != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Life))
+	}
+	if len(m.MovedTo) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.MovedTo))
+	}
+	if len(m.Secret) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Secret))
+	}
+	if m.State != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.State))
+	}
+	if len(m.Queue) > 0 {
+		n += 1 + protowire.SizeBytes(len(m.Queue))
+	}
+	return n
+}
+
+func encodeJobRecord(e *encoder, m *internalv1.JobRecord) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfJobRecord.get(m))
+	if len(m.ContentHash) > 0 {
+		e.bytesField(146, m.ContentHash)
+	}
+	if m.ReplacedBy != 0 {
+		e.varintField(136, uint64(m.ReplacedBy))
+	}
+	if len(m.Reason) > 0 {
+		e.stringField(130, m.Reason)
+	}
+	if len(m.Result) > 0 {
+		e.bytesField(122, m.Result)
+	}
+	if len(m.Progress) > 0 {
+		e.bytesField(114, m.Progress)
+	}
+	for i := len(m.Failures) - 1; i >= 0; i-- {
+		end := e.start
+		e.other(m.Failures[i])
+		e.prefix(106, end)
+	}
+	if m.Attempts != 0 {
+		e.varintField(96, uint64(m.Attempts))
+	}
+	if m.FinishedMs != 0 {
+		e.varintField(88, uint64(m.FinishedMs))
+	}
+	if m.StartedMs != 0 {
+		e.varintField(80, uint64(m.StartedMs))
+	}
+	if m.SentMs != 0 {
+		e.varintField(72, uint64(m.SentMs))
+	}
+	if m.RetentionMs != 0 {
+		e.varintField(64, uint64(m.RetentionMs))
+	}
+	if m.Delivery != 0 {
+		e.varintField(56, uint64(m.Delivery))
+	}
+	if len(m.Location) > 0 {
+		e.bytesField(50, m.Location)
+	}
+	if m.Life != 0 {
+		e.varintField(40, uint64(m.Life))
+	}
+	if len(m.MovedTo) > 0 {
+		e.stringField(34, m.MovedTo)
+	}
+	if len(m.Secret) > 0 {
+		e.bytesField(26, m.Secret)
+	}
+	if m.State != 0 {
+		e.varintField(16, uint64(m.State))
+	}
+	if len(m.Queue) > 0 {
+		e.stringField(10, m.Queue)
+	}
+}
+
+func decodeJobRecord(b []byte, m *internalv1.JobRecord, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, body, size := nextField(b)
+		switch tag {
+		case 10:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Queue = string(body)
+		case 16:
+			m.State = v1.JobState(number)
+		case 26:
+			m.Secret = clone(body)
+		case 34:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.MovedTo = string(body)
+		case 40:
+			m.Life = number
+		case 50:
+			m.Location = clone(body)
+		case 56:
+			m.Delivery = number
+		case 64:
+			m.RetentionMs = number
+		case 72:
+			m.SentMs = number
+		case 80:
+			m.StartedMs = number
+		case 88:
+			m.FinishedMs = number
+		case 96:
+			m.Attempts = uint32(number)
+		case 114:
+			m.Progress = clone(body)
+		case 122:
+			m.Result = clone(body)
+		case 130:
+			if !utf8.Valid(body) {
+				return false
+			}
+			m.Reason = string(body)
+		case 136:
+			m.ReplacedBy = number
+		case 146:
+			m.ContentHash = clone(body)
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownJobRecord(found []protoreflect.Message, m *internalv1.JobRecord) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfJobRecord.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
+	}
+	for i := len(m.Failures) - 1; i >= 0; i-- {
+		found = unknownOther(found, m.Failures[i].ProtoReflect())
+	}
+	return found
+}
+
+var unknownOfJobTotals = findUnknown[internalv1.JobTotals]()
+
+func sizeJobTotals(m *internalv1.JobTotals) int {
+	if m == nil {
+		return 0
+	}
+	n := len(unknownOfJobTotals.get(m))
+	if m.LastBatch != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.LastBatch))
+	}
+	if m.FirstBatch != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.FirstBatch))
+	}
+	if m.Bytes != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Bytes))
+	}
+	if m.Jobs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.Jobs))
+	}
+	return n
+}
+
+func encodeJobTotals(e *encoder, m *internalv1.JobTotals) {
+	if m == nil {
+		return
+	}
+	e.raw(unknownOfJobTotals.get(m))
+	if m.LastBatch != 0 {
+		e.varintField(32, uint64(m.LastBatch))
+	}
+	if m.FirstBatch != 0 {
+		e.varintField(24, uint64(m.FirstBatch))
+	}
+	if m.Bytes != 0 {
+		e.varintField(16, uint64(m.Bytes))
+	}
+	if m.Jobs != 0 {
+		e.varintField(8, uint64(m.Jobs))
+	}
+}
+
+func decodeJobTotals(b []byte, m *internalv1.JobTotals, depth int, borrow bool) bool {
+	if depth >= depthMax {
+		return merge(b, m, depth)
+	}
+	for len(b) > 0 {
+		tag, number, _, size := nextField(b)
+		switch tag {
+		case 8:
+			m.Jobs = number
+		case 16:
+			m.Bytes = number
+		case 24:
+			m.FirstBatch = number
+		case 32:
+			m.LastBatch = number
+		default:
+			if size < 0 || !merge(b[:size], m, depth) {
+				return false
+			}
+		}
+		b = b[size:]
+	}
+	return true
+}
+
+func unknownJobTotals(found []protoreflect.Message, m *internalv1.JobTotals) []protoreflect.Message {
+	if m == nil {
+		return found
+	}
+	if len(unknownOfJobTotals.get(m)) > 0 {
+		found = append(found, m.ProtoReflect())
 	}
 	return found
 }

@@ -25,7 +25,7 @@ func (at unknownAt[M]) get(m *M) []byte {
 }
 
 // WithUnknownFields returns the messages that have unknown fields, among m and the messages nested in it, in no particular order.
-func WithUnknownFields(m proto.Message) []protoreflect.Message { return unknownMessage(nil, m) }
+func WithUnknownFields(m proto.Message) []protoreflect.Message { return unknownByType(nil, m) }
 
 // unknownOther appends the result of WithUnknownFields to found. It uses reflection.
 func unknownOther(found []protoreflect.Message, m protoreflect.Message) []protoreflect.Message {

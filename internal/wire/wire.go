@@ -1,4 +1,4 @@
-// Package wire encodes and decodes protocol buffers, with generated code for the messages of puts, reads and locks.
+// Package wire encodes and decodes protocol buffers, with generated code for the messages of puts, reads, locks and queues.
 //
 // Its functions can replace those of package proto anywhere, including in the state machine. They produce the same bytes as a
 // deterministic proto.Marshal, and the same messages and errors as proto.Unmarshal. The generated code ensures this by handling
@@ -17,7 +17,7 @@ import (
 //go:generate go run ./generate messages.gen.go
 
 // Size is like proto.Size.
-func Size(m proto.Message) int { return sizeMessage(m) }
+func Size(m proto.Message) int { return sizeByType(m) }
 
 // generated reports whether a message has generated code and is not nil.
 func generated(m proto.Message) bool { return typeURL(m) != "" }
@@ -35,13 +35,13 @@ const SliceBytes = 128 << 10
 // value, or a message that has no generated code.
 func AppendInSlices(dst []byte, m proto.Message, pause func()) ([]byte, error) {
 	if generated(m) {
-		size := sizeMessage(m)
+		size := sizeByType(m)
 		grown := slices.Grow(dst, size)[:len(dst)+size]
 		e := encoder{buffer: grown[len(dst):], start: size, pause: pause}
 		if pause != nil {
 			e.pauseAt = size - SliceBytes
 		}
-		if encodeMessage(&e, m); !e.failed && size > 0 {
+		if encodeByType(&e, m); !e.failed && size > 0 {
 			return grown, nil
 		}
 	}
@@ -60,7 +60,7 @@ func Unmarshal(b []byte, m proto.Message) error { return unmarshal(b, m, false) 
 func UnmarshalBorrowing(b []byte, m proto.Message) error { return unmarshal(b, m, true) }
 
 func unmarshal(b []byte, m proto.Message, borrow bool) error {
-	if decodeMessage(b, m, borrow) {
+	if decodeByType(b, m, borrow) {
 		return nil
 	}
 	return proto.Unmarshal(b, m)

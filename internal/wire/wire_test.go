@@ -81,7 +81,7 @@ func requireSameDecoding(t require.TestingT, kind protoreflect.MessageType, enco
 	require.Equal(t, wantErr, UnmarshalBorrowing(encoded, borrowed))
 	require.True(t, proto.Equal(want, borrowed), "want %v\ngot  %v", want, borrowed)
 	if wantErr == nil {
-		require.Equal(t, generated(got), decodeMessage(encoded, got, false), "valid input must not be decoded twice")
+		require.Equal(t, generated(got), decodeByType(encoded, got, false), "valid input must not be decoded twice")
 		requireSameEncoding(t, got)
 		require.Len(t, WithUnknownFields(got), len(unknownOther(nil, want.ProtoReflect())))
 	}
@@ -121,6 +121,25 @@ func TestSameResultsAsPackageProto(t *testing.T) {
 				requireSameDecoding(t, kind, encoded)
 			}
 		}))
+	}
+}
+
+func TestMapsAndLists(t *testing.T) {
+	t.Parallel()
+	for _, m := range []proto.Message{
+		&flotillav1.Message{Id: 1, Attributes: map[string]string{"b": "", "": "empty", "é": "x", "a": string(make([]byte, 200))}, Group: "g"},
+		&flotillav1.AckMessagesRequest{Receipts: []string{"a", "", "b"}, Results: [][]byte{nil, {1}, {}}},
+		&internalv1.QueueLane{Turns: []uint64{0, 1 << 63, 7}, HeadSentMs: new(uint64)},
+	} {
+		requireSameEncoding(t, m)
+		encoded, err := Marshal(m)
+		require.NoError(t, err)
+		requireSameDecoding(t, m.ProtoReflect().Type(), encoded)
+		for i := range encoded {
+			damaged := slices.Clone(encoded)
+			damaged[i] ^= 0x80
+			requireSameDecoding(t, m.ProtoReflect().Type(), damaged)
+		}
 	}
 }
 

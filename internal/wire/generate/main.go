@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 	"google.golang.org/protobuf/types/pluginpb"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -28,6 +29,11 @@ func hotMessages() []proto.Message {
 		&flotillav1.AcquireLockRequest{}, &flotillav1.AcquireLockResponse{}, &flotillav1.ReleaseLockRequest{}, &flotillav1.ReleaseLockResponse{},
 		&flotillav1.ClientProcess{}, &internalv1.LockLine{}, &internalv1.LockClaim{},
 		&flotillav1.CheckRateLimitRequest{}, &flotillav1.CheckRateLimitResponse{}, &flotillav1.RateLimit{}, &flotillav1.RateLimitResult{}, &durationpb.Duration{},
+		&flotillav1.SendMessagesRequest{}, &flotillav1.NewMessage{}, &flotillav1.SendMessagesResponse{}, &flotillav1.SendResult{},
+		&flotillav1.ReceiveMessagesRequest{}, &flotillav1.ReceiveMessagesResponse{}, &flotillav1.Message{}, &timestamppb.Timestamp{},
+		&flotillav1.AckMessagesRequest{}, &flotillav1.AckMessagesResponse{}, &flotillav1.ReceiptResult{}, &flotillav1.QueueCounts{},
+		&internalv1.QueueState{}, &internalv1.QueueRing{}, &internalv1.QueueLane{}, &internalv1.QueueMessage{},
+		&internalv1.QueueDelivery{}, &internalv1.QueueDelivered{}, &internalv1.JobRecord{}, &internalv1.JobTotals{},
 		&internalv1.Command{}, &internalv1.Call{}, &internalv1.CallAnswer{},
 		&internalv1.RequestAnswers{}, &internalv1.NamespaceAnswers{}, &internalv1.RequestAnswer{}, &internalv1.MovedRow{},
 		&internalv1.ExchangeResponse{}, &internalv1.PeerAnswer{}, &internalv1.ExportNamespaceResponse{},
