@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 
+	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
@@ -89,16 +90,15 @@ func (b *Batch) writeRow(table Table, ns tenancy.NamespaceID, key, value []byte,
 // outdated cache entry. It adds the rows in key order, because Pebble inserts a key into the memtable without a search if it
 // directly follows the previous key.
 func (b *Batch) joinRows() error {
-	p, entries, fresh := &b.pending, b.overlay.entries, b.shard.store.fresh
+	p, entries := &b.pending, b.overlay.entries
 	slices.SortFunc(p.entries, func(x, y int32) int { return bytes.Compare(entries[x].prefix, entries[y].prefix) })
 	for _, at := range p.entries {
+		b.cacheRow(&entries[at])
 		var err error
 		if e := &entries[at]; e.deleted {
-			fresh.PutAbsent(fresh.Key(e.prefix, e.hash))
 			b.known.sets[noRows].Deleted(e.prefix, 0)
 			err = b.writes.Delete(e.prefix, nil)
 		} else {
-			fresh.Put(fresh.Key(e.prefix, e.hash), e.value)
 			b.known.sets[noRows].Written(e.prefix)
 			err = b.writes.Set(e.prefix, e.value, nil)
 		}
@@ -109,6 +109,23 @@ func (b *Batch) joinRows() error {
 	}
 	p.entries, p.bytes = p.entries[:0], 0
 	return nil
+}
+
+// cacheRow records a write in the row cache. Large values are cached only for procedures. Those of other tables, such as the
+// responses that are kept for retries, are rarely read again.
+func (b *Batch) cacheRow(e *overlayEntry) {
+	fresh := b.shard.store.fresh
+	k, anySize := fresh.Key(e.prefix, e.hash), Table(e.prefix[namespaceBytes]) == machine.TableProcedures
+	switch {
+	case e.deleted:
+		if fresh.PutAbsent(k); anySize {
+			fresh.Free(k)
+		}
+	case anySize:
+		fresh.PutAnySize(k, e.value)
+	default:
+		fresh.Put(k, e.value)
+	}
 }
 
 // Rows iterates over the plain rows with keys in [start, end), in byte order. An empty end means no upper bound. The iterator

@@ -286,6 +286,7 @@ func (s *Store) Close() error {
 		err = errors.Join(err, sn.Close())
 	}
 	s.newest.Close()
+	s.fresh.Close()
 	return errors.Join(err, s.db.Close(), s.lock.Close())
 }
 
