@@ -204,7 +204,7 @@ func (t procedureTx) row(key []byte, replace bool) *heldRow {
 }
 
 // rowsFewMax is the number of rows up to which find uses a linear search.
-const rowsFewMax = 8
+const rowsFewMax = 24
 
 // find returns a row that the transaction has already read or written, or nil if it has not accessed the row.
 func (t *tx) find(key []byte) *heldRow {
@@ -223,7 +223,7 @@ func (t *tx) find(key []byte) *heldRow {
 func (t *tx) hold(added heldRow) *heldRow {
 	row := t.s.m.memory.row(added)
 	if t.rows == nil {
-		t.rows = make([]*heldRow, 0, rowsFewMax/2)
+		t.rows = make([]*heldRow, 0, 4)
 	}
 	t.rows = append(t.rows, row)
 	switch {

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/wire"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
@@ -21,7 +22,9 @@ type delivery struct {
 
 // receiptOf returns the receipt for a message of a delivery.
 func receiptOf(delivery uint64, given *internalv1.QueueDelivered) string {
-	return strconv.FormatUint(delivery, 36) + "-" + strconv.FormatUint(uint64(given.GetNumber()), 36) + "-" + strconv.FormatUint(uint64(given.GetCheck()), 36)
+	b := append(strconv.AppendUint(make([]byte, 0, 32), delivery, 36), '-')
+	b = append(strconv.AppendUint(b, uint64(given.GetNumber()), 36), '-')
+	return string(strconv.AppendUint(b, uint64(given.GetCheck()), 36))
 }
 
 // checkOf returns the checksum at the end of a message's receipts. Other namespaces generate the same delivery numbers, so the
@@ -85,7 +88,7 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 		if m := q.deliver(l, d, how); m != nil {
 			run++
 			response.Messages = append(response.Messages, m)
-			bytes += proto.Size(m)
+			bytes += wire.Size(m)
 		}
 	}
 
@@ -184,7 +187,11 @@ func (q *queue) begin(d *delivery) error {
 		}
 	}
 	q.tx.WakeAt(d.GetWakeMs(), q.timer(timerVisibility, d.number))
-	procedure.WriteRow(q.tx, q.deliveryKey(d.number), d.QueueDelivery)
+	if q.limitsWork() { // the number is new, so no row needs to be looked up
+		procedure.AddRow(q.tx, q.deliveryKey(d.number), d.QueueDelivery)
+	} else {
+		procedure.WriteRow(q.tx, q.deliveryKey(d.number), d.QueueDelivery)
+	}
 	return nil
 }
 
