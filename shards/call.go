@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/internal/cork"
 	"github.com/flotillakv/flotilla/internal/wire"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -36,6 +37,10 @@ type Call struct {
 	TellsSlow bool
 	// RewriteRate is the tenant's limit on bytes per second if the command may write stored values again, and otherwise 0.
 	RewriteRate uint64
+	// SubmitCork, if set, lets the calls that are submitted together share a log entry. It is valid only during the submission.
+	SubmitCork *cork.Cork
+	// DoneCork is set by the host if it completes several calls together. It is valid only while Done runs.
+	DoneCork *cork.Cork
 
 	state atomic.Uint32
 	units atomic.Int32

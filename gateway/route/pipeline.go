@@ -17,6 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/meter"
 	"github.com/flotillakv/flotilla/gateway/retry"
 	"github.com/flotillakv/flotilla/gateway/traces"
+	"github.com/flotillakv/flotilla/internal/cork"
 	"github.com/flotillakv/flotilla/internal/waitlock"
 	"github.com/flotillakv/flotilla/internal/wire"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -35,6 +36,8 @@ type Pipeline struct {
 	// elsewhere is set by Elsewhere.
 	elsewhere func(namespace, node string)
 	traceEach bool
+	// corkResponses is set by CorkResponses.
+	corkResponses func(*cork.Cork)
 	// reading is a semaphore for running read groups.
 	reading chan struct{}
 
@@ -67,6 +70,9 @@ func (e *Executor) NewPipeline(
 // Elsewhere registers a callback for namespaces that another node leads. It runs at most once per second for each
 // node and namespace, and must not block. Call Elsewhere before Start.
 func (p *Pipeline) Elsewhere(notify func(namespace, node string)) { p.elsewhere = notify }
+
+// CorkResponses registers a callback that runs before emit if more responses may follow at once. Call it before Start.
+func (p *Pipeline) CorkResponses(hold func(*cork.Cork)) { p.corkResponses = hold }
 
 const (
 	// readsMax limits a pipeline's concurrent read groups.
@@ -236,11 +242,13 @@ func (p *Pipeline) run(ctx context.Context, ops []*operation) {
 // attempt is run for operations whose deadline is already set.
 func (p *Pipeline) attempt(ctx context.Context, ops []*operation) {
 	var reads map[readGroup][]*operation
+	together := cork.For(len(ops))
+	defer together.Release()
 	for _, op := range ops {
 		group := readGroup{shard: op.route.Shard, consistency: op.consistency}
 		switch {
 		case op.isWrite():
-			p.submit(ctx, op)
+			p.submit(ctx, op, together)
 		case op.orderKey.key == "":
 			go p.read(ctx, group, []*operation{op})
 		default:
@@ -255,7 +263,7 @@ func (p *Pipeline) attempt(ctx context.Context, ops []*operation) {
 	}
 }
 
-func (p *Pipeline) submit(ctx context.Context, op *operation) {
+func (p *Pipeline) submit(ctx context.Context, op *operation, together *cork.Cork) {
 	if op.encoded == nil {
 		var err error
 		if op.encoded, err = shards.Encode(op.command); err != nil {
@@ -265,7 +273,13 @@ func (p *Pipeline) submit(ctx context.Context, op *operation) {
 	}
 	call := &shards.Call{
 		Tenant: op.tenant, Weight: op.weight, Command: op.encoded, Deadline: op.deadline, FreesSpace: shards.FreesSpace(op.command),
-		Done: func(r machine.Result) { p.answered(ctx, op, r) },
+		SubmitCork: together,
+	}
+	call.Done = func(r machine.Result) {
+		if call.DoneCork != nil && p.corkResponses != nil {
+			p.corkResponses(call.DoneCork)
+		}
+		p.answered(ctx, op, r)
 	}
 	if err := p.exec.router.attempt(op.node, op.route.Shard, call, &op.timing, op.span); err != nil {
 		p.answered(ctx, op, machine.Result{Err: err})

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+
+	"github.com/flotillakv/flotilla/internal/cork"
 )
 
 // Queue holds a stream's unsent responses and batches them into messages. It also counts pending operations, so
@@ -22,6 +24,7 @@ type Queue[T any] struct {
 	unsentBytes atomic.Int64
 	sign        bool // a heartbeat is due
 	full        bool // a response did not fit
+	corks       int  // while it is positive, new responses do not wake the sender
 	closed      bool
 	ended       error
 }
@@ -116,10 +119,28 @@ func (q *Queue[T]) push(response T, size int) bool {
 	q.ready, q.sizes = append(q.ready, response), append(q.sizes, size)
 	q.load.Unsent++
 	q.unsentBytes.Add(int64(size))
-	if len(q.ready) == 1 {
+	if len(q.ready) == 1 && q.corks == 0 {
 		q.changed.Broadcast()
 	}
 	return true
+}
+
+// Cork lets the responses that are added until c is released share a message.
+func (q *Queue[T]) Cork(c *cork.Cork) {
+	if c.Add(q) {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.corks++
+	}
+}
+
+// Uncork implements cork.Queue.
+func (q *Queue[T]) Uncork() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.corks--; len(q.ready) > 0 {
+		q.changed.Broadcast()
+	}
 }
 
 // Sign makes Send send a heartbeat message, even if there are no responses.

@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/flotillakv/flotilla/internal/cork"
 )
 
 // sending runs Send until the queue ends. Each message waits to be taken from the channel.
@@ -192,4 +194,29 @@ func TestManyAnswerAtATime(t *testing.T) {
 	require.Len(t, slices.Compact(got), adders*each)
 	require.NoError(t, q.Wait(t.Context(), func(l Load) bool { return l == Load{} }))
 	require.Zero(t, all.Bytes())
+}
+
+func TestCorkedResponsesShareAMessage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q := NewQueue[int](1000, nil)
+		defer q.Close()
+		messages, _ := sending(q, 10)
+		q.Begin(10, 0)
+		add := func(response int) {
+			synctest.Wait()
+			require.True(t, q.Add(response, 1, 1, 0))
+		}
+		first, second := cork.For(2), cork.For(2)
+		q.Cork(first)
+		add(1)
+		q.Cork(first)
+		add(2)
+		q.Cork(second)
+		first.Release()
+		require.Equal(t, []int{1, 2}, <-messages, "another shard's cork does not delay them")
+		second.Release()
+		add(3)
+		require.Equal(t, []int{3}, <-messages)
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/flotillakv/flotilla/internal/cork"
 	"github.com/flotillakv/flotilla/internal/waitlock"
 	"github.com/flotillakv/flotilla/internal/work"
 	"github.com/flotillakv/flotilla/shards"
@@ -372,10 +373,13 @@ func (p *proposer) applied(sequence uint64, results []machine.Result, effort rep
 	p.metrics.logged.Observe(began.Since(e.times.Taken).Seconds())
 	// Finish first, so that a caller's next call is priced by this entry, and is not sent in a round that has ended.
 	p.queue.finish(e.calls, results, effort)
+	together := cork.For(len(e.calls))
+	defer together.Release()
 	for i, c := range e.calls {
 		if isDeferred(results[i]) {
 			p.metrics.deferred.Inc()
 		} else {
+			c.DoneCork = together
 			c.Complete(results[i])
 		}
 	}

@@ -95,7 +95,7 @@ func (q *writeQueue) push(c *shards.Call) error {
 	if q.closed {
 		return shards.ErrStopping
 	}
-	balance, idle := q.ledger.Use(key, min(c.Weight, fair.WeightMax), now), !q.calls.Ready()
+	balance := q.ledger.Use(key, min(c.Weight, fair.WeightMax), now)
 	if err := q.calls.Push(balance, c.Weight, queuedCall{Call: c, balance: balance}, c.Cost()); err != nil {
 		queue := "shard"
 		if errors.Is(err, fair.ErrTenantFull) {
@@ -106,11 +106,16 @@ func (q *writeQueue) push(c *shards.Call) error {
 	if balance != q.ledger.Platform() {
 		q.activeUntil = now + time.Second
 	}
-	if balance.Queued++; idle {
+	if balance.Queued++; c.SubmitCork != nil {
+		c.SubmitCork.Add(q)
+	} else {
 		q.ready.Signal()
 	}
 	return nil
 }
+
+// Uncork implements cork.Queue.
+func (q *writeQueue) Uncork() { q.ready.Signal() }
 
 // take waits for calls, and removes enough for one entry. The caller must pass them to finish. It returns no calls once the
 // queue is closed and all calls are finished.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/internal/cork"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -212,4 +213,32 @@ func TestCheapCallsAreNotDeferredAgainAndAgain(t *testing.T) {
 		q.finish(calls, results, effort)
 	}
 	require.Less(t, proposed, count*3/2)
+}
+
+func TestCorkedCallsShareAnEntry(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q := newWriteQueue(2, fair.Config{}, func() bool { return false }, nil)
+		defer q.close()
+		entries := make(chan int, 10)
+		go func() {
+			for calls, _ := q.take(nil, 512); len(calls) > 0; calls, _ = q.take(nil, 512) {
+				entries <- len(calls)
+				q.finish(calls, nil, replica.Effort{})
+			}
+		}()
+		push := func(tenant tenancy.TenantID, c *cork.Cork) {
+			synctest.Wait()
+			require.NoError(t, q.push(&shards.Call{Tenant: tenant, SubmitCork: c}))
+		}
+		together := cork.For(3) // the third call never reaches the queue
+		push("t7", together)
+		push("t7", together)
+		together.Release()
+		require.Equal(t, 2, <-entries)
+
+		push("t7", cork.For(2))
+		push("t8", nil)
+		require.Equal(t, 2, <-entries, "a cork does not delay other callers")
+	})
 }

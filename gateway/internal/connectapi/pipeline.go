@@ -63,6 +63,7 @@ func (h *kvHandler) Pipeline(ctx context.Context, stream *connect.BidiStream[flo
 		}
 	}, responses.awaitCapacity)
 	pipeline.TraceEach()
+	pipeline.CorkResponses(responses.Cork)
 	if h.APIURL != nil {
 		pipeline.Elsewhere(func(namespace, node string) {
 			if url := h.APIURL(node); url != "" {
