@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"sync"
@@ -107,7 +108,13 @@ func (q *Queue) Consume(ctx context.Context, handler func(context.Context, *Mess
 	c.working = working
 	var renewing sync.WaitGroup
 	renewing.Go(c.renew)
-	err := c.receiveAll(ctx)
+	reporting, stopReporting := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer stopReporting(nil)
+	c.reporting = reporting
+	receiving, stopReceiving := context.WithCancel(ctx)
+	defer c.giveUpAfter(receiving, reporting, stopReporting)()
+	err := c.receive(receiving)
+	stopReceiving()
 	grace := time.AfterFunc(c.opts.Grace, func() { stop(errGraceOver) })
 	defer grace.Stop()
 	c.handlers.Wait()
@@ -128,17 +135,16 @@ type consumer struct {
 	queue   *Queue
 	handler func(context.Context, *Message) error
 	opts    ConsumeOptions
-	slots   chan struct{} // one token per message being requested or handled
+	slots   chan struct{} // one token per message being handled
 	// settling has one token per pending ack or nack. The next receive overlaps with it, so that the server can
 	// commit both in one log write.
 	settling chan struct{}
 	// working is canceled when all handlers have returned or the grace period ends.
 	working  context.Context //nolint:containedctx // shared by all handlers
 	handlers sync.WaitGroup
-	// received is true once a receive has succeeded.
-	received atomic.Bool
-	// loop has one retry loop per receiver.
-	loop [receivers]retryLoop
+	// reporting is canceled when the acks and nacks that began before the shutdown must give up.
+	reporting context.Context //nolint:containedctx // shared by all handlers
+	shared    atomic.Pointer[sharedDeadline]
 	// own caches the queue's visibility timeout, and asked is when it was last fetched, in Unix nanoseconds.
 	own, asked atomic.Int64
 	background sync.WaitGroup
@@ -154,44 +160,22 @@ type handling struct {
 	renewed time.Time
 }
 
-// receivers is the number of concurrent receive requests, so that a free handler does not have to wait for the
-// previous response.
-const receivers = 2
-
-// receiveAll runs the receivers until ctx is done or one fails.
-func (c *consumer) receiveAll(ctx context.Context) error {
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	var all sync.WaitGroup
-	errs := make([]error, receivers)
-	for i := range errs {
-		c.loop[i] = retryLoop{worked: &c.received, health: c.queue.client.health}
-		all.Go(func() {
-			defer stop()
-			errs[i] = c.receive(ctx, &c.loop[i])
-		})
-	}
-	all.Wait()
-	return cmp.Or(errs...)
-}
-
-// receive receives messages until ctx is done or a fatal error occurs.
-func (c *consumer) receive(ctx context.Context, loop *retryLoop) error {
+// receive receives messages until ctx is done or a fatal error occurs. It has one request in flight, so the handlers
+// that finish meanwhile share the next one.
+func (c *consumer) receive(ctx context.Context) error {
+	loop := c.queue.client.newRetryLoop(false)
 	defer loop.finish()
-	for {
-		free := c.takeSlots(ctx)
-		if free == 0 {
-			return nil
-		}
-		messages, err := c.receiveSome(ctx, min(free, 100))
-		for range free - len(messages) {
-			<-c.slots
-		}
-		for _, m := range messages {
-			c.begin(ctx, m)
-		}
-		if ctx.Err() != nil {
+	// An empty receive costs a commit and a wait does not, so the consumer waits first once it has drained the queue.
+	for drained := false; ; {
+		var err error
+		wait := drained
+		if drained, err = c.receiveOnce(ctx, wait); ctx.Err() != nil {
 			return nil // normal shutdown
+		}
+		if drained && !wait { // keep the backoff, because it may be the wait that fails
+			loop.worked.Store(true)
+			c.queue.client.health.works(loop)
+			continue
 		}
 		if err == nil {
 			loop.succeeded()
@@ -205,39 +189,46 @@ func (c *consumer) receive(ctx context.Context, loop *retryLoop) error {
 	}
 }
 
-// receiveSome waits for at least one message. Canceling ctx stops the wait but not a pending receive, whose
-// messages would otherwise stay invisible until they time out.
-func (c *consumer) receiveSome(ctx context.Context, most int) ([]*Message, error) {
-	for {
-		messages, err := c.queue.TryReceive(c.working, &ReceiveOptions{Max: most, Visibility: c.visibility()})
-		if err == nil {
-			c.received.Store(true)
-			for i := range c.loop { // on an empty queue, this receiver holds all slots and the others are blocked
-				c.queue.client.health.works(&c.loop[i])
-			}
-		}
-		if err != nil || len(messages) > 0 || ctx.Err() != nil {
-			return messages, err
-		}
-		if err := c.queue.awaitMessages(ctx); err != nil {
-			return nil, err
-		}
-	}
-}
-
-// takeSlots waits for a slot, and then acquires all free slots. It returns 0 if ctx is done.
-func (c *consumer) takeSlots(ctx context.Context) int {
+// receiveOnce waits for a free handler and optionally for a message, and starts the handlers of one receive. Canceling
+// ctx does not cancel the receive, whose messages would otherwise stay invisible until they time out.
+func (c *consumer) receiveOnce(ctx context.Context, wait bool) (drained bool, err error) {
 	select {
 	case <-ctx.Done():
-		return 0
 	case c.slots <- struct{}{}:
-	}
-	for n := 1; ; n++ {
-		select {
-		case c.slots <- struct{}{}:
-		default:
-			return n
+		<-c.slots // only this goroutine takes slots, so it stays free
+		if wait {
+			err = c.queue.awaitMessages(ctx)
 		}
+	}
+	if err := cmp.Or(err, ctx.Err()); err != nil {
+		return false, err
+	}
+	free := c.freeSlots()
+	messages, err := c.queue.TryReceive(c.working, &ReceiveOptions{Max: free, Visibility: c.visibility()})
+	if err != nil {
+		return false, err
+	}
+	for _, m := range messages {
+		c.slots <- struct{}{}
+		c.begin(ctx, m)
+	}
+	// A busy queue refills during the round trip, so a short response counts only after a wait.
+	return len(messages) == 0 || wait && len(messages) < free, nil
+}
+
+// receivedMax is the server's limit on messages per receive.
+const receivedMax = 100
+
+// freeSlots returns how many messages to request. It yields while that frees more slots, so that handlers that finish
+// together share one receive.
+func (c *consumer) freeSlots() int {
+	most := min(cap(c.slots), receivedMax)
+	for before := 0; ; runtime.Gosched() {
+		free := min(cap(c.slots)-len(c.slots), most)
+		if free == most || free == before {
+			return free
+		}
+		before = free
 	}
 }
 
@@ -312,14 +303,8 @@ func (c *consumer) nack(receiving, ctx context.Context, m *Message, opts, plain 
 // only the server knows whether the receipt is still valid. Retries end sooner during shutdown.
 func (c *consumer) settle(receiving, ctx context.Context, m *Message, send func(context.Context) error) {
 	most := max(c.handledFor(), requestKnownFor)
-	ctx, cancel := context.WithTimeout(ctx, most)
+	ctx, cancel := c.settleContext(receiving, ctx, most)
 	defer cancel()
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	defer context.AfterFunc(receiving, func() {
-		pause(ctx, c.visibility()+settleSlack)
-		stop(errNotSettled)
-	})()
 	err := send(ctx)
 	if err != nil {
 		err = c.persist(ctx, err, most, send)
@@ -327,6 +312,51 @@ func (c *consumer) settle(receiving, ctx context.Context, m *Message, send func(
 	if err != nil && c.opts.OnError != nil {
 		c.opts.OnError(m, err)
 	}
+}
+
+// A sharedDeadline is the context of the acks and nacks that begin within shareFor. Separate contexts would cost as
+// much as the acks themselves.
+type sharedDeadline struct {
+	ctx context.Context //nolint:containedctx // shared by all handlers
+	// cancel is called only if the context is never used. Otherwise it ends by its deadline or with the consumer.
+	cancel  context.CancelFunc
+	created time.Time
+	timeout time.Duration
+}
+
+const shareFor = 10 * time.Second
+
+// settleContext returns a context that ends after about the timeout, or sooner during shutdown.
+func (c *consumer) settleContext(receiving, ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	for receiving.Err() == nil && c.queue.client.cfg.Tracing == nil { // a traced message needs the values of ctx
+		old := c.shared.Load()
+		if old != nil && old.timeout == timeout && time.Since(old.created) < shareFor {
+			return old.ctx, func() {}
+		}
+		if fresh := c.newSharedDeadline(timeout); !c.shared.CompareAndSwap(old, fresh) {
+			fresh.cancel()
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, stop := context.WithCancelCause(ctx)
+	forget := c.giveUpAfter(receiving, ctx, stop)
+	return ctx, func() {
+		forget()
+		cancel()
+	}
+}
+
+func (c *consumer) newSharedDeadline(timeout time.Duration) *sharedDeadline {
+	ctx, cancel := context.WithTimeout(c.reporting, timeout)
+	return &sharedDeadline{ctx: ctx, cancel: cancel, created: time.Now(), timeout: timeout}
+}
+
+// giveUpAfter cancels ctx once the consumer has been shutting down for longer than a visibility timeout.
+func (c *consumer) giveUpAfter(receiving, ctx context.Context, stop context.CancelCauseFunc) (forget func() bool) {
+	return context.AfterFunc(receiving, func() {
+		pause(ctx, c.visibility()+settleSlack)
+		stop(errNotSettled)
+	})
 }
 
 // persist retries do if err is recoverable. most is the timeout per attempt.

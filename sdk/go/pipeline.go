@@ -39,7 +39,7 @@ type stream = connect.BidiStreamForClientSimple[flotillav1.PipelineRequest, flot
 // blocked, it falls back to Batch calls.
 //
 // While one message is being sent, operations accumulate for the next. Batches therefore grow with the load,
-// but a single call is never delayed.
+// but a single call is never delayed. See regrouper for the calls of queue workers.
 type pipeline struct {
 	open func(context.Context) (*stream, error)
 	// learn receives the server's leader hints.
@@ -53,8 +53,11 @@ type pipeline struct {
 	waiting []*pending
 	// deferrable is true if all queued operations can wait for the next regular operation, up to deferMax.
 	deferrable bool
-	closed     bool
-	lastID     uint64
+	// flusher calls flush once the first deferrable operation has waited for deferMax.
+	flusher *time.Timer
+	regroup regrouper
+	closed  bool
+	lastID  uint64
 	// inFlight contains the operations sent on the current stream, by ID.
 	inFlight map[uint64]*pending
 
@@ -74,6 +77,7 @@ type pending struct {
 	result     chan *flotillav1.OperationResult // buffered; closed if the stream fails
 	err        error                            // set before the channel is closed
 	sent       bool
+	sentAt     time.Time
 }
 
 func newPipeline(server flotillav1connect.KVServiceClient, support *streamSupport, learn func([]*flotillav1.NamespaceLeader)) *pipeline {
@@ -157,11 +161,15 @@ func (p *pipeline) enqueue(call *pending) error {
 	p.lastID++
 	call.operation.Id = p.lastID
 	p.waiting = append(p.waiting, call)
+	deferrable := p.regroup.holds(call, len(p.waiting)) || call.deferrable
 	switch first := len(p.waiting) == 1; {
-	case first && call.deferrable:
+	case first && deferrable:
 		p.deferrable = true
-		time.AfterFunc(deferMax, p.flush)
-	case !call.deferrable && (first || p.deferrable):
+		p.flusher = time.AfterFunc(deferMax, p.flush)
+	case !deferrable && (first || p.deferrable):
+		if p.deferrable {
+			p.flusher.Stop()
+		}
 		p.deferrable = false
 		p.signal()
 	}
@@ -176,6 +184,7 @@ func (p *pipeline) flush() {
 		p.signal()
 	}
 	p.deferrable = false
+	p.regroup.end(false)
 }
 
 // signal wakes the sender.
@@ -368,13 +377,13 @@ func (p *pipeline) take(calls []*pending, operationsMax, bytesMax int) []*pendin
 	if p.deferrable {
 		return calls
 	}
-	bytes, n := 0, 0
+	bytes, n, now := 0, 0, time.Now()
 	for n < len(p.waiting) && n < operationsMax {
 		call := p.waiting[n]
 		if bytes += call.bytes; n > 0 && bytes > bytesMax {
 			break
 		}
-		call.sent = true
+		call.sent, call.sentAt = true, now
 		p.inFlight[call.operation.GetId()] = call
 		calls = append(calls, call)
 		n++
@@ -417,6 +426,7 @@ func (p *pipeline) match(calls []*pending, results []*flotillav1.OperationResult
 		calls = append(calls, p.inFlight[result.GetId()])
 		delete(p.inFlight, result.GetId())
 	}
+	p.regroup.completed(calls)
 	return calls
 }
 

@@ -3,6 +3,7 @@ package flotilla
 import (
 	"context"
 	"errors"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -28,6 +29,8 @@ type batcher[T comparable] struct {
 	mu      sync.Mutex
 	waiting []batchItem[T]
 	running int
+	// sequential is true if the last request had one item, and no call has overlapped with it.
+	sequential bool
 }
 
 type batchItem[T comparable] struct {
@@ -38,6 +41,11 @@ type batchItem[T comparable] struct {
 
 // do queues an item and waits for done. If it gives up, the error reports whether the outcome is unknown.
 func (g *batcher[T]) do(ctx context.Context, deadline time.Time, one T, bytes int, done <-chan struct{}) error {
+	if ctx.Err() == nil && g.beginAlone() {
+		defer g.endAlone(ctx)
+		g.run(ctx, []T{one})
+		return nil
+	}
 	g.add(ctx, batchItem[T]{one, bytes, deadline})
 	timers := &g.client.pipelines[0].timers
 	timer, _ := timers.Get().(*time.Timer)
@@ -55,6 +63,27 @@ func (g *batcher[T]) do(ctx context.Context, deadline time.Time, one T, bytes in
 		return interrupted(context.Cause(ctx), ctx.Err(), !g.withdraw(one))
 	case <-g.client.closed:
 		return unreachable(ErrClosed, !g.withdraw(one))
+	}
+}
+
+// beginAlone reports whether the caller should send its item itself, which saves a goroutine and two handovers.
+func (g *batcher[T]) beginAlone() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.sequential = g.sequential && g.running == 0; g.sequential {
+		g.running++
+	}
+	return g.sequential
+}
+
+// endAlone passes the caller's request slot to the items that have arrived meanwhile.
+func (g *batcher[T]) endAlone(ctx context.Context) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.waiting) > 0 {
+		go g.serve(context.WithoutCancel(ctx))
+	} else {
+		g.running--
 	}
 }
 
@@ -82,6 +111,7 @@ func (g *batcher[T]) add(ctx context.Context, one batchItem[T]) {
 
 // serve sends batches until the queue is empty.
 func (g *batcher[T]) serve(ctx context.Context) {
+	runtime.Gosched() // lets the callers that are ready to run join the first batch
 	for {
 		next, deadline := g.next()
 		if len(next) == 0 {
@@ -111,6 +141,8 @@ func (g *batcher[T]) next() (next []T, deadline time.Time) {
 	clear(g.waiting[kept:])
 	if g.waiting = g.waiting[:kept]; len(next) == 0 {
 		g.running--
+	} else {
+		g.sequential = len(next) == 1
 	}
 	return next, deadline
 }

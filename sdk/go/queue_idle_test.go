@@ -3,6 +3,7 @@ package flotilla_test
 import (
 	"context"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -63,7 +64,7 @@ func TestIdleWorkersWithoutAStreamOnlyWait(t *testing.T) {
 	})
 }
 
-// An idle consumer reports recovery, although only one of its receivers sends requests.
+// An idle consumer reports recovery, although it receives no message.
 func TestIdleConsumersAreConnectedOnceARefusalIsOver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -91,6 +92,66 @@ func TestIdleConsumersAreConnectedOnceARefusalIsOver(t *testing.T) {
 		require.False(t, (<-states).Connected)
 		require.True(t, (<-states).Connected)
 		require.Less(t, time.Since(resumed), 15*time.Second)
+		stop()
+		require.NoError(t, <-ended)
+	})
+}
+
+// trickle is a queue that gets a message for each value in arrivals. An error also fails the wait.
+type trickle struct {
+	flotillav1connect.UnimplementedQueueServiceHandler
+	arrivals        chan error
+	ready, receives atomic.Int32
+}
+
+func (q *trickle) AwaitMessages(ctx context.Context, _ *flotillav1.AwaitMessagesRequest) (*flotillav1.AwaitMessagesResponse, error) {
+	select {
+	case err := <-q.arrivals:
+		q.ready.Add(1)
+		return &flotillav1.AwaitMessagesResponse{Ready: true}, err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func (q *trickle) respond(op *flotillav1.Operation) *flotillav1.OperationResult {
+	packed, _ := anypb.New(&flotillav1.AckMessagesResponse{Results: []*flotillav1.ReceiptResult{{}}})
+	if op.GetCall().MessageIs(&flotillav1.ReceiveMessagesRequest{}) {
+		q.receives.Add(1)
+		packed, _ = anypb.New(&flotillav1.ReceiveMessagesResponse{Messages: slices.Repeat([]*flotillav1.Message{{Receipt: "r"}}, int(q.ready.Swap(0)))})
+	}
+	return &flotillav1.OperationResult{Result: &flotillav1.OperationResult_Call{Call: packed}}
+}
+
+func TestAnIdleConsumerReceivesOncePerMessage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		queue := &trickle{arrivals: make(chan error)}
+		mux := http.NewServeMux()
+		mux.Handle(flotillav1connect.NewQueueServiceHandler(queue))
+		mux.Handle(flotillav1connect.NewWaitServiceHandler(flotillav1connect.UnimplementedWaitServiceHandler{}))
+		mux.Handle(flotillav1connect.NewKVServiceHandler(&server{answer: queue.respond}))
+		client, err := flotilla.New(flotilla.Config{URL: "http://n1", APIKey: "flk_test", HTTPClient: nodes{"n1": &node{handler: mux}}})
+		require.NoError(t, err)
+		defer client.Close()
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		handled, ended := make(chan struct{}), make(chan error, 1)
+		go func() {
+			ended <- client.Namespace("default").Queue("q").Consume(ctx, func(context.Context, *flotilla.Message) error {
+				handled <- struct{}{}
+				return nil
+			}, nil)
+		}()
+		for range 5 {
+			queue.arrivals <- nil
+			<-handled
+			synctest.Wait()
+		}
+		require.EqualValues(t, 1+5, queue.receives.Load())
+
+		queue.arrivals <- connect.NewError(connect.CodePermissionDenied, nil)
+		<-handled // after a failed wait, it receives without waiting
 		stop()
 		require.NoError(t, <-ended)
 	})

@@ -30,7 +30,7 @@ const (
 
 // A retryLoop holds the retry state of a long-running operation. It is not safe for concurrent use.
 type retryLoop struct {
-	// worked is true after the first success. Several loops can share it.
+	// worked is true after the first success.
 	worked *atomic.Bool
 	// health is notified of errors that block the operation.
 	health   *health
