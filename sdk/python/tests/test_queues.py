@@ -4,9 +4,10 @@ import queue
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
+from unittest import mock
 
 import flotilla
-from flotilla import txn
+from flotilla import _calls, _consumer, txn
 
 from .rig import PATIENCE, SHORT_TTL, Case, eventually
 
@@ -19,6 +20,18 @@ class Queues(Case):
     def counts(self):
         info = self.jobs.info()
         return info.ready, info.in_flight, info.delayed
+
+    def test_an_idle_consumer_receives_once_per_message(self) -> None:
+        with (
+            mock.patch.object(_calls.Caller, "write", autospec=True, side_effect=_calls.Caller.write) as writes,
+            mock.patch.object(_consumer, "wait_for_messages", wraps=_consumer.wait_for_messages) as waits,
+            self.jobs.consume(lambda message: None),
+        ):
+            eventually(lambda: waits.call_count == 1)
+            for sent in range(1, 4):
+                self.jobs.send("job")
+                eventually(lambda sent=sent: waits.call_count > sent)
+        self.assertEqual([call.args[1] for call in writes.call_args_list].count("QueueService/ReceiveMessages"), 1 + 3)
 
     def test_delayed_messages_are_listed_with_their_due_time(self):
         queue = self.client.queue("later")

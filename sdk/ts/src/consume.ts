@@ -128,6 +128,7 @@ class Consumer {
     // If a response is lost, repeat the same request, so that its messages arrive without waiting for their visibility
     // timeout.
     let request: { requestId: string; max: number; requestedAt: number; unknown?: boolean } | undefined;
+    let drained = false;
     while (!end.aborted) {
       const free = this.#free();
       if (free <= 0) {
@@ -150,9 +151,11 @@ class Consumer {
         for (const message of messages) {
           this.#begin(message, requestedAt, end.aborted);
         }
+        // A busy queue refills during the round trip, so a short response counts only after a wait.
+        drained = messages.length === 0 || (drained && messages.length < max);
         // A receive may write to the log, but a wait does not. Each wait checks the queue again, so a missed wake-up is
         // harmless.
-        for (let ready = messages.length > 0; !ready; ) {
+        for (let ready = !drained; !ready; ) {
           ready = await this.#queue.ready(retryLoop.rejected ? 0 : waitMs, { signal: end, timeoutMs: waitMs + 5000 });
           retryLoop.succeeded();
         }

@@ -23,6 +23,24 @@ describe("a queue", () => {
     assert.equal((await queue.get()).ready, 0n);
   });
 
+  it("costs an idle consumer one receive per message", async () => {
+    const queue = client.queue("trickle");
+    const internals = queue as unknown as Record<"receiveOnce" | "ready", () => Promise<unknown>>;
+    const receives = mock.method(internals, "receiveOnce").mock;
+    const waits = mock.method(internals, "ready").mock;
+    const ended = new AbortController();
+    let handled = 0;
+    const consumer = queue.consume(() => handled++, { signal: ended.signal });
+    await eventually(() => waits.callCount() > 0);
+    for (let sent = 1; sent <= 3; sent++) {
+      await queue.send("job");
+      await eventually(() => handled === sent && waits.callCount() > sent);
+    }
+    ended.abort();
+    await consumer;
+    assert.equal(receives.callCount(), 1 + 3);
+  });
+
   it("is consumed by many at a time, each message until it was dealt with", async () => {
     const queue = client.queue("work");
     const ended = new AbortController();

@@ -103,6 +103,7 @@ class AsyncConsumer(AsyncRunning):
         retries = RetryLoop(self._link)
         # If a response is lost, repeat the same request, so that its messages arrive before their visibility timeout.
         request_id, limit, asked = "", 0, 0.0
+        drained = False
         try:
             while not self._stopping.done():
                 self._tasks.check()
@@ -126,7 +127,11 @@ class AsyncConsumer(AsyncRunning):
                 retries.succeeded()
                 for message in response.get("messages", ()):
                     self._begin(AsyncMessage(self._caller, self._queue, message, request), asked)
-                if "messages" not in response and not response.get("over"):
+                # An empty receive costs a commit, and a wait does not. A busy queue refills during the round trip, so a
+                # short response counts only after a wait.
+                received = len(response.get("messages", ()))
+                drained = received < (limit if drained else 1) and not response.get("over")
+                if drained:
                     await until(wait_for_messages(self._caller, self._queue, retries), self._stopping)
         except Interrupted:
             pass
