@@ -22,12 +22,19 @@ const (
 
 // profile writes CPU profiles of a server and of this process, its client,
 // under a load that is not measured.
-func (b *bench) profile(ctx context.Context, s *side, w workload, callers []*caller) (err error) {
+func (b *bench) profile(ctx context.Context, s *side, w workload, callers []*caller) error {
+	return b.profileUnder(ctx, s, func(process string) string { return profileName(w, len(callers), s, process) }, func() error {
+		_, _, err := runLoad(ctx, w, callers, profileLoad)
+		return err
+	})
+}
+
+func (b *bench) profileUnder(ctx context.Context, s *side, name func(process string) string, load func() error) (err error) {
 	if err := os.MkdirAll(b.opts.profileDir, 0o755); err != nil {
 		return err
 	}
 	path := func(process string) string {
-		return filepath.Join(b.opts.profileDir, profileName(w, len(callers), s, process))
+		return filepath.Join(b.opts.profileDir, name(process))
 	}
 	file, err := os.Create(path("client"))
 	if err != nil {
@@ -39,7 +46,7 @@ func (b *bench) profile(ctx context.Context, s *side, w workload, callers []*cal
 	if err := pprof.StartCPUProfile(file); err != nil {
 		return errors.Join(err, <-fetched)
 	}
-	_, _, err = runLoad(ctx, w, callers, profileLoad)
+	err = load()
 	pprof.StopCPUProfile()
 	return errors.Join(err, <-fetched)
 }

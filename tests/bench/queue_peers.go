@@ -4,11 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -26,7 +23,7 @@ var errNoServer = errors.New("there is no such server on this machine")
 // natsCommand has this program be a NATS server, at an address and with a directory.
 const natsCommand = "nats-server"
 
-// runNATS serves until the input ends, and syncs each message before it is acknowledged.
+// runNATS serves until it is signaled, and syncs each message before it is acknowledged.
 func runNATS(address, dir string) error {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -36,24 +33,23 @@ func runNATS(address, dir string) error {
 	if err != nil {
 		return err
 	}
-	s, err := natsserver.NewServer(&natsserver.Options{Host: host, Port: number, JetStream: true, StoreDir: dir, SyncAlways: true, NoSigs: true, DontListen: false})
+	s, err := natsserver.NewServer(&natsserver.Options{Host: host, Port: number, JetStream: true, StoreDir: dir, SyncAlways: true})
 	if err != nil {
 		return err
 	}
-	go s.Start()
-	_, _ = io.Copy(io.Discard, os.Stdin)
-	s.Shutdown()
+	s.Start()
 	s.WaitForShutdown()
 	return nil
 }
 
 // natsQueue is a work queue of JetStream.
 type natsQueue struct {
-	server   *exec.Cmd
-	input    io.Closer
+	side     *side
 	conn     *nats.Conn
 	stream   jetstream.JetStream
 	consumer jetstream.Consumer
+	sends    *callBatcher[[]byte]
+	batches  atomic.Uint64
 }
 
 func newNATSQueue(ctx context.Context, b *bench) (queuePeer, error) {
@@ -65,28 +61,32 @@ func newNATSQueue(ctx context.Context, b *bench) (queuePeer, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := &natsQueue{server: exec.Command(self, natsCommand, address, filepath.Join(b.dir, "nats"))}
-	if q.input, err = q.server.StdinPipe(); err != nil {
-		return nil, err
-	}
-	if err := q.server.Start(); err != nil {
-		return nil, err
-	}
-	if err := until(ctx, func() (err error) {
+	q := &natsQueue{}
+	connect := func(context.Context) (err error) {
 		q.conn, err = nats.Connect("nats://" + address)
 		return err
-	}); err != nil {
+	}
+	q.side, err = b.makeSide("nats", self, func(_ *options, path, dir string) (*side, error) {
+		return &side{name: "nats", server: &server{name: "nats", dir: dir, path: path, args: []string{natsCommand, address, dir}, probe: connect}}, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	if _, err := q.side.server.start(ctx); err != nil {
 		return nil, err
 	}
 	if q.stream, err = jetstream.New(q.conn); err != nil {
 		return nil, err
 	}
 	if err := until(ctx, func() error {
-		_, err := q.stream.CreateStream(ctx, jetstream.StreamConfig{Name: "bench", Subjects: []string{"bench"}, Retention: jetstream.WorkQueuePolicy, Storage: jetstream.FileStorage})
+		_, err := q.stream.CreateStream(ctx, jetstream.StreamConfig{
+			Name: "bench", Subjects: []string{"bench"}, Retention: jetstream.WorkQueuePolicy, Storage: jetstream.FileStorage, AllowAtomicPublish: true,
+		})
 		return err
 	}); err != nil {
 		return nil, err
 	}
+	q.sends = newCallBatcher(func(bodies [][]byte) error { return q.publish(ctx, bodies) })
 	q.consumer, err = q.stream.CreateConsumer(ctx, "bench", jetstream.ConsumerConfig{Durable: "bench", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1})
 	return q, err
 }
@@ -105,8 +105,24 @@ func until(ctx context.Context, do func() error) error {
 	}
 }
 
-func (q *natsQueue) send(ctx context.Context, body []byte) error {
-	_, err := q.stream.Publish(ctx, "bench", body)
+func (q *natsQueue) send(_ context.Context, body []byte) error { return q.sends.call(body) }
+
+// publish sends several messages as an atomic batch, which NATS syncs together. Only the last one gets a response.
+func (q *natsQueue) publish(ctx context.Context, bodies [][]byte) (err error) {
+	if len(bodies) == 1 {
+		_, err = q.stream.Publish(ctx, "bench", bodies[0])
+		return err
+	}
+	id := strconv.FormatUint(q.batches.Add(1), 10)
+	for i := 0; i < len(bodies) && err == nil; i++ {
+		m := &nats.Msg{Subject: "bench", Data: bodies[i], Header: nats.Header{natsserver.JSBatchId: {id}, natsserver.JSBatchSeq: {strconv.Itoa(i + 1)}}}
+		if i < len(bodies)-1 {
+			err = q.conn.PublishMsg(m)
+			continue
+		}
+		m.Header.Set(natsserver.JSBatchCommit, "1")
+		_, err = q.stream.PublishMsg(ctx, m)
+	}
 	return err
 }
 
@@ -158,60 +174,66 @@ func (a *acks) wait() error {
 }
 
 func (q *natsQueue) close() {
+	q.sends.close()
 	q.conn.Close()
-	_ = q.input.Close()
-	_ = q.server.Wait()
+	q.side.discard()
 }
 
-// redisQueue is a stream of Redis with a group of consumers.
+func (q *natsQueue) server() *server { return q.side.server }
+
+// redisQueue is a Redis stream with a consumer group.
 type redisQueue struct {
-	side   *side
-	client *redis.Client
+	side    *side
+	client  *redis.Client
+	batcher *redisBatcher
 }
 
 func newRedisQueue(ctx context.Context, b *bench) (queuePeer, error) {
-	s, client, err := b.startRedis(ctx, 2*queueCallers*queueUnderWay)
+	s, client, err := b.startRedis(ctx, queueCallers+batchesInFlight)
 	if err != nil {
 		return nil, err
 	}
-	return &redisQueue{side: s, client: client}, client.XGroupCreateMkStream(ctx, "bench", "bench", "0").Err()
+	return &redisQueue{s, client, newRedisBatcher(ctx, client)}, client.XGroupCreateMkStream(ctx, "bench", "bench", "0").Err()
 }
 
 func (q *redisQueue) send(ctx context.Context, body []byte) error {
-	return q.client.XAdd(ctx, &redis.XAddArgs{Stream: "bench", Values: []any{"body", body}}).Err()
+	return q.batcher.do(redis.NewStringCmd(ctx, "xadd", "bench", "*", "body", body))
 }
 
+// consume acknowledges each batch of messages in the same pipeline as the next read. It blocks only if the stream is empty.
 func (q *redisQueue) consume(ctx context.Context, atATime int, handle func()) error {
-	acks := newAcks(atATime)
+	var acks []redis.Cmder
 	for ctx.Err() == nil {
-		read, err := q.client.XReadGroup(ctx, &redis.XReadGroupArgs{Group: "bench", Consumer: "bench", Streams: []string{"bench", ">"}, Count: int64(atATime), Block: time.Second}).Result()
-		if errors.Is(err, redis.Nil) || ctx.Err() != nil {
-			continue
+		read := redis.NewXStreamSliceCmd(ctx, "xreadgroup", "group", "bench", "bench", "count", atATime, "streams", "bench", ">")
+		err := q.batcher.do(append(acks, read)...)
+		for acks = nil; errors.Is(err, redis.Nil); err = read.Err() {
+			read = q.client.XReadGroup(ctx, &redis.XReadGroupArgs{
+				Group: "bench", Consumer: "bench", Streams: []string{"bench", ">"}, Count: int64(atATime), Block: 200 * time.Millisecond,
+			})
+		}
+		if errors.Is(err, context.Canceled) {
+			break
 		}
 		if err != nil {
-			return errors.Join(err, acks.wait())
+			return err
 		}
-		for _, stream := range read {
-			for _, m := range stream.Messages {
-				handle()
-				acks.begin(func() error {
-					_, err := q.client.Pipelined(context.WithoutCancel(ctx), func(p redis.Pipeliner) error {
-						p.XAck(ctx, "bench", "bench", m.ID)
-						p.XDel(ctx, "bench", m.ID)
-						return nil
-					})
-					return err
-				})
-			}
+		ack, remove := []any{"xack", "bench", "bench"}, []any{"xdel", "bench"}
+		for _, m := range read.Val()[0].Messages {
+			handle()
+			ack, remove = append(ack, m.ID), append(remove, m.ID)
 		}
+		acks = []redis.Cmder{redis.NewIntCmd(ctx, ack...), redis.NewIntCmd(ctx, remove...)}
 	}
-	return acks.wait()
+	return q.batcher.do(acks...)
 }
 
 func (q *redisQueue) close() {
+	q.batcher.close()
 	_ = q.client.Close()
 	q.side.discard()
 }
+
+func (q *redisQueue) server() *server { return q.side.server }
 
 // serveNATS is the program as natsCommand.
 func serveNATS(args []string) error {

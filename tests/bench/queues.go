@@ -4,9 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
-	"runtime/pprof"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,84 +29,192 @@ type queuePeer interface {
 	// consume has messages handled, so many at a time, and waits until each is known to be acknowledged; meanwhile
 	// as many others may be handled. It ends with the context.
 	consume(ctx context.Context, atATime int, handle func()) error
+	server() *server
 	close()
 }
 
-// queuesResult is how many messages a second get through a queue: sent, received and acknowledged.
+// queuesResult has the figures of one queue. A message counts if it is sent, received and acknowledged.
 type queuesResult struct {
 	Name string `json:"name"`
 	// Many is with 64 producers and 64 consumers, and One with one of each and one message under way.
 	Many float64 `json:"many_per_second"`
 	One  float64 `json:"one_per_second"`
+	// The server's CPU time and syncs are per message.
+	ManyCPU   time.Duration `json:"many_cpu_ns"`
+	OneCPU    time.Duration `json:"one_cpu_ns"`
+	ManySyncs float64       `json:"many_syncs"`
+	OneSyncs  float64       `json:"one_syncs"`
+	IdleSyncs float64       `json:"idle_syncs"`
+	// P50 and P99 are the time from the start of a send until an idle consumer's handler starts.
+	P50 time.Duration `json:"handler_p50_ns"`
+	P99 time.Duration `json:"handler_p99_ns"`
+}
+
+type queueKind struct {
+	name  string
+	start func(context.Context, *bench) (queuePeer, error)
+}
+
+func (b *bench) queueKinds() []queueKind {
+	kinds := []queueKind{{"flotilla", newFlotillaQueue}}
+	if b.opts.beforePath != "" {
+		return append(kinds, queueKind{"before", newBeforeQueue})
+	}
+	return append(kinds,
+		queueWith("tracked", flotilla.QueueSettings{JobRetention: time.Hour}), queueWith("limited", flotilla.QueueSettings{InFlightMax: queueLimit}),
+		queueKind{"nats", newNATSQueue}, queueKind{"redis", newRedisQueue})
 }
 
 // measureQueues measures queues in turns, all servers on this machine.
 func (b *bench) measureQueues(ctx context.Context) error {
 	var peers []queuePeer
 	var results []*queuesResult
-	type kind struct {
-		name    string
-		connect func(context.Context, *bench) (queuePeer, error)
-	}
-	kinds := []kind{{"flotilla", newFlotillaQueue}, {"limited", newLimitedQueue}, {"nats", newNATSQueue}, {"redis", newRedisQueue}}
-	if b.opts.beforePath != "" {
-		kinds = []kind{kinds[0], {"before", newBeforeQueue}}
-	}
-	for _, kind := range kinds {
-		peer, err := kind.connect(ctx, b)
+	for _, kind := range b.queueKinds() {
+		result, err := b.countQueueSyncs(ctx, kind)
 		if errors.Is(err, errNoServer) {
 			b.progress.say("%s is left out: %v", kind.name, err)
 			continue
 		}
 		if err != nil {
+			return fmt.Errorf("count the syncs of %s: %w", kind.name, err)
+		}
+		peer, err := kind.start(ctx, b)
+		if err != nil {
 			return fmt.Errorf("start %s: %w", kind.name, err)
 		}
 		defer peer.close()
-		peers, results = append(peers, peer), append(results, &queuesResult{Name: kind.name})
-	}
-	if b.opts.profileDir != "" {
-		if err := os.MkdirAll(b.opts.profileDir, 0o755); err != nil {
-			return err
-		}
-		file, err := os.Create(filepath.Join(b.opts.profileDir, "queues-callers.pprof"))
+		peers, results = append(peers, peer), append(results, result)
+		times, err := timeHandlers(ctx, peer, 300)
 		if err != nil {
-			return err
+			return fmt.Errorf("time the handlers of %s: %w", kind.name, err)
 		}
-		defer file.Close()
-		if err := pprof.StartCPUProfile(file); err != nil {
-			return err
-		}
-		_, err = passMessages(ctx, peers[0], queueCallers, queueUnderWay)
-		pprof.StopCPUProfile()
-		if err != nil {
-			return err
+		result.P50, result.P99 = percentile(times, 50), percentile(times, 99)
+		if q, ok := peer.(*flotillaQueue); ok && b.opts.profileDir != "" {
+			if err := errors.Join(b.profileQueue(ctx, kind.name, q, queueCallers, queueUnderWay), b.profileQueue(ctx, kind.name, q, 1, 1)); err != nil {
+				return err
+			}
 		}
 	}
 	for range b.opts.rounds {
 		for i, peer := range peers {
 			b.progress.say("messages through %s", results[i].Name)
-			many, err := passMessages(ctx, peer, queueCallers, queueUnderWay)
-			if err != nil {
+			if err := results[i].addRound(ctx, peer, b.opts.rounds); err != nil {
 				return fmt.Errorf("queues of %s: %w", results[i].Name, err)
 			}
-			one, err := passMessages(ctx, peer, 1, 1)
-			if err != nil {
-				return fmt.Errorf("queues of %s: %w", results[i].Name, err)
-			}
-			results[i].Many += many / float64(b.opts.rounds)
-			results[i].One += one / float64(b.opts.rounds)
 		}
 	}
 	b.report.Queues = results
-	fmt.Fprintf(b.out, "\nqueues: messages a second that were sent, received and acknowledged\n%-10s %12s %8s %12s\n", "", "64 callers", "beside", "one by one")
-	for _, r := range results {
-		fmt.Fprintf(b.out, "%-10s %12s %7.2fx %12s\n", r.Name, thousands(r.Many), results[0].Many/r.Many, thousands(r.One))
-	}
+	b.printQueues(results)
 	return nil
 }
 
-// passMessages has messages pass for a while, and tells how many did a second.
-func passMessages(ctx context.Context, peer queuePeer, callers, underWay int) (float64, error) {
+func (r *queuesResult) addRound(ctx context.Context, peer queuePeer, rounds int) error {
+	many, err := passMessages(ctx, peer, queueCallers, queueUnderWay, queueSlice)
+	if err != nil {
+		return err
+	}
+	one, err := passMessages(ctx, peer, 1, 1, queueSlice)
+	r.Many += many.perSecond / float64(rounds)
+	r.One += one.perSecond / float64(rounds)
+	r.ManyCPU += many.cpu / time.Duration(rounds)
+	r.OneCPU += one.cpu / time.Duration(rounds)
+	return err
+}
+
+func (b *bench) printQueues(results []*queuesResult) {
+	fmt.Fprint(b.out, "\nqueues: messages per second, Flotilla's ratio to that, and the server's syncs and CPU time per message\n")
+	fmt.Fprintf(b.out, "%-10s %10s %8s %7s %8s %10s %8s %7s %8s\n", "", "64 pairs", "ratio", "syncs", "CPU", "one pair", "ratio", "syncs", "CPU")
+	for _, r := range results {
+		fmt.Fprintf(b.out, "%-10s %10s %7.2fx %7.3f %8v %10s %7.2fx %7.2f %8v\n", r.Name,
+			thousands(r.Many), results[0].Many/r.Many, r.ManySyncs, r.ManyCPU.Round(time.Microsecond),
+			thousands(r.One), results[0].One/r.One, r.OneSyncs, r.OneCPU.Round(time.Microsecond))
+	}
+	fmt.Fprintf(b.out, "\nqueues: from a send to the handler of an idle consumer\n%-10s %10s %10s %7s\n", "", "p50", "p99", "syncs")
+	for _, r := range results {
+		fmt.Fprintf(b.out, "%-10s %10v %10v %7.2f\n", r.Name, r.P50.Round(time.Microsecond), r.P99.Round(time.Microsecond), r.IdleSyncs)
+	}
+}
+
+// countQueueSyncs returns a result that has only the syncs. It uses a server of its own, because counting slows each sync a little.
+func (b *bench) countQueueSyncs(ctx context.Context, kind queueKind) (*queuesResult, error) {
+	b.progress.say("syncs of %s", kind.name)
+	delay := b.opts.syncDelay
+	b.opts.syncDelay = max(delay, time.Nanosecond)
+	peer, err := kind.start(ctx, b)
+	if b.opts.syncDelay = delay; err != nil {
+		return nil, err
+	}
+	defer peer.close()
+	const idleMessages = 50
+	one, oneErr := passMessages(ctx, peer, 1, 1, time.Second)
+	before := peer.server().syncs()
+	_, idleErr := timeHandlers(ctx, peer, idleMessages)
+	idle := float64(peer.server().syncs()-before) / idleMessages
+	many, manyErr := passMessages(ctx, peer, queueCallers, queueUnderWay, time.Second)
+	return &queuesResult{Name: kind.name, ManySyncs: many.syncs, OneSyncs: one.syncs, IdleSyncs: idle}, errors.Join(oneErr, idleErr, manyErr)
+}
+
+// profileQueue writes CPU profiles of the server and of this process, under a load that is not measured.
+func (b *bench) profileQueue(ctx context.Context, name string, q *flotillaQueue, callers, underWay int) error {
+	return b.profileUnder(ctx, q.side, func(process string) string { return fmt.Sprintf("queues-%d-%s-%s.pprof", callers, name, process) }, func() error {
+		_, err := passMessages(ctx, q, callers, underWay, queueSlice)
+		return err
+	})
+}
+
+// timeHandlers sends messages to an idle consumer, and returns the sorted times until their handlers started.
+func timeHandlers(ctx context.Context, peer queuePeer, messages int) (times []time.Duration, err error) {
+	const idleFor = 5 * time.Millisecond
+	ctx, stop := context.WithCancel(ctx)
+	handled, ended := make(chan time.Time, messages), make(chan error, 1)
+	go func() {
+		defer stop()
+		ended <- peer.consume(ctx, queueUnderWay, func() { handled <- time.Now() })
+	}()
+	defer func() {
+		stop()
+		err = errors.Join(err, <-ended)
+	}()
+	body := randomBytes(queueValueBytes)
+	for range messages {
+		if err := wait(ctx, idleFor); err != nil {
+			return nil, err
+		}
+		began := time.Now()
+		if err := peer.send(ctx, body); err != nil {
+			return nil, err
+		}
+		select {
+		case at := <-handled:
+			times = append(times, at.Sub(began))
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	slices.Sort(times)
+	return times, nil
+}
+
+// queueRate is the result of one slice of load. The server's syncs and CPU time are per message, and include the warm-up and the
+// draining of the backlog.
+type queueRate struct {
+	perSecond, syncs float64
+	cpu              time.Duration
+}
+
+// passMessages sends and consumes messages for a warm-up and a slice, and then drains the queue.
+func passMessages(ctx context.Context, peer queuePeer, callers, underWay int, slice time.Duration) (queueRate, error) {
+	syncs := peer.server().syncs()
+	before, beforeErr := peer.server().usage()
+	rate, total, err := loadQueue(ctx, peer, callers, underWay, slice)
+	after, afterErr := peer.server().usage()
+	total = max(total, 1)
+	return queueRate{
+		perSecond: rate, syncs: float64(peer.server().syncs()-syncs) / float64(total), cpu: (after.CPU - before.CPU) / time.Duration(total),
+	}, errors.Join(err, beforeErr, afterErr)
+}
+
+func loadQueue(ctx context.Context, peer queuePeer, callers, underWay int, slice time.Duration) (rate float64, total int64, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	consuming, stop := context.WithCancel(ctx)
@@ -153,19 +260,19 @@ func passMessages(ctx context.Context, peer queuePeer, callers, underWay int) (f
 			}))
 		})
 	}
-	fail(wait(ctx, queueSlice/5)) // until it runs evenly
+	fail(wait(ctx, slice/5)) // until it runs evenly
 	before, began := passed.Load(), time.Now()
-	fail(wait(ctx, queueSlice))
-	rate := perSecond(int(passed.Load()-before), time.Since(began))
+	fail(wait(ctx, slice))
+	rate = perSecond(int(passed.Load()-before), time.Since(began))
 	over.Store(true)
 	producers.Wait()
 	all.Store(true)
 	stopAfterAll()
 	consumers.Wait()
 	if err := failed.Load(); err != nil {
-		return 0, *err
+		return 0, 0, *err
 	}
-	return rate, nil
+	return rate, passed.Load(), nil
 }
 
 type flotillaQueue struct {
@@ -178,13 +285,15 @@ type flotillaQueue struct {
 // queueLimit is more than the consumers have under way: what a limit costs shows, and not what it holds back.
 const queueLimit = 1000
 
-// newLimitedQueue makes a queue of Flotilla's that has a limit of messages under way.
-func newLimitedQueue(ctx context.Context, b *bench) (queuePeer, error) {
-	q, err := startFlotillaQueue(ctx, b, "limited", b.opts.flotillaPath)
-	if err != nil {
-		return nil, err
-	}
-	return q, q.queue.Set(ctx, flotilla.QueueSettings{InFlightMax: queueLimit})
+// queueWith describes a Flotilla queue with the given settings.
+func queueWith(name string, settings flotilla.QueueSettings) queueKind {
+	return queueKind{name, func(ctx context.Context, b *bench) (queuePeer, error) {
+		q, err := startFlotillaQueue(ctx, b, name, b.opts.flotillaPath)
+		if err != nil {
+			return nil, err
+		}
+		return q, q.queue.Set(ctx, settings)
+	}}
 }
 
 func newFlotillaQueue(ctx context.Context, b *bench) (queuePeer, error) {
@@ -230,5 +339,7 @@ func (q *flotillaQueue) consume(ctx context.Context, atATime int, handle func())
 
 func (q *flotillaQueue) close() {
 	_ = q.client.Close()
-	q.side.close()
+	q.side.discard()
 }
+
+func (q *flotillaQueue) server() *server { return q.side.server }

@@ -1,11 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"os/exec"
-	"runtime"
-	"sync"
+	"slices"
 
 	"github.com/redis/go-redis/v9"
 
@@ -57,78 +57,60 @@ reset = reset + every
 redis.call('SET', KEYS[1], now + reset, 'PX', reset)
 return {1, math.floor(spare / every), 0, reset}`
 
-const (
-	// redisPipelines is the number of pipelines in flight, so that the client prepares one while Redis syncs another.
-	redisPipelines = 2
-	redisBatchMax  = 1000
-)
-
-// redisLimiter is a token bucket in Redis. Like the Go SDK, it batches concurrent calls without waiting for more.
+// redisLimiter is a token bucket in Redis.
 type redisLimiter struct {
 	side    *side
 	client  *redis.Client
 	script  string // its hash
-	calls   chan redisCall
-	senders sync.WaitGroup
-}
-
-type redisCall struct {
-	command *redis.IntSliceCmd
-	done    chan struct{}
+	batcher *redisBatcher
 }
 
 func newRedisLimiter(ctx context.Context, b *bench) (_ *redisLimiter, err error) {
-	l := &redisLimiter{calls: make(chan redisCall, redisBatchMax)}
-	if l.side, l.client, err = b.startRedis(ctx, redisPipelines); err != nil {
+	l := &redisLimiter{}
+	if l.side, l.client, err = b.startRedis(ctx, batchesInFlight); err != nil {
 		return nil, err
 	}
 	if l.script, err = l.client.ScriptLoad(ctx, bucketScript).Result(); err != nil {
 		l.close()
 		return nil, err
 	}
-	for range redisPipelines {
-		l.senders.Go(func() { l.send(ctx) })
-	}
+	l.batcher = newRedisBatcher(ctx, l.client)
 	return l, nil
 }
 
 func (l *redisLimiter) check(ctx context.Context, name string, limit flotilla.RateLimit) (bool, error) {
-	call := redisCall{redis.NewIntSliceCmd(ctx, "evalsha", l.script, 1, name, limit.Period.Milliseconds()/int64(limit.Rate), limit.Burst), make(chan struct{})}
-	l.calls <- call
-	<-call.done
-	result, err := call.command.Result()
-	return len(result) > 0 && result[0] == 1, err
+	command := redis.NewIntSliceCmd(ctx, "evalsha", l.script, 1, name, limit.Period.Milliseconds()/int64(limit.Rate), limit.Burst)
+	err := l.batcher.do(command)
+	return len(command.Val()) > 0 && command.Val()[0] == 1, err
 }
 
 func (l *redisLimiter) close() {
-	close(l.calls)
-	l.senders.Wait()
+	if l.batcher != nil {
+		l.batcher.close()
+	}
 	_ = l.client.Close()
 	l.side.discard()
 }
 
-func (l *redisLimiter) send(ctx context.Context) {
-	for first := range l.calls {
-		runtime.Gosched() // lets the callers that have just received a response join the batch
-		batch, pipeline := l.appendWaiting([]redisCall{first}), l.client.Pipeline()
-		for _, call := range batch {
-			_ = pipeline.Process(ctx, call.command) // it only queues the command
+// redisBatcher sends concurrent calls in one pipeline, which Redis syncs together.
+type redisBatcher struct{ *callBatcher[[]redis.Cmder] }
+
+func newRedisBatcher(ctx context.Context, client *redis.Client) *redisBatcher {
+	return &redisBatcher{newCallBatcher(func(calls [][]redis.Cmder) error {
+		pipeline := client.Pipeline()
+		for _, command := range slices.Concat(calls...) {
+			_ = pipeline.Process(ctx, command) // it only queues the command
 		}
 		_, _ = pipeline.Exec(ctx) // each command has its own error
-		for _, call := range batch {
-			close(call.done)
-		}
-	}
+		return nil
+	})}
 }
 
-func (l *redisLimiter) appendWaiting(batch []redisCall) []redisCall {
-	for len(batch) < redisBatchMax {
-		select {
-		case call := <-l.calls: // the channel is not closed while a caller waits
-			batch = append(batch, call)
-		default:
-			return batch
-		}
+// do runs commands, and returns their first error.
+func (r *redisBatcher) do(commands ...redis.Cmder) error {
+	err := r.call(commands)
+	for _, command := range commands {
+		err = cmp.Or(err, command.Err())
 	}
-	return batch
+	return err
 }

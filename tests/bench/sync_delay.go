@@ -1,11 +1,13 @@
 package main
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"os/signal"
+	"path/filepath"
 	"runtime"
 	"syscall"
 	"time"
@@ -24,6 +26,8 @@ const (
 	// holdSyncsCommand is the argument with which it is the process that holds them up.
 	// The delay follows.
 	holdSyncsCommand = "hold-syncs"
+	// syncCountFile is the file in the server's directory in which that process counts the syncs.
+	syncCountFile = "sync-count"
 )
 
 // delaySyncs becomes a program whose syncs take longer by a delay.
@@ -97,7 +101,12 @@ func holdSyncs(delay string) error {
 		return err
 	}
 	const listener = 3 // the first of ExtraFiles
-	for {
+	counter, err := os.Create(syncCountFile)
+	if err != nil {
+		return err
+	}
+	defer counter.Close()
+	for count := uint64(0); ; {
 		var notice syncNotice
 		_, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&notice)))
 		if errors.Is(errno, unix.EINTR) || errors.Is(errno, unix.ENOENT) { // the caller has ended meanwhile
@@ -106,10 +115,23 @@ func holdSyncs(delay string) error {
 		if errno != 0 {
 			return fmt.Errorf("hold up syncs: %w", errno)
 		}
+		count++
+		if _, err := counter.WriteAt(binary.BigEndian.AppendUint64(nil, count), 0); err != nil {
+			return err
+		}
 		time.AfterFunc(held, func() {
 			answer := syncAnswer{id: notice.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
 			// It fails only if the caller has ended.
 			_, _, _ = unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&answer)))
 		})
 	}
+}
+
+// syncs returns how often the server has called fsync or fdatasync. They are counted only if it has a syncDelay.
+func (s *server) syncs() uint64 {
+	count, _ := os.ReadFile(filepath.Join(s.dir, syncCountFile))
+	if len(count) < 8 {
+		return 0
+	}
+	return binary.BigEndian.Uint64(count)
 }

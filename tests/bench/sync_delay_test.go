@@ -29,4 +29,5 @@ func TestEachSyncIsHeldUp(t *testing.T) {
 	output, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", output)
 	require.GreaterOrEqual(t, time.Since(began), 200*time.Millisecond)
+	require.EqualValues(t, 2, (&server{dir: cmd.Dir}).syncs())
 }
