@@ -110,7 +110,7 @@ func (c *shardClient) stateOf(ctx context.Context, shard shards.ShardID, id tena
 	return state, nil
 }
 
-// checkEmpty returns an error if a namespace has keys or leases, or if another cluster serves it.
+// checkEmpty returns an error if a namespace has keys, triggers or leases, or if another cluster serves it.
 func (c *shardClient) checkEmpty(ctx context.Context, tenant tenancy.TenantID, name string, r *internalv1.NamespaceRecord) error {
 	if err := checkHere(r); err != nil {
 		return err
@@ -124,7 +124,7 @@ func (c *shardClient) checkEmpty(ctx context.Context, tenant tenancy.TenantID, n
 	if err != nil {
 		return fmt.Errorf("check whether namespace %d is empty: %w", id, err)
 	}
-	if stored.GetKeys() > 0 || len(leases.GetIds()) > 0 {
+	if stored.GetKeys() > 0 || stored.GetTriggers() > 0 || len(leases.GetIds()) > 0 {
 		return inUse(tenant, name)
 	}
 	return nil

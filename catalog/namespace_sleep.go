@@ -7,10 +7,14 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
 // The shard puts a namespace to sleep (shards/machine/sleep.go). The record mirrors that state, for listings and
@@ -25,9 +29,17 @@ const (
 	wakesOfTenant = 32
 	// sleepRetryDelay is the delay before a step is retried on a moving namespace.
 	sleepRetryDelay = 20 * time.Millisecond
+	// triggersWait is how long Sleep waits for the namespace's triggers.
+	triggersWait = 3 * time.Second
 )
 
+var errTriggersBehind = &refusal.Error{
+	Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, Facts: refusal.Facts{"state": "triggers behind"},
+	What: "the namespace's triggers still have changes to send", Advice: "try again later, or ask the tenant to pause them",
+}
+
 // Sleep puts a namespace to sleep until its next request. It returns tenancy.ErrNamespaceNotFound or an *ElsewhereError.
+// It first waits for the namespace's triggers, and fails with WRONG_STATE if they do not catch up.
 func (c *namespaceCatalog) Sleep(ctx context.Context, tenant tenancy.TenantID, name string) error {
 	err := retryConflicts(ctx, func() error {
 		if err := c.RequireLevel(ctx, machine.LevelSleep); err != nil {
@@ -35,6 +47,9 @@ func (c *namespaceCatalog) Sleep(ctx context.Context, tenant tenancy.TenantID, n
 		}
 		r, err := c.requireServed(ctx, tenant, name)
 		if err != nil {
+			return err
+		}
+		if err := c.awaitTriggers(ctx, routeOf(r.message)); err != nil {
 			return err
 		}
 		r.message.Asleep, r.message.Sleeps = true, r.message.GetSleeps()+1
@@ -46,6 +61,19 @@ func (c *namespaceCatalog) Sleep(ctx context.Context, tenant tenancy.TenantID, n
 		_, err = c.takeSleepStep(ctx, tenant, name, internalv1.MoveStep_MOVE_STEP_SLEEP)
 	}
 	return err
+}
+
+// awaitTriggers waits until a namespace's triggers have nothing to send, because their next batch would wake it. A change that
+// arrives after this check is not lost, since the shard keeps unsent history.
+func (c *namespaceCatalog) awaitTriggers(ctx context.Context, at Route) error {
+	for range int(triggersWait / sleepRetryDelay) {
+		// If the namespace is moving or unavailable, takeSleepStep waits for it or reports that.
+		if state, _ := c.client.stateOf(ctx, at.Shard, at.Namespace); !state.GetTriggersBehind() {
+			return ctx.Err()
+		}
+		pause(ctx, sleepRetryDelay)
+	}
+	return errTriggersBehind
 }
 
 // Wake wakes a namespace for an operator. Its errors are those of Sleep.

@@ -55,6 +55,11 @@ func fencedCalls() map[string]string {
 		"PushService/ResumePushTarget": `{"queue": "p", "fence": %s}`,
 		"PushService/RotatePushSecret": `{"queue": "p", "fence": %s}`,
 
+		"TriggerService/SetTrigger":    `{"name": "t", "settings": {"queue": "t"}, "fence": %s}`,
+		"TriggerService/DeleteTrigger": `{"name": "t", "fence": %s}`,
+		"TriggerService/PauseTrigger":  `{"name": "t", "fence": %s}`,
+		"TriggerService/ResumeTrigger": `{"name": "t", "fence": %s}`,
+
 		"RegistryService/RegisterInstance":   `{"instance": {"service": "s", "id": "1", "address": "127.0.0.1"}, "lease": "7", "fence": %s}`,
 		"RegistryService/SetHealth":          `{"service": "s", "id": "1", "fence": %s}`,
 		"RegistryService/DeregisterInstance": `{"service": "s", "id": "1", "fence": %s}`,

@@ -106,6 +106,7 @@ func New(
 	scraper.ClusterID = cfg.ClusterID
 	calls := (&connectapi.API{
 		Middleware: s.middleware, Exec: kv, Catalog: cat, Unread: cfg.Unread, Watches: &s.watches, Push: push.NewService(cfg.Pusher), SSO: cfg.SSO,
+		Triggers:  push.NewTriggerService(cfg.Pusher),
 		ClusterID: cfg.ClusterID, RequestBytesMax: cfg.RequestBytesMax, APIURL: cfg.APIURL, Ready: cfg.Ready, Quota: scraper.QuotaService(cfg.Pusher),
 		StallMax: cfg.StallMax, WatchProgressInterval: cfg.WatchProgressInterval, WatchSilenceMax: cfg.WatchSilenceMax,
 	}).Handler(mux)

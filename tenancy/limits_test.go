@@ -25,6 +25,7 @@ func TestDefaultLimits(t *testing.T) {
 		WatchStreamsMax:    10_000,
 		ConnectionsMax:     10_000,
 		HistorySeconds:     3600,
+		TriggersMax:        50,
 	}
 	require.Equal(t, want, tenancy.Limits{}.WithDefaults())
 

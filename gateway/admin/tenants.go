@@ -95,6 +95,7 @@ func checkLimits(own *flotillav1.Limits) error {
 		{"request_bytes_max", own.GetRequestBytesMax(), tenancy.RequestBytesRead},
 		{"txn_operations_max", own.GetTxnOperationsMax(), uint64(mvcc.HardLimits.TxnOperationsMax)},
 		{"history_seconds", own.GetHistorySeconds(), tenancy.HistorySecondsMax},
+		{"triggers_max", own.GetTriggersMax(), tenancy.TriggersMax},
 	} {
 		if l.value > l.most {
 			return &mvcc.InvalidError{Field: "limits." + l.name, Message: fmt.Sprintf("must be at most %d", l.most)}

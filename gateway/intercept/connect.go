@@ -118,8 +118,9 @@ func (c *connectCall) Handle(ctx context.Context) error {
 	if c.operator != nil {
 		return c.next(c.audited(context.WithValue(ctx, operatorKey{}, *c.operator), "operator:"+c.operator.Name))
 	}
-	// Only administrators and changes of push targets are audited, so other calls skip the allocation.
-	pushes := strings.HasPrefix(c.Procedure, "/"+flotillav1connect.PushServiceName+"/")
+	// Only administrators and changes of push targets and triggers are audited, so other calls skip the allocation.
+	pushes := strings.HasPrefix(c.Procedure, "/"+flotillav1connect.PushServiceName+"/") ||
+		strings.HasPrefix(c.Procedure, "/"+flotillav1connect.TriggerServiceName+"/")
 	if p, _ := tenancy.FromContext(ctx); !c.Stream && (pushes || p.Check(tenancy.ActionAdmin, "", tenancy.AllKeys()) == nil) {
 		ctx = c.audited(ctx, p.Actor())
 	}

@@ -101,7 +101,7 @@ func (r *report) rateQuotas() []*flotillav1.QuotaUsage {
 }
 
 func (r *report) storageQuotas() []*flotillav1.QuotaUsage {
-	var bytes, keys, leases, messages []*flotillav1.QuotaUsage
+	var bytes, keys, leases, messages, triggers []*flotillav1.QuotaUsage
 	for _, ns := range r.namespaces {
 		if ns.size == nil {
 			continue
@@ -113,12 +113,13 @@ func (r *report) storageQuotas() []*flotillav1.QuotaUsage {
 		bytes = append(bytes, in("", usageOf("stored_bytes_max", ns.size.GetLiveBytes(), r.limits.StoredBytesMax)))
 		keys = append(keys, in("", usageOf("keys_max", ns.size.GetKeys(), r.limits.KeysMax)))
 		leases = append(leases, in("", usageOf("leases_max", ns.size.GetLeases(), r.limits.LeasesMax)))
+		triggers = append(triggers, in("", usageOf("triggers_max", int(ns.size.GetTriggers()), r.limits.TriggersMax)))
 		for _, q := range ns.queues {
 			messages = append(messages, in(q.GetName(), usageOf("messages_max", q.GetReady()+q.GetInFlight()+q.GetDelayed(), r.capacity(q))))
 		}
 	}
 	namespaces := []*flotillav1.QuotaUsage{usageOf("namespaces_max", *r.namespaceCount, r.limits.NamespacesMax)}
-	return slices.Concat(namespaces, fullest(bytes), fullest(keys), fullest(leases), fullest(messages))
+	return slices.Concat(namespaces, fullest(bytes), fullest(keys), fullest(leases), fullest(messages), fullest(triggers))
 }
 
 func (s *Scraper) nodeQuotas(p *tenancy.Principal) []*flotillav1.QuotaUsage {

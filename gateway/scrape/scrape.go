@@ -95,10 +95,11 @@ type namespace struct {
 	// prefixes selects the queues that the caller may see.
 	prefixes []string
 
-	size    *internalv1.NamespaceState
-	queues  []*flotillav1.Queue
-	targets map[string]*target // by queue
-	err     error
+	size     *internalv1.NamespaceState
+	queues   []*flotillav1.Queue
+	targets  map[string]*target // by queue
+	triggers []*flotillav1.Trigger
+	err      error
 }
 
 type target struct {
@@ -197,7 +198,7 @@ func (s *Scraper) readTenant(ctx context.Context, p *tenancy.Principal, r *repor
 		default:
 			r.unavailable = true
 		}
-		ns.size, ns.queues = nil, nil
+		ns.size, ns.queues, ns.triggers = nil, nil, nil
 	}
 	return nil
 }
@@ -320,6 +321,9 @@ func (s *Scraper) readNamespace(ctx context.Context, ns *namespace, remaining in
 		return err
 	}
 	ns.size = size
+	if err := s.readTriggers(ctx, ns); err != nil {
+		return err
+	}
 	for _, prefix := range ns.prefixes {
 		err := s.listQueues(ctx, ns, prefix, remaining)
 		// There are no queues in a cluster of an old version, or under a prefix that is longer than any name.

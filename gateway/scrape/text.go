@@ -27,6 +27,7 @@ func (r *report) text() []byte {
 	r.writeNamespaces(w)
 	r.writeQueues(w)
 	r.writeTargets(w)
+	r.writeTriggers(w)
 	return w.out.Bytes()
 }
 

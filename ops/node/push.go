@@ -66,6 +66,7 @@ func (r *routing) startPush(ctx context.Context) (func() error, error) {
 	r.pusher.Start(ctx)
 	if r.storage.host != nil {
 		r.storage.host.OnPushReady(r.pusher.Notify)
+		r.storage.host.OnTriggersReady(r.pusher.NotifyTriggers)
 	}
 	return func() error {
 		ctx, cancel := r.life.stopContext(ctx, clientsDeadline)

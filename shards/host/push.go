@@ -1,6 +1,7 @@
 package host
 
 import (
+	"github.com/flotillakv/flotilla/shards/internal/trigger"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/queue"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -14,8 +15,16 @@ func (sv *serving) OnPushReady(notify func(namespace tenancy.NamespaceID, queue 
 	sv.pushReady.Store(&notify)
 }
 
+// OnTriggersReady is like OnPushReady, for a namespace whose triggers have changes to send.
+func (sv *serving) OnTriggersReady(notify func(tenancy.NamespaceID)) { sv.triggersReady.Store(&notify) }
+
 func (sv *serving) signalPush(s *shard, signals []machine.Signal) {
 	for _, signal := range signals {
+		if signal.Name == trigger.Signal && s.leads() {
+			if notify := sv.triggersReady.Load(); notify != nil {
+				(*notify)(signal.Namespace)
+			}
+		}
 		if name, ok := queue.PushSignal(signal.Name); ok && s.leads() {
 			if notify := sv.pushReady.Load(); notify != nil {
 				(*notify)(signal.Namespace, name)

@@ -30,7 +30,8 @@ type serving struct {
 	// largeBatches is a semaphore for the replicas that are applying large amounts of data.
 	largeBatches chan struct{}
 	// pushReady holds the function to call when a push target has deliverable messages. OnPushReady sets it.
-	pushReady atomic.Pointer[pushListener]
+	pushReady     atomic.Pointer[pushListener]
+	triggersReady atomic.Pointer[func(tenancy.NamespaceID)]
 }
 
 // largeBatchMemory is the part of the memory limit of the Go runtime that allows for one large batch.

@@ -11,6 +11,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/config"
 	"github.com/flotillakv/flotilla/shards/internal/ratelimit"
+	"github.com/flotillakv/flotilla/shards/internal/trigger"
 	"github.com/flotillakv/flotilla/shards/lock"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
@@ -38,7 +39,7 @@ var _ = func() bool {
 			}
 		}
 	}
-	procedures = procedure.NewTable(lock.Procedure(), queue.Procedure(), schedule.Procedure(), registry.Procedure(), config.Procedure(), workgroup.Procedure(), keysProcedure(), ratelimit.Procedure(), &procedure.Procedure{
+	procedures = procedure.NewTable(lock.Procedure(), queue.Procedure(), schedule.Procedure(), registry.Procedure(), config.Procedure(), workgroup.Procedure(), keysProcedure(), ratelimit.Procedure(), trigger.Procedure(), &procedure.Procedure{
 		ID: NotesID, OnLease: tenancy.ActionQueueReceive, Wake: hangNext(" was woken"), LeaseEnded: hangNext(" was left"),
 		Ops: []*procedure.Op{procedure.Write(procedure.Declaration[*internalv1.Call]{
 			Number: 1, Level: Level, Check: func(*internalv1.Call) error { return nil },

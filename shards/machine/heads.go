@@ -54,10 +54,10 @@ type headWriter struct {
 // keySpace returns the writer for the scope's keys.
 func (s *scope) keySpace() mvcc.Writer {
 	if !s.m.limitsWork() {
-		return s.batch.Namespace(s.id)
+		return s.withTriggers(s.batch.Namespace(s.id))
 	}
 	s.writer = headWriter{s.batch.Namespace(s.id), s.batch, s.id}
-	return &s.writer
+	return s.withTriggers(&s.writer)
 }
 
 // UnwrapReader implements mvcc.ReaderWrapper.

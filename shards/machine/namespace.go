@@ -61,6 +61,8 @@ type namespace struct {
 	keyLeases *internalv1.KeyLeaseState
 	// keepsLeases is set while leases are renewed instead of expiring, because the tenant is still being restored.
 	keepsLeases bool
+	// triggers is the number of triggers. See triggers.go.
+	triggers uint32
 	// byteMS is the storage usage in byte-milliseconds during the hour that contains accountedMS, up to that time. See
 	// account.go.
 	byteMS, accountedMS uint64
@@ -167,7 +169,7 @@ func StateProto(state mvcc.State) *internalv1.NamespaceState {
 	}
 }
 
-// Counters returns the same record as StateProto, but also fills in the namespace's number of leases and its move.
+// Counters returns the same record as StateProto, but also fills in the namespace's leases, triggers and move.
 func Counters(rows Rows, id tenancy.NamespaceID, state mvcc.State) (*internalv1.NamespaceState, error) {
 	var stored internalv1.NamespaceState
 	row, _, err := rows.Row(TableState, id, nil)
@@ -179,8 +181,9 @@ func Counters(rows Rows, id tenancy.NamespaceID, state mvcc.State) (*internalv1.
 	}
 	counters := StateProto(state)
 	counters.Leases, counters.Move = stored.GetLeases(), stored.GetMove()
-	counters.KeepsLeases = stored.GetKeepsLeases()
-	return counters, nil
+	counters.KeepsLeases, counters.Triggers = stored.GetKeepsLeases(), stored.GetTriggers()
+	_, counters.TriggersBehind, err = triggerBacklog(rows, id, stored.GetTriggers())
+	return counters, err
 }
 
 func (n *namespace) record() *internalv1.NamespaceState {
@@ -189,7 +192,7 @@ func (n *namespace) record() *internalv1.NamespaceState {
 	}
 	rec := StateProto(n.state)
 	rec.Epoch, rec.AgeBucket, rec.HistorySeconds, rec.Leases = n.epoch, n.ageBucket, n.historySeconds, n.leases
-	rec.KeyLeases, rec.KeepsLeases = n.keyLeases, n.keepsLeases
+	rec.KeyLeases, rec.KeepsLeases, rec.Triggers = n.keyLeases, n.keepsLeases, n.triggers
 	rec.ByteMs, rec.AccountedMs = n.byteMS, n.accountedMS
 	rec.FencingToken, rec.LostUpTo = n.token, n.lostUpTo
 	rec.KeysMax, rec.StoredBytesMax, rec.MessagesMax = n.limits.KeysMax, n.limits.StoredBytesMax, n.messagesMax
@@ -204,7 +207,7 @@ func (n *namespace) record() *internalv1.NamespaceState {
 func (n *namespace) restore(rec *internalv1.NamespaceState) {
 	n.ageBucket, n.historySeconds = rec.GetAgeBucket(), rec.GetHistorySeconds()
 	n.wroteMS, n.markedMS, n.backups = rec.GetWroteMs(), rec.GetMarkedMs(), rec.GetBackups()
-	n.leases, n.state = rec.GetLeases(), StateOf(rec)
+	n.leases, n.triggers, n.state = rec.GetLeases(), rec.GetTriggers(), StateOf(rec)
 	n.keyLeases, n.keepsLeases = proto.CloneOf(rec.GetKeyLeases()), rec.GetKeepsLeases()
 	n.byteMS, n.accountedMS = rec.GetByteMs(), rec.GetAccountedMs()
 	n.token, n.lostUpTo = rec.GetFencingToken(), rec.GetLostUpTo()

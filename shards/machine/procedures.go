@@ -11,6 +11,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/config"
 	"github.com/flotillakv/flotilla/shards/internal/ratelimit"
+	"github.com/flotillakv/flotilla/shards/internal/trigger"
 	"github.com/flotillakv/flotilla/shards/lock"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/procedure"
@@ -26,7 +27,7 @@ import (
 //nolint:gochecknoglobals // a constant table
 var procedures = procedure.NewTable(
 	lock.Procedure(), queue.Procedure(), schedule.Procedure(), registry.Procedure(), config.Procedure(), workgroup.Procedure(), keysProcedure(),
-	ratelimit.Procedure(),
+	ratelimit.Procedure(), trigger.Procedure(),
 )
 
 // Ops returns the declarations of all operations of all procedures.

@@ -43,7 +43,15 @@ func (s *moveStep) sleepOrWake(sleep bool) error {
 	if err := s.m.restLeases(s.b, ns.id); err != nil {
 		return err
 	}
-	_, err := compact(s.m.alone(s.b, ns), &flotillav1.CompactRequest{Revision: uint64(ns.state.Revision)})
+	unsent, _, err := triggerBacklog(s.b, ns.id, ns.triggers)
+	if err != nil {
+		return err
+	}
+	upTo := ns.state.Revision
+	if unsent != 0 { // keep the unsent changes, and the values that they replaced
+		upTo = unsent - 1
+	}
+	_, err = compact(s.m.alone(s.b, ns), &flotillav1.CompactRequest{Revision: uint64(upTo)})
 	if mvcc.IsRefusal(err) { // the namespace is already fully compacted
 		return nil
 	}

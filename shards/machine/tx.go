@@ -30,6 +30,8 @@ type tx struct {
 	// unitsBefore is the work that the command had done when the transaction began.
 	unitsBefore int
 	scan        *txScan
+	// triggers is the namespace's new number of triggers, or nil if that does not change.
+	triggers *uint32
 }
 
 // Signal wakes the calls that wait for a name in a namespace, so that they check their condition again. The name starts with the
@@ -88,6 +90,9 @@ func (t *tx) commit() error {
 		return err
 	}
 	t.s.ns.token = t.token
+	if t.triggers != nil {
+		t.s.ns.triggers = *t.triggers
+	}
 	for _, row := range t.rows {
 		if err := t.store(row); err != nil {
 			return err

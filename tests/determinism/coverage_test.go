@@ -107,6 +107,7 @@ var timerKinds = sync.OnceValue(func() map[timerKind]string {
 	kinds := map[timerKind]string{{0}: "clock sweep", {lock.ID, 1}: "lock.timerLapse", {registry.ID}: "instance removal"}
 	if machine.Level >= 12 {
 		kinds[timerKind{rateLimitID, 1}] = "ratelimit.timerSweep"
+		kinds[timerKind{triggerID, 1}] = "trigger.timerReminder"
 		kinds[timerKind{keysID}] = "key expiry"
 		kinds[timerKind{backfillTimer}] = "backfill"
 	}

@@ -53,7 +53,11 @@ func (c client) limitText() string {
 
 // fromText parses a message of package flotilla.v1.
 func (c client) fromText(name protoreflect.FullName, format string, args ...any) proto.Message {
-	m := must(protoregistry.GlobalTypes.FindMessageByName("flotilla.v1." + name)).New().Interface()
+	return c.parse("flotilla.v1."+name, format, args...)
+}
+
+func (c client) parse(name protoreflect.FullName, format string, args ...any) proto.Message {
+	m := must(protoregistry.GlobalTypes.FindMessageByName(name)).New().Interface()
 	require.NoError(c.t, prototext.Unmarshal(fmt.Appendf(nil, format, args...), m))
 	return m
 }

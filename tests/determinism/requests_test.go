@@ -29,6 +29,7 @@ var features = [][]request{
 	{publish, publish, publish, publish, publish, rollback, rollback, setRollout, endRollout, deleteConfig, txn},
 	{setGroup, join, join, join, releasePartitions, releasePartitions, progress, leave, deleteGroup, grant, grant, revoke, txn, txn},
 	{rateLimit, rateLimit, rateLimit, guardedTxn, add, add, put, send},
+	{changeTrigger, advanceTriggers, advanceTriggers, put, put, put, deleteKeys, txn, compact, revoke, receive, ack},
 }
 
 func put(c client) proto.Message {

@@ -178,6 +178,8 @@ func queueScript(value []byte) []step {
 		Queue: "pushed", Settings: &flotillav1.PushSettings{Url: "https://receiver.invalid/" + string(value)}, Paused: true,
 	})
 	setTarget.varies = "the secret is random"
+	setTrigger := call("TriggerService.SetTrigger", &flotillav1.SetTriggerRequest{Name: "trigger", Settings: &flotillav1.TriggerSettings{Prefix: value, Queue: "changes"}})
+	setTrigger.varies = "it names the API key"
 	return []step{
 		call("QueueService.SetQueue", &flotillav1.SetQueueRequest{Queue: "queue", Settings: &flotillav1.QueueSettings{DeliveriesMax: 1, DeadLetterQueue: "dead"}}),
 		call("QueueService.SendMessages", &flotillav1.SendMessagesRequest{Queue: "queue", Messages: []*flotillav1.NewMessage{
@@ -216,6 +218,12 @@ func queueScript(value []byte) []step {
 		call("ScheduleService.ListRuns", &flotillav1.ListRunsRequest{Name: "schedule"}),
 		call("ScheduleService.DeleteSchedule", &flotillav1.DeleteScheduleRequest{Name: "other"}),
 		call("ScheduleService.RunSchedule", &flotillav1.RunScheduleRequest{Name: "other"}),
+		call("TriggerService.ListTriggers", &flotillav1.ListTriggersRequest{}),
+		call("TriggerService.GetTrigger", &flotillav1.GetTriggerRequest{Name: "trigger"}),
+		call("TriggerService.PauseTrigger", &flotillav1.PauseTriggerRequest{Name: "trigger"}),
+		call("TriggerService.ResumeTrigger", &flotillav1.ResumeTriggerRequest{Name: "trigger"}),
+		call("TriggerService.DeleteTrigger", &flotillav1.DeleteTriggerRequest{Name: "trigger"}),
+		setTrigger,
 	}
 }
 

@@ -107,6 +107,15 @@ func walkAPI() map[string]walked {
 		"PushService.GetPushTarget":    {request: always(&flotillav1.GetPushTargetRequest{Queue: walkPrefix + "none"}), needs: tenancy.ActionQueueReceive, inspects: true},
 		"PushService.ListPushTargets":  {request: always(&flotillav1.ListPushTargetsRequest{Prefix: walkPrefix}), needs: tenancy.ActionQueueReceive, inspects: true},
 
+		"TriggerService.SetTrigger": {request: always(&flotillav1.SetTriggerRequest{
+			Name: walkPrefix + "t", Settings: &flotillav1.TriggerSettings{Prefix: []byte(walkPrefix), Queue: walkPrefix + "changes"}, Paused: true,
+		}), needs: watch | tenancy.ActionQueueSend},
+		"TriggerService.DeleteTrigger": {request: always(&flotillav1.DeleteTriggerRequest{Name: walkPrefix + "none"}), needs: tenancy.ActionQueueSend},
+		"TriggerService.PauseTrigger":  {request: always(&flotillav1.PauseTriggerRequest{Name: walkPrefix + "none"}), needs: tenancy.ActionQueueSend},
+		"TriggerService.ResumeTrigger": {request: always(&flotillav1.ResumeTriggerRequest{Name: walkPrefix + "none"}), needs: tenancy.ActionQueueSend},
+		"TriggerService.GetTrigger":    {request: always(&flotillav1.GetTriggerRequest{Name: walkPrefix + "none"}), needs: tenancy.ActionQueueSend, inspects: true},
+		"TriggerService.ListTriggers":  {request: always(&flotillav1.ListTriggersRequest{Prefix: walkPrefix}), needs: tenancy.ActionQueueSend, inspects: true},
+
 		"WaitService.Await": {request: always(awaitOne(&flotillav1.AwaitLockRequest{Name: walkPrefix + "l", Token: 1})), needs: lock},
 
 		"WatchService.Watch": {request: always(&flotillav1.WatchRequest{Request: &flotillav1.WatchRequest_Create{

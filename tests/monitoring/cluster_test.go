@@ -131,12 +131,17 @@ func TestIntegrationQueries(t *testing.T) {
 	await(t, p.has(`count(ALERTS{alertname="FlotillaShardHasNoLeader"}) == 3`), p.has(`ALERTS{alertname="FlotillaNodeNotReady"}`))
 }
 
-// setPushTarget gives the queue "mails" a paused target, so that its metrics exist.
+// setPushTarget gives the queue "mails" a paused target and an idle trigger, so that their metrics exist.
 func (c *watched) setPushTarget(t *testing.T) {
 	t.Helper()
 	targets := flotillav1connect.NewPushServiceClient(c.http, c.APIURLs(0)[0], connect.WithInterceptors(process.Bearer(c.Info.APIKey)))
 	_, err := targets.SetPushTarget(t.Context(), &flotillav1.SetPushTargetRequest{
 		Queue: "mails", Settings: &flotillav1.PushSettings{Url: "https://receiver.invalid"}, Paused: true,
+	})
+	require.NoError(t, err)
+	triggers := flotillav1connect.NewTriggerServiceClient(c.http, c.APIURLs(0)[0], connect.WithInterceptors(process.Bearer(c.Info.APIKey)))
+	_, err = triggers.SetTrigger(t.Context(), &flotillav1.SetTriggerRequest{
+		Name: "idle", Settings: &flotillav1.TriggerSettings{Prefix: []byte("unused/"), Queue: "mails"},
 	})
 	require.NoError(t, err)
 }

@@ -90,6 +90,7 @@ func (s *shard) observeProcedures() (stop func()) {
 
 var procedureNames = map[byte]string{
 	lock.ID: "lock", queue.ID: "queue", schedule.ID: "schedule", registry.ID: "registry", workgroup.ID: "work group", rateLimitID: "rate limit",
+	triggerID: "trigger",
 }
 
 func nameOf(p *procedure.Procedure) string {

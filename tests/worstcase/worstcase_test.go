@@ -52,7 +52,7 @@ const (
 
 func cases() []worstCase {
 	return slices.Concat(keyCases(), leaseCases(), ttlCases(), commandCases(), queueRequestCases(), queueTimerCases(), jobCases(), lockCases(), scheduleCases(),
-		registryCases(), configCases(), workGroupCases(), rateLimitCases())
+		registryCases(), configCases(), workGroupCases(), rateLimitCases(), triggerCases())
 }
 
 func TestEveryStepDeclaresItsWorstCase(t *testing.T) {

@@ -31,12 +31,13 @@ const jsonBytesMax = 64 << 10
 // API holds what the handlers share. gateway.Config documents the settings, and provides their defaults.
 type API struct {
 	*intercept.Middleware
-	Exec    *route.Executor
-	Catalog *catalog.Catalog
-	Unread  *unread.Answers
-	Push    flotillav1connect.PushServiceHandler
-	Quota   flotillav1connect.QuotaServiceHandler
-	SSO     *sso.Service
+	Exec     *route.Executor
+	Catalog  *catalog.Catalog
+	Unread   *unread.Answers
+	Push     flotillav1connect.PushServiceHandler
+	Triggers flotillav1connect.TriggerServiceHandler
+	Quota    flotillav1connect.QuotaServiceHandler
+	SSO      *sso.Service
 	// Watches tracks the open watch streams, so that the server can close them when it stops.
 	Watches *watching.Open
 
@@ -71,6 +72,7 @@ func (a *API) Handler(mux *http.ServeMux) http.Handler {
 	mux.Handle(flotillav1connect.NewWatchServiceHandler(&watchHandler{a}, options))
 	mux.Handle(flotillav1connect.NewAuthServiceHandler(&authHandler{API: a}, options))
 	mux.Handle(flotillav1connect.NewPushServiceHandler(a.Push, options))
+	mux.Handle(flotillav1connect.NewTriggerServiceHandler(a.Triggers, options))
 	mux.Handle(flotillav1connect.NewQuotaServiceHandler(a.Quota, options))
 	mux.Handle(flotillav1connect.NewTopServiceHandler(top.Service{Tracker: a.Exec.Top(), Catalog: a.Catalog}, options))
 	if a.SSO != nil {

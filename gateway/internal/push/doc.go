@@ -13,4 +13,9 @@
 //  4. One operation reports the finished requests, extends the others and receives more messages. It is routed like
 //     a client's, so leader changes and moves do not interrupt requests.
 //  5. The worker exits after an idle second.
+//
+// # Triggers
+//
+// Triggers depend on a credential and a location in the same way, so this package also serves flotilla.v1.TriggerService
+// (trigger_service.go), and proposes their batches (trigger_worker.go). See shards/internal/trigger.
 package push

@@ -88,17 +88,22 @@ func (s *Sender) ownerOf(ctx context.Context, ns namespace, scope string) (*inte
 
 // isRevoked reports whether a target's credential is no longer valid. A valid credential is checked from memory.
 func (s *Sender) isRevoked(ctx context.Context, ns namespace, name string, owner *internalv1.PushOwner) (bool, error) {
+	return s.hasLost(ctx, ns, owner, func(p tenancy.Permissions) bool { return p.Allow(manages, ns.name, tenancy.OneKey([]byte(name))) })
+}
+
+// hasLost reports whether a credential has ended, or no longer has sufficient permissions.
+func (s *Sender) hasLost(ctx context.Context, ns namespace, owner *internalv1.PushOwner, suffice func(tenancy.Permissions) bool) (bool, error) {
 	if owner.GetIssuer() != "" {
 		exists, err := s.cfg.Catalog.HasIssuer(ctx, ns.tenant, owner.GetIssuer())
 		return err == nil && !exists, err
 	}
 	if isPerson(owner) {
 		settings, err := s.cfg.Catalog.SSO(ctx, ns.tenant)
-		if err != nil || rolesManage(settings, ns, name) {
+		if err != nil || suffice(allRoles(settings)) {
 			return false, err
 		}
 		settings, err = s.cfg.Catalog.ReadSSO(ctx, ns.tenant) // the cache may lack a new role
-		return err == nil && !rolesManage(settings, ns, name), err
+		return err == nil && !suffice(allRoles(settings)), err
 	}
 	origin := owner.GetKeyOrigin()
 	if origin == "" {
@@ -119,7 +124,7 @@ func (s *Sender) isRevoked(ctx context.Context, ns namespace, name string, owner
 		s.latestKeys.Add(origin, key.ID)
 	}
 	expired := !key.Expire.IsZero() && !time.Now().Before(key.Expire)
-	return expired || key.Tenant != ns.tenant || !key.Permissions.Allow(manages, ns.name, tenancy.OneKey([]byte(name))), nil
+	return expired || key.Tenant != ns.tenant || !suffice(key.Permissions), nil
 }
 
 // keyLimitsOf returns the limits of the API key that set a target, or nil. Call it after isRevoked, which has cached that key.
@@ -138,14 +143,14 @@ func (s *Sender) keyLimitsOf(ctx context.Context, owner *internalv1.PushOwner) *
 
 func isPerson(owner *internalv1.PushOwner) bool { return strings.HasPrefix(owner.GetActor(), "user:") }
 
-// rolesManage reports whether a person with every role could manage a target. A target outlives the session that set it,
+// allRoles returns the permissions of a person with every role. A target or trigger outlives the session that set it,
 // so the person's own roles are not known.
-func rolesManage(settings *internalv1.SSORecord, ns namespace, name string) bool {
+func allRoles(settings *internalv1.SSORecord) tenancy.Permissions {
 	var all tenancy.Permissions
 	for _, role := range settings.GetProvider().GetRoles() {
 		if permissions, err := tenancy.ParsePermissions(role.GetPermissions()); err == nil {
 			all = append(all, permissions...)
 		}
 	}
-	return all.Allow(manages, ns.name, tenancy.OneKey([]byte(name)))
+	return all
 }

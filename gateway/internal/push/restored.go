@@ -87,6 +87,9 @@ func (r *resumption) namespace(ctx context.Context, restored catalog.RestoredNam
 	ctx = meter.Within(tenancy.NewContext(ctx, principalOf(tenant))) // the tenant's rate limits do not apply to an operator
 	ns := namespace{id: restored.ID, tenant: restored.Tenant, name: restored.Name}
 	page, err := route.DoInternal[*internalv1.ListPushResponse](ctx, r.cfg.Exec, ns.id, &internalv1.ListPushRequest{Namespace: ns.name, After: after, Limit: resumedMax}, nil)
+	if err == nil && after == "" {
+		err = r.triggers(ctx, ns, restored.Original)
+	}
 	if errors.Is(err, tenancy.ErrNamespaceNotFound) {
 		return "", nil
 	}
@@ -129,11 +132,15 @@ func (r *resumption) pausedByRestore(view *internalv1.PushView, ns namespace, or
 // pausedByEarlierRestore reports whether the original was itself restored from another cluster, and nobody had resumed the target
 // there. Such a target may belong to a fork, so it is not resumed. It may also be needed, so the operator must learn of it.
 func (r *resumption) pausedByEarlierRestore(view *internalv1.PushView, original string) bool {
-	setIn, _, _ := strings.Cut(view.GetRecord().GetOwner().GetLocation(), "/")
-	backedUp, _, _ := strings.Cut(original, "/")
 	reason := view.GetStatus().GetPaused()
-	return setIn != backedUp && setIn != r.cfg.ClusterID && !view.GetStatus().GetDisabled() &&
+	return r.isOfEarlierCluster(view.GetRecord().GetOwner().GetLocation(), original) && !view.GetStatus().GetDisabled() &&
 		(reason == 0 || reason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_RESTORED)
+}
+
+func (r *resumption) isOfEarlierCluster(location, original string) bool {
+	setIn, _, _ := strings.Cut(location, "/")
+	backedUp, _, _ := strings.Cut(original, "/")
+	return setIn != backedUp && setIn != r.cfg.ClusterID
 }
 
 // resume resumes a target, or records why it cannot deliver.

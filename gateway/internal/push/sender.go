@@ -73,12 +73,18 @@ type Sender struct {
 	shares  *fair.Budget[tenancy.NamespaceID] // of workers
 	// outboxes has the signals to forward. A node has an entry while a goroutine forwards to it.
 	outboxes map[string]map[queueID]struct{}
+	// triggerWorkers has the namespaces whose triggers are sending, and nextBatch is when each tenant's next batch may start.
+	triggerWorkers map[tenancy.NamespaceID]*triggerWorker
+	nextBatch      *lru.Cache[tenancy.TenantID, time.Time]
 }
 
 // lifetime lets a shutdown cancel the HTTP requests before the operations that settle them.
 type lifetime struct {
 	operations, requests             context.Context //nolint:containedctx // signals start the work, not callers
 	cancelOperations, cancelRequests context.CancelFunc
+	// Triggers have nothing to settle, so they stop first.
+	triggers       context.Context //nolint:containedctx // as above
+	cancelTriggers context.CancelFunc
 }
 
 type queueID struct {
@@ -101,6 +107,8 @@ func NewSender(cfg Config) *Sender {
 	s.limiter = newLimiter(cmp.Or(cfg.Concurrency, ConcurrencyDefault), s.metrics)
 	s.names, _ = lru.New[tenancy.NamespaceID, namespace](cacheSize) // fails only for sizes below 1
 	s.latestKeys, _ = lru.New[string, string](cacheSize)
+	s.nextBatch, _ = lru.New[tenancy.TenantID, time.Time](cacheSize)
+	s.triggerWorkers = make(map[tenancy.NamespaceID]*triggerWorker)
 	return s
 }
 
@@ -108,9 +116,10 @@ func NewSender(cfg Config) *Sender {
 func (s *Sender) Start(ctx context.Context) {
 	operations, cancelOperations := context.WithCancel(context.WithoutCancel(ctx))
 	requests, cancelRequests := context.WithCancel(operations)
+	triggers, cancelTriggers := context.WithCancel(ctx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.life = &lifetime{operations, requests, cancelOperations, cancelRequests}
+	s.life = &lifetime{operations, requests, cancelOperations, cancelRequests, triggers, cancelTriggers}
 	context.AfterFunc(ctx, s.drain)
 }
 
@@ -131,6 +140,7 @@ func (s *Sender) Stop(ctx context.Context) {
 	s.life = nil
 	s.mu.Unlock()
 	s.drain()
+	life.cancelTriggers()
 	stopped := make(chan struct{})
 	go func() {
 		s.running.Wait()

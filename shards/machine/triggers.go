@@ -1,0 +1,99 @@
+package machine
+
+import (
+	"bytes"
+	"fmt"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards/internal/trigger"
+	"github.com/flotillakv/flotilla/shards/mvcc"
+	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// LevelTriggers is the feature level that introduced triggers.
+const LevelTriggers = trigger.Level
+
+var (
+	_ trigger.Tx   = procedureTx{}
+	_ trigger.Rows = callRows{}
+)
+
+// TriggersKey returns the key of the row in TableProcedures that exists while a namespace has triggers.
+func TriggersKey() []byte { return trigger.SetKey() }
+
+// triggerWriter is the key space of a namespace that has triggers. It starts the cursor of each idle trigger that a write matches.
+// Versions are stored only once a command can no longer be rejected.
+type triggerWriter struct {
+	mvcc.Writer
+
+	s      *scope
+	filter trigger.Filter
+	loaded bool
+}
+
+// withTriggers wraps the scope's key space if necessary. It ignores the shard's feature level, because a namespace can move to a
+// shard whose level is about to be raised.
+func (s *scope) withTriggers(w mvcc.Writer) mvcc.Writer {
+	if s.ns.triggers == 0 {
+		return w
+	}
+	return &triggerWriter{Writer: w, s: s}
+}
+
+// UnwrapReader implements mvcc.ReaderWrapper.
+func (w *triggerWriter) UnwrapReader() mvcc.Reader { return w.Writer }
+
+// PutVersion implements mvcc.Writer.
+func (w *triggerWriter) PutVersion(key []byte, rev mvcc.Revision, stored []byte) error {
+	s, kind := w.s, trigger.KindOf(stored)
+	if err := w.Writer.PutVersion(key, rev, stored); err != nil {
+		return err
+	}
+	if !w.loaded {
+		row, _, err := s.batch.Row(TableProcedures, s.id, trigger.FilterKey())
+		if err != nil {
+			return fmt.Errorf("read the filter of the triggers: %w", err)
+		}
+		s.m.meter.Read(len(row))
+		w.filter, w.loaded = bytes.Clone(row), true
+	}
+	if !w.filter.Matches(key, kind) {
+		return nil
+	}
+	s.m.meter.Limited = false // the write is already stored
+	tx := s.m.alone(s.batch, s.ns).begin()
+	if err := procedure.Try(func() { w.filter = trigger.Start(tx.of(trigger.ID), key, kind, rev) }); err != nil {
+		return err
+	}
+	return tx.commit()
+}
+
+// triggerBacklog returns the result of trigger.Backlog for a namespace with the given number of triggers.
+func triggerBacklog(rows Rows, id tenancy.NamespaceID, triggers uint32) (oldest mvcc.Revision, sending bool, err error) {
+	if triggers > 0 {
+		err = procedure.Try(func() { oldest, sending = trigger.Backlog(procedureRows{rows, id, trigger.ID}) })
+	}
+	return oldest, sending, err
+}
+
+// History implements trigger.Tx.
+func (t procedureTx) History() mvcc.Reader { return t.s.batch.Namespace(t.s.id) }
+
+// StorageQuota implements trigger.Tx.
+func (t procedureTx) StorageQuota() mvcc.Quota { return t.s.quota }
+
+// SetTriggerCount implements trigger.Tx.
+func (t procedureTx) SetTriggerCount(count int) { t.triggers = new(uint32(count)) }
+
+// KeyState implements trigger.Rows.
+func (t procedureTx) KeyState() mvcc.State { return t.s.ns.state }
+
+// KeyState implements trigger.Rows.
+func (r callRows) KeyState() mvcc.State {
+	var rec internalv1.NamespaceState
+	if err := readState(r.rows, r.ns, &rec); err != nil {
+		procedure.Fail(err)
+	}
+	return StateOf(&rec)
+}

@@ -1,0 +1,42 @@
+package determinism
+
+import (
+	"fmt"
+	"regexp"
+
+	"google.golang.org/protobuf/encoding/prototext"
+	"google.golang.org/protobuf/proto"
+)
+
+// These requests are built from text, because this file is also compiled with the last release, which lacks their types.
+
+// triggerID is the ID of a procedure whose package is internal.
+const triggerID = 9
+
+var triggerVersion = regexp.MustCompile(`\bversion:\s*(\d+)`)
+
+func changeTrigger(c client) proto.Message {
+	if c.node.replica.Level() < 12 {
+		return put(c)
+	}
+	// A resume succeeds only with the current settings, so there are few variants.
+	name := c.name()
+	return c.parse("flotilla.internal.v1.ChangeTriggerRequest", "name: %q change: TRIGGER_CHANGE_%s triggers_max: 3 settings {queue: %q include_values: true %s}",
+		name, pick(c, "SET", "SET", "SET", "SET", "PAUSE", "RESUME", "RESUME", "DELETE"), name, pick(c, "", "", `prefix: "a"`, "kinds: [2, 3]"))
+}
+
+func advanceTriggers(c client) proto.Message {
+	if c.node.replica.Level() < 12 {
+		return put(c)
+	}
+	text := fmt.Appendf(nil, "bytes_max: %d location: %q", pick(c, 0, 0, 1, 300), rarely(c, 100, "elsewhere"))
+	stored := prototext.Format(c.read(c.parse("flotilla.internal.v1.ReadTriggersRequest", "")))
+	for _, version := range triggerVersion.FindAllStringSubmatch(stored, -1) {
+		list := "valid_versions"
+		if c.oneIn(50) {
+			list = "revoked_versions"
+		}
+		text = fmt.Appendf(text, " %s: %s", list, version[1])
+	}
+	return c.parse("flotilla.internal.v1.AdvanceTriggersRequest", "%s", text)
+}

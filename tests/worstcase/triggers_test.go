@@ -1,0 +1,90 @@
+package worstcase_test
+
+import (
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+
+	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
+	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/tenancy"
+)
+
+// triggerID is the ID of a procedure whose package is internal.
+const triggerID = 9
+
+// triggerBatch leaves space for the rows of the groups, which are written after the last message.
+const triggerBatch = procedure.InlineUnits + slice
+
+func triggerCases() []worstCase {
+	return []worstCase{
+		{
+			name: "a trigger inside a large revision", n: 200, full: 100_000,
+			bounds: bounds{"AdvanceTriggers": triggerBatch},
+			run: func(s *shard, n int) {
+				for i := range n / 100 {
+					s.do(txn(100, func(j int) proto.Message { return &flotillav1.PutRequest{Key: []byte(name(100*i + j))} }))
+				}
+				batch := s.triggers(1, func(int) string { return "n" })
+				s.do(&flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Range{Range: &flotillav1.KeyRange{Prefix: []byte("n")}}})
+				s.measure()
+				s.repeat(batch)
+				s.requireSent(n)
+			},
+		},
+		{
+			name: "a trigger with large keys and values", n: 10, full: 1000,
+			bounds: bounds{"AdvanceTriggers": triggerBatch},
+			run: func(s *shard, n int) {
+				batch := s.triggers(1, func(int) string { return "" })
+				for i := range n {
+					s.do(&flotillav1.PutRequest{Key: []byte(padded(i, 4<<10)), Value: make([]byte, 16<<10<<(i%2*4))})
+				}
+				s.measure()
+				s.repeat(batch)
+				s.requireSent(n)
+			},
+		},
+		{
+			name: "the most triggers behind other keys", n: 100, full: 100_000,
+			bounds: bounds{
+				"AdvanceTriggers": triggerBatch, "ChangeTrigger": 4 * few, "ReadTriggers": 4 * few, "trigger timer: reminder": 4 * few,
+				"Txn": inline,
+			},
+			run: func(s *shard, n int) {
+				s.measure()
+				prefix := func(i int) string { return padded(i, 512) }
+				batch := s.triggers(tenancy.TriggersMax, prefix)
+				s.do(&flotillav1.PutRequest{Key: []byte("other")})
+				s.do(txn(tenancy.TriggersMax, func(i int) proto.Message { return &flotillav1.PutRequest{Key: []byte(prefix(i))} }))
+				for range n / 100 {
+					s.do(txn(100, func(i int) proto.Message { return &flotillav1.PutRequest{Key: []byte(name(i))} }))
+				}
+				s.pass(time.Second)
+				s.repeat(batch)
+				s.requireSent(1)
+			},
+		},
+	}
+}
+
+// triggers creates triggers with the longest names, and returns the request that advances them.
+func (s *shard) triggers(n int, prefix func(i int) string) *internalv1.AdvanceTriggersRequest {
+	batch := &internalv1.AdvanceTriggersRequest{}
+	for i := range n {
+		set := call[*internalv1.ChangeTriggerResponse](s, &internalv1.ChangeTriggerRequest{
+			Name: padded(i, 128), Change: internalv1.TriggerChange_TRIGGER_CHANGE_SET,
+			Settings: &flotillav1.TriggerSettings{Prefix: []byte(prefix(i)), Queue: padded(i, 256), IncludeValues: true},
+		})
+		batch.ValidVersions = append(batch.ValidVersions, set.GetTrigger().GetVersion())
+	}
+	return batch
+}
+
+func (s *shard) requireSent(n int) {
+	for _, t := range call[*internalv1.ReadTriggersResponse](s, &internalv1.ReadTriggersRequest{}).GetTriggers() {
+		require.EqualValues(s.tb, n, t.GetSent())
+	}
+}
