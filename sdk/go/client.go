@@ -27,6 +27,7 @@ type Client struct {
 	queues       flotillav1connect.QueueServiceClient
 	schedules    flotillav1connect.ScheduleServiceClient
 	push         flotillav1connect.PushServiceClient
+	triggers     flotillav1connect.TriggerServiceClient
 	services     flotillav1connect.RegistryServiceClient
 	configs      flotillav1connect.ConfigServiceClient
 	groups       flotillav1connect.WorkGroupServiceClient
@@ -76,6 +77,7 @@ func New(cfg Config) (*Client, error) {
 		queues:    flotillav1connect.NewQueueServiceClient(all, base, options...),
 		schedules: flotillav1connect.NewScheduleServiceClient(all, base, options...),
 		push:      flotillav1connect.NewPushServiceClient(all, base, options...),
+		triggers:  flotillav1connect.NewTriggerServiceClient(all, base, options...),
 		services:  flotillav1connect.NewRegistryServiceClient(all, base, options...),
 		configs:   flotillav1connect.NewConfigServiceClient(all, base, options...),
 		groups:    flotillav1connect.NewWorkGroupServiceClient(all, base, options...),
@@ -140,6 +142,7 @@ func (c *Client) Namespace(name string) *Namespace {
 		Elections: &Elections{client: c, namespace: name}, Schedules: &Schedules{client: c, namespace: name},
 		Registry: &Registry{client: c, namespace: name}, Configs: &Configs{client: c, namespace: name},
 		WorkGroups: &WorkGroups{client: c, namespace: name}, PushTargets: &PushTargets{client: c, namespace: name},
+		Triggers: &Triggers{client: c, namespace: name},
 	}
 }
 
@@ -165,6 +168,8 @@ type Namespace struct {
 	WorkGroups *WorkGroups
 	// PushTargets manages the URLs to which queues are delivered.
 	PushTargets *PushTargets
+	// Triggers manages the triggers that send changes of keys to queues.
+	Triggers *Triggers
 }
 
 // credential adds the API key to every request. It is a closure, so printing it does not reveal the key.

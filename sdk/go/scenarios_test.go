@@ -406,6 +406,16 @@ func TestSchedulesAsInTheManual(t *testing.T) {
 	require.True(t, next.After(time.Now()))
 }
 
+func triggered(ctx context.Context, ns *flotilla.Namespace) error {
+	_, err := ns.Triggers.Set(ctx, "index", flotilla.TriggerSettings{Prefix: "users/", Queue: "reindex"}, nil)
+	return err
+}
+
+func TestTriggersAsInTheManual(t *testing.T) {
+	t.Parallel()
+	require.NoError(t, triggered(t.Context(), wholeNamespace("manual-triggers")))
+}
+
 func registered(ctx context.Context, ns *flotilla.Namespace, address string) error {
 	instance, err := ns.Registry.Register(ctx, flotilla.Instance{Service: "orders", Address: address, Port: 8080, Zone: "eu"}, nil)
 	if err != nil {

@@ -69,7 +69,7 @@ func (s *tenantScenario) push(ctx context.Context, verb string, args []string) (
 		deleted, err := targets.Delete(ctx, queue)
 		return []string{ifSo(deleted, "done") + ifSo(!deleted, "nothing")}, err
 	default:
-		return s.account(ctx, verb, args)
+		return s.triggers(ctx, verb, args)
 	}
 }
 

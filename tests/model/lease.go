@@ -27,6 +27,8 @@ type Leased struct {
 	leases map[int64]lease
 	// issued has every lease ID that a key with a TTL ever had.
 	issued map[int64]bool
+	// expiries lists the revisions in which keys expired.
+	expiries []uint64
 }
 
 type lease struct {
@@ -108,12 +110,19 @@ func (m *Leased) ExpireLeases(nowMS uint64) (leases, keys int) {
 	var together []int64
 	for _, id := range due {
 		if m.CountsTowardQuota(id) {
-			keys += m.endLease(id)
+			keys += m.expire(id)
 		} else {
 			together = append(together, id)
 		}
 	}
-	return len(due) - len(together), keys + m.endLease(together...)
+	return len(due) - len(together), keys + m.expire(together...)
+}
+
+func (m *Leased) expire(ids ...int64) (deleted int) {
+	if deleted = m.endLease(ids...); deleted > 0 {
+		m.expiries = append(m.expiries, m.Revision())
+	}
+	return deleted
 }
 
 // LeaseIDs are the leases that there are, by id.

@@ -2,6 +2,8 @@
 
 import inspect
 
+import flotilla
+
 
 async def done(result):
     """Return the result of a call of either client."""
@@ -47,6 +49,32 @@ class TenantCommands:
 
     async def do_deletetarget(self, queue):
         return "done" if await done(self.client.push_targets.delete(queue)) else "nothing"
+
+    # Triggers
+
+    async def do_settrigger(self, name, prefix, queue, *kinds):
+        await done(self.client.triggers.set(name, prefix, queue, kinds=kinds))
+
+    async def do_trigger(self, name):
+        trigger = await done(self.client.triggers.get(name))
+        return " ".join([trigger.prefix, trigger.queue, *trigger.kinds]) if trigger else "nothing"
+
+    async def do_triggers(self, prefix=""):
+        return [f"{trigger.name} {trigger.state}" for trigger in await listed(self.client.triggers.scan(prefix))]
+
+    async def do_pausetrigger(self, name):
+        await done(self.client.triggers.pause(name))
+
+    async def do_resumetrigger(self, name):
+        await done(self.client.triggers.resume(name))
+
+    async def do_deletetrigger(self, name):
+        return "done" if await done(self.client.triggers.delete(name)) else "nothing"
+
+    async def do_parsechange(self, body):
+        change = flotilla.KeyChange.parse(body)
+        key, value = change.key.encode(errors="surrogateescape"), change.value or b""
+        return f"{change.kind} {key.hex()}:{value.hex()} {change.revision} {change.last_revision or 0}"
 
     # Account settings
 

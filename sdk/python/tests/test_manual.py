@@ -105,6 +105,10 @@ class Manual(Case):
         self.run_page("schedules")
         self.assertEqual(self.client.schedules.get("nightly").cron, "30 2 * * *")
 
+    def test_triggers(self):
+        self.run_page("triggers")
+        self.assertEqual(self.client.triggers.get("index").queue, "reindex")
+
     def test_services(self):
         served = []
         with self.client.registry.register("billing", "10.0.0.9", 8080):

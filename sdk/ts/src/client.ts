@@ -16,6 +16,7 @@ import { Schedules } from "./schedule.js";
 import type { Transaction } from "./step.js";
 import { Tenant } from "./tenant.js";
 import { type TransactionResult, transact } from "./transaction.js";
+import { Triggers } from "./triggers.js";
 import { WorkGroups } from "./workgroup.js";
 
 /** The maximum number of namespace handles that a client caches. */
@@ -37,6 +38,8 @@ export class Namespace {
   readonly schedules: Schedules;
   /** The URLs to which queues are delivered. */
   readonly pushTargets: PushTargets;
+  /** The triggers that send changes of keys to queues. */
+  readonly triggers: Triggers;
   /** Service discovery. */
   readonly registry: Registry;
   /** Configuration documents. */
@@ -54,6 +57,7 @@ export class Namespace {
     this.elections = new Elections(connection, name);
     this.schedules = new Schedules(connection, name);
     this.pushTargets = new PushTargets(connection, name);
+    this.triggers = new Triggers(connection, name);
     this.registry = new Registry(connection, name);
     this.configs = new Configs(connection, name);
     this.workGroups = new WorkGroups(connection, name);

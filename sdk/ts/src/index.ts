@@ -39,6 +39,7 @@ export type { IssuerInfo, IssuerOptions, IssuerRule } from "./issuer.js";
 export { JobError, type JobFailure, type JobInfo, type JobState } from "./job-info.js";
 export type { JobRef, WaitJobOptions } from "./job-lookup.js";
 export { type Job, type JobKind, type JobKindWithResult, Jobs, jobKind, newJob, PushJobs } from "./jobs.js";
+export { type KeyChange, parseKeyChange } from "./key-change.js";
 export { KV } from "./kv.js";
 export type {
   AddOptions,
@@ -107,6 +108,7 @@ export { ServiceCache, type ServiceCacheOptions } from "./service-cache.js";
 export type { If, Step, Transaction } from "./step.js";
 export { type NamespaceInfo, Tenant, type TokenOptions, type UsageHour } from "./tenant.js";
 export type { StepResult, TransactionResult } from "./transaction.js";
+export { type TriggerInfo, type TriggerOptions, type TriggerSettings, Triggers } from "./triggers.js";
 export type { WatchOptions } from "./watch.js";
 export {
   type PartitionInfo,

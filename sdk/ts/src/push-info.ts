@@ -155,11 +155,12 @@ export function pushAttempt({ messageId, attempt, startedAt, duration, outcome, 
   };
 }
 
-/** Converts the name of an enum value. A value from a newer server has no name. */
-function kebab<Name>(name = "UNSPECIFIED"): Name {
+/** Converts the name of an enum value. A value from a newer server has no name. @internal */
+export function kebab<Name>(name = "UNSPECIFIED"): Name {
   return name.toLowerCase().replaceAll("_", "-") as Name;
 }
 
-function dateOf(timestamp: Timestamp | undefined): Date | undefined {
+/** @internal */
+export function dateOf(timestamp: Timestamp | undefined): Date | undefined {
   return timestamp && timestampDate(timestamp);
 }

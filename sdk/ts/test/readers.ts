@@ -132,6 +132,12 @@ export const readers: Readonly<Record<string, Reader>> = {
       await client.schedules.run("nightly");
       assert.equal((await client.queue("reports").receive())[0]?.text(), "all");`,
   },
+  "docs/use/triggers.md": {
+    finds: `
+      await client.kv.put("users/42", "Ada");
+      assert.match((await client.queue("reindex").receive())[0]?.text() ?? "", /"key":"users.42"/);
+      await client.triggers.delete("index");`,
+  },
   "docs/use/services.md": {
     has: `
       import { createServer } from "node:http";

@@ -1,4 +1,4 @@
-import { type Client, FlotillaError } from "@flotilla/client";
+import { type Client, FlotillaError, parseKeyChange, type TriggerSettings } from "@flotilla/client";
 import { all } from "./refused.js";
 
 /** Runs the lines of a scenario in sdk/scenarios/tenant. */
@@ -19,7 +19,8 @@ export class TenantScenario {
       return [await this.#push(verb, args)].flat();
     } catch (error) {
       if (error instanceof FlotillaError) {
-        return [error.reason === "PUSH_TARGET_NOT_FOUND" && verb === "target" ? "nothing" : `error ${error.reason}`];
+        const missing = { target: "PUSH_TARGET_NOT_FOUND", trigger: "TRIGGER_NOT_FOUND" }[verb];
+        return [error.reason === missing ? "nothing" : `error ${error.reason}`];
       }
       throw error;
     }
@@ -45,6 +46,33 @@ export class TenantScenario {
         return done(push.resume(queue));
       case "deletetarget":
         return (await push.delete(queue)) ? "done" : "nothing";
+      default:
+        return this.#triggers(verb, args);
+    }
+  }
+
+  async #triggers(verb: string, args: string[]): Promise<string | string[]> {
+    const { triggers } = this.#client;
+    const [name = "", prefix = "", queue = "", ...kinds] = args;
+    switch (verb) {
+      case "settrigger":
+        return done(triggers.set(name, { prefix, queue, kinds } as TriggerSettings));
+      case "trigger": {
+        const { settings } = await triggers.get(name);
+        return `${settings?.prefix} ${settings?.queue} ${settings?.kinds.join(" ")}`;
+      }
+      case "triggers":
+        return (await all(triggers.list({ prefix: name }))).map((trigger) => `${trigger.name} ${trigger.state}`);
+      case "pausetrigger":
+        return done(triggers.pause(name));
+      case "resumetrigger":
+        return done(triggers.resume(name));
+      case "deletetrigger":
+        return (await triggers.delete(name)) ? "done" : "nothing";
+      case "parsechange": {
+        const { kind, key, value = "", revision, lastRevision = 0 } = parseKeyChange(name);
+        return `${kind} ${Buffer.from(key).toString("hex")}:${Buffer.from(value).toString("hex")} ${revision} ${lastRevision}`;
+      }
       default:
         return this.#account(verb, args);
     }

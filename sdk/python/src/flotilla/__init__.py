@@ -42,6 +42,7 @@ from ._blocking import (
     Schedules,
     Stream,
     Tenant,
+    Triggers,
     TypedKV,
     WorkGroups,
     Worker,
@@ -84,6 +85,7 @@ from ._registry import AsyncRegistration, AsyncRegistry, Health, Instance, Servi
 from ._schedule import AsyncSchedules, Run, ScheduleInfo
 from ._tenant import AsyncTenant
 from ._tracing import Tracing
+from ._triggers import AsyncTriggers, KeyChange, TriggerInfo
 from ._typed import AsyncTypedKV, TypedEntry, TypedEntryWithTTL
 from ._watch import Change
 from ._wire import Data, Duration, Fence
@@ -120,6 +122,7 @@ __all__ = [
     "AsyncSchedules",
     "AsyncStream",
     "AsyncTenant",
+    "AsyncTriggers",
     "AsyncTypedKV",
     "AsyncWorkGroups",
     "AsyncWorker",
@@ -156,6 +159,7 @@ __all__ = [
     "JobState",
     "Jobs",
     "KV",
+    "KeyChange",
     "Leader",
     "Leadership",
     "Lease",
@@ -211,6 +215,8 @@ __all__ = [
     "Tenant",
     "Token",
     "Tracing",
+    "TriggerInfo",
+    "Triggers",
     "TypedEntry",
     "TypedEntryWithTTL",
     "TypedKV",

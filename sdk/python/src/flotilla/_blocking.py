@@ -46,6 +46,7 @@ from ._registry import AsyncRegistration, AsyncRegistry, Health, Instance, Servi
 from ._schedule import AsyncSchedules, Run, ScheduleInfo
 from ._tenant import AsyncTenant
 from ._tracing import Tracing
+from ._triggers import AsyncTriggers, TriggerInfo
 from ._txn_types import Condition, Operation, Result
 from ._typed import AsyncTypedKV, TypedEntry, TypedEntryWithTTL
 from ._watch import Change
@@ -135,6 +136,10 @@ class Client(Facade, of=AsyncClient):
     @property
     def push_targets(self) -> PushTargets:
         return wrap(self._inner.push_targets)
+
+    @property
+    def triggers(self) -> Triggers:
+        return wrap(self._inner.triggers)
 
     @property
     def tenant(self) -> Tenant:
@@ -1412,6 +1417,60 @@ class Tenant(Facade, of=AsyncTenant):
     def quota_usage(self) -> QuotaReport:
         """Report how close the tenant is to its limits."""
         return run(self._inner.quota_usage())
+
+
+class Triggers(Facade, of=AsyncTriggers):
+    """The triggers of a namespace. Setting one requires the watch and queue-send permissions."""
+
+    __slots__ = ()
+
+    def set(
+        self,
+        name: str,
+        prefix: str | bytes,
+        queue: str,
+        *,
+        kinds: Sequence[str] = (),
+        include_values: bool = False,
+        if_version: int | None = None,
+        paused: bool = False,
+    ) -> TriggerInfo:
+        """Create a trigger, which starts with the next change, or replace its settings.
+
+        :param kinds: any of "put", "delete" and "expire". Defaults to all three.
+        :param include_values: add values of up to 16 KiB to the messages.
+        :param if_version: raise ConflictError unless the trigger has this version. 0 means no trigger.
+        :param paused: also pause the trigger. False does not resume it.
+        """
+        return run(self._inner.set(
+            name,
+            prefix,
+            queue,
+            kinds=kinds,
+            include_values=include_values,
+            if_version=if_version,
+            paused=paused,
+        ))
+
+    def get(self, name: str) -> TriggerInfo | None:
+        """Return a trigger, or None."""
+        return run(self._inner.get(name))
+
+    def scan(self, prefix: str = "") -> Iterator[TriggerInfo]:
+        """Iterate over the triggers whose names have a prefix, sorted by name."""
+        return iterate(self._inner.scan(prefix))
+
+    def pause(self, name: str) -> None:
+        """Stop a trigger, which keeps its position."""
+        run(self._inner.pause(name))
+
+    def resume(self, name: str) -> None:
+        """Continue with the oldest unsent change. The trigger then depends on this client's credential."""
+        run(self._inner.resume(name))
+
+    def delete(self, name: str) -> bool:
+        """Delete a trigger, and return whether it existed. Its messages stay in the queue."""
+        return run(self._inner.delete(name))
 
 
 class TypedKV(Facade, Generic[T], of=AsyncTypedKV):

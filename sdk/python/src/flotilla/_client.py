@@ -26,6 +26,7 @@ from ._schedule import AsyncSchedules
 from ._tenant import AsyncTenant
 from ._tracing import Tracing, checked_tracing
 from ._transaction import transact
+from ._triggers import AsyncTriggers
 from ._txn_types import Condition, Operation, Result
 from ._typed import AsyncTypedKV
 from ._wire import Duration, Fence, to_seconds
@@ -111,6 +112,10 @@ class AsyncClient:
     @property
     def push_targets(self) -> AsyncPushTargets:
         return AsyncPushTargets(self._caller)
+
+    @property
+    def triggers(self) -> AsyncTriggers:
+        return AsyncTriggers(self._caller)
 
     @property
     def tenant(self) -> AsyncTenant:
