@@ -51,6 +51,8 @@ type Copier struct {
 	Trouble func(err error)
 	// PushTargets is set to true if a restore, fork, rewind or move copies a push target, which is then paused. It may be nil.
 	PushTargets *atomic.Bool
+	// Triggers is like PushTargets, for triggers.
+	Triggers *atomic.Bool
 
 	// large is a semaphore for backups of more than largeBytes. Nil means unlimited.
 	large chan struct{}

@@ -11,16 +11,20 @@ import (
 	"github.com/flotillakv/flotilla/shards/queue"
 )
 
-// notePushTargets sets PushTargets if rows contain a push target.
+// notePushTargets sets PushTargets if rows contain a push target, and Triggers if they contain a trigger.
 func (c *Copier) notePushTargets(rows []byte) {
 	if c.PushTargets != nil && !c.PushTargets.Load() && hasPushTarget(rows) {
 		c.PushTargets.Store(true)
 	}
+	if c.Triggers != nil && !c.Triggers.Load() && hasProcedureRow(rows, machine.TriggersKey()) {
+		c.Triggers.Store(true)
+	}
 }
 
-// hasPushTarget ignores malformed rows, which the cluster rejects.
-func hasPushTarget(rows []byte) bool {
-	prefix := queue.PushTargetPrefix()
+func hasPushTarget(rows []byte) bool { return hasProcedureRow(rows, queue.PushTargetPrefix()) }
+
+// hasProcedureRow ignores malformed rows, which the cluster rejects.
+func hasProcedureRow(rows, prefix []byte) bool {
 	var row internalv1.MovedRow
 	for {
 		encoded, n := protowire.ConsumeBytes(rows)

@@ -43,6 +43,7 @@ import (
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/template"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/tenant"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/top"
+	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/trigger"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/upgrade"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/verify"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmd/workgroup"
@@ -61,7 +62,7 @@ func addCommands(root *cobra.Command, e *Env) {
 	cmdline.AddCommands(root, "Coordinate processes",
 		lease.NewCommand(env), lock.NewCommand(env), election.NewCommand(env), service.NewCommand(env), workgroup.NewCommand(env), ratelimit.NewCommand(env))
 	cmdline.AddCommands(root, "Send messages and run jobs",
-		queue.NewCommand(env), job.NewCommand(env), push.NewCommand(env), schedule.NewCommand(env))
+		queue.NewCommand(env), job.NewCommand(env), push.NewCommand(env), schedule.NewCommand(env), trigger.NewCommand(env))
 	cmdline.AddCommands(root, "Manage a tenant",
 		namespace.NewCommand(env), quota.NewCommand(env), audit.NewCommand(env), etcd.NewCommand(env))
 	cmdline.AddCommands(root, "Control access",

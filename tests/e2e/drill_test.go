@@ -131,6 +131,11 @@ func (d *drill) useEveryFeature(t *testing.T, node *process.Process) {
 	succeeds(running.SetPushTarget(ctx, &flotillav1.SetPushTargetRequest{Queue: "paused-later", Settings: settings}))(t)
 	held.set(settings)
 	succeeds(held.PausePushTarget(ctx, &flotillav1.PausePushTargetRequest{Namespace: "held", Queue: "q"}))(t)
+	// The queue is full, so the backups have a cursor with an unsent change.
+	triggered := newTriggerUser(t, node, d.key, "default")
+	require.NoError(t, errors.Join(triggered.Queue("changes").Set(ctx, flotilla.QueueSettings{MessagesMax: 1}), triggered.set("changes")))
+	triggered.put("k/sent", "")
+	triggered.put("k/unsent", "")
 	operate(t, node, done, "backup fork shop/default shop/fork")
 
 	for _, line := range []string{"queue send jobs hello", "schedule put nightly jobs --cron @daily", "config publish limits -"} {
@@ -246,7 +251,14 @@ func (d *drill) requireSecrets(t *testing.T, node *process.Process) {
 	succeeds(u.PausePushTarget(t.Context(), &flotillav1.PausePushTargetRequest{Queue: "paused-later"}))(t)
 	require.Contains(t, operate(t, node, done, "push resume-restored --dry-run"), "would be resumed")
 	require.Equal(t, pausedAsRestored, u.get().GetTarget().GetPauseReason())
-	require.JSONEq(t, `[{"tenant":"shop","namespace":"default","queue":"q","resumed":true}]`, node.Home.Run(t, "push", "resume-restored", "-o", "json").Stdout)
+	triggered := newTriggerUser(t, node, d.key, "default")
+	triggered.put("k/restored", "")
+	require.Equal(t, triggerRestored, triggered.get("changes").PauseReason)
+	require.JSONEq(t, `[{"tenant":"shop","namespace":"default","queue":"changes","trigger":"changes","resumed":true},
+		{"tenant":"shop","namespace":"default","queue":"q","resumed":true}]`, node.Home.Run(t, "push", "resume-restored", "-o", "json").Stdout)
+	for _, key := range []string{"k/sent", "k/unsent", "k/restored"} {
+		require.Equal(t, key, triggered.next("changes").Key)
+	}
 	p := d.receiver.next(t)
 	require.True(t, p.signedWith(d.pushSecrets[0]) && p.signedWith(d.pushSecrets[1]))
 	require.Equal(t, "hidden", p.header.Get("X-Token"))

@@ -83,12 +83,15 @@ func backupToJSON(at location, folder string, m *backup.Manifest, err error) bac
 func newCopier(env *term.Env, client api.AdminClient, at location) *backup.Copier {
 	return &backup.Copier{
 		Cluster: client, Place: at.Place, Keys: at.keys, Limit: at.rate.Limiter(), Progress: output.NewProgressBar(env).Draw,
-		Trouble: func(err error) { env.Notef("retrying: %s", exit.Describe(err)) }, PushTargets: new(atomic.Bool),
+		Trouble: func(err error) { env.Notef("retrying: %s", exit.Describe(err)) }, PushTargets: new(atomic.Bool), Triggers: new(atomic.Bool),
 	}
 }
 
-// WarnOfPausedTargets explains how to resume the push targets that were copied, if there were any.
+// WarnOfPausedTargets explains how to resume the push targets and triggers that were copied, if there were any.
 func WarnOfPausedTargets(env *term.Env, copier *backup.Copier) {
+	if copier.Triggers.Load() {
+		env.Note("warning: triggers are paused: see 'flotilla trigger list' and 'flotilla trigger resume'")
+	}
 	if copier.PushTargets.Load() {
 		env.Note("warning: push targets are paused: see 'flotilla push list' and 'flotilla push resume'.",
 			"In another cluster or tenant, first run 'flotilla push set' with each target's secrets")

@@ -361,6 +361,9 @@ func (r *restoreOptions) apply(ctx context.Context, copier *backup.Copier, plans
 	err := copier.RestoreTenants(ctx, plans, restored.add)
 	restored.addUnconfirmed(plans)
 	printErr := restored.end()
+	if copier.Triggers.Load() {
+		r.env.Note("warning: triggers are paused: resume them with 'flotilla push resume-restored'")
+	}
 	if copier.PushTargets.Load() {
 		r.env.Note("warning: push targets are paused: once the original no longer delivers, resume them with 'flotilla push resume-restored'")
 	}

@@ -16,10 +16,11 @@ import (
 func newResumeRestoredCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "resume-restored [TENANT]",
-		Short: "Resume all push targets that a restore has paused (operators only)",
+		Short: "Resume push targets and triggers that a restore has paused (operators only)",
 		Long: `Resumes the push targets of one tenant, or of all tenants, that were running when the tenant or the
 cluster was backed up. Targets that were paused or disabled at that time, or that someone has paused
 since the restore, stay paused. So do the targets of forks and of namespaces that were restored alone.
+Triggers are resumed by the same rules.
 
 Stop the old cluster first, or both clusters deliver the same messages. Exits with 1 if a target
 cannot be resumed. It is safe to run the command again.`,
@@ -66,13 +67,17 @@ func printRestored(out *output.Printer, targets []*adminv1.RestoredPushTarget, d
 			{"tenant", t.GetTenant()},
 			{"namespace", t.GetNamespace()},
 			{"queue", t.GetQueue()},
+			{"trigger?", t.GetTrigger()},
 			{"resumed", t.GetProblem() == "" && !dryRun},
 			{"problem?", t.GetProblem()},
 		}
 		rows[i] = []string{t.GetTenant() + "/" + t.GetNamespace(), t.GetQueue(), result}
+		if t.GetTrigger() != "" {
+			rows[i][1] += " (trigger " + t.GetTrigger() + ")"
+		}
 	}
 	if err := out.PrintEither(items, []string{"NAMESPACE", "QUEUE", "RESULT"}, rows); err != nil || problems == 0 {
 		return err
 	}
-	return fmt.Errorf("%d of %d push targets cannot be resumed", problems, len(targets))
+	return fmt.Errorf("%d of %d push targets and triggers cannot be resumed", problems, len(targets))
 }

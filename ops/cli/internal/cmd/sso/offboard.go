@@ -29,7 +29,7 @@ keys and issuers that were created with their keys. Disable the person at the pr
 can sign in again. It is safe to repeat the command.
 
 Finding push targets requires the queue-push and queue-receive permissions, and wakes sleeping
-namespaces.`,
+namespaces. The person's triggers are paused too, which requires watch and queue-send.`,
 		Example: `  $ flotilla sso offboard ann@example.com --dry-run
   $ flotilla sso offboard ann@example.com`,
 	}
@@ -122,9 +122,10 @@ func (o *offboarding) pass(ctx context.Context, apply bool) (list []holding, err
 			return list, ctx.Err()
 		}
 		targets, failed := o.pushTargets(ctx, ns.Name, found, apply)
-		list = append(list, targets...)
+		triggers, triggersErr := o.triggers(ctx, ns.Name, found, apply)
+		list, failed = slices.Concat(list, targets, triggers), cmp.Or(failed, triggersErr)
 		if failed != nil && err == nil {
-			err = fmt.Errorf("check the push targets of namespace %s: %w", ns.Name, failed)
+			err = fmt.Errorf("check the push targets and triggers of namespace %s: %w", ns.Name, failed)
 		}
 	}
 	if err != nil {
@@ -144,16 +145,11 @@ func (o *offboarding) pushTargets(ctx context.Context, namespace string, found *
 		_, name, _ := strings.Cut(target.SetBy, "/")
 		// Once a key and its successors are revoked, its targets stay paused, so a repeated command has nothing to do.
 		revoked := target.PauseReason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_CREDENTIAL_REVOKED
-		theirs := map[string]bool{
-			"user":   strings.EqualFold(name, o.person),
-			"key":    slices.Contains(found.GetApiKeyIds(), name) || !revoked && strings.EqualFold(target.KeyPerson, o.person),
-			"issuer": slices.Contains(found.GetIssuers(), name),
-		}
 		if _, exists := o.keys[name]; kind == "key" && !exists && target.KeyPerson == "" && target.PauseReason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_UNSPECIFIED {
 			// The key's successor keeps the target running, and the target may be too old to have recorded a person.
 			o.out.Notef("check the URL of push target %s: it was set with API key %s, which has since been rotated", term.Quote(namespace+"/"+target.Queue), term.Quote(name))
 		}
-		if !theirs[kind] || target.PauseReason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED {
+		if !o.owns(found, target.SetBy, target.KeyPerson, revoked) || target.PauseReason == flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED {
 			continue
 		}
 		if apply { // even if it shows as paused, which a new role could undo
@@ -166,6 +162,44 @@ func (o *offboarding) pushTargets(ctx context.Context, namespace string, found *
 		list = append(list, holding{Kind: "push target", Name: namespace + "/" + target.Queue, Detail: "sends to " + host})
 	}
 	return list, nil
+}
+
+// triggers is like pushTargets.
+func (o *offboarding) triggers(ctx context.Context, namespace string, found *flotillav1.OffboardPersonResponse, apply bool) (list []holding, _ error) {
+	triggers := o.client.Namespace(namespace).Triggers
+	for t, err := range triggers.List(ctx, "") {
+		switch {
+		case errors.Is(err, flotilla.ErrUnimplemented): // the cluster has no triggers yet
+			continue
+		case errors.Is(err, flotilla.ErrPermissionDenied), err == nil && t.SetBy == "":
+			o.out.Notef("check the triggers of namespace %s: this credential may not read all of them", namespace)
+			continue
+		case err != nil:
+			return list, err
+		}
+		revoked := t.PauseReason == flotillav1.TriggerPauseReason_TRIGGER_PAUSE_REASON_CREDENTIAL_REVOKED
+		if !o.owns(found, t.SetBy, t.KeyPerson, revoked) || t.PauseReason == flotillav1.TriggerPauseReason_TRIGGER_PAUSE_REASON_REQUESTED {
+			continue
+		}
+		if apply {
+			if err := triggers.Pause(ctx, t.Name); err != nil {
+				return list, err
+			}
+		}
+		list = append(list, holding{Kind: "trigger", Name: namespace + "/" + t.Name, Detail: "sends to queue " + t.Settings.Queue})
+	}
+	return list, nil
+}
+
+// owns reports whether the credential that set a push target or trigger belongs to the person.
+func (o *offboarding) owns(found *flotillav1.OffboardPersonResponse, setBy, keyPerson string, revoked bool) bool {
+	kind, _, _ := strings.Cut(setBy, ":")
+	_, name, _ := strings.Cut(setBy, "/")
+	return map[string]bool{
+		"user":   strings.EqualFold(name, o.person),
+		"key":    slices.Contains(found.GetApiKeyIds(), name) || !revoked && strings.EqualFold(keyPerson, o.person),
+		"issuer": slices.Contains(found.GetIssuers(), name),
+	}[kind]
 }
 
 func (o *offboarding) report(list []holding, err error, done string) error {
