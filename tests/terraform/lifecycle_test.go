@@ -34,6 +34,7 @@ func TestLifecycle(t *testing.T) {
 		"queue set --namespace shop mails --visibility 5m",
 		"push pause --namespace shop mails",
 		"schedule pause --namespace shop digest",
+		"trigger pause --namespace shop carts",
 		"config publish --namespace shop app/limits " + filepath.Join(w.dir, "limits.yaml"),
 	} {
 		w.cli(command)
@@ -48,6 +49,7 @@ func TestLifecycle(t *testing.T) {
 		"flotilla_tenant.acme": "limits plan", "flotilla_namespace.shop": "deletion_protection", "flotilla_allow_list.office": "ranges",
 		"flotilla_api_key.worker": "allow_list", "flotilla_issuer.ci": "audience rules", "flotilla_queue.mails": "visibility",
 		"flotilla_push_target.mails": "paused", "flotilla_schedule.digest": "paused", "flotilla_config_document.limits": "body",
+		"flotilla_trigger.carts": "paused",
 	}, w.plan())
 	w.edit(`"full access"`, `"renamed"`)
 	w.edit(`"Acme"`, `"Acme Ltd"`)
@@ -61,6 +63,7 @@ func TestLifecycle(t *testing.T) {
 		"flotilla_namespace.shop": "shop", "flotilla_api_key.worker": worker, "flotilla_issuer.ci": "ci", "flotilla_allow_list.office": "tenant",
 		"flotilla_queue.dead": "shop/mails/dead", "flotilla_queue.mails": "shop/mails", "flotilla_push_target.mails": "shop/mails",
 		"flotilla_schedule.digest": "shop/digest", "flotilla_schedule.cleanup": "default/cleanup", "flotilla_config_document.limits": "shop/app/limits",
+		"flotilla_trigger.carts": "shop/carts",
 	}
 	var imports strings.Builder
 	for address, id := range ids {

@@ -26,12 +26,13 @@ func TestDestroyKeepsDataUnlessForced(t *testing.T) {
 	w.write("a.json", "{}")
 	for _, command := range []string{
 		"kv put a 1", "lease grant 1h", "queue send a 1", "schedule put a a 1 --every 24h", "config publish a " + filepath.Join(w.dir, "a.json"),
+		"trigger set a none/ a",
 	} {
 		w.cli(command + " --namespace shop")
 	}
 	problems := w.fail("destroy", "-auto-approve")
 	require.Contains(t, problems, `queue "mails" is not empty (messages: 1)`)
-	require.Contains(t, problems, "it has keys, leases, queues, schedules, configuration documents")
+	require.Contains(t, problems, "it has keys, leases, queues, schedules, configuration documents, triggers")
 	require.Empty(t, w.plan())
 
 	w.edit("false", "true")

@@ -41,6 +41,7 @@ type Client struct {
 	Leases        flotillav1connect.LeaseServiceClient
 	Queues        flotillav1connect.QueueServiceClient
 	Push          flotillav1connect.PushServiceClient
+	Triggers      flotillav1connect.TriggerServiceClient
 	Schedules     flotillav1connect.ScheduleServiceClient
 	Configs       flotillav1connect.ConfigServiceClient
 	Registry      flotillav1connect.RegistryServiceClient
@@ -89,6 +90,7 @@ func newClient(cfg Config, transport http.RoundTripper) (*Client, error) {
 		Leases:        bind(tenant, flotillav1connect.NewLeaseServiceClient),
 		Queues:        bind(tenant, flotillav1connect.NewQueueServiceClient),
 		Push:          bind(tenant, flotillav1connect.NewPushServiceClient),
+		Triggers:      bind(tenant, flotillav1connect.NewTriggerServiceClient),
 		Schedules:     bind(tenant, flotillav1connect.NewScheduleServiceClient),
 		Configs:       bind(tenant, flotillav1connect.NewConfigServiceClient),
 		Registry:      bind(tenant, flotillav1connect.NewRegistryServiceClient),

@@ -27,7 +27,7 @@ func protectedError(kind, name string) error {
 func isGone(err error) bool {
 	return errors.Is(err, errNotFound) || api.HasReason(err,
 		flotillav1.Reason_REASON_TENANT_NOT_FOUND, flotillav1.Reason_REASON_NAMESPACE_NOT_FOUND, flotillav1.Reason_REASON_API_KEY_NOT_FOUND,
-		flotillav1.Reason_REASON_ISSUER_NOT_FOUND, flotillav1.Reason_REASON_PUSH_TARGET_NOT_FOUND)
+		flotillav1.Reason_REASON_ISSUER_NOT_FOUND, flotillav1.Reason_REASON_PUSH_TARGET_NOT_FOUND, flotillav1.Reason_REASON_TRIGGER_NOT_FOUND)
 }
 
 // explain adapts the advice in an error to Terraform. The server recommends CLI commands and flags.

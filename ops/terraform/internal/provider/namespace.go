@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"connectrpc.com/connect"
 	"github.com/hashicorp/terraform-plugin-framework/resource/schema"
 	"google.golang.org/protobuf/proto"
 
@@ -129,6 +130,10 @@ func (n *namespace) contents(ctx context.Context, c *api.Client) (kinds []string
 	note("services", len(services.GetServices()) > 0, err)
 	groups, err := c.WorkGroups.ListWorkGroups(ctx, &flotillav1.ListWorkGroupsRequest{Namespace: n.Name, Limit: 1})
 	note("work groups", len(groups.GetGroups()) > 0, err)
+	triggers, err := c.Triggers.ListTriggers(ctx, &flotillav1.ListTriggersRequest{Namespace: n.Name})
+	if connect.CodeOf(err) != connect.CodeUnimplemented { // an older cluster has no triggers
+		note("triggers", len(triggers.GetTriggers()) > 0, err)
+	}
 	return kinds, firstErr
 }
 

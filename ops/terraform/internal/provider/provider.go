@@ -78,6 +78,7 @@ func (flotillaProvider) Resources(context.Context) []func() resource.Resource {
 		newResource[queue]("queue"),
 		newResource[pushTarget]("push_target"),
 		newResource[schedule]("schedule"),
+		newResource[trigger]("trigger"),
 		newResource[configDocument]("config_document"),
 	}
 }

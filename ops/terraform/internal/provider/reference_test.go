@@ -115,11 +115,12 @@ func details(ctx context.Context, a schema.Attribute) (kind, value string, repla
 // A setting that the provider did not know would be reset by each update.
 func TestEverySettingHasAnArgument(t *testing.T) {
 	for message, s := range map[proto.Message]schema.Schema{
-		&flotillav1.QueueSettings{}: new(queue).schema(),
-		&flotillav1.PushSettings{}:  new(pushTarget).schema(),
-		&flotillav1.Schedule{}:      new(schedule).schema(),
-		&flotillav1.Issuer{}:        new(issuer).schema(),
-		&flotillav1.SSOProvider{}:   new(ssoProvider).schema(),
+		&flotillav1.QueueSettings{}:   new(queue).schema(),
+		&flotillav1.PushSettings{}:    new(pushTarget).schema(),
+		&flotillav1.Schedule{}:        new(schedule).schema(),
+		&flotillav1.TriggerSettings{}: new(trigger).schema(),
+		&flotillav1.Issuer{}:          new(issuer).schema(),
+		&flotillav1.SSOProvider{}:     new(ssoProvider).schema(),
 	} {
 		fields := message.ProtoReflect().Descriptor().Fields()
 		for i := range fields.Len() {

@@ -110,6 +110,7 @@ func (t *tenant) checkLimits() error {
 		within("txn_operations_max", 1, mvcc.HardLimits.TxnOperationsMax),
 		within("request_bytes_max", tenancy.RequestBytesMin, tenancy.RequestBytesRead),
 		within("history_seconds", tenancy.HistorySecondsMin, tenancy.HistorySecondsMax),
+		within("triggers_max", 1, tenancy.TriggersMax),
 	)
 }
 
