@@ -16,6 +16,7 @@ import { SSOPage } from "./pages/sso/page.js";
 import { StatusPage } from "./pages/status/page.js";
 import { TenantsPage } from "./pages/tenants/page.js";
 import { TopPage } from "./pages/top/page.js";
+import { TriggersPage } from "./pages/triggers/page.js";
 import { UsagePage } from "./pages/usage/page.js";
 import { audience } from "./session.js";
 import type { IconName } from "./ui/icon.js";
@@ -38,6 +39,7 @@ const ofTenants: readonly PageEntry[] = [
   { name: "services", title: "Services", View: ServicesPage, needs: ["service-resolve"] },
   { name: "config", title: "Configuration", View: ConfigPage, needs: ["config-read"] },
   { name: "schedules", title: "Schedules", View: SchedulesPage, needs: ["inspect", "queue-send"] },
+  { name: "triggers", title: "Triggers", View: TriggersPage, needs: ["inspect", "queue-send"] },
   { name: "namespaces", title: "Namespaces", View: NamespacesPage, needs: ["admin"], account: true },
   { name: "api-keys", title: "API keys", View: ApiKeysPage, needs: ["admin"], account: true },
   { name: "usage", title: "Usage", View: UsagePage, needs: ["admin"], account: true },

@@ -82,7 +82,7 @@ export async function signIn(page: Page, key: string): Promise<void> {
 export async function inspect(page: Page, name: string): Promise<void> {
   const shots = process.env["CONSOLE_SHOTS"];
   for (const line of await page.locator("dialog form .command code").allTextContents()) {
-    if (/flotilla (kv|queue|push|config|schedule) /.test(line)) {
+    if (/flotilla (kv|queue|push|config|schedule|trigger) /.test(line)) {
       assert.match(line, /--namespace /, `the command of ${name} depends on the CLI's context`);
     }
   }

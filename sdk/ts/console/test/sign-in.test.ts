@@ -74,6 +74,7 @@ it("offers no change to a link that only looks", async (t) => {
     "Services",
     "Configuration",
     "Schedules",
+    "Triggers",
   ]);
   for (const [address, shown] of [
     ["#/config", "limits"],

@@ -6,6 +6,7 @@ const paths = {
   services: "M7.5 2.5h5v4h-5zM2 13.5h5v4H2zM13 13.5h5v4h-5zM10 6.5V10M4.5 13.5V10h11v3.5",
   config: "M3 6h7M14 6h3M3 14h3M10 14h7M10 6a2 2 0 1 0 4 0a2 2 0 0 0-4 0M6 14a2 2 0 1 0 4 0a2 2 0 0 0-4 0",
   schedules: "M3 4.5h14V17H3zM3 8.5h14M7 2.5v3M13 2.5v3",
+  triggers: "M11 2.5 4 11.5h5.5l-.5 6 7-9h-5.5z",
   usage: "M3 3v14h14M7 13.5V10M11 13.5V6M15 13.5v-5",
   top: "M3 4.5h14M3 10h9M3 15.5h4",
   namespaces: "M10 2.5l7.5 4l-7.5 4l-7.5-4zM2.5 10l7.5 4l7.5-4M2.5 13.5l7.5 4l7.5-4",

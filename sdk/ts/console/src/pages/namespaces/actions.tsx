@@ -58,7 +58,7 @@ export function deleteNamespace(name: string): void {
     title: `Delete namespace ${name}?`,
     verb: "Delete namespace",
     confirm: name,
-    body: <p>This deletes all its keys, queues, locks, services, schedules and configuration. This cannot be undone.</p>,
+    body: <p>This deletes all its keys, queues, locks, services, schedules, triggers and configuration. This cannot be undone.</p>,
     command: accountCommand("namespace delete", [name]),
     ifUnknown,
     run: async () => {
