@@ -15,7 +15,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-const pushStepNames = "rate,isolation,idle"
+const pushStepNames = "rate,isolation,idle,triggers"
 
 // pushOptions configures -push.
 type pushOptions struct {
@@ -58,6 +58,7 @@ type pushResult struct {
 	Rate      *pushRateResult      `json:"rate,omitempty"`
 	Isolation *pushIsolationResult `json:"isolation,omitempty"`
 	Idle      *pushIdleResult      `json:"idle,omitempty"`
+	Triggers  *triggerResult       `json:"triggers,omitempty"`
 }
 
 // pushBench is one step, with a node of its own.
@@ -71,6 +72,7 @@ type pushBench struct {
 func pushSteps() map[string]func(*pushBench, context.Context) error {
 	return map[string]func(*pushBench, context.Context) error{
 		"rate": (*pushBench).rateStep, "isolation": (*pushBench).isolationStep, "idle": (*pushBench).idleStep,
+		"triggers": (*pushBench).triggersStep,
 	}
 }
 
