@@ -251,6 +251,12 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		has:  program("make-report", "cat"),
 		goOn: map[string]goesOn{"queue consume": {shows: "all"}},
 	},
+	"triggers.md": {
+		receiver: true,
+		names:    []string{"https://app.example.com", "$RECEIVER"},
+		shows:    map[string]string{"trigger list": `index +users/ +reindex +active`},
+		goOn:     map[string]goesOn{"queue consume": {shows: `"value":"Ada"`}},
+	},
 	"services.md": {
 		has: program("orders", waits),
 		// Whoever types is slower than the server.
