@@ -49,7 +49,7 @@ func TestLimitsProto(t *testing.T) {
 		field := fields.Get(i)
 		require.Equal(t, uint64(field.Number()), message.Get(field).Uint(), "%s", field.Name())
 	}
-	require.Equal(t, protoreflect.FieldNumber(21), fields.Get(fields.Len()-1).Number())
+	require.Equal(t, protoreflect.FieldNumber(22), fields.Get(fields.Len()-1).Number())
 	require.Equal(t, limits, tenancy.Limits{}.Override(limits.Proto()))
 	require.Equal(t, limits, limits.Override(nil))
 	require.Equal(t, limits, limits.Override(&flotillav1.Limits{}))

@@ -69,6 +69,13 @@ func (p *triggeredPair) addTrigger(t *rapid.T) {
 	p.triggers, p.versions = append(p.triggers, added), append(p.versions, set.GetTrigger().GetVersion())
 }
 
+// expire uses one command. With several, keys with a TTL could expire between two leases, unlike in the model.
+func (p *triggeredPair) expire(t *rapid.T) {
+	_, err := p.apply(t, machine.CommandOf(&internalv1.ExpireLeases{LeasesMax: 1000, KeysMax: 1000}, nil))
+	require.NoError(t, err)
+	p.model.ExpireLeases(p.nowMS)
+}
+
 func (p *triggeredPair) compact(t *rapid.T) {
 	req := &flotillav1.CompactRequest{Revision: p.model.Revision() - rapid.Uint64Range(0, p.model.Revision()).Draw(t, "kept")}
 	compareCommand(t, p.leasedPair, req, machine.CommandOf(req, nil), p.model.Compact)
