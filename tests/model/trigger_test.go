@@ -25,11 +25,12 @@ func TestTriggersAgreeWithModel(t *testing.T) {
 		defer p.close()
 		p.addTrigger(t)
 		steps := []func(*rapid.T){
-			p.put, p.put, p.put, p.put, p.delete, p.add, p.txn, p.extend, p.grant, p.revoke, p.expire, p.expire,
+			p.put, p.put, p.put, p.put, p.delete, p.add, p.txn, p.extend, p.grant, p.revoke,
 			p.catchUp, p.compact, p.purge, p.load, p.addTrigger,
 		}
 		for _, step := range rapid.SliceOfN(rapid.IntRange(0, len(steps)-1), 40, 49).Draw(t, "steps") {
-			p.nowMS += rapid.SampledFrom([]uint64{0, 250, 2000}).Draw(t, "ms")
+			p.nowMS += rapid.SampledFrom([]uint64{0, 0, 250, 1000}).Draw(t, "ms")
+			p.expire(t) // the model does not specify the order of leases that change while they are overdue
 			steps[step](t)
 		}
 		p.catchUp(t)

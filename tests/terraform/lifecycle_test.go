@@ -14,7 +14,7 @@ import (
 
 func TestLifecycle(t *testing.T) {
 	w := newWorkspace(t)
-	w.write("main.tf", readFile(t, "testdata/everything.tf"))
+	w.write("main.tf", readFile(t, "testdata/everything.tf")+readFile(t, "testdata/trigger.tf"))
 	output := w.apply()
 	secret, worker := w.attribute("flotilla_api_key.worker", "secret"), w.attribute("flotilla_api_key.worker", "id")
 	require.NotRegexp(t, "flk_|whsec_", output+w.run("show"))

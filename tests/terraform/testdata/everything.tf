@@ -61,15 +61,6 @@ resource "flotilla_queue" "mails" {
   fifo                        = false
 }
 
-resource "flotilla_trigger" "carts" {
-  namespace      = flotilla_queue.mails.namespace
-  name           = "carts"
-  prefix         = "carts/"
-  queue          = flotilla_queue.mails.name
-  kinds          = ["expire", "delete"]
-  include_values = true
-}
-
 resource "flotilla_push_target" "mails" {
   namespace   = flotilla_queue.mails.namespace
   queue       = flotilla_queue.mails.name
