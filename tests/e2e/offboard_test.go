@@ -21,6 +21,8 @@ func TestOffboardingPausesATargetWhoseKeyWasRotated(t *testing.T) {
 		}))(t)
 		session := signIn(t, node.Info.APIURL+"/sso/tenants/"+node.Info.Tenant+"/")
 		hers := succeeds(tenantService(node, session).CreateAPIKey(ctx, &flotillav1.CreateAPIKeyRequest{}))(t)
+		require.NoError(t, newTriggerUser(t, node, hers.GetSecret(), "default").set("changes"))
+		triggered := newTriggerUser(t, node, node.Info.APIKey, "default")
 		newPushUser(t, node.Info.APIURL, hers.GetSecret(), "").set(&flotillav1.PushSettings{Url: receiver.url})
 
 		other := tenantService(node, node.Info.APIKey)
@@ -33,7 +35,9 @@ func TestOffboardingPausesATargetWhoseKeyWasRotated(t *testing.T) {
 			return user.get().GetTarget().GetState()
 		}
 		require.Equal(t, flotillav1.PushState_PUSH_STATE_ACTIVE, offboard("bob"))
+		require.Zero(t, triggered.get("changes").PauseReason)
 		require.Equal(t, flotillav1.PushState_PUSH_STATE_PAUSED, offboard(hers.GetApiKey().GetPerson()))
+		require.Equal(t, flotillav1.TriggerPauseReason_TRIGGER_PAUSE_REASON_REQUESTED, triggered.get("changes").PauseReason)
 		require.NoError(t, user.resume())
 		require.Equal(t, flotillav1.PushState_PUSH_STATE_ACTIVE, offboard(hers.GetApiKey().GetPerson()), "someone else has taken it over")
 	})
