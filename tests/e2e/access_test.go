@@ -24,7 +24,7 @@ import (
 // accessLog is the access log of a node.
 type accessLog string
 
-// lines are those that are in the file until now.
+// lines returns the lines logged so far.
 func (l accessLog) lines(t *testing.T) (lines []access.Line) {
 	t.Helper()
 	text, err := os.ReadFile(string(l))
@@ -54,8 +54,7 @@ func (l accessLog) await(t *testing.T, procedure string) access.Line {
 	return found
 }
 
-// TestAccessLog: whatever the door, a call leaves one line, which says whose it was and how it
-// ended, and nothing of what it was about.
+// TestAccessLog checks that a call over any protocol logs one line with its caller and outcome, but none of its data.
 func TestAccessLog(t *testing.T) {
 	t.Parallel()
 	log := accessLog(filepath.Join(t.TempDir(), "access.log"))
@@ -119,7 +118,7 @@ func TestAccessLog(t *testing.T) {
 	require.Equal(t, "operator:bootstrap", line.Credential)
 	require.Empty(t, line.Tenant)
 
-	// Whoever rotates logs moves the file away.
+	// Log rotation renames the file.
 	before := len(log.lines(t))
 	require.NoError(t, os.Rename(string(log), string(log)+".1"))
 	require.Eventually(t, func() bool {

@@ -9,9 +9,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// Goal: a small request cannot make the node hold answers without a bound.
-// Method: a batch that asks for a large value many times over.
-func TestBatchIsToldWhenItsAnswersAreTooLarge(t *testing.T) {
+// A small request must not make the node buffer an unbounded response. The batch reads one large value many times.
+func TestBatchReportsOversizedResponses(t *testing.T) {
 	t.Parallel()
 	c := curlOf(process.Shared(t))
 	c.put(t, "/v1/kv/a", strings.Repeat("v", 1_500_000)).ok(t)

@@ -16,8 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestIntegrationEncryptedBackupsInABucket: each address that a command prints can be given to the next one, and only who has the key can
-// restore.
+// TestIntegrationEncryptedBackupsInABucket checks that each printed address is valid input for the next command, and that a
+// restore requires the key.
 func TestIntegrationEncryptedBackupsInABucket(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)

@@ -25,7 +25,8 @@ type packedBackup struct {
 	Packed     struct{ Tenants, Namespaces int }
 }
 
-// TestLargeClusterIsPacked into few files. The next backup has only what has changed, and everything comes back from them.
+// TestLargeClusterIsPacked checks that a large backup is packed into few files, that the next backup is incremental, and that
+// both restore.
 func TestLargeClusterIsPacked(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node, place := process.Dev(t), filepath.Join(t.TempDir(), "backups")
@@ -118,7 +119,7 @@ func TestLargeClusterIsPacked(t *testing.T) {
 	})
 }
 
-// TestBillHasEveryTenantThatUsedAnything, with the numbers of its own usage.
+// TestBillHasEveryTenantThatUsedAnything checks that the bill lists each tenant with its own usage.
 func TestBillHasEveryTenantThatUsedAnything(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)

@@ -16,8 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestClusterBacksItselfUp, on one node at a time: when that one dies another goes on. The metric tells how old the last backup
-// is, and it can be restored.
+// TestClusterBacksItselfUp checks that one node at a time takes backups, and that another takes over if it dies. A metric reports
+// the age of the last backup, which must be restorable.
 func TestClusterBacksItselfUp(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		place := t.TempDir()

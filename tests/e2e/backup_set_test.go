@@ -65,7 +65,7 @@ func clientOf(t *testing.T, node *process.Process, key string) *flotilla.Client 
 	return client
 }
 
-// requireThere looks whether the tenant is on a node as it was.
+// requireThere checks that the tenant exists unchanged on a node.
 func (b *backedUpTenant) requireThere(t *testing.T, node *process.Process) {
 	t.Helper()
 	requireData(t, node, b.key)
@@ -79,7 +79,7 @@ func (b *backedUpTenant) requireThere(t *testing.T, node *process.Process) {
 	require.True(t, proto.Equal(b.issuer, issuers.GetIssuers()[0]), "%s", issuers)
 }
 
-// requireData looks whether an API key lets somebody use the data of such a tenant, within its limits.
+// requireData checks that an API key can access the tenant's data, within its limits.
 func requireData(t *testing.T, node *process.Process, key string) {
 	t.Helper()
 	for _, namespace := range []string{"default", "second"} {
@@ -96,8 +96,8 @@ func requireData(t *testing.T, node *process.Process, key string) {
 	}
 }
 
-// TestTenantIsBackedUp with all that it has, deleted and restored: its API keys work again. The same goes for a cluster that
-// is restored into another one. What would overwrite anything is refused.
+// TestTenantIsBackedUp backs up, deletes and restores a tenant, whose API keys must work again. It also restores a cluster into
+// another cluster. A restore that would overwrite data is rejected.
 func TestTenantIsBackedUp(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node, place := process.Dev(t), filepath.Join(t.TempDir(), "backups")

@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// madeBackup is what `backup create -o json` tells.
+// madeBackup is the output of `backup create -o json`.
 type madeBackup struct {
 	Path     string `json:"path"`
 	Revision uint64 `json:"revision,string"`
@@ -36,8 +36,8 @@ func keysAt(t *testing.T, kv *flotilla.KV, revision uint64) map[string]string {
 	return keys
 }
 
-// TestNamespaceIsBackedUp while it is written to, and restored: it has all that there was at the backup's revision,
-// goes on above what is lost, and tells who watched that.
+// TestNamespaceIsBackedUp backs up a namespace during writes and restores it. It must have all data up to the backup's revision,
+// skip the lost revisions, and notify their watchers.
 func TestNamespaceIsBackedUp(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1")
@@ -139,7 +139,7 @@ func TestNamespaceIsBackedUp(t *testing.T) {
 			require.Equal(t, tt.code, result.Code, "%s: stdout %s\nstderr %s", tt.args, result.Stdout, result.Stderr)
 			require.Contains(t, result.Stdout+result.Stderr, tt.want, tt.args)
 		}
-		// Whoever watches the empty namespace of a new tenant is told that there is another one in its place.
+		// A watcher of a new tenant's empty namespace is notified when the namespace is replaced.
 		created := run("tenant create acme")
 		require.Equal(t, done, created.Code, created.Stderr)
 		acme, err := flotilla.New(flotilla.Config{URL: c.Info.APIURL, APIKey: strings.TrimSpace(created.Stdout), DialContext: process.Dial})
@@ -185,8 +185,8 @@ func TestNamespaceIsBackedUp(t *testing.T) {
 	})
 }
 
-// TestBackupsOutliveKills: the only node is killed while a namespace is backed up, and while it is restored. Both go
-// on, and nobody sees a part of the namespace.
+// TestBackupsOutliveKills kills the only node during a backup and during a restore. Both resume, and a partial namespace is never
+// visible.
 func TestBackupsOutliveKills(t *testing.T) {
 	t.Parallel()
 	c := process.NewCluster(t, 1, "--data-shards", "1")

@@ -12,9 +12,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestNamespaceAsItWas between two backups, of which the second one has only what has changed; and at a revision of its
-// own. Keys are as they were, and what else there is as in the backup before.
-func TestNamespaceAsItWas(t *testing.T) {
+// TestPointInTimeRestore restores to a time between a full and an incremental backup, and to a revision. Keys are restored to that
+// point. All other state comes from the preceding backup.
+func TestPointInTimeRestore(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 1, Flags: []string{"--data-shards", "1"}, Faults: true})
 	run, ctx := operatorOf(t, c, 0), t.Context()
@@ -37,7 +37,7 @@ func TestNamespaceAsItWas(t *testing.T) {
 		require.NoError(t, err)
 		return written.Revision
 	}
-	// later has the node's clock be so many minutes ahead of ours.
+	// later sets the node's clock ahead by the given number of minutes.
 	later := func(minutes int64) {
 		t.Helper()
 		c.SetFaults(t, 0, process.Faults{ClockStepSeconds: 60 * minutes})

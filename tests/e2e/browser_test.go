@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestBrowser calls as the pages of a site do whose origin is allowed.
+// TestBrowser sends browser requests from an allowed origin.
 func TestBrowser(t *testing.T) {
 	t.Parallel()
 	const site = "https://app.example.com"
@@ -65,8 +65,7 @@ func TestBrowser(t *testing.T) {
 	})
 }
 
-// TestOriginsOfTenants: where the platform leaves it to tenants, each names the sites whose
-// pages see its answers.
+// TestOriginsOfTenants checks that each tenant can set its own CORS origins, if the platform allows it.
 func TestOriginsOfTenants(t *testing.T) {
 	t.Parallel()
 	const site, other = "https://app.example.com", "https://other.example"
@@ -131,7 +130,7 @@ func browserEvents(t *testing.T, c curl) {
 		page.get(t, "/v1/kv?access_token="+other, accept...).refused(t, http.StatusUnauthorized, unauthenticated)
 	}
 
-	// A page that has a token makes one for its streams of it, which allows no more.
+	// A page can exchange its token for an event stream token, which gains no permissions.
 	of := exchange(exchange(c.key, `{`+narrow+`}`), `{"event_stream": true}`)
 	page.watch(t, "/v1/kv/page/a?access_token="+of, accept...)
 	page.get(t, "/v1/kv/other?access_token="+of, accept...).refused(t, http.StatusForbidden, denied)

@@ -53,7 +53,7 @@ func unpackBundle(t *testing.T, result process.Result) map[string]string {
 func TestIntegrationBundleTellsWhatIsWrongAndNoSecret(t *testing.T) {
 	t.Parallel()
 	integration.Test(t)
-	// The bucket refuses everything, and says with what it was asked.
+	// The bucket rejects every request, and echoes request details in the error.
 	bucket := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "<Error><Code>AccessDenied</Code><Message>not with planted-in-environment</Message></Error>", http.StatusForbidden)
 	}))

@@ -31,8 +31,7 @@ func copyDir(t *testing.T, from string) string {
 	return to
 }
 
-// TestNodesThatMustNotJoin starts what an operator may start by mistake. Each is
-// refused with what to do, and the cluster goes on as before.
+// TestNodesThatMustNotJoin starts misconfigured nodes. Each is rejected with advice, and the cluster is unaffected.
 func TestNodesThatMustNotJoin(t *testing.T) {
 	t.Parallel()
 	c := process.NewCluster(t, 1, "--data-shards", "1")
@@ -80,7 +79,7 @@ func TestNodesThatMustNotJoin(t *testing.T) {
 		require.Contains(t, said, "is a copy")
 	})
 	t.Run("a second bootstrap of the same directory", func(t *testing.T) {
-		// The directory is what counts: it is the same node of the same cluster.
+		// The data directory determines the identity of the node and its cluster.
 		before := c.Status(0)
 		require.NotNil(t, before)
 		c.Nodes[0].Stop(t)
@@ -127,7 +126,7 @@ func TestGatewayWithoutReplicas(t *testing.T) {
 		}
 		require.Equal(t, 3, seen)
 
-		// One that could go to the node that leads is told where that is.
+		// A client that can connect to the leader gets a leader hint.
 		protocols := new(http.Protocols)
 		protocols.SetUnencryptedHTTP2(true)
 		raw := flotillav1connect.NewKVServiceClient(&http.Client{Transport: &http.Transport{Protocols: protocols, DialContext: process.Dial}}, c.APIURLs(1)[0],
@@ -146,8 +145,7 @@ func TestGatewayWithoutReplicas(t *testing.T) {
 	})
 }
 
-// TestClusterOverTLS runs nodes with certificates of 'flotilla cert', and tries
-// those that are none of theirs.
+// TestClusterOverTLS runs nodes with certificates from 'flotilla cert', and also tries foreign certificates.
 func TestClusterOverTLS(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)

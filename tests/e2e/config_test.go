@@ -15,8 +15,9 @@ import (
 
 type limits struct{ Max int }
 
-// TestProgramsStartWithWhatWasSaved: with the server away on the last good version, marked stale, until it is back.
-func TestProgramsStartWithWhatWasSaved(t *testing.T) {
+// TestConfigFallsBackToSavedVersion checks that an application starts from the last good version, which is marked stale until the
+// server is back.
+func TestConfigFallsBackToSavedVersion(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		configs := node.Client(t).Namespace("default").Configs
@@ -55,7 +56,7 @@ func TestProgramsStartWithWhatWasSaved(t *testing.T) {
 		first.Close()
 		second.Close()
 
-		// A damaged file is said to be one, and does no harm.
+		// A corrupt file is reported, and is otherwise harmless.
 		require.NoError(t, os.WriteFile(opts.SaveIn, []byte("{"), 0o600))
 		var told error
 		again, err := flotilla.Watch(t.Context(), configs, "limits", &flotilla.WatchConfigOptions[limits]{SaveIn: opts.SaveIn, OnError: func(err error) { told = err }})
@@ -128,7 +129,7 @@ func TestConfigCommands(t *testing.T) {
 		require.NotZero(t, home.With("EDITOR=false").Run(t, "config", "edit", "limits").Code)
 		require.Contains(t, run(2, "edit", "limits").Stderr, "cannot open an editor without a terminal")
 
-		// What is being rolled out is edited only by who says so, for the same callers. Back is to what was served.
+		// Editing a rollout must be explicit, and keeps its audience. A rollback returns to the previously served version.
 		require.Equal(t, "5\n", run(0, "publish", "limits", file("more.toml", "max = 16"), "--percent", "0").Stdout)
 		require.Contains(t, home.With("EDITOR=false").Run(t, "config", "edit", "limits").Stderr, "--replaces-rollout 5")
 		edited = home.With("EDITOR=sed -i s/16/17/").Run(t, "config", "edit", "limits", "--replaces-rollout", "5")
@@ -156,8 +157,8 @@ func TestConfigCommands(t *testing.T) {
 	})
 }
 
-// TestWhatWasPublishedStaysPublished: who asks again is told what came of it, whatever has changed since.
-func TestWhatWasPublishedStaysPublished(t *testing.T) {
+// TestRetriedPublishReturnsOriginalResult checks that a retry returns the original result, regardless of later changes.
+func TestRetriedPublishReturnsOriginalResult(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		namespace := process.Dev(t).Client(t).Namespace("default")
 		configs := namespace.Configs

@@ -27,7 +27,8 @@ func in(t *testing.T, home *process.Home, parts ...string) *process.Home {
 	return account
 }
 
-// TestCommandsGoToTheNodeOfTheirDirectory, or to one that runs, and say so where that is not plain.
+// TestCommandsGoToTheNodeOfTheirDirectory checks that commands use the current directory's node or another running node, and name
+// it if the choice is not obvious.
 func TestCommandsGoToTheNodeOfTheirDirectory(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		account := process.NewHome(t)
@@ -56,8 +57,8 @@ func TestCommandsGoToTheNodeOfTheirDirectory(t *testing.T) {
 	})
 }
 
-// TestNodeOfTheDirectoryDoesNotRun: another project's node is read with a word, and never written.
-func TestNodeOfTheDirectoryDoesNotRun(t *testing.T) {
+// TestFallbackToAnotherProjectIsReadOnly checks that commands read from another project's node with a notice, and never write to it.
+func TestFallbackToAnotherProjectIsReadOnly(t *testing.T) {
 	t.Parallel()
 	account := process.NewHome(t)
 	shop, game := in(t, account, "shop"), in(t, account, "game")
@@ -87,8 +88,8 @@ func TestNodeOfTheDirectoryDoesNotRun(t *testing.T) {
 	require.Zero(t, game.Run(t, "kv", "put", "k", "4", "--context", "shop").Code)
 }
 
-// TestKeyOfAStoppedNodeStaysHere: another program may have its port by now.
-func TestKeyOfAStoppedNodeStaysHere(t *testing.T) {
+// A stopped node's key must not be sent, because another process may now own its port.
+func TestKeyOfAStoppedNodeIsNotSent(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	node := home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
@@ -123,7 +124,7 @@ func TestKeyOfAStoppedNodeStaysHere(t *testing.T) {
 	require.Contains(t, home.Run(t, "context", "list").Stdout, node.Info.APIURL)
 }
 
-// TestNodeIsFoundWithoutTheList, which earlier versions write anew.
+// Earlier versions overwrite the list of nodes, so discovery must work without it.
 func TestNodeIsFoundWithoutTheList(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		account := process.NewHome(t)
@@ -141,8 +142,8 @@ func TestNodeIsFoundWithoutTheList(t *testing.T) {
 	})
 }
 
-// TestWhereActsGoIsSaidRightly: not of what only reads, nor of a node that gives nothing but its name.
-func TestWhereActsGoIsSaidRightly(t *testing.T) {
+// No target notice is printed for read-only commands, or for a node that only supplies its name.
+func TestTargetNoticeIsAccurate(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		account, other := process.NewHome(t), process.Dev(t)
 		shop, elsewhere := in(t, account, "shop"), in(t, account, "elsewhere")
@@ -196,8 +197,8 @@ func TestNamedContexts(t *testing.T) {
 	})
 }
 
-// TestWhatIsTypedWinsOverTheEnvironment, whose key and URL are of another cluster.
-func TestWhatIsTypedWinsOverTheEnvironment(t *testing.T) {
+// The key and URL in the environment belong to another cluster.
+func TestCommandLineOverridesEnvironment(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		home := process.NewHome(t)
 		node, other := home.Dev(t, filepath.Join(home.Dir, "flotilla-data")), process.Dev(t)

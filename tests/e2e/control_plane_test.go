@@ -95,7 +95,7 @@ func operate(t *testing.T, node *process.Process, code int, args string) string 
 	return result.Stdout + result.Stderr
 }
 
-// TestNamespaceIsRewound in place, from its history and from a backup.
+// TestNamespaceIsRewound rewinds a namespace in place, from its history and from a backup.
 func TestNamespaceIsRewound(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
@@ -130,7 +130,7 @@ func TestNamespaceIsRewound(t *testing.T) {
 	})
 }
 
-// TestNamespaceSleeps through backups, lists and metrics, until a request or a watch wakes it.
+// TestNamespaceSleeps checks that a request or a watch wakes a namespace, but backups, lists and metrics do not.
 func TestNamespaceSleeps(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
@@ -164,7 +164,7 @@ func adminOf(t *testing.T, node *process.Process, more ...connect.Interceptor) a
 		connect.WithInterceptors(append(more, process.Bearer(strings.TrimSpace(string(token))))...))
 }
 
-// diesAfter lets calls through until the answer of one that has a text, which is lost like all after it.
+// diesAfter simulates a crash: it drops the response of the first call that matches text, and fails all later calls.
 func diesAfter(text string) connect.UnaryInterceptorFunc {
 	dead := false
 	return func(next connect.UnaryFunc) connect.UnaryFunc {
@@ -180,7 +180,7 @@ func diesAfter(text string) connect.UnaryInterceptorFunc {
 	}
 }
 
-// TestNamespaceMovesBetweenClusters there and back while it is written to, by commands that die after each step.
+// TestNamespaceMovesBetweenClusters moves a namespace in both directions during writes. The command crashes after each step.
 func TestNamespaceMovesBetweenClusters(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		nodes, ctx := [2]*process.Process{process.Dev(t), process.Dev(t)}, t.Context()
@@ -294,7 +294,7 @@ func (keyless) ListAPIKeys(context.Context, *adminv1.ListAPIKeysRequest) (*admin
 	return &adminv1.ListAPIKeysResponse{}, nil
 }
 
-// TestTenantWithoutKeysDoesNotMoveIntoAnother of its name.
+// The destination has a different tenant with the same name.
 func TestTenantWithoutKeysDoesNotMoveIntoAnother(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		east, west, ctx := process.Dev(t), process.Dev(t), t.Context()

@@ -9,8 +9,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestPeopleAreAskedAndScriptsAreNot before something is deleted for good, each on a terminal.
-func TestPeopleAreAskedAndScriptsAreNot(t *testing.T) {
+// Permanent deletion prompts interactive users but not scripts, even though both run on a terminal.
+func TestDeletionPromptsOnlyInteractiveUsers(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	node := home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
@@ -50,8 +50,8 @@ func TestPeopleAreAskedAndScriptsAreNot(t *testing.T) {
 	}
 }
 
-// TestNullDeviceIsNoTerminal: what a command prints there is not for people.
-func TestNullDeviceIsNoTerminal(t *testing.T) {
+// Output to the null device must not count as interactive.
+func TestNullDeviceIsNotATerminal(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
@@ -61,8 +61,8 @@ func TestNullDeviceIsNoTerminal(t *testing.T) {
 	require.NotContains(t, s.text(), "using the")
 }
 
-// TestKeysAreForTerminals: a dev node prints its own there, to be pasted.
-func TestKeysAreForTerminals(t *testing.T) {
+// On a terminal, a dev node prints its key so that the user can copy it.
+func TestDevNodePrintsKeysOnATerminal(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))

@@ -16,7 +16,7 @@ import (
 // consoleLinks finds the address and the token of a link, with or without colors.
 var consoleLinks = regexp.MustCompile(`(http://[0-9.:]+)/console/(?:\x1b\[\d+m)*#token=([\w.-]+)`)
 
-// TestDemoOnATerminal of a user who has a dev node of their own.
+// TestDemoOnATerminal runs the demo for a user who already has a dev node.
 func TestDemoOnATerminal(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)

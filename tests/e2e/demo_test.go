@@ -63,7 +63,7 @@ func (r *demoRun) await(t *testing.T, text string) {
 	}
 }
 
-// end waits for the end, requires that nothing is left, and returns how it has ended.
+// end waits for the demo to exit, checks that it cleaned up, and returns how it exited.
 func (r *demoRun) end(t *testing.T) string {
 	t.Helper()
 	_ = r.cmd.Wait() // how it ended is in ProcessState
@@ -80,7 +80,7 @@ func requireEmpty(t *testing.T, dirs ...string) {
 	}
 }
 
-// TestDemoPlaysByItself without a terminal, and calls nothing that the user's variables name.
+// TestDemoPlaysByItself checks that the demo runs without a terminal, and ignores endpoints in the user's environment.
 func TestDemoPlaysByItself(t *testing.T) {
 	t.Parallel()
 	var calls atomic.Int64
@@ -112,7 +112,7 @@ func TestDemoPlaysByItself(t *testing.T) {
 	require.Contains(t, shown, "has caught up")
 }
 
-func TestDemoLeavesNothingWhenItIsEnded(t *testing.T) {
+func TestDemoCleansUpWhenStopped(t *testing.T) {
 	t.Parallel()
 	signal := func(s syscall.Signal) func(*demoRun) error {
 		return func(r *demoRun) error { return r.cmd.Process.Signal(s) }

@@ -56,9 +56,8 @@ func TestFullDisk(t *testing.T) {
 	})
 }
 
-// TestNewClusterWithoutRoom: it says at once which setting is in the way, and does so
-// again.
-func TestNewClusterWithoutRoom(t *testing.T) {
+// TestNewClusterWithoutDiskSpace checks that the node immediately names the setting that blocks it, also on a second attempt.
+func TestNewClusterWithoutDiskSpace(t *testing.T) {
 	t.Parallel()
 	home, dir := process.NewHome(t), t.TempDir()
 	for range 2 {
@@ -69,16 +68,15 @@ func TestNewClusterWithoutRoom(t *testing.T) {
 	}
 }
 
-// TestNodeWithoutRoomLeavesTheLeadToOthers: it refuses the writes of the shards that it
-// leads, though the others could take them.
-func TestNodeWithoutRoomLeavesTheLeadToOthers(t *testing.T) {
+// A leader with a full disk would reject writes that the other nodes could accept.
+func TestNodeWithFullDiskGivesUpLeadership(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "1")
 		c.WaitReplicated(t, 0, 3, time.Minute)
 		for _, node := range c.Nodes {
 			node.Stop(t)
 		}
-		// The first has been waiting for votes when the second comes: it wins them.
+		// The first node is already campaigning when the second starts, so it wins the election.
 		c.Nodes[0].Launch(t, "--disk-reserve-bytes", "1000000000000000000")
 		require.Eventually(t, func() bool { return c.Status(0) != nil }, time.Minute, 10*time.Millisecond)
 		c.Nodes[1].Launch(t)

@@ -21,8 +21,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestEtcdHTTPS has clients of HTTP/1.1, HTTP/2 and gRPC on one encrypted port, those that
-// would speak any of them too.
+// TestEtcdHTTPS serves HTTP/1.1, HTTP/2 and gRPC on one TLS port, including to clients that offer several protocols.
 func TestEtcdHTTPS(t *testing.T) {
 	t.Parallel()
 	ca, dir := newAuthority(t), t.TempDir()
@@ -57,7 +56,7 @@ func TestEtcdHTTPS(t *testing.T) {
 		require.Equal(t, http.StatusOK, response.StatusCode, string(text))
 		require.Equal(t, proto, response.Proto)
 	}
-	// Who is refused while the request goes on does no harm to the node.
+	// Rejecting a client in the middle of its request must not harm the node.
 	stranger := config()
 	stranger.Certificates = nil
 	transport := &http.Transport{TLSClientConfig: stranger, ForceAttemptHTTP2: true}
@@ -95,9 +94,8 @@ func TestEtcdHTTPS(t *testing.T) {
 	require.Contains(t, string(text), "this port requires TLS")
 }
 
-// TestEtcdFigures asks as Prometheus does, and as `etcdctl check datascale`, which wants to know
-// how much memory the process has.
-func TestEtcdFigures(t *testing.T) {
+// TestEtcdMetrics scrapes metrics like Prometheus, and like `etcdctl check datascale`, which reads the memory usage.
+func TestEtcdMetrics(t *testing.T) {
 	t.Parallel()
 	dev := process.Dev(t)
 	response, err := http.Get(dev.Info.EtcdURL + "/metrics")
@@ -109,8 +107,8 @@ func TestEtcdFigures(t *testing.T) {
 	require.Contains(t, string(text), "\netcd_server_is_leader 1\n")
 }
 
-// TestEtcdOneLeader asks every member who leads: they agree, and one says that it does, also when
-// one of them has no replica.
+// TestEtcdOneLeader checks that all members report the same leader and exactly one claims to be it, even if a member has no
+// replica.
 func TestEtcdOneLeader(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "4")

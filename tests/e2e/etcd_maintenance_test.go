@@ -65,7 +65,7 @@ func TestEtcdSnapshotLeavesNothing(t *testing.T) {
 	})
 }
 
-// TestEtcdRefusals asks for what the platform's operators do.
+// TestEtcdRefusals requests operations that are reserved for platform operators.
 func TestEtcdRefusals(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		conn := dialEtcd(t, process.Dev(t).Info.EtcdURL)
@@ -94,7 +94,7 @@ func TestEtcdRefusals(t *testing.T) {
 	})
 }
 
-// TestEtcdAdvertised names the node by another name than its listener has.
+// TestEtcdAdvertised advertises a name that differs from the listen address.
 func TestEtcdAdvertised(t *testing.T) {
 	t.Parallel()
 	url := process.Dev(t, "--advertise-etcd", "localhost:0").Info.EtcdURL

@@ -37,7 +37,7 @@ func saveSnapshot(ctx context.Context, t *testing.T, etcdURL, path string) {
 	require.NoError(t, file.Close())
 }
 
-// TestSnapshotIsRestored that the etcd API has made, and refused where it cannot be.
+// TestSnapshotIsRestored restores a snapshot from the etcd API, and checks that invalid restores are rejected.
 func TestSnapshotIsRestored(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)

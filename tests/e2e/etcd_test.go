@@ -36,7 +36,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// dialEtcd connects to the etcd port of a node, without anybody's name.
+// dialEtcd connects to a node's etcd port without credentials.
 func dialEtcd(t *testing.T, url string, opts ...grpc.DialOption) *grpc.ClientConn {
 	t.Helper()
 	if len(opts) == 0 {
@@ -54,8 +54,8 @@ func withToken(ctx context.Context, field, token string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, field, token)
 }
 
-// TestEtcdNames names callers in every way that there is.
-func TestEtcdNames(t *testing.T) {
+// TestEtcdAuthenticationMethods covers every way to identify a caller.
+func TestEtcdAuthenticationMethods(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
 		ctx := t.Context()
@@ -123,8 +123,8 @@ func TestEtcdNames(t *testing.T) {
 	})
 }
 
-// TestEtcdNobody asks a node that lets nobody in without a name.
-func TestEtcdNobody(t *testing.T) {
+// TestEtcdRejectsAnonymousCallers calls a node that requires authentication.
+func TestEtcdRejectsAnonymousCallers(t *testing.T) {
 	t.Parallel()
 	url := make(chan string, 1)
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
@@ -155,8 +155,7 @@ func TestEtcdNobody(t *testing.T) {
 	require.Equal(t, grpc_health_v1.HealthCheckResponse_SERVING, health.GetStatus())
 }
 
-// TestEtcdPortTaken starts nodes on a port that somebody else has: one that was
-// not asked for is left to them.
+// TestEtcdPortTaken starts nodes while the etcd port is in use. A node does without that port unless it was set explicitly.
 func TestEtcdPortTaken(t *testing.T) {
 	t.Parallel()
 	var lc net.ListenConfig
@@ -209,8 +208,7 @@ func TestEtcdRevokedKey(t *testing.T) {
 	})
 }
 
-// TestEtcdStop stops a node on which streams and a lock are waited on. All are
-// told to go on elsewhere, and none holds up the stop.
+// TestEtcdStop stops a node with open streams and a lock waiter. All are told to retry elsewhere, and none delays the shutdown.
 func TestEtcdStop(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)
@@ -247,8 +245,7 @@ func TestEtcdStop(t *testing.T) {
 	})
 }
 
-// TestEtcdGarbage sends what is no request. Only the stream that it comes on is
-// closed.
+// TestEtcdGarbage checks that a malformed request closes only its own stream.
 func TestEtcdGarbage(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		dev := process.Dev(t)

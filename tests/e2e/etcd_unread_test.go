@@ -19,8 +19,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// nodeThatCutsOff runs a node that ends streams of the etcd port which take
-// nothing for so long. The secret is one of its callers'.
+// nodeThatCutsOff runs a node that closes etcd streams that are unread for stallMax. It also returns a client's secret.
 func nodeThatCutsOff(t *testing.T, stallMax time.Duration) (n *node.Node, secret string) {
 	t.Helper()
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
@@ -52,9 +51,8 @@ func nodeThatCutsOff(t *testing.T, stallMax time.Duration) (n *node.Node, secret
 	return n, secret
 }
 
-// TestEtcdWatchThatIsNotRead leaves a watch unread while much is written. The
-// stream is ended, such that a client begins it again; others are not held up,
-// and memory stays bounded.
+// TestEtcdWatchThatIsNotRead checks that an unread watch is closed with a retryable error under heavy writes. Other watches are
+// not delayed, and memory stays bounded.
 func TestEtcdWatchThatIsNotRead(t *testing.T) {
 	t.Parallel()
 	n, secret := nodeThatCutsOff(t, 2*time.Second)
@@ -110,9 +108,9 @@ func openStreams(opsURL string) string {
 	return count
 }
 
-// TestEtcdWatchThatAsksAndIsNotRead asks as fast as it can, and takes no
-// answers: its stream is ended.
-func TestEtcdWatchThatAsksAndIsNotRead(t *testing.T) {
+// TestEtcdWatchFloodWithUnreadResponses checks that a stream is closed if its client keeps sending requests without reading
+// responses.
+func TestEtcdWatchFloodWithUnreadResponses(t *testing.T) {
 	t.Parallel()
 	n, secret := nodeThatCutsOff(t, 2*time.Second)
 	unread, err := pb.NewWatchClient(dialEtcd(t, n.EtcdURL())).Watch(withToken(t.Context(), "token", secret))

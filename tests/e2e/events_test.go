@@ -91,7 +91,7 @@ func TestServerSentEvents(t *testing.T) {
 		c.get(t, "/v1/kv/a?watch=maybe").refused(t, http.StatusBadRequest, flotillav1.Reason_REASON_INVALID_FIELD)
 		(curl{base: c.base}).get(t, "/v1/kv?watch=true").refused(t, http.StatusUnauthorized, flotillav1.Reason_REASON_UNAUTHENTICATED)
 
-		// The end of the node ends the stream with an error that says to try again.
+		// A shutdown closes the stream with a retryable error.
 		node.Stop(t)
 		require.Contains(t, one.next(), `event: delete`)
 		require.Contains(t, one.next(), `REASON_SHUTTING_DOWN`)

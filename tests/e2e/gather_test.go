@@ -116,7 +116,7 @@ func TestEmptyNodesDoNotHinderARecovery(t *testing.T) {
 	})
 }
 
-// TestFullDiskCanBeLeftOutOfReadiness, for load balancers that have no other node.
+// This option is for load balancers that have no other node to use.
 func TestFullDiskCanBeLeftOutOfReadiness(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1")
@@ -137,7 +137,7 @@ func TestFullDiskCanBeLeftOutOfReadiness(t *testing.T) {
 	})
 }
 
-func TestMakingAClusterGoesOnAfterACrash(t *testing.T) {
+func TestBootstrapResumesAfterACrash(t *testing.T) {
 	t.Parallel()
 	c := process.NewAlike(t, 1, "--bootstrap-expect", "1", "--data-shards", "1")
 	p := c.Nodes[0]

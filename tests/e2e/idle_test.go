@@ -16,9 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestNamespacesCostNoGoroutines counts goroutines before and after hundreds
-// of namespaces came to be and were written to. One for each of them, or a
-// timer's, would be seen.
+// TestNamespacesCostNoGoroutines counts goroutines before and after creating and writing to hundreds of namespaces, to detect any
+// per-namespace goroutine.
 func TestNamespacesCostNoGoroutines(t *testing.T) {
 	t.Parallel()
 	const namespaces = 300

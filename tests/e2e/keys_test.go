@@ -15,8 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestWrongKeys tries credentials that are none. All get the same answer, so
-// that none reports whether a key of that id exists.
+// TestWrongKeys checks that all invalid credentials get the same response, which does not reveal whether a key ID exists.
 func TestWrongKeys(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)

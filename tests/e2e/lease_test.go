@@ -20,7 +20,7 @@ import (
 
 const leaseService = "flotilla.v1.LeaseService/"
 
-// TestLeaseJSON speaks to the service by hand, and sends it what it cannot do.
+// TestLeaseJSON sends raw JSON requests, including invalid ones.
 func TestLeaseJSON(t *testing.T) {
 	t.Parallel()
 	c := curlOf(process.Shared(t))
@@ -147,8 +147,8 @@ func TestLeasesAreListedInPages(t *testing.T) {
 	})
 }
 
-// TestKeepAliveStream sends a stream of renewals good and bad requests. A bad
-// one ends its stream after the answers to those before it, and no other.
+// TestKeepAliveStream sends valid and invalid renewals. An invalid request closes only its own stream, after the earlier
+// responses.
 func TestKeepAliveStream(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
@@ -247,8 +247,7 @@ func TestLeaseCommands(t *testing.T) {
 	})
 }
 
-// TestEndOfALeaseIsWatched sees the keys of a lease go in one revision: as it
-// happens, and later from the history.
+// TestEndOfALeaseIsWatched checks that a lease's keys are deleted in one revision, both in a live watch and in a replay.
 func TestEndOfALeaseIsWatched(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)

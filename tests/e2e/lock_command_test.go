@@ -17,8 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// runs reports whether a process does anything: one that has ended may stay until somebody asks
-// how.
+// runs reports whether a process is alive and not a zombie.
 func runs(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	return err == nil && !strings.Contains(string(stat), ") Z ")
@@ -98,8 +97,8 @@ func TestLockRunsCommands(t *testing.T) {
 	require.Equal(t, 2, fenced("one"))
 }
 
-// TestLostLocksEndTheirCommands has the node hang: before the lock can pass on, the command has
-// ended, which would not by itself, and what it has started.
+// TestLostLocksEndTheirCommands makes the node hang. The command and its children must be terminated before another client can
+// acquire the lock.
 func TestLostLocksEndTheirCommands(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
@@ -124,7 +123,7 @@ func TestLostLocksEndTheirCommands(t *testing.T) {
 	require.Greater(t, next.Token(), before.Holders[0].Token)
 }
 
-// TestForcedReleasesEndCommands at once, with what they have started: the lease would last for long.
+// TestForcedReleasesEndCommands checks that the command and its children stop immediately, long before the lease would expire.
 func TestForcedReleasesEndCommands(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
@@ -153,8 +152,8 @@ func parentOf(t *testing.T, pid int) (parent int) {
 	return parent
 }
 
-// TestCommandsEndWithoutTheirHolder has whatever looks after a command stopped or killed. Once
-// somebody else has the lock nothing runs of what the command has started.
+// TestCommandsEndWithoutTheirHolder stops or kills the processes that supervise a command. None of its children may be running
+// once another client has the lock.
 func TestCommandsEndWithoutTheirHolder(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
@@ -195,8 +194,8 @@ func TestCommandsEndWithoutTheirHolder(t *testing.T) {
 	}
 }
 
-// TestWhatOutlivesACommand is what takes a session of its own, as a daemon does.
-func TestWhatOutlivesACommand(t *testing.T) {
+// TestDaemonOutlivesItsCommand checks that a child survives if it starts its own session, as a daemon does.
+func TestDaemonOutlivesItsCommand(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
 	got := home.Run(t, "lock", "deploy", "--", "sh", "-c",
@@ -229,8 +228,8 @@ func TestElectionCommands(t *testing.T) {
 	require.Equal(t, "nobody\n", home.Run(t, "election", "get", "scheduler").Stdout)
 }
 
-// TestCampaignsGoOnOverAnOutage that is longer than the TTL: the command ends, and runs again.
-func TestCampaignsGoOnOverAnOutage(t *testing.T) {
+// The outage is longer than the TTL, so the command is stopped and later restarted.
+func TestCampaignsResumeAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	cluster := process.NewCluster(t, 1, "--data-shards", "1") // its ports stay over a restart
 	home := process.NewHome(t).With("FLOTILLA_API_URL="+cluster.Info.APIURL, "FLOTILLA_API_KEY="+cluster.Info.APIKey)
@@ -247,8 +246,7 @@ func TestCampaignsGoOnOverAnOutage(t *testing.T) {
 	require.Contains(t, got.Stderr, "campaigning again")
 }
 
-// TestLocksByHand does what docs/use/locks.md tells who speaks to the services with curl, on a node
-// that has given tokens out before.
+// TestLocksByHand follows the curl instructions in docs/use/locks.md, on a node that has already issued tokens.
 func TestLocksByHand(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)

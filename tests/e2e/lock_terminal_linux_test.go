@@ -24,7 +24,7 @@ type terminal struct {
 	shown strings.Builder
 }
 
-// Write takes what is shown.
+// Write records the terminal's output.
 func (s *terminal) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -104,7 +104,7 @@ func waitEnd(t *testing.T, ended <-chan struct{}) {
 
 const ctrlC = "\x03"
 
-// TestLockOnATerminal has commands under a lock treated as they are without it.
+// TestLockOnATerminal checks that commands behave the same on a terminal with and without a lock.
 func TestLockOnATerminal(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)

@@ -17,7 +17,7 @@ import (
 
 const lockService = "flotilla.v1.LockService/"
 
-// TestLockJSON speaks to the service by hand, and sends it what it cannot do.
+// TestLockJSON sends raw JSON requests, including invalid ones.
 func TestLockJSON(t *testing.T) {
 	t.Parallel()
 	c := curlOf(process.Shared(t))
@@ -183,8 +183,7 @@ func TestLocksOfTheSDK(t *testing.T) {
 	})
 }
 
-// TestWaitersKeepTheirPlace over the loss of the node that leads: who waits for a lock has it
-// next, and under the fencing token that stood in line.
+// TestWaitersKeepTheirPlace checks that a waiter keeps its queue position and fencing token across a leader failure.
 func TestWaitersKeepTheirPlace(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		cluster := process.NewCluster(t, 3)
@@ -224,8 +223,8 @@ func TestWaitersKeepTheirPlace(t *testing.T) {
 	})
 }
 
-// TestWaitingAndLeadingOutlastOutages that are longer than the TTLs: who waits for a lock or a
-// leadership goes on, who has one is told of its loss, and Lead leads again.
+// TestWaitingAndLeadingOutlastOutages uses outages longer than the TTLs. Waiters and candidates keep waiting, holders are
+// notified of their loss, and Lead regains leadership.
 func TestWaitingAndLeadingOutlastOutages(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)

@@ -10,9 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestNobodyReadsTheLog: what becomes of the lines that a node prints is no reason for it
-// not to serve, nor not to end.
-func TestNobodyReadsTheLog(t *testing.T) {
+// TestUnreadLogDoesNotBlockTheNode checks that a node can serve and shut down even if its log output is not read.
+func TestUnreadLogDoesNotBlockTheNode(t *testing.T) {
 	t.Parallel()
 	for name, open := range map[string]func(t *testing.T) *os.File{
 		"full disk": func(t *testing.T) *os.File {

@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestNodeOnAnothersData does not take the other's place, which would remove that one from the cluster.
+// TestNodeOnAnothersData checks that a node started on another node's data does not replace that node in the cluster.
 func TestNodeOnAnothersData(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 3, "--data-shards", "1")
@@ -39,7 +39,8 @@ func TestNodeOnAnothersData(t *testing.T) {
 	})
 }
 
-// TestClockAnHourAhead is told before the node serves. Once it is set back, the nodes still find each other under new addresses.
+// TestClockAnHourAhead checks that clock skew is reported before the node serves. After the clock is corrected, nodes still find
+// each other at new addresses.
 func TestClockAnHourAhead(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 1, Flags: []string{"--data-shards", "1"}, Faults: true})
@@ -66,8 +67,9 @@ func TestClockAnHourAhead(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestNamesThatResolveToNothing are told with their flags. The name has an empty part, so that no server is asked for it.
-func TestNamesThatResolveToNothing(t *testing.T) {
+// TestUnresolvableHostNames checks that an unresolvable name is reported with its flag. The name has an empty label, so no
+// DNS query is sent.
+func TestUnresolvableHostNames(t *testing.T) {
 	t.Parallel()
 	const nowhere = "n1..example"
 	c := process.NewCluster(t, 1, "--data-shards", "1")

@@ -13,12 +13,12 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// wildName begins a line, colours a terminal, returns to the beginning of a line, clears the screen and turns what follows around.
+// wildName contains a newline, a colour code, a carriage return, a clear-screen code and a right-to-left override.
 const wildName = "a\nFORGED \x1b[31m\r\u009b2J\u202eb"
 
-// TestNamesStayNames in what every command prints: they neither begin lines nor command a terminal, whether they are those of
-// something that exists or not.
-func TestNamesStayNames(t *testing.T) {
+// TestNamesAreEscapedInOutput checks that names cannot inject lines or terminal codes into any command's output, whether or not the
+// resource exists.
+func TestNamesAreEscapedInOutput(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	node := home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))

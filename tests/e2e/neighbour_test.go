@@ -21,12 +21,10 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestLoudNeighbours has one tenant flood at far more than its limit and one read all
-// it has, again and again, beside a quiet one. The flood is let in as its limit says,
-// and told why it is refused; no call of the quiet one fails. How much slower these
-// are is what tests/bench measures. The limit is so low that a busy machine reaches it
-// too, if not at once.
-func TestLoudNeighbours(t *testing.T) {
+// TestNoisyNeighbours runs a quiet tenant beside one that far exceeds its rate limit and one that keeps reading all its data. The
+// excess is rejected with a reason, and no call of the quiet tenant fails. tests/bench measures the latency. The limit is low
+// enough for a busy machine to reach it.
+func TestNoisyNeighbours(t *testing.T) {
 	t.Parallel()
 	const limit, atLeast, atMost = 20, 3 * time.Second, time.Minute
 	node := process.Dev(t)

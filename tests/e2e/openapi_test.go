@@ -142,7 +142,7 @@ func (d *description) check(t *testing.T, id string, got answer) answer {
 	return got
 }
 
-// requireAllSeen requires that each answer has come that the operations below a path have.
+// requireAllSeen checks that every documented response was seen for the operations under a path.
 func (d *description) requireAllSeen(t *testing.T, prefix string) {
 	t.Helper()
 	for id, at := range d.operations {
@@ -181,8 +181,8 @@ func (d *description) pathOf(id string, parts ...string) string {
 	})
 }
 
-// TestTheDescriptionHasEverything that the table and the protos have, and nothing else.
-func TestTheDescriptionHasEverything(t *testing.T) {
+// TestOpenAPIDocumentIsComplete checks that the OpenAPI document matches the table and the protos exactly.
+func TestOpenAPIDocumentIsComplete(t *testing.T) {
 	t.Parallel()
 	d := descriptionOf(t, process.Shared(t))
 	want := []string{"/openapi.json get", "/.well-known/jwks.json get"}
@@ -216,15 +216,15 @@ func TestTheDescriptionHasEverything(t *testing.T) {
 	for _, id := range []string{"getDescription", "getTokenKeys"} {
 		require.Equal(t, http.StatusOK, curl{base: d.curl.base}.get(t, d.pathOf(id)).status)
 	}
-	// What a node refuses for its form does not fit the schema either.
+	// Requests that the node rejects as malformed must also fail schema validation.
 	for _, wrong := range []string{`{"key": "YQ==", "range": {}}`, `{"key": "a b"}`, `{"fence": {"token": "-1"}}`, `{"keys": "YQ=="}`} {
 		require.Error(t, d.validate(t, "#/components/schemas/DeleteRequest", wrong), wrong)
 		require.Equal(t, http.StatusBadRequest, d.check(t, "Delete", d.curl.post(t, "flotilla.v1.KVService/Delete", wrong)).status, wrong)
 	}
 }
 
-// TestPlainAnswersFitTheDescription gets every answer of every plain operation.
-func TestPlainAnswersFitTheDescription(t *testing.T) {
+// TestPlainResponsesMatchOpenAPI gets every answer of every plain operation.
+func TestPlainResponsesMatchOpenAPI(t *testing.T) {
 	t.Parallel()
 	d := descriptionOf(t, process.Dev(t))
 	d.curl.post(t, "flotilla.v1.LeaseService/GrantLease", `{"id": "7", "ttl": "3600s"}`).ok(t)
@@ -427,8 +427,8 @@ SetOrigins {"origins": ["https://app.example.com"]}
 ListOrigins {}
 `
 
-// TestRPCAnswersFitTheDescription: the answers of describedCalls, a refusal of every unary RPC, and the frames of a stream.
-func TestRPCAnswersFitTheDescription(t *testing.T) {
+// TestRPCResponsesMatchOpenAPI: the answers of describedCalls, a refusal of every unary RPC, and the frames of a stream.
+func TestRPCResponsesMatchOpenAPI(t *testing.T) {
 	t.Parallel()
 	d := descriptionOf(t, process.Dev(t))
 	values, field := map[string]string{}, regexp.MustCompile(`"(token|receipt|id)":\s*"([^"]*)"`)

@@ -10,8 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestOperatorCommands does what an operator does to a tenant in its life, and the
-// mistakes that can be made, by the command line.
+// TestOperatorCommands covers a tenant's lifecycle through the CLI, including operator mistakes.
 func TestOperatorCommands(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)

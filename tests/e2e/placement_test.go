@@ -34,8 +34,8 @@ func TestPlacementOfDevNodeIsHealthy(t *testing.T) {
 	})
 }
 
-// TestPlacementIsSteered drains a node under load, while the node that acts is killed; and refuses what
-// could not be done.
+// TestPlacementIsSteered drains a node under load and kills the placement leader meanwhile. It also checks that impossible
+// requests are rejected.
 func TestPlacementIsSteered(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 4, "--data-shards", "2")
@@ -70,7 +70,7 @@ func TestPlacementIsSteered(t *testing.T) {
 			require.Contains(t, result.Stdout+result.Stderr, tt.want, tt.args)
 		}
 
-		// Whoever acts is killed with the first replicas on their way.
+		// Kill the placement leader while the first replicas are moving.
 		ctx, stop := context.WithCancel(t.Context())
 		var written atomic.Int32
 		ended := make(chan error, 1)
@@ -144,7 +144,7 @@ func TestPlacementIsSteered(t *testing.T) {
 	})
 }
 
-// placementMap is what placement status tells.
+// placementMap is the output of `placement status`.
 type placementMap struct {
 	Nodes []struct {
 		ID       string `json:"id"`

@@ -32,7 +32,7 @@ func leaseCount(t *testing.T, c curl) int {
 	return len(listed.IDs)
 }
 
-// TestLocksByPlainHTTP is what a shell script does. No lease stays behind.
+// TestLocksByPlainHTTP uses locks as a shell script would, and checks that no lease is leaked.
 func TestLocksByPlainHTTP(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
@@ -67,7 +67,7 @@ func TestLocksByPlainHTTP(t *testing.T) {
 	})
 }
 
-// TestARetryTakesALockOnce, and one that was refused takes it when it is free.
+// TestARetryTakesALockOnce checks that retries are idempotent, and that a rejected request can succeed once the lock is free.
 func TestARetryTakesALockOnce(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
@@ -80,7 +80,7 @@ func TestARetryTakesALockOnce(t *testing.T) {
 	})
 }
 
-// TestARetryAsksForTheSameKindOfLock: a caller who wants it alone must not get a token that shares it.
+// A request for an exclusive lock must not get the token of a shared lock.
 func TestARetryAsksForTheSameKindOfLock(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
@@ -98,8 +98,8 @@ func TestARetryAsksForTheSameKindOfLock(t *testing.T) {
 	})
 }
 
-// TestACallerThatHasGoneLeavesTheLine, also one that might come back with its key: it would hold the lock for nobody.
-func TestACallerThatHasGoneLeavesTheLine(t *testing.T) {
+// This applies even if the caller could retry with its key. Otherwise the lock would go to an absent caller.
+func TestDisconnectedCallerLeavesTheWaitQueue(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
 		const lock = "/v1/locks/left"
@@ -123,7 +123,7 @@ func TestACallerThatHasGoneLeavesTheLine(t *testing.T) {
 	})
 }
 
-// TestWaitingByPlainHTTPOutlastsItsTTL: the holder never renews, and loses the lock to one whose own time is shorter than the wait.
+// The holder never renews, and loses the lock to a waiter that has waited for longer than its own TTL.
 func TestWaitingByPlainHTTPOutlastsItsTTL(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
@@ -133,8 +133,8 @@ func TestWaitingByPlainHTTPOutlastsItsTTL(t *testing.T) {
 	})
 }
 
-// TestPlainHTTPLeavesAProgramsLease, on which more may hang than the lock.
-func TestPlainHTTPLeavesAProgramsLease(t *testing.T) {
+// The application's lease must survive, because more than the lock may be attached to it.
+func TestPlainHTTPKeepsAnApplicationsLease(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
 		c.post(t, "flotilla.v1.LeaseService/GrantLease", `{"id": "7", "ttl": "3600s"}`).ok(t)
@@ -145,8 +145,8 @@ func TestPlainHTTPLeavesAProgramsLease(t *testing.T) {
 	})
 }
 
-// TestMessagesAreKeptAndGivenBackByPlainHTTP, also as dead letters.
-func TestMessagesAreKeptAndGivenBackByPlainHTTP(t *testing.T) {
+// TestPlainHTTPExtendsAndNacksMessages also covers dead-lettering.
+func TestPlainHTTPExtendsAndNacksMessages(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		c := curlOf(node)

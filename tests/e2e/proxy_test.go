@@ -20,7 +20,7 @@ import (
 
 // proxy stands between a client and a node, as nginx or a cloud's balancer does.
 type proxy struct {
-	// keeps is whether it passes a request on only once it has all of it.
+	// keeps makes the proxy buffer each whole request before forwarding it.
 	keeps bool
 	// front and back say which protocols it speaks to the client and to the node.
 	front, back func(*http.Protocols)
@@ -65,8 +65,7 @@ func (p *proxy) start(t *testing.T, node string) string {
 	return s.URL
 }
 
-// Proxies that let no stream through which goes both ways are no hindrance: the client
-// finds out, and goes another way.
+// The client detects proxies that do not support bidirectional streams, and uses a fallback.
 func TestTheClientWorksThroughProxies(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
@@ -86,8 +85,7 @@ func TestTheClientWorksThroughProxies(t *testing.T) {
 			ns := client.Namespace("default")
 			key := strings.ReplaceAll(name, " ", "-") + "/"
 
-			// A lease that is held is the first that the client does, and the last that it
-			// may lose.
+			// Holding a lease is the client's first call, and the lease must not be lost.
 			lease, err := ns.Leases.Hold(t.Context(), 30*time.Second, nil)
 			require.NoError(t, err)
 			put, err := ns.KV.Put(t.Context(), key+"owner", []byte("1"), &flotilla.PutOptions{Lease: lease.ID()})

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestAnExitStatusMakesADeadLetter: that which the flag names, and no other.
+// Only the exit status given in the flag dead-letters a message.
 func TestAnExitStatusMakesADeadLetter(t *testing.T) {
 	t.Parallel()
 	dev := process.Shared(t)

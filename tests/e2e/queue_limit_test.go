@@ -14,7 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestQueueLimitsHoldForAllWorkers: workers of two clients share what may be under way, and each message that is done lets another one in.
+// TestQueueLimitsHoldForAllWorkers checks that the workers of two clients share one in-flight limit, and that each finished
+// message frees a slot.
 func TestQueueLimitsHoldForAllWorkers(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const most, messages = 3, 60

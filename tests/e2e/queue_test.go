@@ -16,7 +16,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestQueuesByPlainHTTP is what a shell script does.
+// TestQueuesByPlainHTTP uses queues as a shell script would.
 func TestQueuesByPlainHTTP(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
@@ -69,9 +69,9 @@ func TestQueuesByPlainHTTP(t *testing.T) {
 	})
 }
 
-// TestTransactionsOverEverything: a message, a key, a lock and a schedule change together or not at
+// TestTransactionsSpanPrimitives: a message, a key, a lock and a schedule change together or not at
 // all, also by the command line.
-func TestTransactionsOverEverything(t *testing.T) {
+func TestTransactionsSpanPrimitives(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
 	run := func(code int, want string, args ...string) string {
@@ -104,8 +104,8 @@ func TestTransactionsOverEverything(t *testing.T) {
 	run(usage, "QUEUE -- COMMAND", "queue", "consume", "jobs", "true")
 }
 
-// TestLinesThatAFullQueueRefuses are named as the input has them, so that a script can go on there.
-func TestLinesThatAFullQueueRefuses(t *testing.T) {
+// TestFullQueueReportsRejectedLines checks that the error identifies the rejected input lines, so that a script can resume there.
+func TestFullQueueReportsRejectedLines(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		home := process.NewHome(t)
 		home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
@@ -143,7 +143,7 @@ func TestUniqueMessages(t *testing.T) {
 	})
 }
 
-// TestDeadLettersSayWhy: who gives a message up says why, and who looks at it later reads that.
+// TestDeadLettersSayWhy checks that the reason a consumer gives is stored with the dead letter.
 func TestDeadLettersSayWhy(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		home := process.Dev(t).Home
@@ -186,8 +186,8 @@ func TestAttributesByPlainHTTP(t *testing.T) {
 	})
 }
 
-// TestOneMessage is looked at, moved in time, sent back and cancelled by its number.
-func TestOneMessage(t *testing.T) {
+// TestSingleMessageOperations inspects, reschedules, redrives and cancels a message by its ID.
+func TestSingleMessageOperations(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		home := process.Dev(t).Home
 		run := func(code int, args ...string) string {

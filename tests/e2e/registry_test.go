@@ -38,8 +38,8 @@ func until(t *testing.T, r *flotilla.Registry, service string, as func([]flotill
 	return nil
 }
 
-// TestInstancesOutliveAnOutage: whoever follows a service sees its instances all the time, and those that the outage has
-// cost their leases register again.
+// TestInstancesOutliveAnOutage checks that watchers see a service's instances throughout an outage, and that instances with
+// expired leases register again.
 func TestInstancesOutliveAnOutage(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
@@ -77,7 +77,7 @@ func TestInstancesOutliveAnOutage(t *testing.T) {
 	})
 }
 
-// TestDNS asks as other programs do.
+// TestDNS queries the node as an ordinary DNS client.
 func TestDNS(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)

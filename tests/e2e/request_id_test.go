@@ -70,8 +70,8 @@ func putBySurface(node *process.Process, client *flotilla.Client) map[string]fun
 	}
 }
 
-// TestRequestIDIsForOneRequest sends a request id again: with the same write, which takes
-// effect once whichever way it comes, and with another one, which is refused and not lost.
+// TestRequestIDIsForOneRequest reuses a request ID. The same write is applied once over any protocol. A different write is
+// rejected instead of silently dropped.
 func TestRequestIDIsForOneRequest(t *testing.T) {
 	t.Parallel()
 	cluster := process.NewCluster(t, 1, "--data-shards", "1")
@@ -103,8 +103,8 @@ func TestRequestIDIsForOneRequest(t *testing.T) {
 	}
 }
 
-// TestKeptAnswerIsForWhoMayAsk has keys that allow a part send the request ids of others.
-func TestKeptAnswerIsForWhoMayAsk(t *testing.T) {
+// TestCachedResponseRequiresPermission replays other callers' request IDs with restricted API keys.
+func TestCachedResponseRequiresPermission(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	admin := node.Client(t)
@@ -140,7 +140,7 @@ func TestKeptAnswerIsForWhoMayAsk(t *testing.T) {
 	}
 }
 
-// TestRetriedLeaseIsOneLease begins and ends leases twice. The server draws their ids.
+// TestRetriedLeaseIsOneLease sends each grant and revoke twice. The server chooses the lease IDs.
 func TestRetriedLeaseIsOneLease(t *testing.T) {
 	t.Parallel()
 	c := curlOf(process.Shared(t))

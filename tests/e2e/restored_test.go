@@ -13,10 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// A watch that has seen what a node has lost, because its directory was put back to an
-// earlier copy, is told to start over: it would wait for revisions that come again with
-// other changes.
-func TestWatchOfANodeThatWasPutBack(t *testing.T) {
+// After a data directory is restored from an older copy, a watch that has seen lost revisions must start over, because those
+// revisions will be reused for other changes.
+func TestWatchAfterDataDirectoryRollback(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		cluster := process.NewCluster(t, 1)
 		node, kv := cluster.Nodes[0], cluster.Client(t, 0).Namespace("default").KV

@@ -11,9 +11,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// Whoever runs a command is killed, as for want of memory: what the command has started must not go on, or two do the
-// same work once somebody else has begun with it.
-func TestCommandsEndWithWhoRunsThem(t *testing.T) {
+// If the process that runs a command is killed, for example by the OOM killer, the command's children must stop. Otherwise two
+// workers could do the same work.
+func TestCommandsExitWhenTheirRunnerIsKilled(t *testing.T) {
 	t.Parallel()
 	const command = "sleep 1000 & echo $! > pid.new; mv pid.new pid; wait"
 	for name, args := range map[string][]string{
@@ -34,8 +34,8 @@ func TestCommandsEndWithWhoRunsThem(t *testing.T) {
 	}
 }
 
-// A server is asked to end by itself. What a shell has started, which does not pass that on, ends after it.
-func TestRegisteredCommandsEndWhole(t *testing.T) {
+// A server is asked to shut down gracefully. The children of a shell that does not forward the signal are stopped afterwards.
+func TestRegisteredCommandsStopWithTheirChildren(t *testing.T) {
 	t.Parallel()
 	home := process.Shared(t).Home
 	ended := home.Begin(t, "", "service", "register", "orders", "--port", "1", "--address", "localhost", "--", "sh", "-c", "sleep 1000 & echo $! > pid.new; mv pid.new pid; wait")
@@ -46,7 +46,7 @@ func TestRegisteredCommandsEndWhole(t *testing.T) {
 }
 
 // A job that is interrupted by a deployment, which signals the worker and what it has started, has not failed.
-func TestDeploymentsAreNoFailedDeliveries(t *testing.T) {
+func TestDeploymentDoesNotCountAsFailedDelivery(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	home := node.Home

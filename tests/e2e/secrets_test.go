@@ -29,10 +29,10 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// secrets are what must not be seen anywhere, by what they are.
+// secrets holds the values that must not leak, with their descriptions.
 type secrets map[string]string
 
-// add notes a credential, with what is stored of it, in all spellings.
+// add records a credential and its stored form, in every encoding.
 func (s secrets) add(what, text string) {
 	s[what] = text
 	parts := strings.Split(text, "_")
@@ -51,10 +51,9 @@ func (s secrets) add(what, text string) {
 	s["raw hash of "+what] = string(hash[:])
 }
 
-// TestSecretsAreNowhere has a node at the debug level make, take, refuse and end all
-// kinds of credentials, and looks for them in all that it tells without being asked
-// for them.
-func TestSecretsAreNowhere(t *testing.T) {
+// TestSecretsDoNotLeak creates, uses, rejects and revokes every kind of credential with debug logging on, and searches the
+// node's output for them.
+func TestSecretsDoNotLeak(t *testing.T) {
 	t.Parallel()
 	c := process.NewCluster(t, 1, "--data-shards", "1", "--log-level", "debug", "--access-log", "-")
 	ctx := t.Context()
@@ -151,7 +150,7 @@ func TestSecretsAreNowhere(t *testing.T) {
 	requireSealed(t, c.Nodes[0].DataDir, found)
 }
 
-// etcdCalls logs in on the etcd port, rightly and wrongly.
+// etcdCalls logs in on the etcd port with valid and invalid credentials.
 func etcdCalls(ctx context.Context, t *testing.T, c *process.Cluster, found secrets, tell func(any, error)) {
 	t.Helper()
 	conn := dialEtcd(t, c.EtcdEndpoints()[0])
@@ -169,8 +168,8 @@ func etcdCalls(ctx context.Context, t *testing.T, c *process.Cluster, found secr
 	}
 }
 
-// requireSealed looks through a data directory: no file but those that are made for
-// it has a credential, and nobody else may read these.
+// requireSealed checks that credentials appear only in their dedicated files in a data directory, and that only the owner can
+// read those.
 func requireSealed(t *testing.T, dir string, found secrets) {
 	t.Helper()
 	require.NoError(t, filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
@@ -195,8 +194,8 @@ func requireSealed(t *testing.T, dir string, found secrets) {
 	}))
 }
 
-// TestFirstOperator: a new cluster has one credential of an operator, in a file for
-// its owner's eyes only, and a start that was cut short goes on with it.
+// TestFirstOperator checks that a new cluster writes one operator credential to an owner-only file, and reuses it after an
+// interrupted start.
 func TestFirstOperator(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)

@@ -11,8 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestShardsComeAndGo with the namespaces that are on them, and their numbers are never used again.
-func TestShardsComeAndGo(t *testing.T) {
+// TestShardsAreAddedAndRemoved adds and removes shards that have namespaces. Shard IDs are never reused.
+func TestShardsAreAddedAndRemoved(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 2, "--data-shards", "2")
 		run := operatorOf(t, c, 1)

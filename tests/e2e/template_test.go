@@ -36,7 +36,7 @@ func awaitText(t *testing.T, home *process.Home, name, want string) {
 }
 
 // The reload appends each version of the file to a log, so the log shows that there never was a wrong one.
-func TestTemplateFollowsDataOverAnOutage(t *testing.T) {
+func TestTemplateFollowsDataAcrossAnOutage(t *testing.T) {
 	t.Parallel()
 	home, api := process.NewHome(t), process.FreeAddress(t)
 	node := home.Dev(t, t.TempDir(), "--listen-api", api)

@@ -48,7 +48,7 @@ func TestTenantsDoNotSeeEachOther(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "secret of a", string(found.Value))
 
-	// What is not b's is refused as what does not exist is.
+	// Another tenant's namespace returns the same error as a nonexistent one.
 	_, foreign := b.Namespace("of-a").KV.Get(ctx, "k", nil)
 	_, absent := b.Namespace("of-x").KV.Get(ctx, "k", nil)
 	require.ErrorIs(t, foreign, flotilla.ErrNamespaceNotFound)

@@ -97,7 +97,7 @@ func (c *collector) find(t *testing.T, what string, want func(toldSpan) bool) to
 	}
 }
 
-// caller is a span of the test's, and a context of it.
+// caller returns a client span and a context that carries it.
 func caller(ctx context.Context, flags trace.TraceFlags) (context.Context, trace.SpanContext) {
 	var id trace.TraceID
 	var span trace.SpanID
@@ -123,8 +123,7 @@ func tracedClient(t *testing.T, url, key string) *flotilla.Namespace {
 	return client.Namespace("default")
 }
 
-// TestTraces: a call of a program that makes traces is a part of them, with what took its time, on every surface.
-// What callers write is in no span.
+// TestTraces checks that calls over every protocol add timing spans to the caller's trace, and that spans contain no user data.
 func TestTraces(t *testing.T) {
 	t.Parallel()
 	c := newCollector(t)
@@ -210,7 +209,7 @@ func TestTraces(t *testing.T) {
 	require.Contains(t, without.Output(), `must begin with http:// or https://`)
 }
 
-// TestTracesOverNodes has callers' traces go on at the node that has the shard.
+// TestTracesOverNodes checks that traces propagate to the node that hosts the shard.
 func TestTracesOverNodes(t *testing.T) {
 	t.Parallel()
 	c := newCollector(t)

@@ -10,8 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// Who takes another port or path for the API's is told so at once.
-func TestAURLThatIsNotTheAPIsIsTold(t *testing.T) {
+// A URL with the wrong port or path is reported immediately.
+func TestWrongAPIURLIsReported(t *testing.T) {
 	t.Parallel()
 	node := process.Shared(t)
 	for name, c := range map[string]struct{ url, told string }{

@@ -13,8 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestWhatPeopleType who know other tools, or do not know the words yet: it works, or they are told what does.
-func TestWhatPeopleType(t *testing.T) {
+// TestGuessedCommandsWorkOrGiveAHint tries commands that newcomers or users of other tools would guess. Each works or suggests the right command.
+func TestGuessedCommandsWorkOrGiveAHint(t *testing.T) {
 	t.Parallel()
 	home := process.NewHome(t)
 	node := home.Dev(t, filepath.Join(home.Dir, "flotilla-data"))
@@ -104,8 +104,8 @@ func TestExportAndImport(t *testing.T) {
 	})
 }
 
-// TestImportOfAFileIsRefusedWhole, where a line of it cannot be taken.
-func TestImportOfAFileIsRefusedWhole(t *testing.T) {
+// One invalid line rejects the whole file.
+func TestImportRejectsAFileWithAnInvalidLine(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		home := process.NewHome(t)
 		kv := home.Dev(t, filepath.Join(home.Dir, "flotilla-data")).Client(t).Namespace("default").KV
@@ -126,8 +126,8 @@ func TestImportOfAFileIsRefusedWhole(t *testing.T) {
 	})
 }
 
-// TestImportTellsOfLeases: a key that would have gone by itself stays.
-func TestImportTellsOfLeases(t *testing.T) {
+// A key that had a lease no longer expires after an import.
+func TestImportWarnsAboutLeases(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		home := process.NewHome(t)
 		client := home.Dev(t, filepath.Join(home.Dir, "flotilla-data")).Client(t)

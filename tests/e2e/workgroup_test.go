@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// shift is who works on which partition at the moment.
+// shift tracks the current worker of each partition.
 type shift struct {
 	mu      sync.Mutex
 	working map[int]string
@@ -76,7 +76,7 @@ func (s *shift) until(t *testing.T, want map[string]int) {
 	}
 }
 
-func TestWorkersShare(t *testing.T) {
+func TestWorkersSharePartitions(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		node := process.Dev(t)
 		client := node.Client(t)
@@ -147,8 +147,8 @@ func TestWorkersShare(t *testing.T) {
 	})
 }
 
-// TestStuckWorkersLoseTheirPartitions though their leases go on, and a process that joins under the name of another one
-// takes its place.
+// TestStuckWorkersLoseTheirPartitions checks that stuck workers lose their partitions despite live leases, and that a process
+// joining under an existing name replaces that worker.
 func TestStuckWorkersLoseTheirPartitions(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		ns := process.Dev(t).Client(t).Namespace("default")
@@ -191,8 +191,8 @@ func TestStuckWorkersLoseTheirPartitions(t *testing.T) {
 	})
 }
 
-// TestPublishedTogether: a document is published, and a message acknowledged, together with the rest or not at all.
-func TestPublishedTogether(t *testing.T) {
+// TestPublishInATransactionIsAtomic checks that a publish and an acknowledgement commit atomically with the rest of a transaction.
+func TestPublishInATransactionIsAtomic(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		ns := process.Dev(t).Client(t).Namespace("default")
 		lock, err := ns.Locks.Acquire(t.Context(), "deploy", nil)
