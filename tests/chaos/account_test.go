@@ -9,16 +9,15 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// accountInterval is how often the nodes are asked how far they are.
+// accountInterval is how often the nodes' progress is polled.
 const accountInterval = 100 * time.Millisecond
 
-// account is what the nodes say of a shard while a test waits for it to be served.
+// account records each node's view of a shard while a test waits for it to become available.
 type account struct {
 	began time.Time
 	ended chan struct{}
 	done  sync.WaitGroup
-	// lines are what changed, each with the time since it began. They are for the
-	// goroutine that asks, and for those who waited for it.
+	// lines lists the changes with their elapsed times. Only the polling goroutine may access it until that has finished.
 	lines []string
 }
 

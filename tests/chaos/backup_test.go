@@ -27,7 +27,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// made is what `backup create -o json` tells.
+// made is the output of `backup create -o json`.
 type made struct {
 	Path     string
 	Revision uint64 `json:",string"`
@@ -110,8 +110,8 @@ func contentOf(t *testing.T, c *process.Cluster, b made) map[machine.Table]strin
 	return content
 }
 
-// TestBackupsOutliveKills kills nodes at random moments of backups and restores. Each goes on, or fails and leaves nothing: a namespace
-// that is there has the hash of what was backed up.
+// TestBackupsOutliveKills kills nodes at random times during backups and restores. Each operation resumes or fails cleanly. A
+// restored namespace must match the backup's hash.
 func TestBackupsOutliveKills(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		rounds := 3
@@ -191,8 +191,8 @@ func TestBackupsOutliveKills(t *testing.T) {
 	})
 }
 
-// TestBackupBesideWrites backs a namespace up while it is written to, and restores it: the copy has the hash of the backup. At length
-// it tells what that takes, and what the writes lose meanwhile.
+// TestBackupBesideWrites backs up a namespace during writes, and checks the restored copy's hash. A long run reports the duration
+// and the effect on write throughput.
 func TestBackupBesideWrites(t *testing.T) {
 	t.Parallel()
 	keys, measured := 2000, 100*time.Millisecond
@@ -259,7 +259,7 @@ func startSteady(t *testing.T, kv *flotilla.KV, writers, perSecond int) *steady 
 	return w
 }
 
-// rate is how many writes there are a second while something is done.
+// rate returns the writes per second while do runs.
 func (w *steady) rate(do func()) float64 {
 	began, from := time.Now(), w.written.Load()
 	do()

@@ -62,8 +62,7 @@ func runRound(t *testing.T, node *process.Process, l *ledger, round int, seed ui
 	t.Logf("round %d: ready after %s, revision %d; %s", round, ready.Round(time.Millisecond), l.revision, before)
 }
 
-// moment lets a random time pass. Nothing is waited for: the moment is what is
-// tested.
+// moment sleeps for a random time. It waits for no condition, because the timing is under test.
 func moment(random *rand.Rand, from, to time.Duration) {
 	<-time.After(from + time.Duration(random.Int64N(int64(to-from))))
 }

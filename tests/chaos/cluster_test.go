@@ -26,12 +26,9 @@ const (
 	tenantShard = 2
 	// replicatedMax is how long a cluster may take to have all its replicas again.
 	replicatedMax = time.Minute
-	// gapMax is how long writes may stand still after a leader was killed, on a
-	// machine that does nothing else. A longer gap is accounted for in the log.
+	// gapMax is the expected maximum write pause after a leader is killed on an idle machine. Longer pauses are logged in detail.
 	gapMax = 1500 * time.Millisecond
-	// outageMax is the same on a machine that is as busy as can be, and what else may
-	// take as long there: a replica to catch up after its node came back, and a stream
-	// to answer.
+	// outageMax is the same limit for a heavily loaded machine. It also bounds replica catch-up and stream responses.
 	outageMax = 30 * time.Second
 )
 
@@ -96,8 +93,7 @@ func (p *pulse) end() (calls int, failed []error) {
 	return p.answered, p.failed
 }
 
-// gap waits for the first answer to a write that is begun from now on, and returns
-// how long it took to come: outageMax if it does not.
+// gap returns the time until a newly started write gets a response, or outageMax if none does.
 func (l *ledger) gap() time.Duration {
 	began := time.Now()
 	l.mu.Lock()
@@ -117,12 +113,9 @@ func (l *ledger) gap() time.Duration {
 	return outageMax
 }
 
-// TestWritesGoOnWhenTheLeaderDies kills the node that leads the namespace's shard
-// under load, again and again. Nothing that was acknowledged may be lost, nothing
-// may happen twice, and writes go on within a second or so; how long that takes
-// is logged. A node that comes back is as far as the others soon, so that the next one
-// may die.
-func TestWritesGoOnWhenTheLeaderDies(t *testing.T) {
+// TestWritesResumeWhenTheLeaderDies repeatedly kills the shard leader under load. No acknowledged write may be lost or applied
+// twice. Writes resume in about a second, and the pause is logged. Each restarted node must catch up before the next kill.
+func TestWritesResumeWhenTheLeaderDies(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		kills := 2
 		if process.Slow() {
@@ -186,8 +179,7 @@ func TestWipedNodeIsFilledAgain(t *testing.T) {
 	})
 }
 
-// TestRollingRestartFailsNoCall stops and starts each node in turn under load. No
-// call of a client fails that tries again as it does by itself.
+// TestRollingRestartFailsNoCall restarts each node in turn under load. No call may fail with the default retries.
 func TestRollingRestartFailsNoCall(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
@@ -207,9 +199,8 @@ func TestRollingRestartFailsNoCall(t *testing.T) {
 	})
 }
 
-// TestReplicaWithoutItsLogIsReplaced takes a node's Raft logs away, and leaves the
-// rest. Its replicas must not start again as if nothing had happened: they get
-// successors, and the node's own mark of them goes.
+// TestReplicaWithoutItsLogIsReplaced deletes only a node's Raft logs. Its replicas must be replaced instead of restarted, and the
+// node's markers for them removed.
 func TestReplicaWithoutItsLogIsReplaced(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		seed := process.Seed(t)
@@ -238,10 +229,9 @@ func TestReplicaWithoutItsLogIsReplaced(t *testing.T) {
 	})
 }
 
-// TestNodeFromAnOlderCopyIsFilledAgain puts a node's disk back to an older copy, under load.
-// It was started again since in one case, and ran on in the other, where the copy is that of
-// a crash. Its replicas have acknowledged what they do not know: they get successors.
-func TestNodeFromAnOlderCopyIsFilledAgain(t *testing.T) {
+// TestNodeFromAnOlderCopyIsRebuilt restores an older copy of a node's disk under load. One copy predates a restart, and the
+// other is a crash image of the running node. The replicas have lost acknowledged entries, so they must be replaced.
+func TestNodeFromAnOlderCopyIsRebuilt(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		seed := process.Seed(t)
 		c := startCluster(t)
@@ -281,9 +271,8 @@ func TestNodeFromAnOlderCopyIsFilledAgain(t *testing.T) {
 	})
 }
 
-// TestOlderCopyElectsNobody puts a node back to an older copy while the only other one that
-// is there lacks the last writes too: they are on the third. The two must not go on without
-// them, unless they are told to.
+// TestOlderCopyElectsNobody restores a node from an older copy, while the only node with the last writes is down. The two running
+// nodes must not continue without those writes unless told to.
 func TestOlderCopyElectsNobody(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct{ lost, first, released bool }{
@@ -351,8 +340,8 @@ func TestOlderCopyElectsNobody(t *testing.T) {
 	}
 }
 
-// TestClusterComesBackWithAnOlderCopy stops all nodes and starts them on other ports, one of
-// them on an older copy. It remembers no address at which another one is.
+// TestClusterComesBackWithAnOlderCopy restarts all nodes on new ports. One starts from an older copy, and knows no current peer
+// address.
 func TestClusterComesBackWithAnOlderCopy(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
@@ -389,9 +378,8 @@ func TestClusterComesBackWithAnOlderCopy(t *testing.T) {
 	})
 }
 
-// TestNodeWithoutQuorumServesWhatItHas starts one node of three that were down. It knows its
-// callers by what it has, too.
-func TestNodeWithoutQuorumServesWhatItHas(t *testing.T) {
+// TestNodeWithoutQuorumServesLocalData starts one of three stopped nodes. It also authenticates callers from its local state.
+func TestNodeWithoutQuorumServesLocalData(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		put(t, c, 0, "kept")
@@ -410,7 +398,7 @@ func TestNodeWithoutQuorumServesWhatItHas(t *testing.T) {
 			require.Equal(t, "kept", event.KV.Key)
 			break
 		}
-		// What needs a quorum is told to try again, not that it has canceled the call.
+		// A call that needs a quorum gets a retryable error, not a cancellation.
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, c.APIURLs(0)[0]+"/v1/kv/kept", nil)
 		require.NoError(t, err)
 		request.Header.Set("Authorization", "Bearer "+c.Info.APIKey)
@@ -442,8 +430,8 @@ func TestDeadNodeIsReplaced(t *testing.T) {
 	})
 }
 
-// TestNodesComeBackUnderOtherAddresses stops all nodes and starts them on other
-// ports. None of them is where the others, or the catalog, remember it.
+// TestNodesComeBackUnderOtherAddresses restarts all nodes on new ports, so every address that the peers and the catalog have is
+// stale.
 func TestNodesComeBackUnderOtherAddresses(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)

@@ -19,7 +19,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// backUp copies a node's data directory while it is stopped, and returns what puts it back.
+// backUp copies a stopped node's data directory, and returns a function that restores it.
 func backUp(t *testing.T, c *process.Cluster, node int) (putBack func()) {
 	t.Helper()
 	c.WaitCaughtUp(t, tenantShard, outageMax) // so that the copy has all that was written
@@ -58,10 +58,9 @@ func requireKeys(t *testing.T, c *process.Cluster, want ...string) {
 	}
 }
 
-// TestClusterGoesOnFromOlderCopies puts two of three nodes back to copies of different
-// moments. What the third has is not lost if it is there; else the two go on without it, and
-// it takes over what they have.
-func TestClusterGoesOnFromOlderCopies(t *testing.T) {
+// TestClusterContinuesFromOlderCopies restores two of three nodes from copies of different ages. If the third is up, its data is
+// kept. Otherwise the two continue without it, and it later adopts their state.
+func TestClusterContinuesFromOlderCopies(t *testing.T) {
 	t.Parallel()
 	for name, late := range map[string]bool{"the third runs": false, "the third comes later": true} {
 		t.Run(name, func(t *testing.T) {
@@ -105,8 +104,7 @@ func TestClusterGoesOnFromOlderCopies(t *testing.T) {
 	}
 }
 
-// TestOneOlderCopyWaits: with one node put back and one that is down, the rest may remember
-// what was written, however long it takes to come back.
+// With one node restored and another down, the cluster waits indefinitely, because the absent node may have newer writes.
 func TestOneOlderCopyWaits(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
@@ -135,8 +133,7 @@ func TestOneOlderCopyWaits(t *testing.T) {
 	})
 }
 
-// forgetOthers has a node that does not run know of no other voters than the first ones, as
-// if it had ended before it was told of them.
+// forgetOthers makes a stopped node forget all but the initial voters, as if it had exited before learning of the others.
 func forgetOthers(t *testing.T, node *process.Process) {
 	t.Helper()
 	name := filepath.Join(node.DataDir, "directory.json")
@@ -167,8 +164,7 @@ func forgetOthers(t *testing.T, node *process.Process) {
 	require.NoError(t, os.WriteFile(name, data, 0o600))
 }
 
-// TestCopyOfANodeThatWasAloneWaits: by that copy the node has the only replica of each shard, and
-// needs nobody to lead it.
+// According to the copy, the node has the only replica of each shard and could lead alone.
 func TestCopyOfANodeThatWasAloneWaits(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := process.NewCluster(t, 1, "--data-shards", "1")

@@ -26,10 +26,9 @@ import (
 )
 
 const (
-	// endPromised is how long a credential may be good for at any node after it was
-	// ended at one. On the real clock, a longer time is only logged.
+	// endPromised is how long any node may still accept a revoked credential. On the real clock, a longer time is only logged.
 	endPromised = 2 * time.Second
-	// endMax is the same on a machine that is as busy as can be.
+	// endMax is the same limit for a heavily loaded machine.
 	endMax = 20 * time.Second
 )
 
@@ -55,11 +54,9 @@ func tenantsAt(c *process.Cluster, node int, key string) flotillav1connect.Tenan
 	return flotillav1connect.NewTenantServiceClient(http2Client(), c.APIURLs(node)[0], connect.WithInterceptors(process.Bearer(key)))
 }
 
-// TestCredentialsEndAtAllNodes has streams of all kinds open at three nodes, which
-// tell nothing, and ends their credentials at one: by revoking an API key, and by
-// suspending a tenant. All streams end in time, and no node lets the credential in
-// any more. Streams of other credentials do not notice.
-func TestCredentialsEndAtAllNodes(t *testing.T) {
+// TestRevocationReachesAllNodes opens idle streams of every kind on three nodes, then revokes an API key or suspends a tenant
+// through one node. The streams must close in time, and every node must reject the credential. Other streams are unaffected.
+func TestRevocationReachesAllNodes(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		owner, suspended := createTenant(t, c, 0, "revoking"), createTenant(t, c, 1, "suspended")
@@ -69,7 +66,7 @@ func TestCredentialsEndAtAllNodes(t *testing.T) {
 		for _, tt := range []struct {
 			name, credential string
 			end              func(context.Context) error
-			// api and etcd are what the two ports say then.
+			// api and etcd are the expected errors on the two ports.
 			api  connect.Code
 			etcd error
 		}{

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// bearing is what the nodes of a cluster bear, as an operator sees it.
+// bearing is the load of each node, as reported to an operator.
 type bearing struct {
 	Nodes []struct {
 		ID       string `json:"id"`
@@ -53,8 +53,8 @@ func killActing(t *testing.T, c *process.Cluster, ask int) {
 	}
 }
 
-// awaitSettled waits until the nodes of these names lead all shards and the others have none, and placement has nothing left to
-// do. Then each has about as much to do, which is as many shards only if all of these are as busy as each other.
+// awaitSettled waits until the named nodes lead all shards, the others have none, and placement is idle. The load is then
+// balanced, though shard counts may differ.
 func awaitSettled(t *testing.T, c *process.Cluster, ask int, names ...string) {
 	t.Helper()
 	began := time.Now()
@@ -78,8 +78,8 @@ func awaitSettled(t *testing.T, c *process.Cluster, ask int, names ...string) {
 	t.Logf("placement is done with %v after %s", names, time.Since(began).Round(time.Second))
 }
 
-// TestClusterGrowsAndShrinks from three nodes to six and to three others under load, while the node that
-// decides is killed again and again. No acknowledged write is lost, and no call fails.
+// TestClusterGrowsAndShrinks goes from three nodes to six, then to the three new ones, under load. The placement leader is killed
+// repeatedly. No acknowledged write is lost, and no call fails.
 func TestClusterGrowsAndShrinks(t *testing.T) {
 	t.Parallel()
 	if !process.Slow() {

@@ -31,11 +31,9 @@ type grantedLease struct {
 	asked time.Time
 }
 
-// TestLeasesOverKills kills a node again and again while it has leases: such as
-// are kept alive, which must all be there at the end, and such as nobody
-// renews, none of which may end before its TTL has passed, and all of which must
-// end in time once the node runs.
-func TestLeasesOverKills(t *testing.T) {
+// TestLeasesAcrossCrashes kills a node repeatedly. Renewed leases must survive. Other leases must last for their TTL, and expire on
+// time once the node stays up.
+func TestLeasesAcrossCrashes(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		rounds := 2
 		if process.Slow() {
@@ -141,8 +139,7 @@ func keysLeft(ctx context.Context, kv *flotilla.KV) (map[string]bool, error) {
 	return left, nil
 }
 
-// requireAllEnd waits for the ends of all leases. The node runs now, so the
-// longest may last its TTL from here on, at most, and a second.
+// requireAllEnd waits for all leases to expire. The node is up, so that takes at most the longest TTL plus a second.
 func requireAllEnd(t *testing.T, kv *flotilla.KV, granted []grantedLease) {
 	t.Helper()
 	var longest time.Duration

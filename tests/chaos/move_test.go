@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// site is where a namespace is that moves.
+// site locates the namespace that is being moved.
 type site struct {
 	namespaces []*flotilla.Namespace // through several clients
 	name       string                // as operators spell it
@@ -44,7 +44,7 @@ func (s *site) shard(t *testing.T) (shard int) {
 	return shard
 }
 
-// begin has the namespace move to the other one of the first two shards, and says which.
+// begin starts a move between the first two shards, and returns the destination.
 func (s *site) begin(t *testing.T) (to int) {
 	t.Helper()
 	to = 2 + 3 - s.shard(t)
@@ -65,11 +65,11 @@ func (s *site) move(t *testing.T) {
 	require.Equal(t, to, s.shard(t), s.operate("placement", "history"))
 }
 
-// movedScale is how much a namespace has that moves.
+// movedScale sets the size and load of the moved namespace.
 type movedScale struct{ keys, watches, leases, writers, perSecond, moves int }
 
-// TestNamespaceMovesWhileItIsUsed from shard to shard, with watches, leases, a lock that somebody waits for, and a
-// queue. No call fails, each watch shows each event once and in order, and all is there at the end.
+// TestNamespaceMovesWhileItIsUsed moves a namespace with watches, leases, a contended lock and a queue. No call fails, watches
+// deliver each event once and in order, and no data is lost.
 func TestNamespaceMovesWhileItIsUsed(t *testing.T) {
 	t.Parallel()
 	small := movedScale{keys: 3000, watches: 60, leases: 100, writers: 4, perSecond: 200, moves: 3}
@@ -165,9 +165,8 @@ func moveUsed(t *testing.T, s *site, scale movedScale) {
 	t.Logf("%d writes, none failed", writes)
 }
 
-// TestMovesOutliveKills kills nodes at random moments of moves: those that lead the shard that has the namespace, the
-// one that is to have it, and the catalog's. Each move ends with the namespace moved, or as it was, and nothing that
-// was acknowledged is lost.
+// TestMovesOutliveKills kills the leaders of the source, destination and catalog shards at random times. Each move completes or
+// rolls back, and no acknowledged write is lost.
 func TestMovesOutliveKills(t *testing.T) {
 	t.Parallel()
 	rounds := 2

@@ -57,7 +57,7 @@ func waitLimited(t *testing.T, c *process.Cluster, requestsPerSecond uint64) {
 
 // load is callers that send requests to nodes, in batches of ten.
 type load struct {
-	// at is to which node the next batch goes.
+	// at returns the node for the next batch.
 	at func() int
 
 	admitted, refused atomic.Int64
@@ -65,8 +65,7 @@ type load struct {
 
 const (
 	batch = 10
-	// batchesMax bounds what is not answered yet: on a machine that is too busy for
-	// the rate less is sent, and all that is sent is answered in time.
+	// batchesMax limits the batches in flight, so that a busy machine sends less instead of timing out.
 	batchesMax = 64
 )
 
@@ -121,8 +120,7 @@ func (l *load) batch(t *testing.T, client flotillav1connect.KVServiceClient) {
 	}
 }
 
-// spendBurst sends until no more is let in than comes, for a minute at most: what follows
-// reports whether it stays so.
+// spendBurst sends until the burst allowance is used up, for at most a minute. Later checks verify the steady rate.
 func spendBurst(t *testing.T, clients []flotillav1connect.KVServiceClient, at func() int, rate int) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
@@ -134,9 +132,8 @@ func spendBurst(t *testing.T, clients []flotillav1connect.KVServiceClient, at fu
 	}
 }
 
-// TestRateHoldsOverNodes sends ten times a tenant's rate to three nodes: to one of
-// them, now to this and now to that, and to all of them.
-func TestRateHoldsOverNodes(t *testing.T) {
+// TestRateLimitAppliesAcrossNodes sends ten times a tenant's rate limit to one node, to alternating nodes, and to all three.
+func TestRateLimitAppliesAcrossNodes(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		const rate, seconds = 300, 10
 		c := startCluster(t)

@@ -21,7 +21,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// looked is what `flotilla recover --dry-run -o json` tells.
+// looked is the output of `flotilla recover --dry-run -o json`.
 type looked struct {
 	Node      string
 	Obstacles []string
@@ -34,7 +34,7 @@ type looked struct {
 	}
 }
 
-// look tells what a node has that does not run.
+// look reports the data of a stopped node.
 func look(t *testing.T, c *process.Cluster, node int) (found looked) {
 	t.Helper()
 	before := contentsOf(t, c.Nodes[node].DataDir)
@@ -155,9 +155,9 @@ func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
 	})
 }
 
-// TestRecoveryGoesOnAfterItWasKilled kills it at any moment: either the directory is as it was, or no
-// node starts on it until the recovery is done.
-func TestRecoveryGoesOnAfterItWasKilled(t *testing.T) {
+// TestRecoveryResumesAfterAKill kills a recovery at arbitrary times. Either the directory is unchanged, or no node can start
+// on it until the recovery finishes.
+func TestRecoveryResumesAfterAKill(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)
 	put(t, c, 0, "first")
@@ -234,8 +234,8 @@ func startFourNodes(t *testing.T) (c *process.Cluster, first, second int, lost [
 	return c, first, second, lost, missing[0]
 }
 
-// TestClusterIsRecoveredFromTwoNodes loses two nodes of four, of which each has replicas of three
-// shards in four. What is left has all shards, but no node does.
+// TestClusterIsRecoveredFromTwoNodes loses two of four nodes, each with three of the four shards. The survivors have all shards
+// only between them.
 func TestClusterIsRecoveredFromTwoNodes(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c, first, second, lost, missing := startFourNodes(t)

@@ -16,8 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestSchedulesRunOnce has many schedules be due each second, and kills who leads them again and again:
-// each due time has one message.
+// TestSchedulesRunOnce runs many schedules every second, and repeatedly kills their leader. Each scheduled time must produce one
+// message.
 func TestSchedulesRunOnce(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		schedules, kills, every := 100, 2, 4*time.Second

@@ -11,8 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestReadsGoOnOverASlowDisk: a replica that takes more than a second to have what is committed still answers linearizable reads.
-func TestReadsGoOnOverASlowDisk(t *testing.T) {
+// TestReadsSucceedOnASlowDisk checks that a replica serves linearizable reads even when it lags commits by more than a second.
+func TestReadsSucceedOnASlowDisk(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 2, Flags: []string{"--data-shards", "1"}, Faults: true})
 	kv := c.Client(t, 0).Namespace(c.Info.Namespace).KV

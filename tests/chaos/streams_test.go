@@ -20,10 +20,10 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// A stream is one that is open at a node, and tells nothing unless it is asked.
+// A stream is an open stream to a node. It is idle until ask is called.
 type stream struct {
 	name string
-	// ask has it answer once.
+	// ask triggers one response.
 	ask func() error
 	// answers has a token after each answer.
 	answers chan struct{}
@@ -44,7 +44,7 @@ func openStreams(t *testing.T, c *process.Cluster, credential string) []*stream 
 	t.Cleanup(cancel)
 	var list []*stream
 	for node := range c.Nodes {
-		// follow tells of a stream that was opened what comes, from its first answer on.
+		// follow tracks an open stream from its first response.
 		follow := func(kind string, ask, receive func() error) {
 			s := &stream{fmt.Sprintf("%s at n%d", kind, node+1), ask, make(chan struct{}, 1), make(chan ending, 1)}
 			require.NoError(t, receive(), s.name)

@@ -16,10 +16,10 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestTogetherOrNotAtAll kills a node under transactions that each pass a message on: they acknowledge
-// it, release a lock, write a key, change a schedule and send the next message. However often the node
-// dies there is one message, and all else is as it says. The node is a real process, so that a kill can interrupt a write.
-func TestTogetherOrNotAtAll(t *testing.T) {
+// TestTransactionsAreAtomicAcrossCrashes kills a node during transactions that each acknowledge a message, release a lock, write a key, change a
+// schedule and send the next message. There must always be exactly one message, consistent with the other state. The node is a
+// real process, so that a kill can interrupt a write.
+func TestTransactionsAreAtomicAcrossCrashes(t *testing.T) {
 	t.Parallel()
 	rounds := 3
 	if process.Slow() {
@@ -61,7 +61,7 @@ func TestTogetherOrNotAtAll(t *testing.T) {
 	}
 }
 
-// passOn takes one step, unless somebody else does. What it is told does not matter.
+// passOn performs one step, unless another worker does. It ignores the result.
 func passOn(ctx context.Context, ns *flotilla.Namespace) {
 	got, err := ns.Queue("relay").Receive(ctx, &flotilla.ReceiveOptions{Visibility: 300 * time.Millisecond})
 	if err != nil {
@@ -74,7 +74,7 @@ func passOn(ctx context.Context, ns *flotilla.Namespace) {
 	defer func() { _ = lock.Release(context.WithoutCancel(ctx)) }() // if the transaction has not
 	n, _ := strconv.Atoi(string(got[0].Body))
 	next := strconv.Itoa(n + 1)
-	// It is not cut off at the end: nothing may happen any more once all is looked at.
+	// The call is not cancelled, so that it cannot take effect during the final check.
 	_, _ = ns.KV.Txn(context.WithoutCancel(ctx), flotilla.Txn{Then: []flotilla.Op{
 		flotilla.OpPut("step/"+next, []byte(next), &flotilla.PutOptions{IfAbsent: true}), flotilla.OpSend("relay", []byte(next), nil),
 		flotilla.OpAck(got[0]), flotilla.OpReleaseLock(lock),

@@ -17,10 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestUpgrade replaces the nodes of a released version one by one, under load. While both
-// versions are there, what only the new one knows is refused; no replica ends or comes to
-// another history, and no call fails. What was stored by the old version is there, and goes on.
-// Each node but the last goes back to the old version once.
+// TestUpgrade replaces the nodes of a release one by one, under load. New features are rejected while versions are mixed. No
+// replica may stop or diverge, no call may fail, and existing data must stay usable. Each node but the last is rolled back once.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	before := os.Getenv("FLOTILLA_LAST_RELEASE") // set by `make test-system`, which runs no other upgrade test

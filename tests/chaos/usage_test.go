@@ -12,16 +12,14 @@ import (
 	"github.com/flotillakv/flotilla/tests/inprocess"
 )
 
-// TestUsageIsWhatWasUsed has a client count what it does at three nodes, and compares
-// that with what the tenant is told: it is the same, but for the last seconds of a
-// node that is killed.
-func TestUsageIsWhatWasUsed(t *testing.T) {
+// TestReportedUsageMatchesActualUsage compares a client's own counts on three nodes with the reported usage. Only a killed node's last seconds
+// may be missing.
+func TestReportedUsageMatchesActualUsage(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := startCluster(t)
 		clients := nodeClients(c)
 		var counted flotillav1.Usage
-		// use puts and gets 2,000 bytes at a node, as often as said. Of what fails it is
-		// not known whether it was counted.
+		// use repeatedly puts and gets 2,000 bytes through a node. Failed calls may or may not be counted.
 		use := func(node, times int) (unsure uint64) {
 			value := make([]byte, 1992)
 			for i := range times {
@@ -44,8 +42,8 @@ func TestUsageIsWhatWasUsed(t *testing.T) {
 			}
 			return unsure
 		}
-		// told asks a node until it tells of so much: what the others count comes every ten
-		// seconds, or later if they are busy. No node tells of more requests than most.
+		// told polls a node until the usage reaches least. Other nodes flush every ten seconds, or later if busy. The request count
+		// must never exceed most.
 		told := func(node int, least *flotillav1.Usage, most uint64) *flotillav1.Usage {
 			tenant := tenantsAt(c, node, c.Info.APIKey)
 			for deadline := time.Now().Add(time.Minute); ; <-time.After(50 * time.Millisecond) {
@@ -66,7 +64,7 @@ func TestUsageIsWhatWasUsed(t *testing.T) {
 			unsure += use(node, times)
 		}
 		most := func() uint64 { return counted.GetRequests() + 2*unsure }
-		// counts compares what was told with what was used, where a call about which it is not known has used so much.
+		// counts compares reported and actual usage. each is the tolerance per call with an unknown outcome.
 		counts := func(used, told, each uint64, what string) {
 			require.GreaterOrEqual(t, told, used, what)
 			require.LessOrEqual(t, told, used+unsure*each, what)
@@ -110,7 +108,7 @@ func TestUsageIsWhatWasUsed(t *testing.T) {
 	})
 }
 
-// asMuch reports whether no less was used of anything that a client can count.
+// asMuch reports whether used reaches least in every counter that a client can track.
 func asMuch(used, least *flotillav1.Usage) bool {
 	return used.GetRequests() >= least.GetRequests() &&
 		used.GetReadUnits() >= least.GetReadUnits() && used.GetWriteUnits() >= least.GetWriteUnits() &&

@@ -61,7 +61,7 @@ func (l *ledger) verifyUnique(t *testing.T, stored map[string]*flotilla.KeyValue
 		}
 		require.Equal(t, uint64(1), found.Version, "%s was written once and is there twice", key)
 		require.Equal(t, e.value, string(found.Value), "%s has another value", key)
-		// What was unknown is known now, and must stay so.
+		// The outcome is now known, and must not change.
 		l.unique[key] = entry{value: e.value, outcome: acknowledged, revision: found.ModRevision}
 	}
 	for key := range stored {

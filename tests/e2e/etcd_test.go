@@ -155,7 +155,7 @@ func TestEtcdRejectsAnonymousCallers(t *testing.T) {
 	require.Equal(t, grpc_health_v1.HealthCheckResponse_SERVING, health.GetStatus())
 }
 
-// TestEtcdPortTaken starts nodes while the etcd port is in use. A node does without that port unless it was set explicitly.
+// TestEtcdPortTaken starts nodes while the etcd port is in use. The start fails unless EtcdPortOptional is set.
 func TestEtcdPortTaken(t *testing.T) {
 	t.Parallel()
 	var lc net.ListenConfig

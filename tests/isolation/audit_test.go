@@ -18,17 +18,16 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// act is an administrative call, and what the audit log must tell of it.
+// act is an administrative call and its expected audit entries.
 type act struct {
 	method   string
 	request  proto.Message
 	subjects []string
-	// refused says why it is not done here, so that there is no entry.
+	// refused explains why the call is rejected here, and so has no entry.
 	refused string
 }
 
-// acts are all calls that change something, in an order in which each can. Made is
-// what stands for the id of a key that was made before.
+// acts returns all mutating calls, in a valid order. second stands for the ID of a previously created key.
 func acts(a *tenant, second string) []act {
 	limits := &flotillav1.Limits{KeysMax: 1000}
 	record := &flotillav1.Issuer{Name: "ci", Issuer: "https://ci.example", Rules: walkAPI()["TenantService.SetIssuer"].request().(*flotillav1.SetIssuerRequest).GetIssuer().GetRules()} //nolint:forcetypeassert,errcheck // it is
@@ -98,9 +97,8 @@ func acts(a *tenant, second string) []act {
 	}
 }
 
-// ofClusters are the acts that take more than the one node that is here, or one of their own. TestPlacementIsSteered
-// looks for the entries of those on placement, TestNamespaceIsBackedUp for those of backups: one each, which all of
-// their calls share. TestTenantIsBackedUp does for those of tenants.
+// ofClusters lists the actions that need several nodes or a dedicated node. TestPlacementIsSteered checks the entries for
+// placement. TestNamespaceIsBackedUp and TestTenantIsBackedUp check those for backups, whose calls share one entry.
 func ofClusters() []string {
 	return []string{
 		"AdminService.RemoveNode", "AdminService.ApplyPlacement", "AdminService.ResumePlacement", "AdminService.DrainNode",
@@ -121,10 +119,9 @@ func changes(method protoreflect.MethodDescriptor) bool {
 	return !ok || options.GetIdempotencyLevel() != descriptorpb.MethodOptions_NO_SIDE_EFFECTS
 }
 
-// TestEveryActHasItsEntry does every administrative act, and what is refused: each act
-// has one entry for each of its subjects, with who did it, from where and by which
-// call, and what is refused has none.
-func TestEveryActHasItsEntry(t *testing.T) {
+// TestEveryAdminActionIsAudited checks that each administrative action logs one entry per subject, with the actor, source address and
+// call. Rejected calls log nothing.
+func TestEveryAdminActionIsAudited(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	second := a.allow(t)
@@ -208,7 +205,7 @@ func entriesOf(t *testing.T, request *adminv1.ListAuditRequest) []*adminv1.Audit
 	}
 }
 
-// TestAuditPages: small pages tell the same as large ones, in the same order.
+// TestAuditPages checks that the page size affects neither the entries nor their order.
 func TestAuditPages(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)

@@ -22,11 +22,10 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// places counts the places that wrong credentials were sent from.
+// places counts the source addresses used for invalid credentials.
 var places atomic.Uint32
 
-// newPlace is an address of this machine that nobody has called from: who fails too
-// often at one is not listened to there any more, which is not what is tested.
+// newPlace returns an unused local source address, so that tests are not blocked for repeated authentication failures.
 func newPlace() string {
 	n := places.Add(1)
 	return fmt.Sprintf("127.%d.%d.%d", 1+n>>16&0x7f, n>>8&0xff, n&0xff)
@@ -39,14 +38,14 @@ func dialer(place string) *net.Dialer {
 	return &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(place)}}
 }
 
-// http2 is a client with a connection of its own, from a place; "" is any.
+// http2 returns a client with its own connection from a source address, or from any address if place is "".
 func http2(place string) *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	return &http.Client{Transport: &http.Transport{Protocols: protocols, DialContext: dialer(place).DialContext}}
 }
 
-// answer is what a call came to: its first message, or why there is none.
+// answer is a call's first response or its error.
 type answer struct {
 	message protoreflect.Message
 	err     error
@@ -60,7 +59,7 @@ type caller interface {
 // frame is a message that is encoded already, so that one client calls everything.
 type frame struct{ data []byte }
 
-// frames is a codec of frames under the name of the one that has encoded them.
+// frames is a pass-through codec that uses the name of the codec that encoded the frames.
 type frames struct{ name string }
 
 func (c frames) Name() string { return c.name }
@@ -84,7 +83,7 @@ func (frames) Unmarshal(data []byte, message any) error {
 	}
 }
 
-// encode spells a message as a codec of this name does.
+// encode marshals a message with the named codec.
 func encode(codec string, message proto.Message) (*frame, error) {
 	var data []byte
 	var err error
@@ -111,7 +110,7 @@ type overConnect struct {
 	client            *http.Client
 }
 
-// protocolsOf are the ways to call the API's port, from one place.
+// protocolsOf returns a caller for each protocol of the API port, all with one source address.
 func protocolsOf(base, place string) []overConnect {
 	client := http2(place)
 	return append(protocolsOf1(base, place),
@@ -120,8 +119,7 @@ func protocolsOf(base, place string) []overConnect {
 		overConnect{"gRPC", base, "proto", []connect.ClientOption{connect.WithGRPC()}, client})
 }
 
-// protocolsOf1 are those that need no more than HTTP 1, which is what the operators'
-// port speaks.
+// protocolsOf1 returns callers for the protocols that work over HTTP/1, which the operator port uses.
 func protocolsOf1(base, place string) []overConnect {
 	client := http1(place)
 	return []overConnect{

@@ -89,8 +89,7 @@ func TestDeletedTenantsLeaveNothing(t *testing.T) {
 	}
 }
 
-// requireFinalUsage requires that operators can read what a tenant has used that is
-// gone.
+// requireFinalUsage checks that operators can read a deleted tenant's usage.
 func requireFinalUsage(t *testing.T, gone *adminv1.Tenant, used *flotillav1.GetUsageResponse) {
 	t.Helper()
 	operators := admin(shared.owner)

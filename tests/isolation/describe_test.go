@@ -14,8 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// varying are the fields that differ from call to call by chance or by the clock.
-// Only whether they are there is compared.
+// varying lists the random or time-dependent fields. Only their presence is compared.
 var varying = []protoreflect.Name{
 	"create_time", "expire_time", "start_time", "secret", "token", "replaced_by", "reset_after",
 	"remaining_ttl", "cluster_id", "request_id", "since", "sent_at", "oldest_at", "due_at", "next_at", "next", "publish_time",
@@ -26,7 +25,7 @@ var ofCaller = []protoreflect.FullName{
 	"flotilla.v1.APIKey.id", "flotilla.v1.APIKey.created_by", "flotilla.v1.SetIssuerResponse.version", "flotilla.v1.ListIssuersResponse.versions",
 }
 
-// describe spells a message out, in the order of its fields' numbers.
+// describe formats a message in field number order.
 func describe(m protoreflect.Message) string {
 	var text strings.Builder
 	var fields []protoreflect.FieldDescriptor
@@ -79,11 +78,11 @@ func describeValue(f protoreflect.FieldDescriptor, value protoreflect.Value) str
 	}
 }
 
-// keyID is an id of an API key, which is a chance too.
+// keyID matches API key IDs, which are also random.
 var keyID = regexp.MustCompile(`\b[a-z2-7]{16}\b`)
 
-// text is all that a caller is told, as one tenant would be told what another is. What
-// it has said itself, such as the name of a namespace, stands in it as "?".
+// text formats a response for comparison between tenants. Values from the request, such as a namespace name, are replaced with
+// "?".
 func (a answer) text(said ...string) string {
 	var text string
 	switch failed := new(connect.Error); {

@@ -18,11 +18,10 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// openFor is how long credentials last that end by themselves: a busy machine opens all
-// streams meanwhile.
+// openFor is the lifetime of expiring credentials. It is long enough for a busy machine to open all streams.
 const openFor = 20 * time.Second
 
-// issuer is an OpenID Connect issuer whose keys a tenant has given with it.
+// issuer is an OpenID Connect issuer that a tenant registered with static keys.
 type issuer struct {
 	private ed25519.PrivateKey
 	record  *flotillav1.Issuer
@@ -52,8 +51,7 @@ func (i *issuer) token(t *testing.T, tenant, subject string, lasts time.Duration
 	return text
 }
 
-// TestStreamsEndWithTheirCredential opens streams of all kinds, which tell nothing,
-// and ends the credential in every way that there is.
+// TestStreamsEndWithTheirCredential opens idle streams of every kind, and invalidates their credential in every possible way.
 func TestStreamsEndWithTheirCredential(t *testing.T) {
 	t.Parallel()
 	for name, run := range map[string]func(t *testing.T, a *tenant) (credential string, end func()){
@@ -139,8 +137,7 @@ func TestStreamsEndWithTheirCredential(t *testing.T) {
 	}
 }
 
-// TestRotationOverlaps: in the overlap both keys are good, and the one that replaces is
-// afterwards.
+// TestRotationOverlaps checks that both keys work during the overlap, and that the new key works afterwards.
 func TestRotationOverlaps(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
@@ -164,8 +161,8 @@ func TestRotationOverlaps(t *testing.T) {
 	requireReason(t, err, flotillav1.Reason_REASON_LAST_API_KEY)
 }
 
-// TestSuspendedTenantsComeBack with all that they had.
-func TestSuspendedTenantsComeBack(t *testing.T) {
+// TestSuspendedTenantsCanBeResumed checks that a suspension loses no data.
+func TestSuspendedTenantsCanBeResumed(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	put, err := as(a.key).kv.Put(t.Context(), &flotillav1.PutRequest{Key: walkKey(), Value: []byte("kept")})

@@ -23,8 +23,7 @@ const (
 	ofNobody = "of-x"
 )
 
-// inNamespace has a request and all that is in it mean a namespace. ok is false if it
-// names none.
+// inNamespace sets the namespace in a request and its nested messages. ok is false if there is no namespace field.
 func inNamespace(m protoreflect.Message, name string) (ok bool) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
@@ -45,8 +44,8 @@ func inNamespace(m protoreflect.Message, name string) (ok bool) {
 	return ok
 }
 
-// requireSame asks for something of another tenant, and for something that does not
-// exist: the answers must be the same, but for what the caller has said itself.
+// requireSame requests another tenant's resource and a nonexistent one. The responses must match, apart from echoed request
+// values.
 func requireSame(t *testing.T, what string, ask func(said string) string, foreign, absent string) {
 	t.Helper()
 	got, want := ask(foreign), ask(absent)
@@ -111,7 +110,7 @@ func TestNamespacesOfOthersDoNotExist(t *testing.T) {
 	}
 }
 
-// plainText is all that a request of the plain HTTP surface is told.
+// plainText returns the whole response to a plain HTTP request.
 func plainText(t *testing.T, method, path, credential, said string) string {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), method, shared.node.APIURL()+path, http.NoBody)
@@ -132,8 +131,7 @@ func plainText(t *testing.T, method, path, credential, said string) string {
 	return strings.ReplaceAll(body.String()+string(text[:n]), said, "?")
 }
 
-// TestRecordsOfOthersDoNotExist asks for keys, issuers, leases and pages of another
-// tenant, and for such as nobody has.
+// TestRecordsOfOthersDoNotExist checks that another tenant's keys, issuers, leases and pages look like nonexistent ones.
 func TestRecordsOfOthersDoNotExist(t *testing.T) {
 	t.Parallel()
 	a, b := neighbors(t)
@@ -174,8 +172,8 @@ func TestRecordsOfOthersDoNotExist(t *testing.T) {
 	require.NoError(t, err, "the key is good")
 }
 
-// TestKeysOfOthersAreUnknown shows credentials on all ports that name a key which
-// exists, and such as name none: whoever has not the secret is told the same.
+// TestKeysOfOthersAreUnknown checks that without the secret, existing and nonexistent key IDs get the same response on every
+// port.
 func TestKeysOfOthersAreUnknown(t *testing.T) {
 	t.Parallel()
 	a, b := neighbors(t)
@@ -212,9 +210,8 @@ func TestKeysOfOthersAreUnknown(t *testing.T) {
 	}, "bootstrap", "nobody")
 }
 
-// TestIssuersOfOthersAreUnknown shows tokens that claim to be of an issuer that a
-// tenant has, whose keys cannot be fetched, and such as claim to be of another one:
-// whoever has no token of it is not told which issuers a tenant has.
+// TestIssuersOfOthersAreUnknown checks that invalid tokens do not reveal a tenant's issuers. It compares an issuer whose keys
+// cannot be fetched with an unregistered issuer.
 func TestIssuersOfOthersAreUnknown(t *testing.T) {
 	t.Parallel()
 	a, i := newTenant(t), newIssuer(t)
@@ -263,9 +260,8 @@ func suspend(t *testing.T, a *tenant) {
 	require.NoError(t, err)
 }
 
-// TestMetricsNameNobody looks for names and keys of tenants in what the operators'
-// port tells without asking who calls.
-func TestMetricsNameNobody(t *testing.T) {
+// TestMetricsDoNotIdentifyTenants searches the unauthenticated pages of the operator port for tenant names and keys.
+func TestMetricsDoNotIdentifyTenants(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	_, err := as(a.key).tenants.CreateNamespaces(t.Context(), &flotillav1.CreateNamespacesRequest{Names: []string{"zebra-crossing"}})

@@ -15,11 +15,10 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestNothingIsToldOfOthers has one tenant call every procedure of both ports, and
-// then another one do the same beside a third, which has things of the same names
-// and ids and goes on writing to them. All that the two are told is the same, byte
-// for byte; and what the third has is as it was.
-func TestNothingIsToldOfOthers(t *testing.T) {
+// TestResponsesDoNotDependOnOtherTenants has one tenant call every procedure on both ports. A second tenant repeats the calls while a third
+// writes to resources with the same names and IDs. The first two must get identical responses, and the third tenant's data must
+// be unaffected.
+func TestResponsesDoNotDependOnOtherTenants(t *testing.T) {
 	t.Parallel()
 	const marked, own = "belongs-to-a", "belongs-to-b"
 	steps := script(own)
@@ -29,7 +28,7 @@ func TestNothingIsToldOfOthers(t *testing.T) {
 	}
 	known(t, called, append(methodsOf("flotilla.v1"), etcdMethods...))
 
-	// From now on all namespaces begin at a moment.
+	// After this, new namespaces start at a time-based revision.
 	gone := as(newTenant(t).key).tenants
 	_, err := gone.DeleteNamespaces(t.Context(), &flotillav1.DeleteNamespacesRequest{Names: []string{"default"}})
 	require.NoError(t, err)
@@ -60,8 +59,8 @@ func TestNothingIsToldOfOthers(t *testing.T) {
 	require.Equal(t, before, other.possessions(t), "what another tenant has was changed")
 }
 
-// sinceBeginning has revisions and fencing tokens told from where their namespace begins, which is a thousand times a moment, and those in
-// the receipts of messages.
+// sinceBeginning makes revisions and fencing tokens, including those in receipts, relative to the namespace's start, which is a
+// timestamp times 1,000.
 func sinceBeginning(text string) string {
 	text = regexp.MustCompile(`\b\d{13}(\d{3})\b`).ReplaceAllString(text, "+$1")
 	return regexp.MustCompile(`\b[0-9a-z]{10,11}-[0-9a-z]+-[0-9a-z]+\b`).ReplaceAllStringFunc(text, func(receipt string) string {
@@ -74,8 +73,7 @@ func sinceBeginning(text string) string {
 	})
 }
 
-// noise writes to a namespace that is compared with nothing, and watches, until it
-// is told to stop.
+// noise writes to a namespace that is excluded from comparisons, and watches, until stop is called.
 func (a *actor) noise(t *testing.T) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -96,7 +94,7 @@ func (a *actor) noise(t *testing.T) (stop func()) {
 	return func() { cancel(); writing.Wait() }
 }
 
-// possessions is all that a tenant has, but for the namespace of noise.
+// possessions returns all of a tenant's data, except the namespace that noise uses.
 func (a *actor) possessions(t *testing.T) string {
 	t.Helper()
 	list := []step{

@@ -24,8 +24,8 @@ func operatorToken(t *testing.T, credential string) string {
 	return made.GetToken()
 }
 
-// TestAnOperatorsTokenOnlyLooks, also an owner's. It gets no other token, and is nothing to tenants' ports.
-func TestAnOperatorsTokenOnlyLooks(t *testing.T) {
+// This also applies to an owner's token. It cannot obtain another token, and is invalid on tenant ports.
+func TestOperatorTokenIsReadOnly(t *testing.T) {
 	t.Parallel()
 	token, table := operatorToken(t, shared.owner), walkAdmin()
 	protocol := protocolsOf1(shared.node.OpsURL(), "")[0]
@@ -39,8 +39,9 @@ func TestAnOperatorsTokenOnlyLooks(t *testing.T) {
 	require.Equal(t, unauthenticated, answer{err: err}.verdict())
 }
 
-// TestAnOperatorsTokenEnds with its time and with its credential, and does not come back with another one of that name.
-func TestAnOperatorsTokenEnds(t *testing.T) {
+// TestOperatorTokenInvalidation checks that a token is invalid once it expires or its credential is gone, even if a new credential
+// reuses the name.
+func TestOperatorTokenInvalidation(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	verdictOf := func(token string) verdict {
@@ -71,7 +72,7 @@ func TestAnOperatorsTokenEnds(t *testing.T) {
 	require.NotEqual(t, served, verdictOf(token))
 }
 
-// TestWhoAmI tells of a token what it allows, and not what its key does.
+// TestWhoAmI checks that a token's own permissions are reported, not its key's.
 func TestWhoAmI(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
@@ -92,8 +93,8 @@ func TestWhoAmI(t *testing.T) {
 	require.NotNil(t, me.GetExpireTime())
 }
 
-// TestInspectIsPassedOnByWhoSeesAsMuch: who may take locks gets no look into queues by a token.
-func TestInspectIsPassedOnByWhoSeesAsMuch(t *testing.T) {
+// A caller with lock permission must not be able to inspect queues through a token.
+func TestDelegatingInspectRequiresEqualAccess(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	asked := &flotillav1.ExchangeTokenRequest{Permissions: tenancy.Permissions{{Actions: tenancy.ActionInspect}}.Proto()}
@@ -103,7 +104,7 @@ func TestInspectIsPassedOnByWhoSeesAsMuch(t *testing.T) {
 	}
 }
 
-// TestInspectShowsSchedulesOfItsQueues alone: a schedule's message is that of its queue.
+// A schedule's message belongs to its queue, so inspecting it requires access to that queue.
 func TestInspectShowsSchedulesOfItsQueues(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)

@@ -29,7 +29,7 @@ func metricsOf(t *testing.T, credential, query string) string {
 	return string(text)
 }
 
-// labelled returns the different things that the groups of an expression match in a text, joined by spaces.
+// labelled returns the distinct matches of an expression in a text, each with its groups joined by spaces.
 func labelled(text, expression string) (found []string) {
 	for _, match := range regexp.MustCompile(expression).FindAllStringSubmatch(text, -1) {
 		found = append(found, strings.Join(match[1:], " "))
@@ -38,7 +38,7 @@ func labelled(text, expression string) (found []string) {
 	return slices.Compact(found)
 }
 
-// TestMetricsShowWhatTheCredentialAllows of its own tenant, and nothing of a neighbour that has the same names and more.
+// The metrics must include nothing from another tenant that uses the same names.
 func TestMetricsShowWhatTheCredentialAllows(t *testing.T) {
 	t.Parallel()
 	w, neighbour := newWalker(t), newTenant(t)

@@ -26,8 +26,7 @@ type room struct {
 	revision  uint64
 }
 
-// rooms are namespaces of tenants whose names begin with each other, as do those of
-// the namespaces: what joins two names with a separator would mix them up.
+// rooms returns tenants and namespaces whose names are prefixes of each other, to catch code that joins names with a separator.
 func rooms(t *testing.T) []*room {
 	t.Helper()
 	var list []*room
@@ -52,8 +51,7 @@ func rooms(t *testing.T) []*room {
 	return list
 }
 
-// keyGenerator makes keys of what separates, ends and escapes names elsewhere, few
-// enough that tenants have many in common.
+// keyGenerator builds keys from separator, terminator and escape characters. The set is small, so tenants share many keys.
 func keyGenerator() *rapid.Generator[string] {
 	part := rapid.SampledFrom([]string{"/", "\x00", "\xff", "a", "-", "--", "b", "%2f", "..", "@", "*", "kv/", "default/"})
 	return rapid.Custom(func(t *rapid.T) string {
@@ -61,9 +59,8 @@ func keyGenerator() *rapid.Generator[string] {
 	})
 }
 
-// TestEachSeesWhatItWrote has tenants write at random, by all doors, and compares
-// what each sees with a model of its own.
-func TestEachSeesWhatItWrote(t *testing.T) {
+// TestEachTenantSeesOnlyItsOwnWrites makes random writes over every protocol, and compares each tenant's view with its own model.
+func TestEachTenantSeesOnlyItsOwnWrites(t *testing.T) {
 	t.Parallel()
 	list, etcd := rooms(t), pb.NewKVClient(dialEtcd(t, "").conn)
 	rapid.Check(t, func(r *rapid.T) {
@@ -111,7 +108,7 @@ func TestEachSeesWhatItWrote(t *testing.T) {
 	})
 }
 
-// mark is a value that says whose it is.
+// mark returns a value that identifies its owner.
 func (at *room) mark(key string) string { return at.tenant.name + " " + at.namespace + " " + key }
 
 func (at *room) put(key string) {
@@ -138,7 +135,7 @@ func (at *room) list(which func(string) bool) []string {
 	return list
 }
 
-// requireUnder reads what begins with a prefix, which must be what the model has.
+// requireUnder reads a prefix and compares the result with the model.
 func (at *room) requireUnder(ctx context.Context, t require.TestingT, by services, prefix string) {
 	found, err := by.kv.Range(ctx, &flotillav1.RangeRequest{Namespace: at.namespace, Keys: &flotillav1.KeyRange{Prefix: []byte(prefix)}})
 	require.NoError(t, err)
@@ -151,9 +148,9 @@ func (at *room) requireUnder(ctx context.Context, t require.TestingT, by service
 	require.Equal(t, at.list(func(k string) bool { return strings.HasPrefix(k, prefix) }), got)
 }
 
-// TestPrefixesAreWalls reads and watches with keys that allow a prefix: they see what
-// the model has under it, and are refused the smallest step beyond.
-func TestPrefixesAreWalls(t *testing.T) {
+// TestPrefixPermissionsAreEnforced reads and watches with API keys that are limited to a prefix. Results must match the model, and any access
+// outside the prefix is rejected.
+func TestPrefixPermissionsAreEnforced(t *testing.T) {
 	t.Parallel()
 	list := rooms(t)[:5]
 	for _, at := range list {

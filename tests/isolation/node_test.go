@@ -31,8 +31,7 @@ import (
 // waitMax bounds everything that a test waits for.
 const waitMax = 20 * time.Second
 
-// world is the node that all tests of this package share: each has tenants of its
-// own, which is what the package is about.
+// world is the node that all tests in this package share. Each test has its own tenants.
 type world struct {
 	node *node.Node
 	// owner is the credential of the first operator.
@@ -66,7 +65,7 @@ func run(m *testing.M) int {
 	return code
 }
 
-// start runs the node. It lets nobody in without a credential, on no port.
+// start runs the node, with authentication required on every port.
 func start(dir string) (stop func() error, err error) {
 	shared = &world{log: &record{}}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -142,13 +141,13 @@ func createTenant(t *testing.T, asked *adminv1.NewTenant) *tenant {
 	return &tenant{name: asked.GetName(), key: made.GetResults()[0].GetSecret()}
 }
 
-// allow makes a key of the tenant that allows what is said.
+// allow creates an API key with the given permissions.
 func (a *tenant) allow(t *testing.T, permissions ...tenancy.Permission) string {
 	t.Helper()
 	return a.newKey(t, time.Time{}, permissions...)
 }
 
-// newKey puts a key into the catalog, which takes those that have expired too.
+// newKey stores a key directly in the catalog, which also accepts expired keys.
 func (a *tenant) newKey(t *testing.T, expire time.Time, permissions ...tenancy.Permission) string {
 	t.Helper()
 	key, secret, err := auth.GenerateAPIKey(rand.Reader)
@@ -166,7 +165,7 @@ func admin(credential string) adminv1connect.AdminServiceClient {
 	return adminv1connect.NewAdminServiceClient(http1(""), shared.node.OpsURL(), connect.WithInterceptors(bearer(credential)))
 }
 
-// services are those of the API's port with a credential.
+// services holds authenticated clients for the API port.
 type services struct {
 	kv        flotillav1connect.KVServiceClient
 	watches   flotillav1connect.WatchServiceClient
@@ -191,7 +190,7 @@ func as(credential string) services {
 	}
 }
 
-// exchange is a token of a credential.
+// exchange exchanges a credential for a token.
 func exchange(t *testing.T, credential string, request *flotillav1.ExchangeTokenRequest) string {
 	t.Helper()
 	made, err := as(credential).auth.ExchangeToken(t.Context(), request)

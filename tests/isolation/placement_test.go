@@ -9,7 +9,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// TestPlacementOfSeveralNamespaces: one call tells what a call for each would, and nothing of other shards.
+// TestPlacementOfSeveralNamespaces checks that one call returns the same as separate calls would, and reveals no other shards.
 func TestPlacementOfSeveralNamespaces(t *testing.T) {
 	t.Parallel()
 	name, operator := newTenant(t).name, admin(shared.owner)

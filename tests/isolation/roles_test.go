@@ -13,10 +13,9 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestRolesHoldForWhatTheyMake: an operator who may not delete namespaces gets no
-// credential that may, in whatever way it makes one, nor with what it has made. An
-// owner does.
-func TestRolesHoldForWhatTheyMake(t *testing.T) {
+// TestOperatorsCannotEscalateThroughCredentials checks that an operator who cannot delete namespaces cannot gain that permission by creating
+// credentials, directly or indirectly. An owner can create such credentials.
+func TestOperatorsCannotEscalateThroughCredentials(t *testing.T) {
 	t.Parallel()
 	operators := map[verdict]string{denied: newOperator(t, "makes-keys", catalog.RoleOperator), served: shared.owner}
 	for want, operator := range operators {

@@ -13,8 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestSchedulesOfOthersQueues: a schedule sends to a queue that requests do not name. Who may not send there can neither
-// have it send, nor see what it sends, wherever he asks; he can pause it, and delete it.
+// Requests for a schedule do not name its queue. A caller who may not send to that queue can neither run the schedule nor see its
+// message, but can pause and delete it.
 func TestSchedulesOfOthersQueues(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
@@ -59,7 +59,7 @@ func TestSchedulesOfOthersQueues(t *testing.T) {
 	require.Contains(t, listed(both), `queue:"theirs/q" body:`)
 	require.Equal(t, `schedules:[{schedule:{name:"mine/s" } }] `, listed(some))
 
-	// An answer that was kept is not for him either.
+	// The caller cannot get a cached response either.
 	run := &flotillav1.RunScheduleRequest{Name: "mine/s", RequestId: "again"}
 	require.Equal(t, served, do(both, "ScheduleService.RunSchedule", run).verdict())
 	require.Error(t, do(some, "ScheduleService.RunSchedule", run).err)

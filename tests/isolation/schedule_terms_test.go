@@ -13,8 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestSchedulesFollowLimits: a tenant's limits hold for what its schedules send as soon as they are set, though nobody
-// writes to the namespace, and suspended tenants' schedules rest.
+// TestSchedulesFollowLimits checks that new tenant limits apply to schedules immediately, even in an idle namespace, and that a
+// suspension pauses them.
 func TestSchedulesFollowLimits(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)

@@ -34,9 +34,8 @@ func call(method string, requests ...proto.Message) step {
 	return step{method: method, requests: requests}
 }
 
-// script is calls of a tenant to every procedure of its two ports, in an order in
-// which each has something to tell. All tenants use the same names, keys and ids;
-// mark is in the values, of which all have the same length.
+// script calls every procedure of both tenant ports, ordered so that each returns data. All tenants use the same names, keys and
+// IDs. Values contain mark, and have equal lengths.
 func script(mark string) []step {
 	key, value := func(name string) []byte { return []byte("app/" + name) }, []byte(mark)
 	all := &flotillav1.KeyRange{Prefix: []byte("app/")}
@@ -167,7 +166,7 @@ func queueScript(value []byte) []step {
 	schedule := &flotillav1.Schedule{
 		Name: "schedule", When: &flotillav1.Schedule_Every{Every: durationpb.New(time.Hour)}, Queue: "queue", Body: value, Overlap: flotillav1.Overlap_OVERLAP_ALLOW,
 	}
-	// receipts name a delivery, a message of it, and what that has: nothing that differs from tenant to tenant.
+	// Receipts identify a delivery and its message, and contain nothing tenant-specific.
 	receipt := func(which int, id uint64, group string) string {
 		hash := fnv.New32a()
 		_, _ = hash.Write(append(binary.BigEndian.AppendUint64([]byte(group), id), value...))

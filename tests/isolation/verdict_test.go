@@ -27,8 +27,7 @@ const (
 	unimplemented verdict = "unimplemented"
 )
 
-// verdict tells what became of a call. An answer may hold the error of its only
-// operation.
+// verdict classifies the outcome of a call. A response may contain the error of its only operation.
 func (a answer) verdict() verdict {
 	if a.err == nil {
 		if a.message == nil { // of a typed client
@@ -45,8 +44,7 @@ func (a answer) verdict() verdict {
 	return verdictOfText(status.Code(a.err).String(), rpctypes.ErrorDesc(a.err))
 }
 
-// verdictOfCode is that of an RPC's code. What says that the request itself is wrong
-// is none: it may have been said before anybody asked what the caller may do.
+// verdictOfCode classifies an RPC code. Validation errors are inconclusive, because validation may run before authorization.
 func verdictOfCode(code connect.Code) verdict {
 	switch code {
 	case connect.CodeUnauthenticated:
@@ -62,8 +60,7 @@ func verdictOfCode(code connect.Code) verdict {
 	}
 }
 
-// verdictOfText is that of an error of the etcd port, whose services of locks and
-// elections tell errors without their codes.
+// verdictOfText classifies an etcd error by its text, because the lock and election services return errors without their codes.
 func verdictOfText(code, text string) verdict {
 	is := func(list ...error) bool {
 		return slices.ContainsFunc(list, func(e error) bool { return rpctypes.ErrorDesc(e) == text })

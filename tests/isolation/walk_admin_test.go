@@ -13,7 +13,7 @@ import (
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 )
 
-// walkAdmin says which role each procedure of operators takes at least.
+// walkAdmin returns the minimum role for each admin procedure.
 func walkAdmin() map[string]catalog.Role {
 	const viewer, operator, owner = catalog.RoleViewer, catalog.RoleOperator, catalog.RoleOwner
 	return map[string]catalog.Role{
@@ -130,9 +130,8 @@ func newOperator(t *testing.T, name string, role catalog.Role) string {
 	return made.GetSecret()
 }
 
-// TestAdminWalk calls every procedure of operators by every protocol, with each
-// credential that is none, and in each role. The requests are empty: who may not do
-// a thing is not told what is wrong with how it is asked for.
+// TestAdminWalk calls every admin procedure over every protocol, with each invalid credential and each role. The requests are
+// empty, because authorization must come before validation.
 func TestAdminWalk(t *testing.T) {
 	t.Parallel()
 	table, methods := walkAdmin(), methodsOf("flotilla.admin.v1")
@@ -159,9 +158,8 @@ func TestAdminWalk(t *testing.T) {
 	}
 }
 
-// TestPortsServeTheirOwn asks each port for what belongs to another: it is not there,
-// whoever asks.
-func TestPortsServeTheirOwn(t *testing.T) {
+// TestPortsServeOnlyTheirOwnEndpoints checks that no port serves another port's endpoints, for any caller.
+func TestPortsServeOnlyTheirOwnEndpoints(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
 	for _, credential := range []string{"", a.key, shared.owner} {
@@ -183,7 +181,7 @@ func TestPortsServeTheirOwn(t *testing.T) {
 	}
 }
 
-// nodeStatus is what /status tells, as far as tests ask.
+// nodeStatus has the fields of /status that the tests use.
 type nodeStatus struct {
 	ClusterID string `json:"cluster_id"`
 }

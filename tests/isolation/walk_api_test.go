@@ -26,7 +26,7 @@ const (
 // always is a request that is the same each time.
 func always(m proto.Message) func() proto.Message { return func() proto.Message { return m } }
 
-// fresh numbers what must be new each time.
+// fresh is a counter for unique names.
 var fresh atomic.Int64
 
 func walkKey() []byte { return []byte(walkPrefix + "k") }
@@ -181,8 +181,7 @@ func walkAPI() map[string]walked {
 	return table
 }
 
-// TestAPIWalkWrongCredentials calls every procedure by every protocol with each
-// credential that is none.
+// TestAPIWalkWrongCredentials calls every procedure over every protocol with each invalid credential.
 func TestAPIWalkWrongCredentials(t *testing.T) {
 	t.Parallel()
 	table, methods := walkAPI(), methodsOf("flotilla.v1")
@@ -201,8 +200,7 @@ func TestAPIWalkWrongCredentials(t *testing.T) {
 	}
 }
 
-// TestAPIWalkPermissions calls every procedure with credentials that allow just it,
-// and with those that allow all but it.
+// TestAPIWalkPermissions calls every procedure with exactly the required permissions, and with all other permissions.
 func TestAPIWalkPermissions(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)

@@ -18,10 +18,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// callsApart are the operations of procedures, by their requests, that are not done to one
-// name, or to those with a prefix, by who has the permission `lock` on it. All others are
-// walked as the table of procedures has them. Who may do what is said here once more, and not
-// taken from that table: it is what is tested.
+// callsApart lists, by request type, the exceptions to the rule that an operation needs the `lock` permission on its name or
+// prefix. Other operations come from the procedure table. The permissions are repeated here because that table is under test.
 func callsApart() map[protoreflect.Name]walked {
 	const (
 		sends, receives = tenancy.ActionQueueSend, tenancy.ActionQueueReceive
@@ -140,9 +138,8 @@ func operationOf(method protoreflect.MethodDescriptor) *procedure.Op {
 	return nil
 }
 
-// TestCallsWalk is TestOperationsWalk for the operations of procedures: in batches and
-// pipelines, and those that can be waited for on the stream for that. If a new one fails it,
-// say in callsApart who may do it.
+// TestCallsWalk is like TestOperationsWalk for procedure operations in batches, pipelines and the await stream. If a new
+// operation fails here, add its permissions to callsApart.
 func TestCallsWalk(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)

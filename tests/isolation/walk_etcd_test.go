@@ -51,8 +51,7 @@ func walkEtcd() map[string]walked {
 		"Lease.LeaseTimeToLive": leased(&pb.LeaseTimeToLiveRequest{ID: 1, Keys: true}),
 		"Lease.LeaseLeases":     leased(&pb.LeaseLeasesRequest{}),
 
-		// Without a lease of their own callers get one, which takes the permission
-		// for all keys: see TestEtcdQueuesWalk for the rest.
+		// A caller without a lease is granted one, which requires permission for all keys. TestEtcdQueuesWalk covers the other case.
 		"Lock.Lock":         {request: func() proto.Message { return &v3lockpb.LockRequest{Name: queue()} }, needs: lease | read | write, whole: true},
 		"Lock.Unlock":       {request: always(&v3lockpb.UnlockRequest{Key: key}), needs: write},
 		"Election.Campaign": {request: func() proto.Message { return &v3electionpb.CampaignRequest{Name: queue()} }, needs: lease | read | write, whole: true},
@@ -97,8 +96,7 @@ func walkEtcd() map[string]walked {
 
 var etcdMethods = methodsOf("etcdserverpb", "v3lockpb", "v3electionpb")
 
-// TestEtcdWalkWrongCredentials calls every procedure with each credential that is
-// none.
+// TestEtcdWalkWrongCredentials calls every procedure with each invalid credential.
 func TestEtcdWalkWrongCredentials(t *testing.T) {
 	t.Parallel()
 	table := walkEtcd()
@@ -115,8 +113,7 @@ func TestEtcdWalkWrongCredentials(t *testing.T) {
 	}
 }
 
-// TestEtcdWalkPermissions calls every procedure with credentials that allow just it,
-// and with those that allow all but it.
+// TestEtcdWalkPermissions calls every procedure with exactly the required permissions, and with all other permissions.
 func TestEtcdWalkPermissions(t *testing.T) {
 	t.Parallel()
 	w, conn := newWalker(t), dialEtcd(t, "")
@@ -133,8 +130,7 @@ func TestEtcdWalkPermissions(t *testing.T) {
 	}
 }
 
-// TestEtcdServices finds out what the port serves: what the walk does not know must
-// be public, for a reason.
+// TestEtcdServices lists the port's services. Any that the walk does not cover must have a stated reason to be public.
 func TestEtcdServices(t *testing.T) {
 	t.Parallel()
 	stream, err := reflection.NewServerReflectionClient(dialEtcd(t, "").conn).ServerReflectionInfo(t.Context())
@@ -165,8 +161,8 @@ func etcdTxn(r *pb.TxnRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: r}}
 }
 
-// TestEtcdTransactionsWalk does each operation in each part of a transaction, with
-// credentials that allow just it, and with those that allow all but it.
+// TestEtcdTransactionsWalk runs each operation in each part of a transaction, with exactly the required permissions and with all
+// other permissions.
 func TestEtcdTransactionsWalk(t *testing.T) {
 	t.Parallel()
 	w, conn := newWalker(t), dialEtcd(t, "")
@@ -210,8 +206,7 @@ func methodIndex(name string) int {
 	return -1
 }
 
-// TestEtcdQueuesWalk takes locks and campaigns on a lease that there is, which takes
-// the keys under the name alone.
+// TestEtcdQueuesWalk locks and campaigns with an existing lease, which requires access only to the keys under the name.
 func TestEtcdQueuesWalk(t *testing.T) {
 	t.Parallel()
 	w, conn := newWalker(t), dialEtcd(t, "")

@@ -32,8 +32,7 @@ func plain(t *testing.T, client *http.Client, method, path, credential string) i
 	return response.StatusCode
 }
 
-// TestPlainWalk makes every kind of request of the plain HTTP surface with each
-// credential that is none, and with those that allow something else.
+// TestPlainWalk sends every kind of plain HTTP request with invalid credentials and with the wrong permissions.
 func TestPlainWalk(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)

@@ -28,7 +28,7 @@ func (a *tenant) leaseWith(t *testing.T, keys ...string) int64 {
 	return granted.GetId()
 }
 
-// leaseRequests are all that can be done to a lease, and what it takes on its keys.
+// leaseRequests returns every lease operation, with the permissions it requires on the lease's keys.
 func leaseRequests() map[string]struct {
 	method  string // with its service
 	needs   tenancy.Action
@@ -76,8 +76,7 @@ func leaseRequests() map[string]struct {
 	}
 }
 
-// TestLeasesOfOthersWalk does to leases all that can be done, with credentials that may
-// do it to some of the lease's keys, and to all of them.
+// TestLeasesOfOthersWalk runs every lease operation with permission for some of the lease's keys, and for all of them.
 func TestLeasesOfOthersWalk(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)

@@ -126,9 +126,8 @@ func containers() map[string]struct {
 	}
 }
 
-// TestOperationsWalk does each operation wherever one can be, with credentials that
-// allow just it, and with those that allow all but it. What a transaction does not
-// come to counts as well: whether it is refused must not tell what is stored.
+// TestOperationsWalk runs each operation in every kind of request, with exactly the required permissions and with all other
+// permissions. A branch that is not taken is authorized too, so that a rejection reveals no stored data.
 func TestOperationsWalk(t *testing.T) {
 	t.Parallel()
 	w := newWalker(t)

@@ -15,18 +15,18 @@ import (
 
 // walked says who may call a procedure of a tenant's port.
 type walked struct {
-	// request makes a request that is right but for who sends it.
+	// request builds a valid request.
 	request func() proto.Message
-	// needs are the actions that it takes, all of them.
+	// needs is the set of required actions.
 	needs tenancy.Action
-	// whole says that it takes them for all keys of the namespace, and tenant that
-	// it does for all namespaces. Otherwise the keys begin with walkPrefix.
+	// whole requires the actions on all keys of the namespace, and tenant on all namespaces. Otherwise the keys start with
+	// walkPrefix.
 	whole, tenant bool
 	// inspects says that the action `inspect` allows it too.
 	inspects bool
-	// anybody says why every credential will do that reaches the namespace.
+	// anybody explains why any credential for the namespace is sufficient.
 	anybody string
-	// nobody says why it is refused to all who are let in.
+	// nobody explains why all authenticated callers are rejected.
 	nobody string
 	// public says why it takes no credential.
 	public string
@@ -47,7 +47,7 @@ func actionsOf(set tenancy.Action) (list []tenancy.Action) {
 	return list
 }
 
-// enough is what just allows it.
+// enough returns the minimal permissions for the call.
 func (w walked) enough() tenancy.Permissions {
 	switch {
 	case w.anybody != "":
@@ -61,7 +61,7 @@ func (w walked) enough() tenancy.Permissions {
 	}
 }
 
-// short is what allows a lot, and not this.
+// short returns broad permission sets that do not allow the call.
 func (w walked) short() map[string]tenancy.Permissions {
 	const all = tenancy.AllActions | tenancy.ActionQueuePush
 	short := map[string]tenancy.Permissions{
@@ -95,7 +95,7 @@ func (w walked) short() map[string]tenancy.Permissions {
 // walker walks the procedures of a port as a tenant.
 type walker struct {
 	tenant *tenant
-	// keys are those that were made, by what they allow.
+	// keys caches the created keys by their permissions.
 	keys map[string][2]string
 }
 
@@ -104,8 +104,7 @@ func newWalker(t *testing.T) *walker {
 	return &walker{tenant: newTenant(t), keys: make(map[string][2]string)}
 }
 
-// credentials are an API key that allows what is said, and a token that a key of
-// the whole tenant was exchanged for.
+// credentials returns an API key and a token with the given permissions. The token comes from a tenant-wide key.
 func (w *walker) credentials(t *testing.T, permissions tenancy.Permissions) [2]string {
 	t.Helper()
 	name := fmt.Sprint(permissions)
@@ -119,7 +118,7 @@ func (w *walker) credentials(t *testing.T, permissions tenancy.Permissions) [2]s
 	return w.keys[name]
 }
 
-// requireVerdict calls a procedure and says who did if the verdict is another one.
+// requireVerdict calls a procedure, and names the caller if the verdict is unexpected.
 func requireVerdict(t *testing.T, want verdict, c caller, method protoreflect.MethodDescriptor, who, credential string, request proto.Message) {
 	t.Helper()
 	got := c.call(t.Context(), method, credential, request)

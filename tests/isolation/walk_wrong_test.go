@@ -17,11 +17,11 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// past is a moment at which everything was still good that ends then.
+// past returns an expiry time that has just passed.
 func past() time.Time { return time.Now().Add(-time.Second) }
 
-// wrongOf are credentials that are let in by no port of tenants, by what is wrong.
-// Those that are of the tenant would allow everything.
+// wrongOf returns credentials that every tenant port must reject, keyed by their defect. The tenant's own would otherwise allow
+// everything.
 func wrongOf(t *testing.T, a *tenant) map[string]string {
 	t.Helper()
 	admin := as(a.key).tenants
@@ -68,7 +68,7 @@ func sign(t *testing.T, key auth.TokenKey, a *tenant, ago time.Duration) string 
 	return text
 }
 
-// wrongOperators are credentials that AdminService lets nobody in for.
+// wrongOperators returns credentials that AdminService must reject.
 func wrongOperators(t *testing.T) map[string]string {
 	t.Helper()
 	a := newTenant(t)

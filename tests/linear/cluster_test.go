@@ -52,8 +52,7 @@ func startCluster(t *testing.T, flags ...string) (*process.Cluster, *faultnet.Ne
 	return c, network
 }
 
-// clusterPorts are ways to the default namespace: through the Go client and through
-// the etcd v3 API, beginning with each node.
+// clusterPorts returns Go and etcd v3 clients for the default namespace, starting at each node.
 func clusterPorts(t *testing.T, c *process.Cluster) []verify.Port {
 	t.Helper()
 	var ports []verify.Port
@@ -87,7 +86,7 @@ func begin(t *testing.T, w *verify.Workload) *running {
 	return r
 }
 
-// finish lets the calls end that were begun, and returns the history.
+// finish waits for calls in progress, and returns the history.
 func (r *running) finish(t *testing.T) []porcupine.Operation {
 	t.Helper()
 	r.Stop()
@@ -96,12 +95,11 @@ func (r *running) finish(t *testing.T) []porcupine.Operation {
 	return r.history
 }
 
-// TestClusterKeepsItsWordOverFaults does to the nodes what a seed says, while
-// callers write and read through the Go client and the etcd v3 API, others watch,
-// and others have leases, others contend for locks and leaderships, and others share queues, with limits and unique keys too, register services, publish
-// configuration and share work. What the callers saw must have happened in one order, the watches must show
-// it, no lease may end before its time, and all others must keep their word.
-func TestClusterKeepsItsWordOverFaults(t *testing.T) {
+// TestClusterKeepsItsGuaranteesUnderFaults injects seeded faults while clients read and write through the Go SDK and the etcd v3 API.
+// Others use watches, leases, locks, elections, queues (with limits and unique keys), services, configuration and work groups.
+// The history must be linearizable and match the watches, no lease may expire early, and every other primitive must keep its
+// guarantees.
+func TestClusterKeepsItsGuaranteesUnderFaults(t *testing.T) {
 	t.Parallel()
 	strikes := 3
 	if process.Slow() {
@@ -147,7 +145,7 @@ func TestClusterKeepsItsWordOverFaults(t *testing.T) {
 	require.Greater(t, len(history), 200)
 	requireLinearizable(t, settled(t, c.Client(t, 0).Namespace(c.Info.Namespace).KV, history))
 	requirePasses(t, watches, time.Minute)
-	// The longest TTL, what a crash may add to it, and the time of a machine that is busy with other tests.
+	// The longest TTL, plus the extension after a crash, plus a margin for a busy machine.
 	requirePasses(t, ending, (6+6+15)*time.Second)
 	for _, contention := range []*verify.Contention{locks, elections} {
 		requirePasses(t, contention.Part, 2*recoverMax)
@@ -162,7 +160,7 @@ func TestClusterKeepsItsWordOverFaults(t *testing.T) {
 	}
 }
 
-// stages gives a stage in a namespace to each who asks, with clients and a seed of its own.
+// stages returns a function that creates a stage in a namespace, with its own clients and seed.
 func stages(t *testing.T, c *process.Cluster, seed uint64) func(namespace string) verify.Stage {
 	t.Helper()
 	return func(namespace string) verify.Stage {

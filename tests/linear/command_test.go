@@ -46,8 +46,8 @@ func namespacesOf(t *testing.T, c *process.Cluster) (names []string) {
 	return names
 }
 
-// TestVerifyTellsRightFromWrong: the command is content with a cluster of which a node dies, and finds a planted fault.
-func TestVerifyTellsRightFromWrong(t *testing.T) {
+// TestVerifyDetectsOnlyRealViolations checks that the command passes when a node dies, and fails on a planted fault.
+func TestVerifyDetectsOnlyRealViolations(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: nodes, Flags: []string{"--data-shards", "1"}, Faults: true})
 	c.WaitReplicated(t, 0, nodes, recoverMax)

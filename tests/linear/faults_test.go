@@ -11,8 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestFaultsTakeEffect: what nodes are told to do wrong they do. Otherwise the other
-// tests would pass because nothing happened.
+// TestFaultsTakeEffect checks that injected faults happen. Otherwise the other tests would pass trivially.
 func TestFaultsTakeEffect(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 2, Flags: []string{"--data-shards", "1"}, Faults: true})

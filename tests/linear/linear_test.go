@@ -41,16 +41,15 @@ func TestConcurrentCallersSeeOneOrder(t *testing.T) {
 	require.False(t, porcupine.CheckOperations(verify.KeysModel(), history), "a stale read was not noticed")
 }
 
-// TestCallersSeeOneOrderOverCrashes kills the node twice under load and starts
-// it again. The client tries again by itself what it may, so writes whose
-// answer was lost must have happened once.
+// TestCallersSeeOneOrderOverCrashes kills and restarts the node twice under load. The client retries automatically, so a write
+// with a lost response must be applied only once.
 func TestCallersSeeOneOrderOverCrashes(t *testing.T) {
 	t.Parallel()
 	node := process.Dev(t)
 	w := &verify.Workload{
 		// More clients, because each has a budget of retries.
 		Ports: clients(t, node, 8), Seed: process.Seed(t), Callers: callers, Calls: calls(),
-		// Callers who are in no hurry outlast a start, also on a busy machine.
+		// Slow callers keep running through a restart, even on a busy machine.
 		Patience: 30 * time.Millisecond, Timeout: recoverMax, Start: time.Now(),
 	}
 	var history []porcupine.Operation
@@ -104,8 +103,7 @@ func clients(t *testing.T, node *process.Process, n int) []verify.Port {
 	return handles
 }
 
-// settled is a history with the writes of unknown outcome as the namespace's journal
-// tells them.
+// settled resolves writes with unknown outcomes from the namespace's journal.
 func settled(t *testing.T, kv *flotilla.KV, history []porcupine.Operation) []porcupine.Operation {
 	t.Helper()
 	history, err := verify.Settled(t.Context(), kv, 1, history)
@@ -127,7 +125,7 @@ func requireLinearizable(t *testing.T, history []porcupine.Operation) {
 	require.FailNow(t, "the history is not linearizable", "%s: open %s in a browser", result, path)
 }
 
-// as undoes the checker's lack of types.
+// as converts an untyped value from the checker.
 func as[T any](value any) T {
 	typed, _ := value.(T)
 	return typed

@@ -15,13 +15,11 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestPlantedBugIsFound cuts a node off from the others while callers of all nodes
-// go on. What they see is right until the nodes serve linearizable reads without
-// asking the leader: that the checker must refuse, or it finds nothing else either.
+// TestPlantedBugIsFound partitions a node while clients use all nodes. The checker must accept the history, and reject it once
+// nodes serve linearizable reads without asking the leader.
 func TestPlantedBugIsFound(t *testing.T) {
 	t.Parallel()
-	// What a busy machine does not check in time tells nothing, neither way, so other
-	// rounds take its place.
+	// A check that times out on a busy machine is inconclusive, so another round replaces it.
 	const (
 		checkedMax, uncheckedMax = 5, 10
 		checkTimeout             = 30 * time.Second
@@ -57,7 +55,7 @@ func roundWithNodeCutOff(t *testing.T, c *process.Cluster, network *faultnet.Net
 	leader := c.WaitLeader(t, tenantShard, recoverMax)
 	w := &verify.Workload{
 		Ports: clusterPorts(t, c), Seed: seed + uint64(round), Callers: 18, Readers: 9, Calls: math.MaxInt64,
-		// Writes of those who are cut off are of unknown outcome; few can be checked soon.
+		// Writes to the partitioned node have unknown outcomes, and many of those make the check slow.
 		Rest: 5 * time.Millisecond, Timeout: 500 * time.Millisecond, Start: time.Now(),
 	}
 	w.Epoch.Store(int64(round))
@@ -79,8 +77,8 @@ func answered(t *testing.T, w *running, calls int64) {
 	require.Eventually(t, func() bool { return w.Made.Load() >= upTo }, time.Minute, time.Millisecond)
 }
 
-// TestPlantedFenceIsFound has a node write what comes with a fence as if it had none. Whoever has lost a
-// lock, or a leadership, then writes on: the checker must refuse it of each kind.
+// TestPlantedFenceIsFound makes a node ignore fencing tokens, so former lock holders and leaders can still write. The checker
+// must detect both cases.
 func TestPlantedFenceIsFound(t *testing.T) {
 	t.Parallel()
 	c := process.StartCluster(t, process.ClusterConfig{Nodes: 1, Flags: []string{"--data-shards", "1"}, Faults: true})

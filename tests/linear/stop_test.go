@@ -11,9 +11,9 @@ import (
 	"github.com/flotillakv/flotilla/tests/process"
 )
 
-// TestNodeWithAHungDiskEnds: soon when it is told to, and at once when it is told twice.
-// What was acknowledged is there when it is back.
-func TestNodeWithAHungDiskEnds(t *testing.T) {
+// TestNodeWithAHungDiskShutsDown checks that the node exits soon after one signal and immediately after a second. Acknowledged writes
+// survive.
+func TestNodeWithAHungDiskShutsDown(t *testing.T) {
 	t.Parallel()
 	for _, twice := range []bool{false, true} {
 		t.Run(fmt.Sprintf("twice=%t", twice), func(t *testing.T) {
