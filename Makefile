@@ -164,6 +164,14 @@ lint-breaking: $(BUF) ## Check that the proto files are compatible with the last
 	@$(call need-commit,$(lastword $(RELEASED)))
 	git archive $(lastword $(RELEASED)) buf.yaml proto | $(BUF) breaking --against '-#format=tar'
 
+.PHONY: lint-workflows
+lint-workflows: ## Check the GitHub Actions workflows
+	$(TEST_BUILD) $(GO) run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
+
+.PHONY: vulncheck
+vulncheck: ## Check the binaries and the Terraform provider for known vulnerabilities; downloads the Go vulnerability database
+	@set -e; for module in . ops/terraform; do $(GO) -C $$module run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...; done
+
 .PHONY: lint-ts
 lint-ts: $(BUF) $(TS_MODULES) ## Check the TypeScript SDK, the console and the sample, and that their generated files are up to date
 	cd $(TS) && npm run check

@@ -1,0 +1,16 @@
+name: Set up
+description: Installs Go and Node.js. The make targets install everything else.
+runs:
+  using: composite
+  steps:
+    - uses: actions/setup-go@v6
+      with:
+        go-version: "1.26"
+        check-latest: true
+        cache-dependency-path: "**/go.sum"
+    - uses: actions/setup-node@v6
+      with:
+        node-version: 22
+    # In a container, the checkout belongs to another user.
+    - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      shell: bash

@@ -1,0 +1,36 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  make:
+    name: ${{ matrix.target }}
+    runs-on: ubuntu-latest
+    # The targets install Debian packages, which requires root. The init process reaps the nodes that tests kill.
+    container:
+      image: buildpack-deps:bookworm
+      options: --init --shm-size 8g
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        target:
+          - lint
+          - lint-workflows
+          - test
+          - test-system
+          - test-integration
+          - test-race
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the checks build earlier releases
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: make ${{ matrix.target }}

@@ -1,0 +1,43 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  make:
+    name: ${{ matrix.target }}
+    runs-on: ubuntu-latest
+    # The targets install Debian packages, which requires root. The init process reaps the nodes that tests kill.
+    container:
+      image: buildpack-deps:bookworm
+      options: --init --shm-size 8g
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        target:
+          - vulncheck
+          - cross-compile
+          - fuzz
+          - test-determinism
+          - test-upgrade
+          - chaos-clusters
+          - chaos-etcd
+          - chaos-processes
+          - chaos-links
+          - chaos-disk
+          - chaos-availability
+          - chaos-operations
+          - soak
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the checks build earlier releases
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: make ${{ matrix.target }}
