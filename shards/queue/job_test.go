@@ -237,6 +237,30 @@ func TestReplacementIsNotDroppedWhileTheJobRuns(t *testing.T) {
 	require.Equal(t, "b", bodies(n.receive("q", 10)))
 }
 
+func TestReplacementsBehindAWaitingMessageAreBounded(t *testing.T) {
+	t.Parallel()
+	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
+	n.Most = 5
+	n.send(text("first")...)
+	for _, key := range strings.Fields(strings.Repeat("a b ", 50)) {
+		n.send(&flotillav1.NewMessage{UniqueKey: key, UniqueUntil: flotillav1.UniqueUntil_UNIQUE_UNTIL_BEGUN, Replace: true})
+	}
+	require.Less(t, len(n.Rows), 20)
+}
+
+func TestJobLookupReadsAFixedNumberOfRows(t *testing.T) {
+	t.Parallel()
+	n := newTracked(t, &flotillav1.QueueSettings{})
+	var reads []int
+	for range 5 {
+		id := n.send(text(make([]string, 1000)...)...)[999].GetId()
+		n.Reads = 0
+		n.job(id)
+		reads = append(reads, n.Reads)
+	}
+	require.Equal(t, []int{2, 2, 2, 2, 2}, reads)
+}
+
 func TestJobFieldsAreIgnoredBelowLevel12(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)

@@ -6,6 +6,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/tenancy"
 )
 
 func asksToReplace(m *flotillav1.NewMessage) bool { return m.GetReplace() || m.GetMaxWait() != nil }
@@ -28,6 +29,18 @@ func (q *queue) replaceable(key string) *spot {
 	holder := procedure.ReadRow[internalv1.QueueDedup](q.rows, q.uniqueKey(key))
 	if s := q.spotOf(holder.GetLocation(), holder.GetMessageId()); s != nil && !q.underWay(s) {
 		return s
+	}
+	return nil
+}
+
+// checkCapacity fails if the queue cannot take a message in place of the replaced one, which may be nil. Replacing an available
+// message can leave a placeholder until its lane is served, so a lane's placeholders have the same limit as messages.
+func (q *queue) checkCapacity(replaced *spot) error {
+	if replaced == nil {
+		return q.checkNotFull()
+	}
+	if limit := q.tx.MessagesMax(); limit > 0 && !replaced.delayed && q.lane(replaced.lane).GetTakenOut() >= limit {
+		return &tenancy.QuotaError{Limit: "messages_max", Value: limit, RetryAfter: fullFor}
 	}
 	return nil
 }

@@ -81,7 +81,7 @@ func (q *queue) send(m *flotillav1.NewMessage, owner []byte) (*flotillav1.SendRe
 	if replaces {
 		replaced = q.replaceable(m.GetUniqueKey())
 	}
-	if err := q.checkNotFull(); err != nil && replaced == nil {
+	if err := q.checkCapacity(replaced); err != nil {
 		return nil, err
 	}
 	q.change()

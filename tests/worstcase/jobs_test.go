@@ -1,15 +1,12 @@
 package worstcase_test
 
 import (
-	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/flotillakv/flotilla/internal/work"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
-	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/queue"
 )
 
@@ -63,14 +60,6 @@ func jobLookupCase() worstCase {
 			s.do(&flotillav1.CancelMessageRequest{Queue: "q", Id: running.GetId(), Running: true}, &flotillav1.GetJobRequest{Queue: "q", Id: running.GetId()})
 		},
 	}
-}
-
-func TestJobLookupCostDoesNotGrow(t *testing.T) {
-	c := jobLookupCase()
-	small, large := c.runAt(t, inMemory(), machine.Level, 10), c.runAt(t, inMemory(), machine.Level, 10_000)
-	require.Positive(t, small.most["GetJob"])
-	require.Equal(t, small.most["GetJob"], large.most["GetJob"])
-	require.Equal(t, small.most["GetMessage"], large.most["GetMessage"])
 }
 
 func (s *shard) trackJobs() {

@@ -50,7 +50,6 @@ resource "flotilla_queue" "mails" {
   retention                   = "2w"
   delay                       = "1500ms"
   dedup_window                = "1h30m"
-  job_retention               = "24h"
   deliveries_max              = 5
   dead_letter_queue           = flotilla_queue.dead.name
   messages_max                = 1000
