@@ -16,9 +16,8 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// TestActsOfAdministrators come at a rate of their own, which keeps one tenant from
-// filling the catalog and the audit log.
-func TestActsOfAdministrators(t *testing.T) {
+// A separate rate limit keeps one tenant from filling the catalog and the audit log.
+func TestAdminActionsAreRateLimited(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, gateway.Config{})
 		client := flotillav1connect.NewTenantServiceClient(http2(), s.url, connect.WithInterceptors(bearer(s.key)))
@@ -40,8 +39,7 @@ func TestActsOfAdministrators(t *testing.T) {
 	})
 }
 
-// TestAuditEntriesAreShort holds entries, which stay for ever, to a size, whatever a
-// tenant's administrators have named.
+// Audit entries are permanent, so their size is bounded regardless of the input.
 func TestAuditEntriesAreShort(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
@@ -55,8 +53,7 @@ func TestAuditEntriesAreShort(t *testing.T) {
 	require.LessOrEqual(t, len(entries[0].GetDetail()), 1024)
 }
 
-// TestAuditOfARetry: the first attempt may have failed to tell the audit log, so the next one
-// does, also where its answer was too large to be kept.
+// The first attempt may have failed to write the audit entry, so a retry writes it, even if the response was too large to cache.
 func TestAuditOfARetry(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{}).holders()
@@ -88,8 +85,8 @@ func TestAuditOfARetry(t *testing.T) {
 	require.Equal(t, "default: lock force-released for all holders", told()[0])
 }
 
-// TestKeysThatCouldDoNothing are refused where they are made, with the reason.
-func TestKeysThatCouldDoNothing(t *testing.T) {
+// TestUnusableKeysAreRejected checks that creating a key that could do nothing fails with an explanation.
+func TestUnusableKeysAreRejected(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	client := flotillav1connect.NewTenantServiceClient(http2(), s.url, connect.WithInterceptors(bearer(s.key)))

@@ -15,7 +15,7 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// begin sends a request whose answer nobody takes, and returns its status.
+// begin sends a request and returns its status, leaving the body unread.
 func (s *served) begin(client *http.Client, method, path, body string) (status int, leave func()) {
 	s.t.Helper()
 	request, err := http.NewRequestWithContext(s.t.Context(), method, s.url+path, strings.NewReader(body))
@@ -27,8 +27,8 @@ func (s *served) begin(client *http.Client, method, path, body string) (status i
 	return response.StatusCode, func() { _ = response.Body.Close() }
 }
 
-// TestAnswersThatNobodyTakes have one bound for a tenant, whichever calls they answer: the rest is refused until some are taken.
-func TestAnswersThatNobodyTakes(t *testing.T) {
+// Unread responses of all calls share one limit per tenant. Further calls are rejected until some are read.
+func TestUnreadResponsesShareATenantLimit(t *testing.T) {
 	t.Parallel()
 	answers := unread.New(256 << 20) // a tenant has a quarter
 	s := serve(t, gateway.Config{Unread: answers})
@@ -73,8 +73,8 @@ func TestAnswersThatNobodyTakes(t *testing.T) {
 	require.Len(t, answer, len(value))
 }
 
-// TestWaitsWeigh what they take, besides being counted.
-func TestWaitsWeigh(t *testing.T) {
+// Waits are limited by their size as well as their number.
+func TestWaitsAreLimitedBySize(t *testing.T) {
 	t.Parallel()
 	answers := unread.New(1 << 20)
 	s := serve(t, gateway.Config{Unread: answers}).holders()

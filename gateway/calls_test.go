@@ -13,9 +13,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestCallsGoWithOthers: a batch has operations of procedures beside those of the key space,
-// but for those that would hold up others, or are to be done with care.
-func TestCallsGoWithOthers(t *testing.T) {
+// A batch can mix procedure calls with key operations, except calls that would delay others or need special care.
+func TestBatchesCanContainProcedureCalls(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{}).holders()
 	lease, err := s.leases.GrantLease(t.Context(), &flotillav1.GrantLeaseRequest{Ttl: durationpb.New(time.Hour)})
@@ -64,9 +63,8 @@ func TestCallsGoWithOthers(t *testing.T) {
 	require.Equal(t, flotillav1.Reason_REASON_LOCK_HELD, batch(call(&flotillav1.AcquireLockRequest{Name: "a", Lease: lease.GetId()}))[0].GetError().GetInfo().GetReason())
 }
 
-// TestCallersWhoWereLateStayLate: who was told that the lock is held, and asks again under the same
-// id, is told the same.
-func TestCallersWhoWereLateStayLate(t *testing.T) {
+// A retry with the same request ID gets the original "lock is held" result.
+func TestRetryOfAFailedAcquireGetsTheSameResult(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{}).holders()
 	s.join("a")

@@ -11,9 +11,9 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestPublishersDoNotRead documents by going back to their versions under schemas of their own: neither what the refusal quotes nor whether
-// there is one tells them anything.
-func TestPublishersDoNotRead(t *testing.T) {
+// A publisher must not learn a document's content by rolling back to it under its own schema, either from the error text or from
+// whether there is an error.
+func TestSchemaValidationDoesNotLeakDocuments(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	call := func(method, body string) (int, string) {

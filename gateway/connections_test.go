@@ -66,7 +66,7 @@ func TestBusyConnectionsCountUntilTheyAreClosed(t *testing.T) {
 	require.Eventually(t, func() bool { return s.get(third) == nil }, waitMax, 10*time.Millisecond)
 }
 
-func TestIdleConnectionsMakeWay(t *testing.T) {
+func TestIdleConnectionsAreEvicted(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.limit(&flotillav1.Limits{ConnectionsMax: 2})

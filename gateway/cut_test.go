@@ -14,8 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway"
 )
 
-// TestMessagesThatAreCutOff are the fault of their callers, or of what is in between, and not the server's.
-func TestMessagesThatAreCutOff(t *testing.T) {
+// A truncated message is caused by the client or a proxy, so it is not a server error.
+func TestTruncatedMessagesAreClientErrors(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	for _, path := range []string{"KVService/Pipeline", "WatchService/Watch", "LeaseService/KeepAliveStream", "WaitService/Await", "KVService/RangeStream"} {

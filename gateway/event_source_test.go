@@ -11,8 +11,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestEventSourcesComeBack after what passes: a browser gives up for good at any status but 200.
-func TestEventSourcesComeBack(t *testing.T) {
+// A browser must reconnect after a temporary error, but it gives up on any status other than 200.
+func TestEventSourceReconnectsAfterTemporaryErrors(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.limit(&flotillav1.Limits{WatchStreamsMax: 1})

@@ -116,8 +116,8 @@ func TestEveryMutationTakesAFence(t *testing.T) {
 	}
 }
 
-// TestFencedCallsAreAll asks the API which mutations there are: those that take a request id.
-func TestFencedCallsAreAll(t *testing.T) {
+// TestFencedCallsListIsComplete finds all mutations in the API by their request ID field.
+func TestFencedCallsListIsComplete(t *testing.T) {
 	t.Parallel()
 	calls := fencedCalls()
 	protoregistry.GlobalFiles.RangeFilesByPackage("flotilla.v1", func(file protoreflect.FileDescriptor) bool {

@@ -31,8 +31,8 @@ func (s *served) ask(method, path, body, name, value string) (status int, header
 	return response.StatusCode, response.Header
 }
 
-// TestAnswersAreNotStored by browsers and proxies: the URL of one tenant's value is that of all others'.
-func TestAnswersAreNotStored(t *testing.T) {
+// Browsers and proxies must not cache responses, because all tenants use the same URLs.
+func TestResponsesAreNotCacheable(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	_, header := s.ask(http.MethodPut, "/v1/kv/a", "secret", "", "")
@@ -55,8 +55,8 @@ func TestAnswersAreNotStored(t *testing.T) {
 	require.Contains(t, header.Get("Cache-Control"), "public")
 }
 
-// TestNamespaceThatIsMadeAgain is a new one, and neither ETags nor fencing tokens of the former one are good for it.
-func TestNamespaceThatIsMadeAgain(t *testing.T) {
+// A recreated namespace rejects the ETags and fencing tokens of its predecessor.
+func TestRecreatedNamespace(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	shardstest.RaiseLevel(t, s.host, 2)

@@ -10,9 +10,9 @@ import (
 	"github.com/flotillakv/flotilla/gateway"
 )
 
-// TestTheEndOfALeaseIsTheEndOfAllOnIt: a worker's lock, leadership, registration, partitions and keys go in one
-// commit, and the message that it has left behind is there.
-func TestTheEndOfALeaseIsTheEndOfAllOnIt(t *testing.T) {
+// TestLeaseEndReleasesEverythingAtomically checks that a worker's lock, leadership, registration, partitions and keys are released in
+// one commit, and that its pending message becomes available.
+func TestLeaseEndReleasesEverythingAtomically(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	call := func(method, body string) (answer map[string]any) {

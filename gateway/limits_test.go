@@ -15,15 +15,14 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// infoOf is what an error of the API that bounds callers tells programs.
+// infoOf returns the ErrorInfo detail of a limit error.
 func infoOf(t *testing.T, err error) *flotillav1.ErrorInfo {
 	t.Helper()
 	require.Equal(t, connect.CodeResourceExhausted, connect.CodeOf(err), "%v", err)
 	return infoIn(t, err)
 }
 
-// TestRequestsOverTheRate has all doors refuse what comes too fast, and say when to
-// come again.
+// TestRequestsOverTheRate checks that every protocol rejects excess requests with a retry delay.
 func TestRequestsOverTheRate(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, gateway.Config{})
@@ -64,8 +63,8 @@ func TestRequestsOverTheRate(t *testing.T) {
 	})
 }
 
-// TestUnaryCallsTellTheirCost reads the headers of all doors.
-func TestUnaryCallsTellTheirCost(t *testing.T) {
+// TestUnaryCallsReportTheirCost checks the cost headers of every protocol.
+func TestUnaryCallsReportTheirCost(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	large := make([]byte, 5<<10)
@@ -133,7 +132,7 @@ func TestErrorsNameTheCallAndItsCost(t *testing.T) {
 	}
 }
 
-// TestStreamsThatWait counts those who wait for locks and who observe elections together.
+// TestStreamsThatWait checks that lock waiters and election observers count toward the same limit.
 func TestStreamsThatWait(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})

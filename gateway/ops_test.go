@@ -47,7 +47,7 @@ func TestQueriesOfOperatorsAreRead(t *testing.T) {
 	}
 }
 
-func TestProfilesAreForThisMachineAlone(t *testing.T) {
+func TestProfilesAreLocalOnly(t *testing.T) {
 	t.Parallel()
 	proxies, err := intercept.ParseProxies([]string{"10.0.0.0/8", "127.0.0.1"})
 	require.NoError(t, err)
@@ -82,8 +82,8 @@ func TestProfilesAreForThisMachineAlone(t *testing.T) {
 	}
 }
 
-// TestHealthOfGRPCIsThatOfTheNode, on the port of operators and on that of the API.
-func TestHealthOfGRPCIsThatOfTheNode(t *testing.T) {
+// TestGRPCHealthMatchesNodeHealth covers the operator port and the API port.
+func TestGRPCHealthMatchesNodeHealth(t *testing.T) {
 	t.Parallel()
 	var why atomic.Pointer[error]
 	ready := func() error {
@@ -130,7 +130,7 @@ type inspectedNode struct{ wellNode }
 
 func (inspectedNode) Inspect(context.Context, uint32) map[string][]byte { return nil }
 
-func TestANodeTellsOfItselfToThisMachineAlone(t *testing.T) {
+func TestNodeDetailsAreLocalOnly(t *testing.T) {
 	t.Parallel()
 	ops := gateway.OpsHandler(inspectedNode{}, prometheus.NewRegistry(), http.NotFoundHandler(), intercept.Proxies{})
 	for peer, want := range map[string]int{"127.0.0.1:4000": http.StatusOK, "192.0.2.1:4000": http.StatusForbidden} {

@@ -14,8 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// TestRequestsThatAreTooLarge has each protocol say that trying again is no use, and allow in
-// each what the limits allow.
+// TestRequestsThatAreTooLarge checks that every protocol rejects oversized requests as non-retryable, and accepts requests within
+// the limits.
 func TestRequestsThatAreTooLarge(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
@@ -62,7 +62,7 @@ func infoIn(t *testing.T, err error) *flotillav1.ErrorInfo {
 	return nil
 }
 
-// What cannot be decoded is refused as everything else is.
+// An undecodable request gets an error in the usual format.
 func TestRequestsThatCannotBeRead(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
@@ -81,8 +81,8 @@ func TestRequestsThatCannotBeRead(t *testing.T) {
 	require.Contains(t, string(body), "flotilla.v1.ErrorInfo")
 }
 
-// A limit that is lowered bounds what is written from then on.
-func TestLoweredLimitsLockNothing(t *testing.T) {
+// A lowered limit applies only to later writes.
+func TestLoweredLimitsKeepDataAccessible(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	const key = "a-long-key"

@@ -190,7 +190,7 @@ func TestMetricsRefuseBadSelections(t *testing.T) {
 	}
 }
 
-func TestMetricsEndAtTheBoundOfQueues(t *testing.T) {
+func TestMetricsStopAtTheQueueLimit(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.makeNamespaces(20)
@@ -211,7 +211,7 @@ func TestMetricsEndAtTheBoundOfQueues(t *testing.T) {
 	require.Empty(t, s.scrape("?namespace=n0001").incomplete(t))
 }
 
-func TestMetricsEndAtTheBoundOfNamespaces(t *testing.T) {
+func TestMetricsStopAtTheNamespaceLimit(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.makeNamespaces(scrape.NamespacesMax)
@@ -239,7 +239,7 @@ func TestMetricsAreAdmittedAndCounted(t *testing.T) {
 	require.Eventually(t, func() bool { return s.scrape("?queue=q").status == http.StatusTooManyRequests }, waitMax, 10*time.Millisecond)
 }
 
-func TestMetricsTakeRoomAmongUnsentAnswers(t *testing.T) {
+func TestMetricsCountAsUnsentResponses(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{Unread: unread.New(256 << 10)})
 	s.makeQueues("default", 100)

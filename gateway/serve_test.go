@@ -42,7 +42,7 @@ type served struct {
 	meter   *meter.Meter
 	host    *host.Host
 	key     string // of the tenant
-	// slow tells of requests that take slowFrom and longer.
+	// slow logs requests that take at least slowFrom.
 	slow shardstest.Log
 }
 

@@ -53,7 +53,7 @@ func (s *served) holdShard() (release func()) {
 	return sync.OnceFunc(func() { close(end) })
 }
 
-// awaitSlow waits until so many more commands are on their way, and slow.
+// awaitSlow waits until the given number of additional commands are in flight and count as slow.
 func (s *served) awaitSlow(more int, begin func()) {
 	s.t.Helper()
 	proposed := func() float64 {
@@ -66,7 +66,7 @@ func (s *served) awaitSlow(more int, begin func()) {
 	require.Eventually(s.t, func() bool { return time.Since(began) > slowFrom }, waitMax, time.Millisecond)
 }
 
-// A request that is slow is told of once, however it came, and its time is where it was spent.
+// A slow request is logged once for any protocol, with its time attributed to the right phase.
 func TestSlowRequestsSayWhereTheirTimeWent(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
@@ -115,8 +115,8 @@ func TestSlowRequestsSayWhereTheirTimeWent(t *testing.T) {
 	require.EqualValues(t, 1, s.series("flotilla_gateway_operation_duration_seconds", "invalid_argument", "Get").GetHistogram().GetSampleCount())
 }
 
-// Plain HTTP has its calls named apart: those of queues may wait, and watches last.
-func TestPlainCallsAreNamedApart(t *testing.T) {
+// Plain HTTP calls have distinct names, because queue calls may block and watches are long-lived.
+func TestPlainCallsHaveDistinctNames(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	ctx, leave := context.WithCancel(t.Context())

@@ -38,7 +38,7 @@ func literal(name, value string) []byte {
 	return append(field, value...)
 }
 
-// ungrateful is a connection on which requests are made, and no byte of an answer is taken.
+// ungrateful is a connection that sends requests and never reads a response body.
 type ungrateful struct {
 	t    *testing.T
 	conn net.Conn
@@ -71,7 +71,7 @@ func (u *ungrateful) ask(key, path string, times int) {
 	require.NoError(u.t, err)
 }
 
-// read returns how many answers are given up within a time.
+// read returns how many responses are cancelled within a duration.
 func (u *ungrateful) read(within time.Duration) (ended int) {
 	u.t.Helper()
 	require.NoError(u.t, u.conn.SetReadDeadline(time.Now().Add(within)))
@@ -90,8 +90,8 @@ func (u *ungrateful) read(within time.Duration) (ended int) {
 	}
 }
 
-// TestSmallAnswersThatNobodyTakes are given up once a tenant has some MB of them, and keep none of its other callers from theirs.
-func TestSmallAnswersThatNobodyTakes(t *testing.T) {
+// Small unread responses are cancelled once a tenant has a few MB of them, and do not block its other clients.
+func TestSmallUnreadResponsesAreBounded(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, gateway.Config{})
 		s.put("small", strings.Repeat("x", 3000))
@@ -112,7 +112,7 @@ func TestSmallAnswersThatNobodyTakes(t *testing.T) {
 				leave()
 			}
 		}
-		// About 2,000 have room. The others are sure to be given up, some after the last look.
+		// About 2,000 fit. The rest are cancelled, some after the last check.
 		require.Greater(t, ended, connections*streams/4)
 	})
 }

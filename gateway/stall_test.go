@@ -44,9 +44,8 @@ func (s *served) openStreams(procedure string) float64 {
 	return 0
 }
 
-// A caller of a pipeline that takes no answers is cut off after a while, with
-// the answers that wait for it; so is one of a streamed range.
-func TestACallerThatTakesNoAnswersIsCutOff(t *testing.T) {
+// A pipeline or streamed range whose client stops reading is closed after a while, and its pending responses are dropped.
+func TestUnreadPipelinesAndRangesAreClosed(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		const keys, size = 30, 1 << 20
 		s := serve(t, gateway.Config{StallMax: 500 * time.Millisecond})

@@ -93,8 +93,7 @@ func operations() []*flotillav1.Operation {
 	}
 }
 
-// procedures call each procedure of the key space's services once, and say what that
-// counts.
+// procedures returns a call for each key space procedure, with its expected usage.
 func procedures() map[string]struct {
 	call func(c *caller) error
 	want *flotillav1.Usage
@@ -321,8 +320,7 @@ func TestEveryProcedureIsCounted(t *testing.T) {
 				got.WatchSeconds, got.StoredByteSeconds = 0, 0
 				return proto.Equal(got, procedure.want)
 			}
-			// Streams end a little later, and what was written is written again only
-			// after a second.
+			// Streams close asynchronously, and usage is flushed at most once per second.
 			for until := time.Now().Add(waitMax); !counted(); <-time.After(200 * time.Millisecond) {
 				require.True(t, time.Now().Before(until), "got %v", got)
 			}

@@ -31,7 +31,7 @@ func (s *served) holders() lockHolders {
 	}
 }
 
-// join takes a lock or a place in its line, on a lease of its own.
+// join acquires a lock or joins its wait queue, with a new lease.
 func (h lockHolders) join(name string) (token uint64) {
 	h.t.Helper()
 	lease, err := h.leases.GrantLease(h.t.Context(), &flotillav1.GrantLeaseRequest{Ttl: durationpb.New(time.Hour)})
@@ -91,7 +91,7 @@ func (w *waiting) next() string {
 	return strings.Join(told, ", ")
 }
 
-// sign asks for a sign of life, which comes after all that was answered before.
+// sign requests a heartbeat, which arrives after all earlier responses.
 func (w *waiting) sign() {
 	w.t.Helper()
 	require.NoError(w.t, w.Send(&flotillav1.AwaitRequest{}))
@@ -144,9 +144,8 @@ func TestWaits(t *testing.T) {
 	require.Equal(t, connect.CodeInvalidArgument, connect.CodeOf(err), "%v", err)
 }
 
-// TestWaitsOfOneWhoTakesNoAnswers: who asks on and on and takes nothing is not read from any
-// more, and costs no more than that.
-func TestWaitsOfOneWhoTakesNoAnswers(t *testing.T) {
+// The server stops reading from a client that sends requests without reading responses, which bounds its cost.
+func TestUnreadWaitStreamAppliesBackpressure(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{StallMax: time.Second})
 	w := s.await()

@@ -121,7 +121,7 @@ func TestWatchStream(t *testing.T) {
 	require.Equal(t, "2: created @2", w.next())
 	require.Equal(t, "2: a=y a=(deleted) @4", w.next())
 
-	// A caller that asks no more still listens, until its watches have ended.
+	// After a half-close, the client still receives events until its watches end.
 	require.NoError(t, w.CloseRequest())
 	s.put("a", "z")
 	require.ElementsMatch(t, []string{"1: a=z @5", "2: a=z @5"}, []string{w.next(), w.next()})
@@ -141,8 +141,7 @@ func TestAStreamWithoutWatchesEndsWithItsRequests(t *testing.T) {
 	require.ErrorIs(t, err, io.EOF)
 }
 
-// What cannot be done is answered so, and hurts neither the stream nor its other
-// watches.
+// An invalid request gets an error, without affecting the stream or its other watches.
 func TestBadWatchRequests(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
@@ -249,7 +248,7 @@ func TestManyWatchesOnAnAnsweringStream(t *testing.T) {
 	}
 }
 
-func TestACompactedStartIsToldApart(t *testing.T) {
+func TestCompactedStartHasADistinctError(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{})
 	s.put("a", "1")
@@ -300,9 +299,9 @@ func TestWatchesEndWhenTheServerStops(t *testing.T) {
 	require.NoError(t, <-stopped)
 }
 
-// A caller that takes nothing is cut off after a while. Until then what waits for
-// it is bounded, and another watch of the same keys sees everything at once.
-func TestACallerThatTakesNothingIsCutOff(t *testing.T) {
+// A client that stops reading is disconnected after a while. Meanwhile its backlog is bounded, and other watches of the same keys
+// are not delayed.
+func TestUnreadWatchIsClosed(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, gateway.Config{StallMax: 500 * time.Millisecond})
 		idle := s.watch(s.key)
@@ -324,7 +323,7 @@ func TestACallerThatTakesNothingIsCutOff(t *testing.T) {
 		require.Eventually(t, func() bool { return s.metric("flotilla_watch_watches") == 1 }, waitMax, 10*time.Millisecond,
 			"the one that takes its events is left")
 
-		// It finds what was on its way, and then that the stream was cut.
+		// The client receives the data in flight, and then the stream error.
 		last := uint64(1)
 		for {
 			a, err := idle.Receive()
@@ -351,7 +350,7 @@ func TestACallerThatTakesNothingIsCutOff(t *testing.T) {
 	})
 }
 
-// Proxies end what is silent: whoever watches hears something, asked for or not.
+// Proxies close idle streams, so every watch stream gets periodic messages.
 func TestAStreamIsNotSilentForLong(t *testing.T) {
 	t.Parallel()
 	s := serve(t, gateway.Config{WatchSilenceMax: time.Millisecond})

@@ -25,8 +25,8 @@ func linesOf(t *testing.T, text string) (lines []access.Line) {
 	return lines
 }
 
-// A stream that lasts is told of while it is in use, and not while it is silent.
-func TestLongStreamsAreToldOf(t *testing.T) {
+// A long-lived stream is logged while it is active, but not while it is idle.
+func TestLongStreamsAreLoggedWhileActive(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
@@ -75,7 +75,7 @@ func TestNamespacesOfALineAreBounded(t *testing.T) {
 	require.Equal(t, "a,b,c,d,e,f,g,h,...", linesOf(t, log.String())[0].Namespace)
 }
 
-// Without a log nothing is in the way of a request, and what notes things may all the same.
+// Without a log, requests pass through, and the recording functions are still safe to call.
 func TestNoLog(t *testing.T) {
 	t.Parallel()
 	require.Nil(t, access.New(nil))

@@ -10,8 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/mvcc"
 )
 
-// TestRowsOfBackupsAreReadAsTheyWereWritten, also those that have nothing; others are refused.
-func TestRowsOfBackupsAreReadAsTheyWereWritten(t *testing.T) {
+// TestBackupRowsRoundTrip includes empty rows, and checks that invalid rows are rejected.
+func TestBackupRowsRoundTrip(t *testing.T) {
 	t.Parallel()
 	rows := []*internalv1.MovedRow{{Table: 10, Key: []byte("key"), Value: make([]byte, 300)}, {}, {Table: 8, Removed: true}}
 	version := &internalv1.MovedRow{Table: 2, Key: []byte("key"), Revision: 7, Value: make([]byte, 300)}

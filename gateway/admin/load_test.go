@@ -10,8 +10,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// TestOperatorsAreWarnedOfLoad: of a node that is short of disk, and of a replica that lags far behind. Of the node
-// that says nothing nothing is told.
+// TestOperatorsAreWarnedOfLoad covers low disk space and a lagging replica. A node that reports no load causes no warning.
 func TestOperatorsAreWarnedOfLoad(t *testing.T) {
 	t.Parallel()
 	node := func(name string, load *plan.NodeLoad) plan.Node {

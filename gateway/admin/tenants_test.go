@@ -9,8 +9,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestLimitsThatWouldNotHold are refused: the platform takes no more from anybody.
-func TestLimitsThatWouldNotHold(t *testing.T) {
+// Limits above the platform's maximums are rejected.
+func TestLimitsAboveThePlatformMaximum(t *testing.T) {
 	t.Parallel()
 	require.NoError(t, checkLimits(nil))
 	require.NoError(t, checkLimits(&flotillav1.Limits{
@@ -29,8 +29,7 @@ func TestLimitsThatWouldNotHold(t *testing.T) {
 	}
 }
 
-// TestActorsOfTheAuditLog: a name that no entry can have is refused, and what there is
-// named.
+// TestActorsOfTheAuditLog checks that an invalid actor is rejected with a list of the valid choices.
 func TestActorsOfTheAuditLog(t *testing.T) {
 	t.Parallel()
 	for _, actor := range []string{"", "operator:eve", "key:acme/kvu2hbl4ykk5xtsq", "issuer:acme/ci", "node:n1", "flotilla"} {

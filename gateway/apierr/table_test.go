@@ -413,7 +413,7 @@ func TestSamples(t *testing.T) {
 	for _, s := range samples() {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
-			// What wraps an error is for the log.
+			// The wrapping text appears only in the log.
 			wrapped := fmt.Errorf("propose to shard 3: %w", s.err)
 			for _, err := range []error{s.err, wrapped, ToConnect(wrapped, "req-1")} {
 				got := ToProto(err, "req-1")
@@ -451,8 +451,7 @@ func TestEveryRowHasASample(t *testing.T) {
 	}
 }
 
-// TestUnknownOutcomeIsNotRetriedBlindly: proxies and generic clients retry
-// Unavailable, and what says when.
+// Proxies and generic clients retry Unavailable, and any error with a retry delay.
 func TestUnknownOutcomeIsNotRetriedBlindly(t *testing.T) {
 	t.Parallel()
 	for i := range table {

@@ -37,7 +37,8 @@ func TestThePageKnowsItsPort(t *testing.T) {
 	require.Equal(t, http.StatusNotFound, get(t, console.Tenants, console.Path+"console.go").Code)
 }
 
-// TestAllFilesAreServed, packed to at most 250 KB together, and not again to who has them.
+// TestAllFilesAreServed checks that the files total at most 250 KB compressed, and are not resent to a client that has cached
+// them.
 func TestAllFilesAreServed(t *testing.T) {
 	t.Parallel()
 	files, err := os.ReadDir("page")

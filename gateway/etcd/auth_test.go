@@ -11,8 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/etcd"
 )
 
-// TestSecretsThatBeginAsTokensDo are passwords like all others.
-func TestSecretsThatBeginAsTokensDo(t *testing.T) {
+// A secret that starts like a token is still an ordinary password.
+func TestSecretsWithATokenPrefix(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	s.newTenant("acme")

@@ -20,7 +20,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
-// TestErrors tells domain errors as etcd's: its clients must know them.
+// TestErrors checks that domain errors map to errors that etcd clients recognize.
 func TestErrors(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ err, want error }{
@@ -57,7 +57,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-func TestErrorsWithoutAnEtcdOne(t *testing.T) {
+func TestErrorsWithoutAnEtcdEquivalent(t *testing.T) {
 	t.Parallel()
 	told, fault := toStatus(errors.New("disk on fire at 10.0.0.1"))
 	require.True(t, fault)
@@ -79,8 +79,8 @@ func TestErrorsWithoutAnEtcdOne(t *testing.T) {
 	require.False(t, fault)
 }
 
-// TestRefusalsThatEtcdHasNoWordFor come with their code, and say what they say elsewhere.
-func TestRefusalsThatEtcdHasNoWordFor(t *testing.T) {
+// These errors keep their native code and message.
+func TestRejectionsWithoutAnEtcdEquivalent(t *testing.T) {
 	t.Parallel()
 	err := refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason(1 << 20), Code: codes.FailedPrecondition, What: "the lock is a semaphore", Advice: "name its count",
@@ -92,7 +92,7 @@ func TestRefusalsThatEtcdHasNoWordFor(t *testing.T) {
 	require.Equal(t, "flotilla: the lock is a semaphore: name its count", reason)
 }
 
-// TestOnlyRequestsAreTooLarge tells by its name what else was more than it may be.
+// TestOnlyRequestsAreTooLarge checks that other size errors name the item that exceeded its limit.
 func TestOnlyRequestsAreTooLarge(t *testing.T) {
 	t.Parallel()
 	for _, limit := range []string{
@@ -106,8 +106,8 @@ func TestOnlyRequestsAreTooLarge(t *testing.T) {
 	}
 }
 
-// TestStreamsThatEndForWantOfALeader are over for those alone that asked to be told.
-func TestStreamsThatEndForWantOfALeader(t *testing.T) {
+// Losing the leader is a final error only for streams that require a leader.
+func TestStreamErrorsWithoutALeader(t *testing.T) {
 	t.Parallel()
 	waits := t.Context()
 	asks := metadata.NewIncomingContext(waits, metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))

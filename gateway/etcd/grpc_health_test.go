@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/etcd"
 )
 
-// TestHealthOfGRPC is what GET /readyz tells, also to those who watch it.
+// TestHealthOfGRPC checks that gRPC health checks and watches match GET /readyz.
 func TestHealthOfGRPC(t *testing.T) {
 	t.Parallel()
 	var leaderless atomic.Bool

@@ -85,7 +85,7 @@ func (s *served) web(token string) webCaller {
 	return webCaller{t: s.t, url: "http://" + s.address, token: token}
 }
 
-// TestJSON has the procedures of every service answer callers without gRPC.
+// TestJSON calls every service without gRPC.
 func TestJSON(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
@@ -129,8 +129,8 @@ func TestJSON(t *testing.T) {
 	require.NotEmpty(t, header(answer))
 }
 
-// TestJSONRefuses compares what callers of both kinds are told.
-func TestJSONRefuses(t *testing.T) {
+// TestJSONErrorsMatchGRPC compares the errors that JSON and gRPC clients get.
+func TestJSONErrorsMatchGRPC(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	key := s.newTenant("tenant")
@@ -192,8 +192,8 @@ func TestKeysOnlyShowsLeases(t *testing.T) {
 	}
 }
 
-// TestJSONCounts holds callers of HTTP to the limits of their tenant, and tells them the cost.
-func TestJSONCounts(t *testing.T) {
+// TestJSONCallsAreMetered checks that HTTP calls obey the tenant's limits and report their cost.
+func TestJSONCallsAreMetered(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, etcd.Config{})
 		c := s.web(s.newTenant("tenant"))
@@ -288,8 +288,8 @@ func TestHealth(t *testing.T) {
 	require.Equal(t, http.StatusMethodNotAllowed, c.ask(http.MethodPost, "/health", "").status)
 }
 
-// TestFigures shows each tenant its own namespace, and nobody the node's.
-func TestFigures(t *testing.T) {
+// TestMetricsAreScopedToTheNamespace checks that a tenant sees its own namespace's metrics, and not the node's.
+func TestMetricsAreScopedToTheNamespace(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	busy, idle := s.web(s.newTenant("busy")), s.web("Bearer "+s.newTenant("idle"))
@@ -311,8 +311,8 @@ func TestFigures(t *testing.T) {
 	require.Equal(t, "Bearer", response.header.Get("WWW-Authenticate"))
 }
 
-// TestFiguresOfTheProcess are for the tenant that a dev node is for, and for none beside it.
-func TestFiguresOfTheProcess(t *testing.T) {
+// Only a dev node's own tenant sees process metrics.
+func TestProcessMetricsAreForTheDevTenant(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{Anonymous: &etcd.Anonymous{Tenant: "dev", Namespace: "default"}})
 	dev, other := s.newTenant("dev"), s.newTenant("other")
@@ -325,9 +325,8 @@ func TestFiguresOfTheProcess(t *testing.T) {
 	}
 }
 
-// TestPagesAreNobody lets programs on this machine in without a name, and no page that a
-// browser on it shows.
-func TestPagesAreNobody(t *testing.T) {
+// Local applications may call anonymously, but pages in a local browser may not.
+func TestBrowserPagesGetNoAnonymousAccess(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{Anonymous: &etcd.Anonymous{Tenant: "tenant", Namespace: "default"}})
 	key := s.newTenant("tenant")
@@ -399,8 +398,8 @@ func TestCompressedRequests(t *testing.T) {
 	require.Equal(t, value, change.GetEvents()[0].GetKv().GetValue())
 }
 
-// TestConnectionsThatSayNothing do not hold up the stop.
-func TestConnectionsThatSayNothing(t *testing.T) {
+// Connections that send no data must not delay a shutdown.
+func TestSilentConnectionsDoNotDelayShutdown(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	for _, said := range []string{"", "PR"} {
@@ -417,8 +416,8 @@ func TestConnectionsThatSayNothing(t *testing.T) {
 	require.Less(t, time.Since(begin), 10*time.Second, "they would have longer to speak")
 }
 
-// TestJSONThatIsNotTaken counts until it is, or its caller was given enough time.
-func TestJSONThatIsNotTaken(t *testing.T) {
+// An unread response counts toward the limit until it is read or times out.
+func TestUnreadJSONResponses(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{StallMax: 8 * time.Second, Unread: unread.New(256 << 20)}) // the client may be slow too
 	c := s.web(s.newTenant("tenant"))
@@ -444,7 +443,7 @@ func TestJSONThatIsNotTaken(t *testing.T) {
 	}, waitMax, pollEvery)
 }
 
-// TestLargeJSON has a bound of its own: it takes several times the memory.
+// JSON has a separate size limit, because it uses several times as much memory.
 func TestLargeJSON(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})

@@ -91,8 +91,7 @@ func TestConnectionsOfATenant(t *testing.T) {
 	}
 }
 
-// TestStreamsOfATenant refuses what is over the bound, so that its caller knows, and
-// other requests of the connection go on.
+// TestStreamsOfATenant checks that streams over the limit get an error, without affecting other requests on the connection.
 func TestStreamsOfATenant(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{StreamsMax: 2})
@@ -121,8 +120,8 @@ func TestStreamsOfATenant(t *testing.T) {
 	}, waitMax, 10*time.Millisecond)
 }
 
-// TestCallsTellTheirCost reads the metadata of answers.
-func TestCallsTellTheirCost(t *testing.T) {
+// TestCallsReportTheirCost reads the metadata of answers.
+func TestCallsReportTheirCost(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
 	ctx := as(t.Context(), s.newTenant("tenant"))
@@ -142,7 +141,7 @@ func TestCallsTellTheirCost(t *testing.T) {
 	require.Equal(t, []string{"0"}, trailer.Get("Flotilla-Read-Units"))
 }
 
-// TestRaisedSizes hold here too: without them writes are as large as etcd's.
+// Raised size limits also apply to the etcd port. By default, the write limit matches etcd's.
 func TestRaisedSizes(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
@@ -164,7 +163,7 @@ func TestRaisedSizes(t *testing.T) {
 	require.Equal(t, rpctypes.ErrRequestTooLarge, rpctypes.Error(err))
 }
 
-// TestALargeTransactionOfReads answers more than a transaction that writes may.
+// A read-only transaction may return more data than a transaction that writes.
 func TestALargeTransactionOfReads(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
@@ -198,8 +197,8 @@ func TestALargeTransactionOfReads(t *testing.T) {
 	require.ErrorContains(t, err, "txn_answer_bytes_max")
 }
 
-// TestAWatchAfterACompaction goes on from a key's last change, however much else was written and
-// forgotten since.
+// TestAWatchAfterACompaction checks that a watch resumes from a key's last change, even after later writes to other keys were
+// compacted.
 func TestAWatchAfterACompaction(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})
@@ -237,7 +236,7 @@ func TestAWatchAfterACompaction(t *testing.T) {
 	require.Equal(t, changed, answer.GetEvents()[0].GetKv().GetModRevision())
 }
 
-// TestAnEmptyNamespaceHasASize, by which etcdctl divides.
+// etcdctl divides by the size, so it must not be zero.
 func TestAnEmptyNamespaceHasASize(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{})

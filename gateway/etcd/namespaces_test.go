@@ -55,8 +55,8 @@ func TestAddressChoosesNamespace(t *testing.T) {
 	require.Contains(t, string(body), `"count":"1"`, "JSON finds /a/lease there too")
 }
 
-// TestAddressWidensNothing uses the certificates of API keys, which name a namespace of their own.
-func TestAddressWidensNothing(t *testing.T) {
+// TestAddressGrantsNoExtraAccess uses the certificates of API keys, which name a namespace of their own.
+func TestAddressGrantsNoExtraAccess(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()
 	key := p.newTenant("acme")

@@ -10,9 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 )
 
-// TestStreamsAreForTheTenantsPages, whose callers are found by another goroutine than the one
-// that answers: the race detector watches the headers.
-func TestStreamsAreForTheTenantsPages(t *testing.T) {
+// Streams authenticate on one goroutine and respond on another. The race detector checks their access to the headers.
+func TestStreamsRespectTenantOrigins(t *testing.T) {
 	t.Parallel()
 	origins, err := intercept.ParseOrigins([]string{"tenants"})
 	require.NoError(t, err)

@@ -64,9 +64,8 @@ func nested(txn *pb.TxnRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn}}
 }
 
-// TestRestrictedCallers asks for more than the caller may by every way that the
-// port has. What a request does not come to counts too: whether it is refused
-// must not tell what is stored.
+// TestRestrictedCallers tries every way to exceed the caller's permissions. A branch that is not taken is authorized too, so that
+// a rejection reveals no stored data.
 func TestRestrictedCallers(t *testing.T) {
 	t.Parallel()
 	c, _ := restricted(t)
@@ -162,8 +161,7 @@ func TestRestrictedCallers(t *testing.T) {
 	}
 }
 
-// TestRestrictedWatches asks for watches on one stream, which goes on after
-// those that are refused.
+// TestRestrictedWatches checks that a stream stays usable after some of its watches are rejected.
 func TestRestrictedWatches(t *testing.T) {
 	t.Parallel()
 	c, owner := restricted(t)

@@ -86,7 +86,7 @@ func newPlatform(t *testing.T) *platform {
 	return p
 }
 
-// certificate signs one of a common name. The first one is the authority's own.
+// certificate issues a certificate for a common name. The first certificate is the CA's.
 func (p *platform) certificate(name string) tls.Certificate {
 	p.t.Helper()
 	public, private, err := ed25519.GenerateKey(rand.Reader)

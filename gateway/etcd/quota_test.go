@@ -13,8 +13,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestFullNamespace fills a namespace as an etcd is filled: writes are refused, the
-// alarm is on, deletions pass, and then it goes by itself. Others notice nothing.
+// TestFullNamespace checks that a full namespace rejects writes, raises the alarm and allows deletes, as etcd does. The alarm
+// then clears automatically. Other namespaces are unaffected.
 func TestFullNamespace(t *testing.T) {
 	t.Parallel()
 	for name, limits := range map[string]*flotillav1.Limits{

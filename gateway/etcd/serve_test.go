@@ -130,7 +130,7 @@ func (s *served) newTenant(tenant tenancy.TenantID) string {
 	return s.newKey(tenant, "")
 }
 
-// newKey makes an API key whose secret begins so, which should be one or two characters, and returns it.
+// newKey returns a new API key whose secret starts with the given one or two characters.
 func (s *served) newKey(tenant tenancy.TenantID, begins string) string {
 	s.t.Helper()
 	for {
@@ -166,7 +166,7 @@ func as(ctx context.Context, key string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "token", key)
 }
 
-// fill puts keys with values of random bytes, which nothing makes smaller.
+// fill puts keys with incompressible values.
 func fill(ctx context.Context, t *testing.T, conn *grpc.ClientConn, keys, valueBytes int) {
 	t.Helper()
 	for i := range keys {

@@ -10,9 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/gateway/etcd"
 )
 
-// A watch that asked for notices gets one before a proxy ends its stream as idle, however
-// long the interval of etcd's own is.
-func TestAWatchThatAskedIsNotSilentForLong(t *testing.T) {
+// A watch that requested progress notifications gets one before a proxy's idle timeout, regardless of the etcd interval.
+func TestProgressNotificationsPreventIdleTimeouts(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{SilenceMax: time.Millisecond, ProgressInterval: time.Hour})
 	stream, err := pb.NewWatchClient(dial(t, s.address)).Watch(as(t.Context(), s.newTenant("tenant")))

@@ -47,8 +47,8 @@ func newTestServer() (*Server, *caller) {
 	return s, &caller{place: catalog.Route{Namespace: 1024, Shard: 2}}
 }
 
-// TestNumbersStay derives the numbers of clusters and members from ids alone.
-func TestNumbersStay(t *testing.T) {
+// TestClusterAndMemberIDsAreStable derives the numbers of clusters and members from ids alone.
+func TestClusterAndMemberIDsAreStable(t *testing.T) {
 	t.Parallel()
 	a, b := newIdentity("c1", "n1"), newIdentity("c1", "n2")
 	require.Equal(t, a, newIdentity("c1", "n1"))

@@ -42,8 +42,7 @@ func awaitEnd[A any](t *testing.T, stream grpc.ServerStreamingClient[A]) error {
 	}
 }
 
-// TestUnreadSnapshots leaves a snapshot unread. Other tenants' are made all the
-// same, and its own again once it was ended.
+// An unread snapshot does not block other tenants. Its own tenant can take another once it is cancelled.
 func TestUnreadSnapshots(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		s := serve(t, etcd.Config{StallMax: stallMax})
@@ -160,9 +159,9 @@ func unreadRange(ctx context.Context, t *testing.T, conn *grpc.ClientConn) grpc.
 	return stream
 }
 
-// TestUnreadAnswers leaves answers unread until the tenant may have no more.
-// They count until they were read, given up, or lost with their connection.
-func TestUnreadAnswers(t *testing.T) {
+// TestUnreadResponses fills the tenant's limit with unread responses. They count until they are read or cancelled, or their
+// connection closes.
+func TestUnreadResponses(t *testing.T) {
 	t.Parallel()
 	s := serve(t, etcd.Config{Unread: unread.New(4 * 3 << 20)})
 	conn := dial(t, s.address)

@@ -186,8 +186,7 @@ func TestEveryProcedureIsCounted(t *testing.T) {
 				}
 				return proto.Equal(got, want)
 			}
-			// Streams end a little later, and what was written is written again only
-			// after a second.
+			// Streams close asynchronously, and usage is flushed at most once per second.
 			for until := time.Now().Add(waitMax); !counted(); <-time.After(200 * time.Millisecond) {
 				require.True(t, time.Now().Before(until), "got %v", got)
 			}

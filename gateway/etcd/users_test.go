@@ -64,7 +64,7 @@ func TestOperatorsRoles(t *testing.T) {
 	require.ErrorContains(t, p.root.addUser(t, "b"), "operator kamaji, who does not exist")
 }
 
-func TestWhatCannotBeMappedIsRefused(t *testing.T) {
+func TestUnmappableRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()
 	root := p.root
@@ -193,7 +193,7 @@ func TestPasswords(t *testing.T) {
 	require.NoError(t, p.connect("a").put(t, "/a/k"), "its certificate still works")
 }
 
-// TestRevokedSecretStaysRevoked though a user's key is derived from its password, and the user gets a new one.
+// A revoked secret stays invalid after the user gets a new key, although keys are derived from the password.
 func TestRevokedSecretStaysRevoked(t *testing.T) {
 	t.Parallel()
 	p, ctx := newPlatform(t), t.Context()

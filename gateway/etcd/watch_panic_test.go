@@ -12,13 +12,12 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// panicking is the stream of a caller whose every request is a panic.
+// panicking is a stream that panics on every receive.
 type panicking struct{ watchServerStream }
 
 func (panicking) Recv() (*pb.WatchRequest, error) { panic("recv") }
 
-// What reads requests, and what sends answers, run on goroutines that no
-// interceptor guards.
+// The receive and send loops run on goroutines that no interceptor protects.
 func TestAPanicOfAWatchEndsOneStream(t *testing.T) {
 	t.Parallel()
 	newStream := func() *watchStream {

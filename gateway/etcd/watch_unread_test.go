@@ -14,7 +14,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// deaf is the stream of a caller that asks without end, and takes no answers.
+// deaf is a stream whose client sends requests forever and reads no responses.
 type deaf struct {
 	watchServerStream
 	ctx   context.Context //nolint:containedctx // what a stream is for
@@ -28,8 +28,8 @@ func (u *deaf) Recv() (*pb.WatchRequest, error) {
 	}}, u.ctx.Err()
 }
 
-// Requests are read only while few answers wait.
-func TestACallerThatTakesNoAnswersIsNotHeard(t *testing.T) {
+// The server stops reading requests while many responses are pending.
+func TestUnreadResponsesApplyBackpressure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, c := newTestServer()

@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/gateway/gather"
 )
 
-// What comes while others are worked on goes together, of each kind by itself.
+// Items that arrive while others are being processed are batched by kind.
 func TestGathers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

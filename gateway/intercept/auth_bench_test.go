@@ -17,7 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/auth"
 )
 
-// follow is a catalog that is kept true, as each node has one.
+// follow returns a catalog that follows changes, as on a real node.
 func follow(b *testing.B, host catalog.Host) *catalog.Catalog {
 	b.Helper()
 	c, err := catalog.New(host, catalog.NewDirectory(), catalog.Config{}, time.Now, slog.New(slog.DiscardHandler))

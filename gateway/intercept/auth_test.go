@@ -147,8 +147,7 @@ func TestAPIKeyCredential(t *testing.T) {
 	require.Equal(t, f.records.down, err, "nobody is told that a key is wrong which was not looked at")
 }
 
-// TestUnknownKeysTakeTheSamePath: what is looked up and what is told must not show
-// whether a key of this id exists.
+// Neither the lookups nor the error may reveal whether a key ID exists.
 func TestUnknownKeysTakeTheSamePath(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -167,8 +166,8 @@ func TestUnknownKeysTakeTheSamePath(t *testing.T) {
 	}
 }
 
-// TestTokenOfEvents is good in the URL of an event stream alone, also once it is known.
-func TestTokenOfEvents(t *testing.T) {
+// TestEventStreamToken checks that the token is valid only in an event stream's URL, even after it is cached.
+func TestEventStreamToken(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	events := f.token(t, func(c *auth.Claims) { c.Events = true })
@@ -283,9 +282,8 @@ func TestIssuerCredential(t *testing.T) {
 	require.ErrorIs(t, err, tenancy.ErrUnauthenticated, "what is remembered does not outlive it")
 }
 
-// TestIssuerKeysThatAreGivenUp: a token that was verified is verified again after a
-// while, since its issuer may not stand by the key any more.
-func TestIssuerKeysThatAreGivenUp(t *testing.T) {
+// A cached token is verified again after a while, because the issuer may have retired its key.
+func TestRetiredIssuerKeys(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	issuer := f.issuer(t, "ci", f.signer.Public())

@@ -15,8 +15,8 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// TestWhoWaitsHasTime: a call that waits for something may take so much longer than others.
-func TestWhoWaitsHasTime(t *testing.T) {
+// A blocking call's timeout is extended by its wait time.
+func TestWaitTimeExtendsTheDeadline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

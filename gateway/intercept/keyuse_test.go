@@ -26,8 +26,7 @@ func (l *ledger) NoteKeyUses(_ context.Context, ids []string, _ time.Time) error
 	return nil
 }
 
-// TestKeyUses notes a key's use at most every ten minutes, and again what could not
-// be written.
+// TestKeyUses checks that a key's use is recorded at most every ten minutes, and that failed writes are retried.
 func TestKeyUses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -64,9 +64,8 @@ func TestGuard(t *testing.T) {
 	require.InDelta(t, 2, count("refused"), 0)
 }
 
-// A client that goes on with a token that has ended keeps itself out, and nobody else
-// at its address.
-func TestGuardKnowsTokensApart(t *testing.T) {
+// A client that keeps using an invalid token is blocked, but other clients at its address are not.
+func TestGuardDistinguishesTokens(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1000, 0)
 	limiter := NewLoginLimiter(func() time.Time { return now }, prometheus.NewRegistry())

@@ -81,15 +81,15 @@ func TestOriginsHandler(t *testing.T) {
 	}
 }
 
-// theirs are the records of tenants that have named no site.
+// theirs holds the records of tenants without allowed origins.
 type theirs struct{ Records }
 
 func (theirs) Tenant(context.Context, tenancy.TenantID) (*catalog.Tenant, error) {
 	return &catalog.Tenant{}, nil
 }
 
-// TestPagesOfOthersGetNoAnswer however it is written.
-func TestPagesOfOthersGetNoAnswer(t *testing.T) {
+// This must hold however the handler writes the response.
+func TestDisallowedOriginsGetNoResponse(t *testing.T) {
 	t.Parallel()
 	o, err := ParseOrigins([]string{"tenants"})
 	require.NoError(t, err)

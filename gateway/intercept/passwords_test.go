@@ -55,7 +55,7 @@ func TestOnlyRightPasswordsAreFast(t *testing.T) {
 	require.ErrorAs(t, login(t.Context(), "right"), &refused, "guesses ahead of it in the line have failed")
 }
 
-// TestGuessesHoldUpOthersByOneHash, however many of them wait.
+// Any number of queued password guesses delays other logins by at most one hash.
 func TestGuessesHoldUpOthersByOneHash(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -92,7 +92,7 @@ func TestParseProxies(t *testing.T) {
 	require.ErrorContains(t, err, "too many proxies: got 257")
 }
 
-// The handler sees the client, and who called the handler still its own request.
+// The handler sees the client's address, and the original request is not modified.
 func TestHandlerSeesTheClient(t *testing.T) {
 	t.Parallel()
 	seen := ""
@@ -116,8 +116,7 @@ func TestHandlerSeesTheClient(t *testing.T) {
 	}
 }
 
-// Whatever the header says, the answer is the peer, or an address of the header; and
-// who is no trusted proxy is not believed.
+// For any header, the result is the peer or an address from the header. Headers from untrusted peers are ignored.
 func FuzzClientBehindProxies(f *testing.F) {
 	f.Add("10.0.0.1:4000", "203.0.113.9, 10.0.0.2", "10.0.0.3")
 	f.Add("203.0.113.9:4000", "[2001:db8::1]:443", "fe80::1%eth0")

@@ -30,7 +30,7 @@ func TestParseUser(t *testing.T) {
 	}
 }
 
-// TestCommonNameOfPages: the certificate of a browser is not that of the pages it shows.
+// A browser's client certificate must not authenticate the pages that it shows.
 func TestCommonNameOfPages(t *testing.T) {
 	t.Parallel()
 	for header, want := range map[string]string{"": "k", "Sec-Fetch-Site: none": "k", "Sec-Fetch-Site: cross-site": "", "Origin: https://page.example": ""} {

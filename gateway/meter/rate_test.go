@@ -320,7 +320,7 @@ func TestTakeRefuses(t *testing.T) {
 
 // Occasional client requests are admitted even if the tenant's home node is so slow that a gateway has several quota requests in
 // flight. The response to an earlier quota request must not revoke the gateway's credit.
-func TestSlowHomesRefuseNobodyBelowTheRate(t *testing.T) {
+func TestSlowHomeRejectsNothingBelowTheRate(t *testing.T) {
 	t.Parallel()
 	for _, latency := range []time.Duration{50 * time.Millisecond, 200 * time.Millisecond, 400 * time.Millisecond} {
 		t.Run(latency.String(), func(t *testing.T) {

@@ -22,7 +22,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// local is an issuer on this machine, which does what a test says.
+// local is a scripted issuer on this machine.
 type local struct {
 	server *httptest.Server
 
@@ -31,7 +31,7 @@ type local struct {
 	asked map[string]int
 	// ids are those of the keys that it has.
 	ids []string
-	// discovery and jwks take the place of what it answers by itself.
+	// discovery and jwks override the default responses.
 	discovery, jwks http.HandlerFunc
 }
 
@@ -159,7 +159,7 @@ func TestManyTokensAskOnce(t *testing.T) {
 	require.Equal(t, 1, issuer.count(discoveryPath))
 }
 
-// TestWaitingEndsWithItsCaller: an issuer that is slow holds up nobody who has left.
+// A slow issuer must not block a cancelled caller.
 func TestWaitingEndsWithItsCaller(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -189,8 +189,8 @@ func (silent) RoundTrip(r *http.Request) (*http.Response, error) {
 	return nil, r.Context().Err()
 }
 
-// TestIssuersThatAnswerWrong get no keys in, and old keys stay.
-func TestIssuersThatAnswerWrong(t *testing.T) {
+// An invalid response adds no keys, and the old keys are kept.
+func TestInvalidIssuerResponses(t *testing.T) {
 	t.Parallel()
 	text := func(s string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) { _, _ = fmt.Fprint(w, s) }

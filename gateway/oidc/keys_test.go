@@ -33,9 +33,9 @@ func (a *answers) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(text))}, nil
 }
 
-// TestCallersThatGoAway has a caller's end not keep the keys from those who come
-// after it: anybody can send a token that claims to be of an issuer, and go.
-func TestCallersThatGoAway(t *testing.T) {
+// A cancelled caller must not fail the key fetch for later callers, because anyone can send a token that names an issuer and then
+// disconnect.
+func TestCanceledCallerDoesNotFailTheFetch(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1000, 0)
 	issuer := &answers{}
@@ -57,7 +57,7 @@ func TestCallersThatGoAway(t *testing.T) {
 	require.Equal(t, 2, issuer.asked)
 }
 
-// TestAddressesThatAreNotPublic are not connected to, whatever a tenant says.
+// Non-public addresses are never dialed, whatever a tenant configures.
 func TestAddressesThatAreNotPublic(t *testing.T) {
 	t.Parallel()
 	keys := oidc.New(oidc.Config{Now: time.Now, Log: slog.New(slog.DiscardHandler)})

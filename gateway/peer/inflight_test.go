@@ -131,7 +131,7 @@ func (p *pair) quietly() {
 
 // A tenant with 10,000 pending operations has only its share in flight, and does not block other tenants. Its queued
 // operations are sent as capacity becomes free.
-func TestUnansweredOperationsHoldUpTheirOwnTenantAlone(t *testing.T) {
+func TestPendingOperationsBlockOnlyTheirTenant(t *testing.T) {
 	t.Parallel()
 	p, deaf := newDeafPair(t)
 	const n = 10_000

@@ -85,7 +85,7 @@ func TestEveryOperationCanBeReached(t *testing.T) {
 	}
 }
 
-// TestCallersDoNotChooseLabels of metrics.
+// Clients must not control metric labels.
 func TestCallersDoNotChooseLabels(t *testing.T) {
 	t.Parallel()
 	for path, want := range map[string]string{

@@ -34,7 +34,7 @@ func TestFenceOfAWrite(t *testing.T) {
 	}
 }
 
-// TestTimes: a parameter takes what the command line does.
+// TestTimes checks that parameters accept the same time formats as the CLI.
 func TestTimes(t *testing.T) {
 	t.Parallel()
 	of := func(text string) (*durationpb.Duration, error) {

@@ -14,8 +14,8 @@ import (
 
 type contextKey struct{}
 
-// A context with a deadline is as one of the standard library, whether or not anybody waits for it.
-func TestWithinIsAsAnyContextWithADeadline(t *testing.T) {
+// The context behaves like a standard deadline context, whether or not anything waits on it.
+func TestWithinMatchesAStandardDeadlineContext(t *testing.T) {
 	t.Parallel()
 	why := errors.New("why")
 	for name, wait := range map[string]bool{"nobody waits": false, "somebody waits": true} {

@@ -31,7 +31,7 @@ func (*promptHost) QueryBatch(_ context.Context, _ shards.ShardID, b *shards.Que
 	return nil
 }
 
-// measuredKV measures what it does, as a node has it.
+// measuredKV returns an executor with metrics enabled, as on a real node.
 func measuredKV() *route.Executor {
 	reg := prometheus.NewRegistry()
 	return route.NewExecutor(route.NewRouter(route.RouterConfig{
@@ -62,7 +62,7 @@ func BenchmarkPipeline(b *testing.B) {
 	}
 }
 
-// BenchmarkDo is what a call of its own costs at the gateway.
+// BenchmarkDo measures the gateway's cost for a single call.
 func BenchmarkDo(b *testing.B) {
 	ctx, kv := asTenant(b.Context(), tenancy.FullAccess()), measuredKV()
 	b.ReportAllocs()

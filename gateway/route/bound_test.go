@@ -37,7 +37,7 @@ func (h *oneCommand) Submit(_ shards.ShardID, call *shards.Call) error {
 	return nil
 }
 
-func TestCommandsThatStoreSayHowMuchMayBe(t *testing.T) {
+func TestCommandsCarryTheStorageLimit(t *testing.T) {
 	t.Parallel()
 	limited := tenancy.Limits{KeysMax: 3, StoredBytesMax: 40}.WithDefaults()
 	for name, c := range map[string]struct {
@@ -76,9 +76,8 @@ func TestCommandsThatStoreSayHowMuchMayBe(t *testing.T) {
 	}
 }
 
-// TestCommandsThatWriteSayHowLongHistoryIsKept: a lease that ends takes keys along, and a write of a
-// tenant with the default says nothing.
-func TestCommandsThatWriteSayHowLongHistoryIsKept(t *testing.T) {
+// Ending a lease counts as a write, because it deletes keys. The default retention is omitted.
+func TestWritesCarryTheHistoryRetention(t *testing.T) {
 	t.Parallel()
 	day := tenancy.Limits{HistorySeconds: 86_400}.WithDefaults()
 	put := func() *flotillav1.PutRequest { return &flotillav1.PutRequest{Key: []byte("k")} }
@@ -115,8 +114,7 @@ func deleteOf(key string) *flotillav1.DeleteRequest {
 	return &flotillav1.DeleteRequest{Target: &flotillav1.DeleteRequest_Key{Key: []byte(key)}}
 }
 
-// A node that has not heard yet that the cluster's level was raised is asked again;
-// that nobody knows a command is said at once.
+// A command is retried if a node has not yet seen the new feature level. An unsupported command fails immediately.
 func TestLevelIsRaisedWhileCommandsRun(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

@@ -13,9 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestCallsWaitForTheLastNode: what a node does not know is not brought to it, neither to
-// be logged nor to be read.
-func TestCallsWaitForTheLastNode(t *testing.T) {
+// A call is neither proposed nor queried until every node supports it.
+func TestCallsRequireTheFeatureLevel(t *testing.T) {
 	t.Parallel()
 	for _, request := range []route.Request{
 		&flotillav1.AcquireLockRequest{Name: "a", Lease: 7, RequestId: "r"}, &flotillav1.GetLockRequest{Name: "a"},
@@ -31,8 +30,8 @@ func TestCallsWaitForTheLastNode(t *testing.T) {
 	}
 }
 
-// TestNewFieldsWaitForTheLastNode: an older node would pass over them.
-func TestNewFieldsWaitForTheLastNode(t *testing.T) {
+// An older node would ignore the new fields.
+func TestNewFieldsRequireTheFeatureLevel(t *testing.T) {
 	t.Parallel()
 	kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: &oneCommand{}, Level: func() uint32 { return 8 }}), fakeCatalog{}, nil)
 	ctx := tenancy.NewContext(t.Context(), &tenancy.Principal{Tenant: "t", Permissions: tenancy.FullAccess(), Limits: tenancy.Limits{}.WithDefaults()})
@@ -55,8 +54,8 @@ func TestNewFieldsWaitForTheLastNode(t *testing.T) {
 	require.ErrorAs(t, kv.CheckActions(tenancy.Permissions{{Actions: tenancy.ActionInspect}}), new(*shards.LevelError))
 }
 
-// TestCallsSayAllThatTheMachineNeeds of their callers.
-func TestCallsSayAllThatTheMachineNeeds(t *testing.T) {
+// A call carries everything that the state machine needs to know about its caller.
+func TestCallsCarryCallerDetails(t *testing.T) {
 	t.Parallel()
 	host := &oneCommand{}
 	kv := route.NewExecutor(route.NewRouter(route.RouterConfig{Local: host}), fakeCatalog{}, nil)

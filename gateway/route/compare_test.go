@@ -17,8 +17,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestRequestsWithIDsAreCompared as their callers have sent them, from the level on at which
-// every node knows how.
+// Requests are compared as the client sent them, once the feature level allows it.
 func TestRequestsWithIDsAreCompared(t *testing.T) {
 	t.Parallel()
 	put := &flotillav1.PutRequest{Key: []byte("k"), Value: []byte("v"), RequestId: "r"}
@@ -67,7 +66,7 @@ func TestRequestsWithIDsAreCompared(t *testing.T) {
 	}
 }
 
-// TestOperationsOfPipelinesAreCompared as those that come alone.
+// Pipelined operations are compared in the same way as single calls.
 func TestOperationsOfPipelinesAreCompared(t *testing.T) {
 	t.Parallel()
 	host := &oneCommand{}
@@ -88,10 +87,9 @@ func TestOperationsOfPipelinesAreCompared(t *testing.T) {
 	require.True(t, proto.Equal(piped, &host.last), "%v", &host.last)
 }
 
-// TestEncodingOfRequestsStaysAsItIs: a retry may come to a node of another version than the
-// first attempt did, and shards compare requests as nodes encode them. A library that does
-// it in another way would have retries refused while a cluster is upgraded.
-func TestEncodingOfRequestsStaysAsItIs(t *testing.T) {
+// Shards compare encoded requests, and a retry may reach a node of another version. If a library changed the encoding, retries
+// would be rejected during an upgrade.
+func TestRequestEncodingIsStable(t *testing.T) {
 	t.Parallel()
 	revision := uint64(3)
 	for want, operation := range map[string]*internalv1.Command{
@@ -109,8 +107,8 @@ func TestEncodingOfRequestsStaysAsItIs(t *testing.T) {
 	}
 }
 
-// TestRequestsWithMapsAreTheSameAgain: maps have no order of their own.
-func TestRequestsWithMapsAreTheSameAgain(t *testing.T) {
+// The encoding must not depend on map iteration order.
+func TestRequestsWithMapsEncodeDeterministically(t *testing.T) {
 	t.Parallel()
 	encoded := make(map[string]bool)
 	for range 100 {

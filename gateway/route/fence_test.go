@@ -13,8 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestFencesThatOlderNodesDoNotKnow need the level from which all do; what has no fence goes
-// on as before.
+// New kinds of fence require their feature level. Unfenced requests are unaffected.
 func TestFencesThatOlderNodesDoNotKnow(t *testing.T) {
 	t.Parallel()
 	fence := &flotillav1.Fence{Lock: "a", Token: 1}

@@ -9,9 +9,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// With more namespaces than are remembered, one is forgotten for each that is new: all
-// others are told no more often than before.
-func TestOneIsForgottenForOneThatIsNew(t *testing.T) {
+// When the cache is full, each new namespace evicts one entry. The others get hints no more often than before.
+func TestNewNamespaceEvictsOneHintEntry(t *testing.T) {
 	t.Parallel()
 	var led leaderHints
 	now := time.Unix(1000, 0)

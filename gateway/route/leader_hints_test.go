@@ -15,8 +15,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// Callers are told who leads what this node does not, and not too often.
-func TestLeadersElsewhereAreTold(t *testing.T) {
+// Clients get rate-limited hints about leaders on other nodes.
+func TestRemoteLeadersAreHinted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()

@@ -89,7 +89,7 @@ func (r *renewing) renew(ctx context.Context, ids ...int64) error {
 	return nil
 }
 
-func TestRenewalsGatherWhileOneIsOnItsWay(t *testing.T) {
+func TestRenewalsAreBatchedWhileOneIsInFlight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRenewing(t)
@@ -144,7 +144,7 @@ func TestRenewalOutlivesTheCallerThatBeganIt(t *testing.T) {
 	})
 }
 
-func TestRefusedRenewalsAreToldToAllTheirCallers(t *testing.T) {
+func TestRenewalErrorReachesAllCallers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRenewing(t)
@@ -187,7 +187,7 @@ type brokenHost struct{ fakeHost }
 
 func (*brokenHost) Submit(shards.ShardID, *shards.Call) error { panic("a bug") }
 
-// Renewals run on a goroutine of no caller, where a panic would end the node.
+// Renewals run on a background goroutine, where a panic would crash the node.
 func TestRenewalThatPanicsIsAnError(t *testing.T) {
 	t.Parallel()
 	r := newRenewing(t)

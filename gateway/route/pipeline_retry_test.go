@@ -22,7 +22,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// answering is a pipeline of a node with others, whose calls the test answers.
+// answering is a pipeline on a cluster node. The test completes its calls.
 type answering struct {
 	*route.Pipeline
 	t *testing.T
@@ -88,7 +88,7 @@ func valued(id uint64, key string) *flotillav1.Operation {
 	return op
 }
 
-// answer answers the call at a place among those that are not answered.
+// answer completes the pending call at the given index.
 func (a *answering) answer(place int, err error) {
 	a.mu.Lock()
 	call := a.calls[place]
@@ -104,14 +104,14 @@ func (a *answering) wrote() []string {
 	return append([]string(nil), a.values...)
 }
 
-// state is how many calls wait for an answer, and how many operations have theirs.
+// state returns the numbers of pending calls and completed operations.
 func (a *answering) state() (calls, answered int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return len(a.calls), len(a.answered)
 }
 
-// written is what the call at a place writes.
+// written returns the value of the pending call at the given index.
 func (a *answering) written(place int) string {
 	a.t.Helper()
 	a.mu.Lock()
@@ -126,7 +126,7 @@ func moved() error { return &shards.NotLeaderError{Shard: 2, Node: "n3"} }
 // pauseOver is longer than any pause between attempts.
 const pauseOver = time.Second
 
-func TestRefusedWritesAreTriedAgainInTheirOrder(t *testing.T) {
+func TestRejectedWritesAreRetriedInOrder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -158,7 +158,7 @@ func TestRefusedWritesAreTriedAgainInTheirOrder(t *testing.T) {
 	})
 }
 
-// A write that a later one of its key has overtaken is not tried again.
+// A write is not retried once a later write to its key has overtaken it.
 func TestOvertakenWriteIsRefused(t *testing.T) {
 	t.Parallel()
 	for name, later := range map[string]error{"applied": nil, "refused by the state": mvcc.ErrKeyExists, "unknown": shards.ErrOutcomeUnknown} {
@@ -184,7 +184,7 @@ func TestOvertakenWriteIsRefused(t *testing.T) {
 	}
 }
 
-// Writes of one key to two nodes do not run beside each other.
+// Writes to one key never run on two nodes concurrently.
 func TestWritesOfAKeyDoNotRaceOverNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -206,7 +206,7 @@ func TestWritesOfAKeyDoNotRaceOverNodes(t *testing.T) {
 	})
 }
 
-// A write that comes while those are submitted that waited does not overtake them.
+// A new write does not overtake queued writes that are being submitted.
 func TestWriteDoesNotOvertakeThoseThatWaited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -235,7 +235,7 @@ func TestWriteDoesNotOvertakeThoseThatWaited(t *testing.T) {
 	})
 }
 
-// Attempts end with the operation's time, and with the pipeline.
+// Retries stop at the operation's deadline, or when the pipeline closes.
 func TestWriteIsNotTriedForever(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -261,8 +261,7 @@ func TestWriteIsNotTriedForever(t *testing.T) {
 	})
 }
 
-// Whatever is refused when, the writes of a key that took effect did so in their
-// order, and each operation is answered once.
+// Under random rejections, the writes to a key are applied in order, and each operation gets one response.
 func TestOrderPerKeyOverRandomRefusals(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(200) {
@@ -319,8 +318,8 @@ func TestOrderPerKeyOverRandomRefusals(t *testing.T) {
 	}
 }
 
-// A route that a shard refuses as old is found anew.
-func TestOldRouteIsFoundAnew(t *testing.T) {
+// A route that a shard rejects as stale is looked up again.
+func TestStaleRouteIsRefreshed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -346,7 +345,7 @@ func TestOldRouteIsFoundAnew(t *testing.T) {
 	})
 }
 
-// A pipeline finds its routes anew too, and keeps the order of a key over it.
+// A pipeline also refreshes its routes, and preserves per-key order meanwhile.
 func TestPipelineFollowsItsNamespace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -375,8 +374,8 @@ func TestPipelineFollowsItsNamespace(t *testing.T) {
 	})
 }
 
-// A write by the new route waits for those by the old one, which would be refused for good
-// once a later one of their key is applied.
+// A write on the new route waits for writes on the old route, which would fail permanently once a later write to their key is
+// applied.
 func TestWritesOfAKeyDoNotRaceOverRoutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -405,7 +404,7 @@ func TestWritesOfAKeyDoNotRaceOverRoutes(t *testing.T) {
 	})
 }
 
-// So do reads; and one whose namespace is gone is told so.
+// Reads also follow a moved namespace, and get an error if it was deleted.
 func TestPipelinedReadFollowsItsNamespace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -435,7 +434,7 @@ func TestPipelinedReadFollowsItsNamespace(t *testing.T) {
 	})
 }
 
-// movingCatalog keeps the route that it has told until it is forgotten.
+// movingCatalog returns a cached route until that route is invalidated.
 type movingCatalog struct {
 	fakeCatalog
 	mu           sync.Mutex
@@ -468,7 +467,7 @@ func (c *movingCatalog) Forget(tenancy.TenantID, string, catalog.Route) {
 	c.found++
 }
 
-// forgetting is a catalog that notes what it has to forget.
+// forgetting is a catalog that records invalidations.
 type forgetting struct {
 	fakeCatalog
 	times  int

@@ -13,10 +13,9 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestCommandsOnLeasesSayWhatTheirCallerMayWrite: only the shard knows which keys a
-// lease has. Who may write everything is not asked about, and neither is anybody while
-// older nodes are in the cluster, which would not heed it.
-func TestCommandsOnLeasesSayWhatTheirCallerMayWrite(t *testing.T) {
+// Only the shard knows a lease's keys, so commands carry the caller's write permissions. They are omitted for unrestricted
+// callers, and while older nodes would ignore them.
+func TestLeaseCommandsCarryWritePermissions(t *testing.T) {
 	t.Parallel()
 	some := tenancy.Permissions{
 		{Actions: tenancy.ActionLease, Namespace: "default"},

@@ -21,7 +21,7 @@ func getOne(ctx context.Context, r *route.Router, c shards.Consistency) error {
 	return err
 }
 
-func TestQueriesAreAnsweredHereIfTheyCanBe(t *testing.T) {
+func TestQueriesPreferTheLocalReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -51,9 +51,8 @@ func TestQueriesAreAnsweredHereIfTheyCanBe(t *testing.T) {
 	})
 }
 
-// What the catalog looks for must be known in time also where this node's replica of
-// the system shard is cut off.
-func TestTheSystemShardIsSoonAskedElsewhere(t *testing.T) {
+// Catalog lookups must finish in time even if the local system replica is partitioned.
+func TestSystemShardQueriesFailOverQuickly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -78,7 +77,7 @@ func TestTheSystemShardIsWaitedForOnASlowNetwork(t *testing.T) {
 	})
 }
 
-// A busy node that has the only replica waits for it. If it turned away from it for a while, nobody would be asked.
+// A busy node waits for its replica if that is the only one, because there is no other to try.
 func TestTheOnlyReplicaIsWaitedFor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -93,7 +92,7 @@ func TestTheOnlyReplicaIsWaitedFor(t *testing.T) {
 	})
 }
 
-// A replica may become current in the moment in which another one is to be asked.
+// A replica may catch up just as the query is about to fail over.
 func TestReplicaIsCurrentAtTheLastMoment(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -105,8 +104,8 @@ func TestReplicaIsCurrentAtTheLastMoment(t *testing.T) {
 	})
 }
 
-// Backups are read where nobody writes, and where the leader is if that one cannot answer.
-func TestBackupsAreReadAside(t *testing.T) {
+// Backups read from a follower, and fall back to the leader.
+func TestBackupsPreferAFollower(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -125,7 +124,7 @@ func TestBackupsAreReadAside(t *testing.T) {
 	})
 }
 
-// A refusal by the state is an answer, which nobody else is asked for.
+// A rejection by the state machine is final, and is not retried on another node.
 func TestRefusedQueryIsAnswered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

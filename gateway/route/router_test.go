@@ -29,10 +29,9 @@ type fleet struct {
 	// asked are the attempts, as "put n2".
 	asked []string
 	hosts []string
-	// leader is who leads, and named who the others say does; they say nothing
-	// while it is empty.
+	// leader is the actual leader, and named is the leader that other nodes hint at, if any.
 	leader, named string
-	// believed is who this node's replica believes in.
+	// believed is the leader according to the local replica.
 	believed string
 	// here reports whether this node has a replica.
 	here bool
@@ -277,8 +276,7 @@ func TestHintsAreOvertaken(t *testing.T) {
 	})
 }
 
-// The first node of a cluster has to write the directory before there is one to look
-// into: a replica that was refused once is asked again when there is no other.
+// The first node must write the directory before it can look anything up, so it retries its replica when there is no other.
 func TestTheOnlyReplicaIsAskedAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -294,7 +292,7 @@ func TestTheOnlyReplicaIsAskedAgain(t *testing.T) {
 	})
 }
 
-// Attempts end with the caller's time, whatever their number.
+// Retries stop at the caller's deadline, regardless of their number.
 func TestShardWithoutALeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -323,7 +321,7 @@ func TestShardWithoutALeader(t *testing.T) {
 	})
 }
 
-func TestRetryLaw(t *testing.T) {
+func TestRetryRules(t *testing.T) {
 	t.Parallel()
 	unknown := fmt.Errorf("%w: the stream broke", shards.ErrOutcomeUnknown)
 	for name, c := range map[string]struct {
@@ -403,7 +401,7 @@ func TestUnknownOutcomeIsNotForgotten(t *testing.T) {
 	})
 }
 
-// What waits for a shard without a leader holds up no other.
+// Calls that wait for a leaderless shard do not block other shards.
 func TestShardsDoNotHoldUpEachOther(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -431,7 +429,7 @@ func TestShardsDoNotHoldUpEachOther(t *testing.T) {
 	})
 }
 
-// A node that is alone tries again too, but has nobody else to ask.
+// A standalone node also retries, but only locally.
 func TestNodeThatIsAlone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

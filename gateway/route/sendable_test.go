@@ -13,8 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestCommandsOnSchedulesSayWhereTheirCallerMaySend, unless that is everywhere, or older nodes would halt at it.
-func TestCommandsOnSchedulesSayWhereTheirCallerMaySend(t *testing.T) {
+// The permissions are omitted if the caller may send anywhere, or if they would halt older nodes.
+func TestScheduleCommandsCarrySendPermissions(t *testing.T) {
 	t.Parallel()
 	some := tenancy.Permissions{{Actions: tenancy.ActionQueueSend, Prefix: []byte("a")}}
 	run := &flotillav1.RunScheduleRequest{Name: "a"}

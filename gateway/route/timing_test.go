@@ -17,8 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A write that waits for a leader says so, and where it went in the end.
-func TestSlowRequestsTellOfOtherNodes(t *testing.T) {
+// A slow write reports its wait for a leader, and the node that finally served it.
+func TestSlowRequestsReportForwarding(t *testing.T) {
 	t.Parallel()
 	for _, pipelined := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 )
 
 // The operations that waited for a read outlive it.
-func TestReadThatComesAfterAReadIsNotEndedWithIt(t *testing.T) {
+func TestQueuedReadOutlivesThePreviousRead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		host := &fakeHost{}
@@ -29,9 +29,8 @@ func TestReadThatComesAfterAReadIsNotEndedWithIt(t *testing.T) {
 	})
 }
 
-// Reads of single keys that come while others are on their way go together
-// when one of these has ended.
-func TestReadsGather(t *testing.T) {
+// Single-key reads that arrive while others are in flight are sent as a batch when one finishes.
+func TestConcurrentReadsAreBatched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		host := &fakeHost{}

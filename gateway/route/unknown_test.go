@@ -18,9 +18,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestUnknownOutcomeOutlivesRefusals: a write that may have been applied is not
-// called surely not applied because a later attempt was turned away. The state's
-// own answer counts, because it would have been another one.
+// A rejected retry does not turn an unknown outcome into "not applied". A result from the state machine is final, because it
+// would differ if the write had been applied.
 func TestUnknownOutcomeOutlivesRefusals(t *testing.T) {
 	t.Parallel()
 	for name, last := range map[string]error{

@@ -13,9 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// A watch reads all of its keys, so all must be allowed. What is refused is
-// answered on the stream, which goes on.
-func TestWhoMayWatch(t *testing.T) {
+// A watch requires read access to its whole range. A rejection is sent on the stream, which stays open.
+func TestWatchPermissions(t *testing.T) {
 	t.Parallel()
 	watching := tenancy.Permissions{{Actions: tenancy.ActionWatch, Namespace: "default", Prefix: []byte("mine/")}}
 	read := tenancy.Permissions{{Actions: tenancy.ActionRead}}
@@ -60,7 +59,7 @@ func TestWhoMayWatch(t *testing.T) {
 	}
 }
 
-func TestNobodyMayNotWatch(t *testing.T) {
+func TestWatchRequiresAuthentication(t *testing.T) {
 	t.Parallel()
 	watches := newKV(&fakeHost{}).NewWatches(t.Context(), watch.StreamConfig{})
 	defer watches.Close()

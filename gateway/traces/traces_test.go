@@ -32,8 +32,7 @@ func ended(t *testing.T, sampling traces.Sampling, calls int, parent func(i int)
 	return begun, len(spans.Ended()) / 2
 }
 
-// Each sampler that OTEL_TRACES_SAMPLER names means here what it means to OpenTelemetry's SDK, and what is let
-// through of calls without a trace is not drawn again.
+// Each OTEL_TRACES_SAMPLER value behaves as in the OpenTelemetry SDK. Calls without a parent trace are not sampled twice.
 func TestSamplers(t *testing.T) {
 	const calls = 5000
 	about := func(t *testing.T, ratio float64, got int) {

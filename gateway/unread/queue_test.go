@@ -27,7 +27,7 @@ func sending(q *Queue[int], messageBytes int) (messages chan []int, result chan 
 
 // Answers that come while a message is being sent are sent together, in order. No message is
 // larger than the limit, except for a single answer that is larger by itself.
-func TestAnswersGather(t *testing.T) {
+func TestResponsesAreBatched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		q := NewQueue[int](1000, nil)
@@ -47,8 +47,8 @@ func TestAnswersGather(t *testing.T) {
 	})
 }
 
-// A sign of life is a message of its own only if no answer is waiting.
-func TestSignsOfLife(t *testing.T) {
+// A heartbeat is sent as a separate message only if no response is pending.
+func TestHeartbeats(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		q := NewQueue[int](1000, nil)
@@ -161,7 +161,7 @@ func TestTheEndOfAQueue(t *testing.T) {
 }
 
 // Many goroutines add answers and wait for room. Each answer is sent once.
-func TestManyAnswerAtATime(t *testing.T) {
+func TestConcurrentProducers(t *testing.T) {
 	t.Parallel()
 	const adders, each = 8, 2000
 	all := New(1 << 20)

@@ -27,8 +27,7 @@ func TestALoneTenantHasAQuarter(t *testing.T) {
 	require.True(t, part.Take(1<<20))
 }
 
-// Tenants whose callers take nothing leave room for others, however many they are, and
-// never have more than the bound together.
+// Any number of tenants with unread responses leave capacity for others, and stay within the total limit.
 func TestSlowTenantsLeaveRoom(t *testing.T) {
 	t.Parallel()
 	for _, tenants := range []int{1, 4, 16, 100, 1000} {
@@ -47,7 +46,7 @@ func TestSlowTenantsLeaveRoom(t *testing.T) {
 	}
 }
 
-// As little as it may have anyway a tenant has while there is any room, and then none.
+// A tenant gets its minimum allowance only while there is capacity left.
 func TestTheBoundIsNeverPassed(t *testing.T) {
 	t.Parallel()
 	const most = 1 << 20
@@ -63,8 +62,7 @@ func TestTheBoundIsNeverPassed(t *testing.T) {
 	require.Zero(t, a.Open("late").Max())
 }
 
-// Whatever is taken and given back, on however many parts, the bound holds and the
-// sums return to zero.
+// After any sequence of reservations and releases, the limit holds and the totals return to zero.
 func TestProperties(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -109,9 +107,8 @@ func TestProperties(t *testing.T) {
 	})
 }
 
-// Many take at a time, and some far too much. N1 holds at every moment, and who takes
-// little is never refused for what others ask for and do not get.
-func TestManyAtATime(t *testing.T) {
+// N1 holds under concurrent reservations. A small reservation is never rejected because of oversized ones that fail.
+func TestConcurrentReservations(t *testing.T) {
 	t.Parallel()
 	const most = 1 << 20
 	a := New(most)

@@ -13,9 +13,8 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// TestWatchesOfAMovedNamespaceGoOnAtOnce when a node is lost later that serves them: they need not look again where the
-// namespace is.
-func TestWatchesOfAMovedNamespaceGoOnAtOnce(t *testing.T) {
+// After a move, watches fail over from a lost node without looking up the namespace again.
+func TestMovedWatchesFailOverImmediately(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const watches = 100
@@ -60,8 +59,7 @@ func TestWatchesOfAMovedNamespaceGoOnAtOnce(t *testing.T) {
 	})
 }
 
-// TestWatchesOfAMovedNamespaceTakeTurns: a few begin at a time, and a node that does not answer holds the others up
-// for a moment only.
+// Only a few watches restart at a time, and an unresponsive node delays the others only briefly.
 func TestWatchesOfAMovedNamespaceTakeTurns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

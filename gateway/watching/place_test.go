@@ -11,7 +11,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/machine"
 )
 
-// TestPlaceIsLookedUpAgain while the catalog cannot be reached: the shard that was left is not forgotten.
+// The lookup is retried while the catalog is unreachable, and the previous shard is remembered.
 func TestPlaceIsLookedUpAgain(t *testing.T) {
 	t.Parallel()
 	down, asked := errors.New("the catalog cannot be reached"), []shards.ShardID(nil)

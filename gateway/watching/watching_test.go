@@ -29,7 +29,7 @@ type fleet struct {
 	hosts  []string
 	opened []string
 	refuse map[string]error
-	// every is all sources that were opened: of several at a time one is kept.
+	// every holds all opened sources. Of those opened concurrently, only one is kept.
 	every map[string][]*fakeSource
 }
 
@@ -171,7 +171,7 @@ func (s *fakeSource) breaks() {
 	s.broken <- &shards.UnreachableError{Node: "n", Cause: errors.New("broken")}
 }
 
-// told is what a caller is told, as text.
+// told returns the caller's responses as text.
 func told(t *testing.T, w *caller) string {
 	t.Helper()
 	answers, err := w.Next(t.Context(), nil)
@@ -250,8 +250,8 @@ func watchTest(t *testing.T, test func(w *caller)) {
 	})
 }
 
-// Whoever serves a watch, its caller hears something now and then.
-func TestAWatchElsewhereIsNotSilent(t *testing.T) {
+// A watch gets periodic messages, whichever node serves it.
+func TestRemoteWatchGetsHeartbeats(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet()
@@ -270,7 +270,7 @@ func TestAWatchElsewhereIsNotSilent(t *testing.T) {
 	})
 }
 
-func TestWatchElsewhere(t *testing.T) {
+func TestRemoteWatch(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t, f := w.t, w.fleet
 		require.NoError(t, w.begin(0, 0))
@@ -299,7 +299,7 @@ func TestWatchElsewhere(t *testing.T) {
 	})
 }
 
-func TestRefusedWatchElsewhere(t *testing.T) {
+func TestRejectedRemoteWatch(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t, f := w.t, w.fleet
 		require.NoError(t, w.begin(1, 0))
@@ -315,7 +315,7 @@ func TestRefusedWatchElsewhere(t *testing.T) {
 }
 
 // A watch that cannot be served by one node is begun at another.
-func TestWatchIsBegunWhereItCanBe(t *testing.T) {
+func TestWatchStartsOnAnAvailableNode(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t, f := w.t, w.fleet
 		f.setHosts("n2", "n3", "n4")
@@ -335,7 +335,7 @@ func TestWatchIsBegunWhereItCanBe(t *testing.T) {
 }
 
 // The caller of a watch whose node is lost notices nothing.
-func TestWatchGoesOnElsewhere(t *testing.T) {
+func TestWatchFailsOver(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t, f := w.t, w.fleet
 		require.NoError(t, w.begin(0, 0))
@@ -358,7 +358,7 @@ func TestWatchGoesOnElsewhere(t *testing.T) {
 		synctest.Wait()
 		require.Equal(t, "1 15", told(t, w))
 
-		// Also when the node ends them one by one, and says how far they were.
+		// Watches also fail over when the node cancels them individually and reports their progress.
 		f.setHosts("n4")
 		n3.answers <- []watch.Answer{{WatchID: 1, Canceled: true, Err: shards.ErrStopping, Resume: 20}}
 		synctest.Wait()
@@ -372,8 +372,8 @@ func TestWatchGoesOnElsewhere(t *testing.T) {
 	})
 }
 
-// Of a revision that was given in part only the rest is given after a move.
-func TestSplitRevisionGoesOnElsewhere(t *testing.T) {
+// If a revision was partly delivered, only the remainder is delivered after a failover.
+func TestSplitRevisionResumesAfterFailover(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t, f := w.t, w.fleet
 		require.NoError(t, w.begin(1, 0))
@@ -443,8 +443,8 @@ func TestWatchThatMovesCanBeCanceled(t *testing.T) {
 	})
 }
 
-// A node that does not answer in time is left, with all that it serves.
-func TestNodeThatDoesNotBeginWatchesIsLeft(t *testing.T) {
+// If a node does not respond in time, all its watches move to another node.
+func TestWatchesLeaveAnUnresponsiveNode(t *testing.T) {
 	watchTest(t, func(w *caller) {
 		t, f := w.t, w.fleet
 		require.NoError(t, w.begin(1, 5))

@@ -27,7 +27,7 @@ type act struct {
 	refused string
 }
 
-// acts returns all mutating calls, in a valid order. second stands for the ID of a previously created key.
+// acts returns all mutating calls, in a valid order. second is an existing API key to rotate and revoke.
 func acts(a *tenant, second string) []act {
 	limits := &flotillav1.Limits{KeysMax: 1000}
 	record := &flotillav1.Issuer{Name: "ci", Issuer: "https://ci.example", Rules: walkAPI()["TenantService.SetIssuer"].request().(*flotillav1.SetIssuerRequest).GetIssuer().GetRules()} //nolint:forcetypeassert,errcheck // it is

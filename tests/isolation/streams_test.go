@@ -22,7 +22,7 @@ const (
 	// endPromised is how long a stream may outlive its credential. The log names those
 	// that took longer.
 	endPromised = 2 * time.Second
-	// endMax is the same on a machine that is as busy as can be.
+	// endMax is the same limit for a heavily loaded machine.
 	endMax = 20 * time.Second
 )
 
@@ -32,8 +32,7 @@ type opened struct {
 	ended chan error
 }
 
-// openStreams opens one stream of each kind on both ports with a credential, and
-// leaves them alone: none of them has anything to tell any more.
+// openStreams opens one idle stream of each kind on both ports.
 func openStreams(t *testing.T, owner, credential string) []opened {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -176,7 +175,7 @@ func openEtcdStreams(ctx context.Context, t *testing.T, owner, credential string
 	open("Observe", func() error { return observe.RecvMsg(&v3electionpb.LeaderResponse{}) })
 }
 
-// requireEnded waits until all streams have ended, whose credential has ended now.
+// requireEnded waits for all streams to close after their credential was invalidated.
 func requireEnded(t *testing.T, list []opened) {
 	t.Helper()
 	began, late := time.Now(), time.After(endMax)
@@ -194,7 +193,7 @@ func requireEnded(t *testing.T, list []opened) {
 	t.Logf("the last of %d streams ended after %s", len(list), time.Since(began).Round(time.Millisecond))
 }
 
-// requireOpen tells that no stream has ended.
+// requireOpen checks that no stream has closed.
 func requireOpen(t *testing.T, list []opened) {
 	t.Helper()
 	for _, o := range list {

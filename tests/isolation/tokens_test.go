@@ -66,8 +66,7 @@ func TestExchangeNarrows(t *testing.T) {
 	require.False(t, soon.GetExpireTime().AsTime().After(ends), "it ends with its key")
 }
 
-// TestAnybodyVerifiesTokens with the public keys that the API tells, and a library
-// that is not ours.
+// TestAnybodyVerifiesTokens verifies tokens with the published keys and a third-party library.
 func TestAnybodyVerifiesTokens(t *testing.T) {
 	t.Parallel()
 	a := newTenant(t)
@@ -99,9 +98,9 @@ func TestAnybodyVerifiesTokens(t *testing.T) {
 	require.Equal(t, a.id(), claims["sub"])
 }
 
-// TestIssuersAreOfTheirTenant: a tenant's own issuer lets callers into that tenant
+// TestIssuersAreScopedToTheirTenant: a tenant's own issuer lets callers into that tenant
 // alone, as far as its rules go.
-func TestIssuersAreOfTheirTenant(t *testing.T) {
+func TestIssuersAreScopedToTheirTenant(t *testing.T) {
 	t.Parallel()
 	a, b := newTenant(t), newTenant(t)
 	i := newIssuer(t)
@@ -129,7 +128,7 @@ func TestIssuersAreOfTheirTenant(t *testing.T) {
 	} {
 		requireVerdict(t, unauthenticated, wrong, method, name, credential, &flotillav1.GetRequest{Key: walkKey()})
 	}
-	// The same issuer at another tenant allows what that one says, and there alone.
+	// In another tenant, the same issuer grants only that tenant's permissions.
 	i.record.Audience = ""
 	i.record.Rules[0].Permissions = tenancy.Permissions{{Actions: read}}.Proto()
 	_, err = as(b.key).tenants.SetIssuer(t.Context(), &flotillav1.SetIssuerRequest{Issuer: i.record})

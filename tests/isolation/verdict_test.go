@@ -15,11 +15,11 @@ import (
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 )
 
-// verdict is what became of a call, as far as permissions are concerned.
+// verdict is the authorization outcome of a call.
 type verdict string
 
 const (
-	// served is a success, or a refusal that only who was let in is told.
+	// served is a success, or an error that only an authorized caller can get.
 	served          verdict = "served"
 	unauthenticated verdict = "unauthenticated"
 	denied          verdict = "denied"

@@ -54,9 +54,8 @@ func TestBothOnOnePort(t *testing.T) {
 	require.Equal(t, "a page", string(text))
 }
 
-// TestTheDeadlineIsTheHTTPServers, and is not taken back by grpc, which had set one of its own
-// before it handed the connection over.
-func TestTheDeadlineIsTheHTTPServers(t *testing.T) {
+// gRPC sets its own deadline before it hands over a connection. It must not clear the HTTP server's deadline afterwards.
+func TestHTTPDeadlineSurvivesTheHandover(t *testing.T) {
 	t.Parallel()
 	address := serve(t, 50*time.Millisecond)
 	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", address)

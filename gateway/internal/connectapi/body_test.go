@@ -13,7 +13,7 @@ import (
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/v1/flotillav1connect"
 )
 
-// A body that never comes to its end ends the request, unless it is a stream's.
+// A request whose body never finishes is cancelled, unless it is a stream.
 func TestBodyThatTricklesIn(t *testing.T) {
 	t.Parallel()
 	read := make(chan error, 1)

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestKeysOfTokensAreReadOnce has callers wait for one reading, and no longer than
-// they want to; keys that cannot be read are told as they were.
+// TestKeysOfTokensAreReadOnce checks that callers share one read and keep their own deadlines. If the read fails, the previous
+// keys are returned.
 func TestKeysOfTokensAreReadOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -55,7 +55,7 @@ func TestKeysOfTokensAreReadOnce(t *testing.T) {
 	})
 }
 
-// TestKeysOfTokensCannotBeRead tells so, without a reading for each who asks.
+// TestKeysOfTokensCannotBeRead checks that the error is returned without a new read for each caller.
 func TestKeysOfTokensCannotBeRead(t *testing.T) {
 	t.Parallel()
 	now, reads := time.Unix(1000, 0), 0

@@ -22,7 +22,7 @@ func largeAnswer() *flotillav1.OperationResult {
 }
 
 // A few bytes of requests may ask for gigabytes.
-func TestReadsWaitForACallerThatTakesNoAnswers(t *testing.T) {
+func TestReadsPauseWhileResponsesAreUnread(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		q := newResponseQueue(unread.New(unread.BytesMax).Open("tenant"))
@@ -58,9 +58,9 @@ func TestSendEndsWithTheCaller(t *testing.T) {
 	require.ErrorIs(t, q.send(func(*flotillav1.PipelineResponse) error { return gone }), gone)
 }
 
-// The answers of writes come while a shard applies, where nothing can wait: the
-// stream of a caller that does not take them ends, and the node keeps no more.
-func TestAnswersThatNobodyTakesAreBounded(t *testing.T) {
+// Write responses are produced on the apply path, which cannot block. If the client does not read them, its stream is closed to
+// bound memory.
+func TestUnreadResponsesAreBounded(t *testing.T) {
 	t.Parallel()
 	q := newResponseQueue(unread.New(unread.BytesMax).Open("tenant"))
 	kept := 0
@@ -73,8 +73,7 @@ func TestAnswersThatNobodyTakesAreBounded(t *testing.T) {
 	require.False(t, q.add(small, 1), "once one answer was dropped the stream is over")
 }
 
-// The answers that wait on all pipelines of a tenant are bounded together, and
-// those of a pipeline that ended count no more.
+// All pipelines of a tenant share one limit on unsent responses. A closed pipeline releases its share.
 func TestUnsentAnswersOfATenant(t *testing.T) {
 	t.Parallel()
 	all := unread.New(unread.BytesMax)

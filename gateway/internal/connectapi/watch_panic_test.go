@@ -10,7 +10,7 @@ import (
 	"github.com/flotillakv/flotilla/shards/watch"
 )
 
-// What reads requests runs on a goroutine that no layer guards.
+// The receive loop runs on a goroutine that no middleware protects.
 func TestAPanicOfReadingRequestsEndsOneStream(t *testing.T) {
 	t.Parallel()
 	watches := route.NewExecutor(route.NewRouter(route.RouterConfig{}), nil, nil).NewWatches(t.Context(), watch.StreamConfig{})

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTheDescriptionIsFresh(t *testing.T) {
+func TestOpenAPIDocumentIsUpToDate(t *testing.T) {
 	t.Parallel()
 	fresh, err := describe("../../../proto")
 	require.NoError(t, err)
