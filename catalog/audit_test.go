@@ -74,7 +74,7 @@ func TestAudit(t *testing.T) {
 	require.Equal(t, clock.Now().UTC(), e.GetTime().AsTime())
 }
 
-// lastDetail is what the newest entry tells.
+// lastDetail returns the detail of the newest entry.
 func lastDetail(t *testing.T, c *catalog.Catalog) string {
 	t.Helper()
 	entries, _, err := c.ListAudit(t.Context(), catalog.AuditFilter{Limit: 1})
@@ -95,7 +95,7 @@ func detailsSince(t *testing.T, c *catalog.Catalog, since time.Time, subject str
 	return joined
 }
 
-// TestAuditDetailsAreShort: a key may allow much, and its entry is no longer for it.
+// An entry stays short even for a key with many permissions.
 func TestAuditDetailsAreShort(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
@@ -116,8 +116,7 @@ func TestAuditDetailsAreShort(t *testing.T) {
 	require.Regexp(t, ", and 4[0-9] more, expires 2027-01-15T09:00:00Z$", lastDetail(t, c))
 }
 
-// TestAuditOfKeys: a key that leaves nothing out allows everything, however that was
-// said.
+// A key with all permissions is logged as unrestricted, however they were specified.
 func TestAuditOfKeys(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
@@ -144,7 +143,7 @@ func TestAuditOfKeys(t *testing.T) {
 	}
 }
 
-// TestAuditOfIssuers: an entry tells whom an issuer lets in and what they may.
+// TestAuditOfIssuers checks that an entry lists the identities that an issuer accepts, and their permissions.
 func TestAuditOfIssuers(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
@@ -227,8 +226,8 @@ func TestAuditListsEveryGrant(t *testing.T) {
 	require.Contains(t, logged, "client secret set")
 }
 
-// TestWhatChangesNothingIsNotAudited: an entry means that something has changed.
-func TestWhatChangesNothingIsNotAudited(t *testing.T) {
+// TestNoOpsAreNotAudited: an entry means that something has changed.
+func TestNoOpsAreNotAudited(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
 	ctx := t.Context()

@@ -102,7 +102,7 @@ func (m marked) changed(since *internalv1.ClusterMark) (mark *internalv1.Cluster
 	return mark, slices.Compact(slices.Sorted(slices.Values(all)))
 }
 
-// TestEveryChangeIsListed, also that of a node which has not heard of the mark (K2).
+// TestEveryChangeIsListed includes changes by a node that has not seen the mark (K2).
 func TestEveryChangeIsListed(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 10), t.Context()
@@ -130,7 +130,7 @@ func TestEveryChangeIsListed(t *testing.T) {
 	}
 }
 
-// TestTenantCreatedAfterTheMarkIsLeftToTheNextBackup, which may have taken the name of one that this backup has in part (K3).
+// The new tenant may reuse the name of a tenant that this backup partly contains (K3).
 func TestTenantCreatedAfterTheMarkIsLeftToTheNextBackup(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 1), t.Context()
@@ -169,7 +169,7 @@ func TestTenantCreatedAfterTheMarkIsLeftToTheNextBackup(t *testing.T) {
 	require.Subset(t, packed(second), []string{"late", "late/new"})
 }
 
-func TestShardThatMissesAMarkIsCaughtUpWith(t *testing.T) {
+func TestShardCatchesUpOnAMissedMark(t *testing.T) {
 	t.Parallel()
 	m := newMarked(t, 2)
 	m.index()
@@ -187,7 +187,7 @@ func TestShardThatMissesAMarkIsCaughtUpWith(t *testing.T) {
 	require.Equal(t, []string{"t-0/default"}, names)
 }
 
-// TestUnknownMarkIsNotBuiltOn: one of another cluster, or of a history that the catalog or a shard has lost.
+// A mark from another cluster, or from history that the catalog or a shard has lost, is not used as a base.
 func TestUnknownMarkIsNotBuiltOn(t *testing.T) {
 	t.Parallel()
 	m := newMarked(t, 1)
@@ -210,8 +210,8 @@ func TestUnknownMarkIsNotBuiltOn(t *testing.T) {
 	require.ErrorContains(t, err, "backup mark is unknown")
 }
 
-// TestIndexGetsWhatEarlierVersionsHaveMade, which is found meanwhile too.
-func TestIndexGetsWhatEarlierVersionsHaveMade(t *testing.T) {
+// Records from earlier versions are indexed, and can also be found before that.
+func TestIndexIsBackfilled(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 501), t.Context()
 	_, err := m.host.Propose(ctx, shards.SystemShard, tenancy.SystemTenant, &internalv1.Command{
@@ -243,7 +243,7 @@ func TestIndexGetsWhatEarlierVersionsHaveMade(t *testing.T) {
 	require.Less(t, m.host.reads.Load()-before, uint64(20))
 }
 
-// TestManyLargeRecordsAreRead, though they do not fit into one answer.
+// The records do not fit in one response.
 func TestManyLargeRecordsAreRead(t *testing.T) {
 	t.Parallel()
 	m := newMarked(t, 1)
@@ -256,7 +256,7 @@ func TestManyLargeRecordsAreRead(t *testing.T) {
 	require.Len(t, state.GetApiKeys(), 41)
 }
 
-// TestTenantsAreListedByNumber, once those of an earlier version are indexed. One that has taken the name of another comes once.
+// Listing requires that tenants from earlier versions are indexed. A tenant that reuses a name is listed once.
 func TestTenantsAreListedByNumber(t *testing.T) {
 	t.Parallel()
 	m, ctx := newMarked(t, 12), t.Context()

@@ -23,7 +23,7 @@ const (
 	waitTick = time.Millisecond
 )
 
-// follower is a catalog that is kept true, as each node has one.
+// follower is a catalog that follows changes, as on a real node.
 type follower struct {
 	*catalog.Catalog
 	directory *catalog.Directory
@@ -47,8 +47,8 @@ func follow(t *testing.T, host catalog.Host, cfg catalog.Config) follower {
 	return f
 }
 
-// startCatalogs makes catalogs over one host, as gateways of one cluster have
-// them: what one changes, another knows of by following alone.
+// startCatalogs starts catalogs that share a host, like the gateways of a cluster. They see each other's changes only by
+// following the shard.
 func startCatalogs(t *testing.T, n int, data ...shards.ShardID) []*catalog.Catalog {
 	t.Helper()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), data...))
@@ -61,8 +61,7 @@ func startCatalogs(t *testing.T, n int, data ...shards.ShardID) []*catalog.Catal
 	return catalogs
 }
 
-// What a catalog answered before, also that there is nothing, does not outlive
-// a change that another one makes.
+// A change through one catalog invalidates the cached results of the others, including negative results.
 func TestChangesReachOtherGateways(t *testing.T) {
 	t.Parallel()
 	catalogs := startCatalogs(t, 2, 2)
@@ -95,8 +94,7 @@ func TestChangesReachOtherGateways(t *testing.T) {
 	}, waitMax, waitTick)
 }
 
-// Gateways that place namespaces at the same time neither give a number twice
-// nor lose count of what a shard has.
+// Concurrent placements assign unique numbers and keep the per-shard counts correct.
 func TestConcurrentPlacement(t *testing.T) {
 	t.Parallel()
 	const each = 30
@@ -108,8 +106,7 @@ func TestConcurrentPlacement(t *testing.T) {
 		require.NoError(t, c.CreateTenant(ctx, tenant))
 		placing.Go(func() {
 			for n := range each {
-				// A conflict that outlasts all retries is told, and nothing
-				// happened: the caller tries again.
+				// A conflict that outlasts all retries changes nothing, so the caller can retry.
 				for {
 					_, err := c.CreateNamespaces(ctx, tenant, []string{fmt.Sprintf("ns-%d", n)}, tenancy.Limits{}.WithDefaults())
 					if err == nil {

@@ -69,7 +69,7 @@ func TestBootstrapOfAnOlderCluster(t *testing.T) {
 	}
 }
 
-// A node without a port for others has nobody who raises the feature level for it.
+// A node without a peer port must raise the feature level itself.
 func TestUpgradeAlone(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2)), 2)
@@ -184,7 +184,7 @@ func TestCommitConflicts(t *testing.T) {
 	require.EqualValues(t, 1, placed.GetNextReplicaId())
 }
 
-// A sign of life belongs to who joined last.
+// The liveness lease belongs to the process that joined last.
 func TestLive(t *testing.T) {
 	t.Parallel()
 	c := catalogtest.New(t, catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry())))

@@ -12,7 +12,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestRemoveNode: a node goes for good that is known, gone, and not the last.
+// TestRemoveNode checks that a node can be removed only if it is known, down, and not the last node.
 func TestRemoveNode(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)

@@ -12,9 +12,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// The last key that administrates stays, also when the gateway that is asked to end
-// it has not seen yet that the other one will expire.
-func TestTheLastKeyStaysWhereMemoryIsOld(t *testing.T) {
+// The last admin key cannot be revoked, even through a gateway that has not yet seen that the other key will expire.
+func TestLastAdminKeySurvivesAStaleCache(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		operator, gateway, there := followTwoKeys(t, catalog.Config{FreshFor: time.Hour})

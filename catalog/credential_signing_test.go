@@ -60,9 +60,8 @@ func TestSigningKeys(t *testing.T) {
 	told(third, second)
 }
 
-// TestSigningKeyIsOne although many ask for the first at the same time: each may make
-// one, and from then on all agree.
-func TestSigningKeyIsOne(t *testing.T) {
+// Concurrent callers may each generate the first key, but all agree on one afterwards.
+func TestConcurrentCallersAgreeOnTheSigningKey(t *testing.T) {
 	t.Parallel()
 	catalogs := startCatalogs(t, 3, 2)
 	ask := func() map[string]bool {

@@ -51,8 +51,7 @@ func TestRotateAPIKey(t *testing.T) {
 	require.Equal(t, uint64(3), tenant.APIKeys)
 }
 
-// TestRotatedKeysKeepTheirLifetime: who had a key made that ends does not get one that
-// never does by changing it, and the audit log tells which was made.
+// Rotating an expiring key must not produce a permanent key. The audit log describes the new key.
 func TestRotatedKeysKeepTheirLifetime(t *testing.T) {
 	t.Parallel()
 	const lifetime = 90 * 24 * time.Hour
@@ -100,7 +99,7 @@ func TestRotatedKeysKeepTheirLifetime(t *testing.T) {
 	}
 }
 
-// TestLastAdministratorStays over revocations at the same time by two gateways.
+// TestLastAdministratorStays revokes keys concurrently through two gateways.
 func TestLastAdministratorStays(t *testing.T) {
 	t.Parallel()
 	catalogs := startCatalogs(t, 2, 2)
@@ -171,7 +170,7 @@ func TestOperators(t *testing.T) {
 	require.Equal(t, "ending", list[0].Name)
 }
 
-// TestLastOwnerStays over deletions at the same time by two gateways.
+// TestLastOwnerStays deletes owners concurrently through two gateways.
 func TestLastOwnerStays(t *testing.T) {
 	t.Parallel()
 	catalogs := startCatalogs(t, 2, 2)

@@ -44,7 +44,7 @@ func TestKeyUses(t *testing.T) {
 	}
 }
 
-// requireUses tells of which keys it is known that they were used.
+// requireUses checks which keys have a recorded use.
 func requireUses(t *testing.T, c *catalog.Catalog, ids []string, want ...string) {
 	t.Helper()
 	uses, err := c.KeyUses(t.Context(), ids)
@@ -58,8 +58,8 @@ func requireUses(t *testing.T, c *catalog.Catalog, ids []string, want ...string)
 	require.Equal(t, want, known)
 }
 
-// TestUsesOfRevokedKeysAreForgotten, also when a note of the use comes late: before
-// the use is forgotten from a gateway that has not heard of the revocation, and after.
+// TestUsesOfRevokedKeysAreForgotten includes late reports from a gateway that has not seen the revocation, both before and after
+// the cleanup.
 func TestUsesOfRevokedKeysAreForgotten(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)
@@ -85,7 +85,7 @@ func TestUsesOfRevokedKeysAreForgotten(t *testing.T) {
 	forget()
 }
 
-// TestUsesOfErasedTenantsAreForgotten, and those of others are not.
+// The key usage of other tenants must be kept.
 func TestUsesOfErasedTenantsAreForgotten(t *testing.T) {
 	t.Parallel()
 	c, clock := newTimed(t)

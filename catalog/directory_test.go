@@ -47,8 +47,8 @@ func TestHostsPreferTheOwnRegion(t *testing.T) {
 	}
 }
 
-// Whom to ask for a shard: the wished-for leader, voters, others; then those of
-// whom little is to be expected. Who is to be added runs nothing yet.
+// Hosts are ordered: the assigned leader, voters, other replicas, then nodes that are unlikely to respond. A replica that is
+// still to be added is not running yet.
 func TestHosts(t *testing.T) {
 	t.Parallel()
 	d := catalog.NewDirectory()
@@ -89,9 +89,8 @@ func TestHosts(t *testing.T) {
 	require.Empty(t, d.Nodes())
 }
 
-// Nodes that were put back to copies of different moments tell each other what the catalog
-// does not know any more, at revisions that it has yet to come to.
-func TestDirectoryLeavesAnotherHistory(t *testing.T) {
+// Nodes restored from copies of different ages can share records that the catalog has lost, at revisions that it has not reached.
+func TestDirectoryDiscardsADivergedHistory(t *testing.T) {
 	t.Parallel()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2))
 	operator := catalogtest.New(t, host, 2)
@@ -112,8 +111,7 @@ func TestDirectoryLeavesAnotherHistory(t *testing.T) {
 	}
 }
 
-// A directory follows the records, tells of it, and is not disturbed by what
-// concerns only tenants.
+// A directory follows the records and signals changes. It ignores changes that affect only tenants.
 func TestDirectoryFollows(t *testing.T) {
 	t.Parallel()
 	host := catalogtest.NewHost(shardstest.Start(t, prometheus.NewRegistry(), 2))

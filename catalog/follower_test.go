@@ -41,9 +41,9 @@ func followTwoKeys(t *testing.T, cfg catalog.Config) (operator *catalog.Catalog,
 	return operator, gateway, there
 }
 
-// While the system shard cannot be reached, known routes and keys work on; what
-// is not known cannot be told. When it is back, so is the truth.
-func TestWhatIsKnownOutlivesTheSystemShard(t *testing.T) {
+// While the system shard is unreachable, cached routes and keys keep working, and other lookups fail. The cache catches up
+// afterwards.
+func TestCacheSurvivesASystemShardOutage(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	operator, gateway, there := followTwoKeys(t, catalog.Config{FreshFor: time.Millisecond})
@@ -74,9 +74,8 @@ func TestWhatIsKnownOutlivesTheSystemShard(t *testing.T) {
 	}, waitMax, waitTick)
 }
 
-// What is not in memory, as after a restart, is told by a replica that has no quorum, as far
-// as that cannot mislead.
-func TestReplicaWithoutQuorumTellsWhatItHas(t *testing.T) {
+// A replica without a quorum serves cache misses, for example after a restart, where a stale result is safe.
+func TestReplicaWithoutQuorumServesCacheMisses(t *testing.T) {
 	t.Parallel()
 	_, gateway, there := followTwoKeys(t, catalog.Config{})
 	leaderless := errors.New("the system shard has no leader")
@@ -107,8 +106,7 @@ func TestSettingsAreReadableWithoutAQuorum(t *testing.T) {
 	}, waitMax, waitTick)
 }
 
-// A watch that ended goes on where it was; one whose next revisions are gone
-// begins anew. Both know all in the end.
+// A closed watch resumes, or starts over if its revisions were compacted. Either way the catalog catches up.
 func TestWatchesEnd(t *testing.T) {
 	t.Parallel()
 	node := shardstest.Start(t, prometheus.NewRegistry(), 2)
@@ -143,8 +141,7 @@ func TestWatchesEnd(t *testing.T) {
 	}
 }
 
-// A watch that hangs keeps neither the directory nor the cache from the truth, and
-// once it does not any more, nothing was missed.
+// The directory and the cache stay current while a watch hangs, and miss nothing once it recovers.
 func TestWatchHangs(t *testing.T) {
 	t.Parallel()
 	node := shardstest.Start(t, prometheus.NewRegistry(), 2)

@@ -43,8 +43,8 @@ func erase(t *testing.T, c *catalog.Catalog, id tenancy.TenantID) {
 	}
 }
 
-// TestTenantIsMadeAgain as it was, in steps that may each be taken twice, and is let in at the end.
-func TestTenantIsMadeAgain(t *testing.T) {
+// TestTenantRestoreStepsAreIdempotent restores a tenant in idempotent steps, and enables it at the end.
+func TestTenantRestoreStepsAreIdempotent(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()
@@ -96,7 +96,7 @@ func TestTenantIsMadeAgain(t *testing.T) {
 	require.False(t, list[1].KeepsNamespaces)
 }
 
-// TestTenantsThatAreNotRestored: with keys that somebody else has, from a newer cluster, or once somebody has let them in.
+// A restore is rejected if another tenant has the keys, the backup is from a newer cluster, or the tenant is already enabled.
 func TestTenantsThatAreNotRestored(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)

@@ -61,8 +61,7 @@ func (r *revocable) keyReads() int {
 	return r.reads
 }
 
-// Query implements catalog.Host. What it answers is true when it begins, and may not be
-// any more when it ends.
+// Query implements catalog.Host. The result reflects the start of the call, and may be stale when it returns.
 func (r *revocable) Query(ctx context.Context, _ shards.ShardID, _ tenancy.NamespaceID, _ shards.Consistency, request proto.Message) (proto.Message, error) {
 	r.mu.Lock()
 	delay, revision, revoked := r.delay, r.revision, r.revoked
@@ -161,9 +160,7 @@ func keyHolds(t *testing.T, c *catalog.Catalog) error {
 	return err
 }
 
-// K3: whenever the key is revoked, and whenever a stream asked last, the stream ends
-// within 2 s, though the watch shows nothing and no watch after it does; a request
-// within one less.
+// K3: even if every watch hangs, streams close within 2 s of a revocation and requests fail within 1 s, regardless of timing.
 func TestRevokedWhileTheWatchHangs(t *testing.T) {
 	t.Parallel()
 	const streamsAsk = time.Second // as gateway does
@@ -195,8 +192,8 @@ func TestRevokedWhileTheWatchHangs(t *testing.T) {
 	}
 }
 
-// A look that is not answered holds up none of those after it.
-func TestRevokedBehindAnUnansweredLook(t *testing.T) {
+// A poll that gets no response does not block later polls.
+func TestRevokedWhileAPollHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, r := followRevocable(t)
@@ -209,8 +206,8 @@ func TestRevokedBehindAnUnansweredLook(t *testing.T) {
 	})
 }
 
-// A watch that is opened anew and works has memory used again.
-func TestMemoryIsUsedAgain(t *testing.T) {
+// The cache is used again once a new watch works.
+func TestCacheIsReenabled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, r := followRevocable(t)
@@ -228,9 +225,8 @@ func TestMemoryIsUsedAgain(t *testing.T) {
 	})
 }
 
-// Nobody reads because the system shard is slow for a moment, such as while its
-// leader changes, or the watch a little behind.
-func TestSlownessTurnsMemoryOffForNobody(t *testing.T) {
+// A briefly slow system shard, as during an election, or a slightly lagging watch must not disable the cache.
+func TestBriefSlownessKeepsTheCacheEnabled(t *testing.T) {
 	t.Parallel()
 	for name, slow := range map[string]func(r *revocable){
 		"its leader changes": func(r *revocable) {
@@ -280,9 +276,8 @@ func TestSlownessTurnsMemoryOffForNobody(t *testing.T) {
 	}
 }
 
-// While the system shard cannot be reached, what is known stays in use, also when the
-// watch was known to hang before; and is not when it can be reached again.
-func TestWhatIsKnownOutlivesAHangingWatch(t *testing.T) {
+// After a watch has hung, the cache is used only while the system shard is unreachable.
+func TestCacheIsUsedInAnOutageDespiteAHungWatch(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, r := followRevocable(t)

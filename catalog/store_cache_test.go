@@ -6,8 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestAwaitedRecordIsShown: who waits for a record to change has it from the watch, and never one that is older than
-// what this node has written itself.
+// A waiter gets a changed record from the watch, and never a version older than this node's own write.
 func TestAwaitedRecordIsShown(t *testing.T) {
 	t.Parallel()
 	c := newCache(1 << 20)
@@ -35,8 +34,8 @@ func TestAwaitedRecordIsShown(t *testing.T) {
 	require.False(t, c.get("a").known)
 }
 
-// TestOnlyItsOwnChangeKeepsARecordOut of the cache: tenants that wake are remembered while others are created.
-func TestOnlyItsOwnChangeKeepsARecordOut(t *testing.T) {
+// Unrelated changes must not prevent caching: waking tenants are cached while others are created.
+func TestUnrelatedChangesDoNotPreventCaching(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(c *cache, key string){
 		"failed":  func(c *cache, key string) { c.markStale([]string{key}) },

@@ -7,9 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A node that starts before there is anybody to answer has no news of that, and none
-// when it is answered for the first time, at whichever moment.
-func TestReachingTheSystemShardIsNewsOnceItWasReached(t *testing.T) {
+// A starting node reports neither that the system shard is unreachable, nor its first successful contact.
+func TestReachabilityIsReportedOnlyAfterFirstContact(t *testing.T) {
 	t.Parallel()
 	for _, reached := range []time.Duration{0, time.Second} {
 		tr := &freshness{}

@@ -16,9 +16,8 @@ import (
 
 func tenantID(name string) tenancy.TenantID { return tenancy.TenantID(name) }
 
-// TestCreateTenantsEachByItself: what is wrong with some does not keep the others,
-// also over more than one transaction holds.
-func TestCreateTenantsEachByItself(t *testing.T) {
+// Invalid tenants do not prevent the creation of the others, even across several transactions.
+func TestTenantsAreCreatedIndependently(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	ctx := t.Context()
@@ -124,7 +123,8 @@ func TestStatesOfATenant(t *testing.T) {
 	require.NoError(t, err, "nobody has begun")
 }
 
-// TestTenantsAreErasedTogether as far as a transaction takes them, whatever their sizes. Those that are not due stay.
+// TestTenantsAreErasedTogether checks that tenants of any size are erased in batches that fit a transaction. Tenants that are not
+// due are kept.
 func TestTenantsAreErasedTogether(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
@@ -285,7 +285,7 @@ func TestDeleteNamespacesAllOrNone(t *testing.T) {
 	require.Empty(t, purges)
 }
 
-// TestIssuersAreBounded by their number and their bytes.
+// TestIssuersAreBounded checks the limits on count and size.
 func TestIssuersAreBounded(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
@@ -316,8 +316,8 @@ func TestIssuersAreBounded(t *testing.T) {
 	require.Greater(t, after.Revision, before.Revision)
 }
 
-// TestLimitsThatAreTooLowNow were taken by a former version, and come back raised, so that they can be sent again with others.
-func TestLimitsThatAreTooLowNow(t *testing.T) {
+// Limits that an earlier version accepted are raised when read, so that they are valid in a later update.
+func TestLegacyLimitsAreRaised(t *testing.T) {
 	t.Parallel()
 	c, _ := newTimed(t)
 	newTimedTenant(t, c, "acme")

@@ -17,8 +17,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestUsageOutlivesTheNamespace: what a namespace has stored is billed also when it is
-// gone, and once, at each step of its removal. A year's rest makes a row for each month, once all nodes can read those.
+// A deleted namespace's storage is billed exactly once at every step of its removal. An idle year produces monthly rows, once all
+// nodes can read them.
 func TestUsageOutlivesTheNamespace(t *testing.T) {
 	t.Parallel()
 	t.Run("by month", func(t *testing.T) {

@@ -21,8 +21,7 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// store is the records of a cluster whose nodes did not know numbers of tenants until
-// upgrade.
+// store holds the records of a cluster that has no tenant numbers until upgrade is called.
 type store struct {
 	*catalog.Catalog
 	t     *testing.T
@@ -120,9 +119,8 @@ func (s *store) removed() []*catalog.RemovedTenant {
 	return list
 }
 
-// TestUsageGoesByNumber: a tenant finds nothing of what one has used that had its name,
-// and what that has used can be read for as long as usage is kept.
-func TestUsageGoesByNumber(t *testing.T) {
+// A tenant does not inherit the usage of an earlier tenant with its name. That usage stays readable for the retention period.
+func TestUsageIsKeyedByTenantNumber(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	s.upgrade()
@@ -175,9 +173,8 @@ func TestUsageGoesByNumber(t *testing.T) {
 	require.ErrorIs(t, err, catalog.ErrRemovedTenantNotFound)
 }
 
-// TestTenantsOfBeforeGetNumbers opens what was stored when usage went by names: each
-// tenant keeps its own, those too that were removed then.
-func TestTenantsOfBeforeGetNumbers(t *testing.T) {
+// TestLegacyTenantsGetNumbers opens data whose usage is keyed by name. Each tenant keeps its usage, including removed tenants.
+func TestLegacyTenantsGetNumbers(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	ctx := t.Context()
@@ -193,7 +190,7 @@ func TestTenantsOfBeforeGetNumbers(t *testing.T) {
 	s.use(named("acme-b"), 16)
 	require.EqualValues(t, 8, s.requests(s.tenant("acme").Usage), "before there are numbers")
 
-	// While nodes of before are there, they write under the name of a new tenant too.
+	// Older nodes still record usage by name, even for a new tenant.
 	s.clock.move(time.Hour)
 	require.NoError(t, s.CreateTenant(ctx, "gone"))
 	s.use(s.tenant("gone").Usage.Tenant, 32)
@@ -228,9 +225,8 @@ func TestTenantsOfBeforeGetNumbers(t *testing.T) {
 	require.EqualValues(t, 8+128, s.requests(last.Usage))
 }
 
-// TestNumberingGoesOn is interrupted after each step, with more tenants than one step
-// takes.
-func TestNumberingGoesOn(t *testing.T) {
+// TestNumberingResumes interrupts the numbering after each step, with more tenants than fit in one step.
+func TestNumberingResumes(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	ctx := t.Context()

@@ -78,8 +78,8 @@ func TestNamespacesByShard(t *testing.T) {
 	require.Equal(t, 2, pages)
 }
 
-// TestOldUsageGoesAlsoOfAKnownTenant, whose record saves the search while it is young.
-func TestOldUsageGoesAlsoOfAKnownTenant(t *testing.T) {
+// The search for old usage is skipped only while the tenant's record is recent.
+func TestOldUsageOfAnExistingTenantExpires(t *testing.T) {
 	t.Parallel()
 	c, ctx := startCatalogs(t, 1, 2)[0], t.Context()
 	require.NoError(t, c.CreateTenant(ctx, "acme"))

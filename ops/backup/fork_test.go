@@ -27,7 +27,7 @@ func (*outlined) ReadBackup(_ context.Context, req *adminv1.ReadBackupRequest) (
 }
 
 // A fork of compacted history fails before copying, and reports where the history starts.
-func TestForksOfWhatIsLost(t *testing.T) {
+func TestForkOfCompactedHistoryFails(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		revision uint64

@@ -32,7 +32,7 @@ func damage(t *testing.T, dir backup.Dir, folder string, do func(string, []byte)
 }
 
 // A damaged base results in a restorable full backup and a warning, for a namespace, a tenant and a cluster.
-func TestDamagedBackupIsNoBase(t *testing.T) {
+func TestDamagedBackupIsNotUsedAsABase(t *testing.T) {
 	t.Parallel()
 	for name, do := range damages() {
 		t.Run(name, func(t *testing.T) {

@@ -44,7 +44,7 @@ func (s sleepy) Read(ctx context.Context, name string) ([]byte, error) {
 }
 
 // A slow file must not let the backup or restore expire.
-func TestSlowPlacesAreKeptAlive(t *testing.T) {
+func TestSlowStorageDoesNotExpireABackup(t *testing.T) {
 	t.Parallel()
 	dir := Dir(t.TempDir())
 	folder := made(t, dir, "acme/live", noon, "")

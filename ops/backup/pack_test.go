@@ -112,7 +112,7 @@ func TestUnreachedNamespaceIsReadAgain(t *testing.T) {
 }
 
 // A full backup is taken once the increments are as large as the base. No private key is needed.
-func TestPackedSetsBeginAnew(t *testing.T) {
+func TestLargeIncrementsForceAFullPackedSet(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
 	identity, err := age.GenerateX25519Identity()
@@ -155,7 +155,7 @@ func TestDamagedPackedSetIsNotSkipped(t *testing.T) {
 }
 
 // A key change forces a full backup, so that no data stays unencrypted or needs a discarded key.
-func TestPackedSetsBeginAnewWithAnotherKey(t *testing.T) {
+func TestKeyChangeForcesAFullPackedSet(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
 	p.set(&adminv1.Packed{Name: "acme/small", Revision: 5})
@@ -230,7 +230,7 @@ func FuzzPacks(f *testing.F) {
 }
 
 // While a shard is down, the last complete set is kept even if no newer set depends on it.
-func TestPruneKeepsTheLastSetThatLacksNothing(t *testing.T) {
+func TestPruneKeepsTheLastCompleteSet(t *testing.T) {
 	t.Parallel()
 	p, c := newPackedCarrier(t)
 	p.set(&adminv1.Packed{Name: "acme/live", Source: "one/1", Revision: 5})

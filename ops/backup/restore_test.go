@@ -21,7 +21,7 @@ func link(t *testing.T, place backup.Place, at int64, end backup.End) *backup.Fo
 }
 
 // A missing or replaced base is reported by name.
-func TestChainsAreWhole(t *testing.T) {
+func TestBrokenChainsAreReported(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	first := link(t, dir, 100, backup.End{Revision: 5, Source: "here/7"})

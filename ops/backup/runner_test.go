@@ -137,7 +137,7 @@ func TestRunnerLeavesOtherClustersAlone(t *testing.T) {
 }
 
 // An unreadable backup does not block the next backup, and the pruning failure is logged.
-func TestRunnerPassesOverWhatItCannotRead(t *testing.T) {
+func TestRunnerSkipsUnreadableBackups(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	for folder, manifest := range map[string][]byte{
@@ -166,7 +166,7 @@ func TestRunnerPassesOverWhatItCannotRead(t *testing.T) {
 }
 
 // The backup location may become available after the node starts.
-func TestRunnerWaitsForThePlace(t *testing.T) {
+func TestRunnerWaitsForTheBackupLocation(t *testing.T) {
 	t.Parallel()
 	dir := backup.Dir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {

@@ -181,7 +181,7 @@ func TestSetsWaitForNamespaces(t *testing.T) {
 }
 
 // A namespace without a quorum does not block the others. A rejected caller fails the whole backup.
-func TestSetsNameWhatTheyLack(t *testing.T) {
+func TestSetsReportMissingNamespaces(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeCluster{
@@ -284,7 +284,7 @@ func TestIncrementalSets(t *testing.T) {
 
 // A cluster never uses another cluster's backups. A restore does not default to the newest set, which may be
 // from a new cluster.
-func TestClustersShareAPlace(t *testing.T) {
+func TestClustersShareABackupLocation(t *testing.T) {
 	t.Parallel()
 	ctx, place := t.Context(), backup.Dir(t.TempDir())
 	tenants := map[string][]string{"acme": {"live"}}

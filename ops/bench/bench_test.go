@@ -17,7 +17,7 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-func TestQuantilesAreNearAndNeverTooShort(t *testing.T) {
+func TestQuantilesAreCloseAndNeverTooLow(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		times, share := rapid.SliceOfN(rapid.Int64Range(0, int64(24*time.Hour)), 1, 200).Draw(t, "times"), rapid.Float64Range(0.01, 1).Draw(t, "share")
@@ -32,7 +32,7 @@ func TestQuantilesAreNearAndNeverTooShort(t *testing.T) {
 	})
 }
 
-// measure runs one caller whose operations take and end as answer says.
+// measure runs one caller. answer supplies each operation's latency and result.
 func measure(t *testing.T, cfg Config, answer func(n int) (time.Duration, error)) (result Result) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -50,7 +50,7 @@ func measure(t *testing.T, cfg Config, answer func(n int) (time.Duration, error)
 	return result
 }
 
-func TestAStallShowsInAllThatItHeldUp(t *testing.T) {
+func TestStallCountsForEveryDelayedOperation(t *testing.T) {
 	t.Parallel()
 	stall := func(n int) (time.Duration, error) {
 		if n == 1 {
@@ -68,7 +68,7 @@ func TestAStallShowsInAllThatItHeldUp(t *testing.T) {
 	require.Equal(t, []int{10, 90}, []int{slow.Succeeded, slow.Missed})
 }
 
-func TestErrorsAreNoSuccesses(t *testing.T) {
+func TestErrorsDoNotCountAsSuccesses(t *testing.T) {
 	t.Parallel()
 	quota := flotillav1.Reason_REASON_QUOTA_EXCEEDED
 	errs := []error{nil, &flotilla.Error{Reason: quota, RetryAfter: time.Millisecond}, &flotilla.Error{Reason: quota}, errors.New("wrong")}

@@ -28,8 +28,8 @@ func newAuthority(t *testing.T) (*Authority, string) {
 	return a, dir
 }
 
-// A node and a client shake hands, each vouched for by the same authority; a
-// client of another authority, and a node under another name, are refused.
+// A node and a client with the same CA complete a handshake. A client from another CA and a node with the wrong name are
+// rejected.
 func TestNodeAndClientShakeHands(t *testing.T) {
 	t.Parallel()
 	a, _ := newAuthority(t)
@@ -63,7 +63,7 @@ func TestNodeAndClientShakeHands(t *testing.T) {
 	}
 }
 
-// A client's certificate is good for no server.
+// A client certificate is not valid for a server.
 func TestClientCannotPassForANode(t *testing.T) {
 	t.Parallel()
 	a, _ := newAuthority(t)
@@ -96,7 +96,7 @@ func TestFilesAreSafe(t *testing.T) {
 	require.Equal(t, before, after)
 }
 
-// A renewed certificate is of the same key, so that one file alone is replaced.
+// Renewal reuses the key, so only one file is replaced.
 func TestNodeIsRenewed(t *testing.T) {
 	t.Parallel()
 	a, dir := newAuthority(t)
@@ -133,8 +133,8 @@ func TestNodeIsRenewed(t *testing.T) {
 	require.Len(t, left, 3, "something is left behind: %v", left)
 }
 
-// TestFilesOfEditors: some put a mark at the beginning of what they save.
-func TestFilesOfEditors(t *testing.T) {
+// Some editors write a byte order mark.
+func TestFilesWithAByteOrderMark(t *testing.T) {
 	t.Parallel()
 	_, dir := newAuthority(t)
 	for _, name := range []string{"ca.crt", "ca.key"} {

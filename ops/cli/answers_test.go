@@ -19,7 +19,7 @@ import (
 )
 
 // Every command prints exactly one hint if the URL has the wrong scheme.
-func TestPortsThatEncryptAndThoseThatDoNot(t *testing.T) {
+func TestWrongURLSchemeGivesOneHint(t *testing.T) {
 	t.Parallel()
 	encrypted, plain := httptest.NewUnstartedServer(http.NotFoundHandler()), httptest.NewServer(http.NotFoundHandler())
 	encrypted.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -48,7 +48,7 @@ func TestPortsThatEncryptAndThoseThatDoNot(t *testing.T) {
 }
 
 // Output cannot control a terminal or reorder the displayed text.
-func TestNothingCommandsATerminal(t *testing.T) {
+func TestOutputCannotControlATerminal(t *testing.T) {
 	t.Parallel()
 	const wild = "a\x1b[31m\u009b2J\u202eb\x7f"
 	var out bytes.Buffer

@@ -150,7 +150,7 @@ const (
 )
 
 // Long-running commands report an outage and its cause once.
-func TestLastingCommandsSayWhenTheyAreInterrupted(t *testing.T) {
+func TestLongRunningCommandsReportOutages(t *testing.T) {
 	t.Parallel()
 	for mood, why := range map[mood]string{suspends: "SUSPENDED", hangsUp: ""} {
 		s := newMoodyServer(t, mood)
@@ -229,7 +229,7 @@ func TestWatchedStatsOutlastARefusal(t *testing.T) {
 	require.Zero(t, <-r.code)
 }
 
-func TestPatienceEndsWithWhatCanNeverSucceed(t *testing.T) {
+func TestRetriesStopOnPermanentErrors(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var p api.RetryPolicy

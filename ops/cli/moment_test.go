@@ -11,7 +11,7 @@ import (
 )
 
 // Common time formats are accepted, and others are rejected with an example.
-func TestMomentsAsPeopleTypeThem(t *testing.T) {
+func TestCommonTimeFormatsAreAccepted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		now := time.Now()

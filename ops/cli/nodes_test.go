@@ -17,7 +17,7 @@ import (
 )
 
 // A request fails over from an unreachable node, and later requests use the node that responded.
-func TestNodesThatAreAwayAreNotWaitedFor(t *testing.T) {
+func TestUnreachableNodesAreSkipped(t *testing.T) {
 	t.Parallel()
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

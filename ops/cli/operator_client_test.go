@@ -75,7 +75,7 @@ func TestOperatorsCommandsFindTheNodeOfTheDirectory(t *testing.T) {
 }
 
 // A context without an ops URL must not fall back to another node's port.
-func TestCredentialsStayWhereTheirNodeIs(t *testing.T) {
+func TestCredentialsAreNotSentToAnotherNode(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	t.Setenv("XDG_CONFIG_HOME", filepath.Join(home, "config"))

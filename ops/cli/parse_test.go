@@ -34,7 +34,7 @@ func TestTimesOfTables(t *testing.T) {
 	require.Equal(t, "2027-01-15T08:00:00Z", output.Timestamp(timestamppb.New(time.Unix(1_800_000_000, 5).Local())))
 }
 
-func TestWrongUsageIsToldApart(t *testing.T) {
+func TestUsageErrorsAreDistinguished(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		line []string

@@ -19,7 +19,7 @@ import (
 )
 
 // The same seed produces identical text and charts.
-func TestSimulateTellsTheSameForTheSameSeed(t *testing.T) {
+func TestSimulateIsDeterministic(t *testing.T) {
 	t.Parallel()
 	simulated := func(seed string) (told, drawn string) {
 		path := filepath.Join(t.TempDir(), "out.svg")
@@ -111,7 +111,7 @@ func TestSimulateARecordedCluster(t *testing.T) {
 }
 
 // Errors explain how to fix the input.
-func TestSimulateSaysWhatToWrite(t *testing.T) {
+func TestSimulateErrorsSuggestAFix(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(file, []byte(`{"revision": "7"}`), 0o600))

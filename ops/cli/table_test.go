@@ -15,7 +15,7 @@ import (
 )
 
 // Table rows have no trailing spaces.
-func TestLinesOfTablesEndWithWhatTheySay(t *testing.T) {
+func TestTableRowsHaveNoTrailingSpaces(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	require.NoError(t, output.Table(&out, []string{"NAME", "WHAT"}, [][]string{{"a", "long"}, {"bcdefg", ""}, {"", ""}}))

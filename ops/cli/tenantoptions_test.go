@@ -13,7 +13,7 @@ import (
 )
 
 // Tenant commands print the same output for administrators and operators.
-func TestTenantsAndOperatorsAreToldTheSame(t *testing.T) {
+func TestTenantsAndOperatorsGetTheSameOutput(t *testing.T) {
 	t.Parallel()
 	const key, replaced = `api_key { id: "abc" description: "billing" }`, `replaced { id: "old" expire_time { seconds: 7 } }`
 	for line, told := range map[string]struct{ answer, fields, want string }{
@@ -43,7 +43,7 @@ func TestTenantsAndOperatorsAreToldTheSame(t *testing.T) {
 }
 
 // Commands that only print a confirmation also support -o json.
-func TestActsOfOperatorsAnswerInJSON(t *testing.T) {
+func TestOperatorActionsSupportJSON(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
 		"operator delete ann":         "ann is deleted\n",

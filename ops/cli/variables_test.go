@@ -10,7 +10,7 @@ import (
 )
 
 // A variable for one command must not set an unrelated flag with the same name, as in a command that runs under a lock.
-func TestAVariableMeansOneThing(t *testing.T) {
+func TestVariablesDoNotSetUnrelatedFlags(t *testing.T) {
 	t.Parallel()
 	for flag, cases := range map[string]struct {
 		value         string

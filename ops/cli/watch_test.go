@@ -11,7 +11,7 @@ import (
 )
 
 // A watch reports that it is waiting for a connection.
-func TestAWatchThatWaitsSaysWhatFor(t *testing.T) {
+func TestWatchReportsWaitingForAConnection(t *testing.T) {
 	t.Parallel()
 	says, stderr := io.Pipe()
 	env := &Env{In: strings.NewReader(""), Out: io.Discard, Err: stderr, LookupEnv: func(string) (string, bool) { return "", false }}

@@ -83,8 +83,8 @@ func TestFileThatIsMissingOrNotYAMLIsRefused(t *testing.T) {
 	require.ErrorContains(t, config.Fill(s.flags, env(nil)), "name: value")
 }
 
-// What is meant for one start must not stay behind where every later one finds it.
-func TestWhatIsForOneStartIsTakenFromTheCommandLineAlone(t *testing.T) {
+// A one-time setting must not be stored where it would apply to every later start.
+func TestOneTimeSettingsRequireTheCommandLine(t *testing.T) {
 	t.Parallel()
 	s := newSettings(t, "--data-shards", "7")
 	config.ForOneStart(s.flags, "data-shards")
@@ -104,8 +104,8 @@ func TestWhatIsForOneStartIsTakenFromTheCommandLineAlone(t *testing.T) {
 	}
 }
 
-// TestFilesAsPeopleSaveThem: each has the same settings.
-func TestFilesAsPeopleSaveThem(t *testing.T) {
+// Each variant of the file must yield the same settings.
+func TestFileFormatVariants(t *testing.T) {
 	t.Parallel()
 	home, err := os.UserHomeDir()
 	require.NoError(t, err)
@@ -143,9 +143,8 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 	}
 }
 
-// TestFilesThatSayTwoThings are refused with what to write: read as one of the two, they would start a node that
-// nobody meant.
-func TestFilesThatSayTwoThings(t *testing.T) {
+// An ambiguous file is rejected with a suggested fix, because guessing could start a misconfigured node.
+func TestAmbiguousFilesAreRejected(t *testing.T) {
 	t.Parallel()
 	fill := func(text string, vars map[string]string) error {
 		return config.Fill(newSettings(t, "--config", yamlFile(t, text)).flags, env(vars))
@@ -171,8 +170,8 @@ func TestFilesThatSayTwoThings(t *testing.T) {
 	}
 }
 
-// TestAMarkIsNoPartOfAVariable: a shell that reads a file into one leaves it there.
-func TestAMarkIsNoPartOfAVariable(t *testing.T) {
+// A shell keeps the byte order mark when it reads a file into a variable.
+func TestByteOrderMarkIsStrippedFromVariables(t *testing.T) {
 	t.Parallel()
 	s := newSettings(t)
 	require.NoError(t, config.Fill(s.flags, env(map[string]string{"FLOTILLA_LISTEN_API": "\ufeffhere"})))

@@ -16,7 +16,7 @@ import (
 
 var created = time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 
-// open opens a directory and gives it back when the test ends.
+// open opens a directory and closes it when the test ends.
 func open(t *testing.T, path string, opts datadir.Options) *datadir.Dir {
 	t.Helper()
 	opts.Now = created
@@ -65,7 +65,7 @@ func TestIdentityStays(t *testing.T) {
 	require.NotEqual(t, first.Identity().ClusterID, other.Identity().ClusterID)
 }
 
-// TestIdentityFile holds the form of the file: the next version reads it.
+// TestIdentityFile pins the file format, which later versions must read.
 func TestIdentityFile(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
@@ -102,7 +102,7 @@ func TestOpenRefusesOtherOptions(t *testing.T) {
 	require.ErrorAs(t, err, &cluster)
 	require.Equal(t, first.Identity().ClusterID, cluster.Recorded)
 
-	// A refusal gives the directory back.
+	// A failed Open releases the directory.
 	open(t, path, datadir.Options{})
 }
 

@@ -31,8 +31,8 @@ func TestDirectoryOutlivesTheProcess(t *testing.T) {
 	require.Empty(t, cmp.Diff(want, got, protocmp.Transform()))
 }
 
-// TestUnreadableDirectoryIsNone: it is a copy of what the others know.
-func TestUnreadableDirectoryIsNone(t *testing.T) {
+// The directory only caches what other nodes know, so it is safe to ignore.
+func TestUnreadableDirectoryIsIgnored(t *testing.T) {
 	t.Parallel()
 	for name, text := range map[string]string{
 		"garbage": "}{", "newer": `{"format_version": 99, "directory": {}}`, "other": `{"format_version": 1, "directory": 5}`,

@@ -133,7 +133,7 @@ func TestDiskWatchRefusesAWrongWatermark(t *testing.T) {
 	require.Error(t, watch.Run(t.Context()))
 }
 
-func TestStartWaitsForRoom(t *testing.T) {
+func TestStartWaitsForDiskSpace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer

@@ -11,9 +11,8 @@ import (
 	"github.com/flotillakv/flotilla/shards"
 )
 
-// TestRecoveryGoesOn: from its first change to its last the directory is for the recovery alone,
-// which keeps to one cluster however often it is cut short.
-func TestRecoveryGoesOn(t *testing.T) {
+// Only the recovery can use the directory until it finishes. It keeps the same cluster ID across interruptions.
+func TestInterruptedRecoveryResumes(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	dir := open(t, path, datadir.Options{})

@@ -59,8 +59,8 @@ func TestOlderCopyIsKnownByItsStarts(t *testing.T) {
 	require.Empty(t, restart(t, older).Outdated())
 }
 
-// TestCopiedDirectoryIsKnown: what matters is that the files are others, not what they hold.
-func TestCopiedDirectoryIsKnown(t *testing.T) {
+// A copy is detected by the identity of its files, not their content.
+func TestCopiedDirectoryIsDetected(t *testing.T) {
 	t.Parallel()
 	dir := open(t, t.TempDir(), datadir.Options{})
 	require.False(t, dir.IsCopied())
@@ -91,7 +91,7 @@ func TestCopiedDirectoryIsKnown(t *testing.T) {
 	require.False(t, restart(t, later).IsCopied())
 }
 
-// TestStartsOfAnEarlierVersion: what was written before directories knew when they were made.
+// TestStartsOfAnEarlierVersion reads data from before directories recorded their creation time.
 func TestStartsOfAnEarlierVersion(t *testing.T) {
 	t.Parallel()
 	dir := open(t, t.TempDir(), datadir.Options{})

@@ -33,7 +33,7 @@ func TestBoxesStayAlignedWhateverIsInThem(t *testing.T) {
 	require.Equal(t, "▁·▄▇", unstyled(sparkline([]int{1, 0, 5, 10})))
 }
 
-func TestTheCountFindsWhatIsLostOrDoneTwice(t *testing.T) {
+func TestCountDetectsLossesAndDuplicates(t *testing.T) {
 	t.Parallel()
 	got := count(map[string]string{"001": "1", "002": "2", "004": "1"}, []string{"003", "004"})
 	require.Equal(t, "■2✗2·", string(got.marks[:5]))
@@ -92,7 +92,7 @@ func TestEnterHurriesASceneAndDoesNotSkipItsEnd(t *testing.T) {
 	})
 }
 
-func TestWaitsEndAndSayForWhat(t *testing.T) {
+func TestWaitsTimeOutWithAReason(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &stage{screen: &screen{out: io.Discard}}

@@ -38,7 +38,7 @@ func (s services) Services(_ context.Context, prefix string) iter.Seq2[flotilla.
 	}
 }
 
-// at are instances with these addresses.
+// at returns instances with the given addresses.
 func at(addresses ...string) []flotilla.Instance {
 	instances := make([]flotilla.Instance, len(addresses))
 	for i, address := range addresses {
@@ -47,7 +47,7 @@ func at(addresses ...string) []flotilla.Instance {
 	return instances
 }
 
-// many are instances with so many addresses.
+// many returns instances with n addresses.
 func many(n int) []flotilla.Instance {
 	addresses := make([]string, n)
 	for i := range addresses {
@@ -99,8 +99,9 @@ func values(answer *miekg.Msg) []string {
 	return list
 }
 
-// TestAnswersHoldWhatFits: programs that keep a server for each address would change them with each answer otherwise.
-func TestAnswersHoldWhatFits(t *testing.T) {
+// A response includes as many records as fit. Otherwise, clients that keep a backend per address would see a different set each
+// time.
+func TestResponsesIncludeAllRecordsThatFit(t *testing.T) {
 	t.Parallel()
 	server := serve(t, services{"twelve": many(12), "many": many(200), "shared": at("10.0.0.1", "10.0.0.1", "10.0.0.2")}, nil)
 	require.Len(t, ask(t, server, "udp", "twelve.flotilla.", miekg.TypeA, 0).Answer, 12)
@@ -126,8 +127,8 @@ func TestAnswersHoldWhatFits(t *testing.T) {
 	require.False(t, whole.Truncated)
 }
 
-// TestInstancesShareCallers, who use the first address, also when those that have failed are side by side.
-func TestInstancesShareCallers(t *testing.T) {
+// Clients use the first address, so it must be spread over the instances, even when failed instances are adjacent.
+func TestClientsAreSpreadOverInstances(t *testing.T) {
 	t.Parallel()
 	instances := many(10)
 	for i := range 5 {
@@ -146,9 +147,8 @@ func TestInstancesShareCallers(t *testing.T) {
 	}
 }
 
-// TestNamesBetweenExist: a name that has others below it has no records, but is not said to be missing, as those below
-// it would be missing too.
-func TestNamesBetweenExist(t *testing.T) {
+// An empty non-terminal name must not return NXDOMAIN, which would also deny the names below it.
+func TestEmptyNonTerminalsExist(t *testing.T) {
 	t.Parallel()
 	ill := at("10.0.0.1")
 	ill[0].Health = flotilla.HealthCritical
@@ -170,7 +170,7 @@ func TestNamesBetweenExist(t *testing.T) {
 	require.EqualValues(t, 7, answer.Answer[0].Header().Ttl)
 }
 
-// TestHostsAreLookedUp for programs, which cannot follow an alias.
+// The server resolves host names, because applications cannot follow an alias.
 func TestHostsAreLookedUp(t *testing.T) {
 	t.Parallel()
 	known := services{
@@ -240,8 +240,8 @@ func (s endless) Services(ctx context.Context, prefix string) iter.Seq2[flotilla
 	}
 }
 
-// TestMadeUpNamesHoldNobodyUp: services are answered at once, and so are names with services below them, however many other names wait.
-func TestMadeUpNamesHoldNobodyUp(t *testing.T) {
+// Services and their parent names resolve immediately, however many lookups of other names are pending.
+func TestUnknownNamesDoNotBlockQueries(t *testing.T) {
 	t.Parallel()
 	known := services{"orders.eu": at("10.0.0.1")}
 	server := serve(t, known, func(s *dns.Server) { s.Directory = endless{known} })
@@ -269,7 +269,7 @@ func TestParseResolver(t *testing.T) {
 	}
 }
 
-// TestEveryQueryIsAnswered, also one about an instance whose host name does not fit into an answer.
+// TestEveryQueryIsAnswered includes an instance whose host name does not fit in a response.
 func TestEveryQueryIsAnswered(t *testing.T) {
 	t.Parallel()
 	server := serve(t, services{"good": at("db.example.com"), "long": at(strings.Repeat("x", 64) + ".example"), "empty": at("a..b")}, nil)

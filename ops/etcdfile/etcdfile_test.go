@@ -343,8 +343,8 @@ func TestUnusableFilesAreRefused(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-// TestDamagedDatabasesEndNothing: of a copy without a checksum, which has some bytes changed, either rows are made or it is refused.
-func TestDamagedDatabasesEndNothing(t *testing.T) {
+// A corrupt copy without a checksum is either converted or rejected.
+func TestDamagedDatabasesDoNotCrash(t *testing.T) {
 	t.Parallel()
 	whole, err := os.ReadFile(write(t, some()))
 	require.NoError(t, err)
@@ -362,7 +362,7 @@ func TestDamagedDatabasesEndNothing(t *testing.T) {
 	require.Greater(t, refused, 30)
 }
 
-// TestMissingChangesAreNoticed where no checksum says that all are there.
+// Missing changes must be detected even without a checksum.
 func TestMissingChangesAreNoticed(t *testing.T) {
 	t.Parallel()
 	compacted := map[string][]byte{"scheduledCompactRev": []byte(name(3, 0, "")), "finishedCompactRev": []byte(name(3, 0, ""))}

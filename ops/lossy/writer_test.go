@@ -68,8 +68,8 @@ func TestLinesArrive(t *testing.T) {
 	require.Equal(t, want.String(), r.read())
 }
 
-// TestNobodyWaitsForAReaderThatTakesNothing: what is too much is lost, and told.
-func TestNobodyWaitsForAReaderThatTakesNothing(t *testing.T) {
+// Excess output is dropped, and the loss is reported.
+func TestStalledReaderDoesNotBlockWriters(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := &reader{room: -1, gone: make(chan struct{})}

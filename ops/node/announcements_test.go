@@ -9,14 +9,14 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// record is of the process of a number, which starts later than those before.
+// record returns a node record for a boot number. Higher numbers start later.
 func record(boot uint64, address string) *internalv1.NodeRecord {
 	return &internalv1.NodeRecord{BootId: fmt.Sprintf("boot-%d", boot), BootTimeMs: boot, PeerAddress: address}
 }
 
-// TestANodesOwnWordHoldsUntilTheCatalogKnowsBetter follows a node through
+// TestAnnouncementAppliesUntilTheCatalogIsNewer follows a node through
 // restarts under other addresses.
-func TestANodesOwnWordHoldsUntilTheCatalogKnowsBetter(t *testing.T) {
+func TestAnnouncementAppliesUntilTheCatalogIsNewer(t *testing.T) {
 	t.Parallel()
 	var s announcements
 	first := record(1, "a:1")
@@ -28,8 +28,7 @@ func TestANodesOwnWordHoldsUntilTheCatalogKnowsBetter(t *testing.T) {
 	s.add("n", record(2, "b:1"), first)
 	require.Equal(t, "b:1", s.current("n", first).GetPeerAddress(), "it moved, and the catalog does not know")
 
-	// The catalog has followed, and the node has moved on since: an old word must
-	// not stand in the way.
+	// The catalog has caught up and the node has moved again, so the old announcement must be ignored.
 	third := record(3, "c:1")
 	require.Equal(t, "c:1", s.current("n", third).GetPeerAddress())
 	require.Equal(t, "a:1", s.current("n", first).GetPeerAddress())
@@ -43,7 +42,7 @@ func TestANodesOwnWordHoldsUntilTheCatalogKnowsBetter(t *testing.T) {
 	require.Empty(t, s.byNode, "who names no node, no process or no address says nothing")
 }
 
-func TestWhatNodesSaidIsPassedOn(t *testing.T) {
+func TestAnnouncementsArePropagated(t *testing.T) {
 	t.Parallel()
 	var s announcements
 	first := record(1, "a:1")
@@ -55,7 +54,7 @@ func TestWhatNodesSaidIsPassedOn(t *testing.T) {
 	require.Empty(t, s.newerThan(map[string]*internalv1.NodeRecord{"moved": record(2, "b:1")}), "the catalog has followed")
 }
 
-func TestWhatNodesSayIsBounded(t *testing.T) {
+func TestAnnouncementsAreBounded(t *testing.T) {
 	t.Parallel()
 	var s announcements
 	for i := range 3 * announcementsMax {

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestCertificatesThatEndAreTold a month before, and each day from then on, until there is another one.
-func TestCertificatesThatEndAreTold(t *testing.T) {
+// Warnings start a month before expiry, and repeat daily until the certificate is replaced.
+func TestExpiringCertificatesAreReported(t *testing.T) {
 	t.Parallel()
 	var logged bytes.Buffer
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)

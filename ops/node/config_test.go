@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestConfigIsChecked: each wrong setting is told by the flag that sets it.
+// TestConfigIsChecked checks that each error names the flag of the invalid setting.
 func TestConfigIsChecked(t *testing.T) {
 	t.Parallel()
 	certificate := CertFiles{CertFile: "n.crt", KeyFile: "n.key"}

@@ -56,8 +56,7 @@ func TestStartThatFailsIsUndone(t *testing.T) {
 	})
 }
 
-// TestPartThatFailsEndsTheNode: while it serves, and while another part starts, which
-// may wait for the one that has failed.
+// A failed part stops the node, both while it serves and while another part, which may depend on the failed one, is starting.
 func TestPartThatFailsEndsTheNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -78,9 +77,8 @@ func TestPartThatFailsEndsTheNode(t *testing.T) {
 	})
 }
 
-// TestHungPartDoesNotHoldUpTheEnd: wherever it hangs, the node is gone before a
-// container's runtime kills it, and says why.
-func TestHungPartDoesNotHoldUpTheEnd(t *testing.T) {
+// Wherever a part hangs, the node exits with an explanation before a container runtime would kill it.
+func TestHungPartDoesNotBlockShutdown(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name, doing string

@@ -6,9 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestWhyNobodyAnswersIsToldInOneOrder: each new reason is logged, and nodes ask until
-// somebody answers.
-func TestWhyNobodyAnswersIsToldInOneOrder(t *testing.T) {
+// The order must be stable, because nodes retry until a peer responds and log each new reason.
+func TestPeerErrorsHaveAStableOrder(t *testing.T) {
 	t.Parallel()
 	n := newNode(Config{}.WithDefaults()).peers
 	addresses := []string{"127.0.0.1:0", "127.0.0.2:0", "127.0.0.3:0", "127.0.0.4:0"} // nobody listens on port 0

@@ -52,7 +52,7 @@ func run(t *testing.T, proxies ...string) *node.Node {
 	}
 }
 
-// from has calls sent with a credential, and say that they come from an address.
+// from sends calls with a credential and a claimed client address.
 func from(credential, address string) connect.ClientOption {
 	return connect.WithInterceptors(connect.UnaryInterceptorFunc(func(next connect.UnaryFunc) connect.UnaryFunc {
 		return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
@@ -63,8 +63,8 @@ func from(credential, address string) connect.ClientOption {
 	}))
 }
 
-// doors are the ways in: each tries a wrong credential, the same each time, and says
-// where it comes from. It reports whether the credential was not even looked at.
+// doors returns a function per protocol that sends a fixed invalid credential from a claimed address. It reports whether the call
+// was blocked before authentication.
 func doors(t *testing.T, n *node.Node) map[string]func(address string) (refused bool) {
 	t.Helper()
 	wrong := func() (auth.APIKey, string) {
@@ -130,13 +130,12 @@ func doors(t *testing.T, n *node.Node) map[string]func(address string) (refused 
 	}
 }
 
-// triesMax is more than one credential may fail while the test runs, and less than all
-// of an address may: that one door was refused tells nothing of the next.
+// triesMax is above the failure limit per credential and below the limit per address, so that the protocols are tested
+// independently.
 const triesMax = 70
 
-// Behind a proxy that is trusted each client has failed logins of its own; who only
-// says that it comes from elsewhere has not, at no door.
-func TestFailedLoginsAreTheClients(t *testing.T) {
+// Behind a trusted proxy, failed logins are counted per client. Every protocol ignores addresses that an untrusted peer claims.
+func TestFailedLoginsAreCountedPerClient(t *testing.T) {
 	t.Parallel()
 	t.Run("trusted", func(t *testing.T) {
 		t.Parallel()
@@ -161,9 +160,8 @@ func TestFailedLoginsAreTheClients(t *testing.T) {
 	})
 }
 
-// The audit log tells the client's address if a trusted proxy does, and the other side
-// of the connection else, whatever the request says.
-func TestAuditTellsTheClient(t *testing.T) {
+// The audit log records the address that a trusted proxy reports, and otherwise the peer address.
+func TestAuditRecordsTheClientAddress(t *testing.T) {
 	t.Parallel()
 	for want, proxies := range map[string][]string{
 		`^203\.0\.113\.7$`:   {"10.0.0.0/8", "127.0.0.1"},

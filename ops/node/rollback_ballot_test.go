@@ -31,7 +31,7 @@ func ballotOf(voters ...internalv1.Memory) ballot {
 	return b
 }
 
-func TestOlderCopiesTakePartOnlyWhereNoQuorumRemembers(t *testing.T) {
+func TestOlderCopiesVoteOnlyWithoutAnIntactQuorum(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {
 		voters []internalv1.Memory // the first one is asked about
@@ -61,8 +61,8 @@ func TestOlderCopiesTakePartOnlyWhereNoQuorumRemembers(t *testing.T) {
 	}
 }
 
-// TestWhatTookPartStaysIfItIsNeeded: others may have given way to it.
-func TestWhatTookPartStaysIfItIsNeeded(t *testing.T) {
+// A copy that has taken part is kept, because other replicas may have deferred to it.
+func TestParticipatingCopyIsKeptIfNeeded(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {
 		voters []internalv1.Memory

@@ -14,8 +14,8 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// TestDueSchedulesTakeTurns: tenants share the turns of a command, however many schedules one has that are due; those that
-// are over its rate look again at that rate, and those of a suspended one after a while.
+// Tenants share the slots of a command, however many of their schedules are due. Throttled schedules are retried at the tenant's
+// rate, and those of a suspended tenant after a delay.
 func TestDueSchedulesTakeTurns(t *testing.T) {
 	t.Parallel()
 	now := time.Now()

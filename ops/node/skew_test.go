@@ -9,7 +9,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-func TestClocksAreWarnedOfOnce(t *testing.T) {
+func TestClockSkewIsReportedOnce(t *testing.T) {
 	t.Parallel()
 	var s skews
 	known := map[string]*internalv1.NodeRecord{"n2": {}, "n3": {}}

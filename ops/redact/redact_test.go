@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSecretsGoAndTheRestStays(t *testing.T) {
+func TestOnlySecretsAreRedacted(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"key flk_mfrggzdfmztwq2lk_4r7caaaa is unknown":             "key REDACTED is unknown",

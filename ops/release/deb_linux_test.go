@@ -81,7 +81,8 @@ func formerPackage(t *testing.T) []byte {
 	return packed
 }
 
-// TestLifeOfThePackage: it is installed, run, upgraded with its data, not taken back by accident, and removed.
+// TestLifeOfThePackage installs, runs, upgrades and removes the package. Data survives the upgrade, and an accidental downgrade
+// is prevented.
 func TestLifeOfThePackage(t *testing.T) {
 	dir, version := made(t)
 	d := bootDebian(t)

@@ -65,8 +65,8 @@ func background(t *testing.T, command ...string) (process *os.Process, stop func
 	return cmd.Process, stop
 }
 
-// TestAnotherCloneMakesTheSameBytes, at another path, with changed files and other settings, and with nothing of Go's cache.
-func TestAnotherCloneMakesTheSameBytes(t *testing.T) {
+// TestBuildIsReproducible builds at another path, with changed files, other settings and an empty Go cache.
+func TestBuildIsReproducible(t *testing.T) {
 	dir, _ := made(t)
 	clone, again, tool := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "release")
 	must(t, "go", "build", "-o", tool, ".")
@@ -79,7 +79,7 @@ func TestAnotherCloneMakesTheSameBytes(t *testing.T) {
 	}
 }
 
-// TestArchiveRuns without anything else, and says which commit it is.
+// TestArchiveRuns checks that the archive is self-contained and reports its commit.
 func TestArchiveRuns(t *testing.T) {
 	dir, version := made(t)
 	must(t, "env", "-C", dir, "sha256sum", "--check", "--strict", sumsName)
@@ -95,7 +95,7 @@ func TestArchiveRuns(t *testing.T) {
 	require.LessOrEqual(t, size, int(sizeMax))
 }
 
-// TestNpmPackageLoads in a new project, in both kinds of modules.
+// TestNpmPackageLoads loads the package in a new project, as ESM and as CommonJS.
 func TestNpmPackageLoads(t *testing.T) {
 	dir, version := made(t)
 	project := t.TempDir()
@@ -104,7 +104,7 @@ func TestNpmPackageLoads(t *testing.T) {
 	must(t, "env", "-C", project, "node", "-e", `if (!Object.keys(require("@flotilla/client")).length) process.exit(1)`)
 }
 
-// TestWheelInstalls with pip, after Python's own tool has verified its checksums.
+// TestWheelInstalls installs the wheel with pip, after Python's own tool has verified its checksums.
 func TestWheelInstalls(t *testing.T) {
 	dir, version := made(t)
 	const python = "/usr/bin/python3"

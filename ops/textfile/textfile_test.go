@@ -10,8 +10,8 @@ import (
 	"github.com/flotillakv/flotilla/ops/textfile"
 )
 
-// TestTextOfEditors: files have marks at their beginning, and some shells write UTF-16.
-func TestTextOfEditors(t *testing.T) {
+// Editors write byte order marks, and some shells write UTF-16.
+func TestTextEncodings(t *testing.T) {
 	t.Parallel()
 	for data, want := range map[string]string{
 		"flk_a":                               "flk_a",

@@ -93,7 +93,7 @@ func TestSettingsThatNeedEachOther(t *testing.T) {
 	require.NoError(t, files.Validate())
 }
 
-// What is wrong with a file is told with its flag, its path and what to do.
+// An error names the flag, the path and the fix.
 func TestWrongFiles(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
@@ -214,7 +214,7 @@ func TestWrongFiles(t *testing.T) {
 	}
 }
 
-// Certificates that are good for callers, and not between nodes.
+// These certificates are valid for client connections, but not between nodes.
 func TestWrongFilesBetweenNodes(t *testing.T) {
 	t.Parallel()
 	dir, _ := newDir(t)
@@ -266,7 +266,7 @@ func TestWrongFilesBetweenNodes(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestHostsThatTheCertificateIsNotGoodFor(t *testing.T) {
+func TestHostsNotCoveredByTheCertificate(t *testing.T) {
 	t.Parallel()
 	dir, _ := newDir(t)
 	identity, err := Load(filesIn(t, dir), env())
@@ -279,8 +279,7 @@ func TestHostsThatTheCertificateIsNotGoodFor(t *testing.T) {
 	}
 }
 
-// selfMade writes a certificate of node "n7" that vouches for itself, and
-// returns its directory.
+// selfMade writes a self-signed certificate for node "n7", and returns its directory.
 func selfMade(t *testing.T, dir string, change func(*x509.Certificate)) string {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -343,7 +342,7 @@ func leafOf(conn *tls.Conn) *x509.Certificate {
 	return nil
 }
 
-// TestFilesOfOtherTools: some write the authority first, or a mark at the beginning, and some keys need a password.
+// Other tools may write the CA first, add a byte order mark, or encrypt the key.
 func TestFilesOfOtherTools(t *testing.T) {
 	t.Parallel()
 	dir, _ := newDir(t)

@@ -45,7 +45,7 @@ func TestPorts(t *testing.T) {
 	otherDir, other := newDir(t)
 	foreign := cert.NodeFiles(otherDir, "n1")
 
-	// Nodes take nodes.
+	// Nodes accept each other's certificates.
 	near, far, err := handshake(t, server, client)
 	require.NoError(t, err)
 	require.Equal(t, "n1", near.Subject.CommonName)
@@ -61,21 +61,21 @@ func TestPorts(t *testing.T) {
 		_, _, err := handshake(t, server, wrong)
 		require.Error(t, err, name)
 	}
-	// And they do not take for a node what is none.
+	// They reject certificates that do not belong to a node.
 	pair, err := tls.LoadX509KeyPair(clientFiles.Cert, clientFiles.Key)
 	require.NoError(t, err)
 	_, _, err = handshake(t, &tls.Config{Certificates: []tls.Certificate{pair}}, client)
 	require.Error(t, err)
 
-	// The operators' port takes everybody, and asks nobody.
+	// The operator port accepts any client, and requests no certificate.
 	near, _, err = handshake(t, identity.Ops(), clientOf(t, authority, &clientFiles))
 	require.NoError(t, err)
 	require.Nil(t, near)
-	// The API takes everybody, and asks, as does the etcd port.
+	// The API port requests an optional client certificate.
 	near, _, err = handshake(t, identity.API(), clientOf(t, authority, &clientFiles))
 	require.NoError(t, err)
 	require.Equal(t, "4tqx", near.Subject.CommonName)
-	// The etcd port takes everybody, and asks.
+	// The etcd port also requests an optional client certificate.
 	near, _, err = handshake(t, identity.Etcd(), clientOf(t, authority, nil))
 	require.NoError(t, err)
 	require.Nil(t, near)
@@ -114,8 +114,7 @@ func newRotation(t *testing.T, dir string) *rotation {
 	return r
 }
 
-// serial is that of the certificate that both sides show, and what was logged
-// since it was asked last.
+// serial returns the serial number that both sides present, and the log output since the last call.
 func (r *rotation) serial() (serial, logged string) {
 	r.t.Helper()
 	a, err := r.server.GetCertificate(nil)
@@ -156,8 +155,7 @@ func TestCertificateIsReplacedWithoutARestart(t *testing.T) {
 	require.Empty(t, logged)
 }
 
-// Two files cannot be replaced at once. In between they do not match, which is
-// told only if it stays so.
+// The two files cannot be replaced atomically, so a mismatch is reported only if it persists.
 func TestCertificateAndKeyAreReplaced(t *testing.T) {
 	t.Parallel()
 	dir, _ := newDir(t)
@@ -175,7 +173,7 @@ func TestCertificateAndKeyAreReplaced(t *testing.T) {
 	require.Contains(t, logged, "certificate replaced")
 }
 
-// A replacement that is no good is told of once, and the old one is kept.
+// An invalid replacement is reported once, and the old certificate is kept.
 func TestBadReplacementIsNotTaken(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
@@ -221,7 +219,7 @@ func TestBadReplacementIsNotTaken(t *testing.T) {
 			require.Equal(t, 1, strings.Count(all, "cannot reload the certificate: keeping the old one"), all)
 			require.Contains(t, all, test.says)
 
-			// It is taken when it is put right.
+			// The replacement is loaded once it is fixed.
 			files := cert.NodeFiles(dir, "n1")
 			_ = os.Remove(files.Cert)
 			require.NoError(t, os.Remove(files.Key))

@@ -8,7 +8,7 @@ import (
 )
 
 // The delay doubles up to five minutes, with 25% jitter.
-func TestFailedWorkRestsLongerAndComesBackApart(t *testing.T) {
+func TestFailedWorkBacksOffWithJitter(t *testing.T) {
 	t.Parallel()
 	for failures, about := range map[int]time.Duration{
 		0: time.Second, 1: time.Second, 2: 2 * time.Second, 3: 4 * time.Second, 9: 256 * time.Second, 10: 5 * time.Minute, 1 << 30: 5 * time.Minute,

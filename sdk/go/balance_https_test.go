@@ -34,7 +34,7 @@ func certificateFor(t *testing.T, name string) (tls.Certificate, *x509.CertPool)
 }
 
 // Certificates are verified against the service name, not the address.
-func TestCertificatesAreOfServices(t *testing.T) {
+func TestCertificatesAreVerifiedByServiceName(t *testing.T) {
 	ns := wholeNamespace("certificates")
 	certificate, trusted := certificateFor(t, "secure")
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))

@@ -7,7 +7,7 @@ import (
 )
 
 // A lock released by a transaction is not reported as lost, even if the notification arrives first.
-func TestWhatATransactionGivesBackIsNotLost(t *testing.T) {
+func TestLockReleasedByATransactionIsNotLost(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]error{"given back": nil, "lost": errLostForTest} {
 		t.Run(name, func(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 )
 
 // Deferred operations are sent in order, with the next operation or after a short delay.
-func TestPatientOperationsGoWithOthers(t *testing.T) {
+func TestDeferredOperationsAreBatched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := &pipeline{wake: make(chan struct{}, 1), inFlight: make(map[uint64]*pending)}
@@ -55,7 +55,7 @@ func TestPatientOperationsGoWithOthers(t *testing.T) {
 }
 
 // A blocking join is deferred if the client already has a waiter. A non-blocking join never is.
-func TestJoiningIsPatientBehindOthersOfTheClient(t *testing.T) {
+func TestJoinIsDeferredBehindAnotherWaiter(t *testing.T) {
 	t.Parallel()
 	c := &Client{cfg: Config{Timeout: time.Minute}}
 	lease := &Lease{id: 1, held: newHolding()}

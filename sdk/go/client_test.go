@@ -140,7 +140,7 @@ func TestWriteIsTriedAgainWithItsRequestIDWhenTheStreamBreaks(t *testing.T) {
 	require.NotEqual(t, seen[0].GetPut().GetRequestId(), s.operations()[3].GetPut().GetRequestId())
 }
 
-func TestOutcomeStaysUnknownOnceAnAttemptWas(t *testing.T) {
+func TestUnknownOutcomePersistsAcrossRetries(t *testing.T) {
 	t.Parallel()
 	var n atomic.Int32
 	_, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult {
@@ -154,7 +154,7 @@ func TestOutcomeStaysUnknownOnceAnAttemptWas(t *testing.T) {
 	require.True(t, flotilla.OutcomeUnknown(err), "the first attempt may have been applied")
 }
 
-func TestWhatWasRefusedForGoodIsNotTriedAgain(t *testing.T) {
+func TestPermanentErrorsAreNotRetried(t *testing.T) {
 	t.Parallel()
 	s, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult {
 		return refusal(connect.CodeOutOfRange, flotillav1.Reason_REASON_REVISION_COMPACTED, map[string]string{"compact_revision": "12"})
@@ -167,7 +167,7 @@ func TestWhatWasRefusedForGoodIsNotTriedAgain(t *testing.T) {
 	require.Len(t, s.operations(), 1)
 }
 
-func TestWhatWasNotAppliedIsTriedAgain(t *testing.T) {
+func TestUnappliedCallsAreRetried(t *testing.T) {
 	t.Parallel()
 	var n atomic.Int32
 	_, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult {
@@ -215,7 +215,7 @@ func TestGivingUpTellsWhetherTheWriteMayHaveHappened(t *testing.T) {
 	require.True(t, flotilla.OutcomeUnknown(err))
 }
 
-func TestWrongKeyIsToldAtOnce(t *testing.T) {
+func TestWrongKeyFailsImmediately(t *testing.T) {
 	t.Parallel()
 	s, kv := start(t, nil, func(c *flotilla.Config) { c.APIKey = "flk_other" })
 	begin := time.Now()
@@ -230,7 +230,7 @@ func TestWrongKeyIsToldAtOnce(t *testing.T) {
 	require.Less(t, time.Since(begin), 5*time.Second)
 }
 
-func TestServerThatIsAwayIsAnErrorInTime(t *testing.T) {
+func TestUnreachableServerFailsInTime(t *testing.T) {
 	t.Parallel()
 	client, err := flotilla.New(flotilla.Config{URL: "http://127.0.0.1:1", APIKey: "flk_test", Timeout: 200 * time.Millisecond})
 	require.NoError(t, err)
@@ -249,7 +249,7 @@ func TestServerThatIsAwayIsAnErrorInTime(t *testing.T) {
 	require.ErrorIs(t, err, flotilla.ErrClosed)
 }
 
-func TestRangeGoesOnAtTheRevisionOfItsFirstPart(t *testing.T) {
+func TestRangeContinuesAtItsFirstRevision(t *testing.T) {
 	t.Parallel()
 	s, kv := start(t, func(op *flotillav1.Operation) *flotillav1.OperationResult {
 		start := string(op.GetRange().GetKeys().GetStart())
@@ -277,7 +277,7 @@ func TestRangeGoesOnAtTheRevisionOfItsFirstPart(t *testing.T) {
 	require.Len(t, s.operations(), 3, "a loop that is broken off asks for no more")
 }
 
-func TestRangeInAnotherOrderIsNotCutShortInSilence(t *testing.T) {
+func TestSortedRangeIsNotSilentlyTruncated(t *testing.T) {
 	t.Parallel()
 	_, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult {
 		page := &flotillav1.RangeResponse{Kvs: []*flotillav1.KeyValue{{Key: []byte("a")}, {Key: []byte("b")}}, More: true}
@@ -308,7 +308,7 @@ func TestConfigNamesEveryFault(t *testing.T) {
 	require.ErrorContains(t, err, "Timeout")
 }
 
-func TestOperationThatNoMessageHoldsIsRefusedBeforeItHurtsOthers(t *testing.T) {
+func TestOversizedOperationFailsAlone(t *testing.T) {
 	t.Parallel()
 	s, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult { return putAnswer(2) })
 	_, err := kv.Put(t.Context(), "k", make([]byte, 5<<20), nil)
@@ -317,7 +317,7 @@ func TestOperationThatNoMessageHoldsIsRefusedBeforeItHurtsOthers(t *testing.T) {
 	require.Empty(t, s.operations())
 }
 
-func TestFailedReadsAndRefusedConnectionsLeaveNoDoubt(t *testing.T) {
+func TestFailedReadsAndDialsHaveAKnownOutcome(t *testing.T) {
 	t.Parallel()
 	_, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult { return nil },
 		func(c *flotilla.Config) { c.AttemptsMax = 2 })

@@ -13,7 +13,7 @@ import (
 )
 
 // An application can start despite an invalid version or an unreachable server.
-func TestConfigurationAlwaysAnswers(t *testing.T) {
+func TestConfigWatchStartsDespiteErrors(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("always-answers")
 	way := newMoody(nil)

@@ -146,7 +146,7 @@ func (o *outage) Do(req *http.Request) (*http.Response, error) {
 }
 
 // Results are reported after an outage, and handlers can run for the queue's full visibility timeout.
-func TestDoneIsDone(t *testing.T) {
+func TestResultsAreReportedAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	suspended := refusing(refused(connect.CodePermissionDenied, flotillav1.Reason_REASON_TENANT_SUSPENDED))
 	for name, it := range map[string]struct {
@@ -208,7 +208,7 @@ func TestDoneIsDone(t *testing.T) {
 }
 
 // Visibility timers pause while the cluster is down, so late acks count. A stopping consumer does not wait.
-func TestDoneIsToldAfterALongOutage(t *testing.T) {
+func TestAckIsSentAfterALongOutage(t *testing.T) {
 	t.Parallel()
 	for name, it := range map[string]struct {
 		away, stops, returns time.Duration

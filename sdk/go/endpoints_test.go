@@ -60,7 +60,7 @@ func TestEndpointsMoveOnFromOneThatFails(t *testing.T) {
 	require.Equal(t, "https://n2/rpc/Put", ask(t, e), "what the caller did wrong is no fault of the endpoint")
 }
 
-func TestLeadersAreGoneToAmongTheEndpointsAlone(t *testing.T) {
+func TestLeaderHintsUseOnlyConfiguredEndpoints(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		e := newEndpoints(servers{}, []string{"http://n1:1/base", "https://n2:2", "http://n3:3"})
@@ -135,7 +135,7 @@ func TestURLsAreChecked(t *testing.T) {
 }
 
 // Failovers are rate-limited while no endpoint has a leader.
-func TestDoubtsAreBounded(t *testing.T) {
+func TestFailoversAreRateLimited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		e := newEndpoints(servers{}, []string{"http://n1", "http://n2", "http://n3"})
@@ -159,7 +159,7 @@ func TestDoubtsAreBounded(t *testing.T) {
 	})
 }
 
-func TestAnEndpointIsLeftWhereNoCallGetsThrough(t *testing.T) {
+func TestEndpointFailsOverWhenNoCallSucceeds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		e := newEndpoints(servers{}, []string{"http://n1", "http://n2"})

@@ -13,7 +13,7 @@ import (
 )
 
 // Invalid UTF-8 fails immediately with a known outcome, without affecting the rest of the batch.
-func TestTextThatIsNone(t *testing.T) {
+func TestInvalidUTF8FailsImmediately(t *testing.T) {
 	t.Parallel()
 	s, kv := start(t, func(*flotillav1.Operation) *flotillav1.OperationResult { return putAnswer(2) })
 	var calls sync.WaitGroup

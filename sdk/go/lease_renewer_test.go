@@ -199,7 +199,7 @@ func TestWaitersLeaseOutlastsAnOutage(t *testing.T) {
 	})
 }
 
-func TestLostLeaseIsToldAtOnce(t *testing.T) {
+func TestLostLeaseIsReportedImmediately(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer(t, 9*time.Second)
@@ -221,7 +221,7 @@ func TestLostLeaseIsToldAtOnce(t *testing.T) {
 }
 
 // The loss is reported the notice period before expiration.
-func TestLostLeaseIsToldWithNotice(t *testing.T) {
+func TestLeaseLossIsReportedInAdvance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer(t, 9*time.Second)
@@ -283,7 +283,7 @@ func TestLeaseIsLostWhenItsTTLHasPassed(t *testing.T) {
 }
 
 // A client that only holds leases still fails over when renewals fail.
-func TestTheEndpointOfRenewalsIsJudged(t *testing.T) {
+func TestFailedRenewalsCauseAFailover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer(t, time.Minute)

@@ -10,7 +10,7 @@ import (
 )
 
 // The minimum hold time applies even if the holder releases early or exits.
-func TestLocksAreKeptForALeastTime(t *testing.T) {
+func TestLocksHonorTheMinimumHoldTime(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("least")
 	const least = 8 * time.Second // a release and an attempt to acquire must fit into it
@@ -50,7 +50,7 @@ func TestLocksAreKeptForALeastTime(t *testing.T) {
 	})
 }
 
-func TestLeastTimesAreChecked(t *testing.T) {
+func TestMinimumHoldTimeIsValidated(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("least-checked")
 	held, err := ns.Leases.Hold(t.Context(), time.Minute, nil)

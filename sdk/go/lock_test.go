@@ -112,7 +112,7 @@ func TestLocksAreSharedAndCounted(t *testing.T) {
 }
 
 // Two locks share one lease.
-func TestLocksGoWithALeaseOfTheCallers(t *testing.T) {
+func TestLocksCanShareTheCallersLease(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("callers-lease")
 	lease, err := ns.Leases.Hold(t.Context(), 10*time.Second, nil)
@@ -150,7 +150,7 @@ func TestLocksGoWithALeaseOfTheCallers(t *testing.T) {
 }
 
 // Release reports a lost lock and is idempotent, with either kind of lease.
-func TestReleaseTellsOfALoss(t *testing.T) {
+func TestReleaseReportsALostLock(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("release")
 	lease, err := ns.Leases.Hold(t.Context(), time.Minute, nil)
@@ -181,7 +181,7 @@ func TestReleaseTellsOfALoss(t *testing.T) {
 }
 
 // A force-removed waiter gets an error. A waiter whose lease expired rejoins.
-func TestWhoIsPutOutOfTheLineIsTold(t *testing.T) {
+func TestRemovedWaiterGetsAnError(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("put-out")
 	held, err := ns.Locks.Acquire(t.Context(), "a", nil)
@@ -224,7 +224,7 @@ type onTheWay func(*http.Request) (*http.Response, error)
 func (do onTheWay) Do(req *http.Request) (*http.Response, error) { return do(req) }
 
 // A join gets a new lease if its lease has expired, and a non-blocking join returns in time.
-func TestJoiningALine(t *testing.T) {
+func TestJoiningAWaitQueue(t *testing.T) {
 	t.Parallel()
 	ns, server := wholeNamespace("joining"), newCutter()
 	with := func(timeout time.Duration, way onTheWay) *flotilla.Locks {
@@ -402,7 +402,7 @@ func TestHoldersHearOfAForcedRelease(t *testing.T) {
 }
 
 // A force-release is also detected after a stream failure, and without streams.
-func TestHoldersHearOfAForcedReleaseOverAnyWay(t *testing.T) {
+func TestForcedReleaseIsDetectedOnAnyTransport(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("forced-way")
 	take := func(name string, client connect.HTTPClient, ttl time.Duration) *flotilla.Lock {

@@ -123,7 +123,7 @@ func mistakes(t *testing.T) map[string]struct {
 }
 
 // Configuration errors are returned immediately for every kind of call.
-func TestMistakesAreToldAtOnce(t *testing.T) {
+func TestMisconfigurationFailsImmediately(t *testing.T) {
 	t.Parallel()
 	for name, mistake := range mistakes(t) {
 		t.Run(name, func(t *testing.T) {
@@ -158,7 +158,7 @@ func (lostLease) GetLease(context.Context, *flotillav1.GetLeaseRequest) (*flotil
 }
 
 // A not-found error from an RPC does not mean that the URL is wrong.
-func TestWhatIsNotFoundIsNoMistake(t *testing.T) {
+func TestNotFoundIsNotAMisconfiguration(t *testing.T) {
 	t.Parallel()
 	_, handler := flotillav1connect.NewLeaseServiceHandler(lostLease{})
 	client, err := flotilla.New(flotilla.Config{URL: "http://n1", APIKey: "flk_test", HTTPClient: nodes{"n1": {handler: handler}}})
@@ -169,7 +169,7 @@ func TestWhatIsNotFoundIsNoMistake(t *testing.T) {
 	require.ErrorContains(t, err, "no such lease")
 }
 
-func TestAMistakeAtOneServerLeavesTheOthers(t *testing.T) {
+func TestMisconfiguredServerDoesNotAffectOthers(t *testing.T) {
 	t.Parallel()
 	wrong := mistakes(t)["a web page"].config.URL
 	s := httptest.NewUnstartedServer(nil)
@@ -199,7 +199,7 @@ func (r *rotating) Do(req *http.Request) (*http.Response, error) {
 }
 
 // A running watch survives a bad certificate rotation, however long the fix takes.
-func TestAWatchWaitsForAMistakeToBeMended(t *testing.T) {
+func TestWatchSurvivesABadCertificateRotation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		node := &watchServer{parts: []watchPart{

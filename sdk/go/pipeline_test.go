@@ -156,7 +156,7 @@ func putThrough(t *testing.T, servers nodes, urls ...string) (put func(), kv *fl
 	}, kv
 }
 
-func TestAStreamThatNobodyUsesIsEnded(t *testing.T) {
+func TestIdleStreamIsClosed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := &node{}
@@ -236,7 +236,7 @@ func TestOperationsGoToTheLeader(t *testing.T) {
 }
 
 // A partitioned node keeps reporting that there is no leader.
-func TestANodeThatIsCutOffIsLeft(t *testing.T) {
+func TestClientLeavesAPartitionedNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n1, n2 := &node{cutOff: true}, &node{}

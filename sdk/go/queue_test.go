@@ -16,7 +16,7 @@ import (
 )
 
 // Concurrent sends are batched, and each gets its own result.
-func TestSendsTravelTogether(t *testing.T) {
+func TestConcurrentSendsAreBatched(t *testing.T) {
 	t.Parallel()
 	q := wholeNamespace("sends-together").Queue("q")
 	var all sync.WaitGroup
@@ -49,7 +49,7 @@ func TestSendsTravelTogether(t *testing.T) {
 }
 
 // An invalid message does not fail the rest of its batch.
-func TestNobodyIsRefusedForAnother(t *testing.T) {
+func TestInvalidMessageDoesNotFailItsBatch(t *testing.T) {
 	t.Parallel()
 	q := wholeNamespace("refused-alone").Queue("q")
 	var all sync.WaitGroup
@@ -145,7 +145,7 @@ func TestHandlersSettleMessagesThemselves(t *testing.T) {
 }
 
 // Consumers extend slow messages and nack failed messages.
-func TestConsumersKeepWhatTheyHave(t *testing.T) {
+func TestConsumersExtendAndNackMessages(t *testing.T) {
 	t.Parallel()
 	q := wholeNamespace("consumers-keep").Queue("q")
 	for _, body := range []string{"slow", "panics", "fails"} {

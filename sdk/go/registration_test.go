@@ -28,7 +28,7 @@ func awaitInstances(t *testing.T, r *flotilla.Registry, service string, as func(
 	return nil
 }
 
-func TestRegistrationsGoOn(t *testing.T) {
+func TestRegistrationSurvivesALostLease(t *testing.T) {
 	ns := wholeNamespace("registrations")
 	r, err := ns.Registry.Register(t.Context(), flotilla.Instance{Service: "a", Address: "10.0.0.1"}, nil)
 	require.NoError(t, err)
@@ -89,7 +89,7 @@ type meddling func(*http.Request) (*http.Response, error)
 func (m meddling) Do(r *http.Request) (*http.Response, error) { return m(r) }
 
 // Re-registration survives another lost lease and lost responses.
-func TestRegisteringAgainOutlastsTroubles(t *testing.T) {
+func TestReregistrationSurvivesFailures(t *testing.T) {
 	ns := wholeNamespace("again")
 	revoke := func() error {
 		for id, err := range ns.Leases.List(t.Context()) {
@@ -137,7 +137,7 @@ func TestRegisteringAgainOutlastsTroubles(t *testing.T) {
 	require.NoError(t, r.Deregister(t.Context()))
 }
 
-func TestPickGoesByZoneAndWeight(t *testing.T) {
+func TestPickUsesZoneAndWeight(t *testing.T) {
 	t.Parallel()
 	count := func(instances []flotilla.Instance, zone string) string {
 		chosen := make([]int, len(instances)+1)
@@ -161,7 +161,7 @@ func TestPickGoesByZoneAndWeight(t *testing.T) {
 }
 
 // Unreachable instances are skipped for every kind of request.
-func TestTransportsFindAnother(t *testing.T) {
+func TestTransportsSkipUnreachableInstances(t *testing.T) {
 	ns := wholeNamespace("transports")
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = fmt.Fprint(w, r.Host, r.ContentLength) }))
 	defer server.Close()

@@ -85,7 +85,7 @@ func (m *moody) begin() {
 }
 
 // Long-running operations survive a tenant suspension and catch up afterward.
-func TestRefusalsEndNothingThatLasts(t *testing.T) {
+func TestLongRunningCallsSurviveASuspension(t *testing.T) {
 	t.Parallel()
 	admin := wholeNamespace("refusals")
 	way := newMoody(refused(connect.CodePermissionDenied, flotillav1.Reason_REASON_TENANT_SUSPENDED))

@@ -13,7 +13,7 @@ import (
 )
 
 // Measures how long each error is retried, up to an hour.
-func TestWhatEndsWhatLasts(t *testing.T) {
+func TestRetryDurationOfEachError(t *testing.T) {
 	t.Parallel()
 	const forGood = time.Hour
 	told := func(reason flotillav1.Reason) error { return &Error{Reason: reason} }

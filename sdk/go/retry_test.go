@@ -13,7 +13,7 @@ import (
 )
 
 // One stream failure must not exhaust the retry budget, even with thousands of calls.
-func TestOneCutCostsOne(t *testing.T) {
+func TestStreamFailureDoesNotExhaustTheRetryBudget(t *testing.T) {
 	t.Parallel()
 	var b retryBudget
 	b.init()

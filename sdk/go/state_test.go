@@ -113,7 +113,7 @@ func (heldLock) AwaitLock(ctx context.Context, req *flotillav1.AwaitLockRequest)
 }
 
 // A blocked waiter detects recovery within ten seconds, even if nothing changes.
-func TestWhatWaitsTellsThatARefusalIsOver(t *testing.T) {
+func TestBlockedWaiterDetectsRecovery(t *testing.T) {
 	t.Parallel()
 	for name, waits := range map[string]func(context.Context, *flotilla.Namespace){
 		"a watch": func(ctx context.Context, ns *flotilla.Namespace) {

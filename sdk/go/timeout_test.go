@@ -32,7 +32,7 @@ func (a *awayUntil) Do(req *http.Request) (*http.Response, error) {
 }
 
 // Calls are retried until their deadline, and report whether the outcome is unknown.
-func TestCallsTryForAsLongAsTheirCallerSays(t *testing.T) {
+func TestCallsAreRetriedUntilTheirDeadline(t *testing.T) {
 	t.Parallel()
 	put := func(t *testing.T, kv *flotilla.KV, timeout time.Duration) (took time.Duration, err error) {
 		t.Helper()
@@ -138,7 +138,7 @@ func TestManyRetriesAreSpread(t *testing.T) {
 }
 
 // An interrupted call also reports why its last attempt failed.
-func TestACallThatIsGivenUpSaysSo(t *testing.T) {
+func TestInterruptedCallReportsItsLastError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, err := flotilla.New(flotilla.Config{URL: "http://n1", APIKey: "flk_test", HTTPClient: &awayUntil{back: time.Now().Add(time.Hour)}})

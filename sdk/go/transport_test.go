@@ -11,7 +11,7 @@ import (
 )
 
 // The HTTP/1.1 fallback is rechecked, even under constant load.
-func TestAServerThatSpeaksHTTP2NowIsFoundOut(t *testing.T) {
+func TestHTTP1FallbackIsRechecked(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewUnstartedServer(http.NotFoundHandler())
 	s.Config.Protocols = new(http.Protocols)

@@ -133,7 +133,7 @@ func (s *watchServer) revisionsAsked() []uint64 {
 	return revisions
 }
 
-func TestAWatchGoesOnWhereItWas(t *testing.T) {
+func TestWatchResumesAtItsLastPosition(t *testing.T) {
 	t.Parallel()
 	lost := connect.NewError(connect.CodeUnavailable, errors.New("the connection is lost"))
 	s, client := startWatch(t,
@@ -154,7 +154,7 @@ func TestAWatchGoesOnWhereItWas(t *testing.T) {
 	require.Equal(t, "p/", string(s.asked[0].GetRange().GetPrefix()))
 }
 
-func TestAWatchEndsWithWhatCannotBeTriedAgain(t *testing.T) {
+func TestWatchEndsOnAPermanentError(t *testing.T) {
 	t.Parallel()
 	_, client := startWatch(t, watchPart{answers: []*flotillav1.WatchResponse{
 		created(4), ended(flotillav1.Reason_REASON_REVISION_COMPACTED, map[string]string{"compact_revision": "9"}),
@@ -172,7 +172,7 @@ func TestAWatchEndsWithWhatCannotBeTriedAgain(t *testing.T) {
 }
 
 // A watch is read-only, so its outcome is never unknown.
-func TestAnInterruptedWatchLeavesNoDoubt(t *testing.T) {
+func TestInterruptedWatchHasAKnownOutcome(t *testing.T) {
 	t.Parallel()
 	_, client := startWatch(t,
 		watchPart{answers: []*flotillav1.WatchResponse{created(4)}, err: connect.NewError(connect.CodeUnavailable, errors.New("the connection is lost"))},

@@ -54,7 +54,7 @@ func (p *pieces) Read(b []byte) (int, error) {
 }
 
 // Nothing is lost or changed, whatever the sizes of messages, writes and reads are.
-func TestWholeMessagesAreAllThatWasWritten(t *testing.T) {
+func TestWholeMessagesPreserveAllBytes(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		var written []byte

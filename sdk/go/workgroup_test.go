@@ -57,7 +57,7 @@ func TestWorkersHearThatTheyHaveLostTheirPartitions(t *testing.T) {
 }
 
 // A failed partition is retried with backoff, without affecting the others.
-func TestOnePartitionThatFailsIsBegunAgain(t *testing.T) {
+func TestFailedPartitionIsRetried(t *testing.T) {
 	t.Parallel()
 	ns := wholeNamespace("one-fails")
 	ctx, stop := context.WithCancel(t.Context())

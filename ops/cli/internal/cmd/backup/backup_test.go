@@ -36,7 +36,7 @@ func TestRewindWarnsOnOlderClusters(t *testing.T) {
 }
 
 // The state shows a backup's dependencies and missing parts.
-func TestListTellsWhatBackupsNeed(t *testing.T) {
+func TestListShowsBackupDependencies(t *testing.T) {
 	t.Parallel()
 	require.Empty(t, stateText(backupJSON{}, ""))
 	require.Equal(t, "verified, encrypted, based on acme.live.1", stateText(backupJSON{Encrypted: true, Base: "acme.live.1"}, "verified"))
@@ -89,7 +89,7 @@ func (halfRestored) ExportTenant(_ context.Context, req *adminv1.ExportTenantReq
 }
 
 // An incomplete backup is an error, but is kept.
-func TestCreateFailsWithWhatIsMissing(t *testing.T) {
+func TestCreateReportsAnIncompleteBackup(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	place := backup.Dir(t.TempDir())

@@ -31,7 +31,7 @@ func TestLogFormat(t *testing.T) {
 }
 
 // Lines go to a rotated file until the rotation is detected.
-func TestLogFileIsMadeAnew(t *testing.T) {
+func TestLogFileIsReopenedAfterRotation(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "access.log")
 	l, err := openLogFile(path)
@@ -67,7 +67,7 @@ func TestNamesInCapitalLetters(t *testing.T) {
 }
 
 // If the value is omitted, the next flag must not be used as a file name.
-func TestLogFileIsNoFlag(t *testing.T) {
+func TestFlagIsNotUsedAsTheLogFileName(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	_, err := openLogFile("--slow-operation=1s")

@@ -23,7 +23,7 @@ import (
 )
 
 // Any output of a check makes a valid note, and a failed update is reported once.
-func TestHealthIsSaid(t *testing.T) {
+func TestHealthCheckResultsAreReported(t *testing.T) {
 	t.Parallel()
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
