@@ -140,7 +140,7 @@ func (q *Queue) CancelJob(ctx context.Context, ref JobRef) error {
 // ErrMessageNotFound if its message has been deleted.
 func (q *Queue) RetryJob(ctx context.Context, ref JobRef) error {
 	job, err := q.jobWithMessage(ctx, ref)
-	if err != nil || job.State == JobReady {
+	if err != nil {
 		return err
 	}
 	holder := &Queue{client: q.client, namespace: q.namespace, name: job.CurrentQueue}

@@ -261,6 +261,28 @@ func TestJobLookupReadsAFixedNumberOfRows(t *testing.T) {
 	require.Equal(t, []int{2, 2, 2, 2, 2}, reads)
 }
 
+func TestFailedJobIsNotRetriedAfterItsReplacement(t *testing.T) {
+	t.Parallel()
+	n := newTracked(t, &flotillav1.QueueSettings{})
+	n.send(debounced("old", 0, 0))
+	running := n.receive("q", 1)
+	newer := n.send(debounced("new", 0, 0))[0]
+	n.nack(time.Second, false, running...)
+	n.pass(time.Second)
+	require.Equal(t, "new", bodies(n.receive("q", 10)))
+	require.Equal(t, newer.GetId(), n.job(running[0].GetId()).GetReplacedBy())
+}
+
+func TestLateSQSDeleteCompletesTheJob(t *testing.T) {
+	t.Parallel()
+	n := newTracked(t, &flotillav1.QueueSettings{})
+	id := n.send(text("a")...)[0].GetId()
+	n.receive("q", 1)
+	n.pass(time.Minute)
+	do[*flotillav1.CancelMessageResponse](n, &flotillav1.CancelMessageRequest{Queue: "q", Id: id, CameBack: &flotillav1.CameBack{}})
+	require.Equal(t, jobDone, n.job(id).GetState())
+}
+
 func TestJobFieldsAreIgnoredBelowLevel12(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t, nil)

@@ -245,7 +245,11 @@ func cancel(tx procedure.Tx, req *flotillav1.CancelMessageRequest) (*flotillav1.
 		q.takeOut(found)
 		q.leave(found.QueueMessage)
 	}
-	if j != nil {
+	switch {
+	case j == nil:
+	case req.GetCameBack() != nil && j.GetAttempts() > 0: // an SQS consumer deletes the message after its visibility timeout
+		q.endJob(j.id, jobEnd{state: jobDone})
+	default:
 		q.endJob(j.id, jobEnd{state: jobCanceled})
 	}
 	q.Counts.Canceled++

@@ -49,12 +49,10 @@ func (q *queue) checkCapacity(replaced *spot) error {
 func (q *queue) replace(old *spot, m *internalv1.QueueMessage, sent *flotillav1.NewMessage, when moment) {
 	procedure.WriteRow(q.tx, q.uniqueKey(m.GetUniqueKey()), &internalv1.QueueDedup{MessageId: m.GetMessage().GetId()})
 	var waitedMS uint64
-	if old != nil {
+	if m.FirstSentMs = q.tx.TimeMS(); old != nil {
 		m.FirstSentMs = cmp.Or(old.GetFirstSentMs(), uint64(old.GetMessage().GetSentAt().AsTime().UnixMilli()))
 		waitedMS = q.tx.TimeMS() - min(q.tx.TimeMS(), m.GetFirstSentMs())
-		q.Counts.Canceled++
-		q.notifyOwner(old.QueueMessage)
-		q.endJob(jobID(old.QueueMessage), jobEnd{state: jobCanceled, reason: reasonReplaced, replacedBy: m.GetMessage().GetId()})
+		q.replaced(old.QueueMessage, m.GetMessage().GetId())
 	}
 	if leftMS := max(ms(sent.GetMaxWait()), waitedMS) - waitedMS; sent.GetMaxWait() != nil && leftMS < q.until(when) {
 		when = q.after(leftMS)
@@ -69,6 +67,26 @@ func (q *queue) replace(old *spot, m *internalv1.QueueMessage, sent *flotillav1.
 		q.takeOut(old)
 		q.add(m, when)
 	}
+}
+
+func (q *queue) replaced(old *internalv1.QueueMessage, by uint64) {
+	q.Counts.Canceled++
+	q.notifyOwner(old)
+	q.endJob(jobID(old), jobEnd{state: jobCanceled, reason: reasonReplaced, replacedBy: by})
+}
+
+// superseded cancels the retry of a message that was sent with replace, if a newer message holds its key. Otherwise the older body
+// could be processed last.
+func (q *queue) superseded(m *internalv1.QueueMessage) bool {
+	if m.GetFirstSentMs() == 0 || m.GetMessage().GetDeadFrom() != "" {
+		return false
+	}
+	newer := q.holder(m.GetUniqueKey())
+	if newer <= m.GetMessage().GetId() {
+		return false
+	}
+	q.replaced(m, newer)
+	return true
 }
 
 // overwrite gives a message the position of the available message that it replaces. At the end of a backlog, a message that is

@@ -299,6 +299,9 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 		return
 	}
 
+	if q.superseded(m) {
+		return
+	}
 	q.claim(m)
 	if why.delayMS > 0 && !settings.GetFifo() {
 		q.delay(m, q.after(why.delayMS))

@@ -367,7 +367,7 @@ export class Queue {
     const holder = new Queue(this.#connection, this.namespace, currentQueue);
     if (state === "dead") {
       await holder.redriveMessage(id, { ...options, to: queue });
-    } else if (state !== "ready") {
+    } else {
       await holder.reschedule(id, options);
     }
   }

@@ -366,7 +366,7 @@ class AsyncQueue:
         info = await self._job(job)
         if info.state == "dead":
             await self._write("RedriveMessage", {**_message_of(info), "to": info.queue})
-        elif info.state != "ready":
+        else:
             await self._write("RescheduleMessage", _message_of(info))
 
     def __repr__(self) -> str:
