@@ -82,7 +82,7 @@ func (h *pushHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err == nil && status == http.StatusNoContent && len(m.result()) > 0 {
 		w.Header().Set("Flotilla-Result", "body")
 		w.Header().Set("Content-Type", "application/octet-stream")
-		_, _ = w.Write(m.result()) // if the response is lost, the message is redelivered
+		_, _ = w.Write(m.result()) //nolint:gosec // not HTML, and only for a signed request; if the response is lost, the message is redelivered
 		return
 	}
 	if err == nil {

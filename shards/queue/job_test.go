@@ -242,7 +242,7 @@ func TestReplacementsBehindAWaitingMessageAreBounded(t *testing.T) {
 	n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true})
 	n.Most = 5
 	n.send(text("first")...)
-	for _, key := range strings.Fields(strings.Repeat("a b ", 50)) {
+	for key := range strings.FieldsSeq(strings.Repeat("a b ", 50)) {
 		n.send(&flotillav1.NewMessage{UniqueKey: key, UniqueUntil: flotillav1.UniqueUntil_UNIQUE_UNTIL_BEGUN, Replace: true})
 	}
 	require.Less(t, len(n.Rows), 20)

@@ -107,12 +107,13 @@ func (p *triggeredPair) catchUp(t *rapid.T) {
 
 // sortExpired sorts each run of keys that expired in one revision, because their order is unspecified.
 func sortExpired(changes []model.KeyChange) []model.KeyChange {
-	for start, end := 0, 0; start < len(changes); start = max(end, start+1) {
-		end = start
+	for start := 0; start < len(changes); {
+		end := start
 		for end < len(changes) && changes[end].Kind == "expire" && changes[end].Revision == changes[start].Revision {
 			end++
 		}
 		slices.SortFunc(changes[start:end], func(a, b model.KeyChange) int { return cmp.Compare(a.Key, b.Key) })
+		start = max(end, start+1)
 	}
 	return changes
 }
