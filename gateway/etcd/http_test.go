@@ -436,11 +436,17 @@ func TestUnreadJSONResponses(t *testing.T) {
 	status, answer := c.post("/v3/kv/range", all)
 	require.Equal(t, http.StatusTooManyRequests, status)
 	require.Equal(t, "etcdserver: too many requests", answer["message"])
-	require.Eventually(t, func() bool {
+	// Each attempt reads 12 MiB, which is slow with the race detector. The wait is therefore limited by attempts, not by time.
+	retry := time.NewTicker(time.Second)
+	defer retry.Stop()
+	for attempt := 1; ; attempt++ {
+		<-retry.C
 		response := c.ask(http.MethodPost, "/v3/kv/range", all)
-		read, err := io.Copy(io.Discard, response.body)
-		return response.status == http.StatusOK && err == nil && read > 12<<20
-	}, waitMax, pollEvery)
+		if read, err := io.Copy(io.Discard, response.body); response.status == http.StatusOK && err == nil && read > 12<<20 {
+			break
+		}
+		require.Less(t, attempt, 30, "the unread response still counts")
+	}
 }
 
 // JSON has a separate size limit, because it uses several times as much memory.
