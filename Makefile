@@ -70,7 +70,7 @@ SLOWEST := ./sdk/go ./gateway ./gateway/peer ./gateway/etcd ./ops/cli ./catalog 
 # The slowest system tests. They would nearly double the duration of `make test`, so `make test-system` runs them.
 SYSTEM := ./tests/e2e ./tests/chaos ./tests/linear ./tests/isolation
 # The packages that `make test-race` covers, and the cluster tests through which it covers a whole node.
-CONCURRENT := ./internal/... ./catalog ./gateway/etcd ./gateway/gather ./gateway/intercept ./gateway/meter ./gateway/route ./gateway/unread ./gateway/watching \
+CONCURRENT := ./internal/... ./catalog ./catalog/internal/store ./gateway/etcd ./gateway/gather ./gateway/intercept ./gateway/meter ./gateway/route ./gateway/unread ./gateway/watching \
 	./gateway/peer ./placement ./sdk/go ./shards/host/... ./shards/raftlog ./shards/store/... ./shards/transport ./shards/turns ./shards/watch
 CONCURRENT_CLUSTERS := TestRollingRestartFailsNoCall|TestWipedNodeIsFilledAgain
 # It also runs the tests that depend on cgo, because it is the only target that builds with it.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	"github.com/flotillakv/flotilla/internal/waitlock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -13,7 +14,7 @@ import (
 
 // allocator assigns shards to new namespaces, and numbers to new namespaces and tenants.
 type allocator struct {
-	*store
+	*common
 
 	// mu is held while namespaces are created or deleted, so that this node's changes do not conflict with
 	// each other.
@@ -22,7 +23,7 @@ type allocator struct {
 
 // placer makes the allocations of one transaction. It puts each new namespace on the shard with the fewest.
 type placer struct {
-	cluster record[*internalv1.ClusterRecord]
+	cluster store.Record[*internalv1.ClusterRecord]
 	shards  []shardRecord
 	// changed is true once a number has been allocated.
 	changed bool
@@ -30,7 +31,7 @@ type placer struct {
 
 // newPlacer reads the cluster and shard records. The caller must hold mu.
 func (a *allocator) newPlacer(ctx context.Context) (*placer, error) {
-	cluster, err := a.readCluster(ctx)
+	cluster, err := a.store.ReadCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -39,10 +40,10 @@ func (a *allocator) newPlacer(ctx context.Context) (*placer, error) {
 }
 
 // place adds the creation of a namespace to t, or returns ErrNoShard.
-func (p *placer) place(t *change, tenant tenancy.TenantID, name string, now time.Time) error {
+func (p *placer) place(t *store.Txn, tenant tenancy.TenantID, name string, now time.Time) error {
 	r, err := p.allocate(now)
 	if err == nil {
-		t.replace(namespaceKey(tenant, name), 0, r)
+		t.Replace(store.NamespaceKey(tenant, name), 0, r)
 	}
 	return err
 }
@@ -54,17 +55,17 @@ func (p *placer) allocate(now time.Time) (*internalv1.NamespaceRecord, error) {
 	}
 	shard := emptiest(p.shards)
 	shard.chosen, p.changed = true, true
-	shard.message.Namespaces++
+	shard.Message.Namespaces++
 	return &internalv1.NamespaceRecord{
-		Id: nextNumber(p.cluster.message, now), ShardId: uint64(shard.id), Epoch: firstEpoch, CreateTimeMs: uint64(now.UnixMilli()),
+		Id: nextNumber(p.cluster.Message, now), ShardId: uint64(shard.id), Epoch: store.FirstEpoch, CreateTimeMs: uint64(now.UnixMilli()),
 	}, nil
 }
 
 // number assigns a number to a new tenant.
 func (p *placer) number(r *internalv1.TenantRecord) {
-	p.cluster.message.LastTenantNumber++
-	r.Number = p.cluster.message.GetLastTenantNumber()
-	if p.cluster.message.GetLevel() < machine.LevelTenantNumbers {
+	p.cluster.Message.LastTenantNumber++
+	r.Number = p.cluster.Message.GetLastTenantNumber()
+	if p.cluster.Message.GetLevel() < machine.LevelTenantNumbers {
 		// Older nodes write usage under the tenant's name. The rows of the current hour may belong to a previous
 		// tenant with that name.
 		r.NamedUsageHour = r.GetCreateTimeMs()/hourMS + 1
@@ -74,20 +75,20 @@ func (p *placer) number(r *internalv1.TenantRecord) {
 
 // finish adds the updated counters to t. Changing a shard's record also changes the cluster's record, so the
 // commit does not have to compare the unchanged shards.
-func (p *placer) finish(t *change) {
+func (p *placer) finish(t *store.Txn) {
 	if !p.changed {
 		return
 	}
-	t.replace(clusterKey, p.cluster.revision, p.cluster.message)
+	t.Replace(store.ClusterKey, p.cluster.Revision, p.cluster.Message)
 	for _, s := range p.shards {
 		if s.chosen {
-			t.replace(shardKey(s.id), s.revision, s.message)
+			t.Replace(store.ShardKey(s.id), s.Revision, s.Message)
 		}
 	}
 }
 
 // reserve allocates a namespace in t and returns its record, which the caller writes. The caller must hold mu.
-func (a *allocator) reserve(ctx context.Context, t *change) (*internalv1.NamespaceRecord, error) {
+func (a *allocator) reserve(ctx context.Context, t *store.Txn) (*internalv1.NamespaceRecord, error) {
 	placer, err := a.newPlacer(ctx)
 	if err != nil {
 		return nil, err
@@ -118,28 +119,28 @@ func PassOver(cluster *internalv1.ClusterRecord, now time.Time) {
 // fencing tokens that they can have issued. From LevelBeginnings on, namespaces that are created or restored later begin well above
 // the floor. Below that level, new namespaces begin at 1 and restores rely on the clock alone, so the floor has no margin for clock skew.
 func (a *allocator) SkipLost(ctx context.Context) (floor uint64, namespaces map[shards.ShardID][]tenancy.NamespaceID, err error) {
-	cluster, err := a.readCluster(ctx)
+	cluster, err := a.store.ReadCluster(ctx)
 	if err != nil {
 		return 0, nil, err
 	}
 	now, namespaces := a.now(), make(map[shards.ShardID][]tenancy.NamespaceID)
 	moment := momentOf(now)
-	_, err = listAs(ctx, a.store, span{prefix: namespacesPrefix}, func(_ string, r record[*internalv1.NamespaceRecord]) error {
-		beginAbove(cluster.message, r.message, now)
-		if r.message.GetRestoredRevision() != 0 {
-			moment = max(moment, reachedAtMost(r.message, now))
+	_, err = store.ListAs(ctx, a.store, store.Span{Prefix: store.NamespacesPrefix}, func(_ string, r store.Record[*internalv1.NamespaceRecord]) error {
+		beginAbove(cluster.Message, r.Message, now)
+		if r.Message.GetRestoredRevision() != 0 {
+			moment = max(moment, reachedAtMost(r.Message, now))
 		}
-		shard := shards.ShardID(r.message.GetShardId())
-		namespaces[shard] = append(namespaces[shard], tenancy.NamespaceID(r.message.GetId()))
+		shard := shards.ShardID(r.Message.GetShardId())
+		namespaces[shard] = append(namespaces[shard], tenancy.NamespaceID(r.Message.GetId()))
 		return nil
 	})
 	if err != nil {
 		return 0, nil, err
 	}
-	PassOver(cluster.message, now)
-	floor = max(cluster.message.GetNextNamespaceId(), moment) * machine.RevisionsPerMS
-	PassOver(cluster.message, now)
-	return floor, namespaces, a.commitOne(ctx, clusterKey, cluster.revision, cluster.message)
+	PassOver(cluster.Message, now)
+	floor = max(cluster.Message.GetNextNamespaceId(), moment) * machine.RevisionsPerMS
+	PassOver(cluster.Message, now)
+	return floor, namespaces, a.store.CommitOne(ctx, store.ClusterKey, cluster.Revision, cluster.Message)
 }
 
 // RaiseLevel raises a cluster's feature level. It skips numbers on reaching LevelBeginnings, because earlier

@@ -11,14 +11,15 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// auditCatalog reads the audit log. The store writes the entries, as part of each change.
+// auditCatalog reads the audit log. Entries are written as part of each change (audit_write.go).
 type auditCatalog struct {
-	*store
+	*common
 }
 
 // Act describes an administrative action for the audit log.
@@ -98,13 +99,13 @@ func (f *AuditFilter) isFromAddress(entry *adminv1.AuditEntry) bool {
 }
 
 // span returns the range of IDs that the filter selects under a prefix.
-func (f *AuditFilter) span(prefix string) span {
-	part := span{prefix: prefix, before: f.Before, newestFirst: true, limit: uint64(f.Limit)}
+func (f *AuditFilter) span(prefix string) store.Span {
+	part := store.Span{Prefix: prefix, Before: f.Before, NewestFirst: true, Limit: uint64(f.Limit)}
 	if !f.Since.IsZero() {
-		part.after = auditID(f.Since, "")
+		part.After = store.AuditID(f.Since, "")
 	}
-	if end := auditID(f.Until, ""); !f.Until.IsZero() && (part.before == "" || end < part.before) {
-		part.before = end
+	if end := store.AuditID(f.Until, ""); !f.Until.IsZero() && (part.Before == "" || end < part.Before) {
+		part.Before = end
 	}
 	return part
 }
@@ -116,38 +117,38 @@ const auditVisitedMax = 10_000
 // filter, any page can be short or empty.
 func (c *auditCatalog) ListAudit(ctx context.Context, f AuditFilter) (list []*adminv1.AuditEntry, next string, err error) {
 	if f.Number != 0 {
-		cluster, err := c.readCluster(ctx)
+		cluster, err := c.store.ReadCluster(ctx)
 		if err != nil {
 			return nil, "", err
 		}
-		if cluster.message.GetAuditIndexed() {
+		if cluster.Message.GetAuditIndexed() {
 			return c.listIndexed(ctx, f)
 		}
 	}
-	return filterAudit(ctx, f, auditPrefix, c.readAudit)
+	return filterAudit(ctx, f, store.AuditPrefix, c.readAudit)
 }
 
 // An auditReader returns the entries in a span, with their IDs, and whether there are more.
-type auditReader func(context.Context, span) (entries []*adminv1.AuditEntry, more bool, err error)
+type auditReader func(context.Context, store.Span) (entries []*adminv1.AuditEntry, more bool, err error)
 
 // filterAudit reads entries until a page is full, or until it has visited auditVisitedMax.
 func filterAudit(ctx context.Context, f AuditFilter, prefix string, read auditReader) (list []*adminv1.AuditEntry, next string, err error) {
 	part := f.span(prefix)
-	if part.before != "" && part.before <= part.after {
+	if part.Before != "" && part.Before <= part.After {
 		return nil, "", nil
 	}
-	for visited := 0; visited < auditVisitedMax; part.limit = min(2*part.limit, pageMax) {
+	for visited := 0; visited < auditVisitedMax; part.Limit = min(2*part.Limit, store.PageMax) {
 		entries, more, err := read(ctx, part)
 		if err != nil {
 			return nil, "", err
 		}
 		for i, entry := range entries {
-			if part.before = entry.GetId(); !f.passes(entry) {
+			if part.Before = entry.GetId(); !f.passes(entry) {
 				continue
 			}
 			entry.Time = timestamppb.New(auditTime(entry.GetId()))
 			if list = append(list, entry); len(list) == f.Limit && (more || i < len(entries)-1) {
-				return list, part.before, nil
+				return list, part.Before, nil
 			}
 		}
 		if !more {
@@ -155,12 +156,12 @@ func filterAudit(ctx context.Context, f AuditFilter, prefix string, read auditRe
 		}
 		visited += len(entries)
 	}
-	return list, part.before, nil
+	return list, part.Before, nil
 }
 
-func (c *auditCatalog) readAudit(ctx context.Context, part span) (entries []*adminv1.AuditEntry, more bool, err error) {
-	more, err = listAs(ctx, c.store, part, func(id string, r record[*internalv1.AuditRecord]) error {
-		entries = append(entries, auditEntryOf(id, r.message))
+func (c *auditCatalog) readAudit(ctx context.Context, part store.Span) (entries []*adminv1.AuditEntry, more bool, err error) {
+	more, err = store.ListAs(ctx, c.store, part, func(id string, r store.Record[*internalv1.AuditRecord]) error {
+		entries = append(entries, auditEntryOf(id, r.Message))
 		return nil
 	})
 	return entries, more, err

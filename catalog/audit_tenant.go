@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -66,30 +67,23 @@ func isOfTenant(actor string) bool {
 
 // listIndexed lists the entries of the tenant f.Number.
 func (c *auditCatalog) listIndexed(ctx context.Context, f AuditFilter) ([]*adminv1.AuditEntry, string, error) {
-	prefix := tenantAuditPrefix(f.Number)
+	prefix := store.TenantAuditPrefix(f.Number)
 	f.Number = 0 // the index also has entries that predate numbers
 	return filterAudit(ctx, f, prefix, c.readIndexed)
 }
 
-func (c *auditCatalog) readIndexed(ctx context.Context, part span) (entries []*adminv1.AuditEntry, more bool, err error) {
+func (c *auditCatalog) readIndexed(ctx context.Context, part store.Span) (entries []*adminv1.AuditEntry, more bool, err error) {
 	var ids []string
-	more, err = c.list(ctx, part, func(id string, _ *flotillav1.KeyValue) error {
+	more, err = c.store.List(ctx, part, func(id string, _ *flotillav1.KeyValue) error {
 		ids = append(ids, id)
 		return nil
 	})
 	if err != nil {
 		return nil, false, err
 	}
-	records, err := readEach[internalv1.AuditRecord](ctx, c.store, ids, func(id string) string { return auditPrefix + id })
+	records, err := store.ReadEach[internalv1.AuditRecord](ctx, c.store, ids, func(id string) string { return store.AuditPrefix + id })
 	for i, r := range records {
-		entries = append(entries, auditEntryOf(ids[i], r.message))
+		entries = append(entries, auditEntryOf(ids[i], r.Message))
 	}
 	return entries, more, err
-}
-
-// indexAudit adds an entry to a tenant's index, unless the number is 0.
-func (t *change) indexAudit(tenant tenancy.TenantNumber, id string) {
-	if tenant != 0 {
-		t.put(tenantAuditPrefix(tenant)+id, nil)
-	}
 }

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	"github.com/flotillakv/flotilla/internal/waitlock"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -14,9 +15,16 @@ import (
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
+// Shards know namespaces only by number, so an index maps numbers to names. An entry is written with the
+// namespace's record and removed with its data. Older versions wrote no entries, so Index backfills them once.
+// Until then, lookups scan all names. Billing uses a similar index of tenants.
+
+// indexedMax limits the records that one call of Index processes.
+const indexedMax = 500
+
 // backfillCatalog adds the tenant numbers and index entries that older versions did not write.
 type backfillCatalog struct {
-	*store
+	*common
 	allocator *allocator
 	moves     *moveCatalog
 
@@ -29,17 +37,6 @@ type backfillCatalog struct {
 	indexed   string
 }
 
-// Shards know namespaces only by number, so an index maps numbers to names. An entry is written with the
-// namespace's record and removed with its data. Older versions wrote no entries, so Index backfills them once.
-// Until then, lookups scan all names. Billing uses a similar index of tenants.
-
-const (
-	// firstEpoch is the epoch of a new namespace.
-	firstEpoch = 1
-	// indexedMax limits the records that one call of Index processes.
-	indexedMax = 500
-)
-
 // errNotIndexed rejects requests that need the tenant index before it is complete.
 var errNotIndexed = &refusal.Error{
 	Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.Unavailable,
@@ -51,7 +48,7 @@ var errNotIndexed = &refusal.Error{
 func (c *backfillCatalog) Index(ctx context.Context) (more bool, err error) {
 	more, stages, err := c.indexNext(ctx)
 	if stages { // this waits for data shards, so it must not hold allocator.mu
-		more, err = true, retryConflicts(ctx, func() error { return c.checkSomeStages(ctx) })
+		more, err = true, store.RetryConflicts(ctx, func() error { return c.checkSomeStages(ctx) })
 	}
 	return more && err == nil, err
 }
@@ -60,17 +57,17 @@ func (c *backfillCatalog) Index(ctx context.Context) (more bool, err error) {
 func (c *backfillCatalog) indexNext(ctx context.Context) (more, stages bool, err error) {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
-	err = retryConflicts(ctx, func() error {
-		cluster, err := c.readCluster(ctx)
-		switch is := cluster.message; {
+	err = store.RetryConflicts(ctx, func() error {
+		cluster, err := c.store.ReadCluster(ctx)
+		switch is := cluster.Message; {
 		case err != nil, is.GetLevel() < machine.LevelPacks:
 			return err
 		case !is.GetNamespacesIndexed():
 			more = true
-			return c.indexSome(ctx, cluster, namespacesPrefix, &internalv1.NamespaceRecord{}, &is.NamespacesIndexed)
+			return c.indexSome(ctx, cluster, store.NamespacesPrefix, &internalv1.NamespaceRecord{}, &is.NamespacesIndexed)
 		case !is.GetTenantsIndexed() && is.GetTenantsNumbered():
 			more = true
-			return c.indexSome(ctx, cluster, tenantsPrefix, &internalv1.TenantRecord{}, &is.TenantsIndexed)
+			return c.indexSome(ctx, cluster, store.TenantsPrefix, &internalv1.TenantRecord{}, &is.TenantsIndexed)
 		case !is.GetAuditIndexed() && is.GetTenantsNumbered() && is.GetLevel() >= machine.LevelTenantSettings:
 			more = true
 			return c.indexSomeAudit(ctx, cluster)
@@ -83,26 +80,26 @@ func (c *backfillCatalog) indexNext(ctx context.Context) (more, stages bool, err
 }
 
 // indexSome indexes the next records under a prefix, and sets done in the cluster's record after the last one.
-func (c *backfillCatalog) indexSome(ctx context.Context, cluster record[*internalv1.ClusterRecord], prefix string, into proto.Message, done *bool) error {
-	var t change
-	part, last := span{prefix: prefix, limit: indexedMax}, ""
+func (c *backfillCatalog) indexSome(ctx context.Context, cluster store.Record[*internalv1.ClusterRecord], prefix string, into proto.Message, done *bool) error {
+	var t store.Txn
+	part, last := store.Span{Prefix: prefix, Limit: indexedMax}, ""
 	if after, ok := strings.CutPrefix(c.indexed, prefix); ok {
-		part.after = after
+		part.After = after
 	}
-	more, err := c.list(ctx, part, func(name string, kv *flotillav1.KeyValue) error {
+	more, err := c.store.List(ctx, part, func(name string, kv *flotillav1.KeyValue) error {
 		last = prefix + name
-		_, err := decode(kindOf(prefix), kv.GetValue(), into)
-		t.expect(last, kv.GetModRevision())
-		t.index(last, into)
+		_, err := store.Decode(store.KindOf(prefix), kv.GetValue(), into)
+		t.Expect(last, kv.GetModRevision())
+		t.Index(last, into)
 		return err
 	})
 	if err != nil {
 		return err
 	}
 	if *done = !more; *done {
-		t.replace(clusterKey, cluster.revision, cluster.message)
+		t.Replace(store.ClusterKey, cluster.Revision, cluster.Message)
 	}
-	if err = c.commit(ctx, &t); err == nil {
+	if err = c.store.Commit(ctx, &t); err == nil {
 		c.indexed = last
 	}
 	return err

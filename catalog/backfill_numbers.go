@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -50,12 +51,12 @@ func (c *backfillCatalog) NumberTenants(ctx context.Context) (more bool, err err
 	if c.numbering.done {
 		return false, nil
 	}
-	err = retryConflicts(ctx, func() error {
-		cluster, err := c.readCluster(ctx)
-		if err != nil || cluster.message.GetLevel() < machine.LevelTenantNumbers {
+	err = store.RetryConflicts(ctx, func() error {
+		cluster, err := c.store.ReadCluster(ctx)
+		if err != nil || cluster.Message.GetLevel() < machine.LevelTenantNumbers {
 			return err
 		}
-		if cluster.message.GetTenantsNumbered() {
+		if cluster.Message.GetTenantsNumbered() {
 			c.numbering.done = true
 			return nil
 		}
@@ -70,25 +71,25 @@ func (c *backfillCatalog) NumberTenants(ctx context.Context) (more bool, err err
 }
 
 // numberSome numbers the next tenants.
-func (c *backfillCatalog) numberSome(ctx context.Context, cluster record[*internalv1.ClusterRecord]) error {
-	var t change
+func (c *backfillCatalog) numberSome(ctx context.Context, cluster store.Record[*internalv1.ClusterRecord]) error {
+	var t store.Txn
 	next := c.numbering
-	more, err := listAs(ctx, c.store, span{prefix: tenantsPrefix, after: next.tenant, limit: numberedMax}, func(name string, r record[*internalv1.TenantRecord]) error {
+	more, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.TenantsPrefix, After: next.tenant, Limit: numberedMax}, func(name string, r store.Record[*internalv1.TenantRecord]) error {
 		next.tenant = name
-		if r.message.GetNumber() == 0 {
-			r.message.NamedUsageHour = namedUsageHour(r.message)
-			cluster.message.LastTenantNumber++
-			r.message.Number = cluster.message.GetLastTenantNumber()
-			t.replace(tenantsPrefix+name, r.revision, r.message)
+		if r.Message.GetNumber() == 0 {
+			r.Message.NamedUsageHour = namedUsageHour(r.Message)
+			cluster.Message.LastTenantNumber++
+			r.Message.Number = cluster.Message.GetLastTenantNumber()
+			t.Replace(store.TenantsPrefix+name, r.Revision, r.Message)
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	if len(t.keys) > 0 {
-		t.replace(clusterKey, cluster.revision, cluster.message)
-		if err := c.commit(ctx, &t); err != nil {
+	if len(t.Keys) > 0 {
+		t.Replace(store.ClusterKey, cluster.Revision, cluster.Message)
+		if err := c.store.Commit(ctx, &t); err != nil {
 			return err
 		}
 	}
@@ -99,8 +100,8 @@ func (c *backfillCatalog) numberSome(ctx context.Context, cluster record[*intern
 
 // searchUsage scans the next names in the ledger for removed tenants, and numbers them. It does nothing while a
 // purge can still write usage under a name.
-func (c *backfillCatalog) searchUsage(ctx context.Context, cluster record[*internalv1.ClusterRecord]) (more bool, err error) {
-	purges, err := c.Purges(ctx, pageMax)
+func (c *backfillCatalog) searchUsage(ctx context.Context, cluster store.Record[*internalv1.ClusterRecord]) (more bool, err error) {
+	purges, err := c.Purges(ctx, store.PageMax)
 	if err != nil {
 		return false, err
 	}
@@ -113,7 +114,7 @@ func (c *backfillCatalog) searchUsage(ctx context.Context, cluster record[*inter
 	if err != nil {
 		return false, err
 	}
-	var t change
+	var t store.Txn
 	next := c.numbering
 	for range numberedMax {
 		found, err := c.nextNamedUsage(ctx, next.searched)
@@ -121,7 +122,7 @@ func (c *backfillCatalog) searchUsage(ctx context.Context, cluster record[*inter
 			return false, err
 		}
 		if found == nil {
-			cluster.message.TenantsNumbered, next.done = true, true
+			cluster.Message.TenantsNumbered, next.done = true, true
 			break
 		}
 		next.searched = found.GetName() + "/~" // after all of its rows
@@ -137,12 +138,12 @@ func (c *backfillCatalog) searchUsage(ctx context.Context, cluster record[*inter
 			return false, err
 		}
 		found.NamedUsageEndHour, found.RemoveTimeMs = end, min((last+1)*hourMS-1, c.nowMS())
-		cluster.message.LastTenantNumber++
-		putRemoved(&t, tenancy.TenantNumber(cluster.message.GetLastTenantNumber()), found)
+		cluster.Message.LastTenantNumber++
+		putRemoved(&t, tenancy.TenantNumber(cluster.Message.GetLastTenantNumber()), found)
 	}
-	if len(t.keys) > 0 || next.done {
-		t.replace(clusterKey, cluster.revision, cluster.message)
-		if err := c.commit(ctx, &t); err != nil {
+	if len(t.Keys) > 0 || next.done {
+		t.Replace(store.ClusterKey, cluster.Revision, cluster.Message)
+		if err := c.store.Commit(ctx, &t); err != nil {
 			return false, err
 		}
 	}
@@ -153,8 +154,8 @@ func (c *backfillCatalog) searchUsage(ctx context.Context, cluster record[*inter
 // removedNames returns, for each name of a removed tenant, the first hour of usage stored under that name.
 func (c *backfillCatalog) removedNames(ctx context.Context) (map[string]uint64, error) {
 	known := make(map[string]uint64)
-	_, err := listAs(ctx, c.store, span{prefix: removedPrefix}, func(_ string, r record[*internalv1.RemovedTenantRecord]) error {
-		name, hour := r.message.GetName(), r.message.GetNamedUsageHour()
+	_, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.RemovedPrefix}, func(_ string, r store.Record[*internalv1.RemovedTenantRecord]) error {
+		name, hour := r.Message.GetName(), r.Message.GetNamedUsageHour()
 		if hour != 0 && (known[name] == 0 || hour < known[name]) {
 			known[name] = hour
 		}
@@ -167,8 +168,8 @@ func (c *backfillCatalog) removedNames(ctx context.Context) (map[string]uint64, 
 // none.
 func (c *backfillCatalog) namedUsageEnd(ctx context.Context, name string, known map[string]uint64) (uint64, error) {
 	end := known[name]
-	r, err := c.readTenant(ctx, tenancy.TenantID(name))
-	if hour := r.message.GetNamedUsageHour(); hour != 0 && (end == 0 || hour < end) {
+	r, err := c.store.ReadTenant(ctx, tenancy.TenantID(name))
+	if hour := r.Message.GetNamedUsageHour(); hour != 0 && (end == 0 || hour < end) {
 		end = hour
 	}
 	return end, err
@@ -179,8 +180,8 @@ func (c *backfillCatalog) nextNamedUsage(ctx context.Context, after string) (fou
 	if after == "" {
 		after = "$" // after all numbers
 	}
-	part := span{in: tenancy.LedgerNamespace, prefix: usagesPrefix, after: after, limit: 1}
-	_, err = c.list(ctx, part, func(key string, _ *flotillav1.KeyValue) error {
+	part := store.Span{In: tenancy.LedgerNamespace, Prefix: usagesPrefix, After: after, Limit: 1}
+	_, err = c.store.List(ctx, part, func(key string, _ *flotillav1.KeyValue) error {
 		name, rest, _ := strings.Cut(key, "/")
 		hour, err := usageHourOf(rest)
 		found = &internalv1.RemovedTenantRecord{Name: name, CreateTimeMs: hour * hourMS, NamedUsageHour: hour}
@@ -191,11 +192,11 @@ func (c *backfillCatalog) nextNamedUsage(ctx context.Context, after string) (fou
 
 // lastNamedUsage returns the last hour before end that has usage under a name.
 func (c *backfillCatalog) lastNamedUsage(ctx context.Context, name string, end uint64) (last uint64, err error) {
-	part := span{in: tenancy.LedgerNamespace, prefix: usagePrefix(tenancy.TenantRef{ID: tenancy.TenantID(name)}), newestFirst: true, limit: 1}
+	part := store.Span{In: tenancy.LedgerNamespace, Prefix: usagePrefix(tenancy.TenantRef{ID: tenancy.TenantID(name)}), NewestFirst: true, Limit: 1}
 	if end != 0 {
-		part.before = fmt.Sprintf("%08x", end)
+		part.Before = fmt.Sprintf("%08x", end)
 	}
-	_, err = c.list(ctx, part, func(key string, _ *flotillav1.KeyValue) (err error) {
+	_, err = c.store.List(ctx, part, func(key string, _ *flotillav1.KeyValue) (err error) {
 		last, err = usageHourOf(key)
 		return err
 	})

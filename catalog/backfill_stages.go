@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -45,9 +46,9 @@ func (c *backfillCatalog) checkSomeStages(ctx context.Context) error {
 		pass.failed, pass.timedOut = make(map[uint64]bool), make(map[uint64]bool)
 	}
 
-	part := span{prefix: namespacesPrefix, after: pass.after, limit: stagesCheckedMax}
-	more, err := listAs(ctx, c.store, part, func(name string, r record[*internalv1.NamespaceRecord]) error {
-		if shard := r.message.GetShardId(); (pass.shards == nil || pass.shards[shard]) && !pass.timedOut[shard] {
+	part := store.Span{Prefix: store.NamespacesPrefix, After: pass.after, Limit: stagesCheckedMax}
+	more, err := store.ListAs(ctx, c.store, part, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		if shard := r.Message.GetShardId(); (pass.shards == nil || pass.shards[shard]) && !pass.timedOut[shard] {
 			checking, cancel := context.WithTimeout(ctx, stageCheckTime)
 			defer cancel()
 			if err := c.checkStage(checking, name, r); err != nil {
@@ -67,18 +68,18 @@ func (c *backfillCatalog) checkSomeStages(ctx context.Context) error {
 		*pass = stagesPass{shards: pass.failed, err: pass.err, notBefore: c.now().Add(stagesRetryDelay)}
 		return pass.err
 	}
-	return changeOne(ctx, c.store, clusterKey, func(r record[*internalv1.ClusterRecord]) (bool, error) {
-		r.message.StagesChecked = true
+	return store.ChangeOne(ctx, c.store, store.ClusterKey, func(r store.Record[*internalv1.ClusterRecord]) (bool, error) {
+		r.Message.StagesChecked = true
 		return true, nil
 	})
 }
 
-func (c *backfillCatalog) checkStage(ctx context.Context, fullName string, r record[*internalv1.NamespaceRecord]) error {
-	at := routeOf(r.message)
-	if at.Epoch < firstEpoch+abortEpochs { // no backup has ended, and no move was aborted
+func (c *backfillCatalog) checkStage(ctx context.Context, fullName string, r store.Record[*internalv1.NamespaceRecord]) error {
+	at := routeOf(r.Message)
+	if at.Epoch < store.FirstEpoch+abortEpochs { // no backup has ended, and no move was aborted
 		return nil
 	}
-	if move, err := c.readMove(ctx, at.Namespace); err != nil || move.exists() { // removeMove will check it
+	if move, err := c.store.ReadMove(ctx, at.Namespace); err != nil || move.Exists() { // removeMove will check it
 		return err
 	}
 	tenant, name, _ := strings.Cut(fullName, "/")
@@ -86,8 +87,8 @@ func (c *backfillCatalog) checkStage(ctx context.Context, fullName string, r rec
 	if err != nil || cleanup == nil {
 		return err
 	}
-	var t change
-	t.expect(namespacesPrefix+fullName, r.revision)
-	t.replace(moveKey(at.Namespace), 0, cleanup)
-	return c.commit(ctx, &t)
+	var t store.Txn
+	t.Expect(store.NamespacesPrefix+fullName, r.Revision)
+	t.Replace(store.MoveKey(at.Namespace), 0, cleanup)
+	return c.store.Commit(ctx, &t)
 }

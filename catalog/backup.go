@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -15,7 +16,7 @@ import (
 
 // backupCatalog reads namespaces and tenants for backups.
 type backupCatalog struct {
-	*store
+	*common
 	client     *shardClient
 	moves      *moveCatalog
 	namespaces *namespaceCatalog
@@ -60,33 +61,33 @@ var (
 // BeginBackup starts a backup of a namespace. A retry with the same request ID returns the same backup. Its errors
 // include tenancy.ErrNamespaceNotFound.
 func (c *backupCatalog) BeginBackup(ctx context.Context, tenant tenancy.TenantID, name, requestID string) (b Backup, err error) {
-	err = retryConflicts(ctx, func() error {
+	err = store.RetryConflicts(ctx, func() error {
 		if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
 			return err
 		}
 		r, err := c.requireServed(ctx, tenant, name)
 		if err != nil {
-			return cmp.Or(checkHandedOver(r.message), err) // a set skips a namespace that has moved, but must wait for one that is moving
+			return cmp.Or(checkHandedOver(r.Message), err) // a set skips a namespace that has moved, but must wait for one that is moving
 		}
-		if err := checkNotLost(r.message); err != nil {
+		if err := checkNotLost(r.Message); err != nil {
 			return err
 		}
-		b = Backup{namespace: tenancy.NamespaceID(r.message.GetId()), epoch: r.message.GetEpoch(), since: c.nowMS()}
-		present, err := c.readMove(ctx, b.namespace)
+		b = Backup{namespace: tenancy.NamespaceID(r.Message.GetId()), epoch: r.Message.GetEpoch(), since: c.nowMS()}
+		present, err := c.store.ReadMove(ctx, b.namespace)
 		if err != nil {
 			return err
 		}
-		if present.exists() && requestID != "" && present.message.GetRequestId() == requestID {
-			b.epoch, b.since = present.message.GetEpoch(), present.message.GetSinceMs()
+		if present.Exists() && requestID != "" && present.Message.GetRequestId() == requestID {
+			b.epoch, b.since = present.Message.GetEpoch(), present.Message.GetSinceMs()
 			return nil
 		}
-		if present.exists() {
-			return occupied("the namespace cannot be backed up", present.message)
+		if present.Exists() {
+			return occupied("the namespace cannot be backed up", present.Message)
 		}
-		var t change
-		t.expect(namespaceKey(tenant, name), r.revision)
-		t.replace(moveKey(b.namespace), 0, &internalv1.NamespaceMoveRecord{
-			Tenant: string(tenant), Namespace: name, FromShardId: r.message.GetShardId(), Epoch: b.epoch,
+		var t store.Txn
+		t.Expect(store.NamespaceKey(tenant, name), r.Revision)
+		t.Replace(store.MoveKey(b.namespace), 0, &internalv1.NamespaceMoveRecord{
+			Tenant: string(tenant), Namespace: name, FromShardId: r.Message.GetShardId(), Epoch: b.epoch,
 			State: moveCopying, SinceMs: b.since,
 			UntilMs: b.since + uint64(backupIdle.Milliseconds()), By: ActorOf(ctx), Reason: "it is being backed up", RequestId: requestID,
 		})
@@ -97,15 +98,15 @@ func (c *backupCatalog) BeginBackup(ctx context.Context, tenant tenancy.TenantID
 
 // backup reads the record of a running backup.
 func (c *backupCatalog) backup(ctx context.Context, b Backup) (*Move, error) {
-	r, err := c.readMove(ctx, b.namespace)
+	r, err := c.store.ReadMove(ctx, b.namespace)
 	if err != nil {
 		return nil, err
 	}
-	copying := r.message.GetToShardId() == 0 && r.message.GetState() == moveCopying
-	if !copying || r.message.GetDeparture() >= departureCopying || r.message.GetEpoch() != b.epoch || r.message.GetSinceMs() != b.since {
+	copying := r.Message.GetToShardId() == 0 && r.Message.GetState() == moveCopying
+	if !copying || r.Message.GetDeparture() >= departureCopying || r.Message.GetEpoch() != b.epoch || r.Message.GetSinceMs() != b.since {
 		return nil, errBackupOver
 	}
-	return &Move{Namespace: b.namespace, Record: r.message}, nil
+	return &Move{Namespace: b.namespace, Record: r.Message}, nil
 }
 
 // ReadBackup reads the part of a backup that starts at from, which is nil for the first part. The first part
@@ -150,14 +151,14 @@ func (c *backupCatalog) ReadBackup(
 	if part.GetState() == nil {
 		return part, nil, nil
 	}
-	ns, err := c.readNamespace(ctx, tenancy.TenantID(m.Record.GetTenant()), m.Record.GetNamespace())
+	ns, err := c.store.ReadNamespace(ctx, tenancy.TenantID(m.Record.GetTenant()), m.Record.GetNamespace())
 	if err != nil {
 		return nil, nil, err
 	}
 	cluster, err := c.clusterAtLevel(ctx, machine.LevelMoves)
 	return part, &internalv1.BackupState{
 		State: part.GetState(), TimeMs: now, Level: cluster.GetLevel(), ClusterId: cluster.GetClusterId(), NamespaceId: uint64(b.namespace),
-		Id: b.since, DeletionProtection: ns.message.GetDeletionProtection(),
+		Id: b.since, DeletionProtection: ns.Message.GetDeletionProtection(),
 	}, err
 }
 

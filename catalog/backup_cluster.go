@@ -3,6 +3,7 @@ package catalog
 import (
 	"context"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -27,13 +28,13 @@ func (c *backupCatalog) ExportCluster(ctx context.Context, secrets bool) (*inter
 	if err != nil {
 		return nil, MasterKeys{}, err
 	}
-	has := MasterKeys{Pair: pair.exists(), Secrets: encrypting.exists()}
+	has := MasterKeys{Pair: pair.Exists(), Secrets: encrypting.Exists()}
 	state := &internalv1.ClusterBackupState{
 		ClusterId: cluster.GetClusterId(), Level: cluster.GetLevel(), TimeMs: c.nowMS(), LastTenantNumber: cluster.GetLastTenantNumber(),
 	}
 	if cluster.GetHasRevocations() {
 		state.Revocations = &internalv1.RevocationsRecord{}
-		if _, err := read(ctx, c.store, revocationsKey, state.GetRevocations()); err != nil {
+		if _, err := store.Read(ctx, c.store, store.RevocationsKey, state.GetRevocations()); err != nil {
 			return nil, has, err
 		}
 	}

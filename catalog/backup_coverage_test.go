@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -90,8 +91,10 @@ func TestEveryKindOfRecordIsBackedUpOrExcluded(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("*.go")
 	require.NoError(t, err)
+	storeFiles, err := filepath.Glob("internal/store/*.go")
+	require.NoError(t, err)
 	var found []string
-	for _, name := range files {
+	for _, name := range slices.Concat(files, storeFiles) {
 		if !strings.HasSuffix(name, "_test.go") {
 			found = append(found, kindsIn(t, name, nil)...)
 		}
@@ -100,7 +103,7 @@ func TestEveryKindOfRecordIsBackedUpOrExcluded(t *testing.T) {
 
 	var read []string
 	for _, section := range recordSections() {
-		read = append(read, kindOf(section.prefix))
+		read = append(read, store.KindOf(section.prefix))
 	}
 	for kind, c := range recordKinds {
 		require.Equal(t, c == inRecords, slices.Contains(read, kind), kind)
@@ -113,12 +116,12 @@ func TestNewKindsOfRecordAreFound(t *testing.T) {
 		import "net/http"
 		const regionsKey, limitsPrefix, message = "regions", "limits/", "hello"
 		func pinKey(id string) string { return fmt.Sprintf("pins/%s", id) }
-		func write(t *change) { t.put("motd", nil); t.replace("banner", 0, nil) }
+		func write(t *store.Txn) { t.Put("motd", nil); t.Replace("banner", 0, nil) }
 		func quotaKey() string { return "quota" }
 		func rateKey(id string) string { return path.Join("rates", id) }
 		func greeting() string { return "hello" }
 		const notice = "notice"
-		func announce(t *change) { t.put(notice, nil) }`
+		func announce(t *store.Txn) { t.Put(notice, nil) }`
 	require.ElementsMatch(t, []string{"regions", "limits", "pins", "motd", "banner", "quota", "rates", "notice"}, kindsIn(t, "new.go", source))
 }
 
@@ -137,7 +140,7 @@ func TestEveryCopiedFieldIsBackedUpOrExcluded(t *testing.T) {
 }
 
 // kindsIn returns the kinds of record that a source file names: in strings that start like a key, in constants and functions
-// whose names end in Key or Prefix, and in strings and constants that it writes to. This package is the only one that constructs keys.
+// whose names end in Key or Prefix, and in strings and constants that it writes to. Only this package and its store construct keys.
 func kindsIn(t *testing.T, name string, source any) (kinds []string) {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), name, source, parser.SkipObjectResolution)
@@ -169,13 +172,13 @@ func kindsIn(t *testing.T, name string, source any) (kinds []string) {
 				}
 			}
 		case *ast.FuncDecl:
-			if namesKey(node.Name) && !node.Name.IsExported() && node.Recv == nil {
+			if namesKey(node.Name) && (file.Name.Name == "store" || !node.Name.IsExported()) && node.Recv == nil {
 				for part := range ast.Preorder(node.Body) {
 					match(whole, part)
 				}
 			}
 		case *ast.CallExpr:
-			if method, ok := node.Fun.(*ast.SelectorExpr); ok && len(node.Args) > 0 && slices.Contains([]string{"put", "putUnindexed", "replace"}, method.Sel.Name) {
+			if method, ok := node.Fun.(*ast.SelectorExpr); ok && len(node.Args) > 0 && slices.Contains([]string{"Put", "PutUnindexed", "Replace"}, method.Sel.Name) {
 				match(whole, node.Args[0])
 				if name, ok := node.Args[0].(*ast.Ident); ok {
 					written = append(written, name.Name)

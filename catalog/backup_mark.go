@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -51,16 +52,16 @@ func (c *backupCatalog) SetMark(ctx context.Context, since *internalv1.ClusterMa
 		return nil, false, err
 	}
 	mark = &internalv1.ClusterMark{Mark: &internalv1.Mark{Token: rand.Uint64()}, Shards: make(map[uint64]*internalv1.Mark)} //nolint:gosec // not security-sensitive
-	err = retryConflicts(ctx, func() error {
-		r, err := read(ctx, c.store, marksKey, &internalv1.MarksRecord{})
+	err = store.RetryConflicts(ctx, func() error {
+		r, err := store.Read(ctx, c.store, store.MarksKey, &internalv1.MarksRecord{})
 		if err != nil {
 			return err
 		}
-		tokens := append(r.message.GetTokens(), mark.GetMark().GetToken())
-		r.message.Number, r.message.Tokens = r.message.GetNumber()+1, tokens[max(len(tokens)-machine.MarksKept, 0):]
-		mark.Mark.Number, incremental = r.message.GetNumber(), cluster.GetNamespacesIndexed() && hasMark(r.message, since.GetMark())
-		var t change
-		t.replace(marksKey, r.revision, r.message)
+		tokens := append(r.Message.GetTokens(), mark.GetMark().GetToken())
+		r.Message.Number, r.Message.Tokens = r.Message.GetNumber()+1, tokens[max(len(tokens)-machine.MarksKept, 0):]
+		mark.Mark.Number, incremental = r.Message.GetNumber(), cluster.GetNamespacesIndexed() && hasMark(r.Message, since.GetMark())
+		var t store.Txn
+		t.Replace(store.MarksKey, r.Revision, r.Message)
 		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, "cluster", "all tenants backed up, with their API keys and namespaces")
 	})
 	if err != nil {
@@ -92,7 +93,7 @@ func (c *backupCatalog) markShards(ctx context.Context, mark, since *internalv1.
 			limited, cancel := context.WithTimeout(ctx, markTime)
 			defer cancel()
 			earlier := since.GetShards()[uint64(s.id)]
-			set, err := responseAs[*internalv1.SetMarkResponse](c.client.proposeAt(limited, Route{Shard: s.id}, &internalv1.Command{
+			set, err := store.ResponseAs[*internalv1.SetMarkResponse](c.client.proposeAt(limited, Route{Shard: s.id}, &internalv1.Command{
 				Operation: &internalv1.Command_SetMark{SetMark: &internalv1.SetMark{Mark: mark.GetMark(), Since: earlier}},
 			}))
 			mu.Lock()
@@ -115,8 +116,8 @@ func (c *backupCatalog) markShards(ctx context.Context, mark, since *internalv1.
 
 // checkMark rejects an unknown or expired mark. This ensures that every backup appears in the audit log.
 func (c *backupCatalog) checkMark(ctx context.Context, mark *internalv1.ClusterMark) error {
-	r, err := read(ctx, c.store, marksKey, &internalv1.MarksRecord{})
-	if err == nil && !hasMark(r.message, mark.GetMark()) {
+	r, err := store.Read(ctx, c.store, store.MarksKey, &internalv1.MarksRecord{})
+	if err == nil && !hasMark(r.Message, mark.GetMark()) {
 		err = errMarkUnknown
 	}
 	return err
@@ -135,12 +136,12 @@ func (c *backupCatalog) Changed(ctx context.Context, since, mark *internalv1.Clu
 		}
 		return c.changedOn(ctx, shard, &internalv1.ChangedRequest{Since: since.GetShards()[shard].GetNumber(), From: from.GetFrom()})
 	}
-	part := span{prefix: changedPrefix, after: fmt.Sprintf("%016x", since.GetMark().GetNumber()), limit: pageMax}
+	part := store.Span{Prefix: store.ChangedPrefix, After: fmt.Sprintf("%016x", since.GetMark().GetNumber()), Limit: store.PageMax}
 	if from.GetCatalog() {
-		part.after = string(from.GetFrom())
+		part.After = string(from.GetFrom())
 	}
 	next = &internalv1.ChangedPlace{Catalog: true}
-	more, err := c.list(ctx, part, func(key string, _ *flotillav1.KeyValue) error {
+	more, err := c.store.List(ctx, part, func(key string, _ *flotillav1.KeyValue) error {
 		_, name, _ := strings.Cut(key, "/")
 		names, next.From = append(names, name), []byte(key)
 		return nil
@@ -153,7 +154,7 @@ func (c *backupCatalog) Changed(ctx context.Context, since, mark *internalv1.Clu
 
 // changedOn returns a page of one shard's changes.
 func (c *backupCatalog) changedOn(ctx context.Context, shard uint64, req *internalv1.ChangedRequest) (names []string, next *internalv1.ChangedPlace, err error) {
-	page, err := responseAs[*internalv1.ChangedResponse](c.client.query(ctx, shards.ShardID(shard), 0, req))
+	page, err := store.ResponseAs[*internalv1.ChangedResponse](c.client.query(ctx, shards.ShardID(shard), 0, req))
 	if err != nil {
 		return nil, nil, fmt.Errorf("list changes on shard %d: %w", shard, err)
 	}
@@ -170,18 +171,18 @@ func (c *backupCatalog) changedOn(ctx context.Context, shard uint64, req *intern
 
 // ForgetChanges deletes a batch of the changes listed under expired marks. It reports whether there may be more.
 func (c *backupCatalog) ForgetChanges(ctx context.Context) (more bool, err error) {
-	marks, err := read(ctx, c.store, marksKey, &internalv1.MarksRecord{})
-	if err != nil || marks.message.GetNumber() <= machine.MarksKept {
+	marks, err := store.Read(ctx, c.store, store.MarksKey, &internalv1.MarksRecord{})
+	if err != nil || marks.Message.GetNumber() <= machine.MarksKept {
 		return false, err
 	}
-	var t change
-	old := span{prefix: changedPrefix, before: fmt.Sprintf("%016x", marks.message.GetNumber()-machine.MarksKept+1), limit: pageMax}
-	more, err = c.list(ctx, old, func(name string, _ *flotillav1.KeyValue) error {
-		t.remove(changedPrefix + name)
+	var t store.Txn
+	old := store.Span{Prefix: store.ChangedPrefix, Before: fmt.Sprintf("%016x", marks.Message.GetNumber()-machine.MarksKept+1), Limit: store.PageMax}
+	more, err = c.store.List(ctx, old, func(name string, _ *flotillav1.KeyValue) error {
+		t.Remove(store.ChangedPrefix + name)
 		return nil
 	})
-	if err != nil || len(t.keys) == 0 {
+	if err != nil || len(t.Keys) == 0 {
 		return false, err
 	}
-	return more, c.commit(ctx, &t)
+	return more, c.store.Commit(ctx, &t)
 }

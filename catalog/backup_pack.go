@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 )
@@ -33,15 +34,15 @@ type Selection struct {
 }
 
 // selected validates a backup's mark and reads the records of a selection.
-func selected[R any, M pointer[R]](ctx context.Context, c *backupCatalog, mark *internalv1.ClusterMark, prefix string, s Selection) (names []string, records []record[M], err error) {
+func selected[R any, M store.Pointer[R]](ctx context.Context, c *backupCatalog, mark *internalv1.ClusterMark, prefix string, s Selection) (names []string, records []store.Record[M], err error) {
 	if err := c.checkMark(ctx, mark); err != nil {
 		return nil, nil, err
 	}
 	if len(s.Names) > 0 {
-		records, err = readEach[R, M](ctx, c.store, s.Names, func(name string) string { return prefix + name })
+		records, err = store.ReadEach[R, M](ctx, c.store, s.Names, func(name string) string { return prefix + name })
 		return s.Names, records, err
 	}
-	_, err = listAs(ctx, c.store, span{prefix: prefix, after: s.After, limit: s.Limit}, func(name string, r record[M]) error {
+	_, err = store.ListAs(ctx, c.store, store.Span{Prefix: prefix, After: s.After, Limit: s.Limit}, func(name string, r store.Record[M]) error {
 		names, records = append(names, name), append(records, r)
 		return nil
 	})
@@ -67,17 +68,17 @@ func (c *backupCatalog) PackTenants(ctx context.Context, mark *internalv1.Cluste
 	if err != nil {
 		return nil, err
 	}
-	names, records, err := selected[internalv1.TenantRecord](ctx, c, mark, tenantsPrefix, s)
+	names, records, err := selected[internalv1.TenantRecord](ctx, c, mark, store.TenantsPrefix, s)
 	if err != nil {
 		return nil, err
 	}
 	var states []*internalv1.TenantBackupState
 	for i, keys := 0, uint64(0); i < len(names) && keys < packedKeys; i++ {
 		one, r := PackedTenant{Name: names[i]}, records[i]
-		if r.exists() && r.message.GetState() != TenantDeleting && !isAfter(mark, r.message) {
-			if one.Restoring = restoring(r.message); !one.Restoring {
-				one.State = c.tenantState(cluster, names[i], r.message)
-				states, keys = append(states, one.State), keys+r.message.GetApiKeys()
+		if r.Exists() && r.Message.GetState() != TenantDeleting && !isAfter(mark, r.Message) {
+			if one.Restoring = restoring(r.Message); !one.Restoring {
+				one.State = c.tenantState(cluster, names[i], r.Message)
+				states, keys = append(states, one.State), keys+r.Message.GetApiKeys()
 			}
 		}
 		list = append(list, one)
@@ -106,7 +107,7 @@ func (c *backupCatalog) PackNamespaces(ctx context.Context, mark *internalv1.Clu
 	if err != nil {
 		return nil, err
 	}
-	names, records, err := selected[internalv1.NamespaceRecord](ctx, c, mark, namespacesPrefix, s)
+	names, records, err := selected[internalv1.NamespaceRecord](ctx, c, mark, store.NamespacesPrefix, s)
 	if err != nil {
 		return nil, err
 	}
@@ -119,20 +120,20 @@ func (c *backupCatalog) PackNamespaces(ctx context.Context, mark *internalv1.Clu
 	}
 	list, now := make([]PackedNamespace, 0, len(names)), c.nowMS()
 	for i, r := range records {
-		one, shard := PackedNamespace{Name: names[i]}, r.message.GetShardId()
-		if r.exists() {
-			one.State = &internalv1.BackupState{TimeMs: now, Level: cluster.GetLevel(), ClusterId: cluster.GetClusterId(), NamespaceId: r.message.GetId()}
-			one.State.DeletionProtection = r.message.GetDeletionProtection()
+		one, shard := PackedNamespace{Name: names[i]}, r.Message.GetShardId()
+		if r.Exists() {
+			one.State = &internalv1.BackupState{TimeMs: now, Level: cluster.GetLevel(), ClusterId: cluster.GetClusterId(), NamespaceId: r.Message.GetId()}
+			one.State.DeletionProtection = r.Message.GetDeletionProtection()
 			one.Unreached = slices.Contains(mark.GetUnreached(), shard)
 		}
-		if r.exists() && !one.Unreached {
+		if r.Exists() && !one.Unreached {
 			left := exported[shard]
 			if len(left) == 0 {
 				break
 			}
 			one.State.State, one.Rows, one.Ages, exported[shard] = left[0].GetState(), left[0].GetRows(), left[0].GetAges(), left[1:]
 		}
-		if r.message.GetLost() {
+		if r.Message.GetLost() {
 			one.State.State, one.Rows, one.Ages, one.Unreached = nil, nil, nil, true
 		}
 		list = append(list, one)
@@ -141,25 +142,25 @@ func (c *backupCatalog) PackNamespaces(ctx context.Context, mark *internalv1.Clu
 }
 
 // leaveOut empties the records of namespaces that another cluster has, or whose tenants were created after a mark (K3).
-func (c *backupCatalog) leaveOut(ctx context.Context, mark *internalv1.ClusterMark, names []string, records []record[*internalv1.NamespaceRecord]) error {
+func (c *backupCatalog) leaveOut(ctx context.Context, mark *internalv1.ClusterMark, names []string, records []store.Record[*internalv1.NamespaceRecord]) error {
 	var late []int
 	for i, r := range records {
-		if !holdsData(r.message) {
-			records[i] = record[*internalv1.NamespaceRecord]{}
-		} else if r.exists() && r.message.GetId() >= mark.GetNextNamespaceId() {
+		if !holdsData(r.Message) {
+			records[i] = store.Record[*internalv1.NamespaceRecord]{}
+		} else if r.Exists() && r.Message.GetId() >= mark.GetNextNamespaceId() {
 			late = append(late, i)
 		}
 	}
-	owners, err := readEach[internalv1.TenantRecord](ctx, c.store, late, func(i int) string {
+	owners, err := store.ReadEach[internalv1.TenantRecord](ctx, c.store, late, func(i int) string {
 		tenant, _, _ := strings.Cut(names[i], "/")
-		return tenantsPrefix + tenant
+		return store.TenantsPrefix + tenant
 	})
 	if err != nil {
 		return err
 	}
 	for i, owner := range owners {
-		if !owner.exists() || isAfter(mark, owner.message) {
-			records[late[i]] = record[*internalv1.NamespaceRecord]{}
+		if !owner.Exists() || isAfter(mark, owner.Message) {
+			records[late[i]] = store.Record[*internalv1.NamespaceRecord]{}
 		}
 	}
 	return nil
@@ -167,7 +168,7 @@ func (c *backupCatalog) leaveOut(ctx context.Context, mark *internalv1.ClusterMa
 
 // exportAll queries the shards of the namespaces in order, until the responses total packedBytes.
 func (c *backupCatalog) exportAll(
-	ctx context.Context, mark *internalv1.ClusterMark, records []record[*internalv1.NamespaceRecord],
+	ctx context.Context, mark *internalv1.ClusterMark, records []store.Record[*internalv1.NamespaceRecord],
 ) (map[uint64][]*internalv1.SmallNamespace, error) {
 	var mu sync.Mutex
 	var bytes atomic.Int64
@@ -175,8 +176,8 @@ func (c *backupCatalog) exportAll(
 	asking, ctx := errgroup.WithContext(ctx)
 	asking.SetLimit(exportsAtOnce)
 	for i, r := range records {
-		shard := r.message.GetShardId()
-		if !r.exists() || asked[shard] || slices.Contains(mark.GetUnreached(), shard) {
+		shard := r.Message.GetShardId()
+		if !r.Exists() || asked[shard] || slices.Contains(mark.GetUnreached(), shard) {
 			continue
 		}
 		if asked[shard] = true; bytes.Load() >= packedBytes {
@@ -197,14 +198,14 @@ func (c *backupCatalog) exportAll(
 }
 
 // exportSmall exports the given namespaces that are on one shard.
-func (c *backupCatalog) exportSmall(ctx context.Context, shard uint64, records []record[*internalv1.NamespaceRecord]) ([]*internalv1.SmallNamespace, error) {
+func (c *backupCatalog) exportSmall(ctx context.Context, shard uint64, records []store.Record[*internalv1.NamespaceRecord]) ([]*internalv1.SmallNamespace, error) {
 	req := &internalv1.ExportSmall{}
 	for _, r := range records {
-		if r.message.GetShardId() == shard {
-			req.NamespaceIds, req.Epochs = append(req.NamespaceIds, r.message.GetId()), append(req.Epochs, r.message.GetEpoch())
+		if r.Message.GetShardId() == shard {
+			req.NamespaceIds, req.Epochs = append(req.NamespaceIds, r.Message.GetId()), append(req.Epochs, r.Message.GetEpoch())
 		}
 	}
-	response, err := responseAs[*internalv1.ExportSmallResponse](c.client.query(ctx, shards.ShardID(shard), 0, req))
+	response, err := store.ResponseAs[*internalv1.ExportSmallResponse](c.client.query(ctx, shards.ShardID(shard), 0, req))
 	if err != nil {
 		return nil, fmt.Errorf("export namespaces of shard %d: %w", shard, err)
 	}

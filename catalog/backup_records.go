@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -57,16 +58,16 @@ type recordSection struct {
 // recordSections returns the sections in the order in which a deleted tenant's data passes through them, so that none is missed.
 func recordSections() []recordSection {
 	return []recordSection{
-		{duePrefix, (*recordsReader).dueTenants},
-		{removedPrefix, (*recordsReader).systemHistory},
-		{purgesPrefix, (*recordsReader).purges},
-		{usageBatchesPrefix, (*recordsReader).usageBatches}, // before the rows into which they are packed (U2)
+		{store.DuePrefix, (*recordsReader).dueTenants},
+		{store.RemovedPrefix, (*recordsReader).systemHistory},
+		{store.PurgesPrefix, (*recordsReader).purges},
+		{store.UsageBatchesPrefix, (*recordsReader).usageBatches}, // before the rows into which they are packed (U2)
 		{usagesPrefix, (*recordsReader).ledgerHistory},
 		{keyUsesPrefix, (*recordsReader).ledgerHistory},
-		{auditPrefix, (*recordsReader).auditLog},
+		{store.AuditPrefix, (*recordsReader).auditLog},
 		{etcdRolesPrefix, (*recordsReader).unassignedRoles},
 		{etcdRevokedPrefix, (*recordsReader).systemHistory},
-		{sessionsPrefix, (*recordsReader).sessions},
+		{store.SessionsPrefix, (*recordsReader).sessions},
 	}
 }
 
@@ -77,8 +78,8 @@ func (c *backupCatalog) BeginRecords(ctx context.Context, since *internalv1.Reco
 		return nil, nil, err
 	}
 	first := &internalv1.RecordsCursor{Prefix: recordSections()[0].prefix}
-	if strings.HasPrefix(since.GetAuditKey(), auditPrefix) {
-		witness, err := c.get(ctx, since.GetAuditKey())
+	if strings.HasPrefix(since.GetAuditKey(), store.AuditPrefix) {
+		witness, err := c.store.Get(ctx, since.GetAuditKey())
 		if err != nil {
 			return nil, nil, fmt.Errorf("check the base of a backup: %w", err)
 		}
@@ -86,15 +87,15 @@ func (c *backupCatalog) BeginRecords(ctx context.Context, since *internalv1.Reco
 			first.Since = since
 		}
 	}
-	ledger, err := queryIn[*flotillav1.GetResponse](ctx, c.store, tenancy.LedgerNamespace, &flotillav1.GetRequest{Key: []byte(usagesPrefix)})
+	ledger, err := store.QueryIn[*flotillav1.GetResponse](ctx, c.store, tenancy.LedgerNamespace, &flotillav1.GetRequest{Key: []byte(usagesPrefix)})
 	if err != nil {
 		return nil, nil, fmt.Errorf("read the ledger's revision: %w", err)
 	}
-	var t change
+	var t store.Txn
 	if err := c.commitAudited(ctx, &t, tenancy.TenantRef{}, "cluster", "audit log and usage backed up"); err != nil {
 		return nil, nil, err
 	}
-	return &internalv1.RecordsMark{AuditKey: t.keys[0], Revision: t.revision, LedgerRevision: ledger.GetRevision()}, first, nil
+	return &internalv1.RecordsMark{AuditKey: t.Keys[0], Revision: t.Revision, LedgerRevision: ledger.GetRevision()}, first, nil
 }
 
 // ReadRecords reads the part of a backup that starts at a position from BeginRecords or from the previous part.
@@ -133,7 +134,7 @@ type recordsReader struct {
 
 // page visits the next records of the current section.
 func (r *recordsReader) page(ctx context.Context, in tenancy.NamespaceID, limit uint64, visit func(name string, kv *flotillav1.KeyValue) error) (more bool, err error) {
-	return r.list(ctx, span{in: in, prefix: r.at.GetPrefix(), after: r.at.GetAfter(), limit: limit}, func(name string, kv *flotillav1.KeyValue) error {
+	return r.store.List(ctx, store.Span{In: in, Prefix: r.at.GetPrefix(), After: r.at.GetAfter(), Limit: limit}, func(name string, kv *flotillav1.KeyValue) error {
 		r.at.After = name
 		return visit(name, kv)
 	})
@@ -146,7 +147,7 @@ func (r *recordsReader) add(to *[]*internalv1.BackupRecord, key string, value []
 func (r *recordsReader) addMessage(to *[]*internalv1.BackupRecord, key string, message proto.Message) error {
 	value, err := proto.Marshal(message)
 	if err != nil {
-		return fmt.Errorf("encode a record (%s): %w", kindOf(key), err)
+		return fmt.Errorf("encode a record (%s): %w", store.KindOf(key), err)
 	}
 	r.add(to, key, value)
 	return nil
@@ -162,7 +163,7 @@ func (r *recordsReader) ledgerHistory(ctx context.Context) (bool, error) {
 
 // history selects by revision, because restores and purges write records whose keys have earlier times.
 func (r *recordsReader) history(ctx context.Context, in tenancy.NamespaceID, since uint64) (bool, error) {
-	return r.page(ctx, in, pageMax, func(_ string, kv *flotillav1.KeyValue) error {
+	return r.page(ctx, in, store.PageMax, func(_ string, kv *flotillav1.KeyValue) error {
 		if kv.GetModRevision() > since {
 			r.add(&r.part.History, string(kv.GetKey()), kv.GetValue())
 		}
@@ -192,16 +193,16 @@ func (r *recordsReader) usageBatches(ctx context.Context) (bool, error) {
 
 // auditLog adds the tenant's number to entries that predate numbers, so that a restore can rebuild the index from the entries.
 func (r *recordsReader) auditLog(ctx context.Context) (bool, error) {
-	var unnumbered []record[*adminv1.AuditEntry]
-	more, err := r.page(ctx, tenancy.SystemNamespace, pageMax, func(id string, kv *flotillav1.KeyValue) error {
+	var unnumbered []store.Record[*adminv1.AuditEntry]
+	more, err := r.page(ctx, tenancy.SystemNamespace, store.PageMax, func(id string, kv *flotillav1.KeyValue) error {
 		if kv.GetModRevision() <= r.at.GetSince().GetRevision() {
 			return nil
 		}
-		stored, err := decode("audit", kv.GetValue(), &internalv1.AuditRecord{})
+		stored, err := store.Decode("audit", kv.GetValue(), &internalv1.AuditRecord{})
 		if entry := stored.GetEntry(); entry.GetTenantNumber() == 0 && entry.GetTenant() != "" {
-			unnumbered = append(unnumbered, record[*adminv1.AuditEntry]{auditEntryOf(id, stored), kv.GetModRevision()})
+			unnumbered = append(unnumbered, store.Record[*adminv1.AuditEntry]{Message: auditEntryOf(id, stored), Revision: kv.GetModRevision()})
 		} else {
-			r.add(&r.part.History, auditPrefix+id, kv.GetValue())
+			r.add(&r.part.History, store.AuditPrefix+id, kv.GetValue())
 		}
 		return err
 	})
@@ -209,7 +210,7 @@ func (r *recordsReader) auditLog(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	return more, r.eachAuditOwner(ctx, unnumbered, func(entry *adminv1.AuditEntry, owner tenancy.TenantNumber) error {
-		key := auditPrefix + entry.GetId()
+		key := store.AuditPrefix + entry.GetId()
 		entry.Id, entry.TenantNumber = "", uint64(owner)
 		return r.addMessage(&r.part.History, key, &internalv1.AuditRecord{Entry: entry})
 	})
@@ -218,7 +219,7 @@ func (r *recordsReader) auditLog(ctx context.Context) (bool, error) {
 // unassignedRoles reads the etcd roles that no user has. The others are in the backups of their tenants.
 func (r *recordsReader) unassignedRoles(ctx context.Context) (bool, error) {
 	return r.page(ctx, tenancy.SystemNamespace, largeRecordsMax, func(_ string, kv *flotillav1.KeyValue) error {
-		role, err := decode("etcd role", kv.GetValue(), &internalv1.EtcdNameRecord{})
+		role, err := store.Decode("etcd role", kv.GetValue(), &internalv1.EtcdNameRecord{})
 		if role.GetTenant() == "" {
 			r.add(&r.part.Current, string(kv.GetKey()), kv.GetValue())
 		}
@@ -232,7 +233,7 @@ func (r *recordsReader) sessions(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	return r.page(ctx, tenancy.SystemNamespace, largeRecordsMax, func(_ string, kv *flotillav1.KeyValue) error {
-		session, err := decode("session", withoutProviderData(kv.GetValue()), &internalv1.SSOSessionRecord{})
+		session, err := store.Decode("session", withoutProviderData(kv.GetValue()), &internalv1.SSOSessionRecord{})
 		if len(session.GetSecretHash()) > 0 && session.GetExpireTimeMs() > r.nowMS() {
 			r.add(&r.part.Current, string(kv.GetKey()), kv.GetValue())
 		}
@@ -242,7 +243,7 @@ func (r *recordsReader) sessions(ctx context.Context) (bool, error) {
 
 // dueTenants backs up tenants in their grace period as removed tenants, so that they stay on the bill.
 func (r *recordsReader) dueTenants(ctx context.Context) (bool, error) {
-	names, err := r.names(ctx, span{prefix: duePrefix, after: r.at.GetAfter(), limit: largeRecordsMax})
+	names, err := r.store.Names(ctx, store.Span{Prefix: store.DuePrefix, After: r.at.GetAfter(), Limit: largeRecordsMax})
 	if err != nil {
 		return false, err
 	}
@@ -265,20 +266,20 @@ func (r *recordsReader) dueTenants(ctx context.Context) (bool, error) {
 
 // dueTenant appends a page of a tenant's namespaces to deleted, and adds the tenant's record after the last page.
 func (r *recordsReader) dueTenant(ctx context.Context, id tenancy.TenantID, deleted *[]Purge) (more bool, err error) {
-	owner, err := r.readTenant(ctx, id)
-	if err != nil || owner.message.GetState() != TenantDeleting || owner.message.GetNumber() == 0 {
+	owner, err := r.store.ReadTenant(ctx, id)
+	if err != nil || owner.Message.GetState() != TenantDeleting || owner.Message.GetNumber() == 0 {
 		return false, err
 	}
-	of, page := refOf(id, owner.message), span{prefix: namespacePrefix(id), after: r.at.GetAfterNamespace(), limit: largeRecordsMax}
-	more, err = listAs(ctx, r.store, page, func(name string, ns record[*internalv1.NamespaceRecord]) error {
+	of, page := refOf(id, owner.Message), store.Span{Prefix: store.NamespacePrefix(id), After: r.at.GetAfterNamespace(), Limit: largeRecordsMax}
+	more, err = store.ListAs(ctx, r.store, page, func(name string, ns store.Record[*internalv1.NamespaceRecord]) error {
 		r.at.AfterNamespace = name
-		*deleted = append(*deleted, pendingPurge(tenancy.NamespaceID(ns.message.GetId()), purgeOf(of, ns.message, machine.LevelStoredRuns)))
+		*deleted = append(*deleted, pendingPurge(tenancy.NamespaceID(ns.Message.GetId()), purgeOf(of, ns.Message, machine.LevelStoredRuns)))
 		return nil
 	})
 	if err != nil || more {
 		return more, err
 	}
-	return false, r.addMessage(&r.part.Current, removedTenantKey(of.Number), removedRecordOf(id, owner.message, r.nowMS()))
+	return false, r.addMessage(&r.part.Current, store.RemovedTenantKey(of.Number), removedRecordOf(id, owner.Message, r.nowMS()))
 }
 
 // purges reads the storage usage of the deleted namespaces that still have their data.
@@ -289,7 +290,7 @@ func (r *recordsReader) purges(ctx context.Context) (bool, error) {
 		if err != nil {
 			return fmt.Errorf("invalid purge key in the catalog: %w", err)
 		}
-		stored, err := decode("purges", kv.GetValue(), &internalv1.PurgeRecord{})
+		stored, err := store.Decode("purges", kv.GetValue(), &internalv1.PurgeRecord{})
 		stored.CopyShardId = 0 // the usage is on the other shard
 		if p := pendingPurge(tenancy.NamespaceID(id), stored); !p.restored && p.needsUsage() {
 			deleted = append(deleted, p)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -21,22 +22,22 @@ func (c *backupCatalog) ExportTenant(ctx context.Context, id tenancy.TenantID) (
 	if err != nil {
 		return nil, nil, err
 	}
-	owner, err := c.requireTenant(ctx, id)
+	owner, err := c.store.RequireTenant(ctx, id)
 	if err != nil {
 		return nil, nil, err
 	}
 	switch {
-	case owner.message.GetState() == TenantDeleting:
-		return nil, nil, wrongState(id, owner.message)
-	case restoring(owner.message):
+	case owner.Message.GetState() == TenantDeleting:
+		return nil, nil, wrongState(id, owner.Message)
+	case restoring(owner.Message):
 		return nil, nil, errTenantIncomplete(id)
 	}
-	state = c.tenantState(cluster, string(id), owner.message)
+	state = c.tenantState(cluster, string(id), owner.Message)
 	if err := c.addCredentials(ctx, []*internalv1.TenantBackupState{state}); err != nil {
 		return nil, nil, err
 	}
-	_, err = listAs(ctx, c.store, span{prefix: namespacePrefix(id)}, func(name string, r record[*internalv1.NamespaceRecord]) error {
-		if holdsData(r.message) {
+	_, err = store.ListAs(ctx, c.store, store.Span{Prefix: store.NamespacePrefix(id)}, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		if holdsData(r.Message) {
 			namespaces = append(namespaces, name)
 		}
 		return nil
@@ -44,7 +45,7 @@ func (c *backupCatalog) ExportTenant(ctx context.Context, id tenancy.TenantID) (
 	if err != nil {
 		return nil, nil, err
 	}
-	return state, namespaces, c.Note(ctx, refOf(id, owner.message), string(id), fmt.Sprintf("backed up, with %d API keys", len(state.GetApiKeys())))
+	return state, namespaces, c.Note(ctx, refOf(id, owner.Message), string(id), fmt.Sprintf("backed up, with %d API keys", len(state.GetApiKeys())))
 }
 
 // settingsOf returns a record with only the tenant's configurable fields.
@@ -69,32 +70,32 @@ func (c *backupCatalog) tenantState(cluster *internalv1.ClusterRecord, name stri
 
 // addCredentials adds the issuers and API keys to the backups of tenants.
 func (c *backupCatalog) addCredentials(ctx context.Context, states []*internalv1.TenantBackupState) error {
-	issuers, err := readEach[internalv1.IssuersRecord](ctx, c.store, states, func(s *internalv1.TenantBackupState) string {
-		return issuersKey(tenancy.TenantID(s.GetTenant()))
+	issuers, err := store.ReadEach[internalv1.IssuersRecord](ctx, c.store, states, func(s *internalv1.TenantBackupState) string {
+		return store.IssuersKey(tenancy.TenantID(s.GetTenant()))
 	})
 	if err != nil {
 		return err
 	}
-	spans := make([]span, len(states))
+	spans := make([]store.Span, len(states))
 	for i, state := range states {
-		state.Issuers, spans[i] = issuers[i].message, span{prefix: tenantAPIKeysPrefix(tenancy.TenantID(state.GetTenant()))}
+		state.Issuers, spans[i] = issuers[i].Message, store.Span{Prefix: store.TenantAPIKeysPrefix(tenancy.TenantID(state.GetTenant()))}
 	}
 	var ids []string
 	var owners []*internalv1.TenantBackupState
-	if err := c.listEach(ctx, tenancy.SystemNamespace, spans, func(i int, id string, _ *flotillav1.KeyValue) error {
+	if err := c.store.ListEach(ctx, tenancy.SystemNamespace, spans, func(i int, id string, _ *flotillav1.KeyValue) error {
 		ids, owners = append(ids, id), append(owners, states[i])
 		return nil
 	}); err != nil {
 		return err
 	}
-	keys, err := readEach[internalv1.APIKeyRecord](ctx, c.store, ids, apiKeyKey)
+	keys, err := store.ReadEach[internalv1.APIKeyRecord](ctx, c.store, ids, store.APIKeyKey)
 	if err != nil {
 		return err
 	}
 	for i, r := range keys {
-		if r.exists() { // else it was revoked meanwhile
-			r.message.Tenant = ""
-			owners[i].ApiKeys = append(owners[i].ApiKeys, &internalv1.APIKeyBackup{Id: ids[i], Record: r.message})
+		if r.Exists() { // else it was revoked meanwhile
+			r.Message.Tenant = ""
+			owners[i].ApiKeys = append(owners[i].ApiKeys, &internalv1.APIKeyBackup{Id: ids[i], Record: r.Message})
 		}
 	}
 	return nil

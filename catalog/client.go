@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -34,7 +35,7 @@ func (c *shardClient) query(ctx context.Context, shard shards.ShardID, ns tenanc
 
 // TakeMoveStep applies one step of a move on a shard, at the route's epoch.
 func (c *shardClient) TakeMoveStep(ctx context.Context, at Route, step *internalv1.MoveNamespace) (*internalv1.MoveNamespaceResponse, error) {
-	response, err := responseAs[*internalv1.MoveNamespaceResponse](c.proposeAt(ctx, at, &internalv1.Command{
+	response, err := store.ResponseAs[*internalv1.MoveNamespaceResponse](c.proposeAt(ctx, at, &internalv1.Command{
 		Operation: &internalv1.Command_MoveNamespace{MoveNamespace: step},
 	}))
 	if err != nil {
@@ -79,7 +80,7 @@ func (c *shardClient) takeSteps(ctx context.Context, at Route, rowsMax uint32, m
 
 // Export reads the next part of a moving namespace.
 func (c *shardClient) Export(ctx context.Context, at Route, req *internalv1.ExportNamespace) (*internalv1.ExportNamespaceResponse, error) {
-	part, err := responseAs[*internalv1.ExportNamespaceResponse](c.query(ctx, at.Shard, at.Namespace, req))
+	part, err := store.ResponseAs[*internalv1.ExportNamespaceResponse](c.query(ctx, at.Shard, at.Namespace, req))
 	if err != nil {
 		return nil, fmt.Errorf("export namespace %d of shard %d: %w", at.Namespace, at.Shard, err)
 	}
@@ -93,7 +94,7 @@ func (c *shardClient) DropMoved(ctx context.Context, at Route, rowsMax uint32) (
 
 // dropSlice deletes a batch of a namespace's rows, and reports whether more remain.
 func (c *shardClient) dropSlice(ctx context.Context, p Route, slice *internalv1.DropNamespaceSlice) (more bool, err error) {
-	done, err := responseAs[*internalv1.DropNamespaceSliceResponse](c.proposeAt(ctx, p, &internalv1.Command{
+	done, err := store.ResponseAs[*internalv1.DropNamespaceSliceResponse](c.proposeAt(ctx, p, &internalv1.Command{
 		Operation: &internalv1.Command_DropNamespaceSlice{DropNamespaceSlice: slice},
 	}))
 	if err != nil {
@@ -103,7 +104,7 @@ func (c *shardClient) dropSlice(ctx context.Context, p Route, slice *internalv1.
 }
 
 func (c *shardClient) stateOf(ctx context.Context, shard shards.ShardID, id tenancy.NamespaceID) (*internalv1.NamespaceState, error) {
-	state, err := responseAs[*internalv1.NamespaceState](c.query(ctx, shard, id, &internalv1.NamespaceStateRequest{}))
+	state, err := store.ResponseAs[*internalv1.NamespaceState](c.query(ctx, shard, id, &internalv1.NamespaceStateRequest{}))
 	if err != nil {
 		return nil, fmt.Errorf("read the counters of namespace %d: %w", id, err)
 	}
@@ -120,7 +121,7 @@ func (c *shardClient) checkEmpty(ctx context.Context, tenant tenancy.TenantID, n
 	if err != nil {
 		return err
 	}
-	leases, err := responseAs[*flotillav1.ListLeasesResponse](c.query(ctx, shard, id, &flotillav1.ListLeasesRequest{Limit: 1}))
+	leases, err := store.ResponseAs[*flotillav1.ListLeasesResponse](c.query(ctx, shard, id, &flotillav1.ListLeasesRequest{Limit: 1}))
 	if err != nil {
 		return fmt.Errorf("check whether namespace %d is empty: %w", id, err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -19,7 +20,7 @@ import (
 
 // clusterCatalog manages the records of nodes, shards and placements, and the feature level.
 type clusterCatalog struct {
-	*store
+	*common
 	moves *moveCatalog
 }
 
@@ -36,7 +37,7 @@ type Records struct {
 // Records reads the node and shard records. The read is linearizable.
 func (c *clusterCatalog) Records(ctx context.Context) (*Records, error) {
 	r := &Records{Directory: emptyDirectory(), Live: make(map[string]string), revisions: make(map[string]uint64)}
-	cluster, err := c.get(ctx, clusterKey)
+	cluster, err := c.store.Get(ctx, store.ClusterKey)
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster from the catalog: %w", err)
 	}
@@ -46,13 +47,13 @@ func (c *clusterCatalog) Records(ctx context.Context) (*Records, error) {
 			return nil, err
 		}
 	}
-	prefixes := []string{nodesPrefix, livePrefix, placementsPrefix}
+	prefixes := []string{store.NodesPrefix, store.LivePrefix, store.PlacementsPrefix}
 	if r.Directory.GetCluster().GetHasRevocations() {
-		prefixes = append(prefixes, revocationsKey)
+		prefixes = append(prefixes, store.RevocationsKey)
 	}
 	for _, prefix := range prefixes {
-		part := span{prefix: prefix, revision: r.Directory.GetRevision()}
-		if _, err := c.list(ctx, part, func(_ string, kv *flotillav1.KeyValue) error { return r.add(kv) }); err != nil {
+		part := store.Span{Prefix: prefix, Revision: r.Directory.GetRevision()}
+		if _, err := c.store.List(ctx, part, func(_ string, kv *flotillav1.KeyValue) error { return r.add(kv) }); err != nil {
 			return nil, err
 		}
 	}
@@ -61,7 +62,7 @@ func (c *clusterCatalog) Records(ctx context.Context) (*Records, error) {
 
 func (r *Records) add(kv *flotillav1.KeyValue) error {
 	r.revisions[string(kv.GetKey())] = kv.GetModRevision()
-	if node, ok := strings.CutPrefix(string(kv.GetKey()), livePrefix); ok {
+	if node, ok := strings.CutPrefix(string(kv.GetKey()), store.LivePrefix); ok {
 		r.Live[node] = string(kv.GetValue())
 		return nil
 	}
@@ -75,32 +76,32 @@ func (r *Records) Change() *Change { return &Change{read: r} }
 // snapshot.
 type Change struct {
 	read *Records
-	txn  change
+	txn  store.Txn
 }
 
 // PutNode writes the record of a node.
-func (t *Change) PutNode(id string, node *internalv1.NodeRecord) { t.put(nodeKey(id), node) }
+func (t *Change) PutNode(id string, node *internalv1.NodeRecord) { t.put(store.NodeKey(id), node) }
 
 // ForgetNode removes the record of a node.
 func (t *Change) ForgetNode(id string) {
-	t.txn.removeAt(nodeKey(id), t.read.revisions[nodeKey(id)])
+	t.txn.RemoveAt(store.NodeKey(id), t.read.revisions[store.NodeKey(id)])
 }
 
 // PutPlacement writes the placement of a shard.
 func (t *Change) PutPlacement(id shards.ShardID, placed *internalv1.PlacementRecord) {
-	t.put(placementKey(id), placed)
+	t.put(store.PlacementKey(id), placed)
 }
 
 // PutCluster writes the cluster's record. Namespace creation also writes it, so conflicts can be frequent.
-func (t *Change) PutCluster(cluster *internalv1.ClusterRecord) { t.put(clusterKey, cluster) }
+func (t *Change) PutCluster(cluster *internalv1.ClusterRecord) { t.put(store.ClusterKey, cluster) }
 
 func (t *Change) put(key string, message proto.Message) {
-	t.txn.replace(key, t.read.revisions[key], message)
+	t.txn.Replace(key, t.read.revisions[key], message)
 }
 
 // PutStep writes a placement step to one of the StepsMax slots of the history.
 func (t *Change) PutStep(slot int, step *internalv1.PlacementStepRecord) {
-	t.txn.put(stepKey(slot%StepsMax), step)
+	t.txn.Put(store.StepKey(slot%StepsMax), step)
 }
 
 // AuditChange adds an audit log entry to a change.
@@ -109,12 +110,14 @@ func (c *clusterCatalog) AuditChange(ctx context.Context, t *Change, subject, de
 }
 
 // Commit applies a change atomically, or returns ErrConflict and changes nothing.
-func (c *clusterCatalog) Commit(ctx context.Context, t *Change) error { return c.commit(ctx, &t.txn) }
+func (c *clusterCatalog) Commit(ctx context.Context, t *Change) error {
+	return c.store.Commit(ctx, &t.txn)
+}
 
 // ChangeRecords applies an operator's edit to the node and shard records, and retries on conflicts. The subject
 // and detail go to the audit log. If detail is empty, nothing is written.
 func (c *clusterCatalog) ChangeRecords(ctx context.Context, edit func(*Records, *Change) (subject, detail string, err error)) error {
-	return retryConflicts(ctx, func() error {
+	return store.RetryConflicts(ctx, func() error {
 		records, err := c.Records(ctx)
 		if err != nil {
 			return err
@@ -150,10 +153,10 @@ const StepsMax = 1000
 // Steps returns the placement history, newest first, and the slot for the next step.
 func (c *clusterCatalog) Steps(ctx context.Context) (steps []*internalv1.PlacementStepRecord, next int, err error) {
 	slots := make(map[*internalv1.PlacementStepRecord]int)
-	_, err = listAs(ctx, c.store, span{prefix: stepsPrefix}, func(slot string, r record[*internalv1.PlacementStepRecord]) (err error) {
-		steps = append(steps, r.message)
-		if !strings.HasPrefix(slot, moveStepMark) { // namespace moves have separate slots
-			slots[r.message], err = strconv.Atoi(slot)
+	_, err = store.ListAs(ctx, c.store, store.Span{Prefix: store.StepsPrefix}, func(slot string, r store.Record[*internalv1.PlacementStepRecord]) (err error) {
+		steps = append(steps, r.Message)
+		if !strings.HasPrefix(slot, store.MoveStepMark) { // namespace moves have separate slots
+			slots[r.Message], err = strconv.Atoi(slot)
 		}
 		return err
 	})
@@ -173,18 +176,18 @@ func (c *clusterCatalog) Steps(ctx context.Context) (steps []*internalv1.Placeme
 
 // Placement returns a shard's placement, or nil if it has none. The read is linearizable.
 func (c *clusterCatalog) Placement(ctx context.Context, id shards.ShardID) (*internalv1.PlacementRecord, error) {
-	r, err := read(ctx, c.store, placementKey(id), &internalv1.PlacementRecord{})
-	if err != nil || !r.exists() {
+	r, err := store.Read(ctx, c.store, store.PlacementKey(id), &internalv1.PlacementRecord{})
+	if err != nil || !r.Exists() {
 		return nil, err
 	}
-	return r.message, nil
+	return r.Message, nil
 }
 
 // ChangePlacement applies edit to a shard's placement, and retries on conflicts. It writes nothing if edit returns
 // false or the placement does not exist.
 func (c *clusterCatalog) ChangePlacement(ctx context.Context, id shards.ShardID, edit func(*internalv1.PlacementRecord) bool) error {
-	return changeOne(ctx, c.store, placementKey(id), func(r record[*internalv1.PlacementRecord]) (bool, error) {
-		return r.exists() && edit(r.message), nil
+	return store.ChangeOne(ctx, c.store, store.PlacementKey(id), func(r store.Record[*internalv1.PlacementRecord]) (bool, error) {
+		return r.Exists() && edit(r.Message), nil
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -34,7 +35,7 @@ type Bootstrap struct {
 // EnsureCluster writes the records of a new cluster, with the first replica of each shard on its only node. For a
 // cluster that predates node records, it adds the missing records. Otherwise it does nothing.
 func (c *clusterCatalog) EnsureCluster(ctx context.Context, b Bootstrap) error {
-	err := retryConflicts(ctx, func() error { return c.ensureCluster(ctx, b) })
+	err := store.RetryConflicts(ctx, func() error { return c.ensureCluster(ctx, b) })
 	if errors.Is(err, ErrConflict) {
 		return nil // the records were written concurrently
 	}
@@ -42,41 +43,41 @@ func (c *clusterCatalog) EnsureCluster(ctx context.Context, b Bootstrap) error {
 }
 
 func (c *clusterCatalog) ensureCluster(ctx context.Context, b Bootstrap) error {
-	cluster, err := c.readCluster(ctx)
-	if err != nil || cluster.message.GetClusterId() != "" {
+	cluster, err := c.store.ReadCluster(ctx)
+	if err != nil || cluster.Message.GetClusterId() != "" {
 		return err
 	}
 	list, err := c.dataShards(ctx)
 	if err != nil {
 		return err
 	}
-	var t change
-	if !cluster.exists() {
-		cluster.message.NextNamespaceId = firstNamespaceID
-		cluster.message.TenantsNumbered = b.Node.GetLevel() >= machine.LevelTenantNumbers
-		cluster.message.NamespacesIndexed = b.Node.GetLevel() >= machine.LevelPacks
-		cluster.message.TenantsIndexed = cluster.message.GetNamespacesIndexed()
-		cluster.message.AuditIndexed = b.Node.GetLevel() >= machine.LevelTenantSettings
-		cluster.message.StagesChecked = b.Node.GetLevel() >= machine.LevelStages
+	var t store.Txn
+	if !cluster.Exists() {
+		cluster.Message.NextNamespaceId = firstNamespaceID
+		cluster.Message.TenantsNumbered = b.Node.GetLevel() >= machine.LevelTenantNumbers
+		cluster.Message.NamespacesIndexed = b.Node.GetLevel() >= machine.LevelPacks
+		cluster.Message.TenantsIndexed = cluster.Message.GetNamespacesIndexed()
+		cluster.Message.AuditIndexed = b.Node.GetLevel() >= machine.LevelTenantSettings
+		cluster.Message.StagesChecked = b.Node.GetLevel() >= machine.LevelStages
 		if b.Node.GetLevel() >= machine.LevelMasterKeys {
-			cluster.message.RootKeyId = cmp.Or(b.Node.GetRootKeyIds()...)
+			cluster.Message.RootKeyId = cmp.Or(b.Node.GetRootKeyIds()...)
 		}
 		for _, id := range b.DataShards {
-			t.replace(shardKey(id), 0, &internalv1.ShardRecord{})
+			t.Replace(store.ShardKey(id), 0, &internalv1.ShardRecord{})
 			// The node's agent starts it.
-			t.replace(placementKey(id), 0, lonePlacement(b.NodeID, internalv1.ReplicaState_REPLICA_STATE_FIRST))
+			t.Replace(store.PlacementKey(id), 0, lonePlacement(b.NodeID, internalv1.ReplicaState_REPLICA_STATE_FIRST))
 		}
 	}
 	for _, s := range list { // an older cluster's shards are already running
-		t.replace(placementKey(s.id), 0, lonePlacement(b.NodeID, internalv1.ReplicaState_REPLICA_STATE_VOTER))
+		t.Replace(store.PlacementKey(s.id), 0, lonePlacement(b.NodeID, internalv1.ReplicaState_REPLICA_STATE_VOTER))
 	}
-	t.replace(placementKey(shards.SystemShard), 0, lonePlacement(b.NodeID, internalv1.ReplicaState_REPLICA_STATE_VOTER))
-	t.replace(nodeKey(b.NodeID), 0, NewNode(b.Node, c.now()))
-	cluster.message.ClusterId = b.ClusterID
-	cluster.message.Level = b.Node.GetLevel()
-	cluster.message.Replication = uint32(cmp.Or(b.Replication, replicationDefault))
-	t.replace(clusterKey, cluster.revision, cluster.message)
-	return c.commit(ctx, &t)
+	t.Replace(store.PlacementKey(shards.SystemShard), 0, lonePlacement(b.NodeID, internalv1.ReplicaState_REPLICA_STATE_VOTER))
+	t.Replace(store.NodeKey(b.NodeID), 0, NewNode(b.Node, c.now()))
+	cluster.Message.ClusterId = b.ClusterID
+	cluster.Message.Level = b.Node.GetLevel()
+	cluster.Message.Replication = uint32(cmp.Or(b.Replication, replicationDefault))
+	t.Replace(store.ClusterKey, cluster.Revision, cluster.Message)
+	return c.store.Commit(ctx, &t)
 }
 
 // lonePlacement returns a placement with a single replica.

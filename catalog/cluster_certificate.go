@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	"github.com/flotillakv/flotilla/internal/revocation"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -136,7 +137,7 @@ func (t *Change) putRevocations(revoked *internalv1.RevocationsRecord) error {
 	cluster := proto.CloneOf(t.read.Directory.GetCluster())
 	cluster.HasRevocations = true
 	t.PutCluster(cluster)
-	t.put(revocationsKey, revoked)
+	t.put(store.RevocationsKey, revoked)
 	return nil
 }
 

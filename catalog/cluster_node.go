@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -83,17 +84,17 @@ func othersHost(records *Records, id string) bool {
 // setNodeState sets a node's state if its boot ID is boot and its state is in from. An empty boot or from matches
 // any node.
 func (c *clusterCatalog) setNodeState(ctx context.Context, id, boot string, state internalv1.NodeState, from ...internalv1.NodeState) error {
-	return changeOne(ctx, c.store, nodeKey(id), func(r record[*internalv1.NodeRecord]) (bool, error) {
+	return store.ChangeOne(ctx, c.store, store.NodeKey(id), func(r store.Record[*internalv1.NodeRecord]) (bool, error) {
 		switch {
-		case !r.exists():
+		case !r.Exists():
 			return false, fmt.Errorf("node %s: %w", id, ErrNodeNotFound)
-		case r.message.GetState() == internalv1.NodeState_NODE_STATE_REMOVED:
+		case r.Message.GetState() == internalv1.NodeState_NODE_STATE_REMOVED:
 			return false, fmt.Errorf("node %s: %w", id, ErrNodeRemoved)
-		case r.message.GetState() == state, boot != "" && r.message.GetBootId() != boot,
-			len(from) > 0 && !slices.Contains(from, r.message.GetState()):
+		case r.Message.GetState() == state, boot != "" && r.Message.GetBootId() != boot,
+			len(from) > 0 && !slices.Contains(from, r.Message.GetState()):
 			return false, nil
 		}
-		r.message.State = state
+		r.Message.State = state
 		return true, nil
 	})
 }

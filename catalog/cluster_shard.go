@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -35,23 +36,23 @@ type ShardMonitor interface {
 // shardRecord pairs a data shard with its record.
 type shardRecord struct {
 	id shards.ShardID
-	record[*internalv1.ShardRecord]
+	store.Record[*internalv1.ShardRecord]
 	// chosen is true if the transaction changes the shard's namespace count.
 	chosen bool
 }
 
 // staying returns the shards that are not being removed.
 func staying(list []shardRecord) []shardRecord {
-	return slices.DeleteFunc(slices.Clone(list), func(s shardRecord) bool { return s.message.GetRemoval() != nil })
+	return slices.DeleteFunc(slices.Clone(list), func(s shardRecord) bool { return s.Message.GetRemoval() != nil })
 }
 
 // accepting returns the shards that may get namespaces. It leaves out those that are unavailable, unless all are, and then those
 // that are hot, unless all are.
-func (st *store) accepting(list []shardRecord) []shardRecord {
-	records := st.directory.Records()
-	list = slices.DeleteFunc(staying(list), func(s shardRecord) bool { return lacksVoters(records, s.id, s.message) })
-	list = avoiding(list, st.unavailable)
-	return avoiding(list, func(s shardRecord) bool { return st.hotTimeLeft(s.message) > 0 })
+func (c *common) accepting(list []shardRecord) []shardRecord {
+	records := c.directory.Records()
+	list = slices.DeleteFunc(staying(list), func(s shardRecord) bool { return lacksVoters(records, s.id, s.Message) })
+	list = avoiding(list, c.unavailable)
+	return avoiding(list, func(s shardRecord) bool { return c.hotTimeLeft(s.Message) > 0 })
 }
 
 // avoiding returns the shards that are not to be avoided, or all shards if that would leave none.
@@ -63,8 +64,8 @@ func avoiding(list []shardRecord, avoid func(shardRecord) bool) []shardRecord {
 }
 
 // unavailable reports whether a shard is known to have halted or to have no leader.
-func (st *store) unavailable(s shardRecord) bool {
-	return st.monitor != nil && st.monitor.ShardUnavailable(uint64(s.id))
+func (c *common) unavailable(s shardRecord) bool {
+	return c.monitor != nil && c.monitor.ShardUnavailable(uint64(s.id))
 }
 
 // lacksVoters reports whether a new shard has fewer voters than the cluster can give it. Its writes would be less durable than
@@ -94,12 +95,12 @@ const votersWaitMax = 8 * time.Second
 
 // awaitVoters reports whether a shard has enough voters to get a namespace. It waits briefly, so that a script can add a shard
 // and then use it.
-func (st *store) awaitVoters(ctx context.Context, id shards.ShardID, shard *internalv1.ShardRecord) bool {
+func (c *common) awaitVoters(ctx context.Context, id shards.ShardID, shard *internalv1.ShardRecord) bool {
 	ctx, cancel := context.WithTimeout(ctx, votersWaitMax)
 	defer cancel()
 	for {
-		changed := st.directory.Changed()
-		if !lacksVoters(st.directory.Records(), id, shard) {
+		changed := c.directory.Changed()
+		if !lacksVoters(c.directory.Records(), id, shard) {
 			return true
 		}
 		select {
@@ -114,7 +115,7 @@ func (st *store) awaitVoters(ctx context.Context, id shards.ShardID, shard *inte
 func emptiest(list []shardRecord) *shardRecord {
 	best := &list[0]
 	for i := range list {
-		if list[i].message.GetNamespaces() < best.message.GetNamespaces() {
+		if list[i].Message.GetNamespaces() < best.Message.GetNamespaces() {
 			best = &list[i]
 		}
 	}
@@ -134,7 +135,7 @@ func (r *Records) DataShards() int {
 
 // AddShards adds data shards, and returns their numbers. Errors are those of GrowShards.
 func (c *clusterCatalog) AddShards(ctx context.Context, count int) (added []shards.ShardID, err error) {
-	err = retryConflicts(ctx, func() error {
+	err = store.RetryConflicts(ctx, func() error {
 		records, err := c.Records(ctx)
 		if err != nil {
 			return err
@@ -152,7 +153,7 @@ func (c *clusterCatalog) AddShards(ctx context.Context, count int) (added []shar
 // Each new shard starts on the node with the fewest replicas. It accepts namespaces once placement has added
 // its other replicas. GrowShards returns ErrTooManyShards or ErrNoNode.
 func (c *clusterCatalog) GrowShards(ctx context.Context, count int) error {
-	return retryConflicts(ctx, func() error { return c.growShards(ctx, count) })
+	return store.RetryConflicts(ctx, func() error { return c.growShards(ctx, count) })
 }
 
 func (c *clusterCatalog) growShards(ctx context.Context, count int) error {
@@ -180,15 +181,15 @@ func (c *clusterCatalog) addShards(ctx context.Context, records *Records, count 
 	if len(shares) == 0 {
 		return nil, fmt.Errorf("add %d shards: %w", count, ErrNoNode)
 	}
-	var t change
+	var t store.Txn
 	for range count {
 		next++
 		least := slices.MinFunc(shares, func(a, b *share) int {
 			return cmp.Or(cmp.Compare(a.replicas, b.replicas), cmp.Compare(a.node, b.node))
 		})
 		least.replicas++
-		t.replace(shardKey(next), 0, &internalv1.ShardRecord{Added: true})
-		t.replace(placementKey(next), 0, lonePlacement(least.node, internalv1.ReplicaState_REPLICA_STATE_FIRST))
+		t.Replace(store.ShardKey(next), 0, &internalv1.ShardRecord{Added: true})
+		t.Replace(store.PlacementKey(next), 0, lonePlacement(least.node, internalv1.ReplicaState_REPLICA_STATE_FIRST))
 		added = append(added, next)
 	}
 	return added, c.commitAudited(ctx, &t, tenancy.TenantRef{}, "shards", fmt.Sprintf("added: %d", added))

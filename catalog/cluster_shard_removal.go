@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -37,7 +38,7 @@ func (c *clusterCatalog) RemoveShard(ctx context.Context, id shards.ShardID, sta
 	if id == shards.SystemShard {
 		return errSystemShard
 	}
-	return retryConflicts(ctx, func() error {
+	return store.RetryConflicts(ctx, func() error {
 		list, err := c.dataShards(ctx)
 		if err != nil {
 			return err
@@ -46,24 +47,24 @@ func (c *clusterCatalog) RemoveShard(ctx context.Context, id shards.ShardID, sta
 			if s.id != id {
 				continue
 			}
-			if (s.message.GetRemoval() == nil) == stays {
+			if (s.Message.GetRemoval() == nil) == stays {
 				return nil
 			}
-			var t change
+			var t store.Txn
 			detail := "removal canceled"
-			s.message.Removal = nil
+			s.Message.Removal = nil
 			if !stays {
 				if left := staying(list); len(left) == 1 && left[0].id == id {
 					return ErrLastShard
 				}
 				detail = "removal started"
-				s.message.Removal = &internalv1.ShardRemoval{SinceMs: c.nowMS(), By: ActorOf(ctx), Namespaces: s.message.GetNamespaces()}
+				s.Message.Removal = &internalv1.ShardRemoval{SinceMs: c.nowMS(), By: ActorOf(ctx), Namespaces: s.Message.GetNamespaces()}
 			}
-			t.replace(shardKey(id), s.revision, s.message)
+			t.Replace(store.ShardKey(id), s.Revision, s.Message)
 			// Conflict with a concurrent removal of another shard.
 			for _, other := range list {
 				if other.id != id {
-					t.expect(shardKey(other.id), other.revision)
+					t.Expect(store.ShardKey(other.id), other.Revision)
 				}
 			}
 			return c.commitAudited(ctx, &t, tenancy.TenantRef{}, fmt.Sprintf("shard %d", id), detail)
@@ -83,8 +84,8 @@ func (c *clusterCatalog) Removals(ctx context.Context) ([]Removal, error) {
 	list, err := c.dataShards(ctx)
 	var removals []Removal
 	for _, s := range list {
-		if s.message.GetRemoval() != nil {
-			removals = append(removals, Removal{s.id, s.message})
+		if s.Message.GetRemoval() != nil {
+			removals = append(removals, Removal{s.id, s.Message})
 		}
 	}
 	return removals, err
@@ -113,8 +114,8 @@ func (c *clusterCatalog) EmptyShard(ctx context.Context, id shards.ShardID, afte
 		moving[moves[i].Name()] = true
 	}
 	var found []string
-	more, err := listAs(ctx, c.store, span{prefix: namespacesPrefix, after: after, limit: emptyPageMax}, func(name string, r record[*internalv1.NamespaceRecord]) error {
-		if r.message.GetShardId() == uint64(id) && len(found) < most && !moving[name] {
+	more, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.NamespacesPrefix, After: after, Limit: emptyPageMax}, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		if r.Message.GetShardId() == uint64(id) && len(found) < most && !moving[name] {
 			found = append(found, name)
 		}
 		next = name
@@ -130,7 +131,7 @@ func (c *clusterCatalog) EmptyShard(ctx context.Context, id shards.ShardID, afte
 		if rejected, ok := errors.AsType[*refusal.Error](err); err != nil && (!ok || rejected.Reason != flotillav1.Reason_REASON_WRONG_STATE) {
 			return "", err
 		}
-		target.message.Namespaces++
+		target.Message.Namespaces++
 	}
 	switch {
 	case len(found) == most: // this page may have more
@@ -143,9 +144,9 @@ func (c *clusterCatalog) EmptyShard(ctx context.Context, id shards.ShardID, afte
 
 // DropShard completes the removal of a shard if it is empty, and reports whether it did.
 func (c *clusterCatalog) DropShard(ctx context.Context, id shards.ShardID) (done bool, err error) {
-	err = retryConflicts(ctx, func() error {
-		r, err := read(ctx, c.store, shardKey(id), &internalv1.ShardRecord{})
-		if err != nil || r.message.GetRemoval() == nil || r.message.GetNamespaces() > 0 {
+	err = store.RetryConflicts(ctx, func() error {
+		r, err := store.Read(ctx, c.store, store.ShardKey(id), &internalv1.ShardRecord{})
+		if err != nil || r.Message.GetRemoval() == nil || r.Message.GetNamespaces() > 0 {
 			return err
 		}
 		moves, err := c.moves.Moves(ctx)
@@ -174,7 +175,7 @@ func (c *clusterCatalog) DropShard(ctx context.Context, id shards.ShardID) (done
 		placed.Replicas, placed.Move, placed.Removed = nil, nil, true // each node drops its own replica
 		t := records.Change()
 		t.PutPlacement(id, placed)
-		t.txn.removeAt(shardKey(id), r.revision)
+		t.txn.RemoveAt(store.ShardKey(id), r.Revision)
 		if err := c.moves.logMoveStep(ctx, &t.txn, "remove", uint64(id), fmt.Sprintf("removed shard %d", id)); err != nil {
 			return err
 		}

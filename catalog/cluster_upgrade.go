@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -103,7 +104,7 @@ func (t *Change) putLevels(cluster *internalv1.ClusterRecord) {
 // UpgradeAlone records the version and root keys of a node without a peer port, which neither joins a cluster nor runs the
 // placement loop. If it is the only node and the upgrade is not held, the cluster rises to its feature level.
 func (c *clusterCatalog) UpgradeAlone(ctx context.Context, id string, reported *internalv1.NodeRecord) error {
-	return retryConflicts(ctx, func() error {
+	return store.RetryConflicts(ctx, func() error {
 		records, err := c.Records(ctx)
 		if err != nil {
 			return err

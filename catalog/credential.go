@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	"github.com/flotillakv/flotilla/internal/allowlist"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -21,8 +22,8 @@ import (
 
 // credentialCatalog manages API keys, OIDC issuers and the cluster's signing keys.
 type credentialCatalog struct {
-	*store
-	endedKeys queueHead
+	*common
+	endedKeys store.QueueHead
 }
 
 // apiKeysMax bounds the API keys of a tenant.
@@ -93,7 +94,7 @@ func timeOf(ms uint64) time.Time {
 }
 
 // putAPIKey adds the creation of a key to t, and sets its creator.
-func putAPIKey(ctx context.Context, t *change, key *APIKey) {
+func putAPIKey(ctx context.Context, t *store.Txn, key *APIKey) {
 	key.CreatedBy = ActorOf(ctx)
 	record := &internalv1.APIKeyRecord{
 		Tenant: string(key.Tenant), SecretHash: key.SecretHash,
@@ -107,8 +108,8 @@ func putAPIKey(ctx context.Context, t *change, key *APIKey) {
 	if len(key.Permissions) > 0 {
 		record.Permissions = key.Permissions.Proto()
 	}
-	t.replace(apiKeyKey(key.ID), 0, record)
-	t.put(tenantAPIKeyKey(key.Tenant, key.ID), nil)
+	t.Replace(store.APIKeyKey(key.ID), 0, record)
+	t.Put(store.TenantAPIKeyKey(key.Tenant, key.ID), nil)
 }
 
 // CreateAPIKey stores a new key. It returns tenancy.ErrTenantNotFound,
@@ -121,8 +122,8 @@ func (c *credentialCatalog) CreateAPIKey(ctx context.Context, key APIKey) (APIKe
 		return key, err
 	}
 	key.CreateTime = c.now()
-	err := retryConflicts(ctx, func() error {
-		var t change
+	err := store.RetryConflicts(ctx, func() error {
+		var t store.Txn
 		of, err := c.addAPIKey(ctx, &t, &key)
 		if err != nil {
 			return err
@@ -133,19 +134,19 @@ func (c *credentialCatalog) CreateAPIKey(ctx context.Context, key APIKey) (APIKe
 }
 
 // addAPIKey adds a new key and the tenant's updated record to t. It returns the tenant.
-func (c *credentialCatalog) addAPIKey(ctx context.Context, t *change, key *APIKey) (of tenancy.TenantRef, err error) {
-	owner, err := c.requireTenant(ctx, key.Tenant)
+func (c *credentialCatalog) addAPIKey(ctx context.Context, t *store.Txn, key *APIKey) (of tenancy.TenantRef, err error) {
+	owner, err := c.store.RequireTenant(ctx, key.Tenant)
 	if err != nil {
 		return of, err
 	}
 	if err := c.checkCallerUnlimited(ctx, key.Origin); err != nil {
 		return of, err
 	}
-	existing, err := c.readAPIKey(ctx, key.ID)
+	existing, err := c.store.ReadAPIKey(ctx, key.ID)
 	if err != nil {
 		return of, err
 	}
-	if existing.exists() {
+	if existing.Exists() {
 		return of, &tenancy.AlreadyExistsError{What: "API key", Name: key.ID}
 	}
 	if key.Person, err = c.personBehind(ctx); err != nil {
@@ -160,16 +161,16 @@ func (c *credentialCatalog) addAPIKey(ctx context.Context, t *change, key *APIKe
 	}
 	// Rewriting the tenant's record makes concurrent key changes conflict, which enforces the key limit and the
 	// last-key check.
-	owner.message.ApiKeys = uint64(len(ids)) + 1
-	t.replace(tenantKey(key.Tenant), owner.revision, owner.message)
+	owner.Message.ApiKeys = uint64(len(ids)) + 1
+	t.Replace(store.TenantKey(key.Tenant), owner.Revision, owner.Message)
 	putAPIKey(ctx, t, key)
-	return refOf(key.Tenant, owner.message), nil
+	return refOf(key.Tenant, owner.Message), nil
 }
 
 // APIKey looks up a key by ID, using the cache. It returns tenancy.ErrUnauthenticated if the key is unknown or
 // revoked. The caller must check the expiry.
 func (c *credentialCatalog) APIKey(ctx context.Context, id string) (*APIKey, error) {
-	return find(ctx, c.store, apiKeyKey(id), tenancy.ErrUnauthenticated, func(r *internalv1.APIKeyRecord) (*APIKey, error) { return apiKeyOf(strings.Clone(id), r) })
+	return store.Find(ctx, c.store, store.APIKeyKey(id), tenancy.ErrUnauthenticated, func(r *internalv1.APIKeyRecord) (*APIKey, error) { return apiKeyOf(strings.Clone(id), r) })
 }
 
 // ListAPIKeys lists a tenant's keys by id. The read is linearizable.
@@ -178,16 +179,16 @@ func (c *credentialCatalog) ListAPIKeys(ctx context.Context, tenant tenancy.Tena
 	if err != nil {
 		return nil, err
 	}
-	records, err := readEach[internalv1.APIKeyRecord](ctx, c.store, ids, apiKeyKey)
+	records, err := store.ReadEach[internalv1.APIKeyRecord](ctx, c.store, ids, store.APIKeyKey)
 	if err != nil {
 		return nil, err
 	}
 	var list []*APIKey
 	for i, r := range records {
-		if !r.exists() {
+		if !r.Exists() {
 			continue // revoked meanwhile
 		}
-		key, err := apiKeyOf(ids[i], r.message)
+		key, err := apiKeyOf(ids[i], r.Message)
 		if err != nil {
 			return nil, err
 		}
@@ -198,7 +199,7 @@ func (c *credentialCatalog) ListAPIKeys(ctx context.Context, tenant tenancy.Tena
 }
 
 func (c *credentialCatalog) apiKeyIDs(ctx context.Context, tenant tenancy.TenantID) ([]string, error) {
-	return c.names(ctx, span{prefix: tenantAPIKeysPrefix(tenant)})
+	return c.store.Names(ctx, store.Span{Prefix: store.TenantAPIKeysPrefix(tenant)})
 }
 
 // ErrLastAPIKey protects a tenant's last admin key that never expires.
@@ -217,7 +218,7 @@ var ErrAPIKeyNotFound = &refusal.Error{
 
 // RevokeAPIKey deletes a key. It returns ErrAPIKeyNotFound or ErrLastAPIKey.
 func (c *credentialCatalog) RevokeAPIKey(ctx context.Context, tenant tenancy.TenantID, id string) error {
-	return retryConflicts(ctx, func() error { return c.revokeAPIKey(ctx, tenant, id) })
+	return store.RetryConflicts(ctx, func() error { return c.revokeAPIKey(ctx, tenant, id) })
 }
 
 func (c *credentialCatalog) revokeAPIKey(ctx context.Context, tenant tenancy.TenantID, id string) error {
@@ -232,38 +233,38 @@ func (c *credentialCatalog) revokeAPIKey(ctx context.Context, tenant tenancy.Ten
 	if owned.key.isPermanentAdmin() && !others {
 		return fmt.Errorf("revoke an API key: %w", ErrLastAPIKey)
 	}
-	var t change
-	owned.owner.message.ApiKeys = max(owned.owner.message.GetApiKeys(), 1) - 1
-	t.replace(tenantKey(tenant), owned.owner.revision, owned.owner.message)
-	t.expect(apiKeyKey(id), owned.revision)
+	var t store.Txn
+	owned.owner.Message.ApiKeys = max(owned.owner.Message.GetApiKeys(), 1) - 1
+	t.Replace(store.TenantKey(tenant), owned.owner.Revision, owned.owner.Message)
+	t.Expect(store.APIKeyKey(id), owned.revision)
 	removeAPIKey(&t, tenant, id, c.now())
-	return c.commitAudited(ctx, &t, refOf(tenant, owned.owner.message), id, "API key revoked")
+	return c.commitAudited(ctx, &t, refOf(tenant, owned.owner.Message), id, "API key revoked")
 }
 
 // ownedKey has the current records of a key and its tenant.
 type ownedKey struct {
-	owner    record[*internalv1.TenantRecord]
+	owner    store.Record[*internalv1.TenantRecord]
 	key      *APIKey
 	message  *internalv1.APIKeyRecord
 	revision uint64 // of the key
 	// also holds further writes that alterAPIKey commits together with the key.
-	also change
+	also store.Txn
 }
 
 func (c *credentialCatalog) ownedKey(ctx context.Context, tenant tenancy.TenantID, id string) (*ownedKey, error) {
-	owner, err := c.readTenant(ctx, tenant)
+	owner, err := c.store.ReadTenant(ctx, tenant)
 	if err != nil {
 		return nil, err
 	}
-	r, err := c.readAPIKey(ctx, id)
+	r, err := c.store.ReadAPIKey(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	if !r.exists() || r.message.GetTenant() != string(tenant) {
+	if !r.Exists() || r.Message.GetTenant() != string(tenant) {
 		return nil, fmt.Errorf("find an API key: %w", ErrAPIKeyNotFound)
 	}
-	key, err := apiKeyOf(id, r.message)
-	return &ownedKey{owner: owner, key: key, message: r.message, revision: r.revision}, err
+	key, err := apiKeyOf(id, r.Message)
+	return &ownedKey{owner: owner, key: key, message: r.Message, revision: r.Revision}, err
 }
 
 // SetAPIKeyDescription changes a key's description, unless that is nil. It returns the key or ErrAPIKeyNotFound.
@@ -289,7 +290,7 @@ func (c *credentialCatalog) UpdateAPIKey(ctx context.Context, tenant tenancy.Ten
 // alterAPIKey edits the records of a key and its tenant, and writes the details that how returns to the audit log. If
 // the key is unchanged, it writes nothing.
 func (c *credentialCatalog) alterAPIKey(ctx context.Context, tenant tenancy.TenantID, id string, how func(*ownedKey) (details []string, err error)) (after *APIKey, err error) {
-	err = retryConflicts(ctx, func() error {
+	err = store.RetryConflicts(ctx, func() error {
 		owned, err := c.ownedKey(ctx, tenant, id)
 		if err != nil {
 			return err
@@ -303,9 +304,9 @@ func (c *credentialCatalog) alterAPIKey(ctx context.Context, tenant tenancy.Tena
 			return err
 		}
 		t := &owned.also
-		t.replace(tenantKey(tenant), owned.owner.revision, owned.owner.message)
-		t.replace(apiKeyKey(id), owned.revision, owned.message)
-		return c.commitAudited(ctx, t, refOf(tenant, owned.owner.message), id, details...)
+		t.Replace(store.TenantKey(tenant), owned.owner.Revision, owned.owner.Message)
+		t.Replace(store.APIKeyKey(id), owned.revision, owned.message)
+		return c.commitAudited(ctx, t, refOf(tenant, owned.owner.Message), id, details...)
 	})
 	return after, err
 }
@@ -325,7 +326,7 @@ func (c *credentialCatalog) hasOtherAdminKey(ctx context.Context, key *APIKey) (
 // or a *tenancy.WrongStateError if the key was already rotated.
 func (c *credentialCatalog) RotateAPIKey(ctx context.Context, id string, next APIKey, overlap time.Duration) (made, replaced APIKey, err error) {
 	now, expire, keeps, bound := c.now(), next.Expire, next.KeepsNamespaces, next.AllowList
-	err = retryConflicts(ctx, func() error {
+	err = store.RetryConflicts(ctx, func() error {
 		owned, err := c.ownedKey(ctx, next.Tenant, id)
 		if err != nil {
 			return err
@@ -333,7 +334,7 @@ func (c *credentialCatalog) RotateAPIKey(ctx context.Context, id string, next AP
 		if owned.key.ReplacedBy != "" {
 			return &tenancy.WrongStateError{What: fmt.Sprintf("the API key %q", id), State: "replaced by " + owned.key.ReplacedBy}
 		}
-		if user := owned.owner.message.GetEtcdUser(); user.GetKeyId() == id { // its successor would not follow the user's roles
+		if user := owned.owner.Message.GetEtcdUser(); user.GetKeyId() == id { // its successor would not follow the user's roles
 			return etcdStateError("change the user's password or issue another certificate, or create a separate API key",
 				"the API key %q belongs to the etcd user %q, and cannot be rotated", id, user.GetName())
 		}
@@ -355,7 +356,7 @@ func (c *credentialCatalog) RotateAPIKey(ctx context.Context, id string, next AP
 				return fmt.Errorf("rotate an API key: %w", ErrLastAPIKey)
 			}
 		}
-		var t change
+		var t store.Txn
 		of, err := c.addAPIKey(ctx, &t, &next)
 		if err != nil {
 			return err
@@ -364,11 +365,11 @@ func (c *credentialCatalog) RotateAPIKey(ctx context.Context, id string, next AP
 			owned.message.ExpireTimeMs = uint64(end.UnixMilli())
 		}
 		owned.message.ReplacedBy = next.ID
-		t.replace(apiKeyKey(id), owned.revision, owned.message)
+		t.Replace(store.APIKeyKey(id), owned.revision, owned.message)
 		c.audit(ctx, &t, of, id, fmt.Sprintf("API key expires %s, replaced by %s, which %s",
 			timeOf(owned.message.GetExpireTimeMs()).UTC().Format(time.RFC3339), next.ID, describeKey(&next)))
 		c.audit(ctx, &t, of, next.ID, fmt.Sprintf("API key created by rotating %s: %s", id, describeKey(&next)))
-		if err := c.commit(ctx, &t); err != nil {
+		if err := c.store.Commit(ctx, &t); err != nil {
 			return err
 		}
 		old, err := apiKeyOf(id, owned.message)

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	"github.com/flotillakv/flotilla/internal/allowlist"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -23,8 +24,8 @@ var ErrWiderAccess = &refusal.Error{
 // AllowList returns the allow-list of an API key, or of the tenant if keyID is empty. The read is linearizable.
 func (c *credentialCatalog) AllowList(ctx context.Context, tenant tenancy.TenantID, keyID string) ([]string, error) {
 	if keyID == "" {
-		owner, err := c.requireTenant(ctx, tenant)
-		return owner.message.GetAllowList(), err
+		owner, err := c.store.RequireTenant(ctx, tenant)
+		return owner.Message.GetAllowList(), err
 	}
 	owned, err := c.ownedKey(ctx, tenant, keyID)
 	if err != nil {
@@ -42,7 +43,7 @@ func (c *credentialCatalog) SetAllowList(ctx context.Context, tenant tenancy.Ten
 	if err := c.checkEnforced(ctx, list); err != nil {
 		return err
 	}
-	_, err := c.alterTenant(ctx, tenant, func(r *internalv1.TenantRecord, t *change) (string, error) {
+	_, err := c.alterTenant(ctx, tenant, func(r *internalv1.TenantRecord, t *store.Txn) (string, error) {
 		before := r.GetAllowList()
 		r.AllowList = list.Ranges()
 		details := describeListChange("tenant", before, list.Ranges())
@@ -68,7 +69,7 @@ func (c *credentialCatalog) setKeyAllowList(ctx context.Context, tenant tenancy.
 		if narrowOnly && !list.Within(owned.key.AllowList) {
 			return nil, ErrWiderAccess
 		}
-		if user := owned.owner.message.GetEtcdUser(); user.GetKeyId() == keyID {
+		if user := owned.owner.Message.GetEtcdUser(); user.GetKeyId() == keyID {
 			user.AllowList = list.Ranges()
 		}
 		before := owned.message.GetAllowList()
@@ -79,9 +80,9 @@ func (c *credentialCatalog) setKeyAllowList(ctx context.Context, tenant tenancy.
 }
 
 // checkEnforced rejects an allow-list while the cluster can have nodes that would ignore it.
-func (st *store) checkEnforced(ctx context.Context, list *allowlist.List) error {
+func (c *common) checkEnforced(ctx context.Context, list *allowlist.List) error {
 	if list == nil {
 		return nil
 	}
-	return st.RequireLevel(ctx, machine.LevelTenantSettings)
+	return c.RequireLevel(ctx, machine.LevelTenantSettings)
 }

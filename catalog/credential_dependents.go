@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -27,21 +28,21 @@ func (c *credentialCatalog) AWSDependents(ctx context.Context, after string) (li
 			untracked = append(untracked, k.id)
 		}
 	}
-	more, err := listAs(ctx, c.store, span{prefix: apiKeyKey(""), after: after, limit: pageMax}, func(id string, r record[*internalv1.APIKeyRecord]) error {
+	more, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.APIKeyKey(""), After: after, Limit: store.PageMax}, func(id string, r store.Record[*internalv1.APIKeyRecord]) error {
 		next = id
-		master, expire := r.message.GetAwsMasterKeyId(), r.message.GetExpireTimeMs()
-		d := &adminv1.KeyDependent{Tenant: r.message.GetTenant(), Credential: "API key " + id, Advice: "replace it with 'flotilla key rotate --aws'"}
+		master, expire := r.Message.GetAwsMasterKeyId(), r.Message.GetExpireTimeMs()
+		d := &adminv1.KeyDependent{Tenant: r.Message.GetTenant(), Credential: "API key " + id, Advice: "replace it with 'flotilla key rotate --aws'"}
 		switch i := slices.IndexFunc(keys, func(k *masterKey) bool { return k.id == master }); {
 		case expire != 0 && expire <= ring.nowMS:
 			return nil
-		case r.message.AwsMasterKeyId == nil && (len(untracked) > 0 || ring.untrackedLost):
+		case r.Message.AwsMasterKeyId == nil && (len(untracked) > 0 || ring.untrackedLost):
 			d.KeyIds, d.Advice = untracked, "if it has an AWS access key, "+d.GetAdvice()
 		case master == "" || i == 0:
 			return nil
 		case i > 0:
 			d.KeyIds = []string{master}
 		}
-		if r.message.GetReplacedBy() != "" {
+		if r.Message.GetReplacedBy() != "" {
 			d.Advice = "it was replaced: revoke it, or wait until it expires"
 		}
 		list = append(list, d)
@@ -56,8 +57,8 @@ func (c *credentialCatalog) AWSDependents(ctx context.Context, after string) (li
 // SSOTenants returns a page of the tenants that have a single sign-on provider. next is empty on the last page.
 func (c *ssoCatalog) SSOTenants(ctx context.Context, after string) (list []tenancy.TenantID, next string, err error) {
 	const limit = 100 // the records can be large
-	more, err := listAs(ctx, c.store, span{prefix: issuersPrefix, after: after, limit: limit}, func(name string, r record[*internalv1.IssuersRecord]) error {
-		if next = name; r.message.GetSso().GetProvider() != nil {
+	more, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.IssuersPrefix, After: after, Limit: limit}, func(name string, r store.Record[*internalv1.IssuersRecord]) error {
+		if next = name; r.Message.GetSso().GetProvider() != nil {
 			list = append(list, tenancy.TenantID(name))
 		}
 		return nil
@@ -71,8 +72,8 @@ func (c *ssoCatalog) SSOTenants(ctx context.Context, after string) (list []tenan
 // ReencryptSSO edits a provider's encrypted client secret, and keeps the version of the settings. edit reports whether it has
 // changed the record, and may run several times. It is not called if there is no provider.
 func (c *ssoCatalog) ReencryptSSO(ctx context.Context, tenant tenancy.TenantID, edit func(*internalv1.SSORecord) bool) error {
-	return changeOne(ctx, c.store, ssoKey(tenant), func(r record[*internalv1.IssuersRecord]) (bool, error) {
-		return r.message.GetSso().GetProvider() != nil && edit(r.message.GetSso()), nil
+	return store.ChangeOne(ctx, c.store, ssoKey(tenant), func(r store.Record[*internalv1.IssuersRecord]) (bool, error) {
+		return r.Message.GetSso().GetProvider() != nil && edit(r.Message.GetSso()), nil
 	})
 }
 
@@ -87,10 +88,10 @@ type StoredNamespace struct {
 // StoredNamespaces returns a page of the namespaces of all tenants. after and next have the form TENANT/NAMESPACE, and next is
 // empty on the last page.
 func (c *namespaceCatalog) StoredNamespaces(ctx context.Context, after string) (list []StoredNamespace, next string, err error) {
-	more, err := listAs(ctx, c.store, span{prefix: namespacesPrefix, after: after, limit: pageMax}, func(key string, r record[*internalv1.NamespaceRecord]) error {
+	more, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.NamespacesPrefix, After: after, Limit: store.PageMax}, func(key string, r store.Record[*internalv1.NamespaceRecord]) error {
 		next = key
-		if tenant, name, _ := strings.Cut(key, "/"); r.message.GetElsewhere() == nil && !r.message.GetLost() {
-			list = append(list, StoredNamespace{tenancy.TenantID(tenant), name, tenancy.NamespaceID(r.message.GetId()), r.message.GetAsleep()})
+		if tenant, name, _ := strings.Cut(key, "/"); r.Message.GetElsewhere() == nil && !r.Message.GetLost() {
+			list = append(list, StoredNamespace{tenancy.TenantID(tenant), name, tenancy.NamespaceID(r.Message.GetId()), r.Message.GetAsleep()})
 		}
 		return nil
 	})

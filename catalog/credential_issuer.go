@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -35,10 +36,10 @@ func (i *Issuers) KeepsNamespaces(name string) bool { return slices.Contains(i.k
 
 // Issuers looks up a tenant's issuers, using the cache. The list is empty for an unknown tenant.
 func (c *credentialCatalog) Issuers(ctx context.Context, tenant tenancy.TenantID) (*Issuers, error) {
-	key := issuersKey(tenant)
-	value, err := c.lookup(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
-		r, err := readAs(ctx, c.store, as, key, &internalv1.IssuersRecord{})
-		return &Issuers{List: r.message.GetIssuers(), Revision: r.revision, keeping: r.message.GetKeepingNamespaces(), sso: r.message.GetSso()}, err
+	key := store.IssuersKey(tenant)
+	value, err := c.store.Lookup(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
+		r, err := store.ReadAs(ctx, c.store, as, key, &internalv1.IssuersRecord{})
+		return &Issuers{List: r.Message.GetIssuers(), Revision: r.Revision, keeping: r.Message.GetKeepingNamespaces(), sso: r.Message.GetSso()}, err
 	})
 	if err != nil {
 		return nil, err
@@ -49,7 +50,7 @@ func (c *credentialCatalog) Issuers(ctx context.Context, tenant tenancy.TenantID
 
 // ListIssuers returns a tenant's issuers. The read is linearizable unless the system shard is unreachable (K2).
 func (c *credentialCatalog) ListIssuers(ctx context.Context, tenant tenancy.TenantID) ([]*flotillav1.Issuer, error) {
-	if !c.freshness.unreachable.Load() {
+	if !c.store.Freshness.Unreachable.Load() {
 		return c.currentIssuers(ctx, tenant)
 	}
 	cached, err := c.Issuers(ctx, tenant)
@@ -60,8 +61,8 @@ func (c *credentialCatalog) ListIssuers(ctx context.Context, tenant tenancy.Tena
 }
 
 func (c *credentialCatalog) currentIssuers(ctx context.Context, tenant tenancy.TenantID) ([]*flotillav1.Issuer, error) {
-	r, err := read(ctx, c.store, issuersKey(tenant), &internalv1.IssuersRecord{})
-	return r.message.GetIssuers(), err
+	r, err := store.Read(ctx, c.store, store.IssuersKey(tenant), &internalv1.IssuersRecord{})
+	return r.Message.GetIssuers(), err
 }
 
 // HasIssuer reports whether a tenant has an issuer with this name. A negative result is linearizable.
@@ -166,32 +167,32 @@ func setIssuerPerson(r *internalv1.IssuersRecord, name, person string) {
 
 // alterIssuers edits a tenant's issuers and writes an audit log entry, unless the edit changes nothing.
 func (c *credentialCatalog) alterIssuers(ctx context.Context, tenant tenancy.TenantID, name string, details []string, how func(*internalv1.IssuersRecord) error) error {
-	return retryConflicts(ctx, func() error {
-		owner, err := c.requireTenant(ctx, tenant)
+	return store.RetryConflicts(ctx, func() error {
+		owner, err := c.store.RequireTenant(ctx, tenant)
 		if err != nil {
 			return err
 		}
-		r, err := read(ctx, c.store, issuersKey(tenant), &internalv1.IssuersRecord{})
+		r, err := store.Read(ctx, c.store, store.IssuersKey(tenant), &internalv1.IssuersRecord{})
 		if err != nil {
 			return err
 		}
-		before := proto.CloneOf(r.message)
-		if err := how(r.message); err != nil {
+		before := proto.CloneOf(r.Message)
+		if err := how(r.Message); err != nil {
 			return err
 		}
 		person, err := c.personBehind(ctx)
 		if err != nil {
 			return err
 		}
-		if setIssuerPerson(r.message, name, person); proto.Equal(before, r.message) {
+		if setIssuerPerson(r.Message, name, person); proto.Equal(before, r.Message) {
 			return nil
 		}
-		if proto.Size(r.message)-proto.Size(r.message.GetSso()) > issuersBytesMax {
+		if proto.Size(r.Message)-proto.Size(r.Message.GetSso()) > issuersBytesMax {
 			return &tenancy.QuotaError{Limit: "bytes of all issuers", Value: issuersBytesMax}
 		}
-		var t change
-		t.expect(tenantKey(tenant), owner.revision) // conflict with the tenant's removal
-		t.replace(issuersKey(tenant), r.revision, r.message)
-		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, details...)
+		var t store.Txn
+		t.Expect(store.TenantKey(tenant), owner.Revision) // conflict with the tenant's removal
+		t.Replace(store.IssuersKey(tenant), r.Revision, r.Message)
+		return c.commitAudited(ctx, &t, refOf(tenant, owner.Message), name, details...)
 	})
 }

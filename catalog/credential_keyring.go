@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	"github.com/flotillakv/flotilla/internal/secrets"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -26,7 +27,7 @@ const (
 // A keyring holds all master keys while they are changed. No other code writes them.
 //
 // W1: every stored master key is wrapped with the root key in the cluster's record, if that names one. A change of the root
-// key rewrites them all in one transaction. Every change also rewrites keyringKey, so no key is added concurrently.
+// key rewrites them all in one transaction. Every change also rewrites KeyringKey, so no key is added concurrently.
 type keyring struct {
 	cluster *internalv1.ClusterRecord
 	nowMS   uint64
@@ -73,49 +74,49 @@ func keysIn(r keyRecord, clusterID string) (keys []*masterKey) {
 }
 
 // readKeyring reads and unwraps the master keys. The reads are linearizable.
-func (st *store) readKeyring(ctx context.Context) (*keyring, error) {
-	ring, err := st.readWrappedKeyring(ctx)
+func (c *common) readKeyring(ctx context.Context) (*keyring, error) {
+	ring, err := c.readWrappedKeyring(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return ring, ring.unwrap(st.rootKeys)
+	return ring, ring.unwrap(c.rootKeys)
 }
 
-func (st *store) readWrappedKeyring(ctx context.Context) (*keyring, error) {
-	guard, err := st.get(ctx, keyringKey) // first, so that it covers the other reads
+func (c *common) readWrappedKeyring(ctx context.Context) (*keyring, error) {
+	guard, err := c.store.Get(ctx, store.KeyringKey) // first, so that it covers the other reads
 	if err != nil {
 		return nil, fmt.Errorf("read the master keys: %w", err)
 	}
-	cluster, err := st.readCluster(ctx)
+	cluster, err := c.store.ReadCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
-	pair, encrypting, err := st.readMasterKeys(ctx)
+	pair, encrypting, err := c.readMasterKeys(ctx)
 	if err != nil {
 		return nil, err
 	}
-	id := cluster.message.GetClusterId()
+	id := cluster.Message.GetClusterId()
 	ring := &keyring{
-		cluster: cluster.message, nowMS: st.nowMS(), untrackedLost: pair.message.GetUntrackedLost(),
-		keys:      map[adminv1.MasterKeyKind][]*masterKey{kindAWS: keysIn(pair.message, id), kindSecrets: keysIn(encrypting.message, id)},
-		revisions: map[string]uint64{keyringKey: guard.GetKv().GetModRevision(), pairKeyKey: pair.revision, secretsKeyKey: encrypting.revision},
+		cluster: cluster.Message, nowMS: c.nowMS(), untrackedLost: pair.Message.GetUntrackedLost(),
+		keys:      map[adminv1.MasterKeyKind][]*masterKey{kindAWS: keysIn(pair.Message, id), kindSecrets: keysIn(encrypting.Message, id)},
+		revisions: map[string]uint64{store.KeyringKey: guard.GetKv().GetModRevision(), store.PairKeyKey: pair.Revision, store.SecretsKeyKey: encrypting.Revision},
 	}
-	ring.keys[kindTokens], err = st.readTokenKeys(ctx, ring.revisions)
+	ring.keys[kindTokens], err = c.readTokenKeys(ctx, ring.revisions)
 	return ring, err
 }
 
-func (st *store) readMasterKeys(ctx context.Context) (pair record[*internalv1.PairKeyRecord], encrypting record[*internalv1.SecretsKeyRecord], err error) {
-	if pair, err = read(ctx, st, pairKeyKey, &internalv1.PairKeyRecord{}); err == nil {
-		encrypting, err = read(ctx, st, secretsKeyKey, &internalv1.SecretsKeyRecord{})
+func (c *common) readMasterKeys(ctx context.Context) (pair store.Record[*internalv1.PairKeyRecord], encrypting store.Record[*internalv1.SecretsKeyRecord], err error) {
+	if pair, err = store.Read(ctx, c.store, store.PairKeyKey, &internalv1.PairKeyRecord{}); err == nil {
+		encrypting, err = store.Read(ctx, c.store, store.SecretsKeyKey, &internalv1.SecretsKeyRecord{})
 	}
 	return pair, encrypting, err
 }
 
 // readTokenKeys returns the token keys in their stored form, newest first, and adds their revisions to the map.
-func (st *store) readTokenKeys(ctx context.Context, revisions map[string]uint64) (keys []*masterKey, err error) {
-	_, err = listAs(ctx, st, span{prefix: tokenKeysPrefix}, func(id string, r record[*internalv1.TokenKeyRecord]) error {
-		keys = append(keys, &masterKey{id: id, key: r.message.GetSeed(), createMS: r.message.GetCreateTimeMs(), info: r.message.GetInfo()})
-		revisions[tokenKeyKey(id)] = r.revision
+func (c *common) readTokenKeys(ctx context.Context, revisions map[string]uint64) (keys []*masterKey, err error) {
+	_, err = store.ListAs(ctx, c.store, store.Span{Prefix: store.TokenKeysPrefix}, func(id string, r store.Record[*internalv1.TokenKeyRecord]) error {
+		keys = append(keys, &masterKey{id: id, key: r.Message.GetSeed(), createMS: r.Message.GetCreateTimeMs(), info: r.Message.GetInfo()})
+		revisions[store.TokenKeyKey(id)] = r.Revision
 		return nil
 	})
 	slices.SortStableFunc(keys, func(a, b *masterKey) int { return cmp.Compare(b.createMS, a.createMS) })
@@ -162,27 +163,27 @@ func (r *keyring) generate(kind adminv1.MasterKeyKind) *masterKey {
 }
 
 // changeKeyring edits the master keys, and retries on conflicts. If edit returns no audit log details, nothing is written.
-func (st *store) changeKeyring(ctx context.Context, edit func(*keyring) (subject string, details []string, err error)) (ring *keyring, err error) {
-	err = retryConflicts(ctx, func() error {
-		if ring, err = st.readKeyring(ctx); err != nil {
+func (c *common) changeKeyring(ctx context.Context, edit func(*keyring) (subject string, details []string, err error)) (ring *keyring, err error) {
+	err = store.RetryConflicts(ctx, func() error {
+		if ring, err = c.readKeyring(ctx); err != nil {
 			return err
 		}
 		subject, details, err := edit(ring)
 		if err != nil || len(details) == 0 {
 			return err
 		}
-		var t change
-		if err := ring.write(&t, st.rootKeys); err != nil {
+		var t store.Txn
+		if err := ring.write(&t, c.rootKeys); err != nil {
 			return err
 		}
-		return st.commitAudited(ctx, &t, tenancy.TenantRef{}, subject, details...)
+		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, subject, details...)
 	})
 	return ring, err
 }
 
 // ensureKeys returns the keys of a kind, and creates the first one if necessary.
-func (st *store) ensureKeys(ctx context.Context, kind adminv1.MasterKeyKind, subject string) ([]*masterKey, error) {
-	ring, err := st.changeKeyring(ctx, func(ring *keyring) (string, []string, error) {
+func (c *common) ensureKeys(ctx context.Context, kind adminv1.MasterKeyKind, subject string) ([]*masterKey, error) {
+	ring, err := c.changeKeyring(ctx, func(ring *keyring) (string, []string, error) {
 		if len(ring.keys[kind]) > 0 {
 			return "", nil, nil
 		}
@@ -195,9 +196,9 @@ func (st *store) ensureKeys(ctx context.Context, kind adminv1.MasterKeyKind, sub
 	return ring.keys[kind], nil
 }
 
-// write wraps the keys, and adds them to t. Each record has its own condition, because older versions ignore keyringKey.
-func (r *keyring) write(t *change, root *secrets.RootKeys) error {
-	records := map[string]proto.Message{keyringKey: nil}
+// write wraps the keys, and adds them to t. Each record has its own condition, because older versions ignore KeyringKey.
+func (r *keyring) write(t *store.Txn, root *secrets.RootKeys) error {
+	records := map[string]proto.Message{store.KeyringKey: nil}
 	for kind, keys := range r.keys {
 		stored := exportKeys(keys)
 		for i, k := range stored {
@@ -207,20 +208,20 @@ func (r *keyring) write(t *change, root *secrets.RootKeys) error {
 			}
 			switch {
 			case kind == kindTokens:
-				records[tokenKeyKey(keys[i].id)] = &internalv1.TokenKeyRecord{Seed: k.GetKey(), CreateTimeMs: keys[i].createMS, Info: k.GetInfo()}
+				records[store.TokenKeyKey(keys[i].id)] = &internalv1.TokenKeyRecord{Seed: k.GetKey(), CreateTimeMs: keys[i].createMS, Info: k.GetInfo()}
 			case kind == kindAWS && i == 0:
-				records[pairKeyKey] = &internalv1.PairKeyRecord{Key: k.GetKey(), Info: k.GetInfo(), Inherited: stored[1:], UntrackedLost: r.untrackedLost}
+				records[store.PairKeyKey] = &internalv1.PairKeyRecord{Key: k.GetKey(), Info: k.GetInfo(), Inherited: stored[1:], UntrackedLost: r.untrackedLost}
 			case kind == kindSecrets && i == 0:
-				records[secretsKeyKey] = &internalv1.SecretsKeyRecord{Key: k.GetKey(), Info: k.GetInfo(), Inherited: stored[1:]}
+				records[store.SecretsKeyKey] = &internalv1.SecretsKeyRecord{Key: k.GetKey(), Info: k.GetInfo(), Inherited: stored[1:]}
 			}
 		}
 	}
 	for key, message := range records {
-		t.replace(key, r.revisions[key], message)
+		t.Replace(key, r.revisions[key], message)
 	}
 	for key, revision := range r.revisions {
 		if _, kept := records[key]; !kept && revision != 0 {
-			t.removeAt(key, revision)
+			t.RemoveAt(key, revision)
 		}
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -45,17 +46,17 @@ func (c *credentialCatalog) setKeyLimits(ctx context.Context, owned *ownedKey, l
 		return fmt.Errorf("limit an API key: %w", ErrLastAPIKey)
 	}
 
-	records, err := readEach[internalv1.APIKeyRecord](ctx, c.store, chain, apiKeyKey)
+	records, err := store.ReadEach[internalv1.APIKeyRecord](ctx, c.store, chain, store.APIKeyKey)
 	if err != nil {
 		return err
 	}
 	for i, r := range records { // apiKeysMax keys fit in one transaction
-		if r.exists() {
-			r.message.Limits = limits.Proto()
-			owned.also.replace(apiKeyKey(chain[i]), r.revision, r.message)
+		if r.Exists() {
+			r.Message.Limits = limits.Proto()
+			owned.also.Replace(store.APIKeyKey(chain[i]), r.Revision, r.Message)
 		}
 	}
-	if user := owned.owner.message.GetEtcdUser(); user.GetKeyId() == key.ID {
+	if user := owned.owner.Message.GetEtcdUser(); user.GetKeyId() == key.ID {
 		user.Limits = limits.Proto()
 	}
 	owned.message.Limits = limits.Proto()
@@ -70,13 +71,13 @@ func (c *credentialCatalog) checkCallerUnlimited(ctx context.Context, exceptOrig
 	if !ok || caller.KeyID == "" {
 		return nil
 	}
-	r, err := c.readAPIKey(ctx, caller.KeyID)
+	r, err := c.store.ReadAPIKey(ctx, caller.KeyID)
 	if err != nil {
 		return err
 	}
 	limits := caller.KeyLimits // the key may have just revoked itself
-	if r.exists() {
-		limits = tenancy.ParseKeyLimits(cmp.Or(r.message.GetOrigin(), caller.KeyID), r.message.GetLimits())
+	if r.Exists() {
+		limits = tenancy.ParseKeyLimits(cmp.Or(r.Message.GetOrigin(), caller.KeyID), r.Message.GetLimits())
 	}
 	if limits != nil && limits.Origin != exceptOrigin {
 		return ErrLimitedKey
@@ -89,11 +90,11 @@ func (c *credentialCatalog) checkKeyLimits(ctx context.Context, id tenancy.Tenan
 	if after == nil {
 		return nil
 	}
-	owner, err := c.requireTenant(ctx, id)
+	owner, err := c.store.RequireTenant(ctx, id)
 	if err != nil {
 		return err
 	}
-	tenant, err := tenantOf(id, owner.message)
+	tenant, err := tenantOf(id, owner.Message)
 	if err != nil {
 		return err
 	}

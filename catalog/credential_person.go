@@ -6,6 +6,7 @@ import (
 	"errors"
 	"strings"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -57,15 +58,15 @@ func (c *credentialCatalog) personBehind(ctx context.Context) (string, error) {
 func (c *credentialCatalog) personOf(ctx context.Context, p *tenancy.Principal) (person string, exists bool, err error) {
 	switch {
 	case p.Session != "":
-		r, err := read(ctx, c.store, sessionKey(p.Tenant, p.Session), &internalv1.SSOSessionRecord{})
-		return p.Person, r.exists(), err
+		r, err := store.Read(ctx, c.store, store.SessionKey(p.Tenant, p.Session), &internalv1.SSOSessionRecord{})
+		return p.Person, r.Exists(), err
 	case p.Issuer != "":
-		r, err := read(ctx, c.store, issuersKey(p.Tenant), &internalv1.IssuersRecord{})
-		return r.message.GetPeople()[p.Issuer], hasIssuer(r.message, p.Issuer), err
+		r, err := store.Read(ctx, c.store, store.IssuersKey(p.Tenant), &internalv1.IssuersRecord{})
+		return r.Message.GetPeople()[p.Issuer], hasIssuer(r.Message, p.Issuer), err
 	case p.KeyID != "":
-		r, err := c.readAPIKey(ctx, p.KeyID)
-		if creator := r.message.GetCreatedBy(); err != nil || r.message.GetPerson() != "" || nameIn(creator, actorKey) == "" {
-			return cmp.Or(r.message.GetPerson(), nameIn(creator, actorUser)), r.exists(), err
+		r, err := c.store.ReadAPIKey(ctx, p.KeyID)
+		if creator := r.Message.GetCreatedBy(); err != nil || r.Message.GetPerson() != "" || nameIn(creator, actorKey) == "" {
+			return cmp.Or(r.Message.GetPerson(), nameIn(creator, actorUser)), r.Exists(), err
 		}
 		keys, err := c.ListAPIKeys(ctx, p.Tenant)
 		for _, key := range keys {

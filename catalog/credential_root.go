@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	"github.com/flotillakv/flotilla/internal/secrets"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -90,7 +91,7 @@ func (c *clusterCatalog) ApplyRootKey(ctx context.Context) (changed bool, err er
 			return "", "", err
 		}
 		t.PutCluster(ring.cluster)
-		return keyringKey, detail, ring.write(&t.txn, c.rootKeys)
+		return store.KeyringKey, detail, ring.write(&t.txn, c.rootKeys)
 	})
 	return changed && err == nil, err
 }

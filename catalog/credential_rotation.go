@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -78,7 +79,7 @@ func (c *credentialCatalog) RotateMasterKeys(ctx context.Context, kinds []adminv
 	if err != nil || len(published) == 0 {
 		return err
 	}
-	if pause(ctx, c.freshness.freshFor); ctx.Err() != nil {
+	if store.Pause(ctx, c.store.Freshness.FreshFor); ctx.Err() != nil {
 		return ctx.Err()
 	}
 	_, err = c.changeKeyring(ctx, func(ring *keyring) (_ string, details []string, _ error) {
@@ -94,7 +95,7 @@ func (c *credentialCatalog) RotateMasterKeys(ctx context.Context, kinds []adminv
 				ring.keys[kind] = slices.Insert(slices.Delete(keys, i, i+1), 0, next)
 			}
 		}
-		return keyringKey, details, nil
+		return store.KeyringKey, details, nil
 	})
 	return err
 }
@@ -123,7 +124,7 @@ func (c *credentialCatalog) publishKeys(ctx context.Context, kinds []adminv1.Mas
 				details = append(details, fmt.Sprintf("%s created: %s", describeKind(kind), k.id))
 			}
 		}
-		return keyringKey, details, nil
+		return store.KeyringKey, details, nil
 	})
 	return published, err
 }
@@ -148,7 +149,7 @@ func (c *credentialCatalog) RetireMasterKey(ctx context.Context, id string, forc
 			at := slices.IndexFunc(ring.keys[kind], func(k *masterKey) bool { return k.id == id })
 			ring.untrackedLost = ring.untrackedLost || kind == kindAWS && ring.keys[kind][at].isUntracked()
 			ring.keys[kind] = slices.Delete(ring.keys[kind], at, at+1)
-			return keyringKey, []string{fmt.Sprintf("%s retired: %s", describeKind(kind), id)}, nil
+			return store.KeyringKey, []string{fmt.Sprintf("%s retired: %s", describeKind(kind), id)}, nil
 		}
 		return "", nil, rejected
 	})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	"github.com/flotillakv/flotilla/internal/secrets"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
@@ -12,7 +13,7 @@ var errNoSecretsKey = errors.New("the cluster has no key for secrets")
 
 // SecretsKey returns the key that encrypts stored secrets, using the cache. It creates the key on first use.
 func (c *credentialCatalog) SecretsKey(ctx context.Context) (*secrets.Key, error) {
-	key, err := find(ctx, c.store, secretsKeyKey, errNoSecretsKey, c.decodeSecretsKey)
+	key, err := store.Find(ctx, c.store, store.SecretsKeyKey, errNoSecretsKey, c.decodeSecretsKey)
 	if errors.Is(err, errNoSecretsKey) {
 		return c.ReadSecretsKey(ctx)
 	}
@@ -21,14 +22,14 @@ func (c *credentialCatalog) SecretsKey(ctx context.Context) (*secrets.Key, error
 
 // ReadSecretsKey is like SecretsKey, but linearizable.
 func (c *credentialCatalog) ReadSecretsKey(ctx context.Context) (*secrets.Key, error) {
-	stored, err := read(ctx, c.store, secretsKeyKey, &internalv1.SecretsKeyRecord{})
+	stored, err := store.Read(ctx, c.store, store.SecretsKeyKey, &internalv1.SecretsKeyRecord{})
 	if err != nil {
 		return nil, err
 	}
-	if stored.exists() {
-		return c.decodeSecretsKey(stored.message)
+	if stored.Exists() {
+		return c.decodeSecretsKey(stored.Message)
 	}
-	keys, err := c.ensureKeys(ctx, kindSecrets, secretsKeyKey)
+	keys, err := c.ensureKeys(ctx, kindSecrets, store.SecretsKeyKey)
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +38,7 @@ func (c *credentialCatalog) ReadSecretsKey(ctx context.Context) (*secrets.Key, e
 
 // InheritsSecrets reports whether SecretsKey decrypts the secrets of another cluster, using the cache.
 func (c *credentialCatalog) InheritsSecrets(ctx context.Context, clusterID string) (bool, error) {
-	key, err := find(ctx, c.store, secretsKeyKey, errNoSecretsKey, c.decodeSecretsKey)
+	key, err := store.Find(ctx, c.store, store.SecretsKeyKey, errNoSecretsKey, c.decodeSecretsKey)
 	if errors.Is(err, errNoSecretsKey) {
 		return false, nil
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/auth"
@@ -39,7 +40,7 @@ func (c *credentialCatalog) unwrapTokenKey(k *masterKey) (*TokenKey, error) {
 // TokenKey looks up a signing key by ID, using the cache. It returns tenancy.ErrUnauthenticated for an unknown
 // key.
 func (c *credentialCatalog) TokenKey(ctx context.Context, id string) (*TokenKey, error) {
-	return find(ctx, c.store, tokenKeyKey(id), tenancy.ErrUnauthenticated, func(r *internalv1.TokenKeyRecord) (*TokenKey, error) {
+	return store.Find(ctx, c.store, store.TokenKeyKey(id), tenancy.ErrUnauthenticated, func(r *internalv1.TokenKeyRecord) (*TokenKey, error) {
 		return c.unwrapTokenKey(&masterKey{id: id, key: r.GetSeed(), createMS: r.GetCreateTimeMs()})
 	})
 }
@@ -106,7 +107,7 @@ func (k *masterKey) signsFrom() time.Time {
 // PairKey looks up the key from which AWS secret access keys are derived, using the cache. It returns
 // tenancy.ErrUnauthenticated if no AWS access key was ever issued.
 func (c *credentialCatalog) PairKey(ctx context.Context) (auth.PairKey, error) {
-	return find(ctx, c.store, pairKeyKey, tenancy.ErrUnauthenticated, c.decodePairKey)
+	return store.Find(ctx, c.store, store.PairKeyKey, tenancy.ErrUnauthenticated, c.decodePairKey)
 }
 
 func (c *credentialCatalog) decodePairKey(r *internalv1.PairKeyRecord) (auth.PairKey, error) {
@@ -131,13 +132,13 @@ func pairKeyOf(keys []*masterKey) (auth.PairKey, error) {
 
 // HasPairKey reports whether the cluster has ever issued an AWS access key. The read is linearizable.
 func (c *credentialCatalog) HasPairKey(ctx context.Context) (bool, error) {
-	stored, err := read(ctx, c.store, pairKeyKey, &internalv1.PairKeyRecord{})
-	return stored.exists(), err
+	stored, err := store.Read(ctx, c.store, store.PairKeyKey, &internalv1.PairKeyRecord{})
+	return stored.Exists(), err
 }
 
 // MakePairKey is like PairKey, but is linearizable, and creates the key if necessary.
 func (c *credentialCatalog) MakePairKey(ctx context.Context) (auth.PairKey, error) {
-	keys, err := c.ensureKeys(ctx, kindAWS, pairKeyKey)
+	keys, err := c.ensureKeys(ctx, kindAWS, store.PairKeyKey)
 	if err != nil {
 		return auth.PairKey{}, err
 	}

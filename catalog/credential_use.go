@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -31,31 +32,31 @@ const keyUseNoteMax = time.Minute
 const usesForgottenMax = 1000
 
 // removeAPIKey adds the deletion of a key to t, with a tombstone for ForgetKeyUses.
-func removeAPIKey(t *change, tenant tenancy.TenantID, id string, now time.Time) {
-	t.remove(apiKeyKey(id))
-	t.remove(tenantAPIKeyKey(tenant, id))
-	t.put(endedKeyKey(now, id), nil)
+func removeAPIKey(t *store.Txn, tenant tenancy.TenantID, id string, now time.Time) {
+	t.Remove(store.APIKeyKey(id))
+	t.Remove(store.TenantAPIKeyKey(tenant, id))
+	t.Put(store.EndedKeyKey(now, id), nil)
 }
 
 // ForgetKeyUses deletes the last-use times of a batch of deleted keys, and reports whether there may be more. It
 // is idempotent.
 func (c *credentialCatalog) ForgetKeyUses(ctx context.Context) (more bool, err error) {
-	var ended change // in the system namespace
+	var ended store.Txn // in the system namespace
 	uses := &flotillav1.TxnRequest{}
-	due := span{prefix: endedKeysPrefix, before: fmt.Sprintf("%016x", c.now().Add(-keyUseNoteMax).UnixMilli()), limit: usesForgottenMax}
-	names, err := c.endedKeys.names(ctx, c.store, due)
+	due := store.Span{Prefix: store.EndedKeysPrefix, Before: fmt.Sprintf("%016x", c.now().Add(-keyUseNoteMax).UnixMilli()), Limit: usesForgottenMax}
+	names, err := c.endedKeys.Names(ctx, c.store, due)
 	for _, name := range names {
 		_, id, _ := strings.Cut(name, "-")
-		uses.Success = append(uses.Success, deleteOp(keyUseKey(id)))
-		ended.remove(endedKeysPrefix + name)
+		uses.Success = append(uses.Success, store.DeleteOp(keyUseKey(id)))
+		ended.Remove(store.EndedKeysPrefix + name)
 	}
 	if err != nil || len(uses.GetSuccess()) == 0 {
 		return false, err
 	}
-	if _, err = c.proposeIn(ctx, tenancy.LedgerNamespace, &internalv1.Command{Operation: &internalv1.Command_Txn{Txn: uses}}); err != nil {
+	if _, err = c.store.ProposeIn(ctx, tenancy.LedgerNamespace, &internalv1.Command{Operation: &internalv1.Command_Txn{Txn: uses}}); err != nil {
 		return false, fmt.Errorf("delete last-use times of API keys: %w", err)
 	}
-	return len(names) == usesForgottenMax, c.commit(ctx, &ended)
+	return len(names) == usesForgottenMax, c.store.Commit(ctx, &ended)
 }
 
 // NoteKeyUses records the last-use time of up to 500 API keys. It skips deleted keys.
@@ -71,12 +72,12 @@ func (c *credentialCatalog) NoteKeyUses(ctx context.Context, ids []string, at ti
 		} else if err != nil {
 			return err
 		}
-		txn.Success = append(txn.Success, putOp(&flotillav1.PutRequest{Key: keyUseKey(id), Value: value}))
+		txn.Success = append(txn.Success, store.PutOp(&flotillav1.PutRequest{Key: keyUseKey(id), Value: value}))
 	}
 	if len(txn.GetSuccess()) == 0 {
 		return nil
 	}
-	_, err = c.proposeIn(ctx, tenancy.LedgerNamespace, &internalv1.Command{Operation: &internalv1.Command_Txn{Txn: txn}})
+	_, err = c.store.ProposeIn(ctx, tenancy.LedgerNamespace, &internalv1.Command{Operation: &internalv1.Command_Txn{Txn: txn}})
 	return err
 }
 
@@ -91,12 +92,12 @@ func (c *credentialCatalog) KeyUses(ctx context.Context, ids []string) ([]time.T
 				Get: &flotillav1.GetRequest{Key: keyUseKey(id)},
 			}})
 		}
-		response, err := queryIn[*flotillav1.TxnResponse](ctx, c.store, tenancy.LedgerNamespace, txn)
+		response, err := store.QueryIn[*flotillav1.TxnResponse](ctx, c.store, tenancy.LedgerNamespace, txn)
 		if err != nil {
 			return nil, fmt.Errorf("read when API keys were used: %w", err)
 		}
 		for _, result := range response.GetResponses() {
-			r, err := decode("use of an API key", result.GetGet().GetKv().GetValue(), &internalv1.KeyUseRecord{})
+			r, err := store.Decode("use of an API key", result.GetGet().GetKv().GetValue(), &internalv1.KeyUseRecord{})
 			if err != nil {
 				return nil, err
 			}

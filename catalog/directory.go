@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -253,29 +254,29 @@ func sameDirectory(a, b *internalv1.Directory) bool {
 // inDirectory reports whether a directory holds the record with this key.
 func inDirectory(key []byte) bool {
 	k := string(key)
-	return k == clusterKey || k == revocationsKey || strings.HasPrefix(k, nodesPrefix) || strings.HasPrefix(k, placementsPrefix)
+	return k == store.ClusterKey || k == store.RevocationsKey || strings.HasPrefix(k, store.NodesPrefix) || strings.HasPrefix(k, store.PlacementsPrefix)
 }
 
 // setRecord sets or removes a record in a directory. If decoding fails, the previous record stays.
 func setRecord(d *internalv1.Directory, key, value []byte, remove bool) error {
-	if id, ok := strings.CutPrefix(string(key), nodesPrefix); ok {
+	if id, ok := strings.CutPrefix(string(key), store.NodesPrefix); ok {
 		return setIn(d.GetNodes(), id, "node", value, remove, &internalv1.NodeRecord{})
 	}
-	if name, ok := strings.CutPrefix(string(key), placementsPrefix); ok {
-		id, err := parseShard(name)
+	if name, ok := strings.CutPrefix(string(key), store.PlacementsPrefix); ok {
+		id, err := store.ParseShard(name)
 		if err != nil {
 			return err
 		}
 		return setIn(d.GetPlacements(), uint64(id), "placement", value, remove, &internalv1.PlacementRecord{})
 	}
-	if string(key) == revocationsKey {
-		revoked, err := decode(revocationsKey, value, &internalv1.RevocationsRecord{})
+	if string(key) == store.RevocationsKey {
+		revoked, err := store.Decode(store.RevocationsKey, value, &internalv1.RevocationsRecord{})
 		if err == nil {
 			d.Revocations = revoked
 		}
 		return err
 	}
-	cluster, err := decode("cluster", value, &internalv1.ClusterRecord{})
+	cluster, err := store.Decode("cluster", value, &internalv1.ClusterRecord{})
 	if err == nil && !remove {
 		d.Cluster = cluster
 	}
@@ -287,7 +288,7 @@ func setIn[K comparable, M proto.Message](records map[K]M, id K, kind string, va
 		delete(records, id)
 		return nil
 	}
-	message, err := decode(kind, value, into)
+	message, err := store.Decode(kind, value, into)
 	if err == nil {
 		records[id] = message
 	}

@@ -3,12 +3,15 @@ package catalog
 import (
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
 	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
 var (
+	// ErrConflict means that a record changed between a read and the commit. Nothing was written.
+	ErrConflict = store.ErrConflict
 	// ErrOperatorNotFound means that there is no operator with this name.
 	ErrOperatorNotFound = &refusal.Error{
 		Reason: flotillav1.Reason_REASON_OPERATOR_NOT_FOUND, Code: codes.NotFound,

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -45,7 +46,7 @@ func (c *etcdCatalog) UseEtcdCertificate(ctx context.Context, tenant *Tenant, le
 	if known, err := checkCertificate(tenant.EtcdUser, digest[:], expireMS); known {
 		return err
 	}
-	if c.freshness.unreachable.Load() {
+	if c.store.Freshness.Unreachable.Load() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, recordUseTimeout)
@@ -66,12 +67,12 @@ func (c *etcdCatalog) recordCertificate(ctx context.Context, name string, used *
 		if err != nil {
 			return err
 		}
-		user := owner.message.GetEtcdUser()
+		user := owner.Message.GetEtcdUser()
 		if known, err := checkCertificate(user, used.GetDigest(), used.GetExpireTimeMs()); known {
 			return err
 		}
 		user.UsedCertificates = unionOf(c.unexpired(user.GetUsedCertificates()), &internalv1.CertificateSet{Certificates: []*internalv1.UserCertificate{used}})
-		e.replace(tenantKey(owner.id), owner.revision, owner.message)
+		e.Replace(store.TenantKey(owner.id), owner.Revision, owner.Message)
 		return nil
 	})
 }
@@ -125,50 +126,50 @@ func (c *etcdCatalog) unexpired(set *internalv1.CertificateSet) *internalv1.Cert
 }
 
 // revokeCertificates adds the revocation of a deleted user's certificates to t.
-func revokeCertificates(t *change, user *internalv1.EtcdUser) {
+func revokeCertificates(t *store.Txn, user *internalv1.EtcdUser) {
 	if set := unionOf(user.GetRevokedCertificates(), user.GetUsedCertificates()); set != nil {
-		t.put(etcdRevokedPrefix+user.GetName(), set)
+		t.Put(etcdRevokedPrefix+user.GetName(), set)
 	}
 }
 
 // inheritRevocations gives a user that t adds the revocations of its name.
-func (c *etcdCatalog) inheritRevocations(ctx context.Context, t *change, user *internalv1.EtcdUser) error {
+func (c *etcdCatalog) inheritRevocations(ctx context.Context, t *store.Txn, user *internalv1.EtcdUser) error {
 	key := etcdRevokedPrefix + user.GetName()
-	r, err := read(ctx, c.store, key, &internalv1.CertificateSet{})
-	t.expect(key, r.revision)
-	user.RevokedCertificates = c.unexpired(unionOf(user.GetRevokedCertificates(), r.message))
+	r, err := store.Read(ctx, c.store, key, &internalv1.CertificateSet{})
+	t.Expect(key, r.Revision)
+	user.RevokedCertificates = c.unexpired(unionOf(user.GetRevokedCertificates(), r.Message))
 	return err
 }
 
 // sweepRevocations deletes some records whose certificates have all expired. Each added user leaves at most one record, so
 // sweeping whenever one is added keeps up. The caller must hold allocator.mu.
 func (c *etcdCatalog) sweepRevocations(ctx context.Context) {
-	var t change
-	page := span{prefix: etcdRevokedPrefix, after: c.sweptName, limit: revokedSweptMax}
-	more, err := listAs(ctx, c.store, page, func(name string, r record[*internalv1.CertificateSet]) error {
-		if c.sweptName = name; c.unexpired(r.message) == nil {
-			t.removeAt(etcdRevokedPrefix+name, r.revision)
+	var t store.Txn
+	page := store.Span{Prefix: etcdRevokedPrefix, After: c.sweptName, Limit: revokedSweptMax}
+	more, err := store.ListAs(ctx, c.store, page, func(name string, r store.Record[*internalv1.CertificateSet]) error {
+		if c.sweptName = name; c.unexpired(r.Message) == nil {
+			t.RemoveAt(etcdRevokedPrefix+name, r.Revision)
 		}
 		return nil
 	})
 	if !more {
 		c.sweptName = ""
 	}
-	if err == nil && len(t.keys) > 0 {
-		_ = c.commit(ctx, &t) // the next pass finds them again
+	if err == nil && len(t.Keys) > 0 {
+		_ = c.store.Commit(ctx, &t) // the next pass finds them again
 	}
 }
 
 // writeRevoked merges another cluster's records of deleted users into this cluster's. Restored users have their own copies.
 func (p *restoredRecords) writeRevoked(ctx context.Context, keys []string) error {
-	present, err := readEach[internalv1.CertificateSet](ctx, p.store, keys, func(key string) string { return key })
+	present, err := store.ReadEach[internalv1.CertificateSet](ctx, p.store, keys, func(key string) string { return key })
 	if err != nil {
 		return err
 	}
-	var t change
+	var t store.Txn
 	for i, key := range keys {
-		if merged := p.etcd.unexpired(unionOf(present[i].message, p.revoked[key])); merged != nil && !proto.Equal(merged, present[i].message) {
-			t.replace(key, present[i].revision, merged)
+		if merged := p.etcd.unexpired(unionOf(present[i].Message, p.revoked[key])); merged != nil && !proto.Equal(merged, present[i].Message) {
+			t.Replace(key, present[i].Revision, merged)
 		}
 	}
 	return p.commitIfAny(ctx, &t)

@@ -43,7 +43,7 @@ func (c *etcdCatalog) EtcdHome(ctx context.Context, home []byte) (*Tenant, error
 		if err != nil || owner == nil {
 			return cmp.Or(err, ErrEtcdUserNotFound)
 		}
-		tenant, err = tenantOf(owner.id, owner.message)
+		tenant, err = tenantOf(owner.id, owner.Message)
 		return err
 	})
 	return tenant, err
@@ -98,7 +98,7 @@ func (e *etcdChange) claimHomes(ctx context.Context, owner *etcdOwner, role *int
 		case err != nil:
 		case holder == nil:
 			err = addHome(owner.user, home)
-		case holder.awaitsUser() && owner.message.GetEtcdUser().GetName() != "" && owner.message.GetApiKeys() == 0 && len(owner.user.GetHomes()) == 0:
+		case holder.awaitsUser() && owner.Message.GetEtcdUser().GetName() != "" && owner.Message.GetApiKeys() == 0 && len(owner.user.GetHomes()) == 0:
 			owner, err = holder, e.moveUser(ctx, owner, holder)
 		default:
 			err = etcdStateError("give each user a prefix of its own",
@@ -118,7 +118,7 @@ func (e *etcdChange) moveUser(ctx context.Context, from, to *etcdOwner) error {
 	}
 	moved := proto.CloneOf(from.user)
 	moved.Homes, moved.FormerRoles = to.user.GetHomes(), to.user.GetFormerRoles()
-	updateEtcdIndex(&e.change, to.id, to.user, moved)
-	to.user, to.message.Description, from.user = moved, etcdDescription(moved.GetName()), nil
+	updateEtcdIndex(&e.Txn, to.id, to.user, moved)
+	to.user, to.Message.Description, from.user = moved, etcdDescription(moved.GetName()), nil
 	return e.deleteTenant(ctx, from, fmt.Sprintf("deleted: the etcd user %q has moved to the tenant %s, which has its keys", moved.GetName(), to.id))
 }

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -26,7 +27,7 @@ func (e *etcdChange) keptFor(ctx context.Context, o *etcdOwner) (*internalv1.Etc
 		return nil, err
 	}
 	roles = slices.DeleteFunc(append(roles, o.user.GetRoles()...), func(r *internalv1.EtcdRole) bool { return len(r.GetPermissions()) == 0 })
-	if len(roles) == 0 || o.message.GetState() == TenantDeleting {
+	if len(roles) == 0 || o.Message.GetState() == TenantDeleting {
 		return nil, nil //nolint:nilnil // the tenant is not kept
 	}
 	if len(roles) > etcdFormerRolesMax {
@@ -62,7 +63,7 @@ func (e *etcdChange) formerRoles(ctx context.Context, user *internalv1.EtcdUser)
 		if err != nil {
 			return nil, err
 		}
-		if role := r.message.GetRole(); role != nil {
+		if role := r.Message.GetRole(); role != nil {
 			roles = append(roles, role)
 		}
 	}
@@ -74,15 +75,15 @@ func (o *etcdOwner) isKept() bool { return o.awaitsUser() && len(o.user.GetForme
 
 // tenant reads a tenant by its id.
 func (e *etcdChange) tenant(ctx context.Context, id tenancy.TenantID) (*etcdOwner, error) {
-	r, err := e.catalog.readTenant(ctx, id)
-	return &etcdOwner{id: id, record: r, user: proto.CloneOf(r.message.GetEtcdUser())}, err
+	r, err := e.catalog.store.ReadTenant(ctx, id)
+	return &etcdOwner{id: id, Record: r, user: proto.CloneOf(r.Message.GetEtcdUser())}, err
 }
 
 // keptTenant finds the tenant that was kept when a user of this name was deleted; nil if there is none.
 func (e *etcdChange) keptTenant(ctx context.Context, name string) (*etcdOwner, error) {
 	for _, id := range []tenancy.TenantID{tenancy.TenantID(name), hashedTenant(name)} {
 		owner, err := e.tenant(ctx, id)
-		if err != nil || owner.isKept() && owner.message.GetDescription() == etcdDescription(name) {
+		if err != nil || owner.isKept() && owner.Message.GetDescription() == etcdDescription(name) {
 			return owner, err
 		}
 	}
@@ -96,7 +97,7 @@ func (c *etcdCatalog) ReleaseEtcdTenant(ctx context.Context, id tenancy.TenantID
 	err := c.changeEtcd(ctx, func(e *etcdChange) error {
 		released = false
 		owner, err := e.tenant(ctx, id)
-		if err != nil || !owner.isKept() || isProtected(owner.message) {
+		if err != nil || !owner.isKept() || isProtected(owner.Message) {
 			return err
 		}
 		if needed, err := e.isNeeded(ctx, owner); err != nil || needed {
@@ -123,7 +124,7 @@ func (e *etcdChange) isNeeded(ctx context.Context, o *etcdOwner) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	namespaces, err := e.catalog.names(ctx, span{prefix: namespacePrefix(o.id)})
+	namespaces, err := e.catalog.store.Names(ctx, store.Span{Prefix: store.NamespacePrefix(o.id)})
 	if err != nil {
 		return false, err
 	}

@@ -49,7 +49,7 @@ func (c *etcdCatalog) AddEtcdRole(ctx context.Context, name string) error {
 		if err != nil {
 			return err
 		}
-		if r.exists() {
+		if r.Exists() {
 			return ErrEtcdRoleExists
 		}
 		return e.storeRole(ctx, nil, &internalv1.EtcdRole{Name: name}, "added")
@@ -121,10 +121,10 @@ func (c *etcdCatalog) DeleteEtcdRole(ctx context.Context, name string) error {
 			return err
 		}
 		detail := fmt.Sprintf("etcd role %q deleted", name)
-		e.remove(etcdRolesPrefix + name)
+		e.Remove(etcdRolesPrefix + name)
 		if owner == nil {
 			unowned = role
-			c.audit(ctx, &e.change, tenancy.TenantRef{}, name, detail)
+			c.audit(ctx, &e.Txn, tenancy.TenantRef{}, name, detail)
 			return nil
 		}
 		at, _ := findRole(owner.user, name)
@@ -185,7 +185,7 @@ func (c *etcdCatalog) RevokeEtcdRole(ctx context.Context, user, name string) err
 		if !found {
 			return ErrEtcdRoleNotGranted
 		}
-		e.put(etcdRolesPrefix+name, &internalv1.EtcdNameRecord{Role: owner.user.GetRoles()[at]})
+		e.Put(etcdRolesPrefix+name, &internalv1.EtcdNameRecord{Role: owner.user.GetRoles()[at]})
 		owner.user.Roles = slices.Delete(owner.user.Roles, at, at+1)
 		return e.store(ctx, owner, fmt.Sprintf("etcd role %q revoked from the user %q", name, user))
 	})
@@ -198,12 +198,12 @@ func (e *etcdChange) role(ctx context.Context, name string) (*internalv1.EtcdRol
 	if err != nil {
 		return nil, nil, err
 	}
-	if !r.exists() {
+	if !r.Exists() {
 		return nil, nil, ErrEtcdRoleNotFound
 	}
-	owner, err := e.ownerOf(ctx, key, r.message)
+	owner, err := e.ownerOf(ctx, key, r.Message)
 	if err != nil || owner == nil {
-		return r.message.GetRole(), nil, err
+		return r.Message.GetRole(), nil, err
 	}
 	at, _ := findRole(owner.user, name)
 	return owner.user.GetRoles()[at], owner, nil
@@ -215,8 +215,8 @@ func (e *etcdChange) storeRole(ctx context.Context, owner *etcdOwner, role *inte
 	if owner != nil {
 		return e.store(ctx, owner, detail)
 	}
-	e.put(etcdRolesPrefix+role.GetName(), &internalv1.EtcdNameRecord{Role: role})
-	e.catalog.audit(ctx, &e.change, tenancy.TenantRef{}, role.GetName(), detail)
+	e.Put(etcdRolesPrefix+role.GetName(), &internalv1.EtcdNameRecord{Role: role})
+	e.catalog.audit(ctx, &e.Txn, tenancy.TenantRef{}, role.GetName(), detail)
 	return nil
 }
 

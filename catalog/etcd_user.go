@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	"github.com/flotillakv/flotilla/internal/allowlist"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -22,7 +23,7 @@ import (
 
 // etcdCatalog maps etcd users and roles to tenants and API keys.
 type etcdCatalog struct {
-	*store
+	*common
 	allocator  *allocator
 	moves      *moveCatalog
 	tenants    *tenantCatalog
@@ -75,7 +76,7 @@ func (c *etcdCatalog) EtcdUser(ctx context.Context, name string) (*Tenant, error
 }
 
 func (c *etcdCatalog) etcdTenant(ctx context.Context, key string) (*Tenant, error) {
-	id, err := find(ctx, c.store, key, ErrEtcdUserNotFound, func(r *internalv1.EtcdNameRecord) (tenancy.TenantID, error) {
+	id, err := store.Find(ctx, c.store, key, ErrEtcdUserNotFound, func(r *internalv1.EtcdNameRecord) (tenancy.TenantID, error) {
 		return tenancy.TenantID(r.GetTenant()), nil
 	})
 	if err != nil {
@@ -109,7 +110,7 @@ func (c *etcdCatalog) ListEtcdUsers(ctx context.Context) ([]string, error) {
 }
 
 func (c *etcdCatalog) etcdNames(ctx context.Context, prefix, what string) ([]string, error) {
-	names, err := c.names(ctx, span{prefix: prefix, limit: EtcdListedMax + 1})
+	names, err := c.store.Names(ctx, store.Span{Prefix: prefix, Limit: EtcdListedMax + 1})
 	if len(names) > EtcdListedMax {
 		return nil, etcdStateError("`flotilla tenant list` lists their tenants in pages", "there are more than %d %s, which is too many for one response", EtcdListedMax, what)
 	}
@@ -141,7 +142,7 @@ func (c *etcdCatalog) AddEtcdUser(ctx context.Context, name string, password Etc
 			return err
 		}
 		owner.user.Name, owner.user.Salt, owner.user.SecretHash = name, password.Salt, password.SecretHash
-		if err := c.inheritRevocations(ctx, &e.change, owner.user); err != nil {
+		if err := c.inheritRevocations(ctx, &e.Txn, owner.user); err != nil {
 			return err
 		}
 		return e.store(ctx, owner, fmt.Sprintf("etcd user %q added", name))
@@ -174,7 +175,7 @@ func (c *etcdCatalog) DeleteEtcdUser(ctx context.Context, name string) error {
 			return err
 		}
 		for _, role := range owner.user.GetRoles() {
-			e.put(etcdRolesPrefix+role.GetName(), &internalv1.EtcdNameRecord{Role: role})
+			e.Put(etcdRolesPrefix+role.GetName(), &internalv1.EtcdNameRecord{Role: role})
 		}
 		id = owner.id
 		if owner.user, err = e.keptFor(ctx, owner); err != nil {
@@ -208,7 +209,7 @@ func (c *etcdCatalog) eraseNow(ctx context.Context, id tenancy.TenantID) {
 // An etcdOwner is a user's tenant within a transaction.
 type etcdOwner struct {
 	id tenancy.TenantID
-	record[*internalv1.TenantRecord]
+	store.Record[*internalv1.TenantRecord]
 	// user is the edited user. The record has the original.
 	user *internalv1.EtcdUser
 	// renew creates a new API key even if an operator has revoked the previous key.
@@ -217,33 +218,33 @@ type etcdOwner struct {
 
 // awaitsUser reports whether the tenant holds keys for a future user.
 func (o *etcdOwner) awaitsUser() bool {
-	return o != nil && o.user.GetName() == "" && o.message.GetState() != TenantDeleting
+	return o != nil && o.user.GetName() == "" && o.Message.GetState() != TenantDeleting
 }
 
 // An etcdChange is a transaction on users and roles.
 type etcdChange struct {
-	change
+	store.Txn
 	catalog *etcdCatalog
 }
 
 // changeEtcd runs edit and commits its writes. It retries on conflicts.
 func (c *etcdCatalog) changeEtcd(ctx context.Context, edit func(*etcdChange) error) error {
-	return retryConflicts(ctx, func() error {
+	return store.RetryConflicts(ctx, func() error {
 		e := &etcdChange{catalog: c}
-		if err := edit(e); err != nil || len(e.keys) == 0 {
+		if err := edit(e); err != nil || len(e.Keys) == 0 {
 			return err
 		}
 		if err := c.RequireLevel(ctx, machine.LevelEtcdUsers); err != nil {
 			return err
 		}
-		return c.commit(ctx, &e.change)
+		return c.store.Commit(ctx, &e.Txn)
 	})
 }
 
 // name reads the record of a name, and makes the commit depend on it.
-func (e *etcdChange) name(ctx context.Context, key string) (record[*internalv1.EtcdNameRecord], error) {
-	r, err := read(ctx, e.catalog.store, key, &internalv1.EtcdNameRecord{})
-	e.expect(key, r.revision)
+func (e *etcdChange) name(ctx context.Context, key string) (store.Record[*internalv1.EtcdNameRecord], error) {
+	r, err := store.Read(ctx, e.catalog.store, key, &internalv1.EtcdNameRecord{})
+	e.Expect(key, r.Revision)
 	return r, err
 }
 
@@ -253,7 +254,7 @@ func (e *etcdChange) owner(ctx context.Context, key string) (*etcdOwner, error) 
 	if err != nil {
 		return nil, err
 	}
-	return e.ownerOf(ctx, key, r.message)
+	return e.ownerOf(ctx, key, r.Message)
 }
 
 func (e *etcdChange) ownerOf(ctx context.Context, key string, name *internalv1.EtcdNameRecord) (*etcdOwner, error) {
@@ -296,19 +297,19 @@ func etcdKeysOf(user *internalv1.EtcdUser) (keys []string) {
 
 // updateEtcdIndex adds the index updates for a changed user to t (U1). It skips keys that t already writes. If the user
 // is deleted, it also revokes its certificates (U3).
-func updateEtcdIndex(t *change, tenant tenancy.TenantID, before, after *internalv1.EtcdUser) {
+func updateEtcdIndex(t *store.Txn, tenant tenancy.TenantID, before, after *internalv1.EtcdUser) {
 	had, has := etcdKeysOf(before), etcdKeysOf(after)
 	for _, key := range had {
-		if !slices.Contains(has, key) && !slices.Contains(t.keys, key) {
-			t.remove(key)
+		if !slices.Contains(has, key) && !slices.Contains(t.Keys, key) {
+			t.Remove(key)
 			if key == etcdUsersPrefix+before.GetName() {
 				revokeCertificates(t, before)
 			}
 		}
 	}
 	for _, key := range has {
-		if !slices.Contains(had, key) && !slices.Contains(t.keys, key) {
-			t.put(key, &internalv1.EtcdNameRecord{Tenant: string(tenant)})
+		if !slices.Contains(had, key) && !slices.Contains(t.Keys, key) {
+			t.Put(key, &internalv1.EtcdNameRecord{Tenant: string(tenant)})
 		}
 	}
 }
@@ -318,10 +319,10 @@ func (e *etcdChange) store(ctx context.Context, o *etcdOwner, detail string) err
 	if err := e.storeKey(ctx, o); err != nil {
 		return err
 	}
-	updateEtcdIndex(&e.change, o.id, o.message.GetEtcdUser(), o.user)
-	o.message.EtcdUser = o.user
-	e.replace(tenantKey(o.id), o.revision, o.message)
-	e.catalog.audit(ctx, &e.change, refOf(o.id, o.message), string(o.id), detail)
+	updateEtcdIndex(&e.Txn, o.id, o.Message.GetEtcdUser(), o.user)
+	o.Message.EtcdUser = o.user
+	e.Replace(store.TenantKey(o.id), o.Revision, o.Message)
+	e.catalog.audit(ctx, &e.Txn, refOf(o.id, o.Message), string(o.id), detail)
 	return nil
 }
 
@@ -329,32 +330,32 @@ func (e *etcdChange) store(ctx context.Context, o *etcdOwner, detail string) err
 // replaced, which closes its streams. A user without permissions gets no key, because a key without permissions is
 // unrestricted.
 func (e *etcdChange) storeKey(ctx context.Context, o *etcdOwner) error {
-	before, permissions := o.message.GetEtcdUser(), permissionsOf(o.user)
+	before, permissions := o.Message.GetEtcdUser(), permissionsOf(o.user)
 	if _, err := tenancy.ParsePermissions(permissions.Proto()); err != nil {
 		return err
 	}
 	key := APIKey{Tenant: o.id, CreateTime: e.catalog.now(), Description: etcdDescription(o.user.GetName()), Permissions: permissions}
 	if id := before.GetKeyId(); id != "" {
-		r, err := e.catalog.readAPIKey(ctx, id)
+		r, err := e.catalog.store.ReadAPIKey(ctx, id)
 		if err != nil {
 			return err
 		}
-		e.expect(apiKeyKey(id), r.revision)
+		e.Expect(store.APIKeyKey(id), r.Revision)
 		samePassword := bytes.Equal(before.GetSalt(), o.user.GetSalt())
 		grows := permissionsOf(before).Within(permissions) && samePassword
 		switch {
-		case !r.exists() && samePassword && !o.renew:
+		case !r.Exists() && samePassword && !o.renew:
 			return nil // an operator has revoked it
-		case !r.exists() && samePassword && o.user != nil:
+		case !r.Exists() && samePassword && o.user != nil:
 			o.user.Salt, o.user.SecretHash = nil, nil // do not reuse the revoked key's secret
-		case r.exists() && grows && r.message.GetExpireTimeMs() == 0:
-			r.message.Permissions = permissions.Proto()
-			e.put(apiKeyKey(id), r.message)
+		case r.Exists() && grows && r.Message.GetExpireTimeMs() == 0:
+			r.Message.Permissions = permissions.Proto()
+			e.Put(store.APIKeyKey(id), r.Message)
 			return nil
-		case r.exists():
-			removeAPIKey(&e.change, o.id, id, e.catalog.now())
-			o.message.ApiKeys = max(o.message.GetApiKeys(), 1) - 1
-			key.Expire = timeOf(r.message.GetExpireTimeMs())
+		case r.Exists():
+			removeAPIKey(&e.Txn, o.id, id, e.catalog.now())
+			o.Message.ApiKeys = max(o.Message.GetApiKeys(), 1) - 1
+			key.Expire = timeOf(r.Message.GetExpireTimeMs())
 		}
 	}
 	if len(permissions) == 0 {
@@ -379,9 +380,9 @@ func (e *etcdChange) storeKey(ctx context.Context, o *etcdOwner) error {
 		return err
 	}
 	key.Limits = tenancy.ParseKeyLimits(key.ID, o.user.GetLimits())
-	putAPIKey(ctx, &e.change, &key)
+	putAPIKey(ctx, &e.Txn, &key)
 	o.user.KeyId = key.ID
-	o.message.ApiKeys++
+	o.Message.ApiKeys++
 	return nil
 }
 
@@ -408,7 +409,7 @@ func (e *etcdChange) createTenant(ctx context.Context, name string, namespaces [
 		if len(placer.shards) == 0 {
 			placer.shards = all
 		}
-		if err := placer.place(&e.change, id, namespace, now); err != nil {
+		if err := placer.place(&e.Txn, id, namespace, now); err != nil {
 			return nil, err
 		}
 		if i := slices.IndexFunc(placer.shards, func(s shardRecord) bool { return s.chosen }); i >= 0 {
@@ -417,24 +418,24 @@ func (e *etcdChange) createTenant(ctx context.Context, name string, namespaces [
 		}
 	}
 	placer.shards = all
-	placer.finish(&e.change)
-	return &etcdOwner{id: id, record: record[*internalv1.TenantRecord]{message: r}, user: &internalv1.EtcdUser{}}, nil
+	placer.finish(&e.Txn)
+	return &etcdOwner{id: id, Record: store.Record[*internalv1.TenantRecord]{Message: r}, user: &internalv1.EtcdUser{}}, nil
 }
 
 // freeTenant chooses the name of a user's new tenant. It prefers the user's name if that is valid and unused.
 func (e *etcdChange) freeTenant(ctx context.Context, name string) (tenancy.TenantID, error) {
 	id := tenancy.TenantID(name)
 	if tenancy.ValidateTenant(id) == nil {
-		r, err := e.catalog.readTenant(ctx, id)
-		if err != nil || !r.exists() {
+		r, err := e.catalog.store.ReadTenant(ctx, id)
+		if err != nil || !r.Exists() {
 			return id, err
 		}
 	}
 	id = hashedTenant(name)
-	r, err := e.catalog.readTenant(ctx, id)
-	if err == nil && r.exists() {
+	r, err := e.catalog.store.ReadTenant(ctx, id)
+	if err == nil && r.Exists() {
 		// The user's own tenant may have been created since its name was read.
-		if was, readErr := read(ctx, e.catalog.store, etcdUsersPrefix+name, &internalv1.EtcdNameRecord{}); readErr == nil && was.exists() {
+		if was, readErr := store.Read(ctx, e.catalog.store, etcdUsersPrefix+name, &internalv1.EtcdNameRecord{}); readErr == nil && was.Exists() {
 			return id, ErrConflict
 		}
 		err = &tenancy.AlreadyExistsError{What: "tenant", Name: string(id)}
@@ -462,8 +463,8 @@ func hashedTenant(name string) tenancy.TenantID {
 
 // deleteTenant schedules a tenant for immediate removal, and stores it.
 func (e *etcdChange) deleteTenant(ctx context.Context, o *etcdOwner, detail string) error {
-	if o.message.GetState() != TenantDeleting {
-		if _, err := scheduleRemoval(&e.change, o.id, o.message, e.catalog.now()); err != nil {
+	if o.Message.GetState() != TenantDeleting {
+		if _, err := scheduleRemoval(&e.Txn, o.id, o.Message, e.catalog.now()); err != nil {
 			return err
 		}
 	}
@@ -472,24 +473,24 @@ func (e *etcdChange) deleteTenant(ctx context.Context, o *etcdOwner, detail stri
 
 // checkEtcdNames returns an error if another tenant owns one of the etcd names in a backup. It adds the check to
 // t.
-func (c *etcdCatalog) checkEtcdNames(ctx context.Context, t *change, restore TenantRestore) error {
+func (c *etcdCatalog) checkEtcdNames(ctx context.Context, t *store.Txn, restore TenantRestore) error {
 	for _, key := range etcdKeysOf(restore.Backup.GetRecord().GetEtcdUser()) {
-		r, err := read(ctx, c.store, key, &internalv1.EtcdNameRecord{})
+		r, err := store.Read(ctx, c.store, key, &internalv1.EtcdNameRecord{})
 		if err != nil {
 			return err
 		}
-		if other := r.message.GetTenant(); other != "" && other != string(restore.ID) {
+		if other := r.Message.GetTenant(); other != "" && other != string(restore.ID) {
 			_, name, _ := strings.Cut(key, "/")
 			return etcdStateError("delete that user first, or restore without the user (`--api-keys new`)",
 				"the etcd user, role or prefix %q of the backup belongs to the tenant %s", name, other)
 		}
-		t.expect(key, r.revision)
+		t.Expect(key, r.Revision)
 	}
 	return nil
 }
 
 // restoreEtcdUser adds writes to t that replace a tenant's etcd user with the user in its backup.
-func (c *etcdCatalog) restoreEtcdUser(ctx context.Context, t *change, restore TenantRestore, is *internalv1.TenantRecord) error {
+func (c *etcdCatalog) restoreEtcdUser(ctx context.Context, t *store.Txn, restore TenantRestore, is *internalv1.TenantRecord) error {
 	user := proto.CloneOf(restore.Backup.GetRecord().GetEtcdUser())
 	if user == nil {
 		return nil
@@ -498,11 +499,11 @@ func (c *etcdCatalog) restoreEtcdUser(ctx context.Context, t *change, restore Te
 		return err
 	}
 	if id := is.GetEtcdUser().GetKeyId(); id != "" && id != user.GetKeyId() {
-		r, err := c.readAPIKey(ctx, id)
+		r, err := c.store.ReadAPIKey(ctx, id)
 		if err != nil {
 			return err
 		}
-		if r.exists() {
+		if r.Exists() {
 			removeAPIKey(t, restore.ID, id, c.now())
 			is.ApiKeys = max(is.GetApiKeys(), 1) - 1
 		}

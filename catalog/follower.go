@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/mvcc"
 	"github.com/flotillakv/flotilla/shards/watch"
@@ -15,7 +16,7 @@ import (
 
 // follower watches the system namespace to keep the cache and the directory up to date.
 type follower struct {
-	*store
+	*common
 	cluster *clusterCatalog
 
 	// mu protects stop, which cancels the current watch.
@@ -48,21 +49,11 @@ func (f *follower) Run(ctx context.Context) error {
 			f.log.Info("catalog watch ended, restarting it", "err", err)
 		}
 		// Jitter keeps the nodes from reconnecting simultaneously.
-		pause(ctx, wait/2+rand.N(wait)) //nolint:gosec // not security-sensitive
+		store.Pause(ctx, wait/2+rand.N(wait)) //nolint:gosec // not security-sensitive
 		wait = min(2*wait, rewatchDelayMax/2)
 	}
 	confirming.Wait()
 	return nil //nolint:nilerr // cancellation is a normal exit
-}
-
-// pause sleeps for d, or until ctx is done.
-func pause(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	}
 }
 
 // watchCursor tracks the position of the watch across restarts.
@@ -97,8 +88,8 @@ func (f *follower) endWatch(why error) {
 func (f *follower) loadDirectory(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, directoryTimeout)
 	defer cancel()
-	f.freshness.setLoading(true)
-	defer f.freshness.setLoading(false)
+	f.store.Freshness.SetLoading(true)
+	defer f.store.Freshness.SetLoading(false)
 	known := f.directory.known()
 	records, err := f.cluster.Records(ctx)
 	if err != nil {
@@ -144,7 +135,7 @@ func (w *watchCursor) handle(ctx context.Context, a *watch.Answer) error {
 	f := w.follower
 	if a.Created {
 		if w.next == 0 {
-			f.cache.markAllStale()
+			f.store.Cache.MarkAllStale()
 			w.next, w.loaded = a.Revision+1, false
 		}
 		if !w.loaded {
@@ -157,7 +148,7 @@ func (w *watchCursor) handle(ctx context.Context, a *watch.Answer) error {
 	}
 	if len(a.Events) > 0 {
 		for _, e := range a.Events {
-			f.cache.observe(string(e.Key), uint64(e.Revision), func() (any, error) { return routeFromEvent(e) })
+			f.store.Cache.Observe(string(e.Key), uint64(e.Revision), func() (any, error) { return routeFromEvent(e) })
 		}
 		f.signalDue(a)
 		if err := f.directory.apply(a.Events, uint64(a.Revision)); err != nil {
@@ -167,15 +158,15 @@ func (w *watchCursor) handle(ctx context.Context, a *watch.Answer) error {
 	}
 	// A resumed watch may be served by a replica that is behind the cursor.
 	w.next = max(w.next, a.Revision+1)
-	f.freshness.delivered(uint64(w.next - 1))
+	f.store.Freshness.Delivered(uint64(w.next - 1))
 	return nil
 }
 
 // probeLoop periodically checks whether the watch is behind, until ctx is done. Probes can overlap.
 func (f *follower) probeLoop(ctx context.Context) {
-	ticker := time.NewTicker(probeInterval)
+	ticker := time.NewTicker(store.ProbeInterval)
 	defer ticker.Stop()
-	var looking sync.WaitGroup // at most probeTimeout / probeInterval goroutines
+	var looking sync.WaitGroup // at most ProbeTimeout / ProbeInterval goroutines
 	defer looking.Wait()
 	for {
 		looking.Go(func() { f.probe(ctx) })
@@ -184,26 +175,26 @@ func (f *follower) probeLoop(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
-		if f.freshness.stalled() {
+		if f.store.Freshness.Stalled() {
 			f.endWatch(errStalled)
 		}
 	}
 }
 
 func (f *follower) probe(ctx context.Context) {
-	asking, cancel := context.WithTimeout(ctx, probeTimeout)
+	asking, cancel := context.WithTimeout(ctx, store.ProbeTimeout)
 	defer cancel()
-	started, known := f.freshness.elapsed(), f.directory.known()
-	response, err := f.get(asking, clusterKey)
+	started, known := f.store.Freshness.Elapsed(), f.directory.known()
+	response, err := f.store.Get(asking, store.ClusterKey)
 	switch {
 	case err == nil:
-		if f.freshness.succeeded(started, response.GetRevision()) {
+		if f.store.Freshness.Succeeded(started, response.GetRevision()) {
 			f.log.Info("system shard is reachable again")
 		}
 		if response.GetRevision() < known {
 			f.endWatch(errRolledBack) // the shard has lost revisions that the directory has seen
 		}
-	case ctx.Err() == nil && f.freshness.failed(started):
+	case ctx.Err() == nil && f.store.Freshness.Failed(started):
 		f.log.Warn("system shard is unreachable, using cached records", "err", err)
 	}
 }

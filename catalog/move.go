@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -20,7 +21,7 @@ import (
 
 // moveCatalog tracks namespaces that move between shards.
 type moveCatalog struct {
-	*store
+	*common
 	client *shardClient
 }
 
@@ -63,66 +64,66 @@ func (c *moveCatalog) BeginMove(ctx context.Context, tenant tenancy.TenantID, na
 
 // beginMove starts a move. If from is not nil, the namespace must still have that route.
 func (c *moveCatalog) beginMove(ctx context.Context, tenant tenancy.TenantID, name string, from *Route, to shards.ShardID, reason string) error {
-	return retryConflicts(ctx, func() error {
+	return store.RetryConflicts(ctx, func() error {
 		if err := c.RequireLevel(ctx, machine.LevelMoves); err != nil {
 			return err
 		}
-		r, err := c.requireNamespace(ctx, tenant, name)
+		r, err := c.store.RequireNamespace(ctx, tenant, name)
 		if err != nil {
 			return err
 		}
-		target, err := read(ctx, c.store, shardKey(to), &internalv1.ShardRecord{})
+		target, err := store.Read(ctx, c.store, store.ShardKey(to), &internalv1.ShardRecord{})
 		if err != nil {
 			return err
 		}
-		id := tenancy.NamespaceID(r.message.GetId())
-		present, err := c.readMove(ctx, id)
+		id := tenancy.NamespaceID(r.Message.GetId())
+		present, err := c.store.ReadMove(ctx, id)
 		switch {
 		case err != nil:
 			return err
-		case from != nil && *from != routeOf(r.message):
+		case from != nil && *from != routeOf(r.Message):
 			return cannotMove("it has just been moved or replaced")
-		case !target.exists():
+		case !target.Exists():
 			return cannotMove(fmt.Sprintf("there is no data shard %d", to))
-		case target.message.GetRemoval() != nil:
+		case target.Message.GetRemoval() != nil:
 			return cannotMove(fmt.Sprintf("shard %d is being removed", to))
-		case r.message.GetShardId() == uint64(to):
+		case r.Message.GetShardId() == uint64(to):
 			return cannotMove(fmt.Sprintf("it is already on shard %d", to))
-		case present.exists():
-			return occupied("the namespace cannot be moved", present.message)
-		case !c.awaitVoters(ctx, to, target.message):
+		case present.Exists():
+			return occupied("the namespace cannot be moved", present.Message)
+		case !c.awaitVoters(ctx, to, target.Message):
 			return cannotMove(fmt.Sprintf("shard %d does not have all its replicas yet", to))
 		}
-		var t change
-		t.expect(namespaceKey(tenant, name), r.revision)
-		t.expect(shardKey(to), target.revision)
-		t.replace(moveKey(id), 0, &internalv1.NamespaceMoveRecord{
-			Tenant: string(tenant), Namespace: name, FromShardId: r.message.GetShardId(), ToShardId: uint64(to), Epoch: r.message.GetEpoch(),
+		var t store.Txn
+		t.Expect(store.NamespaceKey(tenant, name), r.Revision)
+		t.Expect(store.ShardKey(to), target.Revision)
+		t.Replace(store.MoveKey(id), 0, &internalv1.NamespaceMoveRecord{
+			Tenant: string(tenant), Namespace: name, FromShardId: r.Message.GetShardId(), ToShardId: uint64(to), Epoch: r.Message.GetEpoch(),
 			State: moveCopying, SinceMs: c.nowMS(),
 			UntilMs: uint64(c.now().Add(moveTimeout).UnixMilli()), By: ActorOf(ctx), Reason: reason,
 		})
-		return c.commitForTenant(ctx, &t, tenant, name, fmt.Sprintf("moving from shard %d to shard %d", r.message.GetShardId(), to))
+		return c.commitForTenant(ctx, &t, tenant, name, fmt.Sprintf("moving from shard %d to shard %d", r.Message.GetShardId(), to))
 	})
 }
 
 // CancelMove aborts a move at an operator's request.
 func (c *moveCatalog) CancelMove(ctx context.Context, tenant tenancy.TenantID, name string) error {
-	r, err := c.requireNamespace(ctx, tenant, name)
+	r, err := c.store.RequireNamespace(ctx, tenant, name)
 	if err != nil {
 		return err
 	}
-	id := tenancy.NamespaceID(r.message.GetId())
-	move, err := c.readMove(ctx, id)
+	id := tenancy.NamespaceID(r.Message.GetId())
+	move, err := c.store.ReadMove(ctx, id)
 	if err != nil {
 		return err
 	}
-	owner, err := c.readTenant(ctx, tenant)
+	owner, err := c.store.ReadTenant(ctx, tenant)
 	if err != nil {
 		return err
 	}
 	err = ErrMoveOver
-	if move.exists() {
-		err = c.GiveMoveUp(ctx, &Move{Namespace: id, Record: move.message}, "canceled by "+ActorOf(ctx))
+	if move.Exists() {
+		err = c.GiveMoveUp(ctx, &Move{Namespace: id, Record: move.Message}, "canceled by "+ActorOf(ctx))
 	}
 	if errors.Is(err, ErrMoveOver) {
 		return stateError("the namespace is not moving, or has already moved", "nothing was changed")
@@ -131,10 +132,10 @@ func (c *moveCatalog) CancelMove(ctx context.Context, tenant tenancy.TenantID, n
 		return err
 	}
 	// The mover would do this too, but requests are blocked until it is done.
-	if err := c.LetStay(ctx, &Move{Namespace: id, Record: move.message}, cancelRowsMax); err != nil {
+	if err := c.LetStay(ctx, &Move{Namespace: id, Record: move.Message}, cancelRowsMax); err != nil {
 		c.log.Info("cleanup of a canceled move failed, will retry", "namespace_id", uint64(id), "err", err)
 	}
-	return c.Note(ctx, refOf(tenant, owner.message), name, fmt.Sprintf("move canceled; stays on shard %d", move.message.GetFromShardId()))
+	return c.Note(ctx, refOf(tenant, owner.Message), name, fmt.Sprintf("move canceled; stays on shard %d", move.Message.GetFromShardId()))
 }
 
 // cancelRowsMax limits the rows that a shard processes in one cleanup step.
@@ -154,12 +155,12 @@ func stayAt(m *Move) Route {
 // Moves lists the moves in progress.
 func (c *moveCatalog) Moves(ctx context.Context) ([]Move, error) {
 	var list []Move
-	_, err := listAs(ctx, c.store, span{prefix: movesPrefix}, func(name string, r record[*internalv1.NamespaceMoveRecord]) error {
+	_, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.MovesPrefix}, func(name string, r store.Record[*internalv1.NamespaceMoveRecord]) error {
 		id, err := strconv.ParseUint(name, 10, 64)
 		if err != nil {
 			return fmt.Errorf("invalid move key in the catalog: %w", err)
 		}
-		list = append(list, Move{Namespace: tenancy.NamespaceID(id), Record: r.message})
+		list = append(list, Move{Namespace: tenancy.NamespaceID(id), Record: r.Message})
 		return nil
 	})
 	return list, err
@@ -167,8 +168,8 @@ func (c *moveCatalog) Moves(ctx context.Context) ([]Move, error) {
 
 // KeepMove saves a move's progress and deadline. It returns ErrMoveOver if the move is no longer copying.
 func (c *moveCatalog) KeepMove(ctx context.Context, m *Move) error {
-	return changeOne(ctx, c.store, moveKey(m.Namespace), func(r record[*internalv1.NamespaceMoveRecord]) (bool, error) {
-		present := r.message
+	return store.ChangeOne(ctx, c.store, store.MoveKey(m.Namespace), func(r store.Record[*internalv1.NamespaceMoveRecord]) (bool, error) {
+		present := r.Message
 		if present.GetState() != moveCopying || present.GetEpoch() != m.Record.GetEpoch() ||
 			present.GetDeparture() >= departureCopying {
 			return false, ErrMoveOver
@@ -188,7 +189,7 @@ func (c *moveCatalog) PrepareMove(ctx context.Context, m *Move) (finish func(con
 		return nil, err
 	}
 	return func(ctx context.Context) error {
-		return retryConflicts(ctx, func() error {
+		return store.RetryConflicts(ctx, func() error {
 			decide := first
 			if first = nil; decide == nil { // read again after a conflict
 				if decide, err = c.decideMove(ctx, m, moveDone, arrive); err != nil {
@@ -211,7 +212,7 @@ func (c *moveCatalog) abortMove(ctx context.Context, m *Move, reason string, bac
 		c.stopTracking(ctx, m, backup)
 	}
 	m.Record.Reason = reason
-	return retryConflicts(ctx, func() error {
+	return store.RetryConflicts(ctx, func() error {
 		decide, err := c.decideMove(ctx, m, moveAborted, func(r *internalv1.NamespaceRecord) {
 			r.Epoch = m.Record.GetEpoch() + abortEpochs
 		})
@@ -240,55 +241,55 @@ func (c *moveCatalog) stopTracking(ctx context.Context, m *Move, backup uint64) 
 func (c *moveCatalog) decideMove(
 	ctx context.Context, m *Move, state internalv1.NamespaceMoveState, edit func(*internalv1.NamespaceRecord),
 ) (decide func(context.Context) error, err error) {
-	present, err := c.readMove(ctx, m.Namespace)
+	present, err := c.store.ReadMove(ctx, m.Namespace)
 	if err != nil {
 		return nil, err
 	}
-	if present.message.GetState() == state && present.message.GetEpoch() == m.Record.GetEpoch() { // the previous attempt's response was lost
-		m.Record = present.message
+	if present.Message.GetState() == state && present.Message.GetEpoch() == m.Record.GetEpoch() { // the previous attempt's response was lost
+		m.Record = present.Message
 		return func(context.Context) error { return nil }, nil
 	}
-	if present.message.GetState() != moveCopying || present.message.GetEpoch() != m.Record.GetEpoch() {
+	if present.Message.GetState() != moveCopying || present.Message.GetEpoch() != m.Record.GetEpoch() {
 		return nil, ErrMoveOver
 	}
-	if present.message.GetDeparture() == departureCommitted { // D1
+	if present.Message.GetDeparture() == departureCommitted { // D1
 		return nil, errUnfinished
 	}
-	key := namespaceKey(tenancy.TenantID(m.Record.GetTenant()), m.Record.GetNamespace())
-	r, err := read(ctx, c.store, key, &internalv1.NamespaceRecord{})
+	key := store.NamespaceKey(tenancy.TenantID(m.Record.GetTenant()), m.Record.GetNamespace())
+	r, err := store.Read(ctx, c.store, key, &internalv1.NamespaceRecord{})
 	if err != nil {
 		return nil, err
 	}
-	if r.message.GetId() != uint64(m.Namespace) {
+	if r.Message.GetId() != uint64(m.Namespace) {
 		return nil, ErrMoveOver
 	}
-	var t change
-	from := r.message.GetShardId()
-	edit(r.message)
+	var t store.Txn
+	from := r.Message.GetShardId()
+	edit(r.Message)
 	if m.Record.GetFromShardId() != 0 && m.Record.GetToShardId() != 0 { // not a backup or a restore
-		cluster, err := c.readCluster(ctx)
+		cluster, err := c.store.ReadCluster(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if cluster.message.GetLevel() >= machine.LevelRelief {
-			r.message.MoveTimeMs = c.nowMS()
+		if cluster.Message.GetLevel() >= machine.LevelRelief {
+			r.Message.MoveTimeMs = c.nowMS()
 		}
 	}
-	t.replace(key, r.revision, r.message)
-	if r.message.GetShardId() == from { // otherwise every backup would mark its namespace as changed
-		t.changed = nil
+	t.Replace(key, r.Revision, r.Message)
+	if r.Message.GetShardId() == from { // otherwise every backup would mark its namespace as changed
+		t.Changed = nil
 	}
-	present.message.State, present.message.Reason = state, m.Record.GetReason()
-	t.replace(moveKey(m.Namespace), present.revision, present.message)
-	if to := r.message.GetShardId(); to != from {
+	present.Message.State, present.Message.Reason = state, m.Record.GetReason()
+	t.Replace(store.MoveKey(m.Namespace), present.Revision, present.Message)
+	if to := r.Message.GetShardId(); to != from {
 		if err := c.countNamespaces(ctx, &t, map[shards.ShardID]int64{shards.ShardID(from): -1, shards.ShardID(to): 1}); err != nil {
 			return nil, err
 		}
 	}
 	return func(ctx context.Context) error {
-		err := c.commit(ctx, &t)
+		err := c.store.Commit(ctx, &t)
 		if err == nil {
-			m.Record = present.message
+			m.Record = present.Message
 		}
 		return err
 	}, nil
@@ -298,14 +299,14 @@ func (c *moveCatalog) decideMove(
 var ErrMoveOver = errors.New("the move is over")
 
 // countNamespaces adds adjustments of the shards' namespace counts to t.
-func (c *moveCatalog) countNamespaces(ctx context.Context, t *change, by map[shards.ShardID]int64) error {
+func (c *moveCatalog) countNamespaces(ctx context.Context, t *store.Txn, by map[shards.ShardID]int64) error {
 	for id, more := range by {
-		r, err := read(ctx, c.store, shardKey(id), &internalv1.ShardRecord{})
-		if err != nil || !r.exists() {
+		r, err := store.Read(ctx, c.store, store.ShardKey(id), &internalv1.ShardRecord{})
+		if err != nil || !r.Exists() {
 			return err
 		}
-		r.message.Namespaces = uint64(max(int64(r.message.GetNamespaces())+more, 0))
-		t.replace(shardKey(id), r.revision, r.message)
+		r.Message.Namespaces = uint64(max(int64(r.Message.GetNamespaces())+more, 0))
+		t.Replace(store.ShardKey(id), r.Revision, r.Message)
 	}
 	return nil
 }
@@ -315,35 +316,35 @@ const moveStepsMax = 200
 
 // EndMove deletes the record of a finished move, and adds its outcome to the placement history.
 func (c *moveCatalog) EndMove(ctx context.Context, m *Move, text string) error {
-	return c.removeMove(ctx, m, func(t *change) error { return c.logMoveStep(ctx, t, "move", m.Record.GetFromShardId(), text) })
+	return c.removeMove(ctx, m, func(t *store.Txn) error { return c.logMoveStep(ctx, t, "move", m.Record.GetFromShardId(), text) })
 }
 
 // removeMove deletes the record of a finished move, and lets the given function add to the transaction. Below
 // machine.LevelStages, the source keeps tracking changes if a client's write has overtaken STAY. The record is then replaced with
 // one that repeats the cleanup.
-func (c *moveCatalog) removeMove(ctx context.Context, m *Move, also func(*change) error) error {
-	return retryConflicts(ctx, func() error {
-		present, err := c.readMove(ctx, m.Namespace)
-		if err != nil || !present.exists() || present.message.GetEpoch() != m.Record.GetEpoch() {
+func (c *moveCatalog) removeMove(ctx context.Context, m *Move, also func(*store.Txn) error) error {
+	return store.RetryConflicts(ctx, func() error {
+		present, err := c.store.ReadMove(ctx, m.Namespace)
+		if err != nil || !present.Exists() || present.Message.GetEpoch() != m.Record.GetEpoch() {
 			return err
 		}
 		var cleanup *internalv1.NamespaceMoveRecord
-		if r := present.message; r.GetState() == moveAborted {
+		if r := present.Message; r.GetState() == moveAborted {
 			at := Route{Namespace: m.Namespace, Shard: shards.ShardID(r.GetFromShardId()), Epoch: r.GetEpoch() + abortEpochs}
 			if cleanup, err = c.cleanupFor(ctx, r.GetTenant(), r.GetNamespace(), at); err != nil {
 				return err
 			}
 		}
-		var t change
+		var t store.Txn
 		if cleanup != nil {
-			t.replace(moveKey(m.Namespace), present.revision, cleanup)
+			t.Replace(store.MoveKey(m.Namespace), present.Revision, cleanup)
 		} else {
-			t.removeAt(moveKey(m.Namespace), present.revision)
+			t.RemoveAt(store.MoveKey(m.Namespace), present.Revision)
 		}
 		if err := also(&t); err != nil {
 			return err
 		}
-		return c.commit(ctx, &t)
+		return c.store.Commit(ctx, &t)
 	})
 }
 
@@ -362,41 +363,41 @@ func (c *moveCatalog) cleanupFor(ctx context.Context, tenant, name string, at Ro
 }
 
 // logMoveStep adds an entry to the placement history, in the slot after that of the newest move.
-func (c *moveCatalog) logMoveStep(ctx context.Context, t *change, kind string, shard uint64, text string) error {
+func (c *moveCatalog) logMoveStep(ctx context.Context, t *store.Txn, kind string, shard uint64, text string) error {
 	var slot int
 	var newest uint64
-	_, err := listAs(ctx, c.store, span{prefix: stepsPrefix + moveStepMark}, func(name string, r record[*internalv1.PlacementStepRecord]) (err error) {
-		if r.message.GetTimeMs() >= newest {
-			newest = r.message.GetTimeMs()
+	_, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.StepsPrefix + store.MoveStepMark}, func(name string, r store.Record[*internalv1.PlacementStepRecord]) (err error) {
+		if r.Message.GetTimeMs() >= newest {
+			newest = r.Message.GetTimeMs()
 			slot, err = strconv.Atoi(name)
 			slot = (slot + 1) % moveStepsMax
 		}
 		return err
 	})
-	t.put(moveStepKey(slot), &internalv1.PlacementStepRecord{TimeMs: c.nowMS(), Kind: kind, Shard: shard, Text: text})
+	t.Put(store.MoveStepKey(slot), &internalv1.PlacementStepRecord{TimeMs: c.nowMS(), Kind: kind, Shard: shard, Text: text})
 	return err
 }
 
 // endMove cancels any move of a namespace that is being deleted, and extends purge to both shards.
-func (c *moveCatalog) endMove(ctx context.Context, t *change, id tenancy.NamespaceID, purge *internalv1.PurgeRecord) error {
-	move, err := c.readMove(ctx, id)
+func (c *moveCatalog) endMove(ctx context.Context, t *store.Txn, id tenancy.NamespaceID, purge *internalv1.PurgeRecord) error {
+	move, err := c.store.ReadMove(ctx, id)
 	if err == nil {
-		t.endMove(id, move, purge)
+		endKnownMove(t, id, move, purge)
 	}
 	return err
 }
 
-// endMove is moveCatalog.endMove for a move record that was already read.
-func (t *change) endMove(id tenancy.NamespaceID, move record[*internalv1.NamespaceMoveRecord], purge *internalv1.PurgeRecord) {
-	t.expect(moveKey(id), move.revision)
-	if !move.exists() {
+// endKnownMove is moveCatalog.endMove for a move record that was already read.
+func endKnownMove(t *store.Txn, id tenancy.NamespaceID, move store.Record[*internalv1.NamespaceMoveRecord], purge *internalv1.PurgeRecord) {
+	t.Expect(store.MoveKey(id), move.Revision)
+	if !move.Exists() {
 		return
 	}
-	t.remove(moveKey(id))
-	purge.Epoch = move.message.GetEpoch() + abortEpochs + 1 // above every epoch that the move can have used
-	purge.CopyShardId = move.message.GetToShardId()
+	t.Remove(store.MoveKey(id))
+	purge.Epoch = move.Message.GetEpoch() + abortEpochs + 1 // above every epoch that the move can have used
+	purge.CopyShardId = move.Message.GetToShardId()
 	if purge.GetCopyShardId() == purge.GetShardId() {
-		purge.CopyShardId = move.message.GetFromShardId()
+		purge.CopyShardId = move.Message.GetFromShardId()
 	}
 }
 
@@ -412,10 +413,10 @@ func (c *moveCatalog) checkAllHandedOver(ctx context.Context, tenants ...tenancy
 }
 
 // purgeLater adds the purge of a namespace to t. The caller replaces the namespace's record.
-func (c *moveCatalog) purgeLater(ctx context.Context, t *change, tenant tenancy.TenantRef, r *internalv1.NamespaceRecord) error {
+func (c *moveCatalog) purgeLater(ctx context.Context, t *store.Txn, tenant tenancy.TenantRef, r *internalv1.NamespaceRecord) error {
 	purge := purgeOf(tenant, r, machine.LevelDepartures)
 	err := c.endMove(ctx, t, tenancy.NamespaceID(r.GetId()), purge)
-	t.put(purgeKey(tenancy.NamespaceID(r.GetId())), purge)
+	t.Put(store.PurgeKey(tenancy.NamespaceID(r.GetId())), purge)
 	return err
 }
 
@@ -425,7 +426,7 @@ func (c *moveCatalog) settle(ctx context.Context, m *Move, at Route, kinds ...in
 	if done, err := c.client.takeSteps(ctx, at, cancelRowsMax, settleTime, kinds...); err != nil || !done {
 		return err
 	}
-	return c.removeMove(ctx, m, func(*change) error { return nil })
+	return c.removeMove(ctx, m, func(*store.Txn) error { return nil })
 }
 
 // occupied rejects an operation because a move, backup or restore is using the namespace.

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -58,7 +59,7 @@ func checkNotLost(r *internalv1.NamespaceRecord) error {
 // routeRepair is the plan for a namespace on which the catalog and the shards disagree.
 type routeRepair struct {
 	MissedMove
-	namespace record[*internalv1.NamespaceRecord]
+	namespace store.Record[*internalv1.NamespaceRecord]
 	kept      machine.NamespaceCopy
 	// other is a shard with a copy that is no longer needed, or 0. otherHasData is false if its deletion has already begun.
 	other        shards.ShardID
@@ -83,17 +84,17 @@ func (c *moveCatalog) RepairRoutes(ctx context.Context, held NamespaceCopies, pe
 	}
 	var repairs []routeRepair
 	order := slices.Sorted(maps.Keys(held))
-	_, err = listAs(ctx, c.store, span{prefix: namespacesPrefix}, func(name string, r record[*internalv1.NamespaceRecord]) error {
-		at := routeOf(r.message)
-		if r.message.GetLost() { // an interrupted recovery may not have reported it
+	_, err = store.ListAs(ctx, c.store, store.Span{Prefix: store.NamespacesPrefix}, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		at := routeOf(r.Message)
+		if r.Message.GetLost() { // an interrupted recovery may not have reported it
 			missed = append(missed, MissedMove{Namespace: name, Lost: true})
 			return nil
 		}
 		plan := held.plan(order, name, r)
-		if plan.Lost && held[at.Shard] == nil || !plan.isNeeded(moving[r.message.GetId()]) {
+		if plan.Lost && held[at.Shard] == nil || !plan.isNeeded(moving[r.Message.GetId()]) {
 			return nil
 		}
-		if plan.Lost && r.message.GetRewind() != nil {
+		if plan.Lost && r.Message.GetRewind() != nil {
 			if err := c.planOriginal(ctx, held, order, &plan); err != nil {
 				return err
 			}
@@ -141,9 +142,9 @@ func (c *moveCatalog) SurplusCopies(ctx context.Context, held NamespaceCopies) (
 			add(m.Namespace, m.Record.GetEpoch(), m.Record.GetFromShardId(), m.Record.GetToShardId())
 		}
 	}
-	_, err = listAs(ctx, c.store, span{prefix: purgesPrefix}, func(number string, purge record[*internalv1.PurgeRecord]) error {
+	_, err = store.ListAs(ctx, c.store, store.Span{Prefix: store.PurgesPrefix}, func(number string, purge store.Record[*internalv1.PurgeRecord]) error {
 		id, err := strconv.ParseUint(number, 10, 64)
-		if p := purge.message; err == nil && p.GetRestoreUntilMs() == 0 {
+		if p := purge.Message; err == nil && p.GetRestoreUntilMs() == 0 {
 			add(tenancy.NamespaceID(id), p.GetEpoch(), p.GetShardId(), p.GetCopyShardId())
 		}
 		return err
@@ -151,8 +152,8 @@ func (c *moveCatalog) SurplusCopies(ctx context.Context, held NamespaceCopies) (
 	return surplus, err
 }
 
-func (h NamespaceCopies) plan(order []shards.ShardID, name string, r record[*internalv1.NamespaceRecord]) routeRepair {
-	at := routeOf(r.message)
+func (h NamespaceCopies) plan(order []shards.ShardID, name string, r store.Record[*internalv1.NamespaceRecord]) routeRepair {
+	at := routeOf(r.Message)
 	p := routeRepair{MissedMove: MissedMove{Namespace: name}, namespace: r}
 	for _, shard := range order {
 		has := h[shard][at.Namespace]
@@ -173,21 +174,21 @@ func (h NamespaceCopies) plan(order []shards.ShardID, name string, r record[*int
 // planOriginal changes the plan for a lost rewound copy if the namespace that it replaced has not been purged yet.
 func (c *moveCatalog) planOriginal(ctx context.Context, held NamespaceCopies, order []shards.ShardID, p *routeRepair) error {
 	tenant, _, _ := strings.Cut(p.Namespace, "/")
-	owner, err := c.requireTenant(ctx, tenancy.TenantID(tenant))
+	owner, err := c.store.RequireTenant(ctx, tenancy.TenantID(tenant))
 	if err != nil {
 		return err
 	}
-	_, err = listAs(ctx, c.store, span{prefix: purgesPrefix}, func(number string, purge record[*internalv1.PurgeRecord]) error {
+	_, err = store.ListAs(ctx, c.store, store.Span{Prefix: store.PurgesPrefix}, func(number string, purge store.Record[*internalv1.PurgeRecord]) error {
 		id, err := strconv.ParseUint(number, 10, 64)
-		if err != nil || id < uint64(p.original) || purge.message.GetTenant() != tenant || purge.message.GetTenantNumber() != owner.message.GetNumber() {
+		if err != nil || id < uint64(p.original) || purge.Message.GetTenant() != tenant || purge.Message.GetTenantNumber() != owner.Message.GetNumber() {
 			return err
 		}
-		index, err := read(ctx, c.store, numberKey(tenancy.NamespaceID(id)), &internalv1.IndexRecord{})
-		if err != nil || index.message.GetName() != p.Namespace {
+		index, err := store.Read(ctx, c.store, store.NumberKey(tenancy.NamespaceID(id)), &internalv1.IndexRecord{})
+		if err != nil || index.Message.GetName() != p.Namespace {
 			return err
 		}
-		former := &internalv1.NamespaceRecord{Id: id, ShardId: purge.message.GetShardId(), Epoch: purge.message.GetEpoch()}
-		if found := held.plan(order, p.Namespace, record[*internalv1.NamespaceRecord]{message: former}); !found.Lost {
+		former := &internalv1.NamespaceRecord{Id: id, ShardId: purge.Message.GetShardId(), Epoch: purge.Message.GetEpoch()}
+		if found := held.plan(order, p.Namespace, store.Record[*internalv1.NamespaceRecord]{Message: former}); !found.Lost {
 			found.namespace, found.original, found.RewindUndone = p.namespace, tenancy.NamespaceID(id), true
 			*p = found
 		}
@@ -197,12 +198,12 @@ func (c *moveCatalog) planOriginal(ctx context.Context, held NamespaceCopies, or
 }
 
 func (p *routeRepair) isNeeded(hasMoveRecord bool) bool {
-	r := p.namespace.message
+	r := p.namespace.Message
 	switch {
 	case r.GetElsewhere() != nil: // the other cluster may be serving it (D1)
 		return false
 	case p.Lost: // a shard has no state for a namespace that was never written
-		return p.epoch > firstEpoch || r.GetRestored()
+		return p.epoch > store.FirstEpoch || r.GetRestored()
 	default:
 		return hasMoveRecord || p.otherHasData || uint64(p.Shard) != r.GetShardId() || p.kept != machine.NamespaceCopy{Epoch: r.GetEpoch()}
 	}
@@ -210,7 +211,7 @@ func (p *routeRepair) isNeeded(hasMoveRecord bool) bool {
 
 // reroute records a move that has ended on the shard with the kept copy.
 func (c *moveCatalog) reroute(ctx context.Context, p *routeRepair) error {
-	r, before := p.namespace.message, routeOf(p.namespace.message)
+	r, before := p.namespace.Message, routeOf(p.namespace.Message)
 	move := &internalv1.NamespaceMoveRecord{
 		FromShardId: uint64(p.Shard), ToShardId: uint64(p.other), Epoch: p.epoch + epochsSkipped, State: moveAborted,
 		SinceMs: c.nowMS(), By: ActorOf(ctx), Reason: reasonRecovered,
@@ -220,47 +221,47 @@ func (c *moveCatalog) reroute(ctx context.Context, p *routeRepair) error {
 	if p.kept.Stage == internalv1.NamespaceMoveStage_NAMESPACE_MOVE_STAGE_ARRIVED { // the only stage that rejects STAY
 		move.FromShardId, move.ToShardId, move.State, r.Epoch = uint64(p.other), uint64(p.Shard), moveDone, move.GetEpoch()+1
 	}
-	var t change
+	var t store.Txn
 	if p.RewindUndone { // the incomplete copy is purged instead of the original, and has no usage to bill
-		t.remove(purgeKey(p.original))
-		t.remove(moveKey(before.Namespace))
-		t.put(purgeKey(before.Namespace), &internalv1.PurgeRecord{ShardId: uint64(before.Shard), Epoch: before.Epoch + epochsSkipped})
+		t.Remove(store.PurgeKey(p.original))
+		t.Remove(store.MoveKey(before.Namespace))
+		t.Put(store.PurgeKey(before.Namespace), &internalv1.PurgeRecord{ShardId: uint64(before.Shard), Epoch: before.Epoch + epochsSkipped})
 		r.Id, r.Rewind = uint64(p.original), nil
 	}
-	t.replace(namespacesPrefix+p.Namespace, p.namespace.revision, r)
-	t.put(moveKey(routeOf(r).Namespace), move)
+	t.Replace(store.NamespacesPrefix+p.Namespace, p.namespace.Revision, r)
+	t.Put(store.MoveKey(routeOf(r).Namespace), move)
 	if p.Shard != before.Shard {
 		if err := c.countNamespaces(ctx, &t, map[shards.ShardID]int64{before.Shard: -1, p.Shard: 1}); err != nil {
 			return err
 		}
 	}
-	return c.commit(ctx, &t)
+	return c.store.Commit(ctx, &t)
 }
 
 // markLost gives the name to an empty namespace that rejects requests, which a restore can replace. Partial copies are purged.
 func (c *moveCatalog) markLost(ctx context.Context, p *routeRepair) error {
-	r, id := p.namespace.message, routeOf(p.namespace.message).Namespace
+	r, id := p.namespace.Message, routeOf(p.namespace.Message).Namespace
 	tenant, name, _ := strings.Cut(p.Namespace, "/")
-	owner, err := c.requireTenant(ctx, tenancy.TenantID(tenant))
+	owner, err := c.store.RequireTenant(ctx, tenancy.TenantID(tenant))
 	if err != nil {
 		return err
 	}
-	cluster, err := c.readCluster(ctx)
+	cluster, err := c.store.ReadCluster(ctx)
 	if err != nil {
 		return err
 	}
-	ref := refOf(tenancy.TenantID(tenant), owner.message)
-	purge := purgeOf(ref, r, cluster.message.GetLevel())
+	ref := refOf(tenancy.TenantID(tenant), owner.Message)
+	purge := purgeOf(ref, r, cluster.Message.GetLevel())
 	purge.Epoch, purge.CopyShardId = p.epoch+epochsSkipped, uint64(p.other)
-	beginAbove(cluster.message, r, c.now())
+	beginAbove(cluster.Message, r, c.now())
 
-	var t change
-	t.remove(moveKey(id))
-	t.put(purgeKey(id), purge)
-	t.replace(namespacesPrefix+p.Namespace, p.namespace.revision, &internalv1.NamespaceRecord{
-		Id: nextNumber(cluster.message, c.now()), ShardId: r.GetShardId(), Epoch: firstEpoch, CreateTimeMs: c.nowMS(), Lost: true,
+	var t store.Txn
+	t.Remove(store.MoveKey(id))
+	t.Put(store.PurgeKey(id), purge)
+	t.Replace(store.NamespacesPrefix+p.Namespace, p.namespace.Revision, &internalv1.NamespaceRecord{
+		Id: nextNumber(cluster.Message, c.now()), ShardId: r.GetShardId(), Epoch: store.FirstEpoch, CreateTimeMs: c.nowMS(), Lost: true,
 		DeletionProtection: r.GetDeletionProtection(), ArrivalTicket: r.GetArrivalTicket(),
 	})
-	t.replace(clusterKey, cluster.revision, cluster.message)
+	t.Replace(store.ClusterKey, cluster.Revision, cluster.Message)
 	return c.commitAudited(ctx, &t, ref, name, "lost: no surviving replica has its data")
 }

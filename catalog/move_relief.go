@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -25,7 +26,7 @@ func (c *clusterCatalog) ShardStates(ctx context.Context) ([]ShardState, error) 
 	list, err := c.dataShards(ctx)
 	var states []ShardState
 	for _, s := range staying(list) {
-		states = append(states, ShardState{s.id, s.message.GetNamespaces(), c.unavailable(s)})
+		states = append(states, ShardState{s.id, s.Message.GetNamespaces(), c.unavailable(s)})
 	}
 	return states, err
 }
@@ -39,18 +40,18 @@ func (c *clusterCatalog) MarkHot(ctx context.Context, id shards.ShardID) error {
 	if err := c.RequireLevel(ctx, machine.LevelRelief); err != nil {
 		return err
 	}
-	return changeOne(ctx, c.store, shardKey(id), func(r record[*internalv1.ShardRecord]) (bool, error) {
-		if !r.exists() || c.hotTimeLeft(r.message) > hotFor/2 {
+	return store.ChangeOne(ctx, c.store, store.ShardKey(id), func(r store.Record[*internalv1.ShardRecord]) (bool, error) {
+		if !r.Exists() || c.hotTimeLeft(r.Message) > hotFor/2 {
 			return false, nil
 		}
-		r.message.HotUntilMs = uint64(c.now().Add(hotFor).UnixMilli())
+		r.Message.HotUntilMs = uint64(c.now().Add(hotFor).UnixMilli())
 		return true, nil
 	})
 }
 
 // hotTimeLeft returns how much longer a shard counts as hot. It ignores a mark that a wrong clock has put far in the future.
-func (st *store) hotTimeLeft(shard *internalv1.ShardRecord) time.Duration {
-	if left := timeOf(shard.GetHotUntilMs()).Sub(st.now()); left > 0 && left <= 2*hotFor {
+func (c *common) hotTimeLeft(shard *internalv1.ShardRecord) time.Duration {
+	if left := timeOf(shard.GetHotUntilMs()).Sub(c.now()); left > 0 && left <= 2*hotFor {
 		return left
 	}
 	return 0
@@ -62,13 +63,13 @@ func (c *namespaceCatalog) NamespacesOnShard(
 	ctx context.Context, shard shards.ShardID, after string, limit int,
 ) (ids []tenancy.NamespaceID, next string, err error) {
 	full := false
-	page := span{prefix: namespacesPrefix, after: after, limit: emptyPageMax}
-	more, err := listAs(ctx, c.store, page, func(name string, r record[*internalv1.NamespaceRecord]) error {
+	page := store.Span{Prefix: store.NamespacesPrefix, After: after, Limit: emptyPageMax}
+	more, err := store.ListAs(ctx, c.store, page, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
 		if full = len(ids) >= limit; full {
 			return nil
 		}
-		if r.message.GetShardId() == uint64(shard) {
-			ids = append(ids, tenancy.NamespaceID(r.message.GetId()))
+		if r.Message.GetShardId() == uint64(shard) {
+			ids = append(ids, tenancy.NamespaceID(r.Message.GetId()))
 		}
 		next = name
 		return nil
@@ -100,11 +101,11 @@ func (c *namespaceCatalog) MoveCandidate(ctx context.Context, id tenancy.Namespa
 	if err != nil {
 		return MoveCandidate{}, err
 	}
-	move, err := c.readMove(ctx, id)
+	move, err := c.store.ReadMove(ctx, id)
 	if err != nil {
 		return MoveCandidate{}, err
 	}
-	found := MoveCandidate{Tenant: tenant, Name: name, Route: routeOf(r), MoveTime: timeOf(r.GetMoveTimeMs()), Occupied: move.exists()}
+	found := MoveCandidate{Tenant: tenant, Name: name, Route: routeOf(r), MoveTime: timeOf(r.GetMoveTimeMs()), Occupied: move.Exists()}
 	if found.Occupied {
 		return found, nil // its shard may reject reads
 	}

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/singleflight"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -22,7 +23,7 @@ import (
 
 // namespaceCatalog creates, finds and wakes namespaces.
 type namespaceCatalog struct {
-	*store
+	*common
 	allocator *allocator
 	client    *shardClient
 	moves     *moveCatalog
@@ -104,15 +105,15 @@ func (c *namespaceCatalog) Rests(ctx context.Context, tenant tenancy.TenantID, n
 
 // findRoute returns a Route or an unserved.
 func (c *namespaceCatalog) findRoute(ctx context.Context, tenant tenancy.TenantID, name string) (any, error) {
-	key := namespaceKey(tenant, name)
+	key := store.NamespaceKey(tenant, name)
 	load := func(ctx context.Context, as shards.Consistency) (any, error) {
-		r, err := readAs(ctx, c.store, as, key, &internalv1.NamespaceRecord{})
-		if err != nil || !r.exists() {
+		r, err := store.ReadAs(ctx, c.store, as, key, &internalv1.NamespaceRecord{})
+		if err != nil || !r.Exists() {
 			return nil, err
 		}
-		return cachedRoute(r.message), nil
+		return cachedRoute(r.Message), nil
 	}
-	value, err := c.lookup(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
+	value, err := c.store.Lookup(ctx, key, func(ctx context.Context, as shards.Consistency) (any, error) {
 		if as != shards.Linearizable {
 			return load(ctx, as)
 		}
@@ -146,13 +147,13 @@ func (c *namespaceCatalog) shared(ctx context.Context, key string, work func(con
 // loadOnce coalesces concurrent cache misses, which are common when a busy namespace moves. The key includes the
 // cache generation, so a caller that arrives after a change never gets a route read before it.
 func (c *namespaceCatalog) loadOnce(ctx context.Context, key string, load func(context.Context, shards.Consistency) (any, error)) (any, error) {
-	generation := strconv.FormatUint(c.cache.get(key).generation, 36)
+	generation := strconv.FormatUint(c.store.Cache.Get(key).Generation, 36)
 	loaded := c.shared(ctx, generation+" "+key, func(ctx context.Context) (any, error) { return load(ctx, shards.Linearizable) })
 	select {
 	case got := <-loaded:
 		return got.Val, got.Err
 	case <-ctx.Done():
-		return nil, fmt.Errorf("read %s from the catalog: %w", kindOf(key), context.Cause(ctx))
+		return nil, fmt.Errorf("read %s from the catalog: %w", store.KindOf(key), context.Cause(ctx))
 	}
 }
 
@@ -179,10 +180,10 @@ const rerouteWait = 100 * time.Millisecond
 // Forget invalidates a route that a shard has rejected. It waits briefly for the watch to deliver a new route, and
 // otherwise evicts the cached route.
 func (c *namespaceCatalog) Forget(tenant tenancy.TenantID, name string, rejected Route) {
-	key := namespaceKey(tenant, name)
-	changed, leave := c.cache.await(key)
+	key := store.NamespaceKey(tenant, name)
+	changed, leave := c.store.Cache.Await(key)
 	defer leave()
-	if known := c.cache.get(key); known.value != rejected {
+	if known := c.store.Cache.Get(key); known.Value != rejected {
 		return
 	}
 	timer := time.NewTimer(rerouteWait)
@@ -190,7 +191,7 @@ func (c *namespaceCatalog) Forget(tenant tenancy.TenantID, name string, rejected
 	select {
 	case <-changed:
 	case <-timer.C:
-		c.cache.forget(key)
+		c.store.Cache.Forget(key)
 	}
 }
 
@@ -220,7 +221,7 @@ func (c *namespaceCatalog) createNamespaces(ctx context.Context, tenant tenancy.
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
 	now := c.now()
-	err := retryConflicts(ctx, func() error { return c.placeNamespaces(ctx, tenant, names, limits, now, protected) })
+	err := store.RetryConflicts(ctx, func() error { return c.placeNamespaces(ctx, tenant, names, limits, now, protected) })
 	if err != nil {
 		return nil, err
 	}
@@ -233,32 +234,32 @@ func (c *namespaceCatalog) createNamespaces(ctx context.Context, tenant tenancy.
 
 // placeNamespaces makes one attempt, which can fail with ErrConflict.
 func (c *namespaceCatalog) placeNamespaces(ctx context.Context, tenant tenancy.TenantID, names []string, limits tenancy.Limits, now time.Time, protected bool) error {
-	owner, err := c.requireTenant(ctx, tenant)
+	owner, err := c.store.RequireTenant(ctx, tenant)
 	if err != nil {
 		return err
 	}
-	if owner.message.GetState() == TenantDeleting {
-		return wrongState(tenant, owner.message)
+	if owner.Message.GetState() == TenantDeleting {
+		return wrongState(tenant, owner.Message)
 	}
-	if err := limits.CheckNamespaces(owner.message.GetNamespaces(), len(names)); err != nil {
+	if err := limits.CheckNamespaces(owner.Message.GetNamespaces(), len(names)); err != nil {
 		return err
 	}
 	placer, err := c.allocator.newPlacer(ctx)
 	if err != nil {
 		return err
 	}
-	var t change
+	var t store.Txn
 	detail := "namespace created"
 	if protected {
 		detail += " with deletion protection"
 	}
 	seen := make(map[string]bool, len(names))
 	for _, name := range names {
-		existing, err := c.readNamespace(ctx, tenant, name)
+		existing, err := c.store.ReadNamespace(ctx, tenant, name)
 		if err != nil {
 			return err
 		}
-		if existing.exists() || seen[name] {
+		if existing.Exists() || seen[name] {
 			return &tenancy.AlreadyExistsError{What: "namespace", Name: name}
 		}
 		seen[name] = true
@@ -266,21 +267,21 @@ func (c *namespaceCatalog) placeNamespaces(ctx context.Context, tenant tenancy.T
 		if err != nil {
 			return err
 		}
-		setProtection(owner.message, r, protected)
-		t.replace(namespaceKey(tenant, name), 0, r)
-		owner.message.Namespaces++
-		c.audit(ctx, &t, refOf(tenant, owner.message), name, detail)
+		setProtection(owner.Message, r, protected)
+		t.Replace(store.NamespaceKey(tenant, name), 0, r)
+		owner.Message.Namespaces++
+		c.audit(ctx, &t, refOf(tenant, owner.Message), name, detail)
 	}
-	t.replace(tenantKey(tenant), owner.revision, owner.message)
+	t.Replace(store.TenantKey(tenant), owner.Revision, owner.Message)
 	placer.finish(&t)
-	return c.commit(ctx, &t)
+	return c.store.Commit(ctx, &t)
 }
 
 // ListNamespaces returns up to limit namespaces of a tenant whose names follow after, and whether there are more.
 func (c *namespaceCatalog) ListNamespaces(ctx context.Context, tenant tenancy.TenantID, after string, limit uint64) (list []Namespace, more bool, err error) {
-	part := span{prefix: namespacePrefix(tenant), after: after, limit: limit}
-	more, err = listAs(ctx, c.store, part, func(name string, r record[*internalv1.NamespaceRecord]) error {
-		list = append(list, namespaceOf(name, r.message))
+	part := store.Span{Prefix: store.NamespacePrefix(tenant), After: after, Limit: limit}
+	more, err = store.ListAs(ctx, c.store, part, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		list = append(list, namespaceOf(name, r.Message))
 		return nil
 	})
 	return list, more, err
@@ -291,11 +292,11 @@ func (c *namespaceCatalog) ListNamespaces(ctx context.Context, tenant tenancy.Te
 func (c *namespaceCatalog) BeginAnew(ctx context.Context, shard shards.ShardID) error {
 	type lost struct {
 		name string // TENANT/NAMESPACE
-		record[*internalv1.NamespaceRecord]
+		store.Record[*internalv1.NamespaceRecord]
 	}
 	var all []lost
-	_, err := listAs(ctx, c.store, span{prefix: namespacesPrefix}, func(name string, r record[*internalv1.NamespaceRecord]) error {
-		if r.message.GetShardId() == uint64(shard) {
+	_, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.NamespacesPrefix}, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		if r.Message.GetShardId() == uint64(shard) {
 			all = append(all, lost{name, r})
 		}
 		return nil
@@ -304,32 +305,32 @@ func (c *namespaceCatalog) BeginAnew(ctx context.Context, shard shards.ShardID) 
 		return err
 	}
 	for part := range slices.Chunk(all, NamespacesCreatedMax) {
-		cluster, err := c.readCluster(ctx)
+		cluster, err := c.store.ReadCluster(ctx)
 		if err != nil {
 			return err
 		}
-		var t change
+		var t store.Txn
 		for _, l := range part {
-			id := tenancy.NamespaceID(l.message.GetId())
+			id := tenancy.NamespaceID(l.Message.GetId())
 			purge := &internalv1.PurgeRecord{ShardId: uint64(shard)}
 			if err := c.moves.endMove(ctx, &t, id, purge); err != nil {
 				return err
 			}
 			if purge.GetCopyShardId() != 0 { // another shard has a partial copy
 				purge.Tenant, _, _ = strings.Cut(l.name, "/")
-				t.put(purgeKey(id), purge)
+				t.Put(store.PurgeKey(id), purge)
 			}
-			t.remove(numberKey(id))
-			if away := l.message.GetElsewhere(); away != nil {
+			t.Remove(store.NumberKey(id))
+			if away := l.Message.GetElsewhere(); away != nil {
 				away.DepartureTicket = "" // nothing is left here to hand over
 			}
-			t.replace(namespacesPrefix+l.name, l.revision, &internalv1.NamespaceRecord{
-				Id: nextNumber(cluster.message, c.now()), ShardId: uint64(shard), Epoch: 1, CreateTimeMs: c.nowMS(),
-				Elsewhere: l.message.GetElsewhere(), DeletionProtection: l.message.GetDeletionProtection(),
+			t.Replace(store.NamespacesPrefix+l.name, l.Revision, &internalv1.NamespaceRecord{
+				Id: nextNumber(cluster.Message, c.now()), ShardId: uint64(shard), Epoch: 1, CreateTimeMs: c.nowMS(),
+				Elsewhere: l.Message.GetElsewhere(), DeletionProtection: l.Message.GetDeletionProtection(),
 			})
 		}
-		t.replace(clusterKey, cluster.revision, cluster.message)
-		if err := c.commit(ctx, &t); err != nil {
+		t.Replace(store.ClusterKey, cluster.Revision, cluster.Message)
+		if err := c.store.Commit(ctx, &t); err != nil {
 			return err
 		}
 	}
@@ -340,15 +341,15 @@ func (c *namespaceCatalog) BeginAnew(ctx context.Context, shard shards.ShardID) 
 func (c *namespaceCatalog) CountNamespaces(ctx context.Context) (count uint64, err error) {
 	list, err := c.dataShards(ctx)
 	for _, s := range list {
-		count += s.message.GetNamespaces()
+		count += s.Message.GetNamespaces()
 	}
 	return count, err
 }
 
 // NamespaceRecord returns a namespace's record or tenancy.ErrNamespaceNotFound.
 func (c *namespaceCatalog) NamespaceRecord(ctx context.Context, tenant tenancy.TenantID, name string) (*internalv1.NamespaceRecord, error) {
-	r, err := c.requireNamespace(ctx, tenant, name)
-	return r.message, err
+	r, err := c.store.RequireNamespace(ctx, tenant, name)
+	return r.Message, err
 }
 
 // NamespacesByShard groups a page of a tenant's namespaces by shard. next is the after of the next page, or "" at
@@ -357,10 +358,10 @@ func (c *namespaceCatalog) NamespacesByShard(
 	ctx context.Context, tenant tenancy.TenantID, after string, limit uint64,
 ) (byShard map[shards.ShardID][]tenancy.NamespaceID, next string, err error) {
 	byShard = make(map[shards.ShardID][]tenancy.NamespaceID)
-	part := span{prefix: namespacePrefix(tenant), after: after, limit: limit}
-	more, err := listAs(ctx, c.store, part, func(name string, r record[*internalv1.NamespaceRecord]) error {
-		shard := shards.ShardID(r.message.GetShardId())
-		byShard[shard] = append(byShard[shard], tenancy.NamespaceID(r.message.GetId()))
+	part := store.Span{Prefix: store.NamespacePrefix(tenant), After: after, Limit: limit}
+	more, err := store.ListAs(ctx, c.store, part, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		shard := shards.ShardID(r.Message.GetShardId())
+		byShard[shard] = append(byShard[shard], tenancy.NamespaceID(r.Message.GetId()))
 		next = name
 		return nil
 	})
@@ -372,12 +373,12 @@ func (c *namespaceCatalog) NamespacesByShard(
 
 // hasKeys reports whether this cluster stores a key with a prefix in a namespace.
 func (c *namespaceCatalog) hasKeys(ctx context.Context, tenant tenancy.TenantID, namespace string, prefix []byte) (bool, error) {
-	r, err := c.readNamespace(ctx, tenant, namespace)
-	if err != nil || !r.exists() {
+	r, err := c.store.ReadNamespace(ctx, tenant, namespace)
+	if err != nil || !r.Exists() {
 		return false, err
 	}
-	at, keys := routeOf(r.message), tenancy.KeysWith(prefix)
-	page, err := responseAs[*flotillav1.RangeResponse](c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.RangeRequest{
+	at, keys := routeOf(r.Message), tenancy.KeysWith(prefix)
+	page, err := store.ResponseAs[*flotillav1.RangeResponse](c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.RangeRequest{
 		Keys: &flotillav1.KeyRange{Start: keys.Start, End: keys.End}, KeysOnly: true, Limit: 1,
 	}))
 	if err != nil {
@@ -388,8 +389,8 @@ func (c *namespaceCatalog) hasKeys(ctx context.Context, tenant tenancy.TenantID,
 
 // checkUnused returns an error unless all namespaces of a tenant are empty.
 func (c *namespaceCatalog) checkUnused(ctx context.Context, id tenancy.TenantID) error {
-	_, err := listAs(ctx, c.store, span{prefix: namespacePrefix(id)}, func(name string, r record[*internalv1.NamespaceRecord]) error {
-		return c.client.checkEmpty(ctx, id, name, r.message)
+	_, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.NamespacePrefix(id)}, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		return c.client.checkEmpty(ctx, id, name, r.Message)
 	})
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -26,8 +27,8 @@ type NamespaceName struct {
 // NamesOnShard lists the namespaces that an old replica of a shard may hold: those that are on the
 // shard, and those that may have moved. It scans all namespaces.
 func (c *namespaceCatalog) NamesOnShard(ctx context.Context, shard shards.ShardID) (names []NamespaceName, err error) {
-	_, err = listAs(ctx, c.store, span{prefix: namespacesPrefix}, func(name string, r record[*internalv1.NamespaceRecord]) error {
-		names = appendIfOnShard(names, shard, name, r.message)
+	_, err = store.ListAs(ctx, c.store, store.Span{Prefix: store.NamespacesPrefix}, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		names = appendIfOnShard(names, shard, name, r.Message)
 		return nil
 	})
 	return names, err
@@ -40,16 +41,16 @@ const samplePagesMax = 10
 // complete is false if it did not read all namespaces, because there are too many or a read failed.
 func (c *namespaceCatalog) SampleNames(ctx context.Context, perShard int) (byShard map[uint64][]string, complete bool) {
 	byShard = make(map[uint64][]string)
-	request := &flotillav1.RangeRequest{Keys: span{prefix: namespacesPrefix}.keys(), Limit: pageMax}
+	request := &flotillav1.RangeRequest{Keys: store.Span{Prefix: store.NamespacesPrefix}.Keys(), Limit: store.PageMax}
 	for range samplePagesMax {
-		page, err := queryAs[*flotillav1.RangeResponse](ctx, c.store, shards.Serializable, tenancy.SystemNamespace, request)
+		page, err := store.QueryAs[*flotillav1.RangeResponse](ctx, c.store, shards.Serializable, tenancy.SystemNamespace, request)
 		if err != nil {
 			return byShard, false
 		}
 		for _, kv := range page.GetKvs() {
-			r, err := decode(kindOf(namespacesPrefix), kv.GetValue(), &internalv1.NamespaceRecord{})
+			r, err := store.Decode(store.KindOf(store.NamespacesPrefix), kv.GetValue(), &internalv1.NamespaceRecord{})
 			if shard := r.GetShardId(); err == nil && len(byShard[shard]) < perShard {
-				byShard[shard] = append(byShard[shard], string(kv.GetKey()[len(namespacesPrefix):]))
+				byShard[shard] = append(byShard[shard], string(kv.GetKey()[len(store.NamespacesPrefix):]))
 			}
 		}
 		if !page.GetMore() {
@@ -62,9 +63,9 @@ func (c *namespaceCatalog) SampleNames(ctx context.Context, perShard int) (bySha
 
 // StoredNamesOnShard is NamesOnShard for a catalog that is not running. system reads its system namespace.
 func StoredNamesOnShard(system mvcc.Reader, shard shards.ShardID) (names []NamespaceName, err error) {
-	end := []byte(namespacesPrefix)
+	end := []byte(store.NamespacesPrefix)
 	end[len(end)-1]++
-	it := system.Versions([]byte(namespacesPrefix), end, math.MaxInt64, false)
+	it := system.Versions([]byte(store.NamespacesPrefix), end, math.MaxInt64, false)
 	defer func() {
 		if err = errors.Join(err, it.Close()); err != nil {
 			names, err = nil, fmt.Errorf("list the namespaces of a stored catalog: %w", err)
@@ -82,17 +83,17 @@ func StoredNamesOnShard(system mvcc.Reader, shard shards.ShardID) (names []Names
 		if version.Tombstone {
 			continue
 		}
-		r, err := decode(kindOf(namespacesPrefix), version.Value, &internalv1.NamespaceRecord{})
+		r, err := store.Decode(store.KindOf(store.NamespacesPrefix), version.Value, &internalv1.NamespaceRecord{})
 		if err != nil {
 			return nil, err
 		}
-		names = appendIfOnShard(names, shard, string(it.Key()[len(namespacesPrefix):]), r)
+		names = appendIfOnShard(names, shard, string(it.Key()[len(store.NamespacesPrefix):]), r)
 	}
 	return names, nil
 }
 
 func appendIfOnShard(names []NamespaceName, shard shards.ShardID, name string, r *internalv1.NamespaceRecord) []NamespaceName {
-	if shards.ShardID(r.GetShardId()) != shard && r.GetEpoch() <= firstEpoch { // every move raises the epoch
+	if shards.ShardID(r.GetShardId()) != shard && r.GetEpoch() <= store.FirstEpoch { // every move raises the epoch
 		return names
 	}
 	return append(names, NamespaceName{ID: tenancy.NamespaceID(r.GetId()), Name: name, Created: time.UnixMilli(int64(r.GetCreateTimeMs())).UTC()})
@@ -108,14 +109,14 @@ func (c *namespaceCatalog) namesOf(ctx context.Context, ids []tenancy.NamespaceI
 	if !cluster.GetNamespacesIndexed() {
 		return c.searchNames(ctx, ids)
 	}
-	records, err := readEach[internalv1.IndexRecord](ctx, c.store, ids, numberKey)
+	records, err := store.ReadEach[internalv1.IndexRecord](ctx, c.store, ids, store.NumberKey)
 	if err != nil {
 		return nil, err
 	}
 	names := make(map[tenancy.NamespaceID]string, len(ids))
 	for i, id := range ids {
-		if records[i].exists() {
-			names[id] = records[i].message.GetName()
+		if records[i].Exists() {
+			names[id] = records[i].Message.GetName()
 		}
 	}
 	return names, nil
@@ -127,8 +128,8 @@ func (c *namespaceCatalog) searchNames(ctx context.Context, ids []tenancy.Namesp
 	for _, id := range ids {
 		wanted[id] = true
 	}
-	_, err := listAs(ctx, c.store, span{prefix: namespacesPrefix}, func(name string, r record[*internalv1.NamespaceRecord]) error {
-		if id := tenancy.NamespaceID(r.message.GetId()); wanted[id] {
+	_, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.NamespacesPrefix}, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		if id := tenancy.NamespaceID(r.Message.GetId()); wanted[id] {
 			names[id] = name
 		}
 		return nil
@@ -148,13 +149,13 @@ func (c *namespaceCatalog) findNamespace(ctx context.Context, id tenancy.Namespa
 	if err != nil {
 		return "", "", nil, fmt.Errorf("find namespace %d: %w", id, err)
 	}
-	r, err := read(ctx, c.store, namespacesPrefix+names[id], &internalv1.NamespaceRecord{})
+	r, err := store.Read(ctx, c.store, store.NamespacesPrefix+names[id], &internalv1.NamespaceRecord{})
 	if err != nil {
 		return "", "", nil, err
 	}
-	if !r.exists() || r.message.GetId() != uint64(id) {
+	if !r.Exists() || r.Message.GetId() != uint64(id) {
 		return "", "", nil, tenancy.ErrNamespaceNotFound
 	}
 	owner, name, _ := strings.Cut(names[id], "/")
-	return tenancy.TenantID(owner), name, r.message, nil
+	return tenancy.TenantID(owner), name, r.Message, nil
 }

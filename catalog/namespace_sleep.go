@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -41,7 +42,7 @@ var errTriggersBehind = &refusal.Error{
 // Sleep puts a namespace to sleep until its next request. It returns tenancy.ErrNamespaceNotFound or an *ElsewhereError.
 // It first waits for the namespace's triggers, and fails with WRONG_STATE if they do not catch up.
 func (c *namespaceCatalog) Sleep(ctx context.Context, tenant tenancy.TenantID, name string) error {
-	err := retryConflicts(ctx, func() error {
+	err := store.RetryConflicts(ctx, func() error {
 		if err := c.RequireLevel(ctx, machine.LevelSleep); err != nil {
 			return err
 		}
@@ -49,12 +50,12 @@ func (c *namespaceCatalog) Sleep(ctx context.Context, tenant tenancy.TenantID, n
 		if err != nil {
 			return err
 		}
-		if err := c.awaitTriggers(ctx, routeOf(r.message)); err != nil {
+		if err := c.awaitTriggers(ctx, routeOf(r.Message)); err != nil {
 			return err
 		}
-		r.message.Asleep, r.message.Sleeps = true, r.message.GetSleeps()+1
-		var t change
-		t.replace(namespaceKey(tenant, name), r.revision, r.message)
+		r.Message.Asleep, r.Message.Sleeps = true, r.Message.GetSleeps()+1
+		var t store.Txn
+		t.Replace(store.NamespaceKey(tenant, name), r.Revision, r.Message)
 		return c.commitForTenant(ctx, &t, tenant, name, "put to sleep")
 	})
 	if err == nil {
@@ -71,7 +72,7 @@ func (c *namespaceCatalog) awaitTriggers(ctx context.Context, at Route) error {
 		if state, _ := c.client.stateOf(ctx, at.Shard, at.Namespace); !state.GetTriggersBehind() {
 			return ctx.Err()
 		}
-		pause(ctx, sleepRetryDelay)
+		store.Pause(ctx, sleepRetryDelay)
 	}
 	return errTriggersBehind
 }
@@ -81,12 +82,12 @@ func (c *namespaceCatalog) Wake(ctx context.Context, tenant tenancy.TenantID, na
 	if _, err := c.wakeNow(ctx, tenant, name); err != nil {
 		return err
 	}
-	return c.commitForTenant(ctx, &change{}, tenant, name, "woken")
+	return c.commitForTenant(ctx, &store.Txn{}, tenant, name, "woken")
 }
 
 // wake wakes a namespace and returns its route. Concurrent requests share one wake-up.
 func (c *namespaceCatalog) wake(ctx context.Context, tenant tenancy.TenantID, name string) (Route, error) {
-	woken := c.shared(ctx, "wake "+namespaceKey(tenant, name), func(ctx context.Context) (any, error) {
+	woken := c.shared(ctx, "wake "+store.NamespaceKey(tenant, name), func(ctx context.Context) (any, error) {
 		leave, err := c.wakes.acquire(ctx, tenant)
 		if err != nil {
 			return nil, err
@@ -104,13 +105,13 @@ func (c *namespaceCatalog) wake(ctx context.Context, tenant tenancy.TenantID, na
 }
 
 func (c *namespaceCatalog) wakeNow(ctx context.Context, tenant tenancy.TenantID, name string) (route Route, err error) {
-	err = retryConflicts(ctx, func() error {
+	err = store.RetryConflicts(ctx, func() error {
 		r, err := c.takeSleepStep(ctx, tenant, name, internalv1.MoveStep_MOVE_STEP_WAKE)
-		if route = routeOf(r.message); err != nil || !r.message.GetAsleep() {
+		if route = routeOf(r.Message); err != nil || !r.Message.GetAsleep() {
 			return err
 		}
-		r.message.Asleep = false
-		return c.commitOne(ctx, namespaceKey(tenant, name), r.revision, r.message)
+		r.Message.Asleep = false
+		return c.store.CommitOne(ctx, store.NamespaceKey(tenant, name), r.Revision, r.Message)
 	})
 	return route, err
 }
@@ -118,16 +119,16 @@ func (c *namespaceCatalog) wakeNow(ctx context.Context, tenant tenancy.TenantID,
 // takeSleepStep applies a step on the namespace's shard if its record is marked as asleep. It returns the record.
 func (c *namespaceCatalog) takeSleepStep(
 	ctx context.Context, tenant tenancy.TenantID, name string, step internalv1.MoveStep,
-) (record[*internalv1.NamespaceRecord], error) {
+) (store.Record[*internalv1.NamespaceRecord], error) {
 	for {
 		r, err := c.requireServed(ctx, tenant, name)
-		if err != nil || !r.message.GetAsleep() {
+		if err != nil || !r.Message.GetAsleep() {
 			return r, err
 		}
-		at := routeOf(r.message)
-		response, err := responseAs[*internalv1.MoveNamespaceResponse](c.client.proposeAt(ctx, at, &internalv1.Command{
+		at := routeOf(r.Message)
+		response, err := store.ResponseAs[*internalv1.MoveNamespaceResponse](c.client.proposeAt(ctx, at, &internalv1.Command{
 			Level:     machine.LevelSleep,
-			Operation: &internalv1.Command_MoveNamespace{MoveNamespace: &internalv1.MoveNamespace{Step: step, Sleep: r.message.GetSleeps()}},
+			Operation: &internalv1.Command_MoveNamespace{MoveNamespace: &internalv1.MoveNamespace{Step: step, Sleep: r.Message.GetSleeps()}},
 		}))
 		if err == nil && !response.GetNotYet() {
 			return r, nil
@@ -136,7 +137,7 @@ func (c *namespaceCatalog) takeSleepStep(
 		if _, busy := errors.AsType[*shards.BusyError](err); err != nil && !moves && !busy || ctx.Err() != nil {
 			return r, fmt.Errorf("%s namespace %d on shard %d: %w", verbOf(step), at.Namespace, at.Shard, errors.Join(err, ctx.Err()))
 		}
-		pause(ctx, sleepRetryDelay)
+		store.Pause(ctx, sleepRetryDelay)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -14,7 +15,7 @@ import (
 
 // operatorCatalog manages operator credentials.
 type operatorCatalog struct {
-	*store
+	*common
 }
 
 // operatorsMax bounds the operators.
@@ -54,7 +55,7 @@ func operatorOf(name string, r *internalv1.OperatorRecord) *Operator {
 // Operator looks up an operator's credential, using the cache. It returns tenancy.ErrUnauthenticated for an
 // unknown name. The caller must check the expiry.
 func (c *operatorCatalog) Operator(ctx context.Context, name string) (*Operator, error) {
-	return find(ctx, c.store, operatorKey(name), tenancy.ErrUnauthenticated, func(r *internalv1.OperatorRecord) (*Operator, error) { return operatorOf(name, r), nil })
+	return store.Find(ctx, c.store, store.OperatorKey(name), tenancy.ErrUnauthenticated, func(r *internalv1.OperatorRecord) (*Operator, error) { return operatorOf(name, r), nil })
 }
 
 // CreateOperator stores a new operator's credential. It returns an
@@ -64,7 +65,7 @@ func (c *operatorCatalog) CreateOperator(ctx context.Context, o Operator) (Opera
 		return o, err
 	}
 	o.CreateTime = c.now()
-	err := retryConflicts(ctx, func() error {
+	err := store.RetryConflicts(ctx, func() error {
 		list, revision, err := c.operators(ctx)
 		if err != nil {
 			return err
@@ -85,9 +86,9 @@ func (c *operatorCatalog) CreateOperator(ctx context.Context, o Operator) (Opera
 			record.ExpireTimeMs = uint64(o.Expire.UnixMilli())
 			detail += ", expires " + o.Expire.UTC().Format(time.RFC3339)
 		}
-		var t change
-		t.replace(operatorsKey, revision, nil)
-		t.replace(operatorKey(o.Name), 0, record)
+		var t store.Txn
+		t.Replace(store.OperatorsKey, revision, nil)
+		t.Replace(store.OperatorKey(o.Name), 0, record)
 		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, o.Name, detail)
 	})
 	return o, err
@@ -99,15 +100,15 @@ func (c *operatorCatalog) ListOperators(ctx context.Context) ([]*Operator, error
 	return list, err
 }
 
-// operators lists the operators, with the revision of operatorsKey. Every change compares that revision, so
+// operators lists the operators, with the revision of OperatorsKey. Every change compares that revision, so
 // concurrent deletions cannot remove the last owner.
 func (c *operatorCatalog) operators(ctx context.Context) (list []*Operator, revision uint64, err error) {
-	lock, err := c.get(ctx, operatorsKey)
+	lock, err := c.store.Get(ctx, store.OperatorsKey)
 	if err != nil {
 		return nil, 0, fmt.Errorf("read operators from the catalog: %w", err)
 	}
-	_, err = listAs(ctx, c.store, span{prefix: operatorsPrefix}, func(name string, r record[*internalv1.OperatorRecord]) error {
-		list = append(list, operatorOf(name, r.message))
+	_, err = store.ListAs(ctx, c.store, store.Span{Prefix: store.OperatorsPrefix}, func(name string, r store.Record[*internalv1.OperatorRecord]) error {
+		list = append(list, operatorOf(name, r.Message))
 		return nil
 	})
 	return list, lock.GetKv().GetModRevision(), err
@@ -115,7 +116,7 @@ func (c *operatorCatalog) operators(ctx context.Context) (list []*Operator, revi
 
 // DeleteOperator deletes an operator's credential. It returns ErrOperatorNotFound or ErrLastOwner.
 func (c *operatorCatalog) DeleteOperator(ctx context.Context, name string) error {
-	return retryConflicts(ctx, func() error {
+	return store.RetryConflicts(ctx, func() error {
 		list, revision, err := c.operators(ctx)
 		if err != nil {
 			return err
@@ -135,9 +136,9 @@ func (c *operatorCatalog) DeleteOperator(ctx context.Context, name string) error
 		case found.isPermanentOwner() && owners == 0:
 			return ErrLastOwner
 		}
-		var t change
-		t.replace(operatorsKey, revision, nil)
-		t.remove(operatorKey(name))
+		var t store.Txn
+		t.Replace(store.OperatorsKey, revision, nil)
+		t.Remove(store.OperatorKey(name))
 		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, name, "operator deleted")
 	})
 }
@@ -162,13 +163,13 @@ func (c *operatorCatalog) ExportOperators(ctx context.Context) (*internalv1.Oper
 	if err != nil {
 		return nil, err
 	}
-	issuers, err := read(ctx, c.store, operatorIssuersKey, &internalv1.IssuersRecord{})
+	issuers, err := store.Read(ctx, c.store, store.OperatorIssuersKey, &internalv1.IssuersRecord{})
 	if err != nil {
 		return nil, err
 	}
-	state := &internalv1.OperatorsBackupState{Level: cluster.GetLevel(), Sso: issuers.message.GetSso()}
-	_, err = listAs(ctx, c.store, span{prefix: operatorsPrefix}, func(name string, r record[*internalv1.OperatorRecord]) error {
-		state.Operators = append(state.Operators, &internalv1.OperatorBackup{Name: name, Record: r.message})
+	state := &internalv1.OperatorsBackupState{Level: cluster.GetLevel(), Sso: issuers.Message.GetSso()}
+	_, err = store.ListAs(ctx, c.store, store.Span{Prefix: store.OperatorsPrefix}, func(name string, r store.Record[*internalv1.OperatorRecord]) error {
+		state.Operators = append(state.Operators, &internalv1.OperatorBackup{Name: name, Record: r.Message})
 		return nil
 	})
 	if err != nil {
@@ -180,7 +181,7 @@ func (c *operatorCatalog) ExportOperators(ctx context.Context) (*internalv1.Oper
 // RestoreOperators restores the credentials in a backup. Names that belong to a different credential are skipped
 // and returned in taken.
 func (c *operatorCatalog) RestoreOperators(ctx context.Context, backup *internalv1.OperatorsBackupState) (restored, taken []string, err error) {
-	err = retryConflicts(ctx, func() error {
+	err = store.RetryConflicts(ctx, func() error {
 		restored, taken = nil, nil
 		if err := c.RequireLevel(ctx, backup.GetLevel()); err != nil {
 			return err
@@ -193,7 +194,7 @@ func (c *operatorCatalog) RestoreOperators(ctx context.Context, backup *internal
 		for _, o := range list {
 			present[o.Name] = o
 		}
-		var t change
+		var t store.Txn
 		var made []string
 		for _, o := range backup.GetOperators() {
 			if err := tenancy.ValidateName("operator", o.GetName()); err != nil {
@@ -201,7 +202,7 @@ func (c *operatorCatalog) RestoreOperators(ctx context.Context, backup *internal
 			}
 			switch is := present[o.GetName()]; {
 			case is == nil:
-				t.put(operatorKey(o.GetName()), o.GetRecord())
+				t.Put(store.OperatorKey(o.GetName()), o.GetRecord())
 				made = append(made, o.GetName())
 			case !bytes.Equal(is.SecretHash, o.GetRecord().GetSecretHash()):
 				taken = append(taken, o.GetName())
@@ -215,7 +216,7 @@ func (c *operatorCatalog) RestoreOperators(ctx context.Context, backup *internal
 		if len(list)+len(made) > operatorsMax {
 			return &tenancy.QuotaError{Limit: "operators", Value: operatorsMax}
 		}
-		t.replace(operatorsKey, revision, nil)
+		t.Replace(store.OperatorsKey, revision, nil)
 		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, "operators", "restored: "+strings.Join(made, ", "))
 	})
 	if err == nil {

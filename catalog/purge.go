@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -13,11 +14,11 @@ import (
 
 // purgeCatalog removes deleted namespaces and tenants.
 type purgeCatalog struct {
-	*store
+	*common
 	allocator *allocator
 	client    *shardClient
 	usage     *usageCatalog
-	due       queueHead
+	due       store.QueueHead
 }
 
 // Deleting a namespace removes its record immediately, which frees the name. The data is purged later by the
@@ -48,36 +49,36 @@ func (c *purgeCatalog) DeleteNamespaces(ctx context.Context, tenant tenancy.Tena
 	}
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
-	return retryConflicts(ctx, func() error {
-		owner, err := c.requireTenant(ctx, tenant)
+	return store.RetryConflicts(ctx, func() error {
+		owner, err := c.store.RequireTenant(ctx, tenant)
 		if err != nil {
 			return err
 		}
-		records, err := readEach[internalv1.NamespaceRecord](ctx, c.store, names, func(name string) string { return namespaceKey(tenant, name) })
+		records, err := store.ReadEach[internalv1.NamespaceRecord](ctx, c.store, names, func(name string) string { return store.NamespaceKey(tenant, name) })
 		if err != nil {
 			return err
 		}
-		of := refOf(tenant, owner.message)
+		of := refOf(tenant, owner.Message)
 		list := make([]ownedNamespace, len(names))
 		for i, r := range records {
-			if !r.exists() || slices.Contains(names[:i], names[i]) {
+			if !r.Exists() || slices.Contains(names[:i], names[i]) {
 				return tenancy.ErrNamespaceNotFound
 			}
-			if err := cmp.Or(checkHandedOver(r.message), checkUnprotected(names[i], r.message)); err != nil {
+			if err := cmp.Or(checkHandedOver(r.Message), checkUnprotected(names[i], r.Message)); err != nil {
 				return err
 			}
 			list[i] = ownedNamespace{of, names[i], r}
 		}
-		var t change
+		var t store.Txn
 		if _, err := c.unlist(ctx, &t, list); err != nil {
 			return err
 		}
 		for _, name := range names {
 			c.audit(ctx, &t, of, name, "namespace deleted")
 		}
-		owner.message.Namespaces -= min(owner.message.GetNamespaces(), uint64(len(names)))
-		t.replace(tenantKey(tenant), owner.revision, owner.message)
-		return c.commit(ctx, &t)
+		owner.Message.Namespaces -= min(owner.Message.GetNamespaces(), uint64(len(names)))
+		t.Replace(store.TenantKey(tenant), owner.Revision, owner.Message)
+		return c.store.Commit(ctx, &t)
 	})
 }
 
@@ -85,17 +86,17 @@ func (c *purgeCatalog) DeleteNamespaces(ctx context.Context, tenant tenancy.Tena
 type ownedNamespace struct {
 	tenant tenancy.TenantRef
 	name   string
-	record[*internalv1.NamespaceRecord]
+	store.Record[*internalv1.NamespaceRecord]
 }
 
-func (n ownedNamespace) id() tenancy.NamespaceID { return tenancy.NamespaceID(n.message.GetId()) }
+func (n ownedNamespace) id() tenancy.NamespaceID { return tenancy.NamespaceID(n.Message.GetId()) }
 
 // unlist adds writes to t that delete namespace records and schedule their purges, which it returns.
-func (c *purgeCatalog) unlist(ctx context.Context, t *change, list []ownedNamespace) (purges []Purge, err error) {
+func (c *purgeCatalog) unlist(ctx context.Context, t *store.Txn, list []ownedNamespace) (purges []Purge, err error) {
 	if len(list) == 0 {
 		return nil, nil
 	}
-	cluster, err := c.readCluster(ctx)
+	cluster, err := c.store.ReadCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -103,30 +104,30 @@ func (c *purgeCatalog) unlist(ctx context.Context, t *change, list []ownedNamesp
 	if err != nil {
 		return nil, err
 	}
-	moves, err := readEach[internalv1.NamespaceMoveRecord](ctx, c.store, list, func(n ownedNamespace) string { return moveKey(n.id()) })
+	moves, err := store.ReadEach[internalv1.NamespaceMoveRecord](ctx, c.store, list, func(n ownedNamespace) string { return store.MoveKey(n.id()) })
 	if err != nil {
 		return nil, err
 	}
 	for i, n := range list {
-		beginAbove(cluster.message, n.message, c.now())
-		t.removeAt(namespaceKey(n.tenant.ID, n.name), n.revision)
-		purge := purgeOf(n.tenant, n.message, cluster.message.GetLevel())
-		t.endMove(n.id(), moves[i], purge)
-		t.put(purgeKey(n.id()), purge)
+		beginAbove(cluster.Message, n.Message, c.now())
+		t.RemoveAt(store.NamespaceKey(n.tenant.ID, n.name), n.Revision)
+		purge := purgeOf(n.tenant, n.Message, cluster.Message.GetLevel())
+		endKnownMove(t, n.id(), moves[i], purge)
+		t.Put(store.PurgeKey(n.id()), purge)
 		purges = append(purges, pendingPurge(n.id(), purge))
 		for i := range shardRecords {
-			if s := &shardRecords[i]; uint64(s.id) == n.message.GetShardId() {
+			if s := &shardRecords[i]; uint64(s.id) == n.Message.GetShardId() {
 				s.chosen = true
-				s.message.Namespaces -= min(s.message.GetNamespaces(), 1)
+				s.Message.Namespaces -= min(s.Message.GetNamespaces(), 1)
 			}
 		}
 	}
 	for _, s := range shardRecords {
 		if s.chosen {
-			t.replace(shardKey(s.id), s.revision, s.message)
+			t.Replace(store.ShardKey(s.id), s.Revision, s.Message)
 		}
 	}
-	t.replace(clusterKey, cluster.revision, cluster.message)
+	t.Replace(store.ClusterKey, cluster.Revision, cluster.Message)
 	return purges, nil
 }
 
@@ -177,34 +178,34 @@ func (c *purgeCatalog) Purged(ctx context.Context, p Purge) error {
 
 // PurgedAll is Purged for up to 500 namespaces.
 func (c *purgeCatalog) PurgedAll(ctx context.Context, list []Purge) error {
-	var t change
+	var t store.Txn
 	for _, p := range list {
 		if !p.Copy {
-			t.remove(purgeKey(p.Namespace))
-			t.remove(numberKey(p.Namespace))
+			t.Remove(store.PurgeKey(p.Namespace))
+			t.Remove(store.NumberKey(p.Namespace))
 			continue
 		}
-		if err := changeOne(ctx, c.store, purgeKey(p.Namespace), func(r record[*internalv1.PurgeRecord]) (bool, error) {
-			r.message.CopyShardId = 0
-			return r.exists(), nil
+		if err := store.ChangeOne(ctx, c.store, store.PurgeKey(p.Namespace), func(r store.Record[*internalv1.PurgeRecord]) (bool, error) {
+			r.Message.CopyShardId = 0
+			return r.Exists(), nil
 		}); err != nil {
 			return err
 		}
 	}
-	if len(t.keys) == 0 {
+	if len(t.Keys) == 0 {
 		return nil
 	}
-	return c.commit(ctx, &t)
+	return c.store.Commit(ctx, &t)
 }
 
 // abortIdleRestore turns a timed-out restore into an ordinary purge. It returns ErrRestoring if the restore is
 // active.
 func (c *purgeCatalog) abortIdleRestore(ctx context.Context, id tenancy.NamespaceID) error {
-	return changeOne(ctx, c.store, purgeKey(id), func(r record[*internalv1.PurgeRecord]) (given bool, err error) {
-		if !r.exists() || r.message.GetRestoreUntilMs() > c.nowMS() {
+	return store.ChangeOne(ctx, c.store, store.PurgeKey(id), func(r store.Record[*internalv1.PurgeRecord]) (given bool, err error) {
+		if !r.Exists() || r.Message.GetRestoreUntilMs() > c.nowMS() {
 			return false, ErrRestoring
 		}
-		given, r.message.RestoreUntilMs = r.message.GetRestoreUntilMs() != 0, 0
+		given, r.Message.RestoreUntilMs = r.Message.GetRestoreUntilMs() != 0, 0
 		return given, nil
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -20,11 +21,11 @@ var errNotDue = errors.New("the tenant is not due for removal")
 
 // DueTenants lists up to limit deleted tenants whose grace period is over.
 func (c *purgeCatalog) DueTenants(ctx context.Context, limit uint64) ([]tenancy.TenantID, error) {
-	due := span{prefix: duePrefix, before: fmt.Sprintf("%016x", c.nowMS()+1), limit: limit}
+	due := store.Span{Prefix: store.DuePrefix, Before: fmt.Sprintf("%016x", c.nowMS()+1), Limit: limit}
 	if from := c.clock.DefersBefore().UnixMilli(); from > 0 {
-		due.after = fmt.Sprintf("%016x", from)
+		due.After = fmt.Sprintf("%016x", from)
 	}
-	names, err := c.due.names(ctx, c.store, due)
+	names, err := c.due.Names(ctx, c.store, due)
 	var list []tenancy.TenantID
 	for _, name := range names {
 		if _, tenant, ok := strings.Cut(name, "-"); ok {
@@ -42,19 +43,19 @@ const manyTenants = 50
 func (c *purgeCatalog) ManyTenantsDue() <-chan struct{} { return c.manyDue }
 
 // signalDue notifies ManyTenantsDue if a watch response changes the records of many due tenants.
-func (st *store) signalDue(a *watch.Answer) {
+func (c *common) signalDue(a *watch.Answer) {
 	if len(a.Events) < manyTenants {
 		return
 	}
-	due, end := 0, dueKey(st.nowMS()+1, "")
+	due, end := 0, store.DueKey(c.nowMS()+1, "")
 	for _, e := range a.Events {
-		if string(e.Key) > duePrefix && string(e.Key) < end {
+		if string(e.Key) > store.DuePrefix && string(e.Key) < end {
 			due++
 		}
 	}
 	if due >= manyTenants {
 		select {
-		case st.manyDue <- struct{}{}:
+		case c.manyDue <- struct{}{}:
 		default:
 		}
 	}
@@ -76,12 +77,12 @@ func (c *purgeCatalog) EraseTenants(ctx context.Context, tenants []tenancy.Tenan
 
 // EraseBatch is EraseTenants, but also returns the purges that it has scheduled.
 func (c *purgeCatalog) EraseBatch(ctx context.Context, tenants []tenancy.TenantID) (gone []tenancy.TenantID, purges []Purge, err error) {
-	err = retryConflicts(ctx, func() error {
+	err = store.RetryConflicts(ctx, func() error {
 		list, err := c.readErasures(ctx, tenants)
 		if err != nil {
 			return err
 		}
-		var t change
+		var t store.Txn
 		var namespaces []ownedNamespace
 		gone = nil
 		for _, e := range list {
@@ -96,7 +97,7 @@ func (c *purgeCatalog) EraseBatch(ctx context.Context, tenants []tenancy.TenantI
 		if purges, err = c.unlist(ctx, &t, namespaces); err != nil {
 			return err
 		}
-		return c.commit(ctx, &t)
+		return c.store.Commit(ctx, &t)
 	})
 	if err != nil {
 		return nil, nil, err
@@ -107,7 +108,7 @@ func (c *purgeCatalog) EraseBatch(ctx context.Context, tenants []tenancy.TenantI
 // An erasure is a batch of a due tenant's records.
 type erasure struct {
 	of         tenancy.TenantRef
-	owner      record[*internalv1.TenantRecord]
+	owner      store.Record[*internalv1.TenantRecord]
 	namespaces []ownedNamespace
 	keys       []string
 	sessions   []string
@@ -119,8 +120,8 @@ func fitting(list []*erasure, sizeOf func(*erasure) (namespaces, keys int)) []*e
 	left := mvcc.HardLimits.TxnOperationsMax - 1 // for the cluster's record
 	for i, e := range list {
 		namespaces, keys := sizeOf(e)
-		left -= ofTenant + len(etcdKeysOf(e.owner.message.GetEtcdUser())) + ofNamespace*namespaces + ofKey*keys + len(e.sessions)
-		if e.owner.message.GetEtcdUser() != nil {
+		left -= ofTenant + len(etcdKeysOf(e.owner.Message.GetEtcdUser())) + ofNamespace*namespaces + ofKey*keys + len(e.sessions)
+		if e.owner.Message.GetEtcdUser() != nil {
 			left-- // for its certificates
 		}
 		if left < 0 && i > 0 {
@@ -132,13 +133,13 @@ func fitting(list []*erasure, sizeOf func(*erasure) (namespaces, keys int)) []*e
 
 // readErasures reads the next batches of the first due tenants, or returns errNotDue.
 func (c *purgeCatalog) readErasures(ctx context.Context, tenants []tenancy.TenantID) (list []*erasure, err error) {
-	owners, err := readEach[internalv1.TenantRecord](ctx, c.store, tenants, tenantKey)
+	owners, err := store.ReadEach[internalv1.TenantRecord](ctx, c.store, tenants, store.TenantKey)
 	if err != nil {
 		return nil, err
 	}
 	for i, owner := range owners {
-		if due := owner.message.GetPurgeTimeMs(); due != 0 && c.mayDelete(due) { // else it was resumed at the last moment
-			list = append(list, &erasure{of: refOf(tenants[i], owner.message), owner: owner})
+		if due := owner.Message.GetPurgeTimeMs(); due != 0 && c.mayDelete(due) { // else it was resumed at the last moment
+			list = append(list, &erasure{of: refOf(tenants[i], owner.Message), owner: owner})
 		}
 	}
 	if len(list) == 0 {
@@ -146,15 +147,15 @@ func (c *purgeCatalog) readErasures(ctx context.Context, tenants []tenancy.Tenan
 	}
 	// Use the stored counts to avoid reading batches that cannot fit. Older versions may have stored lower counts.
 	list = fitting(list, func(e *erasure) (namespaces, keys int) {
-		return int(min(e.owner.message.GetNamespaces(), removedOfTenantMax)), int(min(e.owner.message.GetApiKeys(), removedOfTenantMax))
+		return int(min(e.owner.Message.GetNamespaces(), removedOfTenantMax)), int(min(e.owner.Message.GetApiKeys(), removedOfTenantMax))
 	})
-	var spans []span
+	var spans []store.Span
 	for _, e := range list {
-		for _, prefix := range []string{namespacePrefix(e.of.ID), tenantAPIKeysPrefix(e.of.ID), sessionPrefix(e.of.ID)} {
-			spans = append(spans, span{prefix: prefix, limit: removedOfTenantMax})
+		for _, prefix := range []string{store.NamespacePrefix(e.of.ID), store.TenantAPIKeysPrefix(e.of.ID), store.SessionPrefix(e.of.ID)} {
+			spans = append(spans, store.Span{Prefix: prefix, Limit: removedOfTenantMax})
 		}
 	}
-	err = c.listEach(ctx, tenancy.SystemNamespace, spans, func(i int, name string, kv *flotillav1.KeyValue) error {
+	err = c.store.ListEach(ctx, tenancy.SystemNamespace, spans, func(i int, name string, kv *flotillav1.KeyValue) error {
 		e := list[i/3]
 		switch i % 3 {
 		case 1:
@@ -164,33 +165,33 @@ func (c *purgeCatalog) readErasures(ctx context.Context, tenants []tenancy.Tenan
 			e.sessions = append(e.sessions, name)
 			return nil
 		}
-		r, err := decode("namespaces", kv.GetValue(), &internalv1.NamespaceRecord{})
-		e.namespaces = append(e.namespaces, ownedNamespace{e.of, name, record[*internalv1.NamespaceRecord]{r, kv.GetModRevision()}})
+		r, err := store.Decode("namespaces", kv.GetValue(), &internalv1.NamespaceRecord{})
+		e.namespaces = append(e.namespaces, ownedNamespace{e.of, name, store.Record[*internalv1.NamespaceRecord]{Message: r, Revision: kv.GetModRevision()}})
 		return err
 	})
 	return fitting(list, func(e *erasure) (namespaces, keys int) { return len(e.namespaces), len(e.keys) }), err
 }
 
 // erase adds a batch to t, except for its namespaces. It reports whether this is the tenant's last batch.
-func (c *purgeCatalog) erase(ctx context.Context, t *change, e *erasure) (last bool) {
-	tenant, r := e.of.ID, e.owner.message
+func (c *purgeCatalog) erase(ctx context.Context, t *store.Txn, e *erasure) (last bool) {
+	tenant, r := e.of.ID, e.owner.Message
 	for _, id := range e.keys {
 		removeAPIKey(t, tenant, id, c.now())
 	}
 	for _, id := range e.sessions {
-		t.remove(sessionKey(tenant, id))
+		t.Remove(store.SessionKey(tenant, id))
 	}
 	if len(e.namespaces)+len(e.keys)+len(e.sessions) >= removedOfTenantMax {
 		r.Namespaces -= min(r.GetNamespaces(), uint64(len(e.namespaces)))
 		r.ApiKeys -= min(r.GetApiKeys(), uint64(len(e.keys)))
-		t.replace(tenantKey(tenant), e.owner.revision, r)
+		t.Replace(store.TenantKey(tenant), e.owner.Revision, r)
 		return false
 	}
-	t.remove(issuersKey(tenant))
+	t.Remove(store.IssuersKey(tenant))
 	updateEtcdIndex(t, tenant, r.GetEtcdUser(), nil)
-	t.removeAt(tenantKey(tenant), e.owner.revision)
-	t.remove(tenantNumberKey(e.of.Number))
-	t.remove(dueKey(r.GetPurgeTimeMs(), tenant))
+	t.RemoveAt(store.TenantKey(tenant), e.owner.Revision)
+	t.Remove(store.TenantNumberKey(e.of.Number))
+	t.Remove(store.DueKey(r.GetPurgeTimeMs(), tenant))
 	keepRemoved(t, e.of, r, c.nowMS())
 	c.audit(ctx, t, e.of, string(tenant), "removed with its data")
 	return true
@@ -198,7 +199,7 @@ func (c *purgeCatalog) erase(ctx context.Context, t *change, e *erasure) (last b
 
 // keepRemoved adds the record of a removed tenant to t. NumberTenants later finds an unnumbered tenant by its
 // usage.
-func keepRemoved(t *change, of tenancy.TenantRef, r *internalv1.TenantRecord, nowMS uint64) {
+func keepRemoved(t *store.Txn, of tenancy.TenantRef, r *internalv1.TenantRecord, nowMS uint64) {
 	if of.Number != 0 {
 		putRemoved(t, of.Number, removedRecordOf(of.ID, r, nowMS))
 	}

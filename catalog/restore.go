@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -20,7 +21,7 @@ import (
 
 // restoreCatalog restores namespaces and tenants from backups.
 type restoreCatalog struct {
-	*store
+	*common
 	cluster     *clusterCatalog
 	allocator   *allocator
 	client      *shardClient
@@ -86,7 +87,7 @@ func (c *restoreCatalog) beginRestore(
 	}
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
-	err = retryConflicts(ctx, func() error {
+	err = store.RetryConflicts(ctx, func() error {
 		if err := c.RequireLevel(ctx, max(backup.GetLevel(), machine.LevelMoves)); err != nil {
 			return err
 		}
@@ -94,14 +95,14 @@ func (c *restoreCatalog) beginRestore(
 		if err != nil {
 			return err
 		}
-		if err := checkUnprotected(name, present.message); err != nil { // assignName checks again
+		if err := checkUnprotected(name, present.Message); err != nil { // assignName checks again
 			return err
 		}
-		if replaces && !present.exists() {
+		if replaces && !present.Exists() {
 			return tenancy.ErrNamespaceNotFound
 		}
-		if present.exists() && !replaces {
-			if err := c.client.checkEmpty(ctx, tenant, name, present.message); err != nil {
+		if present.Exists() && !replaces {
+			if err := c.client.checkEmpty(ctx, tenant, name, present.Message); err != nil {
 				return err
 			}
 		}
@@ -115,20 +116,20 @@ func (c *restoreCatalog) beginRestore(
 		if err := c.countRestores(ctx, placer.shards); err != nil {
 			return err
 		}
-		if present.exists() { // the restore will delete it
-			beginAbove(placer.cluster.message, present.message, c.now())
+		if present.Exists() { // the restore will delete it
+			beginAbove(placer.cluster.Message, present.Message, c.now())
 		}
-		var t change
-		id = tenancy.NamespaceID(nextNumber(placer.cluster.message, c.now()))
+		var t store.Txn
+		id = tenancy.NamespaceID(nextNumber(placer.cluster.Message, c.now()))
 		placer.changed = true
 		placer.finish(&t)
-		t.replace(purgeKey(id), 0, &internalv1.PurgeRecord{
-			ShardId: uint64(emptiest(placer.shards).id), Epoch: firstEpoch + 1,
-			Tenant: string(tenant), TenantNumber: owner.message.GetNumber(), RestoreUntilMs: idleDeadline(c.now()),
+		t.Replace(store.PurgeKey(id), 0, &internalv1.PurgeRecord{
+			ShardId: uint64(emptiest(placer.shards).id), Epoch: store.FirstEpoch + 1,
+			Tenant: string(tenant), TenantNumber: owner.Message.GetNumber(), RestoreUntilMs: idleDeadline(c.now()),
 			RestedBuckets: machine.Rested(time.UnixMilli(int64(cmp.Or(backup.GetTimeMs(), c.nowMS()))), c.now()),
-			Continues:     restoring(owner.message) && owner.message.GetRestore().GetContinues() && !replaces,
+			Continues:     restoring(owner.Message) && owner.Message.GetRestore().GetContinues() && !replaces,
 		})
-		return c.commit(ctx, &t)
+		return c.store.Commit(ctx, &t)
 	})
 	if err == nil && len(c.started) < restoresCounted {
 		c.started = append(c.started, id)
@@ -139,19 +140,19 @@ func (c *restoreCatalog) beginRestore(
 // countRestores adds this node's running restores to the shards' namespace counts, so that concurrent restores use
 // different shards. Listing the purge records instead would scan a tombstone for every recent restore and deletion.
 func (c *restoreCatalog) countRestores(ctx context.Context, list []shardRecord) error {
-	purges, err := readEach[internalv1.PurgeRecord](ctx, c.store, c.started, purgeKey)
+	purges, err := store.ReadEach[internalv1.PurgeRecord](ctx, c.store, c.started, store.PurgeKey)
 	if err != nil {
 		return err
 	}
 	var running []tenancy.NamespaceID
 	for n, p := range purges {
-		if p.message.GetRestoreUntilMs() == 0 {
+		if p.Message.GetRestoreUntilMs() == 0 {
 			continue
 		}
 		running = append(running, c.started[n])
 		for i := range list {
-			if uint64(list[i].id) == p.message.GetShardId() {
-				list[i].message.Namespaces++
+			if uint64(list[i].id) == p.Message.GetShardId() {
+				list[i].Message.Namespaces++
 			}
 		}
 	}
@@ -187,24 +188,24 @@ func arrivalOf(parts uint64, state *internalv1.NamespaceState, backup *internalv
 
 // readTarget reads the target tenant and the namespace that currently has the name.
 func (c *restoreCatalog) readTarget(ctx context.Context, tenant tenancy.TenantID, name string, limits tenancy.Limits) (
-	owner record[*internalv1.TenantRecord], present record[*internalv1.NamespaceRecord], err error,
+	owner store.Record[*internalv1.TenantRecord], present store.Record[*internalv1.NamespaceRecord], err error,
 ) {
-	if owner, err = c.requireTenant(ctx, tenant); err != nil {
+	if owner, err = c.store.RequireTenant(ctx, tenant); err != nil {
 		return owner, present, err
 	}
-	if owner.message.GetState() == TenantDeleting {
-		return owner, present, wrongState(tenant, owner.message)
+	if owner.Message.GetState() == TenantDeleting {
+		return owner, present, wrongState(tenant, owner.Message)
 	}
-	if present, err = c.readNamespace(ctx, tenant, name); err == nil && !present.exists() && !restoring(owner.message) { // a tenant restore is exempt from the limit
-		err = limits.CheckNamespaces(owner.message.GetNamespaces(), 1)
+	if present, err = c.store.ReadNamespace(ctx, tenant, name); err == nil && !present.Exists() && !restoring(owner.Message) { // a tenant restore is exempt from the limit
+		err = limits.CheckNamespaces(owner.Message.GetNamespaces(), 1)
 	}
 	return owner, present, err
 }
 
 // readRestore reads the record of a running restore.
-func (c *restoreCatalog) readRestore(ctx context.Context, id tenancy.NamespaceID) (record[*internalv1.PurgeRecord], error) {
-	r, err := read(ctx, c.store, purgeKey(id), &internalv1.PurgeRecord{})
-	if err == nil && r.message.GetRestoreUntilMs() == 0 {
+func (c *restoreCatalog) readRestore(ctx context.Context, id tenancy.NamespaceID) (store.Record[*internalv1.PurgeRecord], error) {
+	r, err := store.Read(ctx, c.store, store.PurgeKey(id), &internalv1.PurgeRecord{})
+	if err == nil && r.Message.GetRestoreUntilMs() == 0 {
 		err = errRestoreOver
 	}
 	return r, err
@@ -224,14 +225,14 @@ func (c *restoreCatalog) WriteRestore(ctx context.Context, id tenancy.NamespaceI
 	if err != nil {
 		return err
 	}
-	taken, err := restoredRows(rows, r.message.GetRestedBuckets(), r.message.GetContinues())
+	taken, err := restoredRows(rows, r.Message.GetRestedBuckets(), r.Message.GetContinues())
 	if err != nil {
 		return fmt.Errorf("restore a namespace: %w", err)
 	}
 	if err := c.extendRestore(ctx, id, r); err != nil {
 		return err
 	}
-	response, err := c.client.TakeMoveStep(ctx, restoredAt(id, r.message), &internalv1.MoveNamespace{
+	response, err := c.client.TakeMoveStep(ctx, restoredAt(id, r.Message), &internalv1.MoveNamespace{
 		Step: internalv1.MoveStep_MOVE_STEP_RECEIVE, From: restorePosition(part), To: restorePosition(part + 1), Rows: taken,
 	})
 	if err != nil {
@@ -244,17 +245,17 @@ func (c *restoreCatalog) WriteRestore(ctx context.Context, id tenancy.NamespaceI
 }
 
 // extendRestore extends a restore's inactivity deadline, unless it was extended recently.
-func (c *restoreCatalog) extendRestore(ctx context.Context, id tenancy.NamespaceID, r record[*internalv1.PurgeRecord]) error {
+func (c *restoreCatalog) extendRestore(ctx context.Context, id tenancy.NamespaceID, r store.Record[*internalv1.PurgeRecord]) error {
 	until := idleDeadline(c.now())
-	if r.message.GetRestoreUntilMs()+uint64(backupIdle.Milliseconds())/4 >= until {
+	if r.Message.GetRestoreUntilMs()+uint64(backupIdle.Milliseconds())/4 >= until {
 		return nil
 	}
-	r.message.RestoreUntilMs = until
-	return c.commitOne(ctx, purgeKey(id), r.revision, r.message)
+	r.Message.RestoreUntilMs = until
+	return c.store.CommitOne(ctx, store.PurgeKey(id), r.Revision, r.Message)
 }
 
 func restoredAt(id tenancy.NamespaceID, r *internalv1.PurgeRecord) Route {
-	return Route{Namespace: id, Shard: shards.ShardID(r.GetShardId()), Epoch: firstEpoch}
+	return Route{Namespace: id, Shard: shards.ShardID(r.GetShardId()), Epoch: store.FirstEpoch}
 }
 
 // Restored describes a backup whose parts have all been written.
@@ -272,15 +273,15 @@ func (c *restoreCatalog) CompleteRestore(ctx context.Context, id tenancy.Namespa
 	if err != nil {
 		return 0, err
 	}
-	state, err := c.restoredState(id, what.Backup, what.Base, r.message.GetRestedBuckets())
+	state, err := c.restoredState(id, what.Backup, what.Base, r.Message.GetRestedBuckets())
 	if err != nil {
 		return 0, err
 	}
-	arrive, err := arrivalOf(what.Parts, state, what.Backup, r.message.GetContinues())
+	arrive, err := arrivalOf(what.Parts, state, what.Backup, r.Message.GetContinues())
 	if err != nil {
 		return 0, err
 	}
-	at := restoredAt(id, r.message)
+	at := restoredAt(id, r.Message)
 	for _, step := range []*internalv1.MoveNamespace{
 		{Step: internalv1.MoveStep_MOVE_STEP_RECEIVE}, // the backup may have had no parts
 		arrive,
@@ -301,12 +302,12 @@ func (c *restoreCatalog) CompleteRestore(ctx context.Context, id tenancy.Namespa
 func (c *restoreCatalog) EndRestore(
 	ctx context.Context, id tenancy.NamespaceID, tenant tenancy.TenantID, name string, limits tenancy.Limits, what Restored,
 ) (revision uint64, err error) {
-	present, err := c.readNamespace(ctx, tenant, name)
+	present, err := c.store.ReadNamespace(ctx, tenant, name)
 	if err != nil {
 		return 0, err
 	}
-	if present.message.GetId() == uint64(id) {
-		state, err := c.client.stateOf(ctx, shards.ShardID(present.message.GetShardId()), id)
+	if present.Message.GetId() == uint64(id) {
+		state, err := c.client.stateOf(ctx, shards.ShardID(present.Message.GetShardId()), id)
 		return state.GetRestoredRevision(), err
 	}
 	if revision, err = c.CompleteRestore(ctx, id, what); err != nil {
@@ -316,12 +317,12 @@ func (c *restoreCatalog) EndRestore(
 	if err != nil {
 		return 0, err
 	}
-	at := restoredAt(id, r.message)
-	owner, err := c.requireTenant(ctx, tenant)
+	at := restoredAt(id, r.Message)
+	owner, err := c.store.RequireTenant(ctx, tenant)
 	if err != nil {
 		return 0, err
 	}
-	if err := c.invalidate(ctx, at, restoring(owner.message)); err != nil {
+	if err := c.invalidate(ctx, at, restoring(owner.Message)); err != nil {
 		return 0, err
 	}
 	state, err := c.client.stateOf(ctx, at.Shard, id)
@@ -403,7 +404,7 @@ func (c *restoreCatalog) open(ctx context.Context, at Route, tenant tenancy.Tena
 func (c *restoreCatalog) assignName(ctx context.Context, at Route, tenant tenancy.TenantID, name string, limits tenancy.Limits, how naming) error {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
-	return retryConflicts(ctx, func() error {
+	return store.RetryConflicts(ctx, func() error {
 		r, err := c.readRestore(ctx, at.Namespace)
 		if err != nil {
 			return err
@@ -412,100 +413,100 @@ func (c *restoreCatalog) assignName(ctx context.Context, at Route, tenant tenanc
 		if err != nil {
 			return err
 		}
-		if string(tenant) != r.message.GetTenant() || owner.message.GetNumber() != r.message.GetTenantNumber() {
+		if string(tenant) != r.Message.GetTenant() || owner.Message.GetNumber() != r.Message.GetTenantNumber() {
 			return errRestoreOver
 		}
-		if err := checkUnprotected(name, present.message); err != nil {
+		if err := checkUnprotected(name, present.Message); err != nil {
 			return err
 		}
 		if how.protected {
-			if err := c.checkProtectable(ctx, tenant, owner.message); err != nil {
+			if err := c.checkProtectable(ctx, tenant, owner.Message); err != nil {
 				return err
 			}
-			owner.message.ProtectedNamespaces++
+			owner.Message.ProtectedNamespaces++
 		}
-		var t change
+		var t store.Txn
 		moved := map[shards.ShardID]int64{at.Shard: 1}
 		switch {
-		case how.ticket != present.message.GetElsewhere().GetTicket() && how.ticket != "": // D1
+		case how.ticket != present.Message.GetElsewhere().GetTicket() && how.ticket != "": // D1
 			err = errDepartureOver
 		case how.ticket != "":
-			err = c.moves.purgeLater(ctx, &t, refOf(tenant, owner.message), present.message)
-		case present.exists():
-			err = c.vacate(ctx, &t, at, tenant, name, owner.message, present, how)
+			err = c.moves.purgeLater(ctx, &t, refOf(tenant, owner.Message), present.Message)
+		case present.Exists():
+			err = c.vacate(ctx, &t, at, tenant, name, owner.Message, present, how)
 		default:
-			owner.message.Namespaces++
+			owner.Message.Namespaces++
 		}
 		if err != nil {
 			return err
 		}
-		if present.exists() {
-			moved[shards.ShardID(present.message.GetShardId())]--
+		if present.Exists() {
+			moved[shards.ShardID(present.Message.GetShardId())]--
 		}
-		t.removeAt(purgeKey(at.Namespace), r.revision)
-		t.replace(tenantKey(tenant), owner.revision, owner.message)
+		t.RemoveAt(store.PurgeKey(at.Namespace), r.Revision)
+		t.Replace(store.TenantKey(tenant), owner.Revision, owner.Message)
 		named := &internalv1.NamespaceRecord{
 			Id: uint64(at.Namespace), ShardId: uint64(at.Shard), Epoch: at.Epoch, CreateTimeMs: c.nowMS(),
-			Restored: true, RestoredRevision: how.highest, ArrivalTicket: cmp.Or(how.ticket, present.message.GetArrivalTicket()),
+			Restored: true, RestoredRevision: how.highest, ArrivalTicket: cmp.Or(how.ticket, present.Message.GetArrivalTicket()),
 			Rewind: how.rewind, DeletionProtection: how.protected, Asleep: how.asleep,
 		}
-		if restoring(owner.message) {
+		if restoring(owner.Message) {
 			named.Original = how.original
 		}
-		t.replace(namespaceKey(tenant, name), present.revision, named)
-		t.replace(moveKey(at.Namespace), 0, &internalv1.NamespaceMoveRecord{
+		t.Replace(store.NamespaceKey(tenant, name), present.Revision, named)
+		t.Replace(store.MoveKey(at.Namespace), 0, &internalv1.NamespaceMoveRecord{
 			Tenant: string(tenant), Namespace: name, ToShardId: uint64(at.Shard), Epoch: at.Epoch - 1,
 			State: moveDone, SinceMs: c.nowMS(), By: ActorOf(ctx),
 		})
 		if err := c.moves.countNamespaces(ctx, &t, moved); err != nil {
 			return err
 		}
-		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, how.audit)
+		return c.commitAudited(ctx, &t, refOf(tenant, owner.Message), name, how.audit)
 	})
 }
 
 // vacate prepares the replacement of a namespace by a restored one. It blocks requests until t commits. If the
 // restore is abandoned, the old namespace resumes as it does after an abandoned backup.
 func (c *restoreCatalog) vacate(
-	ctx context.Context, t *change, by Route, tenant tenancy.TenantID, name string,
-	owner *internalv1.TenantRecord, present record[*internalv1.NamespaceRecord], how naming,
+	ctx context.Context, t *store.Txn, by Route, tenant tenancy.TenantID, name string,
+	owner *internalv1.TenantRecord, present store.Record[*internalv1.NamespaceRecord], how naming,
 ) error {
-	if err := checkHere(present.message); err != nil {
+	if err := checkHere(present.Message); err != nil {
 		return err
 	}
-	id := tenancy.NamespaceID(present.message.GetId())
-	m, err := c.readMove(ctx, id)
+	id := tenancy.NamespaceID(present.Message.GetId())
+	m, err := c.store.ReadMove(ctx, id)
 	if err != nil {
 		return err
 	}
 	reason := fmt.Sprintf("replaced by restored namespace %d", by.Namespace)
-	if !m.exists() {
+	if !m.Exists() {
 		pause := pauseTime // a rewind is reconciled meanwhile
 		if !how.replaces {
 			pause = vacantTime
-			if err := c.client.checkEmpty(ctx, tenant, name, present.message); err != nil {
+			if err := c.client.checkEmpty(ctx, tenant, name, present.Message); err != nil {
 				return err
 			}
 		}
-		m.message = &internalv1.NamespaceMoveRecord{
-			Tenant: string(tenant), Namespace: name, FromShardId: present.message.GetShardId(), Epoch: present.message.GetEpoch(),
+		m.Message = &internalv1.NamespaceMoveRecord{
+			Tenant: string(tenant), Namespace: name, FromShardId: present.Message.GetShardId(), Epoch: present.Message.GetEpoch(),
 			State: moveCopying, SinceMs: c.nowMS(),
 			UntilMs: uint64(c.now().Add(pause).UnixMilli()), By: ActorOf(ctx), Reason: reason,
 		}
-		var begin change
-		begin.expect(namespaceKey(tenant, name), present.revision)
-		begin.replace(moveKey(id), 0, m.message)
-		if err := c.commit(ctx, &begin); err != nil {
+		var begin store.Txn
+		begin.Expect(store.NamespaceKey(tenant, name), present.Revision)
+		begin.Replace(store.MoveKey(id), 0, m.Message)
+		if err := c.store.Commit(ctx, &begin); err != nil {
 			return err
 		}
-		if m, err = c.readMove(ctx, id); err != nil {
+		if m, err = c.store.ReadMove(ctx, id); err != nil {
 			return err
 		}
 	}
-	if m.message.GetReason() != reason || m.message.GetState() != moveCopying {
-		return occupied("the namespace cannot be restored", m.message)
+	if m.Message.GetReason() != reason || m.Message.GetState() != moveCopying {
+		return occupied("the namespace cannot be restored", m.Message)
 	}
-	at := Route{Namespace: id, Shard: shards.ShardID(present.message.GetShardId()), Epoch: m.message.GetEpoch()}
+	at := Route{Namespace: id, Shard: shards.ShardID(present.Message.GetShardId()), Epoch: m.Message.GetEpoch()}
 	_, err = c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_FOLLOW, WithoutLeases: true})
 	if late, ok := errors.AsType[*machine.WrongEpochError](err); err != nil && (!ok || late.Epoch != at.Epoch+1) { // LEAVE checks an earlier attempt's stage
 		return err
@@ -525,18 +526,18 @@ func (c *restoreCatalog) vacate(
 		rejected = c.reconcilePaused(ctx, by, at)
 	}
 	if rejected != nil {
-		if err := c.backups.EndBackup(ctx, Backup{namespace: id, epoch: m.message.GetEpoch(), since: m.message.GetSinceMs()}); err != nil {
+		if err := c.backups.EndBackup(ctx, Backup{namespace: id, epoch: m.Message.GetEpoch(), since: m.Message.GetSinceMs()}); err != nil {
 			return err
 		}
 		return rejected
 	}
-	t.removeAt(moveKey(id), m.revision)
+	t.RemoveAt(store.MoveKey(id), m.Revision)
 	level := uint32(machine.LevelMoves)
 	if how.replaces {
 		level = machine.LevelRewinds
 	}
-	purge := purgeOf(refOf(tenant, owner), present.message, level)
+	purge := purgeOf(refOf(tenant, owner), present.Message, level)
 	purge.Epoch = at.Epoch + abortEpochs
-	t.put(purgeKey(id), purge)
+	t.Put(store.PurgeKey(id), purge)
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -47,7 +48,7 @@ func (c *restoreCatalog) AlignRestore(
 		if err := c.extendRestore(ctx, of, r); err != nil && !errors.Is(err, ErrConflict) {
 			return nil, 0, err
 		}
-		at[i] = restoredAt(of, r.message)
+		at[i] = restoredAt(of, r.Message)
 	}
 	if err := c.renewLeases(ctx, at[0]); err != nil {
 		return nil, 0, err
@@ -71,7 +72,7 @@ func (c *restoreCatalog) AlignRestore(
 // renewLeases keeps leases from expiring before their holders can reach the namespace.
 func (c *restoreCatalog) renewLeases(ctx context.Context, at Route) error {
 	// The list omits the leases of keys with a TTL, which keep their deadlines.
-	list, err := responseAs[*internalv1.LeaseTTLsResponse](c.client.query(ctx, at.Shard, at.Namespace, &internalv1.LeaseTTLsRequest{}))
+	list, err := store.ResponseAs[*internalv1.LeaseTTLsResponse](c.client.query(ctx, at.Shard, at.Namespace, &internalv1.LeaseTTLsRequest{}))
 	if err != nil {
 		return fmt.Errorf("list the leases of namespace %d: %w", at.Namespace, err)
 	}
@@ -145,7 +146,7 @@ func until(kvs []*flotillav1.KeyValue, end []byte) []*flotillav1.KeyValue {
 }
 
 func (c *restoreCatalog) keysFrom(ctx context.Context, at Route, revision uint64, from []byte) (*flotillav1.RangeResponse, error) {
-	page, err := responseAs[*flotillav1.RangeResponse](c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.RangeRequest{
+	page, err := store.ResponseAs[*flotillav1.RangeResponse](c.client.query(ctx, at.Shard, at.Namespace, &flotillav1.RangeRequest{
 		Keys: &flotillav1.KeyRange{Start: from}, Revision: revision, Limit: alignedKeysMax,
 	}))
 	if err != nil {
@@ -182,14 +183,14 @@ func (a *aligner) align(ctx context.Context, old, kv *flotillav1.KeyValue, expir
 	case kv == nil && old == nil:
 		return nil
 	case kv == nil:
-		op = deleteOp(old.GetKey())
+		op = store.DeleteOp(old.GetKey())
 	case expiry != nil && (a.rewrite || old.GetModRevision() != kv.GetModRevision()):
-		op = putOp(&flotillav1.PutRequest{Key: kv.GetKey(), Value: kv.GetValue(), Ttl: &durationpb.Duration{Seconds: int64(expiry.GetTtlSeconds())}})
+		op = store.PutOp(&flotillav1.PutRequest{Key: kv.GetKey(), Value: kv.GetValue(), Ttl: &durationpb.Duration{Seconds: int64(expiry.GetTtlSeconds())}})
 		a.expiries = append(a.expiries, expiry)
 	case !a.rewrite && old != nil && bytes.Equal(old.GetValue(), kv.GetValue()) && old.GetLease() == kv.GetLease():
 		return nil
 	default:
-		op = putOp(&flotillav1.PutRequest{Key: kv.GetKey(), Value: kv.GetValue(), Lease: kv.GetLease()})
+		op = store.PutOp(&flotillav1.PutRequest{Key: kv.GetKey(), Value: kv.GetValue(), Lease: kv.GetLease()})
 	}
 	a.writes = append(a.writes, op)
 	a.bytes += proto.Size(op)

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -106,13 +107,13 @@ func (c *restoreCatalog) validateBatch(ctx context.Context, list []SmallTenant) 
 
 // findRestored returns the tenants that were already restored from their backups, and those that do not exist.
 func (c *restoreCatalog) findRestored(ctx context.Context, list []SmallTenant, dryRun bool) (restored []tenancy.TenantID, absent []SmallTenant, err error) {
-	owners, err := readEach[internalv1.TenantRecord](ctx, c.store, list, func(t SmallTenant) string { return tenantKey(t.ID) })
+	owners, err := store.ReadEach[internalv1.TenantRecord](ctx, c.store, list, func(t SmallTenant) string { return store.TenantKey(t.ID) })
 	if err != nil {
 		return nil, nil, err
 	}
 	for i, t := range list {
-		switch r := owners[i].message; {
-		case !owners[i].exists():
+		switch r := owners[i].Message; {
+		case !owners[i].Exists():
 			absent = append(absent, t)
 		case r.GetState() != TenantDeleting && r.GetRestore().GetDone() && bytes.Equal(r.GetRestore().GetBackup(), t.Digest):
 			if !dryRun { // fails if another client restored it with a different new API key
@@ -132,13 +133,13 @@ func (c *restoreCatalog) withFreeKeys(ctx context.Context, list []SmallTenant) (
 	for _, t := range list {
 		keys = append(keys, t.uniqueKeys()...)
 	}
-	records, err := readEach[emptypb.Empty](ctx, c.store, keys, func(key string) string { return key })
+	records, err := store.ReadEach[emptypb.Empty](ctx, c.store, keys, func(key string) string { return key })
 	if err != nil {
 		return nil, err
 	}
 	taken := make(map[string]bool, len(keys))
 	for i, key := range keys {
-		taken[key] = records[i].exists()
+		taken[key] = records[i].Exists()
 	}
 	for _, t := range list {
 		conflict := false
@@ -156,7 +157,7 @@ func (c *restoreCatalog) withFreeKeys(ctx context.Context, list []SmallTenant) (
 func (t *SmallTenant) uniqueKeys() []string {
 	keys := etcdKeysOf(t.Backup.GetRecord().GetEtcdUser())
 	for _, key := range t.Keys {
-		keys = append(keys, apiKeyKey(key.GetId()))
+		keys = append(keys, store.APIKeyKey(key.GetId()))
 	}
 	return keys
 }
@@ -198,7 +199,7 @@ func (c *restoreCatalog) restoreBatch(ctx context.Context, batch []SmallTenant) 
 		}
 	}
 	var reserved uint64
-	if err := retryConflicts(ctx, func() (err error) {
+	if err := store.RetryConflicts(ctx, func() (err error) {
 		reserved, err = c.reserveStaged(ctx, staged)
 		return err
 	}); err != nil {
@@ -211,7 +212,7 @@ func (c *restoreCatalog) restoreBatch(ctx context.Context, batch []SmallTenant) 
 	if err := loading.Wait(); err != nil {
 		return err
 	}
-	err = retryConflicts(ctx, func() error {
+	err = store.RetryConflicts(ctx, func() error {
 		err := c.publish(ctx, batch, staged, reserved)
 		if errors.Is(err, ErrConflict) {
 			return cmp.Or(c.checkPublishable(ctx, batch, staged, reserved), err)
@@ -231,17 +232,17 @@ var errBatchObsolete = errors.New("the batch can no longer be published")
 func (c *restoreCatalog) checkPublishable(ctx context.Context, batch []SmallTenant, staged []*stagedNamespace, reserved uint64) error {
 	var keys []string
 	for _, ns := range staged {
-		keys = append(keys, purgeKey(ns.at.Namespace))
+		keys = append(keys, store.PurgeKey(ns.at.Namespace))
 	}
 	for _, t := range batch {
-		keys = append(append(keys, tenantKey(t.ID)), t.uniqueKeys()...)
+		keys = append(append(keys, store.TenantKey(t.ID)), t.uniqueKeys()...)
 	}
-	records, err := readEach[emptypb.Empty](ctx, c.store, keys, func(key string) string { return key })
+	records, err := store.ReadEach[emptypb.Empty](ctx, c.store, keys, func(key string) string { return key })
 	if err != nil {
 		return err
 	}
 	for i, r := range records {
-		if i < len(staged) && r.revision != reserved || i >= len(staged) && r.exists() {
+		if i < len(staged) && r.Revision != reserved || i >= len(staged) && r.Exists() {
 			return errBatchObsolete
 		}
 	}
@@ -257,19 +258,19 @@ func (c *restoreCatalog) reserveStaged(ctx context.Context, staged []*stagedName
 	if err != nil {
 		return 0, err
 	}
-	var t change
+	var t store.Txn
 	for _, ns := range staged {
 		r, err := placer.allocate(c.now())
 		if err != nil {
 			return 0, err
 		}
-		purge := &internalv1.PurgeRecord{ShardId: r.GetShardId(), Epoch: firstEpoch + 1, RestoreUntilMs: idleDeadline(c.now())}
+		purge := &internalv1.PurgeRecord{ShardId: r.GetShardId(), Epoch: store.FirstEpoch + 1, RestoreUntilMs: idleDeadline(c.now())}
 		ns.at = restoredAt(tenancy.NamespaceID(r.GetId()), purge)
-		t.put(purgeKey(ns.at.Namespace), purge)
+		t.Put(store.PurgeKey(ns.at.Namespace), purge)
 	}
-	t.replace(clusterKey, placer.cluster.revision, placer.cluster.message) // publish updates the shards' counts
-	err = c.commit(ctx, &t)
-	return t.revision, err
+	t.Replace(store.ClusterKey, placer.cluster.Revision, placer.cluster.Message) // publish updates the shards' counts
+	err = c.store.Commit(ctx, &t)
+	return t.Revision, err
 }
 
 // loadStaged writes a namespace to its shard. It also settles the namespace, which therefore needs no move record.
@@ -319,7 +320,7 @@ func (c *restoreCatalog) publish(ctx context.Context, batch []SmallTenant, stage
 	if err != nil {
 		return err
 	}
-	var t change
+	var t store.Txn
 	owners := make(map[tenancy.TenantID]tenancy.TenantRef, len(batch))
 	for _, tenant := range batch {
 		owners[tenant.ID] = c.putSmallTenant(ctx, &t, placer, tenant)
@@ -329,15 +330,15 @@ func (c *restoreCatalog) publish(ctx context.Context, batch []SmallTenant, stage
 			return errBatchObsolete
 		}
 		how := restoredNaming(ns.Backup, ns.revision)
-		t.removeAt(purgeKey(ns.at.Namespace), reserved)
-		t.put(namespaceKey(ns.tenant, ns.Name), &internalv1.NamespaceRecord{
+		t.RemoveAt(store.PurgeKey(ns.at.Namespace), reserved)
+		t.Put(store.NamespaceKey(ns.tenant, ns.Name), &internalv1.NamespaceRecord{
 			Id: uint64(ns.at.Namespace), ShardId: uint64(ns.at.Shard), Epoch: ns.at.Epoch, CreateTimeMs: c.nowMS(),
 			Restored: true, RestoredRevision: how.highest, DeletionProtection: how.protected, Original: how.original,
 		})
 		c.audit(ctx, &t, owners[ns.tenant], ns.Name, how.audit)
 	}
 	placer.finish(&t)
-	return c.commit(ctx, &t)
+	return c.store.Commit(ctx, &t)
 }
 
 // count adds a namespace to a shard's count. It returns false if the shard no longer accepts namespaces.
@@ -345,13 +346,13 @@ func (p *placer) count(shard shards.ShardID) bool {
 	i := slices.IndexFunc(p.shards, func(s shardRecord) bool { return s.id == shard })
 	if i >= 0 {
 		p.shards[i].chosen, p.changed = true, true
-		p.shards[i].message.Namespaces++
+		p.shards[i].Message.Namespaces++
 	}
 	return i >= 0
 }
 
 // putSmallTenant adds the creation of a restored tenant to t, except for its namespaces.
-func (c *restoreCatalog) putSmallTenant(ctx context.Context, t *change, placer *placer, tenant SmallTenant) tenancy.TenantRef {
+func (c *restoreCatalog) putSmallTenant(ctx context.Context, t *store.Txn, placer *placer, tenant SmallTenant) tenancy.TenantRef {
 	r := &internalv1.TenantRecord{
 		CreateTimeMs: c.nowMS(), Namespaces: uint64(len(tenant.Namespaces)), ApiKeys: uint64(len(tenant.Keys)),
 		EtcdUser: tenant.Backup.GetRecord().GetEtcdUser(),
@@ -368,13 +369,13 @@ func (c *restoreCatalog) putSmallTenant(ctx context.Context, t *change, placer *
 		placer.number(r)
 	}
 	tenant.finish(r)
-	t.replace(tenantKey(tenant.ID), 0, r)
+	t.Replace(store.TenantKey(tenant.ID), 0, r)
 	if issuers := tenant.Backup.GetIssuers(); len(issuers.GetIssuers()) > 0 || issuers.GetSso() != nil {
-		t.put(issuersKey(tenant.ID), issuers)
+		t.Put(store.IssuersKey(tenant.ID), issuers)
 	}
 	putRestoredKeys(t, tenant.ID, tenant.Keys)
 	for _, key := range etcdKeysOf(r.GetEtcdUser()) {
-		t.expect(key, 0)
+		t.Expect(key, 0)
 	}
 	updateEtcdIndex(t, tenant.ID, nil, r.GetEtcdUser())
 	of := refOf(tenant.ID, r)

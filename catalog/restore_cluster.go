@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	"github.com/flotillakv/flotilla/internal/secrets"
 	adminv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/admin/v1"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -55,7 +56,7 @@ func (c *restoreCatalog) BeginClusterRestore(ctx context.Context, r ClusterResto
 	}
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
-	err = retryConflicts(ctx, func() error {
+	err = store.RetryConflicts(ctx, func() error {
 		found, err = c.beginClusterRestore(ctx, r, dryRun)
 		return err
 	})
@@ -91,14 +92,14 @@ func checkClusterID(id string) error {
 
 func (c *restoreCatalog) beginClusterRestore(ctx context.Context, r ClusterRestore, dryRun bool) (found ClusterFound, err error) {
 	id := r.Backup.GetClusterId()
-	cluster, err := c.readCluster(ctx)
+	cluster, err := c.store.ReadCluster(ctx)
 	if err != nil {
 		return found, err
 	}
-	if id == cluster.message.GetClusterId() {
+	if id == cluster.Message.GetClusterId() {
 		return ClusterFound{Begun: true, Done: true, Keys: MasterKeys{Pair: true, Secrets: true}}, nil
 	}
-	source, err := read(ctx, c.store, sourceKey(id), &internalv1.SourceRecord{})
+	source, err := store.Read(ctx, c.store, store.SourceKey(id), &internalv1.SourceRecord{})
 	if err != nil {
 		return found, err
 	}
@@ -107,12 +108,12 @@ func (c *restoreCatalog) beginClusterRestore(ctx context.Context, r ClusterResto
 		return found, err
 	}
 	isSource := func(key *masterKey) bool { return key.origin == id }
-	found = ClusterFound{Begun: source.exists(), Keys: MasterKeys{
+	found = ClusterFound{Begun: source.Exists(), Keys: MasterKeys{
 		Pair: slices.ContainsFunc(ring.keys[kindAWS], isSource), Secrets: slices.ContainsFunc(ring.keys[kindSecrets], isSource),
 	}}
-	resumes := source.exists() && bytes.Equal(source.message.GetBackup(), r.Digest)
+	resumes := source.Exists() && bytes.Equal(source.Message.GetBackup(), r.Digest)
 	if resumes {
-		found.Offset, found.Done = source.message.GetOffset(), source.message.GetDone()
+		found.Offset, found.Done = source.Message.GetOffset(), source.Message.GetDone()
 	}
 	if len(r.Digest) == 0 {
 		return found, nil
@@ -126,15 +127,15 @@ func (c *restoreCatalog) beginClusterRestore(ctx context.Context, r ClusterResto
 		}
 	}
 
-	var t change
+	var t store.Txn
 	var details []string
 	made := time.UnixMilli(int64(r.Backup.GetTimeMs())).UTC().Format(time.RFC3339)
 	if !resumes {
-		if err := reserveNumbers(source.message, cluster.message, r.Backup.GetLastTenantNumber()); err != nil {
+		if err := reserveNumbers(source.Message, cluster.Message, r.Backup.GetLastTenantNumber()); err != nil {
 			return found, err
 		}
-		t.replace(sourceKey(id), source.revision, &internalv1.SourceRecord{Numbers: source.message.GetNumbers(), Backup: r.Digest})
-		t.replace(clusterKey, cluster.revision, cluster.message)
+		t.Replace(store.SourceKey(id), source.Revision, &internalv1.SourceRecord{Numbers: source.Message.GetNumbers(), Backup: r.Digest})
+		t.Replace(store.ClusterKey, cluster.Revision, cluster.Message)
 		details = append(details, fmt.Sprintf("restoring a backup of the cluster %s of %s", id, made))
 	}
 	if ring.inherit(kindAWS, r.Backup.GetPairKeys()) {

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -52,22 +53,22 @@ func reservedNumber(source *internalv1.SourceRecord, number uint64) tenancy.Tena
 // claimableNumbers returns the reserved number of each tenant, or 0 if it must get a new number. That is the case for a copy
 // under another name, and for a tenant that was restored and then removed.
 func (c *restoreCatalog) claimableNumbers(ctx context.Context, list []TenantRestore) ([]tenancy.TenantNumber, error) {
-	sources, err := readEach[internalv1.SourceRecord](ctx, c.store, list, func(t TenantRestore) string { return sourceKey(t.Backup.GetClusterId()) })
+	sources, err := store.ReadEach[internalv1.SourceRecord](ctx, c.store, list, func(t TenantRestore) string { return store.SourceKey(t.Backup.GetClusterId()) })
 	if err != nil {
 		return nil, err
 	}
 	numbers := make([]tenancy.TenantNumber, len(list))
 	for i, t := range list {
 		if string(t.ID) == t.Backup.GetTenant() {
-			numbers[i] = reservedNumber(sources[i].message, t.Backup.GetNumber())
+			numbers[i] = reservedNumber(sources[i].Message, t.Backup.GetNumber())
 		}
 	}
-	removed, err := readEach[emptypb.Empty](ctx, c.store, numbers, removedTenantKey)
+	removed, err := store.ReadEach[emptypb.Empty](ctx, c.store, numbers, store.RemovedTenantKey)
 	if err != nil {
 		return nil, err
 	}
 	for i := range removed {
-		if removed[i].exists() {
+		if removed[i].Exists() {
 			numbers[i] = 0
 		}
 	}
@@ -75,7 +76,7 @@ func (c *restoreCatalog) claimableNumbers(ctx context.Context, list []TenantRest
 }
 
 // claim gives a tenant its reserved number. Call it after begin.
-func (t *TenantRestore) claim(change *change, r *internalv1.TenantRecord, number tenancy.TenantNumber) {
-	change.expect(removedTenantKey(number), 0)
+func (t *TenantRestore) claim(change *store.Txn, r *internalv1.TenantRecord, number tenancy.TenantNumber) {
+	change.Expect(store.RemovedTenantKey(number), 0)
 	r.Number, r.NamedUsageHour, r.Restore.Continues = uint64(number), t.Backup.GetNamedUsageHour(), true
 }

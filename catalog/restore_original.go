@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/tenancy"
 )
@@ -31,11 +32,11 @@ func (c *restoreCatalog) RestoredNamespaces(ctx context.Context, tenant tenancy.
 	if tenant != "" {
 		selected = string(tenant) + "/"
 	}
-	page := span{prefix: namespacesPrefix + selected, after: strings.TrimPrefix(after, selected), limit: pageMax}
-	more, err := listAs(ctx, c.store, page, func(key string, r record[*internalv1.NamespaceRecord]) error {
+	page := store.Span{Prefix: store.NamespacesPrefix + selected, After: strings.TrimPrefix(after, selected), Limit: store.PageMax}
+	more, err := store.ListAs(ctx, c.store, page, func(key string, r store.Record[*internalv1.NamespaceRecord]) error {
 		next = selected + key
-		if owner, name, _ := strings.Cut(next, "/"); r.message.GetOriginal() != "" && r.message.GetElsewhere() == nil {
-			list = append(list, RestoredNamespace{tenancy.TenantID(owner), name, tenancy.NamespaceID(r.message.GetId()), r.message.GetOriginal()})
+		if owner, name, _ := strings.Cut(next, "/"); r.Message.GetOriginal() != "" && r.Message.GetElsewhere() == nil {
+			list = append(list, RestoredNamespace{tenancy.TenantID(owner), name, tenancy.NamespaceID(r.Message.GetId()), r.Message.GetOriginal()})
 		}
 		return nil
 	})

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -48,17 +49,17 @@ func (c *restoreCatalog) WriteRecords(ctx context.Context, w RecordsWrite) error
 	if err := checkClusterID(w.ClusterID); err != nil {
 		return err
 	}
-	source, err := read(ctx, c.store, sourceKey(w.ClusterID), &internalv1.SourceRecord{})
+	source, err := store.Read(ctx, c.store, store.SourceKey(w.ClusterID), &internalv1.SourceRecord{})
 	if err != nil {
 		return err
 	}
 	if pending, err := w.pending(source); !pending {
 		return err
 	}
-	part := &restoredRecords{restoreCatalog: c, source: source.message, clusterID: w.ClusterID, days: make(usageDays)}
+	part := &restoredRecords{restoreCatalog: c, source: source.Message, clusterID: w.ClusterID, days: make(usageDays)}
 	for _, r := range w.Records {
 		if err := part.add(r.GetKey(), r.GetValue()); err != nil {
-			return mvcc.Invalid("rows", "contains an invalid record (%.30q)", kindOf(r.GetKey()))
+			return mvcc.Invalid("rows", "contains an invalid record (%.30q)", store.KindOf(r.GetKey()))
 		}
 	}
 	if w.WithoutSessions {
@@ -67,28 +68,28 @@ func (c *restoreCatalog) WriteRecords(ctx context.Context, w RecordsWrite) error
 	if err := part.write(ctx); err != nil {
 		return err
 	}
-	return retryConflicts(ctx, func() error {
-		source, err := read(ctx, c.store, sourceKey(w.ClusterID), &internalv1.SourceRecord{})
+	return store.RetryConflicts(ctx, func() error {
+		source, err := store.Read(ctx, c.store, store.SourceKey(w.ClusterID), &internalv1.SourceRecord{})
 		if err != nil {
 			return err
 		}
 		if pending, err := w.pending(source); !pending {
 			return err
 		}
-		source.message.Offset, source.message.Done = w.End, w.Last
-		var t change
-		t.replace(sourceKey(w.ClusterID), source.revision, source.message)
+		source.Message.Offset, source.Message.Done = w.End, w.Last
+		var t store.Txn
+		t.Replace(store.SourceKey(w.ClusterID), source.Revision, source.Message)
 		if w.Last {
 			c.audit(ctx, &t, tenancy.TenantRef{}, "cluster", "audit log and usage restored from the cluster "+w.ClusterID)
 		}
-		return c.commit(ctx, &t)
+		return c.store.Commit(ctx, &t)
 	})
 }
 
 // pending reports whether the part still has to be written. It returns an error if the part is not the next one.
-func (w *RecordsWrite) pending(source record[*internalv1.SourceRecord]) (bool, error) {
-	is := source.message
-	if !source.exists() || !bytes.Equal(is.GetBackup(), w.Digest) || w.Offset > is.GetOffset() {
+func (w *RecordsWrite) pending(source store.Record[*internalv1.SourceRecord]) (bool, error) {
+	is := source.Message
+	if !source.Exists() || !bytes.Equal(is.GetBackup(), w.Digest) || w.Offset > is.GetOffset() {
 		return false, errRecordsRestoreOver
 	}
 	return !is.GetDone() && (w.End > is.GetOffset() || w.Last && w.End == is.GetOffset()), nil
@@ -127,7 +128,7 @@ func (p *restoredRecords) add(key string, value []byte) error {
 		return errInvalidRecord
 	}
 	switch prefix := kind + "/"; prefix {
-	case auditPrefix:
+	case store.AuditPrefix:
 		r, err := decodeInto(&p.entries, key, value)
 		if err != nil || r.GetEntry() == nil || !ValidAuditID(name) {
 			return errInvalidRecord
@@ -139,7 +140,7 @@ func (p *restoredRecords) add(key string, value []byte) error {
 	case keyUsesPrefix:
 		_, err := decodeInto(&p.keyUses, name, value)
 		return err
-	case removedPrefix:
+	case store.RemovedPrefix:
 		number, invalid := strconv.ParseUint(name, 16, 64)
 		_, err := decodeInto(&p.removed, reservedNumber(p.source, number), value)
 		delete(p.removed, 0)
@@ -153,9 +154,9 @@ func (p *restoredRecords) add(key string, value []byte) error {
 	case etcdRevokedPrefix:
 		_, err := decodeInto(&p.revoked, key, value)
 		return err
-	case sessionsPrefix:
+	case store.SessionsPrefix:
 		tenant, id, _ := strings.Cut(name, "/")
-		r, err := decode(kind, value, &internalv1.SSOSessionRecord{})
+		r, err := store.Decode(kind, value, &internalv1.SSOSessionRecord{})
 		if err != nil || id == "" || id == sessionsLock {
 			return errInvalidRecord
 		}
@@ -207,7 +208,7 @@ func (p *restoredRecords) addUsage(name string, value []byte, due bool) error {
 }
 
 // decodeInto decodes a record and stores it in a map.
-func decodeInto[K comparable, R any, M pointer[R]](into *map[K]M, key K, value []byte) (M, error) {
+func decodeInto[K comparable, R any, M store.Pointer[R]](into *map[K]M, key K, value []byte) (M, error) {
 	message := M(new(R))
 	addTo(into, key, message)
 	return message, proto.Unmarshal(value, message)
@@ -220,7 +221,7 @@ func (p *restoredRecords) write(ctx context.Context) error {
 	if err := inChanges(ctx, p.usage, p.writeUsage); err != nil {
 		return err
 	}
-	if err := retryConflicts(ctx, func() error { return p.mergeDays(ctx, p.days, &change{}) }); err != nil {
+	if err := store.RetryConflicts(ctx, func() error { return p.mergeDays(ctx, p.days, &store.Txn{}) }); err != nil {
 		return err
 	}
 	if err := inChanges(ctx, p.keyUses, p.writeKeyUses); err != nil {
@@ -236,7 +237,7 @@ func (p *restoredRecords) write(ctx context.Context) error {
 		return err
 	}
 	for tenant, list := range p.sessions {
-		if err := retryConflicts(ctx, func() error { return p.sso.restoreSessions(ctx, tenant, list) }); err != nil {
+		if err := store.RetryConflicts(ctx, func() error { return p.sso.restoreSessions(ctx, tenant, list) }); err != nil {
 			return err
 		}
 	}
@@ -246,7 +247,7 @@ func (p *restoredRecords) write(ctx context.Context) error {
 // inChanges calls write with as many keys of records as fit in a transaction, and retries conflicts.
 func inChanges[K cmp.Ordered, V any](ctx context.Context, records map[K]V, write func(context.Context, []K) error) error {
 	for keys := range slices.Chunk(slices.Sorted(maps.Keys(records)), recordsOfChangeMax) {
-		if err := retryConflicts(ctx, func() error { return write(ctx, keys) }); err != nil {
+		if err := store.RetryConflicts(ctx, func() error { return write(ctx, keys) }); err != nil {
 			return err
 		}
 	}
@@ -254,52 +255,52 @@ func inChanges[K cmp.Ordered, V any](ctx context.Context, records map[K]V, write
 }
 
 // putAbsent calls put for each of the keys that has no record, and commits the result.
-func (p *restoredRecords) putAbsent(ctx context.Context, keys []string, put func(t *change, key string)) error {
-	present, err := readEach[emptypb.Empty](ctx, p.store, keys, func(key string) string { return key })
+func (p *restoredRecords) putAbsent(ctx context.Context, keys []string, put func(t *store.Txn, key string)) error {
+	present, err := store.ReadEach[emptypb.Empty](ctx, p.store, keys, func(key string) string { return key })
 	if err != nil {
 		return err
 	}
-	var t change
+	var t store.Txn
 	for i, key := range keys {
-		if !present[i].exists() {
+		if !present[i].Exists() {
 			put(&t, key)
 		}
 	}
 	return p.commitIfAny(ctx, &t)
 }
 
-func (p *restoredRecords) commitIfAny(ctx context.Context, t *change) error {
-	if len(t.keys) == 0 {
+func (p *restoredRecords) commitIfAny(ctx context.Context, t *store.Txn) error {
+	if len(t.Keys) == 0 {
 		return nil
 	}
-	return p.commit(ctx, t)
+	return p.store.Commit(ctx, t)
 }
 
 func (p *restoredRecords) writeAudit(ctx context.Context, keys []string) error {
-	return p.putAbsent(ctx, keys, func(t *change, key string) {
-		t.put(key, p.entries[key])
-		t.indexAudit(tenancy.TenantNumber(p.entries[key].GetEntry().GetTenantNumber()), strings.TrimPrefix(key, auditPrefix))
+	return p.putAbsent(ctx, keys, func(t *store.Txn, key string) {
+		t.Put(key, p.entries[key])
+		t.IndexAudit(tenancy.TenantNumber(p.entries[key].GetEntry().GetTenantNumber()), strings.TrimPrefix(key, store.AuditPrefix))
 	})
 }
 
 func (p *restoredRecords) writeRoles(ctx context.Context, keys []string) error {
-	return p.putAbsent(ctx, keys, func(t *change, key string) { t.replace(key, 0, p.roles[key]) })
+	return p.putAbsent(ctx, keys, func(t *store.Txn, key string) { t.Replace(key, 0, p.roles[key]) })
 }
 
 // writeRemoved skips the tenants that were restored, because they were deleted or resumed during the backup.
 func (p *restoredRecords) writeRemoved(ctx context.Context, numbers []tenancy.TenantNumber) error {
-	live, err := readEach[emptypb.Empty](ctx, p.store, numbers, tenantNumberKey)
+	live, err := store.ReadEach[emptypb.Empty](ctx, p.store, numbers, store.TenantNumberKey)
 	if err != nil {
 		return err
 	}
-	known, err := readEach[emptypb.Empty](ctx, p.store, numbers, removedTenantKey)
+	known, err := store.ReadEach[emptypb.Empty](ctx, p.store, numbers, store.RemovedTenantKey)
 	if err != nil {
 		return err
 	}
-	var t change
+	var t store.Txn
 	for i, number := range numbers {
-		if !live[i].exists() && !known[i].exists() {
-			t.expect(tenantNumberKey(number), 0)
+		if !live[i].Exists() && !known[i].Exists() {
+			t.Expect(store.TenantNumberKey(number), 0)
 			putRemoved(&t, number, p.removed[number])
 		}
 	}
@@ -313,22 +314,22 @@ func (p *restoredRecords) writeUsage(ctx context.Context, keys []string) error {
 			due = append(due, number)
 		}
 	}
-	live, err := readEach[emptypb.Empty](ctx, p.store, due, tenantNumberKey)
+	live, err := store.ReadEach[emptypb.Empty](ctx, p.store, due, store.TenantNumberKey)
 	if err != nil {
 		return err
 	}
-	var t change
+	var t store.Txn
 	for _, key := range keys {
-		if i := slices.Index(due, p.usage[key].due); i < 0 || !live[i].exists() {
-			t.write(&flotillav1.PutRequest{Key: []byte(key), Value: p.usage[key].value})
+		if i := slices.Index(due, p.usage[key].due); i < 0 || !live[i].Exists() {
+			t.Write(&flotillav1.PutRequest{Key: []byte(key), Value: p.usage[key].value})
 		}
 	}
-	return p.commitLedger(ctx, &t)
+	return p.store.CommitLedger(ctx, &t)
 }
 
 // writeKeyUses skips the API keys that were not restored, or that have been used since.
 func (p *restoredRecords) writeKeyUses(ctx context.Context, ids []string) error {
-	keys, err := readEach[emptypb.Empty](ctx, p.store, ids, apiKeyKey)
+	keys, err := store.ReadEach[emptypb.Empty](ctx, p.store, ids, store.APIKeyKey)
 	if err != nil {
 		return err
 	}
@@ -336,13 +337,13 @@ func (p *restoredRecords) writeKeyUses(ctx context.Context, ids []string) error 
 	if err != nil {
 		return err
 	}
-	var t change
+	var t store.Txn
 	for i, id := range ids {
-		if keys[i].exists() && known[i].Before(timeOf(p.keyUses[id].GetTimeMs())) {
-			t.put(string(keyUseKey(id)), p.keyUses[id])
+		if keys[i].Exists() && known[i].Before(timeOf(p.keyUses[id].GetTimeMs())) {
+			t.Put(string(keyUseKey(id)), p.keyUses[id])
 		}
 	}
-	return p.commitLedger(ctx, &t)
+	return p.store.CommitLedger(ctx, &t)
 }
 
 // addTo stores a value in a map that may be nil.

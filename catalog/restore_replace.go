@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -37,8 +38,8 @@ func (c *restoreCatalog) Rewind(
 	if err != nil {
 		return 0, err
 	}
-	if present.message.GetId() == uint64(id) {
-		state, err := c.client.stateOf(ctx, shards.ShardID(present.message.GetShardId()), id)
+	if present.Message.GetId() == uint64(id) {
+		state, err := c.client.stateOf(ctx, shards.ShardID(present.Message.GetShardId()), id)
 		return state.GetRevision(), err
 	}
 	r, err := c.readRestore(ctx, id)
@@ -48,8 +49,8 @@ func (c *restoreCatalog) Rewind(
 	if err := c.extendRestore(ctx, id, r); err != nil { // it may have to wait for a backup
 		return 0, err
 	}
-	at := restoredAt(id, r.message)
-	live := routeOf(present.message)
+	at := restoredAt(id, r.Message)
+	live := routeOf(present.Message)
 	live.Epoch = 0 // a backup may be changing it
 	if err := c.catchUp(ctx, at, live, backup); err != nil {
 		return 0, err
@@ -68,7 +69,7 @@ func (c *restoreCatalog) Rewind(
 	if err := c.renewLeases(ctx, at); err != nil {
 		return 0, err
 	}
-	if err := c.keepLeases(ctx, routeOf(present.message), at, limits); err != nil {
+	if err := c.keepLeases(ctx, routeOf(present.Message), at, limits); err != nil {
 		return 0, err
 	}
 	if rewind != nil {
@@ -138,7 +139,7 @@ func (c *restoreCatalog) keepLeases(ctx context.Context, from, to Route, limits 
 	var leases [2]*internalv1.LeaseTTLsResponse
 	for i, at := range []Route{to, from} {
 		var err error
-		leases[i], err = responseAs[*internalv1.LeaseTTLsResponse](c.client.query(ctx, at.Shard, at.Namespace, &internalv1.LeaseTTLsRequest{}))
+		leases[i], err = store.ResponseAs[*internalv1.LeaseTTLsResponse](c.client.query(ctx, at.Shard, at.Namespace, &internalv1.LeaseTTLsRequest{}))
 		if err != nil {
 			return fmt.Errorf("list the leases of namespace %d: %w", at.Namespace, err)
 		}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -83,37 +84,37 @@ func (c *restoreCatalog) BeginTenantRestore(ctx context.Context, t TenantRestore
 	if _, err := tenantOf(t.ID, t.Backup.GetRecord()); err != nil {
 		return found, err
 	}
-	err = retryConflicts(ctx, func() error {
+	err = store.RetryConflicts(ctx, func() error {
 		found = TenantFound{}
 		if err := c.RequireLevel(ctx, t.Backup.GetLevel()); err != nil {
 			return err
 		}
-		present, err := c.readTenant(ctx, t.ID)
+		present, err := c.store.ReadTenant(ctx, t.ID)
 		if err != nil {
 			return err
 		}
-		ours := bytes.Equal(present.message.GetRestore().GetBackup(), t.Digest)
+		ours := bytes.Equal(present.Message.GetRestore().GetBackup(), t.Digest)
 		switch {
-		case present.message.GetState() == TenantDeleting:
+		case present.Message.GetState() == TenantDeleting:
 			return errTenantDeleting(t.ID)
-		case ours && present.message.GetRestore().GetDone():
+		case ours && present.Message.GetRestore().GetDone():
 			found.Done = true
 			return nil
 		}
 		if _, err := c.missingAPIKeys(ctx, t); err != nil {
 			return err
 		}
-		if err := c.etcd.checkEtcdNames(ctx, new(change), t); err != nil {
+		if err := c.etcd.checkEtcdNames(ctx, new(store.Txn), t); err != nil {
 			return err
 		}
 		if ours {
-			found.Namespaces, _, err = c.restoredNamespaces(ctx, t.ID, present.message.GetRestore())
+			found.Namespaces, _, err = c.restoredNamespaces(ctx, t.ID, present.Message.GetRestore())
 			return err
 		}
-		if found.Replaces = present.exists(); found.Replaces {
-			err := cmp.Or(c.namespaces.checkUnused(ctx, t.ID), checkTenantUnprotected(t.ID, present.message))
-			if dryRun && restoring(present.message) {
-				found.Other, found.Replaces = present.message.GetRestore().GetBackup(), err == nil
+		if found.Replaces = present.Exists(); found.Replaces {
+			err := cmp.Or(c.namespaces.checkUnused(ctx, t.ID), checkTenantUnprotected(t.ID, present.Message))
+			if dryRun && restoring(present.Message) {
+				found.Other, found.Replaces = present.Message.GetRestore().GetBackup(), err == nil
 				return nil
 			}
 			if err != nil {
@@ -128,7 +129,7 @@ func (c *restoreCatalog) BeginTenantRestore(ctx context.Context, t TenantRestore
 	return found, err
 }
 
-func (c *restoreCatalog) beginTenantRestore(ctx context.Context, t TenantRestore, present record[*internalv1.TenantRecord]) error {
+func (c *restoreCatalog) beginTenantRestore(ctx context.Context, t TenantRestore, present store.Record[*internalv1.TenantRecord]) error {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
 	placer, err := c.allocator.newPlacer(ctx)
@@ -139,22 +140,22 @@ func (c *restoreCatalog) beginTenantRestore(ctx context.Context, t TenantRestore
 	if err != nil {
 		return err
 	}
-	var change change
-	is, number := present.message, reserved[0]
-	if !present.exists() {
+	var change store.Txn
+	is, number := present.Message, reserved[0]
+	if !present.Exists() {
 		is.CreateTimeMs = c.nowMS()
 	} else if replaced := refOf(t.ID, is); number != 0 && number != replaced.Number { // its own usage stays under its old number
-		change.remove(tenantNumberKey(replaced.Number))
+		change.Remove(store.TenantNumberKey(replaced.Number))
 		keepRemoved(&change, replaced, is, c.nowMS())
 	}
-	t.begin(is, placer.cluster.message.GetNextNamespaceId())
+	t.begin(is, placer.cluster.Message.GetNextNamespaceId())
 	if number != 0 {
 		t.claim(&change, is, number)
-	} else if !present.exists() {
+	} else if !present.Exists() {
 		placer.number(is)
 	}
-	change.replace(tenantKey(t.ID), present.revision, is)
-	change.put(issuersKey(t.ID), t.Backup.GetIssuers())
+	change.Replace(store.TenantKey(t.ID), present.Revision, is)
+	change.Put(store.IssuersKey(t.ID), t.Backup.GetIssuers())
 	placer.finish(&change)
 	return c.commitAudited(ctx, &change, refOf(t.ID, is), string(t.ID), "being restored from "+t.source())
 }
@@ -178,9 +179,9 @@ func (t *TenantRestore) source() string {
 
 // restoredNamespaces lists the namespaces of a tenant that were restored since its own restore began, and those of them that sleep.
 func (c *restoreCatalog) restoredNamespaces(ctx context.Context, id tenancy.TenantID, since *internalv1.TenantRestore) (names, asleep []string, err error) {
-	_, err = listAs(ctx, c.store, span{prefix: namespacePrefix(id)}, func(name string, r record[*internalv1.NamespaceRecord]) error {
-		if r.message.GetRestored() && r.message.GetId() >= since.GetFirstNamespaceId() {
-			if names = append(names, name); r.message.GetAsleep() {
+	_, err = store.ListAs(ctx, c.store, store.Span{Prefix: store.NamespacePrefix(id)}, func(name string, r store.Record[*internalv1.NamespaceRecord]) error {
+		if r.Message.GetRestored() && r.Message.GetId() >= since.GetFirstNamespaceId() {
+			if names = append(names, name); r.Message.GetAsleep() {
 				asleep = append(asleep, name)
 			}
 		}
@@ -192,11 +193,11 @@ func (c *restoreCatalog) restoredNamespaces(ctx context.Context, id tenancy.Tena
 // wakeRestored restarts the leases that were kept while a tenant's clients could not authenticate, so that those without a holder
 // expire. If it fails, the first request to each namespace does the same.
 func (c *restoreCatalog) wakeRestored(ctx context.Context, id tenancy.TenantID) error {
-	owner, err := c.requireTenant(ctx, id)
+	owner, err := c.store.RequireTenant(ctx, id)
 	if err != nil {
 		return err
 	}
-	_, asleep, err := c.restoredNamespaces(ctx, id, owner.message.GetRestore())
+	_, asleep, err := c.restoredNamespaces(ctx, id, owner.Message.GetRestore())
 	var waking errgroup.Group
 	waking.SetLimit(wakesOfTenant)
 	for i := 0; i < len(asleep) && ctx.Err() == nil; i++ {
@@ -211,13 +212,13 @@ func (c *restoreCatalog) wakeRestored(ctx context.Context, id tenancy.TenantID) 
 // missingAPIKeys returns the keys that are not installed yet. It fails if a key's ID is in use by a different key.
 func (c *restoreCatalog) missingAPIKeys(ctx context.Context, t TenantRestore) (missing []*internalv1.APIKeyBackup, err error) {
 	for _, key := range t.Keys {
-		present, err := c.readAPIKey(ctx, key.GetId())
+		present, err := c.store.ReadAPIKey(ctx, key.GetId())
 		if err != nil {
 			return nil, err
 		}
-		is := present.message
+		is := present.Message
 		switch {
-		case !present.exists():
+		case !present.Exists():
 			missing = append(missing, key)
 		case is.GetTenant() != string(t.ID) || !bytes.Equal(is.GetSecretHash(), key.GetRecord().GetSecretHash()):
 			return nil, errKeyTaken(key.GetId(), is.GetTenant())
@@ -229,7 +230,7 @@ func (c *restoreCatalog) missingAPIKeys(ctx context.Context, t TenantRestore) (m
 // EndTenantRestore installs the API keys and activates a tenant whose namespaces are restored. It is idempotent.
 func (c *restoreCatalog) EndTenantRestore(ctx context.Context, t TenantRestore) (err error) {
 	for more := true; more && err == nil; {
-		err = retryConflicts(ctx, func() error {
+		err = store.RetryConflicts(ctx, func() error {
 			more, err = c.endTenantRestore(ctx, t)
 			return err
 		})
@@ -247,7 +248,7 @@ func (c *restoreCatalog) EndTenantRestore(ctx context.Context, t TenantRestore) 
 
 // endTenantRestore installs a batch of API keys, and activates the tenant with the last batch.
 func (c *restoreCatalog) endTenantRestore(ctx context.Context, t TenantRestore) (more bool, err error) {
-	owner, err := c.readTenant(ctx, t.ID)
+	owner, err := c.store.ReadTenant(ctx, t.ID)
 	if err != nil {
 		return false, err
 	}
@@ -255,7 +256,7 @@ func (c *restoreCatalog) endTenantRestore(ctx context.Context, t TenantRestore) 
 	if err != nil {
 		return false, err
 	}
-	is := owner.message
+	is := owner.Message
 	switch {
 	case is.GetState() == TenantDeleting, !bytes.Equal(is.GetRestore().GetBackup(), t.Digest), is.GetRestore().GetDone() && len(missing) > 0:
 		return false, errTenantRestoreOver
@@ -269,7 +270,7 @@ func (c *restoreCatalog) endTenantRestore(ctx context.Context, t TenantRestore) 
 	if len(ids)+len(missing) > apiKeysMax {
 		return false, &tenancy.QuotaError{Limit: "API keys", Value: apiKeysMax}
 	}
-	var change change
+	var change store.Txn
 	if more = len(missing) > keysOfChangeMax; more {
 		missing = missing[:keysOfChangeMax]
 	}
@@ -282,18 +283,18 @@ func (c *restoreCatalog) endTenantRestore(ctx context.Context, t TenantRestore) 
 		t.finish(is)
 		c.audit(ctx, &change, refOf(t.ID, is), string(t.ID), fmt.Sprintf("restored, with %d API keys", is.GetApiKeys()))
 	}
-	change.replace(tenantKey(t.ID), owner.revision, is)
-	return more, c.commit(ctx, &change)
+	change.Replace(store.TenantKey(t.ID), owner.Revision, is)
+	return more, c.store.Commit(ctx, &change)
 }
 
 // putRestoredKeys adds API keys to t, on the condition that their IDs are free.
-func putRestoredKeys(t *change, tenant tenancy.TenantID, keys []*internalv1.APIKeyBackup) {
+func putRestoredKeys(t *store.Txn, tenant tenancy.TenantID, keys []*internalv1.APIKeyBackup) {
 	for _, key := range keys {
 		r := &internalv1.APIKeyRecord{}
 		proto.Merge(r, key.GetRecord())
 		r.Tenant = string(tenant)
-		t.replace(apiKeyKey(key.GetId()), 0, r)
-		t.put(tenantAPIKeyKey(tenant, key.GetId()), nil)
+		t.Replace(store.APIKeyKey(key.GetId()), 0, r)
+		t.Put(store.TenantAPIKeyKey(tenant, key.GetId()), nil)
 	}
 }
 

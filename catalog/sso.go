@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -19,7 +20,7 @@ import (
 
 // ssoCatalog stores single sign-on providers and sessions. In all its methods, an empty tenant means the operators.
 type ssoCatalog struct {
-	*store
+	*common
 	credentials *credentialCatalog
 }
 
@@ -27,9 +28,9 @@ type ssoCatalog struct {
 // provider part of the tenant's backups and moves.
 func ssoKey(tenant tenancy.TenantID) string {
 	if tenant == "" {
-		return operatorIssuersKey
+		return store.OperatorIssuersKey
 	}
-	return issuersKey(tenant)
+	return store.IssuersKey(tenant)
 }
 
 // SSO looks up the single sign-on settings, using the cache. The result may be nil, and must not be modified.
@@ -41,9 +42,9 @@ func (c *ssoCatalog) SSO(ctx context.Context, tenant tenancy.TenantID) (*interna
 		}
 		return issuers.sso, nil
 	}
-	value, err := c.lookup(ctx, operatorIssuersKey, func(ctx context.Context, as shards.Consistency) (any, error) {
-		r, err := readAs(ctx, c.store, as, operatorIssuersKey, &internalv1.IssuersRecord{})
-		return r.message.GetSso(), err
+	value, err := c.store.Lookup(ctx, store.OperatorIssuersKey, func(ctx context.Context, as shards.Consistency) (any, error) {
+		r, err := store.ReadAs(ctx, c.store, as, store.OperatorIssuersKey, &internalv1.IssuersRecord{})
+		return r.Message.GetSso(), err
 	})
 	found, _ := value.(*internalv1.SSORecord)
 	return found, err
@@ -51,8 +52,8 @@ func (c *ssoCatalog) SSO(ctx context.Context, tenant tenancy.TenantID) (*interna
 
 // ReadSSO is like SSO, but linearizable.
 func (c *ssoCatalog) ReadSSO(ctx context.Context, tenant tenancy.TenantID) (*internalv1.SSORecord, error) {
-	r, err := read(ctx, c.store, ssoKey(tenant), &internalv1.IssuersRecord{})
-	return r.message.GetSso(), err
+	r, err := store.Read(ctx, c.store, ssoKey(tenant), &internalv1.IssuersRecord{})
+	return r.Message.GetSso(), err
 }
 
 // ChangeSSO edits the single sign-on settings, and returns their version. It maintains the version and the
@@ -61,18 +62,18 @@ func (c *ssoCatalog) ChangeSSO(ctx context.Context, tenant tenancy.TenantID, edi
 	if err := c.RequireLevel(ctx, machine.LevelTenantSettings); err != nil {
 		return 0, err
 	}
-	err = retryConflicts(ctx, func() error {
-		var t change
+	err = store.RetryConflicts(ctx, func() error {
+		var t store.Txn
 		owner, err := c.expectOwner(ctx, &t, tenant)
 		if err != nil {
 			return err
 		}
-		r, err := read(ctx, c.store, ssoKey(tenant), &internalv1.IssuersRecord{})
+		r, err := store.Read(ctx, c.store, ssoKey(tenant), &internalv1.IssuersRecord{})
 		if err != nil {
 			return err
 		}
 		before := &internalv1.SSORecord{}
-		proto.Merge(before, r.message.GetSso())
+		proto.Merge(before, r.Message.GetSso())
 		after := proto.CloneOf(before)
 		version = before.GetVersion()
 		if err := edit(after); err != nil || proto.Equal(before, after) {
@@ -85,30 +86,30 @@ func (c *ssoCatalog) ChangeSSO(ctx context.Context, tenant tenancy.TenantID, edi
 		}
 		if was, is := before.GetProvider(), after.GetProvider(); was.GetIssuer() != is.GetIssuer() || was.GetClientId() != is.GetClientId() {
 			after.Registration = rand.Text()
-			ids, err := c.names(ctx, span{prefix: sessionPrefix(tenant)})
+			ids, err := c.store.Names(ctx, store.Span{Prefix: store.SessionPrefix(tenant)})
 			if err != nil {
 				return err
 			}
 			for _, id := range ids {
-				t.remove(sessionKey(tenant, id))
+				t.Remove(store.SessionKey(tenant, id))
 			}
 		}
 		version++
-		after.Version, r.message.Sso = version, after
-		t.replace(ssoKey(tenant), r.revision, r.message)
+		after.Version, r.Message.Sso = version, after
+		t.Replace(ssoKey(tenant), r.Revision, r.Message)
 		return c.commitAudited(ctx, &t, owner, "sso", describeSSO("", before, after)...)
 	})
 	return version, err
 }
 
 // expectOwner makes t conflict with the tenant's removal, and returns the tenant for the audit log.
-func (c *ssoCatalog) expectOwner(ctx context.Context, t *change, tenant tenancy.TenantID) (tenancy.TenantRef, error) {
+func (c *ssoCatalog) expectOwner(ctx context.Context, t *store.Txn, tenant tenancy.TenantID) (tenancy.TenantRef, error) {
 	if tenant == "" {
 		return tenancy.TenantRef{}, nil
 	}
-	owner, err := c.requireTenant(ctx, tenant)
-	t.expect(tenantKey(tenant), owner.revision)
-	return refOf(tenant, owner.message), err
+	owner, err := c.store.RequireTenant(ctx, tenant)
+	t.Expect(store.TenantKey(tenant), owner.Revision)
+	return refOf(tenant, owner.Message), err
 }
 
 // restoreOperatorSSO restores the operators' provider, unless the cluster has ever had one.
@@ -116,13 +117,13 @@ func (c *operatorCatalog) restoreOperatorSSO(ctx context.Context, backup *intern
 	if backup.GetProvider() == nil {
 		return nil
 	}
-	return retryConflicts(ctx, func() error {
-		r, err := read(ctx, c.store, operatorIssuersKey, &internalv1.IssuersRecord{})
-		if err != nil || r.exists() {
+	return store.RetryConflicts(ctx, func() error {
+		r, err := store.Read(ctx, c.store, store.OperatorIssuersKey, &internalv1.IssuersRecord{})
+		if err != nil || r.Exists() {
 			return err
 		}
-		var t change
-		t.replace(operatorIssuersKey, 0, &internalv1.IssuersRecord{Sso: backup})
+		var t store.Txn
+		t.Replace(store.OperatorIssuersKey, 0, &internalv1.IssuersRecord{Sso: backup})
 		return c.commitAudited(ctx, &t, tenancy.TenantRef{}, "sso", describeSSO("restored: ", nil, backup)...)
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/mvcc"
@@ -33,7 +34,7 @@ func (c *ssoCatalog) Offboard(ctx context.Context, tenant tenancy.TenantID, pers
 	}
 	all := &flotillav1.OffboardPersonResponse{}
 	for more := true; more; {
-		err := retryConflicts(ctx, func() error {
+		err := store.RetryConflicts(ctx, func() error {
 			h, err := c.holdingsOf(ctx, tenant, person)
 			if err != nil {
 				return err
@@ -59,19 +60,19 @@ func (c *ssoCatalog) Offboard(ctx context.Context, tenant tenancy.TenantID, pers
 // holdings are the IDs of a person's credentials, with the records that revoking them changes.
 type holdings struct {
 	sessions, keys, issuers []string
-	owner                   record[*internalv1.TenantRecord]
-	trusted                 record[*internalv1.IssuersRecord]
+	owner                   store.Record[*internalv1.TenantRecord]
+	trusted                 store.Record[*internalv1.IssuersRecord]
 }
 
 func (c *ssoCatalog) holdingsOf(ctx context.Context, tenant tenancy.TenantID, person string) (h holdings, err error) {
-	if h.owner, err = c.requireTenant(ctx, tenant); err != nil {
+	if h.owner, err = c.store.RequireTenant(ctx, tenant); err != nil {
 		return h, err
 	}
-	if h.trusted, err = read(ctx, c.store, issuersKey(tenant), &internalv1.IssuersRecord{}); err != nil {
+	if h.trusted, err = store.Read(ctx, c.store, store.IssuersKey(tenant), &internalv1.IssuersRecord{}); err != nil {
 		return h, err
 	}
-	for _, issuer := range h.trusted.message.GetIssuers() {
-		if strings.EqualFold(h.trusted.message.GetPeople()[issuer.GetName()], person) {
+	for _, issuer := range h.trusted.Message.GetIssuers() {
+		if strings.EqualFold(h.trusted.Message.GetPeople()[issuer.GetName()], person) {
 			h.issuers = append(h.issuers, issuer.GetName())
 		}
 	}
@@ -117,26 +118,26 @@ func (c *ssoCatalog) keysOf(ctx context.Context, tenant tenancy.TenantID, person
 }
 
 func (c *ssoCatalog) revokeHoldings(ctx context.Context, tenant tenancy.TenantID, person string, h holdings) error {
-	var t change
-	of, why := refOf(tenant, h.owner.message), "to offboard "+person
-	h.owner.message.ApiKeys -= min(h.owner.message.GetApiKeys(), uint64(len(h.keys)))
-	t.replace(tenantKey(tenant), h.owner.revision, h.owner.message)
+	var t store.Txn
+	of, why := refOf(tenant, h.owner.Message), "to offboard "+person
+	h.owner.Message.ApiKeys -= min(h.owner.Message.GetApiKeys(), uint64(len(h.keys)))
+	t.Replace(store.TenantKey(tenant), h.owner.Revision, h.owner.Message)
 	for _, id := range h.keys {
 		removeAPIKey(&t, tenant, id, c.now())
 		c.audit(ctx, &t, of, id, "API key revoked "+why)
 	}
 	for _, name := range h.issuers {
-		removeIssuer(h.trusted.message, name)
+		removeIssuer(h.trusted.Message, name)
 		c.audit(ctx, &t, of, name, "issuer deleted "+why)
 	}
-	if t.expect(issuersKey(tenant), h.trusted.revision); len(h.issuers) > 0 {
-		t.put(issuersKey(tenant), h.trusted.message)
+	if t.Expect(store.IssuersKey(tenant), h.trusted.Revision); len(h.issuers) > 0 {
+		t.Put(store.IssuersKey(tenant), h.trusted.Message)
 	}
 	for _, id := range h.sessions {
-		t.remove(sessionKey(tenant, id))
+		t.Remove(store.SessionKey(tenant, id))
 	}
 	if len(h.sessions) > 0 {
 		c.audit(ctx, &t, of, person, fmt.Sprintf("session revoked %s (session %s)", why, joinTruncated(h.sessions, ", ", describedListBytesMax)))
 	}
-	return c.commit(ctx, &t)
+	return c.store.Commit(ctx, &t)
 }

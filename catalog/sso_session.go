@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -31,7 +32,7 @@ type Session struct {
 
 // Session looks up a session, using the cache, or returns tenancy.ErrUnauthenticated. The record must not be modified.
 func (c *ssoCatalog) Session(ctx context.Context, tenant tenancy.TenantID, id string) (Session, error) {
-	return find(ctx, c.store, sessionKey(tenant, id), tenancy.ErrUnauthenticated, func(r *internalv1.SSOSessionRecord) (Session, error) {
+	return store.Find(ctx, c.store, store.SessionKey(tenant, id), tenancy.ErrUnauthenticated, func(r *internalv1.SSOSessionRecord) (Session, error) {
 		return Session{r, strings.Clone(id)}, nil
 	})
 }
@@ -39,9 +40,9 @@ func (c *ssoCatalog) Session(ctx context.Context, tenant tenancy.TenantID, id st
 // VisitSessions calls visit for each of a tenant's sessions. A tenant's provider controls the size of the claims, and
 // all sessions together can take 100 MB when decoded, so visit must not keep them.
 func (c *ssoCatalog) VisitSessions(ctx context.Context, tenant tenancy.TenantID, visit func(Session)) error {
-	_, err := listAs(ctx, c.store, span{prefix: sessionPrefix(tenant)}, func(id string, r record[*internalv1.SSOSessionRecord]) error {
+	_, err := store.ListAs(ctx, c.store, store.Span{Prefix: store.SessionPrefix(tenant)}, func(id string, r store.Record[*internalv1.SSOSessionRecord]) error {
 		if id != sessionsLock {
-			visit(Session{r.message, id})
+			visit(Session{r.Message, id})
 		}
 		return nil
 	})
@@ -55,12 +56,12 @@ func (c *ssoCatalog) Sessions(ctx context.Context, tenant tenancy.TenantID) ([]S
 }
 
 func (c *ssoCatalog) sessions(ctx context.Context, tenant tenancy.TenantID) (list []Session, lock uint64, err error) {
-	_, err = c.list(ctx, span{prefix: sessionPrefix(tenant)}, func(id string, kv *flotillav1.KeyValue) error {
+	_, err = c.store.List(ctx, store.Span{Prefix: store.SessionPrefix(tenant)}, func(id string, kv *flotillav1.KeyValue) error {
 		if id == sessionsLock {
 			lock = kv.GetModRevision()
 			return nil
 		}
-		r, err := decode("session", withoutProviderData(kv.GetValue()), &internalv1.SSOSessionRecord{})
+		r, err := store.Decode("session", withoutProviderData(kv.GetValue()), &internalv1.SSOSessionRecord{})
 		list = append(list, Session{r, id})
 		return err
 	})
@@ -89,17 +90,17 @@ func withoutProviderData(encoded []byte) (kept []byte) {
 // background task is needed. It returns a *tenancy.AlreadyExistsError, a *tenancy.QuotaError, or
 // tenancy.ErrUnauthenticated if the session's provider has been replaced.
 func (c *ssoCatalog) CreateSession(ctx context.Context, tenant tenancy.TenantID, s Session, detail string) error {
-	return retryConflicts(ctx, func() error {
-		var t change
+	return store.RetryConflicts(ctx, func() error {
+		var t store.Txn
 		owner, err := c.expectOwner(ctx, &t, tenant)
 		if err != nil {
 			return err
 		}
-		settings, err := read(ctx, c.store, ssoKey(tenant), &internalv1.IssuersRecord{})
+		settings, err := store.Read(ctx, c.store, ssoKey(tenant), &internalv1.IssuersRecord{})
 		if err != nil {
 			return err
 		}
-		if settings.message.GetSso().GetRegistration() != s.GetRegistration() {
+		if settings.Message.GetSso().GetRegistration() != s.GetRegistration() {
 			return tenancy.ErrUnauthenticated
 		}
 		list, lock, err := c.sessions(ctx, tenant)
@@ -114,7 +115,7 @@ func (c *ssoCatalog) CreateSession(ctx context.Context, tenant tenancy.TenantID,
 			case other.ID == s.ID:
 				return &tenancy.AlreadyExistsError{What: "session", Name: s.ID}
 			case expired, other.GetRegistration() != s.GetRegistration():
-				t.remove(sessionKey(tenant, other.ID))
+				t.Remove(store.SessionKey(tenant, other.ID))
 				continue
 			case other.GetSubject() == s.GetSubject():
 				own = append(own, other)
@@ -122,43 +123,43 @@ func (c *ssoCatalog) CreateSession(ctx context.Context, tenant tenancy.TenantID,
 			all++
 		}
 		if len(own) >= sessionsOfPersonMax {
-			t.remove(sessionKey(tenant, toReplace(own, s).ID))
+			t.Remove(store.SessionKey(tenant, toReplace(own, s).ID))
 			all--
 		}
 		if all > sessionsMax {
 			return &tenancy.QuotaError{Limit: "sessions", Value: sessionsMax}
 		}
-		t.expect(ssoKey(tenant), settings.revision)
-		t.replace(sessionKey(tenant, sessionsLock), lock, nil)
-		t.put(sessionKey(tenant, s.ID), s.SSOSessionRecord)
+		t.Expect(ssoKey(tenant), settings.Revision)
+		t.Replace(store.SessionKey(tenant, sessionsLock), lock, nil)
+		t.Put(store.SessionKey(tenant, s.ID), s.SSOSessionRecord)
 		return c.commitAudited(ctx, &t, owner, s.GetPerson(), detail)
 	})
 }
 
 // restoreSessions adds the sessions of a backup that still belong to the tenant's provider, as far as sessionsMax allows.
 func (c *ssoCatalog) restoreSessions(ctx context.Context, tenant tenancy.TenantID, backup []Session) error {
-	settings, err := read(ctx, c.store, ssoKey(tenant), &internalv1.IssuersRecord{})
-	if err != nil || settings.message.GetSso().GetProvider() == nil {
+	settings, err := store.Read(ctx, c.store, ssoKey(tenant), &internalv1.IssuersRecord{})
+	if err != nil || settings.Message.GetSso().GetProvider() == nil {
 		return err
 	}
 	list, lock, err := c.sessions(ctx, tenant)
 	if err != nil {
 		return err
 	}
-	var t change
+	var t store.Txn
 	for _, s := range backup {
-		valid := s.GetRegistration() == settings.message.GetSso().GetRegistration() && s.GetExpireTimeMs() > c.nowMS()
+		valid := s.GetRegistration() == settings.Message.GetSso().GetRegistration() && s.GetExpireTimeMs() > c.nowMS()
 		if valid && len(list) < sessionsMax && !slices.ContainsFunc(list, func(other Session) bool { return other.ID == s.ID }) {
-			t.put(sessionKey(tenant, s.ID), s.SSOSessionRecord)
+			t.Put(store.SessionKey(tenant, s.ID), s.SSOSessionRecord)
 			list = append(list, s)
 		}
 	}
-	if len(t.keys) == 0 {
+	if len(t.Keys) == 0 {
 		return nil
 	}
-	t.expect(ssoKey(tenant), settings.revision)
-	t.replace(sessionKey(tenant, sessionsLock), lock, nil)
-	return c.commit(ctx, &t)
+	t.Expect(ssoKey(tenant), settings.Revision)
+	t.Replace(store.SessionKey(tenant, sessionsLock), lock, nil)
+	return c.store.Commit(ctx, &t)
 }
 
 // toReplace chooses which of a person's sessions makes way for a new one. That is a session that no
@@ -180,11 +181,11 @@ func toReplace(own []Session, next Session) Session {
 // ChangeSession edits a session without an audit log entry, and returns its current state. edit reports whether it
 // has changed the record, and may run several times. The error for a deleted session is tenancy.ErrUnauthenticated.
 func (c *ssoCatalog) ChangeSession(ctx context.Context, tenant tenancy.TenantID, id string, edit func(Session) bool) (s Session, err error) {
-	err = changeOne(ctx, c.store, sessionKey(tenant, id), func(r record[*internalv1.SSOSessionRecord]) (bool, error) {
-		if !r.exists() {
+	err = store.ChangeOne(ctx, c.store, store.SessionKey(tenant, id), func(r store.Record[*internalv1.SSOSessionRecord]) (bool, error) {
+		if !r.Exists() {
 			return false, tenancy.ErrUnauthenticated
 		}
-		s = Session{r.message, id}
+		s = Session{r.Message, id}
 		return edit(s), nil
 	})
 	return s, err
@@ -192,8 +193,8 @@ func (c *ssoCatalog) ChangeSession(ctx context.Context, tenant tenancy.TenantID,
 
 // DeleteSessions deletes one or more sessions of the same person. why begins the audit log entry.
 func (c *ssoCatalog) DeleteSessions(ctx context.Context, tenant tenancy.TenantID, why string, sessions ...Session) error {
-	return retryConflicts(ctx, func() error {
-		var t change
+	return store.RetryConflicts(ctx, func() error {
+		var t store.Txn
 		owner, err := c.expectOwner(ctx, &t, tenant)
 		if err != nil {
 			return err
@@ -201,7 +202,7 @@ func (c *ssoCatalog) DeleteSessions(ctx context.Context, tenant tenancy.TenantID
 		ids := make([]string, len(sessions))
 		for i, s := range sessions {
 			ids[i] = s.ID
-			t.remove(sessionKey(tenant, s.ID))
+			t.Remove(store.SessionKey(tenant, s.ID))
 		}
 		return c.commitAudited(ctx, &t, owner, sessions[0].GetPerson(), fmt.Sprintf("%s (session %s)", why, joinTruncated(ids, ", ", describedListBytesMax)))
 	})

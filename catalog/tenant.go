@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	"github.com/flotillakv/flotilla/internal/allowlist"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -19,7 +20,7 @@ import (
 
 // tenantCatalog manages tenants and their limits.
 type tenantCatalog struct {
-	*store
+	*common
 	allocator *allocator
 	moves     *moveCatalog
 }
@@ -108,26 +109,26 @@ func tenantOf(id tenancy.TenantID, r *internalv1.TenantRecord) (*Tenant, error) 
 
 // Tenant looks up a tenant, using the cache. It returns tenancy.ErrTenantNotFound for an unknown name.
 func (c *tenantCatalog) Tenant(ctx context.Context, id tenancy.TenantID) (*Tenant, error) {
-	return find(ctx, c.store, tenantKey(id), tenancy.ErrTenantNotFound, func(r *internalv1.TenantRecord) (*Tenant, error) { return tenantOf(id, r) })
+	return store.Find(ctx, c.store, store.TenantKey(id), tenancy.ErrTenantNotFound, func(r *internalv1.TenantRecord) (*Tenant, error) { return tenantOf(id, r) })
 }
 
 // CurrentTenant is like Tenant, but the read is linearizable unless the system shard is unreachable (K2).
 func (c *tenantCatalog) CurrentTenant(ctx context.Context, id tenancy.TenantID) (*Tenant, error) {
-	if c.freshness.unreachable.Load() {
+	if c.store.Freshness.Unreachable.Load() {
 		return c.Tenant(ctx, id)
 	}
-	r, err := c.requireTenant(ctx, id)
+	r, err := c.store.RequireTenant(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	return tenantOf(id, r.message)
+	return tenantOf(id, r.Message)
 }
 
 // ListTenants returns up to limit tenants whose names follow after, and whether there are more.
 func (c *tenantCatalog) ListTenants(ctx context.Context, after tenancy.TenantID, limit uint64) (list []*Tenant, more bool, err error) {
-	part := span{prefix: tenantsPrefix, after: string(after), limit: limit}
-	more, err = listAs(ctx, c.store, part, func(name string, r record[*internalv1.TenantRecord]) error {
-		t, err := tenantOf(tenancy.TenantID(name), r.message)
+	part := store.Span{Prefix: store.TenantsPrefix, After: string(after), Limit: limit}
+	more, err = store.ListAs(ctx, c.store, part, func(name string, r store.Record[*internalv1.TenantRecord]) error {
+		t, err := tenantOf(tenancy.TenantID(name), r.Message)
 		list = append(list, t)
 		return err
 	})
@@ -157,7 +158,7 @@ func (c *tenantCatalog) PatchTenantLimits(ctx context.Context, id tenancy.Tenant
 			return nil, err
 		}
 	}
-	return c.alterTenant(ctx, id, func(r *internalv1.TenantRecord, _ *change) (string, error) {
+	return c.alterTenant(ctx, id, func(r *internalv1.TenantRecord, _ *store.Txn) (string, error) {
 		if set.IfVersion != nil {
 			current, err := tenantOf(id, r)
 			if err != nil {
@@ -196,7 +197,7 @@ func (c *tenantCatalog) SetOrigins(ctx context.Context, id tenancy.TenantID, ori
 
 // SetOriginsIf is SetOrigins with a precondition: unless version is nil, it must be the current ListVersion.
 func (c *tenantCatalog) SetOriginsIf(ctx context.Context, id tenancy.TenantID, origins []string, version *uint64) error {
-	_, err := c.alterTenant(ctx, id, func(r *internalv1.TenantRecord, _ *change) (string, error) {
+	_, err := c.alterTenant(ctx, id, func(r *internalv1.TenantRecord, _ *store.Txn) (string, error) {
 		if err := c.checkVersion(ctx, "the list of origins", version, ListVersion(r.GetOrigins())); err != nil {
 			return "", err
 		}
@@ -209,7 +210,7 @@ func (c *tenantCatalog) SetOriginsIf(ctx context.Context, id tenancy.TenantID, o
 // SuspendTenant disables a tenant's credentials. It is idempotent. It returns tenancy.ErrTenantNotFound, or a
 // *tenancy.WrongStateError if the tenant is being deleted.
 func (c *tenantCatalog) SuspendTenant(ctx context.Context, id tenancy.TenantID) (*Tenant, error) {
-	return c.alterTenant(ctx, id, func(r *internalv1.TenantRecord, _ *change) (string, error) {
+	return c.alterTenant(ctx, id, func(r *internalv1.TenantRecord, _ *store.Txn) (string, error) {
 		if r.GetState() == TenantDeleting {
 			return "", wrongState(id, r)
 		}
@@ -224,12 +225,12 @@ func (c *tenantCatalog) SuspendTenant(ctx context.Context, id tenancy.TenantID) 
 // ResumeTenant reactivates a suspended or deleted tenant. It returns tenancy.ErrTenantNotFound, or a
 // *tenancy.WrongStateError after the grace period.
 func (c *tenantCatalog) ResumeTenant(ctx context.Context, id tenancy.TenantID) (*Tenant, error) {
-	return c.alterTenant(ctx, id, func(r *internalv1.TenantRecord, t *change) (string, error) {
+	return c.alterTenant(ctx, id, func(r *internalv1.TenantRecord, t *store.Txn) (string, error) {
 		if due := r.GetPurgeTimeMs(); due != 0 {
 			if c.nowMS() >= due {
 				return "", &tenancy.WrongStateError{What: fmt.Sprintf("the tenant %q", id), State: "being removed: its grace period is over"}
 			}
-			t.remove(dueKey(due, id))
+			t.Remove(store.DueKey(due, id))
 		}
 		r.State, r.PurgeTimeMs, r.Restore = TenantActive, 0, nil
 		return "resumed", nil
@@ -240,7 +241,7 @@ func (c *tenantCatalog) ResumeTenant(ctx context.Context, id tenancy.TenantID) (
 // tenancy.ErrTenantNotFound, or a *tenancy.WrongStateError if the tenant is already being deleted. It also fails
 // during a move to another cluster, while this cluster may have the only copy of a namespace.
 func (c *tenantCatalog) DeleteTenant(ctx context.Context, id tenancy.TenantID, grace time.Duration) (*Tenant, error) {
-	return c.alterTenant(ctx, id, func(r *internalv1.TenantRecord, t *change) (string, error) {
+	return c.alterTenant(ctx, id, func(r *internalv1.TenantRecord, t *store.Txn) (string, error) {
 		if r.GetState() == TenantDeleting {
 			return "", wrongState(id, r)
 		}
@@ -261,29 +262,29 @@ func (c *tenantCatalog) DeleteTenants(ctx context.Context, ids []tenancy.TenantI
 		return nil, &mvcc.TooLargeError{Limit: "tenants", Value: uint64(len(ids)), Max: tenantsDeletedMax}
 	}
 	ids = slices.Compact(slices.Sorted(slices.Values(ids)))
-	err = retryConflicts(ctx, func() error {
-		records, err := readEach[internalv1.TenantRecord](ctx, c.store, ids, tenantKey)
+	err = store.RetryConflicts(ctx, func() error {
+		records, err := store.ReadEach[internalv1.TenantRecord](ctx, c.store, ids, store.TenantKey)
 		if err != nil {
 			return err
 		}
-		var t change
+		var t store.Txn
 		deleted = nil
 		for i, id := range ids {
-			if r := records[i]; r.exists() && r.message.GetState() != TenantDeleting {
-				detail, err := scheduleRemoval(&t, id, r.message, c.now().Add(grace))
+			if r := records[i]; r.Exists() && r.Message.GetState() != TenantDeleting {
+				detail, err := scheduleRemoval(&t, id, r.Message, c.now().Add(grace))
 				if err != nil {
 					return err
 				}
-				t.expect(tenantKey(id), r.revision)
-				t.putUnindexed(tenantKey(id), r.message) // its number is unchanged, and a sixth operation would not fit
-				c.audit(ctx, &t, refOf(id, r.message), string(id), detail)
+				t.Expect(store.TenantKey(id), r.Revision)
+				t.PutUnindexed(store.TenantKey(id), r.Message) // its number is unchanged, and a sixth operation would not fit
+				c.audit(ctx, &t, refOf(id, r.Message), string(id), detail)
 				deleted = append(deleted, id)
 			}
 		}
 		if err := c.moves.checkAllHandedOver(ctx, deleted...); err != nil || len(deleted) == 0 {
 			return err
 		}
-		return c.commit(ctx, &t)
+		return c.store.Commit(ctx, &t)
 	})
 	if err != nil {
 		return nil, err
@@ -293,12 +294,12 @@ func (c *tenantCatalog) DeleteTenants(ctx context.Context, ids []tenancy.TenantI
 
 // scheduleRemoval marks a tenant's record as deleted, and returns the detail for the audit log. Every deletion
 // of a tenant goes through it, so it enforces deletion protection.
-func scheduleRemoval(t *change, id tenancy.TenantID, r *internalv1.TenantRecord, due time.Time) (string, error) {
+func scheduleRemoval(t *store.Txn, id tenancy.TenantID, r *internalv1.TenantRecord, due time.Time) (string, error) {
 	if err := checkTenantUnprotected(id, r); err != nil {
 		return "", err
 	}
 	r.State, r.PurgeTimeMs = TenantDeleting, uint64(due.UnixMilli())
-	t.put(dueKey(r.GetPurgeTimeMs(), id), nil)
+	t.Put(store.DueKey(r.GetPurgeTimeMs(), id), nil)
 	return "deleted; its data is removed after " + due.UTC().Format(time.RFC3339), nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	"github.com/flotillakv/flotilla/internal/allowlist"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -98,18 +99,18 @@ func (n *NewTenant) describe() string {
 // createPart creates a batch of tenants in one transaction. Existing names are rare, so it checks for them only
 // after a conflict.
 func (c *tenantCatalog) createPart(ctx context.Context, list []NewTenant, part []int, results []CreatedTenant) {
-	err := retryConflicts(ctx, func() error {
+	err := store.RetryConflicts(ctx, func() error {
 		err := c.createOnce(ctx, list, part, results)
 		if !errors.Is(err, ErrConflict) {
 			return err
 		}
 		var fresh []int
 		for _, i := range part {
-			r, readErr := c.readTenant(ctx, list[i].ID)
+			r, readErr := c.store.ReadTenant(ctx, list[i].ID)
 			switch {
 			case readErr != nil:
 				return readErr
-			case r.exists():
+			case r.Exists():
 				results[i].Err = &tenancy.AlreadyExistsError{What: "tenant", Name: string(list[i].ID)}
 			default:
 				fresh = append(fresh, i)
@@ -132,7 +133,7 @@ func (c *tenantCatalog) createOnce(ctx context.Context, list []NewTenant, part [
 	if err != nil {
 		return err
 	}
-	var t change
+	var t store.Txn
 	now := c.now()
 	made := make([]*Tenant, len(part))
 	for n, i := range part {
@@ -142,7 +143,7 @@ func (c *tenantCatalog) createOnce(ctx context.Context, list []NewTenant, part [
 			AllowList: one.AllowList.Ranges(), DeletionProtection: one.DeletionProtection,
 		}
 		placer.number(record)
-		t.expect(tenantKey(one.ID), 0)
+		t.Expect(store.TenantKey(one.ID), 0)
 		if one.Namespace != "" {
 			if err := placer.place(&t, one.ID, one.Namespace, now); err != nil {
 				return err
@@ -155,14 +156,14 @@ func (c *tenantCatalog) createOnce(ctx context.Context, list []NewTenant, part [
 			putAPIKey(ctx, &t, &key)
 			record.ApiKeys = 1
 		}
-		t.put(tenantKey(one.ID), record)
+		t.Put(store.TenantKey(one.ID), record)
 		c.audit(ctx, &t, refOf(one.ID, record), string(one.ID), one.describe())
 		if made[n], err = tenantOf(one.ID, record); err != nil {
 			return err
 		}
 	}
 	placer.finish(&t)
-	if err := c.commit(ctx, &t); err != nil {
+	if err := c.store.Commit(ctx, &t); err != nil {
 		return err
 	}
 	for n, i := range part {

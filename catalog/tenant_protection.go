@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -25,7 +26,7 @@ type TenantUpdate struct {
 
 // UpdateTenant updates a tenant and returns it. A tenant that is being deleted must be resumed before it can be protected.
 func (c *tenantCatalog) UpdateTenant(ctx context.Context, id tenancy.TenantID, update TenantUpdate) (*Tenant, error) {
-	return c.alterTenant(ctx, id, func(r *internalv1.TenantRecord, _ *change) (string, error) {
+	return c.alterTenant(ctx, id, func(r *internalv1.TenantRecord, _ *store.Txn) (string, error) {
 		var details []string
 		if text := update.Description; text != nil && *text != r.GetDescription() {
 			if r.GetEtcdUser() != nil { // see keptTenant
@@ -46,41 +47,41 @@ func (c *tenantCatalog) UpdateTenant(ctx context.Context, id tenancy.TenantID, u
 
 // ProtectNamespace turns a namespace's deletion protection on or off, unless on is nil, and returns the namespace.
 func (c *tenantCatalog) ProtectNamespace(ctx context.Context, tenant tenancy.TenantID, name string, on *bool) (after Namespace, err error) {
-	err = retryConflicts(ctx, func() error {
-		owner, err := c.requireTenant(ctx, tenant)
+	err = store.RetryConflicts(ctx, func() error {
+		owner, err := c.store.RequireTenant(ctx, tenant)
 		if err != nil {
 			return err
 		}
 		r, err := c.requireServed(ctx, tenant, name)
-		if after = namespaceOf(name, r.message); err != nil || on == nil || *on == after.DeletionProtection {
+		if after = namespaceOf(name, r.Message); err != nil || on == nil || *on == after.DeletionProtection {
 			return err
 		}
-		if err := c.checkProtectable(ctx, tenant, owner.message); err != nil {
+		if err := c.checkProtectable(ctx, tenant, owner.Message); err != nil {
 			return err
 		}
-		move, err := c.readMove(ctx, tenancy.NamespaceID(r.message.GetId()))
+		move, err := c.store.ReadMove(ctx, tenancy.NamespaceID(r.Message.GetId()))
 		if err != nil {
 			return err
 		}
-		if move.message.GetState() == moveCopying && move.message.GetDeparture() >= departurePaused {
+		if move.Message.GetState() == moveCopying && move.Message.GetDeparture() >= departurePaused {
 			return errUnfinished // the setting may already have been sent to the other cluster
 		}
-		setProtection(owner.message, r.message, *on)
+		setProtection(owner.Message, r.Message, *on)
 		after.DeletionProtection = *on
-		var t change
-		t.replace(tenantKey(tenant), owner.revision, owner.message)
-		t.replace(namespaceKey(tenant, name), r.revision, r.message)
-		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, describeProtection("namespace", *on))
+		var t store.Txn
+		t.Replace(store.TenantKey(tenant), owner.Revision, owner.Message)
+		t.Replace(store.NamespaceKey(tenant, name), r.Revision, r.Message)
+		return c.commitAudited(ctx, &t, refOf(tenant, owner.Message), name, describeProtection("namespace", *on))
 	})
 	return after, err
 }
 
 // checkProtectable returns an error if deletion protection would have no effect.
-func (st *store) checkProtectable(ctx context.Context, id tenancy.TenantID, r *internalv1.TenantRecord) error {
+func (c *common) checkProtectable(ctx context.Context, id tenancy.TenantID, r *internalv1.TenantRecord) error {
 	if r.GetState() == TenantDeleting {
 		return wrongState(id, r)
 	}
-	return st.RequireLevel(ctx, machine.LevelTenantSettings)
+	return c.RequireLevel(ctx, machine.LevelTenantSettings)
 }
 
 // setProtection updates the records of a namespace and its tenant. The caller must write both.

@@ -42,11 +42,11 @@ func versionOf(setting proto.Message) uint64 {
 }
 
 // checkVersion enforces a precondition, unless expected is nil.
-func (st *store) checkVersion(ctx context.Context, setting string, expected *uint64, current uint64) error {
+func (c *common) checkVersion(ctx context.Context, setting string, expected *uint64, current uint64) error {
 	if expected == nil {
 		return nil
 	}
-	if err := st.RequireLevel(ctx, machine.LevelTenantSettings); err != nil || *expected == current {
+	if err := c.RequireLevel(ctx, machine.LevelTenantSettings); err != nil || *expected == current {
 		return err
 	}
 	what := "someone else has changed " + setting + " since it was read"

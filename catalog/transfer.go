@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -20,7 +21,7 @@ import (
 
 // transferCatalog moves namespaces to and from other clusters.
 type transferCatalog struct {
-	*store
+	*common
 	allocator  *allocator
 	client     *shardClient
 	moves      *moveCatalog
@@ -99,37 +100,37 @@ func holdsData(r *internalv1.NamespaceRecord) bool {
 type departing struct {
 	tenant    tenancy.TenantID
 	name      string
-	namespace record[*internalv1.NamespaceRecord]
-	move      record[*internalv1.NamespaceMoveRecord]
+	namespace store.Record[*internalv1.NamespaceRecord]
+	move      store.Record[*internalv1.NamespaceMoveRecord]
 }
 
 func (c *transferCatalog) departing(ctx context.Context, tenant tenancy.TenantID, name string) (d departing, err error) {
 	d.tenant, d.name = tenant, name
-	d.namespace, err = c.requireNamespace(ctx, tenant, name)
+	d.namespace, err = c.store.RequireNamespace(ctx, tenant, name)
 	if err == nil {
-		d.move, err = c.readMove(ctx, d.id())
+		d.move, err = c.store.ReadMove(ctx, d.id())
 	}
 	return d, err
 }
 
-func (d *departing) id() tenancy.NamespaceID { return tenancy.NamespaceID(d.namespace.message.GetId()) }
+func (d *departing) id() tenancy.NamespaceID { return tenancy.NamespaceID(d.namespace.Message.GetId()) }
 
 // stage returns the stage of the move. It is unspecified if there is no move or it was aborted.
 func (d *departing) stage() internalv1.DepartureStage {
-	if d.move.message.GetState() != moveCopying {
+	if d.move.Message.GetState() != moveCopying {
 		return internalv1.DepartureStage_DEPARTURE_STAGE_UNSPECIFIED
 	}
-	return d.move.message.GetDeparture()
+	return d.move.Message.GetDeparture()
 }
 
 // backup returns the ID of the move.
 func (d *departing) backup() Backup {
-	return Backup{namespace: d.id(), epoch: d.move.message.GetEpoch(), since: d.move.message.GetSinceMs()}
+	return Backup{namespace: d.id(), epoch: d.move.Message.GetEpoch(), since: d.move.Message.GetSinceMs()}
 }
 
 // at returns the source route, with the move's initial epoch increased by more.
 func (d *departing) at(more uint64) Route {
-	return Route{Namespace: d.id(), Shard: shards.ShardID(d.move.message.GetFromShardId()), Epoch: d.move.message.GetEpoch() + more}
+	return Route{Namespace: d.id(), Shard: shards.ShardID(d.move.Message.GetFromShardId()), Epoch: d.move.Message.GetEpoch() + more}
 }
 
 // departure reads the records of a running move.
@@ -143,11 +144,11 @@ func (c *transferCatalog) departure(ctx context.Context, tenant tenancy.TenantID
 
 // writeDeparture commits both records, with an audit log entry unless detail is empty.
 func (c *transferCatalog) writeDeparture(ctx context.Context, d *departing, detail string) error {
-	var t change
-	t.replace(namespaceKey(d.tenant, d.name), d.namespace.revision, d.namespace.message)
-	t.replace(moveKey(d.id()), d.move.revision, d.move.message)
+	var t store.Txn
+	t.Replace(store.NamespaceKey(d.tenant, d.name), d.namespace.Revision, d.namespace.Message)
+	t.Replace(store.MoveKey(d.id()), d.move.Revision, d.move.Message)
 	if detail == "" {
-		return c.commit(ctx, &t)
+		return c.store.Commit(ctx, &t)
 	}
 	return c.commitForTenant(ctx, &t, d.tenant, d.name, detail)
 }
@@ -160,11 +161,11 @@ func (c *transferCatalog) BeginDeparture(ctx context.Context, tenant tenancy.Ten
 		return b, 0, err
 	}
 	var d departing
-	err = retryConflicts(ctx, func() (err error) {
+	err = store.RetryConflicts(ctx, func() (err error) {
 		if d, err = c.departing(ctx, tenant, name); err != nil || d.stage() == departureCommitted {
 			return err
 		}
-		if err := cmp.Or(checkHere(d.namespace.message), checkNotLost(d.namespace.message)); err != nil {
+		if err := cmp.Or(checkHere(d.namespace.Message), checkNotLost(d.namespace.Message)); err != nil {
 			return err
 		}
 		if d.stage() >= departureCopying {
@@ -173,11 +174,11 @@ func (c *transferCatalog) BeginDeparture(ctx context.Context, tenant tenancy.Ten
 			}
 			return ErrConflict // retry with the new epoch
 		}
-		if d.move.exists() {
-			return occupied("the namespace cannot be moved", d.move.message)
+		if d.move.Exists() {
+			return occupied("the namespace cannot be moved", d.move.Message)
 		}
-		d.move.message = &internalv1.NamespaceMoveRecord{
-			Tenant: string(tenant), Namespace: name, FromShardId: d.namespace.message.GetShardId(), Epoch: d.namespace.message.GetEpoch(),
+		d.move.Message = &internalv1.NamespaceMoveRecord{
+			Tenant: string(tenant), Namespace: name, FromShardId: d.namespace.Message.GetShardId(), Epoch: d.namespace.Message.GetEpoch(),
 			State: moveCopying, SinceMs: c.nowMS(),
 			UntilMs: idleDeadline(c.now()), By: ActorOf(ctx), Reason: "it is moving to another cluster", Departure: departureCopying,
 		}
@@ -206,7 +207,7 @@ func (c *transferCatalog) ReadDeparture(
 	if _, over := errors.AsType[*machine.WrongEpochError](err); over {
 		return nil, errDepartureOver
 	}
-	move, until := d.move.message, idleDeadline(c.now())
+	move, until := d.move.Message, idleDeadline(c.now())
 	if err != nil || d.stage() != departureCopying || move.GetUntilMs()+uint64(backupIdle.Milliseconds())/4 >= until {
 		return part, err
 	}
@@ -219,13 +220,13 @@ func (c *transferCatalog) ReadDeparture(
 
 // PauseDeparture blocks requests to the namespace, so that it stops changing.
 func (c *transferCatalog) PauseDeparture(ctx context.Context, tenant tenancy.TenantID, name string, b Backup) error {
-	return retryConflicts(ctx, func() error {
+	return store.RetryConflicts(ctx, func() error {
 		d, err := c.departure(ctx, tenant, name, b)
 		if err != nil {
 			return err
 		}
 		if d.stage() == departureCopying {
-			d.move.message.Departure, d.move.message.UntilMs = departurePaused, uint64(c.now().Add(pauseTime).UnixMilli())
+			d.move.Message.Departure, d.move.Message.UntilMs = departurePaused, uint64(c.now().Add(pauseTime).UnixMilli())
 			if err := c.writeDeparture(ctx, &d, ""); err != nil {
 				return err
 			}
@@ -244,14 +245,14 @@ func (c *transferCatalog) leave(ctx context.Context, d *departing) error {
 
 // CommitDeparture hands a paused namespace over to the cluster that issued the ticket.
 func (c *transferCatalog) CommitDeparture(ctx context.Context, tenant tenancy.TenantID, name string, b Backup, to *internalv1.NamespaceElsewhere) error {
-	return retryConflicts(ctx, func() error {
+	return store.RetryConflicts(ctx, func() error {
 		d, err := c.departure(ctx, tenant, name, b)
 		switch {
 		case err != nil:
 			return err
 		case d.stage() == departureCopying:
 			return stateError("the namespace is not paused", "nothing was changed")
-		case d.stage() == departureCommitted && d.namespace.message.GetElsewhere().GetDepartureTicket() != to.GetDepartureTicket():
+		case d.stage() == departureCommitted && d.namespace.Message.GetElsewhere().GetDepartureTicket() != to.GetDepartureTicket():
 			return errUnfinished
 		case d.stage() == departureCommitted:
 			return nil
@@ -259,8 +260,8 @@ func (c *transferCatalog) CommitDeparture(ctx context.Context, tenant tenancy.Te
 		if err := c.leave(ctx, &d); err != nil { // D1 must not depend on the client's earlier calls
 			return err
 		}
-		d.namespace.message.Elsewhere = to
-		d.move.message.Departure, d.move.message.UntilMs = departureCommitted, math.MaxInt64
+		d.namespace.Message.Elsewhere = to
+		d.move.Message.Departure, d.move.Message.UntilMs = departureCommitted, math.MaxInt64
 		return c.writeDeparture(ctx, &d, "moving to "+to.GetAddress())
 	})
 }
@@ -270,52 +271,52 @@ func (c *transferCatalog) CommitDeparture(ctx context.Context, tenant tenancy.Te
 func (c *transferCatalog) EndDeparture(ctx context.Context, tenant tenancy.TenantID, name, ticket string) error {
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
-	return retryConflicts(ctx, func() error {
+	return store.RetryConflicts(ctx, func() error {
 		d, err := c.departing(ctx, tenant, name)
-		away := d.namespace.message.GetElsewhere()
+		away := d.namespace.Message.GetElsewhere()
 		switch {
 		case err != nil, away != nil && away.GetDepartureTicket() == "":
 			return err
 		case away == nil, away.GetDepartureTicket() != ticket:
 			return errDepartureOver
 		}
-		owner, err := c.requireTenant(ctx, tenant)
+		owner, err := c.store.RequireTenant(ctx, tenant)
 		if err != nil {
 			return err
 		}
-		cluster, err := c.readCluster(ctx)
+		cluster, err := c.store.ReadCluster(ctx)
 		if err != nil {
 			return err
 		}
-		var t change
-		if err := c.moves.purgeLater(ctx, &t, refOf(tenant, owner.message), d.namespace.message); err != nil {
+		var t store.Txn
+		if err := c.moves.purgeLater(ctx, &t, refOf(tenant, owner.Message), d.namespace.Message); err != nil {
 			return err
 		}
-		beginAbove(cluster.message, d.namespace.message, c.now())
-		setProtection(owner.message, d.namespace.message, false) // it has moved with the data
-		t.replace(tenantKey(tenant), owner.revision, owner.message)
+		beginAbove(cluster.Message, d.namespace.Message, c.now())
+		setProtection(owner.Message, d.namespace.Message, false) // it has moved with the data
+		t.Replace(store.TenantKey(tenant), owner.Revision, owner.Message)
 		away.DepartureTicket = ""
-		t.replace(namespaceKey(tenant, name), d.namespace.revision, &internalv1.NamespaceRecord{
-			Id: nextNumber(cluster.message, c.now()), ShardId: d.namespace.message.GetShardId(), Epoch: 1,
+		t.Replace(store.NamespaceKey(tenant, name), d.namespace.Revision, &internalv1.NamespaceRecord{
+			Id: nextNumber(cluster.Message, c.now()), ShardId: d.namespace.Message.GetShardId(), Epoch: 1,
 			CreateTimeMs: c.nowMS(), Elsewhere: away,
-			ArrivalTicket: d.namespace.message.GetArrivalTicket(), // the previous cluster may not have finished its move
+			ArrivalTicket: d.namespace.Message.GetArrivalTicket(), // the previous cluster may not have finished its move
 		})
-		t.replace(clusterKey, cluster.revision, cluster.message)
-		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, fmt.Sprintf("moved to %s; removing its local data", away.GetAddress()))
+		t.Replace(store.ClusterKey, cluster.Revision, cluster.Message)
+		return c.commitAudited(ctx, &t, refOf(tenant, owner.Message), name, fmt.Sprintf("moved to %s; removing its local data", away.GetAddress()))
 	})
 }
 
 // UndoDeparture resumes serving a namespace in this cluster. For a committed move, voided must be the ticket that
 // the target has voided (D1). If only is set, other moves are ignored.
 func (c *transferCatalog) UndoDeparture(ctx context.Context, tenant tenancy.TenantID, name string, only *Backup, voided string) error {
-	return retryConflicts(ctx, func() error {
+	return store.RetryConflicts(ctx, func() error {
 		d, err := c.departing(ctx, tenant, name)
 		switch {
 		case err != nil, only != nil && d.backup() != *only:
 			return err
 		case d.stage() < departureCopying:
-			return checkHere(d.namespace.message)
-		case d.stage() == departureCommitted && d.namespace.message.GetElsewhere().GetDepartureTicket() != voided:
+			return checkHere(d.namespace.Message)
+		case d.stage() == departureCommitted && d.namespace.Message.GetElsewhere().GetDepartureTicket() != voided:
 			return errUnfinished
 		}
 		return c.abort(ctx, &d)
@@ -324,11 +325,11 @@ func (c *transferCatalog) UndoDeparture(ctx context.Context, tenant tenancy.Tena
 
 // abort cancels a move. If it is interrupted, the mover applies the remaining steps.
 func (c *transferCatalog) abort(ctx context.Context, d *departing) error {
-	d.namespace.message.Elsewhere, d.namespace.message.Epoch = nil, d.move.message.GetEpoch()+abortEpochs
-	d.move.message.State = moveAborted
+	d.namespace.Message.Elsewhere, d.namespace.Message.Epoch = nil, d.move.Message.GetEpoch()+abortEpochs
+	d.move.Message.State = moveAborted
 	if err := c.writeDeparture(ctx, d, "move canceled; stays in this cluster"); err != nil {
 		return err
 	}
-	m := &Move{Namespace: d.id(), Record: d.move.message}
+	m := &Move{Namespace: d.id(), Record: d.move.Message}
 	return c.moves.settle(ctx, m, stayAt(m), internalv1.MoveStep_MOVE_STEP_STAY, internalv1.MoveStep_MOVE_STEP_SETTLE)
 }

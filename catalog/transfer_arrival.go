@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards/machine"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -27,7 +28,7 @@ func (c *transferCatalog) Expect(ctx context.Context, tenant tenancy.TenantID, n
 	}
 	c.allocator.mu.Lock()
 	defer c.allocator.mu.Unlock()
-	err = retryConflicts(ctx, func() error {
+	err = store.RetryConflicts(ctx, func() error {
 		if err := c.RequireLevel(ctx, machine.LevelDepartures); err != nil {
 			return err
 		}
@@ -35,30 +36,30 @@ func (c *transferCatalog) Expect(ctx context.Context, tenant tenancy.TenantID, n
 		if err != nil {
 			return err
 		}
-		away := present.message.GetElsewhere()
+		away := present.Message.GetElsewhere()
 		switch ticket = away.GetTicket(); {
-		case present.exists() && away == nil:
+		case present.Exists() && away == nil:
 			return stateError(fmt.Sprintf("the other cluster already has a namespace %s/%s", tenant, name), "if it is a different namespace, delete it first")
 		case away.GetDepartureTicket() != "":
 			return errUnfinished
 		case ticket != "" && away.GetClusterId() == from:
 			return nil
 		}
-		var t change
-		if !present.exists() {
-			if present.message, err = c.allocator.reserve(ctx, &t); err != nil {
+		var t store.Txn
+		if !present.Exists() {
+			if present.Message, err = c.allocator.reserve(ctx, &t); err != nil {
 				return err
 			}
-			owner.message.Namespaces++
-			t.replace(tenantKey(tenant), owner.revision, owner.message)
+			owner.Message.Namespaces++
+			t.Replace(store.TenantKey(tenant), owner.Revision, owner.Message)
 		}
 		if away.GetClusterId() != from { // a ticket is for one source, so that sources cannot confuse their arrivals
 			away = &internalv1.NamespaceElsewhere{ClusterId: from, Address: "the cluster " + from, VoidedTicket: ticket}
 		}
 		ticket = rand.Text()
-		away.Ticket, present.message.Elsewhere = ticket, away
-		t.replace(namespaceKey(tenant, name), present.revision, present.message)
-		return c.commitAudited(ctx, &t, refOf(tenant, owner.message), name, "awaiting a move from the cluster "+from)
+		away.Ticket, present.Message.Elsewhere = ticket, away
+		t.Replace(store.NamespaceKey(tenant, name), present.Revision, present.Message)
+		return c.commitAudited(ctx, &t, refOf(tenant, owner.Message), name, "awaiting a move from the cluster "+from)
 	})
 	return ticket, err
 }
@@ -79,7 +80,7 @@ func (c *transferCatalog) Arrive(
 	if err != nil {
 		return 0, err
 	}
-	at := restoredAt(id, r.message)
+	at := restoredAt(id, r.Message)
 	arrived, err := c.client.TakeMoveStep(ctx, at, &internalv1.MoveNamespace{Step: internalv1.MoveStep_MOVE_STEP_ARRIVE, From: restorePosition(what.Parts), State: state})
 	if err != nil {
 		return 0, err
@@ -95,11 +96,11 @@ func (c *transferCatalog) Arrive(
 
 // VoidTicket invalidates a ticket. It fails if the ticket may have been redeemed.
 func (c *transferCatalog) VoidTicket(ctx context.Context, tenant tenancy.TenantID, name, ticket string) error {
-	return changeOne(ctx, c.store, namespaceKey(tenant, name), func(r record[*internalv1.NamespaceRecord]) (bool, error) {
-		if !r.exists() {
+	return store.ChangeOne(ctx, c.store, store.NamespaceKey(tenant, name), func(r store.Record[*internalv1.NamespaceRecord]) (bool, error) {
+		if !r.Exists() {
 			return false, errNameGone
 		}
-		switch away := r.message.GetElsewhere(); ticket {
+		switch away := r.Message.GetElsewhere(); ticket {
 		case away.GetVoidedTicket():
 			return false, nil
 		case away.GetTicket():

@@ -2,13 +2,13 @@ package catalog
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -31,7 +31,7 @@ import (
 
 // usageCatalog records usage in the ledger and computes bills.
 type usageCatalog struct {
-	*store
+	*common
 	client *shardClient
 	packer usagePacker
 }
@@ -117,43 +117,29 @@ func (s UsageSource) spans(first, last uint64) []usageSpan {
 // WriteUsage atomically overwrites up to UsageRowsMax rows, or UsageBatchedRowsMax if BatchesUsage returns true. A row's
 // usage must never decrease. It is idempotent, so retry it after an unknown outcome.
 func (c *usageCatalog) WriteUsage(ctx context.Context, rows []UsageRow) error {
-	var t change
+	var t store.Txn
 	batches := make(map[string]*internalv1.UsageBatchRecord)
 	for _, row := range rows {
 		if row.Batch == "" {
-			t.put(usageHourKey(row.Tenant, row.Hour)+row.Boot, &internalv1.UsageRecord{Usage: row.Usage, Stored: row.stored})
+			t.Put(usageHourKey(row.Tenant, row.Hour)+row.Boot, &internalv1.UsageRecord{Usage: row.Usage, Stored: row.stored})
 		} else if err := c.addToBatch(batches, row); err != nil {
 			return err
 		}
 		// The row's hour comes from the system clock. A later hour's row removes whatever this one leaves.
 		if row.First && row.Hour > usageHours && (c.clock == nil || row.Hour <= c.nowMS()/hourMS && c.clock.DefersBefore().IsZero()) {
-			t.request.Success = append(t.request.Success, c.removeOldUsage(row.Tenant, row.Hour-usageHours)...)
+			t.Request.Success = append(t.Request.Success, c.removeOldUsage(row.Tenant, row.Hour-usageHours)...)
 		}
 	}
 	for key, batch := range batches {
-		t.put(key, batch)
+		t.Put(key, batch)
 	}
-	return c.commitLedger(ctx, &t)
-}
-
-// commitLedger applies a transaction to the ledger, or returns ErrConflict and changes nothing.
-func (st *store) commitLedger(ctx context.Context, t *change) error {
-	if t.err != nil || len(t.request.GetSuccess()) == 0 {
-		return t.err
-	}
-	t.request.RequestId = rand.Text() // lets the host retry
-	command := &internalv1.Command{Operation: &internalv1.Command_Txn{Txn: &t.request}}
-	txn, err := responseAs[*flotillav1.TxnResponse](st.proposeIn(ctx, tenancy.LedgerNamespace, command))
-	if err == nil && !txn.GetSucceeded() {
-		return ErrConflict
-	}
-	return err
+	return c.store.CommitLedger(ctx, &t)
 }
 
 // removeOldUsage returns operations that delete a tenant's rows before an hour. It omits ranges that are known to
 // be empty, which every replica would otherwise scan hourly for each active tenant.
 func (c *usageCatalog) removeOldUsage(tenant tenancy.TenantRef, before uint64) (removals []*flotillav1.TxnOperation) {
-	known, _ := c.cache.get(tenantKey(tenant.ID)).value.(*Tenant)
+	known, _ := c.store.Cache.Get(store.TenantKey(tenant.ID)).Value.(*Tenant)
 	if known == nil || known.Number != tenant.Number {
 		known = &Tenant{CreateTime: time.Unix(0, 0), Usage: UsageSource{NamedHour: 1}}
 	}
@@ -206,7 +192,7 @@ func (c *usageCatalog) eachUsage(ctx context.Context, sources []UsageSource, fir
 		return 0, err
 	}
 	var parts []usageSpan
-	var spans []span
+	var spans []store.Span
 	var owners []int
 	for owner, source := range sources {
 		for _, part := range source.spans(first, last) {
@@ -231,13 +217,13 @@ func (c *usageCatalog) eachUsage(ctx context.Context, sources []UsageSource, fir
 			emit(batched[sources[read].Tenant.Number])
 		}
 	}
-	err = c.listEach(ctx, tenancy.LedgerNamespace, spans, func(i int, name string, kv *flotillav1.KeyValue) error {
+	err = c.store.ListEach(ctx, tenancy.LedgerNamespace, spans, func(i int, name string, kv *flotillav1.KeyValue) error {
 		if owners[i] != read {
 			if finishUntil(owners[i]); entries >= totalledEntriesMax {
 				return errEnoughRows
 			}
 		}
-		row, err := decode("usage", kv.GetValue(), &internalv1.UsageRecord{})
+		row, err := store.Decode("usage", kv.GetValue(), &internalv1.UsageRecord{})
 		if err != nil {
 			return err
 		}
@@ -288,11 +274,11 @@ func (s usageSpan) each(name string, row *internalv1.UsageRecord, visit func(sta
 }
 
 // span returns the key range of the rows.
-func (s usageSpan) span() span {
-	return span{
-		in: tenancy.LedgerNamespace, prefix: usagePrefix(s.of),
+func (s usageSpan) span() store.Span {
+	return store.Span{
+		In: tenancy.LedgerNamespace, Prefix: usagePrefix(s.of),
 		// No row is named by the hour alone, so the exclusive bound skips nothing.
-		after: fmt.Sprintf("%08x", s.first), before: fmt.Sprintf("%08x", s.last+1),
+		After: fmt.Sprintf("%08x", s.first), Before: fmt.Sprintf("%08x", s.last+1),
 	}
 }
 

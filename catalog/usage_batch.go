@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -36,8 +37,8 @@ func UsageGroup(tenant tenancy.TenantNumber) uint64 {
 func (c *usageCatalog) BatchesUsage() bool { return c.directory.Level() >= levelPackedUsage }
 
 // groupBatches returns the span of a group's batches.
-func groupBatches(group uint64) span {
-	return span{in: tenancy.LedgerNamespace, prefix: fmt.Sprintf("%s%02x/", usageBatchesPrefix, group)}
+func groupBatches(group uint64) store.Span {
+	return store.Span{In: tenancy.LedgerNamespace, Prefix: fmt.Sprintf("%s%02x/", store.UsageBatchesPrefix, group)}
 }
 
 // addToBatch adds a row to its record in batches.
@@ -48,7 +49,7 @@ func (c *usageCatalog) addToBatch(batches map[string]*internalv1.UsageBatchRecor
 	if row.Tenant.Number == 0 || row.Usage == nil || strings.Contains(row.Boot+row.Batch, "/") {
 		return errInvalidBatch
 	}
-	key := fmt.Sprintf("%s%08x/%s/%s", groupBatches(UsageGroup(row.Tenant.Number)).prefix, row.Hour, row.Boot, row.Batch)
+	key := fmt.Sprintf("%s%08x/%s/%s", groupBatches(UsageGroup(row.Tenant.Number)).Prefix, row.Hour, row.Boot, row.Batch)
 	if batches[key] == nil {
 		batches[key] = &internalv1.UsageBatchRecord{}
 	}
@@ -72,7 +73,7 @@ func decodeBatch(kv *flotillav1.KeyValue) (usageBatch, error) {
 	if err != nil {
 		return usageBatch{}, err
 	}
-	r, err := decode("usage batch", kv.GetValue(), &internalv1.UsageBatchRecord{})
+	r, err := store.Decode("usage batch", kv.GetValue(), &internalv1.UsageBatchRecord{})
 	return usageBatch{hour: hour, boot: segments[3], totals: r.GetTenants()}, err
 }
 
@@ -83,15 +84,15 @@ func (b usageBatch) mergeInto(days usageDays, total *internalv1.TenantUsage) {
 
 // readBatches returns the totals of the given tenants that are still in batches, for the hours from first to last.
 func (c *usageCatalog) readBatches(ctx context.Context, sources []UsageSource, first, last uint64) (map[tenancy.TenantNumber]usageDays, error) {
-	byTenant, groups := make(map[tenancy.TenantNumber]usageDays), make(map[uint64]span)
+	byTenant, groups := make(map[tenancy.TenantNumber]usageDays), make(map[uint64]store.Span)
 	for _, source := range sources {
 		if number := source.Tenant.Number; number != 0 {
 			hours := groupBatches(UsageGroup(number))
-			hours.after, hours.before = fmt.Sprintf("%08x", first), fmt.Sprintf("%08x", min(last, usageHourMax)+1)
+			hours.After, hours.Before = fmt.Sprintf("%08x", first), fmt.Sprintf("%08x", min(last, usageHourMax)+1)
 			byTenant[number], groups[UsageGroup(number)] = make(usageDays), hours
 		}
 	}
-	return byTenant, c.listEach(ctx, tenancy.LedgerNamespace, slices.Collect(maps.Values(groups)), func(_ int, _ string, kv *flotillav1.KeyValue) error {
+	return byTenant, c.store.ListEach(ctx, tenancy.LedgerNamespace, slices.Collect(maps.Values(groups)), func(_ int, _ string, kv *flotillav1.KeyValue) error {
 		batch, err := decodeBatch(kv)
 		for _, total := range batch.totals {
 			if days, wanted := byTenant[tenancy.TenantNumber(total.GetNumber())]; wanted {

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -124,19 +125,19 @@ func BillLimit(page []Billed) uint64 {
 
 // numberedTenants lists the tenants of a revision by their numbers, without their totals.
 func (c *usageCatalog) numberedTenants(ctx context.Context, after tenancy.TenantNumber, limit, revision uint64) (list []Billed, more bool, err error) {
-	indexed := span{prefix: tenantNumbersPrefix, after: strings.TrimPrefix(tenantNumberKey(after), tenantNumbersPrefix), limit: limit, revision: revision}
-	more, err = listAs(ctx, c.store, indexed, func(key string, r record[*internalv1.IndexRecord]) error {
+	indexed := store.Span{Prefix: store.TenantNumbersPrefix, After: strings.TrimPrefix(store.TenantNumberKey(after), store.TenantNumbersPrefix), Limit: limit, Revision: revision}
+	more, err = store.ListAs(ctx, c.store, indexed, func(key string, r store.Record[*internalv1.IndexRecord]) error {
 		number, err := strconv.ParseUint(key, 16, 64)
-		list = append(list, Billed{Tenant: tenancy.TenantRef{ID: tenancy.TenantID(r.message.GetName()), Number: tenancy.TenantNumber(number)}})
+		list = append(list, Billed{Tenant: tenancy.TenantRef{ID: tenancy.TenantID(r.Message.GetName()), Number: tenancy.TenantNumber(number)}})
 		return err
 	})
 	if err != nil {
 		return nil, false, err
 	}
 	return list, more, inParts(list, func(part []Billed) error {
-		records, err := readEachAt[internalv1.TenantRecord](ctx, c.store, revision, part, func(b Billed) string { return tenantKey(b.Tenant.ID) })
+		records, err := store.ReadEachAt[internalv1.TenantRecord](ctx, c.store, revision, part, func(b Billed) string { return store.TenantKey(b.Tenant.ID) })
 		for i, found := range records {
-			if b, r := &part[i], found.message; r.GetNumber() == uint64(b.Tenant.Number) { // otherwise it is billed as a removed tenant
+			if b, r := &part[i], found.Message; r.GetNumber() == uint64(b.Tenant.Number) { // otherwise it is billed as a removed tenant
 				b.Plan, b.namespaces = cmp.Or(r.GetPlan(), tenancy.PlanUnlimited), r.GetNamespaces()
 				b.source = UsageSource{Tenant: b.Tenant, NamedHour: namedUsageHour(r)}
 			}

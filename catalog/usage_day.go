@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -88,28 +89,28 @@ func maxUsage(a, b *flotillav1.Usage) *flotillav1.Usage {
 
 // mergeDays merges totals into the stored daily rows, in several transactions if necessary. The conditions of final apply to
 // each of them, and its writes are part of the last one. After ErrConflict or any other error, it can be repeated.
-func (st *store) mergeDays(ctx context.Context, days usageDays, final *change) error {
+func (c *common) mergeDays(ctx context.Context, days usageDays, final *store.Txn) error {
 	left := slices.SortedFunc(maps.Keys(days), func(a, b usageDay) int {
 		return cmp.Or(cmp.Compare(a.tenant, b.tenant), cmp.Compare(a.firstHour, b.firstHour), cmp.Compare(a.boot, b.boot))
 	})
 	for {
 		part := left[:min(len(left), usageDaysMax)]
 		left = left[len(part):]
-		t := change{err: final.err, request: flotillav1.TxnRequest{Compare: slices.Clip(final.request.GetCompare())}}
-		stored, err := readEachIn[internalv1.UsageRecord](ctx, st, tenancy.LedgerNamespace, 0, part, usageDay.key)
+		t := store.Txn{Err: final.Err, Request: flotillav1.TxnRequest{Compare: slices.Clip(final.Request.GetCompare())}}
+		stored, err := store.ReadEachIn[internalv1.UsageRecord](ctx, c.store, tenancy.LedgerNamespace, 0, part, usageDay.key)
 		if err != nil {
 			return err
 		}
 		for i, day := range part {
-			if row := (usageDays{day: stored[i].message.GetHours()}); row.merge(day, days[day]) {
-				t.replace(day.key(), stored[i].revision, &internalv1.UsageRecord{Hours: row[day]})
+			if row := (usageDays{day: stored[i].Message.GetHours()}); row.merge(day, days[day]) {
+				t.Replace(day.key(), stored[i].Revision, &internalv1.UsageRecord{Hours: row[day]})
 			}
 		}
 		if len(left) == 0 {
-			t.request.Success = append(t.request.Success, final.request.GetSuccess()...)
-			return st.commitLedger(ctx, &t)
+			t.Request.Success = append(t.Request.Success, final.Request.GetSuccess()...)
+			return c.store.CommitLedger(ctx, &t)
 		}
-		if err := st.commitLedger(ctx, &t); err != nil {
+		if err := c.store.CommitLedger(ctx, &t); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -51,9 +52,9 @@ func (c *usageCatalog) packUsage(ctx context.Context) (more bool, err error) {
 	defer c.packer.mu.Unlock()
 	hour := uint64(max(c.now().Add(-sweepDelay).UnixMilli(), 0)) / hourMS
 	if hour != c.packer.swept {
-		err = retryConflicts(ctx, func() error { return c.sweepSome(ctx, hour) })
+		err = store.RetryConflicts(ctx, func() error { return c.sweepSome(ctx, hour) })
 	} else if !c.packer.converted {
-		err = retryConflicts(ctx, func() error { return c.convertSome(ctx) })
+		err = store.RetryConflicts(ctx, func() error { return c.convertSome(ctx) })
 	}
 	return hour != c.packer.swept || !c.packer.converted, err
 }
@@ -62,8 +63,8 @@ func (c *usageCatalog) packUsage(ctx context.Context) (more bool, err error) {
 // Any later hour comes from a wrong clock.
 func (c *usageCatalog) sweepSome(ctx context.Context, hour uint64) error {
 	p, last := newPacking(), ""
-	page := span{in: tenancy.LedgerNamespace, prefix: usageBatchesPrefix, after: c.packer.after, limit: usageBatchesMax}
-	more, err := c.list(ctx, page, func(name string, kv *flotillav1.KeyValue) error {
+	page := store.Span{In: tenancy.LedgerNamespace, Prefix: store.UsageBatchesPrefix, After: c.packer.after, Limit: usageBatchesMax}
+	more, err := c.store.List(ctx, page, func(name string, kv *flotillav1.KeyValue) error {
 		last = name
 		batch, err := decodeBatch(kv)
 		if batch.hour != hour && batch.hour != hour+1 {
@@ -85,7 +86,7 @@ func (c *usageCatalog) sweepSome(ctx context.Context, hour uint64) error {
 
 // convertSome packs the next page of hourly rows. Its position is stored, because a large ledger takes hours to convert.
 func (c *usageCatalog) convertSome(ctx context.Context) error {
-	found, err := queryIn[*flotillav1.GetResponse](ctx, c.store, tenancy.LedgerNamespace, &flotillav1.GetRequest{Key: []byte(usageCursorKey)})
+	found, err := store.QueryIn[*flotillav1.GetResponse](ctx, c.store, tenancy.LedgerNamespace, &flotillav1.GetRequest{Key: []byte(store.UsageCursorKey)})
 	if err != nil {
 		return fmt.Errorf("read the position of the usage conversion: %w", err)
 	}
@@ -94,8 +95,8 @@ func (c *usageCatalog) convertSome(ctx context.Context) error {
 		c.packer.converted = true
 		return nil
 	}
-	page := span{in: tenancy.LedgerNamespace, prefix: numberedUsagePrefix, after: cursor, limit: usageDaysMax}
-	more, err := c.list(ctx, page, func(name string, kv *flotillav1.KeyValue) error {
+	page := store.Span{In: tenancy.LedgerNamespace, Prefix: numberedUsagePrefix, After: cursor, Limit: usageDaysMax}
+	more, err := c.store.List(ctx, page, func(name string, kv *flotillav1.KeyValue) error {
 		cursor = name
 		return p.addHourly(name, kv)
 	})
@@ -105,8 +106,8 @@ func (c *usageCatalog) convertSome(ctx context.Context) error {
 	if !more {
 		cursor = conversionDone
 	}
-	p.final.expect(usageCursorKey, found.GetKv().GetModRevision())
-	p.final.write(&flotillav1.PutRequest{Key: []byte(usageCursorKey), Value: []byte(cursor)})
+	p.final.Expect(store.UsageCursorKey, found.GetKv().GetModRevision())
+	p.final.Write(&flotillav1.PutRequest{Key: []byte(store.UsageCursorKey), Value: []byte(cursor)})
 	if err := c.mergeDays(ctx, p.days, &p.final); err != nil {
 		return err
 	}
@@ -118,9 +119,9 @@ func (c *usageCatalog) convertSome(ctx context.Context) error {
 func (c *usageCatalog) packBatchesOf(ctx context.Context, tenant tenancy.TenantNumber) (some bool, err error) {
 	p := newPacking()
 	ofTenant := func(total *internalv1.TenantUsage) bool { return total.GetNumber() == uint64(tenant) }
-	_, err = c.list(ctx, groupBatches(UsageGroup(tenant)), func(_ string, kv *flotillav1.KeyValue) error {
+	_, err = c.store.List(ctx, groupBatches(UsageGroup(tenant)), func(_ string, kv *flotillav1.KeyValue) error {
 		batch, err := decodeBatch(kv)
-		if len(p.final.keys) < usageBatchesMax && slices.ContainsFunc(batch.totals, ofTenant) {
+		if len(p.final.Keys) < usageBatchesMax && slices.ContainsFunc(batch.totals, ofTenant) {
 			p.addBatch(kv, batch)
 		}
 		return err
@@ -134,7 +135,7 @@ func (c *usageCatalog) packBatchesOf(ctx context.Context, tenant tenancy.TenantN
 // packing collects the totals of rows, and the change that deletes those rows.
 type packing struct {
 	days  usageDays
-	final change
+	final store.Txn
 }
 
 func newPacking() *packing { return &packing{days: make(usageDays)} }
@@ -143,7 +144,7 @@ func (p *packing) addBatch(kv *flotillav1.KeyValue, batch usageBatch) {
 	for _, total := range batch.totals {
 		batch.mergeInto(p.days, total)
 	}
-	p.final.removeAt(string(kv.GetKey()), kv.GetModRevision())
+	p.final.RemoveAt(string(kv.GetKey()), kv.GetModRevision())
 }
 
 // addHourly adds the row NUMBER/HOUR/BOOT, if it is an hourly row that can be packed.
@@ -156,10 +157,10 @@ func (p *packing) addHourly(name string, kv *flotillav1.KeyValue) error {
 	if err != nil {
 		return fmt.Errorf("invalid tenant number in a usage key: %w", err)
 	}
-	row, err := decode("usage", kv.GetValue(), &internalv1.UsageRecord{})
+	row, err := store.Decode("usage", kv.GetValue(), &internalv1.UsageRecord{})
 	if day, hours, ok := dayTotalsOf(tenancy.TenantNumber(number), rest, row); ok {
 		p.days.merge(day, hours)
-		p.final.removeAt(string(kv.GetKey()), kv.GetModRevision())
+		p.final.RemoveAt(string(kv.GetKey()), kv.GetModRevision())
 	}
 	return err
 }

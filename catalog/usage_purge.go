@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/machine"
@@ -55,7 +56,7 @@ func (c *usageCatalog) keepStoredUsage(ctx context.Context, list ...Purge) error
 func (c *usageCatalog) storedUsageRows(ctx context.Context, p Purge) ([]UsageRow, error) {
 	now := uint64(max(c.now().UnixMilli(), 0))
 	last := now / hourMS
-	stored, err := responseAs[*internalv1.StoredUsageResponse](c.client.query(ctx, p.Shard, p.Namespace, &internalv1.StoredUsageRequest{
+	stored, err := store.ResponseAs[*internalv1.StoredUsageResponse](c.client.query(ctx, p.Shard, p.Namespace, &internalv1.StoredUsageRequest{
 		StartHour: last - min(last, usageHours), EndHour: last + 1, NowMs: now, Runs: true,
 	}))
 	if _, dropped := errors.AsType[*machine.WrongEpochError](err); dropped {

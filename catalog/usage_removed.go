@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -43,29 +44,29 @@ func removedTenantOf(number tenancy.TenantNumber, r *internalv1.RemovedTenantRec
 	}
 }
 
-func putRemoved(t *change, number tenancy.TenantNumber, r *internalv1.RemovedTenantRecord) {
-	t.put(removedTenantKey(number), r)
-	t.put(usageEndKey(r.GetRemoveTimeMs(), number), nil)
+func putRemoved(t *store.Txn, number tenancy.TenantNumber, r *internalv1.RemovedTenantRecord) {
+	t.Put(store.RemovedTenantKey(number), r)
+	t.Put(store.UsageEndKey(r.GetRemoveTimeMs(), number), nil)
 }
 
 // RemovedTenant returns a removed tenant or ErrRemovedTenantNotFound.
 func (c *usageCatalog) RemovedTenant(ctx context.Context, number tenancy.TenantNumber) (*RemovedTenant, error) {
-	r, err := readExisting(ctx, c.store, removedTenantKey(number), &internalv1.RemovedTenantRecord{}, ErrRemovedTenantNotFound)
+	r, err := store.ReadExisting(ctx, c.store, store.RemovedTenantKey(number), &internalv1.RemovedTenantRecord{}, ErrRemovedTenantNotFound)
 	if err != nil {
 		return nil, err
 	}
-	return removedTenantOf(number, r.message), nil
+	return removedTenantOf(number, r.Message), nil
 }
 
 // ListRemovedTenants returns up to limit removed tenants numbered above after, and whether there are more.
 func (c *usageCatalog) ListRemovedTenants(ctx context.Context, after tenancy.TenantNumber, limit uint64) (list []*RemovedTenant, more bool, err error) {
-	part := span{prefix: removedPrefix, after: fmt.Sprintf("%016x", uint64(after)), limit: limit}
-	more, err = listAs(ctx, c.store, part, func(name string, r record[*internalv1.RemovedTenantRecord]) error {
+	part := store.Span{Prefix: store.RemovedPrefix, After: fmt.Sprintf("%016x", uint64(after)), Limit: limit}
+	more, err = store.ListAs(ctx, c.store, part, func(name string, r store.Record[*internalv1.RemovedTenantRecord]) error {
 		number, err := strconv.ParseUint(name, 16, 64)
 		if err != nil {
 			return fmt.Errorf("invalid removed-tenant key in the catalog: %w", err)
 		}
-		list = append(list, removedTenantOf(tenancy.TenantNumber(number), r.message))
+		list = append(list, removedTenantOf(tenancy.TenantNumber(number), r.Message))
 		return nil
 	})
 	return list, more, err
@@ -89,7 +90,7 @@ func (c *usageCatalog) forgetRemoved(ctx context.Context) (more bool, err error)
 	if !c.clock.DefersBefore().IsZero() {
 		return false, nil
 	}
-	first, err := c.names(ctx, span{prefix: usageEndsPrefix, before: fmt.Sprintf("%016x", max(before, 0)), limit: 1})
+	first, err := c.store.Names(ctx, store.Span{Prefix: store.UsageEndsPrefix, Before: fmt.Sprintf("%016x", max(before, 0)), Limit: 1})
 	if err != nil || len(first) == 0 {
 		return false, err
 	}
@@ -112,22 +113,22 @@ func (c *usageCatalog) forgetRemoved(ctx context.Context) (more bool, err error)
 	} else if !errors.Is(err, ErrRemovedTenantNotFound) {
 		return false, err
 	}
-	var t change
-	t.remove(removedTenantKey(tenancy.TenantNumber(number)))
-	t.remove(usageEndsPrefix + first[0])
-	return true, c.commit(ctx, &t)
+	var t store.Txn
+	t.Remove(store.RemovedTenantKey(tenancy.TenantNumber(number)))
+	t.Remove(store.UsageEndsPrefix + first[0])
+	return true, c.store.Commit(ctx, &t)
 }
 
 // forgetRows deletes the first rows of a span, and reports whether there were any.
 func (c *usageCatalog) forgetRows(ctx context.Context, part usageSpan) (some bool, err error) {
 	rows := part.span()
-	rows.limit = usageForgottenMax
-	names, err := c.names(ctx, rows)
+	rows.Limit = usageForgottenMax
+	names, err := c.store.Names(ctx, rows)
 	if err != nil || len(names) == 0 {
 		return false, err
 	}
-	first, last := rows.prefix+names[0], rows.prefix+names[len(names)-1]
-	_, err = c.proposeIn(ctx, tenancy.LedgerNamespace, &internalv1.Command{Operation: &internalv1.Command_Delete{Delete: &flotillav1.DeleteRequest{
+	first, last := rows.Prefix+names[0], rows.Prefix+names[len(names)-1]
+	_, err = c.store.ProposeIn(ctx, tenancy.LedgerNamespace, &internalv1.Command{Operation: &internalv1.Command_Delete{Delete: &flotillav1.DeleteRequest{
 		Target: &flotillav1.DeleteRequest_Range{Range: &flotillav1.KeyRange{Start: []byte(first), End: []byte(last + "\x00")}},
 	}}})
 	return true, err

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards"
@@ -45,7 +46,7 @@ type totals struct {
 }
 
 func (c *usageCatalog) beginTotals(ctx context.Context, first, last uint64) (*totals, error) {
-	before, err := c.get(ctx, clusterKey)
+	before, err := c.store.Get(ctx, store.ClusterKey)
 	if err != nil {
 		return nil, fmt.Errorf("read the catalog's revision: %w", err)
 	}
@@ -57,7 +58,7 @@ func (t *totals) listPurges(ctx context.Context, after, until tenancy.TenantNumb
 	if until <= after {
 		return nil
 	}
-	return t.eachPurge(ctx, span{prefix: purgesPrefix, revision: t.revision}, func(p Purge) {
+	return t.eachPurge(ctx, store.Span{Prefix: store.PurgesPrefix, Revision: t.revision}, func(p Purge) {
 		if !p.restored && p.Tenant.Number > after && p.Tenant.Number <= until {
 			t.purges[p.Tenant] = append(t.purges[p.Tenant], p)
 		}
@@ -181,26 +182,26 @@ func (t *partTotals) namespaces(ctx context.Context) (map[shards.ShardID][]bille
 	}
 	// Most tenants have only the default namespace. A get is much cheaper than a range read, which cannot use
 	// Bloom filters.
-	defaults, err := readEachAt[internalv1.NamespaceRecord](ctx, t.store, t.revision, single, func(owner int) string {
-		return namespaceKey(t.of[owner].Tenant.ID, tenancy.DefaultNamespace)
+	defaults, err := store.ReadEachAt[internalv1.NamespaceRecord](ctx, t.store, t.revision, single, func(owner int) string {
+		return store.NamespaceKey(t.of[owner].Tenant.ID, tenancy.DefaultNamespace)
 	})
 	if err != nil {
 		return nil, err
 	}
 	for i, r := range defaults {
-		if r.exists() {
-			add(single[i], r.message)
+		if r.Exists() {
+			add(single[i], r.Message)
 		} else {
 			others = append(others, single[i])
 		}
 	}
-	spans := make([]span, len(others))
+	spans := make([]store.Span, len(others))
 	for i, owner := range others {
-		spans[i] = span{prefix: namespacePrefix(t.of[owner].Tenant.ID), revision: t.revision}
+		spans[i] = store.Span{Prefix: store.NamespacePrefix(t.of[owner].Tenant.ID), Revision: t.revision}
 	}
 	var r internalv1.NamespaceRecord
-	return byShard, t.listEach(ctx, tenancy.SystemNamespace, spans, func(i int, _ string, kv *flotillav1.KeyValue) error {
-		_, err := decode("namespaces", kv.GetValue(), &r)
+	return byShard, t.store.ListEach(ctx, tenancy.SystemNamespace, spans, func(i int, _ string, kv *flotillav1.KeyValue) error {
+		_, err := store.Decode("namespaces", kv.GetValue(), &r)
 		add(others[i], &r)
 		return err
 	})
@@ -212,7 +213,7 @@ func (t *partTotals) addStored(ctx context.Context, shard shards.ShardID, list [
 	for _, one := range list {
 		req.NamespaceIds = append(req.NamespaceIds, uint64(one.id))
 	}
-	stored, err := responseAs[*internalv1.StoredTotalsResponse](t.client.query(ctx, shard, 0, req))
+	stored, err := store.ResponseAs[*internalv1.StoredTotalsResponse](t.client.query(ctx, shard, 0, req))
 	if err != nil {
 		return fmt.Errorf("read the storage usage of shard %d: %w", shard, err)
 	}

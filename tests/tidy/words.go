@@ -55,7 +55,7 @@ func checkWords(t *Tree) ([]Finding, error) {
 
 // isSignIn reports whether "session" means a person's sign-in, which is not a lease.
 func isSignIn(f *File, word string) bool {
-	return word == "session" && (strings.Contains(f.Path, "/sso") || f.Path == "tenancy/principal.go" ||
+	return word == "session" && (strings.Contains(f.Path, "/sso") || f.Path == "tenancy/principal.go" || f.Path == "catalog/internal/store/keys.go" ||
 		slices.Contains([]string{"tenancy/auth", "gateway/intercept", "ops/cli/internal/target"}, f.Dir()))
 }
 

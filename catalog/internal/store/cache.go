@@ -1,17 +1,17 @@
-package catalog
+package store
 
 import (
 	"hash/maphash"
 	"sync"
 )
 
-// cache holds decoded records by key, including negative entries.
+// Cache holds decoded records by key, including negative entries.
 //
 // K1: an entry that is not stale matches the system namespace as of the watch's position. A value read before a
 // change must not be inserted after it. Each change therefore starts a generation and records it for its key, and
 // a reader passes the generation from before its read. After a gap in the watch, all entries become stale. They
 // are kept as a fallback for outages.
-type cache struct {
+type Cache struct {
 	mu         sync.Mutex
 	generation uint64
 	// since is the generation of the last gap in the watch.
@@ -41,36 +41,37 @@ type entry struct {
 	revision uint64
 	// stale is set by markStale.
 	stale bool
-	// bytes is the memory that the entry uses. See entryBytes.
+	// bytes is the memory that the entry uses. See EntryBytes.
 	bytes uint32
 }
 
-func newCache(bytesMax int) *cache {
-	return &cache{seed: maphash.MakeSeed(), records: newRecordLRU(bytesMax), awaited: make(map[string]*awaited)}
+// NewCache creates a cache that uses up to bytesMax of memory.
+func NewCache(bytesMax int) *Cache {
+	return &Cache{seed: maphash.MakeSeed(), records: newRecordLRU(bytesMax), awaited: make(map[string]*awaited)}
 }
 
-// cacheResult is the result of a cache lookup.
-type cacheResult struct {
-	value any
-	// known is true if there is an entry, and stale if the watch may have missed changes to it.
-	known, stale bool
-	generation   uint64
+// CacheResult is the result of a cache lookup.
+type CacheResult struct {
+	Value any
+	// Known is true if there is an entry, and stale if the watch may have missed changes to it.
+	Known, stale bool
+	Generation   uint64
 }
 
-// get returns the entry for a key, and the current generation.
-func (c *cache) get(key string) cacheResult {
+// Get returns the entry for a key, and the current generation.
+func (c *Cache) Get(key string) CacheResult {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e, ok := c.records.small.Get(key)
 	if !ok {
 		e, ok = c.records.large.Get(key)
 	}
-	return cacheResult{value: e.value, known: ok, stale: e.stale || e.filled < c.since, generation: c.generation}
+	return CacheResult{Value: e.value, Known: ok, stale: e.stale || e.filled < c.since, Generation: c.generation}
 }
 
-// fill inserts a value, unless the record may have changed since the given generation.
-func (c *cache) fill(key string, value any, generation uint64) {
-	bytes := entryBytes(key, value) // before locking, because measuring a large record would block all lookups
+// Fill inserts a value, unless the record may have changed since the given generation.
+func (c *Cache) Fill(key string, value any, generation uint64) {
+	bytes := EntryBytes(key, value) // before locking, because measuring a large record would block all lookups
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if max(c.since, *c.lastChange(key)) <= generation {
@@ -78,14 +79,21 @@ func (c *cache) fill(key string, value any, generation uint64) {
 	}
 }
 
+// Size returns the number of entries, and an estimate of their memory in bytes.
+func (c *Cache) Size() (entries, bytes int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.records.small.Len() + c.records.large.Len(), c.records.bytes()
+}
+
 // lastChange requires mu to be held.
-func (c *cache) lastChange(key string) *uint64 {
+func (c *Cache) lastChange(key string) *uint64 {
 	return &c.changedIn[maphash.String(c.seed, key)%uint64(len(c.changedIn))]
 }
 
 // markStale handles a write that may have changed records, and wakes their waiters. It keeps the entries, because such
 // a write often signals an outage.
-func (c *cache) markStale(keys []string) {
+func (c *Cache) markStale(keys []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.generation++
@@ -99,8 +107,8 @@ func (c *cache) markStale(keys []string) {
 	}
 }
 
-// forget evicts a record without recording a change.
-func (c *cache) forget(key string) {
+// Forget evicts a record without recording a change.
+func (c *Cache) Forget(key string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.records.remove(key)
@@ -108,7 +116,7 @@ func (c *cache) forget(key string) {
 
 // wrote evicts records that this node has written, unless the watch has already delivered that revision. Waiters
 // are woken when it does.
-func (c *cache) wrote(keys []string, revision uint64) {
+func (c *Cache) wrote(keys []string, revision uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.generation++
@@ -121,9 +129,9 @@ func (c *cache) wrote(keys []string, revision uint64) {
 	}
 }
 
-// observe handles a watch event. If the record has waiters, it caches the new value to save them a read. Otherwise
+// Observe handles a watch event. If the record has waiters, it caches the new value to save them a read. Otherwise
 // it evicts the record.
-func (c *cache) observe(key string, revision uint64, decode func() (any, error)) {
+func (c *Cache) Observe(key string, revision uint64, decode func() (any, error)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.generation++
@@ -133,21 +141,21 @@ func (c *cache) observe(key string, revision uint64, decode func() (any, error))
 		return
 	}
 	if value, err := decode(); err == nil && revision >= c.written {
-		c.records.add(key, entry{value: value, filled: c.generation, revision: revision, bytes: entryBytes(key, value)})
+		c.records.add(key, entry{value: value, filled: c.generation, revision: revision, bytes: EntryBytes(key, value)})
 	}
 	c.wake(key)
 }
 
 // wake requires mu to be held.
-func (c *cache) wake(key string) {
+func (c *Cache) wake(key string) {
 	if a := c.awaited[key]; a != nil {
 		close(a.changed)
 		delete(c.awaited, key)
 	}
 }
 
-// await returns a channel that is closed when a record changes, and a function to stop waiting.
-func (c *cache) await(key string) (changed <-chan struct{}, leave func()) {
+// Await returns a channel that is closed when a record changes, and a function to stop waiting.
+func (c *Cache) Await(key string) (changed <-chan struct{}, leave func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	a := c.awaited[key]
@@ -165,8 +173,8 @@ func (c *cache) await(key string) (changed <-chan struct{}, leave func()) {
 	}
 }
 
-// markAllStale is called after a gap in the watch.
-func (c *cache) markAllStale() {
+// MarkAllStale is called after a gap in the watch.
+func (c *Cache) MarkAllStale() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.generation++

@@ -1,4 +1,4 @@
-package catalog
+package store
 
 import (
 	"sync"
@@ -9,10 +9,10 @@ import (
 // A watch can stall without an error if its replica is partitioned. The catalog detects this with probes, which
 // read the revision of the system namespace.
 const (
-	// probeInterval is the time between probes.
-	probeInterval = 500 * time.Millisecond
-	// probeTimeout is the time after which the system shard counts as unreachable.
-	probeTimeout = 2 * time.Second
+	// ProbeInterval is the time between probes.
+	ProbeInterval = 500 * time.Millisecond
+	// ProbeTimeout is the time after which the system shard counts as unreachable.
+	ProbeTimeout = 2 * time.Second
 	// watchLagMax is how long the watch may lag behind a probe before the cache is bypassed.
 	watchLagMax = 200 * time.Millisecond
 	// stallTimeout is how long it may lag before it is restarted, which costs more than briefly bypassing the
@@ -22,7 +22,7 @@ const (
 	pendingProbesMax = 8
 )
 
-// freshness decides whether cached records can be used.
+// Freshness decides whether cached records can be used.
 //
 // K2: while the system shard is reachable, a cached record is used only within FreshFor of a time at which the
 // watch was known to be current, and not while the watch is overdue on a probe. While the shard is unreachable,
@@ -39,16 +39,16 @@ const (
 //
 // A slow or failed probe says nothing about the watch, so it does not disable the cache. Slower responses extend
 // the bound accordingly, up to FreshFor.
-type freshness struct {
-	freshFor time.Duration
+type Freshness struct {
+	FreshFor time.Duration
 	now      func() time.Time
 	// start is the origin of all times below.
 	start time.Time
 
 	// Every request reads the next two fields, so they need no lock.
 
-	// unreachable is true if the last probe failed.
-	unreachable atomic.Bool
+	// Unreachable is true if the last probe failed.
+	Unreachable atomic.Bool
 	// freshUntil is the time.Duration until which entries are usable.
 	freshUntil atomic.Int64
 
@@ -75,40 +75,40 @@ type probe struct {
 }
 
 // init sets the initial state, in which no entry is fresh.
-func (f *freshness) init(freshFor time.Duration, now func() time.Time) {
-	f.freshFor, f.now, f.start = freshFor, now, now()
+func (f *Freshness) init(freshFor time.Duration, now func() time.Time) {
+	f.FreshFor, f.now, f.start = freshFor, now, now()
 	f.confirmed, f.reached, f.ended = -1, -1, -stallTimeout
 	f.freshUntil.Store(-1)
 }
 
-// elapsed returns the time since start.
-func (f *freshness) elapsed() time.Duration { return f.now().Sub(f.start) }
+// Elapsed returns the time since start.
+func (f *Freshness) Elapsed() time.Duration { return f.now().Sub(f.start) }
 
 // usable reports whether an entry can be returned without a read.
-func (f *freshness) usable(cached cacheResult) bool {
-	if !cached.known {
+func (f *Freshness) usable(cached CacheResult) bool {
+	if !cached.Known {
 		return false
 	}
-	if !cached.stale && int64(f.elapsed()) <= f.freshUntil.Load() {
+	if !cached.stale && int64(f.Elapsed()) <= f.freshUntil.Load() {
 		return true
 	}
 	// Never use a stale negative entry. A caller can retry an error, but would believe a wrong "not found".
-	return f.unreachable.Load() && cached.value != nil
+	return f.Unreachable.Load() && cached.Value != nil
 }
 
-// delivered records the position of the watch.
-func (f *freshness) delivered(revision uint64) {
+// Delivered records the position of the watch.
+func (f *Freshness) Delivered(revision uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.watched = revision
 	f.update()
 }
 
-// succeeded records a successful probe. It reports whether the system shard has become reachable again.
-func (f *freshness) succeeded(started time.Duration, revision uint64) (again bool) {
+// Succeeded records a successful probe. It reports whether the system shard has become reachable again.
+func (f *Freshness) Succeeded(started time.Duration, revision uint64) (again bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	p := probe{started: started, finished: f.elapsed(), revision: revision}
+	p := probe{started: started, finished: f.Elapsed(), revision: revision}
 	if len(f.behind) == pendingProbesMax {
 		// The oldest probe is long overdue, so the cache stays bypassed until the watch reaches the newest.
 		f.behind[pendingProbesMax-1] = p
@@ -118,19 +118,19 @@ func (f *freshness) succeeded(started time.Duration, revision uint64) (again boo
 	f.update()
 	before := f.reached
 	f.reached = max(f.reached, started)
-	return f.unreachable.Swap(false) && before >= 0
+	return f.Unreachable.Swap(false) && before >= 0
 }
 
-// failed records a failed probe, and reports whether an outage has just begun. It returns false if a later probe
+// Failed records a failed probe, and reports whether an outage has just begun. It returns false if a later probe
 // has succeeded, or if none has yet, as is normal at startup.
-func (f *freshness) failed(started time.Duration) (news bool) {
+func (f *Freshness) Failed(started time.Duration) (news bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return started > f.reached && !f.unreachable.Swap(true) && f.reached >= 0
+	return started > f.reached && !f.Unreachable.Swap(true) && f.reached >= 0
 }
 
 // update recomputes freshUntil. It requires mu to be held.
-func (f *freshness) update() {
+func (f *Freshness) update() {
 	waiting := f.behind[:0]
 	for _, p := range f.behind {
 		if p.revision > f.watched {
@@ -142,7 +142,7 @@ func (f *freshness) update() {
 	f.behind = waiting
 	until := time.Duration(-1)
 	if f.confirmed >= 0 {
-		until = f.confirmed + f.freshFor
+		until = f.confirmed + f.FreshFor
 		if len(f.behind) > 0 {
 			// Slow disks delay probes and the watch alike. Bypassing the cache would then add seconds to every call.
 			oldest := f.behind[0]
@@ -152,20 +152,20 @@ func (f *freshness) update() {
 	f.freshUntil.Store(int64(until))
 }
 
-// setLoading suspends stall detection, or restarts it. On slow disks, loading the directory takes longer than stallTimeout,
+// SetLoading suspends stall detection, or restarts it. On slow disks, loading the directory takes longer than stallTimeout,
 // so each new watch would otherwise be canceled before it delivered anything.
-func (f *freshness) setLoading(loading bool) {
+func (f *Freshness) SetLoading(loading bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.loading, f.ended = loading, f.elapsed()
+	f.loading, f.ended = loading, f.Elapsed()
 }
 
-// stalled reports whether the watch has lagged for stallTimeout. If so, it restarts the timeout for the next
+// Stalled reports whether the watch has lagged for stallTimeout. If so, it restarts the timeout for the next
 // watch.
-func (f *freshness) stalled() bool {
+func (f *Freshness) Stalled() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	now := f.elapsed()
+	now := f.Elapsed()
 	if f.loading || len(f.behind) == 0 || now-max(f.behind[0].finished, f.ended) < stallTimeout {
 		return false
 	}

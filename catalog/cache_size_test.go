@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
-	"pgregory.net/rapid"
 
+	"github.com/flotillakv/flotilla/catalog/internal/store"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/tenancy"
@@ -30,7 +30,7 @@ func recordMakers(tb testing.TB) map[string]recordMaker {
 		r.Tenant, r.SecretHash, r.CreateTimeMs, r.CreatedBy = string(tenant(0)), make([]byte, 32), 1, "operator admin"
 		return func(i int) (string, any) {
 			id := fmt.Sprintf("%016d", i)
-			return apiKeyKey(id), must(apiKeyOf(id, decoded(tb, r)))
+			return store.APIKeyKey(id), must(apiKeyOf(id, decoded(tb, r)))
 		}
 	}
 	restricted := &internalv1.APIKeyRecord{}
@@ -46,22 +46,24 @@ func recordMakers(tb testing.TB) map[string]recordMaker {
 		issuer.Rules = append(issuer.Rules, &flotillav1.IssuerRule{Claims: map[string]string{"sub": "someone"}, Permissions: []*flotillav1.Permission{permission}})
 	}
 	return map[string]recordMaker{
-		"missing": func(i int) (string, any) { return tenantKey(tenant(i)), nil },
-		"route":   func(i int) (string, any) { return namespaceKey(tenant(i), "default"), Route{Epoch: uint64(i)} },
+		"missing": func(i int) (string, any) { return store.TenantKey(tenant(i)), nil },
+		"route":   func(i int) (string, any) { return store.NamespaceKey(tenant(i), "default"), Route{Epoch: uint64(i)} },
 		"tenant": func(i int) (string, any) {
-			return tenantKey(tenant(i)), must(tenantOf(tenant(i), &internalv1.TenantRecord{CreateTimeMs: 1}))
+			return store.TenantKey(tenant(i)), must(tenantOf(tenant(i), &internalv1.TenantRecord{CreateTimeMs: 1}))
 		},
 		"API key":            apiKey(&internalv1.APIKeyRecord{}),
 		"restricted API key": apiKey(restricted),
-		"session":            func(i int) (string, any) { return sessionKey(tenant(i), "id"), Session{decoded(tb, session), "id"} },
+		"session": func(i int) (string, any) {
+			return store.SessionKey(tenant(i), "id"), Session{decoded(tb, session), "id"}
+		},
 		"issuers": func(i int) (string, any) {
-			return issuersKey(tenant(i)), &Issuers{List: []*flotillav1.Issuer{decoded(tb, issuer)}}
+			return store.IssuersKey(tenant(i)), &Issuers{List: []*flotillav1.Issuer{decoded(tb, issuer)}}
 		},
 	}
 }
 
 // decoded returns a copy of a message that is allocated as if it had been read from the catalog.
-func decoded[R any, M pointer[R]](tb testing.TB, message M) M {
+func decoded[R any, M store.Pointer[R]](tb testing.TB, message M) M {
 	tb.Helper()
 	encoded, err := proto.Marshal(message)
 	require.NoError(tb, err)
@@ -70,9 +72,9 @@ func decoded[R any, M pointer[R]](tb testing.TB, message M) M {
 	return copied
 }
 
-func (c *cache) fillWith(record recordMaker, i int) {
+func fillWith(c *store.Cache, record recordMaker, i int) {
 	key, value := record(i)
-	c.fill(key, value, 0)
+	c.Fill(key, value, 0)
 }
 
 func liveHeap() int {
@@ -87,13 +89,13 @@ func liveHeap() int {
 func TestCacheAccountsForItsHeap(t *testing.T) {
 	const limit = 8 << 20
 	for name, record := range recordMakers(t) {
-		c := newCache(limit)
+		c := store.NewCache(limit)
 		before := liveHeap()
-		for i := range 2 * limit / max(int(entryBytes(record(0))), bytesPerEntry) { // twice as many as fit
-			c.fillWith(record, i)
+		for i := range 2 * limit / max(int(store.EntryBytes(record(0))), store.BytesPerEntry) { // twice as many as fit
+			fillWith(c, record, i)
 		}
-		heap, counted := liveHeap()-before, c.records.bytes()
-		entries := c.records.small.Len() + c.records.large.Len()
+		heap := liveHeap() - before
+		entries, counted := c.Size()
 		t.Logf("%s: %d entries of %d bytes, counted as %d bytes", name, entries, heap/entries, counted/entries)
 		require.LessOrEqual(t, counted, limit, name)
 		require.InEpsilon(t, heap, counted, 0.2, name)
@@ -105,79 +107,51 @@ func TestCacheFitsAHundredThousandTenants(t *testing.T) {
 	const tenants = 100_000
 	makers, bytes := recordMakers(t), 0
 	for _, name := range []string{"tenant", "API key", "route"} {
-		bytes += int(entryBytes(makers[name](0)))
+		bytes += int(store.EntryBytes(makers[name](0)))
 	}
-	require.LessOrEqual(t, tenants*bytes, cacheBytesMax*3/4, "large records can take the last quarter")
-	require.LessOrEqual(t, tenants*3, cacheBytesMax/bytesPerEntry)
+	require.LessOrEqual(t, tenants*bytes, store.CacheBytesMax*3/4, "large records can take the last quarter")
+	require.LessOrEqual(t, tenants*3, store.CacheBytesMax/store.BytesPerEntry)
 }
 
 // Routes and API keys must stay cached, because they cannot be read again during an outage of the system shard.
 func TestLargeRecordsDoNotDisplaceSmallRecords(t *testing.T) {
 	t.Parallel()
 	const limit, small = 1 << 20, 1000
-	c, makers := newCache(limit), recordMakers(t)
+	c, makers := store.NewCache(limit), recordMakers(t)
 	for i := range small {
-		c.fillWith(makers["API key"], i)
+		fillWith(c, makers["API key"], i)
 	}
-	c.markAllStale()
+	c.MarkAllStale()
+	generation := c.Get("").Generation
 	for i := range 200 {
 		key, value := makers["session"](i)
-		c.fill(key, value, c.generation)
-		require.True(t, c.get(key).known)
+		c.Fill(key, value, generation)
+		require.True(t, c.Get(key).Known)
 	}
-	c.fill("larger than the cache", make([]byte, limit), c.generation)
-	require.False(t, c.get("larger than the cache").known)
-	require.Equal(t, small, c.records.small.Len())
-}
-
-// After any operations, the counted bytes are those of the entries, and are within the limit.
-func TestCacheStaysWithinItsLimit(t *testing.T) {
-	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
-		const limit = 8 << 10
-		c := newCache(limit)
-		key := func(t *rapid.T) string { return fmt.Sprint(rapid.IntRange(0, 30).Draw(t, "key")) }
-		value := func(t *rapid.T) any { return make([]byte, rapid.IntRange(0, limit).Draw(t, "bytes")) }
-		t.Repeat(map[string]func(*rapid.T){
-			"fill":   func(t *rapid.T) { c.fill(key(t), value(t), c.generation) },
-			"stale":  func(t *rapid.T) { c.markStale([]string{key(t)}) },
-			"wrote":  func(t *rapid.T) { c.wrote([]string{key(t)}, 1) },
-			"forget": func(t *rapid.T) { c.forget(key(t)) },
-			"observe": func(t *rapid.T) {
-				k := key(t)
-				_, leave := c.await(k)
-				defer leave()
-				c.observe(k, 1, func() (any, error) { return value(t), nil })
-			},
-			"": func(t *rapid.T) {
-				sum := 0
-				for _, k := range append(c.records.small.Keys(), c.records.large.Keys()...) {
-					e, _ := c.records.peek(k)
-					sum += int(entryBytes(k, e.value))
-				}
-				require.Equal(t, sum, c.records.bytes())
-				require.LessOrEqual(t, sum, limit)
-			},
-		})
-	})
+	c.Fill("larger than the cache", make([]byte, limit), generation)
+	require.False(t, c.Get("larger than the cache").Known)
+	for i := range small {
+		key, _ := makers["API key"](i)
+		require.True(t, c.Get(key).Known, key)
+	}
 }
 
 func BenchmarkCache(b *testing.B) {
-	c, record := newCache(cacheBytesMax), recordMakers(b)["tenant"]
+	c, record := store.NewCache(store.CacheBytesMax), recordMakers(b)["tenant"]
 	keys := make([]string, 1024)
 	var value any
 	for i := range keys {
 		keys[i], value = record(i)
-		c.fill(keys[i], value, 0)
+		c.Fill(keys[i], value, 0)
 	}
 	b.Run("hit", func(b *testing.B) {
 		for i := 0; b.Loop(); i++ {
-			c.get(keys[i%len(keys)])
+			c.Get(keys[i%len(keys)])
 		}
 	})
 	b.Run("fill", func(b *testing.B) {
 		for i := 0; b.Loop(); i++ {
-			c.fill(keys[i%len(keys)], value, 0)
+			c.Fill(keys[i%len(keys)], value, 0)
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package catalog
+package store
 
 import (
 	"math"
@@ -13,9 +13,9 @@ const (
 	entryOverhead = 160
 	// largeEntry is the size above which an entry is large. A typical tenant, API key or route is far smaller.
 	largeEntry = 2 << 10
-	// bytesPerEntry is the share of the limit that allows one more entry. The number of entries needs its own limit, because a
+	// BytesPerEntry is the share of the limit that allows one more entry. The number of entries needs its own limit, because a
 	// map does not shrink when many tiny entries give way to fewer, larger entries.
-	bytesPerEntry = 512
+	BytesPerEntry = 512
 )
 
 // recordLRU holds entries up to a total size, and evicts the least recently used. It is not safe for concurrent use.
@@ -38,13 +38,13 @@ func newRecordLRU(bytesMax int) *recordLRU {
 	l := &recordLRU{bytesMax: bytesMax}
 	for _, class := range []*sizeClass{&l.small, &l.large} {
 		removed := func(_ string, e entry) { class.bytes -= int(e.bytes) }
-		class.LRU, _ = simplelru.NewLRU(max(bytesMax/bytesPerEntry, 1), removed) // fails only for sizes below 1
+		class.LRU, _ = simplelru.NewLRU(max(bytesMax/BytesPerEntry, 1), removed) // fails only for sizes below 1
 	}
 	return l
 }
 
-// entryBytes estimates the memory that caching a value uses.
-func entryBytes(key string, value any) uint32 {
+// EntryBytes estimates the memory that caching a value uses.
+func EntryBytes(key string, value any) uint32 {
 	return uint32(min(entryOverhead+len(key)+heapsize.Of(value), math.MaxInt32))
 }
 
