@@ -78,7 +78,7 @@
 // A node may be started from an outdated copy of its data directory. Each start of a node gets a new boot ID, which is stored in
 // the data directory and in the node's catalog record. The node therefore knows that its directory is outdated if the directory
 // does not contain the boot ID in the record. The replicas in such a copy have forgotten votes and log entries, so they stay out
-// of their Raft groups and are replaced, unless most of the shard's voters are such copies (see ops/node). The node cannot trust
+// of their Raft groups and are replaced, unless most of the shard's voters are such copies (see ops/internal/rollback). The node cannot trust
 // its own copy of the record for this check, because that may be outdated too. Replicas that have voters on other nodes therefore
 // stay isolated until another node reports the recorded boot ID. If the copy was taken while the node kept running, the boot ID
 // matches. Such a copy is detected only when a Raft heartbeat refers to entries that the replica had acknowledged but no longer
@@ -89,7 +89,7 @@
 // the lost nodes out on all ports.
 //
 // Each node watches the catalog to update its directory and its cache of routes and API keys. It checks twice per second that the
-// watch is current (see K2 in catalog/store_freshness.go). While the watch lags, the cache is bypassed so that revocations take effect
+// watch is current (see K2 in catalog/internal/store/freshness.go). While the watch lags, the cache is bypassed so that revocations take effect
 // in time (K3), and a stalled watch is restarted. While the system shard is unreachable, cached records stay in use
 // (ops/decisions/0007-routes-and-keys-outlive-the-system-shard.md).
 //

@@ -8,7 +8,8 @@
 //     cluster, or gets the cluster ID from a running node. Nodes identify each other by ID, so addresses can change.
 //     Each node stores the node directory on disk, and checks it with the other nodes before trusting it.
 //  2. Existing replicas start immediately, because the catalog may need them for its quorum. A replica that has lost
-//     its log does not start.
+//     its log does not start (ops/internal/repair). If the data directory may be an older copy, its replicas are
+//     isolated until other nodes have responded (ops/internal/rollback).
 //  3. Joining. The node registers in the catalog, and then holds a liveness lease. It is rejected if it belongs to
 //     another cluster, its name is taken, it is a clone of a running node, or its version is too old.
 //  4. Placement assigns replicas to it (see package placement).

@@ -13,6 +13,7 @@ import (
 
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/ops/internal/repair"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 )
@@ -87,7 +88,7 @@ func (m *haltMonitor) findHalted(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, haltsEvery)
 	defer cancel()
 	records := m.directory.Records()
-	awaited := awaitedShards(records, m.id())
+	awaited := repair.AwaitedShards(records, m.id())
 	var checks sync.WaitGroup
 	for id, placed := range records.GetPlacements() {
 		shard := shards.ShardID(id)

@@ -13,6 +13,8 @@ import (
 
 	"github.com/flotillakv/flotilla/gateway"
 	"github.com/flotillakv/flotilla/ops/clock"
+	"github.com/flotillakv/flotilla/ops/internal/repair"
+	"github.com/flotillakv/flotilla/ops/internal/rollback"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/store"
@@ -24,7 +26,7 @@ type health struct {
 	peers    *peerClient
 	clocks   *clockMonitor
 	storage  *storage
-	rollback *rollbackCheck
+	rollback *rollback.Check
 	routing  *routing
 
 	// serving is set while all components and listeners are running. Probes must not use the host before that.
@@ -47,8 +49,8 @@ func (h *health) ready() error {
 	if !h.serving.Load() {
 		return fmt.Errorf("the node is starting or stopping: %s", *h.life.activity.Load())
 	}
-	if problem := h.storage.storeProblem(); problem != "" {
-		if h.storage.repair.blocked.Load() != nil {
+	if problem := h.storage.repair.StoreProblem(); problem != "" {
+		if h.storage.repair.IsBlocked() {
 			return gateway.DiskError(problem)
 		}
 		return errors.New(problem)
@@ -61,7 +63,7 @@ func (h *health) ready() error {
 	}
 	if h.storage.host != nil && !h.filled.Load() {
 		records := h.directory.Records()
-		awaited := awaitedShards(records, h.id())
+		awaited := repair.AwaitedShards(records, h.id())
 		for _, shard := range awaited {
 			if !h.isHaltedElsewhere(shards.ShardID(shard)) {
 				return fmt.Errorf("shard %d lacks a replica, and the node will be ready once it has been copied: do not stop another node until then", shard)
@@ -111,49 +113,12 @@ func (h *health) writable() error {
 	return nil
 }
 
-// awaitedShards lists the shards that have too few voters and could get one on the node. A node that has lost its
-// disk must not be ready until there are none. Otherwise, a rolling restart would continue and break the quorum.
-func awaitedShards(records *internalv1.Directory, node string) (ids []uint64) {
-	if !acceptsReplicas(records.GetNodes()[node]) {
-		return nil
-	}
-	hosts := countHosts(records)
-	for id, placed := range records.GetPlacements() {
-		voters, here := uint32(0), false
-		for _, r := range placed.GetReplicas() {
-			if r.GetState() == internalv1.ReplicaState_REPLICA_STATE_VOTER && records.GetNodes()[r.GetNodeId()].GetState() != internalv1.NodeState_NODE_STATE_REMOVED {
-				voters, here = voters+1, here || r.GetNodeId() == node
-			}
-		}
-		wanted := cmp.Or(placed.GetReplication(), records.GetCluster().GetReplication())
-		if !placed.GetRemoved() && !here && voters < wanted && wanted <= hosts {
-			ids = append(ids, id)
-		}
-	}
-	slices.Sort(ids)
-	return ids
-}
-
-func acceptsReplicas(n *internalv1.NodeRecord) bool {
-	return n.GetHosts() && n.GetDrain() == nil && n.GetState() != internalv1.NodeState_NODE_STATE_REMOVED
-}
-
-// countHosts returns the number of nodes that accept replicas.
-func countHosts(records *internalv1.Directory) (hosts uint32) {
-	for _, node := range records.GetNodes() {
-		if acceptsReplicas(node) {
-			hosts++
-		}
-	}
-	return hosts
-}
-
 // errBeingCreated can last as long as the system shard has no quorum.
 var errBeingCreated = errors.New("is being created")
 
 // settled returns nil if the node knows its cluster and all its shards have leaders or are halted.
 func (h *health) settled() error {
-	if err := h.storage.damaged.err(); err != nil {
+	if err := h.storage.repair.Damaged.Err(); err != nil {
 		return err
 	}
 	if h.directory.ClusterID() == "" {
@@ -165,7 +130,7 @@ func (h *health) settled() error {
 	if err := h.storage.host.Stalled(); err != nil {
 		return err
 	}
-	if h.rollback.isWaiting() {
+	if h.rollback.IsWaiting() {
 		return errors.New("replicas are waiting for other nodes: see the log")
 	}
 	for id, placed := range h.directory.Records().GetPlacements() {

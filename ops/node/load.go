@@ -146,7 +146,7 @@ func (m *loadMonitor) current() *internalv1.LoadResponse {
 	if m.storage.host != nil {
 		load.Replicas = placement.ReplicaLoads(m.storage.host.Loads())
 		load.StoreDamaged = m.storage.host.Store().Damage() != nil
-		load.Damage, load.ScrubbedMs = m.storage.dataProblem(), uint64(max(m.scrubs.files.LastSuccess().UnixMilli(), 0))
+		load.Damage, load.ScrubbedMs = m.storage.repair.DataProblem(), uint64(max(m.scrubs.files.LastSuccess().UnixMilli(), 0))
 	}
 	return load
 }

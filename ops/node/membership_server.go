@@ -6,6 +6,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/flotillakv/flotilla/ops/internal/rollback"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
 	"github.com/flotillakv/flotilla/shards"
@@ -17,7 +18,7 @@ type membershipServer struct {
 	*localNode
 	peers     *peerClient
 	storage   *storage
-	rollback  *rollbackCheck
+	rollback  *rollback.Check
 	scrubs    *scrubService
 	load      *loadMonitor
 	check     *selfCheck
@@ -35,7 +36,7 @@ func (m *membershipServer) Hello(ctx context.Context, req *internalv1.HelloReque
 		m.peers.addAnnouncement(req.GetNodeId(), req.GetNode())
 	}
 	response.Node, response.Seen = m.peers.record(), m.peers.announced.newerThan(m.directory.Nodes())
-	m.rollback.describe(req.GetNodeId(), response)
+	m.rollback.Describe(req.GetNodeId(), response)
 	return response, nil
 }
 

@@ -18,7 +18,10 @@ import (
 	"github.com/flotillakv/flotilla/gateway/intercept"
 	"github.com/flotillakv/flotilla/internal/clustertime"
 	"github.com/flotillakv/flotilla/internal/revocation"
+	"github.com/flotillakv/flotilla/ops/datadir"
 	"github.com/flotillakv/flotilla/ops/internal/links"
+	"github.com/flotillakv/flotilla/ops/internal/repair"
+	"github.com/flotillakv/flotilla/ops/internal/rollback"
 	"github.com/flotillakv/flotilla/placement"
 	"github.com/flotillakv/flotilla/shards"
 )
@@ -33,7 +36,7 @@ type Node struct {
 	clocks       *clockMonitor
 	storage      *storage
 	discovery    *discovery
-	rollback     *rollbackCheck
+	rollback     *rollback.Check
 	routing      *routing
 	middleware   *middleware
 	scrubs       *scrubService
@@ -66,8 +69,9 @@ func newNode(cfg Config) *Node {
 	n.clocks = &clockMonitor{localNode: local, peers: n.peers}
 	local.clusterTime.SetComparison(n.clocks.compareNow)
 	n.storage = &storage{localNode: local, telemetry: n.telemetry, ports: n.ports, peers: n.peers}
+	n.storage.repair = repair.New(n.storage.repairConfig())
 	n.discovery = &discovery{localNode: local, ports: n.ports, peers: n.peers, clocks: n.clocks, storage: n.storage}
-	n.rollback = &rollbackCheck{localNode: local, peers: n.peers, storage: n.storage}
+	n.rollback = rollback.New(n.storage.rollbackConfig())
 	n.routing = &routing{localNode: local, telemetry: n.telemetry, peers: n.peers, storage: n.storage}
 	n.middleware = &middleware{localNode: local, ports: n.ports, routing: n.routing}
 	n.scrubs = &scrubService{localNode: local, peers: n.peers, storage: n.storage, routing: n.routing}
@@ -130,7 +134,7 @@ func (n *Node) parts() []part {
 		{"the middleware", n.middleware.start},
 		{"the scrubbers", n.scrubs.start},
 		{"the set-aside replicas", (&setAsideWatcher{n.local, n.routing}).start},
-		{"the replicas", n.rollback.startReplicas}, // other nodes may need them for a quorum
+		{"the replicas", n.startReplicas}, // other nodes may need them for a quorum
 	}, n.servers(stagePeers), []part{
 		{"the link probes", n.peers.startLinks},
 		{"the disk monitor", n.disk.start}, // a full disk must be known before clients connect
@@ -236,6 +240,26 @@ func (n *Node) adminConfig() admin.Config {
 	return cfg
 }
 
+// startReplicas starts the existing replicas without consulting the catalog, which may need them for its quorum. A
+// new cluster starts with its system shard.
+func (n *Node) startReplicas(context.Context) (func() error, error) {
+	if err := n.rollback.Start(n.peers.startupResponses); err != nil {
+		return nil, err
+	}
+	if !n.local.cfg.hosts() {
+		return noStop, nil
+	}
+	dir := n.local.dir
+	if n.local.bootstraps && len(dir.Replicas()) == 0 {
+		if err := n.storage.host.StartReplica(shards.ReplicaSpec{Shard: shards.SystemShard, Replica: shards.FirstReplica, First: true}); err != nil {
+			return nil, err
+		}
+	} else if err := n.storage.startKnown(n.rollback.UnresolvedAtStart() && dir.IsCopied()); err != nil {
+		return nil, err
+	}
+	return noStop, datadir.EndFounding(dir.Path())
+}
+
 // startPlacement starts placement and the other background tasks.
 func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 	local, host, cat := n.local, n.storage.host, n.routing.catalog
@@ -245,15 +269,18 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 	tasks = append(tasks, (&rootKeyWatcher{local, cat, n.adminConfig}).run)
 	tasks = append(tasks, n.certs.closeRevoked, n.registration.recordCertificates, n.surveyor.run)
 	if host != nil {
-		agent := placement.NewAgent(id, setAsideHost{rollbackHost{host, n.rollback}, n.storage, ctx}, cat, local.directory, log).WithLinks(n.peers.links)
+		agent := placement.NewAgent(id, n.storage.repair.GuardedHost(ctx, n.rollback.GuardedHost()), cat, local.directory, log).WithLinks(n.peers.links)
 		for _, r := range append(local.dir.Replicas(), local.dir.Outdated()...) {
 			if !host.HasReplica(r.Shard) {
 				agent.Lost(r.Shard, r.Replica)
 			}
 		}
-		repair := &storeRepair{localNode: local, storage: n.storage, scrubs: n.scrubs, catalog: cat, agent: agent}
+		rebuilder := &repair.Rebuilder{
+			Repairer: n.storage.repair, Catalog: cat, Agent: agent, IsRegistered: local.isRegistered,
+			CheckSpace: n.storage.checkSpaceForRebuild, TransferLeadership: n.storage.transferLeadership, ScrubOf: n.scrubs.scrubOf,
+		}
 		reportHealth := func(ctx context.Context) error { return n.peers.reportHealth(ctx, host) }
-		tasks = append(tasks, agent.Run, reportHealth, n.scrubs.files.Run, n.scrubs.rows.Run, repair.run,
+		tasks = append(tasks, agent.Run, reportHealth, n.scrubs.files.Run, n.scrubs.rows.Run, rebuilder.Run,
 			placement.NewReaper(id, host, cat, log).WithMetrics(local.metrics).Run,
 			placement.NewMover(id, host, cat, n.load.cluster, local.clusterTime.Now, log).WithPolicy(cfg.policy()).Run)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/ops/internal/rollback"
 	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
@@ -21,7 +22,7 @@ type registration struct {
 	*localNode
 	peers    *peerClient
 	storage  *storage
-	rollback *rollbackCheck
+	rollback *rollback.Check
 	routing  *routing
 
 	membership *placement.Membership // nil on a standalone node
@@ -59,7 +60,7 @@ func (r *registration) join(ctx context.Context) (func() error, error) {
 		return noStop, retry(waiting, r.log, "joining the cluster", register)
 	}
 	return r.life.background(ctx, func(ctx context.Context) error {
-		err := r.rollback.await(ctx)
+		err := r.awaitRollbackCheck(ctx)
 		if err == nil {
 			err = retry(ctx, r.log, "joining the cluster", register)
 		}
@@ -69,6 +70,32 @@ func (r *registration) join(ctx context.Context) (func() error, error) {
 		close(r.registered)
 		return err
 	}), nil
+}
+
+// awaitRollbackCheck polls other nodes until every local replica is resolved.
+func (r *registration) awaitRollbackCheck(ctx context.Context) error {
+	if !r.rollback.UnresolvedAtStart() {
+		return nil
+	}
+	err := retry(ctx, r.log, "checking the data directory with other nodes", func(ctx context.Context) error {
+		addresses := r.peers.knownAddresses()
+		found, err := r.peers.helloAll(ctx, addresses)
+		if len(addresses) > helloFanOutMax { // only a sample was called
+			shardPeers, _ := r.peers.helloAll(ctx, r.rollback.ShardPeers())
+			found = append(found, shardPeers...)
+		}
+		if err := r.checkGivenUp(found); err != nil {
+			return permanent(err)
+		}
+		if waits := r.rollback.Resolve(found); waits != nil {
+			return errors.Join(waits, err)
+		}
+		return nil
+	})
+	if err != nil || r.storage.host == nil {
+		return err
+	}
+	return r.storage.startKnown(false)
 }
 
 // keepAlive renews the liveness lease after registration. Before that, the previous process would look like a clone.
@@ -102,7 +129,7 @@ func (r *registration) register(ctx context.Context, timeout time.Duration) erro
 		if err := r.routing.catalog.UpgradeAlone(ctx, r.id(), r.peers.record()); err != nil {
 			return fmt.Errorf("record the version in the catalog: %w", err)
 		}
-		if err := r.rollback.finish(); err != nil {
+		if err := r.rollback.Finish(); err != nil {
 			return err
 		}
 		return r.growShards(ctx)
@@ -125,10 +152,10 @@ func (r *registration) register(ctx context.Context, timeout time.Duration) erro
 	if err := r.checkName(records.Directory.GetNodes()); err != nil {
 		return permanent(err) // the other node may have joined while this one was away
 	}
-	if err := r.rollback.resolveFromCatalog(records.Directory.GetNodes()[r.id()], found); err != nil {
+	if err := r.rollback.ResolveFromCatalog(records.Directory.GetNodes()[r.id()], found); err != nil {
 		return err
 	}
-	if err := r.rollback.recordExcluded(ctx, r.routing.catalog, records); err != nil {
+	if err := r.rollback.RecordExcluded(ctx, r.routing.catalog, records); err != nil {
 		return err
 	}
 	if err := r.holdUpgrade(ctx); err != nil {
@@ -143,7 +170,7 @@ func (r *registration) register(ctx context.Context, timeout time.Duration) erro
 		return fmt.Errorf("join the cluster: %w", err)
 	}
 	r.directory.Seed(directory)
-	if err := r.rollback.finish(); err != nil {
+	if err := r.rollback.Finish(); err != nil {
 		return err
 	}
 	return r.growShards(ctx)

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/ops/internal/repair"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
@@ -26,7 +27,7 @@ func afterLostDisk(voters ...string) *internalv1.Directory {
 func TestNodeIsNotReadyWhileAShardWaitsForIt(t *testing.T) {
 	t.Parallel()
 	waits := func(records *internalv1.Directory, node string) bool {
-		return len(awaitedShards(records, node)) > 0
+		return len(repair.AwaitedShards(records, node)) > 0
 	}
 	records := afterLostDisk("a", "b", "old")
 	require.True(t, waits(records, "new"))

@@ -114,9 +114,9 @@ func (c *selfCheck) checkReplicas(ctx context.Context, replicas *host.Host, repo
 			Differs: s.RowsDiffer || s.Verdict != shards.VerdictAgrees, Quarantined: uint32(s.Quarantined),
 		})
 	}
-	report.ReadOnly, report.Waiting = replicas.ReadOnly(), c.health.rollback.isWaiting()
+	report.ReadOnly, report.Waiting = replicas.ReadOnly(), c.health.rollback.IsWaiting()
 	report.SlowDisk, report.HungDisk = replicas.HasRepeatedSlowWrites(), report.GetHungDisk() || replicas.Stalled() != nil
-	if report.Damage = c.storage.storeProblem(); report.GetDamage() == "" && c.storage.damaged.err() != nil {
+	if report.Damage = c.storage.repair.StoreProblem(); report.GetDamage() == "" && c.storage.repair.Damaged.Err() != nil {
 		report.Damage = "the Raft log is damaged or missing"
 	}
 }

@@ -5,7 +5,11 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/ops/internal/repair"
+	"github.com/flotillakv/flotilla/ops/internal/rollback"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1/internalv1grpc"
 	"github.com/flotillakv/flotilla/shards"
@@ -14,35 +18,42 @@ import (
 	"github.com/flotillakv/flotilla/shards/transport"
 )
 
-// storage owns the store and the replicas, and tracks damage to them.
+// storage owns the store and the replicas.
 type storage struct {
 	*localNode
 	ports     *ports
 	telemetry *telemetry
 	peers     *peerClient
 
-	store   *store.Store // until the host takes it over
-	host    *host.Host   // nil on a gateway-only node
-	damaged damagedReplicas
-	repair  repairState
-	// repairableLogs are damaged Raft logs, until repairLogs has run.
-	repairableLogs []*host.DamagedLog
+	store  *store.Store // until the host takes it over
+	host   *host.Host   // nil on a gateway-only node
+	repair *repair.Repairer
 }
+
+func (s *storage) repairConfig() repair.Config {
+	return repair.Config{
+		Dir: s.currentDir, Host: s.currentHost, HostConfig: s.hostConfig, StoreConfig: s.storeConfig, IsOnlyNode: s.isOnlyNode,
+		Directory: s.directory, Log: s.log, AcceptOlderCopy: s.cfg.AcceptOlderCopy,
+	}
+}
+
+func (s *storage) rollbackConfig() rollback.Config {
+	return rollback.Config{
+		Dir: s.currentDir, Host: s.currentHost, Directory: s.directory, Log: s.log, BootID: s.bootID, DataDir: s.cfg.DataDir,
+		AcceptOlderCopy: s.cfg.AcceptOlderCopy, Standalone: s.cfg.standalone(), HelloValidFor: 2 * helloTimeout,
+		KnownAddresses: s.peers.knownAddresses, PeerAddress: s.peers.peerAddress, Replaceable: s.replaceable, Damaged: s.repair.Damaged.All,
+	}
+}
+
+func (s *storage) currentDir() *datadir.Dir { return s.dir }
+
+func (s *storage) currentHost() *host.Host { return s.host }
 
 func (s *storage) openStore(context.Context) (func() error, error) {
 	if !s.cfg.hosts() {
 		return noStop, nil
 	}
-	if err := s.dir.CheckState(); err != nil && s.isOnlyNode() { // otherwise it is rebuilt like a missing database
-		return nil, err
-	}
-	s.repair.rebuilding.Store(store.HasQuarantined(s.storeConfig()))
-	st, err := store.Open(s.storeConfig())
-	if damage, ok := errors.AsType[*store.DamagedError](err); ok && !s.isOnlyNode() {
-		if err = s.verifyReplicas(nil, store.Stored{}); err == nil { // the engine cannot start on a damaged log
-			st, err = store.OpenPlaceholder(damage)
-		}
-	}
+	st, err := s.repair.OpenStore()
 	if err != nil {
 		return nil, err
 	}
@@ -57,11 +68,15 @@ func (s *storage) openStore(context.Context) (func() error, error) {
 
 func (s *storage) storeConfig() store.Config {
 	cfg := s.cfg.Store
-	cfg.Dir, cfg.Logger, cfg.OnFatal, cfg.Verify = s.dir.State(), s.log, s.life.fail, s.verify
+	cfg.Dir, cfg.Logger, cfg.OnFatal, cfg.Verify = s.dir.State(), s.log, s.life.fail, s.repair.Verify
 	if cfg.Exit = s.cfg.System.Exit; cfg.FS == nil {
 		cfg.FS = s.cfg.System.FS
 	}
 	return cfg
+}
+
+func (s *storage) repairLogs(context.Context) (func() error, error) {
+	return noStop, s.repair.RepairLogs()
 }
 
 // startHost starts the Raft engine, but no replicas yet.
@@ -87,8 +102,8 @@ func (s *storage) startHost(ctx context.Context) (func() error, error) {
 		return nil, err
 	}
 	s.host, s.store = host, nil // a store that is replaced must not stay in memory
-	s.findDamaged()
-	s.metrics.MustRegister(s.damaged.gauge(), s.storeDamagedGauge())
+	s.repair.FindDamaged()
+	s.metrics.MustRegister(s.repair.Collectors()...)
 	s.metrics.MustRegister(newStoreCollector(func() store.Metrics { return host.Store().Metrics() }, s.dir.Path(), s.cfg.Disk.WithDefaults().LowBytes, host.ReadOnly))
 	return func() error {
 		ctx, cancel := s.life.stopContext(ctx, shardsDeadline)
@@ -119,20 +134,15 @@ func (s *storage) startKnown(inDoubt bool) error {
 		}
 		err := s.host.StartReplica(shards.ReplicaSpec{Shard: r.Shard, Replica: r.Replica, Again: true})
 		if missing, ok := errors.AsType[*shards.LogMissingError](err); ok && (missing.Partly || s.replaceable(r.Shard, r.Replica) || !s.isOnlyNode()) {
-			if missing.Partly { // rollbackCheck has already logged it
+			if missing.Partly { // rollback.Check has already logged it
 				continue
 			}
-			s.damaged.add(r)
-			if isLeaving(s.directory.Placement(r.Shard), r.Replica) {
-				s.log.Info("a replica that is being removed has no log, and is not started", "shard_id", uint64(r.Shard), "replica_id", r.Replica)
-			} else {
-				s.log.Error("a replica cannot start and has to be replaced", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "err", missing)
-			}
+			s.repair.ReportMissingLog(r, missing)
 			continue
 		} else if ok {
 			return fmt.Errorf("%s: %w", s.host.LogDir(r.Shard), err)
 		}
-		if err != nil && !errors.As(err, new(*store.DamagedError)) { // see storeRepair
+		if err != nil && !errors.As(err, new(*store.DamagedError)) { // see repair.Rebuilder
 			return err
 		}
 	}
@@ -160,17 +170,6 @@ func (s *storage) shortenLogOf(ctx context.Context, id string, shard shards.Shar
 	})
 }
 
-// distrust prevents a replica from ever starting again.
-func (s *storage) distrust(r datadir.Replica) {
-	if s.host != nil {
-		s.host.Distrust(r.Shard, r.Replica)
-		return
-	}
-	if err := s.dir.DistrustReplica(r.Shard, r.Replica); err != nil {
-		s.log.Error("cannot record that a replica must not start again", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "err", err)
-	}
-}
-
 // transferLeadership hands over all shards. It returns true on success, or if no other node is available.
 func (s *storage) transferLeadership(ctx context.Context) bool {
 	successors := s.peers.successors()
@@ -180,4 +179,50 @@ func (s *storage) transferLeadership(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, yieldTimeout)
 	defer cancel()
 	return s.host.HandOver(ctx, successors) == 0
+}
+
+// setAsideAll sets aside the diverged replicas of a node whose store and host have not started.
+func (s *storage) setAsideAll(ctx context.Context) (err error) {
+	if len(s.dir.Replicas()) == 0 {
+		return nil
+	}
+	st, err := store.Open(s.storeConfig())
+	if errors.As(err, new(*store.DamagedError)) {
+		return fmt.Errorf("the node was removed from the cluster, so move its data directory aside and start it with an empty one: %w", err)
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, st.Close()) }()
+	s.peers.pool = s.peers.newPool(ctx)
+	defer s.peers.pool.Close()
+	cfg := s.hostConfig()
+	cfg.Ask = s.peers.queryReplica
+	h, err := host.Start(ctx, cfg, st, s.dir, prometheus.NewRegistry(), s.log, s.life.fail)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, h.Stop(ctx)) }()
+	for _, r := range s.dir.Replicas() {
+		err := retry(ctx, s.log, "comparing this node's replicas with the cluster's", func(ctx context.Context) error {
+			_, _ = s.peers.refreshDirectory(ctx) // it updates the directory; SetAside fails if that is still too old
+			return s.repair.SetAside(ctx, h, r, func() error { return nil })
+		})
+		if err != nil {
+			return fmt.Errorf("compare shard %d with the cluster: %w", r.Shard, err)
+		}
+	}
+	return nil
+}
+
+// checkSpaceForRebuild implements repair.Rebuilder.CheckSpace.
+func (s *storage) checkSpaceForRebuild(ctx context.Context) error {
+	free, err := s.freeBytes()
+	if err != nil {
+		return err
+	}
+	if free < sizeOf(ctx, s.dir.State())+s.cfg.Disk.WithDefaults().LowBytes {
+		return errors.New("the disk has too little free space for a second copy of the store")
+	}
+	return nil
 }

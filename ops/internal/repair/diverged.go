@@ -1,24 +1,17 @@
-package node
+package repair
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/flotillakv/flotilla/ops/datadir"
 	"github.com/flotillakv/flotilla/ops/internal/setaside"
 	"github.com/flotillakv/flotilla/placement"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
-	"github.com/flotillakv/flotilla/shards/store"
 )
-
-// A node deletes a replica by itself in two cases: placement has removed it from its group, or the node was removed from the
-// cluster and joins again. Both first set the replica aside if it has committed entries that its group lacks.
 
 // dropTimeout limits the removal of a replica's files.
 const dropTimeout = 5 * time.Second
@@ -33,22 +26,26 @@ const (
 	setAsideDelayMax = time.Hour
 )
 
-// setAsideHost is a host that loses no committed entry when it drops a replica.
+// GuardedHost wraps a host so that it loses no committed entry when it drops a replica. life ends when the node stops.
+func (rp *Repairer) GuardedHost(life context.Context, h placement.Host) placement.Host {
+	return setAsideHost{h, rp, life}
+}
+
 type setAsideHost struct {
 	placement.Host
-	storage *storage
+	repairer *Repairer
 	// life ends when the node stops. Copying a large replica takes longer than the agent allows for an action.
 	life context.Context //nolint:containedctx // see above
 }
 
 // DropReplica implements placement.Host.
 func (h setAsideHost) DropReplica(_ context.Context, shard shards.ShardID, replica uint64) error { //nolint:contextcheck // see life
-	s, r := h.storage, datadir.Replica{Shard: shard, Replica: replica}
-	if damage := s.host.Store().Damage(); damage != nil {
+	rp, r := h.repairer, datadir.Replica{Shard: shard, Replica: replica}
+	if damage := rp.cfg.Host().Store().Damage(); damage != nil {
 		return damage // nothing is deleted before the other replicas are verified
 	}
-	pace := func() error { return checkSetAsideRate(s.dir.Path(), shard, time.Now()) }
-	if err := s.setAside(h.life, s.host, r, pace); err != nil {
+	pace := func() error { return checkSetAsideRate(rp.cfg.Dir().Path(), shard, time.Now()) }
+	if err := rp.SetAside(h.life, rp.cfg.Host(), r, pace); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(h.life, dropTimeout)
@@ -56,8 +53,8 @@ func (h setAsideHost) DropReplica(_ context.Context, shard shards.ShardID, repli
 	if err := h.Host.DropReplica(ctx, shard, replica); err != nil {
 		return err
 	}
-	s.damaged.remove(r)
-	s.removeDamagedFiles()
+	rp.Damaged.remove(r)
+	rp.removeDamagedFiles()
 	return nil
 }
 
@@ -79,14 +76,14 @@ func checkSetAsideRate(dataDir string, shard shards.ShardID, now time.Time) erro
 	return nil
 }
 
-// setAside saves a replica outside the store if it has committed entries that its group lacks. pace can postpone that with an error.
-func (s *storage) setAside(ctx context.Context, h *host.Host, r datadir.Replica, pace func() error) error {
+// SetAside saves a replica outside the store if it has committed entries that its group lacks. pace can postpone that with an error.
+func (rp *Repairer) SetAside(ctx context.Context, h *host.Host, r datadir.Replica, pace func() error) error {
 	var members []string
-	for _, other := range s.directory.Placement(r.Shard).GetReplicas() {
-		if other.GetReplicaId() == r.Replica && other.GetNodeId() == s.id() {
+	for _, other := range rp.cfg.Directory.Placement(r.Shard).GetReplicas() {
+		if other.GetReplicaId() == r.Replica && other.GetNodeId() == rp.id() {
 			return fmt.Errorf("the directory does not show yet that replica %d of shard %d was removed", r.Replica, r.Shard)
 		}
-		if other.GetNodeId() != s.id() {
+		if other.GetNodeId() != rp.id() {
 			members = append(members, other.GetNodeId())
 		}
 	}
@@ -94,54 +91,20 @@ func (s *storage) setAside(ctx context.Context, h *host.Host, r datadir.Replica,
 		if err := pace(); err != nil {
 			return err
 		}
-		s.log.Warn("a replica differs from the others, and is being copied", "shard_id", uint64(r.Shard), "replica_id", r.Replica)
-		path, err := setaside.Save(s.dir.Path(), setaside.Replica{
+		rp.cfg.Log.Warn("a replica differs from the others, and is being copied", "shard_id", uint64(r.Shard), "replica_id", r.Replica)
+		path, err := setaside.Save(rp.cfg.Dir().Path(), setaside.Replica{
 			Shard: uint64(r.Shard), Replica: r.Replica, AppliedIndex: d.AppliedIndex, LastWrite: d.LastWrite,
-			SetAside: time.Now(), ClusterID: s.clusterID(),
+			SetAside: time.Now(), ClusterID: rp.cfg.Dir().Identity().ClusterID,
 		}, d.WriteState)
 		if err != nil {
 			return err
 		}
 		if d.RowsDiffer {
-			s.log.Error("a replica was set aside, because its rows differ from those of other replicas", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "file", path)
+			rp.cfg.Log.Error("a replica was set aside, because its rows differ from those of other replicas", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "file", path)
 			return nil
 		}
-		s.log.Error("a replica was set aside, because the cluster has lost writes that it holds: export them with 'flotilla recover --export'",
+		rp.cfg.Log.Error("a replica was set aside, because the cluster has lost writes that it holds: export them with 'flotilla recover --export'",
 			"shard_id", uint64(r.Shard), "replica_id", r.Replica, "applied_index", d.AppliedIndex, "file", path)
 		return nil
 	})
-}
-
-// setAsideAll calls setAside for all replicas of a node whose store and host have not started.
-func (s *storage) setAsideAll(ctx context.Context) (err error) {
-	if len(s.dir.Replicas()) == 0 {
-		return nil
-	}
-	st, err := store.Open(s.storeConfig())
-	if errors.As(err, new(*store.DamagedError)) {
-		return fmt.Errorf("the node was removed from the cluster, so move its data directory aside and start it with an empty one: %w", err)
-	}
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, st.Close()) }()
-	s.peers.pool = s.peers.newPool(ctx)
-	defer s.peers.pool.Close()
-	cfg := s.hostConfig()
-	cfg.Ask = s.peers.queryReplica
-	h, err := host.Start(ctx, cfg, st, s.dir, prometheus.NewRegistry(), s.log, s.life.fail)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, h.Stop(ctx)) }()
-	for _, r := range s.dir.Replicas() {
-		err := retry(ctx, s.log, "comparing this node's replicas with the cluster's", func(ctx context.Context) error {
-			_, _ = s.peers.refreshDirectory(ctx) // it updates the directory; setAside fails if that is still too old
-			return s.setAside(ctx, h, r, func() error { return nil })
-		})
-		if err != nil {
-			return fmt.Errorf("compare shard %d with the cluster: %w", r.Shard, err)
-		}
-	}
-	return nil
 }

@@ -1,4 +1,4 @@
-package node
+package rollback
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -16,37 +17,43 @@ import (
 	"github.com/flotillakv/flotilla/catalog"
 	"github.com/flotillakv/flotilla/internal/waitlock"
 	"github.com/flotillakv/flotilla/ops/datadir"
+	"github.com/flotillakv/flotilla/placement"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
 )
 
-// If a data directory is restored from an older copy, its replicas have forgotten their votes and acknowledgments.
-// One such replica in a quorum can elect a leader that lacks acknowledged writes. These rules prevent that:
-//
-// M1: A replica is isolated until another node reports the boot ID that it has for this node. If the directory has
-// never seen that ID, it is an older copy. In a copied directory, this also applies to replicas that were the only
-// voter, if other nodes are known. Such a replica in an older copy starts only after all other nodes report that
-// they never had the shard.
-//
-// M2: A replica in an older copy is replaced as soon as the other voters form a quorum. It waits as long as the
-// voters that are not copies could form one.
-//
-// M3: If the voters that are not copies cannot form a quorum, waiting does not help. After a grace period for other
-// nodes to start, just enough older copies participate to complete a quorum. An election then needs every
-// participant, so the leader has every entry that any of them has. Nothing on a reachable node is lost.
-//
-// M4: A node that was absent during M3 has a diverging history. It is recorded with a boot ID that its directory
-// has never seen, so its replicas are replaced before they participate. M3 does not apply to it.
-//
-// M3 relies on what each node reports: that others know a later boot ID, or that its files were recreated. The
-// latter is also true of a directory that was moved by copying, until the node has registered again.
+// Config connects a Check to its node.
+type Config struct {
+	// Dir and Host are first called by Start. Host returns nil on a gateway-only node.
+	Dir  func() *datadir.Dir
+	Host func() *host.Host
 
-// rollbackCheck starts the node's replicas according to M1 to M4.
-type rollbackCheck struct {
-	*localNode
-	peers   *peerClient
-	storage *storage
+	Directory *catalog.Directory
+	Log       *slog.Logger
+	// BootID identifies this process.
+	BootID string
+	// DataDir is the configured path of Dir, for log messages.
+	DataDir string
+	// AcceptOlderCopy disables the check. Standalone is set if the node has no peer port.
+	AcceptOlderCopy, Standalone bool
+	// HelloValidFor is how long a node counts as running after it has called this one.
+	HelloValidFor time.Duration
+
+	// KnownAddresses returns the peer addresses of all other nodes.
+	KnownAddresses func() []string
+	// PeerAddress returns the peer address of a node, or "".
+	PeerAddress func(node string) string
+	// Replaceable reports whether a replica's shard is known to have other voters.
+	Replaceable func(shard shards.ShardID, replica uint64) bool
+	// Damaged returns the replicas that have lost their Raft logs.
+	Damaged func() []datadir.Replica
+}
+
+// A Check applies M1 to M4 to a node's replicas. The node calls Start, repeats Resolve until it succeeds, and then calls
+// ResolveFromCatalog and RecordExcluded before it registers. Finish ends the check.
+type Check struct {
+	cfg Config
 	// unresolved is set if some replicas had to wait for other nodes at startup.
 	unresolved bool
 
@@ -70,8 +77,6 @@ const (
 	leftBehind = "left-behind-"
 	// startGracePeriod is the allowed delay between the starts of nodes that were restored together.
 	startGracePeriod = 20 * time.Second
-	// helloValidFor is how long a node counts as running after it has called this one.
-	helloValidFor = 2 * helloTimeout
 )
 
 var (
@@ -79,76 +84,49 @@ var (
 	errOlderCopy   = errors.New("this data directory is an older copy, and its replicas are waiting for other nodes: start them; if they are permanently lost, and you accept losing the writes since the copy, start this node with --accept-older-copy")
 )
 
-// startReplicas starts the existing replicas without consulting the catalog, which may need them for its quorum. A
-// new cluster starts with its system shard.
-func (c *rollbackCheck) startReplicas(context.Context) (func() error, error) {
+// New creates a Check.
+func New(cfg Config) *Check { return &Check{cfg: cfg} }
+
+// Start records this process in the data directory, and isolates the replicas that must wait. It must be called before any
+// replica starts. found has the responses of the nodes that were reachable at startup.
+func (c *Check) Start(found []*internalv1.HelloResponse) error {
 	if err := c.recordStart(); err != nil {
-		return nil, err
+		return err
 	}
-	if !c.cfg.hosts() {
-		return noStop, nil
+	if c.cfg.Host() == nil {
+		return nil
 	}
-	for _, r := range c.dir.Outdated() {
-		c.storage.host.Distrust(r.Shard, r.Replica)
+	for _, r := range c.cfg.Dir().Outdated() {
+		c.cfg.Host().Distrust(r.Shard, r.Replica)
 	}
-	c.unresolved = c.resolve(c.peers.startupResponses) != nil
-	if c.bootstraps && len(c.dir.Replicas()) == 0 {
-		if err := c.storage.host.StartReplica(shards.ReplicaSpec{Shard: shards.SystemShard, Replica: shards.FirstReplica, First: true}); err != nil {
-			return nil, err
-		}
-	} else if err := c.storage.startKnown(c.unresolved && c.dir.IsCopied()); err != nil {
-		return nil, err
-	}
-	return noStop, datadir.EndFounding(c.dir.Path())
+	c.unresolved = c.Resolve(found) != nil
+	return nil
 }
 
+// UnresolvedAtStart reports whether Start left any replica waiting for other nodes.
+func (c *Check) UnresolvedAtStart() bool { return c.unresolved }
+
 // recordStart records that this process uses the data directory.
-func (c *rollbackCheck) recordStart() error {
+func (c *Check) recordStart() error {
 	if c.cfg.AcceptOlderCopy {
-		if err := c.dir.Trust(); err != nil {
+		if err := c.cfg.Dir().Trust(); err != nil {
 			return err
 		}
 	}
-	recorded := c.directory.Node(c.id())
+	recorded := c.cfg.Directory.Node(c.id())
 	if c.isRolledBack(recorded) {
 		recorded = nil // keep the evidence until the replicas are resolved
 	}
-	return c.dir.NoteStart(c.bootID, recorded.GetBootId())
+	return c.cfg.Dir().NoteStart(c.cfg.BootID, recorded.GetBootId())
 }
 
 // isRolledBack reports whether the recorded process ran on a later state of the data directory.
-func (c *rollbackCheck) isRolledBack(recorded *internalv1.NodeRecord) bool {
-	return !c.cfg.AcceptOlderCopy && catalog.SupportedLevel(recorded) >= levelStarts && recorded.GetBootId() != c.bootID && c.dir.IsOlderCopy(recorded.GetBootId())
+func (c *Check) isRolledBack(recorded *internalv1.NodeRecord) bool {
+	return !c.cfg.AcceptOlderCopy && catalog.SupportedLevel(recorded) >= levelStarts && recorded.GetBootId() != c.cfg.BootID && c.cfg.Dir().IsOlderCopy(recorded.GetBootId())
 }
 
-// await polls other nodes until every local replica is resolved.
-func (c *rollbackCheck) await(ctx context.Context) error {
-	if !c.unresolved {
-		return nil
-	}
-	err := retry(ctx, c.log, "checking the data directory with other nodes", func(ctx context.Context) error {
-		addresses := c.peers.knownAddresses()
-		found, err := c.peers.helloAll(ctx, addresses)
-		if len(addresses) > helloFanOutMax { // only a sample was called
-			shardPeers, _ := c.peers.helloAll(ctx, c.shardPeers())
-			found = append(found, shardPeers...)
-		}
-		if err := c.checkGivenUp(found); err != nil {
-			return permanent(err)
-		}
-		if waits := c.resolve(found); waits != nil {
-			return errors.Join(waits, err)
-		}
-		return nil
-	})
-	if err != nil || c.storage.host == nil {
-		return err
-	}
-	return c.storage.startKnown(false)
-}
-
-// isWaiting reports whether any local replica is waiting for other nodes.
-func (c *rollbackCheck) isWaiting() bool {
+// IsWaiting reports whether any local replica is waiting for other nodes.
+func (c *Check) IsWaiting() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, memory := range c.memory {
@@ -159,18 +137,20 @@ func (c *rollbackCheck) isWaiting() bool {
 	return false
 }
 
-// rollbackHost prevents the placement agent from starting replicas that may be from an older copy.
-type rollbackHost struct {
+// GuardedHost returns a host that prevents the placement agent from starting replicas that may be from an older copy.
+func (c *Check) GuardedHost() placement.Host { return guardedHost{c.cfg.Host(), c} }
+
+type guardedHost struct {
 	*host.Host
-	rollback *rollbackCheck
+	check *Check
 }
 
 // StartReplica implements placement.Host.
-func (h rollbackHost) StartReplica(spec shards.ReplicaSpec) error {
-	c := h.rollback
+func (h guardedHost) StartReplica(spec shards.ReplicaSpec) error {
+	c := h.check
 	c.mu.Lock()
 	defer c.mu.Unlock() // otherwise, it could be distrusted between the check and the start
-	if isWaiting(c.memory[spec.Shard]) && c.dir.HasReplica(spec.Shard, spec.Replica) {
+	if isWaiting(c.memory[spec.Shard]) && c.cfg.Dir().HasReplica(spec.Shard, spec.Replica) {
 		return errOlderCopy
 	}
 	return h.Host.StartReplica(spec)
@@ -180,27 +160,27 @@ func isWaiting(m internalv1.Memory) bool {
 	return m == internalv1.Memory_MEMORY_UNSURE || m == internalv1.Memory_MEMORY_OLDER
 }
 
-// resolve admits or distrusts the replicas for which the responses suffice. It isolates the rest, and returns why.
-func (c *rollbackCheck) resolve(found []*internalv1.HelloResponse) error {
-	id := c.dir.Identity()
+// Resolve admits or distrusts the replicas for which the responses suffice. It isolates the rest, and returns why.
+func (c *Check) Resolve(found []*internalv1.HelloResponse) error {
+	id := c.cfg.Dir().Identity()
 	responses := c.responsesByNode(found)
 	for _, other := range responses {
-		c.directory.Seed(other.GetDirectory()) // it lists the replicas
+		c.cfg.Directory.Seed(other.GetDirectory()) // it lists the replicas
 	}
-	recorded := c.directory.Node(id.NodeID)
+	recorded := c.cfg.Directory.Node(id.NodeID)
 	rolledBack, known := c.isRolledBack(recorded), false
 	for _, other := range responses {
 		record := other.GetDirectory().GetNodes()[id.NodeID]
 		rolledBack, known = rolledBack || c.isRolledBack(record), known || record != nil
 	}
-	replicas := c.dir.Replicas()
+	replicas := c.cfg.Dir().Replicas()
 	// An original directory knows whether there are other voters. A copy must ask, if it knows any other node.
-	others := slices.ContainsFunc(replicas, func(r datadir.Replica) bool { return c.replaceable(r.Shard, r.Replica) }) ||
-		c.dir.IsCopied() && len(c.peers.knownAddresses()) > 0
+	others := slices.ContainsFunc(replicas, func(r datadir.Replica) bool { return c.cfg.Replaceable(r.Shard, r.Replica) }) ||
+		c.cfg.Dir().IsCopied() && len(c.cfg.KnownAddresses()) > 0
 	switch {
 	case rolledBack:
 		return c.resolveOlderCopy(responses)
-	case known, !others, recorded == nil, c.cfg.standalone(), c.cfg.AcceptOlderCopy: // a node without a record joins as a new one
+	case known, !others, recorded == nil, c.cfg.Standalone, c.cfg.AcceptOlderCopy: // a node without a record joins as a new one
 		c.admit(replicas, responses)
 		return nil
 	default:
@@ -216,10 +196,10 @@ func (c *rollbackCheck) resolve(found []*internalv1.HelloResponse) error {
 }
 
 // responsesByNode indexes the responses of the cluster's other nodes by node ID.
-func (c *rollbackCheck) responsesByNode(found []*internalv1.HelloResponse) map[string]*internalv1.HelloResponse {
+func (c *Check) responsesByNode(found []*internalv1.HelloResponse) map[string]*internalv1.HelloResponse {
 	responses := make(map[string]*internalv1.HelloResponse)
 	for _, other := range found {
-		if other.GetClusterId() == c.clusterID() && other.GetNodeId() != c.id() {
+		if other.GetClusterId() == c.cfg.Dir().Identity().ClusterID && other.GetNodeId() != c.id() {
 			responses[other.GetNodeId()] = other
 		}
 	}
@@ -227,49 +207,49 @@ func (c *rollbackCheck) responsesByNode(found []*internalv1.HelloResponse) map[s
 }
 
 // isolate disconnects the waiting replicas, and reconnects all others.
-func (c *rollbackCheck) isolate(memory map[shards.ShardID]internalv1.Memory) {
+func (c *Check) isolate(memory map[shards.ShardID]internalv1.Memory) {
 	var waiting []shards.ShardID
 	for shard, m := range memory {
 		if isWaiting(m) {
 			waiting = append(waiting, shard)
 		}
 	}
-	if c.storage.host != nil {
-		c.storage.host.Isolate(waiting)
+	if c.cfg.Host() != nil {
+		c.cfg.Host().Isolate(waiting)
 	}
 }
 
 // admit lets all replicas participate, because the directory is not known to be an older copy.
-func (c *rollbackCheck) admit(replicas []datadir.Replica, responses map[string]*internalv1.HelloResponse) {
+func (c *Check) admit(replicas []datadir.Replica, responses map[string]*internalv1.HelloResponse) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.memory = make(map[shards.ShardID]internalv1.Memory)
 	forgotten := 0
-	if c.dir.IsCopied() {
+	if c.cfg.Dir().IsCopied() {
 		for _, r := range replicas {
 			c.memory[r.Shard] = internalv1.Memory_MEMORY_COPIED
-			if b := c.ballot(r.Shard, responses); c.replaceable(r.Shard, r.Replica) && !b.hasIntactQuorum() {
+			if b := c.ballot(r.Shard, responses); c.cfg.Replaceable(r.Shard, r.Replica) && !b.hasIntactQuorum() {
 				forgotten++
 			}
 		}
 	}
 	if forgotten > 0 {
-		c.log.Warn("this data directory and those of most other nodes are copies, and the cluster continues from them: later writes are lost, unless a running node has them",
+		c.cfg.Log.Warn("this data directory and those of most other nodes are copies, and the cluster continues from them: later writes are lost, unless a running node has them",
 			"data_dir", c.cfg.DataDir, "replicas", forgotten)
 	}
 	c.isolate(c.memory)
 }
 
 // resolveOlderCopy applies M2 to M4 to each replica of an older copy.
-func (c *rollbackCheck) resolveOlderCopy(responses map[string]*internalv1.HelloResponse) error {
+func (c *Check) resolveOlderCopy(responses map[string]*internalv1.HelloResponse) error {
 	c.mu.Lock() // from now on, other nodes see only the result
 	defer c.mu.Unlock()
 	if c.kept == nil {
-		c.log.Error("this data directory is an older copy: its replicas do not participate, and are replaced once a quorum of other nodes is running. Start those nodes. If they are lost, and you accept losing the writes since the copy, start this node with --accept-older-copy",
+		c.cfg.Log.Error("this data directory is an older copy: its replicas do not participate, and are replaced once a quorum of other nodes is running. Start those nodes. If they are lost, and you accept losing the writes since the copy, start this node with --accept-older-copy",
 			"data_dir", c.cfg.DataDir)
 		c.kept, c.excluded = make(map[shards.ShardID]bool), make(map[string]string)
 	}
-	left := strings.HasPrefix(c.directory.Node(c.id()).GetBootId(), leftBehind)
+	left := strings.HasPrefix(c.cfg.Directory.Node(c.id()).GetBootId(), leftBehind)
 	for _, other := range responses {
 		left = left || strings.HasPrefix(other.GetDirectory().GetNodes()[c.id()].GetBootId(), leftBehind)
 	}
@@ -283,22 +263,22 @@ func (c *rollbackCheck) resolveOlderCopy(responses map[string]*internalv1.HelloR
 		switch {
 		case c.kept[r.Shard]:
 			c.memory[r.Shard] = internalv1.Memory_MEMORY_COPIED
-		case outcome == mustBeReplaced && (!early || waited), slices.Contains(c.dir.Outdated(), r), !c.dir.HasReplica(r.Shard, r.Replica), c.storage.host == nil:
+		case outcome == mustBeReplaced && (!early || waited), slices.Contains(c.cfg.Dir().Outdated(), r), !c.cfg.Dir().HasReplica(r.Shard, r.Replica), c.cfg.Host() == nil:
 			c.memory[r.Shard] = internalv1.Memory_MEMORY_REPLACED
-			c.storage.distrust(r)
+			c.distrust(r)
 		case outcome == mayParticipate && (!early || waited) && !left:
 			c.memory[r.Shard], c.kept[r.Shard] = internalv1.Memory_MEMORY_COPIED, true
 			for _, node := range b.absent() {
 				c.excluded[node] = cmp.Or(c.excluded[node], leftBehind+rand.Text())
 			}
-			c.log.Error("most nodes of a shard were restored from older copies, and the shard continues from them: later writes are lost, unless a running node has them",
+			c.cfg.Log.Error("most nodes of a shard were restored from older copies, and the shard continues from them: later writes are lost, unless a running node has them",
 				"shard_id", uint64(r.Shard), "replica_id", r.Replica, "left_behind", b.absent())
 		default:
 			waits = true
 		}
 	}
-	for _, r := range c.dir.Replicas() {
-		if !c.replaceable(r.Shard, r.Replica) && c.mayHaveOtherVoters(r.Shard, responses) {
+	for _, r := range c.cfg.Dir().Replicas() {
+		if !c.cfg.Replaceable(r.Shard, r.Replica) && c.mayHaveOtherVoters(r.Shard, responses) {
 			c.memory[r.Shard], waits = internalv1.Memory_MEMORY_OLDER, true
 		}
 	}
@@ -317,8 +297,8 @@ func (c *rollbackCheck) resolveOlderCopy(responses map[string]*internalv1.HelloR
 
 // mayHaveOtherVoters reports whether a single-voter shard may have gained voters since the copy. It checks the
 // replicas that nodes have, because a node may have stopped before its cached catalog caught up.
-func (c *rollbackCheck) mayHaveOtherVoters(shard shards.ShardID, responses map[string]*internalv1.HelloResponse) bool {
-	for id, node := range c.directory.Nodes() {
+func (c *Check) mayHaveOtherVoters(shard shards.ShardID, responses map[string]*internalv1.HelloResponse) bool {
+	for id, node := range c.cfg.Directory.Nodes() {
 		if id == c.id() || node.GetState() == internalv1.NodeState_NODE_STATE_REMOVED {
 			continue
 		}
@@ -330,9 +310,9 @@ func (c *rollbackCheck) mayHaveOtherVoters(shard shards.ShardID, responses map[s
 }
 
 // ballot collects the states of a shard's voters. The caller must hold mu.
-func (c *rollbackCheck) ballot(shard shards.ShardID, responses map[string]*internalv1.HelloResponse) ballot {
+func (c *Check) ballot(shard shards.ShardID, responses map[string]*internalv1.HelloResponse) ballot {
 	b := ballot{memory: make(map[string]internalv1.Memory)}
-	for _, r := range c.directory.Placement(shard).GetReplicas() {
+	for _, r := range c.cfg.Directory.Placement(shard).GetReplicas() {
 		node := r.GetNodeId()
 		if r.GetState() != internalv1.ReplicaState_REPLICA_STATE_VOTER {
 			continue
@@ -340,7 +320,7 @@ func (c *rollbackCheck) ballot(shard shards.ShardID, responses map[string]*inter
 		b.voters = append(b.voters, node)
 		if response, ok := responses[node]; ok {
 			b.memory[node] = response.GetMemory()[uint64(shard)]
-		} else if time.Since(c.lastHello[node]) < helloValidFor {
+		} else if time.Since(c.lastHello[node]) < c.cfg.HelloValidFor {
 			b.memory[node] = internalv1.Memory_MEMORY_UNSURE // it has just started
 		}
 		if node == c.id() {
@@ -350,18 +330,18 @@ func (c *rollbackCheck) ballot(shard shards.ShardID, responses map[string]*inter
 	return b
 }
 
-// describe adds the state of the local replicas to the Hello response for caller.
-func (c *rollbackCheck) describe(caller string, response *internalv1.HelloResponse) {
-	outdated := append(c.dir.Outdated(), c.storage.damaged.all()...)
+// Describe adds the state of the local replicas to the Hello response for caller.
+func (c *Check) Describe(caller string, response *internalv1.HelloResponse) {
+	outdated := append(c.cfg.Dir().Outdated(), c.cfg.Damaged()...)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.directory.Node(caller) != nil { // this bounds the map
+	if c.cfg.Directory.Node(caller) != nil { // this bounds the map
 		if c.lastHello == nil {
 			c.lastHello = make(map[string]time.Time)
 		}
 		c.lastHello[caller] = time.Now()
 	}
-	for _, r := range c.dir.Replicas() {
+	for _, r := range c.cfg.Dir().Replicas() {
 		response.Shards = append(response.Shards, uint64(r.Shard))
 	}
 	response.Memory = make(map[uint64]internalv1.Memory)
@@ -383,12 +363,12 @@ func (c *rollbackCheck) describe(caller string, response *internalv1.HelloRespon
 	}
 }
 
-// resolveFromCatalog handles a rollback that only the catalog reveals, because no reachable node knew of the later start.
-func (c *rollbackCheck) resolveFromCatalog(recorded *internalv1.NodeRecord, found []*internalv1.HelloResponse) error {
+// ResolveFromCatalog handles a rollback that only the catalog reveals, because no reachable node knew of the later start.
+func (c *Check) ResolveFromCatalog(recorded *internalv1.NodeRecord, found []*internalv1.HelloResponse) error {
 	if !c.isRolledBack(recorded) {
 		return nil
 	}
-	responses, outdated := c.responsesByNode(found), c.dir.Outdated()
+	responses, outdated := c.responsesByNode(found), c.cfg.Dir().Outdated()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var gone []datadir.Replica
@@ -399,22 +379,22 @@ func (c *rollbackCheck) resolveFromCatalog(recorded *internalv1.NodeRecord, foun
 		b := c.ballot(r.Shard, responses)
 		b.memory[c.id()] = internalv1.Memory_MEMORY_OLDER
 		switch outcome := b.review(); {
-		case c.storage.host == nil, outcome == mustBeReplaced: // it cannot participate without a host
+		case c.cfg.Host() == nil, outcome == mustBeReplaced: // it cannot participate without a host
 			gone = append(gone, r)
 		case outcome == mustWait:
 			return errors.New("another node is not sure yet whether its data directory is an older copy")
 		}
 	}
 	for _, r := range gone {
-		c.log.Error("this data directory is an older copy: a replica is discarded and will be replaced",
+		c.cfg.Log.Error("this data directory is an older copy: a replica is discarded and will be replaced",
 			"shard_id", uint64(r.Shard), "replica_id", r.Replica)
-		c.storage.distrust(r)
+		c.distrust(r)
 	}
-	return c.dir.NoteStart(c.bootID, recorded.GetBootId())
+	return c.cfg.Dir().NoteStart(c.cfg.BootID, recorded.GetBootId())
 }
 
-// recordExcluded writes the synthetic boot IDs of M4 to the catalog.
-func (c *rollbackCheck) recordExcluded(ctx context.Context, cat *catalog.Catalog, records *catalog.Records) error {
+// RecordExcluded writes the synthetic boot IDs of M4 to the catalog.
+func (c *Check) RecordExcluded(ctx context.Context, cat *catalog.Catalog, records *catalog.Records) error {
 	c.mu.Lock()
 	without := maps.Clone(c.excluded)
 	c.mu.Unlock()
@@ -437,20 +417,20 @@ func (c *rollbackCheck) recordExcluded(ctx context.Context, cat *catalog.Catalog
 	return nil
 }
 
-// finish marks the data directory as current, after the node has registered.
-func (c *rollbackCheck) finish() error {
+// Finish marks the data directory as current, after the node has registered.
+func (c *Check) Finish() error {
 	c.mu.Lock()
 	c.memory, c.excluded = nil, nil
 	c.mu.Unlock()
-	return c.dir.Settle()
+	return c.cfg.Dir().Settle()
 }
 
-// shardPeers returns the peer addresses of the nodes that share a shard with this node.
-func (c *rollbackCheck) shardPeers() []string {
+// ShardPeers returns the peer addresses of the nodes that share a shard with this node.
+func (c *Check) ShardPeers() []string {
 	addresses := make(map[string]bool)
 	for _, r := range c.replicasOnRecord() {
-		for _, other := range c.directory.Placement(r.Shard).GetReplicas() {
-			if address := c.peers.peerAddress(other.GetNodeId()); address != "" && other.GetNodeId() != c.id() {
+		for _, other := range c.cfg.Directory.Placement(r.Shard).GetReplicas() {
+			if address := c.cfg.PeerAddress(other.GetNodeId()); address != "" && other.GetNodeId() != c.id() {
 				addresses[address] = true
 			}
 		}
@@ -459,14 +439,27 @@ func (c *rollbackCheck) shardPeers() []string {
 }
 
 // replicasOnRecord returns this node's replaceable replicas in the catalog, even if the data directory lacks them.
-func (c *rollbackCheck) replicasOnRecord() (list []datadir.Replica) {
-	for id, placed := range c.directory.Records().GetPlacements() {
+func (c *Check) replicasOnRecord() (list []datadir.Replica) {
+	for id, placed := range c.cfg.Directory.Records().GetPlacements() {
 		for _, r := range placed.GetReplicas() {
 			if r.GetNodeId() == c.id() && r.GetState() != internalv1.ReplicaState_REPLICA_STATE_ADDING &&
-				c.replaceable(shards.ShardID(id), r.GetReplicaId()) {
+				c.cfg.Replaceable(shards.ShardID(id), r.GetReplicaId()) {
 				list = append(list, datadir.Replica{Shard: shards.ShardID(id), Replica: r.GetReplicaId()})
 			}
 		}
 	}
 	return list
 }
+
+// distrust prevents a replica from ever starting again.
+func (c *Check) distrust(r datadir.Replica) {
+	if c.cfg.Host() != nil {
+		c.cfg.Host().Distrust(r.Shard, r.Replica)
+		return
+	}
+	if err := c.cfg.Dir().DistrustReplica(r.Shard, r.Replica); err != nil {
+		c.cfg.Log.Error("cannot record that a replica must not start again", "shard_id", uint64(r.Shard), "replica_id", r.Replica, "err", err)
+	}
+}
+
+func (c *Check) id() string { return c.cfg.Dir().Identity().NodeID }

@@ -1,4 +1,4 @@
-package node
+package repair
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/flotillakv/flotilla/catalog"
+	"github.com/flotillakv/flotilla/ops/datadir"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host"
@@ -21,7 +22,8 @@ const scrubValidFor = time.Hour
 // A quorumCheck finds out whether the node's shards can do without its replicas. Another voter counts if its node has verified the
 // checksums of all its files since the damage was found here, knows of no damage, and has applied everything that is committed.
 type quorumCheck struct {
-	*localNode
+	self    string
+	dir     *datadir.Dir
 	catalog *catalog.Catalog
 	host    *host.Host
 	scrubOf func(ctx context.Context, node string, pass uint64) (*internalv1.ScrubResponse, error)
@@ -49,7 +51,7 @@ func (q *quorumCheck) verify(ctx context.Context) error {
 		q.scrubVoters(ctx, records)
 	}
 	for _, r := range q.dir.Replicas() {
-		err := checkQuorum(records, r.Shard, q.id(), func(id string) error {
+		err := checkQuorum(records, r.Shard, q.self, func(id string) error {
 			if scrub := q.scrubs[id]; scrub == nil {
 				return errors.New("its files are not verified yet")
 			} else if scrub.err != nil {
@@ -70,7 +72,7 @@ func (q *quorumCheck) scrubVoters(ctx context.Context, records *internalv1.Direc
 	var scrubbing sync.WaitGroup
 	for _, own := range q.dir.Replicas() {
 		for _, r := range records.GetPlacements()[uint64(own.Shard)].GetReplicas() {
-			if id := r.GetNodeId(); scrubs[id] == nil && id != q.id() {
+			if id := r.GetNodeId(); scrubs[id] == nil && id != q.self {
 				scrub := cmp.Or(q.scrubs[id], new(peerScrub))
 				scrubs[id] = scrub
 				scrubbing.Go(func() { scrub.err = q.await(ctx, id, scrub) })

@@ -1,4 +1,4 @@
-package node
+package rollback
 
 import (
 	"slices"
@@ -6,7 +6,7 @@ import (
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 )
 
-// ballot holds the rollback state of a shard's voters: see rollback.go.
+// ballot holds the rollback state of a shard's voters.
 type ballot struct {
 	// voters are node IDs.
 	voters []string

@@ -1,0 +1,24 @@
+// Package rollback detects a data directory that is an older copy, and decides which of its replicas may participate.
+// check.go exchanges the state of the replicas with other nodes, and ballot.go decides for one shard.
+//
+// If a data directory is restored from an older copy, its replicas have forgotten their votes and acknowledgments.
+// One such replica in a quorum can elect a leader that lacks acknowledged writes. These rules prevent that:
+//
+// M1: A replica is isolated until another node reports the boot ID that it has for this node. If the directory has
+// never seen that ID, it is an older copy. In a copied directory, this also applies to replicas that were the only
+// voter, if other nodes are known. Such a replica in an older copy starts only after all other nodes report that
+// they never had the shard.
+//
+// M2: A replica in an older copy is replaced as soon as the other voters form a quorum. It waits as long as the
+// voters that are not copies could form one.
+//
+// M3: If the voters that are not copies cannot form a quorum, waiting does not help. After a grace period for other
+// nodes to start, just enough older copies participate to complete a quorum. An election then needs every
+// participant, so the leader has every entry that any of them has. Nothing on a reachable node is lost.
+//
+// M4: A node that was absent during M3 has a diverging history. It is recorded with a boot ID that its directory
+// has never seen, so its replicas are replaced before they participate. M3 does not apply to it.
+//
+// M3 relies on what each node reports: that others know a later boot ID, or that its files were recreated. The
+// latter is also true of a directory that was moved by copying, until the node has registered again.
+package rollback
