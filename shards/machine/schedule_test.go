@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -250,5 +251,39 @@ func TestSchedulesResumeWhenTheTimeIsSetBack(t *testing.T) {
 			got, _ := s.ask(1, &flotillav1.GetQueueRequest{Queue: "q"}).(*flotillav1.GetQueueResponse)
 			require.Equal(t, want[i]*schedules, got.GetQueue().GetReady(), "level %d, step %d", level, i)
 		}
+	}
+}
+
+func TestEndedSchedulesResumeWhenTheTimeIsSetBack(t *testing.T) {
+	t.Parallel()
+	const now = 50 * yearMS
+	hourly, end := &flotillav1.Schedule_Every{Every: durationpb.New(time.Hour)}, timestamppb.New(time.UnixMilli(now+3*hourMS+1))
+	once := &flotillav1.Schedule_At{At: timestamppb.New(time.UnixMilli(now + hourMS))}
+	hours := []uint64{9, 6, 0, 1, 2, 3, 4} // the first correction is still after the end
+	for name, test := range map[string]struct {
+		level    uint32
+		schedule *flotillav1.Schedule
+		sent     []uint64
+	}{
+		"hourly":             {12, &flotillav1.Schedule{When: hourly, EndsAt: end}, []uint64{1, 1, 1, 2, 3, 3, 3}},
+		"hourly at level 11": {11, &flotillav1.Schedule{When: hourly, EndsAt: end}, []uint64{1, 1, 1, 1, 1, 1, 1}},
+		"one-off that ran":   {12, &flotillav1.Schedule{When: once}, []uint64{1, 1, 1, 1, 1, 1, 1}},
+		"missed one-off":     {12, &flotillav1.Schedule{When: once, CatchUp: new(uint32(0))}, []uint64{0, 0, 0, 1, 1, 1, 1}},
+	} {
+		s := newShard(t)
+		s.at(now, 0, raise(test.level))
+		test.schedule.Name, test.schedule.Queue, test.schedule.Overlap = "s", "q", flotillav1.Overlap_OVERLAP_ALLOW
+		require.NoError(t, s.at(now, 0, callOf(t, 1, &flotillav1.PutScheduleRequest{Schedule: test.schedule})).Err)
+		wake := &internalv1.Command{Operation: &internalv1.Command_ExpireLeases{ExpireLeases: &internalv1.ExpireLeases{LeasesMax: 1000, KeysMax: 10}}}
+		var sent []uint64
+		for _, hour := range hours {
+			for range 3 {
+				require.NoError(t, s.at(now+hour*hourMS, s.machine.Clock()+1, wake).Err)
+				s.load()
+			}
+			got, _ := s.ask(1, &flotillav1.GetQueueRequest{Queue: "q"}).(*flotillav1.GetQueueResponse)
+			sent = append(sent, got.GetQueue().GetReady())
+		}
+		require.Equal(t, test.sent, sent, name)
 	}
 }

@@ -10,6 +10,13 @@ import (
 // LevelSetBack is the feature level from which a schedule recomputes its next due time when the wall clock is set back.
 const LevelSetBack = 11
 
+// levelReopen is the feature level from which that also applies to a schedule that has reached its end.
+const levelReopen = 12
+
+// parkedMS is the delay of the timer that an ended schedule keeps: a century. The timer exists only because the state machine finds
+// schedules by their timers when the wall clock is set back.
+const parkedMS = 100 * 365 * 24 * 3600 * 1000
+
 const (
 	// spansMax limits the number of spans (ranges of due times that have already run) that a schedule stores. If there are
 	// more, two neighboring spans are merged. The due times between them then count as already run, so merging can skip runs
@@ -111,7 +118,7 @@ func IsAhead(tx procedure.Tx, timer []byte, nowMS uint64) bool {
 		return false
 	}
 	s.followClock(nowMS)
-	return s.GetWakeMs() > max(s.sentMS(s.GetNextMs()), nowMS)
+	return s.GetNextMs() != 0 && s.GetWakeMs() > max(s.sentMS(s.GetNextMs()), nowMS)
 }
 
 // followClock adjusts the schedule after the wall clock was set back. If the schedule's next due time was computed while the
@@ -125,10 +132,20 @@ func (s *schedule) followClock(now uint64) {
 		s.parseTimes()
 	}
 	next := s.times.after(now)
-	if next == 0 || next >= s.GetNextMs() {
+	if next == 0 || next >= s.GetNextMs() && !s.canReopen() {
 		return
 	}
 	if _, exact := s.tx.Row(spansKey(s.name)); exact || s.GetCoveredMs() == 0 {
 		s.NextMs, s.CoveredMs = next, min(s.GetCoveredMs(), now)
 	}
+}
+
+// canReopen reports whether the schedule has ended, but could run again if the wall clock were set back. A one-off schedule that
+// has run cannot.
+func (s *schedule) canReopen() bool {
+	if s.GetNextMs() != 0 || s.tx.Level() < levelReopen {
+		return false
+	}
+	at := s.times.atMS
+	return at == 0 || !slices.ContainsFunc(s.readSpans(), func(ran span) bool { return ran.first <= at && at <= ran.last })
 }

@@ -79,7 +79,12 @@ func (s *schedule) save() {
 		s.tx.LetSleepOn(s.GetWakeMs(), s.timer(timerDue, 0))
 		s.WakeMs = 0
 	}
-	if s.GetNextMs() != 0 && !s.GetSchedule().GetPaused() {
+	switch {
+	case s.GetSchedule().GetPaused():
+	case s.canReopen():
+		s.WakeMs = s.tx.TimeMS() + parkedMS
+		s.tx.WakeOn(s.GetWakeMs(), s.timer(timerDue, 0))
+	case s.GetNextMs() != 0:
 		s.WakeMs = s.sentMS(s.GetNextMs())
 		if s.sliced { // a schedule that is catching up lets the namespace's other timers go first
 			s.WakeMs = max(s.GetWakeMs(), s.tx.TimeMS())
