@@ -205,6 +205,7 @@ func printDev(env *term.Env, info target.TenantFile, ports []byte, dataDir, head
 	if !env.Terminal { // keep the key out of logs
 		key = "$(cut -d ' ' -f 3 " + term.ShellQuote(header) + ")"
 	}
+	apis := cmp.Or(strings.Join(info.APIURLs, ","), info.APIURL)
 	etcds, trust := cmp.Or(strings.Join(info.EtcdURLs, ","), info.EtcdURL), ""
 	if strings.HasPrefix(info.EtcdURL, "https://") {
 		trust = " --cacert=CA-FILE"
@@ -214,15 +215,15 @@ func printDev(env *term.Env, info target.TenantFile, ports []byte, dataDir, head
 
 In another terminal:
 
-  export FLOTILLA_API_URL=%[1]s
+  export FLOTILLA_API_URL=%[11]s
   export FLOTILLA_API_KEY=%[5]s
-  curl -H @%[9]s -X PUT --data-binary hello $FLOTILLA_API_URL/v1/kv/greeting
-  curl -H @%[9]s $FLOTILLA_API_URL/v1/kv/greeting
+  curl -H @%[9]s -X PUT --data-binary hello %[1]s/v1/kv/greeting
+  curl -H @%[9]s %[1]s/v1/kv/greeting
   %[10]s kv get greeting
   etcdctl --endpoints=%[7]s%[8]s get greeting
 
 Press Ctrl-C to stop.
-`, info.APIURL, ports, info.Tenant, info.Namespace, key, dataDir, etcds, trust, term.ShellQuote(header), term.ProgramName(os.Args[0]))
+`, info.APIURL, ports, info.Tenant, info.Namespace, key, dataDir, etcds, trust, term.ShellQuote(header), term.ProgramName(os.Args[0]), apis)
 }
 
 // runDevCluster runs several independent nodes in this process.

@@ -1,10 +1,13 @@
 package serve
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/flotillakv/flotilla/ops/cli/internal/target"
+	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	"github.com/flotillakv/flotilla/ops/node"
 )
 
@@ -28,4 +31,16 @@ func TestEachNodeHasItsAddresses(t *testing.T) {
 	opts = &devOptions{nodes: 1}
 	opts.config.ListenAPI = "127.0.0.1:7700,127.0.0.1:7710"
 	require.ErrorContains(t, opts.checkConfigs(), "--listen-api has 2 addresses, but --nodes is 1")
+}
+
+// Clients need every node's URL to fail over, but curl accepts only one.
+func TestBannerExportsAllNodes(t *testing.T) {
+	t.Parallel()
+	const first, second = "http://127.0.0.1:7710", "http://127.0.0.1:7720"
+	for want, urls := range map[string][]string{first: nil, first + "," + second: {first, second}} {
+		var out strings.Builder
+		require.NoError(t, printDev(&term.Env{Out: &out}, target.TenantFile{APIURL: first, APIURLs: urls}, nil, "data", "header"))
+		require.Contains(t, out.String(), "export FLOTILLA_API_URL="+want+"\n")
+		require.Equal(t, 2, strings.Count(out.String(), " "+first+"/v1/kv/greeting\n"))
+	}
 }
