@@ -51,7 +51,7 @@ func TestEquivalentPermissionsKeepTheKey(t *testing.T) {
 	}
 }
 
-func TestEquivalentValuesAreNotChanges(t *testing.T) {
+func TestEquivalentValues(t *testing.T) {
 	w := newWorkspace(t)
 	public, _, err := ed25519.GenerateKey(nil)
 	require.NoError(t, err)
@@ -101,7 +101,10 @@ func TestEquivalentValuesAreNotChanges(t *testing.T) {
 	w.edit(`["127.0.0.1", "2001:db8::/32"]`, `["127.0.0.1/32", "2001:DB8::/33", "2001:db8:8000::/33"]`)
 	w.edit(`indent      = ""`, `indent = "  "`)
 	w.edit("x-t", "X-T")
-	require.Empty(t, w.plan())
+	require.Equal(t, map[string]string{
+		"flotilla_issuer.a": "rules", "flotilla_sso_provider.a": "roles", "flotilla_allow_list.a": "ranges", "flotilla_api_key.a": "allow_list",
+		"flotilla_push_target.a": "headers",
+	}, w.plan(), "collections are updated in place, and strings keep their spelling")
 
 	t.Log("another change can be applied while the spellings differ")
 	w.edit("secret_headers_wo_version = 1", "secret_headers_wo_version = 2")
@@ -120,6 +123,56 @@ func TestEquivalentValuesAreNotChanges(t *testing.T) {
 		"flotilla_push_target.a": "headers", "flotilla_schedule.a": "cron", "flotilla_config_document.a": "body schema",
 	}, w.plan())
 	w.apply()
+}
+
+func TestRespelledCollectionsWithUnknownValuesApplyOnce(t *testing.T) {
+	w := newWorkspace(t)
+	w.write("main.tf", fmt.Sprintf(`
+		resource "terraform_data" "late" {
+			input            = "127.0.0.2"
+			triggers_replace = "first"
+		}
+		locals {
+			late        = terraform_data.late.output
+			permissions = [for action in ["read", "write"] : { actions = [action], prefix = local.late }]
+			rules       = [for sub in ["a", "b"] : { claims = { sub = sub }, permissions = local.permissions }]
+			ranges      = ["127.0.0.1", local.late]
+		}
+		resource "flotilla_issuer" "a" {
+			name   = "a"
+			issuer = "https://127.0.0.1:1"
+			rules  = local.rules
+		}
+		resource "flotilla_sso_provider" "a" {
+			issuer = %q
+			client_id = "a"
+			client_secret_wo = "a"
+			client_secret_wo_version = 1
+			roles = [for rule in local.rules : merge(rule, { name = rule.claims.sub })]
+		}
+		resource "flotilla_allow_list" "a" { ranges = local.ranges }
+		resource "flotilla_api_key" "a" { allow_list = local.ranges }
+		resource "flotilla_api_key" "replaced" { permissions = local.permissions }
+		resource "flotilla_api_key" "created_first" {
+			permissions = local.permissions
+			lifecycle { create_before_destroy = true }
+		}
+		resource "flotilla_push_target" "a" {
+			queue = "a"
+			url = "http://127.0.0.1:1"
+			headers = { x-team = local.late }
+		}`, newIdentityProvider(t)))
+	w.apply()
+	w.edit(`"first"`, `"second"`) // the output is unknown during the plan, and then has the same value
+	w.edit(`["read", "write"]`, `["write", "read"]`)
+	w.edit(`["a", "b"]`, `["b", "a"]`)
+	w.edit(`"127.0.0.1"`, `"127.0.0.1/32"`)
+	w.edit("x-team", "X-Team")
+	w.apply()
+
+	t.Log("another spelling on the server is not drift")
+	w.cli("allowlist add 127.0.0.1")
+	require.Empty(t, w.plan())
 }
 
 // Terraform normalizes the server's "e" and combining accent to one character.

@@ -7,7 +7,6 @@ import (
 
 	"github.com/hashicorp/terraform-plugin-framework-validators/setvalidator"
 	"github.com/hashicorp/terraform-plugin-framework/resource/schema"
-	"github.com/hashicorp/terraform-plugin-framework/resource/schema/planmodifier"
 	"github.com/hashicorp/terraform-plugin-framework/types"
 
 	"github.com/flotillakv/flotilla/ops/terraform/internal/api"
@@ -26,7 +25,6 @@ func (*allowList) schema() schema.Schema {
 			"ranges": schema.SetAttribute{
 				Description: "Addresses and CIDR ranges. They must include the machine that runs Terraform.",
 				ElementType: types.StringType, Required: true, Validators: append(noEmptyElements(), setvalidator.SizeAtLeast(1)),
-				PlanModifiers: []planmodifier.Set{equivalence[[]string](sameRanges)},
 			},
 			"version": versionAttribute(),
 		},
@@ -42,7 +40,8 @@ func (l *allowList) check(context.Context, *api.Client, *allowList) error {
 
 func (l *allowList) read(ctx context.Context, c *api.Client) error {
 	got, err := c.Settings.GetAllowList(ctx, &flotillav1.GetAllowListRequest{})
-	if l.Ranges, l.Version = stringSet(got.GetAllowList().GetRanges()), got.GetAllowList().GetVersion(); len(l.Ranges) == 0 {
+	ranges := stringSet(got.GetAllowList().GetRanges())
+	if l.Ranges, l.Version = keepSpelling(l.Ranges, ranges, sameRanges), got.GetAllowList().GetVersion(); len(ranges) == 0 {
 		return cmp.Or(err, errNotFound)
 	}
 	return nil

@@ -48,7 +48,6 @@ func (*apiKey) schema() schema.Schema {
 	permissions.Required, permissions.Optional = false, true
 	permissions.PlanModifiers = []planmodifier.List{equivalence[[]permission](samePermissions), listplanmodifier.RequiresReplaceIf(changesAccess, "", "")}
 	addresses := setArgument("The addresses and CIDR ranges that may use the key. If the provider's `api_key` has an allow-list, that list is the default.")
-	addresses.PlanModifiers = []planmodifier.Set{equivalence[[]string](sameRanges)}
 	aws := boolArgument("Also generates an AWS access key for SQS clients. Turning it on replaces the key, unless that was imported.")
 	aws.PlanModifiers = []planmodifier.Bool{boolplanmodifier.RequiresReplaceIf(lacksAWSKey, "", "")}
 	return schema.Schema{
@@ -143,7 +142,7 @@ func (k *apiKey) read(ctx context.Context, c *api.Client) error {
 	if err != nil {
 		return err
 	}
-	k.Description, k.AllowList = got.GetDescription(), stringSet(got.GetAllowList())
+	k.Description, k.AllowList = got.GetDescription(), keepSpelling(k.AllowList, stringSet(got.GetAllowList()), sameRanges)
 	k.readLimits(got.GetLimits())
 	readTime(&k.ExpiresAt, got.GetExpireTime())
 	if stored := readPermissions(got.GetPermissions()); !samePermissions(k.Permissions, stored) { // the server spells out full access

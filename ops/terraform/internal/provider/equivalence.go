@@ -3,6 +3,7 @@ package provider
 import (
 	"context"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -16,8 +17,19 @@ import (
 	"github.com/flotillakv/flotilla/tenancy"
 )
 
-// equivalence is to a list, set or map what a format is to a string. It reports whether two values have the same effect,
-// in which case the plan keeps the prior value.
+// keepSpelling returns the state's list, set or map if the server's has the same effect, so that a refresh reports no drift.
+func keepSpelling[T any](state, server T, same func(a, b T) bool) T {
+	if !reflect.ValueOf(state).IsNil() && same(state, server) { // the state is nil during an import
+		return state
+	}
+	return server
+}
+
+// equivalence is to a list what a format is to a string. It reports whether two values have the same effect, in which case the
+// plan keeps the prior value.
+//
+// Use it only for an argument whose change replaces the resource. A partly unknown list must be planned as it is written. Terraform
+// plans an update again during the apply, when the list is known, and fails if the provider then returns the prior spelling.
 type equivalence[T any] func(a, b T) bool
 
 // Description implements planmodifier.Describer.
@@ -28,20 +40,6 @@ func (e equivalence[T]) MarkdownDescription(ctx context.Context) string { return
 
 // PlanModifyList implements planmodifier.List.
 func (e equivalence[T]) PlanModifyList(ctx context.Context, req planmodifier.ListRequest, resp *planmodifier.ListResponse) {
-	if e.keeps(ctx, req.StateValue, req.PlanValue) {
-		resp.PlanValue = req.StateValue
-	}
-}
-
-// PlanModifySet implements planmodifier.Set.
-func (e equivalence[T]) PlanModifySet(ctx context.Context, req planmodifier.SetRequest, resp *planmodifier.SetResponse) {
-	if e.keeps(ctx, req.StateValue, req.PlanValue) {
-		resp.PlanValue = req.StateValue
-	}
-}
-
-// PlanModifyMap implements planmodifier.Map.
-func (e equivalence[T]) PlanModifyMap(ctx context.Context, req planmodifier.MapRequest, resp *planmodifier.MapResponse) {
 	if e.keeps(ctx, req.StateValue, req.PlanValue) {
 		resp.PlanValue = req.StateValue
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/hashicorp/terraform-plugin-framework/path"
 	"github.com/hashicorp/terraform-plugin-framework/resource"
 	"github.com/hashicorp/terraform-plugin-framework/resource/schema"
-	"github.com/hashicorp/terraform-plugin-framework/resource/schema/planmodifier"
 	"github.com/hashicorp/terraform-plugin-framework/schema/validator"
 	"github.com/hashicorp/terraform-plugin-framework/types"
 
@@ -47,7 +46,7 @@ func (*issuer) schema() schema.Schema {
 			"jwks":     formatted(jsonFormat, nullableArgument("The public keys as a JSON Web Key Set. By default, they are fetched from the issuer.")),
 			"rules": schema.ListNestedAttribute{
 				Description: "A token gets the permissions of every rule that it matches.", Required: true,
-				Validators: []validator.List{listvalidator.NoNullValues()}, PlanModifiers: []planmodifier.List{equivalence[[]issuerRule](sameRules)},
+				Validators:   []validator.List{listvalidator.NoNullValues()},
 				NestedObject: schema.NestedAttributeObject{Attributes: ruleAttributes()},
 			},
 			"version": versionAttribute(),
@@ -112,11 +111,13 @@ func (i *issuer) read(ctx context.Context, c *api.Client) error {
 		return cmp.Or(err, errNotFound)
 	}
 	got := list.GetIssuers()[at]
-	i.Issuer, i.JWKS, i.Version, i.Rules = got.GetIssuer(), nullIfEmpty(got.GetJwks()), list.GetVersions()[i.Name], nil
+	i.Issuer, i.JWKS, i.Version = got.GetIssuer(), nullIfEmpty(got.GetJwks()), list.GetVersions()[i.Name]
 	i.Audience = types.StringValue(got.GetAudience())
+	var rules []issuerRule
 	for _, rule := range got.GetRules() {
-		i.Rules = append(i.Rules, issuerRule{Claims: rule.GetClaims(), Permissions: readPermissions(rule.GetPermissions())})
+		rules = append(rules, issuerRule{Claims: rule.GetClaims(), Permissions: readPermissions(rule.GetPermissions())})
 	}
+	i.Rules = keepSpelling(i.Rules, rules, sameRules)
 	return nil
 }
 

@@ -15,7 +15,6 @@ import (
 	"github.com/hashicorp/terraform-plugin-framework/path"
 	"github.com/hashicorp/terraform-plugin-framework/resource"
 	"github.com/hashicorp/terraform-plugin-framework/resource/schema"
-	"github.com/hashicorp/terraform-plugin-framework/resource/schema/planmodifier"
 	"github.com/hashicorp/terraform-plugin-framework/schema/validator"
 	"github.com/hashicorp/terraform-plugin-framework/types"
 
@@ -55,15 +54,13 @@ const (
 )
 
 func (*pushTarget) schema() schema.Schema {
-	headers := mapArgument("Request headers that are not secret.", types.StringType)
-	headers.PlanModifiers = []planmodifier.Map{equivalence[map[string]string](sameHeaders)}
 	return schema.Schema{
 		Description: "A URL to which the cluster sends a queue's messages. Import ID: `NAMESPACE/QUEUE`.",
 		Attributes: map[string]schema.Attribute{
 			"namespace":    namespaceArgument(),
 			"queue":        nameArgument("The queue's name."),
 			"url":          requiredArgument("The HTTPS URL."),
-			"headers":      headers,
+			"headers":      mapArgument("Request headers that are not secret.", types.StringType),
 			"timeout":      durationArgument("The timeout of each request.", "30s"),
 			"concurrency":  countArgument("The limit for concurrent requests.", 10, 1),
 			"retry_period": durationArgument("How long to retry a message before it is dead-lettered.", "3d"),
@@ -152,7 +149,7 @@ func (p *pushTarget) read(ctx context.Context, c *api.Client) error {
 		return err
 	}
 	target, s := got.GetTarget(), got.GetTarget().GetSettings()
-	p.URL, p.Headers, p.Concurrency = s.GetUrl(), emptyIfNil(s.GetHeaders()), s.GetConcurrency()
+	p.URL, p.Headers, p.Concurrency = s.GetUrl(), keepSpelling(p.Headers, emptyIfNil(s.GetHeaders()), sameHeaders), s.GetConcurrency()
 	readDuration(&p.Timeout, s.GetTimeout(), "")
 	readDuration(&p.RetryPeriod, s.GetRetryPeriod(), "")
 	readDuration(&p.BackoffMin, s.GetBackoffMin(), "")

@@ -15,7 +15,6 @@ import (
 	"github.com/hashicorp/terraform-plugin-framework-validators/setvalidator"
 	"github.com/hashicorp/terraform-plugin-framework-validators/stringvalidator"
 	"github.com/hashicorp/terraform-plugin-framework/resource/schema"
-	"github.com/hashicorp/terraform-plugin-framework/resource/schema/planmodifier"
 	"github.com/hashicorp/terraform-plugin-framework/schema/validator"
 	"github.com/hashicorp/terraform-plugin-framework/types"
 
@@ -83,7 +82,7 @@ func (*ssoProvider) schema() schema.Schema {
 			"session_lifetime":         durationArgument("How long a session lasts.", sessionLifetimeDefault),
 			"roles": schema.ListNestedAttribute{
 				Description: "A person gets every role that matches.", Required: true, NestedObject: schema.NestedAttributeObject{Attributes: role},
-				Validators: []validator.List{listvalidator.NoNullValues()}, PlanModifiers: []planmodifier.List{equivalence[[]ssoRole](sameRoles)},
+				Validators: []validator.List{listvalidator.NoNullValues()},
 			},
 			"compatibility": schema.SingleNestedAttribute{
 				Description: "Workarounds for some providers. If you omit it, the current workarounds are kept.", Optional: true,
@@ -160,11 +159,13 @@ func (p *ssoProvider) read(ctx context.Context, c *api.Client) error {
 		return cmp.Or(err, errNotFound)
 	}
 	p.Issuer, p.ClientID, p.Scopes = got.GetIssuer(), got.GetClientId(), stringSet(got.GetScopes())
-	p.NameClaim, p.Version, p.Roles = cmp.Or(got.GetNameClaim(), nameClaimDefault), response.GetVersion(), []ssoRole{}
+	p.NameClaim, p.Version = cmp.Or(got.GetNameClaim(), nameClaimDefault), response.GetVersion()
 	readDuration(&p.SessionLifetime, got.GetSessionLifetime(), sessionLifetimeDefault)
+	roles := []ssoRole{}
 	for _, role := range got.GetRoles() {
-		p.Roles = append(p.Roles, ssoRole{Name: role.GetName(), Claims: role.GetClaims(), Permissions: readPermissions(role.GetPermissions())})
+		roles = append(roles, ssoRole{Name: role.GetName(), Claims: role.GetClaims(), Permissions: readPermissions(role.GetPermissions())})
 	}
+	p.Roles = keepSpelling(p.Roles, roles, sameRoles)
 	if p.Compatibility != nil {
 		p.Compatibility = &ssoCompatibility{got.GetCompatibility().GetSkipUserinfo(), stringSet(got.GetCompatibility().GetOmitScopes())}
 	}
