@@ -61,7 +61,7 @@ func onQueue(do queueAction) handler {
 			return nil, missing("QueueUrl")
 		}
 		url := strings.TrimSuffix(req.QueueURL, "/")
-		name := url[strings.LastIndexByte(url, '/')+1:]
+		name := nativeName(url[strings.LastIndexByte(url, '/')+1:])
 		if !isQueueName(name) {
 			return nil, c.noSuchQueue()
 		}
@@ -135,11 +135,11 @@ func (c *call) urlOf(name string) string {
 	if c.request.TLS != nil || c.request.Header.Get("X-Forwarded-Proto") == "https" {
 		scheme = "https"
 	}
-	return scheme + "://" + c.request.Host + "/" + c.account() + "/" + name
+	return scheme + "://" + c.request.Host + "/" + c.account() + "/" + clientName(name)
 }
 
 func (c *call) arnOf(name string) string {
-	return "arn:aws:sqs:" + c.cfg.Region + ":" + c.account() + ":" + name
+	return "arn:aws:sqs:" + c.cfg.Region + ":" + c.account() + ":" + clientName(name)
 }
 
 // nameInARN returns the queue name in a well-formed ARN. As in URLs, the other parts are ignored.
@@ -148,7 +148,7 @@ func nameInARN(arn string) (name string, ok bool) {
 	if len(parts) != 6 || parts[0] != "arn" || parts[2] != "sqs" || parts[5] == "" {
 		return "", false
 	}
-	return parts[5], true
+	return nativeName(parts[5]), true
 }
 
 // requestID derives a request ID from the invocation ID that AWS SDKs send with every attempt of a call, which makes retries

@@ -93,7 +93,7 @@ func (c *call) withQueue(ctx context.Context, name string, action tenancy.Action
 	if err := c.principal.Check(action, c.namespace, tenancy.OneKey([]byte(name))); err != nil {
 		return err
 	}
-	if q, ok := c.known.get(c.ref(name)); ok {
+	if q, ok := c.known.get(c.ref(name)); ok && q.version != 0 { // the shard does not check version 0
 		err := do(q, false)
 		if !refusedFor(err, flotillav1.Reason_REASON_VERSION_MISMATCH) && !errors.As(err, new(*faultError)) && !errors.Is(err, errUnconfirmed) {
 			return err

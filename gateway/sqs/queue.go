@@ -1,6 +1,7 @@
 package sqs
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"maps"
@@ -18,8 +19,6 @@ import (
 )
 
 const (
-	nameCharsMax = 80
-	fifoSuffix   = ".fifo"
 	// purgedNote is the name of the queue note that records when the queue was last purged.
 	purgedNote = notePrefix + "purged"
 	// resultsMax limits the number of queues in a list response. pagesMax limits how many pages of ListQueues results are scanned
@@ -38,19 +37,9 @@ type queue struct {
 	state    *flotillav1.Queue
 }
 
-// isWord reports whether text is 1 to 80 letters, digits, hyphens and underscores, as SQS requires of names.
-func isWord(text string) bool {
-	return text != "" && len(text) <= nameCharsMax && !strings.ContainsFunc(text, func(r rune) bool { return !isAlphanumeric(r) && r != '-' && r != '_' })
-}
-
-func isAlphanumeric(r rune) bool {
-	return 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9'
-}
-
-// isQueueName reports whether a queue name is valid in SQS. Queues with other names cannot be accessed through this protocol.
-func isQueueName(name string) bool {
-	return len(name) <= nameCharsMax && isWord(strings.TrimSuffix(name, fifoSuffix))
-}
+// exists reports whether SQS clients can use the queue. A default dead-letter queue is stored only while it has messages or
+// settings. It always counts as existing, so that its consumers keep polling after they have emptied it.
+func (q *queue) exists() bool { return q.version != 0 || hasAlias(q.name) }
 
 func (c *call) noSuchQueue() error {
 	if c.form == queryForm {
@@ -80,7 +69,7 @@ func (c *call) read(ctx context.Context, name string) (*queue, error) {
 // existing reads a queue, and fails if it does not exist.
 func (c *call) existing(ctx context.Context, name string) (*queue, error) {
 	q, err := c.read(ctx, name)
-	if err == nil && q.version == 0 {
+	if err == nil && !q.exists() {
 		return nil, c.noSuchQueue()
 	}
 	return q, err
@@ -198,7 +187,7 @@ func (c *call) getQueueURL(ctx context.Context, req *request) (result, error) {
 	if err != nil {
 		return nil, err
 	}
-	if q.version == 0 {
+	if !q.exists() {
 		c.known.remove(c.ref(q.name))
 		return nil, c.noSuchQueue()
 	}
@@ -220,7 +209,7 @@ func (c *call) purgeQueue(ctx context.Context, name string, _ *request) (result,
 		return nil, err
 	}
 	if last, err := time.Parse(time.RFC3339, q.notes[purgedNote]); err == nil && time.Since(last).Abs() < time.Minute {
-		return nil, purgeInProgress.with("Only one PurgeQueue operation on %s is allowed every 60 seconds.", name)
+		return nil, purgeInProgress.with("Only one PurgeQueue operation on %s is allowed every 60 seconds.", clientName(name))
 	}
 	if err := c.purge(ctx, name, false); err != nil {
 		return nil, err
@@ -260,7 +249,9 @@ func (c *call) listSources(ctx context.Context, name string, req *request) (resu
 
 // sourceOf returns a filter that matches the queues whose dead-letter queue has the given name.
 func sourceOf(name string) func(*flotillav1.Queue) bool {
-	return func(q *flotillav1.Queue) bool { return q.GetSettings().GetDeadLetterQueue() == name }
+	return func(q *flotillav1.Queue) bool {
+		return cmp.Or(q.GetSettings().GetDeadLetterQueue(), q.GetName()+deadSuffix) == name
+	}
 }
 
 // list returns one page of the URLs of matching queues, and the token for the next page. As in SQS, a page that reaches the
@@ -280,12 +271,13 @@ func (c *call) list(ctx context.Context, req *request, wanted func(*flotillav1.Q
 	}
 
 	urls = []string{}
-	if prefix := req.QueueNamePrefix; len(prefix) > nameCharsMax || !utf8.ValidString(prefix) {
+	prefix := nativePrefix(req.QueueNamePrefix)
+	if len(prefix) > nameCharsMax+len(deadSuffix) || !utf8.ValidString(prefix) {
 		return urls, "", nil
 	}
 
 	for range pagesMax {
-		page, err := route.Do[*flotillav1.ListQueuesResponse](ctx, c.exec, &flotillav1.ListQueuesRequest{Namespace: c.namespace, Prefix: req.QueueNamePrefix, After: after})
+		page, err := route.Do[*flotillav1.ListQueuesResponse](ctx, c.exec, &flotillav1.ListQueuesRequest{Namespace: c.namespace, Prefix: prefix, After: after})
 		if err != nil {
 			return nil, "", err
 		}
@@ -309,8 +301,8 @@ func (c *call) list(ctx context.Context, req *request, wanted func(*flotillav1.Q
 }
 
 // tokenAfter returns a pagination token that continues the listing after the named queue. As in SQS, the token encodes the
-// queue's URL.
-func (c *call) tokenAfter(name string) string { return blob(c.urlOf(name)).String() }
+// queue's URL, but with its native name.
+func (c *call) tokenAfter(name string) string { return blob(c.urlOf("") + name).String() }
 
 // nameInToken returns the queue name from the URL in a decoded pagination token. The name may contain slashes, because
 // QueueService allows them in queue names.

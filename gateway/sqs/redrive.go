@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 const (
@@ -48,6 +49,9 @@ func (c *call) setRedrivePolicy(ctx context.Context, q *queue, text string) erro
 		return refuse("Redrive policy is not a valid JSON map.")
 	}
 	name, isARN := nameInARN(p.Target)
+	if current := q.settings.GetDeadLetterQueue(); strings.HasSuffix(p.Target, ":"+current) {
+		name = current // a native client may have chosen a name that looks like an alias
+	}
 	count, err := strconv.Atoi(p.Count.String())
 	switch {
 	case p.Target == "":
@@ -65,7 +69,7 @@ func (c *call) setRedrivePolicy(ctx context.Context, q *queue, text string) erro
 		switch {
 		case err != nil:
 			return err
-		case target.version == 0:
+		case !target.exists():
 			return refuse("Dead letter target does not exist.")
 		case target.settings.GetFifo() != q.settings.GetFifo():
 			return refuse("Dead-letter queue must be same type of queue as the source.")

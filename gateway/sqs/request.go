@@ -101,6 +101,7 @@ func (f form) read(r *http.Request, body []byte, req *request) (action string, e
 	if req.QueueURL == "" { // older clients send the request to the queue's URL instead
 		req.QueueURL = strings.Trim(r.URL.Path, "/")
 	}
+	req.QueueName = nativeName(req.QueueName)
 	return action, err
 }
 

@@ -64,10 +64,10 @@ func (c *call) isMissing(ctx context.Context, name string) bool {
 	if err != nil {
 		return false
 	}
-	if q.version != 0 {
+	if q.exists() {
 		c.remember(q)
 	}
-	return q.version == 0
+	return !q.exists()
 }
 
 // respondThrottled responds to a throttled poll once throttledWaitMin has passed since the call began. It responds
