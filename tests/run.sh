@@ -90,6 +90,7 @@ passed=$(grep -c '^ok' "$logs/results")
 if [ "$passed" != "$started" ]; then
 	# The first errors are repeated here, because a CI system may keep only the end of a long log.
 	printf '\nFirst errors:\n'
+	output | grep -aE -m1 -A40 'WARNING: DATA RACE|The fake clock has stopped' | grep -aE 'RACE|clock has|oroutine|\.go:' | sed -E 's/^\s+/  /' | cut -c1-200
 	output | grep -aE -A8 'Error Trace:|TempDir RemoveAll|^(panic|fatal error|FAIL|ERROR): |^✖ failing tests' | head -n 60 | cut -c1-300
 fi
 list Failed 's/^=== FAIL: (.*) \(.*/  \1/p' 's/^ *✖ ([^ ].*) \([0-9.]+ms\).*/  TypeScript: \1/p' 's/^(FAIL|ERROR): (\w+ \(.*\)).*/  Python: \2/p'
