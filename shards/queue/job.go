@@ -49,6 +49,8 @@ func isFinished(state flotillav1.JobState) bool { return state >= jobDone }
 type job struct {
 	id uint64
 	*internalv1.JobRecord
+	// retryMS is when the job's FIFO group retries it, in Unix milliseconds. Only findJob sets it.
+	retryMS uint64
 }
 
 // liveJob returns the record of a job whose message is still stored, or nil.
@@ -61,7 +63,7 @@ func liveJob(rows procedure.Reader, id uint64) *job {
 		return nil
 	}
 	procedure.Charge(rows, jobUnits+len(record.GetFailures()))
-	return &job{id, record}
+	return &job{id: id, JobRecord: record}
 }
 
 // jobID returns the ID of a tracked message, and 0 for any other message.
@@ -84,7 +86,7 @@ func (q *queue) newJob(sent *flotillav1.NewMessage, m *flotillav1.Message) *job 
 	}
 	procedure.Charge(q.rows, 2*jobUnits)
 	m.Tracked = true
-	j := &job{m.GetId(), &internalv1.JobRecord{
+	j := &job{id: m.GetId(), JobRecord: &internalv1.JobRecord{
 		Queue: q.name, Secret: q.secretFor(m.GetId()), SentMs: q.tx.TimeMS(), RetentionMs: ms(q.GetSettings().GetJobRetention()),
 	}}
 	if sent.GetDedupId() != "" || sent.GetUniqueKey() != "" {

@@ -56,6 +56,9 @@ func getJob(rows procedure.Rows, req *flotillav1.GetJobRequest) (response *floti
 
 // findJob returns a job that was sent to this queue or is held by it, or nil. The caller must not store the record.
 func (q *queue) findJob(id uint64) *job {
+	if id == 0 {
+		return nil
+	}
 	if j := liveJob(q.rows, id); j != nil {
 		holder := q
 		if j.currentQueue() != q.name {
@@ -66,23 +69,39 @@ func (q *queue) findJob(id uint64) *job {
 		}
 		if holder.GetLife() != j.GetLife() { // the purge has not reached the message yet (Q4)
 			j.end(jobEnd{state: jobCanceled, reason: reasonPurged}, 0)
+		} else if j.GetState() == jobReady && holder.GetSettings().GetFifo() {
+			holder.addGroupState(j)
 		}
 		return j
 	}
 	for state := jobDone; state <= jobExpired; state++ {
 		if record := procedure.ReadRow[internalv1.JobRecord](q.rows, finishedKey(q.name, state, id)); record != nil {
 			record.Queue = q.name
-			return &job{id, record}
+			return &job{id: id, JobRecord: record}
 		}
 	}
 	return nil
+}
+
+// addGroupState shows whether a ready job is waiting for a retry, or its group has stopped. A FIFO queue stores both in the lane.
+func (q *queue) addGroupState(j *job) {
+	id, place := laneAndPlace(j.GetLocation())
+	l := procedure.ReadRow[internalv1.QueueLane](q.rows, q.laneKey(id))
+	switch {
+	case l.GetStopped():
+		j.Reason = "its group is stopped until it is resumed"
+	case l.GetHeldUntilMs() != 0 && place == (&lane{QueueLane: l}).next():
+		if j.State = jobDelayed; l.GetHeldByCalendar() {
+			j.retryMS = l.GetHeldUntilMs()
+		}
+	}
 }
 
 func (j *job) describe() *flotillav1.Job {
 	described := &flotillav1.Job{
 		Id: j.id, Queue: j.GetQueue(), State: j.GetState(), Attempts: j.GetAttempts(), Failures: j.GetFailures(),
 		SentAt: timeIfSet(j.GetSentMs()), StartedAt: timeIfSet(j.GetStartedMs()), FinishedAt: timeIfSet(j.GetFinishedMs()),
-		Progress: j.GetProgress(), Result: j.GetResult(), Reason: j.GetReason(), ReplacedBy: j.GetReplacedBy(),
+		Progress: j.GetProgress(), Result: j.GetResult(), Reason: j.GetReason(), ReplacedBy: j.GetReplacedBy(), DueAt: timeIfSet(j.retryMS),
 	}
 	if j.GetLife() != 0 {
 		described.CurrentQueue = j.currentQueue()
@@ -144,21 +163,31 @@ func (q *queue) jobPrefixes(state flotillav1.JobState) [][]byte {
 		return [][]byte{q.key(deliveryRows, 0)}
 	case state == jobReady && q.GetReady() > 0:
 		return [][]byte{q.key(messageRows, 0)}
+	case state == jobDelayed && q.GetSettings().GetFifo(): // a job that waits for a retry is the first in its lane
+		return [][]byte{q.key(momentRows, 0), q.key(deliveryRows, 0), q.key(laneRows, 0)}
 	case state == jobDelayed && q.GetDelayed() > 0: // an after_lease message is in a delivery
 		return [][]byte{q.key(momentRows, 0), q.key(deliveryRows, 0)}
 	}
 	return nil
 }
 
-// candidates returns the messages to which a row under one of the jobPrefixes refers. Only their Job and Number are of use.
-func candidates(prefix, key, row []byte) []*internalv1.QueueDelivered {
-	switch {
+// candidates returns the messages to which a row under one of the jobPrefixes refers, and the size of any further row that it has
+// read. Only their Job and Number are of use.
+func (q *queue) candidates(prefix, key, row []byte) (_ []*internalv1.QueueDelivered, readBytes int) {
+	switch name := key[len(prefix):]; {
 	case prefix[0] == finishedRows:
-		return []*internalv1.QueueDelivered{{Job: ^binary.BigEndian.Uint64(key[len(prefix):])}}
+		return []*internalv1.QueueDelivered{{Job: ^binary.BigEndian.Uint64(name)}}, 0
 	case prefix[len(prefix)-1] == deliveryRows:
-		return procedure.DecodeRow[internalv1.QueueDelivery](row).GetMessages()
+		return procedure.DecodeRow[internalv1.QueueDelivery](row).GetMessages(), 0
+	case prefix[len(prefix)-1] == laneRows:
+		l := &lane{id: laneID{uint32(name[0]), string(name[1:])}, QueueLane: procedure.DecodeRow[internalv1.QueueLane](row)}
+		var first []byte
+		if l.GetHeldUntilMs() != 0 && l.ready() > 0 {
+			first, _ = q.rows.Row(q.messageKey(l.id, l.next()))
+		}
+		return []*internalv1.QueueDelivered{{Job: idOf(first)}}, len(first)
 	}
-	return []*internalv1.QueueDelivered{{Job: idOf(row)}}
+	return []*internalv1.QueueDelivered{{Job: idOf(row)}}, 0
 }
 
 func listJobs(rows procedure.Rows, req *flotillav1.ListJobsRequest) (*flotillav1.ListJobsResponse, error) {
@@ -170,8 +199,9 @@ func listJobs(rows procedure.Rows, req *flotillav1.ListJobsRequest) (*flotillav1
 		prefix := prefixes[from.prefix]
 		for key, row := range rows.Visit(slices.Concat(prefix, from.key), tenancy.KeysWith(prefix).End) {
 			at := jobCursor{prefix: from.prefix, key: slices.Clone(key[len(prefix):])}
-			size += len(row)
-			for _, m := range candidates(prefix, key, row) {
+			candidates, readBytes := q.candidates(prefix, key, row)
+			size += len(row) + readBytes
+			for _, m := range candidates {
 				if at.number = byte(m.GetNumber()); at.number < from.number && slices.Equal(at.key, from.key) {
 					continue
 				}

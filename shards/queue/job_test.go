@@ -273,6 +273,47 @@ func TestFailedJobIsNotRetriedAfterItsReplacement(t *testing.T) {
 	require.Equal(t, newer.GetId(), n.job(running[0].GetId()).GetReplacedBy())
 }
 
+func TestFailedJobIsNotRetriedAfterANewerOneHasStarted(t *testing.T) {
+	t.Parallel()
+	for _, newerIsDone := range []bool{false, true} {
+		n := newTracked(t, &flotillav1.QueueSettings{})
+		n.send(debounced("old", 0, 0))
+		older := n.receive("q", 1)
+		n.send(debounced("new", 0, 0))
+		n.nack(0, false, n.receive("q", 1)...)
+		newer := n.receive("q", 1)
+		require.Equal(t, "new", bodies(newer), "the newest job is still retried")
+		if newerIsDone {
+			n.ack(newer...)
+		}
+		n.nack(0, false, older...)
+		require.Empty(t, n.receive("q", 10))
+		require.Equal(t, jobCanceled, n.job(older[0].GetId()).GetState())
+		n.ack(newer...)
+		n.pass(2 * jobRetention)
+		require.Len(t, n.Rows, 1, "only the queue's own row remains")
+	}
+}
+
+func TestFIFOJobShowsItsRetryDelayAndItsStoppedGroup(t *testing.T) {
+	t.Parallel()
+	n := newTracked(t, &flotillav1.QueueSettings{Fifo: true, Stops: true, DeliveriesMax: 2, DeadLetterQueue: "dead"})
+	sent := n.send(text("a", "b")...)
+	id := sent[0].GetId()
+	n.nack(time.Hour, false, n.receive("q", 1)...)
+	require.Equal(t, []uint64{id}, n.jobs(jobDelayed))
+	require.Equal(t, []uint64{sent[1].GetId()}, n.jobs(jobReady))
+	require.NotNil(t, n.job(id).GetDueAt())
+
+	retry := &flotillav1.RescheduleMessageRequest{Queue: "q", Id: id}
+	do[*flotillav1.RescheduleMessageResponse](n, retry)
+	require.Equal(t, jobReady, n.job(id).GetState())
+	n.nack(0, false, n.receive("q", 1)...)
+	require.Contains(t, n.job(id).GetReason(), "stopped")
+	_, err := n.Do(t, retry)
+	require.ErrorContains(t, err, "resume the group")
+}
+
 func TestLateSQSDeleteCompletesTheJob(t *testing.T) {
 	t.Parallel()
 	n := newTracked(t, &flotillav1.QueueSettings{})
@@ -291,6 +332,7 @@ func TestJobFieldsAreIgnoredBelowLevel12(t *testing.T) {
 	sent := n.send(debounced("a", 0, 0), debounced("b", 0, 0))
 	require.Empty(t, sent[0].GetHandle())
 	require.True(t, sent[1].GetDuplicate())
+	require.Nil(t, do[*flotillav1.GetQueueResponse](n, &flotillav1.GetQueueRequest{Queue: "q"}).GetQueue().GetSettings().GetJobRetention())
 }
 
 func FuzzHandleAndPageToken(f *testing.F) {

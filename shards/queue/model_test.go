@@ -132,7 +132,7 @@ func (m *model) requireJobs(n *namespace, known []*modelMessage) {
 			state = one.ended
 		case one.receipt != "":
 			state = jobRunning
-		case one.until > m.clock && !m.fifo:
+		case one.until > m.clock:
 			state = jobDelayed
 		}
 		byState[state] = append(byState[state], one.id)

@@ -102,7 +102,7 @@ func (q *queue) spotOf(found []byte, id uint64) *spot {
 		s.delayed, s.due = true, moment{ms: binary.BigEndian.Uint64(found[1:]), calendar: found[0] == momentRows}
 		s.key = q.delayedKey(s.due, id)
 	case len(found) >= 11 && found[0] == messageRows:
-		s.lane, s.place = laneID{uint32(found[1]), string(found[2 : len(found)-9])}, binary.BigEndian.Uint64(found[len(found)-8:])
+		s.lane, s.place = laneAndPlace(found)
 		s.key = q.messageKey(s.lane, s.place)
 	default:
 		return nil
@@ -112,6 +112,11 @@ func (q *queue) spotOf(found []byte, id uint64) *spot {
 		return nil
 	}
 	return s
+}
+
+// laneAndPlace parses the location of a message that is in a lane.
+func laneAndPlace(location []byte) (laneID, uint64) {
+	return laneID{uint32(location[1]), string(location[2 : len(location)-9])}, binary.BigEndian.Uint64(location[len(location)-8:])
 }
 
 // underWay reports whether the message is in flight.
@@ -275,6 +280,8 @@ func reschedule(tx procedure.Tx, req *flotillav1.RescheduleMessageRequest) (*flo
 	response := &flotillav1.RescheduleMessageResponse{}
 	now := when == moment{}
 	switch {
+	case !found.delayed && now && found.GetMessage().GetTracked() && req.GetCameBack() == nil && q.lane(found.lane).GetStopped():
+		return nil, errGroupStopped
 	case !found.delayed && now: // the message is already available, unless its group is waiting for a retry delay to end
 		if l := q.lane(found.lane); found.place == l.next() && l.GetHeldUntilMs() != 0 {
 			q.change()

@@ -21,7 +21,7 @@ func get(rows procedure.Rows, req *flotillav1.GetQueueRequest) (*flotillav1.GetQ
 
 func (q *queue) describe() *flotillav1.Queue {
 	told := &flotillav1.Queue{
-		Name: q.name, Settings: procedure.OrNew(q.GetSettings()), Ready: q.GetReady(), InFlight: q.GetInFlight(), Delayed: q.GetDelayed(),
+		Name: q.name, Settings: q.effectiveSettings(), Ready: q.GetReady(), InFlight: q.GetInFlight(), Delayed: q.GetDelayed(),
 		Stopped: q.GetStopped(), Counts: procedure.OrNew(q.GetCounts()), AtLimit: q.atLimit(), HasPushTarget: q.GetPush() != nil,
 	}
 	if q.GetSettings().GetDeadLetterQueue() != "" || q.GetCounts().GetDead() > 0 {

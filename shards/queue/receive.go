@@ -158,6 +158,10 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) *flotillav1.Message {
 	if m.GetUniqueUntil() == flotillav1.UniqueUntil_UNIQUE_UNTIL_BEGUN {
 		q.letOthersIn(m)
 	}
+	if isReplacement(m) {
+		given.Owned = true // its acknowledgment must read the unique key
+		q.replacementStarted(m)
+	}
 	d.Messages = append(d.Messages, given)
 	q.served(l)
 	return deliveredMessage(m, d.number, given)

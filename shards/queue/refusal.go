@@ -46,8 +46,9 @@ var (
 		Reason: flotillav1.Reason_REASON_SHARD_BUSY, Code: codes.Unavailable, RetryAfter: 10 * time.Millisecond,
 		What: "the message moved within its queue during the lookup", Advice: "try again",
 	})
-	errKeepsOrder  = &mvcc.InvalidError{Field: "delay", Message: "cannot be set for individual messages in a FIFO queue"}
-	errFromNowhere = &mvcc.InvalidError{Field: "to", Message: "must be set, because the message has no source queue"}
+	errKeepsOrder   = &mvcc.InvalidError{Field: "delay", Message: "cannot be set for individual messages in a FIFO queue"}
+	errGroupStopped = &mvcc.InvalidError{Field: "id", Message: "is a job in a stopped group: resume the group to retry it"}
+	errFromNowhere  = &mvcc.InvalidError{Field: "to", Message: "must be set, because the message has no source queue"}
 	// ErrVersionMismatch rejects a request whose expected version differs from the current version of the queue's settings.
 	ErrVersionMismatch = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, HTTPStatus: 412,

@@ -75,17 +75,49 @@ func (q *queue) replaced(old *internalv1.QueueMessage, by uint64) {
 	q.endJob(jobID(old), jobEnd{state: jobCanceled, reason: reasonReplaced, replacedBy: by})
 }
 
-// superseded cancels the retry of a message that was sent with replace, if a newer message holds its key. Otherwise the older body
-// could be processed last.
-func (q *queue) superseded(m *internalv1.QueueMessage) bool {
-	if m.GetFirstSentMs() == 0 || m.GetMessage().GetDeadFrom() != "" {
+// isReplacement reports whether a message was sent with replace, and is not a dead letter.
+func isReplacement(m *internalv1.QueueMessage) bool {
+	return m.GetFirstSentMs() != 0 && m.GetMessage().GetDeadFrom() == ""
+}
+
+// replacementStarted records the newest delivered message of a unique key, for as long as that message is in flight. An in-flight
+// message that does not find its own ID in this row has therefore been overtaken.
+func (q *queue) replacementStarted(m *internalv1.QueueMessage) {
+	if id := m.GetMessage().GetId(); id > q.newestStarted(m) {
+		procedure.WriteRow(q.tx, q.startedKey(m.GetUniqueKey()), &internalv1.QueueDedup{MessageId: id})
+	}
+}
+
+func (q *queue) newestStarted(m *internalv1.QueueMessage) uint64 {
+	return procedure.ReadRow[internalv1.QueueDedup](q.rows, q.startedKey(m.GetUniqueKey())).GetMessageId()
+}
+
+// replacementEnded must be called when a message is no longer in flight. It reports whether a newer message has started meanwhile.
+func (q *queue) replacementEnded(m *internalv1.QueueMessage) (overtaken bool) {
+	if !isReplacement(m) {
 		return false
 	}
-	newer := q.holder(m.GetUniqueKey())
-	if newer <= m.GetMessage().GetId() {
+	if q.newestStarted(m) != m.GetMessage().GetId() {
+		return true
+	}
+	q.tx.DeleteRow(q.startedKey(m.GetUniqueKey()))
+	return false
+}
+
+// superseded cancels the retry of a message that was sent with replace, if a newer message is waiting or has overtaken it. Otherwise
+// the older body could be processed last.
+func (q *queue) superseded(m *internalv1.QueueMessage, overtaken bool) bool {
+	if !isReplacement(m) {
 		return false
 	}
-	q.replaced(m, newer)
+	switch newest := max(q.holder(m.GetUniqueKey()), q.newestStarted(m)); {
+	case newest > m.GetMessage().GetId():
+		q.replaced(m, newest)
+	case overtaken: // the newer message has finished, so its ID is unknown
+		q.replaced(m, 0)
+	default:
+		return false
+	}
 	return true
 }
 

@@ -34,6 +34,7 @@ import (
 //	                                                        in a lane, and the number of in-flight messages before it
 //	    10                                               -> the first orphaned delivery (8 B), if there is one: see lease.go
 //	    10 | delivery (8 B)                              -> nothing; marks the delivery as orphaned
+//	    11 | unique key                                  -> internal.v1.QueueDedup, see replacementStarted
 //
 // The names of timers and lease attachments also include the generation (life). Groups are UTF-8, like queue names.
 const (
@@ -59,6 +60,7 @@ const (
 	uniqueRows   = 8
 	recountRows  = 9
 	orphanRows   = 10 // above deliveryRows, because a purge needs these rows to delete a delivery
+	startedRows  = 11
 )
 
 func stateKey(name string) []byte { return append([]byte{stateRows}, name...) }
@@ -113,6 +115,8 @@ func (q *queue) deliveryKey(number uint64) []byte {
 func (q *queue) dedupKey(id string) []byte { return append(q.key(dedupRows, len(id)), id...) }
 
 func (q *queue) uniqueKey(key string) []byte { return append(q.key(uniqueRows, len(key)), key...) }
+
+func (q *queue) startedKey(key string) []byte { return append(q.key(startedRows, len(key)), key...) }
 
 func (q *queue) recountKey() []byte { return q.key(recountRows, 0) }
 

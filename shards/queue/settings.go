@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -148,4 +149,15 @@ func (q *queue) orderedDelayMS() uint64 {
 		return 0
 	}
 	return ms(q.GetSettings().GetDelay())
+}
+
+// effectiveSettings omits a job_retention that an older version stored as an unknown field. That did not turn tracking on, and a
+// tool that compares settings must see that it has to set them again.
+func (q *queue) effectiveSettings() *flotillav1.QueueSettings {
+	settings := procedure.OrNew(q.GetSettings())
+	if settings.GetJobRetention() != nil && len(q.GetHandleKey()) == 0 {
+		settings = proto.CloneOf(settings)
+		settings.JobRetention = nil
+	}
+	return settings
 }

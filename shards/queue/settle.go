@@ -49,7 +49,9 @@ func (q *queue) ack(given *internalv1.QueueDelivered) {
 func (q *queue) deleteDelivered(given *internalv1.QueueDelivered) {
 	key := q.takeBack(given)
 	if given.GetOwned() {
-		q.leave(q.readMessage(key))
+		m := q.readMessage(key)
+		q.replacementEnded(m)
+		q.leave(m)
 	}
 	q.tx.DeleteRow(key)
 	q.endRun(given)
@@ -254,6 +256,7 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 		m.Spent = false // a message that had used up its deliveries can be delivered again if deliveries_max was changed
 	}
 
+	overtaken := q.replacementEnded(m)
 	q.jobReturned(given.GetJob(), why)
 	date(m.GetMessage(), given)
 	if given.GetInRun() && given.GetPlace() < backPlaces {
@@ -299,7 +302,7 @@ func (q *queue) comeBack(given *internalv1.QueueDelivered, why comeback) {
 		return
 	}
 
-	if q.superseded(m) {
+	if q.superseded(m, overtaken) {
 		return
 	}
 	q.claim(m)
