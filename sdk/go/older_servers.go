@@ -57,6 +57,24 @@ func newerFeatureAt(req proto.Message, path string) string {
 	return ""
 }
 
+// newerServiceAt names the feature of an RPC's path, if older servers treat that path like a wrong URL. Otherwise it returns "".
+func newerServiceAt(path string) string {
+	switch {
+	case strings.Contains(path, "/flotilla.v1.JobService/"):
+		return "tracked jobs"
+	case strings.Contains(path, "/flotilla.v1.TriggerService/"):
+		return "triggers"
+	}
+	return ""
+}
+
+// requireJobs fails on an older server, which would accept QueueSettings.JobRetention and ignore it.
+func (q *Queue) requireJobs(ctx context.Context) error {
+	req := &flotillav1.ListJobsRequest{Namespace: q.namespace, Queue: q.name, State: flotillav1.JobState_JOB_STATE_EXPIRED, Limit: 1}
+	_, err := readWithRetry(ctx, q.client, req, q.client.jobs.ListJobs)
+	return err
+}
+
 // operateIfSupported is operate for a request that older servers cannot decode. They report it as invalid, which
 // becomes ErrUnimplemented.
 func (k *KV) operateIfSupported(ctx context.Context, request, response proto.Message) error {

@@ -111,3 +111,19 @@ func TestOlderServerRejectsNewCallsAsUnimplemented(t *testing.T) {
 		require.ErrorIs(t, err, want, field)
 	}
 }
+
+func TestOlderServerCannotSilentlyIgnoreJobRetention(t *testing.T) {
+	t.Parallel()
+	mux := http.NewServeMux()
+	mux.HandleFunc(flotillav1connect.QueueServiceSetQueueProcedure, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/proto")
+	})
+	server := httptest.NewServer(mux)
+	defer server.Close()
+	client, err := flotilla.New(flotilla.Config{URL: server.URL, APIKey: "flk_test", HTTPClient: server.Client()})
+	require.NoError(t, err)
+	defer client.Close()
+	q := client.Namespace("default").Queue("jobs")
+	require.ErrorContains(t, q.Set(t.Context(), flotilla.QueueSettings{JobRetention: time.Hour}), "does not support tracked jobs")
+	require.NoError(t, q.Set(t.Context(), flotilla.QueueSettings{Retention: time.Hour}))
+}

@@ -47,17 +47,21 @@ func (g *batcher[T]) do(ctx context.Context, deadline time.Time, one T, bytes in
 		return nil
 	}
 	g.add(ctx, batchItem[T]{one, bytes, deadline})
-	timers := &g.client.pipelines[0].timers
-	timer, _ := timers.Get().(*time.Timer)
-	timer.Reset(time.Until(deadline))
-	defer func() {
-		timer.Stop()
-		timers.Put(timer)
-	}()
+	var timedOut <-chan time.Time
+	if own, ok := ctx.Deadline(); !ok || own.After(deadline) {
+		timers := &g.client.pipelines[0].timers
+		timer, _ := timers.Get().(*time.Timer)
+		timer.Reset(time.Until(deadline))
+		defer func() {
+			timer.Stop()
+			timers.Put(timer)
+		}()
+		timedOut = timer.C
+	}
 	select {
 	case <-done:
 		return nil
-	case <-timer.C:
+	case <-timedOut:
 		return interrupted(context.DeadlineExceeded, context.DeadlineExceeded, !g.withdraw(one))
 	case <-ctx.Done():
 		return interrupted(context.Cause(ctx), ctx.Err(), !g.withdraw(one))

@@ -128,6 +128,11 @@ func (q *Queue) set(ctx context.Context, settings QueueSettings, ifVersion *uint
 	if err := settings.check(); err != nil {
 		return err
 	}
+	if settings.JobRetention != 0 {
+		if err := q.requireJobs(ctx); err != nil {
+			return err
+		}
+	}
 	req := &flotillav1.SetQueueRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Settings: settings.proto(), IfVersion: ifVersion}
 	_, err := callWithRetry(ctx, q.client, req, q.client.queues.SetQueue)
 	return err

@@ -394,6 +394,9 @@ export class Queue {
   /** Replaces all settings of the queue. Omitted settings are reset to their defaults. To keep them, use `update`. */
   async set(settings: QueueSettings, options: CallOptions = {}): Promise<void> {
     const request = { ...this.#change(undefined), settings: queueSettings(settings) };
+    if (settings.jobRetentionMs) {
+      await this.#jobs.requireSupport(options);
+    }
     await this.#connection.unary(QueueService.method.setQueue, request, options);
   }
 
@@ -411,6 +414,9 @@ export class Queue {
       const current = await this.#connection.unary(QueueService.method.getQueue, { namespace: this.namespace, queue: this.name }, options);
       const settings = await change(queueInfo(this.name, current.queue).settings);
       const request = { ...this.#change(undefined), settings: queueSettings(settings), ifVersion: current.version };
+      if (settings.jobRetentionMs) {
+        await this.#jobs.requireSupport(options);
+      }
       try {
         await this.#connection.unary(QueueService.method.setQueue, request, options);
         return;

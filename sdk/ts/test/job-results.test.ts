@@ -115,6 +115,18 @@ it("waits over fetch for the result of a push handler, through a failure", async
   assert.ok(polls > 1);
 });
 
+it("does not let an older server ignore the job retention", async () => {
+  const transport = createConnectTransport({
+    baseUrl: node.url,
+    fetch: async (url) => (String(url).includes("JobService") ? new Response("404 page not found", { status: 404 }) : Response.json({})),
+  });
+  using older = createClient({ transport, serverless: true });
+  await older.queue("jobs").set({ retentionMs: hourMs });
+  await assert.rejects(older.queue("jobs").set({ jobRetentionMs: hourMs }), /does not support tracked jobs/);
+  const updating = older.queue("jobs").update(() => ({ jobRetentionMs: hourMs }));
+  await assert.rejects(updating, /does not support tracked jobs/);
+});
+
 it("points to DevNode for jobs in memory", async () => {
   using memory = createMemoryClient();
   const [queue, expected] = [memory.queue("jobs"), { reason: "UNIMPLEMENTED", message: /start a DevNode/ }];
