@@ -139,9 +139,11 @@ func (d *Disk) inject(kind Kind, path string) error {
 
 func (d *Disk) injectAndSync(node *inode, path string) error {
 	kind := Sync
+	d.mu.Lock() // a sync of the parent directory updates the mode
 	if node.mode.IsDir() {
 		kind = SyncDir
 	}
+	d.mu.Unlock()
 	injected := d.inject(kind, path)
 	d.mu.Lock()
 	defer d.mu.Unlock()

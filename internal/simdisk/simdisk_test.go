@@ -128,3 +128,14 @@ func TestDamageIsVisibleAndDurable(t *testing.T) {
 	require.Equal(t, want, m.files())
 	require.Equal(t, want, m.afterPowerLoss(nil))
 }
+
+// The race detector checks this test: syncing a directory also updates the inodes in it.
+func TestFileAndItsDirectoryCanSyncConcurrently(t *testing.T) {
+	m := boot(t)
+	file, synced := m.write("file", 0, "text"), make(chan error)
+	for range 100 {
+		go func() { synced <- file.Sync() }()
+		m.syncRoot()
+		require.NoError(t, <-synced)
+	}
+}
