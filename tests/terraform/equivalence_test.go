@@ -51,7 +51,7 @@ func TestEquivalentPermissionsKeepTheKey(t *testing.T) {
 	}
 }
 
-func TestEquivalentValues(t *testing.T) {
+func TestEquivalentValuesAreNotChanges(t *testing.T) {
 	w := newWorkspace(t)
 	public, _, err := ed25519.GenerateKey(nil)
 	require.NoError(t, err)
@@ -101,10 +101,7 @@ func TestEquivalentValues(t *testing.T) {
 	w.edit(`["127.0.0.1", "2001:db8::/32"]`, `["127.0.0.1/32", "2001:DB8::/33", "2001:db8:8000::/33"]`)
 	w.edit(`indent      = ""`, `indent = "  "`)
 	w.edit("x-t", "X-T")
-	require.Equal(t, map[string]string{
-		"flotilla_issuer.a": "rules", "flotilla_sso_provider.a": "roles", "flotilla_allow_list.a": "ranges", "flotilla_api_key.a": "allow_list",
-		"flotilla_push_target.a": "headers",
-	}, w.plan(), "collections are updated in place, and strings keep their spelling")
+	require.Empty(t, w.plan())
 
 	t.Log("another change can be applied while the spellings differ")
 	w.edit("secret_headers_wo_version = 1", "secret_headers_wo_version = 2")

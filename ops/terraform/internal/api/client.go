@@ -48,6 +48,10 @@ type Client struct {
 	WorkGroups    flotillav1connect.WorkGroupServiceClient
 	Auth          flotillav1connect.AuthServiceClient
 
+	// Refreshed is set once a resource has been refreshed. That never happens during an apply, for which Terraform configures
+	// the provider again.
+	Refreshed atomic.Bool
+
 	// ownKey caches the result of OwnKey.
 	ownKey atomic.Pointer[flotillav1.APIKey]
 }

@@ -18,6 +18,10 @@ type allowList struct {
 	Version uint64   `tfsdk:"version"`
 }
 
+func (*allowList) collection() (string, comparison) {
+	return "ranges", equivalence[[]string](sameRanges).keeps
+}
+
 func (*allowList) schema() schema.Schema {
 	return schema.Schema{
 		Description: "The tenant's IP allow-list. Destroying it allows all addresses. Import ID: `tenant`.",

@@ -43,6 +43,10 @@ type apiKey struct {
 	AWSSecretAccessKey string       `tfsdk:"aws_secret_access_key"`
 }
 
+func (*apiKey) collection() (string, comparison) {
+	return "allow_list", equivalence[[]string](sameRanges).keeps
+}
+
 func (*apiKey) schema() schema.Schema {
 	permissions := permissionsArgument("What the key allows. By default, everything.")
 	permissions.Required, permissions.Optional = false, true

@@ -25,11 +25,11 @@ func keepSpelling[T any](state, server T, same func(a, b T) bool) T {
 	return server
 }
 
-// equivalence is to a list what a format is to a string. It reports whether two values have the same effect, in which case the
-// plan keeps the prior value.
-//
-// Use it only for an argument whose change replaces the resource. A partly unknown list must be planned as it is written. Terraform
-// plans an update again during the apply, when the list is known, and fails if the provider then returns the prior spelling.
+// comparison reports whether a planned value has the same effect as the prior value.
+type comparison func(ctx context.Context, prior, planned attr.Value) bool
+
+// equivalence is to a collection what a format is to a string. It reports whether two values have the same effect, in which case the
+// plan keeps the prior value. Use it as a plan modifier only if a change replaces the resource, and otherwise see respellable.
 type equivalence[T any] func(a, b T) bool
 
 // Description implements planmodifier.Describer.

@@ -34,6 +34,10 @@ type issuerRule struct {
 	Permissions []permission      `tfsdk:"permissions"`
 }
 
+func (*issuer) collection() (string, comparison) {
+	return "rules", equivalence[[]issuerRule](sameRules).keeps
+}
+
 func (*issuer) schema() schema.Schema {
 	audience := nullableArgument("The required audience, `flotilla:TENANT:SUFFIX`. By default, `flotilla:TENANT`.")
 	audience.Computed = true

@@ -53,6 +53,10 @@ const (
 	backoffLeast      = 100 * time.Millisecond
 )
 
+func (*pushTarget) collection() (string, comparison) {
+	return "headers", equivalence[map[string]string](sameHeaders).keeps
+}
+
 func (*pushTarget) schema() schema.Schema {
 	return schema.Schema{
 		Description: "A URL to which the cluster sends a queue's messages. Import ID: `NAMESPACE/QUEUE`.",

@@ -42,6 +42,11 @@ type planner interface {
 	plan(ctx context.Context, c *api.Client, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse)
 }
 
+// respellable is an object with a list, set or map that can be written in several ways, and that is updated in place.
+type respellable interface {
+	collection() (attribute string, same comparison)
+}
+
 // protectable is an object with deletion protection. The client can be nil.
 type protectable interface {
 	checkDelete(ctx context.Context, c *api.Client) error
@@ -97,6 +102,7 @@ func (r *managed[M, P]) Read(ctx context.Context, req resource.ReadRequest, resp
 		resp.Diagnostics.AddWarning("Skipped drift detection for "+r.name, "The provider's configuration is not known yet. Plan again after this apply.")
 		return
 	}
+	r.client.Refreshed.Store(true)
 	switch err := m.read(ctx, r.client); {
 	case isGone(err):
 		resp.State.RemoveResource(ctx)
@@ -124,10 +130,11 @@ func (r *managed[M, P]) ModifyPlan(ctx context.Context, req resource.ModifyPlanR
 		}
 		return
 	}
-	if p, ok := any(new(M)).(planner); ok {
-		p.plan(ctx, r.client, req, resp)
+	if r.isOnlyRespelled(ctx, req) {
+		resp.Plan.Raw = req.State.Raw
+		return
 	}
-	planVersion(ctx, req, resp)
+	r.planComputed(ctx, req, resp)
 	m := r.decodePlan(ctx, resp.Plan, req.Config, &resp.Diagnostics)
 	// An unchanged object is not checked. It may predate a rule, or have a time that has since passed.
 	if resp.Diagnostics.HasError() || resp.Plan.Raw.Equal(req.State.Raw) {
@@ -138,6 +145,34 @@ func (r *managed[M, P]) ModifyPlan(ctx context.Context, req resource.ModifyPlanR
 	if err := m.check(ctx, r.client, prior); err != nil {
 		resp.Diagnostics.AddError("Cannot plan "+r.name, explain(err))
 	}
+}
+
+func (r *managed[M, P]) planComputed(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
+	if p, ok := any(new(M)).(planner); ok {
+		p.plan(ctx, r.client, req, resp)
+	}
+	planVersion(ctx, req, resp)
+}
+
+// isOnlyRespelled reports whether the only change is another spelling of the object's collection, so that the plan can be empty.
+//
+// An update always has the collection as it is written, because a partly unknown collection must be planned that way. Terraform plans
+// each update again during the apply, when all values are known, and fails unless the plans agree. So this reports false then.
+func (r *managed[M, P]) isOnlyRespelled(ctx context.Context, req resource.ModifyPlanRequest) bool {
+	o, ok := any(new(M)).(respellable)
+	if !ok || req.State.Raw.IsNull() || r.client == nil || !r.client.Refreshed.Load() {
+		return false
+	}
+	var trial resource.ModifyPlanResponse
+	name, same := o.collection()
+	prior, planned := attributes(ctx, req.State, &trial.Diagnostics)[name], attributes(ctx, req.Plan, &trial.Diagnostics)[name]
+	if trial.Diagnostics.HasError() || prior.Equal(planned) || !same(ctx, prior, planned) {
+		return false
+	}
+	trial.Diagnostics.Append(req.Plan.SetAttribute(ctx, path.Root(name), prior)...)
+	trial.Plan = req.Plan
+	r.planComputed(ctx, req, &trial)
+	return !trial.Diagnostics.HasError() && trial.Plan.Raw.Equal(req.State.Raw)
 }
 
 // planVersion marks the version as unknown if anything else changes. The framework's own decision is too early,

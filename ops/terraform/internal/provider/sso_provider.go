@@ -63,6 +63,10 @@ const (
 	rolesMax             = 32
 )
 
+func (*ssoProvider) collection() (string, comparison) {
+	return "roles", equivalence[[]ssoRole](sameRoles).keeps
+}
+
 func (*ssoProvider) schema() schema.Schema {
 	role := ruleAttributes()
 	role["name"] = requiredArgument("The role's name.")
